@@ -75,10 +75,12 @@ function removeOrphans() {
 }
 async function buildTypeScript() {
   // Who imported what is gone must hear of it.
-  if (!removeOrphans() && !stale('dist/.tsbuildinfo', [...compiled, 'tsconfig.json'])) return
+  if (!removeOrphans() && !stale('dist/.built', [...compiled, 'tsconfig.json'])) return
   console.log('dqlite: compiling TypeScript')
   const end = await beside(process.execPath, [at('node_modules/typescript-7/bin/tsc'), '-p', at('tsconfig.json')])
-  if (end.status === 0) touch('dist/.tsbuildinfo')
+  // Not a file of the compiler's: it writes those after errors, too.
+  if (end.status === 0) writeFileSync(at('dist/.built'), '')
+  else rmSync(at('dist/.built'), { force: true })
   return end
 }
 async function build() {
