@@ -14,6 +14,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <atomic>
 #include <cassert>
 #include <condition_variable>
@@ -303,9 +304,11 @@ class ThreadLogWriter final : public LogWriter {
       lock.lock();
       result_ = result;
       has_result_ = true;
+      lock.unlock();  // whoever is woken asks for it first
       const uint64_t one = 1;
       const ssize_t wrote = ::write(event_fd_, &one, sizeof one);
       (void)wrote;  // EAGAIN only at a count of 2^64 - 1, which is readable too
+      lock.lock();
     }
   }
 
@@ -394,23 +397,23 @@ int64_t WriteAndWait(LogWriter& writer, int event_fd, const LogWrite& write, int
 // -------------------------------------------------------------------------------------------------------- chooser
 
 void LogWriteChooser::Observe(double latency_us) {
-  average_us_ = writes_ == 0 ? latency_us : average_us_ + (latency_us - average_us_) / 8;
-  writes_++;
+  window_us_[writes_++ % kTrialWrites] = latency_us;
+  if (writes_ < (state_ == State::kHolding ? kHoldWrites : kTrialWrites)) return;
+  const auto median = window_us_.begin() + kTrialWrites / 2;
+  std::nth_element(window_us_.begin(), median, window_us_.end());
   switch (state_) {
     case State::kWatching:
-      if (writes_ < kTrialWrites || average_us_ < kSlowUs) return;
-      previous_us_ = average_us_;
-      use_thread_ = !use_thread_;
+      if (*median < kSlowUs) break;
+      previous_us_ = *median;
+      use_thread_ = true;
       state_ = State::kTrying;
       break;
     case State::kTrying:
-      if (writes_ < kTrialWrites) return;
       // A change must be worth it: a loop that is busy itself makes both methods look slow.
-      if (average_us_ > previous_us_ / 2) use_thread_ = !use_thread_;
+      use_thread_ = *median <= previous_us_ / 2;
       state_ = State::kHolding;
       break;
     case State::kHolding:
-      if (writes_ < kHoldWrites) return;
       // Whatever made the asynchronous method slow may be over: it gets another chance.
       use_thread_ = false;
       state_ = State::kWatching;

@@ -9,6 +9,7 @@
 // thread, tells the end of a write by adding to the eventfd; the owner polls it and calls Reap.
 // Memory: the bytes of a write belong to the caller and stay untouched until Reap returned true.
 #pragma once
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <memory>
@@ -44,7 +45,8 @@ int64_t WriteAndWait(LogWriter& writer, int event_fd, const LogWrite& write, int
 
 // Decides between an asynchronous method and the thread by the latencies it is told. io_uring and AIO complete a
 // synchronous direct write through a kernel worker that does not get its turn while user code saturates the processors:
-// 80 µs become 4 ms, and a blocking thread does not suffer. Pure; counts writes, not time, except to hold a decision.
+// 80 µs become 4 ms, and a blocking thread does not suffer. But it costs two wake-ups more for each write, and after a
+// hiccup of the disk any method looks better than the one before: so medians decide. Pure; counts writes, not time.
 class LogWriteChooser {
  public:
   // True: the next write goes to the thread.
@@ -61,9 +63,9 @@ class LogWriteChooser {
   enum class State { kWatching, kTrying, kHolding };
   State state_ = State::kWatching;
   bool use_thread_ = false;
-  int writes_ = 0;           // since the state was entered
-  double average_us_ = 0;    // of the state's writes, moving
-  double previous_us_ = 0;   // the other method's average when the trial began
+  int writes_ = 0;                                // since the last decision
+  std::array<double, kTrialWrites> window_us_{};  // the last of them
+  double previous_us_ = 0;                        // the other method's median when the trial began
 };
 
 // What the addon uses: the best method that a trial write to `probe_fd` proved, with the thread beside it as the way out

@@ -195,6 +195,14 @@ TEST(ARefusedSubmissionGoesToTheThread) {
   CHECK(scratch.ByteAt(8191) == 9);
 }
 
+TEST(AHiccupOfTheDiskIsNoReasonForAnotherMethod) {
+  LogWriteChooser chooser;
+  for (int i = 0; i < 1000; i++) {
+    chooser.Observe(i % 100 < 3 ? 20000 : 300);
+    CHECK(!chooser.use_thread());
+  }
+}
+
 TEST(TheChooserLeavesASlowMethodOnlyForAFasterOne) {
   LogWriteChooser chooser;
   for (int i = 0; i < 1000; i++) chooser.Observe(90);
