@@ -72,6 +72,10 @@ add_library(core OBJECT
 target_include_directories(core PUBLIC native ${VENDOR} ${VENDOR}/lz4)
 target_compile_definitions(core PUBLIC ${SQLITE_API_OPTIONS})
 target_compile_options(core PRIVATE "$<$<COMPILE_LANGUAGE:CXX>:${WARNINGS}>")
+if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
+  # gcc would copy a page with `rep movs`, which is slow on AMD's processors unless both ends are aligned alike.
+  set_source_files_properties(native/vfs.cc PROPERTIES COMPILE_OPTIONS -mstringop-strategy=libcall)
+endif()
 
 find_package(Threads REQUIRED)
 

@@ -70,13 +70,12 @@ Features ReadFeatures() {
   if (__get_cpuid(1, &a, &b, &c, &d) == 0) return features;
   features.clmul = (c & bit_PCLMUL) != 0 && (c & bit_SSSE3) != 0;
   if ((c & bit_OSXSAVE) == 0) return features;
-  // The system must save the wide registers too: XCR0's bits for SSE, AVX, and the three of AVX-512.
+  // The system must save the wide registers too: XCR0's bits for SSE and AVX.
   unsigned low = 0, high = 0;
   __asm__("xgetbv" : "=a"(low), "=d"(high) : "c"(0));
-  constexpr unsigned kSaved = 0xe6;
+  constexpr unsigned kSaved = 0x06;
   if ((low & kSaved) != kSaved || __get_cpuid_count(7, 0, &a, &b, &c, &d) == 0) return features;
-  features.wide_clmul =
-      features.clmul && (b & bit_AVX512F) != 0 && (b & bit_AVX512BW) != 0 && (c & bit_VPCLMULQDQ) != 0;
+  features.wide_clmul = features.clmul && (b & bit_AVX2) != 0 && (c & bit_VPCLMULQDQ) != 0;
   return features;
 }
 
@@ -96,6 +95,13 @@ constexpr uint32_t PowerOfX(unsigned n) {
   uint32_t value = 1;
   for (unsigned i = 0; i < n; i++) value = (value << 1) ^ ((value & 0x80000000u) != 0 ? kPolynomial : 0);
   return value;
+}
+
+// For Fold: they move 16 bytes up by so many bits.
+template <unsigned bits>
+inline __m128i Keys() {
+  constexpr uint32_t kHigh = PowerOfX(bits + 64), kLow = PowerOfX(bits);
+  return _mm_set_epi64x(kHigh, kLow);
 }
 
 // Loads 16 bytes as a polynomial: the first byte holds the highest powers.
@@ -125,8 +131,8 @@ __attribute__((target("pclmul,ssse3"))) inline uint32_t FinishClmul(__m128i stat
 // and the tables finish those.
 __attribute__((target("pclmul,ssse3"))) uint32_t Crc32ByClmul(uint32_t crc, const uint8_t* data, size_t bytes) {
   if (bytes < 128) return Crc32BySlicing(crc, data, bytes);
-  const __m128i by512 = _mm_set_epi64x(PowerOfX(512 + 64), PowerOfX(512));
-  const __m128i by128 = _mm_set_epi64x(PowerOfX(128 + 64), PowerOfX(128));
+  const __m128i by512 = Keys<512>();
+  const __m128i by128 = Keys<128>();
   __m128i a = _mm_xor_si128(Load(data), _mm_set_epi32(static_cast<int>(crc), 0, 0, 0));
   __m128i b = Load(data + 16);
   __m128i c = Load(data + 32);
@@ -146,50 +152,41 @@ bool HasWideClmul() { return ProcessorFeatures().wide_clmul; }
 
 namespace {
 
-#define DQLITE_WIDE __attribute__((target("avx512f,avx512bw,vpclmulqdq,pclmul,ssse3")))
+#define DQLITE_WIDE __attribute__((target("avx2,vpclmulqdq,pclmul,ssse3")))
 
-// As Load and Fold, on four times 16 bytes at once.
-DQLITE_WIDE inline __m512i LoadWide(const uint8_t* p) {
-  const __m512i reverse = _mm512_set4_epi32(0x00010203, 0x04050607, 0x08090a0b, 0x0c0d0e0f);
-  return _mm512_shuffle_epi8(_mm512_loadu_si512(p), reverse);
+// As Load and Fold, on twice 16 bytes at once. Not four times: many processors that have this lack AVX-512.
+DQLITE_WIDE inline __m256i LoadWide(const uint8_t* p) {
+  const __m128i reverse = _mm_set_epi8(0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15);
+  return _mm256_shuffle_epi8(_mm256_loadu_si256(reinterpret_cast<const __m256i*>(p)),
+                             _mm256_broadcastsi128_si256(reverse));
 }
 
-DQLITE_WIDE inline __m512i FoldWide(__m512i state, __m512i keys, __m512i next) {
-  // 0x96: the exclusive or of all three.
-  return _mm512_ternarylogic_epi64(next, _mm512_clmulepi64_epi128(state, keys, 0x11),
-                                   _mm512_clmulepi64_epi128(state, keys, 0x00), 0x96);
+DQLITE_WIDE inline __m256i FoldWide(__m256i state, __m256i keys, __m256i next) {
+  return _mm256_xor_si256(next, _mm256_xor_si256(_mm256_clmulepi64_epi128(state, keys, 0x11),
+                                                 _mm256_clmulepi64_epi128(state, keys, 0x00)));
 }
-
-DQLITE_WIDE inline __m512i WideKeys(uint32_t high, uint32_t low) { return _mm512_set4_epi64(high, low, high, low); }
 
 }  // namespace
 
-// As Crc32ByClmul, 256 bytes at a time: a page takes 16 rounds.
+// As Crc32ByClmul, 128 bytes at a time.
 DQLITE_WIDE uint32_t Crc32ByWideClmul(uint32_t crc, const uint8_t* data, size_t bytes) {
-  if (bytes < 512) return Crc32ByClmul(crc, data, bytes);
-  constexpr uint32_t k2048[] = {PowerOfX(2048 + 64), PowerOfX(2048)};
-  constexpr uint32_t k512[] = {PowerOfX(512 + 64), PowerOfX(512)};
-  constexpr uint32_t k128[] = {PowerOfX(128 + 64), PowerOfX(128)};
-  const __m512i by2048 = WideKeys(k2048[0], k2048[1]);
-  const __m512i by512 = WideKeys(k512[0], k512[1]);
+  if (bytes < 256) return Crc32ByClmul(crc, data, bytes);
+  const __m256i by1024 = _mm256_broadcastsi128_si256(Keys<1024>());
+  const __m256i by256 = _mm256_broadcastsi128_si256(Keys<256>());
+  const __m128i by128 = Keys<128>();
   // The seed is added to the first four bytes, which are the highest of the first lane.
-  const __m512i seed = _mm512_zextsi128_si512(_mm_set_epi32(static_cast<int>(crc), 0, 0, 0));
-  __m512i a = _mm512_xor_si512(LoadWide(data), seed);
-  __m512i b = LoadWide(data + 64);
-  __m512i c = LoadWide(data + 128);
-  __m512i d = LoadWide(data + 192);
-  for (data += 256, bytes -= 256; bytes >= 256; data += 256, bytes -= 256) {
-    a = FoldWide(a, by2048, LoadWide(data));
-    b = FoldWide(b, by2048, LoadWide(data + 64));
-    c = FoldWide(c, by2048, LoadWide(data + 128));
-    d = FoldWide(d, by2048, LoadWide(data + 192));
+  __m256i a = _mm256_xor_si256(LoadWide(data), _mm256_set_epi32(0, 0, 0, 0, static_cast<int>(crc), 0, 0, 0));
+  __m256i b = LoadWide(data + 32);
+  __m256i c = LoadWide(data + 64);
+  __m256i d = LoadWide(data + 96);
+  for (data += 128, bytes -= 128; bytes >= 128; data += 128, bytes -= 128) {
+    a = FoldWide(a, by1024, LoadWide(data));
+    b = FoldWide(b, by1024, LoadWide(data + 32));
+    c = FoldWide(c, by1024, LoadWide(data + 64));
+    d = FoldWide(d, by1024, LoadWide(data + 96));
   }
-  a = FoldWide(FoldWide(FoldWide(a, by512, b), by512, c), by512, d);
-  for (; bytes >= 64; data += 64, bytes -= 64) a = FoldWide(a, by512, LoadWide(data));
-  const __m128i by128 = _mm_set_epi64x(k128[0], k128[1]);
-  alignas(64) __m128i lanes[4];
-  _mm512_store_si512(lanes, a);
-  __m128i last = Fold(Fold(Fold(lanes[0], by128, lanes[1]), by128, lanes[2]), by128, lanes[3]);
+  a = FoldWide(FoldWide(FoldWide(a, by256, b), by256, c), by256, d);
+  __m128i last = Fold(_mm256_castsi256_si128(a), by128, _mm256_extracti128_si256(a, 1));
   for (; bytes >= 16; data += 16, bytes -= 16) last = Fold(last, by128, Load(data));
   return FinishClmul(last, data, bytes);
 }

@@ -70,7 +70,7 @@ struct Socket;
 struct Sockets {
   static constexpr size_t kChunkBytes = Answerer::kAnswerBytesMax;
   // Of one socket in one turn of the loop; then the others have theirs.
-  static constexpr int kChunksPerTurnMax = 16;
+  static constexpr size_t kTurnBytesMax = 1024 * 1024;
 
   napi_env env = nullptr;
   uv_loop_t* loop = nullptr;
@@ -79,7 +79,7 @@ struct Sockets {
   std::unordered_set<Socket*> open;
   size_t closing = 0;  // libuv has not let go of them yet
   bool ends = false;
-  std::array<uint8_t, kChunkBytes> chunk;  // what take() copies from
+  std::array<uint8_t, kTurnBytesMax> chunk;  // what take() copies from
   size_t chunk_bytes = 0;
 };
 
@@ -95,6 +95,7 @@ struct Socket final : Answerer::Asker {
   bool is_offered = false;
   bool is_waiting = false;  // the answerer has promised an answer: what comes now has to wait for it
   bool is_deaf = false;     // and something has come
+  size_t chunk_bytes_max = Sockets::kChunkBytes;
   std::shared_ptr<Answerer> answerer;
   int holders = 2;  // the JavaScript object, libuv
   uv_poll_t poll;
@@ -216,7 +217,7 @@ bool Receive(Socket* socket) {
   Sockets* all = socket->all;
   ssize_t got;
   do {
-    got = recv(socket->fd, all->chunk.data(), all->chunk.size(), MSG_DONTWAIT);
+    got = recv(socket->fd, all->chunk.data(), socket->chunk_bytes_max, MSG_DONTWAIT);
   } while (got < 0 && errno == EINTR);
   if (got < 0) {
     if (errno != EAGAIN && errno != EWOULDBLOCK) Fail(socket, errno);
@@ -244,7 +245,7 @@ bool Receive(Socket* socket) {
   Offer(socket, false);
   all->chunk_bytes = size;
   Tell(socket, Event::kData, size);
-  return size == all->chunk.size();
+  return size == socket->chunk_bytes_max;
 }
 
 void Socket::Deliver(Answerer::Message answer) {
@@ -276,7 +277,7 @@ void OnPoll(uv_poll_t* poll, int status, int events) {
     return Poll(socket);
   }
   // Whoever is told may pause or close it.
-  for (int i = 0; i < Sockets::kChunksPerTurnMax && socket->is_reading; i++)
+  for (size_t bytes = 0; bytes < Sockets::kTurnBytesMax && socket->is_reading; bytes += socket->chunk_bytes_max)
     if (!Receive(socket)) return;
 }
 
@@ -315,6 +316,12 @@ napi_value SocketRead(const Call& call) {
     socket->is_reading = call.Bool(0);
     Poll(socket);
   }
+  return call.Undefined();
+}
+
+// readLargeChunks(): of as many bytes as a turn allows
+napi_value SocketReadLargeChunks(const Call& call) {
+  SocketOf(call)->chunk_bytes_max = Sockets::kTurnBytesMax;
   return call.Undefined();
 }
 
@@ -416,6 +423,7 @@ void InitSocket(Napi::Env napi, Napi::Object exports) {
   exports.Set("DirectSocket", Napi::Value(env, DefineClass(env, "DirectSocket", Export<NewSocket>, all,
       {
           Method("read", Export<SocketRead>),
+          Method("readLargeChunks", Export<SocketReadLargeChunks>),
           Method("take", Export<SocketTake>),
           Method("write", Export<SocketWrite>),
           Method("writeAll", Export<SocketWriteAll>),

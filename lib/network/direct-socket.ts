@@ -15,6 +15,7 @@ import type { ServerWire } from './dial.js'
 
 interface NativeSocket {
   read(isOn: boolean): void
+  readLargeChunks(): void
   take(target: Uint8Array): void
   write(bytes: Uint8Array, offset: number): number
   writeAll(chunks: readonly Uint8Array[]): number
@@ -109,6 +110,11 @@ export class DirectSocket extends EventEmitter implements ServerWire {
     this.#native.close()
     this.#handle.readStart!()
     return this.#socket
+  }
+
+  /** Of up to 1 MiB instead of 64 KiB: most messages of a leader then come in one, and need not be put together. */
+  readLargeChunks(): void {
+    this.#native.readLargeChunks()
   }
 
   /** Requests are shown to `answerer`, an object of the addon's, until one comes that it does not answer. */

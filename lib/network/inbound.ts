@@ -55,7 +55,9 @@ export class Inbound {
 
   constructor(peer: PeerConnection, options: InboundOptions) {
     const { id, address } = peer
-    this.#peer = { id, address, socket: DirectSocket.over(peer.socket) }
+    const socket = DirectSocket.over(peer.socket)
+    if (socket instanceof DirectSocket) socket.readLargeChunks()
+    this.#peer = { id, address, socket }
     this.#options = options
     this.#stream = new PeerMessageStream({
       headerBytesMax,

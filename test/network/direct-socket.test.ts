@@ -71,6 +71,23 @@ test('bytes arrive while it is not paused, each chunk in memory of its own', asy
   )
 })
 
+test('a chunk has at most 64 KiB, or 1 MiB for who asks for large ones', async (t) => {
+  const sent = numbered(32 * MiB)
+  const largestChunk = async (areLarge: boolean): Promise<number> => {
+    const { client, server } = await pair(t)
+    if (areLarge) server.readLargeChunks()
+    const chunks: Uint8Array[] = []
+    server.on('data', (chunk: Uint8Array) => chunks.push(chunk))
+    client.end(sent)
+    await once(server.resume(), 'end')
+    t.true(Buffer.concat(chunks).equals(sent))
+    return Math.max(...chunks.map(({ length }) => length))
+  }
+  t.is(await largestChunk(false), 64 * 1024)
+  const large = await largestChunk(true)
+  t.true(large > 64 * 1024 && large <= MiB, String(large))
+})
+
 test('what the system does not take waits, in order, and says when there is room', async (t) => {
   const { client, server } = await pair(t)
   client.pause()
