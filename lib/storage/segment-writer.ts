@@ -45,6 +45,13 @@ const slabBytesMax = 1024 * 1024
 /** Slabs kept for reuse: the first touch of fresh memory costs more than the copy. */
 const slabsKeptMax = 4
 
+/**
+ * The first write to a block that was only reserved changes what the file system knows of the file, and waits for that, too:
+ * up to three times as long if it is small. So a small write takes zeros along for those that follow (decision 6).
+ */
+const smallWriteBytesMax = 32 * 1024
+const writeWithZerosBytesMax = 256 * 1024
+
 interface Waiter {
   readonly resolve: () => void
   readonly reject: (error: DqliteError) => void
@@ -59,7 +66,8 @@ interface OpenSegment {
   /** What stands in the last partial block, unless `lastWrite` still holds it. */
   readonly tail: Buffer
   lastWrite: PendingWrite | undefined
-  writes: number
+  /** Blocks before it were written, with entries or zeros. */
+  touched: number
   writesPending: number
   isSealed: boolean
   readonly closed: Promise<void>
@@ -325,7 +333,6 @@ export class SegmentWriter {
     if (large === undefined) this.#copyTail(open, position, slab.subarray(0, length))
     const write = { open, position, slab, view: viewOf(slab), length, waiters: [], large, last: this.#next - 1 }
     open.lastWrite = write
-    open.writes++
     open.writesPending++
     this.#queue.push(write)
     return write
@@ -368,7 +375,7 @@ export class SegmentWriter {
       used: 0,
       tail,
       lastWrite: undefined,
-      writes: 0,
+      touched: 0,
       writesPending: 0,
       isSealed: false,
       closed,
@@ -395,7 +402,6 @@ export class SegmentWriter {
     if (open === undefined) return
     this.#open = undefined
     open.isSealed = true
-    this.#spares.learnFrom(open.used, open.writes)
     if (open.writesPending === 0) this.#closeSegment(open)
   }
 
@@ -440,12 +446,20 @@ export class SegmentWriter {
       )
       return
     }
-    const length = ceilToBlock(write.length)
+    const length = this.#lengthWithZeros(write)
+    write.open.touched = Math.max(write.open.touched, write.position + length)
     write.slab.fill(0, write.length, length)
     this.#submit(write, write.slab, length, write.position, (cause) => {
       if (cause === undefined) this.#onWritten(write)
       else this.#onWriteFailed(write, cause)
     })
+  }
+
+  #lengthWithZeros({ open, position, length }: PendingWrite): number {
+    const needed = ceilToBlock(length)
+    if (needed > smallWriteBytesMax || position + needed <= open.touched) return needed
+    const { segmentBytes } = this.#options
+    return Math.max(needed, Math.min(writeWithZerosBytesMax, floorToBlock(segmentBytes / 4), segmentBytes - position))
   }
 
   /** One write, continued where the disk took less than asked. */

@@ -1,8 +1,6 @@
 /**
- * Open segments ready for use: created, preallocated and overwritten with zeros before entries come (disk-format §4.3),
- * because a first write to unwritten extents costs the disk almost as much again, if it is small. To large ones that makes no
- * difference, and the zeros would take the disk from them: then there are none. Where there is no room for another, those that
- * are ready serve the last entries, and who needs more waits until there is. Does not know entries.
+ * Open segments ready for use: created and preallocated before entries come (disk-format §4.3). Where there is no room for
+ * another, those that are ready serve the last entries, and who needs more waits until there is. Does not know entries.
  *
  * Counters are used in order without gaps: the loader takes open segments in the order of their counters.
  */
@@ -15,30 +13,12 @@ import type { UsedFiles } from './used-files.js'
 
 /** Kept ready besides the one in use, as C dqlite does. */
 const sparesMax = 2
-/** One write of zeros; short, so that it does not stand in the way of the log. A spare is taken after at most one. */
+/** One write of zeros; short, so that it does not stand in the way of the log. */
 const zeroPieceBytes = 64 * 1024
-
-/**
- * Zeros pay if writes are smaller than this on average. Four clients committed 6 % more with them, on ext4 with a journal 14 to
- * 18 %; 64, who share writes of 200 KB, 9 to 26 % less. Between these it depends: 16 clients, with 70 KB, lost 22 % without a
- * journal and won 5 to 24 % with one. (Where reads keep the processors busy, small writes do not make good what zeros cost:
- * 5 % of a mixture of nine reads to a write.)
- */
-const smallWriteBytes = 32 * 1024
 
 interface Spare {
   readonly counter: number
   readonly file: DiskFile
-  isTaken: boolean
-  /** Zeroed, or given up: it works all the same, only slower. */
-  isDone: boolean
-  /**
-   * A write of zeros has failed. For want of room: it works all the same. Otherwise it takes no entries: what has failed once
-   * is not written again.
-   */
-  failure: Error | undefined
-  /** The write of zeros that must end before the spare may be used. */
-  writing: Promise<void>
 }
 
 export interface SparePoolOptions {
@@ -65,8 +45,6 @@ export class SparePool {
   #handedOut = 0
   #working: Promise<void> | undefined
   #isClosed = false
-  #zeros: Buffer | undefined
-  #areWritesSmall = true
   /** There was no room for another: the room says when to look again. */
   #waitsForRoom = false
 
@@ -84,11 +62,6 @@ export class SparePool {
     return this.#handedOut + 1
   }
 
-  /** The last segment has taken so many bytes in so many writes: the next ones will be used alike. */
-  learnFrom(bytes: number, writes: number): void {
-    this.#areWritesSmall = bytes <= writes * smallWriteBytes
-  }
-
   /** The file of the segment `counter`, which must be the next. Its directory entry is durable. */
   async take(counter: number): Promise<DiskFile> {
     this.#handedOut = counter
@@ -100,10 +73,7 @@ export class SparePool {
         this.fill()
       }))
     assert.equal(next.counter, counter)
-    next.isTaken = true
     this.fill()
-    await next.writing
-    if (next.failure !== undefined && !isNoRoom(next.failure)) throw next.failure
     return next.file
   }
 
@@ -130,32 +100,24 @@ export class SparePool {
         for (const { reject } of this.#waiting.splice(0)) reject(new Error('the log is closed'))
         return
       }
-      if (this.#waiting.length > 0 || this.#spares.length < sparesMax) {
-        try {
-          const spare = await this.#create()
-          const first = this.#waiting.shift()
-          if (first === undefined) this.#spares.push(spare)
-          else {
-            spare.isTaken = true
-            first.resolve(spare)
-          }
-        } catch (cause) {
-          if (isNoRoom(cause) && !this.#room.isClosed) {
-            // Nobody can be refused what has been taken on: who needs one waits. The reserve is for smaller things.
-            if (await this.#room.relieve({ withReserve: false })) continue
-            this.#waitsForRoom = true
-            this.#room.declareFull('prepare a log segment')
-            return
-          }
-          // Whoever needs one is told; a spare for later is tried again when it is needed.
-          for (const { reject } of this.#waiting.splice(0)) reject(cause)
+      if (this.#waiting.length === 0 && this.#spares.length >= sparesMax) return
+      try {
+        const spare = await this.#create()
+        const first = this.#waiting.shift()
+        if (first === undefined) this.#spares.push(spare)
+        else first.resolve(spare)
+      } catch (cause) {
+        if (isNoRoom(cause) && !this.#room.isClosed) {
+          // Nobody can be refused what has been taken on: who needs one waits. The reserve is for smaller things.
+          if (await this.#room.relieve({ withReserve: false })) continue
+          this.#waitsForRoom = true
+          this.#room.declareFull('prepare a log segment')
           return
         }
-        continue
+        // Whoever needs one is told; a spare for later is tried again when it is needed.
+        for (const { reject } of this.#waiting.splice(0)) reject(cause)
+        return
       }
-      const raw = this.#areWritesSmall ? this.#spares.find((spare) => !spare.isDone) : undefined
-      if (raw === undefined) return
-      await this.#zero(raw)
     }
   }
 
@@ -164,15 +126,8 @@ export class SparePool {
     const name = path.join(this.#dir, openSegmentName(counter))
     const reused = await this.#reuse(name)
     const file = reused ?? (await this.#device.create(name))
-    const writing = Promise.resolve()
-    const spare: Spare = { counter, file, isTaken: false, isDone: false, failure: undefined, writing }
     try {
-      // Without fallocate the zeros must come first, for the room.
-      if (reused === undefined && !(await file.allocate(this.#segmentBytes))) {
-        await this.#zero(spare)
-        if (spare.failure !== undefined) throw spare.failure
-        await file.sync()
-      }
+      if (reused === undefined && !(await file.allocate(this.#segmentBytes))) await this.#fillWithZeros(file)
       await this.#disk.syncDirectory(this.#dir)
     } catch (error) {
       await Promise.allSettled([file.close()])
@@ -180,7 +135,7 @@ export class SparePool {
       throw error
     }
     this.#created = counter
-    return spare
+    return { counter, file }
   }
 
   /** An old segment under the name of a new one, if there is one and the file system can make it zero. */
@@ -205,25 +160,12 @@ export class SparePool {
     return undefined
   }
 
-  async #zero(spare: Spare): Promise<void> {
-    this.#zeros ??= this.#disk.alignedBuffer(Math.min(zeroPieceBytes, this.#segmentBytes))
-    for (let at = 0; at < this.#segmentBytes && !spare.isTaken && !this.#isClosed; at += zeroPieceBytes) {
-      const piece = this.#zeros.subarray(0, Math.min(zeroPieceBytes, this.#segmentBytes - at))
-      const writing = writeAll(spare.file, piece, at)
-      spare.writing = writing.catch((cause: Error) => {
-        spare.failure = cause
-      })
-      await spare.writing
-      if (spare.failure !== undefined) break
-    }
-    if (!spare.isTaken && !this.#isClosed && spare.failure === undefined) {
-      const syncing = spare.file.dataSync()
-      spare.writing = syncing.catch((cause: Error) => {
-        spare.failure = cause
-      })
-      await spare.writing
-    }
-    spare.isDone = true
+  /** Takes the room on a file system without fallocate. */
+  async #fillWithZeros(file: DiskFile): Promise<void> {
+    const zeros = this.#disk.alignedBuffer(Math.min(zeroPieceBytes, this.#segmentBytes))
+    for (let at = 0; at < this.#segmentBytes && !this.#isClosed; at += zeros.length)
+      await writeAll(file, zeros.subarray(0, this.#segmentBytes - at), at)
+    await file.sync()
   }
 
   /** Removes the spares: a clean stop leaves closed segments only. */

@@ -272,20 +272,27 @@ test('compacted segments become new ones, which are zero before they have their 
   )
 })
 
-test('segments are filled with zeros before small writes, and not before large ones', async (t) => {
-  const { disk, opened, log } = await fresh()
-  const zeroed = new Set<number>()
-  disk.fault = ({ kind, path: file }) => {
-    if (kind === 'write') zeroed.add(Number(/open-(\d+)$/.exec(file)![1]))
-    return undefined
+/** The writes of the log, in KiB from–to, for entries of these sizes, one after the other. */
+async function writesFor(sizes: readonly number[]): Promise<string[]> {
+  const disk = new FaultyDisk({ seed: 1 })
+  const writes: string[] = []
+  const writer = await disk.appendWriter(dir)
+  const write = writer.write.bind(writer)
+  writer.write = (file, bytes, length, position, done) => {
+    writes.push(`${position / 1024}-${(position + length) / 1024}`)
+    write(file, bytes, length, position, done)
   }
-  await log.append([configurationEntry(1)])
-  // A segment each; the first ones were prepared before anything was known.
-  for (let index = 2; index <= 12; index++) await log.append([commandEntry(index, 40_000)])
-  t.true(Math.max(...zeroed) < 6, [...zeroed].join())
-  for (let index = 13; index <= 300; index++) await log.append([commandEntry(index, 1000)])
+  disk.appendWriter = async () => writer
+  const opened = await open(disk, { segmentBytes: 1024 * 1024 })
+  await opened.metadata.save({ term: 1, votedFor: undefined })
+  for (const [i, KiB] of sizes.entries()) await opened.log.append([commandEntry(i + 1, KiB * 1024)])
   await opened.close()
-  t.true(Math.max(...zeroed) > 13, [...zeroed].join())
+  return writes
+}
+
+test('a small write to blocks that were never written takes zeros along, up to the end of its segment', async (t) => {
+  t.deepEqual(await writesFor([8, 8, 236, 8, 8]), ['0-256', '8-20', '16-256', '252-508', '260-272'])
+  t.deepEqual(await writesFor([40, 900, 8, 8]), ['0-44', '40-944', '940-1024', '948-960'])
 })
 
 test('a segment that is being read is not written again under its reader', async (t) => {

@@ -236,18 +236,17 @@ test('a failed fsync is not "no room", whatever it says', (t) => {
   t.false(isNoRoom(undefined))
 })
 
-test('a segment whose zeros could not be written takes no entries', async (t) => {
+test('without fallocate zeros take the room, and a segment whose zeros could not be written takes no entries', async (t) => {
   const disk = new FaultyDisk({ seed: 1 })
-  let hasFailed = false
-  disk.fault = ({ kind, path: file }) => {
-    if (kind !== 'write' || !file.includes('open-2')) return undefined
-    hasFailed = true
-    return 'EIO'
-  }
+  const writer = await disk.appendWriter(dir)
+  const create = writer.create.bind(writer)
+  writer.create = async (name) => Object.assign(await create(name), { allocate: async () => false })
+  disk.appendWriter = async () => writer
+  disk.fault = ({ kind, path: file }) => (kind === 'write' && file.includes('open-2') ? 'EIO' : undefined)
   const opened = await open(disk)
   await opened.metadata.save({ term: 1, votedFor: undefined })
-  await until(() => hasFailed)
   await opened.log.append([configurationEntry(1)])
+  t.is(disk.peekDurable(`${dir}/open-1`)?.length, segmentBytes)
   const error = await t.throwsAsync(async () => {
     for (let index = 2; index < 200; index++) await opened.log.append([commandEntry(index, 1000)])
   })
