@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { isVoter, majorityOf, voterCount } from './configuration.js'
-import { becomeFollower } from './follower.js'
+import { becomeFollower, moveUpInLine } from './follower.js'
 import { becomeLeader } from './leader.js'
 import { isUpToDate, type Core, type Peer } from './core.js'
 import type { RequestVote, RequestVoteResult, ServerId } from './types.js'
@@ -139,7 +139,9 @@ export function handleRequestVote(core: Core, from: Peer, message: RequestVote):
   //    server with the longest log and an old term could neither give the others its vote nor get theirs.
   const term = preVote ? message.term - 1 : message.term
   if (term > core.term) becomeFollower(core, term)
-  answer(core, from, message, isGrantable(core, from, message))
+  const isGranted = isGrantable(core, from, message)
+  if (preVote && !isGranted) moveUpInLine(core)
+  answer(core, from, message, isGranted)
 }
 
 function isGrantable(core: Core, from: Peer, { term, last, preVote }: RequestVote): boolean {

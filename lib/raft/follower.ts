@@ -146,12 +146,15 @@ export function started(core: Core): void {
 
 function campaignAfter(core: Core, silenceTicks: number, turn: number): void {
   core.isLeaderGone = true
-  const { heartbeatTicks } = core.options
-  core.electionTimeoutTicks = Math.min(
-    core.electionTimeoutTicks,
-    silenceTicks + phaseTicks + turn * Math.max(heartbeatTicks, phaseTicks),
-  )
+  core.electionTimeoutTicks = Math.min(core.electionTimeoutTicks, silenceTicks + phaseTicks + turn * turnTicks(core))
 }
+
+/** Somebody before us has asked for votes, and cannot have ours: its turn is not waited out. */
+export function moveUpInLine(core: Core): void {
+  if (core.state === 'follower' && core.isLeaderGone) core.electionTimeoutTicks -= turnTicks(core)
+}
+
+const turnTicks = (core: Core): number => Math.max(core.options.heartbeatTicks, phaseTicks)
 
 /** Our ticks and theirs do not fall together, nor did the leader's last words. */
 const phaseTicks = 2

@@ -3,6 +3,7 @@ import test from 'ava'
 import {
   append,
   appended,
+  command,
   elect,
   electionTimeoutTicks,
   leader,
@@ -233,6 +234,22 @@ test('the voters ask one after the other, from the one that follows the leader i
     return ticks
   })
   t.deepEqual(waits, [silence + 2 + heartbeatTicks, silence + 2 + 2 * heartbeatTicks, silence + 2])
+})
+
+test('the turn of a voter that lacks entries is not waited out; that of one who may win is', (t) => {
+  const ticksAfterRequest = (lastIndex: number): number => {
+    const raft = server({ id: 3n, term: 2, random: () => 0.9 })
+    receive(raft, 1n, append(2, [1, 1], [command(2, 2), command(3, 2)]))
+    settle(raft)
+    raft.step({ type: 'gone', server: 1n })
+    tick(raft, silence + 2)
+    receive(raft, 2n, requestVote(3, [lastIndex, 2], { preVote: true }))
+    let ticks = 0
+    for (; raft.state === 'follower'; ticks++) tick(raft)
+    return ticks
+  }
+  t.true(heartbeatTicks > 1)
+  t.deepEqual([2, 3].map(ticksAfterRequest), [1, heartbeatTicks])
 })
 
 test('the absence of anybody but the leader means nothing, and that of the leader nothing to a spare', (t) => {
