@@ -154,6 +154,13 @@ export const nodeOptions = {
     10_000,
     'Unanswered AppendEntries per follower; at it, sending waits for an answer.',
   ),
+  minorityDelayMsMax: number(
+    5,
+    'ms',
+    0,
+    100,
+    'While writes follow each other more quickly, members that no commit waits for get them together, so much later at most; 0: each at once.',
+  ),
   pipelineEntriesMax: number(1024, 'entries', 1, 100_000, 'Uncommitted entries of a leader; at it, new writers wait.'),
   pipelineBytesMax: number(
     32 * MiB,

@@ -40,6 +40,7 @@ import { notLeader, RaftRequests } from './raft-requests.js'
 import { Sender } from './sender.js'
 import { SnapshotKeeper, type TakenSnapshot } from './snapshot-keeper.js'
 import type { StateMachine } from './state-machine.js'
+import { Thrift } from './thrift.js'
 
 export interface RaftDriverOptions {
   readonly id: ServerId
@@ -85,6 +86,9 @@ const ticksPerHeartbeat = 5
 /** How much faster than ours another member's clock may run before its promises are no basis for a lease. */
 const clockDriftMax = 0.1
 
+/** Entries of so many bytes are worth a message and a write to everybody: they wait for no more. */
+const thriftyBytesMax = 256 * 1024
+
 /** Room for configurations and barriers beside the transactions that are under way. */
 const configurationsBytesMax = 64 * 1024
 
@@ -114,6 +118,7 @@ export class RaftDriver implements Replicator {
   #abandoning: Promise<void> | undefined
 
   readonly #pipeline: Pipeline
+  readonly #thrift: Thrift
   /** At the last tick. */
   #isLoopBusy = false
   readonly #applier: Applier
@@ -149,6 +154,13 @@ export class RaftDriver implements Replicator {
     this.#disk = new DiskHealth({ dir, room, limits, tickMs: this.#tickMs, onWarning: options.onWarning })
     const ticks = (ms: number): number => Math.max(1, Math.ceil(ms / this.#tickMs))
     this.#pipeline = new Pipeline(limits)
+    this.#thrift = new Thrift({
+      delayMsMax: limits.minorityDelayMsMax,
+      // What is not in the cache would have to be read from the disk.
+      bytesMax: Math.min(thriftyBytesMax, limits.logCacheBytesMax),
+      clock: options.clock,
+      onDue: () => this.#step({ type: 'share' }),
+    })
     this.#uncommittedBytesMax = limits.pipelineBytesMax + limits.transactionBytesMax
     this.#isForgetful = restored.forgotten !== undefined
     const createRaft = options.createRaft ?? ((core, state) => new Raft(core, state))
@@ -236,6 +248,7 @@ export class RaftDriver implements Replicator {
     if (this.#stopped) return
     this.#stopped = true
     this.#time.stop()
+    this.#thrift.stop()
     clearImmediate(this.#flushDue)
     this.#endHandover()
     this.#loseLeadership()
@@ -412,14 +425,16 @@ export class RaftDriver implements Replicator {
   }
 
   /**
-   * However little is in an entry, it wakes the threads of all members and costs each disk a write. While there is little
-   * time to spare, transactions wait for others as long as an earlier entry is under way: theirs cannot be committed before
-   * it. That is one commit's time at most, and would be half of the throughput of few writers, so a loop with time to spare
-   * sends them at once.
+   * However little is in an entry, it wakes the threads of all members and costs each disk a write. So transactions wait for
+   * others while an earlier entry is under way, before which theirs cannot be committed, if our disk is still busy with that
+   * one or the loop has little time to spare. Else they leave at once: to wait for the network, too, would be half of the
+   * throughput of few writers.
    */
   get #isGathering(): boolean {
+    const raft = this.#raft
+    const isBusy = this.#isLoopBusy || raft.lastPersisted < raft.lastIndex
     // Whoever is promoted may get an entry at any step, and the place of a transaction in the log is promised already.
-    return this.#isLoopBusy && this.#pipeline.hasTimeForCompany && !this.#raft.isPromoting
+    return isBusy && this.#pipeline.hasTimeForCompany && !raft.isPromoting
   }
 
   /** `isUrgent`: something else is about to get a place in the log, where what was gathered has its own already. */
@@ -437,7 +452,8 @@ export class RaftDriver implements Replicator {
         assert(data !== undefined, 'a transaction was announced that is not captured')
         return { type: 'command', data } as const
       })
-      assert(this.#raft.step({ type: 'propose', entries }) === undefined, 'a leader with room appends')
+      const isThrifty = this.#thrift.mayWait(entries.reduce((bytes, { data }) => bytes + data.length, 0))
+      assert(this.#raft.step({ type: 'propose', entries, isThrifty }) === undefined, 'a leader with room appends')
       for (const { index, database, transactions } of gathered)
         this.#options.stateMachine.captured(index, database, transactions)
     } catch (error) {

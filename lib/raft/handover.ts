@@ -19,6 +19,7 @@ export function transfer(core: Core, request: number, to: ServerId | undefined):
   if (target === undefined) return 'noTarget'
   if (target === core.id || !isVoter(core.configuration, target)) return 'badTarget'
   leadership.transfer = { request, to: target, isAsked: false, ticks: 0 }
+  leadership.share()
   leadership.isSendDue = true
   refreshLease(core, leadership)
   return undefined

@@ -93,6 +93,7 @@ export function tickLeader(core: Core): void {
     if (progress.ticksInSnapshot >= installSnapshotTimeoutTicks) progress.becomeProbe()
   }
 
+  leadership.share()
   tickQuestions(core, leadership)
   tickPromotion(core, leadership)
   tickTransfer(core, leadership)
@@ -105,6 +106,7 @@ export function nextTickOfLeader(core: Core): number {
   const isIdle =
     core.lastApplied === core.log.lastIndex &&
     core.lastPersisted === core.log.lastIndex &&
+    leadership.sharedIndex === Infinity &&
     reads.waiting.length + reads.confirming.length === 0 &&
     promotion === undefined &&
     transfer === undefined
@@ -137,14 +139,17 @@ function hearsQuorum(core: Core, leadership: Leadership): boolean {
 
 // ------------------------------------------------------------------------------------------------ proposals
 
-export function propose(core: Core, proposals: readonly Proposal[]): Refusal | undefined {
+export function propose(core: Core, proposals: readonly Proposal[], isThrifty: boolean): Refusal | undefined {
   const leadership = core.leadership
   if (leadership === undefined || leadership.transfer !== undefined) return 'notLeader'
   const { pipelineEntriesMax, pipelineBytesMax } = core.options
   const isFull =
     core.log.lastIndex - core.commitIndex >= pipelineEntriesMax || leadership.uncommittedBytes >= pipelineBytesMax
   if (isFull && proposals.some(({ type }) => type === 'command')) return 'pipelineFull'
+  const sharedIndex = Math.min(leadership.sharedIndex, core.log.lastIndex)
   for (const proposal of proposals) appendEntry(core, proposal)
+  // How soon somebody is promoted depends on how soon it has all.
+  if (isThrifty && leadership.promotion === undefined) leadership.sharedIndex = sharedIndex
   return undefined
 }
 
@@ -174,6 +179,7 @@ export function appendEntry(
     }
   }
   leadership.uncommittedBytes += entry.byteLength
+  leadership.share()
   leadership.isSendDue = true
   core.append(entry)
 }
@@ -211,6 +217,10 @@ function commitTo(core: Core, index: Index): void {
   for (let committed = before + 1; committed <= index; committed++)
     leadership.uncommittedBytes -= core.log.at(committed).byteLength
   core.commitIndex = index
+  for (const { id, role } of core.configuration.servers) {
+    const progress = leadership.others.get(id)
+    if (progress !== undefined) progress.isNeeded = role === 'voter' && progress.matchIndex >= index
+  }
   if (before < leadership.termStartIndex && index >= leadership.termStartIndex) {
     // Reads that waited for an entry of our term may begin their round.
     if (leadership.reads.waiting.length > 0) leadership.isSendDue = true
@@ -291,6 +301,7 @@ function replicateTo(core: Core, leadership: Leadership, progress: Progress, lim
     case 'replicate':
       while (
         progress.nextIndex <= limit &&
+        (progress.isNeeded || progress.nextIndex <= leadership.sharedIndex) &&
         progress.hasRoom(core.options.inflightAppendsMax) &&
         maySendEntries(core, progress)
       )

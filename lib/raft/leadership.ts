@@ -52,12 +52,21 @@ export class Leadership {
   ticksSinceQuorumCheck = 0
   /** A message may be due to somebody. */
   isSendDue = true
+  /** Entries above it go only to those that are needed for a commit (`Progress.isNeeded`). */
+  sharedIndex: Index = Infinity
   /** The uncommitted configuration entry that a request waits for. */
   change: { readonly request: number; readonly index: Index } | undefined
   promotion: Promotion | undefined
   transfer: Transfer | undefined
   readonly reads: Reads = { waiting: [], confirming: [], index: 0, question: 0, ticksInRound: 0, isSendDue: false }
   readonly matches: Index[] = []
+
+  /** Everybody may have all entries. */
+  share(): void {
+    if (this.sharedIndex === Infinity) return
+    this.sharedIndex = Infinity
+    this.isSendDue = true
+  }
 
   /** Dissertation §4.1: a leader uses a configuration as soon as it is in its log. */
   onConfiguration(core: Core): void {
@@ -69,6 +78,8 @@ export class Leadership {
       if (progress === undefined) this.others.set(id, new Progress(id, address, core.log.lastIndex + 1))
       else progress.address = address
     }
+    // The majority that committed last may be none any more.
+    for (const progress of this.others.values()) progress.isNeeded = true
     this.isSendDue = true
     voidLease(core, this)
   }

@@ -22,6 +22,8 @@ export class Progress {
   nextIndex: Index
   /** Highest index that any message of this leadership covered. No honest answer can exceed it. */
   sentIndex: Index = 0
+  /** One of the majority that committed last, and so of the quickest: the next commit is likely to wait for it, too. */
+  isNeeded = true
 
   /** Something arrived since the last check-quorum (raft-wire §6.3). */
   isActive = false

@@ -93,7 +93,10 @@ export class Raft {
         receive(core, { id: event.from, address: event.address }, event.message)
         return undefined
       case 'propose':
-        return propose(core, event.entries)
+        return propose(core, event.entries, event.isThrifty === true)
+      case 'share':
+        core.leadership?.share()
+        return undefined
       case 'persisted':
         if (core.persisted(event.last)) {
           evict(core)

@@ -138,7 +138,10 @@ export type RaftEvent =
   /** `now`: the host's clock, which goes on while the host is stopped or asleep, in a unit of its choice. */
   | { readonly type: 'tick'; readonly now?: number }
   | { readonly type: 'receive'; readonly from: ServerId; readonly address: string; readonly message: Message }
-  | { readonly type: 'propose'; readonly entries: readonly Proposal[] }
+  /** `isThrifty`: for now they go only to the majority that committed last; to the others with the next that are not so. */
+  | { readonly type: 'propose'; readonly entries: readonly Proposal[]; readonly isThrifty?: boolean }
+  /** What was proposed thriftily goes to everybody. So it does at the next tick. */
+  | { readonly type: 'share' }
   /** Our disk holds the log up to here; the term says which log (a truncated tail must not count). */
   | { readonly type: 'persisted'; readonly last: EntryId }
   /** Our disk failed to store entries from `first` on: they are not ours any more, a leader steps down. */

@@ -335,6 +335,7 @@ export class Watch {
         return
       case 'tick':
       case 'propose':
+      case 'share':
       case 'disk':
       case 'persistFailed':
       case 'snapshotFailed':

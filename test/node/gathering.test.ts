@@ -5,15 +5,23 @@ import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
 import { until } from '../support/wire.js'
 
-/** The only member, whose disk holds the entry of a first write back; `write` ends when one more is captured. */
-async function withOneUnderWay(t: ExecutionContext, isLoopBusy: boolean) {
+/**
+ * A leader whose own disk holds the entry of a first write back, or that of the only other member does; `write` ends when one
+ * more is captured.
+ */
+async function withOneUnderWay(t: ExecutionContext, { isLoopBusy = false, isOwnDisk = true } = {}) {
   const disk = new StoppingDisk()
   let isAsked = false
   const answer = (): boolean => {
     isAsked = true
     return isLoopBusy
   }
-  const [node] = (await startNodes(t, 1, { disk, seams: { isLoopBusy: answer } })) as [Node]
+  const size = isOwnDisk ? 1 : 2
+  const optionsOf = (id: number) => ({
+    ...(id === size && { disk }),
+    ...(id === 1 && { seams: { isLoopBusy: answer } }),
+  })
+  const [node] = (await startNodes(t, size, optionsOf)) as [Node]
   const client = clientOf(t, [node], { sessionsMax: 16 })
   await client.exec('CREATE TABLE a (id INTEGER PRIMARY KEY)')
   await until(() => isAsked)
@@ -26,24 +34,28 @@ async function withOneUnderWay(t: ExecutionContext, isLoopBusy: boolean) {
     await until(() => node.metrics().uncommitted.bytes > bytes)
   }
   await write()
-  await until(() => disk.waiting === 1)
+  await until(() => disk.waiting === 1 && (isOwnDisk || node.status.lastPersisted === node.status.lastIndex))
   const first = node.status.lastIndex
   const entries = (): number => node.status.lastIndex - first
   return { node, client, disk, writes, write, entries }
 }
 
-test('while the loop is busy, writes wait for an entry that is under way, and share the next one', async (t) => {
-  const { client, disk, writes, write, entries } = await withOneUnderWay(t, true)
-  for (let i = 0; i < 3; i++) await write()
-  t.is(entries(), 0)
-  disk.goOn()
-  await Promise.all(writes)
-  t.is(entries(), 1)
-  t.is((await client.query('SELECT count(*) AS n FROM a'))[0]!.n, 4)
-})
+for (const [busy, how] of [
+  ['its own disk', {}],
+  ['its loop', { isLoopBusy: true, isOwnDisk: false }],
+] as const)
+  test(`while ${busy} is busy, a leader lets writes wait for an entry that is under way, and share the next one`, async (t) => {
+    const { client, disk, writes, write, entries } = await withOneUnderWay(t, how)
+    for (let i = 0; i < 3; i++) await write()
+    t.is(entries(), 0)
+    disk.goOn()
+    await Promise.all(writes)
+    t.is(entries(), 1)
+    t.is((await client.query('SELECT count(*) AS n FROM a'))[0]!.n, 4)
+  })
 
 test('eight writes wait for no more', async (t) => {
-  const { disk, writes, write, entries } = await withOneUnderWay(t, true)
+  const { disk, writes, write, entries } = await withOneUnderWay(t)
   for (let i = 0; i < 7; i++) await write()
   t.is(entries(), 0)
   await write()
@@ -54,7 +66,7 @@ test('eight writes wait for no more', async (t) => {
 })
 
 test('what fills an entry by itself waits for no other', async (t) => {
-  const { client, disk, writes, write, entries } = await withOneUnderWay(t, true)
+  const { client, disk, writes, write, entries } = await withOneUnderWay(t)
   await write()
   t.is(entries(), 0)
   writes.push(client.exec('CREATE TABLE large AS SELECT zeroblob(600000) AS a'))
@@ -64,8 +76,8 @@ test('what fills an entry by itself waits for no other', async (t) => {
   t.is((await client.query('SELECT count(*) AS n FROM large'))[0]!.n, 1)
 })
 
-test('while the loop has time to spare, no write waits for another', async (t) => {
-  const { disk, writes, write, entries } = await withOneUnderWay(t, false)
+test('while loop and disk have time to spare, no write waits for another', async (t) => {
+  const { disk, writes, write, entries } = await withOneUnderWay(t, { isOwnDisk: false })
   for (const count of [1, 2, 3]) {
     await write()
     await until(() => entries() === count)
@@ -76,7 +88,7 @@ test('while the loop has time to spare, no write waits for another', async (t) =
 })
 
 test('what an operator asks for finds the gathered writes in the log', async (t) => {
-  const { node, client, disk, writes, write, entries } = await withOneUnderWay(t, true)
+  const { node, client, disk, writes, write, entries } = await withOneUnderWay(t)
   await write()
   t.is(entries(), 0)
   const added = client.add({ id: 2, address: '127.0.0.1:1', role: 'spare' })
@@ -90,7 +102,7 @@ test('what an operator asks for finds the gathered writes in the log', async (t)
 })
 
 test('a member that gets its vote meanwhile does not take the place of a write in the log', async (t) => {
-  const { client, disk, writes, write, entries } = await withOneUnderWay(t, true)
+  const { client, disk, writes, write, entries } = await withOneUnderWay(t)
   const slow = new StoppingDisk()
   const [other] = (await startNodes(t, 1, { id: 2, disk: slow })) as [Node]
   t.teardown(() => slow.goOn())

@@ -433,7 +433,8 @@ class Cluster implements World {
       new DataView(data.buffer).setUint32(0, ++this.#proposals)
       return { type: 'command', data }
     })
-    const refusal = server.step({ type: 'propose', entries })
+    // Not by chance: a draw more would change what every seed does.
+    const refusal = server.step({ type: 'propose', entries, isThrifty: this.#proposals % 16 >= 8 })
     this.#say(server, () => `propose ${count}: ${refusal ?? `up to ${server.raft?.lastIndex}`}`)
   }
 
