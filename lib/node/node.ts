@@ -146,8 +146,11 @@ export interface NodeStatus extends RaftStatus {
   readonly servers: readonly Server[]
 }
 
-/** A leader that stops waits no longer for its successor: it takes milliseconds, or there is nobody. */
-const handoverMsMax = 500
+/**
+ * A leader that stops waits no longer for a successor that is there. That takes milliseconds, unless a disk stalls; to leave
+ * before would cost an election, and the answers to what is under way.
+ */
+const handoverMsMax = 5000
 /** A request that was on its way when leadership went away is still answered, by "not leader". */
 const farewellMs = 100
 

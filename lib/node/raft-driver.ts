@@ -89,6 +89,9 @@ const clockDriftMax = 0.1
 /** Entries of so many bytes are worth a message and a write to everybody: they wait for no more. */
 const thriftyBytesMax = 256 * 1024
 
+/** So often a leader that stops looks whether its successor is there at all; a lost connection is back sooner. */
+const successorLookMs = 500
+
 /** Room for configurations and barriers beside the transactions that are under way. */
 const configurationsBytesMax = 64 * 1024
 
@@ -358,14 +361,21 @@ export class RaftDriver implements Replicator {
     const isNeeded = this.isLeader && this.#raft.leaseUntil !== Infinity
     if (!isNeeded) return
     const done = this.transfer(undefined).then(() => new Promise<void>((resolve) => this.afterHandover(resolve)))
+    const endMs = this.#options.clock() + timeoutMs
     let timer: NodeJS.Timeout | undefined
-    const tooLong = new Promise<void>((resolve) => (timer = setTimeout(resolve, timeoutMs)))
+    const givenUp = new Promise<never>((_, reject) => {
+      const look = (): void => {
+        if (this.#raft.isSuccessorAway) reject(new Error('the successor cannot be reached'))
+        else if (this.#options.clock() >= endMs) reject(new Error(`nobody took over within ${timeoutMs} ms`))
+      }
+      timer = setInterval(look, Math.min(timeoutMs, successorLookMs))
+    })
     try {
-      await Promise.race([done, tooLong])
+      await Promise.race([done, givenUp])
     } catch (error) {
       this.#options.onWarning(`leadership was not handed over: ${(error as Error).message}`)
     } finally {
-      clearTimeout(timer)
+      clearInterval(timer)
     }
   }
 

@@ -49,7 +49,7 @@ export function continueTransfer(core: Core, leadership: Leadership): void {
   askToTakeOver(core, target)
 }
 
-/** Prefers one whose disk is good, then the one that has most, then one that has been heard. */
+/** Prefers one whose disk is good, then the one that has most, then one that is there. */
 function furthestVoter(core: Core, leadership: Leadership): Progress | undefined {
   let best: Progress | undefined
   for (const { id, role } of core.configuration.servers) {
@@ -63,6 +63,7 @@ function furthestVoter(core: Core, leadership: Leadership): Progress | undefined
 function isBetterHeir(one: Progress, other: Progress): boolean {
   if (one.hasGoodDisk !== other.hasGoodDisk) return one.hasGoodDisk
   if (one.matchIndex !== other.matchIndex) return one.matchIndex > other.matchIndex
+  if (one.isReached !== other.isReached) return one.isReached
   return one.isActive && !other.isActive
 }
 

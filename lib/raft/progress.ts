@@ -53,6 +53,12 @@ export class Progress {
   get isHeard(): boolean {
     return this.isActive || this.wasActive
   }
+
+  /** Heard, and no message to it is known to be lost since. */
+  get isReached(): boolean {
+    return this.isHeard && this.unansweredProbes === 0
+  }
+
   // Pigeonholes for C members, whose answers may speak of a stale tail (raft-wire §6.4, safety remark): see leader.ts.
   holdsBarrier = false
   shortAppendsSent = 0

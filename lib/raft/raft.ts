@@ -298,6 +298,11 @@ export class Raft {
   get isTransferring(): boolean {
     return this.#core.leadership?.transfer !== undefined
   }
+  /** Leadership is being transferred to a server that does not answer. */
+  get isSuccessorAway(): boolean {
+    const { leadership } = this.#core
+    return leadership?.transfer !== undefined && leadership.others.get(leadership.transfer.to)?.isReached !== true
+  }
   /** Leader: a member is being caught up, and gets its vote by an entry that may be appended at any step. */
   get isPromoting(): boolean {
     return this.#core.leadership?.promotion !== undefined

@@ -49,6 +49,16 @@ test('a target that is behind is asked when it has everything (dissertation §3.
   t.deepEqual(askedOf(raft), [[3n, 2, 3, 2]])
 })
 
+test('of two that have everything, one that cannot be reached is not chosen', (t) => {
+  const raft = leader()
+  raft.step({ type: 'unreachable', to: 2n })
+  transfer(raft)
+  t.deepEqual(askedOf(raft), [[3n, 2, 2, 2]])
+  t.false(raft.isSuccessorAway)
+  raft.step({ type: 'unreachable', to: 3n })
+  t.true(raft.isSuccessorAway)
+})
+
 test('while it runs nothing is appended and no leader is named (dissertation §3.10, raft-wire §6.8)', (t) => {
   const raft = leader()
   transfer(raft, 3n)
