@@ -7,6 +7,7 @@
 #include <poll.h>
 #include <sys/eventfd.h>
 #include <sys/file.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 #include <atomic>
@@ -64,6 +65,16 @@ Napi::Value Crc32Binding(const Napi::CallbackInfo& info) {
 }
 
 constexpr size_t kBlockBytes = 4096;
+constexpr size_t kHugePageBytes = 2 * 1024 * 1024;
+
+// nullptr: no memory. What is as large as a huge page becomes one, where the system has one to give.
+uint8_t* NewZeros(size_t bytes) {
+  const bool is_huge = bytes == kHugePageBytes;
+  void* data = std::aligned_alloc(is_huge ? kHugePageBytes : kBlockBytes, bytes);
+  if (data == nullptr) return nullptr;
+  if (is_huge) madvise(data, bytes, MADV_HUGEPAGE);  // refused: small pages serve, too
+  return static_cast<uint8_t*>(memset(data, 0, bytes));
+}
 
 // Memory that a log write may use. A block is freed when neither a JavaScript Buffer nor a write needs it any more: when
 // an environment ends, its Buffers are finalized before the cleanup hook of the log writer could wait for the write in
@@ -71,9 +82,8 @@ constexpr size_t kBlockBytes = 4096;
 class AlignedBlocks {
  public:
   uint8_t* Allocate(size_t bytes) {
-    uint8_t* data = static_cast<uint8_t*>(std::aligned_alloc(kBlockBytes, bytes));
+    uint8_t* data = NewZeros(bytes);
     if (data == nullptr) return nullptr;
-    memset(data, 0, bytes);
     std::lock_guard lock(mutex_);
     blocks_[data] = {bytes, 1};
     return data;

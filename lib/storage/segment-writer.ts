@@ -42,7 +42,7 @@ import { SparePool, type SparePoolOptions } from './spare-pool.js'
 
 /** Memory of one write. At it, what is appended goes to a further write. */
 const slabBytesMax = 1024 * 1024
-/** Slabs kept for reuse: the first touch of fresh memory costs more than the copy. */
+/** Further slabs are kept while fewer are free: the first touch of fresh memory costs more than the copy. */
 const slabsKeptMax = 4
 
 /**
@@ -113,7 +113,13 @@ export class SegmentWriter {
   readonly #spares: SparePool
   /** What fits into a segment, and the partial block before it. */
   readonly #slabBytes: number
-  readonly #slabs: Buffer[] = []
+  /** Free ones; the last is taken first. */
+  readonly #slabs: Buffer[]
+  /**
+   * The memory of the first two, which mostly are enough. Together they are a huge page, which the disk gets as one piece instead
+   * of a list of small ones: a write of 256 KiB took a quarter less time.
+   */
+  readonly #firstSlabs: Buffer
   /** In order; the first one may be in flight. */
   readonly #queue: PendingWrite[] = []
   /** Takes the next batch. */
@@ -131,6 +137,8 @@ export class SegmentWriter {
     assert(options.segmentBytes % blockBytes === 0 && options.segmentBytes >= 2 * blockBytes)
     this.#options = options
     this.#slabBytes = Math.min(slabBytesMax, options.segmentBytes + blockBytes)
+    this.#firstSlabs = options.disk.alignedBuffer(2 * this.#slabBytes)
+    this.#slabs = [this.#firstSlabs.subarray(0, this.#slabBytes), this.#firstSlabs.subarray(this.#slabBytes)]
     this.#next = options.next
     this.#durable = options.next - 1
     this.#spares = new SparePool(options)
@@ -351,7 +359,8 @@ export class SegmentWriter {
   }
 
   #recycle(slab: Buffer): void {
-    if (slab.byteLength === this.#slabBytes && this.#slabs.length < slabsKeptMax) this.#slabs.push(slab)
+    if (slab.buffer === this.#firstSlabs.buffer) this.#slabs.push(slab)
+    else if (slab.byteLength === this.#slabBytes && this.#slabs.length < slabsKeptMax) this.#slabs.unshift(slab)
   }
 
   // ------------------------------------------------------------------------------------------------- segments
