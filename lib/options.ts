@@ -267,7 +267,7 @@ export const nodeOptions = {
     'frames',
     1,
     1_000_000,
-    'WAL frames after which they are moved into the database; where one write follows another at once, four times as many.',
+    'WAL frames after which they are moved into the database; at 16 times as many, writers wait one commit for the WAL to begin again.',
   ),
   walFramesMax: number(
     1_000_000,

@@ -48,9 +48,10 @@ const pauseMsMax = 1000
 
 /**
  * Where there is always a transaction in flight, the log begins again only if writers wait for that. They do when it has
- * grown to so many times `checkpointFrames`; up to some 4,000 frames SQLite finds a page as quickly as in a short one.
+ * grown to so many times `checkpointFrames`. Each time the pipeline runs empty; a longer log costs no pages, only a look
+ * into one more table for each 4,000 frames.
  */
-const drainFactor = 4
+const drainFactor = 16
 
 /** SQLite's frame: page and header. */
 const frameBytes = 4096

@@ -26,16 +26,20 @@ export interface PipelineLimits {
 }
 
 /** Transactions that together have more bytes do not share an entry: a follower applies it in one turn of the loop. */
-const sharedEntryBytesMax = 512 * 1024
+const sharedEntryBytesMax = 1024 * 1024
 
-/** So many share the cost of their entries well enough: they wait for no more. */
-const companyTransactionsMax = 8
+/**
+ * So many share the cost of their entries well enough, unless more are under way: then as many as those. Many writers so fall
+ * into two halves, of which one is on its way to the disks while the other one runs.
+ */
+const companyTransactions = 8
 
 export class Pipeline {
   readonly #limits: PipelineLimits
   /** By ascending index; those of `#gathered` are not in the log yet. */
   #uncommitted: CapturedEntry[] = []
   #uncommittedBytes = 0
+  #uncommittedTransactions = 0
   #gathered: CapturedEntry[] = []
   /** By ascending index. */
   #held: { readonly index: Index; readonly release: Release }[] = []
@@ -67,7 +71,8 @@ export class Pipeline {
       transactions += entry.transactions
       bytes += entry.bytes
     }
-    return transactions < companyTransactionsMax && bytes < sharedEntryBytesMax
+    const underWay = this.#uncommittedTransactions - transactions
+    return transactions < Math.max(companyTransactions, underWay) && bytes < sharedEntryBytesMax
   }
 
   /**
@@ -78,6 +83,7 @@ export class Pipeline {
     const bytes = Math.abs(announced)
     const mayBeShared = announced > 0
     this.#uncommittedBytes += bytes
+    this.#uncommittedTransactions += 1
     const newest = this.#gathered.findLast((entry) => entry.database === database)
     if (newest?.mayBeShared === true && mayBeShared && newest.bytes + bytes <= sharedEntryBytesMax) {
       newest.transactions += 1
@@ -114,6 +120,7 @@ export class Pipeline {
     let count = 0
     while (count < uncommitted.length && uncommitted[count]!.index <= index) {
       this.#uncommittedBytes -= uncommitted[count]!.bytes
+      this.#uncommittedTransactions -= uncommitted[count]!.transactions
       count += 1
     }
     const committed = count > 0 ? uncommitted.splice(0, count) : noEntries
@@ -137,6 +144,7 @@ export class Pipeline {
     this.#held = []
     this.#uncommitted = []
     this.#uncommittedBytes = 0
+    this.#uncommittedTransactions = 0
     this.#gathered = []
     for (const { release } of held) release(error())
     this.#wakeRoomWaiters()

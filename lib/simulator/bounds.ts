@@ -35,7 +35,7 @@ export function checkIdle(
     () => `${name} is idle, and has ${uncommitted.entries} uncommitted entries and ${writersQueued} writers waiting`,
   )
   for (const { name: database, walFrames } of databases) {
-    const framesMax = 4 * limits.checkpointFrames + transactionBytesMax / pageBytes
+    const framesMax = 16 * limits.checkpointFrames + transactionBytesMax / pageBytes
     check(walFrames <= framesMax, () => `${name} is idle, and ${database} has ${walFrames} frames in its WAL`)
   }
 }

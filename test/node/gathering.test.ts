@@ -22,7 +22,7 @@ async function withOneUnderWay(t: ExecutionContext, { isLoopBusy = false, isOwnD
     ...(id === 1 && { seams: { isLoopBusy: answer } }),
   })
   const [node] = (await startNodes(t, size, optionsOf)) as [Node]
-  const client = clientOf(t, [node], { sessionsMax: 16 })
+  const client = clientOf(t, [node], { sessionsMax: 24 })
   await client.exec('CREATE TABLE a (id INTEGER PRIMARY KEY)')
   await until(() => isAsked)
   disk.isStopped = true
@@ -54,22 +54,24 @@ for (const [busy, how] of [
     t.is((await client.query('SELECT count(*) AS n FROM a'))[0]!.n, 4)
   })
 
-test('eight writes wait for no more', async (t) => {
+test('eight writes wait for no more, or as many as are under way', async (t) => {
   const { disk, writes, write, entries } = await withOneUnderWay(t)
-  for (let i = 0; i < 7; i++) await write()
-  t.is(entries(), 0)
-  await write()
-  await until(() => entries() === 1)
+  for (const [before, company] of [8, 9].entries()) {
+    for (let i = 1; i < company; i++) await write()
+    t.is(entries(), before)
+    await write()
+    await until(() => entries() === before + 1)
+  }
   disk.goOn()
   await Promise.all(writes)
-  t.is(entries(), 1)
+  t.is(entries(), 2)
 })
 
 test('what fills an entry by itself waits for no other', async (t) => {
   const { client, disk, writes, write, entries } = await withOneUnderWay(t)
   await write()
   t.is(entries(), 0)
-  writes.push(client.exec('CREATE TABLE large AS SELECT zeroblob(600000) AS a'))
+  writes.push(client.exec('CREATE TABLE large AS SELECT zeroblob(1100000) AS a'))
   await until(() => entries() > 0)
   disk.goOn()
   await Promise.all(writes)

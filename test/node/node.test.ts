@@ -77,8 +77,8 @@ test('transactions of one turn share an entry, those of another database and wha
   }
   t.is(entries, 1)
   t.is((await one.query('SELECT count(*) AS n FROM a'))[0]!.n, 3 * tries)
-  // 512 KiB of pages, counted as they were written, begin a new one.
-  t.true((await entriesOf(inserts(200))) > 1)
+  // 1 MiB of pages, counted as they were written, begins a new one.
+  t.true((await entriesOf(inserts(400))) > 1)
   t.is(await entriesOf('DELETE FROM a; VACUUM; CREATE TABLE b (x)'), 3)
   const other = await client(t, [node], 'other')
   t.is(await other.exec('CREATE TABLE c (x)').then(() => entriesOf('DROP TABLE b')), 1)

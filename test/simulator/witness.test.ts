@@ -99,7 +99,7 @@ test('more in memory than the limits allow is noticed, and what stays when all i
   noticed({ sendQueueBytes: limits.sendQueueBytesMax + 1 }, /bytes waiting for peers/)
   noticed({ uncommitted: { entries: 1, bytes: 2 * limits.pipelineBytesMax } }, /uncommitted bytes/)
   t.throws(() => checkIdle('n1', { ...metrics, writersQueued: 1 }, limits), { message: /^n1 is idle, and has/ })
-  const walFrames = 5 * limits.checkpointFrames + 64
+  const walFrames = 17 * limits.checkpointFrames + 64
   const long = { ...metrics, databases: [{ ...database, walFrames }] }
   t.throws(() => checkIdle('n1', long, limits), { message: /frames in its WAL/ })
 })
