@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { campaign, isOwnLogPersisted } from './candidate.js'
-import { isVoter } from './configuration.js'
+import { isVoter, voterCount } from './configuration.js'
 import { endLeadership } from './leader.js'
 import type { Core, Peer } from './core.js'
 import type { AppendEntries, EntryId, Index, InstallSnapshot, ServerId, Term, TimeoutNow } from './types.js'
@@ -149,9 +149,13 @@ function campaignAfter(core: Core, silenceTicks: number, turn: number): void {
   core.electionTimeoutTicks = Math.min(core.electionTimeoutTicks, silenceTicks + phaseTicks + turn * turnTicks(core))
 }
 
-/** Somebody before us has asked for votes, and cannot have ours: its turn is not waited out. */
+/**
+ * Somebody before us has asked for votes, and cannot have ours: its turn is not waited out. Among more than three voters it is,
+ * as those who move up would ask together with those who do not.
+ */
 export function moveUpInLine(core: Core): void {
-  if (core.state === 'follower' && core.isLeaderGone) core.electionTimeoutTicks -= turnTicks(core)
+  if (core.state === 'follower' && core.isLeaderGone && voterCount(core.configuration) <= 3)
+    core.electionTimeoutTicks -= turnTicks(core)
 }
 
 const turnTicks = (core: Core): number => Math.max(core.options.heartbeatTicks, phaseTicks)

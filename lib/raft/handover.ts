@@ -49,7 +49,7 @@ export function continueTransfer(core: Core, leadership: Leadership): void {
   askToTakeOver(core, target)
 }
 
-/** Prefers one whose disk is good, then the one that has most, then one that is there. */
+/** Prefers one that is reached, then one whose disk is good, then the one that has most, then the one heard last. */
 function furthestVoter(core: Core, leadership: Leadership): Progress | undefined {
   let best: Progress | undefined
   for (const { id, role } of core.configuration.servers) {
@@ -61,9 +61,10 @@ function furthestVoter(core: Core, leadership: Leadership): Progress | undefined
 }
 
 function isBetterHeir(one: Progress, other: Progress): boolean {
+  if (one.isReached !== other.isReached) return one.isReached
   if (one.hasGoodDisk !== other.hasGoodDisk) return one.hasGoodDisk
   if (one.matchIndex !== other.matchIndex) return one.matchIndex > other.matchIndex
-  if (one.isReached !== other.isReached) return one.isReached
+  if (one.confirmedQuestion !== other.confirmedQuestion) return one.confirmedQuestion > other.confirmedQuestion
   return one.isActive && !other.isActive
 }
 

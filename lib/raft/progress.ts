@@ -54,7 +54,7 @@ export class Progress {
     return this.isActive || this.wasActive
   }
 
-  /** Heard, and no message to it is known to be lost since. */
+  /** Heard lately, and since then neither called unreachable nor probed. */
   get isReached(): boolean {
     return this.isHeard && this.unansweredProbes === 0
   }

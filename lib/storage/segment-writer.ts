@@ -116,8 +116,8 @@ export class SegmentWriter {
   /** Free ones; the last is taken first. */
   readonly #slabs: Buffer[]
   /**
-   * The memory of the first two, which mostly are enough. Together they are a huge page, which the disk gets as one piece instead
-   * of a list of small ones: a write of 256 KiB took a quarter less time.
+   * The memory of the first two, which mostly are enough. Together they can be a huge page, which the disk gets as one piece
+   * instead of a list of small ones: a write of 256 KiB took a quarter less time.
    */
   readonly #firstSlabs: Buffer
   /** In order; the first one may be in flight. */

@@ -237,8 +237,8 @@ test('the voters ask one after the other, from the one that follows the leader i
 })
 
 test('the turn of a voter that lacks entries is not waited out; that of one who may win is', (t) => {
-  const ticksAfterRequest = (lastIndex: number): number => {
-    const raft = server({ id: 3n, term: 2, random: () => 0.9 })
+  const ticksAfterRequest = (lastIndex: number, ...more: string[]): number => {
+    const raft = server({ id: 3n, term: 2, random: () => 0.9, configuration: members('1', '2', '3', ...more) })
     receive(raft, 1n, append(2, [1, 1], [command(2, 2), command(3, 2)]))
     settle(raft)
     raft.step({ type: 'gone', server: 1n })
@@ -249,7 +249,10 @@ test('the turn of a voter that lacks entries is not waited out; that of one who 
     return ticks
   }
   t.true(heartbeatTicks > 1)
-  t.deepEqual([2, 3].map(ticksAfterRequest), [1, heartbeatTicks])
+  t.deepEqual(
+    [ticksAfterRequest(2), ticksAfterRequest(3), ticksAfterRequest(2, '4', '5')],
+    [1, heartbeatTicks, heartbeatTicks],
+  )
 })
 
 test('the absence of anybody but the leader means nothing, and that of the leader nothing to a spare', (t) => {

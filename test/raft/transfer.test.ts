@@ -11,6 +11,7 @@ import {
   ofType,
   propose,
   receive,
+  refused,
   requestVote,
   server,
   settle,
@@ -49,11 +50,24 @@ test('a target that is behind is asked when it has everything (dissertation §3.
   t.deepEqual(askedOf(raft), [[3n, 2, 3, 2]])
 })
 
-test('of two that have everything, one that cannot be reached is not chosen', (t) => {
+test('of two that have everything, the one that has answered the last question is chosen', (t) => {
   const raft = leader()
-  raft.step({ type: 'unreachable', to: 2n })
+  raft.step({ type: 'readIndex', id: 1 })
+  const { prev } = ofType(settle(raft).messages, 'appendEntries').find(({ to }) => to === 3n)!
+  receive(raft, 3n, refused(2, prev.index, 2))
   transfer(raft)
   t.deepEqual(askedOf(raft), [[3n, 2, 2, 2]])
+})
+
+test('one that cannot be reached is not chosen, although it has most', (t) => {
+  const raft = leader()
+  propose(raft)
+  settle(raft)
+  receive(raft, 2n, appended(2, 3))
+  raft.step({ type: 'unreachable', to: 2n })
+  transfer(raft)
+  receive(raft, 3n, appended(2, 3))
+  t.deepEqual(askedOf(raft), [[3n, 2, 3, 2]])
   t.false(raft.isSuccessorAway)
   raft.step({ type: 'unreachable', to: 3n })
   t.true(raft.isSuccessorAway)
