@@ -190,6 +190,8 @@ export function drawPlan(
     diskReserveBytes: room.pick([0, 16 * 1024, 64 * 1024]),
     diskRetryMs: room.pick([50, 1000]),
     slowDiskMs: room.pick([50, 300, 1000]),
+    // Clients think for long here: with the default few entries would wait.
+    minorityDelayMsMax: room.pick([5, 100]),
   }
   common.snapshotTrailing = Math.max(common.snapshotThreshold!, shape.pick([4, 16, 128, 8192]))
   const isMixed = timing.chance(0.3) && !without.has('timing')
