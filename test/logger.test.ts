@@ -89,10 +89,9 @@ test('slow statements of query builders are readable in the log', async (t) => {
     .select({ id: person.id, name: person.name })
     .from(person)
     .where(and(eq(person.name, 'secret'), sql.raw(isSlow)))
-  await knex({ client: dqlite(client) })('person')
-    .select('id')
-    .where({ name: 'secret' })
-    .whereRaw(isSlow)
+  const builder = knex({ client: dqlite(client) })
+  t.teardown(() => builder.destroy())
+  await builder('person').select('id').where({ name: 'secret' }).whereRaw(isSlow)
   const slow = lines.filter(({ msg }) => msg === 'slow statement').map((line) => line.sql)
   for (const text of [
     `select "id", "name" as "who" from "person" where "name" = ? and ${shown} and "name" <> ? order by "who"`,

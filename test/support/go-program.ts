@@ -18,7 +18,7 @@ export const goSources = path.join(projectRoot, 'test/interop/go')
 
 /** Builds without C and keeps what it compiled for the next run; never fetches another Go. */
 export function goEnvironment(): NodeJS.ProcessEnv {
-  const cache = path.join(tmpdir(), 'dqlite-go-cache')
+  const cache = process.env['GOCACHE'] ?? path.join(tmpdir(), 'dqlite-go-cache')
   mkdirSync(cache, { recursive: true })
   return { ...process.env, CGO_ENABLED: '0', GOTOOLCHAIN: 'local', GOFLAGS: '', GOCACHE: cache }
 }
