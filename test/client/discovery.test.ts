@@ -1,5 +1,6 @@
 import net from 'node:net'
 import test, { type ExecutionContext } from 'ava'
+import { freePorts } from '../../lib/cli/node-process.js'
 import { Client, connect, type ClientOptions } from '../../lib/client/client.js'
 import { Deadline } from '../../lib/client/deadline.js'
 import { Discovery } from '../../lib/client/discovery.js'
@@ -7,7 +8,6 @@ import type { Session } from '../../lib/client/session.js'
 import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
 import { clientOf, failure, fakeServer, twoServers } from '../support/client-setup.js'
-import { FakeServer } from '../support/fake-server.js'
 import { until } from '../support/wire.js'
 
 /** A listener that accepts, says what it is told, and nothing more. */
@@ -26,10 +26,10 @@ async function rawServer(t: ExecutionContext, greeting?: Uint8Array): Promise<st
   return `127.0.0.1:${(listener.address() as net.AddressInfo).port}`
 }
 
+/** Not one that the system has given out: it may give it to the server of another test next. */
 async function refusingAddress(): Promise<string> {
-  const server = await FakeServer.start()
-  await server.stop()
-  return server.address
+  const [port] = await freePorts(1)
+  return `127.0.0.1:${port}`
 }
 
 test("a follower's hint leads to the leader, which is remembered", async (t) => {
