@@ -112,4 +112,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
         'who had taken the place of a removed member was refused when it was started while it fetched its log again',
       pinnedBy: 'foreign-id.test.ts',
     },
+    {
+      run: { seed: 10009 },
+      found: 'a truncation took a segment away from which committed entries were being read, and the node stopped',
+      pinnedBy: 'log-store.test.ts',
+    },
   ]

@@ -60,6 +60,8 @@ export class DiskLogStore implements LogStore {
   readonly #usedSegments: UsedFiles
   /** Being read, by how many: their files must stay what they are. */
   readonly #readers = new Map<Segment, number>()
+  /** Under way. A truncation waits for them: it moves entries that stay to another file. */
+  readonly #reads = new Set<Promise<unknown>>()
   readonly #onWarning: (text: string) => void
   /** Contiguous, in order; open ones at the end. */
   #segments: Segment[]
@@ -173,7 +175,13 @@ export class DiskLogStore implements LogStore {
     })
   }
 
-  async read(first: Index, last: Index, bytesMax: number): Promise<Entry[]> {
+  read(first: Index, last: Index, bytesMax: number): Promise<Entry[]> {
+    const read = this.#read(first, last, bytesMax)
+    this.#reads.add(read)
+    return read.finally(() => this.#reads.delete(read))
+  }
+
+  async #read(first: Index, last: Index, bytesMax: number): Promise<Entry[]> {
     assert(first >= 1 && first <= last)
     await this.#gate
     assert(last <= this.#lastIndex, `entry ${last} is not in the log`)
@@ -234,15 +242,18 @@ export class DiskLogStore implements LogStore {
     return run
   }
 
-  /** As inTurn, with everything durable and closed before, and appends waiting until after. */
+  /** As inTurn, with everything durable, closed and read before, and appends and reads waiting until after. */
   #exclusively(what: string, job: () => Promise<void>): Promise<void> {
     // The writes asked for before this call reach the writer before it is drained: they hang on the older gate.
     const before = this.#gate ?? Promise.resolve()
+    // Later ones wait for us.
+    const reads = Promise.allSettled(this.#reads)
     const run = before.then(() =>
       this.#inTurn(async () => {
         try {
           await this.#writer.drain()
           await this.#writer.barrier()
+          await reads
           await job()
         } catch (cause) {
           const error = diskFailed(what, cause)

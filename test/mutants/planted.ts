@@ -181,7 +181,8 @@ const planted: readonly PlantedFault[] = [
     replace: '.then(() => this.#options.stateMachine.dropSpeculative())',
     by: '',
     tool: 'sim',
-    notices: /the databases of .* differ|is being written here/,
+    // The last: in its next term it proposes what it has kept, in the place of what it answers.
+    notices: /the databases of .* differ|is being written here|is in no entry/,
   },
   {
     name: 'serves reads before it has applied what was acknowledged',

@@ -295,6 +295,25 @@ test('a small write to blocks that were never written takes zeros along, up to t
   t.deepEqual(await writesFor([40, 900, 8, 8]), ['0-44', '40-944', '940-1024', '948-960'])
 })
 
+test('a read of entries that stay is not disturbed by a truncation of their segment', async (t) => {
+  const { disk, opened, log } = await fresh()
+  const entries = entriesBetween(1, 10, 1000)
+  await log.append(entries)
+  const openFile = disk.open.bind(disk)
+  let truncated: Promise<void> | undefined
+  disk.open = async (file, mode) => {
+    disk.open = openFile
+    truncated = log.truncateAfter(7)
+    // Far more turns than this disk needs for a truncation that does not wait.
+    for (let turn = 0; turn < 200; turn++) await new Promise(setImmediate)
+    return openFile(file, mode)
+  }
+  t.true(same(await log.read(1, 5, Infinity), entries.slice(0, 5)))
+  await truncated
+  t.deepEqual(segmentNames(disk), ['0000000000000001-0000000000000007'])
+  await opened.close()
+})
+
 test('a segment that is being read is not written again under its reader', async (t) => {
   const { disk, opened, log } = await fresh()
   const entries = entriesBetween(1, 400, 1000)
