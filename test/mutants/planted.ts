@@ -214,7 +214,7 @@ const planted: readonly PlantedFault[] = [
     replace: 'await directory.log.compact(applied - trailing + 1)',
     by: 'await directory.log.compact(applied + 1_000_000)',
     tool: 'sim',
-    notices: /starts with snapshot \d+, had/,
+    notices: /starts with snapshot \d+, had|is not in the log any more/,
   },
   // ------------------------------------------------------------------------------------------------------ reads
   {

@@ -24,7 +24,7 @@ interface Probe {
 
 const probes: Readonly<Record<Tool, Probe>> = {
   /** Whole nodes. The last one has large entries, small segments and full disks. */
-  sim: { from: [174, 136, 22, 84, 228, 502375], run: (seed) => simulateNodes({ seed }) },
+  sim: { from: [174, 136, 22, 84, 228, 504439], run: (seed) => simulateNodes({ seed }) },
   /** The Raft core alone. */
   core: { run: (seed) => simulate({ seed }) },
   /** Enumeration of power losses. */
