@@ -83,7 +83,9 @@ async function measureAll({ dir, say, progress }: CheckOptions): Promise<Counts>
   await mkdir(probes, { recursive: true })
   process.env[probeFolderVariable] = probes
   const preload = fileURLToPath(new URL('allocations.js', import.meta.url))
-  const cluster = await DqliteCluster.start({ name: 'ours', preload }, path.join(dir, 'check'))
+  // How many entries a follower would get together is up to the machine; the simulated counts have that.
+  const flags = ['--set', 'minorityDelayMsMax=0']
+  const cluster = await DqliteCluster.start({ name: 'ours', preload, flags }, path.join(dir, 'check'))
   try {
     const counts: Record<string, number> = {}
     for (const scenario of scenarios) {

@@ -15,6 +15,8 @@ export interface DqliteSystem {
   readonly program?: string
   /** A module of ours that each of our nodes loads first. */
   readonly preload?: string
+  /** More flags for each of our nodes. */
+  readonly flags?: readonly string[]
 }
 
 export class DqliteCluster {
@@ -143,8 +145,9 @@ function commandOf(
 ): Command {
   if (system.program !== undefined)
     return { command: [system.program, String(id), address, dir, String(networkLatencyMs ?? 0)] }
-  const flags =
+  const timing =
     networkLatencyMs === undefined ? [] : ['--network-latency-ns', String(Math.round(networkLatencyMs * 1_000_000))]
+  const flags = [...timing, ...(system.flags ?? [])]
   if (system.preload === undefined) return { flags }
   const serve = ['serve', '--id', String(id), '--address', address, '--dir', dir, ...flags]
   return { command: [process.execPath, '--import', system.preload, cliPath, ...serve] }
