@@ -190,17 +190,22 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
   return SQLITE_OK;
 }
 
-// Not 0: the statement ends with SQLITE_INTERRUPT. Comes every kProgressOps steps, so short statements never see it.
+// Not 0: the statement ends with SQLITE_INTERRUPT. Comes every kProgressOps steps, so short statements see it once at
+// most, which ends none.
 int Connection::OnProgress(void* self) {
   Connection* connection = static_cast<Connection*>(self);
   if (connection->cancelled_.load(std::memory_order_relaxed)) return 1;
   if (!connection->budget_armed_) return 0;
   const auto now = std::chrono::steady_clock::now();
+  const auto before = std::exchange(connection->looked_at_, now);
+  LoopTurn* const turn = connection->loop_turn_.get();
   if (!connection->budget_started_) {
     connection->budget_started_ = true;
     connection->deadline_ = now + connection->budget_;
+    if (turn != nullptr) connection->deadline_ -= turn->spent();
     return 0;
   }
+  if (turn != nullptr) turn->Spend(now - before);
   if (now < connection->deadline_) return 0;
   connection->over_budget_ = true;
   return 1;
@@ -398,7 +403,7 @@ bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransac
 
 bool Statement::PrefersWorker() {
   if ((kind_ & (kRebuilds | kVacuum)) != 0) return true;
-  if (read_only_ || (kind_ & (kTransaction | kAttach | kPragma)) != 0) return false;
+  if ((kind_ & (kTransaction | kAttach | kPragma)) != 0) return false;
   return was_slow_ || LookAtProgram() != 0;
 }
 

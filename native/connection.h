@@ -61,6 +61,27 @@ struct Error {
   std::string message;
 };
 
+// How long the statements of all connections have held the loop in its present turn. They share one budget: sixty of which
+// each keeps to it alone would hold the loop for sixty. Loop thread.
+class LoopTurn {
+ public:
+  using Duration = std::chrono::steady_clock::duration;
+
+  // `ask_for_end`: the first time was spent; End is to be called when the loop has turned.
+  explicit LoopTurn(std::function<void()> ask_for_end) : ask_for_end_(std::move(ask_for_end)) {}
+
+  Duration spent() const { return spent_; }
+  void Spend(Duration time) {
+    if (spent_ == Duration::zero()) ask_for_end_();
+    spent_ += time;
+  }
+  void End() { spent_ = Duration::zero(); }
+
+ private:
+  const std::function<void()> ask_for_end_;
+  Duration spent_ = Duration::zero();
+};
+
 // Loop thread, except Run.
 class Statement {
  public:
@@ -80,7 +101,7 @@ class Statement {
   int parameter_count() const { return parameter_count_; }
   int column_count() const { return sqlite3_column_count(handle_); }
   // Likely to run long: goes through rows, also in a trigger, builds an index, or was slow the last time. For writes that may
-  // not be interrupted.
+  // not be interrupted, and for everything when the loop has had enough.
   bool PrefersWorker();
   // Goes through all pages of a table or an index in one step, which looks at no budget, and the database is large: DROP,
   // DELETE without a condition, SELECT count(*).
@@ -182,6 +203,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void LetGo();
   // For functions that the running statement calls, before each call: it was interrupted, or has used up its budget.
   bool ShallEnd();
+  // Without one each statement has the whole budget.
+  void set_loop_turn(std::shared_ptr<LoopTurn> turn) { loop_turn_ = std::move(turn); }
   // What runs now was not begun by JavaScript, and cannot call it: it ends as if it were over its budget.
   void set_without_javascript(bool without) { without_javascript_ = without; }
   // Rows say NULL also where a column is declared BOOLEAN or DATETIME. Before the first statement.
@@ -235,7 +258,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool budget_armed_ = false;  // with it comes a limit of the length of a value
   bool budget_started_ = false;
   bool over_budget_ = false;
-  std::chrono::steady_clock::time_point deadline_;
+  std::chrono::steady_clock::time_point deadline_, looked_at_;
+  std::shared_ptr<LoopTurn> loop_turn_;
   std::atomic<bool> cancelled_{false};
 };
 

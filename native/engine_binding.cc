@@ -160,6 +160,17 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
     return promise;
   }
 
+  // For every connection, which may live longer than this.
+  std::shared_ptr<engine::LoopTurn> SharedLoopTurn() {
+    if (loop_turn_ != nullptr) return loop_turn_;
+    return loop_turn_ = std::make_shared<engine::LoopTurn>([weak = weak_from_this()] {
+             const std::shared_ptr<EngineCore> core = weak.lock();
+             if (core == nullptr || core->stopped_) return;
+             core->ConnectWithLoop();
+             napi_call_threadsafe_function(core->tell_loop_, nullptr, napi_tsfn_nonblocking);
+           });
+  }
+
   // Frees a database that nobody uses any more, which takes as long as it is large.
   void Discard(std::shared_ptr<vfs::Database> database) {
     auto held = std::make_shared<std::shared_ptr<vfs::Database>>(std::move(database));
@@ -220,6 +231,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
  private:
   void ConnectWithLoop() {
     if (tell_loop_ != nullptr) return;
+    const Napi::HandleScope scope(env);  // a request that needs no JavaScript has none
     napi_value name = nullptr;
     napi_create_string_utf8(env, "dqlite worker", NAPI_AUTO_LENGTH, &name);
     auto* context = new std::weak_ptr<EngineCore>(shared_from_this());
@@ -244,6 +256,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
     if (env == nullptr) return;  // the environment ends: the context is gone already
     const std::shared_ptr<EngineCore> core = static_cast<std::weak_ptr<EngineCore>*>(context)->lock();
     if (core == nullptr || core->stopped_) return;
+    if (core->loop_turn_ != nullptr) core->loop_turn_->End();
     if (core->functions != nullptr) core->functions->OnTold();
     core->FinishCompleted();
   }
@@ -272,6 +285,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   }
 
   WorkerPool pool_;
+  std::shared_ptr<engine::LoopTurn> loop_turn_;
   napi_threadsafe_function tell_loop_ = nullptr;
   std::list<std::unique_ptr<Job>> running_;
   std::shared_ptr<EngineCore> self_;  // while something runs
@@ -335,10 +349,13 @@ napi_value EngineDatabase(const Call& call) {
   std::shared_ptr<engine::SharedConnections> shared;
   // What the application brings to SQL may remember its connection.
   if (!core->extends_sql()) {
-    shared = std::make_shared<engine::SharedConnections>([vfs = core->vfs, slot, budget_ms = core->budget_ms] {
-      engine::Error error;
-      return engine::Connection::Open(vfs, slot, budget_ms, &error);
-    });
+    shared = std::make_shared<engine::SharedConnections>(
+        [vfs = core->vfs, slot, budget_ms = core->budget_ms, turn = core->SharedLoopTurn()] {
+          engine::Error error;
+          auto connection = engine::Connection::Open(vfs, slot, budget_ms, &error);
+          if (connection != nullptr) connection->set_loop_turn(turn);
+          return connection;
+        });
   }
   auto object = std::make_unique<DatabaseObject>(DatabaseObject{core, std::move(slot), std::move(shared), std::make_shared<engine::DirectWrites>()});
   return NewObject(call.env, core->environment->database, std::move(object));
@@ -421,6 +438,7 @@ napi_value DatabaseConnect(const Call& call) {
     napi_set_element(call.env, pair, 1, call.FromText(error.message));
     return pair;
   }
+  connection->set_loop_turn(database.core->SharedLoopTurn());
   auto requests =
       std::make_shared<engine::DirectRequests>(connection, database.shared, database.writes, database.core->permit);
   auto object = std::make_unique<ConnectionObject>(

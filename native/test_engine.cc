@@ -573,11 +573,11 @@ TEST(WritesThatGoThroughRowsPreferAWorker) {
         "INSERT INTO u VALUES(1, 2) ON CONFLICT(b) DO UPDATE SET b = 3", "UPDATE t SET b = 1 WHERE a = 5",
         "UPDATE t SET b = 1 WHERE a IN (5, 6)", "UPDATE u SET b = 1 WHERE b = 5", "DELETE FROM t WHERE a = ?",
         "INSERT INTO t SELECT a, b, 1 FROM u WHERE a = 5", "INSERT INTO one VALUES(1), (2)", "INSERT INTO child VALUES(1, 2)",
-        "COMMIT", "CREATE TABLE x(a)", "SELECT * FROM t"})
+        "COMMIT", "CREATE TABLE x(a)", "SELECT * FROM t WHERE a = 5"})
     if (Prepare(*connection, sql)->PrefersWorker()) FailCheck(__FILE__, __LINE__, sql);
   for (const char* sql :
        {"UPDATE t SET b = 1", "UPDATE t SET b = 1 WHERE a < 5", "UPDATE t SET b = 1 WHERE c = 5", "DELETE FROM t WHERE b = 2",
-        "DELETE FROM t", "DELETE FROM parent WHERE a = 5", "INSERT INTO many VALUES(1)", "INSERT INTO one SELECT a FROM many",
+        "SELECT * FROM t", "DELETE FROM t", "DELETE FROM parent WHERE a = 5", "INSERT INTO many VALUES(1)", "INSERT INTO one SELECT a FROM many",
         "INSERT INTO t(b) SELECT count(*) FROM u", "INSERT INTO t(b) SELECT value FROM json_each('[1]')",
         "INSERT INTO t(b) WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 9) SELECT i FROM n",
         "CREATE TABLE x AS SELECT * FROM t", "CREATE INDEX j ON t(b)", "REINDEX", "ANALYZE", "VACUUM", "-- x\n vacuum;"})

@@ -331,11 +331,6 @@ export class Statement {
     return !this.isReadOnly
   }
 
-  /** Has a budget, and starts again on a worker when it is used up: neither BEGIN and the like, nor ATTACH. */
-  get mayRestart(): boolean {
-    return !this.isTransaction && !this.#runsInline
-  }
-
   get columnCount(): number {
     return this.#native.columnCount()
   }

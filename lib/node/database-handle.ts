@@ -175,6 +175,11 @@ export class DatabaseHandle {
     return this.#inTransaction || this.lane.holder === this
   }
 
+  /** A write that is a transaction of its own ends with its last row: until then every other writer waits. */
+  get writesAlone(): boolean {
+    return !this.#inTransaction && this.lane.holder === this
+  }
+
   /** Between two requests: the next one may be one that the addon can answer. */
   offer(socket: { offer(answerer: object): void }): void {
     if (this.#life.is('idle') && !this.#inTransaction && !this.#hasEndedReading) this.connection.offer(socket)
@@ -544,7 +549,7 @@ export class DatabaseHandle {
     if (!this.lane.usesWorkers) return false
     if (statement.isVacuum) return true
     if (statement.hasLongStep) return true
-    if (this.lane.isTurnSpent && statement.mayRestart && !(this.#inTransaction && !statement.isReadOnly)) return true
+    if (this.lane.isTurnSpent && statement.prefersWorker) return true
     if (!this.#inTransaction) return false
     if (statement.isTransaction)
       return this.lane.holder === this && this.lane.database.openFrames > inlineTransactionFrames

@@ -152,7 +152,7 @@ export class Lane {
    */
   readonly takeWrite = (): Index => {
     const { replicator, database } = this
-    if (this.#queue.size > 0 || this.isTurnSpent || replicator.needsBarrier || this.#outOfRoom !== undefined) return 0
+    if (this.#queue.size > 0 || replicator.needsBarrier || this.#outOfRoom !== undefined) return 0
     if (!this.#admits()) return 0
     const announced = database.runWrite()
     if (announced === 0) return 0
@@ -382,7 +382,7 @@ export class Lane {
     if (this.handles.size === 0) this.#executor.onLaneIdle(this)
   }
 
-  /** This turn of the loop has had its heavy statement: whatever may, starts on a worker. */
+  /** This turn of the loop has used up its budget: whatever goes through rows starts on a worker. */
   get isTurnSpent(): boolean {
     return this.#executor.isTurnSpent
   }

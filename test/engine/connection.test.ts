@@ -3,6 +3,7 @@ import test from 'ava'
 import { RowsBuffer } from '../../lib/engine/connection.js'
 import { Engine } from '../../lib/engine/database.js'
 import { decodeRows, endless, exec, execOnWorker, query, queryOnWorker, replicate } from '../support/engine.js'
+import { until } from '../support/wire.js'
 import type { Connection } from '../../lib/engine/connection.js'
 import type { Database } from '../../lib/engine/database.js'
 import type { EngineOptions } from '../../lib/engine/database.js'
@@ -188,6 +189,22 @@ test('what goes through a large table in one step of SQLite is known before it r
     'SELECT count(*) FROM t WHERE v > 1',
   ])
     t.false(hasLongStep(sql), sql)
+  await engine.close()
+})
+
+test('the statements of a turn share one budget, of which short ones need nothing', async (t) => {
+  const { engine, database, connection } = open({ statementBudgetMs: 200 })
+  const runnerOf = (on: Connection, sql: string) => {
+    const statement = on.prepare(Buffer.from(sql)).statement!
+    const target = new RowsBuffer()
+    return () => statement.rows(target).kind
+  }
+  const medium = `SELECT sum(i) FROM (${count(2000)})`
+  const [ours, theirs] = [runnerOf(connection, medium), runnerOf(database.connect(), medium)]
+  for (let runs = 0; runs < 20_000; runs++) if (ours() === 'overBudget') break
+  t.is(theirs(), 'overBudget')
+  t.deepEqual(new Set(Array.from({ length: 2000 }, runnerOf(connection, 'SELECT 1'))), new Set(['done']))
+  await until(() => theirs() === 'done')
   await engine.close()
 })
 

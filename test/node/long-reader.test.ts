@@ -110,6 +110,16 @@ test('a writer that needs a thread has one, however many queries run', async (t)
   t.deepEqual(server.internalErrors, [])
 })
 
+test('a read by key waits for no thread, also in a turn whose budget is used up', async (t) => {
+  const server = await startServer({}, { workerThreadsMax: 1 })
+  t.teardown(() => server.close())
+  const client = await filled(server)
+  // More than there are threads, with one that a writer may have left.
+  const readers = await Promise.all(Array.from({ length: 3 }, () => WireClient.open(server)))
+  for (const reader of readers) reader.requestQuery(endless)
+  t.is(await client.value('SELECT generation FROM a WHERE x = 7'), 0)
+})
+
 test('large values leave and arrive unharmed, inline or not', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
