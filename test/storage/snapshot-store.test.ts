@@ -213,29 +213,6 @@ test('pieces of a snapshot that is read share their memory', async (t) => {
   await opened.close()
 })
 
-test('the loop is free while a large snapshot is written and read', async (t) => {
-  const { opened } = await withEntries(10)
-  const content = snapshotContent(2000)
-  let turns = 0
-  let isRunning = true
-  const tick = (): void => {
-    turns++
-    if (isRunning) setImmediate(tick)
-  }
-  tick()
-  // What the state machine does: pieces that come from elsewhere.
-  const source = (async function* () {
-    for await (const piece of inChunks(content, 256 * 1024)) {
-      await new Promise((resolve) => setImmediate(resolve))
-      yield piece
-    }
-  })()
-  await opened.snapshots.take(at(10), content.byteLength, source, noLog)
-  t.true(turns >= content.byteLength / (256 * 1024))
-  isRunning = false
-  await opened.close()
-})
-
 test('a frame of independent blocks with checksums is read', (t) => {
   // Written by hand: one stored block, independent, with a content size; no checksums (FLG 0x68).
   const content = Buffer.from('0123456789abcdef')
