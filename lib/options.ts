@@ -55,7 +55,13 @@ export const nodeOptions = {
     3_600_000,
     'How long a writer waits for its turn; then BUSY "database is locked". 0: refuse at once.',
   ),
-  statementBudgetMs: number(4, 'ms', 1, 10_000, 'A statement that holds the loop longer moves to a worker thread.'),
+  statementBudgetMs: number(
+    4,
+    'ms',
+    1,
+    10_000,
+    'Statements hold the loop for so long in one turn, all together; then they move to worker threads.',
+  ),
   functionMsMax: number(
     1000,
     'ms',
@@ -71,6 +77,13 @@ export const nodeOptions = {
     1 * MiB,
     64 * GiB,
     'Client messages that have not arrived as a whole, all together; beyond, who sends more of a large one is disconnected.',
+  ),
+  outgoingBytesMax: number(
+    1 * GiB,
+    'bytes',
+    1 * MiB,
+    64 * GiB,
+    'Answers above 256 KiB that clients have not taken, all together; beyond, who has let one wait longest is disconnected.',
   ),
   transactionBytesMax: number(
     256 * MiB,
@@ -120,7 +133,7 @@ export const nodeOptions = {
     'ms',
     10,
     86_400_000,
-    'In this time a message that has begun must be complete, or go on by 64 KiB; else the connection is closed.',
+    'In this time a message that has begun must be complete, or go on by 64 KiB, and a client must take more of a dump or of the rows of a write; else the connection is closed.',
   ),
   // Whoever is idle and well is asked every 5 s (listener.ts).
   vanishedMs: number(

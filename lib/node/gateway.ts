@@ -17,6 +17,7 @@ import type { NodeLimits } from '../options.js'
 import type { ServerId } from '../raft/types.js'
 import type { DatabaseHandle } from './database-handle.js'
 import type { Client, Handlers } from './handlers.js'
+import { UnsentAnswers } from './unsent-answers.js'
 
 /** A connection as the listener hands it over: every byte after the protocol word is in `rest` or still to come. */
 export interface AcceptedClient {
@@ -37,7 +38,13 @@ export interface GatewaysOptions {
   readonly handlers: Handlers
   readonly limits: Pick<
     NodeLimits,
-    'requestBytesMax' | 'incomingBytesMax' | 'connectionsMax' | 'requestTimeoutMs' | 'slowStatementMs' | 'vanishedMs'
+    | 'requestBytesMax'
+    | 'incomingBytesMax'
+    | 'outgoingBytesMax'
+    | 'connectionsMax'
+    | 'requestTimeoutMs'
+    | 'slowStatementMs'
+    | 'vanishedMs'
   >
   /** Told of failures that no client can be blamed for; the client gets "leader exec failed". */
   readonly onInternalError: (error: unknown) => void
@@ -54,11 +61,13 @@ export class Gateways {
   readonly #options: GatewaysOptions
   readonly #gateways = new Set<Gateway>()
   readonly #incoming: Incoming = { bytes: 0 }
+  readonly #unsent: UnsentAnswers
   readonly #timer: NodeJS.Timeout
   #isClosed = false
 
   constructor(options: GatewaysOptions) {
     this.#options = options
+    this.#unsent = new UnsentAnswers(options.limits.outgoingBytesMax)
     const look = (): void => {
       for (const gateway of this.#gateways) gateway.endIfVanished()
     }
@@ -75,7 +84,9 @@ export class Gateways {
       client.socket.destroy()
       return
     }
-    const gateway = new Gateway(client, this.#options, this.#incoming, () => this.#gateways.delete(gateway))
+    const gateway = new Gateway(client, this.#options, this.#incoming, this.#unsent, () =>
+      this.#gateways.delete(gateway),
+    )
     this.#gateways.add(gateway)
     gateway.start(client.rest)
   }
@@ -128,6 +139,7 @@ class Gateway implements Client {
   readonly #handlers: Handlers
   readonly #options: GatewaysOptions
   readonly #incoming: Incoming
+  readonly #unsent: UnsentAnswers
   readonly #onClosed: () => void
 
   /** A request runs: its answer has not been given yet. */
@@ -142,6 +154,8 @@ class Gateway implements Client {
   #isPaused = false
   /** Runs while a request has begun, is not complete, and nothing of ours keeps it from being read. */
   #timer: NodeJS.Timeout | undefined
+  /** Runs while the client is to take a part of an answer whose wait costs others. */
+  #takeTimer: NodeJS.Timeout | undefined
   /**
    * Statements of the request that runs, if it was not answered in the turn in which it began, and when that turn ended:
    * what is answered at once has kept to its budget, and asks no clock. Later by the time in which its rows had no room.
@@ -155,13 +169,20 @@ class Gateway implements Client {
   #out: Uint8Array[] = []
   #afterDrain: (() => void) | undefined
 
-  constructor(client: AcceptedClient, options: GatewaysOptions, incoming: Incoming, onClosed: () => void) {
+  constructor(
+    client: AcceptedClient,
+    options: GatewaysOptions,
+    incoming: Incoming,
+    unsent: UnsentAnswers,
+    onClosed: () => void,
+  ) {
     this.isLegacy = client.protocol === legacyProtocolVersion
     this.#socket = client.socket
     this.#stream = new MessageStream({ bodyBytesMax: options.limits.requestBytesMax })
     this.#handlers = options.handlers
     this.#options = options
     this.#incoming = incoming
+    this.#unsent = unsent
     this.#onClosed = onClosed
   }
 
@@ -172,6 +193,7 @@ class Gateway implements Client {
     socket.on('end', this.#onGone)
     socket.on('error', this.#onGone)
     socket.on('close', this.#onGone)
+    socket.on('close', () => this.#unsent.forget(socket))
     if (socket.destroyed) this.#onGone()
     else if (rest.length > 0) this.#onData(rest)
     if (!this.#isClosed && !this.#isPaused) socket.resume()
@@ -342,6 +364,7 @@ class Gateway implements Client {
     for (const event of ['drain', 'end', 'error', 'close'] as const)
       wire.off(event, event === 'drain' ? this.#onDrain : this.#onGone)
     wire.off('data', this.#onData)
+    this.#unsent.forget(wire)
     const rest = this.#stream.takeRest()
     this.#release()
     this.#onClosed()
@@ -362,6 +385,7 @@ class Gateway implements Client {
     this.#isBusy = false
     this.onGone = undefined
     this.#afterDrain = undefined
+    this.#stopTakeTimer()
     if (this.#isPumping) return // the pump goes on
     this.#flush()
     // An answer may come from the middle of somebody else's work: the next request gets a turn of its own.
@@ -387,18 +411,30 @@ class Gateway implements Client {
     if (!this.#socket.writableNeedDrain) return !this.#isClosed
     if (this.#texts !== undefined) this.#noRoomSinceMs = performance.now()
     this.#afterDrain = resume
+    if (this.handle?.writesAlone === true) this.#limitTaking()
     return false
   }
 
   piece(bytes: Uint8Array, next: () => void): void {
     if (this.#isClosed) return
     this.#flush()
+    this.#limitTaking() // a dump keeps the pages that are replaced meanwhile
     this.#socket.write(bytes, (error) => {
+      this.#stopTakeTimer()
       if (error) return // the connection ends
       setImmediate(() => {
         if (!this.#isClosed) next()
       })
     })
+  }
+
+  #limitTaking(): void {
+    this.#takeTimer ??= setTimeout(this.#onGone, this.#options.limits.requestTimeoutMs)
+  }
+
+  #stopTakeTimer(): void {
+    clearTimeout(this.#takeTimer)
+    this.#takeTimer = undefined
   }
 
   abort(error: unknown): void {
@@ -413,13 +449,13 @@ class Gateway implements Client {
     if (out.length === 0) return
     this.#out = []
     const socket = this.#socket
-    if (out.length === 1) {
-      socket.write(out[0]!)
-      return
+    if (out.length === 1) socket.write(out[0]!)
+    else {
+      socket.cork()
+      for (const message of out) socket.write(message)
+      socket.uncork()
     }
-    socket.cork()
-    for (const message of out) socket.write(message)
-    socket.uncork()
+    if (socket.writableNeedDrain) this.#unsent.add(socket, out)
   }
 
   /**
@@ -427,6 +463,8 @@ class Gateway implements Client {
    * else would have a turn.
    */
   readonly #onDrain = (): void => {
+    this.#unsent.forget(this.#socket)
+    this.#stopTakeTimer()
     if (this.#isDrainDue) return
     this.#isDrainDue = true
     setImmediate(this.#onDrainDue)
@@ -486,6 +524,7 @@ class Gateway implements Client {
     this.#bufferedBytes = 0
     if (this.#texts !== undefined) this.#unwatch(this.#texts, 'the connection has ended')
     this.#stopTimer()
+    this.#stopTakeTimer()
     this.#out = []
     this.#ahead = undefined
     this.#afterDrain = undefined

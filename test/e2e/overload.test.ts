@@ -69,7 +69,7 @@ test('a thousand clients that never read cost bounded memory, and those who read
   const { address } = node.options
   const client = new Client({ addresses: [address], database: 'app' })
   t.teardown(() => client.close({ timeoutMs: 1 }))
-  await client.exec('CREATE TABLE a (id INTEGER PRIMARY KEY, filling TEXT)')
+  await client.exec('CREATE TABLE a (id INTEGER PRIMARY KEY, filling TEXT); CREATE TABLE b (word)')
   await client.exec(
     'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 20000) INSERT INTO a SELECT -i, hex(zeroblob(500)) FROM n',
   )
@@ -78,9 +78,12 @@ test('a thousand clients that never read cost bounded memory, and those who read
   const small = Buffer.concat(Array.from({ length: 1000 }, () => query('SELECT * FROM a LIMIT 30')))
   const rudes: net.Socket[] = []
   for (let i = 0; i < connections; i++) rudes.push(await rude(t, address))
-  // A third asks for twenty megabytes each, a third asks without end, a third sends a request byte by byte.
+  // A third asks for twenty megabytes each, a third writes and asks without end, a third sends a request byte by byte.
   const flooding = rudes.filter((_, i) => i % 3 === 1).slice(0, 100)
-  for (const [i, socket] of rudes.entries()) if (i % 3 === 0) socket.write(scan)
+  const dump = encodeRequest({ type: 'dump', name: 'app' })
+  for (const [i, socket] of rudes.entries()) if (i % 3 === 0) socket.write(i % 30 === 0 ? dump : scan)
+  const write = query("INSERT INTO b VALUES ('unread') RETURNING hex(zeroblob(1000))")
+  for (const socket of flooding) socket.write(Buffer.concat(Array.from({ length: 10 }, () => write)))
   await Promise.all(flooding.map((socket) => floods(socket, small)))
   const trickling = (async () => {
     for (const byte of scan.subarray(0, 40)) {
@@ -97,12 +100,15 @@ test('a thousand clients that never read cost bounded memory, and those who read
   const grown = rssBytes(node.pid) - before
   t.log(`${Math.round(grown / MiB)} MiB for ${connections} connections`)
   t.true(grown < connections * connectionBytesMax, `${grown} bytes`)
+  t.is(node.lastWords, '')
+  await node.kill('SIGKILL')
+  const again = await NodeProcess.start(node.options)
+  t.teardown(() => again.kill('SIGKILL'))
   const found = await client.query('SELECT id FROM a WHERE id > 0 ORDER BY id')
   t.deepEqual(
     found.map(({ id }) => Number(id)),
     acknowledged,
   )
-  t.is(node.lastWords, '')
 })
 
 test('writers beyond what may wait are told BUSY, the others are served in order, and nothing acknowledged is lost', async (t) => {

@@ -840,6 +840,54 @@ test('a client whose machine is gone while it reads what it has written holds no
   t.regex(await waiting, /\/1$/)
 })
 
+test('who does not take the rows of its write is disconnected, nothing is written, and the next writer goes on', async (t) => {
+  const server = await startServer({ requestTimeoutMs: 50 })
+  t.teardown(() => server.close())
+  const [deaf, other] = [await WireClient.open(server), await WireClient.open(server)]
+  await other.exec('CREATE TABLE t (a, b)')
+  deaf.socket.pause()
+  deaf.requestQuery(`INSERT INTO t SELECT n, hex(zeroblob(1000)) FROM (${many}) RETURNING a, b`, 20_000)
+  await until(() => server.gateways.connections === 1)
+  await other.exec('INSERT INTO t VALUES (-1, 0)')
+  t.deepEqual((await other.query('SELECT a FROM t')).rows, [[-1]])
+})
+
+test('who does not take its dump is disconnected; who pauses in the rows of a query is not', async (t) => {
+  const server = await startServer({ requestTimeoutMs: 50 })
+  t.teardown(() => server.close())
+  const [dumper, reader] = [await WireClient.open(server), await WireClient.open(server)]
+  await reader.exec(`CREATE TABLE t AS SELECT hex(zeroblob(1000)) FROM (${many})`, 20_000)
+  for (const client of [dumper, reader]) client.socket.pause()
+  const rows = reader.query('SELECT * FROM t')
+  await until(() => server.ends.get(reader.socket.localPort!)!.writableNeedDrain)
+  dumper.request({ type: 'dump', name: 'test' })
+  await until(() => server.gateways.connections < 2)
+  reader.socket.resume()
+  t.is((await rows).rows.length, 20_000)
+})
+
+test('large answers that are not taken have a limit for all clients together, which costs the oldest', async (t) => {
+  const bytes = 20_000_000
+  const server = await startServer({ outgoingBytesMax: 2.5 * bytes })
+  t.teardown(() => server.close())
+  const reader = await WireClient.open(server)
+  await reader.query('SELECT zeroblob(?)', bytes)
+  const ends: DirectSocket[] = []
+  for (let i = 0; i < 4; i++) {
+    const deaf = await WireClient.open(server)
+    ends.push(server.ends.get(deaf.socket.localPort!)!)
+    deaf.socket.pause()
+    deaf.requestQuery('SELECT zeroblob(?)', bytes)
+    await until(() => ends[i]!.writableNeedDrain)
+  }
+  t.deepEqual(
+    ends.map(({ destroyed }) => destroyed),
+    [true, true, false, false],
+  )
+  t.is(((await reader.value('SELECT zeroblob(?)', 3 * bytes)) as Uint8Array).length, 3 * bytes)
+  await until(() => server.gateways.connections === 1)
+})
+
 test('requests that do not arrive as a whole have a limit for all clients together', async (t) => {
   const server = await startServer({ incomingBytesMax: 1024 * 1024 })
   t.teardown(() => server.close())

@@ -1,0 +1,39 @@
+/**
+ * Large answers that their clients have not taken, of all connections together. A connection holds one batch of rows, but a
+ * row may be as large as SQLite allows. Knows sockets and bytes; does not know what was asked.
+ */
+import type { ServerWire } from '../network/dial.js'
+
+/** Up to here an answer is one of those that every connection may hold. */
+const ordinaryBytesMax = 256 * 1024
+
+export class UnsentAnswers {
+  readonly #bytesMax: number
+  /** Who has let one wait longest comes first. */
+  readonly #bySocket = new Map<ServerWire, number>()
+  #bytes = 0
+
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax
+  }
+
+  /** `socket` had no room for these. Beyond the limit others are closed: this client may be one that reads. */
+  add(socket: ServerWire, messages: readonly Uint8Array[]): void {
+    const bytes = messages.reduce((sum, { length }) => sum + length, 0)
+    if (bytes <= ordinaryBytesMax) return
+    this.#bytes += bytes
+    this.#bySocket.set(socket, (this.#bySocket.get(socket) ?? 0) + bytes)
+    for (const other of this.#bySocket.keys()) {
+      if (this.#bytes <= this.#bytesMax) return
+      if (other === socket) continue
+      this.forget(other)
+      other.destroy()
+    }
+  }
+
+  /** It has drained, or is closed. */
+  forget(socket: ServerWire): void {
+    this.#bytes -= this.#bySocket.get(socket) ?? 0
+    this.#bySocket.delete(socket)
+  }
+}
