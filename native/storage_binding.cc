@@ -1,4 +1,4 @@
-// What storage/ sees of the native side: crc32, aligned memory, flock, fallocate, LogWriter and the snapshot frames.
+// What storage/ sees of the native side: crc32, aligned memory, calls on files that Node lacks, LogWriter and the snapshot frames.
 // Options are checked in TypeScript; here they are asserted. Errors cross as negative errno values or as text.
 #include <errno.h>
 #include <fcntl.h>
@@ -14,6 +14,7 @@
 #include <cassert>
 #include <cstdlib>
 #include <cstring>
+#include <functional>
 #include <map>
 #include <memory>
 #include <mutex>
@@ -143,37 +144,30 @@ Napi::Value Flock(const Napi::CallbackInfo& info) {
   return Napi::Number::New(info.Env(), error);
 }
 
-// One fallocate on libuv's thread pool, as it may take as long as the file system likes. Created and freed on the loop;
-// in between the pool's thread has it alone.
-struct FallocateJob {
-  napi_async_work work;
-  napi_deferred deferred;
-  int fd;
-  off_t bytes;
-  int mode;
-  int error;
+// One call of the system on libuv's thread pool, as it may take as long as the file system likes. Created and freed on the
+// loop; in between the pool's thread has it alone.
+struct FileJob {
+  std::function<int()> call;  // 0 or the errno
+  napi_async_work work = nullptr;
+  napi_deferred deferred = nullptr;
+  int error = 0;
 };
 
-// fallocate(fd, bytes, zeroes): Promise of 0 or the errno; the caller keeps the descriptor open until then. With
-// `zeroes`, what the file holds there becomes zero.
-Napi::Value Fallocate(const Napi::CallbackInfo& info) {
-  const Napi::Env env = info.Env();
-  auto* job = new FallocateJob{};
-  job->fd = static_cast<int>(NumberOf(env, info[0]));
-  job->bytes = static_cast<off_t>(NumberOf(env, info[1]));
-  job->mode = info[2].ToBoolean() ? FALLOC_FL_ZERO_RANGE : 0;
+// A promise of what `call` gives. The caller keeps the descriptor open until then.
+Napi::Value OnThreadPool(Napi::Env env, const char* name, std::function<int()> call) {
+  auto* job = new FileJob{std::move(call)};
   napi_value promise;
   napi_create_promise(env, &job->deferred, &promise);
   napi_create_async_work(
-      env, nullptr, Napi::String::New(env, "dqlite:fallocate"),
+      env, nullptr, Napi::String::New(env, name),
       [](napi_env, void* data) {
-        auto* running = static_cast<FallocateJob*>(data);
+        auto* running = static_cast<FileJob*>(data);
         do {
-          running->error = fallocate(running->fd, running->mode, 0, running->bytes) == 0 ? 0 : errno;
+          running->error = running->call();
         } while (running->error == EINTR);
       },
       [](napi_env done_env, napi_status, void* data) {
-        auto* done = static_cast<FallocateJob*>(data);
+        auto* done = static_cast<FileJob*>(data);
         // Fails while a worker thread is being ended, as in DeliverResult.
         napi_value error;
         if (napi_create_int32(done_env, done->error, &error) == napi_ok)
@@ -184,6 +178,20 @@ Napi::Value Fallocate(const Napi::CallbackInfo& info) {
       job, &job->work);
   napi_queue_async_work(env, job->work);
   return Napi::Value(env, promise);
+}
+
+// fallocate(fd, bytes, zeroes): Promise of 0 or the errno. With `zeroes`, what the file holds there becomes zero.
+Napi::Value Fallocate(const Napi::CallbackInfo& info) {
+  const int fd = static_cast<int>(NumberOf(info.Env(), info[0]));
+  const off_t bytes = static_cast<off_t>(NumberOf(info.Env(), info[1]));
+  const int mode = info[2].ToBoolean() ? FALLOC_FL_ZERO_RANGE : 0;
+  return OnThreadPool(info.Env(), "dqlite:fallocate", [=] { return fallocate(fd, mode, 0, bytes) == 0 ? 0 : errno; });
+}
+
+// uncache(fd): Promise of 0 or the errno. What of the file is on the disk leaves the system's page cache.
+Napi::Value Uncache(const Napi::CallbackInfo& info) {
+  const int fd = static_cast<int>(NumberOf(info.Env(), info[0]));
+  return OnThreadPool(info.Env(), "dqlite:uncache", [=] { return posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED); });
 }
 
 // ----------------------------------------------------------------------------------------------------- LogWriter
@@ -489,6 +497,7 @@ void InitStorage(Napi::Env env, Napi::Object exports) {
   exports.Set("alignedBuffer", Napi::Function::New<AlignedBuffer>(env, "alignedBuffer"));
   exports.Set("flock", Napi::Function::New<Flock>(env, "flock"));
   exports.Set("fallocate", Napi::Function::New<Fallocate>(env, "fallocate"));
+  exports.Set("uncache", Napi::Function::New<Uncache>(env, "uncache"));
   exports.Set("LogWriter", LogWriterBinding::Define(env));
   exports.Set("SnapshotFrameWriter", FrameWriterBinding::Define(env));
   exports.Set("SnapshotFrameReader", FrameReaderBinding::Define(env));

@@ -36,6 +36,8 @@ export interface StorageAddon {
   flock(fd: number): number
   /** 0 or errno. `zeroes`: what the file holds there becomes zero. */
   fallocate(fd: number, bytes: number, zeroes: boolean): Promise<number>
+  /** 0 or errno. What of the file is on the disk leaves the page cache. */
+  uncache(fd: number): Promise<number>
   readonly LogWriter: new (
     probeFd: number,
     isDirect: boolean,

@@ -27,6 +27,8 @@ export interface DiskFile {
   allocateZeroed(bytes: number): Promise<boolean>
   dataSync(): Promise<void>
   sync(): Promise<void>
+  /** Advice, where there is a page cache: what is synced will not be read soon. Never rejects. */
+  uncache?(): Promise<void>
   close(): Promise<void>
 }
 
@@ -225,6 +227,9 @@ class NodeFile implements DiskFile {
   }
   sync(): Promise<void> {
     return call<void>((done) => fs.fsync(this.fd, done))
+  }
+  async uncache(): Promise<void> {
+    await storageAddon.uncache(this.fd) // refused: the system frees those pages when it needs them
   }
   async close(): Promise<void> {
     if (this.#closed) return

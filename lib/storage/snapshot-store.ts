@@ -274,6 +274,8 @@ export class DiskSnapshotStore implements SnapshotStore {
         await file.dataSync().catch((cause: unknown) => {
           throw diskFailed('write a snapshot', cause)
         })
+        // The databases are in memory already. The next portion gets the same pages, which costs less than fresh ones.
+        await file.uncache?.()
         await pace.after(position)
       }
       await write(frame.begin(target))

@@ -1,4 +1,5 @@
 import { fork, spawnSync } from 'node:child_process'
+import { randomFillSync } from 'node:crypto'
 import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
@@ -8,7 +9,8 @@ import test, { type ExecutionContext } from 'ava'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
 import { NodeDisk, blockBytes, logWriterMethods } from '../../lib/storage/disk.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
-import { configurationEntry, described, entriesBetween } from '../support/entries.js'
+import { configuration, configurationEntry, described, entriesBetween } from '../support/entries.js'
+import { inChunks, noLog, snapshotContent } from '../support/snapshot-content.js'
 
 function scratch(t: ExecutionContext): string {
   const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-storage-'))
@@ -67,6 +69,23 @@ test('spare segments are preallocated at full size and zero', async (t) => {
   for (let i = 0; i < 500 && sizeOf('open-3') < fullSize; i++) await new Promise((resolve) => setTimeout(resolve, 10))
   for (const name of ['open-1', 'open-2', 'open-3']) t.is(sizeOf(name), fullSize)
   await opened.close()
+})
+
+const ext4Type = 0xef53
+const seesPageCache = fs.statfsSync(os.tmpdir()).type === ext4Type && spawnSync('fincore', ['--version']).status === 0
+const withPageCache = seesPageCache ? test : test.skip
+
+withPageCache('a snapshot does not stay in the page cache (needs ext4 and fincore)', async (t) => {
+  const dir = scratch(t)
+  const opened = await openDataDirectory({ dir, ...options })
+  await opened.log.append([configurationEntry(1)])
+  const content = randomFillSync(snapshotContent(6000), 8192)
+  const description = { last: { index: 1, term: 1 }, configuration, configurationIndex: 1 }
+  await opened.snapshots.take(description, content.length, inChunks(content, 256 * 1024), noLog)
+  await opened.close()
+  const file = fs.readdirSync(dir).find((name) => /^snapshot-[\d-]+$/.test(name))!
+  const { stdout } = spawnSync('fincore', ['--bytes', '--noheadings', '--output=RES', path.join(dir, file)])
+  t.true(Number.parseInt(String(stdout)) < content.length / 2, `${String(stdout)} bytes are there`)
 })
 
 test('an unknown log writer is refused', (t) => {
