@@ -194,6 +194,9 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
 // most, which ends none.
 int Connection::OnProgress(void* self) {
   Connection* connection = static_cast<Connection*>(self);
+  // SQLite also asks when a statement has halted, and committed. It would call that interrupted, and we would run it again.
+  // Nor may the COMMIT or ROLLBACK around it be ended.
+  if (connection->active_ != nullptr && !sqlite3_stmt_busy(connection->active_->handle_)) return 0;
   if (connection->cancelled_.load(std::memory_order_relaxed)) return 1;
   if (!connection->budget_armed_) return 0;
   const auto now = std::chrono::steady_clock::now();
@@ -655,7 +658,10 @@ void Statement::CloseAround(Outcome* result) {
       int rc = SQLITE_OK;
       if (open && keep) rc = connection->Control(&connection->commit_, "COMMIT");
       const Error commit_error = connection->error_;
-      if (!sqlite3_get_autocommit(connection->db_)) connection->Control(&connection->rollback_, "ROLLBACK");
+      // On a worker, an interrupt that was meant for the statement may meet this one.
+      while (!sqlite3_get_autocommit(connection->db_) &&
+             connection->Control(&connection->rollback_, "ROLLBACK") == SQLITE_INTERRUPT) {
+      }
       connection->around_ = false;
       connection->error_ = error;
       if (rc != SQLITE_OK && outcome == Outcome::kDone) {

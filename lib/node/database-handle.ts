@@ -844,14 +844,15 @@ export class DatabaseHandle {
   #capture(): boolean {
     const lane = this.lane
     if (lane.holder !== this) return true
-    const bytes = lane.database.announceCaptured()
-    if (bytes === 0) return true
-    if (this.#abandoned) return true // dropped with the rest of the chain
-    const index = lane.replicator.propose(lane.database, bytes)
-    if (typeof index === 'string') return false
-    lane.onAppended(index, Math.abs(bytes))
-    this.#appended = true
-    this.#dependsOn = index
+    // One, as a rule. Were a second one left, every later answer would wait for the transaction before its own.
+    for (let bytes; (bytes = lane.database.announceCaptured()) !== 0;) {
+      if (this.#abandoned) continue // dropped with the rest of the chain
+      const index = lane.replicator.propose(lane.database, bytes)
+      if (typeof index === 'string') return false
+      lane.onAppended(index, Math.abs(bytes))
+      this.#appended = true
+      this.#dependsOn = index
+    }
     return true
   }
 

@@ -208,6 +208,24 @@ test('the statements of a turn share one budget, of which short ones need nothin
   await engine.close()
 })
 
+test('a write whose budget ends with its commit is done, and not to be run again', async (t) => {
+  const { engine, database, connection } = open({ statementBudgetMs: 1 })
+  await execOnWorker(connection, `CREATE TABLE t AS SELECT 0 AS a FROM (${count(200)})`)
+  replicate(database)
+  // SQLite asks about the budget after every thousand steps: for some of these that is behind the last one.
+  const outcomes = new Set<string>()
+  for (let terms = 1; terms <= 20; terms++)
+    for (let rows = 1; rows <= 200; rows++) {
+      const sql = `UPDATE t SET a = a${' + 1'.repeat(terms)} WHERE rowid <= ${rows}`
+      const update = connection.prepare(Buffer.from(sql)).statement!
+      outcomes.add(`${update.execute().kind}, ${database.speculative} committed`)
+      update.finalize()
+      replicate(database)
+    }
+  t.deepEqual([...outcomes].sort(), ['done, 1 committed', 'overBudget, 0 committed'])
+  await engine.close()
+})
+
 test('workers and the loop share one database', async (t) => {
   const { engine, database, connection } = open({ workerThreadsMax: 3 })
   exec(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b); CREATE TABLE big(a)')
