@@ -24,6 +24,7 @@
 #include "bindings.h"
 #include "call.h"
 #include "connection.h"
+#include "doorbell.h"
 #include "extensions.h"
 #include "function_binding.h"
 #include "direct_requests.h"
@@ -148,7 +149,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
         tell = completed_.empty();
         completed_.push_back(raw);
       }
-      if (tell) napi_call_threadsafe_function(tell_loop_, nullptr, napi_tsfn_nonblocking);
+      if (tell) doorbell_->Ring();
     };
     if (!pool_.Submit(run, urgent)) {
       const std::lock_guard guard(mutex_);
@@ -196,6 +197,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
     InterruptAll();
     if (functions != nullptr) functions->Stop();  // workers may wait for us
     pool_.Stop();
+    doorbell_ = nullptr;
     for (const std::unique_ptr<Job>& job : running_) job->connection->set_busy(false);
     functions = nullptr;  // gone with the last connection
   }
@@ -238,6 +240,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
     napi_create_threadsafe_function(env, nullptr, nullptr, name, 0, 1, context, DeleteContext, context, OnTold,
                                     &tell_loop_);
     napi_unref_threadsafe_function(env, tell_loop_);
+    if (!stopped_) doorbell_ = std::make_unique<Doorbell>(env, tell_loop_);
     // Hooks run last in, first out: ours comes before the thread-safe function's, when it can still be called.
     napi_add_env_cleanup_hook(env, OnEnvironmentEnds, this);
   }
@@ -287,6 +290,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   WorkerPool pool_;
   std::shared_ptr<engine::LoopTurn> loop_turn_;
   napi_threadsafe_function tell_loop_ = nullptr;
+  std::unique_ptr<Doorbell> doorbell_;  // for workers, as long as there are any
   std::list<std::unique_ptr<Job>> running_;
   std::shared_ptr<EngineCore> self_;  // while something runs
   bool stopped_ = false;

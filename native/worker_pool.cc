@@ -4,11 +4,12 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#include <chrono>
+#include <cerrno>
+#include <ctime>
 #include <iterator>
 #include <system_error>
 
-static constexpr std::chrono::seconds kIdleMax{10};
+static constexpr time_t kIdleSecondsMax = 10;
 // When there are more threads than processors, the loop comes first: its work is short and everybody waits for it.
 static constexpr int kNice = 10;
 
@@ -18,8 +19,10 @@ bool WorkerPool::Submit(std::function<void()> job, bool urgent) {
   JoinEnded(&lock);
   std::deque<std::function<void()>>& jobs = urgent ? urgent_ : jobs_;
   jobs.push_back(std::move(job));
-  if (idle_ >= urgent_.size() + jobs_.size()) {
-    wakes_.notify_one();
+  if (idle_ > 0) {
+    idle_--;
+    lock.unlock();
+    sem_post(&wakes_);
     return true;
   }
   if (!urgent && threads_.size() >= threads_max_) return true;
@@ -44,13 +47,7 @@ void WorkerPool::Work(std::list<std::thread>::iterator self) {
     while (!HasJob() && !stopping_) {
       // One more than the limit, for an urgent job: queries that wait are not its business.
       const bool is_extra = threads_.size() > threads_max_;
-      auto woken = std::cv_status::timeout;
-      if (!is_extra) {
-        idle_++;
-        woken = wakes_.wait_for(lock, kIdleMax);
-        idle_--;
-      }
-      if (woken == std::cv_status::timeout && !HasJob() && !stopping_) {
+      if ((is_extra || !Sleep(&lock)) && !HasJob() && !stopping_) {
         ended_.splice(ended_.end(), threads_, self);
         return;
       }
@@ -63,6 +60,20 @@ void WorkerPool::Work(std::list<std::thread>::iterator self) {
     job();
     job = nullptr;
     lock.lock();
+  }
+}
+
+bool WorkerPool::Sleep(std::unique_lock<std::mutex>* lock) {
+  idle_++;
+  for (;;) {
+    lock->unlock();
+    const timespec until{time(nullptr) + kIdleSecondsMax, 0};
+    const int error = sem_timedwait(&wakes_, &until) == 0 ? 0 : errno;
+    lock->lock();
+    if (error == 0) return true;
+    if (error == EINTR || idle_ == 0) continue;  // none is idle: a post is on its way for this one, too
+    idle_--;
+    return false;
   }
 }
 
@@ -80,7 +91,7 @@ void WorkerPool::Stop() {
   stopping_ = true;
   urgent_.clear();
   jobs_.clear();
-  wakes_.notify_all();
+  for (; idle_ > 0; idle_--) sem_post(&wakes_);
   std::list<std::thread> threads;
   threads.swap(threads_);
   threads.splice(threads.end(), ended_);

@@ -4,7 +4,8 @@
 // while. Not libuv's pool: a long query there would stop file and DNS work of the whole process.
 #pragma once
 
-#include <condition_variable>
+#include <semaphore.h>
+
 #include <cstddef>
 #include <deque>
 #include <functional>
@@ -14,8 +15,11 @@
 
 class WorkerPool {
  public:
-  explicit WorkerPool(size_t threads_max) : threads_max_(threads_max) {}
-  ~WorkerPool() { Stop(); }
+  explicit WorkerPool(size_t threads_max) : threads_max_(threads_max) { sem_init(&wakes_, 0, 0); }
+  ~WorkerPool() {
+    Stop();
+    sem_destroy(&wakes_);
+  }
   WorkerPool(const WorkerPool&) = delete;
   WorkerPool& operator=(const WorkerPool&) = delete;
 
@@ -28,15 +32,17 @@ class WorkerPool {
  private:
   bool HasJob() const { return !urgent_.empty() || (!jobs_.empty() && threads_.size() <= threads_max_); }
   void Work(std::list<std::thread>::iterator self);
+  bool Sleep(std::unique_lock<std::mutex>* lock);  // false: nobody has asked for a long time
   void JoinEnded(std::unique_lock<std::mutex>* lock);
 
   const size_t threads_max_;
   std::mutex mutex_;
-  std::condition_variable wakes_;
+  // No condition variable: who signals one of glibc may have to wait until those who were woken before have run.
+  sem_t wakes_;
   std::deque<std::function<void()>> urgent_;
   std::deque<std::function<void()>> jobs_;
   std::list<std::thread> threads_;
   std::list<std::thread> ended_;  // have left Work, not joined yet
-  size_t idle_ = 0;
+  size_t idle_ = 0;  // asleep, and no post is on its way for them
   bool stopping_ = false;
 };
