@@ -167,6 +167,13 @@ export function decodeKey(bytes: Uint8Array): string {
 export const encodeKey = (key: string): Buffer =>
   key.startsWith('\0') ? Buffer.from(key.slice(1), 'latin1') : Buffer.from(key)
 
+function putU32(b: Uint8Array, at: number, v: number): void {
+  b[at] = v
+  b[at + 1] = v >>> 8
+  b[at + 2] = v >>> 16
+  b[at + 3] = v >>> 24
+}
+
 const empty = Buffer.alloc(0)
 
 /** Grows as it is written; `finish` gives the memory away without a copy. */
@@ -215,8 +222,8 @@ export class ByteWriter {
     if (typeof v === 'number') assert(Number.isSafeInteger(v) && v >= 0, 'a u64 is a whole number from 0 to 2^53')
     const at = this.#room(8)
     if (typeof v === 'number') {
-      this.#buffer.writeUInt32LE(v % two32, at)
-      this.#buffer.writeUInt32LE(Math.floor(v / two32), at + 4)
+      putU32(this.#buffer, at, v >>> 0)
+      putU32(this.#buffer, at + 4, (v / two32) >>> 0)
     } else this.#buffer.writeBigUInt64LE(v, at)
     return this
   }
@@ -276,7 +283,7 @@ export class ByteWriter {
   }
 
   finish(): Buffer {
-    const result = this.#buffer.subarray(0, this.#length)
+    const result = this.#length === this.#buffer.length ? this.#buffer : this.#buffer.subarray(0, this.#length)
     this.#buffer = empty
     this.#length = 0
     return result

@@ -524,9 +524,8 @@ export class PeerMessageStream {
   #readPreamble(): Preamble | undefined {
     if (this.#queue.length < preambleBytes) return undefined
     const bytes = this.#queue.take(preambleBytes)
-    const reader = new ByteReader(bytes)
-    const typeCode = Number(reader.u64() & 0xffffn)
-    const headerBytes = reader.index()
+    const typeCode = u32At(bytes, 0) & 0xffff
+    const headerBytes = new ByteReader(bytes, 8).index()
     if (!isTypeCode(typeCode)) throw malformed(`message type ${typeCode}`)
     const { headerBytesMax } = this.#options
     if (headerBytes === 0 || headerBytes > headerBytesMax)

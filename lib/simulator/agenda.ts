@@ -2,10 +2,12 @@
  * What is to happen and when, on the virtual clock: a binary heap by time, then by order of insertion.
  */
 
-interface Task {
+export interface Task {
   readonly time: number
   readonly order: number
   readonly run: () => void
+  /** It is dropped when `nextTime` comes to it. */
+  isCancelled: boolean
 }
 
 export class Agenda {
@@ -16,9 +18,9 @@ export class Agenda {
     return this.#heap.length
   }
 
-  add(time: number, run: () => void): void {
+  add(time: number, run: () => void): Task {
     const heap = this.#heap
-    const task = { time, order: this.#order++, run }
+    const task = { time, order: this.#order++, run, isCancelled: false }
     let at = heap.push(task) - 1
     while (at > 0) {
       const parent = (at - 1) >> 1
@@ -27,9 +29,11 @@ export class Agenda {
       at = parent
     }
     heap[at] = task
+    return task
   }
 
   get nextTime(): number | undefined {
+    while (this.#heap[0]?.isCancelled === true) this.take()
     return this.#heap[0]?.time
   }
 

@@ -29,21 +29,21 @@ export class FileImage {
 
   /** Keeps `bytes`: nobody may change them any more. */
   write(bytes: Buffer, position: number): void {
-    for (let at = 0; at < bytes.byteLength;) {
+    for (let at = 0; at < bytes.length;) {
       const page = Math.floor((position + at) / pageBytes)
       const start = (position + at) % pageBytes
       const part = bytes.subarray(at, at + pageBytes - start)
       const before = this.#pages[page]
-      if (start === 0 && part.byteLength >= (before?.byteLength ?? 0)) this.#pages[page] = part
+      if (start === 0 && part.length >= (before?.length ?? 0)) this.#pages[page] = part
       else {
-        const whole = Buffer.alloc(Math.max(start + part.byteLength, before?.byteLength ?? 0))
+        const whole = Buffer.alloc(Math.max(start + part.length, before?.length ?? 0))
         before?.copy(whole)
         part.copy(whole, start)
         this.#pages[page] = whole
       }
-      at += part.byteLength
+      at += part.length
     }
-    this.#byteLength = Math.max(this.#byteLength, position + bytes.byteLength)
+    this.#byteLength = Math.max(this.#byteLength, position + bytes.length)
   }
 
   resize(byteLength: number): void {
@@ -58,12 +58,12 @@ export class FileImage {
 
   /** How many bytes there were for `target`. */
   read(target: Uint8Array, position: number): number {
-    const length = Math.max(0, Math.min(target.byteLength, this.#byteLength - position))
+    const length = Math.max(0, Math.min(target.length, this.#byteLength - position))
     for (let at = 0; at < length;) {
       const start = (position + at) % pageBytes
       const end = Math.min(length, at + pageBytes - start)
       const page = this.#pages[Math.floor((position + at) / pageBytes)]
-      const found = page === undefined ? 0 : Math.max(0, Math.min(page.byteLength - start, end - at))
+      const found = page === undefined ? 0 : Math.max(0, Math.min(page.length - start, end - at))
       if (found > 0) target.set(page!.subarray(start, start + found), at)
       target.fill(0, at + found, end)
       at = end

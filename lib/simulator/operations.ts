@@ -143,5 +143,5 @@ const isOwn = (accesses: readonly Access[], value: number): boolean =>
 async function readList(from: Pick<Client, 'query'>, key: number): Promise<number[]> {
   const rows = await from.query<[string]>('SELECT v FROM lists WHERE k = ?', [key], { rowMode: 'array' })
   const text = rows[0]?.[0] ?? ''
-  return [...text.matchAll(/<(\d+)>/g)].map(([, digits]) => Number(digits))
+  return text === '' ? [] : text.slice(1, -1).split('><').map(Number)
 }

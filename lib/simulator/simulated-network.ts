@@ -166,7 +166,7 @@ export class Network {
   corrupt(from: string, to: string, bytes: Buffer): void {
     if (!this.#stations.has(from) || !this.#stations.has(to) || !this.#random.chance(this.options.corruption)) return
     this.counts.turnedBits++
-    const bit = this.#random.below(bytes.byteLength * 8)
+    const bit = this.#random.below(bytes.length * 8)
     bytes[bit >> 3]! ^= 1 << (bit & 7)
   }
 
@@ -292,12 +292,15 @@ export class SimSocket extends net.Socket {
   #send(chunks: readonly (Buffer | string)[], done: () => void): void {
     this.#touch()
     // A copy: the caller may use its memory again as soon as it is told so.
-    const bytes = Buffer.concat(chunks.map((chunk) => (typeof chunk === 'string' ? Buffer.from(chunk) : chunk)))
-    this.#network.counts.bytes += bytes.byteLength
-    this.#network.onSent?.(this.localName, this.remoteName, bytes.byteLength)
-    if (bytes.byteLength === 0) return done()
+    const bytes =
+      chunks.length === 1
+        ? Buffer.from(chunks[0]!)
+        : Buffer.concat(chunks.map((chunk) => (typeof chunk === 'string' ? Buffer.from(chunk) : chunk)))
+    this.#network.counts.bytes += bytes.length
+    this.#network.onSent?.(this.localName, this.remoteName, bytes.length)
+    if (bytes.length === 0) return done()
     this.#hearOfTaken()
-    this.#underWayBytes += bytes.byteLength
+    this.#underWayBytes += bytes.length
     this.#network.corrupt(this.localName, this.remoteName, bytes)
     this.#transmit(bytes)
     if (this.#underWayBytes < this.#network.options.windowBytes) done()
@@ -314,8 +317,8 @@ export class SimSocket extends net.Socket {
       if (bytes !== null) this.onReset(this.#network.latencyMs(this.remoteName, this.localName))
       return
     }
-    const first = bytes === null ? 0 : this.#network.split(bytes.byteLength)
-    if (bytes === null || first === bytes.byteLength) this.#enqueue(bytes)
+    const first = bytes === null ? 0 : this.#network.split(bytes.length)
+    if (bytes === null || first === bytes.length) this.#enqueue(bytes)
     else {
       this.#enqueue(bytes.subarray(0, first))
       this.#enqueue(bytes.subarray(first))
@@ -403,7 +406,7 @@ export class SimSocket extends net.Socket {
         this.push(null)
         return
       }
-      this.peer.#onTaken(piece.byteLength)
+      this.peer.#onTaken(piece.length)
       this.#mayPush = this.push(piece)
     }
   }

@@ -4,7 +4,7 @@
  * lets all microtasks of a task end before the next one begins. So a run depends on its seed alone. Knows processes and
  * their clocks; does not know nodes, networks or disks.
  */
-import { Agenda } from './agenda.js'
+import { Agenda, type Task } from './agenda.js'
 import { Random } from './random.js'
 
 const real = {
@@ -99,7 +99,7 @@ class Timer {
   readonly #run: () => void
   readonly #delayMs: number
   readonly #repeats: boolean
-  #generation = 0
+  #task: Task | undefined
 
   constructor(process: Process, run: () => void, delayMs: number, repeats: boolean) {
     this.#process = process
@@ -110,12 +110,13 @@ class Timer {
   }
 
   #arm(): void {
-    const generation = ++this.#generation
-    this.#process.world.after(this.#process, this.#process.toWorldMs(this.#delayMs), () => {
-      if (generation !== this.#generation) return
+    this.close()
+    const task = this.#process.world.after(this.#process, this.#process.toWorldMs(this.#delayMs), () => {
+      if (task.isCancelled) return // while its process was paused
       if (this.#repeats) this.#arm()
       this.#run()
     })
+    this.#task = task
   }
 
   refresh(): this {
@@ -123,7 +124,7 @@ class Timer {
     return this
   }
   close(): this {
-    this.#generation++
+    if (this.#task !== undefined) this.#task.isCancelled = true
     return this
   }
   ref(): this {
@@ -136,6 +137,9 @@ class Timer {
     return true
   }
 }
+
+type Run = (...args: unknown[]) => void
+const withArguments = (run: Run, args: unknown[]): (() => void) => (args.length === 0 ? run : () => run(...args))
 
 export class World {
   readonly random: Random
@@ -160,13 +164,12 @@ export class World {
   }
 
   /** `run` happens as a task of `process`, unless that is dead by then. */
-  after(process: Process, delayMs: number, run: () => void): void {
-    const perform = (): void => {
-      if (!process.admit(perform)) return
+  after(process: Process, delayMs: number, run: () => void): Task {
+    return this.#agenda.add(this.now + delayMs, () => {
+      if (!process.admit(run)) return
       this.current = process
       run()
-    }
-    this.#agenda.add(this.now + delayMs, perform)
+    })
   }
 
   trace(line: string): void {
@@ -247,11 +250,10 @@ export class World {
 
   /** From now on simulated processes get this world's time. Call what it gives to end that. */
   install(): () => void {
-    const timer = (run: (...args: unknown[]) => void, ms: unknown, args: unknown[], repeats: boolean): Timer => {
+    const timer = (run: Run, ms: unknown, args: unknown[], repeats: boolean): Timer => {
       const delayMs = typeof ms === 'number' && ms >= 1 ? ms : 1
-      return new Timer(this.current!, () => run(...args), delayMs, repeats)
+      return new Timer(this.current!, withArguments(run, args), delayMs, repeats)
     }
-    type Run = (...args: unknown[]) => void
     const replaced: Record<string, unknown> = {
       setTimeout: (run: Run, ms?: number, ...args: unknown[]) =>
         this.current === undefined ? real.setTimeout(run, ms, ...args) : timer(run, ms, args, false),
@@ -260,7 +262,7 @@ export class World {
       setImmediate: (run: Run, ...args: unknown[]) =>
         this.current === undefined
           ? real.setImmediate(run, ...args)
-          : new Timer(this.current, () => run(...args), turnMs, false),
+          : new Timer(this.current, withArguments(run, args), turnMs, false),
       clearTimeout: (it: unknown) => (it instanceof Timer ? void it.close() : real.clearTimeout(it as NodeJS.Timeout)),
       clearInterval: (it: unknown) =>
         it instanceof Timer ? void it.close() : real.clearInterval(it as NodeJS.Timeout),

@@ -32,7 +32,8 @@ export interface EntryPlace {
   readonly crcAfter: number
 }
 
-const entriesAtFirst = 64
+/** So few are in V8's own heap, and cost no call of the allocator. */
+const entriesAtFirst = 8
 
 /** About 33 bytes per entry, in arrays that grow by doubling. */
 export class Segment {
