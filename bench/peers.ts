@@ -1,10 +1,9 @@
 /**
  * Finds, or builds where that is possible, the programs we are compared with: a C dqlite node and a load generator on
- * go-dqlite, etcd, rqlite, SQLite alone. They live beside the project, not in it; where they are missing, callers go on
- * without and say so. Nothing is installed here.
+ * go-dqlite, etcd, rqlite, SQLite alone. Where they are missing, callers go on without and say so.
  */
 import { spawnSync } from 'node:child_process'
-import { accessSync, constants, existsSync } from 'node:fs'
+import { accessSync, constants, existsSync, mkdirSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
@@ -13,8 +12,8 @@ import { projectRoot } from './machine.js'
 export interface Peers {
   /** `dqlite-node ID ADDRESS DIR [NETWORK_LATENCY_MS]`; prints `ready`, ends on SIGTERM. */
   readonly node: string
-  /** `loadgen --addr LIST --workload W …`; one JSON object on standard output. */
-  readonly loadgen: string
+  /** `loadgen --addr LIST --workload W …`; one JSON object on standard output. Without it the load is our client's. */
+  readonly loadgen?: string
 }
 
 const buildMs = 600_000
@@ -80,20 +79,29 @@ export function sharedFolder(): string | undefined {
   return candidates.find((folder) => folder !== undefined && existsSync(folder))
 }
 
+/** A program of bench/c, compiled anew; undefined: there is no compiler, or one of its libraries is missing. */
+function compiled(name: string, ...libraries: string[]): string | undefined {
+  const program = path.join(projectRoot, 'build', `bench-${name}`)
+  mkdirSync(path.dirname(program), { recursive: true })
+  const args = ['-O2', '-o', program, path.join(projectRoot, 'bench', 'c', `${name}.c`), ...libraries]
+  return spawnSync(process.env['CC'] ?? 'cc', args, { timeout: buildMs }).status === 0 ? program : undefined
+}
+
+export const findLightLoad = (): Found<string> =>
+  compiled('light-load') ?? { missing: 'the light client: cc does not compile bench/c/light-load.c' }
+
 /** The peers, or why there are none. */
-export function findPeers(): Found<Peers> {
+export function findPeers(say: (text: string) => void): Found<Peers> {
   const out = binFolder()
   const peers = { node: path.join(out, 'dqlite-node'), loadgen: path.join(out, 'loadgen') }
-  if (isExecutable(peers.node) && isExecutable(peers.loadgen)) return peers
+  const areThere = () => isExecutable(peers.node) && isExecutable(peers.loadgen)
   const shared = sharedFolder()
   const build = shared === undefined ? undefined : path.join(shared, 'peers', 'build.sh')
-  if (build === undefined || !isExecutable(build))
-    return { missing: 'C dqlite: no dqlite-node and loadgen in PEERS_BIN (docs/performance.md says how to get them)' }
-  const { status, stderr } = spawnSync(build, [out], {
-    encoding: 'utf8',
-    timeout: buildMs,
-    stdio: ['ignore', 'pipe', 'pipe'],
-  })
-  if (status === 0 && isExecutable(peers.node) && isExecutable(peers.loadgen)) return peers
-  return { missing: `C dqlite: could not be built: ${stderr.trim().split('\n').pop() ?? 'no message'}` }
+  if (!areThere() && build !== undefined && isExecutable(build)) {
+    say(`running ${build}, which may install Debian's packages of C dqlite and go-dqlite`)
+    spawnSync(build, [out], { timeout: buildMs, stdio: ['ignore', 'ignore', 'inherit'] })
+  }
+  if (areThere()) return peers
+  const node = compiled('dqlite-node', '-ldqlite')
+  return node === undefined ? { missing: 'C dqlite: its library is missing (apt-get install libdqlite-dev)' } : { node }
 }

@@ -9,7 +9,7 @@ import path from 'node:path'
 import { check, checkable, type Checkable } from './check/check.js'
 import { cleanUp } from './clean-up.js'
 import { describeMachine, packageVersion, projectRoot } from './machine.js'
-import { findOther, findPeers, findSqlite, type Found } from './peers.js'
+import { findLightLoad, findOther, findPeers, findSqlite, type Found } from './peers.js'
 import { chart } from './report/chart.js'
 import { mergeReports, type Report } from './report/measurement.js'
 import { readReport, recordReport } from './report/record.js'
@@ -54,7 +54,7 @@ const command = new Command('npm run bench --')
   .option('--quick', 'ours and C dqlite, fewer and shorter rounds, and what fits into three minutes')
   .option(
     '--only <parts>',
-    `some of ${parts.join(', ')}, or ${furtherParts.join(', ')}, which is not measured otherwise`,
+    `some of ${parts.join(', ')}, or ${furtherParts.join(', ')}, which are not measured otherwise`,
     someOf([...parts, ...furtherParts]),
   )
   .option('--systems <names>', `some of ${systemNames.join(', ')}`, someOf(systemNames))
@@ -120,7 +120,7 @@ function findSystems(wanted: readonly SystemName[]) {
     missing.push(found.missing)
     return undefined
   }
-  const peers = take('c', findPeers)
+  const peers = take('c', () => findPeers(say))
   const etcd = take('etcd', () => findOther('etcd'))
   const rqlite = take('rqlite', () => findOther('rqlited'))
   const sqlite = take('sqlite', findSqlite)
@@ -131,13 +131,15 @@ function findSystems(wanted: readonly SystemName[]) {
       ...(peers === undefined ? [] : [{ name: yardstick, program: peers.node }]),
     ],
     loadgen: peers?.loadgen,
+    lightLoad: take('ours', findLightLoad),
     etcd,
     rqlite,
     sqlite: sqlite !== undefined,
     disk: wanted.includes('disk'),
   }
-  if (wanted.includes('ours')) versions[ours.name] = `three nodes; load by ${peers ? 'go-dqlite' : 'our client'}`
-  if (peers) versions[yardstick] = 'three nodes, dialling with TCP_NODELAY; load by go-dqlite'
+  const loadBy = `load by ${systems.loadgen === undefined ? 'our client' : 'go-dqlite'}`
+  if (wanted.includes('ours')) versions[ours.name] = `three nodes; ${loadBy}`
+  if (peers) versions[yardstick] = `three nodes, dialling with TCP_NODELAY; ${loadBy}`
   if (etcd) versions['etcd'] = 'three nodes; put, linearizable get, Txn of ten puts, by its Go client over gRPC'
   if (rqlite)
     versions['rqlite'] =

@@ -14,9 +14,19 @@ import {
   type Handover,
 } from './workloads/failover.js'
 import { fillColumns, measureFill } from './workloads/fill.js'
-import { growthColumns, growthSizesMB, measureGrowth } from './workloads/growth.js'
+import {
+  growDatabase,
+  growLog,
+  growthColumns,
+  growthEntries,
+  growthSizesMB,
+  longLogFlags,
+  measureGrowth,
+} from './workloads/growth.js'
 import { heavyColumns, measureHeavyQuery } from './workloads/heavy-query.js'
 import { loadCases, loadColumns, measureLoad, titleOf } from './workloads/load.js'
+import { loopCases, loopColumns, loopSettings, loopSizeMB, measureLoop } from './workloads/loop.js'
+import { settingCases } from './workloads/settings.js'
 import { scanColumns, scanWithGo, scanWithOurs, setUpScan } from './workloads/scan.js'
 import type { Column, Figures, Group, Question } from './report/measurement.js'
 import { limitOf } from './report/limit.js'
@@ -24,7 +34,7 @@ import { Alone } from './systems/alone.js'
 import { DqliteCluster, type DqliteSystem } from './systems/dqlite-cluster.js'
 import { RunningDqlite } from './systems/dqlite.js'
 import { OtherCluster, type OtherPrograms } from './systems/other-cluster.js'
-import type { RunningSystem } from './systems/system.js'
+import type { LoadOptions, RunningSystem } from './systems/system.js'
 import { TimeLimit } from './time-limit.js'
 
 export const parts = [
@@ -32,7 +42,7 @@ export const parts = [
   ...(['scan', 'fill', 'failover', 'handover', 'heavy'] as const),
 ] as const
 /** Only when they are asked for by name: they take minutes, and C dqlite takes no part. */
-export const furtherParts = ['growth'] as const
+export const furtherParts = ['growth', 'loop', 'settings'] as const
 export type Part = (typeof parts)[number] | (typeof furtherParts)[number]
 
 export const fastLatencyMs = 20
@@ -53,6 +63,7 @@ const quickSeconds = { start: 12, load: 4, databases: 5, scan: 7, heavy: 5, fill
 export interface Systems {
   readonly dqlite: readonly DqliteSystem[]
   readonly loadgen?: string | undefined
+  readonly lightLoad?: string | undefined
   readonly etcd?: OtherPrograms | undefined
   readonly rqlite?: OtherPrograms | undefined
   readonly sqlite: boolean
@@ -94,8 +105,12 @@ export class Suite {
     const loads = ['insert', 'select', 'mixed', 'transaction', 'databases', 'scan', 'heavy'] as const
     if (loads.some((part) => this.#isWanted(part)) && this.#hasTimeFor('load', 'start')) await this.#underLoad()
     if (this.#isWanted('fill') && this.#hasTimeFor('fill', 'fill')) await this.#fill()
-    if (this.#isWanted('growth')) await this.#growth()
     if (this.#isWanted('failover') || this.#isWanted('handover')) await this.#leaderGoes()
+    const ours = this.#systems.dqlite.find(({ program }) => program === undefined)
+    if (ours === undefined) return this.#groups
+    if (this.#isWanted('loop')) await this.#loop(ours)
+    if (this.#isWanted('settings')) await this.#settings()
+    if (this.#isWanted('growth')) await this.#growth(ours)
     return this.#groups
   }
 
@@ -164,12 +179,7 @@ export class Suite {
     const { isQuick, seconds } = this.#options
     const warmupSeconds = isQuick ? 0.5 : 1
     const wanted = loadCases.filter(({ kind, clients }) => this.#isWanted(kind) && !(isQuick && clients > 64))
-    for (const system of wanted.length > 0 ? [...ours, ...others] : []) {
-      this.#options.progress(`first work: ${system.name}`)
-      await system.setUp()
-      for (const work of isQuick ? [firstWork.many] : [firstWork.many, firstWork.one])
-        await system.run({ kind: 'insert', warmupSeconds: 0, ...work })
-    }
+    for (const system of wanted.length > 0 ? [...ours, ...others] : []) await this.#firstWork(system)
     const questions: Question[] = []
     for (const one of wanted) {
       if (!this.#hasTimeFor(titleOf(one), 'load')) continue
@@ -181,6 +191,8 @@ export class Suite {
       }
       questions.push(await this.#inTurn(titleOf(one), [...ours, ...others, ...alone], measure))
       const isBusiest = (one.kind === 'insert' && one.clients === 64) || (one.kind === 'select' && one.clients === 16)
+      if (isBusiest && one.kind === 'insert')
+        questions.push(...(await this.#light(ours, { ...one, warmupSeconds, seconds })))
       if (!isBusiest || this.#systems.loadgen === undefined) continue
       if (!this.#hasTimeFor(`${titleOf(one)}, our client`, 'load')) continue
       const measureOwn = async (system: RunningDqlite) => {
@@ -190,6 +202,19 @@ export class Suite {
       questions.push(await this.#inTurn(`${titleOf(one)}, our client`, ours, measureOwn))
     }
     this.#add('load', 'requests', loadColumns, questions)
+  }
+
+  /** Not C dqlite: the light client does not ask again after BUSY. */
+  async #light(dqlite: readonly RunningDqlite[], options: LoadOptions): Promise<Question[]> {
+    const { lightLoad } = this.#systems
+    const title = `${titleOf(options)}, light client`
+    if (lightLoad === undefined || !this.#hasTimeFor(title, 'load')) return []
+    const ours = dqlite.filter(({ cluster }) => cluster.system.program === undefined)
+    const measure = async (system: RunningDqlite) => {
+      await system.setUp()
+      return measureLoad(system, options, () => system.runLight(lightLoad, options))
+    }
+    return [await this.#inTurn(title, ours, measure)]
   }
 
   async #databases(ours: readonly RunningDqlite[]): Promise<void> {
@@ -239,28 +264,74 @@ export class Suite {
     this.#add('fill', 'fill', fillColumns, [await this.#inTurn(title, dqlite, measure, rounds)])
   }
 
-  /** Ours alone: six nodes with 2 GB each are more than most machines hold. */
-  async #growth(): Promise<void> {
-    const system = this.#systems.dqlite.find(({ program }) => program === undefined)
-    if (system === undefined) return
-    const running = await RunningDqlite.start(system, this.#newDir('growth'), undefined)
+  /** Clusters of their own, each with its table, for as long as `use` takes. */
+  async #withClusters(
+    systems: readonly DqliteSystem[],
+    use: (...running: RunningDqlite[]) => Promise<void>,
+  ): Promise<void> {
+    const running: RunningDqlite[] = []
     try {
-      await running.setUp()
-      const options = { kind: 'insert', clients: 64, warmupSeconds: 1, seconds: this.#options.seconds } as const
-      const questions: Question[] = []
-      for (const sizeMB of this.#options.isQuick ? growthSizesMB.slice(0, 2) : growthSizesMB)
-        questions.push(
-          await this.#inTurn(
-            `${titleOf(options)}, into ${sizeMB.toLocaleString('en-US')} MB`,
-            [running],
-            (one) => measureGrowth(one, sizeMB, options),
-            1,
-          ),
-        )
-      this.#add('growth', 'a growing database', growthColumns, questions)
+      for (const system of systems)
+        running.push(await RunningDqlite.start(system, this.#newDir(system.name), this.#systems.loadgen))
+      for (const system of running) await this.#firstWork(system)
+      for (const system of running) await system.setUp()
+      await use(...running)
     } finally {
-      await running.stop()
+      await Promise.all(running.map((each) => each.stop()))
     }
+  }
+
+  async #firstWork(system: RunningSystem): Promise<void> {
+    this.#options.progress(`first work: ${system.name}`)
+    await system.setUp()
+    for (const work of this.#options.isQuick ? [firstWork.many] : [firstWork.many, firstWork.one])
+      await system.run({ kind: 'insert', warmupSeconds: 0, ...work })
+  }
+
+  /** Ours alone: six nodes with 2 GB each are more than most machines hold. */
+  async #growth(ours: DqliteSystem): Promise<void> {
+    const { isQuick, seconds } = this.#options
+    const questions: Question[] = []
+    const ask = async (system: RunningDqlite, clients: number, when: string) => {
+      const options = { kind: 'insert', clients, warmupSeconds: 1, seconds } as const
+      questions.push(await this.#inTurn(`${titleOf(options)}, ${when}`, [system], () => measureGrowth(system, options)))
+    }
+    await this.#withClusters([ours], async (system) => {
+      for (const sizeMB of isQuick ? growthSizesMB.slice(0, 2) : growthSizesMB) {
+        await growDatabase(system, sizeMB)
+        await ask(system, 64, `from ${sizeMB.toLocaleString('en-US')} MB`)
+      }
+    })
+    await this.#withClusters([{ ...ours, flags: longLogFlags }], async (system) => {
+      for (const entries of isQuick ? growthEntries.slice(0, 1) : growthEntries) {
+        await growLog(system, entries)
+        await ask(system, 1, `from ${entries.toLocaleString('en-US')} entries`)
+      }
+    })
+    this.#add('growth', 'a growing database, a growing log', growthColumns, questions)
+  }
+
+  async #loop(ours: DqliteSystem): Promise<void> {
+    const questions: Question[] = []
+    await this.#withClusters([{ ...ours, ...loopSettings }], async (system) => {
+      await growDatabase(system, loopSizeMB)
+      for (const one of loopCases)
+        questions.push(await this.#inTurn(one.title, [system], ({ cluster }) => measureLoop(cluster, one)))
+    })
+    this.#add('loop', `the event loops, with ${loopSizeMB} MB`, loopColumns, questions)
+  }
+
+  async #settings(): Promise<void> {
+    const questions: Question[] = []
+    const { seconds } = this.#options
+    for (const { systems, loads } of settingCases)
+      await this.#withClusters(systems, async (...running) => {
+        for (const one of loads) {
+          const measure = (system: RunningDqlite) => measureLoad(system, { ...one, warmupSeconds: 0.5, seconds })
+          questions.push(await this.#inTurn(titleOf(one), running, measure))
+        }
+      })
+    this.#add('settings', 'other settings', loadColumns, questions)
   }
 
   /** With default timing, and with that for a network of 20 ms: clusters of their own, which lose their leaders. */

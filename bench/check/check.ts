@@ -3,17 +3,17 @@
  * the recorded ones: exactly in the simulator, with a tolerance for real processes. Status 1 and a sentence when one is
  * not what it was.
  */
-import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { readFile, writeFile } from 'node:fs/promises'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { projectRoot } from '../machine.js'
 import { spread } from '../report/statistics.js'
 import { DqliteCluster } from '../systems/dqlite-cluster.js'
 import { setUpTable } from '../systems/own-load.js'
-import { probeFolderVariable } from './allocations.js'
+import { askProbe } from '../probe.js'
 import { compare, sentence, type Counts, type Recorded } from './compare.js'
 import { differences, readExact, recordCommand, recordExact } from './exact.js'
-import { allocatedBytes, countableEvents, PerfCounter, type PerfEvent } from './probes.js'
+import { countableEvents, PerfCounter, type PerfEvent } from './probes.js'
 import { Load, scenarios, type Scenario } from './scenarios.js'
 import { countSimulated } from './simulated-counts.js'
 
@@ -34,9 +34,9 @@ export interface CheckOptions {
 }
 
 /** What each process has counted during one window. */
-async function measureWindow(load: Load, pids: readonly number[], probes: string, usable: readonly PerfEvent[]) {
+async function measureWindow(load: Load, pids: readonly number[], usable: readonly PerfEvent[]) {
   const perf = usable.length === 0 ? [] : pids.map((pid) => new PerfCounter(pid, usable))
-  const allocated = () => Promise.all(pids.map((pid) => allocatedBytes(probes, pid)))
+  const allocated = () => Promise.all(pids.map((pid) => askProbe<number>(pid)))
   const before = await allocated()
   await Promise.all(perf.map((counter) => counter.tell('enable')))
   await load.window()
@@ -49,7 +49,6 @@ async function measureWindow(load: Load, pids: readonly number[], probes: string
 async function measureScenario(
   scenario: Scenario,
   cluster: DqliteCluster,
-  probes: string,
   usable: readonly PerfEvent[],
 ): Promise<Counts> {
   const leader = (await cluster.leader()).pid
@@ -59,7 +58,7 @@ async function measureScenario(
   const found: (readonly Counts[])[] = []
   try {
     for (let i = 0; i < warmUpWindows; i++) await load.window()
-    for (let i = 0; i < windows; i++) found.push(await measureWindow(load, pids, probes, usable))
+    for (let i = 0; i < windows; i++) found.push(await measureWindow(load, pids, usable))
   } finally {
     await load.close()
   }
@@ -79,9 +78,6 @@ async function measureScenario(
 async function measureAll({ dir, say, progress }: CheckOptions): Promise<Counts> {
   const { usable, missing } = countableEvents()
   for (const count of missing) say(`not counted: ${count} (perf stat cannot do it here)`)
-  const probes = path.join(dir, 'probes')
-  await mkdir(probes, { recursive: true })
-  process.env[probeFolderVariable] = probes
   const preload = fileURLToPath(new URL('allocations.js', import.meta.url))
   // How many entries a follower would get together is up to the machine; the simulated counts have that.
   const flags = ['--set', 'minorityDelayMsMax=0']
@@ -91,7 +87,7 @@ async function measureAll({ dir, say, progress }: CheckOptions): Promise<Counts>
     for (const scenario of scenarios) {
       progress(`counting: ${scenario.title}`)
       await setUpTable(cluster.addresses, 'bench')
-      Object.assign(counts, await measureScenario(scenario, cluster, probes, usable))
+      Object.assign(counts, await measureScenario(scenario, cluster, usable))
     }
     return counts
   } finally {

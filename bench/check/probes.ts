@@ -1,11 +1,9 @@
 /**
- * Counters of one process between two moments: instructions and system calls by `perf stat`, allocations by the
- * module that the node has loaded. What this machine does not let us count is absent.
+ * Counters of one process between two moments: instructions and system calls by `perf stat`.
+ * What this machine does not let us count is absent.
  */
 import { spawn, spawnSync, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import net from 'node:net'
-import path from 'node:path'
 import type { Readable, Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { cleanUp } from '../clean-up.js'
@@ -63,10 +61,4 @@ export class PerfCounter {
     await once(this.#child, 'close')
     throw new Error(`perf stat ended: ${(await this.#output).trim()}`)
   }
-}
-
-/** Bytes that the JavaScript of this process has allocated so far. */
-export async function allocatedBytes(folder: string, pid: number): Promise<number> {
-  const socket = net.connect(path.join(folder, String(pid)))
-  return Number(await text(socket))
 }

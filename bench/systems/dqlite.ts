@@ -1,6 +1,6 @@
-/** Ours and C dqlite's under load, by the Go generator or by our own client. */
+/** Ours and C dqlite's under load, by the Go generator, the light one, or our own client. */
 import { DqliteCluster, type DqliteSystem } from './dqlite-cluster.js'
-import { goLoad } from './go-load.js'
+import { goLoad, lightLoad } from './generator.js'
 import { ownLoad, setUpTable } from './own-load.js'
 import type { LoadOptions, LoadResult, RunningSystem } from './system.js'
 
@@ -38,6 +38,10 @@ export class RunningDqlite implements RunningSystem {
 
   runOwn(options: LoadOptions, databases: readonly string[]): Promise<LoadResult> {
     return ownLoad({ ...options, addresses: this.cluster.addresses, databases })
+  }
+
+  async runLight(program: string, options: LoadOptions): Promise<LoadResult> {
+    return lightLoad(program, (await this.cluster.leader()).options.address, options)
   }
 
   stop(): Promise<void> {

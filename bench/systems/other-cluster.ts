@@ -6,7 +6,7 @@ import type { ChildProcess } from 'node:child_process'
 import { mkdir } from 'node:fs/promises'
 import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
-import { goLoad, goProgram } from './go-load.js'
+import { goLoad, runGenerator } from './generator.js'
 import { startServer, stopServer } from './server-process.js'
 import { preloadedRows, valueBytes, type LoadOptions, type LoadResult, type RunningSystem } from './system.js'
 
@@ -84,7 +84,7 @@ export class OtherCluster implements RunningSystem {
 
   async setUp(): Promise<void> {
     const more = ['--workload', 'setup', '--rows', String(preloadedRows), '--value-size', String(valueBytes)]
-    await goProgram(this.#programs.load, [...this.#flags(), ...more])
+    await runGenerator(this.#programs.load, [...this.#flags(), ...more])
   }
 
   run(options: LoadOptions): Promise<LoadResult> {

@@ -7,7 +7,7 @@ import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import type { Column, Figures } from '../report/measurement.js'
 import type { DqliteCluster } from '../systems/dqlite-cluster.js'
-import { goProgram } from '../systems/go-load.js'
+import { runGenerator } from '../systems/generator.js'
 
 export const failoverColumns: readonly Column[] = [{ key: 'ms', title: 'next write after ms', unit: 'ms' }]
 export const handoverColumns: readonly Column[] = [
@@ -26,7 +26,7 @@ export async function measureFailover(cluster: DqliteCluster, loadgen: string | 
   let ms: number
   if (loadgen !== undefined) {
     const args = ['--workload', 'failover', '--pid-file-dir', cluster.pidDir, '--timeout', `${limitMs}ms`]
-    ms = Number((await goProgram(loadgen, ['--addr', cluster.addresses.join(), ...args]))['ms'])
+    ms = Number((await runGenerator(loadgen, ['--addr', cluster.addresses.join(), ...args]))['ms'])
   } else {
     const client = new Client({ addresses: cluster.addresses, database: 'bench', timeoutMs: limitMs })
     try {

@@ -3,7 +3,7 @@ import { Client } from '../../lib/client/client.js'
 import { quantile } from '../report/statistics.js'
 import type { Column, Figures } from '../report/measurement.js'
 import type { RunningDqlite } from '../systems/dqlite.js'
-import { goProgram } from '../systems/go-load.js'
+import { runGenerator } from '../systems/generator.js'
 
 export const scanColumns: readonly Column[] = [
   { key: 'rowsPerSecond', title: 'rows per second', unit: 'count' },
@@ -30,7 +30,7 @@ export async function setUpScan({ cluster }: RunningDqlite): Promise<void> {
 
 export async function scanWithGo({ cluster }: RunningDqlite, loadgen: string, seconds: number): Promise<Figures> {
   const args = ['--workload', 'scan', '--warmup', '0.5', '--seconds', String(seconds)]
-  const result = await goProgram(loadgen, ['--addr', cluster.addresses.join(), ...args])
+  const result = await runGenerator(loadgen, ['--addr', cluster.addresses.join(), ...args])
   const { rows_per_s, p50_ms, firstrow_p50_ms } = result as Record<string, number>
   return { rowsPerSecond: rows_per_s!, p50Ms: p50_ms!, firstRowMs: firstrow_p50_ms! }
 }

@@ -1,4 +1,4 @@
-/** Runs the load generators that are Go programs, and reads the JSON object that each ends with. */
+/** Runs the load generators that are programs in Go or C, and reads the JSON object that each ends with. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { availableParallelism } from 'node:os'
@@ -6,7 +6,7 @@ import path from 'node:path'
 import { cleanUp } from '../clean-up.js'
 import { valueBytes, type LoadOptions, type LoadResult } from './system.js'
 
-export async function goProgram(program: string, args: readonly string[]): Promise<Record<string, unknown>> {
+export async function runGenerator(program: string, args: readonly string[]): Promise<Record<string, unknown>> {
   if (cleanUp.isEnding) throw new Error('interrupted')
   const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'pipe'] })
   cleanUp.addChild(child)
@@ -21,15 +21,24 @@ export async function goProgram(program: string, args: readonly string[]): Promi
   return JSON.parse(last) as Record<string, unknown>
 }
 
-/** The flags that both generators have in common. */
+/** The flags that both generators in Go have in common. */
 export async function goLoad(program: string, args: readonly string[], options: LoadOptions): Promise<LoadResult> {
   const { kind, clients, warmupSeconds, seconds } = options
-  const numbers = await goProgram(program, [
+  const numbers = await runGenerator(program, [
     ...args,
     ...['--workload', kind, '--clients', String(clients), '--value-size', String(valueBytes)],
     ...['--warmup', String(warmupSeconds), '--seconds', String(seconds)],
   ])
+  return resultOf(numbers, availableParallelism())
+}
+
+/** Inserts, by bench/c/light-load.c. */
+export async function lightLoad(program: string, leader: string, options: LoadOptions): Promise<LoadResult> {
+  const args = [leader.split(':')[1], options.clients, valueBytes, options.warmupSeconds, options.seconds]
+  return resultOf(await runGenerator(program, args.map(String)), 1)
+}
+
+function resultOf(numbers: Record<string, unknown>, threads: number): LoadResult {
   const { ops_per_s, p50_ms, p99_ms, busy, errors } = numbers as Record<string, number>
-  const threads = availableParallelism()
   return { opsPerSecond: ops_per_s!, p50Ms: p50_ms!, p99Ms: p99_ms!, busy: busy!, errors: errors!, threads }
 }
