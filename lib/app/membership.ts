@@ -185,11 +185,16 @@ export class Membership {
     return members
   }
 
+  /** The file only helps a later start to find the others: nothing waits for it, and the next look tries again. */
   async #write(members: readonly Server[]): Promise<void> {
     const text = members.map(({ id, address, role }) => `${id} ${address} ${role}`).join('\n')
     if (members.length === 0 || text === this.#written) return
-    await writeMembers(this.#options.dir, members)
-    this.#written = text
+    try {
+      await writeMembers(this.#options.dir, members)
+      this.#written = text
+    } catch (error) {
+      this.#warn(error)
+    }
   }
 
   /** The members, of whom we are one by the address that we have. */

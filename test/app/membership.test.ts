@@ -1,9 +1,13 @@
 /** What a member does about roles when the cluster answers other than it should: a client of the test's making. */
 import test from 'ava'
+import { mkdirSync } from 'node:fs'
+import path from 'node:path'
+import { readMembers } from '../../lib/app/identity.js'
 import { Membership } from '../../lib/app/membership.js'
 import type { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import type { Role, ServerId } from '../../lib/raft/types.js'
+import { temporaryRoot, until } from './support.js'
 
 const members = (['voter', 'voter', 'voter', 'spare', 'spare'] as const).map((role, i) => ({
   id: BigInt(i + 1),
@@ -58,4 +62,37 @@ test('a replacement that does not catch up leaves time for leadership', async (t
   })
   t.deepEqual(asked, ['4 voter', 'transfer'])
   t.true(times[0]! < 2000)
+})
+
+test('a leader that cannot write cluster.yaml is ready, gives roles, says so once, and writes it later', async (t) => {
+  const dir = path.join(temporaryRoot(t), 'not yet')
+  let known = members.map((each) => (each.id === 3n ? { ...each, role: 'spare' as const } : each))
+  const client: Partial<Client> = {
+    members: () => Promise.resolve(known),
+    leader: () => Promise.resolve(members[0]!),
+    describe: () => Promise.resolve({ failureDomain: 0n, weight: 0n }),
+    assign: async (id: ServerId | number, role: Role) => {
+      known = known.map((each) => (each.id === id ? { ...each, role } : each))
+    },
+  }
+  const warnings: string[] = []
+  const membership = new Membership({
+    identity: members[0]!,
+    dir,
+    client: client as Client,
+    targets: { voters: 3, standbys: 0 },
+    rolesAdjustmentMs: 10,
+    offlineAfterMs: 1000,
+    isLeading: () => true,
+    isSomebodySilent: () => false,
+    onRole: () => undefined,
+    onWarning: (text) => warnings.push(text),
+  })
+  t.teardown(() => membership.stop())
+  await new Promise<void>((resolve) => membership.start(resolve))
+  await until(() => known.filter(({ role }) => role === 'voter').length === 3, 'a third voter')
+  mkdirSync(dir)
+  await until(async () => (await readMembers(dir)).length > 0, 'cluster.yaml')
+  t.is(warnings.length, 1)
+  t.regex(warnings[0]!, /cannot write .*cluster\.yaml/)
 })
