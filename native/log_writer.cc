@@ -435,7 +435,8 @@ std::unique_ptr<AdaptiveLogWriter> AdaptiveLogWriter::Probe(int event_fd, int pr
       continue;
     }
     const int64_t result = WriteAndWait(*writer, event_fd, {probe_fd, block, kBlockBytes, 0}, kProbeTimeoutMs);
-    if (result == static_cast<int64_t>(kBlockBytes))
+    // "No room" is the file system's answer, so the method has reached it: a node starts on a full disk (decision 13).
+    if (result == static_cast<int64_t>(kBlockBytes) || result == -ENOSPC || result == -EDQUOT)
       return std::unique_ptr<AdaptiveLogWriter>(new AdaptiveLogWriter(event_fd, std::move(writer), forced != nullptr));
     *error = result < 0 ? static_cast<int>(-result) : EIO;
   }

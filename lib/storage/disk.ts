@@ -5,7 +5,7 @@
  * Errors are the operating system's (`code`, `errno`); the callers give them context.
  */
 import fs from 'node:fs'
-import { constants as osConstants } from 'node:os'
+import { constants as osConstants, devNull } from 'node:os'
 import path from 'node:path'
 import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
@@ -408,7 +408,17 @@ export class NodeDisk implements Disk {
         })
       }
     }
-    throw failure
+    if (!isNoRoom(failure)) throw failure
+    // No room even for an empty file, so nothing can be tried here: what every file system takes, until the next start.
+    const nowhere = await this.open(devNull, 'write')
+    try {
+      return new NodeAppendWriter(
+        (onDone) => new storageAddon.LogWriter(nowhere.fd, false, 'thread', block, onDone),
+        O_WRONLY,
+      )
+    } finally {
+      await nowhere.close()
+    }
   }
 
   alignedBuffer(bytes: number): Buffer {

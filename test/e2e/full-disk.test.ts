@@ -7,10 +7,12 @@ import { execFileSync } from 'node:child_process'
 import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync, statfsSync, writeSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { App } from '../../lib/app/app.js'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { surveyCluster } from '../../lib/cli/survey.js'
 import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
+import { quick } from '../app/support.js'
 import { until } from '../support/wire.js'
 
 const patience = { answerTimeoutMs: 10_000, electionMs: 60_000 }
@@ -68,7 +70,18 @@ class Disk {
     }
   }
 
+  /** Not even an empty file can be made. */
+  fillNames(): void {
+    const { files, ffree } = statfsSync(this.dir)
+    this.#limitNames(files - ffree)
+  }
+
+  #limitNames(count: number): void {
+    execFileSync('mount', ['-o', `remount,nr_inodes=${count}`, this.dir], { stdio: 'pipe' })
+  }
+
   free(): void {
+    this.#limitNames(1000)
     rmSync(this.#ballast)
   }
 
@@ -193,3 +206,42 @@ mounted(
     for (const { process } of members) t.false(process.hasEnded)
   },
 )
+
+for (const lacking of ['block', 'block and no name'])
+  mounted(
+    `a process that was stopped starts where no ${lacking} is free, reads, and writes when there is room`,
+    async (t) => {
+      const { members, client } = await cluster(t, 1)
+      const member = members[0]!
+      await insert(client, 0)
+      await member.process.kill('SIGTERM')
+      member.disk.fill()
+      if (lacking !== 'block') member.disk.fillNames()
+      await member.restart()
+      t.deepEqual(await rows(client), [0])
+      await until(() => member.process.lastWords.includes('the disk is full'))
+      await t.throwsAsync(insert(client, 1), { code: 'DATABASE_FULL' })
+      member.disk.free()
+      await untilWritten(client, 5000)
+      await member.restart()
+      t.deepEqual(await rows(client), [0, 5000])
+    },
+  )
+
+mounted('an app becomes ready where no block is free', async (t) => {
+  const root = mkdtempSync(path.join(tmpdir(), 'dqlite-full-disk-'))
+  t.teardown(() => rmSync(root, { recursive: true, force: true }))
+  const disk = new Disk(path.join(root, 'disk'))
+  t.teardown(mountDisk(disk.dir))
+  const [port] = await freePorts(1)
+  const options = { ...quick, dir: path.join(disk.dir, 'data'), address: `127.0.0.1:${port}` }
+  {
+    await using app = await App.open(options)
+    await app.ready()
+    await app.db('app').exec('CREATE TABLE t AS SELECT 7 AS a')
+  }
+  disk.fill()
+  await using app = await App.open(options)
+  await app.ready()
+  t.deepEqual(await app.db('app').query('SELECT a FROM t'), [{ a: 7 }])
+})
