@@ -208,9 +208,14 @@ function createContext(pem: Pem): tls.SecureContext {
 /** As go-dqlite's (client-protocol §12.6). */
 export const minimumVersion = 'TLSv1.2'
 
+const allows = (certificate: X509Certificate, usage: string): boolean =>
+  (certificate.keyUsage as string[] | undefined)?.includes(usage) ?? true
+
+/** A member is dialled too: a certificate that is for clients only is no member's. */
+export const mayServe = (certificate: X509Certificate): boolean => allows(certificate, serverUsage)
+
 function checkUsage(certificate: X509Certificate, usage: string, role: string): void {
-  const usages = certificate.keyUsage as string[] | undefined
-  if (usages !== undefined && !usages.includes(usage))
+  if (!allows(certificate, usage))
     throw bad(`option tls.cert: the certificate may not be used by a TLS ${role} (its extended key usage)`)
 }
 

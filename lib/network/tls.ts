@@ -8,7 +8,8 @@ import type net from 'node:net'
 import type { Duplex } from 'node:stream'
 import tls from 'node:tls'
 import { DqliteError } from '../errors.js'
-import { minimumVersion, whyNot, type Credentials } from './credentials.js'
+import type { Server } from '../raft/types.js'
+import { mayServe, minimumVersion, whyNot, type Credentials } from './credentials.js'
 
 interface DialOptions {
   readonly timeoutMs: number
@@ -145,7 +146,27 @@ export function whyNotMember(socket: net.Socket, address: string, credentials: C
     return (error as Error).message
   }
   const why = whyNot(certificate, name)
-  return why === undefined ? undefined : `its certificate is not that of ${address}: ${why}`
+  if (why !== undefined) return `its certificate is not that of ${address}: ${why}`
+  return mayServe(certificate) ? undefined : 'its certificate is not meant for a TLS server, as that of a member is'
+}
+
+type Member = Pick<Server, 'id' | 'address'>
+
+/**
+ * Why a peer is not who it says. It chooses the address that it announces, so its certificate must also be valid for one that
+ * `known` has for its id; or, if there is none, for that of any of them. With nobody known its own word is all there is.
+ */
+export function whyNotPeer(
+  { id, address, socket }: Member & { readonly socket: net.Socket },
+  known: readonly Member[],
+  credentials: Credentials,
+): string | undefined {
+  const why = whyNotMember(socket, address, credentials)
+  if (why !== undefined || known.length === 0) return why
+  const fits = (member: Member): boolean => whyNotMember(socket, member.address, credentials) === undefined
+  const own = known.filter((member) => member.id === id)
+  if (own.length === 0) return known.some(fits) ? undefined : 'its certificate is not that of any member'
+  return own.some(fits) ? undefined : `its certificate is not that of ${own[0]!.address}, where that member is`
 }
 
 /** Handshakes at once, each a millisecond of the loop; more wait in order. */

@@ -16,7 +16,7 @@ import { dial, guarded, parseAddress, type Dial, type Wire } from '../network/di
 import { createLink } from '../network/link.js'
 import { DirectSocket } from '../network/direct-socket.js'
 import { Listener } from '../network/listener.js'
-import { tlsDial, whyNotMember } from '../network/tls.js'
+import { tlsDial, whyNotPeer } from '../network/tls.js'
 import { Transport } from '../network/transport.js'
 import { checkLogger, type Logger } from '../logger.js'
 import {
@@ -324,7 +324,7 @@ export class Node {
         crc32,
         dial: credentials === undefined ? dialPlain : tlsDial(dialPlain, credentials),
         ...(credentials !== undefined && {
-          whyNotPeer: ({ socket, address }) => whyNotMember(socket, address, credentials),
+          whyNotPeer: (peer) => whyNotPeer(peer, certainMembers(driver), credentials),
         }),
         messageTimeoutMs: limits.requestTimeoutMs,
         connectTimeoutMs: limits.connectTimeoutMs,
@@ -638,4 +638,15 @@ async function restore(directory: OpenedDirectory, stateMachine: StateMachine): 
   } finally {
     await newest.close()
   }
+}
+
+/**
+ * The members, where this one may refuse all others; else none. Without a leader it may have missed that the next one has joined
+ * or moved, and only that one can tell it. On a full disk it may name a leader that is long gone. Alone it may be a founder that
+ * has lost its directory, which learns that from members that it does not know.
+ */
+function certainMembers(driver: RaftDriver): { readonly id: ServerId; readonly address: string }[] {
+  const leader = driver.leader()
+  const { servers } = driver.configuration()
+  return leader === undefined || driver.status.disk === 'full' || servers.length < 2 ? [] : [...servers, leader]
 }

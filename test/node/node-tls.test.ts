@@ -127,6 +127,69 @@ test("a client's certificate does not make a member, as the first message or as 
   t.is(nodes[0]!.status.servers.length, 1)
 })
 
+/** Until the node at `to` hangs up. */
+async function announce(to: string, pem: typeof clientTls, id: bigint, address: string): Promise<void> {
+  const socket = tls.connect({ host: '127.0.0.1', port: Number(to.split(':')[1]), ...pem })
+  socket.on('error', () => undefined)
+  await once(socket, 'secureConnect')
+  socket.end(encodeConnect(id, address))
+  await closed(socket)
+}
+
+test('a certificate for clients only makes no member, whatever it names', async (t) => {
+  const { addresses, warnings } = await start(t, 1)
+  await announce(addresses[0]!, authority.issue({ names: ['127.0.0.1'], usages: ['client'] }), 2n, '127.0.0.1:7')
+  t.regex(warnings.join(), /server 2 .* refused: its certificate is not meant for a TLS server/)
+})
+
+test('the certificate of another host speaks neither as a member nor as a new one', async (t) => {
+  const { nodes, addresses, warnings } = await start(t, 2, { networkLatencyNs: 200_000_000 })
+  await using db = await connect({ addresses, database: 'app', tls: clientTls })
+  await db.add({ id: 2n, address: addresses[1]! })
+  await until(() => nodes[1]!.status.servers.length === 2)
+  const app = authority.issue({ names: ['app.example'] })
+  for (const [to, id] of [
+    [0, 2n],
+    [0, 9n],
+    [1, 1n],
+    [1, 8n],
+  ] as const) {
+    await announce(addresses[to]!, app, id, 'app.example:1')
+    t.regex(warnings.join(), new RegExp(`server ${id} at app.example:1 was refused: its certificate`))
+  }
+})
+
+for (const [what, id] of [
+  ['moved', 2n],
+  ['joined', 4n],
+] as const)
+  test(`a member that has heard nothing for a while follows a leader that has ${what} meanwhile`, async (t) => {
+    const { nodes, addresses, dir } = await start(t, 3)
+    const address = `127.0.0.2:${(await freePorts(1))[0]}`
+    await using db = await connect({ addresses: [addresses[0]!, address], database: 'app', tls: clientTls })
+    await db.add({ id: 2n, address: addresses[1]!, role: 'spare' })
+    await db.add({ id: 3n, address: addresses[2]!, role: 'standby' })
+    await until(() => nodes[2]!.status.servers.length === 3)
+    // A spare is told nothing.
+    await db.assign(3n, 'spare')
+    await nodes[1]!.close()
+    await db.remove(2n)
+    const elsewhere = await Node.start({
+      id,
+      address,
+      dir: path.join(dir, String(id)),
+      networkLatencyNs: 20_000_000,
+      tls: authority.issue({ names: ['127.0.0.2'] }),
+    })
+    t.teardown(() => elsewhere.close())
+    await db.add({ id, address })
+    await db.transfer(id)
+    const knowsIt = (): boolean => nodes[2]!.status.servers.some((each) => each.address === address)
+    t.false(knowsIt())
+    await db.assign(3n, 'voter')
+    await until(knowsIt)
+  })
+
 test('a member whose host has the certificate of another is not spoken to', async (t) => {
   const { addresses, warnings, nodes } = await start(t, 1)
   const elsewhere = authority.issue({ names: ['127.0.0.9'] })
