@@ -154,10 +154,14 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
     const isWhole = found.segments.every(({ kind, problem }) => kind === 'closed' && problem === undefined)
     if (isTidy && isWhole && found.snapshots.every(({ problem }) => problem === undefined))
       return { verdict: 'healthy', advice: 'Nothing to do: a node starts here.', repair: undefined }
+    const torn = found.segments.find(({ kind, tail }) => kind === 'open' && tail === 'torn')
+    const cost =
+      torn === undefined
+        ? 'As far as these files tell, nothing that was acknowledged is lost.'
+        : `The end of ${torn.file} is cut off, and kept as ${corruptPrefix}… if there is room: an interrupted write as a rule, but if the disk has damaged it, it may have been acknowledged.`
     return {
       verdict: 'startRepairs',
-      advice:
-        'Start the node: it puts right what is left of an interrupted stop, and nothing that was acknowledged is lost.',
+      advice: `Start the node: it puts right what is left of an interrupted stop. ${cost}`,
       repair:
         'do what a start does: close open segments, cut off interrupted writes, delete temporary files, set aside damage whose content is here twice',
     }

@@ -6,7 +6,8 @@
  *
  * - The last write to the last open segment, if it is not whole: an interrupted one, which nobody was told had succeeded. Cut
  *   off. Batches that run past the end of the file are the same thing. Damage to that one write looks the same, and in files
- *   of C dqlite, which do not say where a write begins, damage to any other one that no further segment follows.
+ *   of C dqlite, which do not say where a write begins, damage to any other one that no further segment follows. So a
+ *   copy is kept: tails.ts.
  * - A segment that says that it begins with another entry than its place gives it: a file before an open one is gone, or the end
  *   of one, or a closed one has the name of another. With wrong numbers its entries would pass for others. C dqlite's do not say
  *   where they begin.
@@ -51,6 +52,7 @@ import { crc32 } from './addon-storage.js'
 import { type Disk, diskFailed, readWhole, writeAll } from './disk.js'
 import { type Segment, entryAt, isAllZero, scanSegment } from './segment.js'
 import { type StoredSnapshot, verifySnapshot } from './snapshot-store.js'
+import { type Tail, keepTail } from './tails.js'
 
 /** Segments are 8 MiB, or as long as one huge entry; a file beyond is not read. */
 const segmentBytesMax = 2 ** 32 - 2
@@ -131,6 +133,8 @@ class Recovery {
   readonly #entries: EntryCache
   readonly #steps: Step[] = []
   readonly #openNames = new Map<string, string>()
+  /** At most one: nothing may follow it. */
+  #tail: Tail | undefined
 
   constructor(options: RecoveryOptions) {
     this.#disk = options.disk
@@ -184,6 +188,8 @@ class Recovery {
       forgotten,
       repair: async () => {
         for (const step of this.#steps) await step()
+        // Last: it takes no room that a step needs, and has what they have freed.
+        if (this.#tail !== undefined) await keepTail(this.#options, this.#tail)
       },
     }
   }
@@ -490,10 +496,12 @@ class Recovery {
       }
       if (damage !== undefined) {
         ended = { name, problem: `${damage.problem}, at byte ${damage.offset}` }
-        if (!scanned.isTailZero)
+        if (!scanned.isTailZero) {
+          this.#tail = { name, offset: goodBytes, bytes: bytes.subarray(goodBytes) }
           this.#options.onWarning(
             `${name}: ${damage.problem}, at byte ${damage.offset}: an interrupted write, as far as one can tell; the log ends with entry ${segment.last}`,
           )
+        }
       }
       if (segment.count === 0) {
         this.#steps.push(() => this.#unlink([name]))

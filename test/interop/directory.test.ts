@@ -4,7 +4,7 @@
  * snapshot of either form.
  */
 import anyTest, { type ExecutionContext } from 'ava'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { Client } from '../../lib/client/client.js'
@@ -109,4 +109,23 @@ whereThereIsTime('a directory of C is taken over without a snapshot of ours, and
   // C's own settings.
   const flags = ['--snapshot-threshold', '1024', '--snapshot-trailing', '8192']
   await passAround(t, { kinds: ['C', 'ours', 'ours', 'C'], end: 'kill', flags })
+})
+
+test('C starts beside what ours has kept of a torn write, and leaves it there', async (t) => {
+  const dir = mkdtempSync(path.join(os.tmpdir(), 'dqlite-directory-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const [port] = await freePorts(1)
+  const options = { id: 1, address: `127.0.0.1:${port!}`, dir, flags }
+  const live = async (kind: Kind, sql: string): Promise<void> => {
+    const member = await MemberProcess.start(kind, options)
+    t.teardown(() => member.kill())
+    await using db = new Client({ addresses: [options.address], database: 'app' })
+    await db.exec(sql)
+    await member.stop()
+  }
+  await live('ours', 'CREATE TABLE t (a)')
+  writeFileSync(path.join(dir, 'open-1'), Buffer.concat([Buffer.of(1, 0, 0, 0, 0, 0, 0, 0), Buffer.alloc(64, 7)]))
+  await live('ours', 'INSERT INTO t VALUES (1)')
+  await live('C', 'INSERT INTO t VALUES (2)')
+  t.true(readdirSync(dir).some((name) => name.endsWith('-open-1-from-8')))
 })

@@ -154,6 +154,52 @@ test('a last batch that is torn at any byte is cut off, and nothing else', async
   }
 })
 
+const tails = (disk: FaultyDisk) => names(disk).filter((name) => /corrupt-\d+-open-\d+-from-\d+$/.test(name))
+/** An open segment with these entries, and then bytes that are none. */
+const withTail = (entries: readonly Entry[], tail: Buffer): Buffer =>
+  Buffer.concat([segmentOf(...entries.map((entry) => [asWritten(entry)])), tail, Buffer.alloc(4096)])
+
+test('what is cut off an open segment is kept, unless it is zeros', async (t) => {
+  for (const entries of [[], [commandEntry(3)]])
+    for (const tail of [Buffer.alloc(64, 7), Buffer.alloc(64)]) {
+      const { disk } = await written({ last: 2, stop: 'close' })
+      disk.poke(file('open-1'), withTail(entries, tail))
+      const opened = await open(disk)
+      t.is(opened.log.lastIndex, 2 + entries.length)
+      disk.crash()
+      t.deepEqual(
+        tails(disk).map((name) => disk.peek(file(name))),
+        tail[0] === 0 ? [] : [tail],
+      )
+      for (const name of tails(disk)) t.true(opened.warnings.join().includes(name))
+    }
+})
+
+test('of what was cut off only the newest four are kept, and 8 MiB of each', async (t) => {
+  const { disk } = await written({ last: 2, stop: 'close' })
+  const older = [1, 2, 3, 4].map((time) => `corrupt-100${time}-open-1-from-8`)
+  for (const name of ['corrupt-1000-open-1', ...older]) disk.poke(file(name), Buffer.of(1))
+  disk.poke(file('open-1'), withTail([], Buffer.alloc(9 << 20, 7)))
+  await (await open(disk)).close()
+  const kept = tails(disk).sort()
+  t.deepEqual(kept.slice(0, -1), older.slice(1))
+  t.is(disk.peek(file(kept.at(-1)!))!.byteLength, 8 << 20)
+  t.true(names(disk).includes('corrupt-1000-open-1'))
+})
+
+test('a start goes on, and says so, where what is cut off cannot be kept', async (t) => {
+  for (const code of ['ENOSPC', 'EIO'] as const) {
+    const { disk } = await written({ last: 2, stop: 'close' })
+    disk.poke(file('open-1'), withTail([commandEntry(3)], Buffer.alloc(64, 7)))
+    disk.fault = ({ kind, path }) => (kind === 'write' && path.includes('corrupt-') ? code : undefined)
+    const opened = await open(disk)
+    t.regex(opened.warnings.join(), new RegExp(`cannot keep what was cut off open-1: ${code}`))
+    await opened.log.append([commandEntry(4)])
+    await opened.close()
+    t.deepEqual(tails(disk), [])
+  }
+})
+
 test('a batch whose length runs past the file is torn like any other', async (t) => {
   const { disk } = await written({ last: 3, stop: 'kill' })
   const bytes = disk.peek(file('open-1'))!

@@ -347,6 +347,12 @@ async function diagnosed(
   t.deepEqual(after, before, 'it only reads')
 }
 
+test('the doctor does not promise that a last write which is not whole was never acknowledged', async (t) => {
+  const { disk } = await written()
+  disk.poke(`${dir}/open-1`, Buffer.concat([Buffer.of(1, 0, 0, 0, 0, 0, 0, 0), Buffer.alloc(64, 7)]))
+  await diagnosed(t, disk, 'startRepairs', /open-1 .*may have been acknowledged/)
+})
+
 test('the doctor tells a healthy directory from one that a start repairs', async (t) => {
   const { disk } = await written()
   await diagnosed(t, disk, 'healthy', /Nothing to do/)
