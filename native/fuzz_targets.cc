@@ -1,4 +1,4 @@
-// The targets of native_fuzz: parameters, FRAMES commands, restored images, snapshot frames, and SQL against plain SQLite.
+// The targets of native_fuzz: parameters, requests, FRAMES commands, restored images, snapshot frames, and SQL against plain SQLite.
 #include <algorithm>
 #include <cstdio>
 #include <cstdlib>
@@ -7,6 +7,8 @@
 #include <memory>
 #include <unistd.h>
 
+#include "boot_time.h"
+#include "direct_requests.h"
 #include "fuzz.h"
 #include "snapshot_frame.h"
 #include "test_support.h"
@@ -63,6 +65,81 @@ void RunParameters(const uint8_t* bytes, size_t size) {
   CHECK(rows.size() % 8 == 0);
   std::string text;
   FormatRows(rows, &text);  // reads to the very end
+}
+
+// ------------------------------------------------------------------------------------------------- requests
+
+// Each is named by a word that holds its place here.
+constexpr const char* kRemembered[] = {"SELECT a, ?1, ?2 FROM t", "INSERT INTO t VALUES(?1)",
+                                       "INSERT OR FAIL INTO t VALUES(?1), (1)"};
+constexpr uint8_t kRequestType = 9;
+enum RequestHow { kLeaseOver = 1, kNoTurn = 2, kUnshared = 4, kLengthAsItIs = 8 };
+
+// 0 RequestHow · 1 what arrives on the socket
+std::vector<std::string> RequestSeeds() {
+  auto word = [](uint64_t value) { return std::string(reinterpret_cast<const char*>(&value), 8); };
+  std::vector<std::string> seeds;
+  for (const char how : {0, +kLeaseOver, +kNoTurn, +kUnshared}) {
+    for (uint64_t name = 0; name < std::size(kRemembered); name++) {
+      const uint64_t type = how == kUnshared ? SQLITE_TEXT : SQLITE_INTEGER;
+      seeds.push_back(how + word(uint64_t{kRequestType} << 32 | 3) + word(name) + word(type << 8 | 1) + word('x'));
+    }
+  }
+  return seeds;
+}
+
+struct Socket final : Answerer::Asker {
+  void Deliver(Answerer::Message answer) override {
+    const std::string bytes(reinterpret_cast<const char*>(answer.data), answer.size);
+    uint32_t words = 0;
+    CHECK(bytes.copy(reinterpret_cast<char*>(&words), 4) == 4);
+    CHECK(bytes.size() == tuple::kHeaderBytes + uint64_t{words} * 8);
+    answers++;
+  }
+  uint64_t answers = 0;
+};
+
+void RunRequest(const uint8_t* bytes, size_t size) {
+  if (size == 0) return;
+  const uint8_t how = bytes[0];
+  std::vector<uint8_t> chunk(bytes + 1, bytes + size);
+  if (!(how & kLengthAsItIs) && chunk.size() >= tuple::kHeaderBytes) {
+    const uint32_t words = static_cast<uint32_t>(chunk.size() / 8 - 1);
+    std::memcpy(chunk.data(), &words, 4);
+  }
+
+  TestNode node;
+  auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE TABLE t(a UNIQUE); INSERT INTO t VALUES(1)").empty());
+  node.Commit();
+  auto shared = std::make_shared<engine::SharedConnections>([&] { return node.Connect(); });
+  auto writes = std::make_shared<engine::DirectWrites>();
+  uint64_t last_index = 0;
+  writes->set_turn([&]() -> uint64_t { return how & kNoTurn || writes->Run() == 0 ? 0 : ++last_index; });
+  auto permit = std::make_shared<engine::Permit>();
+  const bool has_lease = !(how & kLeaseOver);
+  constexpr double kForEver = std::numeric_limits<double>::infinity();
+  permit->until_ms = has_lease ? kForEver : BootTimeMs();
+  engine::DirectRequests requests(connection, how & kUnshared ? nullptr : shared, writes, permit);
+  for (uint64_t name = 0; name < std::size(kRemembered); name++)
+    CHECK(requests.Remember(kRequestType, reinterpret_cast<const uint8_t*>(&name), 8, Prepare(*connection, kRemembered[name])));
+
+  // Twice: the second meets what the first has left.
+  Socket readers, writers;
+  uint64_t held = 0;
+  for (int i = 0; i < 2; i++) {
+    const Answerer::Reply reply = requests.Answer(chunk.data(), chunk.size(), &writers);
+    if (reply.when == Answerer::When::kNow) readers.Deliver(reply.message);
+    if (reply.when == Answerer::When::kLater) held++;
+    // What is left to JavaScript has left no trace.
+    CHECK(node->speculative() == held && !connection->is_writing());
+  }
+  CHECK(has_lease || readers.answers == 0);
+  for (uint64_t committed = 0; committed <= held; committed++) {
+    writes->Release(committed, kForEver);
+    CHECK(writers.answers == committed);
+  }
+  shared->Close();
 }
 
 // ------------------------------------------------------------------------------------------------- commands
@@ -525,6 +602,7 @@ void RunSql(const uint8_t* bytes, size_t size) {
 }
 
 const FuzzTarget parameters("native-parameters", 4096, ParameterSeeds, RunParameters);
+const FuzzTarget request("native-request", 8192, RequestSeeds, RunRequest);
 const FuzzTarget apply("native-apply", 32768, ApplySeeds, RunApply);
 const FuzzTarget restored("native-restore", 16384, RestoreSeeds, RunRestore);
 const FuzzTarget frame("native-frame", 65536, FrameSeeds, RunFrame);

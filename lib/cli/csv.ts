@@ -3,8 +3,19 @@
  */
 import { DqliteError } from '../errors.js'
 
-// A cell in quotes, with "" for a quote in it, or bare; then what ends it.
-const cell = /(?:"([^"]*(?:""[^"]*)*)"|([^",\r\n]*))(,|\r\n|\n|\r|$)/y
+// What a cell has outside of quotes; then what ends it.
+const rest = /([^",\r\n]*)(,|\r\n|\n|\r|$)/y
+
+/** Behind the quotes that open here, with "" for a quote in them; else here. A pattern would need stack for each "". */
+function behindQuotes(text: string, from: number): number {
+  let at = from
+  while (text[at] === '"') {
+    const closing = text.indexOf('"', at + 1)
+    if (closing < 0) break
+    at = closing + 1
+  }
+  return at
+}
 
 /** `null` is an empty cell without quotes. */
 export type CsvRow = readonly (string | null)[]
@@ -14,18 +25,20 @@ export function parseCsv(text: string): CsvRow[] {
   const rows: CsvRow[] = []
   let row: (string | null)[] = []
   for (let at = 0; at < text.length;) {
-    cell.lastIndex = at
-    const found = cell.exec(text)
-    if (found === null) {
+    const behind = behindQuotes(text, at)
+    const isQuoted = behind > at
+    rest.lastIndex = behind
+    const found = rest.exec(text)
+    if (found === null || (isQuoted && found[1] !== '')) {
       const line = text.slice(0, at).split('\n').length
       throw new DqliteError(
         'BAD_PARAMETER',
         `CSV line ${line}: a quote that is not closed, or not at the edge of a cell`,
       )
     }
-    const [whole, quoted, bare, end] = found
-    row.push(quoted === undefined ? bare || null : quoted.replaceAll('""', '"'))
-    at += whole.length
+    const [whole, bare, end] = found
+    row.push(isQuoted ? text.slice(at + 1, behind - 1).replaceAll('""', '"') : bare || null)
+    at = behind + whole.length
     if (end === ',' && at < text.length) continue
     if (end === ',') row.push(null)
     rows.push(row)

@@ -70,6 +70,9 @@ function applyWal(main: Buffer, wal: Buffer): Buffer {
     sizePages = pagesAfterCommit
   }
   if (sizePages === undefined) return main
+  // As SQLite's checkpoint has it: every page comes from one of the two, but for that of the locks, which is never written.
+  if ((sizePages - 1) * pageBytes > main.length + wal.length)
+    throw broken(`announces ${sizePages} pages, more than were sent`)
   const file = Buffer.alloc(sizePages * pageBytes)
   main.copy(file, 0, 0, Math.min(main.length, file.length))
   for (const [page, from] of committed)

@@ -110,17 +110,21 @@ export interface NodeMetrics extends RaftStatus {
   readonly followers: readonly FollowerMetrics[]
 }
 
-type Kind =
-  | 'string'
-  | 'number'
-  | 'boolean'
-  | 'texts'
-  | 'list'
-  | 'durations'
-  | Readonly<Record<string, 'number' | 'string'>>
+type Kind = 'string' | 'number' | 'boolean' | ((value: unknown) => boolean) | { readonly [name: string]: Kind }
 
-/** What must be there to be read without a look at each figure; `role` and `leader` may be absent. */
-const kinds: Readonly<Record<Exclude<keyof NodeMetrics, 'role' | 'leader'>, Kind>> = {
+const optional =
+  (kind: Kind): Kind =>
+  (value) =>
+    value === undefined || isOfKind(value, kind)
+const listOf =
+  (kind: Kind, lengthMin = 0): Kind =>
+  (value) =>
+    Array.isArray(value) && value.length >= lengthMin && value.every((each) => isOfKind(each, kind))
+
+const durations: Kind = { count: 'number', sumMs: 'number', buckets: listOf({ upToMs: 'number', count: 'number' }, 1) }
+
+/** What must be there to be read without a look at each figure. */
+const kinds: Readonly<Record<keyof NodeMetrics, Kind>> = {
   id: 'string',
   address: 'string',
   state: 'string',
@@ -132,13 +136,15 @@ const kinds: Readonly<Record<Exclude<keyof NodeMetrics, 'role' | 'leader'>, Kind
   lastPersisted: 'number',
   isCatchingUp: 'boolean',
   disk: 'string',
-  unreached: 'texts',
+  role: optional('string'),
+  leader: optional({ id: 'string', address: 'string' }),
+  unreached: listOf('string'),
   leaderChanges: 'number',
   uptimeMs: 'number',
   processBytes: 'number',
   transactions: 'number',
-  commitDurations: 'durations',
-  appendDurations: 'durations',
+  commitDurations: durations,
+  appendDurations: durations,
   log: { entries: 'number', bytes: 'number' },
   snapshot: { index: 'number', bytes: 'number' },
   snapshotsTaken: 'number',
@@ -148,19 +154,21 @@ const kinds: Readonly<Record<Exclude<keyof NodeMetrics, 'role' | 'leader'>, Kind
   writersQueued: 'number',
   uncommitted: { entries: 'number', bytes: 'number' },
   sendQueueBytes: 'number',
-  databases: 'list',
-  followers: 'list',
+  databases: listOf({ name: 'string', bytes: 'number', walFrames: 'number', connections: 'number' }),
+  followers: listOf({
+    id: 'string',
+    address: 'string',
+    role: 'string',
+    lagEntries: optional('number'),
+    state: 'string',
+    isHeard: 'boolean',
+  }),
 }
 
 const isObject = (value: unknown): value is Record<string, unknown> => typeof value === 'object' && value !== null
 
-const isObjects = (value: unknown): boolean => Array.isArray(value) && value.every(isObject)
-
 function isOfKind(value: unknown, kind: Kind): boolean {
-  if (kind === 'list') return isObjects(value)
-  if (kind === 'texts') return Array.isArray(value) && value.every((each) => typeof each === 'string')
-  if (kind === 'durations')
-    return isOfKind(value, { count: 'number', sumMs: 'number' }) && isObjects((value as Durations).buckets)
+  if (typeof kind === 'function') return kind(value)
   if (typeof kind === 'string') return typeof value === kind
   return isObject(value) && Object.entries(kind).every(([name, each]) => isOfKind(value[name], each))
 }

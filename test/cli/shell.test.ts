@@ -140,6 +140,7 @@ test('CSV: quotes, line ends of all systems, empty cells; what is not closed is 
     [null, null],
     ['"', 'z'],
   ])
+  for (const text of ['"a"b', 'a"b"', '"'.repeat(20_000_001)]) t.throws(() => parseCsv(text), { code: 'BAD_PARAMETER' })
   const error = t.throws(() => parseCsv('a\nb\n"c'), { instanceOf: DqliteError })
   t.regex(error.message, /line 3/)
 })

@@ -12,7 +12,14 @@ import { corpusFile, fromHex, projectRoot, readHexLines, writeCorpus } from './c
 import { targets } from './targets.js'
 
 /** In native/fuzz_targets.cc, under ASan and UBSan. */
-const nativeTargets = ['native-parameters', 'native-apply', 'native-restore', 'native-frame', 'native-sql']
+const nativeTargets = [
+  'native-parameters',
+  'native-request',
+  'native-apply',
+  'native-restore',
+  'native-frame',
+  'native-sql',
+]
 const names = [...targets.map(({ name }) => name), ...nativeTargets]
 /** Of the time, for those that do not get one share: an input of these is a whole program, which runs on three databases. */
 const shares: Readonly<Record<string, number>> = { 'native-sql': 10 }

@@ -14,6 +14,7 @@ import {
 import { applyTarget, checkedPeerTarget, entryTarget, peerTarget } from './peer-targets.js'
 import { parametersTarget, requestTarget, responseTarget, rowsTarget } from './protocol-targets.js'
 import type { Target } from './target.js'
+import { csvTarget, dumpTarget, metricsTarget } from './tool-targets.js'
 
 export const targets: readonly Target[] = [
   requestTarget,
@@ -34,4 +35,7 @@ export const targets: readonly Target[] = [
   frameTarget,
   walImageTarget,
   directoryTarget,
+  dumpTarget,
+  metricsTarget,
+  csvTarget,
 ]
