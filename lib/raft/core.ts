@@ -283,7 +283,7 @@ export class Core {
   }
 
   vote(candidate: ServerId): void {
-    assert(this.votedFor === undefined || this.votedFor === candidate)
+    assert(this.votedFor === undefined || this.votedFor === candidate, 'a server has one vote in a term')
     this.votedFor = candidate
     this.isVoteDirty = true
   }

@@ -116,7 +116,8 @@ export class DiskLogStore implements LogStore {
 
   append(entries: readonly Entry[]): Promise<void> {
     if (this.#failed !== undefined) return Promise.reject(this.#failed)
-    for (const [i, entry] of entries.entries()) assert.equal(entry.index, this.#lastIndex + 1 + i)
+    for (const [i, entry] of entries.entries())
+      assert.equal(entry.index, this.#lastIndex + 1 + i, 'entries follow the end of the log')
     this.#lastIndex += entries.length
     if (this.#gate === undefined) return this.#writer.append(entries)
     // Behind a truncation the entries are encoded when it is done; what is asked for later goes behind them.

@@ -16,7 +16,15 @@ import { notNoticed, writeReport } from './report.js'
 const root = path.resolve(import.meta.dirname, '../../..')
 const page = path.join(root, 'docs/mutants.md')
 /** Seeds, beside those with which a tool begins. */
-const triesMax: Readonly<Record<Tool, number>> = { sim: 150, core: 300, crash: 8, torture: 10, reads: 2, fuzz: 10 }
+const triesMax: Readonly<Record<Tool, number>> = {
+  sim: 150,
+  core: 1500,
+  crash: 8,
+  torture: 10,
+  reads: 2,
+  fuzz: 10,
+  direct: 1,
+}
 /** Ends what hangs; far above what a probe takes. */
 const probeTimeoutMs = 900_000
 

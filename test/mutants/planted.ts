@@ -5,7 +5,7 @@
  */
 
 /** What each does: probe.ts. */
-export const tools = ['sim', 'core', 'crash', 'torture', 'reads', 'fuzz'] as const
+export const tools = ['sim', 'core', 'crash', 'torture', 'reads', 'fuzz', 'direct'] as const
 export type Tool = (typeof tools)[number]
 
 export interface PlantedFault {
@@ -36,7 +36,7 @@ const planted: readonly PlantedFault[] = [
     by: '',
     tool: 'sim',
     // The core asserts that a vote is given once in a term.
-    notices: /both lead|promised|falsy/,
+    notices: /both lead|promised|one vote in a term/,
   },
   {
     name: 'votes for a candidate with a shorter log',
@@ -85,6 +85,39 @@ const planted: readonly PlantedFault[] = [
     by: 'const match = id === core.id ? core.log.lastIndex :',
     tool: 'sim',
     notices: lost,
+  },
+  {
+    name: 'takes entries from the leader of a past term',
+    // This and the next as a follower only: in other roles the core's own assertion would speak before the tool.
+    file: 'raft/follower.ts',
+    replace: 'if (message.term < core.term) {\n    // Never 0',
+    by: "if (message.term < core.term && core.state !== 'follower') {\n    // Never 0",
+    tool: 'core',
+    notices: /follows \d+ in term \d+, whose leader is/,
+  },
+  {
+    name: 'takes a snapshot from the leader of a past term',
+    file: 'raft/follower.ts',
+    replace: '= snapshot\n  if (message.term < core.term) {',
+    by: "= snapshot\n  if (message.term < core.term && core.state !== 'follower') {",
+    tool: 'core',
+    notices: /follows \d+ in term \d+, whose leader is/,
+  },
+  {
+    name: 'counts acknowledgements of a past term',
+    file: 'raft/leader.ts',
+    replace: ' || message.term < core.term) return',
+    by: ') return',
+    tool: 'core',
+    notices: /believes an answer of a past term/,
+  },
+  {
+    name: 'counts votes of a past term',
+    file: 'raft/candidate.ts',
+    replace: 'message.term < expected || ',
+    by: '',
+    tool: 'core',
+    notices: /leads term \d+ with \d+ durable votes/,
   },
   {
     name: 'does not look at the entry before',
@@ -157,7 +190,7 @@ const planted: readonly PlantedFault[] = [
     replace: 'if (truncateAfter !== undefined) await log.truncateAfter(truncateAfter)',
     by: '',
     tool: 'sim',
-    notices: /the node stops taking part: AssertionError/,
+    notices: /entries follow the end of the log/,
   },
   {
     name: 'releases a held response early',
@@ -206,7 +239,7 @@ const planted: readonly PlantedFault[] = [
     replace: 'await directory.log.reset(index + 1)',
     by: '',
     tool: 'sim',
-    notices: /Expected values to be strictly equal/,
+    notices: /entries follow the end of the log/,
   },
   {
     name: 'compacts its log up to its end',
@@ -232,6 +265,14 @@ const planted: readonly PlantedFault[] = [
     by: "else if (readConsistency === 'lease') until = Infinity",
     tool: 'reads',
     notices: /no stale read: lease: a stale read/,
+  },
+  {
+    name: 'answers direct reads after the lease has ended',
+    file: 'direct_requests.cc',
+    replace: '!(BootTimeMs() < permit_->until_ms)',
+    by: 'false',
+    tool: 'direct',
+    notices: /CHECK\(has_lease/,
   },
   {
     name: 'answers strict reads without asking a majority',
@@ -265,6 +306,14 @@ const planted: readonly PlantedFault[] = [
     by: 'return true',
     tool: 'sim',
     notices: /released early|is lost|no serial order|was seen with/,
+  },
+  {
+    name: 'answers direct writes one entry before their commit',
+    file: 'direct_writes.cc',
+    replace: 'held_.front().index <= index',
+    by: 'held_.front().index <= index + 1',
+    tool: 'direct',
+    notices: /writers\.answers == committed/,
   },
   {
     name: 'lets reads show what is not committed',
@@ -547,9 +596,18 @@ const tortured: Readonly<Record<string, RegExp>> = {
   'lets reads show what is not committed': /incompatible-order|lost-|nonlinearizable|realtime|G1a|unwritten/,
 }
 
+/** And those that the simulator must: by what its clients saw, or by the lease that is left. */
+const simulated: Readonly<Record<string, RegExp>> = {
+  'answers reads after its lease has ended': /no serial order/,
+  'permits reads for longer than its lease': /stale reads: .* may answer reads of term/,
+  'answers strict reads without asking a majority': /no serial order/,
+}
+
+const againFor = (tool: Tool, notices: Readonly<Record<string, RegExp>>): PlantedFault[] =>
+  planted.filter(({ name }) => name in notices).map((fault) => ({ ...fault, tool, notices: notices[fault.name]! }))
+
 export const plantedFaults: readonly PlantedFault[] = [
   ...planted,
-  ...planted
-    .filter(({ name }) => name in tortured)
-    .map((fault): PlantedFault => ({ ...fault, tool: 'torture', notices: tortured[fault.name]! })),
+  ...againFor('sim', simulated),
+  ...againFor('torture', tortured),
 ]

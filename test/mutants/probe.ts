@@ -34,7 +34,9 @@ const probes: Readonly<Record<Tool, Probe>> = {
   /** Processes whose leader only its readers can reach. */
   reads: { run: readFromOldLeader },
   /** SQL on the VFS beside plain SQLite. */
-  fuzz: { run: fuzzSql },
+  fuzz: { run: (seed) => fuzzNative('native-sql', seed) },
+  /** Requests that are answered without JavaScript. */
+  direct: { run: (seed) => fuzzNative('native-request', seed) },
 }
 
 /**
@@ -59,9 +61,9 @@ function readFromOldLeader(): void {
   throw new Error(failed.map(([, title, message]) => `${title!}: ${message!}`).join('; ') || stdout + stderr)
 }
 
-function fuzzSql(seed: number): void {
-  const corpus = path.join(root, 'test/fuzz/corpus/native-sql.txt')
-  const args = ['native-sql', String(seed), 'Infinity', String(fuzzRunsPerSeed), corpus]
+function fuzzNative(target: string, seed: number): void {
+  const corpus = path.join(root, `test/fuzz/corpus/${target}.txt`)
+  const args = [target, String(seed), 'Infinity', String(fuzzRunsPerSeed), corpus]
   const { status, stderr, error } = spawnSync(path.join(root, 'native_fuzz'), args, { encoding: 'utf8' })
   if (error !== undefined) throw error
   if (status === 0) return

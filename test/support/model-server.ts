@@ -218,7 +218,12 @@ export class ModelServer {
     assert(raft !== undefined)
     const before = { state: raft.state, term: raft.term, commitIndex: raft.commitIndex, lastIndex: raft.lastIndex }
     const isIdleTick = event.type === 'tick' && !this.isHoldingReady && !this.#isPumping && raft.nextTickThatMatters > 1
+    // Dissertation §3.3. Harm comes of it too rarely to be waited for: the log must have changed at that very index.
+    const isPastAnswer =
+      event.type === 'receive' && event.message.type === 'appendEntriesResult' && event.message.term < raft.term
+    const progress = isPastAnswer ? raft.progress() : undefined
     const refusal = raft.step(event)
+    if (isPastAnswer) assert.deepEqual(raft.progress(), progress, `server ${this.id} believes an answer of a past term`)
     if (isIdleTick) {
       assert.equal(raft.ready(), undefined, 'a tick that was said not to matter made work')
       assert.equal(raft.state, before.state, 'a tick that was said not to matter changed the role')
