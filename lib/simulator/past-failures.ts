@@ -19,7 +19,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
     {
       run: { seed: 136, without: later },
       found: 'a node that had stopped taking part went on to acknowledge what its disk had got',
-      pinnedBy: 'simulator.test.ts',
+      pinnedBy: 'disk.test.ts',
     },
     {
       run: { seed: 20262752, without: later },
@@ -43,7 +43,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
     {
       run: { seed: 1795253990, keep: [0, 2], without: later },
       found: 'stopped while its disk was full, a node wrote entries of a term that it had not stored',
-      pinnedBy: 'simulator.test.ts',
+      pinnedBy: 'disk.test.ts',
     },
     {
       run: { seed: 20263205, without: later },

@@ -6,13 +6,13 @@ import { planOf, simulateNodes, type RunOptions } from './simulate.js'
 
 const runsMax = 150
 
-const fails = async (options: RunOptions): Promise<boolean> =>
+const failsSimulated = async (options: RunOptions): Promise<boolean> =>
   simulateNodes(options).then(
     () => false,
     () => true,
   )
 
-export async function shrink(options: RunOptions): Promise<RunOptions> {
+export async function shrink(options: RunOptions, fails = failsSimulated): Promise<RunOptions> {
   let runs = 0
   const stillFails = async (smaller: RunOptions): Promise<boolean> => runs++ < runsMax && (await fails(smaller))
   let without: readonly Habit[] = options.without ?? []

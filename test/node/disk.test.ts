@@ -9,6 +9,8 @@ import { DqliteError } from '../../lib/errors.js'
 import { Node, type NodeOptions } from '../../lib/node/node.js'
 import type { NodeLimits } from '../../lib/options.js'
 import { FaultyDisk, type DiskOperation, type Fault } from '../../lib/simulator/faulty-disk.js'
+import { configurationEntry } from '../support/entries.js'
+import { FakeMember } from '../support/fake-member.js'
 import { until } from '../support/wire.js'
 
 const segmentBytes = 64 * 1024
@@ -282,6 +284,74 @@ test('a follower whose log fails stops acknowledging at once, and says so', asyn
     await rows(client),
     Array.from({ length: 10 }, (_, a) => a),
   )
+})
+
+/** A node that has acknowledged entry 1 of term 1 to a leader which says what the test says. */
+async function ledByHand(t: ExecutionContext) {
+  const disk = new TestDisk(1)
+  const address = `127.0.0.1:${(await freePorts(1))[0]!}`
+  const failures: DqliteError[] = []
+  const options: NodeOptions = {
+    id: 3,
+    address,
+    dir: '/memory',
+    disk,
+    seams: { segmentBytes },
+    limits: { diskReserveBytes: segmentBytes },
+    onWarning: (text) => t.log(text),
+    onFailure: (error) => failures.push(error),
+  }
+  const node = await Node.start(options)
+  t.teardown(() => node.close())
+  const leader = await FakeMember.start(1n, address)
+  t.teardown(() => leader.stop())
+  let prev = { index: 0, term: 0 }
+  const append = async (term: number): Promise<void> => {
+    const index = prev.index + 1
+    const entry = configurationEntry(index, term)
+    leader.send({ type: 'appendEntries', term, prev, commitIndex: 0, entries: [entry] })
+    prev = { index, term }
+    await until(() => node.status.lastIndex === index)
+    // It goes to the disk at the end of the turn.
+    await new Promise(setImmediate)
+  }
+  // Those of term 0 carry checksums.
+  const acknowledged = (): number[] =>
+    leader.received.flatMap((message) =>
+      message.type === 'appendEntriesResult' && message.term > 0 ? [message.lastLogIndex] : [],
+    )
+  await append(1)
+  await until(() => acknowledged().includes(1))
+  const refuseTerms = (fault: Fault): void => {
+    disk.fault = ({ kind, path: file }) => (kind === 'write' && file.includes('metadata') ? fault : undefined)
+  }
+  return { node, disk, options, failures, leader, append, acknowledged, refuseTerms }
+}
+
+test('a node that has failed does not acknowledge a write that its disk completes afterwards', async (t) => {
+  const { node, disk, failures, leader, append, acknowledged, refuseTerms } = await ledByHand(t)
+  disk.isStopped = true
+  await append(1)
+  refuseTerms('EIO')
+  await append(2)
+  await until(() => failures.length > 0)
+  disk.goOn()
+  await until(() => node.metrics().appendDurations.count === 2)
+  await node.close()
+  await until(() => leader.connections === 0)
+  t.deepEqual(acknowledged(), [1])
+})
+
+test('a node that is stopped while its term waits for room writes no entries of that term', async (t) => {
+  const { node, disk, options, leader, append, refuseTerms } = await ledByHand(t)
+  refuseTerms('ENOSPC')
+  leader.send({ type: 'appendEntries', term: 2, prev: { index: 1, term: 1 }, commitIndex: 0, entries: [] })
+  await until(() => node.status.disk === 'full')
+  await append(2)
+  await node.close()
+  disk.fault = undefined
+  await using again = await Node.start(options)
+  t.like(again.status, { term: 1, lastIndex: 1, lastTerm: 1 })
 })
 
 test('a snapshot that finds no room is removed, the node goes on, and it is taken later although nothing is written', async (t) => {

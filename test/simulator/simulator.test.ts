@@ -9,7 +9,7 @@ import path from 'node:path'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { pathOf, plantedFaults } from '../mutants/planted.js'
 import { enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
-import { drawPlan } from '../../lib/simulator/plan.js'
+import { drawPlan, habits } from '../../lib/simulator/plan.js'
 import { pastFailures } from '../../lib/simulator/past-failures.js'
 import { commandOf, planOf, simulateNodes, type RunOptions } from '../../lib/simulator/simulate.js'
 import { shrink } from '../../lib/simulator/shrink.js'
@@ -119,6 +119,15 @@ test('what is left out of a plan does not move the rest', (t) => {
     t.is(less.network.latencyMaxMs, network.latencyMaxMs)
     t.is(less.network.loss, 0)
   }
+})
+
+test('a run that fails keeps only the faults and habits that it needs for that', async (t) => {
+  const run = { seed: 5, damage: true }
+  const needed = [1, planOf(run).faults.length - 1]
+  t.true(needed[1]! > 4)
+  const fails = ({ keep, without }: RunOptions) =>
+    Promise.resolve(needed.every((fault) => keep!.includes(fault)) && !without!.includes('drift'))
+  t.deepEqual(await shrink(run, fails), { ...run, keep: needed, without: habits.filter((habit) => habit !== 'drift') })
 })
 
 test.serial('a run that does not fail is not made smaller', async (t) => {

@@ -46,6 +46,11 @@ export class FakeMember {
     return `127.0.0.1:${(this.#server.address() as net.AddressInfo).port}`
   }
 
+  /** Of others to it. */
+  get connections(): number {
+    return this.#inbound.size
+  }
+
   #accept(socket: net.Socket): void {
     this.#inbound.add(socket)
     socket.on('error', () => socket.destroy())
