@@ -12,6 +12,7 @@ set(CMAKE_POSITION_INDEPENDENT_CODE ON)
 set(CMAKE_CXX_VISIBILITY_PRESET hidden)
 set(CMAKE_C_VISIBILITY_PRESET hidden)
 option(DQLITE_NATIVE_TEST "build native_test under sanitizers instead of the addon" OFF)
+option(DQLITE_SANITIZE_ADDON "build the addon under sanitizers (npm run test:sanitized)" OFF)
 option(DQLITE_WERROR "warnings are errors: for those who develop it, not for those who install it" OFF)
 set(DQLITE_UV_INCLUDE "" CACHE STRING "folder of uv.h; empty: completions reach the loop by a thread-safe function")
 
@@ -79,9 +80,10 @@ endif()
 
 find_package(Threads REQUIRED)
 
+# Not optimized: compiling would take twice as long, and that is more than the tests gain.
+set(SANITIZE -g -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer)
+
 if(DQLITE_NATIVE_TEST)
-  # Not optimized: compiling would take twice as long, and that is more than the tests gain.
-  set(SANITIZE -g -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer)
   # The code tells which of its edges are reached. clang would have libFuzzer; gcc has this.
   target_compile_options(core PRIVATE ${SANITIZE} -fsanitize-coverage=trace-pc)
   # Each test file registers its tests with native_test.cc's main.
@@ -133,7 +135,11 @@ else()
   set(STATIC_RUNTIME -static-libstdc++ -static-libgcc)
   set(CMAKE_REQUIRED_LINK_OPTIONS ${STATIC_RUNTIME})
   check_cxx_source_compiles("#include <string>\nint main() { return std::string(\"x\").empty(); }" HAVE_STATIC_RUNTIME)
-  if(HAVE_STATIC_RUNTIME AND CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
+  if(DQLITE_SANITIZE_ADDON)
+    target_compile_options(core PRIVATE ${SANITIZE})
+    target_compile_options(dqlite PRIVATE ${SANITIZE})
+    target_link_options(dqlite PRIVATE ${SANITIZE})
+  elseif(HAVE_STATIC_RUNTIME AND CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
     target_link_options(dqlite PRIVATE ${STATIC_RUNTIME} -Wl,--exclude-libs,ALL)
   endif()
   target_link_libraries(dqlite PRIVATE core vendor Threads::Threads ${CMAKE_DL_LIBS} m)

@@ -1,5 +1,6 @@
 // Compiles the addon by CMakeLists.txt into build/Release/dqlite.node. `--test` builds and runs native_test instead, under ASan
-// and UBSan; `--fuzz TARGET …` native_fuzz. Needs cmake and a C++20 compiler, and nothing of Node but its libuv header, if there is one.
+// and UBSan; `--fuzz TARGET …` native_fuzz; `--test-addon` the addon, with the tests that use it most.
+// Needs cmake and a C++20 compiler, and nothing of Node but its libuv header, if there is one.
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
@@ -63,10 +64,39 @@ export function fuzzNative() {
   run(buildSanitized('native_fuzz'), process.argv.slice(3))
 }
 
+const addonTests = [
+  'engine/*',
+  'native/*',
+  'network/direct-socket',
+  'node/direct-*',
+  'storage/node-disk',
+  'storage/snapshot-*',
+  'app/functions',
+]
+
+/** `args`: for ava, in the place of those tests. */
+function testSanitizedAddon(args) {
+  // Node is not built with ASan, whose runtime must be the first library of a process.
+  const asked = spawnSync(process.env.CXX ?? 'c++', ['-print-file-name=libasan.so'], { encoding: 'utf8' })
+  const runtime = asked.stdout?.trim() ?? ''
+  if (!path.isAbsolute(runtime)) throw new Error('dqlite: the addon under sanitizers needs gcc with its libasan.so')
+  const dir = path.join(root, 'build', 'sanitize-addon')
+  const options = ['-DCMAKE_BUILD_TYPE=Debug', '-DDQLITE_SANITIZE_ADDON=ON', `-DDQLITE_UV_INCLUDE=${uvInclude()}`]
+  compile(path.join(dir, 'build'), options, { quietly: true })
+  Object.assign(process.env, {
+    DQLITE_PREBUILD: dir, // node-gyp-build looks there instead
+    LD_PRELOAD: runtime,
+    ASAN_OPTIONS: 'detect_leaks=0', // Node does not free everything at its end
+  })
+  const tests = args.length > 0 ? args : addonTests.map((name) => `dist/test/${name}.test.js`)
+  run(process.execPath, ['node_modules/ava/entrypoints/cli.mjs', ...tests])
+}
+
 if (process.argv[1] === fileURLToPath(import.meta.url)) {
   try {
     if (process.argv[2] === '--test') testNative()
     else if (process.argv[2] === '--fuzz') fuzzNative()
+    else if (process.argv[2] === '--test-addon') testSanitizedAddon(process.argv.slice(3))
     else buildNative()
   } catch (error) {
     console.error(error.message)

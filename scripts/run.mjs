@@ -120,6 +120,10 @@ switch (job) {
     install()
     node('scripts/build-native.mjs', '--test', ...args)
     break
+  case 'test-sanitized':
+    await build()
+    node('scripts/build-native.mjs', '--test-addon', ...args)
+    break
   case 'bench':
     await build()
     handOver('dist/bench/run.js', ...args)
