@@ -261,7 +261,11 @@ program
   .option('--seconds <s>', 'how long, all phases together (default: 40, with --long 1800)')
   .option('--faults <n>', 'ends after so many faults instead, however long they take')
   .option('--nodes <n>', 'size of the cluster', '3')
-  .option('--workload <names>', 'append, register, bank, set, ids, separated by commas', 'all')
+  .option(
+    '--workload <names>',
+    'append, register, bank, set, ids, separated by commas; or the path of your own module, which exports setUp(db), step(db, id) and check(db, steps)',
+    'all',
+  )
   .option(
     '--nemesis <names>',
     'some of kill, pause, vanish, partition, one-way, delay, loss, reset, corrupt, full-disk, clock, membership, transfer, rolling-restart, separated by commas, or none',

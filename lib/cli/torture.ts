@@ -10,6 +10,7 @@ import { Campaign, findCapabilities, inWords, type CampaignOptions, type Report 
 import { isInNamespaces, runInNamespaces, whyNoNamespaces } from '../torture/kernel-network.js'
 import { isPossibleOn, nemesisNames, type NemesisName } from '../torture/nemeses.js'
 import { networkNames, type NetworkName } from '../torture/network.js'
+import { loadWorkload } from '../torture/own-workload.js'
 import { workloadNames, workloads, type WorkloadName } from '../torture/workloads.js'
 import { readConsistencies } from '../options.js'
 import { chosen, wholeNumber } from './flag-values.js'
@@ -42,7 +43,7 @@ interface Plan {
   readonly seed: number
   readonly length: CampaignOptions['length']
   readonly nodes: number
-  readonly workloads: readonly WorkloadName[]
+  readonly workloads: readonly WorkloadName[] | { readonly file: string }
   /** Undefined: whatever is possible here. */
   readonly nemeses: readonly NemesisName[] | undefined
   /** Those on which something of this can be done, each once and in the order of all. */
@@ -80,7 +81,9 @@ export function planFromFlags(flags: TortureFlags): Plan {
         ? { seconds: wholeNumber('--seconds', seconds ?? String(long ? longSeconds : shortSeconds), 1, 1_000_000) }
         : { faults: wholeNumber('--faults', faults, 1, 1_000_000) },
     nodes: wholeNumber('--nodes', nodes, 1, 9),
-    workloads: chosen('--workload', workload, workloadNames),
+    workloads: /[./]/.test(workload)
+      ? { file: workload }
+      : chosen('--workload', workload, workloadNames, 'the path of a module, '),
     nemeses,
     networks: networkNames.filter(
       (each) => named.includes(each) && (!nemeses?.length || nemeses.some((name) => isPossibleOn(each, name))),
@@ -122,6 +125,10 @@ export async function torture(flags: TortureFlags): Promise<void> {
       whyNot = why
     }
   }
+  const played: CampaignOptions['workloads'] =
+    'file' in plan.workloads
+      ? new Map([['own', await loadWorkload(plan.workloads.file)]])
+      : new Map(plan.workloads.map((name) => [name, workloads[name]]))
   const dir = await emptyDirectory(flags.dir)
   const capabilities = await findCapabilities(dir)
   const missing = new Map(capabilities.missing)
@@ -136,7 +143,7 @@ export async function torture(flags: TortureFlags): Promise<void> {
     nemesisNames.filter((name) => !missing.has(name) && networks.some((each) => isPossibleOn(each, name)))
   const parts = 'seconds' in length ? length.seconds / phaseSecondsMax : length.faults / phaseFaultsMax
   // Each workload meets each network, and so each nemesis.
-  const phases = Math.max(plan.workloads.length * networks.length, Math.ceil(parts))
+  const phases = Math.max(played.size * networks.length, Math.ceil(parts))
   const howLong = 'seconds' in length ? `${length.seconds} s` : `${length.faults} faults`
   say(`torture with seed ${seed}: ${nodes} nodes, ${phases} phases, ${howLong} under ${able.length} nemeses, in ${dir}`)
   if (whyNot !== undefined) say(`not here: a network of the kernel's, with namespaces: ${whyNot}`)
@@ -150,7 +157,7 @@ export async function torture(flags: TortureFlags): Promise<void> {
     nodes,
     length,
     phases,
-    workloads: new Map(plan.workloads.map((name) => [name, workloads[name]])),
+    workloads: played,
     nemeses: able,
     networks,
     flags: plan.flags,

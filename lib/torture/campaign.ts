@@ -299,8 +299,8 @@ export class Campaign {
       if (check?.[0] !== 'ok')
         found.push({ name: 'damaged', text: `SQLite's integrity check says ${String(check?.[0])}` })
       // Who only reads does not notice that nobody can write any more.
-      await client.exec('CREATE TABLE IF NOT EXISTS pulse (beat INTEGER PRIMARY KEY)', [], { idempotent: true })
-      await client.exec('INSERT OR REPLACE INTO pulse VALUES (1)', [], { idempotent: true })
+      await client.exec('CREATE TABLE IF NOT EXISTS torture_pulse (beat INTEGER PRIMARY KEY)', [], { idempotent: true })
+      await client.exec('INSERT OR REPLACE INTO torture_pulse VALUES (1)', [], { idempotent: true })
       const copies = await convergedCopies(cluster.addresses, database)
       if (!areIdentical(copies))
         found.push({
@@ -330,7 +330,8 @@ export class Campaign {
   /** One call per line. */
   async #keep({ workload, database }: Played): Promise<void> {
     const file = path.join(this.#options.dir, `history-${database}.jsonl`)
-    await writeFile(file, workload.calls.map((call) => `${JSON.stringify(call)}\n`).join(''))
+    const plain = (_: string, value: unknown): unknown => (typeof value === 'bigint' ? String(value) : value)
+    await writeFile(file, workload.calls.map((call) => `${JSON.stringify(call, plain)}\n`).join(''))
     this.#files.push(file)
   }
 }

@@ -44,7 +44,7 @@ const inexplicable: ReadonlySet<string> = new Set([
 /** Moments of all histories: every beginning and every end is one. */
 let moment = 0
 
-abstract class Recording<Call extends Span> {
+export abstract class Recording<Call extends Span> {
   readonly calls: Call[] = []
   readonly errors = new Map<string, number>()
   readonly #inexplicable: Anomaly[] = []

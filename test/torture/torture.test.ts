@@ -117,7 +117,10 @@ const refused: readonly (readonly [readonly string[], RegExp])[] = [
   [['--faults', 'many'], /option --faults is "many"/],
   [['--faults', '5', '--seconds', '5'], /option --faults does not go with --seconds/],
   [['--nodes', '10'], /option --nodes is "10"; it must be a whole number from 1 to 9/],
-  [['--workload', 'append,money'], /option --workload is "money"; it must be all, or of append, register/],
+  [
+    ['--workload', 'append,money'],
+    /option --workload is "money"; it must be all, the path of a module, or of append, register/,
+  ],
   [['--nemesis', 'rain'], /option --nemesis is "rain"; it must be all, none, or of kill, pause/],
   [['--nemesis', ''], /option --nemesis is ""/],
   [['--network', 'moon'], /option --network is "moon"; it must be all, or of namespaces, proxy/],

@@ -1,0 +1,59 @@
+/** `dqlite torture --workload FILE`: a user's invariants decide the run, and what is no workload is refused. */
+import test, { type ExecutionContext } from 'ava'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import path from 'node:path'
+import ts from 'typescript'
+import { dqliteIn } from '../support/command.js'
+import { blocksOf } from '../support/document-program.js'
+import { projectRoot } from '../support/readme-tables.js'
+
+async function torture(t: ExecutionContext, source: string | undefined, name = 'mine.mjs') {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-own-'))
+  t.teardown(() => rmSync(dir, { recursive: true }))
+  const file = path.join(dir, name)
+  if (source !== undefined) writeFileSync(file, source)
+  const brief = '--seconds 1 --nodes 1 --nemesis none --network proxy'.split(' ')
+  return dqliteIn({}, 'torture', '--workload', path.relative('.', file), '--dir', path.join(dir, 'run'), ...brief)
+}
+
+test('the workload that the documentation shows holds', async (t) => {
+  const [shown] = blocksOf(readFileSync(path.join(projectRoot, 'docs/testing.md'), 'utf8'), 'ts')
+  const { status, stdout, stderr } = await torture(t, ts.transpile(shown!, { target: ts.ScriptTarget.ES2022 }))
+  t.is(stderr, '')
+  t.regex(stdout, /^ +1 own .*; holds$/m)
+  t.is(status, 0)
+})
+
+test('an invariant that does not hold fails the run, which keeps what the steps returned', async (t) => {
+  const { status, stdout } = await torture(
+    t,
+    `export const setUp = (db) => db.exec('CREATE TABLE t (a)')
+     export function step(db, id) { if (id === 2) throw new Error('sold twice'); return 7n }
+     export function check(db, [a, b]) { throw new Error([a.outcome, a.result, b.outcome].join()) }`,
+  )
+  t.regex(stdout, /^ +invariant: step 2: Error: sold twice\n.*mine\.mjs:2/m)
+  t.regex(stdout, /^ +invariant: check: Error: done,7,unknown$/m)
+  t.regex(stdout, /^again.* --workload \S+mine\.mjs /m)
+  t.regex(readFileSync(/^history +(.*)$/m.exec(stdout)![1]!, 'utf8'), /"id":1,"result":"7"/)
+  t.is(status, 1)
+})
+
+test('so does a check that returns false, in CommonJS too', async (t) => {
+  const { status, stdout } = await torture(t, 'module.exports = { setUp() {}, step() {}, check: () => false }', 'a.cjs')
+  t.regex(stdout, /^ +invariant: check: it returned false$/m)
+  t.is(status, 1)
+})
+
+for (const [what, source, words] of [
+  ['is not there', undefined, /there is no file \S+mine\.mjs/],
+  ['is no JavaScript', 'SELECT 1', /cannot load \S+mine\.mjs: Unexpected/],
+  ['lacks a function', 'export function setUp() {}', /mine\.mjs has no function step; it must export/],
+] as const)
+  test(`a workload that ${what} is refused in one line`, async (t) => {
+    const { status, stdout, stderr } = await torture(t, source)
+    t.regex(stderr, /^dqlite: option --workload: [^\n]+\n$/)
+    t.regex(stderr, words)
+    t.is(stdout, '')
+    t.is(status, 1)
+  })
