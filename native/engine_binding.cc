@@ -172,10 +172,10 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
            });
   }
 
-  // Frees a database that nobody uses any more, which takes as long as it is large.
-  void Discard(std::shared_ptr<vfs::Database> database) {
-    auto held = std::make_shared<std::shared_ptr<vfs::Database>>(std::move(database));
-    if (!pool_.Submit([held] { held->reset(); })) held->reset();
+  // Frees what nobody uses any more, which takes as long as it is large. Urgent: memory must not pile up behind queries.
+  void Discard(std::shared_ptr<void> unused) {
+    auto held = std::make_shared<std::shared_ptr<void>>(std::move(unused));
+    if (!pool_.Submit([held] { held->reset(); }, true)) held->reset();
   }
 
   // A hint: without a thread, or with another C library, it does nothing.
@@ -544,12 +544,20 @@ napi_value DatabasePublish(const Call& call) {
 }
 napi_value DatabaseDrop(const Call& call) { return call.FromBool(DatabaseOf(call)->DropSpeculative()); }
 
-// A Buffer that owns memory of ours.
-template <typename T>
-napi_value OwningBuffer(napi_env env, std::unique_ptr<T> owner, uint8_t* data, size_t size) {
+// A Buffer that owns memory of ours. A worker gives a large one back: 10 ms for 80 MB.
+napi_value OwningBuffer(const std::shared_ptr<EngineCore>& core, std::shared_ptr<void> memory, uint8_t* data, size_t size) {
+  constexpr size_t kInlineFreeBytesMax = 4 << 20;
+  struct Owner {
+    std::shared_ptr<void> memory;
+    std::weak_ptr<EngineCore> discarder;
+  };
+  auto owner = std::make_unique<Owner>(Owner{std::move(memory), size > kInlineFreeBytesMax ? core : nullptr});
+  const auto release = [](napi_env, void*, void* hint) {
+    const std::unique_ptr<Owner> last(static_cast<Owner*>(hint));
+    if (const auto discarder = last->discarder.lock()) discarder->Discard(std::move(last->memory));
+  };
   napi_value result = nullptr;
-  const auto release = [](napi_env, void*, void* hint) { delete static_cast<T*>(hint); };
-  if (napi_create_external_buffer(env, size, data, release, owner.get(), &result) != napi_ok) return nullptr;
+  if (napi_create_external_buffer(core->env, size, data, release, owner.get(), &result) != napi_ok) return nullptr;
   owner.release();
   return result;
 }
@@ -569,7 +577,7 @@ napi_value DatabaseTakeCaptured(const Call& call) {
     if (encoded->bytes != nullptr) {
       uint8_t* bytes = encoded->bytes.get();
       const size_t size = encoded->size;
-      return OwningBuffer(call.env, std::move(encoded), bytes, size);
+      return OwningBuffer(database.core, std::move(encoded), bytes, size);
     }
   }
   const size_t needed = database->CapturedBytes(count);
@@ -751,7 +759,7 @@ napi_value ConnectionGiveRows(const Call& call) {
   auto given = std::make_unique<tuple::Buffer>(std::move(rows));
   uint8_t* data = given->data();
   const size_t size = given->size();
-  return OwningBuffer(call.env, std::move(given), data, size);
+  return OwningBuffer(call.Self<ConnectionObject>()->core, std::move(given), data, size);
 }
 
 // takeRows(target, offset): copies the message, which must fit

@@ -55,8 +55,8 @@ const nameBytesMax = 504
 
 /** All pages of any command. */
 const pagesMax = 0xffffffff
-/** Pages of a large command that are applied in one turn of the loop: about a millisecond. */
-const applyPartPages = 256
+/** Pages of a large command that are applied in one turn of the loop: about a millisecond, in fresh memory. */
+const applyPartPages = 128
 /** Images that nobody looks at any more, freed in one turn of the loop: well under a millisecond. */
 const freePartImages = 1024
 /** Frames of a checkpoint in one turn of the loop: about a millisecond. */
