@@ -66,7 +66,9 @@ test('a replacement that does not catch up leaves time for leadership', async (t
 
 test('a leader that cannot write cluster.yaml is ready, gives roles, says so once, and writes it later', async (t) => {
   const dir = path.join(temporaryRoot(t), 'not yet')
-  let known = members.map((each) => (each.id === 3n ? { ...each, role: 'spare' as const } : each))
+  let known: { id: ServerId; address: string; role: Role }[] = members.map((each) =>
+    each.id === 3n ? { ...each, role: 'spare' as const } : each,
+  )
   const client: Partial<Client> = {
     members: () => Promise.resolve(known),
     leader: () => Promise.resolve(members[0]!),

@@ -1,0 +1,43 @@
+/**
+ * Statements of every length around the budget, from several clients at once: some end on the loop, some in the addon, some
+ * begin again on a worker, some are interrupted there. The simulator has none of that.
+ */
+import test from 'ava'
+import { DqliteError } from '../../lib/errors.js'
+import { Random } from '../../lib/simulator/random.js'
+import { clientOf, startNodes } from '../support/nodes.js'
+
+const clients = 6
+const writesPerClient = 300
+const one = '(WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ?1) SELECT min(i) FROM n)'
+/** Steps without a jump: SQLite asks about the budget for them only after the commit. */
+const nothing = ' + 0'.repeat(400)
+const increment = `UPDATE counter SET n = n + ${one}${nothing} WHERE id = ?2`
+
+test('whichever way a write takes, it happens once, and has when it is answered', async (t) => {
+  const nodes = await startNodes(t, 1, { limits: { statementBudgetMs: 1, busyTimeoutMs: 120_000 } })
+  await clientOf(t, nodes).exec('CREATE TABLE counter (id INTEGER PRIMARY KEY, n)')
+  const work = async (id: number): Promise<void> => {
+    const client = clientOf(t, nodes)
+    const random = new Random(id)
+    const values = (row = id) => [random.between(1, random.pick([150, 150, 5000])), row]
+    const ways = [
+      () => client.exec(increment, values()),
+      () => client.exec(increment, values()),
+      () => client.query(`${increment} RETURNING n`, values()),
+      () => client.transaction((tx) => tx.exec(increment, values())),
+      () => client.batch([[increment, values()]]),
+    ]
+    await client.exec('INSERT INTO counter VALUES (?, 0), (?, 0)', [id, -id])
+    for (let n = 1; n <= writesPerClient; n++) {
+      await random.pick<() => Promise<unknown>>(ways)()
+      t.deepEqual([...(await client.query(`SELECT n * ${one} AS n FROM counter WHERE id = ?2`, values()))], [{ n }])
+      if (!random.chance(0.1)) continue
+      // Nobody counts these; they must leave no lock behind.
+      await client.exec(increment, values(-id), { timeoutMs: random.between(1, 5) }).catch((error: unknown) => {
+        if (!(error instanceof DqliteError)) throw error
+      })
+    }
+  }
+  await Promise.all(Array.from({ length: clients }, (_, i) => work(i + 1)))
+})
