@@ -141,7 +141,7 @@ async function readYaml(file: string): Promise<unknown> {
   if (text === undefined) return undefined
   const { parse } = await yaml()
   try {
-    return parse(text, { intAsBigInt: true }) as unknown
+    return parse(text, { intAsBigInt: true, logLevel: 'error' }) as unknown
   } catch (cause) {
     throw new DqliteError('DATA_CORRUPT', `${file} is not YAML: ${(cause as Error).message.split('\n', 1)[0]}`, {
       cause,

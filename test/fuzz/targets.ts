@@ -14,7 +14,7 @@ import {
 import { applyTarget, checkedPeerTarget, entryTarget, peerTarget } from './peer-targets.js'
 import { parametersTarget, requestTarget, responseTarget, rowsTarget } from './protocol-targets.js'
 import type { Target } from './target.js'
-import { csvTarget, dumpTarget, metricsTarget } from './tool-targets.js'
+import { csvTarget, yamlTarget, dumpTarget, metricsTarget } from './tool-targets.js'
 
 export const targets: readonly Target[] = [
   requestTarget,
@@ -38,4 +38,5 @@ export const targets: readonly Target[] = [
   dumpTarget,
   metricsTarget,
   csvTarget,
+  yamlTarget,
 ]

@@ -1,11 +1,15 @@
-/** Targets: what the commands read. A dump for `backup`, a member's figures for `top` and `doctor`, CSV for the shell. */
+/** Targets: what the commands read. A dump for `backup`, a member's figures for `top` and `doctor`, CSV for the shell, an app's YAML. */
 import assert from 'node:assert/strict'
+import { rmSync, mkdtempSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import path from 'node:path'
+import { infoFile, readIdentity, readMembersFile } from '../../lib/app/identity.js'
 import { parseCsv, type CsvRow } from '../../lib/cli/csv.js'
 import { quantilesBetween } from '../../lib/cli/top-view.js'
 import { mergeWal } from '../../lib/cli/wal-merge.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../../lib/codec/node-metrics.js'
 import { exampleMetrics } from '../support/example-metrics.js'
-import { accepted, same, split, withHow, type Target } from './target.js'
+import { accepted, acceptedAsync, same, split, withHow, type Target } from './target.js'
 
 // --------------------------------------------------------------------------------------------------------- dumps
 
@@ -132,5 +136,29 @@ export const csvTarget: Target = {
   run(input) {
     const rows = accepted(['BAD_PARAMETER'], () => parseCsv(Buffer.from(input).toString()))
     if (rows !== undefined) same('the rows', parseCsv(rows.map(csvLine).join('')), rows)
+  },
+}
+
+// ---------------------------------------------------------------------------------------------------------- YAML
+
+export const yamlTarget: Target = {
+  name: 'yaml',
+  inputBytesMax: 512,
+  seeds: () =>
+    ['ID: 3297041220608546238\nAddress: a:1\n', '- &a {ID: 1, Address: "a:1", Role: 2}\n- *a\n'].map((text) =>
+      Buffer.from(text),
+    ),
+  async run(input) {
+    const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-fuzz-'))
+    try {
+      const file = path.join(dir, infoFile)
+      writeFileSync(file, input)
+      const identity = await acceptedAsync(['DATA_CORRUPT'], () => readIdentity(dir))
+      const members = await acceptedAsync(['DATA_CORRUPT'], () => readMembersFile(file))
+      for (const { id, address } of members ?? (identity ? [identity] : []))
+        same('a member', [BigInt.asUintN(64, id), typeof address], [id, 'string'])
+    } finally {
+      rmSync(dir, { recursive: true })
+    }
   },
 }
