@@ -10,6 +10,7 @@
 
 // sqlite/sqlite.c
 extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes);
+extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" int dqlite_replace_substr(sqlite3* db);
 extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
 
@@ -40,7 +41,7 @@ constexpr int kInlineValueBytesMax = 64 * 1024;
 // A larger command is encoded by the worker that has committed it.
 constexpr size_t kInlineCommandBytes = 256 * 1024;
 constexpr int kProgressOps = 1000;
-constexpr int kLongStep = 2;  // of what dqlite_look_at_program finds
+constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4;  // of what dqlite_look_at_program finds
 // Of a database with fewer pages the loop may give back all, in two milliseconds, or count their rows, in five.
 constexpr uint64_t kInlineStepPages = 8192;
 constexpr const char* kFailedTooBig = "transaction too big: its pages need more than transactionBytesMax, rolled back";
@@ -270,6 +271,7 @@ void Connection::LetGo() {
 
 // The statements that this file runs itself, prepared once.
 int Connection::Control(sqlite3_stmt** cached, const char* sql) {
+  dqlite_clear_interrupt(db_);  // none is meant for them
   if (*cached == nullptr) {
     const int rc = sqlite3_prepare_v3(db_, sql, -1, SQLITE_PREPARE_PERSISTENT, cached, nullptr);
     if (rc != SQLITE_OK) {
@@ -344,7 +346,7 @@ void Connection::set_past(const Past& past) {
 }
 
 void Connection::Interrupt() {
-  if (db_ == nullptr) return;
+  if (db_ == nullptr || (!busy_ && active_ == nullptr)) return;
   // SQLite forgets an interrupt that comes before the worker's first step.
   if (busy_) cancelled_.store(true, std::memory_order_relaxed);
   sqlite3_interrupt(db_);
@@ -359,6 +361,7 @@ void Connection::set_busy(bool busy) {
   }
   database()->RemoveWorker();
   cancelled_.store(false, std::memory_order_relaxed);
+  if (active_ == nullptr) dqlite_clear_interrupt(db_);  // it has compiled; else Finish does this
   for (sqlite3_stmt* handle : to_finalize_) sqlite3_finalize(handle);
   to_finalize_.clear();
 }
@@ -407,8 +410,10 @@ bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransac
 bool Statement::PrefersWorker() {
   if ((kind_ & (kRebuilds | kVacuum)) != 0) return true;
   if ((kind_ & (kTransaction | kAttach | kPragma)) != 0) return false;
-  return was_slow_ || LookAtProgram() != 0;
+  return was_slow_ || (LookAtProgram() & (kLoops | kLongStep)) != 0;
 }
+
+bool Statement::MayWrite() { return !read_only_ || (connection_->is_writing() && (LookAtProgram() & kVirtual) != 0); }
 
 bool Statement::may_have_long_step() const { return (kind_ & (kDeletes | kCounts)) != 0; }
 
@@ -523,7 +528,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   const bool own_transaction = around_ == Around::kWrite || sqlite3_get_autocommit(connection->db_);
   connection->over_budget_ = false;
   connection->budget_started_ = false;
-  const bool may_be_undone = !rows_left_ && (kind_ & kTransaction) == 0 && (read_only_ || own_transaction);
+  const bool may_be_undone = !rows_left_ && (kind_ & kTransaction) == 0 && (own_transaction || !MayWrite());
   connection->budget_armed_ = !on_worker && may_be_undone;
   const bool is_limited = connection->budget_armed_ && !connection->has_extensions_;
   const int value_bytes_max =
@@ -531,7 +536,11 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   // What has no budget is measured instead: the next time it starts where it belonged this time.
   const bool is_measured = !read_only_ && !own_transaction;
   const auto begun = is_measured ? std::chrono::steady_clock::now() : std::chrono::steady_clock::time_point();
-  const Outcome outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes);
+  const size_t captured = read_only_ ? 0 : connection->database()->speculative();
+  Outcome outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes);
+  // What has committed is not run again. OR FAIL does, also if a function finds the budget used up as the statement halts.
+  if (outcome == Outcome::kOverBudget && !read_only_ && connection->database()->speculative() > captured)
+    outcome = Outcome::kError;
   if (is_measured) was_slow_ = std::chrono::steady_clock::now() - begun > connection->budget_;
   if (is_limited) sqlite3_limit(connection->db_, SQLITE_LIMIT_LENGTH, value_bytes_max);
   connection->budget_armed_ = false;
@@ -631,6 +640,7 @@ Outcome Statement::Finish(Outcome outcome) {
   active_ = false;
   connection->active_ = nullptr;
   connection->reads_only_ = false;
+  dqlite_clear_interrupt(connection->db_);
   CloseAround(&outcome);
   if (worker_commits_) connection->database()->EndWorkerCommits();
   worker_commits_ = false;

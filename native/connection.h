@@ -103,6 +103,8 @@ class Statement {
   // Likely to run long: goes through rows, also in a trigger, builds an index, or was slow the last time. For writes that may
   // not be interrupted, and for everything when the loop has had enough.
   bool PrefersWorker();
+  // A read, too, of a virtual table in a transaction that has written: FTS5 may first write what it has kept in memory.
+  bool MayWrite();
   // Goes through all pages of a table or an index in one step, which looks at no budget, and the database is large: DROP,
   // DELETE without a condition, SELECT count(*).
   bool HasLongStep();

@@ -787,6 +787,7 @@ napi_value StatementInfo(const Call& call) {
                       statement->may_have_long_step() << 5 | statement->parameter_count() << 6);
 }
 napi_value StatementColumnCount(const Call& call) { return call.FromInt(StatementOf(call)->column_count()); }
+napi_value StatementMayWrite(const Call& call) { return call.FromBool(StatementOf(call)->MayWrite()); }
 napi_value StatementPrefersWorker(const Call& call) { return call.FromBool(StatementOf(call)->PrefersWorker()); }
 napi_value StatementHasLongStep(const Call& call) { return call.FromBool(StatementOf(call)->HasLongStep()); }
 
@@ -910,6 +911,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
       {
           Method("info", Export<StatementInfo>),
           Method("columnCount", Export<StatementColumnCount>),
+          Method("mayWrite", Export<StatementMayWrite>),
           Method("prefersWorker", Export<StatementPrefersWorker>),
           Method("hasLongStep", Export<StatementHasLongStep>),
           Method("bind", Export<StatementBind>),

@@ -18,6 +18,7 @@ export interface NativeStatement {
    */
   info(): number
   columnCount(): number
+  mayWrite(): boolean
   prefersWorker(): boolean
   hasLongStep(): boolean
   /** Number of values in the tuple; -1: it does not decode; -2: SQLite refuses it. */

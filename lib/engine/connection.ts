@@ -331,6 +331,11 @@ export class Statement {
     return !this.isReadOnly
   }
 
+  /** A read, too, of a virtual table in a transaction that has written: FTS5 may first write what it has kept in memory. */
+  get mayWrite(): boolean {
+    return !this.isReadOnly || this.#native.mayWrite()
+  }
+
   get columnCount(): number {
     return this.#native.columnCount()
   }

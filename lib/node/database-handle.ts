@@ -503,8 +503,9 @@ export class DatabaseHandle {
       return
     }
     this.#life.move('running')
-    if (!this.lane.replicator.isLeader) return this.#failure(10250, 'not leader')
-    this.#guarded(this.#onTurn)
+    if (this.lane.replicator.isLeader) return this.#guarded(this.#onTurn)
+    this.#refreshTransaction() // VACUUM has taken the turn without one
+    this.#failure(10250, 'not leader')
   }
 
   /** VACUUM rewrites every page: it waits until nothing of this database is in flight. */
@@ -553,7 +554,7 @@ export class DatabaseHandle {
     if (!this.#inTransaction) return false
     if (statement.isTransaction)
       return this.lane.holder === this && this.lane.database.openFrames > inlineTransactionFrames
-    return !statement.isReadOnly && (this.#message.byteLength > inlineValuesBytes || statement.prefersWorker)
+    return statement.mayWrite && (this.#message.byteLength > inlineValuesBytes || statement.prefersWorker)
   }
 
   #bind(statement: Statement): boolean {

@@ -1,11 +1,16 @@
-// SQLite, with three things that it does not offer.
+// SQLite, with four things that it does not offer.
 #include "sqlite3.c"
 
 // dqlite_look_at_program
 enum {
   DQLITE_LOOPS = 1,      // over rows whose number the text does not say, or thousands that it does say
   DQLITE_LONG_STEP = 2,  // one that takes as long as a table or an index is large: gives it back, or counts its rows
+  DQLITE_VIRTUAL = 4,    // opens a virtual table
 };
+
+// SQLite forgets an interrupt when no statement runs. R-Tree keeps one of its own running until the transaction ends, which
+// then no COMMIT and no ROLLBACK could do.
+void dqlite_clear_interrupt(sqlite3* db) { AtomicStore(&db->u1.isInterrupted, 0); }
 
 // What changes() and total_changes() say next. A statement may run on another connection than its client's
 // (shared_connections.h), or a second time after it was undone, and its past has to go with it. There is a function that
@@ -83,6 +88,9 @@ static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
           const VdbeOp* const opening = OpeningOf(steps, i);
           if (opening != 0 && IsOwn(opening)) found |= DQLITE_LOOPS;
         }
+        break;
+      case OP_VOpen:
+        found |= DQLITE_VIRTUAL;
         break;
       case OP_VNext:
         found |= DQLITE_LOOPS;

@@ -226,6 +226,28 @@ test('a write whose budget ends with its commit is done, and not to be run again
   await engine.close()
 })
 
+// SQLite forgets an interrupt when no statement runs, and R-Tree has one running until its transaction ends.
+test('an interrupt ends with its statement, also after a write to an R-Tree', async (t) => {
+  const { engine, database, connection } = open()
+  exec(connection, 'CREATE VIRTUAL TABLE r USING rtree(id, a, b)')
+  replicate(database)
+  exec(connection, 'BEGIN; INSERT INTO r VALUES (1, 1, 2)')
+  const reading = queryOnWorker(connection, endless)
+  connection.interrupt()
+  await t.throwsAsync(reading)
+  exec(connection, 'COMMIT')
+  replicate(database)
+  const insert = connection.prepare(
+    Buffer.from(`INSERT INTO r SELECT NULL, i, i FROM (${count(600)}) RETURNING a`),
+  ).statement!
+  t.is(insert.rows(new RowsBuffer()).kind, 'part')
+  connection.interrupt()
+  insert.reset()
+  replicate(database)
+  t.deepEqual(query(connection, 'SELECT count(*) FROM r'), [[601n]])
+  await engine.close()
+})
+
 test('workers and the loop share one database', async (t) => {
   const { engine, database, connection } = open({ workerThreadsMax: 3 })
   exec(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b); CREATE TABLE big(a)')

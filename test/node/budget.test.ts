@@ -41,3 +41,32 @@ test('whichever way a write takes, it happens once, and has when it is answered'
   }
   await Promise.all(Array.from({ length: clients }, (_, i) => work(i + 1)))
 })
+
+test('what OR FAIL has committed is not written again because a function was slow', async (t) => {
+  const slowNull = (): null => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 60)
+    return null
+  }
+  const total = { start: 0, step: (sum: number) => sum + 1, inverse: (sum: number) => sum - 1 }
+  const client = clientOf(
+    t,
+    await startNodes(t, 1, { limits: { statementBudgetMs: 50 }, functions: { slowNull, total } }),
+  )
+  await client.exec('CREATE TABLE t (a NOT NULL, b)')
+  const insert = `INSERT OR FAIL INTO t
+    SELECT iif(value = 3, slowNull(), value), total() OVER (ORDER BY value) FROM json_each('[1, 2, 3, 4, 5]')`
+  await t.throwsAsync(client.exec(insert), { code: 'SQLITE_CONSTRAINT_NOTNULL' })
+  t.deepEqual([...(await client.query('SELECT a FROM t'))], [{ a: 1 }, { a: 2 }])
+})
+
+test('a read for which FTS5 writes what it has kept in memory does not cost the transaction', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1, { limits: { statementBudgetMs: 1 } }))
+  await client.exec(`CREATE VIRTUAL TABLE texts USING fts5(a); CREATE VIRTUAL TABLE words USING fts5vocab(texts, row);
+    INSERT INTO texts (texts, rank) VALUES ('pgsz', 64)`)
+  const words = Array.from({ length: 10_000 }, (_, i) => `word${i}`)
+  const counted = await client.transaction(async (tx) => {
+    await tx.exec('INSERT INTO texts VALUES (?)', [words.join(' ')])
+    return tx.query('SELECT count(*) AS n FROM words')
+  })
+  t.deepEqual([...counted], [{ n: words.length }])
+})

@@ -728,6 +728,22 @@ test('leadership lost while a worker writes: nothing is appended, the outcome is
   t.is(server.engine.find('test')!.connections, 0)
 })
 
+test('a VACUUM that is refused while it waits for the pipeline gives the turn back', async (t) => {
+  const server = await startServer({ busyTimeoutMs: 0 })
+  t.teardown(() => server.close())
+  await byHand(server)
+  const [writer, cleaner] = await clients(server, 2)
+  writer!.requestExec('INSERT INTO a VALUES(1)')
+  await until(() => server.replicator.holds === 1)
+  cleaner!.requestExec('VACUUM')
+  await until(() => server.replicator.holds === 2)
+  Object.assign(server.replicator, { isLeader: false, isTransferring: true })
+  server.replicator.commit()
+  t.deepEqual([await writer!.answer(), await cleaner!.answer()], ['1/1', notLeader])
+  Object.assign(server.replicator, { isLeader: true, isTransferring: false, auto: true })
+  t.is(await writer!.exec('INSERT INTO a VALUES(2)'), '2/1')
+})
+
 test('a transfer that begins while a worker writes voids the chain; if it fails the database goes on', async (t) => {
   const server = await startServer({}, { statementBudgetMs: 1 })
   t.teardown(() => server.close())
