@@ -83,7 +83,7 @@ export const nodeOptions = {
     'bytes',
     1 * MiB,
     64 * GiB,
-    'Answers above 256 KiB that clients have not taken, all together; beyond, who has let one wait longest is disconnected.',
+    'Answers that clients have not taken, all together; beyond, who has let more than 256 KiB wait longest is disconnected.',
   ),
   transactionBytesMax: number(
     256 * MiB,

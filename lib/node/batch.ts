@@ -121,7 +121,7 @@ export class Batch implements Responder {
         if (this.#next === this.#statements.length) this.#stage = 'commit'
         break
       case 'commit':
-        return this.#conclude(() => this.#send(0))
+        return this.#conclude(() => this.#send())
       case 'rollback':
         return this.#conclude(this.#refusal)
       case 'over':
@@ -179,10 +179,9 @@ export class Batch implements Responder {
     tell()
   }
 
-  /** As fast as the client reads. The last message is the answer. */
-  #send(from: number): void {
-    for (let i = from; i < this.#answers.length - 1; i++)
-      if (!this.#client.part(this.#answers[i]!, () => this.#send(i + 1))) return
+  /** All at once: they are in memory anyway, and what a socket keeps has a limit for all clients. The last is the answer. */
+  #send(): void {
+    for (const message of this.#answers.slice(0, -1)) this.#client.part(message, () => undefined)
     this.#client.answer(this.#answers.at(-1)!)
   }
 }

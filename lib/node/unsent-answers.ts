@@ -1,10 +1,10 @@
 /**
- * Large answers that their clients have not taken, of all connections together. A connection holds one batch of rows, but a
+ * Answers that their clients have not taken, of all connections together. A connection holds one batch of rows, but a
  * row may be as large as SQLite allows. Knows sockets and bytes; does not know what was asked.
  */
 import type { ServerWire } from '../network/dial.js'
 
-/** Up to here an answer is one of those that every connection may hold. */
+/** So much every connection may hold: none is closed for it. */
 const ordinaryBytesMax = 256 * 1024
 
 export class UnsentAnswers {
@@ -20,12 +20,13 @@ export class UnsentAnswers {
   /** `socket` had no room for these. Beyond the limit others are closed: this client may be one that reads. */
   add(socket: ServerWire, messages: readonly Uint8Array[]): void {
     const bytes = messages.reduce((sum, { length }) => sum + length, 0)
-    if (bytes <= ordinaryBytesMax) return
+    const own = (this.#bySocket.get(socket) ?? 0) + bytes
     this.#bytes += bytes
-    this.#bySocket.set(socket, (this.#bySocket.get(socket) ?? 0) + bytes)
-    for (const other of this.#bySocket.keys()) {
+    this.#bySocket.set(socket, own)
+    if (own <= ordinaryBytesMax) return
+    for (const [other, theirs] of this.#bySocket) {
       if (this.#bytes <= this.#bytesMax) return
-      if (other === socket) continue
+      if (other === socket || theirs <= ordinaryBytesMax) continue
       this.forget(other)
       other.destroy()
     }

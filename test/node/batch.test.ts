@@ -53,3 +53,15 @@ test('others have their turns beside a long one', async (t) => {
   await writing
   t.is(waiting, 1)
 })
+
+test('the answers of batches that are not taken count for outgoingBytesMax', async (t) => {
+  const server = await startServer({ outgoingBytesMax: 1024 * 1024 })
+  t.teardown(() => server.close())
+  const deaf = [await WireClient.open(server), await WireClient.open(server)]
+  for (const client of deaf) {
+    client.socket.pause()
+    client.request(batch(...Array<string>(500).fill('SELECT zeroblob(50000)')))
+  }
+  await until(() => server.gateways.connections < 2)
+  t.is(server.gateways.connections, 1)
+})
