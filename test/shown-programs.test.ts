@@ -43,6 +43,26 @@ const extension = (cwd: string): string => path.join(cwd, 'fuzzy.so')
 
 const shown: readonly Shown[] = [
   {
+    page: 'testing.md',
+    with: 'function setUp',
+    instead: () =>
+      [
+        "import type { Database, TortureStep } from 'dqlite'",
+        '<{ id: number }>',
+        ': Database',
+        ': TortureStep[]',
+        ': number',
+      ].map((type) => [type, '']),
+    before: ({ address }) => `import { App } from 'dqlite'
+      const app = await App.open({ dir: 'data', address: '${address}' })\n`,
+    after: `\nconst db = app.db('shop')
+      await setUp(db)
+      await step(db, 1)
+      await check(db, [{ id: 1, outcome: 'done' }])
+      const missed = await check(db, [{ id: 2, outcome: 'done' }]).catch(String)
+      await app.close()${hold('/order 2 is lost/.test(missed)')}`,
+  },
+  {
     page: 'packaging.md',
     with: 'import { App, connect }',
     after: hold("typeof App.open === 'function' && typeof connect === 'function'"),

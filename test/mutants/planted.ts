@@ -294,8 +294,8 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'never forgets a client',
     file: 'node/gateway.ts',
-    replace: '() => this.#gateways.delete(gateway)',
-    by: '() => undefined',
+    replace: 'this.#gateways.delete(gateway)',
+    by: 'undefined',
     tool: 'sim',
     notices: /clients; the limit is/,
   },
