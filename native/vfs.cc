@@ -12,6 +12,8 @@
 #include <unordered_set>
 #include <utility>
 
+#include "slabs.h"
+
 namespace vfs {
 
 using wal::GetBigEndian32;
@@ -28,7 +30,7 @@ namespace {
 class MemoryPageStore final : public PageStore {
  public:
   ~MemoryPageStore() override {
-    for (Slab* slab : slabs_) FreeSlab(slab);
+    for (Slab* slab : slabs_) slabs::Free(slab);
   }
 
   PageRef Add(const uint8_t* image) override {
@@ -66,12 +68,12 @@ class MemoryPageStore final : public PageStore {
     if (slab->used == 0 && (slab->next != nullptr || slab->previous != nullptr)) {
       Unlink(slab);
       slabs_.erase(slab);
-      FreeSlab(slab);
+      slabs::Free(slab);
     }
   }
 
  private:
-  static constexpr size_t kSlabBytes = 1 << 20;
+  static constexpr size_t kSlabBytes = slabs::kBytes;
   static constexpr uint32_t kSlabPages = kSlabBytes / kPageBytes - 1;  // the first page is the slab's own
 
   struct Slab {
@@ -83,14 +85,13 @@ class MemoryPageStore final : public PageStore {
   };
 
   bool AddSlab() {
-    void* memory = std::aligned_alloc(kSlabBytes, kSlabBytes);
+    void* memory = slabs::Allocate();
     if (memory == nullptr) return false;
     Slab* slab = new (memory) Slab{};
     slabs_.insert(slab);
     Link(slab);
     return true;
   }
-  static void FreeSlab(Slab* slab) { std::free(slab); }
   void Link(Slab* slab) {
     slab->previous = nullptr;
     slab->next = partial_;

@@ -144,3 +144,18 @@ test('writers beyond what may wait are told BUSY, the others are served in order
     served,
   )
 })
+
+test('a database that grows takes the memory of its pages, and hardly more', async (t) => {
+  const node = await startNode(t, ['--set', `snapshotLogBytesMin=${1024 * MiB}`])
+  const client = new Client({ addresses: [node.options.address], database: 'app' })
+  t.teardown(() => client.close({ timeoutMs: 1 }))
+  await client.exec('CREATE TABLE a (filling)')
+  const grow = async (mebibytes: number): Promise<{ bytes: number; mappings: number }> => {
+    for (let i = 0; i < mebibytes / 4; i++) await client.exec('INSERT INTO a VALUES (zeroblob(?))', [4 * MiB])
+    return { bytes: rssBytes(node.pid), mappings: readFileSync(`/proc/${node.pid}/maps`, 'utf8').split('\n').length }
+  }
+  const [before, after] = [await grow(80), await grow(400)]
+  t.log(`${Math.round((after.bytes - before.bytes) / MiB)} MiB and ${after.mappings - before.mappings} mappings more`)
+  t.true(after.bytes - before.bytes < 480 * MiB)
+  t.true(after.mappings - before.mappings < 200)
+})
