@@ -1,12 +1,12 @@
 // Whole nodes: every room, real sockets, some on a disk that fails.
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
-import net from 'node:net'
 import os from 'node:os'
 import path from 'node:path'
 import { Worker } from 'node:worker_threads'
 import test, { type ExecutionContext } from 'ava'
 
+import { freePorts } from '../../lib/cli/node-process.js'
 import { connect, type Client } from '../../lib/client/client.js'
 import { bootTimeMs } from '../../lib/clock.js'
 import type { DqliteError, ErrorCode } from '../../lib/errors.js'
@@ -18,10 +18,7 @@ import { until } from '../support/wire.js'
 const networkLatencyNs = 20_000_000
 
 async function freeAddress(): Promise<string> {
-  const server = net.createServer()
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
-  const { port } = server.address() as net.AddressInfo
-  await new Promise((resolve) => server.close(resolve))
+  const [port] = await freePorts(1)
   return `127.0.0.1:${port}`
 }
 

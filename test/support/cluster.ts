@@ -5,10 +5,10 @@
 import { spawn, type ChildProcess } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
-import net from 'node:net'
 import os from 'node:os'
 import path from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
+import { freePorts } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/client/client.js'
 import { dial } from '../../lib/network/dial.js'
 import { windowLimits } from './window.js'
@@ -66,10 +66,7 @@ export function startOwnCluster(size: number): Promise<TestCluster> {
 }
 
 async function freeAddress(): Promise<string> {
-  const listener = net.createServer()
-  await new Promise<void>((resolve) => listener.listen(0, '127.0.0.1', resolve))
-  const { port } = listener.address() as net.AddressInfo
-  await new Promise((resolve) => listener.close(resolve))
+  const [port] = await freePorts(1)
   return `127.0.0.1:${port}`
 }
 
