@@ -330,16 +330,17 @@ function sendAppend(core: Core, leadership: Leadership, progress: Progress, prev
           entriesMax: core.options.appendEntriesMax,
           bytesMax: core.options.appendBytesMax,
         })
+  const covered = prevIndex + entries.length
   core.send(progress, {
     type: 'appendEntries',
     term: core.term,
     prev: { index: prevIndex, term: prevTerm },
-    commitIndex: core.commitIndex,
+    // A C member applies whatever it has stored up to this, a stale tail behind `covered` included (raft-wire §6.5).
+    commitIndex: Math.min(core.commitIndex, covered),
     entries,
   })
   progress.ticksSinceSend = 0
   progress.isHeartbeatDue = false
-  const covered = prevIndex + entries.length
   if (covered > progress.sentIndex) progress.sentIndex = covered
   if (covered < leadership.termStartIndex) progress.shortAppendsSent++
   return covered

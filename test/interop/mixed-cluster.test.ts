@@ -210,6 +210,25 @@ test('a tail that one of ours wrote alone is cut by a C leader, which writes no 
   await cluster.identical('app')
 })
 
+test('a tail that a C leader wrote alone is cut by one of ours, and never applied', async (t) => {
+  t.timeout(90_000)
+  const cluster = await MixedCluster.start(t, ['C', 'ours', 'ours'])
+  const [theirs, ...ours] = cluster.members
+  await cluster.with((db) => db.exec(`${createTable}; CREATE TABLE alone (a)`), { database: 'app' })
+  await cluster.identical('app')
+  await cluster.leadBy(theirs!)
+  const alone = cluster.client({ database: 'app', addresses: [theirs!.address] })
+  await rowCount(alone)
+  for (const member of ours) await member.kill()
+  t.log(await outcomeOf(alone.exec('INSERT INTO alone VALUES (1)', [], { timeoutMs: 500 })))
+  await theirs!.kill()
+  for (const member of ours) await member.start()
+  await fill(cluster, 5)
+  // The first that it hears is a heartbeat, which fits its log up to that tail.
+  await theirs!.start()
+  await t.notThrowsAsync(cluster.identical('app'))
+})
+
 test('what one of ours acknowledged and nobody else knows to be committed is there under a C leader', async (t) => {
   t.timeout(90_000)
   const cluster = await MixedCluster.start(t, ['ours', 'C', 'C'])

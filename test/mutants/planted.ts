@@ -140,7 +140,7 @@ const planted: readonly PlantedFault[] = [
     file: 'raft/follower.ts',
     replace: 'Math.min(message.commitIndex, covered))',
     by: 'message.commitIndex)',
-    tool: 'sim',
+    tool: 'core',
     notices: lost,
   },
   {
@@ -335,7 +335,7 @@ const planted: readonly PlantedFault[] = [
     name: 'answers the next client with what is left of the last',
     file: 'node/gateway.ts',
     replace: 'socket.write(out[0]!)\n',
-    by: 'socket.write(out[0]!); if (out[0]!.length === 24) socket.write(out[0]!)\n',
+    by: '{ socket.write(out[0]!); if (out[0]!.length === 24) socket.write(out[0]!) }\n',
     tool: 'sim',
     notices: /released early: \d+ is in no entry/,
   },

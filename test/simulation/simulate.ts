@@ -798,6 +798,9 @@ function likeC({ server, isAnsweringSnapshot }: Host, message: Message): Message
   if (message.type === 'requestVoteResult') {
     return { ...message, preVote: message.preVote }
   }
+  // The whole commit index, however little the message covers.
+  if (message.type === 'appendEntries' && server.raft?.term === message.term)
+    return { ...message, commitIndex: server.raft.commitIndex }
   if (message.type === 'appendEntriesResult') {
     // Success names everything on the disk, a stale tail included.
     const lastLogIndex =
