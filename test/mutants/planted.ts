@@ -144,6 +144,14 @@ const planted: readonly PlantedFault[] = [
     notices: lost,
   },
   {
+    name: 'tells a commit index beyond what it sends',
+    file: 'raft/leader.ts',
+    replace: 'Math.min(core.commitIndex, covered)',
+    by: 'core.commitIndex',
+    tool: 'core',
+    notices: /tells commit index \d+ in a message that ends at/,
+  },
+  {
     name: 'applies what its disk does not have',
     file: 'raft/follower.ts',
     replace: 'const index = Math.min(core.knownCommitIndex, core.lastPersisted)',

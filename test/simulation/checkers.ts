@@ -560,6 +560,11 @@ export class Checker {
           message.commitIndex <= this.commitIndex,
           () => `${name} tells commit index ${message.commitIndex}, only ${this.commitIndex} is committed`,
         )
+        // raft-wire §6.5: a C member would apply a stale tail.
+        check(
+          message.commitIndex <= index,
+          () => `${name} tells commit index ${message.commitIndex} in a message that ends at ${index}`,
+        )
         return
       }
       case 'installSnapshot': {
