@@ -71,6 +71,21 @@ const waitsForHandover: ReadonlySet<Request['type']> = new Set([
   'leader',
 ])
 
+/** The rest of a request that waits, unless its client has left by then. */
+function later<Args extends unknown[]>(client: Client, run: (...args: Args) => void): (...args: Args) => void {
+  let isGone = false
+  client.onGone = () => (isGone = true)
+  return (...args) => {
+    if (isGone) return
+    client.onGone = undefined
+    try {
+      run(...args)
+    } catch (error) {
+      client.fail(error)
+    }
+  }
+}
+
 export class Handlers {
   readonly #engine: Engine
   readonly #replicator: Replicator
@@ -144,7 +159,7 @@ export class Handlers {
         this.#cluster(client, request.format)
         return
       case 'dump':
-        this.#dump(client, request.name)
+        this.#dumpWhenCurrent(client, request.name)
         return
       case 'describe':
         if (request.format !== 0n) client.failure(15, 'bad format version')
@@ -162,17 +177,7 @@ export class Handlers {
    * node that can say who leads. Refused at once (§7.12), they would be repeated against nobody.
    */
   #park(client: Client, request: Served, body: Uint8Array): void {
-    let isGone = false
-    client.onGone = () => (isGone = true)
-    this.#replicator.afterHandover(() => {
-      if (isGone) return
-      client.onGone = undefined
-      try {
-        this.handle(client, request, body)
-      } catch (error) {
-        client.fail(error)
-      }
-    })
+    this.#replicator.afterHandover(later(client, () => this.handle(client, request, body)))
   }
 
   // ---------------------------------------------------------------------------------------------- SQL
@@ -274,6 +279,18 @@ export class Handlers {
   }
 
   // ---------------------------------------------------------------------------------------------- dump
+
+  /** A backup from the leader is a read: it must have all that was acknowledged, also right after an election. */
+  #dumpWhenCurrent(client: Client, name: string): void {
+    const replicator = this.#replicator
+    if (!replicator.isLeader || (!replicator.needsBarrier && replicator.mayAnswerRead)) return this.#dump(client, name)
+    const goOn = later(client, (isCurrent: boolean) =>
+      isCurrent ? this.#dump(client, name) : client.failure(notLeader, 'not leader'),
+    )
+    const confirm = (): void => replicator.confirm((error) => setImmediate(goOn, error === undefined))
+    if (replicator.needsBarrier) replicator.barrier().then(confirm, () => goOn(false))
+    else confirm()
+  }
 
   /** §7.14: the committed view of this node, whoever leads: the merged image, then an empty write-ahead log. */
   #dump(client: Client, name: string): void {

@@ -367,6 +367,27 @@ test('E19: DUMP sends the merged image and an empty write-ahead log', async (t) 
   t.is((await other.ask({ type: 'dump', name: 'test' })).type, 'files')
 })
 
+test("a leader's DUMP waits as a read does: for what was acknowledged before, and for proof that it leads", async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const { replicator } = server
+  const client = await WireClient.connect(server)
+  replicator.needsBarrier = true
+  replicator.mayAnswerRead = false
+  const dumped = client.ask({ type: 'dump', name: 'late' })
+  await until(() => replicator.barriers === 1)
+  replicator.barrierApplied()
+  await until(() => replicator.confirmations === 1)
+  server.engine.database('late')
+  replicator.confirmed()
+  t.is((await dumped).type, 'files')
+  replicator.needsBarrier = true
+  const refused = client.ask({ type: 'dump', name: 'late' })
+  await until(() => replicator.barriers === 1)
+  await replicator.loseLeadership()
+  t.is(summary(await refused), '10250 not leader')
+})
+
 test('DUMP of a large database is streamed, and a client that leaves in the middle frees the image', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
