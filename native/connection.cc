@@ -11,6 +11,9 @@
 // sqlite/sqlite.c
 extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes);
 extern "C" void dqlite_clear_interrupt(sqlite3* db);
+extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
+extern "C" int dqlite_has_savepoint(sqlite3* db);
+extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
 extern "C" int dqlite_replace_substr(sqlite3* db);
 extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
 
@@ -40,6 +43,8 @@ constexpr size_t kFirstBatchBytes = 4096;
 constexpr int kInlineValueBytesMax = 64 * 1024;
 // A larger command is encoded by the worker that has committed it.
 constexpr size_t kInlineCommandBytes = 256 * 1024;
+// A transaction that has changed as many ends on a worker.
+constexpr int kInlineTransactionPages = 384;
 constexpr int kProgressOps = 1000;
 constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4;  // of what dqlite_look_at_program finds
 // Of a database with fewer pages the loop may give back all, in two milliseconds, or count their rows, in five.
@@ -98,6 +103,8 @@ std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std:
     vfs::Vfs::RefuseWritesWhile(db, &connection->reads_only_);
     // The pages are in memory already: a cache saves copies, and thousands of connections must not keep 2 MB each.
     rc = sqlite3_exec(db, "PRAGMA cache_size=-500; SELECT 1 FROM sqlite_schema LIMIT 1", nullptr, nullptr, nullptr);
+    // Each statement will say so. To mend the schema somebody needs a connection.
+    if (rc == SQLITE_CORRUPT) rc = SQLITE_OK;
   }
   if (rc != SQLITE_OK) {
     *error = {rc, db == nullptr ? sqlite3_errstr(rc) : sqlite3_errmsg(db)};
@@ -151,6 +158,8 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       kind |= kPragma;
       if (OneOf(a, {"optimize"})) kind |= kRebuilds;
       if (OneOf(a, {"wal_checkpoint", "busy_timeout", "read_uncommitted", "locking_mode"})) return SQLITE_DENY;
+      // ROLLBACK TO would not take it back.
+      if (OneOf(a, {"delete_database"}) && dqlite_has_savepoint(static_cast<Connection*>(self)->db_)) return SQLITE_DENY;
       if (b == nullptr) break;
       if (OneOf(a, {"journal_mode", "page_size", "wal_autocheckpoint", "synchronous"})) return SQLITE_DENY;
       if (!OneOf(a, {"table_info", "table_xinfo", "table_list", "index_list", "index_info", "index_xinfo",
@@ -269,6 +278,15 @@ void Connection::LetGo() {
   Control(&commit_, "COMMIT");
 }
 
+// What SQLite leaves of a transaction that it has rolled back by itself: its view, if R-Tree had a page open, and the next
+// statement would read the past; or, after a RELEASE that could not commit, an empty transaction that nobody knows of.
+void Connection::EndRolledBack() {
+  const bool is_open = !sqlite3_get_autocommit(db_);
+  if (is_open ? error_.message != kFailedTooBig : sqlite3_txn_state(db_, "main") == SQLITE_TXN_NONE) return;
+  if (!is_open) Control(&begin_, "BEGIN");
+  Control(&rollback_, "ROLLBACK");
+}
+
 // The statements that this file runs itself, prepared once.
 int Connection::Control(sqlite3_stmt** cached, const char* sql) {
   dqlite_clear_interrupt(db_);  // none is meant for them
@@ -321,6 +339,12 @@ bool Connection::in_transaction() const { return db_ != nullptr && !around_ && !
 bool Connection::is_reading() const { return db_ != nullptr && vfs::Vfs::IsReading(db_); }
 
 bool Connection::is_writing() const { return db_ != nullptr && vfs::Vfs::HoldsWriteLock(db_); }
+
+bool Connection::HasWrittenMuch() const {
+  assert(!busy_);
+  return is_writing() &&
+         database()->OpenFrames() + dqlite_dirty_pages(db_, kInlineTransactionPages) >= kInlineTransactionPages;
+}
 
 bool Connection::HasName(const std::string& table, const std::string& column) const {
   assert(!busy_ && db_ != nullptr);
@@ -460,6 +484,7 @@ bool Statement::Begin(Use use, bool on_worker) {
   past_ = connection->past();
   use_ = use;
   rows_left_ = false;
+  keeps_changes_ = false;
   around_ = Around::kNothing;
   // PRAGMA count_changes gives a column to each write, also to one that was prepared before.
   const bool writes_with_rows = !read_only_ && (kind_ & (kPragma | kVacuum)) == 0 &&
@@ -490,7 +515,7 @@ bool Statement::Begin(Use use, bool on_worker) {
       rc = connection->Control(&connection->savepoint_, "SAVEPOINT dqlite_statement");
     }
     // What a worker has committed is in the speculative view before the loop has captured it and can wait for it.
-    if (rc == SQLITE_OK && ReadsCommitted() && connection->database()->IsWorkerCommitting() &&
+    if (rc == SQLITE_OK && ReadsCommitted() && connection->database()->MayHaveUnannounced() &&
         sqlite3_txn_state(connection->db_, "main") == SQLITE_TXN_NONE)
       rc = connection->OpenCommitted();
     // The view of a deferred transaction is that of its first read, which has to be here.
@@ -562,6 +587,7 @@ Outcome Statement::Fail() {
   if (connection->budget_armed_ && code == SQLITE_TOOBIG && !vfs::Vfs::IsTooBig(connection->db_))
     connection->over_budget_ = true;
   connection->SetError(code);
+  keeps_changes_ = dqlite_keeps_changes(handle_) != 0;
   sqlite3_reset(handle_);
   return connection->over_budget_ ? Outcome::kOverBudget : Outcome::kError;
 }
@@ -642,6 +668,7 @@ Outcome Statement::Finish(Outcome outcome) {
   connection->reads_only_ = false;
   dqlite_clear_interrupt(connection->db_);
   CloseAround(&outcome);
+  if (outcome == Outcome::kError || outcome == Outcome::kOverBudget) connection->EndRolledBack();
   if (worker_commits_) connection->database()->EndWorkerCommits();
   worker_commits_ = false;
   if (outcome == Outcome::kError) connection->rows_.Clear();
@@ -660,10 +687,9 @@ void Statement::CloseAround(Outcome* result) {
     case Around::kSnapshot:
     case Around::kWrite: {
       const Error error = connection->error_;
-      // After an error SQLite has rolled back the transaction, or only the statement, or nothing (OR FAIL keeps what
-      // came before the conflict): a constraint error commits, as it does in autocommit.
+      // As in autocommit. An error alone may have undone nothing: for a wrong type in a STRICT table SQLite has no journal.
       const bool keep = around == Around::kSnapshot || outcome == Outcome::kDone ||
-                        (outcome == Outcome::kError && (error.code & 0xff) == SQLITE_CONSTRAINT);
+                        (outcome == Outcome::kError && keeps_changes_);
       const bool open = !sqlite3_get_autocommit(connection->db_);
       int rc = SQLITE_OK;
       if (open && keep) rc = connection->Control(&connection->commit_, "COMMIT");
@@ -674,7 +700,7 @@ void Statement::CloseAround(Outcome* result) {
       }
       connection->around_ = false;
       connection->error_ = error;
-      if (rc != SQLITE_OK && outcome == Outcome::kDone) {
+      if (rc != SQLITE_OK && (outcome == Outcome::kDone || around == Around::kWrite)) {
         connection->error_ = commit_error;  // a deferred foreign key, or too big
         outcome = Outcome::kError;
       }

@@ -154,6 +154,7 @@ class Statement {
   // Of the run in progress.
   bool active_ = false;
   bool rows_left_ = false;  // a batch has gone out: it cannot be undone any more
+  bool keeps_changes_ = false;  // it has failed by OR FAIL
   Use use_ = Use::kExecute;
   Around around_ = Around::kNothing;
   bool worker_commits_ = false;
@@ -183,6 +184,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool in_transaction() const;  // an explicit one
   bool is_writing() const;      // holds the write lock
   bool is_reading() const;      // holds a view that the log has to keep
+  bool HasWrittenMuch() const;  // to commit or roll back would hold the loop. Not while busy
   static constexpr size_t kResultBytes = 16;
   void WriteResult(uint8_t* out) const;  // last_insert_rowid, int64 · changes, uint64 (RESULT, client-protocol §6)
   Past past() const;
@@ -227,6 +229,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   int Step(sqlite3_stmt* handle);  // of BEGIN and the like: to the end
   int Control(sqlite3_stmt** cached, const char* sql);
   int OpenCommitted();
+  void EndRolledBack();
   void SetError(int code);
   void SetError(int code, std::string message) { error_ = {code, std::move(message)}; }
   static int Authorize(void* self, int action, const char* a, const char* b, const char* c, const char* d);

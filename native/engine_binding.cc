@@ -533,7 +533,6 @@ napi_value DatabaseCheckpoint(const Call& call) {
 napi_value DatabaseFreeUnused(const Call& call) {
   return call.FromNumber(static_cast<double>(DatabaseOf(call)->FreeUnused(call.Size(0))));
 }
-napi_value DatabaseOpenFrames(const Call& call) { return call.FromNumber(DatabaseOf(call)->OpenFrames()); }
 napi_value DatabaseLivePages(const Call& call) {
   return call.FromNumber(static_cast<double>(DatabaseOf(call)->LivePages()));
 }
@@ -695,6 +694,7 @@ napi_value ConnectionTail(const Call& call) {
   return call.FromNumber(static_cast<double>(call.Self<ConnectionObject>()->tail));
 }
 napi_value ConnectionIsWriting(const Call& call) { return call.FromBool(ConnectionOf(call)->is_writing()); }
+napi_value ConnectionHasWrittenMuch(const Call& call) { return call.FromBool(ConnectionOf(call)->HasWrittenMuch()); }
 napi_value ConnectionIsReading(const Call& call) { return call.FromBool(ConnectionOf(call)->is_reading()); }
 napi_value ConnectionIsBusy(const Call& call) { return call.FromBool(ConnectionOf(call)->is_busy()); }
 napi_value ConnectionErrorCode(const Call& call) { return call.FromInt(ConnectionOf(call)->error().code); }
@@ -879,7 +879,6 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("isDeleted", Export<DatabaseIsDeleted>),
           Method("checkpoint", Export<DatabaseCheckpoint>),
           Method("freeUnused", Export<DatabaseFreeUnused>),
-          Method("openFrames", Export<DatabaseOpenFrames>),
           Method("livePages", Export<DatabaseLivePages>),
           Method("openImage", Export<DatabaseImage>),
           Method("restore", Export<DatabaseRestore>),
@@ -891,6 +890,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("prepareOnWorker", Export<ConnectionPrepareOnWorker>),
           Method("takePrepared", Export<ConnectionTakePrepared>),
           Method("tail", Export<ConnectionTail>),
+          Method("hasWrittenMuch", Export<ConnectionHasWrittenMuch>),
           Method("isWriting", Export<ConnectionIsWriting>),
           Method("isReading", Export<ConnectionIsReading>),
           Method("isBusy", Export<ConnectionIsBusy>),

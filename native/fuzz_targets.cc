@@ -283,6 +283,7 @@ class PlainConnection {
   PlainConnection(const PlainConnection&) = delete;
   PlainConnection& operator=(const PlainConnection&) = delete;
 
+  bool in_transaction() const { return !sqlite3_get_autocommit(db_); }
   std::string Exec(const std::string& sql) {
     char* message = nullptr;
     const int rc = sqlite3_exec(db_, sql.c_str(), nullptr, nullptr, &message);
@@ -368,7 +369,7 @@ class Program {
   }
   std::string Statement() {
     const std::string table = Table();
-    switch (Next(30)) {
+    switch (Next(36)) {
       case 0: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY, k, v)";
       case 1: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY AUTOINCREMENT, k UNIQUE, v NOT NULL)";
       case 2: return "CREATE TABLE " + table + "(id INTEGER, k TEXT, v, PRIMARY KEY(k, id)) WITHOUT ROWID";
@@ -398,6 +399,11 @@ class Program {
       case 26: return "VACUUM";
       case 27: return Next(2) == 0 ? "PRAGMA auto_vacuum=" + std::to_string(Next(3)) : "PRAGMA cache_size=" + std::to_string(Next(30));
       case 28: return Next(2) == 0 ? "REINDEX" : "ANALYZE";
+      case 30: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY, k INT, v ANY) STRICT";
+      case 31: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY, k REFERENCES " + Table() + " DEFERRABLE INITIALLY DEFERRED, v CHECK(k IS NOT " + Number() + "))";
+      case 32: return "CREATE TRIGGER r" + std::to_string(Next(3)) + " AFTER INSERT ON " + table + " WHEN new.k % 7 = 3 BEGIN SELECT RAISE(" + (Next(2) == 0 ? "FAIL" : "ABORT") + ", 'no'); END";
+      case 33: return "INSERT INTO " + table + "(k, v) VALUES(" + Number() + ", 1), (" + Value() + ", " + Value() + ")";
+      case 34: return "CREATE VIRTUAL TABLE " + table + " USING " + (Next(2) == 0 ? "fts5" : "rtree_i32") + "(id, k, v)";
       default: return "INSERT INTO " + table + "(k, v) VALUES(" + Value() + ", " + Value() + ")";
     }
   }
@@ -473,10 +479,7 @@ class Reader {
     const char* sql = state_ == State::kIdle ? "BEGIN IMMEDIATE" : "CREATE TABLE another(a)";
     const std::string mine = Exec(*ours_, sql);
     const std::string theirs = plain_->Exec(sql);
-    // A statement that broke a constraint may have committed the pages as they were (Statement::CloseAround): that makes
-    // our view an old one, and not that of plain SQLite.
-    const bool is_careful = state_ == State::kNewest && mine == "database is locked" && theirs.empty();
-    if (mine != theirs && !is_careful) {
+    if (mine != theirs) {
       std::fprintf(stderr, "a second writer gets \"%s\" / \"%s\"\n", mine.c_str(), theirs.c_str());
       CHECK(mine == theirs);
     }
@@ -499,12 +502,48 @@ class Reader {
   State state_ = State::kIdle;
 };
 
+// As Exec, with its rows, and with the calls of the loop or those of a worker: each puts another transaction around it.
+std::string RunOurs(engine::Connection& connection, const std::string& sql, bool as_worker) {
+  const auto statement = Prepare(connection, sql);
+  if (statement == nullptr) return connection.error().message;
+  const engine::Use use = statement->column_count() > 0 ? engine::Use::kRows : engine::Use::kExecute;
+  for (;;) {
+    if (!statement->Begin(use, as_worker)) return connection.error().message;
+    engine::Outcome outcome = statement->Run(as_worker, 4096);
+    outcome = statement->Finish(as_worker ? statement->End(outcome) : outcome);
+    if (outcome == engine::Outcome::kDone) return "";
+    if (outcome == engine::Outcome::kError) return connection.error().message;
+    if (outcome == engine::Outcome::kOverBudget) as_worker = true;
+  }
+}
+
+// The next statement, by both.
+void RunBoth(Program* program, engine::Connection& connection, PlainConnection& plain) {
+  std::string sql = program->Statement();
+  const uint32_t way = program->Next(4);
+  if (way >= 2 && (sql.starts_with("INSERT") || sql.starts_with("UPDATE") || sql.starts_with("DELETE")))
+    sql += " RETURNING k";
+  const bool was_open = connection.in_transaction();
+  const std::string ours = RunOurs(connection, sql, way % 2 == 1);
+  connection.database()->AnnounceCaptured();
+  if (ours.starts_with("transaction too big")) {
+    if (was_open) CHECK(plain.Exec("ROLLBACK").empty());
+  } else if (const std::string theirs = plain.Exec(sql); ours != theirs) {
+    std::fprintf(stderr, "%s: \"%s\" / \"%s\"\n", sql.c_str(), ours.c_str(), theirs.c_str());
+    CHECK(ours == theirs);
+  }
+  CHECK(connection.in_transaction() == plain.in_transaction());
+  CHECK(connection.in_transaction() || !connection.is_reading());
+}
+
 std::vector<std::string> SqlSeeds() {
   std::vector<std::string> seeds;
   for (uint64_t seed = 1; seed <= 6; seed++) {
     TestRandom random(seed);
     // Tables first, so that most of what follows has something to do.
-    std::string bytes("\0\0\1\1\1\2\2", 7);
+    std::string bytes(1, static_cast<char>(seed));
+    const char kinds[] = {0, 1, 2, 30, 31};
+    for (char table = 0; table < 3; table++) bytes += {table, kinds[(seed + table) % sizeof kinds], 0, 0};
     for (int i = 0; i < 300; i++) bytes += static_cast<char>(random.Next());
     seeds.push_back(bytes);
   }
@@ -515,16 +554,13 @@ std::vector<std::string> SqlSeeds() {
 // byte by byte; dropped transactions leave what was published, which is what a dump gives and plain SQLite opens.
 void RunSql(const uint8_t* bytes, size_t size) {
   Program program(bytes, size);
-  TestNode leader, follower;
+  const uint64_t command_bytes_max = program.Next(2) == 0 ? 256 << 20 : 256 << 10;
+  TestNode leader(command_bytes_max), follower(command_bytes_max);
   PlainDatabase plain;
   auto connection = leader.Connect();
   auto reader = std::make_unique<Reader>(leader, plain);
   while (!program.done()) {
-    const std::string sql = program.Statement();
-    const std::string ours = Exec(*connection, sql);
-    const std::string theirs = plain.writer().Exec(sql);
-    if (ours != theirs) std::fprintf(stderr, "%s: \"%s\" / \"%s\"\n", sql.c_str(), ours.c_str(), theirs.c_str());
-    CHECK(ours == theirs);
+    RunBoth(&program, *connection, plain.writer());
     reader->Follow();
     const bool open = connection->in_transaction();
     switch (program.Next(24)) {
@@ -545,7 +581,8 @@ void RunSql(const uint8_t* bytes, size_t size) {
       case 2: {  // leadership is lost: what was not published goes, whatever it was
         connection->Close();
         reader = nullptr;
-        CHECK(leader->DropSpeculative());
+        if (leader->speculative() > 0) CHECK(leader->DropSpeculative());
+        if (program.Next(2) == 0) std::swap(leader, follower);
         connection = leader.Connect();
         const std::string image = leader.Image();
         CHECK(image == follower.Image());

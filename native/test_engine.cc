@@ -457,6 +457,7 @@ TEST(ReadsSeeWhatIsPublishedWritesSeeAll) {
   CHECK(Query(*reader, "SELECT count(*) FROM t") == "0\n");
   for (int i = 1; i <= 5; i++) CHECK(Exec(*writer, "INSERT INTO t SELECT count(*) + 1 FROM t").empty());
   CHECK(node->speculative() == 5);
+  for (int i = 1; i <= 5; i++) CHECK(node->AnnounceCaptured() > 0);
   for (int published = 0; published <= 5; published++) {
     const std::string expected = std::to_string(published) + "\n";
     CHECK(Query(*reader, "SELECT count(*) FROM t") == expected);
@@ -500,6 +501,7 @@ TEST(AStatementPreparedOnOneViewRunsOnTheOther) {
   };
   CHECK(rows() == "1\n");
   CHECK(Exec(*writer, "ALTER TABLE t ADD COLUMN b DEFAULT 2").empty());
+  node->AnnounceCaptured();
   CHECK(rows() == "1\n");
   CHECK(Exec(*reader, "BEGIN").empty());
   CHECK(rows() == "1|2\n");
@@ -514,6 +516,7 @@ TEST(AWriterAfterAReadOfAnOlderStateIsBusy) {
   auto a = node.Connect();
   auto b = node.Connect();
   CHECK(Exec(*a, "CREATE TABLE t(a)").empty());
+  node->AnnounceCaptured();
   CHECK(Exec(*a, "BEGIN").empty());
   CHECK(Query(*a, "SELECT count(*) FROM t") == "0\n");
   CHECK(Exec(*b, "INSERT INTO t VALUES(1)").empty());
@@ -657,6 +660,7 @@ TEST(ATransactionDoesNotSeeWhatAWorkerHasJustCommitted) {
   writer->set_busy(false);
   CHECK(insert->Finish(outcome) == engine::Outcome::kDone);
   CHECK(Query(*reader, "SELECT count(*) FROM t") == "0\n" && Exec(*reader, "COMMIT").empty());
+  node->AnnounceCaptured();
   CHECK(Exec(*reader, "BEGIN").empty() && Query(*reader, "SELECT count(*) FROM t") == "2\n");
 }
 

@@ -59,7 +59,7 @@ class TestNode {
   }
 
  private:
-  const int budget_ms_;
+  int budget_ms_;
   std::shared_ptr<vfs::Vfs> vfs_;
   std::shared_ptr<vfs::Slot> slot_;
 };

@@ -253,7 +253,8 @@ bool Database::IndexFrame(uint32_t frame, uint32_t page_number) {
     std::memset(region.page_numbers, 0, wal::kHashOffset - (number == 0 ? wal::kIndexHeaderBytes : 0));
     std::memset(region.hash, 0, wal::kHashSlots * sizeof(uint16_t));
   }
-  assert(region.page_numbers[place - 1] == 0);
+  // Left by a transaction whose spill was refused: after that error SQLite does not clean up until it writes again.
+  if (region.page_numbers[place - 1] != 0) CleanIndex(frame - 1);
   uint32_t slot = wal::HashOf(page_number);
   while (region.hash[slot] != 0) slot = wal::NextHash(slot);
   region.page_numbers[place - 1] = page_number;
@@ -536,9 +537,9 @@ void Database::EndWorkerCommits() {
   worker_commits_--;
 }
 
-bool Database::IsWorkerCommitting() const {
+bool Database::MayHaveUnannounced() const {
   const WorkerGuard guard(mutex_);
-  return worker_commits_ != 0;
+  return worker_commits_ != 0 || announced_ < captured_.size();
 }
 
 // PRAGMA delete_database: the transaction wrote nothing, its commit is one page that is made here (raft-wire §5.2).

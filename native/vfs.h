@@ -149,7 +149,7 @@ class Database {
   // A worker runs a statement that commits by itself: until the end, readers must open PUB and nothing may move.
   void BeginWorkerCommits();
   void EndWorkerCommits();
-  bool IsWorkerCommitting() const;
+  bool MayHaveUnannounced() const;  // SPEC has, or may get at any moment, a transaction that nobody can wait for yet
   // A worker is about to get one of the connections, or has given it back.
   void AddWorker() { mutex_.AddWorker(); }
   void RemoveWorker() { mutex_.RemoveWorker(); }

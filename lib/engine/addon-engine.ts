@@ -42,6 +42,7 @@ export interface NativeConnection {
   /** How much of the text behind `offset` has been looked at. */
   tail(): number
   isWriting(): boolean
+  hasWrittenMuch(): boolean
   isReading(): boolean
   isBusy(): boolean
   errorCode(): number
@@ -103,7 +104,6 @@ export interface NativeDatabase {
   apply(command: Uint8Array, from: number, pagesMax: number): number | string
   walFrames(): number
   isDeleted(): boolean
-  openFrames(): number
   livePages(): number
   /** One of `nativeProgress`. */
   checkpoint(framesMax: number): number

@@ -172,6 +172,11 @@ export class Connection {
     return this.#native.isWriting()
   }
 
+  /** To commit or roll back would hold the loop. Not while a worker has the connection. */
+  get hasWrittenMuch(): boolean {
+    return this.#native.hasWrittenMuch()
+  }
+
   /** Holds a view of the database, which the write-ahead log has to keep. Not while a worker has the connection. */
   get isReading(): boolean {
     return this.#native.isReading()

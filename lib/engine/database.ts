@@ -350,11 +350,6 @@ export class Database {
     return this.#native.isDeleted()
   }
 
-  /** Frames that the open write transaction has written so far: as many as SQLite's cache did not hold. */
-  get openFrames(): number {
-    return this.#native.openFrames()
-  }
-
   /** Page images in memory: those of the database, and older and newer ones of the WAL. */
   get livePages(): number {
     return this.#native.livePages()

@@ -94,8 +94,6 @@ const refusals: ReadonlyMap<number, string> = new Map([
   [10250, 'another member leads'],
 ])
 
-/** A transaction that has written more ends on a worker; SQLite's cache holds less, so it has been written by then. */
-const inlineTransactionFrames = 256
 /** SQLite compiles a longer statement on a worker, which takes milliseconds for some hundred KiB. */
 const inlineSqlBytes = 32 * 1024
 /** Values of a statement that are written inline where its budget cannot be kept. */
@@ -552,8 +550,7 @@ export class DatabaseHandle {
     if (statement.hasLongStep) return true
     if (this.lane.isTurnSpent && statement.prefersWorker) return true
     if (!this.#inTransaction) return false
-    if (statement.isTransaction)
-      return this.lane.holder === this && this.lane.database.openFrames > inlineTransactionFrames
+    if (statement.isTransaction) return this.connection.hasWrittenMuch
     return statement.mayWrite && (this.#message.byteLength > inlineValuesBytes || statement.prefersWorker)
   }
 
@@ -786,10 +783,10 @@ export class DatabaseHandle {
     this.#heldMessage = undefined
     this.#life.move('running')
     if (error !== undefined) {
-      // The connection is about to be closed by the executor: end the request, touch nothing.
-      this.#life.move('idle')
-      this.#giveBack()
-      this.#end()?.fail(error)
+      // Only closing undoes a write that has begun to yield rows.
+      const responder = this.#end()
+      void this.abandon()
+      responder?.fail(error)
       return
     }
     this.#sliceEndMs = -Infinity // at most this one batch inside the driver's release; the rest in a turn of its own
@@ -1090,7 +1087,14 @@ export class DatabaseHandle {
     return this.#closing
   }
 
+  async #rollBackOnWorker(): Promise<void> {
+    this.#statement?.reset()
+    await this.connection.prepare(rollbackSql).statement!.executeOnWorker()
+  }
+
   async #closeConnection(): Promise<void> {
+    if (this.lane.usesWorkers && this.connection.inTransaction && this.connection.hasWrittenMuch)
+      await this.#rollBackOnWorker().catch(this.lane.onInternalError)
     try {
       // Closing frees the statements and undoes what is half done, a statement that yields rows included.
       this.#statement = undefined

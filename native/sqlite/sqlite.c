@@ -1,4 +1,4 @@
-// SQLite, with four things that it does not offer.
+// SQLite, with a few things that it does not offer.
 #include "sqlite3.c"
 
 // dqlite_look_at_program
@@ -18,6 +18,19 @@ void dqlite_clear_interrupt(sqlite3* db) { AtomicStore(&db->u1.isInterrupted, 0)
 void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes) {
   db->nChange = changes;
   db->nTotalChange = total_changes;
+}
+
+// Of a statement that has failed and is not reset yet: OR FAIL, or RAISE(FAIL), keeps what came before.
+int dqlite_keeps_changes(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->errorAction == OE_Fail; }
+
+int dqlite_has_savepoint(sqlite3* db) { return db->pSavepoint != 0; }
+
+// Changed pages in the cache, counted up to `most`.
+int dqlite_dirty_pages(sqlite3* db, int most) {
+  const PgHdr* page = sqlite3BtreePager(db->aDb[0].pBt)->pPCache->pDirty;
+  int count = 0;
+  for (; page != 0 && count < most; page = page->pDirtyNext) count++;
+  return count;
 }
 
 // substr(x, y) takes the longest value that there may be for the length that it was not given. On our loop that is a small
@@ -93,6 +106,7 @@ static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
         found |= DQLITE_VIRTUAL;
         break;
       case OP_VNext:
+      case OP_VUpdate:  // one row may merge an index of FTS5, or rebuild it
         found |= DQLITE_LOOPS;
         break;
       case OP_Clear:

@@ -346,3 +346,87 @@ test('EXEC of a statement that yields a row leaves nothing locked', async (t) =>
   exec(database.connect(), 'BEGIN IMMEDIATE')
   await engine.close()
 })
+
+test('a write that fails leaves nothing, also where SQLite keeps no journal for the statement', async (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(x INTEGER) STRICT')
+  replicate(database)
+  const insert = "INSERT INTO t VALUES (1), (2), ('three')"
+  t.throws(() => query(connection, `${insert} RETURNING x`), { message: /^3091 / })
+  t.like(await execOnWorker(connection, insert), { code: 3091 })
+  t.is(replicate(database), 0)
+})
+
+test('when OR FAIL cannot commit the rows before the conflict, the error says that', async (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(id INTEGER PRIMARY KEY, parent REFERENCES t DEFERRABLE INITIALLY DEFERRED)')
+  t.like(await execOnWorker(connection, 'INSERT OR FAIL INTO t VALUES (1, 7), (1, NULL)'), { code: 787 })
+})
+
+test("who has refused a transaction for its size applies the next leader's", (t) => {
+  const [first, next] = [open({ transactionBytesMax: 1 << 20 }), open()]
+  for (const { engine } of [first, next]) t.teardown(() => engine.close())
+  exec(first.connection, 'CREATE TABLE t(x)')
+  replicate(first.database, next.database)
+  t.throws(() => exec(first.connection, `INSERT INTO t SELECT zeroblob(3000) FROM (${count(1000)})`), {
+    message: /too big/,
+  })
+  exec(next.connection, 'INSERT INTO t VALUES (1)')
+  replicate(next.database, first.database)
+  t.deepEqual(query(first.connection, 'SELECT x FROM t'), [[1n]])
+})
+
+test('a transaction does not see what a worker has committed before anybody can wait for it', async (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(x)')
+  replicate(database)
+  await execOnWorker(connection, 'INSERT INTO t VALUES (1)')
+  const reader = database.connect()
+  exec(reader, 'BEGIN')
+  t.deepEqual(query(reader, 'SELECT x FROM t'), [])
+  database.announceCaptured()
+  exec(reader, 'COMMIT; BEGIN')
+  t.deepEqual(query(reader, 'SELECT x FROM t'), [[1n]])
+})
+
+test('a database is not deleted within a savepoint, which could not undo that', (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(x); BEGIN IMMEDIATE; SAVEPOINT s')
+  t.throws(() => exec(connection, 'PRAGMA delete_database'), { message: /not authorized/ })
+  exec(connection, 'ROLLBACK TO s; COMMIT')
+  replicate(database)
+  t.false(database.isDeleted)
+})
+
+test('a schema that was spoiled by hand can be mended by another connection', (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  const rewrite = (sql: string) => `PRAGMA writable_schema = 1; UPDATE sqlite_schema SET sql = '${sql}'`
+  exec(connection, `CREATE TABLE t AS SELECT 1 AS x; ${rewrite('CREATE TABLE t(x,')}`)
+  exec(database.connect(), rewrite('CREATE TABLE t(x)'))
+  replicate(database)
+  t.deepEqual(query(database.connect(), 'SELECT x FROM t'), [[1n]])
+})
+
+test('a RELEASE that is refused for its size leaves no transaction, in which later writes would be lost', (t) => {
+  const { engine, connection } = open({ transactionBytesMax: 128 * 1024 })
+  t.teardown(() => engine.close())
+  exec(connection, `CREATE TABLE t(x); SAVEPOINT s; INSERT INTO t SELECT zeroblob(3000) FROM (${count(50)})`)
+  t.throws(() => exec(connection, 'RELEASE s'), { message: /too big.*rolled back/ })
+  t.false(connection.inTransaction)
+})
+
+test('after a write to an R-Tree has failed, the next read is not of that time', (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE VIRTUAL TABLE r USING rtree(id, low, high); CREATE TABLE t(x)')
+  exec(connection, 'BEGIN; INSERT INTO r VALUES (1, 1, 2)')
+  t.throws(() => exec(connection, 'INSERT OR ROLLBACK INTO r VALUES (2, 2, 1)'), { message: /constraint/ })
+  exec(database.connect(), 'INSERT INTO t VALUES (1)')
+  replicate(database)
+  t.deepEqual(query(connection, 'SELECT x FROM t'), [[1n]])
+})
