@@ -189,7 +189,8 @@ export class Lane {
           this.#advanceLater()
           return
         }
-        const next = this.#queue.values().next().value!
+        const [next] = this.#queue
+        if (next === undefined) return // it was a reader in the way of the checkpoint
         this.#queue.delete(next)
         this.holder = next
         next.takeTurn()
@@ -489,6 +490,8 @@ export class Executor {
   #forget(lane: Lane): void {
     const { database } = lane
     if (this.isStopping || lane.handles.size > 0 || this.#lanes.get(database.name) !== lane) return
+    // Somebody has come, written and left since.
+    if (lane.isVoid || lane.tip > this.#options.replicator.lastApplied) return
     lane.stopTimer()
     this.#lanes.delete(database.name)
     // PRAGMA delete_database: it disappears with its last connection (client-protocol §10).

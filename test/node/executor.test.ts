@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import test, { type ExecutionContext } from 'ava'
 import { Statement, type StepOutcome } from '../../lib/engine/connection.js'
+import { DqliteError } from '../../lib/errors.js'
 import { settled, startServer, summary, until, WireClient, type TestServer } from '../support/wire.js'
 
 const many = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c WHERE n < ?) SELECT n FROM c'
@@ -909,4 +910,87 @@ test('databases are independent of each other', async (t) => {
   await first.exec('CREATE TABLE a(x); BEGIN IMMEDIATE')
   t.is(await second.exec('CREATE TABLE a(x)'), '0/0')
   t.is(await second.exec('INSERT INTO a VALUES(1)'), '1/1')
+})
+
+test('answers wait for the writes of clients that have all left', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  await byHand(server)
+  const { replicator } = server
+  const start = replicator.lastIndex
+  for (const x of [1, 2]) {
+    const writer = await WireClient.open(server)
+    writer.requestExec('INSERT INTO a VALUES(?)', x)
+    await until(() => replicator.lastIndex === start + x)
+    await writer.end()
+    await until(() => replicator.holds === 2 * x) // the answer, and the lane
+  }
+  replicator.commit(start + 1)
+  const client = await WireClient.open(server)
+  client.requestExec('INSERT OR IGNORE INTO a VALUES(2)')
+  const answer = client.answer()
+  let isAnswered = false
+  void answer.then(() => (isAnswered = true))
+  await until(() => isAnswered || replicator.holds === 3)
+  await replicator.loseLeadership()
+  t.is(await answer, lost)
+})
+
+test('the only writer in the queue may be the reader that is ended for the WAL', async (t) => {
+  const server = await startServer({ checkpointFrames: 100, walFramesMax: 1024 })
+  t.teardown(() => server.close())
+  server.replicator.pipelineEntriesMax = 1
+  const [writer, reader] = await clients(server, 2)
+  await writer!.exec('CREATE TABLE t(x)')
+  await reader!.exec('BEGIN; SELECT x FROM t')
+  await writer!.exec(`BEGIN; INSERT INTO t SELECT zeroblob(3000) FROM (${many})`, 1500)
+  reader!.requestExec('INSERT INTO t VALUES(1)')
+  await until(() => server.executor.writersQueued === 1)
+  await writer!.exec('COMMIT')
+  t.regex(await reader!.answer(), /^9 interrupted/)
+  t.deepEqual(server.internalErrors, [])
+})
+
+test('a write whose first rows are refused is undone, also if the node goes on leading', async (t) => {
+  const server = await startServer({ busyTimeoutMs: 0 })
+  t.teardown(() => server.close())
+  const [writer, other] = await clients(server, 2)
+  await writer!.exec('CREATE TABLE t(x)')
+  server.replicator.mayAnswerRead = false
+  writer!.requestQuery(`INSERT INTO t ${many} RETURNING x`, 1000)
+  await until(() => server.replicator.confirmations === 1)
+  server.replicator.confirmed(new DqliteError('NOT_LEADER', 'not leader'))
+  server.replicator.mayAnswerRead = true
+  t.is(await writer!.answer(), notLeader)
+  t.is(await other!.exec('INSERT INTO t VALUES(0)'), '1/1')
+})
+
+test.serial('a large transaction ends on a worker, also when the cache holds it or its client leaves', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const [client, other] = await clients(server, 2)
+  await client!.exec('PRAGMA cache_size = 10000; CREATE TABLE t(x)')
+  const workers = watchWorkers(t)
+  const workersFor = async (rows: number, end: () => Promise<unknown>): Promise<number> => {
+    await client!.exec(`BEGIN; INSERT INTO t SELECT zeroblob(3000) FROM (${many})`, rows)
+    const before = workers.executed
+    await end()
+    await other!.exec('BEGIN IMMEDIATE; COMMIT')
+    return workers.executed - before
+  }
+  t.is(await workersFor(1000, () => client!.exec('COMMIT')), 1)
+  t.is(await workersFor(1, () => client!.exec('COMMIT')), 0)
+  t.is(await workersFor(1000, () => client!.end()), 1)
+  t.is(await other!.value('SELECT count(*) FROM t'), 1001)
+  t.deepEqual(server.internalErrors, [])
+})
+
+test.serial('in a transaction a virtual table is written by a worker: one row may rebuild it', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('CREATE VIRTUAL TABLE texts USING fts5(x); BEGIN')
+  const workers = watchWorkers(t)
+  await client.exec("INSERT INTO texts(texts) VALUES('rebuild')")
+  t.is(workers.executed, 1)
 })
