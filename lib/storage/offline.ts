@@ -178,8 +178,10 @@ function objectionTo(
     if (why !== undefined) return `${name} is not of the same cluster as ${dir}, or one of them was recovered: ${why}`
     if (theirs.term > term || (theirs.term === term && theirs.index > last.index))
       return `${name} is the better choice: its last entry is ${theirs.index} of term ${theirs.term}, here it is ${last.index} of term ${term}`
-    if (theirs.term === recoveryTerm && term > recoveryTerm && theirs.index > last.index)
-      return `${name} seems to have been recovered already (its last entry, ${theirs.index}, has term 1): replace this directory by a copy of that one`
+    if (theirs.term !== recoveryTerm || term === recoveryTerm || theirs.index <= last.index) continue
+    if (log === undefined) return sayAmbiguous(name)
+    if (log.entries.some((entry) => entry.term > recoveryTerm) || (log.snapshot?.name.term ?? 0) > recoveryTerm)
+      return `${name} was recovered already`
   }
   if (isCompared) return undefined
   const servers = newestConfiguration(findings)?.servers ?? []
@@ -194,6 +196,9 @@ function objectionTo(
     `as --other DIR or --other "INDEX TERM", or say ${word} if the rest is lost for good`
   )
 }
+
+const sayAmbiguous = (name: string): string =>
+  `${name} ends in term 1, and numbers do not tell whether it is behind or was recovered and has more: give its directory as --other`
 
 /** The configuration that was written makes this log the whole truth. */
 async function forget(disk: Disk, dir: string): Promise<void> {

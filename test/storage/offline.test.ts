@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { decodeMetadata, encodeMetadata } from '../../lib/codec/data-directory.js'
-import { lastEntry, recover, type RecoveredServer } from '../../lib/storage/offline.js'
+import { lastEntry, readSurvivor, recover, type RecoveredServer } from '../../lib/storage/offline.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { commandEntry, described, entriesBetween } from '../support/entries.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
@@ -166,4 +166,24 @@ test('a recovery that is interrupted anywhere leaves a directory that opens, wit
     await opened.close()
     await recover(dir, [one], { disk })
   }
+})
+
+/** Shares entries 1 to 5, of term 1, with all others; the rest is of `term`. */
+async function survivor(last: number, term: number): Promise<FaultyDisk> {
+  const disk = new FaultyDisk({ seed: 1 })
+  const opened = await open(disk)
+  await opened.metadata.save({ term, votedFor: undefined })
+  await opened.log.append([...entriesBetween(1, 5, 400, 1), ...entriesBetween(6, last, 400, term)])
+  await opened.close()
+  return disk
+}
+
+const recoverBeside = async (disk: FaultyDisk, other: FaultyDisk) =>
+  recover(dir, [one], { disk, others: [await readSurvivor(dir, { disk: other })] })
+
+test('a longer log of term 1 is not taken for a recovered one', async (t) => {
+  const disk = await survivor(9, 2)
+  const others = [{ name: 'n1', last: { index: 14, term: 1 } }]
+  await refuses(t, disk, recover(dir, [one], { disk, others }), { message: /numbers do not tell.*its directory/ })
+  t.deepEqual(await recoverBeside(disk, await survivor(14, 1)), { index: 10, term: 1 })
 })

@@ -452,7 +452,7 @@ test('recover refuses when another survivor has more, names it, and goes on when
       code: 'BAD_OPTION',
       message: /n2 is the better choice.*--force/,
     })
-  await t.throwsAsync(attempt([{ name: 'n2', last: { index: 121, term: 1 } }]), { message: /recovered already/ })
+  await t.throwsAsync(attempt([{ name: 'n2', last: { index: 121, term: 1 } }]), { message: /numbers do not tell/ })
   await t.throwsAsync(attempt([], { isCompared: false }), { code: 'BAD_OPTION', message: /was not compared/ })
   t.deepEqual(await lastEntry(dir, { disk }), { index: 120, term: 3 }, 'nothing was written')
   const equal = [
