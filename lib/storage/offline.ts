@@ -102,7 +102,12 @@ export async function readSurvivor(dir: string, options: OfflineOptions = {}): P
   if (findings.forgotten !== undefined)
     options.onWarning?.(`${dir} has lost entries that it may have acknowledged: not a choice for recover`)
   const { entries, snapshot } = findings
-  return { name: dir, last: lastOf(findings), log: { entries, snapshot } }
+  const [last, led] = [lastOf(findings), lastOf(beforeRecovery(findings))]
+  if (led.index < last.index)
+    options.onWarning?.(
+      `${dir} was recovered, by an entry of term 1: beside other members it counts as "${led.index} ${led.term}"`,
+    )
+  return { name: dir, last, log: { entries, snapshot } }
 }
 
 /**
@@ -165,23 +170,32 @@ export async function recover(
 function objectionTo(
   dir: string,
   findings: Findings,
-  { others = [], isCompared = true }: RecoverOptions,
+  { others = [], isCompared = true, onWarning }: RecoverOptions,
 ): string | undefined {
-  const { entries, snapshot, forgotten } = findings
-  const last = lastOf(findings)
+  const { forgotten } = findings
+  const ours = beforeRecovery(findings)
+  const last = lastOf(ours)
   if (forgotten !== undefined)
     return `${dir} has lost entries that it may have acknowledged, and has ${last.index} of ${forgotten.index === Infinity ? 'an unknown number' : forgotten.index}: choose another member`
-  // A recovery ends the log with an entry of term 1: what counts is the highest before it.
-  const term = entries.reduce((max, entry) => Math.max(max, entry.term), snapshot?.name.term ?? 0)
-  for (const { name, last: theirs, log } of others) {
-    const why = log && whyStrangers(findings, log)
+  let recovered: string | undefined
+  for (const { name, last: end, log: whole } of others) {
+    const log = whole && beforeRecovery(whole)
+    const why = log && whyStrangers(ours, log)
     if (why !== undefined) return `${name} is not of the same cluster as ${dir}, or one of them was recovered: ${why}`
-    if (theirs.term > term || (theirs.term === term && theirs.index > last.index))
-      return `${name} is the better choice: its last entry is ${theirs.index} of term ${theirs.term}, here it is ${last.index} of term ${term}`
-    if (theirs.term !== recoveryTerm || term === recoveryTerm || theirs.index <= last.index) continue
-    if (log === undefined) return sayAmbiguous(name)
-    if (log.entries.some((entry) => entry.term > recoveryTerm) || (log.snapshot?.name.term ?? 0) > recoveryTerm)
-      return `${name} was recovered already`
+    const theirs = log === undefined ? end : lastOf(log)
+    const lead = theirs.term - last.term || theirs.index - last.index
+    if (lead > 0)
+      return `${name} is the better choice: its last entry from a leader is ${theirs.index} of term ${theirs.term}, here it is ${last.index} of term ${last.term}`
+    if (lead === 0 && theirs.index < end.index) recovered = name
+  }
+  if (recovered !== undefined && last.index === lastOf(findings).index)
+    return `${recovered} was recovered already, and has every entry that is here: go on with that one`
+  for (const { name, last: end, log } of others) {
+    // To hide a term it takes three entries: the founder's, one of that term, and the recovery's.
+    if (log !== undefined || end.term !== recoveryTerm || end.index < 3) continue
+    if (last.term > recoveryTerm) return sayAmbiguous(name)
+    // No refusal: where the founder has always led, all members have such numbers.
+    onWarning?.(sayAmbiguous(name))
   }
   if (isCompared) return undefined
   const servers = newestConfiguration(findings)?.servers ?? []
@@ -198,7 +212,18 @@ function objectionTo(
 }
 
 const sayAmbiguous = (name: string): string =>
-  `${name} ends in term 1, and numbers do not tell whether it is behind or was recovered and has more: give its directory as --other`
+  `${name} ends in term 1, and numbers do not tell whether it is behind or was recovered and has more: ` +
+  `give its directory as --other, or what last-entry warns that it counts as (without such a warning it is behind)`
+
+/**
+ * Without the entries of recoveries at its end, which show by a term that falls. Logs are compared by what leaders wrote:
+ * a recovery makes none better or worse.
+ */
+function beforeRecovery({ entries, snapshot }: Log): Log {
+  const term = entries.reduce((max, entry) => Math.max(max, entry.term), snapshot?.name.term ?? 0)
+  const end = entries.findLastIndex((entry) => entry.term === term || entry.term !== recoveryTerm)
+  return { entries: entries.slice(0, end + 1), snapshot }
+}
 
 /** The configuration that was written makes this log the whole truth. */
 async function forget(disk: Disk, dir: string): Promise<void> {
@@ -217,7 +242,7 @@ async function mustBeData(disk: Disk, dir: string): Promise<void> {
   refuseForeign(dir, names)
 }
 
-function lastOf({ entries, snapshot }: Findings): EntryId {
+function lastOf({ entries, snapshot }: Log): EntryId {
   const last = entries.at(-1)
   if (last !== undefined) return { index: last.index, term: last.term }
   return snapshot?.description.last ?? { index: 0, term: 0 }

@@ -187,3 +187,30 @@ test('a longer log of term 1 is not taken for a recovered one', async (t) => {
   await refuses(t, disk, recover(dir, [one], { disk, others }), { message: /numbers do not tell.*its directory/ })
   t.deepEqual(await recoverBeside(disk, await survivor(14, 1)), { index: 10, term: 1 })
 })
+
+test('an earlier recovery, of either directory, does not change which one is the best', async (t) => {
+  for (const [last, term] of [
+    [17, 3],
+    [17, 1],
+    [11, 4],
+  ] as const)
+    for (const recovered of [['best'], ['stale'], ['best', 'stale', 'stale']] as const) {
+      const disks = { best: await survivor(12, 4), stale: await survivor(last, term) }
+      for (const name of recovered) await recover(dir, [one], { disk: disks[name] })
+      await t.throwsAsync(recoverBeside(disks.stale, disks.best), { message: /better choice.* 12 of term 4/ })
+      await t.notThrowsAsync(recoverBeside(disks.best, disks.stale))
+    }
+})
+
+test('a recovered directory says what it counts as, and its bare numbers are doubted', async (t) => {
+  const disk = await survivor(12, 4)
+  await recover(dir, [one], { disk })
+  const warnings: string[] = []
+  const onWarning = (text: string) => warnings.push(text)
+  const others = [{ name: 'n2', last: await lastEntry(dir, { disk, onWarning }) }]
+  t.regex(warnings.join(), /was recovered.*"12 4"/)
+  await t.throwsAsync(recoverBeside(await survivor(12, 4), disk), { message: /recovered already/ })
+  await t.throwsAsync(recover(dir, [one], { disk: await survivor(17, 3), others }), { message: /numbers do not tell/ })
+  await recover(dir, [one], { disk: await survivor(17, 1), others, onWarning })
+  t.regex(warnings.at(-1)!, /numbers do not tell/)
+})

@@ -463,8 +463,8 @@ test('recover refuses when another survivor has more, names it, and goes on when
   const warnings: string[] = []
   const forced = { isForced: true, onWarning: (text: string) => warnings.push(text) }
   // The recovery's own entry, of term 1, is not taken for an old one.
-  await t.throwsAsync(attempt([{ name: 'n2', last: { index: 122, term: 3 } }]), { message: /n2 is the better/ })
-  t.deepEqual(await attempt([{ name: 'n2', last: { index: 121, term: 3 } }]), { index: 122, term: 1 })
+  await t.throwsAsync(attempt([{ name: 'n2', last: { index: 121, term: 3 } }]), { message: /n2 is the better/ })
+  t.deepEqual(await attempt([{ name: 'n2', last: { index: 120, term: 3 } }]), { index: 122, term: 1 })
   t.deepEqual(await attempt([{ name: 'n2', last: { index: 500, term: 3 } }], forced), { index: 123, term: 1 })
   t.regex(warnings.join(), /n2 is the better choice/)
   const opened = await open(disk)
