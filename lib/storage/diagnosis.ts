@@ -42,6 +42,8 @@ export type DirectoryVerdict =
   | 'rejoin'
   /** Nobody else has what is lost. */
   | 'onlyCopy'
+  /** One of these two: what would say whether it had others is lost. */
+  | 'membersUnknown'
   | 'newerFormat'
   /** The disk does not give a file. */
   | 'unreadable'
@@ -178,7 +180,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       advice: `A file cannot be read: ${asSentence(refusal.message)} Look at the disk first; then ask again.`,
       repair: undefined,
     }
-  const plan = planRefetch(found, names, owner.id)
+  const plan = planRefetch(found, names, owner.id, owner.members)
   if (!('because' in plan))
     return {
       verdict: 'refetch',
@@ -188,11 +190,19 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
         `Leave it to that only if the other members are well: dqlite doctor -s ADDRESS.`,
       repair: `set ${plan.files.length} files of the log and of snapshots aside (${corruptPrefix}…), so that the next start fetches them from the other members`,
     }
-  if (plan.isOnlyCopy === true) {
+  if (plan.isOnlyCopy === true || plan.areMembersUnknown === true) {
     // Which is proposed where nothing but term and vote are in doubt.
     const way = refusal.message.includes('dqlite recover ')
       ? 'That command costs nothing here.'
       : 'Restore a backup; what the sentence before proposes costs entries.'
+    if (plan.areMembersUnknown === true)
+      return {
+        verdict: 'membersUnknown',
+        advice:
+          `${asSentence(refusal.message)} It cannot fetch anything, because ${plan.because}: remove this member, and add it again ` +
+          `with an empty directory and a NEW id (not 1). If there are none, nobody else has its entries. ${way}`,
+        repair: undefined,
+      }
     return {
       verdict: 'onlyCopy',
       advice: `${asSentence(refusal.message)} It cannot fetch anything from others, because ${plan.because}. ${way}`,
@@ -385,6 +395,7 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       case 'noEntries':
       case 'catchingUp':
       case 'onlyCopy':
+      case 'membersUnknown':
       case 'newerFormat':
       case 'unreadable':
     }

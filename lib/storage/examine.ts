@@ -28,7 +28,7 @@ import { crc32 } from './addon-storage.js'
 import { type Disk, NodeDisk, diskFailed, readFully, readWhole } from './disk.js'
 import { type Findings, readDirectory } from './recovery.js'
 import { reserveFileName } from './room.js'
-import { type Segment, entryAt, scanSegment } from './segment.js'
+import { type Segment, configurationBehind, entryAt, scanSegment } from './segment.js'
 import { decodeContent, verifySnapshot } from './snapshot-store.js'
 
 /** One of the two files with term and vote. */
@@ -58,7 +58,7 @@ export interface SegmentReport {
   readonly tail: 'none' | 'zeros' | 'torn' | 'damaged'
   /** The highest of the good entries; 0 without any. */
   readonly term: Term
-  /** The newest in the good entries. */
+  /** The newest that can be read. Behind damage its index may be too low. */
   readonly configuration?: { readonly index: Index; readonly configuration: Configuration }
   readonly problem?: string
 }
@@ -339,7 +339,11 @@ class Examiner {
     const report = { file, kind, bytes: bytes.byteLength }
     if (problem !== undefined) return { ...report, ...nothing, tail: 'none', problem }
     try {
-      const { segment, batches, goodBytes, damage, isTailZero } = scanSegment(bytes, file, first, crc32)
+      const scanned = scanSegment(bytes, file, first, crc32)
+      const { segment, batches, goodBytes, damage, isTailZero } = scanned
+      // Not in an interrupted write, which never counted, nor in a file that has the name of another.
+      const goesOn = damage !== undefined && damage.kind !== (kind === 'open' ? 'torn' : 'foreign')
+      const behind = goesOn ? configurationBehind(bytes, scanned, crc32) : undefined
       const rest = damage?.kind === 'torn' ? 'torn' : 'damaged'
       const tail = goodBytes === bytes.byteLength ? 'none' : isTailZero ? 'zeros' : rest
       const isLaterWhole = damage?.kind === 'durable' ? ', and what was written later is whole' : ''
@@ -353,6 +357,7 @@ class Examiner {
         lastIndex: segment.last,
         tail,
         ...summaryOf(segment, bytes),
+        ...(behind && { configuration: behind }),
         ...(!isExpected && { problem: `${damage.problem}, at byte ${damage.offset}${isLaterWhole}` }),
       }
     } catch (cause) {

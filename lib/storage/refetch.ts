@@ -14,7 +14,7 @@ import {
   temporaryPrefix,
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
-import type { Configuration, EntryId, Index, ServerId } from '../raft/types.js'
+import type { Configuration, EntryId, Index, Server, ServerId } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { type Disk, diskFailed, writeNew } from './disk.js'
 import { examineDirectory, type Examination } from './examine.js'
@@ -31,20 +31,22 @@ export interface RefetchObstacle {
   readonly because: string
   /** Nobody else has these entries. */
   readonly isOnlyCopy?: true
+  /** It was alone once, and what is lost may have changed that. */
+  readonly areMembersUnknown?: true
 }
 
-/** `id`: the member whose directory it is; without it every other voter is doubted once. */
+/** `id`: the member whose directory it is; without it every other voter is doubted once. `members`: as they were last seen. */
 export function planRefetch(
   found: Examination,
   names: readonly string[],
   id?: ServerId,
+  members: readonly Server[] = [],
 ): RefetchPlan | RefetchObstacle {
   const { refusal, metadata, segments, snapshots } = found
   if (refusal?.code !== 'DATA_CORRUPT') return { because: 'its log is not damaged' }
   // Before anything else that would have it join again, with an empty directory. Who fetches already has others, though what
   // is left of its log may name none.
-  if (found.forgotten === undefined && otherVoters(found, id) === 0)
-    return { because: 'it was the only voter, and nobody else has its entries', isOnlyCopy: true }
+  if (found.forgotten === undefined && otherVoters(found, id) === 0) return whyAlone(found, names, id, members)
   if (names.includes(catchUpFileName) && found.forgotten === undefined)
     return { because: `${catchUpFileName} is damaged, which says what was lost before` }
   const state = metadata.reduce(
@@ -84,6 +86,29 @@ function otherVoters(found: Examination, id: ServerId | undefined): number | und
   const configuration = newestConfiguration(found)
   const voters = configuration && votersIn(configuration)
   return id === undefined ? voters && voters.length - 1 : voters?.filter((server) => server.id !== id).length
+}
+
+/** Every founder's log begins with itself alone: that says nothing if what followed is lost. */
+function whyAlone(
+  found: Examination,
+  names: readonly string[],
+  id: ServerId | undefined,
+  members: readonly Server[],
+): RefetchObstacle {
+  const isWhole =
+    endOfLog(found, names) !== undefined &&
+    [...found.segments, ...found.snapshots].every(({ problem }) => problem === undefined)
+  if (isWhole || (members.length === 1 && members[0]!.id === id))
+    return { because: 'it was the only voter, and nobody else has its entries', isOnlyCopy: true }
+  const danger = 'do not go on with what is left here, which would lead a second cluster'
+  if (members.some((server) => server.role === 'voter' && server.id !== id && server.id !== 0n))
+    return { because: `its log no longer names the other voters that it last saw: ${danger}` }
+  return {
+    because:
+      `its members are unknown: it was the only voter as far as its log can be read, but lost entries may have added others. ` +
+      `If there are any (dqlite doctor -s ADDRESS), ${danger}`,
+    areMembersUnknown: true,
+  }
 }
 
 function whyNobodyHelps(found: Examination, end: Index | undefined, id: ServerId | undefined): string | undefined {

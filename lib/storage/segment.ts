@@ -19,7 +19,7 @@ import {
 } from '../codec/data-directory.js'
 import { decodeConfiguration, entryFromParts, entryTypeCodes } from '../codec/log-entry.js'
 import { DqliteError } from '../errors.js'
-import type { Entry, Index, Term } from '../raft/types.js'
+import type { Configuration, Entry, Index, Term } from '../raft/types.js'
 
 export interface EntryPlace {
   readonly term: Term
@@ -159,7 +159,10 @@ export function isAllZero(bytes: Buffer, from: number): boolean {
 }
 
 /** What no member writes, though its checksums are right. */
-function strangeness({ term, typeCode, offset, byteLength }: EntryPlace, bytes: Buffer): string | undefined {
+function strangeness(
+  { term, typeCode, offset, byteLength }: Omit<EntryPlace, 'crcBefore' | 'crcAfter'>,
+  bytes: Buffer,
+): string | undefined {
   if (!Number.isSafeInteger(term)) return 'an entry of a term beyond 2^53'
   if (byteLength % 8 !== 0 || !knownTypeCodes.has(typeCode))
     return `an entry of type ${typeCode} with ${byteLength} bytes`
@@ -182,6 +185,37 @@ function isWrittenLater(bytes: Buffer, view: DataView, offset: number, crc32: Cr
     if (!('problem' in batch) && crc32(bytes, batch.dataOffset, batch.end, 0) === batch.dataCrc) return true
   }
   return false
+}
+
+/**
+ * The newest configuration in the whole batches behind the good ones: a hint at who the members were, no part of a log. Its
+ * index is too low by the entries whose headers are lost.
+ */
+export function configurationBehind(
+  bytes: Buffer,
+  { segment, goodBytes }: ScannedSegment,
+  crc32: Crc32,
+): { readonly index: Index; readonly configuration: Configuration } | undefined {
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+  let newest: ReturnType<typeof configurationBehind>
+  let index = segment.last
+  for (let at = goodBytes; at < bytes.byteLength;) {
+    const batch = readBatchHeader(bytes, view, at, crc32)
+    if ('problem' in batch) {
+      at += 8
+      continue
+    }
+    const isWhole = crc32(bytes, batch.dataOffset, batch.end, 0) === batch.dataCrc
+    at = batch.dataOffset
+    for (let i = 0; i < batch.entries; i++) {
+      const place = { ...readEntryHeader(view, batch.headersOffset + i * entryHeaderBytes), offset: at }
+      at += place.byteLength
+      index++
+      if (isWhole && place.typeCode === entryTypeCodes.configuration && strangeness(place, bytes) === undefined)
+        newest = { index, configuration: decodeConfiguration(bytes.subarray(place.offset, at)) }
+    }
+  }
+  return newest
 }
 
 /** Throws DIRECTORY_FOREIGN if a newer dqlite wrote the segment. */

@@ -2,7 +2,7 @@
 import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { decodeCatchUp, encodeCatchUp } from '../../lib/codec/data-directory.js'
-import { configurationBytes } from '../../lib/codec/log-entry.js'
+import { configurationBytes, encodeConfiguration } from '../../lib/codec/log-entry.js'
 import type { Configuration, ConfigurationEntry, Entry, EntryId, Role } from '../../lib/raft/types.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { diagnoseDirectory, repairDirectory, type DirectoryVerdict } from '../../lib/storage/diagnosis.js'
@@ -265,6 +265,31 @@ test('who was alone once, and is interrupted while files are set aside, still fe
   t.true(moved > 3)
 })
 
+test('voters that were added behind the damage, in the same file, are found', async (t) => {
+  // In the data of the entry before, and in the header of its batch.
+  for (const back of [100, 460]) {
+    const { disk } = await written({ configuration: configurationOf('voter'), later: threeVoters })
+    const added = encodeConfiguration(threeVoters)
+    const name = closed(disk).find((each) => disk.peek(file(each))!.includes(added))!
+    flip(disk, name, disk.peek(file(name))!.indexOf(added) - back)
+    await diagnosed(t, disk, 'refetch', /Other voters hold/)
+    await refetches(t, disk, { term: 3, index: 120 })
+  }
+})
+
+test('who may have lost the entries that added others is not told that nobody else has its log', async (t) => {
+  const alone = configurationOf('voter')
+  const { disk } = await written({ configuration: alone, later: threeVoters })
+  const added = encodeConfiguration(threeVoters)
+  const name = closed(disk).find((each) => disk.peek(file(each))!.includes(added))!
+  flip(disk, name, disk.peek(file(name))!.indexOf(added))
+  await t.throwsAsync(open(disk, 1n), { message: /members are unknown.*doctor -s.*second cluster/ })
+  await diagnosed(t, disk, 'membersUnknown', /NEW id.*backup/)
+  t.is(await repairDirectory(dir, { disk }), undefined)
+  t.like(await diagnoseDirectory(dir, { disk, id: 1n, members: threeVoters.servers }), { verdict: 'rejoin' })
+  t.like(await diagnoseDirectory(dir, { disk, id: 1n, members: alone.servers }), { verdict: 'onlyCopy' })
+})
+
 /** A member that has installed snapshots at `indexes`, one after the other, and acknowledged 40 entries behind each. */
 async function installed(...indexes: number[]): Promise<FaultyDisk> {
   const disk = new FaultyDisk({ seed: 1 })
@@ -393,7 +418,7 @@ test('the doctor prepares a damaged directory for a refetch, and moves one witho
     )
 
   const alone = await damaged(configurationOf('voter'))
-  await diagnosed(t, alone, 'onlyCopy', /backup/)
+  await diagnosed(t, alone, 'membersUnknown', /backup/)
   t.is(await repairDirectory(dir, { disk: alone }), undefined)
   const { disk: forgetful } = await written({ configuration: configurationOf('voter') })
   forgetful.poke(file('metadata1'), undefined)
@@ -401,7 +426,7 @@ test('the doctor prepares a damaged directory for a refetch, and moves one witho
   t.is(await repairDirectory(dir, { disk: forgetful }), undefined)
   const { disk: holed } = await written({ configuration: configurationOf('voter') })
   holed.poke(file(closed(holed)[1]!), undefined)
-  await diagnosed(t, holed, 'onlyCopy', /Restore a backup; what the sentence before proposes costs entries/)
+  await diagnosed(t, holed, 'membersUnknown', /Restore a backup; what the sentence before proposes costs entries/)
 })
 
 test('a log that is gone is no healthy directory: the vote, or the role that it had, tells a member that never got an entry from one that lost them', async (t) => {
