@@ -4,6 +4,9 @@
  */
 import { DqliteError } from './errors.js'
 
+/** A node with one of these ids founds a cluster of itself when its directory is empty (client-protocol §12.3). */
+export const bootstrapIds: readonly bigint[] = [1n, 3297041220608546238n]
+
 interface NumberOption {
   readonly kind: 'number'
   readonly default: number

@@ -233,6 +233,7 @@ export class App extends EventEmitter<AppEvents> {
       id: known?.id ?? (isFounder ? files.founderId : files.generateId(address)),
       address,
     }
+    const seen = await files.readMembers(dir)
     let app: App | undefined
     // What happens before there is an app is told when somebody can listen.
     const early: (() => void)[] = []
@@ -244,6 +245,7 @@ export class App extends EventEmitter<AppEvents> {
       Node.start({
         ...nodeOptions(options),
         ...identity,
+        onFounding: () => checkHasNoCluster(dir, identity, seen),
         onWarning: (text) => tell((each) => each.#announce('warning', text)),
         onFailure: (error) =>
           tell((each) => {
@@ -265,7 +267,6 @@ export class App extends EventEmitter<AppEvents> {
         early.length = 0
         node = await start()
       }
-      const seen = await files.readMembers(dir)
       // Last what says that the others are there: until then a next start begins anew.
       if (known === undefined) {
         if (!isFounder) await files.markJoining(dir)
@@ -562,6 +563,18 @@ function checkIsNobodys(dir: string, node: Node, { id, address }: files.Identity
     'BAD_OPTION',
     `${dir} is the directory of member ${owner.id}, but has no info.yaml that says so: write one with the lines ` +
       `"ID: ${owner.id}", "Address: ${address}" and "Role: 0"`,
+  )
+}
+
+/** A first start, also one of go-dqlite, lists members with id 0 (client-protocol §12.2): other ids a cluster has told. */
+function checkHasNoCluster(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
+  const others = seen.filter((each) => each.id !== 0n && each.id !== id)
+  if (others.length === 0) return
+  throw new DqliteError(
+    'DATA_CORRUPT',
+    `${dir} has no log, but its ${files.clusterFile} names other members (${others.map((each) => each.address).join(', ')}): ` +
+      `a start would found a second cluster. Bring its files back; or remove member ${id} from the cluster, empty the directory, and open ` +
+      `it with the option cluster. If that cluster is gone for good, delete ${files.clusterFile} to found a new one`,
   )
 }
 

@@ -48,7 +48,8 @@ async function doctorDirectory(dir: string, { id, repair, json }: DoctorFlags): 
   const options = { ...(await ownerOf(dir)), ...(id !== undefined && { id: memberId('--id', id) }) }
   const onRejoin = (): Promise<void> => renewIdentity(dir)
   const done = repair === true ? await repairDirectory(dir, { ...options, onRejoin }) : undefined
-  const diagnosis = await diagnoseDirectory(dir, options)
+  // A repair may have made it the directory of another member.
+  const diagnosis = await diagnoseDirectory(dir, { ...options, ...(done !== undefined && (await ownerOf(dir))) })
   if (!fine.has(diagnosis.verdict)) process.exitCode = attention
   if (json === true) {
     say(plainJson({ ...diagnosis, ...(repair === true && { repaired: done ?? null }) }))

@@ -27,6 +27,7 @@ import {
   refuseUnknown,
   snapshotStrategies,
   type NodeLimits,
+  bootstrapIds,
   type ReadConsistency,
   type SnapshotStrategy,
   type TlsOptions,
@@ -44,9 +45,6 @@ import { RaftDriver, type NodeEvent, type RaftDriverOptions } from './raft-drive
 import { Reporter, type ReporterOptions } from './reporter.js'
 import { extensionsFromOptions, functionsFromOptions, type SqlFunctions } from './sql-functions.js'
 import { StateMachine } from './state-machine.js'
-
-/** A node with one of these ids founds a cluster of itself when its directory is empty (client-protocol §12.3). */
-export const bootstrapIds: readonly ServerId[] = [1n, 3297041220608546238n]
 
 /** An unknown or impossible value is refused with BAD_OPTION before anything is written. */
 export interface NodeOptions {
@@ -115,6 +113,11 @@ export interface NodeOptions {
    * @internal
    */
   readonly seams?: NodeSeams
+  /**
+   * Before a cluster is founded; what it throws refuses the start.
+   * @internal
+   */
+  readonly onFounding?: () => void
   /** A sentence about something that went wrong and was dealt with. Default: nothing. */
   readonly onWarning?: (text: string) => void
   /** The node no longer takes part (its disk failed, or a database cannot be applied to). It still answers, until `close()`. */
@@ -278,7 +281,7 @@ export class Node {
         onWarning: warn,
       })
       const stateMachine = new StateMachine(engine, limits)
-      const restored = await bootstrap(directory, checked, options.dir)
+      const restored = await bootstrap(directory, checked, options)
       checkWhose(restored, checked, { dir: options.dir, warn })
       if (isWithoutEntries(restored) && restored.term > 0)
         warn(
@@ -496,6 +499,7 @@ const optionNames: Readonly<Record<keyof NodeOptions, boolean>> = {
   logger: true,
   disk: false,
   seams: false,
+  onFounding: false,
   onWarning: true,
   onFailure: true,
   onEvent: true,
@@ -576,7 +580,7 @@ const isWithoutEntries = ({ snapshot, entries, forgotten }: OpenedDirectory['res
 async function bootstrap(
   directory: OpenedDirectory,
   { id, address }: Checked,
-  dir: string,
+  { dir, onFounding }: NodeOptions,
 ): Promise<OpenedDirectory['restored']> {
   const { restored, metadata, log, room } = directory
   const hasNothing = isWithoutEntries(restored)
@@ -589,6 +593,7 @@ async function bootstrap(
     metadata.save(founded).catch(() => undefined) // told to who saves next
     return restored
   }
+  onFounding?.()
   const configuration: Configuration = { servers: [{ id, address, role: 'voter' }] }
   const entry = entryFromParts(1, 1, entryTypeCode('configuration'), encodeConfiguration(configuration))
   // Nobody waits yet for a node that finds no room to begin with: it is refused.

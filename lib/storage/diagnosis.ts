@@ -12,6 +12,7 @@ import {
   temporaryPrefix,
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
+import { bootstrapIds } from '../options.js'
 import type { Server, ServerId } from '../raft/types.js'
 import { type Disk, NodeDisk, diskFailed } from './disk.js'
 import {
@@ -105,7 +106,8 @@ export function judgeDirectory(
   names: readonly string[],
   owner: Owner = {},
 ): DirectoryDiagnosis {
-  refuseForeign(dir, names)
+  // The files of an app may be all that is left.
+  if (owner.members === undefined) refuseForeign(dir, names)
   const { content, isInUse, forgotten } = found
   const files = explainFiles(found, names)
   const configuration = content?.configuration?.configuration
@@ -144,6 +146,14 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       repair: undefined,
     }
   if (content !== undefined) {
+    if (content.last.index === 0 && content.term === 0 && hadLogAmongOthers(owner))
+      return {
+        verdict: 'rejoin',
+        advice:
+          `Log, term and vote are gone, though this member had them, in a cluster with others: if the files are elsewhere, bring them back. ` +
+          `Otherwise, if the other members are well (dqlite doctor -s ADDRESS): remove this member from the cluster, and let it join again with a NEW id.`,
+        repair: emptying(dir),
+      }
     const hasState = found.metadata.length + found.segments.length + found.snapshots.length > 0
     if (!hasState)
       return {
@@ -217,6 +227,12 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       `If this directory is the best that is left of the cluster: dqlite recover.`,
     repair: emptying(dir),
   }
+}
+
+/** A founder had one whatever its role is now; another spare may never have stored anything. Id 0 is of a first start. */
+function hadLogAmongOthers({ id, members = [] }: Owner): boolean {
+  if (id === undefined || members.every((server) => server.id === id || server.id === 0n)) return false
+  return bootstrapIds.includes(id) || members.some((server) => server.id === id && server.role === 'voter')
 }
 
 const emptying = (dir: string): string =>

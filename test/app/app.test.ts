@@ -4,7 +4,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { App, type AppOptions, type MemberChange } from '../../lib/app/app.js'
-import { readMembers } from '../../lib/app/identity.js'
+import { founderId, readMembers, writeIdentity, writeMembers } from '../../lib/app/identity.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { allSee, freeAddresses, openApp, openApps, quick, temporaryRoot, until } from './support.js'
 
@@ -369,3 +369,13 @@ for (const [options, text] of refusals)
     const error = await t.throwsAsync<DqliteError>(App.open(options as unknown as AppOptions), { code: 'BAD_OPTION' })
     t.true(error.message.includes(text), error.message)
   })
+
+test('a founder of go-dqlite that got no further than its yaml files starts', async (t) => {
+  const dir = temporaryRoot(t)
+  const address = (await freeAddresses(1))[0]!
+  await writeIdentity(dir, { id: founderId, address })
+  await writeMembers(dir, [{ id: 0n, address, role: 'voter' }])
+  const app = await openApp(t, { dir })
+  await app.ready()
+  t.is(app.role, 'voter')
+})

@@ -3,10 +3,10 @@ import test, { type ExecutionContext } from 'ava'
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-import { readIdentity } from '../../lib/app/identity.js'
+import { readIdentity, readMembers } from '../../lib/app/identity.js'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/index.js'
-import { openApp, openApps } from '../app/support.js'
+import { openApp, openApps, until } from '../app/support.js'
 import { dqlite, dqliteIn, type CommandRun } from '../support/command.js'
 
 function temporaryDirectory(t: ExecutionContext): string {
@@ -134,4 +134,21 @@ test('where a member of an application must not come back, the next one there is
   await app.ready()
   t.is(app.address, known!.address)
   t.not(app.id, known!.id)
+})
+
+test('a founder of which only the yaml files are left founds no second cluster, and joins as another member', async (t) => {
+  const { apps, root } = await openApps(t, 3)
+  const dir = path.join(root, '1')
+  await until(async () => (await readMembers(dir)).filter(({ role }) => role === 'voter').length === 3, 'three voters')
+  await apps[0]!.close()
+  for (const name of readdirSync(dir)) if (!name.endsWith('.yaml')) rmSync(path.join(dir, name))
+  const gone = await doctor(dir)
+  await t.throwsAsync(openApp(t, { dir }), { code: 'DATA_CORRUPT', message: /second cluster.*remove member/ })
+  t.is(gone.status, 2, gone.stderr)
+  t.regex(gone.stdout, /\nrejoin: /)
+  t.is((await doctor(dir, '--repair')).status, 0)
+  await apps[1]!.cluster.remove(apps[0]!.id)
+  const app = await openApp(t, { dir })
+  await app.ready()
+  t.is((await app.cluster.members()).length, 3)
 })
