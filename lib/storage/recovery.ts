@@ -47,7 +47,7 @@ import {
   whyMisplaced,
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
-import type { Configuration, Entry, EntryId, Index, Role } from '../raft/types.js'
+import type { Configuration, Entry, EntryId, Index } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { type Disk, diskFailed, readWhole, writeAll } from './disk.js'
 import { type Segment, entryAt, isAllZero, scanSegment } from './segment.js'
@@ -729,11 +729,14 @@ const cutCommand = (dir: string, name: string, goodBytes: number, after: readonl
   return `mkdir -p ${aside} && cp ${file} ${aside}/${later} && truncate -s ${goodBytes} ${file}`
 }
 
-const roleCodes: Readonly<Record<Role, number>> = { voter: 0, standby: 1, spare: 2 }
-
+/** With this member alone: the lost ones would be waited for. Which of several it is, a log does not say. */
 const recoverCommand = (dir: string, { servers }: Configuration): string => {
-  const cluster = servers.map(({ id, address, role }) => ({ id: id.toString(), address, role: roleCodes[role] }))
-  return `dqlite recover --dir ${quoted(dir)} --cluster ${quoted(JSON.stringify(cluster))} --sole-survivor`
+  const { id, address } = servers.length === 1 ? servers[0]! : { id: 'ID', address: 'ADDRESS' }
+  const cluster = [{ id: id.toString(), address, role: 0 }]
+  const command = `dqlite recover --dir ${quoted(dir)} --cluster ${quoted(JSON.stringify(cluster))} --sole-survivor`
+  if (servers.length === 1) return command
+  const members = servers.map((server) => `${server.id} ${server.address}`).join(', ')
+  return `put in ID and ADDRESS of this member (one of ${members}), and run: ${command}`
 }
 
 const rejoin = 'remove this member from the cluster and let it join again with an empty directory and a new id'

@@ -491,8 +491,9 @@ test('entries without term and vote are refused', async (t) => {
   const { disk } = await written({ last: 3, stop: 'close' })
   const metadata = disk.peek(file('metadata1'))!
   disk.poke(file('metadata1'), undefined)
-  const recover = `dqlite recover --dir /data --cluster '[{"id":"1","address":"127.0.0.1:9001","role":0},`
-  const message = (text: string) => text.includes('term and vote are missing') && text.includes(recover)
+  const recover = `dqlite recover --dir /data --cluster '[{"id":"ID","address":"ADDRESS","role":0}]' --sole-survivor`
+  const message = (text: string) =>
+    text.includes('term and vote are missing') && text.includes('1 127.0.0.1:9001, ') && text.includes(recover)
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
   disk.poke(file('metadata1'), metadata)
   await (await open(disk)).close()
@@ -557,7 +558,7 @@ test('a metadata file that is damaged, older than it can be, or in the wrong pla
   for (const [name, bytes, message] of cases) {
     const good = disk.peek(file(name))!
     disk.poke(file(name), bytes)
-    const resolves = `dqlite recover --dir /data --cluster '[{"id":"1",`
+    const resolves = `dqlite recover --dir /data --cluster '[{"id":"ID",`
     await refuses(t, disk, { code: 'DATA_CORRUPT', message: (text) => message.test(text) && text.includes(resolves) })
     disk.poke(file(name), good)
   }

@@ -422,7 +422,12 @@ test('the doctor prepares a damaged directory for a refetch, and moves one witho
   t.is(await repairDirectory(dir, { disk: alone }), undefined)
   const { disk: forgetful } = await written({ configuration: configurationOf('voter') })
   forgetful.poke(file('metadata1'), undefined)
-  await diagnosed(t, forgetful, 'onlyCopy', /dqlite recover .*--sole-survivor.*That command costs nothing here/)
+  await diagnosed(
+    t,
+    forgetful,
+    'onlyCopy',
+    /dqlite recover .*"id":"1".*--sole-survivor.*That command costs nothing here/,
+  )
   t.is(await repairDirectory(dir, { disk: forgetful }), undefined)
   const { disk: holed } = await written({ configuration: configurationOf('voter') })
   holed.poke(file(closed(holed)[1]!), undefined)
