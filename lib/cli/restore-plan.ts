@@ -17,6 +17,8 @@ export interface TablePlan {
   readonly sql: string
   /** In quotes, those that can be written; `rowid` among them where it is a value of its own. */
   readonly columns: readonly string[]
+  /** The end of a SELECT that gives the rows as they are stored, whichever indexes there are. */
+  readonly order: string
   readonly rows: number
 }
 
@@ -64,7 +66,8 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     const hasRowid = isWithoutRowid === 0n && !columns.some((column) => column.toLowerCase() === 'rowid')
     const [[rows] = []] = await listOf(source, `SELECT count(*) FROM ${quoted(name)}`)
     const names = columns.map(quoted)
-    tables.push({ name, sql, columns: hasRowid ? ['rowid', ...names] : names, rows: Number(rows) })
+    const order = isWithoutRowid === 0n ? 'NOT INDEXED' : await orderOfKey(source, text)
+    tables.push({ name, sql, columns: hasRowid ? ['rowid', ...names] : names, order, rows: Number(rows) })
   }
   const hasSequences = (await listOf(source, "SELECT 1 FROM sqlite_master WHERE name = 'sqlite_sequence'")).length > 0
   const pragmas: string[] = []
@@ -82,6 +85,20 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
   }
 }
 
+/** SQLite reads a table without rowid through an index that has all its columns, in spite of NOT INDEXED. */
+async function orderOfKey(source: SqliteFile, tableText: string): Promise<string> {
+  const key = await listOf(
+    source,
+    `SELECT c.name, c.coll, c.desc FROM pragma_index_list(${tableText}) i, pragma_index_xinfo(i.name) c
+     WHERE i.origin = 'pk' AND c.key ORDER BY c.seqno`,
+  )
+  const terms = key.map(
+    ([column, collation, descends]) =>
+      `${quoted(String(column))} COLLATE ${quoted(String(collation))} ${descends === 0n ? 'ASC' : 'DESC'}`,
+  )
+  return `ORDER BY ${terms.join(', ')}`
+}
+
 /** Who waits is told of each row, and may end every call but a COMMIT. */
 export interface RestoreWork {
   readonly signal: AbortSignal
@@ -94,12 +111,12 @@ export interface RestoreWork {
  * First the kind of each value, then the values, texts as their bytes: a text may have NUL or be no UTF-8, and no
  * declared type may change a value on its way.
  */
-function selectOf({ name, columns }: TablePlan): string {
+function selectOf({ name, columns, order }: TablePlan): string {
   const kinds = columns.map((column) => `substr(typeof(${column}), 1, 1)`).join(' || ')
   const values = columns.map(
     (column) => `CASE typeof(${column}) WHEN 'text' THEN CAST(${column} AS BLOB) ELSE ${column} END`,
   )
-  return `SELECT ${kinds}, ${values.join(', ')} FROM ${quoted(name)} NOT INDEXED`
+  return `SELECT ${kinds}, ${values.join(', ')} FROM ${quoted(name)} ${order}`
 }
 
 /** Rows as they are stored. */

@@ -112,6 +112,26 @@ test('a schema with texts in double quotes comes back, though programs may not w
   t.deepEqual([...(await copy.query('SELECT name FROM person'))], [{ name: 'Ada' }, { name: 'Grace' }])
 })
 
+test('a table without rowid comes back, though an index has all its columns in another order', async (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const cluster = await startOwnCluster(1)
+  t.teardown(() => cluster.stop())
+  const [address] = cluster.addresses as [string]
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec(`
+    CREATE TABLE t (a, b, PRIMARY KEY (a, b)) WITHOUT ROWID; CREATE INDEX i ON t (b);
+    INSERT INTO t VALUES (1, 2), (2, 1);
+    CREATE TABLE u (a COLLATE NOCASE, b, PRIMARY KEY (a COLLATE BINARY DESC)) WITHOUT ROWID; CREATE INDEX j ON u (a, b);
+    INSERT INTO u VALUES ('a', 2), ('A', 1)`)
+  const file = path.join(dir, 'source.db')
+  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+  await using copy = await connect({ addresses: [address], database: 'copy' })
+  for (const all of ['SELECT * FROM t ORDER BY b', 'SELECT * FROM u ORDER BY b'])
+    t.deepEqual(await copy.query(all), await source.query(all))
+})
+
 type Fate = 'arrives' | 'is kept' | 'is lost' | 'has no answer'
 
 /** Stands before a member, and decides what becomes of a request and its connection. */
