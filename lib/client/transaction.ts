@@ -42,8 +42,8 @@ const rerunCodes: ReadonlySet<string> = new Set([...leaderLost, 'BUSY', 'BUSY_SN
 export class Pinned {
   readonly options: PinnedOptions
   readonly session: Session
-  /** How many transactions are open in each other: only the innermost may be used. */
-  depth = 0
+  /** The transactions that are open in each other: only the last, the innermost, may be used. */
+  readonly open: Transaction[] = []
   /** Why there is no transaction any more. */
   failure: DqliteError | undefined
   /** A COMMIT was sent before the end. */
@@ -63,17 +63,17 @@ export class Pinned {
   }
 
   async lease<T>(
-    depth: number,
+    tx: Transaction,
     call: Call,
     act: (session: Session, deadline: Deadline) => Promise<T>,
   ): Promise<Lease<T>> {
-    this.check(depth)
+    this.check(tx)
     const timeoutMs = call.timeoutMs ?? this.options.timeoutMs
     const deadline = new Deadline({ timeoutMs, signals: [call.signal], what: call.what })
     let leave: (() => void) | undefined
     try {
       leave = await this.#turn(deadline)
-      this.check(depth)
+      this.check(tx)
       if (this.#suspicion) await this.#verify(deadline)
       if (call.holdsSession) this.#isStreaming = true
       const value = await act(this.session, deadline)
@@ -128,10 +128,10 @@ export class Pinned {
 
   /** Throws what is known of the outcome. Calls that nobody awaited come first, later ones find it ended. */
   async commit(deadline: Deadline): Promise<void> {
-    this.check(this.depth)
-    if (this.depth > 1) throw new DqliteError('SQLITE_ERROR', 'a nested transaction is still open')
+    this.check(this.open.at(-1)!)
+    if (this.open.length > 1) throw new DqliteError('SQLITE_ERROR', 'a nested transaction is still open')
     const leave = await this.#turn(deadline)
-    this.depth = 0
+    this.open.length = 0
     try {
       if (this.failure) throw this.failure
       await execOn(this.session, 'COMMIT', [], this.options.rowDefaults, deadline)
@@ -163,10 +163,10 @@ export class Pinned {
     }
   }
 
-  check(depth: number): void {
+  check(tx: Transaction): void {
     if (this.failure) throw this.failure
-    if (depth > this.depth) throw new DqliteError('CLOSED', 'the transaction has ended')
-    if (depth < this.depth)
+    if (!this.open.includes(tx)) throw new DqliteError('CLOSED', 'the transaction has ended')
+    if (tx !== this.open.at(-1))
       throw new DqliteError('CLOSED', 'use the innermost transaction: one that is nested in this one is still open')
     if (this.#isStreaming)
       throw new DqliteError(
@@ -246,18 +246,16 @@ export class Transaction extends Calls {
   protected readonly sharesSessions = false
   protected readonly executor: Executor
   readonly #pinned: Pinned
-  readonly #depth: number
 
   /** @internal */
   constructor(pinned: Pinned) {
     super()
     this.#pinned = pinned
-    const depth = ++pinned.depth
-    this.#depth = depth
+    pinned.open.push(this)
     this.executor = {
       database: pinned.options.database,
       rowDefaults: pinned.options.rowDefaults,
-      lease: (call, act) => pinned.lease(depth, call, act),
+      lease: (call, act) => pinned.lease(this, call, act),
       remember: (text) => {
         pinned.remember(text)
       },
@@ -279,14 +277,14 @@ export class Transaction extends Calls {
         'a transaction in a transaction takes no options: it has no time limit, signal, mode or key of its own; give them to the outermost one',
       )
     const pinned = this.#pinned
-    pinned.check(this.#depth)
-    const name = `dqlite_${this.#depth}`
+    pinned.check(this)
+    const name = `dqlite_${pinned.open.length}`
     const inner = new Transaction(pinned)
     try {
       await inner.control(`SAVEPOINT ${name}`)
       try {
         const value = await callback(inner)
-        await inner.control(`RELEASE ${name}`)
+        await inner.#endWith(`RELEASE ${name}`)
         return value
       } catch (error) {
         await inner.#undo(name)
@@ -317,10 +315,18 @@ export class Transaction extends Calls {
     return run(this.executor, call, (session, deadline) => execOn(session, sql, [], {}, deadline))
   }
 
+  /** Ends within the turn of this statement: a call that waits behind it would run in the transaction around this one. */
+  #endWith(sql: string): Promise<void> {
+    return run(this.executor, { what: sql, isRead: false, isRepeatable: false }, async (session, deadline) => {
+      await execOn(session, sql, [], {}, deadline)
+      this.end()
+    })
+  }
+
   /** What cannot be undone alone must not be committed with the rest. */
   async #undo(name: string): Promise<void> {
     try {
-      if (!this.#pinned.failure) await this.control(`ROLLBACK TO ${name}; RELEASE ${name}`)
+      if (!this.#pinned.failure) await this.#endWith(`ROLLBACK TO ${name}; RELEASE ${name}`)
     } catch (error) {
       this.#pinned.failure ??= new DqliteError('SQLITE_ERROR', 'a nested transaction could not be undone', {
         cause: error,
@@ -330,6 +336,7 @@ export class Transaction extends Calls {
 
   /** @internal */
   end(): void {
-    if (this.#pinned.depth >= this.#depth) this.#pinned.depth = this.#depth - 1
+    const { open } = this.#pinned
+    if (open.includes(this)) open.length = open.indexOf(this)
   }
 }

@@ -274,6 +274,39 @@ test('the outer transaction is refused while an inner one is open: no deadlock, 
   })
 })
 
+test('a nested transaction that has ended is of no use while the next one is open', async (t) => {
+  const server = await fakeServer(t)
+  await clientOf(t, [server]).transaction(async (tx) => {
+    let kept: Transaction | undefined
+    await t.throwsAsync(
+      tx.transaction(async (inner) => {
+        kept = inner
+        throw new Error('undo')
+      }),
+    )
+    await tx.transaction(async () => {
+      await t.throwsAsync(kept!.exec('LATE'), { code: 'CLOSED' })
+      await t.throwsAsync(kept!.batch(['LATE']), { code: 'CLOSED' })
+    })
+  })
+  t.is(server.asked('LATE'), 0)
+})
+
+test('a call that waits behind the undoing of its nested transaction is not sent', async (t) => {
+  const server = await fakeServer(t)
+  await clientOf(t, [server]).transaction(async (tx) => {
+    let late: Promise<DqliteError> | undefined
+    await t.throwsAsync(
+      tx.transaction(async (inner) => {
+        server.script = () => void (late ??= failure(t, inner.exec('LATE')))
+        throw new Error('undo')
+      }),
+    )
+    t.is((await late!).code, 'CLOSED')
+  })
+  t.is(server.asked('LATE'), 0)
+})
+
 test('calls of a transaction that are started together run one after the other', async (t) => {
   const server = await fakeServer(t, async () => {
     await pause(2)
