@@ -22,6 +22,7 @@ import {
 import { knownNotSent, type Deadline } from './deadline.js'
 import type { Prepared, PreparedText, Result, Session } from './session.js'
 import {
+  certainlyWritesRows,
   mayBeSeveralStatements,
   mayOpenTransaction,
   onlyReads,
@@ -227,10 +228,20 @@ async function startQuery(
   const ready = readyOn(session, command) ?? (await prepareFirst(session, command, deadline))
   const result = session.query(requestFor('query', session, ready, parameters), rowOptions, deadline)
   try {
-    return { result, first: await result.next() }
+    // A write is committed behind its last row: who left before would not hear that this has failed.
+    return { result, first: await (certainlyWritesRows(textOf(command)) ? allRows(result) : result.next()) }
   } catch (error) {
     await endQuietly(result)
     throw error
+  }
+}
+
+async function allRows(result: Result): Promise<Rows> {
+  const rows: SqlValue[][] = []
+  for (;;) {
+    const batch = await result.next()
+    for (const row of batch.rows) rows.push(row)
+    if (batch.done) return { ...batch, rows }
   }
 }
 
@@ -283,7 +294,7 @@ interface Arrived {
 
 /**
  * Rows as they arrive: at most one batch is in memory, the server produces the next one when the socket has room.
- * Leaving the loop early cancels the rest.
+ * Leaving the loop early cancels the rest. A statement that writes is done, and all its rows are in memory, before the first is given.
  */
 export class RowStream<R> implements AsyncIterableIterator<R> {
   readonly #batches: AsyncGenerator<Arrived, undefined, undefined>

@@ -31,6 +31,9 @@ const rowWords = new Set(['select', 'values', 'explain', 'pragma'])
 // After WITH; `replace` alone is a function.
 const writingClause = /\b(?:insert\s+(?:or|into)|replace\s+into|delete\s+from|update)\b/i
 
+/** As `writesRows`, for where it does harm to take a read for a write. */
+export const certainlyWritesRows = (sql: string): boolean => writesRows(sql) && writingClause.test(outline(sql))
+
 /** Does this single statement answer with rows, be they none? What does not answers with the number of changes. */
 export function yieldsRows(sql: string): boolean {
   const word = firstWord(sql)

@@ -144,6 +144,25 @@ test('a write whose answer the policy refuses does not say that nothing has happ
   t.deepEqual(await outcomeOf(db.batch(['SELECT v FROM k'])), ['none', false])
 })
 
+test('a stream that writes gives no row before its write is committed', async (t) => {
+  const db = await open(t)
+  await db.exec('CREATE TABLE child (v REFERENCES k DEFERRABLE INITIALLY DEFERRED)')
+  const fill = (table: string): string => `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1000)
+     INSERT INTO ${table} (v) SELECT i FROM n RETURNING v, zeroblob(500)`
+  await t.throwsAsync(db.stream(fill('child')).next(), { message: /FOREIGN KEY/ })
+  let rows = 0
+  for await (const { v } of db.stream(fill('k'))) if (v === rows + 1) rows++
+  t.is(rows, 1000)
+})
+
+test('a stream that only has a word of writing in it is not read to its end first', async (t) => {
+  const db = await open(t)
+  await using rows = db.stream(
+    "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT replace('update', 'up', '') AS v FROM n",
+  )
+  t.deepEqual((await rows.next()).value, { v: 'date' })
+})
+
 test('an empty batch gives nothing, also in a transaction', async (t) => {
   const db = await open(t)
   t.deepEqual(await db.batch([]), [])
