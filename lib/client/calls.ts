@@ -19,10 +19,11 @@ import {
   type ExecOptions,
   type QueryOptions,
 } from './call-options.js'
-import { knownNotSent, type Deadline } from './deadline.js'
+import { afterSending, knownNotSent, nothingHappened, outcomeUnknown, type Deadline } from './deadline.js'
 import type { Prepared, PreparedText, Result, Session } from './session.js'
 import {
   certainlyWritesRows,
+  keepsRowsOnConflict,
   mayBeSeveralStatements,
   mayOpenTransaction,
   onlyReads,
@@ -77,6 +78,24 @@ export interface Call {
   readonly retryBusy?: boolean | undefined
   readonly timeoutMs?: number | undefined
   readonly signal?: AbortSignal | undefined
+}
+
+/** May a part of this call stay, whatever the server says of the rest? Nothing of a batch does. */
+export function isPartial(error: DqliteError, { isSeveral, batchSize, sql = '' }: Call): boolean {
+  if (isSeveral === true) return error.wire !== undefined
+  return batchSize === undefined && error.code.startsWith('SQLITE_CONSTRAINT') && keepsRowsOnConflict(sql)
+}
+
+/** The error with the outcome that it has for this call. */
+export function withOutcome(error: DqliteError, call: Call): DqliteError {
+  if (call.isRead) return nothingHappened(error)
+  if (isPartial(error, call)) {
+    if (call.isSeveral === true) return outcomeUnknown(error)
+    // In SQLite's words alone, as with other drivers: programs read the constraint from them.
+    return new DqliteError(error.code, error.message, { cause: error, retry: 'unknown', wire: error.wire! })
+  }
+  // Not the server refuses it, but who asked: after the fact.
+  return error.code === 'UNSAFE_INTEGER' ? outcomeUnknown(error, 'the statement has been executed') : error
 }
 
 /** Stands still when nobody asks any more. */
@@ -395,7 +414,8 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
         } finally {
           lease.wake()
         }
-        if (arrived.given < arrived.rows.length && deadline.error) throw lease.judge(deadline.error)
+        if (arrived.given < arrived.rows.length && deadline.error)
+          throw lease.judge(call.isRead ? deadline.error : afterSending(deadline.error))
         if (batch.done) return undefined
         deadline.restart()
         try {

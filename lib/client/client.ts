@@ -23,8 +23,10 @@ import { batchIn, batchOn, batchStatements, type BatchItem, type BatchOptions, t
 import {
   Calls,
   execOn,
+  isPartial,
   rowOptionsOf,
   run,
+  withOutcome,
   type Call,
   type CallOptions,
   type ExecOptions,
@@ -47,7 +49,7 @@ import {
   type MemberCallOptions,
   type TransactionOptions,
 } from './client-options.js'
-import { Deadline, backoffMs, knownNotSent, nothingHappened } from './deadline.js'
+import { Deadline, backoffMs, knownNotSent, nothingHappened, outcomeUnknown } from './deadline.js'
 import { Discovery, type Member } from './discovery.js'
 import {
   checkKey,
@@ -366,7 +368,9 @@ export class Client extends Calls {
       if (whole.error) pinned.session.close(whole.error)
       tx.end()
       await pinned.rollback()
-      throw whole.error && error === whole.error && pinned.mayHaveCommitted ? outcomeUnknown(whole.error) : error
+      throw whole.error && error === whole.error && pinned.mayHaveCommitted
+        ? outcomeUnknown(whole.error)
+        : pinned.undone(error)
     } finally {
       pinned.end()
     }
@@ -636,14 +640,8 @@ export class Client extends Calls {
     const isNotLeader = cause.code === 'NOT_LEADER' || isHandleLost
     if (isNotLeader || cause.code === 'LEADERSHIP_LOST') session.close()
     if (!session.isUsable) this.#pool.dropServer(session.address)
-    // Of several statements the first ones may have been committed, whatever the server says of a later one.
-    const isPartial = !call.isRead && call.isSeveral === true && cause.wire !== undefined
-    let error = cause
-    if (call.isRead) error = nothingHappened(cause)
-    else if (isPartial) error = outcomeUnknown(cause)
-    // Not the server refuses it, but who asked: after the fact.
-    else if (cause.code === 'UNSAFE_INTEGER') error = outcomeUnknown(cause, 'the statement has been executed')
-    const mayRepeat = call.isRepeatable || (!isPartial && (cause.retryable || isHandleLost))
+    const error = withOutcome(cause, call)
+    const mayRepeat = call.isRepeatable || (!isPartial(cause, call) && (cause.retryable || isHandleLost))
     if (cause.code === 'BUSY') return { error, verdict: mayRepeat ? 'busy' : 'no' }
     const isLost = isNotLeader || cause.code === 'LEADERSHIP_LOST' || cause.code === 'CONNECTION_LOST'
     return { error, verdict: isLost && mayRepeat ? 'again' : 'no' }
@@ -779,18 +777,6 @@ export async function connect(options: ClientOptions & { readonly signal?: Abort
 
 function adminCall(what: string, options: CallOptions, { isRead }: { isRead: boolean }): Call {
   return { what, isRead, isRepeatable: isRead, timeoutMs: options.timeoutMs, signal: options.signal }
-}
-
-function outcomeUnknown(
-  error: DqliteError,
-  why = 'a part of it, or an earlier try, may have taken effect',
-): DqliteError {
-  if (error.outcome === 'unknown') return error
-  return new DqliteError(error.code, `${error.message}; ${why}`, {
-    cause: error,
-    retry: 'unknown',
-    ...(error.wire === undefined ? {} : { wire: error.wire }),
-  })
 }
 
 /** The few words in which leaders, C's too, refuse a change (client-protocol §7.9 to §7.12), and what is meant. */

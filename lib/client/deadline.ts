@@ -172,6 +172,19 @@ export function nothingHappened(error: DqliteError): DqliteError {
   })
 }
 
+/** Something may have happened, though in general nothing has after this error. */
+export function outcomeUnknown(
+  error: DqliteError,
+  why = 'a part of it, or an earlier try, may have taken effect',
+): DqliteError {
+  if (error.outcome === 'unknown') return error
+  return new DqliteError(error.code, `${error.message}; ${why}`, {
+    cause: error,
+    retry: 'unknown',
+    ...(error.wire === undefined ? {} : { wire: error.wire }),
+  })
+}
+
 /** The call itself had not been sent, only what prepares for it. */
 export function knownNotSent(error: unknown): unknown {
   return error instanceof DqliteError ? nothingHappened(error) : error

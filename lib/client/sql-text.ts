@@ -53,6 +53,9 @@ export function mayBeSeveralStatements(sql: string): boolean {
   return sql.includes(';') && /;[\s;]*[^\s;]/.test(outline(sql))
 }
 
+/** OR FAIL keeps the rows before the one that is refused. A schema can say the same, which no text shows. */
+export const keepsRowsOnConflict = (sql: string): boolean => /\b(?:insert|update)\s+or\s+fail\b/i.test(outline(sql))
+
 export function mayOpenTransaction(sql: string): boolean {
   return /\b(?:begin|savepoint)\b/i.test(sql)
 }

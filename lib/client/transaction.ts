@@ -12,7 +12,7 @@
 import type { RowOptions } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { batchIn, batchStatements, type BatchItem, type BatchOptions, type BatchResult } from './batch-call.js'
-import { Calls, execOn, run, type Call, type Executor, type Lease, type Row } from './calls.js'
+import { Calls, execOn, run, withOutcome, type Call, type Executor, type Lease, type Row } from './calls.js'
 import { Deadline, nothingHappened } from './deadline.js'
 import { leaderLost } from './pool.js'
 import type { PreparedText, Session } from './session.js'
@@ -56,6 +56,8 @@ export class Pinned {
   readonly #texts = new Set<PreparedText>()
   /** Errors that came from the session, not from the callback's own logic. */
   readonly #own = new WeakSet<DqliteError>()
+  /** Errors of calls that may have left something in the transaction, and what they are once that is undone. */
+  readonly #doubts = new WeakMap<DqliteError, DqliteError>()
 
   constructor(options: PinnedOptions) {
     this.options = options
@@ -82,7 +84,7 @@ export class Pinned {
         session: this.session,
         deadline,
         drainMs: timeoutMs,
-        judge: (error) => this.#judge(error),
+        judge: (error) => this.#judgeCall(error, call),
         // The transaction is not over while nobody reads.
         rest: () => undefined,
         wake: () => undefined,
@@ -96,7 +98,7 @@ export class Pinned {
       deadline.dispose()
       if (leave && call.holdsSession) this.#isStreaming = false
       leave?.()
-      throw this.#judge(error)
+      throw this.#judgeCall(error, call)
     }
   }
 
@@ -113,6 +115,16 @@ export class Pinned {
   end(): void {
     for (const text of this.#texts) this.session.forget(text)
     this.#texts.clear()
+  }
+
+  /** What a callback has thrown, after its rollback: nothing is left of a call that was done in part. */
+  undone(error: unknown): unknown {
+    if (!(error instanceof DqliteError)) return error
+    const certain = this.#doubts.get(error)
+    if (certain === undefined) return error
+    // This stack leads to who called.
+    certain.stack = String(error.stack).replace(error.message, () => certain.message)
+    return certain
   }
 
   /** True if running the callback again may help, and nothing that it did was committed. */
@@ -213,6 +225,15 @@ export class Pinned {
     throw this.failure
   }
 
+  /** Who catches the error goes on, and commits what the call has written before it failed. */
+  #judgeCall(cause: unknown, call: Call): unknown {
+    const error = this.#judge(cause)
+    if (this.failure || !(error instanceof DqliteError) || call.sql === undefined) return error
+    const shown = withOutcome(error, call)
+    if (shown.outcome === 'unknown') this.#doubts.set(shown, nothingHappened(error))
+    return shown
+  }
+
   #judge(error: unknown): unknown {
     if (!(error instanceof DqliteError)) {
       // A mistake in this client: the session's state is not known.
@@ -288,7 +309,7 @@ export class Transaction extends Calls {
         return value
       } catch (error) {
         await inner.#undo(name)
-        throw error
+        throw pinned.undone(error)
       }
     } finally {
       inner.end()

@@ -163,6 +163,49 @@ test('a stream that only has a word of writing in it is not read to its end firs
   t.deepEqual((await rows.next()).value, { v: 'date' })
 })
 
+test('OR FAIL keeps the rows before the one that is refused, and does not say that nothing has happened', async (t) => {
+  const db = await open(t)
+  const sql = 'INSERT OR /* keep */ FAIL INTO k (v) VALUES (1), (1)'
+  await using statement = await db.prepare(sql)
+  for (const [act, outcome, rows] of [
+    [() => db.exec(sql), 'unknown', 1],
+    [() => statement.exec(), 'unknown', 1],
+    [() => db.batch([sql]), 'none', 0],
+    [() => db.exec(sql, [], { key: 'once' }), 'none', 0],
+    [() => db.exec("INSERT INTO k (v) VALUES ('insert or fail'), (1), (1)"), 'none', 0],
+  ] as const) {
+    t.like(await t.throwsAsync(act()), { code: 'SQLITE_CONSTRAINT_UNIQUE', outcome })
+    t.is((await db.exec('DELETE FROM k')).changes, rows)
+  }
+})
+
+test('a call that fails after it has written has an unknown outcome, until its transaction is rolled back', async (t) => {
+  const db = await open(t)
+  const acts: ((calls: Pick<Client, 'exec' | 'query' | 'stream'>) => Promise<unknown>)[] = [
+    (calls) => calls.exec('INSERT INTO k (v) VALUES (1); INSERT INTO k (v) VALUES (1)'),
+    (calls) => calls.exec('INSERT OR FAIL INTO k (v) VALUES (1), (1)'),
+    (calls) => calls.query('INSERT INTO k (v) VALUES (9007199254740993) RETURNING v'),
+    async (calls) => {
+      const stop = new AbortController()
+      const rows = calls.stream('INSERT INTO k (v) VALUES (1), (2) RETURNING v', [], { signal: stop.signal })
+      await rows.next()
+      stop.abort()
+      await rows.next()
+    },
+  ]
+  const fails = async (call: Promise<unknown>, outcome: string, calls: Pick<Client, 'exec'>): Promise<void> => {
+    t.like(await t.throwsAsync(call), { outcome })
+    t.is((await calls.exec('DELETE FROM k')).changes === 0, outcome === 'none')
+  }
+  for (const act of acts) {
+    await fails(act(db), 'unknown', db)
+    await db.transaction((tx) => fails(act(tx), 'unknown', tx))
+    await db.transaction((tx) => fails(tx.transaction(act), 'none', tx))
+    await fails(db.transaction(act), 'none', db)
+    await fails(db.transaction(act, { key: 'once' }), 'none', db)
+  }
+})
+
 test('an empty batch gives nothing, also in a transaction', async (t) => {
   const db = await open(t)
   t.deepEqual(await db.batch([]), [])
