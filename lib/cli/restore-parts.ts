@@ -17,18 +17,13 @@ const transactionBytesMax = 8 * 1024 * 1024
 /** An index of a large table is one statement. */
 const indexMs = 3_600_000
 
-// As SQLite keeps the text of a CREATE: keywords in capitals, one space behind them, then the name as it was written.
-const name = String.raw`(?:"(?:[^"]|"")*"|'(?:[^']|'')*'|\x60(?:[^\x60]|\x60\x60)*\x60|\[[^\]]*\]|[^\s"'\x60\[(]+)`
-const tableName = new RegExp(`^(CREATE TABLE )${name}`)
-const indexTable = new RegExp(String.raw`^(CREATE (?:UNIQUE )?INDEX ${name}\s+ON\s+)${name}`, 'i')
-
 export async function restoreInParts(
   source: SqliteFile,
   plan: RestorePlan,
   client: Client,
   { signal, onRow }: RestoreWork,
 ): Promise<void> {
-  // Until the end no table has the name that others refer to; so what is referred to is looked at in the file.
+  // Rows come without a check of their foreign keys; so what is referred to is looked at in the file.
   for await (const [table] of source.rows('PRAGMA foreign_key_check'))
     throw new DqliteError('BAD_PARAMETER', `a row of table ${String(table)} refers to one that is not there`)
   const parts = new Map(plan.tables.map((table, i) => [table.name, `${partPrefix}${i + 1}`]))
@@ -37,13 +32,15 @@ export async function restoreInParts(
     for (const table of plan.tables) {
       const part = parts.get(table.name)!
       await withoutForeignKeys(client)
-      await client.exec(withName(table.sql, tableName, part), [], { signal })
+      await client.batch([table.sql, rename(table.name, part)], { signal })
       await copyRows(source, table, target, onRow, part)
     }
-    for (const { sql, table } of plan.indexes)
-      await client.exec(withName(sql, indexTable, parts.get(table)!), [], { timeoutMs: indexMs, signal }).catch(tooBig)
+    for (const { sql, table } of plan.indexes) {
+      const part = parts.get(table)!
+      await client.batch([rename(part, table), sql, rename(table, part)], { timeoutMs: indexMs, signal }).catch(tooBig)
+    }
     await client.transaction(async (tx) => {
-      for (const [table, part] of parts) await tx.exec(`ALTER TABLE ${quoted(part)} RENAME TO ${quoted(table)}`)
+      for (const [table, part] of parts) await tx.exec(rename(part, table))
       await finish(plan, tx)
     })
   } catch (error) {
@@ -65,14 +62,11 @@ export async function dropParts(client: Client): Promise<void> {
 /** Of the one session that the client has. */
 export const withoutForeignKeys = (client: Client): Promise<unknown> => client.exec('PRAGMA foreign_keys = OFF')
 
-function withName(sql: string, place: RegExp, part: string): string {
-  if (!place.test(sql))
-    throw new DqliteError(
-      'BAD_PARAMETER',
-      `the database is too large for one transaction, and for parts this is not clear: ${sql}`,
-    )
-  return sql.replace(place, (_, before: string) => before + quoted(part))
-}
+/**
+ * Tables and indexes are made under the table's real name, which a CHECK or a WHERE may use, and renamed in the same
+ * transaction: SQLite knows every place where a name stands.
+ */
+const rename = (from: string, to: string): string => `ALTER TABLE ${quoted(from)} RENAME TO ${quoted(to)}`
 
 function tooBig(error: unknown): never {
   if (!(error instanceof DqliteError) || error.code !== 'TOO_BIG') throw error

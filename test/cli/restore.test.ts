@@ -132,6 +132,28 @@ test('a table without rowid comes back, though an index has all its columns in a
     t.deepEqual(await copy.query(all), await source.query(all))
 })
 
+test('a table comes back in parts whose CHECK and partial index call it by its name', async (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const [port] = await freePorts(1)
+  const address = `127.0.0.1:${port}`
+  const node = await Node.start({ id: 1, address, dir, limits: { transactionBytesMax: 1_000_000 } })
+  t.teardown(() => node.close())
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec(`
+    CREATE TABLE "child" (a REFERENCES "t" (a));
+    CREATE TABLE "t" (a UNIQUE, b, up REFERENCES "t" (a), CHECK ("t".a > 0));
+    CREATE INDEX i ON "t" (a) WHERE "t".a > 1`)
+  for (let a = 1; a <= 4; a++) await source.exec('INSERT INTO t VALUES (?, zeroblob(400000), 1)', [a])
+  await source.exec('INSERT INTO child VALUES (4)')
+  const file = path.join(dir, 'source.db')
+  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+  await using copy = await connect({ addresses: [address], database: 'copy' })
+  for (const all of ['SELECT name, sql FROM sqlite_master ORDER BY name', 'SELECT a, length(b) FROM t'])
+    t.deepEqual(await copy.query(all), await source.query(all))
+})
+
 type Fate = 'arrives' | 'is kept' | 'is lost' | 'has no answer'
 
 /** Stands before a member, and decides what becomes of a request and its connection. */
