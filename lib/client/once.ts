@@ -26,10 +26,8 @@ export const createKeys =
   'CREATE INDEX IF NOT EXISTS dqlite_keys_at ON dqlite_keys (at)'
 const expireKeys = `DELETE FROM dqlite_keys WHERE key IN (SELECT key FROM dqlite_keys WHERE at < ? ORDER BY at LIMIT ${expiredMax})`
 const insertKey = 'INSERT INTO dqlite_keys (key, at, write, value) VALUES (?, ?, ?, ?)'
-// The connection's counter before the write, and after it: one change is that of the key. `changes()` is 0 in an UPDATE.
-const startWrite = 'INSERT INTO dqlite_keys (key, at, write, changes) VALUES (?, ?, ?, total_changes())'
-const storeResult =
-  'UPDATE dqlite_keys SET changes = total_changes() - changes - 1, last_rowid = last_insert_rowid() WHERE key = ?'
+const startWrite = 'INSERT INTO dqlite_keys (key, at, write) VALUES (?, ?, ?)'
+const storeResult = 'UPDATE dqlite_keys SET changes = changes(), last_rowid = last_insert_rowid() WHERE key = ?'
 export const findResult = 'SELECT write, changes, last_rowid FROM dqlite_keys WHERE key = ?'
 const findValue = 'SELECT write, value FROM dqlite_keys WHERE key = ?'
 

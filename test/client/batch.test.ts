@@ -324,6 +324,16 @@ test('a repeated write with a key is told what the first was, in the same types'
   }
 })
 
+test('a repeated write with a key does not count what triggers have changed, as the first did not', async (t) => {
+  const db = await open(t)
+  await db.exec('CREATE TABLE log (v); CREATE TRIGGER logs AFTER INSERT ON k BEGIN INSERT INTO log VALUES (1); END')
+  for (let tries = 0; tries < 2; tries++)
+    t.deepEqual(await db.exec('INSERT INTO k (v) VALUES (1), (2)', [], { key: 'a' }), {
+      changes: 2,
+      lastInsertRowid: 2,
+    })
+})
+
 test('a key that names another write is refused, and the write is not done', async (t) => {
   const db = await open(t)
   const insert = 'INSERT INTO k (v) VALUES (?)'
