@@ -21,7 +21,7 @@ export async function restoreInParts(
   source: SqliteFile,
   plan: RestorePlan,
   client: Client,
-  { signal, onRow }: RestoreWork,
+  { signal, onRow, onFinished }: RestoreWork,
 ): Promise<void> {
   // Rows come without a check of their foreign keys; so what is referred to is looked at in the file.
   for await (const [table] of source.rows('PRAGMA foreign_key_check'))
@@ -42,6 +42,7 @@ export async function restoreInParts(
     await client.transaction(async (tx) => {
       for (const [table, part] of parts) await tx.exec(rename(part, table))
       await finish(plan, tx)
+      onFinished()
     })
   } catch (error) {
     // The next restore tries again where this cannot.

@@ -103,6 +103,8 @@ async function orderOfKey(source: SqliteFile, tableText: string): Promise<string
 export interface RestoreWork {
   readonly signal: AbortSignal
   readonly onRow: () => void
+  /** Only the last COMMIT is left to do. */
+  readonly onFinished: () => void
 }
 
 // ---------------------------------------------------------------------------------------------------- rows

@@ -116,9 +116,10 @@ async function copy(source: SqliteFile, plan: RestorePlan, client: Client, targe
     )
   await dropParts(client) // of a restore that was cut short
   let handled = 0
+  let isFinished = false
   // Each row is written and read again.
   const progress = new Progress('restore', () => handled / Math.max(1, 2 * plan.rows))
-  const work = { signal: target.signal, onRow: () => void handled++ }
+  const work = { signal: target.signal, onRow: () => void handled++, onFinished: () => void (isFinished = true) }
   try {
     if (!target.isLarge) {
       try {
@@ -126,6 +127,7 @@ async function copy(source: SqliteFile, plan: RestorePlan, client: Client, targe
       } catch (error) {
         if (!(error instanceof DqliteError) || error.code !== 'TOO_BIG') throw error
         handled = 0
+        isFinished = false
       }
     }
     await restoreInParts(source, plan, client, work)
@@ -133,6 +135,7 @@ async function copy(source: SqliteFile, plan: RestorePlan, client: Client, targe
     if (!(error instanceof DqliteError)) throw error
     if (error.code === 'ABORTED') target.signal.throwIfAborted() // in its own words
     if (error.outcome !== 'unknown') throw error
+    if (!isFinished) throw nothingRestored(error) // whatever is there now is somebody else's
     await settle(plan, client, error)
   } finally {
     progress.end()
@@ -146,6 +149,9 @@ async function entriesIn(target: Calls): Promise<number> {
   return entries![0]
 }
 
+const nothingRestored = (error: DqliteError): DqliteError =>
+  new DqliteError(error.code, `${error.message}; nothing was restored: run it again`, { cause: error })
+
 /** Nobody has said how the last COMMIT ended. It made everything or nothing, so what is there tells. */
 async function settle(plan: RestorePlan, client: Client, error: DqliteError): Promise<void> {
   let entries: number
@@ -157,8 +163,7 @@ async function settle(plan: RestorePlan, client: Client, error: DqliteError): Pr
       'whether anything was restored is not known: run it again, which refuses a database that is not empty'
     throw new DqliteError(error.code, `${error.message}; ${advice}`, { cause })
   }
-  if (entries !== plan.tables.length + plan.indexes.length + plan.afterwards.length)
-    throw new DqliteError(error.code, `${error.message}; nothing was restored: run it again`, { cause: error })
+  if (entries !== plan.tables.length + plan.indexes.length + plan.afterwards.length) throw nothingRestored(error)
 }
 
 /** In one transaction: the cluster has all of it or nothing, and nobody sees a part. */
@@ -166,7 +171,7 @@ async function copyWhole(
   source: SqliteFile,
   plan: RestorePlan,
   client: Client,
-  { signal, onRow }: RestoreWork,
+  { signal, onRow, onFinished }: RestoreWork,
 ): Promise<void> {
   // A table may refer to one that comes later, or to an index, which do.
   await withoutForeignKeys(client)
@@ -182,5 +187,6 @@ async function copyWhole(
     }
     for (const { sql } of plan.indexes) await tx.exec(sql, [], { signal })
     await finish(plan, tx)
+    onFinished()
   })
 }

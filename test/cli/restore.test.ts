@@ -235,6 +235,22 @@ test('a restore says whether it took place, also if nobody has answered its COMM
     t.is(await said, `dqlite: nothing was restored: ${word}\n`)
   }
 
+  // Lost before its COMMIT, while somebody else makes as many tables as the file has entries.
+  await using other = await connect({ addresses: [address], database: 'other' })
+  const { early } = await other.transaction(async (tx) => {
+    await tx.exec('CREATE TABLE x (a); CREATE TABLE y (a)')
+    const restoring = dqlite('restore', '-s', address, file, 'other')
+    await new Promise<void>((resolve) => {
+      gate.onRequest = (bytes) => {
+        if (!bytes.includes('PRAGMA foreign_keys')) return 'arrives'
+        resolve()
+        return 'is lost'
+      }
+    })
+    return { early: restoring }
+  })
+  t.regex((await early).stderr, /; nothing was restored: run it again\n$/)
+
   gate.commit = 'has no answer'
   const settled = await dqlite('restore', '-s', address, file, 'copy')
   t.deepEqual([settled.status, settled.stderr], [0, ''])
