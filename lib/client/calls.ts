@@ -22,6 +22,7 @@ import {
 import { afterSending, knownNotSent, nothingHappened, outcomeUnknown, type Deadline } from './deadline.js'
 import type { Prepared, PreparedText, Result, Session } from './session.js'
 import {
+  anyOpensTransaction,
   certainlyWritesRows,
   keepsRowsOnConflict,
   mayBeSeveralStatements,
@@ -223,6 +224,11 @@ async function execAndTidy(
       'SQLITE_ERROR',
       'the text left a transaction open; it has been rolled back. Use transaction() for transactions that span calls',
     )
+  // Code 1 is "no transaction is active". After another refusal there may have been one, which nobody will commit.
+  if (rolledBack.code !== 'SQLITE_ERROR' && anyOpensTransaction(sql)) {
+    session.close()
+    throw outcomeUnknown(rolledBack, 'a transaction that the text has left open, if any, is rolled back')
+  }
   return execResult(answer, rowOptions)
 }
 

@@ -65,6 +65,9 @@ export function opensTransaction(sql: string): boolean {
   return word === 'begin' || word === 'savepoint'
 }
 
+/** Does a statement of this text, and not only a word in it, open one? */
+export const anyOpensTransaction = (sql: string): boolean => outline(sql).split(';').some(opensTransaction)
+
 const transactionWords = new Set(['begin', 'commit', 'end', 'rollback'])
 const createsTrigger = /^\s*create\s+(?:temp(?:orary)?\s+)?trigger\b/i
 const undoesSavepoint = /^\s*rollback(?:\s+transaction)?\s+to\b/i

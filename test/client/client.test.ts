@@ -347,6 +347,21 @@ test('a text that leaves a transaction open does not leave it to others', async 
   t.deepEqual(await db.exec('CREATE TRIGGER x BEGIN DELETE; END'), { lastInsertRowid: 1, changes: 1 }, 'tidied quietly')
 })
 
+test('a text that may have left a transaction open has no success if the leader is lost behind it', async (t) => {
+  for (const [wire, message] of [
+    [10250, 'not leader'],
+    [12, 'no database opened'],
+  ] as const) {
+    const server = await fakeServer(t, (_request, connection, sql) =>
+      sql === 'ROLLBACK' ? connection.fail(wire, message) : undefined,
+    )
+    const db = clientOf(t, [server])
+    t.is((await failure(t, db.exec('BEGIN; INSERT'))).outcome, 'unknown')
+    await db.exec("UPDATE 'begin'") // only the word: it is committed
+    t.deepEqual([server.asked('BEGIN; INSERT'), server.asked('UPDATE')], [1, 1])
+  }
+})
+
 test('close lets calls end that were made before, also those that wait, and cuts what does not end', async (t) => {
   const held: FakeConnection[] = []
   const server = await fakeServer(t, (_request, connection, sql) => {
