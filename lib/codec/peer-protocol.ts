@@ -313,6 +313,15 @@ function readAppendEntries(r: ByteReader, payloadCrc: number | undefined): Appen
   return { message, heads, payloadBytes, payloadCrc }
 }
 
+/** C leaders send all that a member lacks in one message, however much (raft-wire §6.4). What is not taken comes again. */
+function beginningOf(append: AppendEntriesHead, bytesMax: number): AppendEntriesHead {
+  let [count, payloadBytes] = [append.heads.length, append.payloadBytes]
+  while (payloadBytes > bytesMax) payloadBytes -= append.heads[--count]!.byteLength
+  if (count === 0 || append.payloadCrc !== undefined)
+    throw malformed(`${append.payloadBytes} bytes of entries; at most ${bytesMax} are accepted`)
+  return { ...append, heads: append.heads.slice(0, count), payloadBytes }
+}
+
 /** Entries as views of the one payload. */
 function withEntries({ message, heads }: AppendEntriesHead, payload: Uint8Array): AppendEntries {
   const { type, term, prev, commitIndex } = message
@@ -447,6 +456,8 @@ export class PeerMessageStream {
   /** Of its data, as far as it is summed: what arrives in a turn is summed in it, or the end would hold the loop. */
   #dataCrc = 0
   #dataSummed = 0
+  /** Of its entries that are too many, still to be skipped. */
+  #surplusBytes = 0
   #contentRemaining = 0
   /** Of the content so far, until the checksum message behind it has been read. */
   #contentCrc: number | undefined
@@ -472,7 +483,7 @@ export class PeerMessageStream {
 
   /** After `next` gave undefined: a part of a message is here. */
   get hasBegun(): boolean {
-    return this.#queue.length > 0 || this.#preamble !== undefined || this.#append !== undefined
+    return this.#queue.length + this.#surplusBytes > 0 || this.#preamble !== undefined || this.#append !== undefined
   }
 
   next(): ReceivedMessage | undefined {
@@ -506,6 +517,8 @@ export class PeerMessageStream {
 
   #read(): ReceivedMessage | undefined {
     if (this.#append !== undefined) return this.#appendWithPayload(this.#append)
+    while (this.#surplusBytes > 0 && this.#queue.length > 0)
+      this.#surplusBytes -= this.#queue.takeSome(this.#surplusBytes)!.byteLength
     const preamble = (this.#preamble ??= this.#readPreamble())
     if (preamble === undefined) return undefined
     const { typeCode, headerBytes } = preamble
@@ -550,10 +563,9 @@ export class PeerMessageStream {
         const payloadCrc = this.#hasChecksums === true ? u32At(header, header.length - 2 * checksumBytes) : undefined
         const append = readAppendEntries(reader, payloadCrc)
         const { payloadBytesMax } = this.#options
-        if (append.payloadBytes > payloadBytesMax)
-          throw malformed(`${append.payloadBytes} bytes of entries; at most ${payloadBytesMax} are accepted`)
-        this.#append = append
-        return this.#appendWithPayload(append)
+        this.#append = append.payloadBytes > payloadBytesMax ? beginningOf(append, payloadBytesMax) : append
+        this.#surplusBytes = append.payloadBytes - this.#append.payloadBytes
+        return this.#appendWithPayload(this.#append)
       }
       case typeCodes.appendEntriesResult:
         return { message: readAppendEntriesResult(reader) }

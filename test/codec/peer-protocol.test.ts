@@ -504,3 +504,23 @@ test('of a member without checksums a command that cannot be is refused, and all
   t.throws(() => read(append(noPageSize)), { message: /page size 513/ })
   for (const [, message] of samples) if (message.type !== 'appendEntries') t.deepEqual(read(message), [message])
 })
+
+test('of a C leader that sends all its log at once the first entries are taken, and the stream goes on', (t) => {
+  const data = Buffer.alloc(400 * 1024, 7)
+  const entries = [2, 3, 4, 5].map((index): Entry => ({
+    type: 'command',
+    index,
+    term: 1,
+    byteLength: data.length,
+    data,
+  }))
+  const all: AppendEntries = { type: 'appendEntries', term: 1, prev: { index: 1, term: 1 }, commitIndex: 5, entries }
+  const bytes = Buffer.concat([encode(all), encode({ ...all, entries: entries.slice(0, 1) })])
+  for (const chunkBytes of [bytes.length, 5000]) {
+    const messages = decodeAll(bytes, chunkBytes).messages as AppendEntries[]
+    t.deepEqual(
+      messages.map((message) => message.entries.map(({ index }) => index)),
+      [[2, 3], [2]],
+    )
+  }
+})
