@@ -387,6 +387,10 @@ export class RaftDriver implements Replicator {
     return this.#raft.configuration
   }
 
+  get leadsC(): boolean {
+    return this.#raft.leadsC
+  }
+
   get lastApplied(): Index {
     return this.#raft.lastApplied
   }
@@ -538,9 +542,7 @@ export class RaftDriver implements Replicator {
   }
 
   transfer(to: ServerId | undefined): Promise<void> {
-    const done = this.#request((request) => ({ type: 'transfer', request, to }))
-    if (this.isTransferring) this.#handoverEndsAt ??= this.#options.clock() + 2 * this.#options.limits.electionTimeoutMs
-    return done
+    return this.#request((request) => ({ type: 'transfer', request, to }))
   }
 
   onLeadershipLost(listener: () => void | Promise<void>): void {
@@ -602,7 +604,8 @@ export class RaftDriver implements Replicator {
     if (this.#leading === undefined && state === 'leader') {
       this.#leading = { term, electionIndex: this.#raft.lastIndex }
     }
-    if (this.#handoverEndsAt !== undefined && this.#isHandoverOver()) this.#endHandover()
+    if (this.isTransferring) this.#handoverEndsAt ??= this.#options.clock() + 2 * this.#options.limits.electionTimeoutMs
+    else if (this.#handoverEndsAt !== undefined && this.#isHandoverOver()) this.#endHandover()
     this.#permitReads()
   }
 

@@ -22,7 +22,7 @@ export interface Replicator {
 
   /**
    * A transfer runs, or has just succeeded and the new leader is not known here yet: who is refused now does not know
-   * where to go. For two election timeouts at most.
+   * where to go. For two election timeouts at most, or until the change is committed that takes the vote from this node.
    */
   readonly isHandingOver: boolean
 
@@ -39,6 +39,9 @@ export interface Replicator {
 
   /** The newest configuration in this node's log, committed or not. No servers: never configured. */
   configuration(): Configuration
+
+  /** This node leads, and a member of C dqlite has taken entries from it. */
+  readonly leadsC: boolean
 
   /** Highest index whose effects are in the committed view of every database. */
   readonly lastApplied: Index

@@ -3,7 +3,7 @@
  * Knows nothing of when a change is allowed.
  */
 import assert from 'node:assert/strict'
-import type { Configuration, Index, Role, Server, ServerId } from './types.js'
+import type { Configuration, Index, Role, Server, ServerId, SnapshotDescription } from './types.js'
 
 export const emptyConfiguration: Configuration = { servers: [] }
 
@@ -105,7 +105,8 @@ export class ConfigurationHistory {
     while (this.#history.length > 1 && this.#history[1]!.index <= index) this.#history.shift()
   }
 
-  reset(configuration: Configuration, index: Index): void {
-    this.#history = [{ configuration, index }]
+  /** After a restart C 1.11 puts the newest of its log into a snapshot, also one that comes behind that. */
+  reset({ configuration, configurationIndex, last }: SnapshotDescription): void {
+    this.#history = [{ configuration, index: Math.min(configurationIndex, last.index) }]
   }
 }

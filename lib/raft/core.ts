@@ -212,8 +212,7 @@ export class Core {
     this.votedFor = this.term === restored.term ? restored.votedFor : undefined
     this.isVoteDirty = this.term !== restored.term
     this.snapshot = restored.snapshot
-    if (restored.snapshot !== undefined)
-      this.configurations.reset(restored.snapshot.configuration, restored.snapshot.configurationIndex)
+    if (restored.snapshot !== undefined) this.configurations.reset(restored.snapshot)
     for (const entry of restored.entries)
       if (
         entry.type === 'configuration' &&
@@ -394,7 +393,7 @@ export class Core {
   installed(snapshot: SnapshotDescription): void {
     const { last } = snapshot
     this.log.reset(last)
-    this.configurations.reset(snapshot.configuration, snapshot.configurationIndex)
+    this.configurations.reset(snapshot)
     this.snapshot = snapshot
     this.commitIndex = last.index
     this.knownCommitIndex = last.index

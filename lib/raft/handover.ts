@@ -25,6 +25,15 @@ export function transfer(core: Core, request: number, to: ServerId | undefined):
   return undefined
 }
 
+/**
+ * A leader that appends nothing, so that its successor has it all: it hands over, or has given up its vote. A C member that is
+ * left as the only voter leads in the same term, and would write other entries under the same names.
+ */
+export function isLeaving(core: Core): boolean {
+  const { leadership } = core
+  return leadership !== undefined && (leadership.transfer !== undefined || !leadership.hasVote)
+}
+
 export function tickTransfer(core: Core, leadership: Leadership): void {
   const { transfer } = leadership
   if (transfer === undefined || ++transfer.ticks < core.options.electionTimeoutTicks) return

@@ -9,14 +9,14 @@
 import assert from 'node:assert/strict'
 import { advancePromotion, tickPromotion } from './configuration-change.js'
 import { configurationByteLength, isOnlyVoter, isVoter, majorityOf, voterCount } from './configuration.js'
-import { featureVoteSilence, type Core, type Peer } from './core.js'
+import type { Core, Peer } from './core.js'
 import { becomeFollower } from './follower.js'
-import { abdicate, continueTransfer, tickTransfer } from './handover.js'
+import { abdicate, continueTransfer, isLeaving, tickTransfer } from './handover.js'
 import { Leadership, leadershipOf } from './leadership.js'
 import type { Progress } from './progress.js'
 import {
+  ask,
   askForLease,
-  askWhere,
   confirmReads,
   firstQuestion,
   numberOfQuestion,
@@ -141,7 +141,7 @@ function hearsQuorum(core: Core, leadership: Leadership): boolean {
 
 export function propose(core: Core, proposals: readonly Proposal[], isThrifty: boolean): Refusal | undefined {
   const leadership = core.leadership
-  if (leadership === undefined || leadership.transfer !== undefined) return 'notLeader'
+  if (leadership === undefined || isLeaving(core)) return 'notLeader'
   const { pipelineEntriesMax, pipelineBytesMax } = core.options
   const isFull =
     core.log.lastIndex - core.commitIndex >= pipelineEntriesMax || leadership.uncommittedBytes >= pipelineBytesMax
@@ -281,19 +281,15 @@ function replicateTo(core: Core, leadership: Leadership, progress: Progress, lim
     case 'probe':
       if (log.termAt(progress.nextIndex - 1) === undefined || progress.nextIndex < log.firstIndex) {
         // Compacted, and nothing heard from it: a heartbeat that it will refuse tells us that it is there.
-        if (progress.isHeartbeatDue || !progress.isProbing) sendAppend(core, leadership, progress, limit, limit)
+        if (progress.isHeartbeatDue || !progress.isProbing) sendAppend(core, progress, limit, limit)
         progress.isProbing = true
       } else if (!progress.isProbing || progress.isHeartbeatDue) {
         // What it does not answer need not carry entries again and again.
         const withEntries = progress.unansweredProbes === 0 && maySendEntries(core, progress)
         const { nextIndex } = progress
-        progress.probedIndex = sendAppend(
-          core,
-          leadership,
-          progress,
-          nextIndex - 1,
-          withEntries ? limit : nextIndex - 1,
-        )
+        // See probeFurther.
+        const least = progress.mayBeC && nextIndex === 2 ? Math.min(2, limit) : nextIndex - 1
+        progress.probedIndex = sendAppend(core, progress, nextIndex - 1, withEntries ? limit : least)
         progress.unansweredProbes++
         progress.isProbing = true
       }
@@ -305,20 +301,19 @@ function replicateTo(core: Core, leadership: Leadership, progress: Progress, lim
         progress.hasRoom(core.options.inflightAppendsMax) &&
         maySendEntries(core, progress)
       )
-        progress.sent(sendAppend(core, leadership, progress, progress.nextIndex - 1, limit))
-      if (progress.isHeartbeatDue) {
-        if (answersMissing(progress) > 0) askWhere(core, leadership, progress)
-        sendAppend(core, leadership, progress, progress.nextIndex - 1, progress.nextIndex - 1)
-      }
+        progress.sent(sendAppend(core, progress, progress.nextIndex - 1, limit))
+      if (!isBelieved(progress) && progress.nextIndex > leadership.termStartIndex)
+        askForBarrier(core, leadership, progress)
+      else if (progress.isHeartbeatDue) sendHeartbeat(core, progress)
       break
     case 'snapshot':
-      if (progress.isHeartbeatDue) sendAppend(core, leadership, progress, limit, limit)
+      if (progress.isHeartbeatDue) sendAppend(core, progress, limit, limit)
       break
   }
 }
 
 /** Sends what fits of the entries after `prevIndex` up to `limit`, or a heartbeat. Returns the last index it covers. */
-function sendAppend(core: Core, leadership: Leadership, progress: Progress, prevIndex: Index, limit: Index): Index {
+function sendAppend(core: Core, progress: Progress, prevIndex: Index, limit: Index): Index {
   const prevTerm = core.log.termAt(prevIndex)
   assert(prevTerm !== undefined)
   const entries =
@@ -342,8 +337,11 @@ function sendAppend(core: Core, leadership: Leadership, progress: Progress, prev
   progress.ticksSinceSend = 0
   progress.isHeartbeatDue = false
   if (covered > progress.sentIndex) progress.sentIndex = covered
-  if (covered < leadership.termStartIndex) progress.shortAppendsSent++
   return covered
+}
+
+function sendHeartbeat(core: Core, progress: Progress): void {
+  sendAppend(core, progress, progress.nextIndex - 1, progress.nextIndex - 1)
 }
 
 const noEntries: readonly Entry[] = []
@@ -360,8 +358,6 @@ function sendSnapshot(core: Core, progress: Progress): void {
   progress.ticksSinceSend = 0
   progress.isHeartbeatDue = false
   progress.sentIndex = Math.max(progress.sentIndex, snapshot.last.index)
-  // Its success proves nothing about a tail: the follower may have had it all.
-  progress.shortAppendsSent++
   core.send(progress, { type: 'installSnapshot', term: core.term, snapshot })
 }
 
@@ -395,12 +391,14 @@ export function handleAppendEntriesResult(core: Core, from: Peer, message: Appen
     if (progress.hasFullDisk && progress.state === 'snapshot') progress.becomeProbe()
   }
   const question = numberOfQuestion(message)
-  if (question !== undefined) onQuestionAnswered(core, leadership, progress, question)
-  else if (message.rejected !== 0) onRejection(leadership, progress, message)
-  else onSuccess(core, leadership, progress, message)
+  if (question !== undefined) {
+    onQuestionAnswered(core, leadership, progress, question)
+    settleDoubt(core, leadership, progress, question)
+  } else if (message.rejected !== 0) onRejection(core, leadership, progress, message)
+  else onSuccess(core, leadership, progress, message.lastLogIndex)
 }
 
-function onRejection(leadership: Leadership, progress: Progress, message: AppendEntriesResult): void {
+function onRejection(core: Core, leadership: Leadership, progress: Progress, message: AppendEntriesResult): void {
   const { rejected, lastLogIndex } = message
   leadership.isSendDue = true
   switch (progress.state) {
@@ -422,10 +420,23 @@ function onRejection(leadership: Leadership, progress: Progress, message: Append
       return
     case 'probe':
       if (rejected !== progress.nextIndex - 1) return
-      progress.backTo(Math.max(1, Math.min(rejected, lastLogIndex + 1)))
+      probeFurther(core, progress, message)
       if (progress.matchIndex < leadership.termStartIndex) progress.holdsBarrier = false
       return
   }
+}
+
+/**
+ * A C member whose log begins behind a snapshot refuses what comes before, and crashes at our first entry. While it installs
+ * one it says that it has nothing, but answers no message with entries (raft-wire §6.5, §6.6). So it gets the first entry
+ * only when it has refused the second, and has nothing.
+ */
+function probeFurther(core: Core, progress: Progress, { rejected, lastLogIndex }: AppendEntriesResult): void {
+  // It refuses what it should have, and has more: from its end, then. With the next heartbeat, as it may refuse for ever.
+  if (progress.mayBeC && rejected <= Math.max(1, progress.matchIndex) && lastLogIndex > rejected) {
+    progress.matchIndex = 0
+    progress.nextIndex = Math.min(lastLogIndex, core.log.lastIndex) + 1
+  } else progress.backTo(Math.min(rejected, Math.max(progress.mayBeC ? 2 : 1, lastLogIndex + 1)))
 }
 
 /**
@@ -434,32 +445,40 @@ function onRejection(leadership: Leadership, progress: Progress, message: Append
  * anything: its own match, up to what is committed or below the barrier.
  */
 function isBelieved(progress: Progress): boolean {
-  return (progress.features & featureVoteSilence) !== 0 || progress.holdsBarrier
+  return !progress.mayBeC || progress.holdsBarrier
 }
 
-/** How many answers are missing until one must be to a message that had the barrier: more than messages that had not. */
-function answersMissing(progress: Progress): number {
-  return isBelieved(progress) ? 0 : progress.shortAppendsSent + 1 - progress.successesReceived
+/**
+ * A success does not say what it answers, and C sends some that answer nothing of ours: for a write that an earlier leader
+ * began. So a heartbeat behind the barrier goes between two questions, and one connection keeps the order. A success between
+ * their answers, and no refusal, which begins a probe: it holds the barrier.
+ */
+function askForBarrier(core: Core, leadership: Leadership, progress: Progress): void {
+  if (progress.doubt === undefined) {
+    progress.doubt = { question: leadership.question + 1, hasAnswered: false, said: undefined }
+    leadership.question += 2
+  } else if (!progress.isHeartbeatDue) return
+  ask(core, progress, progress.doubt.question)
+  sendHeartbeat(core, progress)
+  ask(core, progress, progress.doubt.question + 1)
 }
 
-/** What of a success can be relied on. */
-function reliableIndex(core: Core, leadership: Leadership, progress: Progress, index: Index): Index {
-  const { termStartIndex } = leadership
-  if (index < termStartIndex) return index
-  if (answersMissing(progress) > 0) return Math.min(index, Math.max(termStartIndex - 1, core.commitIndex))
-  progress.holdsBarrier = true
-  return index
+function settleDoubt(core: Core, leadership: Leadership, progress: Progress, question: number): void {
+  const { doubt } = progress
+  if (doubt === undefined) return
+  if (question === doubt.question) doubt.hasAnswered = true
+  else if (question === doubt.question + 1 && doubt.said !== undefined) {
+    progress.doubt = undefined
+    progress.holdsBarrier = true
+    onSuccess(core, leadership, progress, doubt.said)
+  }
 }
 
-function onSuccess(
-  core: Core,
-  leadership: Leadership,
-  progress: Progress,
-  { lastLogIndex }: AppendEntriesResult,
-): void {
-  progress.successesReceived++
+function onSuccess(core: Core, leadership: Leadership, progress: Progress, lastLogIndex: Index): void {
   const claimed = Math.min(lastLogIndex, progress.sentIndex)
-  const index = reliableIndex(core, leadership, progress, claimed)
+  if (progress.doubt?.hasAnswered === true) progress.doubt.said = claimed
+  const harmless = Math.max(leadership.termStartIndex - 1, core.commitIndex)
+  const index = isBelieved(progress) ? claimed : Math.min(claimed, harmless)
   const isNews = index > progress.matchIndex
   switch (progress.state) {
     case 'probe':

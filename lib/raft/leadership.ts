@@ -3,6 +3,7 @@
  * questions.ts, configuration-change.ts and handover.ts.
  */
 import assert from 'node:assert/strict'
+import { isVoter } from './configuration.js'
 import type { Core } from './core.js'
 import { Progress } from './progress.js'
 import { voidLease } from './questions.js'
@@ -58,6 +59,8 @@ export class Leadership {
   change: { readonly request: number; readonly index: Index } | undefined
   promotion: Promotion | undefined
   transfer: Transfer | undefined
+  /** By the newest configuration. */
+  hasVote = true
   readonly reads: Reads = { waiting: [], confirming: [], index: 0, question: 0, ticksInRound: 0, isSendDue: false }
   readonly matches: Index[] = []
 
@@ -71,6 +74,7 @@ export class Leadership {
   /** Dissertation §4.1: a leader uses a configuration as soon as it is in its log. */
   onConfiguration(core: Core): void {
     const { servers } = core.configuration
+    this.hasVote = isVoter(core.configuration, core.id)
     for (const id of this.others.keys()) if (!servers.some((server) => server.id === id)) this.others.delete(id)
     for (const { id, address } of servers) {
       if (id === core.id) continue

@@ -3,7 +3,7 @@
  * Arithmetic only; what to send, and what an answer means, is leader.ts.
  */
 import assert from 'node:assert/strict'
-import { featureDiskFull, featureDiskSlow } from './core.js'
+import { featureDiskFull, featureDiskSlow, featureVoteSilence } from './core.js'
 import type { Index, ServerId } from './types.js'
 
 //                    success                       window full: wait
@@ -41,6 +41,11 @@ export class Progress {
   /** From its last result; 0 for C members. */
   features = 0
 
+  /** Until it says otherwise. */
+  get mayBeC(): boolean {
+    return (this.features & featureVoteSilence) === 0
+  }
+
   get hasFullDisk(): boolean {
     return (this.features & featureDiskFull) !== 0
   }
@@ -59,12 +64,10 @@ export class Progress {
     return this.isHeard && this.unansweredProbes === 0
   }
 
-  // Pigeonholes for C members, whose answers may speak of a stale tail (raft-wire §6.4, safety remark): see leader.ts.
+  /** Of a C member, whose answers may speak of a stale tail until then (raft-wire §6.4, safety remark): see leader.ts. */
   holdsBarrier = false
-  shortAppendsSent = 0
-  successesReceived = 0
-  /** A question that is under way, and how many of those messages left before it. */
-  doubt: { readonly question: number; readonly shortAppends: number } | undefined
+  /** Being found out, by this question and the next one. `said`: its success since it has answered the first. */
+  doubt: { readonly question: number; hasAnswered: boolean; said: Index | undefined } | undefined
 
   snapshotIndex: Index = 0
   ticksInSnapshot = 0
@@ -102,6 +105,7 @@ export class Progress {
 
   becomeProbe(): void {
     this.state = 'probe'
+    this.doubt = undefined
     this.nextIndex = this.matchIndex + 1
     this.probedIndex = this.matchIndex
     this.isProbing = false
@@ -117,6 +121,7 @@ export class Progress {
 
   becomeSnapshot(index: Index): void {
     this.state = 'snapshot'
+    this.doubt = undefined
     this.snapshotIndex = index
     this.ticksInSnapshot = 0
     this.isProbing = false

@@ -2,7 +2,7 @@
  * Questions with a number on them: how a leader learns that somebody has heard it since. On them rest the lease, reads
  * without a lease, and what it believes of a C member's log. Does not know entries.
  */
-import { isVoter, majorityOf, voterCount } from './configuration.js'
+import { majorityOf, voterCount } from './configuration.js'
 import { promisedSilence, type Core } from './core.js'
 import { hasCommittedInTerm, type Leadership } from './leadership.js'
 import type { Progress } from './progress.js'
@@ -30,16 +30,7 @@ const questionsRememberedMax = 64
 /** Reads that wait for their round; one more is refused with 'pipelineFull'. */
 const readsPendingMax = 65_536
 
-/**
- * Messages and answers that were lost, while it was away say, would keep its word in doubt for as long. What we sent
- * before a question is answered, or lost, when the answer to the question is here: one connection keeps the order.
- */
-export function askWhere(core: Core, leadership: Leadership, progress: Progress): void {
-  progress.doubt ??= { question: ++leadership.question, shortAppends: progress.shortAppendsSent }
-  ask(core, progress, progress.doubt.question)
-}
-
-function ask(core: Core, progress: Progress, question: number): void {
+export function ask(core: Core, progress: Progress, question: number): void {
   core.send(progress, {
     type: 'appendEntries',
     term: core.term,
@@ -50,11 +41,6 @@ function ask(core: Core, progress: Progress, question: number): void {
 }
 
 export function onQuestionAnswered(core: Core, leadership: Leadership, progress: Progress, question: number): void {
-  if (question === progress.doubt?.question) {
-    progress.shortAppendsSent -= progress.doubt.shortAppends
-    progress.successesReceived = 0
-    progress.doubt = undefined
-  }
   if (question <= progress.confirmedQuestion || question > leadership.question) return
   progress.confirmedQuestion = question
   finishRound(core, leadership)
@@ -123,7 +109,7 @@ export function refreshLease(core: Core, leadership: Leadership): void {
   // A handover asks voters to break their silence. One that was asked for may come at any time, even a failed one.
   if (leadership.transfer !== undefined || leadership.hasAskedToTakeOver) return
   // A leader that removes itself has the promises of others only, and one of them may be the last voter.
-  if (!hasCommittedInTerm(core) || !isVoter(core.configuration, core.id)) return
+  if (!hasCommittedInTerm(core) || !leadership.hasVote) return
   const promises: number[] = []
   for (const { id, role } of core.configuration.servers)
     if (role === 'voter')

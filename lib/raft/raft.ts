@@ -34,7 +34,7 @@ import {
   tickFollower,
 } from './follower.js'
 import { change } from './configuration-change.js'
-import { heir, transfer } from './handover.js'
+import { heir, isLeaving, transfer } from './handover.js'
 import {
   becomeLeader,
   handleAppendEntriesResult,
@@ -262,9 +262,7 @@ export class Raft {
     const core = this.#core
     if (core.state !== 'leader') return core.leader && { id: core.leader.id, address: core.leader.address }
     if (this.isTransferring) return undefined
-    const self =
-      findServer(core.configuration, this.id) ??
-      findServer(core.configurations.at(core.commitIndex).configuration, this.id)
+    const self = findServer(core.configuration, this.id)
     return self && { id: self.id, address: self.address }
   }
 
@@ -295,8 +293,9 @@ export class Raft {
   configurationAt(index: Index): IndexedConfiguration {
     return this.#core.configurations.at(index)
   }
+  /** On request, or because this leader is no voter any more. */
   get isTransferring(): boolean {
-    return this.#core.leadership?.transfer !== undefined
+    return isLeaving(this.#core)
   }
   /** Leadership is being transferred to a server that does not answer. */
   get isSuccessorAway(): boolean {
@@ -326,6 +325,10 @@ export class Raft {
   /** Leader: who should lead instead if our disk is not good; `undefined`: nobody is better. */
   get heir(): ServerId | undefined {
     return heir(this.#core)
+  }
+  /** Leader: somebody who takes entries has not said that it is one of ours. */
+  get leadsC(): boolean {
+    return [...(this.#core.leadership?.others.values() ?? [])].some((other) => other.matchIndex > 0 && other.mayBeC)
   }
   /** False: a leader whose voters cannot store entries, for all that is known, because their disks are full. */
   get hasMajorityWithRoom(): boolean {

@@ -317,6 +317,20 @@ test('a snapshot replaces log and state machine, and is acknowledged then (disse
   t.deepEqual(take(raft).entries, [command(21, 3)])
 })
 
+test('a snapshot of a C member may have the configuration of an entry that is still to come', (t) => {
+  const grown = members('1', '2', '3', '4')
+  const message = installSnapshot(3, [20, 3], grown, 21)
+  const installed = server()
+  receive(installed, 2n, message)
+  settle(installed)
+  for (const raft of [installed, server({ snapshot: message.snapshot, entries: [] })]) {
+    t.deepEqual(raft.configurationAt(20).configuration, grown)
+    receive(raft, 2n, append(3, [20, 3], [configurationEntry(21, 3, grown)], 21))
+    settle(raft)
+    t.is(raft.lastApplied, 21)
+  }
+})
+
 test('a snapshot that comes once more while it is installed is wanted by nobody (raft-wire §6.6)', (t) => {
   const raft = server({ log: [2, 2] })
   receive(raft, 2n, installSnapshot(2, [20, 2]))

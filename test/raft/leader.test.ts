@@ -27,7 +27,7 @@ import {
   tick,
 } from './support.js'
 import type { Raft } from '../../lib/raft/raft.js'
-import type { Envelope } from '../../lib/raft/types.js'
+import type { Envelope, Message } from '../../lib/raft/types.js'
 
 function appendsTo(messages: readonly Envelope[], to: bigint) {
   return ofType(messages, 'appendEntries')
@@ -182,11 +182,11 @@ test('a new leader probes: one message, with entries, until it is answered (raft
 })
 
 test('a probe without an answer is repeated each heartbeat, without its entries (raft-wire §6.4)', (t) => {
-  const raft = server({ term: 2 })
+  const raft = server({ log: [2] })
   elect(raft)
   for (let times = 0; times < 3; times++) {
     tick(raft, testOptions.heartbeatTicks)
-    t.deepEqual(appendsTo(settle(raft).messages, 2n), [[1]])
+    t.deepEqual(appendsTo(settle(raft).messages, 2n), [[2]])
   }
 })
 
@@ -311,55 +311,63 @@ test('a C follower that answers with a stale tail is not believed before it has 
   t.deepEqual(t0, [[1, 2]])
   receive(raft, 2n, appended(2, 9, 0))
   t.deepEqual(stateOf(raft, 2n), ['replicate', 2, 3])
-  t.deepEqual(appendsTo(settle(raft).messages, 2n), [
+  t.deepEqual(appendsTo(settle(raft).messages, 2n).slice(0, 3), [
     [2, 3],
     [3, 4],
     [4, 5],
   ])
-  // Two more answers can be to messages without the barrier. The fourth cannot.
-  for (let times = 0; times < 2; times++) receive(raft, 2n, appended(2, 9, 0))
+  // However many: C also answers, in our term, for what an earlier leader had it write.
+  for (let times = 0; times < 9; times++) receive(raft, 2n, appended(2, 9, 0))
   t.is(raft.commitIndex, 1)
-  receive(raft, 2n, appended(2, 5, 0))
-  t.is(raft.commitIndex, 5)
 })
 
-test('answers that were lost do not keep a C follower in doubt: a question with a number settles it (raft-wire §6.4)', (t) => {
+/** What the C follower says between its answers to the two questions around a heartbeat; then the commit index. */
+function commitAfter(...between: readonly Message[]): number {
   const raft = probingStaleTail()
-  for (let times = 0; times < 50; times++) {
+  receive(raft, 2n, appended(2, 9, 0))
+  // The first questions are lost.
+  settle(raft)
+  tick(raft, testOptions.heartbeatTicks)
+  const [before, , behind] = appendsTo(settle(raft).messages, 2n).flat()
+  for (const answer of [appended(2, 9, 0), refused(2, before!, 5, 0), ...between, refused(2, behind!, 5, 0)])
+    receive(raft, 2n, answer)
+  return raft.commitIndex
+}
+
+test('a C follower is believed when it has accepted a heartbeat between two questions (raft-wire §6.4)', (t) => {
+  t.is(commitAfter(appended(2, 5, 0)), 5)
+  t.is(commitAfter(appended(2, 4, 0)), 1, 'it is still writing the barrier')
+  t.is(commitAfter(), 1, 'the heartbeat was lost')
+  t.is(commitAfter(appended(2, 9, 0), refused(2, 5, 9, 0)), 1)
+  t.is(commitAfter(refused(2, 5, 9, 0), appended(2, 9, 0)), 1)
+})
+
+test('a C follower gets the first entry only when it has refused the second for an empty log (raft-wire §6.6)', (t) => {
+  const answered = (lastLogIndex: number): number[][] => {
+    const raft = server({ log: [1, 1, 1] })
+    elect(raft)
+    // Empty, or it installs a snapshot: then it answers nothing that has entries.
+    receive(raft, 2n, refused(2, 4, 0, 0))
+    t.deepEqual(appendsTo(settle(raft).messages, 2n), [[1, 2, 3, 4, 5]])
     tick(raft, testOptions.heartbeatTicks)
-    settle(raft)
-    receive(raft, 3n, refused(2, 99, 1))
+    t.deepEqual(appendsTo(settle(raft).messages, 2n), [[1, 2]])
+    receive(raft, 2n, refused(2, 1, lastLogIndex, 0))
+    tick(raft, testOptions.heartbeatTicks)
+    return appendsTo(settle(raft).messages, 2n)
   }
-  for (let times = 0; times < 4; times++) {
-    receive(raft, 2n, appended(2, 5, 0))
-    settle(raft)
-  }
-  t.is(raft.commitIndex, 1)
-  tick(raft, testOptions.heartbeatTicks)
-  const sent = ofType(settle(raft).messages, 'appendEntries').filter(({ to }) => to === 2n)
-  t.deepEqual(
-    sent.map(({ prev }) => prev.index > 1000),
-    [true, false],
-  )
-  receive(raft, 2n, refused(2, sent[0]!.prev.index, 5, 0))
-  receive(raft, 2n, appended(2, 5, 0))
-  t.is(raft.commitIndex, 5)
+  t.deepEqual(answered(0), [[0, 1, 2, 3, 4, 5]])
+  t.deepEqual(answered(3), [[3, 4, 5]])
 })
 
-test('answers that were lost are made up for by heartbeats before a C follower is believed (raft-wire §6.4, safety remark)', (t) => {
-  const raft = probingStaleTail()
-  // The probe is repeated: its two answers look like two of the three that are needed.
-  tick(raft, testOptions.heartbeatTicks)
-  t.deepEqual(appendsTo(settle(raft).messages, 2n), [[1]])
-  for (let times = 0; times < 4; times++) {
-    receive(raft, 2n, appended(2, 9, 0))
+test('a C follower that refuses what its snapshot has replaced is asked from its end, not entry by entry', (t) => {
+  const raft = server({ log: [1, 1, 1, 1, 1, 1], appendEntriesMax: 2 })
+  elect(raft)
+  for (const answer of [refused(2, 7, 0, 0), appended(2, 6, 0), refused(2, 3, 6, 0), refused(2, 3, 6, 0)]) {
+    receive(raft, 2n, answer)
     settle(raft)
   }
-  t.is(raft.commitIndex, 1, 'one of the four may be the second answer to the probe')
   tick(raft, testOptions.heartbeatTicks)
-  t.deepEqual(appendsTo(settle(raft).messages, 2n).at(-1), [5])
-  receive(raft, 2n, appended(2, 5, 0))
-  t.is(raft.commitIndex, 5)
+  t.deepEqual(appendsTo(settle(raft).messages, 2n), [[6, 7, 8]])
 })
 
 test('a C follower of which too much was believed is probed again, further down (raft-wire §6.4)', (t) => {
@@ -373,7 +381,9 @@ test('a C follower of which too much was believed is probed again, further down 
   t.deepEqual(stateOf(raft, 2n), ['probe', 4, 5])
   settle(raft)
   receive(raft, 2n, refused(2, 4, 9, 0))
-  t.deepEqual(stateOf(raft, 2n), ['probe', 3, 4])
+  t.deepEqual(stateOf(raft, 2n), ['probe', 0, 6], 'it may have a snapshot instead')
+  for (const rejected of [5, 4]) receive(raft, 2n, refused(2, rejected, 9, 0))
+  t.deepEqual(stateOf(raft, 2n), ['probe', 0, 4])
 })
 
 // ------------------------------------------------------------------------------------------------ lone voter
@@ -511,14 +521,12 @@ test('the success of a snapshot does not vouch for what a C follower has behind 
     ['installSnapshot'],
   )
   receive(raft, 2n, appended(2, 5, 0))
-  t.deepEqual(appendsTo(settle(raft).messages, 2n), [
+  t.deepEqual(appendsTo(settle(raft).messages, 2n).slice(0, 2), [
     [5, 6],
     [6, 7],
   ])
   receive(raft, 2n, appended(2, 9, 0))
   t.is(raft.commitIndex, 5)
-  receive(raft, 2n, appended(2, 7, 0))
-  t.is(raft.commitIndex, 7)
 })
 
 test('a refused snapshot is tried again after a heartbeat, not at once (raft-wire §6.4)', (t) => {

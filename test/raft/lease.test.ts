@@ -97,6 +97,10 @@ test('members that promise nothing are not asked and do not count: C members, an
     const raft = leader({ lease })
     receive(raft, 2n, appended(2, 2, features))
     receive(raft, 3n, appended(2, 2, features))
+    // C members are asked once whether they hold the barrier.
+    tick(raft, heartbeatTicks)
+    for (const { to, prev } of ofType(settle(raft).messages, 'appendEntries'))
+      receive(raft, to, isQuestion(prev.index) ? refused(2, prev.index, 2, features) : appended(2, 2, features))
     t.deepEqual(questionsAt(raft, 1000), [])
     // Asked for a read, they confirm it, and nothing more.
     raft.step({ type: 'readIndex', id: 1 })

@@ -267,6 +267,13 @@ test('a leader that demotes itself steps down at the commit, and asks another to
   )
 })
 
+test('a leader that gives up its vote appends nothing more: a C member that is left alone leads in the same term', (t) => {
+  const raft = leader({ configuration: members('1', '2') })
+  raft.step({ type: 'change', request: 1, change: { type: 'assign', id: 1n, role: 'standby' } })
+  t.is(propose(raft), 'notLeader')
+  t.true(raft.isTransferring)
+})
+
 test('removing the leader of a cluster elects another at once', (t) => {
   const cluster = new Cluster(three)
   const old = cluster.elect()

@@ -73,6 +73,8 @@ export function simulate(options: SimulateOptions): SimulationResult {
 interface Host {
   readonly server: ModelServer
   readonly isCLike: boolean
+  /** Of its last answer to a leader. */
+  answeredTerm?: number
   readonly tickSteps: number
   /** Microsteps by which its clock is behind, because it stood still. */
   clockLag: number
@@ -516,6 +518,14 @@ class Cluster implements World {
     this.checker.onSend(server, parcel)
     const host = this.#hosts.get(server.id)!
     const message = host.isCLike ? likeC(host, parcel.message) : parcel.message
+    this.#transmit(server, parcel, message)
+    if (!host.isCLike || message.type !== 'appendEntriesResult' || message.term === host.answeredTerm) return
+    // As if a write for the leader before had just ended: C answers for it in the new term.
+    host.answeredTerm = message.term
+    this.#transmit(server, parcel, likeC(host, { ...message, rejected: 0, lastLogIndex: 0 }))
+  }
+
+  #transmit(server: ModelServer, parcel: Parcel, message: Message): void {
     const sent = message === parcel.message ? parcel : { ...parcel, message }
     this.#say(server, () => `-> ${parcel.address}: ${describeMessage(message)}`)
     const { loss, duplication } = this.#swarm

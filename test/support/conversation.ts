@@ -4,7 +4,7 @@
  * The commands are listed at `commands` below.
  */
 import assert from 'node:assert/strict'
-import { voteSilenceTicks } from '../../lib/raft/core.js'
+import { featureVoteSilence, voteSilenceTicks } from '../../lib/raft/core.js'
 import { Raft, type RaftOptions } from '../../lib/raft/raft.js'
 import type {
   ConfigurationEntry,
@@ -40,6 +40,8 @@ const defaults = {
   quietTicks: 0,
   /** 0: nobody has a lease. */
   leaseFraction: 0,
+  /** The server whose answers do not say that it is one of ours. */
+  likeC: 0,
 }
 
 /** By everybody's own clock, which stands still unless the script says otherwise. */
@@ -111,7 +113,7 @@ export class Conversation implements World {
   }
 
   create(id: ServerId): ModelServer {
-    const { leaseFraction, ...given } = this.#options
+    const { leaseFraction, likeC: _, ...given } = this.#options
     const options: RaftOptions = {
       ...given,
       id,
@@ -279,7 +281,10 @@ export class Conversation implements World {
 
   send(server: ModelServer, parcel: Parcel): void {
     this.#checker.onSend(server, parcel)
-    this.put(parcel)
+    const { message } = parcel
+    if (message.type !== 'appendEntriesResult') return this.put(parcel)
+    const features = server.id === BigInt(this.#options.likeC) ? 0 : message.features | featureVoteSilence
+    this.put({ ...parcel, message: { ...message, features } })
   }
 
   /** Into the network, whoever wrote it. */

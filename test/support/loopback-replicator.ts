@@ -12,6 +12,7 @@ export class LoopbackReplicator implements Replicator {
   isLeader = true
   isTransferring = false
   isHandingOver = false
+  leadsC = false
   outOfRoom: string | undefined
   #afterHandover: (() => void)[] = []
   readonly id: ServerId
