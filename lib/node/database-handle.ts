@@ -83,6 +83,7 @@ const sqliteError = 1
 export const sqliteFull = 13
 const sqliteInterrupt = 9
 const sqliteAbort = 4
+const sqliteCannotOpen = 14
 
 /**
  * Refusals that mean "nothing has happened" to clients, who then send the whole request again; and what to say instead once
@@ -440,6 +441,11 @@ export class DatabaseHandle {
       return this.#run()
     }
     if (!statement.needsWriteTurn) return this.#run()
+    const { nameClash } = lane
+    if (nameClash !== undefined) {
+      this.#failure(sqliteCannotOpen, nameClash)
+      return false
+    }
     switch (lane.acquire(this)) {
       case 'taken':
         return statement.isVacuum ? this.#drainPipeline() : this.#run()

@@ -69,6 +69,7 @@ export class Lane {
   readonly onInternalError: (error: unknown) => void
   readonly usesWorkers: boolean
   readonly #executor: Executor
+  readonly #engine: Engine
   readonly #limits: ExecutorLimits
   readonly #onSlow: ExecutorOptions['onSlow']
 
@@ -97,6 +98,7 @@ export class Lane {
 
   constructor(executor: Executor, database: Database, options: ExecutorOptions, rows: RowsBuffer) {
     this.#executor = executor
+    this.#engine = options.engine
     this.database = database
     this.replicator = options.replicator
     this.rows = rows
@@ -114,6 +116,19 @@ export class Lane {
 
   get isVoid(): boolean {
     return this.#isVoid
+  }
+
+  /**
+   * Why nothing may be written to this database, if it is new. C 1.11 applies an entry to the first database whose name
+   * begins with the entry's.
+   */
+  get nameClash(): string | undefined {
+    if (this.tip > 0 || !this.replicator.leadsC || this.database.livePages > 1) return undefined
+    const { name } = this.database
+    const longer = this.#engine.databases().find((other) => other.name !== name && other.name.startsWith(name))
+    if (longer === undefined) return undefined
+    const [ours, theirs] = [JSON.stringify(name), JSON.stringify(longer.name)]
+    return `database ${ours} is not created: a member of C dqlite would take it for ${theirs}; choose a name with which no other begins`
   }
 
   // -------------------------------------------------------------------------------------------------- the turn

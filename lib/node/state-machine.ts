@@ -134,6 +134,8 @@ export class StateMachine {
   /** Pins the committed state of every database at this instant (disk-format §8, the merged form). */
   openImage(): StateImage {
     const images = this.#engine.databases().map((database) => ({ name: database.name, image: database.openImage() }))
+    // C 1.11 would restore "db1" into "db10", were that there first.
+    images.sort((a, b) => a.name.length - b.name.length)
     let contentBytes = encodeContentHeader(images.length).byteLength
     for (const { name, image } of images)
       contentBytes += encodeDatabaseHeader(name, image.byteLength, 0).byteLength + image.byteLength

@@ -275,6 +275,19 @@ test('databases with names that C takes from its clients and ours does not are k
   t.deepEqual(leader!.deaths, [])
 })
 
+test('no database is begun whose pages a C member would write into one with a longer name', async (t) => {
+  const cluster = await MixedCluster.start(t, ['ours'], { flags: ['--snapshot-threshold=4', '--snapshot-trailing=4'] })
+  const create = (database: string) => cluster.with((db) => db.exec(`CREATE TABLE ${database} (a)`), { database })
+  // Among ours any order will do, and a snapshot brings them to C in one that it understands.
+  for (const name of ['db10', 'db1']) await create(name)
+  for (let i = 0; snapshotsIn(cluster.members[0]!.options.dir).length < 2; i++) await create(`other${i}`)
+  await cluster.add(await cluster.launch('C'))
+  await t.throwsAsync(create('db'), { code: 'CANNOT_OPEN', message: /C dqlite.*"db10"/ })
+  await create('db100')
+  await cluster.with((db) => db.exec('INSERT INTO db1 VALUES (1)'), { database: 'db1' })
+  for (const name of ['db1', 'db10', 'db100']) await cluster.identical(name)
+})
+
 test('doctor asks members of both kinds: those of C answer, and how far they are is unknown', async (t) => {
   const cluster = await MixedCluster.start(t, ['C', 'ours', 'ours'])
   const ask = { addresses: [cluster.addresses[0]!], answerTimeoutMs: 10_000, electionMs: 60_000 }
