@@ -152,6 +152,14 @@ const planted: readonly PlantedFault[] = [
     notices: /tells commit index \d+ in a message that ends at/,
   },
   {
+    name: 'believes a C member that speaks of its stale tail',
+    file: 'raft/leader.ts',
+    replace: '!progress.mayBeC || progress.holdsBarrier',
+    by: 'true',
+    tool: 'core',
+    notices: /commits/,
+  },
+  {
     name: 'applies what its disk does not have',
     file: 'raft/follower.ts',
     replace: 'const index = Math.min(core.knownCommitIndex, core.lastPersisted)',
@@ -428,6 +436,14 @@ const planted: readonly PlantedFault[] = [
     by: '',
     tool: 'fuzz',
     notices: /LivePages\(\) <= leader->pages\(\)/,
+  },
+  {
+    name: 'commits what came before any broken constraint',
+    file: 'connection.cc',
+    replace: 'dqlite_keeps_changes(handle_) != 0',
+    by: '(code & 0xff) == SQLITE_CONSTRAINT',
+    tool: 'fuzz',
+    notices: /sees something else than plain SQLite|a second writer gets/,
   },
   {
     name: 'gives the write lock to two connections',
