@@ -426,7 +426,6 @@ bool Statement::changes_rows() const {
 bool Statement::depends_on_connection() const {
   return !is_cacheable() || (kind_ & (kTransaction | kTemporary)) != 0;
 }
-bool Statement::RunsInline() const { return (kind_ & kAttach) != 0; }
 bool Statement::is_transaction() const { return (kind_ & kTransaction) != 0; }
 
 bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransaction | kAttach | kPragmaSets)) == 0; }
@@ -505,7 +504,7 @@ bool Statement::Begin(Use use, bool on_worker) {
         rc = connection->Control(&connection->begin_write_, "BEGIN IMMEDIATE");
         worker_commits_ = rc == SQLITE_OK && on_worker;
       }
-    } else if (on_worker) {
+    } else if (on_worker && !read_only_) {
       worker_commits_ = true;
     }
   } else {

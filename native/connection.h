@@ -123,8 +123,7 @@ class Statement {
   Outcome End(Outcome outcome);  // worker, after Run: commits or rolls back what is around it
   Outcome Finish(Outcome outcome);
   bool is_active() const { return active_; }
-  bool RunsInline() const;        // ATTACH and the like never go to a worker
-  bool is_transaction() const;    // BEGIN, COMMIT and the like: do, if the transaction is large
+  bool is_transaction() const;  // BEGIN, COMMIT and the like: go to a worker if the transaction is large
 
   // Ends it early: a read stops; a write that has begun to yield rows is complete and commits.
   Outcome Reset();

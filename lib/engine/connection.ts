@@ -294,7 +294,6 @@ export class Connection {
 export class Statement {
   readonly #connection: Connection
   readonly #native: NativeStatement
-  readonly #runsInline: boolean
   readonly #mayHaveLongStep: boolean
   readonly isReadOnly: boolean
   readonly isVacuum: boolean
@@ -318,10 +317,9 @@ export class Statement {
     this.isReadOnly = (info & 1) !== 0
     this.isVacuum = (info & 2) !== 0
     this.isCacheable = (info & 4) !== 0
-    this.#runsInline = (info & 8) !== 0
-    this.isTransaction = (info & 16) !== 0
-    this.#mayHaveLongStep = (info & 32) !== 0
-    this.parameterCount = info >> 6
+    this.isTransaction = (info & 8) !== 0
+    this.#mayHaveLongStep = (info & 16) !== 0
+    this.parameterCount = info >> 5
   }
 
   /** For Connection. False: it is remembered already, or may not be. */
@@ -382,7 +380,6 @@ export class Statement {
   }
 
   async executeOnWorker(): Promise<StepOutcome> {
-    if (this.#runsInline) return this.execute()
     this.#connection.assertIdle()
     return this.#connection.outcome(await this.#connection.during(this.#native.executeOnWorker()))
   }
@@ -399,7 +396,6 @@ export class Statement {
   }
 
   async rowsOnWorker(target: RowsBuffer): Promise<StepOutcome> {
-    if (this.#runsInline) return this.rows(target)
     this.#connection.assertIdle()
     const outcome = this.#ended(await this.#connection.during(this.#native.rowsOnWorker(target.batchBytes)))
     if (outcome.kind === 'done' || outcome.kind === 'part') this.#connection.takeRows(target)

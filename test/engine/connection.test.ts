@@ -430,3 +430,13 @@ test('after a write to an R-Tree has failed, the next read is not of that time',
   replicate(database)
   t.deepEqual(query(connection, 'SELECT x FROM t'), [[1n]])
 })
+
+test('an ATTACH or DETACH that is too much for the loop ends on a worker', async (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  const name = "'n' || length(hex(zeroblob(100000)))"
+  for (const sql of [`ATTACH '' AS ${name}`, `DETACH ${name}`]) {
+    t.throws(() => exec(connection, sql), { message: 'overBudget' })
+    t.is((await execOnWorker(connection, sql)).kind, 'done')
+  }
+})
