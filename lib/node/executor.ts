@@ -332,8 +332,9 @@ export class Lane {
         return true
       case 'readers':
         this.#checkpointAt = frames + this.#limits.checkpointFrames
-        if (frames >= this.#limits.walFramesMax) for (const handle of this.handles) handle.endReading()
-        return true
+        if (frames < this.#limits.walFramesMax) return true
+        for (const handle of this.handles) handle.endReading()
+        return this.#admits() // a request that ends hands the turn on
       case 'speculative':
         if (frames < this.#limits.checkpointFrames * drainFactor) {
           this.#checkpointAt = frames + this.#limits.checkpointFrames
