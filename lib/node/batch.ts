@@ -141,7 +141,8 @@ export class Batch implements Responder {
         // SQLite may have kept the transaction open, e.g. for a deferred constraint.
         return this.#refuse(() => this.#client.failure(code, text))
       case 'rollback':
-        // There was nothing left to roll back.
+        // There was nothing left to roll back; or a handover is in the way, which may fail, and the client writes on.
+        if (this.#handle.connection.inTransaction) void this.#handle.close()
         return this.#conclude(this.#refusal)
       case 'over':
         return

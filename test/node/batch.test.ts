@@ -65,3 +65,25 @@ test('the answers of batches that are not taken count for outgoingBytesMax', asy
   await until(() => server.gateways.connections < 2)
   t.is(server.gateways.connections, 1)
 })
+
+test('one whose ROLLBACK is refused leaves no transaction, in which later writes would be lost', async (t) => {
+  const { server, client, other } = await start(t)
+  const { replicator } = server
+  replicator.mayAnswerRead = false
+  client.request(batch('INSERT INTO a VALUES(1), (1)'))
+  await until(() => replicator.confirmations === 1)
+  replicator.mayAnswerRead = true
+  replicator.pipelineEntriesMax = 0
+  replicator.confirmed()
+  await new Promise(setImmediate)
+  // A handover begins while it waits for room, and fails.
+  replicator.isLeader = false
+  replicator.isTransferring = true
+  replicator.pipelineEntriesMax = 1000
+  replicator.commit()
+  t.regex(await client.answer(), /UNIQUE/)
+  replicator.becomeLeader()
+  replicator.handedOver()
+  t.is(await client.exec('INSERT INTO a VALUES(2)'), '12 no database opened')
+  t.is(await other.exec('INSERT INTO a VALUES(3)'), '1/1')
+})
