@@ -33,7 +33,7 @@ function onlyEmpty(responder: Responder): Responder {
 }
 
 //                    ┌────────── interrupt, time limit ───────────┐
-//  idle → barrier → queued → running ⇄ worker → holding → idle    │   room: holds the turn, the pipeline is full
+//  idle → barrier → queued → running ⇄ worker → holding → idle    │   room: waits for the pipeline
 //                     ↑        ↓ ↑                                │   sending: a batch is in the socket
 //                    room    sending / holdingPart / pausing ─────┘   pausing: other work first; every state → closed
 //                            compiling                                compiling: a worker prepares a long text
@@ -440,7 +440,11 @@ export class DatabaseHandle {
       if (lane.replicator.pipelineFull) return this.#waitForRoom()
       return this.#run()
     }
-    if (!statement.needsWriteTurn) return this.#run()
+    if (!statement.needsWriteTurn) {
+      // It looks at the committed view, where what its own text has written must be by then.
+      const followsWrite = this.#appended && !this.#inTransaction && !statement.isTransaction
+      return followsWrite ? this.#drainPipeline() : this.#run()
+    }
     const { nameClash } = lane
     if (nameClash !== undefined) {
       this.#failure(sqliteCannotOpen, nameClash)
@@ -512,7 +516,7 @@ export class DatabaseHandle {
     this.#failure(10250, 'not leader')
   }
 
-  /** VACUUM rewrites every page: it waits until nothing of this database is in flight. */
+  /** Waits for what is in flight of this database. VACUUM does, which rewrites every page. */
   #drainPipeline(): boolean {
     if (this.lane.database.speculative === 0) return this.#run()
     this.#life.move('room')

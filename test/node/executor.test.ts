@@ -1013,3 +1013,12 @@ test('the turn has one holder, also when a reader is ended for the WAL in the mi
   t.is(await queued!.value('SELECT count(*) FROM u'), 2)
   t.is(await writer!.answer(), '1501/1')
 })
+
+test('a read in a text sees what the text has written before it', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  t.is(await client.exec('CREATE TABLE t(id INTEGER PRIMARY KEY, parent REFERENCES t); SELECT id FROM t'), '0/0')
+  const checked = 'PRAGMA foreign_keys = OFF; INSERT INTO t VALUES(1, 7); PRAGMA foreign_key_check'
+  t.regex(await client.exec(checked), /rows yielded/)
+})
