@@ -297,7 +297,11 @@ int Connection::Control(sqlite3_stmt** cached, const char* sql) {
       return rc;
     }
   }
-  return Step(*cached);
+  // At COMMIT and SAVEPOINT FTS5 writes what it has kept in memory, by statements whose changes SQLite would report.
+  const int64_t changes = sqlite3_changes64(db_);
+  const int rc = Step(*cached);
+  dqlite_set_changes(db_, changes, sqlite3_total_changes64(db_));
+  return rc;
 }
 
 std::unique_ptr<Statement> Connection::Prepare(const char* sql, size_t bytes, bool terminated, size_t* tail) {

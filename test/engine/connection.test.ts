@@ -440,3 +440,11 @@ test('an ATTACH or DETACH that is too much for the loop ends on a worker', async
     t.is((await execOnWorker(connection, sql)).kind, 'done')
   }
 })
+
+test("a worker's write beside FTS5 says its own changes", async (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE VIRTUAL TABLE texts USING fts5(x)')
+  await execOnWorker(connection, `INSERT INTO texts ${count(5)}`)
+  t.deepEqual(query(connection, 'SELECT changes(), last_insert_rowid()'), [[5n, 5n]])
+})
