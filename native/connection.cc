@@ -440,7 +440,11 @@ bool Statement::PrefersWorker() {
   return was_slow_ || (LookAtProgram() & (kLoops | kLongStep)) != 0;
 }
 
-bool Statement::MayWrite() { return !read_only_ || (connection_->is_writing() && (LookAtProgram() & kVirtual) != 0); }
+bool Statement::MayWrite() {
+  if (!read_only_) return true;
+  // In any schema: the table may be a temporary one.
+  return sqlite3_txn_state(connection_->db_, nullptr) == SQLITE_TXN_WRITE && (LookAtProgram() & kVirtual) != 0;
+}
 
 bool Statement::may_have_long_step() const { return (kind_ & (kDeletes | kCounts)) != 0; }
 

@@ -448,3 +448,14 @@ test("a worker's write beside FTS5 says its own changes", async (t) => {
   await execOnWorker(connection, `INSERT INTO texts ${count(5)}`)
   t.deepEqual(query(connection, 'SELECT changes(), last_insert_rowid()'), [[5n, 5n]])
 })
+
+test('a read for which a temporary FTS5 table writes does not cost the transaction', (t) => {
+  const { engine, connection } = open({ statementBudgetMs: 1 })
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE VIRTUAL TABLE temp.texts USING fts5(x)')
+  exec(connection, 'CREATE VIRTUAL TABLE temp.words USING fts5vocab(texts, row)')
+  exec(connection, "BEGIN; INSERT INTO texts (texts, rank) VALUES ('pgsz', 64)")
+  exec(connection, `INSERT INTO texts SELECT group_concat('word' || i) FROM (${count(10_000)})`)
+  t.notThrows(() => query(connection, 'SELECT count(*) FROM words'))
+  t.true(connection.inTransaction)
+})
