@@ -537,8 +537,9 @@ export class DatabaseHandle {
     this.#dependsOnBefore = this.#dependsOn
     this.#neededProofBefore = this.#needsProof
     this.#needsProof = true
-    // C2.5/C2.6: only a read-only statement outside a transaction looks at the committed view.
-    if ((!statement.isReadOnly || this.#inTransaction) && this.lane.tip > this.#dependsOn)
+    // C2.5/C2.6: only a read-only statement outside a transaction looks at the committed view. And not every PRAGMA:
+    // some have their answer from the schema that they were compiled with.
+    if ((!statement.isReadOnly || !statement.isCacheable || this.#inTransaction) && this.lane.tip > this.#dependsOn)
       this.#dependsOn = this.lane.tip
     if (!this.#bind(statement)) return false
     if (this.#kind === 'query' || this.#kind === 'querySql') {

@@ -1022,3 +1022,21 @@ test('a read in a text sees what the text has written before it', async (t) => {
   const checked = 'PRAGMA foreign_keys = OFF; INSERT INTO t VALUES(1, 7); PRAGMA foreign_key_check'
   t.regex(await client.exec(checked), /rows yielded/)
 })
+
+test('a PRAGMA does not tell of a schema that is not committed', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const { replicator } = server
+  const writer = await WireClient.open(server)
+  await writer.exec('CREATE TABLE t(x UNIQUE)')
+  replicator.auto = false
+  writer.requestExec('DROP TABLE t')
+  await until(() => replicator.holds === 1)
+  const reader = await WireClient.open(server)
+  reader.requestQuery('PRAGMA index_list(t)')
+  let isAnswered = false
+  const answer = reader.rows().finally(() => (isAnswered = true))
+  await until(() => isAnswered || replicator.holds === 2)
+  await replicator.loseLeadership()
+  t.is(await answer, lost)
+})
