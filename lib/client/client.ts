@@ -19,7 +19,15 @@ import { tlsDial } from '../network/tls.js'
 import { checkedNumber, clientLimits, clientOptions, isUint64, refuseUnknown, type ClientLimits } from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { withoutValues } from '../redact.js'
-import { batchIn, batchOn, batchStatements, type BatchItem, type BatchOptions, type BatchResult } from './batch-call.js'
+import {
+  batchIn,
+  batchOn,
+  batchStatements,
+  type BatchItem,
+  type BatchOptions,
+  type BatchResult,
+  type BatchStatement,
+} from './batch-call.js'
 import {
   Calls,
   execOn,
@@ -259,7 +267,10 @@ export class Client extends Calls {
    * are refused with BAD_PARAMETER, more than 100,000 statements, or 64 MiB of answers, with TOO_BIG.
    */
   async batch<R = Row>(items: readonly BatchItem[], options: BatchOptions = {}): Promise<BatchResult<R>[]> {
-    const statements = batchStatements(items, options)
+    return this.#batch(batchStatements(items, options), options)
+  }
+
+  async #batch<R>(statements: readonly BatchStatement[], options: BatchOptions): Promise<BatchResult<R>[]> {
     if (statements.length === 0) return []
     const rowOptions = rowOptionsOf(this.executor, options)
     const isRead = statements.every(({ sql }) => onlyReads(sql))
@@ -300,8 +311,13 @@ export class Client extends Calls {
     const { timeoutMs, signal } = options
     for (let tries = 1; ; tries++) {
       try {
+        // As without a key, none may yield rows: a query would not say its changes.
+        const statements = batchStatements(keyedWrite(key, sql, parameters), {}).map((one) => ({
+          ...one,
+          isQuery: false,
+        }))
         // Its key makes it harmless to repeat.
-        const results = await this.batch(keyedWrite(key, sql, parameters), { timeoutMs, signal, idempotent: true })
+        const results = await this.#batch(statements, { timeoutMs, signal, idempotent: true })
         const { lastInsertRowid, changes } = results[keyedWriteIndex]!
         return { lastInsertRowid, changes }
       } catch (error) {

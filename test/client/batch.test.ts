@@ -493,3 +493,11 @@ test('an unknown option of connect is refused, with the near one', (t) => {
   const error = t.throws(() => new Client({ addresses: ['a:1'], databse: 'x' } as never), { code: 'BAD_OPTION' })
   t.is(error.message, 'a client has no option databse; did you mean database?')
 })
+
+test('a write with a key may not yield rows, as one without', async (t) => {
+  const db = await open(t)
+  await t.throwsAsync(db.exec('INSERT INTO k (v) VALUES (1) RETURNING v', [], { key: 'a' }), {
+    message: /rows yielded/,
+  })
+  t.deepEqual(await db.exec('INSERT INTO k (v) VALUES (1)', [], { key: 'a' }), { changes: 1, lastInsertRowid: 1 })
+})
