@@ -247,6 +247,7 @@ export class DatabaseHandle {
     }
     this.#life.move('running')
     this.#guarded(this.#start)
+    this.lane.advance() // a text may have given the turn back, and wait now
   }
 
   /** The transaction that this statement belongs to is gone. */
@@ -511,7 +512,10 @@ export class DatabaseHandle {
       return
     }
     this.#life.move('running')
-    if (this.lane.replicator.isLeader) return this.#guarded(this.#onTurn)
+    if (this.lane.replicator.isLeader) {
+      this.#guarded(this.#onTurn)
+      return this.lane.advance()
+    }
     this.#refreshTransaction() // VACUUM has taken the turn without one
     this.#failure(10250, 'not leader')
   }

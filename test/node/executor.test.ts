@@ -1040,3 +1040,14 @@ test('a PRAGMA does not tell of a schema that is not committed', async (t) => {
   await replicator.loseLeadership()
   t.is(await answer, lost)
 })
+
+test('a text that ends its transaction and asks for the turn again hands it on first', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const [first, second] = await clients(server, 2)
+  await first!.exec('CREATE TABLE t(x); BEGIN IMMEDIATE')
+  second!.requestExec('INSERT INTO t VALUES(1)')
+  await until(() => server.executor.writersQueued === 1)
+  t.is(await first!.exec('ROLLBACK; INSERT INTO t VALUES(2)'), '2/1')
+  t.is(await second!.answer(), '1/1')
+})
