@@ -418,8 +418,21 @@ function tick(core: Core): void {
   }
 }
 
+/** Far above what elections reach, and with room for more of them. */
+const termMax = 2 ** 52
+
+/** C members have no checksums. Stored, these would keep this server from starting or from campaigning. */
+function isImpossible(message: Message): boolean {
+  if (message.term > termMax) return true
+  if (message.type === 'installSnapshot') return message.snapshot.last.term > message.term
+  if (message.type !== 'appendEntries') return false
+  for (const { type, index, term } of message.entries)
+    if (term > message.term || (index === 1 && type !== 'configuration')) return true
+  return false
+}
+
 function receive(core: Core, from: Peer, message: Message): void {
-  if (from.id === core.id || from.id === 0n) return
+  if (from.id === core.id || from.id === 0n || isImpossible(message)) return
   switch (message.type) {
     case 'requestVote':
       handleRequestVote(core, from, message)

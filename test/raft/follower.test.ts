@@ -331,6 +331,20 @@ test('a snapshot of a C member may have the configuration of an entry that is st
   }
 })
 
+test('what no leader can have sent is not stored: no start would accept it', (t) => {
+  const first = configurationEntry(1, 1, members('1', '2'))
+  for (const message of [
+    append(Number.MAX_SAFE_INTEGER, [0, 0], [first]),
+    append(2, [0, 0], [first, command(2, 5)]),
+    append(2, [0, 0], [command(1, 2)]),
+    installSnapshot(2, [5, 9]),
+  ]) {
+    const raft = server({ term: 0, entries: [] })
+    receive(raft, 2n, message)
+    t.is(raft.ready(), undefined)
+  }
+})
+
 test('a snapshot that comes once more while it is installed is wanted by nobody (raft-wire §6.6)', (t) => {
   const raft = server({ log: [2, 2] })
   receive(raft, 2n, installSnapshot(2, [20, 2]))
