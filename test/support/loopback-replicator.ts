@@ -115,6 +115,12 @@ export class LoopbackReplicator implements Replicator {
     this.#afterHandover.push(run)
   }
 
+  beginHandover(): void {
+    this.isLeader = false
+    this.isHandingOver = true
+    this.isTransferring = true
+  }
+
   handedOver(): void {
     this.isHandingOver = false
     this.isTransferring = false
@@ -178,6 +184,7 @@ export class LoopbackReplicator implements Replicator {
     this.knownLeader = undefined
     const lost = new DqliteError('LEADERSHIP_LOST', 'leadership lost')
     for (const { release } of this.#holds.splice(0)) release(lost)
+    this.confirmed(new DqliteError('NOT_LEADER', 'not leader'))
     for (const { reject } of this.#barriers.splice(0)) reject(lost)
     for (const resolve of this.#waiters.splice(0)) resolve()
     await Promise.all(this.#listeners.map(async (listener) => listener()))
