@@ -313,7 +313,8 @@ export function readEntryHeader(view: DataView, offset: number): { term: Term; t
 // ---------------------------------------------------------------------------------------------- snapshot metadata
 
 const snapshotMetaHeaderBytes = 32
-const configurationBytesMax = 1024 * 1024
+/** No snapshot can be taken of a larger one. */
+export const configurationBytesMax = 1024 * 1024
 
 export interface SnapshotMeta {
   readonly configuration: Configuration

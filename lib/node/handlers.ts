@@ -11,6 +11,8 @@ import {
   refusesQuotedTexts,
   type Request,
 } from '../codec/client-protocol.js'
+import { configurationBytesMax } from '../codec/data-directory.js'
+import { configurationBytes } from '../codec/log-entry.js'
 import type { NodeMetrics } from '../codec/node-metrics.js'
 import type { Engine } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
@@ -141,7 +143,7 @@ export class Handlers {
         client.answer(encodeResponse.empty())
         return
       case 'add':
-        this.#change(client, { type: 'add', id: request.id, address: request.address })
+        this.#add(client, request.id, request.address)
         return
       case 'assign':
         // Above 2 there is no role; C makes it stand-by by a slip (§5, §19.10).
@@ -260,6 +262,16 @@ export class Handlers {
     if (this.#replicator.isLeader || this.#replicator.isTransferring) return false
     client.failure(notLeader, 'not leader')
     return true
+  }
+
+  /** Raft would commit what no log is read with again, and what no snapshot holds: every member would stop for good. */
+  #add(client: Client, id: bigint, address: string): void {
+    if (this.#refuseMembership(client)) return
+    if (id === 0n) return client.failure(1, 'server ID is not valid')
+    const { servers } = this.#replicator.configuration()
+    if (configurationBytes({ servers: [...servers, { id, address, role: 'spare' }] }) > configurationBytesMax)
+      return client.failure(1, `the configuration would take more than ${configurationBytesMax} bytes`)
+    this.#change(client, { type: 'add', id, address })
   }
 
   #change(client: Client, change: ConfigurationChange): void {

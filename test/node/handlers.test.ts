@@ -2,6 +2,7 @@ import test from 'ava'
 import { DqliteError } from '../../lib/errors.js'
 import { encodeParameters, type SqlValue } from '../../lib/codec/tuple.js'
 import type { ClientRequest } from '../../lib/codec/client-protocol.js'
+import { startNodes } from '../support/nodes.js'
 import { startServer, summary, WireClient } from '../support/wire.js'
 
 const noParams = new Uint8Array()
@@ -300,4 +301,15 @@ test('VACUUM works and is replicated', async (t) => {
   t.true(((await client.value('PRAGMA page_count')) as number) < before)
   const other = await WireClient.open(server)
   t.regex(await other.exec('INSERT INTO a VALUES(1)'), /\/1$/)
+})
+
+test('a member that the log or a snapshot could not hold is not added', async (t) => {
+  const [node] = await startNodes(t, 1)
+  const client = await WireClient.connect({ port: Number(node!.address.split(':')[1]) })
+  const add = async (id: bigint, address: string): Promise<string> =>
+    summary(await client.ask({ type: 'add', id, address }))
+  t.is(await add(0n, 'a:1'), '1 server ID is not valid')
+  t.is(await add(2n, 'a'.repeat(600_000)), 'empty')
+  t.is(await add(3n, 'b'.repeat(600_000)), '1 the configuration would take more than 1048576 bytes')
+  t.is(node!.status.servers.length, 2)
 })
