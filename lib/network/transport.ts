@@ -16,6 +16,8 @@ import { Outbound, type SendingOptions } from './outbound.js'
 export interface TransportOptions extends SendingOptions, ReceivingOptions {
   /** Why whoever said CONNECT is not who it says; undefined: it is. Default: everybody is. */
   readonly whyNotPeer?: (peer: PeerConnection) => string | undefined
+  /** How many servers the configuration has. Default: none. */
+  readonly members?: () => number
   /** Something to this peer was lost. Never called from within `send`; once for all that was lost in a turn. */
   readonly onUnreachable: (to: ServerId) => void
   /** A connection to this peer has ended, and at its address nobody listens any more. */
@@ -25,7 +27,7 @@ export interface TransportOptions extends SendingOptions, ReceivingOptions {
 }
 
 const warningPauseMs = 60_000
-/** Peers at once in each direction; beyond, the one that has been idle for longest loses its connection. */
+/** Peers at once in each direction, besides the members; beyond, the one that has been idle for longest loses its connection. */
 const peersMax = 256
 
 export class Transport {
@@ -43,6 +45,11 @@ export class Transport {
 
   constructor(options: TransportOptions) {
     this.#options = options
+  }
+
+  /** With fewer than there are members, each round of a leader would end the connections that it has just begun. */
+  get #streamsMax(): number {
+    return peersMax + (this.#options.members?.() ?? 0)
   }
 
   #warn(id: ServerId, text: string): void {
@@ -166,7 +173,7 @@ export class Transport {
     }
     // A peer has one connection to us; an older one is what a lost connection left behind.
     this.#inbound.get(id)?.destroy()
-    if (this.#inbound.size >= peersMax) evictOldest(this.#inbound)
+    if (this.#inbound.size >= this.#streamsMax) evictOldest(this.#inbound)
     const inbound = new Inbound(peer, {
       ...this.#options,
       onWarning: (text) => this.#warn(id, text),
@@ -202,7 +209,7 @@ export class Transport {
     let outbound = this.#outbound.get(to)
     if (outbound?.address !== address) {
       outbound?.destroy()
-      if (outbound === undefined && this.#outbound.size >= peersMax) evictOldest(this.#outbound)
+      if (outbound === undefined && this.#outbound.size >= this.#streamsMax) evictOldest(this.#outbound)
       outbound = new Outbound(address, {
         ...this.#options,
         onLost: () => this.#reportUnreachable(to),

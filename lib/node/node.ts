@@ -329,6 +329,7 @@ export class Node {
         ...(credentials !== undefined && {
           whyNotPeer: (peer) => whyNotPeer(peer, certainMembers(driver), credentials),
         }),
+        members: () => driver.configuration().servers.length,
         messageTimeoutMs: limits.requestTimeoutMs,
         connectTimeoutMs: limits.connectTimeoutMs,
         reconnectMs: limits.reconnectMs,

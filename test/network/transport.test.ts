@@ -737,3 +737,12 @@ test('who is not the peer that it says it is does not get in, and is reported', 
   t.deepEqual(one.warnings, ['the connection from server 2 at 127.0.0.1:2 was refused: it is somebody else'])
   await one.close()
 })
+
+test('a round to hundreds of members reaches the first of them', async (t) => {
+  const absent = Array.from({ length: 300 }, (_, i) => ({ id: BigInt(3 + i), address: nobodyThere() }))
+  const [one, two] = [await member(1n, { members: () => 2 + absent.length }), await member(2n)]
+  t.teardown(() => Promise.all([one.close(), two.close()]))
+  one.transport.send([two, ...absent].map((peer) => to(peer, vote(1))))
+  await until(() => two.received.length > 0, 'the message')
+  t.deepEqual(terms(two), [1])
+})
