@@ -156,7 +156,11 @@ function markOf(path: string): string {
 
 /** Why a certificate is not one of this host or address; undefined: it is. Its common name says nothing (RFC 6125). */
 export function whyNot(certificate: X509Certificate, name: string): string | undefined {
-  const valid = net.isIP(name) === 0 ? certificate.checkHost(name, { subject: 'never' }) : certificate.checkIP(name)
+  // A zone (`fe80::1%eth0`) is in no certificate, and `checkIP` throws for it.
+  const valid =
+    net.isIP(name) === 0
+      ? certificate.checkHost(name, { subject: 'never' })
+      : certificate.checkIP(name.replace(/%.*/, ''))
   if (valid !== undefined) return undefined
   return `it is not valid for ${name}, but for ${certificate.subjectAltName ?? 'no name at all'}`
 }

@@ -297,3 +297,11 @@ test('files of a node are for its user alone, and so is a directory that it make
   const open = readdirSync(data).filter((name) => (statSync(path.join(data, name)).mode & 0o077) !== 0)
   t.deepEqual(open, [])
 })
+
+test('who announces an IPv6 address with a zone is judged by the address', async (t) => {
+  const { addresses, warnings } = await start(t, 1)
+  const socket = tls.connect({ ...clientTls, host: '127.0.0.1', port: Number(addresses[0]!.split(':')[1]) })
+  socket.resume().write(encodeConnect(2n, '[fe80::1%eth0]:9001'))
+  await closed(socket)
+  t.regex(warnings.join(), /it is not valid for fe80::1%eth0/)
+})
