@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { unlink } from 'node:fs/promises'
+import { stat, unlink } from 'node:fs/promises'
 import net from 'node:net'
 import type tls from 'node:tls'
 import { ByteQueue, ByteReader, malformed } from '../codec/bytes.js'
@@ -449,7 +449,8 @@ async function removeStale(path: string): Promise<boolean> {
     })
     probe.once('error', (error: NodeJS.ErrnoException) => resolve(error.code === 'ECONNREFUSED'))
   })
-  if (!refused) return false
+  // What is no socket refuses, too.
+  if (!refused || !(await stat(path)).isSocket()) return false
   await unlink(path)
   return true
 }

@@ -1,6 +1,6 @@
 import test, { type ExecutionContext } from 'ava'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import net from 'node:net'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
@@ -405,4 +405,13 @@ test('what others accepted counts, is limited in time, and is closed after the e
   heard.listener.accept(late.near, Buffer.concat([word, leader]))
   await closed(late.far)
   t.is(heard.clients.length, 2)
+})
+
+test('a file at the path of a Unix socket is not taken for a dead socket', async (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-listener-'))
+  t.teardown(() => rmSync(dir, { recursive: true }))
+  const bind = path.join(dir, 'app.db')
+  writeFileSync(bind, 'rows')
+  await t.throwsAsync(listen(t, { bind }), { code: 'ADDRESS_IN_USE' })
+  t.is(readFileSync(bind, 'utf8'), 'rows')
 })
