@@ -27,8 +27,14 @@ interface Enclosing {
 
 const ignore = (): void => undefined
 
+/** Of an error's text; the search for its quotes takes the square of it. */
+const errorCharactersMax = 2000
+
 /** SQLite quotes what it does not understand, and that can be a piece of a value. */
-const withoutQuoted = (text: string): string => text.replace(/(?<!\w)["'].*["'](?!\w)/s, '?')
+function withoutQuoted(text: string): string {
+  if (text.length <= errorCharactersMax) return text.replace(/(?<!\w)["'].*["'](?!\w)/s, '?')
+  return `${text.slice(0, errorCharactersMax).replace(/(?<!\w)["'].*/s, '?')} …`
+}
 
 /** Begins to make spans of every client in this process. What it gives ends it. */
 export function instrument(options: InstrumentOptions = {}): () => void {
@@ -67,8 +73,9 @@ export function instrument(options: InstrumentOptions = {}): () => void {
     const told = message as QueryTrace | TransactionTrace
     const { error } = told
     const span = spans.get(told)
-    const text = error instanceof Error ? error.message : String(error)
-    span?.setStatus({ code: SpanStatusCode.ERROR, message: withoutQuoted(text) })
+    // A transaction may throw anything, and what is thrown here ends the process.
+    const text: unknown = error instanceof Error ? error.message : error
+    span?.setStatus({ code: SpanStatusCode.ERROR, message: typeof text === 'string' ? withoutQuoted(text) : '' })
     if (!(error instanceof DqliteError))
       return void span?.setAttribute('error.type', error instanceof Error ? error.name : '_OTHER')
     span?.setAttribute('error.type', error.code)

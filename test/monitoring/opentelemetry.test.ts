@@ -124,3 +124,23 @@ test.serial('an error says nothing of what stands in quotes', async (t) => {
     ['unrecognized token: ?', 'near ?: syntax error', 'bad JSON path: ?'],
   )
 })
+
+test.serial(
+  'whatever a transaction throws reaches its caller, and of a long text a span has the beginning',
+  async (t) => {
+    const client = clientOf(t, await startNodes(t, 1), { database: 'thrown' })
+    t.teardown(instrument())
+    const errors = [
+      Object.create(null) as Error,
+      Object.assign(new Error(), { message: ['no', 'text'] }),
+      new Error(`bad:${' "secret'.repeat(1000)}`),
+    ]
+    for (const error of errors)
+      t.is(await client.transaction(() => Promise.reject(error)).catch((thrown: unknown) => thrown), error)
+    const transactions = spansOf('thrown').filter(({ name }) => name.startsWith('TRANSACTION'))
+    t.deepEqual(
+      transactions.map(({ status }) => status.message ?? ''),
+      ['', '', 'bad: ? …'],
+    )
+  },
+)
