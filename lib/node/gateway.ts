@@ -245,9 +245,11 @@ class Gateway implements Client {
 
   /** While requests wait for something else than their own bytes. */
   #limitReadAhead(): void {
-    if (this.#bufferedBytes <= readAheadBytesMax || this.#isPaused) return
-    this.#isPaused = true
-    this.#socket.pause()
+    const isFull = this.#bufferedBytes > readAheadBytesMax
+    if (isFull === this.#isPaused) return
+    this.#isPaused = isFull
+    if (isFull) this.#socket.pause()
+    else this.#socket.resume()
   }
 
   /** Starts requests as long as each is answered at once. */
@@ -279,7 +281,7 @@ class Gateway implements Client {
     if (this.#isClosed) return
     this.#flush()
     if (this.#isBusy) {
-      if (this.#bufferedBytes > 0) this.#lookAhead()
+      if (this.#bufferedBytes > 0 || this.#isPaused) this.#lookAhead()
     } else if (this.#isPumpDue || this.#socket.writableNeedDrain) {
       this.#limitReadAhead()
     } else if (this.#isPaused) {

@@ -631,6 +631,24 @@ test('INTERRUPT stops a statement on a worker', async (t) => {
   t.is(await client.exec('CREATE TABLE big(x)'), '0/0')
 })
 
+test('INTERRUPT is heard behind more requests than are read ahead', async (t) => {
+  const server = await startServer({}, { statementBudgetMs: 1 })
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  server.replicator.auto = false
+  client.requestExec('CREATE TABLE a(x)')
+  client.request({ type: 'leader' })
+  // Its last word is the one too much.
+  const sql = `SELECT count(*) FROM (${many}) a`.padEnd(64 * 1024 - 25)
+  client.requestQuery(sql, 2 ** 50)
+  await until(() => server.replicator.lastIndex > 0)
+  await settled()
+  server.replicator.commit()
+  t.is(await client.answer(), '0/0')
+  t.is(await client.answer(), 'server')
+  t.is((await client.ask({ type: 'interrupt' })).type, 'empty')
+})
+
 /** So many rows as values in the text, which SQLite takes `bytesMin` bytes to read. */
 const inText = (bytesMin: number): string => Array.from({ length: bytesMin / 8 }, (_, i) => `(${100_000 + i})`).join()
 
