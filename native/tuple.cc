@@ -201,7 +201,8 @@ bool Columns::AppendRow(sqlite3_stmt* statement, bool plain_nulls, Buffer* out) 
         const char* text = reinterpret_cast<const char*>(sqlite3_column_text(statement, column));
         if (text == nullptr) return false;
         const size_t bytes = static_cast<size_t>(sqlite3_column_bytes(statement, column));
-        code = kind == Kind::kDate ? kIso8601 : kText;
+        // An empty one of that code is read as NULL.
+        code = kind == Kind::kDate && !(plain_nulls && text[0] == 0) ? kIso8601 : kText;
         out->AppendText(text, strnlen(text, bytes));  // a NUL inside ends it
         break;
       }

@@ -2,6 +2,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { encodeRequest } from '../../lib/codec/client-protocol.js'
 import { encodeParameters } from '../../lib/codec/tuple.js'
+import { clientOf, startNodes } from '../support/nodes.js'
 import { startServer, until, WireClient, type TestServer } from '../support/wire.js'
 
 async function start(t: ExecutionContext): Promise<{ server: TestServer; client: WireClient }> {
@@ -168,4 +169,11 @@ test('a read that calls a function of the application is never without JavaScrip
     for (const n of [1, 2, 3]) t.is(await client.value('SELECT twice(?)', n), 2 * n)
   })
   t.is(count, 0)
+})
+
+test('to our own client the empty text in a column of dates is not NULL', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1))
+  await client.exec("CREATE TABLE t (d DATE); INSERT INTO t VALUES (''), (NULL)")
+  // Twice: the second answer is a direct one.
+  for (let i = 0; i < 2; i++) t.deepEqual([...(await client.query('SELECT d FROM t'))], [{ d: '' }, { d: null }])
 })
