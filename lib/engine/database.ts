@@ -185,6 +185,7 @@ export class Database {
   #slabUsed = 0
   readonly #reclaimer: Reclaimer
   #isFreeing = false
+  #isHalfApplied = false
 
   /** Made by `Engine.database` or `Engine.replicated`. */
   constructor(
@@ -335,6 +336,7 @@ export class Database {
 
   #applyPart(command: Uint8Array, from: number, pages: number): number {
     const applied = this.#native.apply(command, from, pages)
+    this.#isHalfApplied = typeof applied === 'number' && applied < 0
     if (typeof applied === 'number') return applied
     throw new DqliteError('DATA_CORRUPT', `cannot apply a command to database ${this.name}: ${applied}`)
   }
@@ -347,7 +349,8 @@ export class Database {
 
   /** `PRAGMA delete_database` was the last transaction: to be dropped once it has no connections (raft-wire §5.2). */
   get isDeleted(): boolean {
-    return this.#native.isDeleted()
+    // Dropped between two parts of the next one, it would take that one with it.
+    return !this.#isHalfApplied && this.#native.isDeleted()
   }
 
   /** Page images in memory: those of the database, and older and newer ones of the WAL. */

@@ -260,3 +260,15 @@ test('PRAGMA delete_database empties the database everywhere', async (t) => {
   t.deepEqual(query(connection, 'SELECT * FROM sqlite_schema'), [])
   await close()
 })
+
+test('a deleted database that is being filled again in parts is not to be dropped', async (t) => {
+  const { leader, follower, close } = nodes()
+  const connection = leader.connect()
+  exec(connection, 'CREATE TABLE t(a); BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT')
+  replicate(leader, follower)
+  exec(connection, `BEGIN; CREATE TABLE t(a); ${'INSERT INTO t VALUES(zeroblob(8000));'.repeat(100)} COMMIT`)
+  const applying = follower.applyInParts(leader.takeCaptured()!)
+  t.false(follower.isDeleted)
+  await applying
+  await close()
+})
