@@ -92,8 +92,10 @@ export const isMissing = (error: unknown): boolean => (error as NodeJS.ErrnoExce
  */
 export function isNoRoom(error: unknown): boolean {
   const cause = error instanceof DqliteError ? error.cause : error
-  const { code, syscall } = (cause ?? {}) as NodeJS.ErrnoException
-  return (code === 'ENOSPC' || code === 'EDQUOT') && !/sync/i.test(syscall ?? '')
+  const { code, errno, syscall } = (cause ?? {}) as NodeJS.ErrnoException
+  // By number, too: node:fs calls it "Unknown system error".
+  const isOverQuota = code === 'EDQUOT' || errno === -osConstants.errno.EDQUOT
+  return (code === 'ENOSPC' || isOverQuota) && !/sync/i.test(syscall ?? '')
 }
 
 const errorNames = new Map(Object.entries(osConstants.errno).map(([name, number]) => [number, name]))

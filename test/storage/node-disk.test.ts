@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url'
 import { Worker } from 'node:worker_threads'
 import test, { type ExecutionContext } from 'ava'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
-import { NodeDisk, blockBytes, logWriterMethods } from '../../lib/storage/disk.js'
+import { NodeDisk, blockBytes, isNoRoom, logWriterMethods } from '../../lib/storage/disk.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { configuration, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { inChunks, noLog, snapshotContent } from '../support/snapshot-content.js'
@@ -228,4 +228,11 @@ test('checksums of the addon are those of the format', (t) => {
   t.is(storageAddon.crc32(bytes, 0, 9, 0), 0x89a1897f)
   t.is(storageAddon.crc32(bytes, 4, 9, storageAddon.crc32(bytes, 0, 4, 0)), 0x89a1897f)
   t.is(storageAddon.crc32(bytes, 3, 3, 77), 77)
+})
+
+test('a quota that is used up is no room, though node:fs has no name for it', (t) => {
+  const errno = -os.constants.errno.EDQUOT
+  const code = `Unknown system error ${errno}`
+  t.true(isNoRoom({ errno, code, syscall: 'write' }))
+  t.false(isNoRoom({ errno, code, syscall: 'fsync' }))
 })
