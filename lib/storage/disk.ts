@@ -359,11 +359,13 @@ export class NodeDisk implements Disk {
     }
     let isOurs = false
     try {
-      isOurs = await tryFlock(handle)
+      if (!(await tryFlock(handle))) return undefined
+      // Who held it may have removed it meanwhile, and the lock of a file without a name keeps nobody out.
+      isOurs = (await call<fs.Stats>((done) => fs.fstat(handle.fd, done))).nlink > 0
     } finally {
       if (!isOurs) await handle.close()
     }
-    return isOurs ? { isNew, release: () => handle.close() } : undefined
+    return isOurs ? { isNew, release: () => handle.close() } : this.lock(file)
   }
 
   async isLocked(file: string): Promise<boolean> {

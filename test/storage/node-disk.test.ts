@@ -236,3 +236,21 @@ test('a quota that is used up is no room, though node:fs has no name for it', (t
   t.true(isNoRoom({ errno, code, syscall: 'write' }))
   t.false(isNoRoom({ errno, code, syscall: 'fsync' }))
 })
+
+test('a lock whose file its holder takes away is taken on a new file', async (t) => {
+  const file = path.join(scratch(t), 'lock')
+  const disk = new NodeDisk()
+  const first = await disk.lock(file)
+  const second = disk.lock(file)
+  const { ino, dev } = fs.statSync(file)
+  const isOfFile = (fd: string): boolean => {
+    const stats = fs.statSync(`/proc/self/fd/${fd}`, { throwIfNoEntry: false })
+    return stats?.ino === ino && stats.dev === dev
+  }
+  while (fs.readdirSync('/proc/self/fd').filter(isOfFile).length < 2) await new Promise(setImmediate)
+  fs.unlinkSync(file)
+  await first!.release()
+  const lock = await second
+  t.true(await disk.isLocked(file))
+  await lock!.release()
+})
