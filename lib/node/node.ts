@@ -34,7 +34,7 @@ import {
 } from '../options.js'
 import type { Configuration, Server, ServerId } from '../raft/types.js'
 import { crc32 } from '../storage/addon-storage.js'
-import type { Disk } from '../storage/disk.js'
+import { type Disk, NodeDisk } from '../storage/disk.js'
 import { openDataDirectory, type OpenedDirectory } from '../storage/open.js'
 import { Executor } from './executor.js'
 import { Gateways } from './gateway.js'
@@ -267,10 +267,12 @@ export class Node {
       throw error
     })
     let directory: OpenedDirectory | undefined
+    // Neither a start nor a stop waits: the connections that hold the descriptors may be waiting for them.
+    const waitsForDescriptors = (): boolean => rooms !== undefined && directory?.room.isClosed === false
     try {
       directory = await openDataDirectory({
         dir: options.dir,
-        ...(options.disk !== undefined && { disk: options.disk }),
+        disk: options.disk ?? new NodeDisk({ waitsForDescriptors, onWarning: warn }),
         autoRecovery: options.autoRecovery ?? true,
         logCacheBytesMax: limits.logCacheBytesMax,
         ...((options.autoRecovery ?? true) && { refetch: checked.id }),

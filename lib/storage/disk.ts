@@ -184,6 +184,10 @@ const fileMode = 0o600
 const lockPatienceMs = 500
 const lockRetryMs = 10
 
+/** Nobody is told when a descriptor is free again. */
+const descriptorRetryMs = 20
+const descriptorWarningPauseMs = 60_000
+
 type Callback<T> = (error: NodeJS.ErrnoException | null, value: T) => void
 const call = <T>(start: (done: Callback<T>) => void): Promise<T> =>
   new Promise((resolve, reject) => {
@@ -246,16 +250,23 @@ export type LogWriterMethod = (typeof logWriterMethods)[number]
 export interface NodeDiskOptions {
   /** Only this way of writing the log; otherwise $DQLITE_LOG_WRITER, otherwise the best that works. */
   readonly logWriter?: LogWriterMethod
+  /** While it says so, a file for which there is no descriptor is waited for. Default: that is a failure. */
+  readonly waitsForDescriptors?: () => boolean
+  readonly onWarning?: (text: string) => void
 }
+
+type OpenFile = (file: string, flags: string | number) => Promise<NodeFile>
 
 class NodeAppendWriter implements AppendWriter {
   readonly #native: NativeLogWriter
   readonly #flags: number
+  readonly #open: OpenFile
   #done: ((result: number) => void) | undefined
 
-  constructor(open: (onDone: (result: number) => void) => NativeLogWriter, flags: number) {
+  constructor(open: (onDone: (result: number) => void) => NativeLogWriter, flags: number, openFile: OpenFile) {
     this.#native = open((result) => this.#onDone(result))
     this.#flags = flags
+    this.#open = openFile
   }
 
   get method(): string {
@@ -269,10 +280,6 @@ class NodeAppendWriter implements AppendWriter {
 
   reopen(file: string): Promise<DiskFile> {
     return this.#open(file, this.#flags)
-  }
-
-  async #open(file: string, flags: number): Promise<DiskFile> {
-    return new NodeFile(await call((done) => fs.open(file, flags, fileMode, done)))
   }
 
   write(file: DiskFile, bytes: Buffer, length: number, position: number, done: (result: number) => void): void {
@@ -305,8 +312,11 @@ async function tryFlock(file: NodeFile): Promise<boolean> {
 
 export class NodeDisk implements Disk {
   readonly #forced: LogWriterMethod | ''
+  readonly #options: NodeDiskOptions
+  #warnedAtMs = -Infinity
 
   constructor(options: NodeDiskOptions = {}) {
+    this.#options = options
     const forced = options.logWriter ?? process.env['DQLITE_LOG_WRITER'] ?? ''
     if (forced !== '' && !logWriterMethods.some((method) => method === forced))
       throw new DqliteError(
@@ -335,7 +345,27 @@ export class NodeDisk implements Disk {
 
   async open(file: string, mode: 'read' | 'write' | 'create'): Promise<NodeFile> {
     const flags = { read: 'r', write: 'r+', create: 'wx' }[mode]
-    return new NodeFile(await call((done) => fs.open(file, flags, fileMode, done)))
+    return this.#openFile(file, flags)
+  }
+
+  /** Clients may have used the descriptors up. Nothing has happened then, and the disk is well: to Raft it is a slow one. */
+  readonly #openFile: OpenFile = async (file, flags) => {
+    const { waitsForDescriptors, onWarning } = this.#options
+    for (;;) {
+      try {
+        return new NodeFile(await call((done) => fs.open(file, flags, fileMode, done)))
+      } catch (error) {
+        const { code } = error as NodeJS.ErrnoException
+        if ((code !== 'EMFILE' && code !== 'ENFILE') || waitsForDescriptors?.() !== true) throw error
+      }
+      if (this.monotonicMs() - this.#warnedAtMs >= descriptorWarningPauseMs) {
+        this.#warnedAtMs = this.monotonicMs()
+        onWarning?.(
+          `no file descriptor is free for ${file}: this node waits for one; raise the limit (ulimit -n), or lower connectionsMax`,
+        )
+      }
+      await new Promise((resolve) => setTimeout(resolve, descriptorRetryMs))
+    }
   }
 
   rename(from: string, to: string): Promise<void> {
@@ -399,6 +429,7 @@ export class NodeDisk implements Disk {
           return new NodeAppendWriter(
             (onDone) => new storageAddon.LogWriter(fd, isDirect, this.#forced, block, onDone),
             flags,
+            this.#openFile,
           )
         } finally {
           await call<void>((done) => fs.close(fd, done))
@@ -419,6 +450,7 @@ export class NodeDisk implements Disk {
       return new NodeAppendWriter(
         (onDone) => new storageAddon.LogWriter(nowhere.fd, false, 'thread', block, onDone),
         O_WRONLY,
+        this.#openFile,
       )
     } finally {
       await nowhere.close()
