@@ -39,7 +39,7 @@ export interface SnapshotKeeperOptions {
   readonly disk: DiskHealth
   readonly limits: NodeLimits
   readonly strategy: SnapshotStrategy
-  readonly raft: Pick<Raft, 'lastPersisted' | 'termAt' | 'configurationAt' | 'entriesWithin' | 'awaitedSnapshot'>
+  readonly raft: Pick<Raft, 'termAt' | 'configurationAt' | 'entriesWithin' | 'awaitedSnapshot'>
   /** Milliseconds; the disk's pauses are counted by it. */
   readonly clock: () => number
   readonly random: () => number
@@ -92,12 +92,13 @@ export class SnapshotKeeper {
    * a small one in a hurry as well. The room for the log is bounded all the same.
    */
   takeIfDue(applied: Index): void {
-    const { limits, raft, disk, clock, isRunning } = this.#options
+    const { limits, directory, disk, clock, isRunning } = this.#options
     const entries = applied - this.#lastIndex
     const isMuch = this.#bytesSince >= Math.min(manyEntriesBytes, limits.snapshotLogBytesMax)
     if (entries <= 0 || (entries < limits.snapshotThreshold && !isMuch)) return
-    // Committed by the others' disks; ours has yet to write it. The next apply looks again.
-    if (applied > raft.lastPersisted) return
+    // A leader's disk may be behind the others' at every apply. It is enough that the log has been given the entry: a snapshot
+    // gets its name when all of that is in closed segments.
+    if (applied > directory.log.lastIndex) return
     if (this.#bytesSince < this.#logBytes && !this.#isOwed) return
     if (this.#taking !== undefined || !isRunning() || !disk.takePause.isOver(clock())) return
     const snapshot = this.#describe(applied)

@@ -412,3 +412,14 @@ test('a leader whose disk has become slow hands over to one whose disk is not, a
   t.is(first.node.status.disk, 'slow')
   for (const { failures } of all) t.deepEqual(failures, [])
 })
+
+test('a leader whose disk is always behind those of the others takes snapshots all the same', async (t) => {
+  const { all, client } = await cluster(t, 3, { snapshotThreshold: 20, snapshotLogBytesMin: 0, slowDiskMs: 60_000 })
+  const { disk } = all.find(({ node }) => node.status.state === 'leader')!
+  const hasSnapshot = (): boolean => disk.paths().some((name) => name.includes('/snapshot-'))
+  disk.isStopped = true
+  for (let a = 0; a < 30; a++) await insert(client, a)
+  t.false(hasSnapshot(), 'not before its entries are on the disk')
+  disk.goOn()
+  await until(hasSnapshot)
+})
