@@ -245,7 +245,7 @@ export class App extends EventEmitter<AppEvents> {
       Node.start({
         ...nodeOptions(options),
         ...identity,
-        onFounding: () => checkHasNoCluster(dir, identity, seen),
+        onEmpty: (founds) => (founds ? checkHasNoCluster : checkWasNoVoter)(dir, identity, seen),
         onWarning: (text) => tell((each) => each.#announce('warning', text)),
         onFailure: (error) =>
           tell((each) => {
@@ -575,6 +575,16 @@ function checkHasNoCluster(dir: string, { id }: files.Identity, seen: readonly S
     `${dir} has no log, but its ${files.clusterFile} names other members (${others.map((each) => each.address).join(', ')}): ` +
       `a start would found a second cluster. Bring its files back; or remove member ${id} from the cluster, empty the directory, and open ` +
       `it with the option cluster. If that cluster is gone for good, delete ${files.clusterFile} to found a new one`,
+  )
+}
+
+/** No unfinished join looks so: a member becomes a voter when it has stored the log. */
+function checkWasNoVoter(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
+  if (seen.length < 2 || !seen.some((each) => each.id === id && each.role === 'voter')) return
+  throw new DqliteError(
+    'DATA_CORRUPT',
+    `${dir} has neither log nor vote, but its ${files.clusterFile} names it as a voter: the others count on what it has forgotten. ` +
+      `Bring its files back; or remove member ${id} from the cluster, empty the directory, and open it with the option cluster`,
   )
 }
 

@@ -114,10 +114,10 @@ export interface NodeOptions {
    */
   readonly seams?: NodeSeams
   /**
-   * Before a cluster is founded; what it throws refuses the start.
+   * Before a member begins with nothing, by founding a cluster or by waiting for one; what it throws refuses the start.
    * @internal
    */
-  readonly onFounding?: () => void
+  readonly onEmpty?: (isFounder: boolean) => void
   /** A sentence about something that went wrong and was dealt with. Default: nothing. */
   readonly onWarning?: (text: string) => void
   /** The node no longer takes part (its disk failed, or a database cannot be applied to). It still answers, until `close()`. */
@@ -502,7 +502,7 @@ const optionNames: Readonly<Record<keyof NodeOptions, boolean>> = {
   logger: true,
   disk: false,
   seams: false,
-  onFounding: false,
+  onEmpty: false,
   onWarning: true,
   onFailure: true,
   onEvent: true,
@@ -583,20 +583,25 @@ const isWithoutEntries = ({ snapshot, entries, forgotten }: OpenedDirectory['res
 async function bootstrap(
   directory: OpenedDirectory,
   { id, address }: Checked,
-  { dir, onFounding }: NodeOptions,
+  { dir, onEmpty }: NodeOptions,
 ): Promise<OpenedDirectory['restored']> {
   const { restored, metadata, log, room } = directory
   const hasNothing = isWithoutEntries(restored)
   // Term 1 without a vote: it was interrupted, or found no room, before the last step below.
   const isUnfinished = restored.term === 1 && restored.votedFor === undefined
-  if (!bootstrapIds.includes(id) || !(isUnfinished || (hasNothing && restored.term === 0))) return restored
+  const isNew = hasNothing && restored.term === 0
+  if (!bootstrapIds.includes(id)) {
+    if (isNew) onEmpty?.(false)
+    return restored
+  }
+  if (!isUnfinished && !isNew) return restored
   const founded = { term: 1, votedFor: id }
   if (!hasNothing) {
     // C dqlite founds without that vote. Nothing depends on it yet, and a full disk must not hold up the start.
     metadata.save(founded).catch(() => undefined) // told to who saves next
     return restored
   }
-  onFounding?.()
+  onEmpty?.(true)
   const configuration: Configuration = { servers: [{ id, address, role: 'voter' }] }
   const entry = entryFromParts(1, 1, entryTypeCode('configuration'), encodeConfiguration(configuration))
   // Nobody waits yet for a node that finds no room to begin with: it is refused.

@@ -117,7 +117,7 @@ export function judgeDirectory(
       : `last entry ${content.last.index} of term ${content.last.term}; term ${content.term}, vote for ` +
         `${content.votedFor === undefined ? 'nobody' : String(content.votedFor)}; ` +
         (configuration === undefined
-          ? content.term === 0
+          ? content.term === 0 && !hadLogAmongOthers(owner)
             ? 'member of no cluster yet'
             : 'members unknown'
           : `members ${configuration.servers.map((server) => `${server.id} ${server.role}`).join(', ')}`)

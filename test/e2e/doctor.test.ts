@@ -136,19 +136,27 @@ test('where a member of an application must not come back, the next one there is
   t.not(app.id, known!.id)
 })
 
-test('a founder of which only the yaml files are left founds no second cluster, and joins as another member', async (t) => {
-  const { apps, root } = await openApps(t, 3)
-  const dir = path.join(root, '1')
-  await until(async () => (await readMembers(dir)).filter(({ role }) => role === 'voter').length === 3, 'three voters')
-  await apps[0]!.close()
-  for (const name of readdirSync(dir)) if (!name.endsWith('.yaml')) rmSync(path.join(dir, name))
-  const gone = await doctor(dir)
-  await t.throwsAsync(openApp(t, { dir }), { code: 'DATA_CORRUPT', message: /second cluster.*remove member/ })
-  t.is(gone.status, 2, gone.stderr)
-  t.regex(gone.stdout, /\nrejoin: /)
-  t.is((await doctor(dir, '--repair')).status, 0)
-  await apps[1]!.cluster.remove(apps[0]!.id)
-  const app = await openApp(t, { dir })
-  await app.ready()
-  t.is((await app.cluster.members()).length, 3)
-})
+for (const [who, at, what, message] of [
+  ['founder', 0, 'founds no second cluster', /second cluster.*remove member/],
+  ['voter', 2, 'does not vote again', /as a voter.*remove member/],
+] as const)
+  test(`a ${who} of which only the yaml files are left ${what}, and joins as another member`, async (t) => {
+    const { apps, root } = await openApps(t, 3)
+    const dir = path.join(root, String(at + 1))
+    await until(
+      async () => (await readMembers(dir)).filter(({ role }) => role === 'voter').length === 3,
+      'three voters',
+    )
+    await apps[at]!.close()
+    for (const name of readdirSync(dir)) if (!name.endsWith('.yaml')) rmSync(path.join(dir, name))
+    const gone = await doctor(dir)
+    await t.throwsAsync(openApp(t, { dir }), { code: 'DATA_CORRUPT', message })
+    t.is(gone.status, 2, gone.stderr)
+    t.regex(gone.stdout, /\nrejoin: /)
+    t.notRegex(gone.stdout, /no cluster yet/)
+    t.is((await doctor(dir, '--repair')).status, 0)
+    await apps[1]!.cluster.remove(apps[at]!.id)
+    const app = await openApp(t, { dir })
+    await app.ready()
+    t.is((await app.cluster.members()).length, 3)
+  })
