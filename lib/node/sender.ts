@@ -22,9 +22,9 @@ export interface SenderOptions {
   /** Whether a member takes snapshots beyond `payloadBytesMax`. Ours do, C dqlite's close the connection. */
   readonly takesLargeSnapshots: (to: ServerId) => boolean
   readonly onUnreachable: (to: ServerId) => void
-  /** A member cannot be helped, and why. Once per member and snapshot. */
+  /** A member cannot be helped, and why. Once per member and reason. */
   readonly onWarning: (text: string) => void
-  /** Our own log or snapshot cannot be read. */
+  /** Our own log or snapshot is damaged. */
   readonly onFailure: (error: DqliteError) => void
 }
 
@@ -45,6 +45,8 @@ export class Sender {
   readonly #slowPeers = new Map<ServerId, SlowPeer>()
   /** Index of the snapshot that each member was refused last. */
   readonly #refused = new Map<ServerId, Index>()
+  /** What the disk said last when it did not give what a member needs. */
+  readonly #unread = new Map<ServerId, string>()
   #isClosed = false
 
   constructor(options: SenderOptions) {
@@ -80,6 +82,7 @@ export class Sender {
     peer.sent = peer.sent
       .then(() => (this.#isClosed ? undefined : this.#sendFromDisk(envelope)))
       .catch((error: unknown) => {
+        if (error instanceof DqliteError && error.code === 'DISK_FAILED') this.#warnUnread(envelope, error)
         // Entries may have been compacted away, or the peer is gone: Raft tries again, by snapshot if need be.
         if (error instanceof DqliteError && error.code === 'DATA_CORRUPT') this.#options.onFailure(error)
         else this.#options.onUnreachable(envelope.to)
@@ -87,6 +90,13 @@ export class Sender {
       .finally(() => {
         if (--peer.waiting === 0) this.#slowPeers.delete(envelope.to)
       })
+  }
+
+  /** A read may be tried again. If it fails for good, nothing else says why that member stays behind. */
+  #warnUnread({ to, address }: Envelope, { message }: DqliteError): void {
+    if (this.#unread.get(to) === message) return
+    this.#unread.set(to, message)
+    this.#options.onWarning(`the member at ${address} does not get what it needs from this one's disk: ${message}`)
   }
 
   async #sendFromDisk(envelope: Envelope): Promise<void> {

@@ -1,6 +1,6 @@
 import test from 'ava'
 
-import type { DqliteError } from '../../lib/errors.js'
+import { DqliteError } from '../../lib/errors.js'
 import { Sender } from '../../lib/node/sender.js'
 import type { Entry, Envelope } from '../../lib/raft/types.js'
 
@@ -20,7 +20,7 @@ const snapshot = { last: { index: 5, term: 1 }, configuration: { servers: [] }, 
 const endless = 7
 
 /** A log that gives so many entries at a time, and what a sender made of it. */
-function setup(log: readonly Entry[], entriesPerRead: number, snapshotBytes?: number) {
+function setup(log: readonly Entry[] | Error, entriesPerRead: number, snapshotBytes?: number) {
   const sent: Envelope[] = []
   const unreachable: bigint[] = []
   const failures: DqliteError[] = []
@@ -48,6 +48,7 @@ function setup(log: readonly Entry[], entriesPerRead: number, snapshotBytes?: nu
         read: async (first, last) => {
           reads.push([first, last])
           await new Promise(setImmediate)
+          if (log instanceof Error) throw log
           return log.filter(({ index }) => index >= first && index <= last).slice(0, entriesPerRead)
         },
       },
@@ -154,4 +155,12 @@ test('a snapshot beyond 500 MiB goes to members of ours only; a C member is refu
   t.deepEqual(snapshots, [3n, 3n, 3n])
   t.is(warnings.length, 1)
   t.regex(warnings[0]!, /peer 2 needs a snapshot of 524288001 bytes, and takes 524288000 at most/)
+})
+
+test('a disk that does not give what a member needs is told to the operator, once', async (t) => {
+  const { sender, unreachable, warnings } = setup(new DqliteError('DISK_FAILED', 'cannot read open-1: EIO'), 1)
+  sender.send([append(2n, [evicted(1)]), append(2n, [evicted(1)])])
+  while (unreachable.length < 2) await new Promise(setImmediate)
+  t.is(warnings.length, 1)
+  t.regex(warnings[0]!, /peer 2 .* cannot read open-1: EIO/)
 })
