@@ -11,6 +11,8 @@ export interface Leaver {
 }
 
 const leavers = new Map<NodeJS.Signals, Set<Leaver>>()
+/** When it came last, somebody listened by `once`: that one decides, though it is no listener any more. */
+const wasHeardOnce = new Map<NodeJS.Signals, boolean>()
 
 /** Calls `leave` when one of these signals comes. Returns how to have it forgotten. */
 export function leaveOnSignals(signals: readonly NodeJS.Signals[], leaver: Leaver): () => void {
@@ -19,7 +21,8 @@ export function leaveOnSignals(signals: readonly NodeJS.Signals[], leaver: Leave
     if (known !== undefined) known.add(leaver)
     else {
       leavers.set(signal, new Set([leaver]))
-      process.on(signal, onSignal)
+      // First, to see those who listen once.
+      process.prependListener(signal, onSignal)
     }
   }
   return () => {
@@ -38,12 +41,15 @@ function release(signal: NodeJS.Signals): void {
 }
 
 function onSignal(signal: NodeJS.Signals): void {
+  const isHeardOnce = process.rawListeners(signal).some((each) => 'listener' in each)
+  wasHeardOnce.set(signal, isHeardOnce)
   const known = leavers.get(signal)
   if (known === undefined) return // leaving already
   leavers.delete(signal)
-  void Promise.allSettled([...known].map(({ leave }) => leave())).then(() => {
+  // After the other listeners: one of them may close its app.
+  void Promise.allSettled([...known].map(({ leave }) => Promise.resolve().then(leave))).then(() => {
     process.off(signal, onSignal)
-    if (process.listenerCount(signal) === 0) process.kill(process.pid, signal)
+    if (process.listenerCount(signal) === 0 && wasHeardOnce.get(signal) !== true) process.kill(process.pid, signal)
     else for (const { close } of known) void close()
   })
 }

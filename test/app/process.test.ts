@@ -184,3 +184,18 @@ test('SIGTERM ends a program that waits for a cluster which is not there', async
   t.deepEqual((await closed).slice(0, 2), [null, 'SIGTERM'], output())
   t.is(output(), 'waits\n')
 })
+
+for (const [title, listener, end] of [
+  ['decides when it ends', 'app.close().then(() => setImmediate(() => process.exit(7)))', [7, null]],
+  ['and sends it again ends by it', "process.kill(process.pid, 'SIGTERM')", [null, 'SIGTERM']],
+] as const)
+  test(`a program that listens to SIGTERM once ${title}`, async (t) => {
+    const text = `import { App } from 'dqlite'
+      const [dir, address] = process.argv.slice(2)
+      process.once('SIGTERM', () => ${listener})
+      const app = await App.open({ dir, address })
+      setInterval(() => undefined, 1000)
+      process.kill(process.pid, 'SIGTERM')`
+    const { child, output } = start(t, text, temporaryRoot(t), ...(await freeAddresses(1)))
+    t.deepEqual((await once(child, 'close')).slice(0, 2), [...end], output())
+  })
