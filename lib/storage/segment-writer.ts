@@ -367,7 +367,11 @@ export class SegmentWriter {
 
   #openFor(bytes: number): OpenSegment {
     const open = this.#open
-    if (open !== undefined && open.used + bytes <= this.#options.segmentBytes) return open
+    if (open !== undefined) {
+      const rest = this.#options.segmentBytes - open.used - bytes
+      // C dqlite does not start on an open segment that ends inside what would be the next preamble (disk-format §5, step 7).
+      if (rest === 0 || rest >= batchPreambleBytes) return open
+    }
     this.#seal()
     return this.#openNext()
   }
@@ -501,7 +505,8 @@ export class SegmentWriter {
     writeBatchPreamble(large.header, viewOf(large.header), batch, crc32)
     const bytes = [large.head, large.header, ...large.data].reduce((sum, piece) => sum + piece.byteLength, 0)
     // Readers other than ours take a batch that ends after its file for worse than a torn one: make the file long first.
-    const end = ceilToBlock(write.position + bytes)
+    // The same goes for the preamble that they look for behind it.
+    const end = ceilToBlock(write.position + bytes + batchPreambleBytes)
     if (end > this.#options.segmentBytes) await open.file!.truncate(end)
     const slab = this.#takeSlab(slabBytesMax)
     let position = write.position

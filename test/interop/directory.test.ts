@@ -4,12 +4,15 @@
  * snapshot of either form.
  */
 import anyTest, { type ExecutionContext } from 'ava'
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { Client } from '../../lib/client/client.js'
 import { freePorts } from '../../lib/cli/node-process.js'
+import { batchHeaderBytes, segmentHeaderBytes } from '../../lib/codec/data-directory.js'
 import { DqliteError } from '../../lib/errors.js'
+import { defaultSegmentBytes, openDataDirectory } from '../../lib/storage/open.js'
+import { commandEntry, configurationEntry } from '../support/entries.js'
 import { cMissing, eventually, interopSeconds, MemberProcess, snapshotsIn, type Kind } from '../support/members.js'
 
 const test = cMissing === undefined ? anyTest : anyTest.skip
@@ -129,3 +132,38 @@ test('C starts beside what ours has kept of a torn write, and leaves it there', 
   await live('C', 'INSERT INTO t VALUES (2)')
   t.true(readdirSync(dir).some((name) => name.endsWith('-open-1-from-8')))
 })
+
+for (const [what, ends] of [
+  ['a segment', [defaultSegmentBytes - 4096, defaultSegmentBytes - 8]],
+  ['a segment of its own', [defaultSegmentBytes - 8]],
+  ['a block beyond a segment', [defaultSegmentBytes + 4096 - 8]],
+] as const)
+  test(`C starts after a kill when the last entry ends one word before the end of ${what}`, async (t) => {
+    const root = mkdtempSync(path.join(os.tmpdir(), 'dqlite-directory-'))
+    t.teardown(() => rmSync(root, { recursive: true, force: true }))
+    const [ours, dir] = [path.join(root, 'ours'), path.join(root, 'killed')]
+    const options = { dir: ours, autoRecovery: false, logCacheBytesMax: 0 }
+    const first = await openDataDirectory(options)
+    await first.metadata.save({ term: 1, votedFor: undefined })
+    await first.log.append([configurationEntry(1)])
+    await first.close()
+    const second = await openDataDirectory(options)
+    for (const [i, end] of ends.entries())
+      await second.log.append([commandEntry(2 + i, end - (ends[i - 1] ?? segmentHeaderBytes) - batchHeaderBytes(1))])
+    const written = (): string[] =>
+      readdirSync(ours).filter((name) => name.startsWith('open-') && readFileSync(path.join(ours, name))[0] === 1)
+    await eventually('no segment is being closed', () => {
+      try {
+        return written().length === 1
+      } catch {
+        return false
+      }
+    })
+    cpSync(ours, dir, { recursive: true })
+    await second.close()
+    // A spare applies nothing.
+    const [port] = await freePorts(1)
+    const member = await MemberProcess.start('C', { id: 3, address: `127.0.0.1:${port!}`, dir, flags })
+    await member.kill()
+    t.true(readdirSync(dir).some((name) => name.endsWith(`000${1 + ends.length}`)))
+  })
