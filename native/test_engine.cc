@@ -1186,3 +1186,22 @@ TEST(AClientCannotTellThatItSharesConnections) {
   CHECK(count(a) == 3 && count(b) == 2);
   CHECK(a.Ask('i', 5) == When::kNever && Query(*a.connection, "SELECT count(*) FROM t") == "3\n");
 }
+
+TEST(JobsStartOneByOneAndNoneWaitsForTheEndOfALongOne) {
+  constexpr auto kYouth = std::chrono::milliseconds(20);
+  WorkerPool pool(8, 1, kYouth);
+  std::atomic<int> started{0};
+  const auto begun = WorkerPool::Clock::now();
+  const auto wait_for_all = [&started] {
+    while (started < 4) std::this_thread::yield();
+  };
+  for (int i = 0; i < 4; i++) {
+    CHECK(pool.Submit([&] {
+      started++;
+      wait_for_all();
+    }));
+  }
+  wait_for_all();
+  CHECK(WorkerPool::Clock::now() - begun >= 3 * kYouth);  // however slow the machine
+  pool.Stop();
+}

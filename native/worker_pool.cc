@@ -4,6 +4,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <ctime>
 #include <iterator>
@@ -13,15 +14,36 @@ static constexpr time_t kIdleSecondsMax = 10;
 // When there are more threads than processors, the loop comes first: its work is short and everybody waits for it.
 static constexpr int kNice = 10;
 
+WorkerPool::WorkerPool(size_t threads_max, size_t young_max, Clock::duration youth)
+    : threads_max_(threads_max), young_max_(std::max<size_t>(young_max, 1)), youth_(youth) {
+  sem_init(&wakes_, 0, 0);
+}
+
 bool WorkerPool::Submit(std::function<void()> job, bool urgent) {
   std::unique_lock lock(mutex_);
   if (stopping_) return false;
   JoinEnded(&lock);
   std::deque<std::function<void()>>& jobs = urgent ? urgent_ : jobs_;
   jobs.push_back(std::move(job));
+  // Who takes a job summons a thread for the one behind it.
+  if (!urgent && (jobs.size() > 1 || !NeedsThread())) return true;
+  if (Summon(&lock, urgent)) return true;
+  jobs.pop_back();
+  return false;
+}
+
+WorkerPool::Clock::time_point WorkerPool::NextStart() const {
+  if (starts_.size() < young_max_) return {};
+  return *std::prev(starts_.end(), static_cast<ptrdiff_t>(young_max_)) + youth_;
+}
+
+bool WorkerPool::NeedsThread() const { return !jobs_.empty() && (!is_watched_ || NextStart() <= Clock::now()); }
+
+// May unlock.
+bool WorkerPool::Summon(std::unique_lock<std::mutex>* lock, bool urgent) {
   if (idle_ > 0) {
     idle_--;
-    lock.unlock();
+    lock->unlock();
     sem_post(&wakes_);
     return true;
   }
@@ -33,34 +55,44 @@ bool WorkerPool::Submit(std::function<void()> job, bool urgent) {
     *self = std::thread([this, self] { Work(self); });
   } catch (const std::system_error&) {
     threads_.erase(self);
-    if (!threads_.empty()) return true;  // it waits for one of those
-    jobs.pop_back();
-    return false;
   }
-  return true;
+  return !threads_.empty();
 }
 
 void WorkerPool::Work(std::list<std::thread>::iterator self) {
   setpriority(PRIO_PROCESS, static_cast<id_t>(gettid()), kNice);  // of this thread only, on Linux; refused: no matter
   std::unique_lock lock(mutex_);
-  for (;;) {
-    while (!HasJob() && !stopping_) {
-      // One more than the limit, for an urgent job: queries that wait are not its business.
-      const bool is_extra = threads_.size() > threads_max_;
-      if ((is_extra || !Sleep(&lock)) && !HasJob() && !stopping_) {
-        ended_.splice(ended_.end(), threads_, self);
-        return;
-      }
+  for (bool is_wanted = true; !stopping_;) {
+    const bool is_needed = !HasExtra() && NeedsThread();
+    const Clock::time_point next_start = NextStart();
+    if (!urgent_.empty() || (is_needed && next_start <= Clock::now())) {
+      RunNext(&lock);
+    } else if (is_needed) {
+      is_watched_ = true;
+      lock.unlock();
+      std::this_thread::sleep_until(next_start);
+      lock.lock();
+      is_watched_ = false;
+    } else if (is_wanted && !HasExtra()) {
+      is_wanted = Sleep(&lock);
+    } else {
+      ended_.splice(ended_.end(), threads_, self);
+      return;
     }
-    if (stopping_) return;
-    std::deque<std::function<void()>>& jobs = urgent_.empty() ? jobs_ : urgent_;
-    std::function<void()> job = std::move(jobs.front());
-    jobs.pop_front();
-    lock.unlock();
-    job();
-    job = nullptr;
-    lock.lock();
   }
+}
+
+void WorkerPool::RunNext(std::unique_lock<std::mutex>* lock) {
+  std::deque<std::function<void()>>& jobs = urgent_.empty() ? jobs_ : urgent_;
+  std::function<void()> job = std::move(jobs.front());
+  jobs.pop_front();
+  const auto start = starts_.insert(starts_.end(), Clock::now());
+  if (NeedsThread()) Summon(lock, false);
+  if (lock->owns_lock()) lock->unlock();
+  job();
+  job = nullptr;
+  lock->lock();
+  starts_.erase(start);
 }
 
 bool WorkerPool::Sleep(std::unique_lock<std::mutex>* lock) {

@@ -2,10 +2,14 @@
 // limit; beyond it jobs queue, first come first served. An urgent job goes first, and has a thread whatever the limit:
 // a writer must not wait for queries, because everybody else who writes waits for it. Knows nothing of what a job does. An idle thread ends after a
 // while. Not libuv's pool: a long query there would stop file and DNS work of the whole process.
+//
+// No more young jobs run at once than there are processors. Short ones would end no sooner, and one of sixty that is pushed
+// aside with a lock (malloc's, a database's) keeps the loop waiting until it has its next turn. Long ones soon cease to count.
 #pragma once
 
 #include <semaphore.h>
 
+#include <chrono>
 #include <cstddef>
 #include <deque>
 #include <functional>
@@ -15,7 +19,10 @@
 
 class WorkerPool {
  public:
-  explicit WorkerPool(size_t threads_max) : threads_max_(threads_max) { sem_init(&wakes_, 0, 0); }
+  using Clock = std::chrono::steady_clock;
+
+  explicit WorkerPool(size_t threads_max, size_t young_max = std::thread::hardware_concurrency(),
+                      Clock::duration youth = std::chrono::milliseconds(10));
   ~WorkerPool() {
     Stop();
     sem_destroy(&wakes_);
@@ -30,17 +37,26 @@ class WorkerPool {
   void Stop();
 
  private:
-  bool HasJob() const { return !urgent_.empty() || (!jobs_.empty() && threads_.size() <= threads_max_); }
+  // One more than the limit is for an urgent job: queries that wait are not its business.
+  bool HasExtra() const { return threads_.size() > threads_max_; }
+  Clock::time_point NextStart() const;  // of a job that is not urgent
+  bool NeedsThread() const;             // to start one of those, or to wait until it may
+  bool Summon(std::unique_lock<std::mutex>* lock, bool urgent);  // false: there is no thread, and none can be had
+  void RunNext(std::unique_lock<std::mutex>* lock);
   void Work(std::list<std::thread>::iterator self);
   bool Sleep(std::unique_lock<std::mutex>* lock);  // false: nobody has asked for a long time
   void JoinEnded(std::unique_lock<std::mutex>* lock);
 
   const size_t threads_max_;
+  const size_t young_max_;
+  const Clock::duration youth_;
   std::mutex mutex_;
   // No condition variable: who signals one of glibc may have to wait until those who were woken before have run.
   sem_t wakes_;
   std::deque<std::function<void()>> urgent_;
   std::deque<std::function<void()>> jobs_;
+  std::list<Clock::time_point> starts_;  // of the jobs that run, the oldest first
+  bool is_watched_ = false;              // a thread waits for NextStart
   std::list<std::thread> threads_;
   std::list<std::thread> ended_;  // have left Work, not joined yet
   size_t idle_ = 0;  // asleep, and no post is on its way for them
