@@ -7,7 +7,9 @@ import assert from 'node:assert/strict'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import test from 'ava'
 import { encodeParameters } from '../../lib/codec/tuple.js'
+import type { Database } from '../../lib/engine/database.js'
 import { Random } from '../../lib/simulator/random.js'
+import { query } from '../support/engine.js'
 import { startServer, until, WireClient, type TestServer } from '../support/wire.js'
 
 const firstSeed = Number(process.env.DQLITE_SEED ?? 1)
@@ -18,7 +20,8 @@ const busyTimeoutMs = 60_000
 
 const numbers = (count: number) =>
   `(WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ${count}) SELECT n FROM c)`
-const schema = `CREATE TABLE a(x INT) STRICT; CREATE TABLE ballast AS SELECT zeroblob(3000) b FROM ${numbers(400)};
+const schema = `CREATE TABLE a(x INT) STRICT; CREATE INDEX x ON a(x);
+  CREATE TABLE ballast AS SELECT zeroblob(3000) b FROM ${numbers(400)};
   CREATE VIEW large AS SELECT x FROM a;
   CREATE TRIGGER large INSTEAD OF INSERT ON large BEGIN
     INSERT INTO a VALUES(new.x); UPDATE ballast SET b = zeroblob(3000) || new.x;
@@ -49,6 +52,20 @@ class Ledger {
   /** With the answer. */
   readonly refused = new Map<number, string>()
   lastId = 0
+
+  constructor(readonly database: Database) {}
+
+  /** At once: later it would be true of an answer that has left too early. */
+  addHappened(ids: readonly number[]): void {
+    const news = ids.filter((id) => !this.happened.has(id))
+    if (news.length === 0) return
+    const connection = this.database.connect()
+    for (const id of news) {
+      assert(query(connection, `SELECT 1 FROM a WHERE x = ${id} LIMIT 1`).length > 0, `${id} is not committed`)
+      this.happened.add(id)
+    }
+    void connection.close()
+  }
 }
 
 /** One connection. An act says whether it can go on. */
@@ -63,9 +80,8 @@ class Visitor {
   judge(answer: string, ...ids: number[]): boolean {
     const isGood = !answer.includes(' ')
     assert(isGood || refusal.test(answer) || doubt.test(answer), answer)
-    for (const id of ids)
-      if (isGood) this.ledger.happened.add(id)
-      else if (refusal.test(answer)) this.ledger.refused.set(id, answer)
+    if (isGood) this.ledger.addHappened(ids)
+    else if (refusal.test(answer)) for (const id of ids) this.ledger.refused.set(id, answer)
     return isGood
   }
 
@@ -119,6 +135,14 @@ class Visitor {
     return this.stays(answer, id)
   }
 
+  /** Takes no rows while others write. */
+  async dawdle(id: number): Promise<boolean> {
+    this.client.socket.pause()
+    this.client.requestQuery('SELECT one.b FROM ballast one, ballast')
+    for (let turns = 0; turns < 20_000 && this.ledger.lastId < id + 20; turns++) await nextTurn()
+    return false
+  }
+
   /** Leaves it, or interrupts it, some turns later. */
   async giveUp(id: number): Promise<boolean> {
     const { client, random } = this
@@ -141,6 +165,7 @@ const otherActs: readonly Act[] = [
   (v, id) => v.transaction(id, 'BEGIN IMMEDIATE'),
   (v, id) => v.batch(id),
   (v, id) => v.giveUp(id),
+  (v, id) => v.dawdle(id),
   async (v, id) => v.stays(await v.query(returning, id), id),
   async (v, id) => v.stays(await v.query("INSERT INTO a VALUES(?), ('wrong') RETURNING x", id), id),
   async (v) => v.stays(await v.client.exec('VACUUM')),
@@ -170,18 +195,23 @@ async function replicate(
   random: Random,
   signal: AbortSignal,
 ): Promise<void> {
+  const handoverHaste = random.pick([0.05, 0.001])
   const [haste, unrest] = [random.pick([0.01, 0.1, 1]), random.pick([0, 0.05, 0.2])]
+  const { pipelineEntriesMax } = replicator
   for (let seenId = 0; !signal.aborted || !replicator.isLeader; await nextTurn()) {
     if (random.chance(haste)) replicator.commit(random.between(replicator.lastApplied, replicator.lastIndex))
     if (random.chance(haste)) replicator.confirmed()
-    if (replicator.isTransferring && random.chance(0.05)) {
+    if (replicator.isTransferring && random.chance(handoverHaste)) {
       if (random.chance(0.3)) await replicator.loseLeadership()
+      replicator.pipelineEntriesMax = pipelineEntriesMax
       replicator.becomeLeader()
       replicator.handedOver()
     } else if (seenId < ledger.lastId && random.chance(0.1)) {
       seenId = ledger.lastId
       replicator.mayAnswerRead = !random.chance(unrest)
-      if (random.chance(unrest)) replicator.beginHandover()
+      if (!random.chance(unrest)) continue
+      replicator.beginHandover()
+      if (random.chance(0.5)) replicator.pipelineEntriesMax = 0 // as by another database
     }
   }
   replicator.mayAnswerRead = true
@@ -199,7 +229,7 @@ for (let seed = firstSeed; seed < firstSeed + seeds; seed++)
     await founder.end()
     server.replicator.auto = false
     server.replicator.pipelineEntriesMax = random.pick([1, 3, 100])
-    const ledger = new Ledger()
+    const ledger = new Ledger(server.engine.database('test'))
     const acts = [write, ...otherActs.filter(() => random.chance(0.6))]
     const end = new AbortController()
     const replicating = replicate(server, ledger, random, end.signal)
