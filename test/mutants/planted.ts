@@ -411,7 +411,7 @@ const planted: readonly PlantedFault[] = [
     replace: 'if (!captured_.empty() || !IsLogUnread() ||',
     by: 'if (!captured_.empty() ||',
     tool: 'fuzz',
-    notices: /Checkpoint\(\) == is_unread/,
+    notices: /a reader sees something else|Checkpoint\(\) == is_unread/,
   },
   {
     name: 'leaves the last page out of what is replicated',
