@@ -4,10 +4,10 @@
  * side of "no, it may write". Does not parse.
  */
 
-// Space, semicolons and comments, then the first word.
-const leadingWord = /^(?:[\s;]|--[^\n]*(?:\n|$)|\/\*[\s\S]*?\*\/)*([a-z]+)/i
-// String literals, quoted names and comments: what is in them is no SQL.
-const opaque = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?(?:\*\/|$)/g
+// Space, semicolons and comments, then the first word. It always matches, or every way to join comments would be tried.
+const leadingWord = /^(?:[\s;]|--[^\n]*(?:\n|$)|\/\*[\s\S]*?\*\/)*([a-z]*)/i
+// String literals, quoted names and comments: what is in them is no SQL. A group for each character would need stack for each.
+const opaque = /(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?(?:\*\/|$)/g
 const writingWords = new Set(['insert', 'replace', 'update', 'delete', 'with'])
 const writingWord = /\b(?:insert|update|delete|replace)\b/i
 

@@ -151,3 +151,9 @@ test('a wrong number of values is known where it is certain', (t) => {
   ])
     t.is(otherCountOfValues(sql, 7), undefined, sql)
 })
+
+test('comments without a statement, and a literal of megabytes, are judged as others are', (t) => {
+  t.false(onlyReads('/* a */ ( /* b */ SELECT 1)'))
+  t.true(countsChanges(`INSERT INTO t VALUES (x'${'00'.repeat(10_000_000)}')`))
+  t.false(onlyReads('/* a */\n'.repeat(100)))
+})
