@@ -10,7 +10,7 @@
 import type { RowOptions, SqlValue } from '../codec/tuple.js'
 import type { Parameters, Row, RowList, RowStream } from '../client/calls.js'
 import type { Client } from '../client/client.js'
-import { countsChanges, firstWord, yieldsRows } from '../client/sql-text.js'
+import { aboutForeignKeys, countsChanges, firstWord, yieldsRows } from '../client/sql-text.js'
 import type { Transaction, TransactionMode } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 
@@ -114,14 +114,6 @@ function open(run: Run): Promise<Open> {
 /** BEGIN and its like, as builders and their users write them. */
 const control =
   /^\s*(?:(?<begin>begin)(?:\s+(?<mode>deferred|immediate|exclusive))?(?:\s+transaction)?|(?<commit>commit|end)(?:\s+transaction)?|(?<rollback>rollback)(?:\s+transaction)?)\s*;?\s*$/i
-const foreignKeysPragma = /^\s*pragma\s+foreign_keys\s*(?:[=(]\s*['"]?(?<value>\w+)['"]?\s*\)?)?\s*;?\s*$/i
-const trueWords = new Set(['1', 'on', 'true', 'yes'])
-
-/** Is it to stop enforcing them? In a transaction SQLite does not listen, and says nothing. */
-export function switchesForeignKeysOff(sql: string): boolean {
-  const value = foreignKeysPragma.exec(sql)?.groups?.value
-  return value !== undefined && !trueWords.has(value.toLowerCase())
-}
 
 export class Connection {
   readonly #database: Client
@@ -150,8 +142,8 @@ export class Connection {
       await this.#control(words)
       return nothing()
     }
-    const pragma = foreignKeysPragma.exec(sql)
-    if (pragma !== null) return this.#foreignKeysAnswer(pragma.groups?.value) as Answer<R>
+    const pragma = aboutForeignKeys(sql)
+    if (pragma !== undefined) return this.#foreignKeysAnswer(pragma) as Answer<R>
     if (this.#foreignKeys || this.isInTransaction) return execute<R>(this.calls, sql, parameters, { signal })
     await this.begin()
     try {
@@ -237,9 +229,9 @@ export class Connection {
     }
   }
 
-  #foreignKeysAnswer(value: string | undefined): Answer<Record<string, SqlValue>> {
-    if (value === undefined) return { ...nothing(), rows: [{ foreign_keys: this.#foreignKeys ? 1 : 0 }] }
-    this.setForeignKeys(trueWords.has(value.toLowerCase()))
+  #foreignKeysAnswer(pragma: 'asks' | 'on' | 'off'): Answer<Record<string, SqlValue>> {
+    if (pragma === 'asks') return { ...nothing(), rows: [{ foreign_keys: this.#foreignKeys ? 1 : 0 }] }
+    this.setForeignKeys(pragma === 'on')
     return nothing()
   }
 

@@ -30,7 +30,7 @@ import {
 import { RemotePreparedQuery, type RemoteCallback } from 'drizzle-orm/sqlite-proxy'
 import type { Row } from '../client/calls.js'
 import type { Client } from '../client/client.js'
-import { countsChanges, onlyReads } from '../client/sql-text.js'
+import { aboutForeignKeys, countsChanges, onlyReads, withoutComments } from '../client/sql-text.js'
 import { Transaction } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
@@ -218,7 +218,12 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
     const last = await this.#lastMigration(config)
     const rebuilds = migrations.some(
       ({ folderMillis, sql }) =>
-        folderMillis > last && sql.some((text) => /pragma\s+foreign_keys\s*=\s*(?:off|0)/i.test(text)),
+        folderMillis > last &&
+        sql.some((text) =>
+          withoutComments(text)
+            .split(';')
+            .some((one) => aboutForeignKeys(one) === 'off'),
+        ),
     )
     // Its migrations say so where they rebuild a table, in a transaction, where SQLite does not listen.
     if (rebuilds) connection.setForeignKeys(false)

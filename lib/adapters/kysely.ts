@@ -20,9 +20,10 @@ import {
   type TransactionSettings,
 } from 'kysely'
 import { Client } from '../client/client.js'
+import { aboutForeignKeys } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
-import { checkDatabase, Connection, nothing, switchesForeignKeysOff } from './adapter-connection.js'
+import { checkDatabase, Connection, nothing } from './adapter-connection.js'
 
 export interface DqliteDialectOptions {
   /** `app.db(name)` or what `connect` gave. It stays yours: `destroy()` does not close it. */
@@ -170,7 +171,7 @@ class DqliteConnection implements DatabaseConnection {
 
   async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
     // Dropping a table would go on to delete the rows that refer to it.
-    if (this.inner.isInTransaction && switchesForeignKeysOff(sql))
+    if (this.inner.isInTransaction && aboutForeignKeys(sql) === 'off')
       throw new DqliteError(
         'SQLITE_ERROR',
         'foreign keys cannot be switched off in a transaction: do it before; a migration can, with the option disableTransactions of the Migrator',

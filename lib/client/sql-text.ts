@@ -17,6 +17,9 @@ export function firstWord(sql: string): string {
 
 const outline = (sql: string): string => sql.replace(opaque, (match) => (/^[-/]/.test(match) ? ' ' : "''"))
 
+export const withoutComments = (sql: string): string =>
+  sql.replace(opaque, (match) => (/^[-/]/.test(match) ? ' ' : match))
+
 /** For a single statement, as QUERY takes it. */
 export function onlyReads(sql: string): boolean {
   const word = firstWord(sql)
@@ -83,6 +86,18 @@ export function transactionWordIn(sql: string): string | undefined {
     else if (transactionWords.has(word) && !undoesSavepoint.test(statement)) return word
   }
   return undefined
+}
+
+const foreignKeysPragma = /^pragma\s+(?:main\s*\.\s*)?foreign_keys\s*(?:[=(]\s*['"]?(?<value>\w+)['"]?\s*\)?)?[\s;]*$/i
+
+/** Undefined: this is no single PRAGMA foreign_keys. */
+export function aboutForeignKeys(sql: string): 'asks' | 'on' | 'off' | undefined {
+  if (firstWord(sql) !== 'pragma') return undefined
+  const found = foreignKeysPragma.exec(withoutComments(sql).trim())
+  if (found === null) return undefined
+  const value = found.groups?.value
+  if (value === undefined) return 'asks'
+  return /^(?:0*[1-9]\d*|on|true|yes)$/i.test(value) ? 'on' : 'off'
 }
 
 const pragmaWithValue = /\bpragma\b\s*(?:[^\s.=(;]+\s*\.\s*)?([^\s.=(;]+)\s*[=(]/gi

@@ -458,3 +458,12 @@ test('Drizzle: migrations that orphan rows, or fail, leave everything as it was'
   t.deepEqual(await db.all(sql`select name from sqlite_schema where name in ('half', '__drizzle_migrations')`), [])
   t.is(await codeOf(db.insert(pet).values({ owner: 99 })), 'SQLITE_CONSTRAINT_FOREIGNKEY')
 })
+
+test('Drizzle: a rebuilt table keeps its children however the migration spells off', async (t) => {
+  const rows = "insert into person (name) values ('Ada'); insert into pet (owner) values (1);"
+  const folder = migrationsFolder([...tables, rows, rebuild.replace('=OFF', ' = false')])
+  t.teardown(() => rmSync(folder, { recursive: true }))
+  const db = await database('spelled')
+  await migrate(db, { migrationsFolder: folder })
+  t.deepEqual(await db.select().from(pet), [rex])
+})

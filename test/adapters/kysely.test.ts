@@ -502,3 +502,14 @@ test('Kysely: a transaction that loses its leader fails as such and is not half 
   }
   t.deepEqual(await db.selectFrom('person').selectAll().execute(), [])
 })
+
+test('Kysely: foreign keys are switched off by a pragma with a comment, too', async (t) => {
+  const db = await kysely('commented')
+  await createTables(db)
+  await sql`insert into person (name) values ('Ada'); insert into pet (owner) values (1)`.execute(db)
+  await db.connection().execute(async (one) => {
+    await sql`pragma foreign_keys = off; -- pets stay`.execute(one)
+    await one.schema.dropTable('person').execute()
+  })
+  t.deepEqual(await db.selectFrom('pet').select('owner').execute(), [{ owner: 1 }])
+})
