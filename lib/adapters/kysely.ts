@@ -131,15 +131,15 @@ class DqliteDriver implements Driver {
   }
 
   async savepoint(connection: DqliteConnection, name: string): Promise<void> {
-    await connection.say(`savepoint "${name}"`)
+    await connection.say(`savepoint ${quoted(name)}`)
   }
 
   async rollbackToSavepoint(connection: DqliteConnection, name: string): Promise<void> {
-    await connection.say(`rollback to "${name}"`)
+    await connection.say(`rollback to ${quoted(name)}`)
   }
 
   async releaseSavepoint(connection: DqliteConnection, name: string): Promise<void> {
-    await connection.say(`release "${name}"`)
+    await connection.say(`release ${quoted(name)}`)
   }
 
   async releaseConnection(connection: DqliteConnection): Promise<void> {
@@ -214,6 +214,8 @@ class DqliteConnection implements DatabaseConnection {
     if (rows.length > 0) yield { rows }
   }
 }
+
+const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
 
 /** Nobody waits for a cancelled query any more, and Kysely prints what such a one throws. */
 const isCancelled = (error: unknown, signal: AbortSignal | undefined): boolean =>

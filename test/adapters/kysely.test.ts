@@ -513,3 +513,15 @@ test('Kysely: foreign keys are switched off by a pragma with a comment, too', as
   })
   t.deepEqual(await db.selectFrom('pet').select('owner').execute(), [{ owner: 1 }])
 })
+
+test('Kysely: the name of a savepoint is no SQL', async (t) => {
+  const db = await kysely('named')
+  await createTables(db)
+  const name = 'a"; drop table pet; --'
+  const trx = await db.startTransaction().execute()
+  const saved = await trx.savepoint(name).execute()
+  await saved.rollbackToSavepoint(name).execute()
+  await saved.releaseSavepoint(name).execute()
+  t.deepEqual(await trx.selectFrom('pet').selectAll().execute(), [])
+  await trx.commit().execute()
+})
