@@ -74,7 +74,7 @@ import {
 import { leaderLost, Pool } from './pool.js'
 import type { Use } from './places.js'
 import { checkedDial, lockHint, type ResponseOf, type Session } from './session.js'
-import { onlyReads } from './sql-text.js'
+import { aboutForeignKeys, onlyReads } from './sql-text.js'
 import { tracedTransaction, tracedWhole } from './tracing.js'
 import { checkCallback, Pinned, Transaction, type TransactionMode } from './transaction.js'
 
@@ -115,6 +115,8 @@ export class Client extends Calls {
   readonly #pool: Pool
   /** Ends transactions whose callbacks do not end. */
   readonly #cut = new AbortController()
+  /** Where settings are kept: also by the next session, or a DROP TABLE there would delete the rows that refer to it. */
+  #isWithoutForeignKeys = false
   #closing: Promise<void> | undefined
 
   /** @internal */
@@ -144,8 +146,10 @@ export class Client extends Calls {
       neighbour,
     })
     this.#discovery = discovery
-    const prepare = (session: Session, deadline: Deadline): Promise<void> =>
-      this.#prepareSession(session, allowsQuotedTexts, deadline)
+    const prepare = async (session: Session, deadline: Deadline): Promise<void> => {
+      await this.#prepareSession(session, allowsQuotedTexts, deadline)
+      if (this.#isWithoutForeignKeys) await execOn(session, 'PRAGMA foreign_keys = OFF', [], {}, deadline)
+    }
     this.#pool = new Pool({ discovery, prepare, sessionsMax, waitersMax, silenceMs: probeTimeoutMs, keepsSettings })
     const { database, logger, onSlow } = options
     this.#log = logger && new Log({ database }, logger)
@@ -155,7 +159,13 @@ export class Client extends Calls {
       rowDefaults: { integers, dates },
       lease: (call, act) => {
         this.#checkDatabase()
-        return this.#lease(call, act, tellsSlow)
+        const leased = this.#lease(call, act, tellsSlow)
+        const pragma = keepsSettings ? aboutForeignKeys(call.sql ?? '') : undefined
+        if (pragma === undefined || pragma === 'asks') return leased
+        return leased.then((lease) => {
+          this.#isWithoutForeignKeys = pragma === 'off'
+          return lease
+        })
       },
       transact: (act, options) => this.#transaction(act, limitsOf(options)),
       remember: () => undefined,

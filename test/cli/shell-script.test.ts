@@ -3,9 +3,11 @@ import test from 'ava'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { clientFromFlags } from '../../lib/cli/cluster-client.js'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { hasCNode, startCCluster, startOwnCluster, type TestCluster } from '../support/cluster.js'
 import { dqlite, dqliteWith } from '../support/command.js'
+import { startNodes } from '../support/nodes.js'
 
 let cluster: TestCluster
 test.before(async () => {
@@ -58,4 +60,14 @@ withC('a dump is read by C dqlite, and one that it made is SQL, infinite numbers
   const { stdout: theirDump } = await dqlite('shell', '-s', theirs, 'dumped', '.dump')
   t.is((await dqliteWith(theirDump, 'shell', '-s', ours, 'again')).stderr, '')
   t.is((await dqlite('shell', '-s', ours, 'again', '.dump')).stdout, dump)
+})
+
+test('foreign keys stay as a command has set them when the leader changes', async (t) => {
+  const addresses = (await startNodes(t, 2)).map(({ address }) => address).join()
+  await using client = await clientFromFlags({ addresses }, { database: 'app' })
+  for (const value of [0, 1]) {
+    await client.exec(`PRAGMA foreign_keys = ${value}`)
+    await client.transfer()
+    t.deepEqual([...(await client.query('PRAGMA foreign_keys'))], [{ foreign_keys: value }])
+  }
 })
