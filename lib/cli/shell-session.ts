@@ -5,7 +5,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Calls } from '../client/calls.js'
 import type { Client } from '../client/client.js'
-import { countsChanges, firstWord, writesRows, yieldsRows } from '../client/sql-text.js'
+import { countsChanges, firstWord, withoutComments, writesRows, yieldsRows } from '../client/sql-text.js'
 import type { Transaction, TransactionMode } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 import { rendered, type Mode } from './render.js'
@@ -25,6 +25,10 @@ export interface ShellOptions {
 
 /** A terminal is written to at once, however slow it is: its keys are heard between two turns of the event loop. */
 const turnMs = 20
+
+const controlWords = new Set(['begin', 'commit', 'end', 'rollback'])
+const control = /^(?:begin(?:\s+(?:deferred|immediate|exclusive))?|commit|end|rollback)(?:\s+transaction(?:\s+\S+)?)?$/i
+const undoesSavepoint = /^rollback(?:\s+transaction)?\s+to\b/i
 
 export class ShellSession {
   readonly client: Client
@@ -95,11 +99,12 @@ export class ShellSession {
 
   async #sql(sql: string, signal: AbortSignal | undefined): Promise<void> {
     const word = firstWord(sql)
-    if (word === 'begin') return this.#begin(sql)
+    if (controlWords.has(word)) {
+      const text = withoutComments(sql).trim()
+      if (!undoesSavepoint.test(text)) return this.#control(word, text)
+    }
     if (word === 'savepoint' && this.#open === undefined)
       throw new DqliteError('SQLITE_ERROR', 'a savepoint needs an open transaction: begin it with BEGIN')
-    if (word === 'commit' || word === 'end') return this.#end('commit')
-    if (word === 'rollback' && !/^rollback(?:\s+transaction)?\s+to\b/i.test(sql)) return this.#end('rollback')
     if (yieldsRows(sql)) {
       const dates = this.mode === 'tabular' ? 'date' : 'raw'
       const show = (target: Calls): Promise<void> => {
@@ -118,6 +123,14 @@ export class ShellSession {
     }
     const { changes } = await this.target.exec(sql, [], { signal, retryBusy: true })
     if (this.isChatty && countsChanges(sql)) this.write(`${changes} ${changes === 1 ? 'row' : 'rows'} changed\n`)
+  }
+
+  /** SQLite never sees the text: a statement behind a forgotten semicolon would be lost with it. */
+  async #control(word: string, text: string): Promise<void> {
+    if (!control.test(text))
+      throw new DqliteError('SQLITE_ERROR', `syntax error behind ${word.toUpperCase()}: is a semicolon missing?`)
+    if (word === 'begin') await this.#begin(text)
+    else await this.#end(word === 'rollback' ? 'rollback' : 'commit')
   }
 
   async #begin(sql: string): Promise<void> {

@@ -71,3 +71,12 @@ test('foreign keys stay as a command has set them when the leader changes', asyn
     t.deepEqual([...(await client.query('PRAGMA foreign_keys'))], [{ foreign_keys: value }])
   }
 })
+
+test('what stands behind BEGIN, COMMIT or ROLLBACK is not passed over', async (t) => {
+  const run = (script: string) => dqlite('shell', '-s', cluster.addresses[0]!, 'control', script)
+  t.regex((await run('BEGIN\nCREATE TABLE lost (a);\nCOMMIT;')).stderr, /syntax error behind BEGIN/)
+  t.regex((await run('BEGIN; COMMIT\nCREATE TABLE lost (a);')).stderr, /syntax error behind COMMIT/)
+  const script =
+    'BEGIN /* all */; CREATE TABLE kept (a); SAVEPOINT s; ROLLBACK /* only */ TO s; END TRANSACTION; .tables'
+  t.like(await run(script), { stdout: 'kept\n', stderr: '' })
+})
