@@ -6,6 +6,7 @@
  *   Ctrl-D: leaves
  */
 import readline from 'node:readline'
+import { opensTransaction } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 import { doubtAbout } from './cluster-client.js'
 import { cutScript } from './script.js'
@@ -143,9 +144,11 @@ class Conversation {
     const running = new AbortController()
     this.#running = running
     let hadTransaction = false
+    let wantsTransaction = false
     try {
       for (const item of items) {
         hadTransaction = this.#session.inTransaction
+        wantsTransaction = hadTransaction || opensTransaction(item.text)
         await this.#session.run(item, running.signal)
         if (this.#session.isOver) return
       }
@@ -155,6 +158,11 @@ class Conversation {
       const isRolledBack = hadTransaction && !this.#session.inTransaction && !isUnknown
       const outcome = isRolledBack ? '; the transaction was rolled back' : ''
       this.#session.write(`Error: ${wordsFor(error, running.signal)}${outcome}\n`)
+      // What was pasted as the rest of a transaction would be committed statement by statement.
+      if (wantsTransaction && !this.#session.inTransaction && this.#lines.length > 0) {
+        this.#lines.length = 0
+        this.#session.write('The lines that were typed ahead are not run\n')
+      }
     } finally {
       this.#running = undefined
     }

@@ -60,6 +60,19 @@ atPty('Ctrl-C is heard while rows that have come are being written', async (t) =
   t.notRegex(output, /│ 5000 │/)
 })
 
+atPty('the pasted rest of a transaction that is gone is not run', async (t) => {
+  const output = await converse(
+    t,
+    ['dqlite> ', 'CREATE TABLE pasted (a NOT NULL ON CONFLICT ROLLBACK);\r'],
+    ['dqlite> ', 'BEGIN;\rINSERT INTO pasted VALUES (NULL);\rINSERT INTO pasted VALUES (1);\rCOMMIT;\r'],
+    ['was rolled back', ''],
+    ['dqlite> ', "SELECT count(*) || ' are' || ' there' FROM pasted;\r"],
+    ['are there', ''],
+    ['dqlite> ', ctrlD],
+  )
+  t.regex(output, /0 are there/)
+})
+
 atPty('a transaction that is gone with its connection is over for the shell, too', async (t) => {
   await converse(
     t,
