@@ -2,6 +2,8 @@
  * Cuts a script into statements and commands: SQL ends at a semicolon outside of texts, comments and trigger bodies, a
  * command of the shell begins with a dot and ends with its line. Does not know what they mean, nor who types them.
  */
+import { isUtf8 } from 'node:buffer'
+import { DqliteError } from '../errors.js'
 
 export interface ScriptItem {
   readonly kind: 'sql' | 'command'
@@ -86,4 +88,10 @@ export function inOneLine(text: string): string | undefined {
     at += found.length
   }
   return line.trim()
+}
+
+/** Without the mark of its byte order. Of another encoding every letter beyond ASCII would be stored as U+FFFD. */
+export function textOf(bytes: Uint8Array, source: string): string {
+  if (!isUtf8(bytes)) throw new DqliteError('BAD_PARAMETER', `${source} is not UTF-8; iconv converts it`)
+  return new TextDecoder().decode(bytes)
 }

@@ -9,7 +9,7 @@ import { DqliteError } from '../errors.js'
 import { parseCsv } from './csv.js'
 import { importRows } from './import-rows.js'
 import { isMode, modes } from './render.js'
-import { cutScript } from './script.js'
+import { cutScript, textOf } from './script.js'
 import type { ShellSession } from './shell-session.js'
 import { sqlDump } from './sql-dump.js'
 
@@ -229,7 +229,7 @@ function goMembers(members: readonly Member[]): string {
 
 async function readText(file: string): Promise<string> {
   try {
-    return (await readFile(file, 'utf8')).replace(/^\ufeff/, '')
+    return textOf(await readFile(file), 'it')
   } catch (cause) {
     throw new DqliteError('BAD_PARAMETER', `cannot read ${file}: ${(cause as Error).message}`, { cause })
   }

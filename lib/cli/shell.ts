@@ -2,13 +2,13 @@
  * `dqlite shell`: flags, and whether a person types, a script comes on standard input, or all is in an argument. What is
  * done with a statement is shell-session.ts's.
  */
-import { text as readAll } from 'node:stream/consumers'
+import { buffer as readAll } from 'node:stream/consumers'
 import { DqliteError } from '../errors.js'
 import { clientFromFlags, runOnce } from './cluster-client.js'
 import type { ClusterFlags, GoTlsFlags } from './cluster-flags.js'
 import { printable } from './output.js'
 import { isMode, modes, type Mode } from './render.js'
-import { cutScript } from './script.js'
+import { cutScript, textOf } from './script.js'
 import { ShellSession } from './shell-session.js'
 import { converse } from './shell-terminal.js'
 
@@ -42,7 +42,7 @@ export async function shell(database: string, command: string | undefined, flags
       await client.connect() // a person learns at once that nobody leads, not after a long statement
       await converse(session)
     } else {
-      const script = command ?? (await readAll(process.stdin))
+      const script = command ?? textOf(await readAll(process.stdin), 'standard input')
       await runOnce(client, () => runScript(session, script))
     }
   } finally {

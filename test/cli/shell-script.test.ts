@@ -80,3 +80,11 @@ test('what stands behind BEGIN, COMMIT or ROLLBACK is not passed over', async (t
     'BEGIN /* all */; CREATE TABLE kept (a); SAVEPOINT s; ROLLBACK /* only */ TO s; END TRANSACTION; .tables'
   t.like(await run(script), { stdout: 'kept\n', stderr: '' })
 })
+
+test('a file that is not UTF-8 is refused', async (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-import-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const file = path.join(dir, 'a.csv')
+  writeFileSync(file, 'name\nMüller\n', 'latin1')
+  t.regex((await dqlite('shell', '-s', cluster.addresses[0]!, 'latin', `.import ${file} t`)).stderr, /is not UTF-8/)
+})
