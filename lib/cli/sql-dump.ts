@@ -1,6 +1,7 @@
 /**
  * A database as SQL that makes it again. Reads through any client or transaction; of rows a batch at a time is in memory.
  */
+import { isUtf8 } from 'node:buffer'
 import type { Calls } from '../client/calls.js'
 import { quoted } from './import-rows.js'
 
@@ -22,6 +23,16 @@ const literalOf = (column: string): string =>
   `WHEN 'text' THEN iif(instr(${column}, char(0)), 'CAST(x''' || hex(${column}) || ''' AS TEXT)', quote(${column})) ` +
   `ELSE quote(${column}) END`
 
+/** Literals from their bytes. SQLite keeps texts that are not UTF-8, which no string can hold. */
+function exactly(literals: Uint8Array): string {
+  const bytes = Buffer.from(literals)
+  if (isUtf8(bytes)) return bytes.toString()
+  return bytes.toString('latin1').replace(/(?:'[^']*')+/g, (literal) => {
+    if (!/[\x80-\xff]/.test(literal)) return literal
+    return `CAST(x'${Buffer.from(literal.slice(1, -1).replaceAll("''", "'"), 'latin1').toString('hex')}' AS TEXT)`
+  })
+}
+
 const isVirtual = ({ type, sql }: Entry): boolean => type === 'table' && /^create\s+virtual\b/i.test(sql)
 /** Made and filled by the modules of virtual tables. */
 const shadowsQuery = "SELECT name FROM pragma_table_list WHERE type = 'shadow' AND schema = 'main'"
@@ -32,12 +43,16 @@ const sequencesQuery = `SELECT count(*) FROM sqlite_master WHERE name = '${seque
 export async function* sqlDump(target: Calls, signal: AbortSignal | undefined): AsyncGenerator<string> {
   const firstColumn = async <T>(sql: string, values: readonly string[] = []): Promise<T[]> =>
     (await target.query<[T]>(sql, values, { rowMode: 'array', signal })).map(([value]) => value)
+  const rowType = (await firstColumn<string>("SELECT hex('a')"))[0] === '61' ? 'BLOB' : 'TEXT' // or it is in UTF-16
   async function* rowsOf(name: string): AsyncGenerator<string> {
     const columns = (await firstColumn<string>(columnsQuery, [name])).map(quoted)
     const values = columns.map(literalOf).join(` || ',' || `)
-    const rows = target.stream<[string]>(`SELECT ${values} FROM ${quoted(name)}`, [], { rowMode: 'array', signal })
+    const rows = target.stream<[string | Uint8Array]>(`SELECT CAST(${values} AS ${rowType}) FROM ${quoted(name)}`, [], {
+      rowMode: 'array',
+      signal,
+    })
     const into = `INSERT INTO ${quoted(name)} (${columns.join(',')}) VALUES`
-    for await (const [row] of rows) yield `${into}(${row});\n`
+    for await (const [row] of rows) yield `${into}(${typeof row === 'string' ? row : exactly(row)});\n`
   }
 
   const schema = await target.query<Entry & Record<string, never>>(schemaQuery, [], { signal })

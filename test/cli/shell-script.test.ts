@@ -88,3 +88,11 @@ test('a file that is not UTF-8 is refused', async (t) => {
   writeFileSync(file, 'name\nMüller\n', 'latin1')
   t.regex((await dqlite('shell', '-s', cluster.addresses[0]!, 'latin', `.import ${file} t`)).stderr, /is not UTF-8/)
 })
+
+test('a dump keeps the bytes of a text that is not UTF-8', async (t) => {
+  const run = (database: string, script: string) => dqliteWith(script, 'shell', '-s', cluster.addresses[0]!, database)
+  const script = "CREATE TABLE t (a, b, c); INSERT INTO t VALUES (CAST(x'4dfc27' AS TEXT), 'ü', x'ff'); .dump"
+  const { stdout: dump } = await run('bytes', script)
+  const { stdout } = await run('same-bytes', `${dump} SELECT typeof(a) || hex(a) || b || quote(c) FROM t`)
+  t.regex(stdout, /text4DFC27üX'FF'/)
+})
