@@ -23,6 +23,9 @@ export class Sql<R = Row> implements PromiseLike<RowList<R>> {
   constructor(calls: Calls, strings: TemplateStringsArray, values: readonly (SqlValue | Sql<unknown>)[]) {
     if (!isTemplate(strings))
       throw new DqliteError('BAD_PARAMETER', 'sql stands before a template: db.sql`SELECT ${value}`')
+    // Of a part with what is no escape of JavaScript's a tag gets nothing.
+    if (strings.some((part) => typeof part !== 'string'))
+      throw new DqliteError('BAD_PARAMETER', 'a backslash in the template is no escape: write two of them')
     this.#calls = calls
     let sql = strings[0]!
     const parameters: SqlValue[] = []

@@ -466,6 +466,12 @@ const wrongs: [title: string, act: Wrong, code: string, text: string][] = [
     ]),
   ),
   ['sql called as a function', async (db) => db.sql('SELECT 1' as never), 'BAD_PARAMETER', 'stands before a template'],
+  [
+    'a template with a stray backslash',
+    async (db) => db.sql`SELECT ${1} WHERE 'C:\users' = ''`,
+    'BAD_PARAMETER',
+    'is no escape',
+  ],
   ['a batch that is none', (db) => db.batch({} as never), 'BAD_PARAMETER', 'batch takes an array'],
   ['a batch with a COMMIT', (db) => db.batch(['SELECT 1', ' commit']), 'BAD_PARAMETER', 'statement 2 is COMMIT'],
   ['a batch with a COMMIT behind', (db) => db.batch(['DELETE; COMMIT']), 'BAD_PARAMETER', 'statement 1 is COMMIT'],
