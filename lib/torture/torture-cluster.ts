@@ -35,9 +35,15 @@ export interface Member {
   readonly clock: WrongClock | undefined
   node: NodeProcess | undefined
   isPaused: boolean
-  /** Its disk was full in this life: it may end by itself. */
+  /** Its disk was full in this life: it may end by itself, saying so. */
   mayEnd: boolean
 }
+
+/** A full disk excuses no crash, and no end for another reason: `end` is how it ended, and its last words. */
+const isExcused = ({ mayEnd }: Member, end: string): boolean =>
+  mayEnd &&
+  end.includes('ended with status 1:') &&
+  /dqlite: (?!warning).*(?:ENOSPC|no space|no room|disk is full).*$/i.test(end)
 
 export interface TortureClusterOptions {
   readonly dir: string
@@ -162,20 +168,27 @@ export class TortureCluster {
       return true
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error
-      if (!member.mayEnd) this.deaths.push(`${member.name} does not start: ${error.message}`)
+      this.#noteDeath(member, `does not start: ${error.message}`)
       return false
     }
   }
 
   #noticeEnd(member: Member, node: NodeProcess, how: string): void {
     // Whoever ends a process takes it out of the member first.
-    if (member.node === node && !member.mayEnd) this.deaths.push(`${member.name} ended with ${how}: ${node.lastWords}`)
+    if (member.node === node) this.#noteDeath(member, `ended with ${how}: ${node.lastWords}`)
+  }
+
+  #noteDeath(member: Member, end: string): void {
+    if (!isExcused(member, end)) this.deaths.push(`${member.name} ${end}`)
   }
 
   async kill(member: Member): Promise<void> {
     const { node } = member
     member.node = undefined
-    await node?.kill('SIGKILL')
+    if (node === undefined || node.hasEnded) return
+    const how = await node.kill('SIGKILL')
+    // It had ended, and we had not heard of it yet.
+    if (how !== 'SIGKILL') this.#noteDeath(member, `ended with ${how}: ${node.lastWords}`)
   }
 
   /** The orderly end of a process. One that crashes of it, or has to be killed, has died. */
@@ -185,8 +198,7 @@ export class TortureCluster {
     member.node = undefined
     if (node === undefined || node.hasEnded) return
     const how = await node.stop()
-    if (how !== 'status 0' && !member.mayEnd)
-      this.deaths.push(`${member.name} was asked to end, and ended with ${how}: ${node.lastWords}`)
+    if (how !== 'status 0') this.#noteDeath(member, `was asked to end, and ended with ${how}: ${node.lastWords}`)
   }
 
   pause(member: Member): void {

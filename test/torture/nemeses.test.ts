@@ -218,6 +218,21 @@ test.serial('a disk that was full excuses nobody once the cluster is whole again
   await cluster.heal()
 })
 
+test.serial('neither a full disk nor a kill that comes too late excuses a crash', async (t) => {
+  const { cluster } = three
+  const [full, killed] = cluster.members as [Member, Member]
+  full.mayEnd = true
+  full.node!.signal('SIGALRM')
+  await full.node!.ended
+  killed.node!.signal('SIGALRM')
+  // Without a turn of the loop, in which its end would be heard of.
+  while (!readFileSync(`/proc/${killed.node!.pid}/stat`, 'utf8').includes(') Z ')) continue
+  await cluster.kill(killed)
+  const deaths = cluster.deaths.splice(0).map((text) => text.split(':')[0])
+  await cluster.heal()
+  t.deepEqual(deaths, [`${full.name} ended with SIGALRM`, `${killed.name} ended with SIGALRM`])
+})
+
 test.serial('a lone member on a full disk stops to acknowledge, and goes on when there is room', async (t) => {
   if (lacks(t, three.capabilities, 'full-disk')) return
   const { cluster, stop } = await startCluster(1)
