@@ -101,21 +101,27 @@ class History {
 
 // ------------------------------------------------------------------------------------------------ single reads
 
+const appendsOf = ({ accesses }: Operation, key: number): number[] =>
+  accesses.flatMap((one) => (one.type === 'append' && one.key === key ? [one.value] : []))
+
 function findInReads({ done, writers, lists }: History): Anomaly[] {
   const found: Anomaly[] = []
   for (const operation of done) found.push(...findInternal(operation))
   if (found.length > 0) return found
   const places = new Map<number, number>()
   for (const [key, values] of lists) {
-    for (const value of values) {
+    for (const [at, value] of values.entries()) {
       const writer = writers.get(value)
-      if (writer === undefined)
-        found.push({ name: 'unwritten', text: `list ${key} holds ${value}, which nobody appended` })
+      if (writer === undefined || !appendsOf(writer, key).includes(value))
+        found.push({ name: 'unwritten', text: `list ${key} holds ${value}, which nobody appended to it` })
       else if (writer.outcome === 'none')
         found.push({
           name: 'G1a',
           text: `list ${key} holds ${value} of a transaction that failed: ${describe(writer)}`,
         })
+      // No edge leads from a transaction to itself, so no cycle tells of it.
+      else if (appendsOf(writer, key).indexOf(values[at - 1]!) > appendsOf(writer, key).indexOf(value))
+        found.push({ name: 'internal', text: `list ${key} has appends in another order: ${describe(writer)}` })
       if (places.has(value)) found.push({ name: 'duplicate', text: `${value} is in a list twice, in list ${key}` })
       places.set(value, key)
     }
@@ -126,8 +132,8 @@ function findInReads({ done, writers, lists }: History): Anomaly[] {
       const last = access.values.at(-1)
       const writer = last === undefined ? undefined : writers.get(last)
       if (writer === undefined || writer === operation) continue
-      const appended = writer.accesses.filter((one): one is Append => one.type === 'append' && one.key === access.key)
-      if (appended.length > 0 && appended.at(-1)!.value !== last)
+      const appended = appendsOf(writer, access.key)
+      if (appended.length > 0 && appended.at(-1) !== last)
         found.push({ name: 'G1b', text: `half a transaction was seen: ${describe(operation)}; ${describe(writer)}` })
     }
   }
@@ -141,6 +147,8 @@ function findInternal(operation: Operation): Anomaly[] {
     const state = expected.get(access.key) ?? { known: undefined, own: [] }
     expected.set(access.key, state)
     if (access.type === 'append') {
+      if (state.known?.includes(access.value) === true)
+        return [{ name: 'internal', text: `a transaction saw a value before it appended it: ${describe(operation)}` }]
       state.own.push(access.value)
       continue
     }

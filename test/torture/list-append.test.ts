@@ -61,6 +61,18 @@ const bad: Readonly<Record<string, { readonly named: string; readonly history: r
     history: [done(1, 4, append(1, 10)), done(2, 3, read(1), read(1, 10))],
   },
   'a value that nobody appended': { named: 'unwritten', history: [done(1, 2, read(1, 10))] },
+  'a value in another list than it was appended to': {
+    named: 'unwritten',
+    history: [done(1, 2, append(1, 10)), done(3, 4, read(1), read(2, 10))],
+  },
+  'a transaction that sees what it appends later': {
+    named: 'internal',
+    history: [done(1, 2, read(1, 10), append(1, 10))],
+  },
+  'a list with the appends of a transaction in another order': {
+    named: 'internal',
+    history: [done(1, 2, append(1, 10), append(1, 11), append(1, 12)), done(3, 4, read(1, 11, 10, 12))],
+  },
   'a value twice in a list': {
     named: 'duplicate',
     history: [done(1, 2, append(1, 10)), done(3, 4, read(1, 10, 10))],
