@@ -315,6 +315,9 @@ class UniqueIdsWorkload extends Recording<NewId> implements TortureWorkload {
     const found = checkUniqueIds(this.calls)
     if (lost !== undefined)
       found.push({ name: 'lost-id', text: `${lost.id!} was given to ${lost.client} and is not there` })
+    const rowsMax = this.calls.filter(({ outcome }) => outcome !== 'none').length
+    if (rows.length > rowsMax)
+      found.push({ name: 'unwritten', text: `${rows.length} ids are taken, by ${rowsMax} calls that have not failed` })
     return found
   }
 }

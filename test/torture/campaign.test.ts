@@ -99,3 +99,16 @@ test.serial('a member that dies of the end of the run has died', async (t) => {
   const { report } = await run(t, ['ids', workloads.ids])
   t.deepEqual(names(report), ['node-died'])
 })
+
+test.serial('ids that no call has taken are an anomaly', async (t) => {
+  const workload = workloads.ids()
+  const judge = workload.judge.bind(workload)
+  workload.judge = async (worker) => {
+    await worker.client.exec(
+      'INSERT INTO taken (taker) SELECT a.taker FROM taken AS a, (VALUES (1), (2), (3), (4), (5), (6), (7))',
+    )
+    return judge(worker)
+  }
+  const { report } = await run(t, ['repeated', () => workload])
+  t.deepEqual(names(report), ['unwritten'])
+})
