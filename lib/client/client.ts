@@ -134,7 +134,8 @@ export class Client extends Calls {
     const { addresses, integers = 'number', dates = 'date' } = options
     const { tls } = options
     const dial = options.dial === undefined ? dialTcp : checkedDial(options.dial)
-    const credentials = tls === undefined ? undefined : new Credentials(tls)
+    const onWarning = (text: string): void => this.#log?.write('warn', {}, text)
+    const credentials = tls === undefined ? undefined : new Credentials(tls, { onWarning })
     // Said at once: whoever is there could not be told from others.
     if (credentials !== undefined) for (const address of addresses) credentials.nameOf(address)
     this.#credentials = credentials

@@ -222,7 +222,7 @@ export class Node {
    * DIRECTORY_FOREIGN, DATA_CORRUPT or DISK_FAILED, having written nothing.
    */
   static async start(options: NodeOptions): Promise<Node> {
-    const checked = check(options)
+    const checked = check(options, (text) => reporter.warning(text))
     const { limits, credentials } = checked
     const startedMs = performance.now()
     const { id, address } = checked
@@ -508,7 +508,7 @@ const optionNames: Readonly<Record<keyof NodeOptions, boolean>> = {
   onEvent: true,
 }
 
-function check(options: NodeOptions): Checked {
+function check(options: NodeOptions, onWarning: (text: string) => void): Checked {
   refuseUnknown('a node', options, optionNames)
   const id = uint64('id', options.id)
   if (id === 0n) throw new DqliteError('BAD_OPTION', 'option id is 0; it must be from 1 to 2^64 - 1')
@@ -547,12 +547,7 @@ function check(options: NodeOptions): Checked {
     failureDomain: uint64('failureDomain', options.failureDomain ?? 0n),
     weight: uint64('weight', options.weight ?? 0n),
     credentials:
-      options.tls === undefined
-        ? undefined
-        : new Credentials(options.tls, {
-            address: options.address,
-            ...(options.onWarning !== undefined && { onWarning: options.onWarning }),
-          }),
+      options.tls === undefined ? undefined : new Credentials(options.tls, { address: options.address, onWarning }),
   }
 }
 

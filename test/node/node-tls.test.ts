@@ -305,3 +305,19 @@ test('who announces an IPv6 address with a zone is judged by the address', async
   await closed(socket)
   t.regex(warnings.join(), /it is not valid for fe80::1%eth0/)
 })
+
+test('the loggers of a node and of a client hear that changed files are not used', async (t) => {
+  const key = path.join(temporaryDirectory(t), 'key')
+  writeFileSync(key, memberTls.key)
+  const lines: string[] = []
+  const note = (_: unknown, text: string): void => void lines.push(text)
+  const options = { tls: { ...memberTls, key }, logger: { debug: note, info: note, warn: note, error: note } }
+  const { addresses, warnings } = await start(t, 1, options)
+  await using db = await connect({ addresses, ...options })
+  writeFileSync(key, 'half a key')
+  const heard = (): number => lines.filter((text) => text.includes('the changed TLS files are not used')).length
+  // Files are looked at when a connection needs them.
+  const signal = AbortSignal.timeout(30_000)
+  while (heard() < 2) await db.describe({ address: addresses[0]!, signal })
+  t.regex(warnings.join(), /the changed TLS files are not used/)
+})
