@@ -281,7 +281,8 @@ export class SnapshotKeeper {
   /** Waits for one that is being taken, and drops one that nobody asks for any more. */
   async close(): Promise<void> {
     await this.#settle()
-    await this.#received?.discard()
+    // The node has more to close, and its next start removes the file.
+    await this.#received?.discard().catch((error: Error) => this.#options.onWarning(error.message))
   }
 }
 

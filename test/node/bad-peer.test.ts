@@ -9,9 +9,11 @@ import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { connect, type Client } from '../../lib/client/client.js'
-import { encodeMessage } from '../../lib/codec/peer-protocol.js'
+import { encodeInstallSnapshotHeader, encodeMessage } from '../../lib/codec/peer-protocol.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { Node, type NodeOptions } from '../../lib/node/node.js'
+import { Raft } from '../../lib/raft/raft.js'
+import { NodeDisk } from '../../lib/storage/disk.js'
 import { acknowledge, FakeMember } from '../support/fake-member.js'
 
 const MiB = 1024 * 1024
@@ -247,4 +249,42 @@ test.serial('a leader of another cluster is not believed, and mentioned once', a
   await db.exec('INSERT INTO t (b) VALUES (2)')
   t.is(warnings.filter((text) => text.includes('another cluster')).length, 1, warnings.join('\n'))
   t.deepEqual(failures, [])
+})
+
+test.serial('a node that cannot remove a received snapshot closes all the same', async (t) => {
+  const before = await start(t, 2n)
+  await before.node.close()
+  const { address } = before.node
+  const member = await fake(t, 3n, address)
+  const configuration = { servers: [{ id: 3n, address: member.address, role: 'voter' as const }] }
+  const snapshot = { last: { index: 9, term: 1 }, configuration, configurationIndex: 1 }
+  let isReceived = false
+  const disk = new NodeDisk()
+  const unlink = disk.unlink.bind(disk)
+  disk.unlink = (file) =>
+    isReceived && /snapshot/.test(path.basename(file)) ? Promise.reject(new Error('EIO')) : unlink(file)
+  // As between its arrival and the turn in which it is installed.
+  class Waiting extends Raft {
+    override step(event: Parameters<Raft['step']>[0]) {
+      if (event.type !== 'receive' || event.message.type !== 'installSnapshot') return super.step(event)
+      isReceived = true
+      return undefined
+    }
+    override get awaitedSnapshot() {
+      return snapshot
+    }
+  }
+  const node = await Node.start({
+    id: 2n,
+    address,
+    dir: before.dir,
+    disk,
+    seams: { createRaft: (...args) => new Waiting(...args) },
+  })
+  const noDatabases = Buffer.alloc(16).fill(1, 0, 1)
+  member.sendBytes(encodeInstallSnapshotHeader({ type: 'installSnapshot', term: 1, snapshot }, noDatabases.length))
+  member.sendBytes(noDatabases)
+  await until('the snapshot is received', () => isReceived)
+  await node.close()
+  await t.notThrowsAsync(start(t, 2n, {}, before))
 })
