@@ -337,6 +337,8 @@ function sendAppend(core: Core, progress: Progress, prevIndex: Index, limit: Ind
   progress.ticksSinceSend = 0
   progress.isHeartbeatDue = false
   if (covered > progress.sentIndex) progress.sentIndex = covered
+  // It may have had the barrier in memory only, and be back from a crash with its stale tail, for which it answers this.
+  if (covered < leadershipOf(core).termStartIndex) progress.holdsBarrier = false
   return covered
 }
 

@@ -342,6 +342,19 @@ test('a C follower is believed when it has accepted a heartbeat between two ques
   t.is(commitAfter(refused(2, 5, 9, 0), appended(2, 9, 0)), 1)
 })
 
+test('a C follower that had the barrier in memory only may come back with its stale tail (raft-wire §6.4)', (t) => {
+  const raft = probingStaleTail()
+  receive(raft, 2n, appended(2, 9, 0))
+  const [before, , behind] = appendsTo(settle(raft).messages, 2n).flat().slice(-3)
+  for (const answer of [refused(2, before!, 2, 0), appended(2, 2, 0), refused(2, behind!, 2, 0)])
+    receive(raft, 2n, answer)
+  raft.step({ type: 'unreachable', to: 2n })
+  tick(raft, testOptions.heartbeatTicks)
+  t.deepEqual(appendsTo(settle(raft).messages, 2n), [[2]])
+  receive(raft, 2n, appended(2, 9, 0))
+  t.is(raft.commitIndex, 1)
+})
+
 test('a C follower gets the first entry only when it has refused the second for an empty log (raft-wire §6.6)', (t) => {
   const answered = (lastLogIndex: number): number[][] => {
     const raft = server({ log: [1, 1, 1] })
