@@ -12,6 +12,7 @@ import type { Database } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { NodeLimits, ReadConsistency, SnapshotStrategy } from '../options.js'
 import type { Transport } from '../network/transport.js'
+import { findServer } from '../raft/configuration.js'
 import { Raft, type RaftOptions, type RestoredState } from '../raft/raft.js'
 import type {
   Configuration,
@@ -338,6 +339,8 @@ export class RaftDriver implements Replicator {
 
   #isHandoverOver(): boolean {
     if (this.isTransferring) return false
+    // No leader speaks to a spare, or to one that is removed.
+    if ((findServer(this.#raft.configuration, this.id)?.role ?? 'spare') === 'spare') return true
     return this.#leading !== undefined || this.leader() !== undefined || this.#options.clock() > this.#handoverEndsAt!
   }
 

@@ -1,6 +1,7 @@
-/** How long a leader that closes waits for its successor. */
+/** How long a leader that closes, or gives up its vote, waits for its successor. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
+import type { Client } from '../../lib/client/client.js'
 import type { Node } from '../../lib/node/node.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
@@ -34,4 +35,33 @@ test('it does not wait for a successor that is not there, and says so', async (t
   await other.close()
   await leader.close()
   t.true(warnings.includes('leadership was not handed over: the successor cannot be reached'), warnings.join())
+})
+
+/** A leader that takes its own vote, while the disks of the others keep that from being committed. */
+async function leaving(t: ExecutionContext, change: (client: Client) => Promise<void>) {
+  const disk = new StoppingDisk()
+  // Beyond the patience of any test.
+  const options = { limits: { electionTimeoutMs: 3_600_000 } }
+  const [leader, ...others] = (await startNodes(t, 3, (id) => ({ ...options, ...(id > 1 && { disk }) }))) as [
+    Node,
+    Node,
+    Node,
+  ]
+  t.teardown(() => disk.goOn())
+  const client = clientOf(t, [leader, ...others])
+  await client.exec('CREATE TABLE a (n)')
+  await until(() => others.every(({ status }) => status.lastPersisted === leader.status.lastIndex))
+  disk.isStopped = true
+  const changed = change(clientOf(t, [leader]))
+  await until(() => disk.waiting === 2)
+  return { leader, others, client, changed, disk }
+}
+
+test('a leader that is removed, or a spare, keeps no client waiting for a successor of which it will not hear', async (t) => {
+  for (const change of [(by: Client) => by.remove(1n), (by: Client) => by.assign(1n, 'spare')]) {
+    const { client, changed, disk } = await leaving(t, change)
+    disk.goOn()
+    await changed
+    await t.notThrowsAsync(client.exec('INSERT INTO a VALUES (1)'))
+  }
 })
