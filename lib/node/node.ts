@@ -466,7 +466,7 @@ export class Node {
 
   /** Clients that are at work are told where to go before their connections end. */
   async #handOver(): Promise<void> {
-    const wasLeader = this.#driver.isLeader
+    const wasLeader = this.#driver.isLeader || this.#driver.isTransferring
     await this.#driver.handOver(Math.min(this.#limits.electionTimeoutMs, handoverMsMax))
     if (wasLeader && !this.#driver.isLeader && this.#gateways.connections > 0)
       await new Promise((resolve) => setTimeout(resolve, farewellMs))

@@ -362,8 +362,10 @@ export class RaftDriver implements Replicator {
    */
   async handOver(timeoutMs: number): Promise<void> {
     const isNeeded = this.isLeader && this.#raft.leaseUntil !== Infinity
-    if (!isNeeded) return
-    const done = this.transfer(undefined).then(() => new Promise<void>((resolve) => this.afterHandover(resolve)))
+    if (!isNeeded && !this.isTransferring) return
+    // One that is under way is seen through: nobody else may have the change that takes our vote.
+    const begun = isNeeded ? this.transfer(undefined) : Promise.resolve()
+    const done = begun.then(() => new Promise<void>((resolve) => this.afterHandover(resolve)))
     const endMs = this.#options.clock() + timeoutMs
     let timer: NodeJS.Timeout | undefined
     const givenUp = new Promise<never>((_, reject) => {

@@ -65,3 +65,11 @@ test('a leader that is removed, or a spare, keeps no client waiting for a succes
     await t.notThrowsAsync(client.exec('INSERT INTO a VALUES (1)'))
   }
 })
+
+test('a leader that closes while it removes itself sees that through, and has a successor', async (t) => {
+  const { leader, others, changed, disk } = await leaving(t, (by) => by.remove(1n))
+  const closed = leader.close()
+  disk.goOn()
+  await t.notThrowsAsync(Promise.all([changed, closed]))
+  await until(() => others.some(({ status }) => status.state === 'leader'))
+})
