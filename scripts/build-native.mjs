@@ -86,7 +86,8 @@ function testSanitizedAddon(args) {
   Object.assign(process.env, {
     DQLITE_PREBUILD: dir, // node-gyp-build looks there instead
     LD_PRELOAD: runtime,
-    ASAN_OPTIONS: 'detect_leaks=0', // Node does not free everything at its end
+    // Node does not free everything at its end. Until the quarantine of what was freed is full, memory seems to grow.
+    ASAN_OPTIONS: 'detect_leaks=0:quarantine_size_mb=48',
   })
   const tests = args.length > 0 ? args : addonTests.map((name) => `dist/test/${name}.test.js`)
   run(process.execPath, ['node_modules/ava/entrypoints/cli.mjs', ...tests])

@@ -525,10 +525,10 @@ export class Checker {
         // raft-wire §6.4: never more than what was compared with the leader's log.
         const leader = this.#servers.get(this.#leaders.get(message.term) ?? 0n)
         if (leader?.raft?.state === 'leader' && leader.raft.term === message.term && leader.id === to) {
-          const theirs = leader.mirrorTermAt(last)
+          const theirs = leader.mirrorTermAt(last) ?? 0 // also of the entry before its first, after a restart
           const ours = disk.termAt(last)
           check(
-            theirs === undefined || ours === undefined || theirs === ours,
+            theirs === 0 || ours === undefined || theirs === ours,
             () => `${name} acknowledges ${last}/t${ours}; its leader has ${last}/t${theirs}`,
           )
         }

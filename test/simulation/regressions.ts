@@ -56,4 +56,10 @@ export const regressions: readonly {
     found: 'the only voter, having voted for another, led in the same term when it started: two leaders',
     pinnedBy: 'lone-voter-has-voted.txt',
   },
+  {
+    seed: 8000380,
+    profile: 'members like C',
+    found: '(of the checker) a term that a restarted leader no longer knows was taken for term 0',
+    pinnedBy: 'simulation.test.ts',
+  },
 ]
