@@ -16,7 +16,7 @@ const firstSeed = Number(process.env.DQLITE_SEED ?? 1)
 const seeds = Number(process.env.DQLITE_SEEDS ?? 8)
 const actsPerClient = 40
 /** Who has waited so long for the turn would have waited for ever. */
-const busyTimeoutMs = 60_000
+const patientMs = 60_000
 
 const numbers = (count: number) =>
   `(WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ${count}) SELECT n FROM c)`
@@ -53,7 +53,10 @@ class Ledger {
   readonly refused = new Map<number, string>()
   lastId = 0
 
-  constructor(readonly database: Database) {}
+  constructor(
+    readonly database: Database,
+    readonly mayBeBusy: boolean,
+  ) {}
 
   /** At once: later it would be true of an answer that has left too early. */
   addHappened(ids: readonly number[]): void {
@@ -79,9 +82,10 @@ class Visitor {
   /** True: it has succeeded. */
   judge(answer: string, ...ids: number[]): boolean {
     const isGood = !answer.includes(' ')
-    assert(isGood || refusal.test(answer) || doubt.test(answer), answer)
+    const isRefused = refusal.test(answer) || (this.ledger.mayBeBusy && answer.startsWith('5 '))
+    assert(isGood || isRefused || doubt.test(answer), answer)
     if (isGood) this.ledger.addHappened(ids)
-    else if (refusal.test(answer)) for (const id of ids) this.ledger.refused.set(id, answer)
+    else if (isRefused) for (const id of ids) this.ledger.refused.set(id, answer)
     return isGood
   }
 
@@ -210,6 +214,11 @@ async function replicate(
       seenId = ledger.lastId
       replicator.mayAnswerRead = !random.chance(unrest)
       if (!random.chance(unrest)) continue
+      if (replicator.isLeader && random.chance(0.3)) {
+        await replicator.loseLeadership()
+        replicator.becomeLeader()
+        continue
+      }
       replicator.beginHandover()
       if (random.chance(0.5)) replicator.pipelineEntriesMax = 0 // as by another database
     }
@@ -221,6 +230,8 @@ async function replicate(
 for (let seed = firstSeed; seed < firstSeed + seeds; seed++)
   test.serial(`what was acknowledged or shown is there, once, and what was refused is not: seed ${seed}`, async (t) => {
     const random = new Random(seed)
+    const mayBeBusy = seed % 4 === 0
+    const busyTimeoutMs = mayBeBusy ? 20 : patientMs
     const limits = { checkpointFrames: random.pick([5, 100]), walFramesMax: 1000, busyTimeoutMs }
     const server = await startServer(limits, { statementBudgetMs: 1, workerThreadsMax: random.pick([1, 8]) })
     t.teardown(() => server.close())
@@ -229,7 +240,7 @@ for (let seed = firstSeed; seed < firstSeed + seeds; seed++)
     await founder.end()
     server.replicator.auto = false
     server.replicator.pipelineEntriesMax = random.pick([1, 3, 100])
-    const ledger = new Ledger(server.engine.database('test'))
+    const ledger = new Ledger(server.engine.database('test'), mayBeBusy)
     const acts = [write, ...otherActs.filter(() => random.chance(0.6))]
     const end = new AbortController()
     const replicating = replicate(server, ledger, random, end.signal)

@@ -534,12 +534,13 @@ test('the success of a snapshot does not vouch for what a C follower has behind 
     ['installSnapshot'],
   )
   receive(raft, 2n, appended(2, 5, 0))
-  t.deepEqual(appendsTo(settle(raft).messages, 2n).slice(0, 2), [
-    [5, 6],
-    [6, 7],
-  ])
+  const [before, behind] = [2 ** 52 + 1, 2 ** 52 + 2]
+  t.deepEqual(appendsTo(settle(raft).messages, 2n), [[5, 6], [6, 7], [before], [7], [behind]])
   receive(raft, 2n, appended(2, 9, 0))
   t.is(raft.commitIndex, 5)
+  for (const answer of [refused(2, before, 7, 0), appended(2, 7, 0), refused(2, behind, 7, 0)])
+    receive(raft, 2n, answer)
+  t.is(raft.commitIndex, 7)
 })
 
 test('a refused snapshot is tried again after a heartbeat, not at once (raft-wire §6.4)', (t) => {
