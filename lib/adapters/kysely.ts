@@ -20,7 +20,7 @@ import {
   type TransactionSettings,
 } from 'kysely'
 import { Client } from '../client/client.js'
-import { aboutForeignKeys } from '../client/sql-text.js'
+import { aboutForeignKeys, quoted } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
 import { checkDatabase, Connection, nothing } from './adapter-connection.js'
@@ -214,8 +214,6 @@ class DqliteConnection implements DatabaseConnection {
     if (rows.length > 0) yield { rows }
   }
 }
-
-const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
 
 /** Nobody waits for a cancelled query any more, and Kysely prints what such a one throws. */
 const isCancelled = (error: unknown, signal: AbortSignal | undefined): boolean =>

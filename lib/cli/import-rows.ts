@@ -4,14 +4,13 @@
  */
 import type { Calls } from '../client/calls.js'
 import type { Client } from '../client/client.js'
+import { quoted } from '../client/sql-text.js'
 import { Transaction } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 import { lineOf, type CsvRow } from './csv.js'
 
 /** What servers before 1.12 take in one statement (client-protocol §4.2). */
 export const valuesMax = 255
-
-export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
 
 /**
  * The first row names the columns; a table that does not exist is made, of texts. Gives the number of other rows. An error

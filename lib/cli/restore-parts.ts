@@ -4,9 +4,9 @@
  * leaves nothing but such tables, which the next restore drops. Does not know when that is necessary.
  */
 import type { Client } from '../client/client.js'
+import { quoted } from '../client/sql-text.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
-import { quoted } from './import-rows.js'
 import { copyRows, finish, storedRows, type RestorePlan, type RestoreWork, type RowTarget } from './restore-plan.js'
 import type { SqliteFile } from './sqlite-file.js'
 

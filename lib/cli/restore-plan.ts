@@ -3,10 +3,11 @@
  * are in.
  */
 import { createHash } from 'node:crypto'
+import { quoted } from '../client/sql-text.js'
 import type { Transaction } from '../client/transaction.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
-import { quoted, valuesMax } from './import-rows.js'
+import { valuesMax } from './import-rows.js'
 import { schemaQuery } from './sql-dump.js'
 import type { SqliteFile } from './sqlite-file.js'
 

@@ -5,7 +5,14 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Calls } from '../client/calls.js'
 import type { Client } from '../client/client.js'
-import { countsChanges, firstWord, withoutComments, writesRows, yieldsRows } from '../client/sql-text.js'
+import {
+  countsChanges,
+  firstWord,
+  transactionWordIn,
+  withoutComments,
+  writesRows,
+  yieldsRows,
+} from '../client/sql-text.js'
 import type { Transaction, TransactionMode } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 import { rendered, type Mode } from './render.js'
@@ -26,9 +33,7 @@ export interface ShellOptions {
 /** A terminal is written to at once, however slow it is: its keys are heard between two turns of the event loop. */
 const turnMs = 20
 
-const controlWords = new Set(['begin', 'commit', 'end', 'rollback'])
 const control = /^(?:begin(?:\s+(?:deferred|immediate|exclusive))?|commit|end|rollback)(?:\s+transaction(?:\s+\S+)?)?$/i
-const undoesSavepoint = /^rollback(?:\s+transaction)?\s+to\b/i
 
 export class ShellSession {
   readonly client: Client
@@ -99,10 +104,7 @@ export class ShellSession {
 
   async #sql(sql: string, signal: AbortSignal | undefined): Promise<void> {
     const word = firstWord(sql)
-    if (controlWords.has(word)) {
-      const text = withoutComments(sql).trim()
-      if (!undoesSavepoint.test(text)) return this.#control(word, text)
-    }
+    if (transactionWordIn(sql) === word) return this.#control(word, withoutComments(sql).trim())
     if (word === 'savepoint' && this.#open === undefined)
       throw new DqliteError('SQLITE_ERROR', 'a savepoint needs an open transaction: begin it with BEGIN')
     if (yieldsRows(sql)) {

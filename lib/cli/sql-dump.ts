@@ -3,7 +3,7 @@
  */
 import { isUtf8 } from 'node:buffer'
 import type { Calls } from '../client/calls.js'
-import { quoted } from './import-rows.js'
+import { quoted } from '../client/sql-text.js'
 
 interface Entry {
   readonly type: string

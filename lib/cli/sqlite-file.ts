@@ -4,12 +4,12 @@
  */
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
+import { quoted } from '../client/sql-text.js'
 import { decodeRows, type SqlValue } from '../codec/tuple.js'
 import { MessageStream } from '../codec/message-stream.js'
 import { type Connection, RowsBuffer } from '../engine/connection.js'
 import { Engine } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
-import { quoted } from './import-rows.js'
 import { pageBytesOf } from './wal-merge.js'
 
 const enginePageBytes = 4096

@@ -11,6 +11,9 @@ const opaque = /(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]|--[^\n]*|\/\*[
 const writingWords = new Set(['insert', 'replace', 'update', 'delete', 'with'])
 const writingWord = /\b(?:insert|update|delete|replace)\b/i
 
+/** A name as it stands in SQL. */
+export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
+
 export function firstWord(sql: string): string {
   return leadingWord.exec(sql)?.[1]?.toLowerCase() ?? ''
 }

@@ -1,5 +1,5 @@
 /** `dqlite restore` into members of ours: every kind of value in every kind of column, and ends that nobody hears of. */
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -39,12 +39,18 @@ const values = [
 const columns = ['v', 'v BLOB', 'v TEXT', 'v INTEGER', 'v REAL', 'v NUMERIC', 'v BOOLEAN', 'v DATETIME']
 const strictColumns = ['v ANY', 'v REAL']
 
-test('each kind of value comes back from a backup as it was, whatever its column is declared as', async (t) => {
+/** One member, and a directory for files. */
+async function start(t: ExecutionContext): Promise<{ dir: string; address: string }> {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
   t.teardown(() => rmSync(dir, { recursive: true, force: true }))
   const cluster = await startOwnCluster(1)
   t.teardown(() => cluster.stop())
   const [address] = cluster.addresses as [string]
+  return { dir, address }
+}
+
+test('each kind of value comes back from a backup as it was, whatever its column is declared as', async (t) => {
+  const { dir, address } = await start(t)
   const tables = [
     ...columns.map((column) => ({ column, kind: '', fitting: values })),
     ...strictColumns.map((column) => ({
@@ -72,11 +78,7 @@ test('each kind of value comes back from a backup as it was, whatever its column
 })
 
 test('tables come back whose foreign keys name what comes later: a table, an index, each other', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  const cluster = await startOwnCluster(1)
-  t.teardown(() => cluster.stop())
-  const [address] = cluster.addresses as [string]
+  const { dir, address } = await start(t)
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec(`
     CREATE TABLE child (a REFERENCES parent (id), b REFERENCES parent (name), c REFERENCES other (id));
@@ -95,11 +97,7 @@ test('tables come back whose foreign keys name what comes later: a table, an ind
 })
 
 test('a schema with texts in double quotes comes back, though programs may not write them any more', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  const cluster = await startOwnCluster(1)
-  t.teardown(() => cluster.stop())
-  const [address] = cluster.addresses as [string]
+  const { dir, address } = await start(t)
   const old = 'CREATE TABLE person (name CHECK (name <> "nobody")); INSERT INTO person VALUES ("Ada")'
   t.is((await dqlite('shell', '-s', address, 'source', old)).stderr, '')
   const file = path.join(dir, 'source.db')
@@ -113,11 +111,7 @@ test('a schema with texts in double quotes comes back, though programs may not w
 })
 
 test('a table without rowid comes back, though an index has all its columns in another order', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  const cluster = await startOwnCluster(1)
-  t.teardown(() => cluster.stop())
-  const [address] = cluster.addresses as [string]
+  const { dir, address } = await start(t)
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec(`
     CREATE TABLE t (a, b, PRIMARY KEY (a, b)) WITHOUT ROWID; CREATE INDEX i ON t (b);
