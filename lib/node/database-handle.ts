@@ -245,9 +245,7 @@ export class DatabaseHandle {
       replicator.barrier().then(this.#onBarrier, this.#onBarrierFailed)
       return
     }
-    this.#life.move('running')
-    this.#guarded(this.#start)
-    this.lane.advance() // a text may have given the turn back, and wait now
+    this.#goOn(this.#start)
   }
 
   /** The transaction that this statement belongs to is gone. */
@@ -257,9 +255,7 @@ export class DatabaseHandle {
   }
 
   readonly #onBarrier = (): void => {
-    if (!this.#life.is('barrier')) return
-    this.#life.move('running')
-    this.#guarded(this.#start)
+    if (this.#life.is('barrier')) this.#goOn(this.#start)
   }
 
   readonly #onBarrierFailed = (error: unknown): void => {
@@ -268,13 +264,34 @@ export class DatabaseHandle {
     this.#end()?.fail(error)
   }
 
-  /** Runs a step; whatever it throws answers the request (§8.3), never the process. */
-  #guarded(step: () => void): void {
+  /**
+   * The one way into SQLite: runs the request until it waits or ends. What a step throws answers the request (§8.3), never the
+   * process. A turn that it has given back is handed on here, when the request is in order again.
+   */
+  #goOn(step: () => void): void {
+    this.#life.move('running')
     try {
       step()
     } catch (error) {
       this.#onThrown(error)
     }
+    this.lane.advance()
+  }
+
+  /** `step` follows a worker's job, unless the handle has been closed meanwhile. */
+  #awaitWorker<T>(state: 'worker' | 'compiling', job: Promise<T>, step: (outcome: T) => void): void {
+    const goOn = (next: () => void): void => {
+      this.#working = undefined
+      if (!this.isClosed) this.#goOn(next)
+      // The client went away, or leadership did. What SQLite has committed is in the chain and must be appended, or dropped.
+      else if (!this.#capture()) this.lane.voidTail()
+    }
+    const onFailed = (error: unknown): void => {
+      if (this.isClosed) this.lane.onInternalError(error)
+      goOn(() => this.#onThrown(error))
+    }
+    this.#life.move(state)
+    this.#working = job.then((outcome) => goOn(() => step(outcome)), onFailed).catch(this.lane.onInternalError)
   }
 
   #onThrown(error: unknown): void {
@@ -376,32 +393,22 @@ export class DatabaseHandle {
       return connection.takePrepared(this.#offset)
     }
     if (this.lane.usesWorkers && isLongStatement(this.#sql, this.#offset, inlineSqlBytes)) {
-      this.#life.move('compiling')
-      this.#working = connection
-        .prepareOnWorker(this.#sql, this.#offset)
-        .then(this.#onCompiled, this.#onWorkerFailed)
-        .catch(this.lane.onInternalError)
+      this.#awaitWorker('compiling', connection.prepareOnWorker(this.#sql, this.#offset), this.#onCompiled)
       return undefined
     }
     return isCached ? connection.prepareCached(this.#sql) : connection.prepare(this.#sql, this.#offset)
   }
 
   readonly #onCompiled = (): void => {
-    this.#working = undefined
-    if (!this.#life.is('compiling')) return
-    this.#life.move('running')
     this.#isCompiled = true
     if (this.#interrupted) this.#finish(noBytes)
-    else this.#guarded(this.#start)
-    this.lane.advance()
+    else this.#start()
   }
 
   readonly #onPauseOver = (): void => {
     if (!this.#life.is('pausing')) return
-    this.#life.move('running')
     this.#sliceEndMs = notStarted
-    this.#guarded(this.#start)
-    this.lane.advance()
+    this.#goOn(this.#start)
   }
 
   /** The slice begins with the first question: most requests are over before, and ask no clock. */
@@ -472,8 +479,7 @@ export class DatabaseHandle {
   /** The lane says: the turn is ours. */
   takeTurn(): void {
     assert(this.lane.holder === this)
-    this.#life.move('running')
-    this.#guarded(this.#onTurn)
+    this.#goOn(this.#onTurn)
   }
 
   readonly #onTurn = (): void => {
@@ -487,16 +493,14 @@ export class DatabaseHandle {
 
   /** The lane says: not in time, or not any more. Nothing has happened. */
   refuseTurn(code: number, text: string): void {
+    if (this.#appended) {
+      // Earlier statements of this text are in flight: the refusal of a later one must not overtake their commit.
+      this.#life.move('running')
+      return this.#failure(code, text)
+    }
     this.#life.move('idle')
     this.#giveBack()
-    if (this.#appended) this.#refuseLater(code, text)
-    else this.#end()?.failure(code, text)
-  }
-
-  /** Earlier statements of this text are in flight: the refusal of a later one must not overtake their commit. */
-  #refuseLater(code: number, text: string): void {
-    this.#life.move('running')
-    this.#failure(code, text)
+    this.#end()?.failure(code, text)
   }
 
   #waitForRoom(): boolean {
@@ -507,17 +511,13 @@ export class DatabaseHandle {
 
   readonly #onRoom = (): void => {
     if (!this.#life.is('room')) return
-    if (this.lane.replicator.pipelineFull && this.lane.replicator.isLeader) {
-      void this.lane.replicator.whenPipelineHasRoom().then(this.#onRoom)
-      return
-    }
-    this.#life.move('running')
-    if (this.lane.replicator.isLeader) {
-      this.#guarded(this.#onTurn)
-      return this.lane.advance()
-    }
-    this.#refreshTransaction() // VACUUM has taken the turn without one
-    this.#failure(10250, 'not leader')
+    this.#goOn(() => {
+      if (!this.lane.replicator.isLeader) {
+        this.#refreshTransaction() // VACUUM has taken the turn without one
+        this.#failure(10250, 'not leader')
+      } else if (this.lane.replicator.pipelineFull) this.#waitForRoom()
+      else this.#onTurn()
+    })
   }
 
   /** Waits for what is in flight of this database. VACUUM does, which rewrites every page. */
@@ -598,10 +598,7 @@ export class DatabaseHandle {
     switch (outcome.kind) {
       case 'overBudget':
         this.lane.spendTurn()
-        this.#life.move('worker')
-        this.#working = this.#statement!.executeOnWorker()
-          .then(this.#onExecutedByWorker, this.#onWorkerFailed)
-          .catch(this.lane.onInternalError)
+        this.#awaitWorker('worker', this.#statement!.executeOnWorker(), this.#onExecutedByWorker)
         return false
       case 'done': {
         const wasInTransaction = this.#inTransaction
@@ -632,78 +629,21 @@ export class DatabaseHandle {
   }
 
   readonly #onExecutedByWorker = (outcome: StepOutcome): void => {
-    this.#working = undefined
-    if (this.#life.is('closed')) return this.#closedUnderWorker()
-    this.#life.move('running')
-    try {
-      if (this.#onExecuted(outcome)) this.#continueText()
-    } catch (error) {
-      this.#onThrown(error)
-    }
-    this.lane.advance()
-  }
-
-  readonly #onWorkerFailed = (error: unknown): void => {
-    this.#working = undefined
-    if (this.#life.is('closed')) {
-      this.lane.onInternalError(error)
-      return this.#closedUnderWorker()
-    }
-    this.#life.move('running')
-    this.#onThrown(error)
-    this.lane.advance()
-  }
-
-  /** The client went away, or leadership did. What SQLite has committed is in the chain and must be appended, or dropped. */
-  #closedUnderWorker(): void {
-    try {
-      if (!this.#capture()) this.lane.voidTail()
-    } catch (error) {
-      this.lane.onInternalError(error)
-    }
+    if (this.#onExecuted(outcome)) this.#continueText()
   }
 
   // ------------------------------------------------------------------------------------------ rows
 
   #produce(): void {
+    const { lane } = this
     const statement = this.#statement!
-    for (;;) {
-      if (this.#onWorker) {
-        this.#life.move('worker')
-        const target = this.lane.takeWorkerRows()
-        this.#working = statement
-          .rowsOnWorker(target)
-          .then(
-            (outcome) => {
-              this.#onRowsFromWorker(outcome, target)
-            },
-            (error: unknown) => {
-              this.lane.giveWorkerRows(target)
-              this.#onWorkerFailed(error)
-            },
-          )
-          .catch(this.lane.onInternalError)
-        return
-      }
-      if (!this.#onRows(statement.rows(this.lane.rows), this.lane.rows)) return
-    }
-  }
-
-  #onRowsFromWorker(outcome: StepOutcome, target: RowsBuffer): void {
-    this.#working = undefined
-    if (this.#life.is('closed')) {
-      this.lane.giveWorkerRows(target)
-      return this.#closedUnderWorker()
-    }
-    this.#life.move('running')
-    try {
+    while (!this.#onWorker) if (!this.#onRows(statement.rows(lane.rows), lane.rows)) return
+    const target = lane.takeWorkerRows()
+    this.#awaitWorker('worker', statement.rowsOnWorker(target), (outcome) => {
       const goesOn = this.#onRows(outcome, target)
-      this.lane.giveWorkerRows(target)
+      lane.giveWorkerRows(target)
       if (goesOn) this.#produce()
-    } catch (error) {
-      this.#onThrown(error)
-    }
-    this.lane.advance()
+    })
   }
 
   /** True: produce the next batch now. */
@@ -813,15 +753,8 @@ export class DatabaseHandle {
 
   readonly #resume = (): void => {
     if (!this.#life.is('sending')) return
-    this.#life.move('running')
     this.#sliceEndMs = notStarted
-    try {
-      if (this.#interrupted) this.#stop()
-      else this.#produce()
-    } catch (error) {
-      this.#onThrown(error)
-    }
-    this.lane.advance()
+    this.#goOn(() => (this.#interrupted ? this.#stop() : this.#produce()))
   }
 
   /**
@@ -893,7 +826,6 @@ export class DatabaseHandle {
       this.#heldMessage = message
       this.#holdAnswer()
     }
-    this.lane.advance()
   }
 
   #mayLeave(): boolean {
@@ -923,7 +855,6 @@ export class DatabaseHandle {
       this.#heldText = text
       this.#holdAnswer()
     }
-    this.lane.advance()
   }
 
   readonly #onReleased = (error: DqliteError | undefined): void => {
@@ -1021,8 +952,7 @@ export class DatabaseHandle {
         return
       case 'sending':
         if (!this.#statement!.isReadOnly) return
-        this.#life.move('running')
-        this.#guarded(this.#failEnded)
+        this.#goOn(this.#failEnded)
         return
       case 'idle':
       case 'queued':
