@@ -93,11 +93,11 @@ export async function backup(database: string, file: string, flags: BackupFlags)
     const { signal } = stop
     // A dump has all the time it wants: whether there is somebody to give it is asked before.
     if (flags.from !== undefined) await client.describe({ address: flags.from, signal })
-    const address = flags.from ?? (await client.leader({ signal })).address
+    else await client.leader({ signal })
     comeLast() // not before: on a busy machine answers could wait here for longer than anybody waits for them
-    const { main, wal } = await dumpFrom(client, {
+    const { main, wal, address } = await dumpFrom(client, {
       database,
-      address,
+      address: flags.from,
       sockets,
       stop,
       stallMs: millisecondsFrom(flags.timeout),
@@ -122,7 +122,8 @@ export async function backup(database: string, file: string, flags: BackupFlags)
 
 interface Source {
   readonly database: string
-  readonly address: string
+  /** Undefined: whoever leads. */
+  readonly address: string | undefined
   /** Of the client. */
   readonly sockets: readonly net.Socket[]
   readonly stop: AbortController
@@ -146,7 +147,9 @@ async function dumpFrom(
       seen = now
       seenAtMs = performance.now()
     } else if (performance.now() - seenAtMs > stallMs) {
-      stop.abort(new DqliteError('TIMEOUT', `no backup was written: ${address} sent nothing for ${stallMs} ms`))
+      stop.abort(
+        new DqliteError('TIMEOUT', `no backup was written: ${address ?? 'the leader'} sent nothing for ${stallMs} ms`),
+      )
     }
   }, watchMs)
   // What is not read stays with the member, which then makes no more of it.

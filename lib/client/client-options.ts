@@ -103,6 +103,8 @@ export interface DumpedDatabase {
   readonly main: Uint8Array
   /** The write-ahead log beside it, empty where the server has merged it. */
   readonly wal: Uint8Array
+  /** Of the member that gave them. */
+  readonly address: string
 }
 
 /** Asks one member instead of the leader. */

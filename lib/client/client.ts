@@ -90,6 +90,8 @@ const keyTriesMax = 5
 const assignTimeoutMs = 60_000
 /** A dump is one message of any size the header can announce. */
 const dumpBytesMax = 0x1fff_ffff * 8
+/** When so many leaders in a row have ceased to lead before they began it, a dump fails with NOT_LEADER. */
+const dumpTriesMax = 3
 /** Calls that lose their leader while the client closes look for the next one so long after that. */
 const lastSearchMs = 5000
 const forever = 2 ** 31 - 1
@@ -482,20 +484,25 @@ export class Client extends Calls {
   }
 
   /**
-   * A copy of a database, as of one instant: the client's by default, from the leader or the given member, which may
-   * lag. It passes through memory as a whole.
+   * A copy of a database, as of one instant: the client's by default. From the leader it has all that was acknowledged before the
+   * call, as a query has; the given member may lag. It passes through memory as a whole.
    */
   async dump(name = this.#options.database, options: MemberCallOptions = {}): Promise<DumpedDatabase> {
     if (typeof name !== 'string') throw new DqliteError('BAD_OPTION', 'dump needs the name of a database')
-    const address = await this.#addressFor('dump', options)
-    const { files } = await this.#askAt(address, { type: 'dump', name }, 'files', 'dump', options, dumpBytesMax).catch(
-      (error: unknown) => {
-        if (!(error instanceof DqliteError) || error.code !== 'UNKNOWN_DATABASE') throw error
-        throw new DqliteError('UNKNOWN_DATABASE', `${address} has no database ${name}`)
-      },
-    )
-    const content = (file: string): Uint8Array => files.find((each) => each.name === file)?.content ?? new Uint8Array()
-    return { main: content(name), wal: content(`${name}-wal`) }
+    for (let tries = 1; ; tries++) {
+      const address = await this.#addressFor('dump', options)
+      const request = { type: 'dump', name, isForLeader: options.address === undefined } as const
+      try {
+        const { files } = await this.#askAt(address, request, 'files', 'dump', options, dumpBytesMax)
+        const content = (file: string): Uint8Array =>
+          files.find((each) => each.name === file)?.content ?? new Uint8Array()
+        return { main: content(name), wal: content(`${name}-wal`), address }
+      } catch (error) {
+        const code = error instanceof DqliteError ? error.code : undefined
+        if (code === 'UNKNOWN_DATABASE') throw new DqliteError(code, `${address} has no database ${name}`)
+        if (code !== 'NOT_LEADER' || tries === dumpTriesMax) throw error
+      }
+    }
   }
 
   // ------------------------------------------------------------------------------------------------ life

@@ -77,7 +77,7 @@ export type Request =
   /** `role` undefined: the request named a role that does not exist. A request without role means voter. */
   | { readonly type: 'assign'; readonly id: bigint; readonly role: Role | undefined }
   | { readonly type: 'remove'; readonly id: bigint }
-  | { readonly type: 'dump'; readonly name: string }
+  | { readonly type: 'dump'; readonly name: string; readonly isForLeader?: boolean }
   | { readonly type: 'cluster'; readonly format: bigint }
   | { readonly type: 'transfer'; readonly id: bigint }
   | { readonly type: 'describe'; readonly format: bigint }
@@ -183,6 +183,13 @@ const assignedRole: Field<Role | undefined> = {
   write: (w, v) => {
     assert(v !== undefined)
     w.u64(roles.indexOf(v))
+  },
+}
+/** Ours, behind the last field, where C nodes do not look: the word 1. */
+const markOfLeader: Field<boolean | undefined> = {
+  read: (r) => r.remaining > 0 && r.u64() === 1n,
+  write: (w, v) => {
+    if (v === true) w.u64(1)
   },
 }
 /** Only in the answer to a PREPARE of schema 1. */
@@ -381,7 +388,7 @@ const requests = {
   add: request<'add'>(12, { id: u64, address: name }),
   assign: request<'assign'>(13, { id: u64, role: assignedRole }),
   remove: request<'remove'>(14, { id: u64 }),
-  dump: request<'dump'>(15, { name }),
+  dump: request<'dump'>(15, { name, isForLeader: markOfLeader }),
   cluster: request<'cluster'>(16, { format: u64 }),
   transfer: request<'transfer'>(17, { id: u64 }),
   describe: request<'describe'>(18, { format: u64 }),

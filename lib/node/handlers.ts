@@ -161,7 +161,10 @@ export class Handlers {
         this.#cluster(client, request.format)
         return
       case 'dump':
-        this.#dumpWhenCurrent(client, request.name)
+        if (this.#replicator.isLeader) this.#dumpWhenCurrent(client, request.name)
+        else if (request.isForLeader !== true) this.#dump(client, request.name)
+        else if (this.#replicator.isHandingOver) this.#park(client, request, body)
+        else client.failure(notLeader, 'not leader')
         return
       case 'describe':
         if (request.format !== 0n) client.failure(15, 'bad format version')
@@ -295,7 +298,7 @@ export class Handlers {
   /** A backup from the leader is a read: it must have all that was acknowledged, also right after an election. */
   #dumpWhenCurrent(client: Client, name: string): void {
     const replicator = this.#replicator
-    if (!replicator.isLeader || (!replicator.needsBarrier && replicator.mayAnswerRead)) return this.#dump(client, name)
+    if (!replicator.needsBarrier && replicator.mayAnswerRead) return this.#dump(client, name)
     const goOn = later(client, (isCurrent: boolean) =>
       isCurrent ? this.#dump(client, name) : client.failure(notLeader, 'not leader'),
     )

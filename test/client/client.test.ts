@@ -479,6 +479,20 @@ test('a dump is the main file and the log beside it', async (t) => {
   t.deepEqual([Buffer.from(dump.main).equals(main), dump.wal.length], [true, 0])
 })
 
+test('a dump does not come from one that has ceased to lead, unless that one was named', async (t) => {
+  const [first, second] = await twoServers(t)
+  const files = encodeResponse.files([{ name: 'app', content: Buffer.alloc(4096) }])
+  second.script = ({ type }, connection) => (type === 'dump' ? connection.send(files) : undefined)
+  first.script = (request, connection) => {
+    if (request.type !== 'dump') return undefined
+    first.leader = second.leader = second.address
+    return request.isForLeader ? notLeader(connection) : connection.send(files)
+  }
+  const db = clientOf(t, [first, second])
+  t.is((await db.dump()).address, second.address)
+  t.is((await db.dump('app', { address: first.address })).address, first.address)
+})
+
 test('one request is one write', async (t) => {
   const writes: Buffer[] = []
   const server = await fakeServer(t)

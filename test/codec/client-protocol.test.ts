@@ -72,7 +72,7 @@ const meanings: Record<keyof typeof golden.requests, { server: Request; client?:
   transfer: { server: { type: 'transfer', id: 2n } },
   describe: { server: { type: 'describe', format: 0n } },
   weight: { server: { type: 'weight', weight: 42n } },
-  dump: { server: { type: 'dump', name: 'test' } },
+  dump: { server: { type: 'dump', name: 'test', isForLeader: false } },
   interrupt: { server: { type: 'interrupt' } },
   finalize: { server: { type: 'finalize', databaseId: 0, statementId: 1 } },
 }

@@ -65,6 +65,7 @@ const requestsToSend: readonly ClientRequest[] = [
   { type: 'assign', id: 2n, role: 'spare' },
   { type: 'remove', id: 2n },
   { type: 'dump', name: 'test.db' },
+  { type: 'dump', name: 'test.db', isForLeader: true },
   { type: 'cluster', format: 1n },
   { type: 'transfer', id: 3n },
   { type: 'describe', format: 0n },

@@ -388,6 +388,23 @@ test("a leader's DUMP waits as a read does: for what was acknowledged before, an
   t.is(summary(await refused), '10250 not leader')
 })
 
+test('a DUMP that is meant for the leader waits for a handover, and is refused by who does not lead', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const { replicator } = server
+  const client = await WireClient.open(server)
+  const other = await WireClient.connect(server)
+  const request = { type: 'dump', name: 'test', isForLeader: true } as const
+  replicator.beginHandover()
+  const dumped = client.ask(request)
+  await other.ask({ type: 'cluster', format: 1n })
+  replicator.becomeLeader()
+  replicator.handedOver()
+  t.is((await dumped).type, 'files')
+  replicator.isLeader = false
+  t.is(summary(await client.ask(request)), '10250 not leader')
+})
+
 test('DUMP of a large database is streamed, and a client that leaves in the middle frees the image', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
