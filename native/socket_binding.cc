@@ -7,12 +7,14 @@
 #include <netinet/in.h>
 #include <linux/sockios.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 
 #include <algorithm>
 #include <cassert>
 #include <cerrno>
+#include <cmath>
 
 #include "answerer.h"
 #include "bindings.h"
@@ -20,9 +22,12 @@
 
 namespace {
 
-// silenceMs(fd) → how long nothing at all has come from the other machine, acknowledgements included; -1: not a TCP socket
+// silenceMs(fd) → how long nothing at all has come from the other machine, acknowledgements included; -1: not a TCP socket;
+// infinity: it has hung up
 napi_value SilenceMs(const Call& call) {
   const int fd = static_cast<int>(call.Number(0));
+  pollfd end = {fd, POLLRDHUP, 0};
+  if (poll(&end, 1, 0) > 0) return call.FromNumber(HUGE_VAL);
   tcp_info info;
   socklen_t size = sizeof info;
   if (getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &size) != 0) return call.FromNumber(-1);

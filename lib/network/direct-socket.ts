@@ -95,7 +95,7 @@ export class DirectSocket extends EventEmitter implements ServerWire {
 
   /**
    * For how long the machine at the other end has sent nothing at all, not even the acknowledgements that TCP asks it for.
-   * Undefined where nobody can tell: a Unix socket, a connection without one of ours.
+   * Infinity: it has hung up. Undefined where nobody can tell: a Unix socket, a connection without one of ours.
    */
   static silenceMs(wire: ServerWire): number | undefined {
     const socket = wire instanceof DirectSocket ? wire.#socket : wire

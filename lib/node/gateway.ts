@@ -511,10 +511,11 @@ class Gateway implements Client {
 
   /**
    * A client whose machine has lost its power or its network says nothing of it, and TCP waits a quarter of an hour for what
-   * was not acknowledged. All the others would wait as long for the lock of its transaction.
+   * was not acknowledged. All the others would wait as long for the lock of its transaction. Nor is the end of a connection
+   * seen while it is not read, and the statement that it waits for may have no end.
    */
   endIfVanished(): void {
-    if (this.handle?.mayHoldOthersUp !== true) return
+    if (this.handle?.mayHoldOthersUp !== true && !(this.#isPaused && this.#isBusy)) return
     const { limits, silenceMs = (socket) => DirectSocket.silenceMs(socket) } = this.#options
     if ((silenceMs(this.#socket) ?? 0) > limits.vanishedMs) this.#onGone()
   }

@@ -896,6 +896,21 @@ test('a client whose machine is gone while it reads what it has written holds no
   t.regex(await waiting, /\/1$/)
 })
 
+test('a client that leaves is noticed, however much it has sent behind a statement without end', async (t) => {
+  const server = await startServer({}, {}, (socket) => DirectSocket.silenceMs(socket))
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  const database = server.engine.find('test')!
+  const end = server.ends.get(client.socket.localPort!)!
+  client.requestQuery(`SELECT count(*) FROM (${many})`, 1e15)
+  client.requestQuery('SELECT 1')
+  client.requestQuery(`SELECT '${'x'.repeat(70_000)}'`)
+  await until(() => end.isPaused())
+  client.socket.destroy()
+  await until(() => database.connections === 0)
+  t.is(server.gateways.connections, 0)
+})
+
 test('who does not take the rows of its write is disconnected, nothing is written, and the next writer goes on', async (t) => {
   const server = await startServer({ requestTimeoutMs: 50 })
   t.teardown(() => server.close())
