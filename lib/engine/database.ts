@@ -164,6 +164,13 @@ export class Engine {
     this.#databases.delete(name)
   }
 
+  /** A database that is deleted, or was never written, lasts only as long as somebody has it open (client-protocol §10). */
+  dropIfUnused(name: string): void {
+    const database = this.#databases.get(name)
+    if (database === undefined || database.connections > 0 || database.speculative > 0) return
+    if (database.isLocal || database.isDeleted) this.drop(name)
+  }
+
   /** Closes every connection, interrupts and waits for workers. */
   close(): Promise<void> {
     this.#closing ??= this.#close()
@@ -186,6 +193,7 @@ export class Database {
   readonly #reclaimer: Reclaimer
   #isFreeing = false
   #isHalfApplied = false
+  #isLocal = true
 
   /** Made by `Engine.database` or `Engine.replicated`. */
   constructor(
@@ -308,6 +316,7 @@ export class Database {
   /** The oldest captured transactions become part of the committed view. */
   publish(count = 1): void {
     assert(this.#native.publish(count), 'so many are not captured')
+    this.#isLocal = false
   }
 
   /** Forgets what is captured and not published. Every connection that saw it must be closed before (C4.15). */
@@ -335,6 +344,7 @@ export class Database {
   }
 
   #applyPart(command: Uint8Array, from: number, pages: number): number {
+    this.#isLocal = false
     const applied = this.#native.apply(command, from, pages)
     this.#isHalfApplied = typeof applied === 'number' && applied < 0
     if (typeof applied === 'number') return applied
@@ -351,6 +361,11 @@ export class Database {
   get isDeleted(): boolean {
     // Dropped between two parts of the next one, it would take that one with it.
     return !this.#isHalfApplied && this.#native.isDeleted()
+  }
+
+  /** It was only opened: nothing of it is committed, and no other member knows of it. */
+  get isLocal(): boolean {
+    return this.#isLocal
   }
 
   /** Page images in memory: those of the database, and older and newer ones of the WAL. */
@@ -380,6 +395,7 @@ export class Database {
 
   /** New content, collected beside the old until `finish`. No connection may be open then. */
   restore(byteLength: number): DatabaseRestore {
+    this.#isLocal = false
     this.#reclaimer.moved(byteLength)
     return new DatabaseRestore(this.name, this.#native, this.#native.restore(byteLength))
   }

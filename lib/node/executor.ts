@@ -381,11 +381,10 @@ export class Lane {
     await Promise.all([...this.handles].map((handle) => handle.abandon()))
   }
 
+  /** The end of this lane. The driver drops the chain, a void one too. */
   onLeadershipLost(): void {
-    this.tip = 0
-    this.#awaitedWrite = 0
+    this.stopTimer()
     this.#isVoid = false
-    this.#drainsForCheckpoint = false
   }
 
   // -------------------------------------------------------------------------------------------------- handles
@@ -474,6 +473,7 @@ export class Executor {
       for (const lane of lanes) lane.refuseQueued()
       await Promise.all(lanes.map((lane) => lane.abandonHandles()))
       for (const lane of lanes) lane.onLeadershipLost()
+      this.#lanes.clear()
     } finally {
       this.#isStopping = false
     }
@@ -510,10 +510,7 @@ export class Executor {
     if (lane.isVoid || lane.tip > this.#options.replicator.lastApplied) return
     lane.stopTimer()
     this.#lanes.delete(database.name)
-    // PRAGMA delete_database: it disappears with its last connection (client-protocol §10).
-    const { engine } = this.#options
-    if (database.isDeleted && database.speculative === 0 && engine.find(database.name) === database)
-      engine.drop(database.name)
+    this.#options.engine.dropIfUnused(database.name)
   }
 
   get isTurnSpent(): boolean {

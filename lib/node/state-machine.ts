@@ -128,12 +128,18 @@ export class StateMachine {
   dropSpeculative(): void {
     this.#captured = []
     this.#capturedHead = 0
-    for (const database of this.#engine.databases()) if (database.speculative > 0) database.dropSpeculative()
+    for (const database of this.#engine.databases()) {
+      if (database.speculative > 0) database.dropSpeculative()
+      this.#engine.dropIfUnused(database.name)
+    }
   }
 
   /** Pins the committed state of every database at this instant (disk-format §8, the merged form). */
   openImage(): StateImage {
-    const images = this.#engine.databases().map((database) => ({ name: database.name, image: database.openImage() }))
+    const images = this.#engine
+      .databases()
+      .filter(({ isLocal }) => !isLocal)
+      .map((database) => ({ name: database.name, image: database.openImage() }))
     // C 1.11 would restore "db1" into "db10", were that there first.
     images.sort((a, b) => a.name.length - b.name.length)
     let contentBytes = encodeContentHeader(images.length).byteLength

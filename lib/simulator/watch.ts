@@ -593,13 +593,13 @@ const piece = Buffer.alloc(64 * 1024)
 /** Of the committed view of all databases. */
 export function digestOf(engine: Engine): number {
   let digest = 0
-  const databases = [...engine.databases()].sort((a, b) => (a.name < b.name ? -1 : 1))
+  const databases = engine
+    .databases()
+    .filter(({ isLocal }) => !isLocal)
+    .sort((a, b) => (a.name < b.name ? -1 : 1))
   for (const database of databases) {
     const image = database.openImage()
-    // One that was only opened has a page that is not replicated.
-    const isEmpty = image.byteLength <= 4096
     try {
-      if (isEmpty) continue
       const name = Buffer.from(database.name)
       digest = crc32(name, 0, name.byteLength, digest)
       for (let n = image.read(piece); n > 0; n = image.read(piece)) digest = crc32(piece, 0, n, digest)

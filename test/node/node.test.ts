@@ -414,3 +414,37 @@ test('reads are permitted to leave by themselves while the lease lasts, and to n
   // The only voter of its cluster: there is nobody to ask.
   await until(() => last(4) === Infinity)
 })
+
+test('a name that is only opened, or deleted, is gone with its last connection, also when leadership ends that', async (t) => {
+  const [one, two] = [await start(t, 1), await start(t, 2)]
+  const names = (): string[] => one.metrics().databases.map(({ name }) => name)
+  const db = await client(t, [one])
+  await db.exec('PRAGMA user_version = 1')
+  await db.add({ id: 2, address: two.address })
+  await (await client(t, [one], 'closed')).close()
+  await until(() => !names().includes('closed'))
+  await client(t, [one], 'open')
+  const deleted = await client(t, [one], 'deleted')
+  await deleted.exec('CREATE TABLE t (x)')
+  await deleted.transaction((tx) => tx.exec('PRAGMA delete_database'))
+  t.deepEqual(names(), ['app', 'open', 'deleted'])
+  await db.transfer(2)
+  await until(() => names().length === 1)
+  t.deepEqual(names(), ['app'])
+})
+
+test('a name that is only opened is in no snapshot', async (t) => {
+  const options = { dir: await directory(t), address: await freeAddress(), limits: { snapshotThreshold: 4 } }
+  let hasSnapshot = false
+  const node = await start(t, 1, { ...options, onEvent: ({ type }) => (hasSnapshot ||= type === 'snapshot') })
+  await client(t, [node], 'open')
+  const db = await client(t, [node])
+  for (let i = 1; i <= 20; i++) await db.exec(`PRAGMA user_version = ${i}`)
+  await until(() => hasSnapshot)
+  await node.close()
+  const { databases } = (await start(t, 1, options)).metrics()
+  t.deepEqual(
+    databases.map(({ name }) => name),
+    ['app'],
+  )
+})
