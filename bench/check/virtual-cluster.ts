@@ -1,0 +1,92 @@
+/**
+ * Whole nodes on the simulator's disks and network, under its clock, without its faults and without chance. Knows how to start
+ * them and to wait in virtual time; what they are asked, and what is counted, is its user's business.
+ */
+import type { ClientOptions } from '../../lib/client/client.js'
+import { Node, type NodeOptions } from '../../lib/node/node.js'
+import { Network } from '../../lib/simulator/simulated-network.js'
+import { SlowDisk } from '../../lib/simulator/slow-disk.js'
+import { Process, World } from '../../lib/simulator/world.js'
+
+export const members = [1, 2, 3] as const
+export const addressOf = (member: number): string => `10.0.0.${member}:9001`
+
+const seed = 1
+/** As within a rack, and the same for every packet. */
+const network = { latencyMinMs: 0.1, latencyMaxMs: 0.1, loss: 0, splitting: 0, refusal: 0, corruption: 0 }
+const windowBytes = 1024 * 1024
+const diskTiming = { readMs: 0.05, writeMs: 0.02, syncMs: 0.05 }
+/** Of virtual time, for any step. */
+const stepMsMax = 600_000
+
+export class VirtualCluster {
+  readonly world = new World(seed)
+  readonly network = new Network(this.world, { ...network, windowBytes })
+  readonly #nodes: { readonly node: Node; readonly process: Process }[] = []
+  readonly #user = this.#process('user')
+  readonly reach: Pick<ClientOptions, 'addresses' | 'dial'> = {
+    addresses: members.map(addressOf),
+    dial: (address, { signal }) => this.network.dial(this.#user, 'user', address, signal),
+  }
+
+  #process(name: string): Process {
+    return new Process(this.world, name, this.world.random.fork(), { rate: 1, startMs: 1000 })
+  }
+
+  /** Everything else happens within this, once; its nodes are closed afterwards. One cluster at a time. */
+  async run<T>(story: () => Promise<T>): Promise<T> {
+    const uninstall = this.world.install()
+    try {
+      this.network.wire = this.#process('wire')
+      const result = await story()
+      for (const { node, process } of this.#nodes) await this.do(() => node.close(), process)
+      return result
+    } finally {
+      uninstall()
+    }
+  }
+
+  /** All of it happens as a task of this process, in virtual time. */
+  async do<T>(work: () => Promise<T>, process = this.#user): Promise<T> {
+    let end: { readonly value: T } | undefined
+    this.world.after(process, 0, () => {
+      work().then(
+        (value) => (end = { value }),
+        (error: unknown) => this.world.fail(error),
+      )
+    })
+    await this.until(() => end !== undefined)
+    return end!.value
+  }
+
+  async until(isSo: () => boolean): Promise<void> {
+    if (!(await this.world.run(stepMsMax, isSo))) throw new Error(`a simulated step is not done after ${stepMsMax} ms`)
+  }
+
+  async start(
+    member: number,
+    { limits, seams }: Pick<NodeOptions, 'limits' | 'seams'>,
+    onDisk?: (disk: SlowDisk) => void,
+  ): Promise<Node> {
+    const address = addressOf(member)
+    const process = this.#process(`n${member}`)
+    const disk = new SlowDisk(this.world.random.fork(), diskTiming)
+    disk.attach(process)
+    onDisk?.(disk)
+    const options: NodeOptions = {
+      id: member,
+      address,
+      dir: '/data',
+      bind: false,
+      // A budget of real time would let the machine decide what moves to a worker.
+      limits: { statementBudgetMs: 10_000, ...limits },
+      disk,
+      dial: (to, { signal }) => this.network.dial(process, address, to, signal),
+      seams: { usesWorkers: false, clock: () => process.clockMs, isLoopBusy: () => false, ...seams },
+    }
+    const node = await this.do(() => Node.start(options), process)
+    this.#nodes.push({ node, process })
+    this.network.station(address).listener = { process, accept: (socket) => node.accept(socket) }
+    return node
+  }
+}
