@@ -486,6 +486,11 @@ export class PeerMessageStream {
     return this.#queue.length + this.#surplusBytes > 0 || this.#preamble !== undefined || this.#append !== undefined
   }
 
+  /** Of the AppendEntries whose header is here, and not yet all of its data. */
+  get arrivingTerm(): number | undefined {
+    return this.#append?.message.term
+  }
+
   next(): ReceivedMessage | undefined {
     return this.#guarded(() => this.#next())
   }

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import type { Crc32 } from '../codec/bytes.js'
 import { headerBytesMax, payloadBytesMax, PeerMessageStream } from '../codec/peer-protocol.js'
 import { DqliteError } from '../errors.js'
-import type { InstallSnapshot, Message, ServerId } from '../raft/types.js'
+import type { InstallSnapshot, Message, ServerId, Term } from '../raft/types.js'
 import { type Wire, whenClosed } from './dial.js'
 import { DirectSocket } from './direct-socket.js'
 import type { PeerConnection } from './listener.js'
@@ -23,6 +23,11 @@ export interface ReceivingOptions {
   /** In this time a message that has begun must be complete, or go on by 64 KiB. */
   readonly messageTimeoutMs?: number
   readonly onMessage: (from: ServerId, address: string, message: Message) => void
+  /** While the data of one AppendEntries goes on arriving, `tell` is called every so often. */
+  readonly arriving?: {
+    readonly everyMs: number
+    readonly tell: (from: ServerId, address: string, term: Term) => void
+  }
   /**
    * The content must be read, or given up by ending the iteration; the peer's later messages wait behind it. It
    * throws CONNECTION_LOST if it ends early.
@@ -51,6 +56,8 @@ export class Inbound {
   #content: InboundContent | undefined
   /** Runs while a message has begun and is not complete. */
   #timer: NodeJS.Timeout | undefined
+  /** Of that message: when it began, or was last told of. */
+  #toldAtMs = 0
   #receivedBytes = 0
 
   constructor(peer: PeerConnection, options: InboundOptions) {
@@ -95,7 +102,7 @@ export class Inbound {
     const { id, address, socket } = this.#peer
     while (this.#content === undefined && !socket.destroyed) {
       const received = this.#next()
-      if (received === undefined) return this.#limitTime()
+      if (received === undefined) return this.#awaitRest()
       if (this.#timer !== undefined) this.#stopTimer()
       const { message } = received
       if (message.type !== 'installSnapshot') {
@@ -112,9 +119,23 @@ export class Inbound {
     }
   }
 
+  #awaitRest(): void {
+    const { id, address, socket } = this.#peer
+    if (!this.#stream.hasBegun || socket.destroyed) return
+    const nowMs = performance.now()
+    const { arriving } = this.#options
+    const term = this.#stream.arrivingTerm
+    if (this.#timer === undefined) {
+      this.#toldAtMs = nowMs
+      this.#limitTime()
+    } else if (term !== undefined && arriving !== undefined && nowMs - this.#toldAtMs >= arriving.everyMs) {
+      this.#toldAtMs = nowMs
+      arriving.tell(id, address, term)
+    }
+  }
+
   #limitTime(): void {
     const { id, address, socket } = this.#peer
-    if (this.#timer !== undefined || !this.#stream.hasBegun || socket.destroyed) return
     const timeoutMs = this.#options.messageTimeoutMs ?? messageTimeoutMsDefault
     const before = this.#receivedBytes
     this.#timer = setTimeout(() => {

@@ -40,7 +40,7 @@ export interface SendingOptions {
   /** Of what we send to members of ours, and what they send to us. */
   readonly crc32: Crc32
   readonly dial?: Dial
-  /** Bytes waiting for one peer; a message above it is dropped, unless it is the only one. */
+  /** Bytes waiting for one peer, besides the largest message since none waited; a message above it is dropped. */
   readonly sendQueueBytesMax: number
   readonly connectTimeoutMs: number
   /** Upper bound of the pause between attempts. */
@@ -98,6 +98,7 @@ export class Outbound {
   /** Messages in pieces, waiting for a connection, the end of a snapshot, or the end of the caller's turn. */
   #waiting: Uint8Array[][] = []
   #waitingBytes = 0
+  #largestBytes = 0
   #snapshot: SnapshotTurn | undefined
   /** When we first sent something after the peer was last heard. */
   #unansweredSince: number | undefined
@@ -115,10 +116,13 @@ export class Outbound {
     this.#noticeEnd()
     const bytes = byteLength(pieces)
     const queued = this.queuedBytes
-    if (queued > 0 && queued + bytes > this.#options.sendQueueBytesMax) {
+    // One entry may be larger than the queue, and has heartbeats before and behind it.
+    const largest = queued === 0 ? bytes : Math.max(bytes, this.#largestBytes)
+    if (queued + bytes - largest > this.#options.sendQueueBytesMax) {
       this.#options.onLost()
       return
     }
+    this.#largestBytes = largest
     this.#waiting.push(pieces)
     this.#waitingBytes += bytes
   }
@@ -135,7 +139,8 @@ export class Outbound {
         this.#trim()
         return
       case 'connected':
-        if (this.#isSilent() || this.#isStalled(this.#state.socket)) return this.#replaceConnection(this.#state.socket)
+        if (this.#isSilent(this.#state.socket) || this.#isStalled(this.#state.socket))
+          return this.#replaceConnection(this.#state.socket)
         if (this.#snapshot === undefined) this.#write(this.#state.socket)
         return
       case 'closed':
@@ -184,7 +189,9 @@ export class Outbound {
    * After a partition TCP repeats lost segments in growing intervals, minutes in the end; a new connection is there
    * at once. Peers answer everything we send, so silence says that nothing arrives (or that they are stopped).
    */
-  #isSilent(): boolean {
+  #isSilent(socket: PeerWire): boolean {
+    // A member of C says nothing before a message is whole. Bytes that do not move have `progressTimeoutMs`.
+    if (socket.writableLength > 0) this.#unansweredSince = undefined
     const since = this.#unansweredSince
     const timeoutMs = this.#options.silenceTimeoutMs ?? silenceTimeoutMsDefault
     return this.#snapshot === undefined && since !== undefined && performance.now() - since > timeoutMs

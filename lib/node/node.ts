@@ -340,6 +340,7 @@ export class Node {
         sendQueueBytesMax: limits.sendQueueBytesMax,
         progressTimeoutMs: limits.installSnapshotTimeoutMs,
         onMessage: (from, address, message) => driver.onMessage(from, address, message),
+        arriving: { everyMs: limits.heartbeatMs, tell: (...whose) => driver.onArriving(...whose) },
         onSnapshot: (from, address, message, contentBytes, content) =>
           void driver.onSnapshot(from, address, message, contentBytes, content).catch(onInternalError),
         onUnreachable: (to) => driver.onUnreachable(to),

@@ -180,6 +180,8 @@ export class RaftDriver implements Replicator {
         appendEntriesMax: limits.appendEntriesMax,
         appendBytesMax: limits.appendBytesMax,
         inflightAppendsMax: limits.inflightAppendsMax,
+        // What the queue drops leaves a hole, behind which everything is sent in vain.
+        inflightBytesMax: limits.sendQueueBytesMax / 2,
         // The driver asks writers to wait at the limit (pipelineFull); a commit that is under way must not be refused.
         pipelineEntriesMax: Number.MAX_SAFE_INTEGER,
         // Finite all the same: a follower bounds by it what waits for its disk. `propose` stays below.
@@ -295,17 +297,21 @@ export class RaftDriver implements Replicator {
   }
 
   /**
-   * The leader's heartbeats queue behind the content on its one stream. Content that arrives says the same: without
+   * The leader's heartbeats queue behind a snapshot, or large entries, on its one stream. Bytes that arrive say the same: without
    * this we would campaign against a leader that is busy with us, and it would step down for want of our answers.
    */
-  #heartbeats(from: ServerId, address: string, term: Term): () => void {
+  onArriving(from: ServerId, address: string, term: Term): void {
     const heartbeat: Message = { type: 'appendEntries', term, prev: { index: 0, term: 0 }, commitIndex: 0, entries: [] }
+    this.onMessage(from, address, heartbeat)
+  }
+
+  #heartbeats(from: ServerId, address: string, term: Term): () => void {
     let beatAtMs = 0
     return () => {
       const nowMs = performance.now()
       if (nowMs - beatAtMs < this.#options.limits.heartbeatMs) return
       beatAtMs = nowMs
-      this.onMessage(from, address, heartbeat)
+      this.onArriving(from, address, term)
     }
   }
 

@@ -37,6 +37,8 @@ export interface RaftOptions {
   readonly appendBytesMax: number
   /** AppendEntries with entries that a follower has not answered; at it, sending waits. */
   readonly inflightAppendsMax: number
+  /** The same for the bytes of their entries. Default: no limit. */
+  readonly inflightBytesMax?: number
   /** Uncommitted entries of a leader; at it, commands are refused with 'pipelineFull'. */
   readonly pipelineEntriesMax: number
   readonly pipelineBytesMax: number

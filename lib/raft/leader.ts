@@ -283,22 +283,13 @@ function replicateTo(core: Core, leadership: Leadership, progress: Progress, lim
         // Compacted, and nothing heard from it: a heartbeat that it will refuse tells us that it is there.
         if (progress.isHeartbeatDue || !progress.isProbing) sendAppend(core, progress, limit, limit)
         progress.isProbing = true
-      } else if (!progress.isProbing || progress.isHeartbeatDue) {
-        // What it does not answer need not carry entries again and again.
-        const withEntries = progress.unansweredProbes === 0 && maySendEntries(core, progress)
-        const { nextIndex } = progress
-        // See probeFurther.
-        const least = progress.mayBeC && nextIndex === 2 ? Math.min(2, limit) : nextIndex - 1
-        progress.probedIndex = sendAppend(core, progress, nextIndex - 1, withEntries ? limit : least)
-        progress.unansweredProbes++
-        progress.isProbing = true
-      }
+      } else if (!progress.isProbing || progress.isHeartbeatDue) sendProbe(core, progress, limit)
       break
     case 'replicate':
       while (
         progress.nextIndex <= limit &&
         (progress.isNeeded || progress.nextIndex <= leadership.sharedIndex) &&
-        progress.hasRoom(core.options.inflightAppendsMax) &&
+        progress.hasRoom(core.options) &&
         maySendEntries(core, progress)
       )
         progress.sent(sendAppend(core, progress, progress.nextIndex - 1, limit))
@@ -312,8 +303,24 @@ function replicateTo(core: Core, leadership: Leadership, progress: Progress, lim
   }
 }
 
-/** Sends what fits of the entries after `prevIndex` up to `limit`, or a heartbeat. Returns the last index it covers. */
-function sendAppend(core: Core, progress: Progress, prevIndex: Index, limit: Index): Index {
+/** A probe may be refused, or sent again while it is still under way: more than this waits until it is answered. */
+const probeBytesMax = 64 * 1024
+
+function sendProbe(core: Core, progress: Progress, limit: Index): void {
+  const { nextIndex } = progress
+  let last = nextIndex - 1
+  // What it does not answer need not carry entries again and again.
+  if (progress.unansweredProbes === 0 && maySendEntries(core, progress))
+    for (let bytes = 0; last < limit && (bytes += core.log.at(last + 1).byteLength) <= probeBytesMax;) last++
+  // See probeFurther.
+  if (progress.mayBeC && nextIndex === 2) last = Math.max(last, Math.min(2, limit))
+  progress.probedIndex = nextIndex - 1 + sendAppend(core, progress, nextIndex - 1, last).length
+  progress.unansweredProbes++
+  progress.isProbing = true
+}
+
+/** Sends what fits of the entries after `prevIndex` up to `limit`, and returns that; none is a heartbeat. */
+function sendAppend(core: Core, progress: Progress, prevIndex: Index, limit: Index): readonly Entry[] {
   const prevTerm = core.log.termAt(prevIndex)
   assert(prevTerm !== undefined)
   const entries =
@@ -339,7 +346,7 @@ function sendAppend(core: Core, progress: Progress, prevIndex: Index, limit: Ind
   if (covered > progress.sentIndex) progress.sentIndex = covered
   // It may have had the barrier in memory only, and be back from a crash with its stale tail, for which it answers this.
   if (covered < leadershipOf(core).termStartIndex) progress.holdsBarrier = false
-  return covered
+  return entries
 }
 
 function sendHeartbeat(core: Core, progress: Progress): void {

@@ -3,8 +3,8 @@
  * Arithmetic only; what to send, and what an answer means, is leader.ts.
  */
 import assert from 'node:assert/strict'
-import { featureDiskFull, featureDiskSlow, featureVoteSilence } from './core.js'
-import type { Index, ServerId } from './types.js'
+import { featureDiskFull, featureDiskSlow, featureVoteSilence, type RaftOptions } from './core.js'
+import type { Entry, Index, ServerId } from './types.js'
 
 //                    success                       window full: wait
 //   probe ─────────────────────────► replicate ◄──────┐
@@ -77,8 +77,9 @@ export class Progress {
   /** By our clock it grants no vote before this, not even after a restart. */
   silentUntil = -Infinity
 
-  // Last indexes of the messages with entries under way, oldest first, from #firstInflight on.
-  #inflight: Index[] = []
+  // The messages with entries under way, oldest first, from #firstInflight on.
+  #inflight: { readonly last: Index; readonly bytes: number }[] = []
+  #inflightBytes = 0
   #firstInflight = 0
   #window = Infinity
 
@@ -90,9 +91,10 @@ export class Progress {
     this.nextIndex = nextIndex
   }
 
-  /** May another message with entries leave? At most `max` are under way, fewer after a refusal. */
-  hasRoom(max: number): boolean {
-    return this.#inflight.length - this.#firstInflight < Math.min(max, this.#window)
+  /** May another message with entries leave? Fewer are under way after a refusal. */
+  hasRoom({ inflightAppendsMax, inflightBytesMax = Infinity }: RaftOptions): boolean {
+    const messages = this.#inflight.length - this.#firstInflight
+    return messages < Math.min(inflightAppendsMax, this.#window) && this.#inflightBytes < inflightBytesMax
   }
 
   /**
@@ -128,10 +130,12 @@ export class Progress {
     this.#clearInflight()
   }
 
-  /** Entries up to `last` have left in a pipeline: continue behind them without waiting. */
-  sent(last: Index): void {
-    this.nextIndex = last + 1
-    this.#inflight.push(last)
+  /** These have left in a pipeline: continue behind them without waiting. */
+  sent(entries: readonly Entry[]): void {
+    const bytes = entries.reduce((sum, { byteLength }) => sum + byteLength, 0)
+    this.nextIndex += entries.length
+    this.#inflight.push({ last: this.nextIndex - 1, bytes })
+    this.#inflightBytes += bytes
   }
 
   /** It holds everything up to `index`. */
@@ -141,8 +145,8 @@ export class Progress {
       this.#window *= 2
     }
     if (index >= this.nextIndex) this.nextIndex = index + 1
-    while (this.#firstInflight < this.#inflight.length && this.#inflight[this.#firstInflight]! <= index)
-      this.#firstInflight++
+    while (this.#firstInflight < this.#inflight.length && this.#inflight[this.#firstInflight]!.last <= index)
+      this.#inflightBytes -= this.#inflight[this.#firstInflight++]!.bytes
     if (this.#firstInflight === this.#inflight.length) this.#clearInflight()
     else if (this.#firstInflight >= 256) {
       this.#inflight = this.#inflight.slice(this.#firstInflight)
@@ -163,6 +167,7 @@ export class Progress {
 
   #clearInflight(): void {
     if (this.#inflight.length > 0) this.#inflight = []
+    this.#inflightBytes = 0
     this.#firstInflight = 0
   }
 }

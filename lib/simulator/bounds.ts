@@ -18,8 +18,8 @@ export function checkBounds(name: string, metrics: NodeMetrics, limits: NodeLimi
   // The last one in may be large.
   below('uncommitted bytes', uncommitted.bytes, limits.pipelineBytesMax + databases.length * transactionBytesMax)
   below('writers waiting', writersQueued, limits.writersQueuedMax * databases.length)
-  // One message may be larger, if it is the only one.
-  const queueBytesMax = Math.max(limits.sendQueueBytesMax, limits.appendBytesMax + transactionBytesMax)
+  // The largest message does not count.
+  const queueBytesMax = limits.sendQueueBytesMax + limits.appendBytesMax + transactionBytesMax
   below('bytes waiting for peers', sendQueueBytes, queueBytesMax * Math.max(1, followers.length))
   below('clients', connections, sockets)
 }

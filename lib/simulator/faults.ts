@@ -108,6 +108,12 @@ export class Faults {
         back(fault.forMs, () => clog(0))
         return
       }
+      case 'narrow link': {
+        const narrow = (bytesPerMs: number): void => this.#cluster.network.narrow(machine!.station.address, bytesPerMs)
+        narrow(fault.bytesPerMs)
+        back(fault.forMs, () => narrow(Infinity))
+        return
+      }
       case 'broken connections':
         this.#cluster.network.breakConnections(machine!.station.address, fault.chance)
         return

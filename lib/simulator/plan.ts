@@ -23,6 +23,7 @@ export type Fault = { readonly at: number } & (
   | { readonly kind: 'partition'; readonly sides: number; readonly forMs: number }
   | { readonly kind: 'isolation'; readonly target: Target; readonly way: 'in' | 'out' | 'both'; readonly forMs: number }
   | { readonly kind: 'clog'; readonly target: Target; readonly delayMs: number; readonly forMs: number }
+  | { readonly kind: 'narrow link'; readonly target: Target; readonly bytesPerMs: number; readonly forMs: number }
   | { readonly kind: 'broken connections'; readonly target: Target; readonly chance: number }
   | { readonly kind: 'slow disk'; readonly target: Target; readonly factor: number; readonly forMs: number }
   | { readonly kind: 'disk error'; readonly target: Target; readonly operation: string }
@@ -80,6 +81,7 @@ export const habits = [
   'rivals',
   'absence',
   'ageing',
+  'narrow',
 ] as const
 export type Habit = (typeof habits)[number]
 
@@ -104,6 +106,8 @@ function drawFault(random: Random, kind: FaultKind, at: number): Fault {
       return { at, kind, target: target(random), way: random.pick(['in', 'out', 'both']), forMs: long() }
     case 'clog':
       return { at, kind, target: target(random), delayMs: random.pick([50, 400, 2500]), forMs: long() }
+    case 'narrow link':
+      return { at, kind, target: target(random), bytesPerMs: random.pick([10, 50, 300]), forMs: 3000 + long() }
     case 'broken connections':
       return { at, kind, target: target(random), chance: random.pick([0.3, 1]) }
     case 'slow disk':
@@ -123,7 +127,8 @@ function drawFault(random: Random, kind: FaultKind, at: number): Fault {
   }
 }
 
-export const faultKinds: readonly FaultKind[] = [
+/** Narrow links are drawn apart. */
+const faultKinds: readonly FaultKind[] = [
   'crash',
   'power loss',
   'power loss of all',
@@ -167,6 +172,8 @@ export function drawPlan(
     Random,
     Random,
   ]
+  const links = random.fork()
+  const isNarrow = links.chance(0.25) && !without.has('narrow')
   const members = shape.pick([1, 2, 3, 3, 3, 3, 3, 4, 5])
   const safetyMs = Math.floor((shape.between(20, 90) * 1000) / (brief ? 6 : 1))
   const isTiny = shape.chance(0.3) && !without.has('tiny')
@@ -185,6 +192,7 @@ export function drawPlan(
       committedBytesMax: 4096,
       rowsBatchBytes: 4096,
     }),
+    ...(isNarrow && links.chance(0.5) && { sendQueueBytesMax: 64 * 1024 }),
     busyTimeoutMs: shape.pick([0, 500, 5000]),
     installSnapshotTimeoutMs: shape.pick([2000, 30_000]),
     diskReserveBytes: room.pick([0, 16 * 1024, 64 * 1024]),
@@ -259,6 +267,7 @@ export function drawPlan(
         .map((fault) => (ageing.chance(0.5) && !without.has('ageing') ? inOpenSegment(fault) : fault)),
       // Behind the others, whose places do not move.
       ...(comparesRivals ? drawRivalries(rivals, safetyMs) : []),
+      ...Array.from({ length: isNarrow ? 4 : 0 }, () => drawFault(links, 'narrow link', links.below(safetyMs))),
     ],
   }
 }

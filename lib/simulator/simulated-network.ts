@@ -28,12 +28,16 @@ export interface Station {
   readonly address: string
   /** No power: nobody answers, nobody says good-bye. */
   isPowered: boolean
+  /** What each connection brings to it at most. */
+  bytesPerMs: number
   /** Who listens there. */
   listener: { readonly process: Process; readonly accept: (socket: SimSocket) => void } | undefined
 }
 
 const retransmitMinMs = 200
 const retransmitMaxMs = 1500
+/** On a narrow link bytes arrive in pieces that take so long each. */
+const narrowPieceMs = 100
 
 function reset(): Error {
   return Object.assign(new Error('read ECONNRESET'), { code: 'ECONNRESET' })
@@ -63,7 +67,7 @@ export class Network {
   station(address: string): Station {
     let station = this.#stations.get(address)
     if (station === undefined) {
-      station = { address, isPowered: true, listener: undefined }
+      station = { address, isPowered: true, bytesPerMs: Infinity, listener: undefined }
       this.#stations.set(address, station)
     }
     return station
@@ -92,6 +96,14 @@ export class Network {
   clog(from: string, to: string, delayMs: number): void {
     if (delayMs === 0) this.#clogs.delete(`${from}>${to}`)
     else this.#clogs.set(`${from}>${to}`, delayMs)
+  }
+
+  narrow(to: string, bytesPerMs: number): void {
+    this.station(to).bytesPerMs = bytesPerMs
+  }
+
+  bytesPerMs(to: string): number {
+    return this.#stations.get(to)?.bytesPerMs ?? Infinity
   }
 
   isCut(from: string, to: string): boolean {
@@ -317,6 +329,8 @@ export class SimSocket extends net.Socket {
       if (bytes !== null) this.onReset(this.#network.latencyMs(this.remoteName, this.localName))
       return
     }
+    const bytesPerMs = this.#network.bytesPerMs(this.remoteName)
+    if (bytes !== null && bytesPerMs < Infinity) return this.#trickle(bytes, bytesPerMs)
     const first = bytes === null ? 0 : this.#network.split(bytes.length)
     if (bytes === null || first === bytes.length) this.#enqueue(bytes)
     else {
@@ -325,13 +339,21 @@ export class SimSocket extends net.Socket {
     }
   }
 
+  #trickle(bytes: Buffer, bytesPerMs: number): void {
+    const pieceBytes = bytesPerMs * narrowPieceMs
+    for (let at = 0; at < bytes.length; at += pieceBytes) {
+      const piece = bytes.subarray(at, at + pieceBytes)
+      this.#enqueue(piece, piece.length / bytesPerMs)
+    }
+  }
+
   /** One after the other: what is behind waits for what is before, however late that is. */
-  #enqueue(piece: Piece): void {
+  #enqueue(piece: Piece, takesMs = 0): void {
     const { world } = this.#network
     const last = this.#underWay.at(-1)?.arrival ?? 0
     const travelMs = this.#network.travelMs(this.localName, this.remoteName)
     const leaves = world.now + this.#network.retransmissionMs()
-    const arrival = Math.max(last, leaves + travelMs)
+    const arrival = Math.max(last, leaves + travelMs) + takesMs
     this.#underWay.push({ piece, leaves, arrival })
     if (this.#underWay.length === 1) this.#deliverAt(arrival)
   }
@@ -377,10 +399,10 @@ export class SimSocket extends net.Socket {
     const { world } = this.#network
     world.after(this.process, Math.max(0, at - world.now), () => {
       this.#hearOfTaken()
+      this.#touch()
       const onRoom = this.#onRoom
       if (onRoom === undefined || this.#underWayBytes >= this.#network.options.windowBytes) return
       this.#onRoom = undefined
-      this.#touch()
       onRoom()
     })
   }

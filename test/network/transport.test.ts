@@ -356,6 +356,18 @@ test.serial('a peer that takes everything and never answers gets a new connectio
   await server.close()
 })
 
+test.serial('a peer is not taken for silent while it has not got what it is to answer', async (t) => {
+  const server = await rawServer((socket) => socket.pause())
+  const a = await member(1n, { silenceTimeoutMs: 0 })
+  const peer = { id: 2n, address: server.address }
+  a.transport.send([to(peer, append(1, 1, 32 * MiB))])
+  await until(() => server.sockets.length === 1 && a.transport.queuedBytes < 32 * MiB, 'its beginning has left')
+  a.transport.send([to(peer, vote(1))])
+  t.is(a.dials, 1)
+  await a.close()
+  await server.close()
+})
+
 test.serial('an inbound stream may come in single bytes', async (t) => {
   const a = await member(1n)
   const raw = await connectTo(a.address)
@@ -531,7 +543,7 @@ test.serial('messages behind a snapshot are bounded too', async (t) => {
     yield Buffer.alloc(1024)
   }
   const b = await member(2n)
-  const a = await member(1n, { sendQueueBytesMax: 2 * MiB })
+  const a = await member(1n, { sendQueueBytesMax: MiB })
   a.transport.send([to(b, vote(1))])
   await until(() => b.received.length === 1, 'connected')
   const sending = a.transport.sendSnapshot(to(b, snapshot), 2048, slow())

@@ -219,6 +219,19 @@ test('pipelining does not wait for answers, up to inflightAppendsMax messages (d
   t.deepEqual(appendsTo(settle(raft).messages, 2n), [[6, 7, 8]])
 })
 
+test('nor beyond inflightBytesMax, which the last message may exceed', (t) => {
+  const raft = leader({ appendEntriesMax: 1, inflightBytesMax: 100 })
+  propose(raft, bytes(80), bytes(400), bytes(8))
+  t.deepEqual(appendsTo(settle(raft).messages, 2n), [
+    [2, 3],
+    [3, 4],
+  ])
+  receive(raft, 2n, appended(2, 3))
+  t.deepEqual(appendsTo(settle(raft).messages, 2n), [])
+  receive(raft, 2n, appended(2, 4))
+  t.deepEqual(appendsTo(settle(raft).messages, 2n), [[4, 5]])
+})
+
 test('messages are cut by number and by bytes, and one larger entry goes alone (raft-wire §6.4)', (t) => {
   const raft = leader({ appendEntriesMax: 3, appendBytesMax: 100, inflightAppendsMax: 10 })
   propose(raft, ...[8, 8, 8, 8, 40, 40, 40, 400, 8].map((length) => bytes(length)))

@@ -1,0 +1,96 @@
+/** Links on which one message takes longer than anybody waits for a sign of life. In virtual time, with the default timing. */
+import test, { type ExecutionContext } from 'ava'
+import { addressOf, members, VirtualCluster } from '../../bench/check/virtual-cluster.js'
+import { Client } from '../../lib/client/client.js'
+import type { Node, NodeOptions } from '../../lib/node/node.js'
+
+const MB = 1_000_000
+/** Twenty seconds for a megabyte. */
+const bytesPerMs = 50
+
+interface Story {
+  readonly limits?: NodeOptions['limits']
+  /** Members behind a narrow link. */
+  readonly far: readonly number[]
+  readonly act: (steps: {
+    readonly write: (bytes: number, times?: number) => Promise<void>
+    readonly addThird: (role: 'voter' | 'standby') => Promise<void>
+  }) => Promise<void>
+}
+
+/** The third member gets everything, nothing twice, and the first one leads all the time. */
+async function arrivesOnce(t: ExecutionContext, { limits = {}, far, act }: Story): Promise<void> {
+  const cluster = new VirtualCluster()
+  const sent = new Map<string, number>()
+  cluster.network.onSent = (_, to, bytes) => sent.set(to, (sent.get(to) ?? 0) + bytes)
+  for (const member of far) cluster.network.narrow(addressOf(member), bytesPerMs)
+  await cluster.run(async () => {
+    const nodes: Node[] = []
+    for (const member of members) nodes.push(await cluster.start(member, { limits }))
+    const [leader, , third] = nodes as [Node, Node, Node]
+    let writtenBytes = 0
+    await cluster.do(async () => {
+      await using db = new Client({ ...cluster.reach, database: 'app', timeoutMs: 500_000 })
+      await db.add({ id: 2, address: addressOf(2) })
+      await db.exec('CREATE TABLE t (x)')
+      await act({
+        write: async (bytes, times = 1) => {
+          writtenBytes += bytes * times
+          for (let i = 0; i < times; i++) await db.exec('INSERT INTO t VALUES (zeroblob(?))', [bytes])
+        },
+        addThird: async (role) => {
+          await db.add({ id: 3, address: addressOf(3), role: 'spare' })
+          const assign = (): Promise<void> => db.assign(3, role)
+          await assign().catch(assign).catch(assign)
+        },
+      })
+    })
+    await cluster.until(() => third.status.lastApplied === leader.status.lastIndex)
+    t.like(leader.status, { state: 'leader', term: 1 })
+    const bytes = sent.get(addressOf(3))!
+    t.true(bytes > writtenBytes && bytes < 1.3 * writtenBytes, `${bytes} bytes were sent for ${writtenBytes}`)
+  })
+}
+
+test.serial('a transaction that is under way for many election timeouts is committed', arrivesOnce, {
+  far: [2, 3],
+  act: async ({ write, addThird }) => {
+    await addThird('voter')
+    await write(2 * MB)
+  },
+})
+
+test.serial('a far standby gets an entry that is larger than the send queue, between small ones', arrivesOnce, {
+  limits: { sendQueueBytesMax: MB },
+  far: [3],
+  act: async ({ write, addThird }) => {
+    await addThird('standby')
+    for (const bytes of [MB / 10, 3 * MB, MB / 10]) await write(bytes)
+  },
+})
+
+test.serial('a far member catches up with many times what the send queue holds', arrivesOnce, {
+  limits: { sendQueueBytesMax: MB, appendBytesMax: MB / 4 },
+  far: [3],
+  act: async ({ write, addThird }) => {
+    await write(MB / 10, 60)
+    await addThird('standby')
+  },
+})
+
+test.serial('a promotion that took too long goes on, when it is asked for again, from where it was', arrivesOnce, {
+  far: [3],
+  act: async ({ write, addThird }) => {
+    await write(MB, 4)
+    await addThird('voter')
+  },
+})
+
+test.serial('so it does by a snapshot', arrivesOnce, {
+  limits: { snapshotThreshold: 4, snapshotTrailing: 4 },
+  far: [3],
+  act: async ({ write, addThird }) => {
+    await write(MB / 2, 12)
+    await addThird('voter')
+  },
+})
