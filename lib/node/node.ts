@@ -460,6 +460,7 @@ export class Node {
     await this.#gateways.closeAll()
     await this.#executor.close()
     await this.#transport.close()
+    await this.#driver.whenSnapshotsAreDropped()
     await this.#engine.close()
     await this.#directory.close()
     this.#reporter.stopped()

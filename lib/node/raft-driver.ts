@@ -114,6 +114,7 @@ export class RaftDriver implements Replicator {
 
   readonly #disk: DiskHealth
   readonly #snapshots: SnapshotKeeper
+  readonly #arrivingSnapshots = new Set<Promise<void>>()
 
   /** The term in which we lead and last index at the election: reads and writes wait until it is applied. */
   #leading: { readonly term: Term; readonly electionIndex: Index } | undefined
@@ -290,10 +291,17 @@ export class RaftDriver implements Replicator {
     contentBytes: number,
     content: AsyncIterable<Uint8Array>,
   ): Promise<void> {
-    await this.#snapshots.receive(message.snapshot, address, contentBytes, content, {
+    const arriving = this.#snapshots.receive(message.snapshot, address, contentBytes, content, {
       piece: this.#heartbeats(from, address, message.term),
       whole: () => this.#step({ type: 'receive', from, address, message }),
     })
+    this.#arrivingSnapshots.add(arriving)
+    await arriving.finally(() => this.#arrivingSnapshots.delete(arriving))
+  }
+
+  /** After `stop`, and the end of the connections that bring them: until then they have files in the directory. */
+  async whenSnapshotsAreDropped(): Promise<void> {
+    await Promise.allSettled(this.#arrivingSnapshots)
   }
 
   /**

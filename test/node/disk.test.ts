@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { connect, type Client } from '../../lib/client/client.js'
+import { encodeInstallSnapshotHeader } from '../../lib/codec/peer-protocol.js'
 import { DqliteError } from '../../lib/errors.js'
 import { Node, type NodeOptions } from '../../lib/node/node.js'
 import type { NodeLimits } from '../../lib/options.js'
@@ -422,4 +423,21 @@ test('a leader whose disk is always behind those of the others takes snapshots a
   t.false(hasSnapshot(), 'not before its entries are on the disk')
   disk.goOn()
   await until(hasSnapshot)
+})
+
+test('a node keeps its directory until a snapshot that was arriving is removed', async (t) => {
+  const { node, disk, leader } = await ledByHand(t)
+  const isThere = (): boolean => disk.paths().some((name) => name.includes('tmp-snapshot'))
+  const unlink = disk.unlink.bind(disk)
+  disk.unlink = async (file) => {
+    // Slower than all else that a node does to close.
+    if (file.includes('tmp-snapshot')) for (let turn = 0; turn < 5000; turn++) await new Promise(setImmediate)
+    return unlink(file)
+  }
+  const configuration = { servers: [{ id: 1n, address: leader.address, role: 'voter' as const }] }
+  const snapshot = { last: { index: 9, term: 1 }, configuration, configurationIndex: 1 }
+  leader.sendBytes(encodeInstallSnapshotHeader({ type: 'installSnapshot', term: 1, snapshot }, 16))
+  await until(isThere)
+  await node.close()
+  t.false(isThere())
 })
