@@ -7,7 +7,7 @@
  *         ▲                      │ every `retryMs`: is the reserve there again, is everything prepared that should be?
  *         └────── all of it ─────┘
  *
- * "No room" is an answer to a write, an allocation or a new name: nothing has happened, and the same may be asked again. A
+ * "No room" is an answer to a write, an allocation, a new length or name: nothing has happened, and the same may be asked again. A
  * failed fsync is never asked again, whatever its reason: see decision 13.
  */
 import path from 'node:path'

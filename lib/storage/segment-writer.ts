@@ -427,7 +427,7 @@ export class SegmentWriter {
       const name = closedSegmentName(segment.first, segment.last)
       try {
         assert(file !== undefined)
-        await file.truncate(open.used)
+        await room.insist(`cut ${segment.name}`, () => file.truncate(open.used))
         await file.sync()
         await file.close()
         await room.insist(`rename ${segment.name}`, () =>
@@ -507,7 +507,8 @@ export class SegmentWriter {
     // Readers other than ours take a batch that ends after its file for worse than a torn one: make the file long first.
     // The same goes for the preamble that they look for behind it.
     const end = ceilToBlock(write.position + bytes + batchPreambleBytes)
-    if (end > this.#options.segmentBytes) await open.file!.truncate(end)
+    const { room, segmentBytes } = this.#options
+    if (end > segmentBytes) await room.insist(`lengthen ${open.segment.name}`, () => open.file!.truncate(end))
     const slab = this.#takeSlab(slabBytesMax)
     let position = write.position
     let used = 0

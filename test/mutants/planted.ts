@@ -587,8 +587,8 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'loses the end of an open segment when it closes it',
     file: 'storage/segment-writer.ts',
-    replace: 'await file.truncate(open.used)',
-    by: 'await file.truncate(Math.max(8, open.used - 8))',
+    replace: 'file.truncate(open.used)',
+    by: 'file.truncate(Math.max(8, open.used - 8))',
     tool: 'sim',
     notices: /acknowledged|damaged|starts/,
   },

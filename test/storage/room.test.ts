@@ -254,3 +254,21 @@ test('without fallocate zeros take the room, and a segment whose zeros could not
   t.true(opened.log.lastIndex > 2)
   await opened.close()
 })
+
+for (const [what, bytes] of [
+  ['cut to its entries', 10_000],
+  ['made longer for a large entry', 2 << 20],
+] as const)
+  test(`a segment that finds no room to be ${what} waits for it`, async (t) => {
+    const { disk, opened, log } = await prepared(t)
+    let refusals = 0
+    disk.fault = ({ kind, path }) =>
+      kind === 'truncate' && path.endsWith('open-2') && refusals++ < 3 ? 'ENOSPC' : undefined
+    for (const entry of entriesBetween(2, 5, bytes)) await log.append([entry])
+    await log.truncateAfter(4) // waits until all are closed
+    t.true(refusals > 3)
+    await opened.close()
+    const again = await open(disk)
+    t.is(again.restored.entries.length, 4)
+    await again.close()
+  })
