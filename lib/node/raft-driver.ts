@@ -12,7 +12,8 @@ import type { Database } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { NodeLimits, ReadConsistency, SnapshotStrategy } from '../options.js'
 import type { Transport } from '../network/transport.js'
-import { findServer } from '../raft/configuration.js'
+import { findServer, isVoter } from '../raft/configuration.js'
+import { featureDiskFull } from '../raft/core.js'
 import { Raft, type RaftOptions, type RestoredState } from '../raft/raft.js'
 import type {
   Configuration,
@@ -238,6 +239,7 @@ export class RaftDriver implements Replicator {
       // Members of ours say so by this bit; C's leave it 0.
       takesLargeSnapshots: (to) => this.#raft.progress().some(({ id, features }) => id === to && (features & 1) !== 0),
       onUnreachable: (to) => this.onUnreachable(to),
+      onUnread: (to) => this.#handOverForMember(to),
       onWarning: this.#options.onWarning,
       onFailure: (error) => this.#leaveOffice(error),
     })
@@ -769,17 +771,31 @@ export class RaftDriver implements Replicator {
     const raft = this.#raft
     const news = this.#disk.look(now, this.#leading === undefined ? undefined : raft)
     if (news !== undefined) this.#step({ type: 'disk', ...news })
-    if (this.isLeader && this.#disk.shouldNotLead(now)) this.#handOverForDisk(now)
+    if (this.isLeader && this.#disk.shouldNotLead(now)) this.#handOverForDisk(raft.heir, this.#disk.state, now)
     // With no more to apply nobody else would ask. Not while something is half applied.
     if (this.#snapshots.isOwed && !this.#applier.isDraining && raft.installingSnapshot === undefined)
       this.#snapshots.takeIfDue(raft.lastApplied)
   }
 
-  #handOverForDisk(now: number): void {
-    const { heir } = this.#raft
+  /** Another disk may give what ours does not. Not Raft's `heir`, who must do without us: we go on storing entries. */
+  #handOverForMember(behind: ServerId): void {
+    const now = this.#options.clock()
+    if (!this.isLeader || !this.#disk.handoverPause.isOver(now)) return
+    const { configuration, commitIndex } = this.#raft
+    const heir = this.#raft
+      .progress()
+      .filter(({ id }) => id !== behind && isVoter(configuration, id))
+      .find(
+        ({ isHeard, matchIndex, features }) =>
+          isHeard && matchIndex >= commitIndex && (features & featureDiskFull) === 0,
+      )
+    this.#handOverForDisk(heir?.id, 'not readable', now)
+  }
+
+  #handOverForDisk(heir: ServerId | undefined, state: string, now: number): void {
     if (heir === undefined) return
     this.#disk.handoverPause.begin(now)
-    this.#options.onWarning(`leadership is handed over to server ${heir}: the disk of this one is ${this.#disk.state}`)
+    this.#options.onWarning(`leadership is handed over to server ${heir}: the disk of this one is ${state}`)
     this.transfer(heir).catch((error: unknown) => {
       this.#options.onWarning(`leadership was not handed over: ${(error as Error).message}`)
     })

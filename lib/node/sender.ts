@@ -24,6 +24,8 @@ export interface SenderOptions {
   readonly onUnreachable: (to: ServerId) => void
   /** A member cannot be helped, and why. Once per member and reason. */
   readonly onWarning: (text: string) => void
+  /** Our disk has not given what a member needs. Each time. */
+  readonly onUnread: (to: ServerId) => void
   /** Our own log or snapshot is damaged. */
   readonly onFailure: (error: DqliteError) => void
 }
@@ -82,7 +84,10 @@ export class Sender {
     peer.sent = peer.sent
       .then(() => (this.#isClosed ? undefined : this.#sendFromDisk(envelope)))
       .catch((error: unknown) => {
-        if (error instanceof DqliteError && error.code === 'DISK_FAILED') this.#warnUnread(envelope, error)
+        if (error instanceof DqliteError && error.code === 'DISK_FAILED') {
+          this.#warnUnread(envelope, error)
+          this.#options.onUnread(envelope.to)
+        }
         // Entries may have been compacted away, or the peer is gone: Raft tries again, by snapshot if need be.
         if (error instanceof DqliteError && error.code === 'DATA_CORRUPT') this.#options.onFailure(error)
         else this.#options.onUnreachable(envelope.to)

@@ -441,3 +441,21 @@ test('a node keeps its directory until a snapshot that was arriving is removed',
   await node.close()
   t.false(isThere())
 })
+
+for (const [what, limits] of [
+  ['entries', { logCacheBytesMax: 0 }],
+  ['snapshot', { snapshotThreshold: 8, snapshotTrailing: 8, snapshotLogBytesMin: 0 }],
+] as const)
+  test(`a leader that cannot read the ${what} that a member needs hands over to one that can`, async (t) => {
+    const { all, client } = await cluster(t, 3, limits)
+    const leader = all.find(({ node }) => node.status.state === 'leader')!
+    const late = all.findLast((member) => member !== leader)!
+    await late.node.close()
+    for (let a = 0; a < 100; a++) await insert(client, a)
+    const { commitIndex } = leader.node.status
+    leader.disk.fault = ({ kind }) => (kind === 'read' ? 'EIO' : undefined)
+    late.node = await Node.start(late.options)
+    await until(() => late.node.status.lastApplied >= commitIndex)
+    t.not(leader.node.status.state, 'leader')
+    for (const { failures } of all) t.deepEqual(failures, [])
+  })

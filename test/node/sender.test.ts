@@ -64,6 +64,7 @@ function setup(log: readonly Entry[] | Error, entriesPerRead: number, snapshotBy
     takesLargeSnapshots: (to) => to === 3n,
     onUnreachable: (to) => unreachable.push(to),
     onWarning: (text) => warnings.push(text),
+    onUnread: () => undefined,
     onFailure: (error) => failures.push(error),
   })
   return { sender, sent, unreachable, failures, warnings, snapshots, large, reads }
