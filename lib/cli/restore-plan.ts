@@ -3,6 +3,7 @@
  * are in.
  */
 import { createHash } from 'node:crypto'
+import type { Calls } from '../client/calls.js'
 import { quoted } from '../client/sql-text.js'
 import type { Transaction } from '../client/transaction.js'
 import type { SqlValue } from '../codec/tuple.js'
@@ -24,6 +25,8 @@ export interface TablePlan {
 }
 
 export interface RestorePlan {
+  /** Of tables, indexes, views and triggers. */
+  readonly names: readonly string[]
   readonly tables: readonly TablePlan[]
   /** After the rows, which is quicker. */
   readonly indexes: readonly { readonly sql: string; readonly table: string }[]
@@ -44,7 +47,8 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
   const tables: TablePlan[] = []
   const indexes: { sql: string; table: string }[] = []
   const afterwards: string[] = []
-  for (const [type, entryName, entrySql, entryTable] of await listOf(source, schemaQuery)) {
+  const schema = await listOf(source, schemaQuery)
+  for (const [type, entryName, entrySql, entryTable] of schema) {
     const [name, sql] = [String(entryName), String(entrySql)]
     if (type !== 'table') {
       if (type === 'index') indexes.push({ sql, table: String(entryTable) })
@@ -77,6 +81,7 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     if (value !== 0n) pragmas.push(`PRAGMA ${pragma} = ${String(value)}`)
   }
   return {
+    names: schema.map(([, name]) => String(name)),
     tables,
     indexes,
     afterwards,
@@ -166,6 +171,17 @@ export async function copyRows(
       'DATA_CORRUPT',
       `table ${table.name} did not arrive as it is in the file; nothing was restored`,
     )
+}
+
+/** Whether each table of the file has its rows, and no others, in the cluster. */
+export async function hasSameRows(source: SqliteFile, plan: RestorePlan, target: Calls): Promise<boolean> {
+  for (const sql of plan.tables.map(selectOf)) {
+    const [here, there] = [new RowsDigest(), new RowsDigest()]
+    for await (const row of source.rows(sql)) here.add(row)
+    for await (const row of target.stream(sql, [], storedRows)) there.add(row)
+    if (here.end() !== there.end()) return false
+  }
+  return true
 }
 
 /** By kind: a text travels as its bytes, and 2.0 as INTEGER, as the client binds every whole number. */

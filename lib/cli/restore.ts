@@ -18,6 +18,7 @@ import { dropParts, partNames, restoreInParts, withoutForeignKeys } from './rest
 import {
   copyRows,
   finish,
+  hasSameRows,
   planOf,
   storedRows,
   type RestorePlan,
@@ -109,7 +110,7 @@ interface Target {
 }
 
 async function copy(source: SqliteFile, plan: RestorePlan, client: Client, target: Target): Promise<void> {
-  if ((await entriesIn(client)) > 0)
+  if ((await namesIn(client)).length > 0)
     throw new DqliteError(
       'BAD_PARAMETER',
       `database ${target.database} is not empty: restore fills an empty one. Restore under another name, or drop its tables first`,
@@ -136,34 +137,41 @@ async function copy(source: SqliteFile, plan: RestorePlan, client: Client, targe
     if (error.code === 'ABORTED') target.signal.throwIfAborted() // in its own words
     if (error.outcome !== 'unknown') throw error
     if (!isFinished) throw nothingRestored(error) // whatever is there now is somebody else's
-    await settle(plan, client, error)
+    await settle(source, plan, client, error)
   } finally {
     progress.end()
   }
 }
 
 /** Tables, indexes, views and triggers, without what a restore that was cut short has left. */
-async function entriesIn(target: Calls): Promise<number> {
-  const query = `SELECT count(*) FROM sqlite_master WHERE name NOT GLOB 'sqlite_*' AND tbl_name NOT GLOB '${partNames}'`
-  const [entries] = await target.query<[number]>(query, [], { rowMode: 'array' })
-  return entries![0]
+async function namesIn(target: Calls): Promise<string[]> {
+  const query = `SELECT name FROM sqlite_master WHERE name NOT GLOB 'sqlite_*' AND tbl_name NOT GLOB '${partNames}'`
+  return (await target.query<{ name: string }>(query)).map(({ name }) => name)
 }
 
 const nothingRestored = (error: DqliteError): DqliteError =>
   new DqliteError(error.code, `${error.message}; nothing was restored: run it again`, { cause: error })
 
-/** Nobody has said how the last COMMIT ended. It made everything or nothing, so what is there tells. */
-async function settle(plan: RestorePlan, client: Client, error: DqliteError): Promise<void> {
-  let entries: number
+/**
+ * Nobody has said how the last COMMIT ended. It made everything or nothing, so what is there tells: the rows, too, for a program
+ * may have made the same tables since.
+ */
+async function settle(source: SqliteFile, plan: RestorePlan, client: Client, error: DqliteError): Promise<void> {
+  let found: number
   try {
     // As a writer: it comes after whatever is still under way.
-    entries = await client.transaction(entriesIn)
+    const names = new Set(await client.transaction(namesIn))
+    found = plan.names.filter((name) => names.has(name)).length
+    if (found === plan.names.length && (await hasSameRows(source, plan, client))) return
   } catch (cause) {
     const advice =
       'whether anything was restored is not known: run it again, which refuses a database that is not empty'
     throw new DqliteError(error.code, `${error.message}; ${advice}`, { cause })
   }
-  if (entries !== plan.tables.length + plan.indexes.length + plan.afterwards.length) throw nothingRestored(error)
+  if (found === 0) throw nothingRestored(error)
+  const doubt =
+    'somebody else has written to the database, and it is not as the file: whether it was restored before is not known'
+  throw new DqliteError(error.code, `${error.message}; ${doubt}`, { cause: error })
 }
 
 /** In one transaction: the cluster has all of it or nothing, and nobody sees a part. */

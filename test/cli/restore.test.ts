@@ -250,3 +250,35 @@ test('a restore says whether it took place, also if nobody has answered its COMM
   t.deepEqual([settled.status, settled.stderr], [0, ''])
   t.regex(settled.stdout, /^copy has what .* has: 1 tables, 20000 rows, checked\n$/)
 })
+
+test('a restore whose COMMIT has no answer is not misled by what others write meanwhile', async (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const [port, behind] = (await freePorts(2)) as [number, number]
+  const address = `127.0.0.1:${port}`
+  const gate = new Gate(port, behind)
+  t.teardown(() => gate.close())
+  const node = await Node.start({ id: 1, address, bind: `127.0.0.1:${behind}`, dir })
+  t.teardown(() => node.close())
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('CREATE TABLE t (a); INSERT INTO t VALUES (1)')
+  const file = path.join(dir, 'source.db')
+  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  for (const [database, fate, sql, said] of [
+    ['migrated', 'is lost', 'CREATE TABLE t (a)', /somebody else has written/],
+    ['taken', 'is lost', 'CREATE TABLE u (a)', /nothing was restored/],
+    ['extended', 'has no answer', 'CREATE TABLE u (a)', /^$/],
+  ] as const) {
+    await using other = await connect({ addresses: [address], database, retryBusy: true })
+    let written: Promise<unknown> | undefined
+    gate.onRequest = (bytes) => {
+      if (!bytes.includes('COMMIT')) return 'arrives'
+      // The restore looks when the other one has written.
+      gate.onRequest = (next) => (next.includes('BEGIN') ? 'is lost' : 'arrives')
+      written = other.exec(sql).finally(() => (gate.onRequest = () => 'arrives'))
+      return fate
+    }
+    t.regex((await dqlite('restore', '-s', address, file, database)).stderr, said)
+    await written
+  }
+})
