@@ -148,6 +148,12 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
   /** Drizzle maps rows from arrays; what it does not map its users see, and they expect objects. */
   #callback(isMapped: boolean): RemoteCallback {
     return async (sql, parameters: unknown[], method) => {
+      // The next statement gets another session. In a transaction SQLite itself does not listen.
+      if (!(this.#calls instanceof Transaction) && aboutForeignKeys(sql) === 'off')
+        throw new DqliteError(
+          'SQLITE_ERROR',
+          'foreign keys would be on again for the next statement: switch them off in a migration, or give $client.exec one text with all that needs it',
+        )
       const rowMode = isMapped || method === 'values' ? 'array' : 'object'
       const answer = await execute<Row>(this.#calls, sql, parameters, { ...raw, rowMode })
       if (method === 'run') return runResult(sql, answer) as unknown as { rows: never[] }

@@ -467,3 +467,13 @@ test('Drizzle: a rebuilt table keeps its children however the migration spells o
   await migrate(db, { migrationsFolder: folder })
   t.deepEqual(await db.select().from(pet), [rex])
 })
+
+test('foreign keys that would not stay off are refused, before a DROP TABLE counts on it', async (t) => {
+  const db = await withTables('lone-pragma')
+  await db.insert(person).values({ id: 1, name: 'Ada' })
+  await db.insert(pet).values({ owner: 1 })
+  t.is(await codeOf(db.run(sql`PRAGMA foreign_keys=OFF`)), 'SQLITE_ERROR')
+  await db.run(sql`PRAGMA foreign_keys=ON`)
+  await db.$client.exec('PRAGMA foreign_keys=OFF; DROP TABLE person')
+  t.is((await db.select().from(pet)).length, 1)
+})
