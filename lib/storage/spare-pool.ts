@@ -110,6 +110,8 @@ export class SparePool {
         if (isNoRoom(cause) && !this.#room.isClosed) {
           // Nobody can be refused what has been taken on: who needs one waits. The reserve is for smaller things.
           if (await this.#room.relieve({ withReserve: false })) continue
+          // Closed meanwhile, it would never say when to look again.
+          if (this.#room.isClosed) continue
           this.#waitsForRoom = true
           this.#room.declareFull('prepare a log segment')
           return

@@ -272,3 +272,27 @@ for (const [what, bytes] of [
     t.is(again.restored.entries.length, 4)
     await again.close()
   })
+
+test('an entry does not wait for a segment that found no room just before the waiting ended', async (t) => {
+  let isRefused = false
+  const disk = new FaultyDisk({ seed: 1 })
+  disk.fault = ({ kind }) => {
+    isRefused ||= kind === 'allocate'
+    return kind === 'allocate' ? 'ENOSPC' : undefined
+  }
+  // Who asks for room to be given back comes behind the reserve.
+  let goOn!: () => void
+  const held = new Promise<void>((resolve) => (goOn = resolve))
+  const openFile = disk.open.bind(disk)
+  disk.open = (file, mode) => (file === reserve ? held.then(() => openFile(file, mode)) : openFile(file, mode))
+  const opened = await open(disk)
+  await until(() => isRefused)
+  await new Promise(setImmediate)
+  void opened.room.close()
+  goOn()
+  let failure: unknown
+  opened.log.append([configurationEntry(1)]).catch((error: unknown) => (failure = error))
+  await until(() => failure !== undefined)
+  t.true(isNoRoom(failure))
+  await opened.close()
+})
