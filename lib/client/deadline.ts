@@ -47,7 +47,7 @@ export class Deadline {
         break
       }
       // One signal for many calls is no leak: Node's warning about ten listeners would be a false alarm.
-      if (getMaxListeners(signal) < signalListenersMax) setMaxListeners(signalListenersMax, signal)
+      if (listenersMaxOf(signal) < signalListenersMax) setMaxListeners(signalListenersMax, signal)
       signal.addEventListener('abort', this.#onAbort)
     }
   }
@@ -151,6 +151,15 @@ export class Deadline {
     const listener = this.#listener
     this.#listener = undefined
     listener?.(error)
+  }
+}
+
+/** 0 means no limit; Node 20 throws instead of saying it. */
+function listenersMaxOf(signal: AbortSignal): number {
+  try {
+    return getMaxListeners(signal) || Infinity
+  } catch {
+    return Infinity
   }
 }
 
