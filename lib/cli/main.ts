@@ -293,10 +293,10 @@ program
   .option('--keep <numbers>', 'with --seed: of its faults only these, separated by commas')
   .option(
     '--without <habits>',
-    'with --seed: leave out some of loss, splitting, refusal, corruption, drift, transactions, padding, tiny, timing, rivals, absence, ageing, separated by commas',
+    'with --seed: leave out some of loss, splitting, refusal, corruption, drift, transactions, padding, tiny, timing, rivals, absence, ageing, narrow, separated by commas',
   )
   .option('--damage', 'disks lose logs and snapshots all the time')
-  .option('--brief', 'each seed a third as long, with faults twice as often')
+  .option('--brief', 'each seed a sixth as long, with faults three times as often')
   .option('--window <size>', 'leaders have 1 entry in flight, or as many as the options allow: max')
   .option('--crash', 'start a node on everything that a power loss may leave, at every change of every disk')
   .option('--states <n>', 'with --crash: so many states (default: 20000, with --long 1000000)')
