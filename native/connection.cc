@@ -15,6 +15,7 @@ extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
 extern "C" int dqlite_replace_substr(sqlite3* db);
+extern "C" void dqlite_limit_searches();
 extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
 
 namespace engine {
@@ -81,6 +82,7 @@ bool IsVacuum(const char* sql) {
 
 std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std::shared_ptr<vfs::Slot> slot,
                                              int budget_ms, Error* error, const Install& install) {
+  [[maybe_unused]] static const bool once = (dqlite_limit_searches(), true);
   std::shared_ptr<Connection> connection(new Connection);
   connection->vfs_ = std::move(vfs);
   connection->slot_ = std::move(slot);

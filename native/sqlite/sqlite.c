@@ -49,6 +49,46 @@ int dqlite_replace_substr(sqlite3* db) {
   return rc != SQLITE_OK ? rc : sqlite3_create_function(db, "substring", 2, flags, 0, SubstrWithoutLength, 0, 0);
 }
 
+// To look for a pattern in a text may take the product of their lengths, in one step. Above the first, hundreds of rows
+// are too many between two looks at the budget; above the second one call may take milliseconds.
+enum { DQLITE_COMPARISONS_UNTIMED = 1 << 12, DQLITE_COMPARISONS_MAX = 1 << 20 };
+
+// Where values have to be short, on our loop, a long search fails as a long value does: a worker begins anew.
+static int MaySearch(sqlite3_context* context, sqlite3_value** values) {
+  sqlite3* const db = sqlite3_context_db_handle(context);
+  if (db->aLimit[SQLITE_LIMIT_LENGTH] == SQLITE_MAX_LENGTH || db->xProgress == 0) return 1;
+  const i64 comparisons = (i64)sqlite3_value_bytes(values[0]) * sqlite3_value_bytes(values[1]);
+  if (comparisons <= DQLITE_COMPARISONS_UNTIMED) return 1;
+  if (comparisons <= DQLITE_COMPARISONS_MAX && db->xProgress(db->pProgressArg) == 0) return 1;
+  sqlite3_result_error_toobig(context);
+  return 0;
+}
+
+#define DQLITE_LIMITED(name, function)                                             \
+  static void name(sqlite3_context* context, int count, sqlite3_value** values) {  \
+    if (count < 2 || MaySearch(context, values)) function(context, count, values); \
+  }
+DQLITE_LIMITED(LimitedLike, likeFunc)
+DQLITE_LIMITED(LimitedTrim, trimFunc)
+DQLITE_LIMITED(LimitedInstr, instrFunc)
+DQLITE_LIMITED(LimitedReplace, replaceFunc)
+DQLITE_LIMITED(LimitedUnhex, unhexFunc)
+
+// Once, when SQLite is initialized. In its own table of functions: for a LIKE that was added it would use no index.
+void dqlite_limit_searches(void) {
+  for (int i = 0; i < SQLITE_FUNC_HASH_SZ; i++) {
+    for (FuncDef* named = sqlite3BuiltinFunctions.a[i]; named != 0; named = named->u.pHash) {
+      for (FuncDef* each = named; each != 0; each = each->pNext) {
+        if (each->xSFunc == likeFunc) each->xSFunc = LimitedLike;
+        if (each->xSFunc == trimFunc) each->xSFunc = LimitedTrim;
+        if (each->xSFunc == instrFunc) each->xSFunc = LimitedInstr;
+        if (each->xSFunc == replaceFunc) each->xSFunc = LimitedReplace;
+        if (each->xSFunc == unhexFunc) each->xSFunc = LimitedUnhex;
+      }
+    }
+  }
+}
+
 // The step that has opened the cursor of steps[at]; 0: it comes later, as for the rows of RETURNING.
 static const VdbeOp* OpeningOf(const VdbeOp* steps, int at) {
   for (const VdbeOp* step = steps + at - 1; step >= steps; step--) {

@@ -459,3 +459,18 @@ test('a read for which a temporary FTS5 table writes does not cost the transacti
   t.notThrows(() => query(connection, 'SELECT count(*) FROM words'))
   t.true(connection.inTransaction)
 })
+
+test('a long search for a pattern is left to a worker, and so are a few that are less long', async (t) => {
+  const { engine, connection } = open({ statementBudgetMs: 1 })
+  t.teardown(() => engine.close())
+  const [text, pattern] = ['hex(zeroblob(1000))', 'hex(zeroblob(500))']
+  const calls = ['like', 'glob', 'ltrim', 'instr', 'unhex'].map((name) => `${name}(${text}, ${pattern})`)
+  for (const call of [...calls, `replace(${text}, ${pattern}, '')`]) {
+    t.throws(() => query(connection, `SELECT ${call}`), { message: 'overBudget' })
+    t.is((await queryOnWorker(connection, `SELECT ${call}`)).length, 1)
+  }
+  const few = `SELECT hex(zeroblob(2000)) LIKE '%' || hex(zeroblob(100)) || i FROM (${count(30)})`
+  t.throws(() => query(connection, few), { message: 'overBudget' })
+  exec(connection, 'BEGIN; CREATE TABLE t(x TEXT COLLATE NOCASE UNIQUE)')
+  t.regex(query(connection, "EXPLAIN QUERY PLAN SELECT x FROM t WHERE x LIKE 'a%'")[0]![3] as string, /^SEARCH/)
+})
