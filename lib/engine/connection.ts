@@ -309,6 +309,8 @@ export class Statement {
   /** For Connection: what `prepareCached` answers. */
   prepared: Prepared | undefined
   #isRemembered = false
+  /** `mayWrite` when it went to a worker: SQLite cannot be asked while it is there. */
+  mayWriteOnWorker = false
 
   constructor(connection: Connection, native: NativeStatement) {
     this.#connection = connection
@@ -381,6 +383,7 @@ export class Statement {
 
   async executeOnWorker(): Promise<StepOutcome> {
     this.#connection.assertIdle()
+    this.mayWriteOnWorker = this.mayWrite
     return this.#connection.outcome(await this.#connection.during(this.#native.executeOnWorker()))
   }
 
@@ -397,6 +400,7 @@ export class Statement {
 
   async rowsOnWorker(target: RowsBuffer): Promise<StepOutcome> {
     this.#connection.assertIdle()
+    this.mayWriteOnWorker = this.mayWrite
     const outcome = this.#ended(await this.#connection.during(this.#native.rowsOnWorker(target.batchBytes)))
     if (outcome.kind === 'done' || outcome.kind === 'part') this.#connection.takeRows(target)
     return outcome

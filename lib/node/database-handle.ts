@@ -932,6 +932,8 @@ export class DatabaseHandle {
         // SQLite would roll the client's whole transaction back: let a write in it end by itself, and a COMMIT.
         if (this.#inTransaction && (!this.#statement!.isReadOnly || this.#statement!.isTransaction)) return false
         this.#interrupted = true
+        // So it would for a read that FTS5 writes for: that one is only stopped after this batch.
+        if (this.#inTransaction && this.#statement!.mayWriteOnWorker) return true
         // A write that has yielded rows keeps its changes: it is only stopped after this batch.
         if (!this.#batchSent || this.#statement!.isReadOnly) this.connection.interrupt()
         return true

@@ -648,6 +648,23 @@ test('INTERRUPT stops a statement on a worker', async (t) => {
   t.is(await client.exec('CREATE TABLE big(x)'), '0/0')
 })
 
+test('INTERRUPT of a read for which FTS5 writes does not cost the transaction', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec(`CREATE VIRTUAL TABLE texts USING fts5(a); CREATE VIRTUAL TABLE words USING fts5vocab(texts, row);
+    INSERT INTO texts (texts, rank) VALUES ('pgsz', 32); PRAGMA cache_size = 1; BEGIN`)
+  await client.exec('INSERT INTO texts VALUES (?)', Array.from({ length: 30_000 }, (_, i) => `word${i}`).join(' '))
+  const database = server.engine.find('test')!
+  const { livePages } = database
+  client.requestQuery('SELECT count(*) FROM words')
+  await until(() => database.livePages > livePages + 10)
+  client.request({ type: 'interrupt' })
+  while ((await client.next()).type !== 'empty');
+  await client.exec('COMMIT')
+  t.is(await client.value('SELECT count(*) FROM texts'), 1)
+})
+
 test('INTERRUPT is heard behind more requests than are read ahead', async (t) => {
   const server = await startServer({}, { statementBudgetMs: 1 })
   t.teardown(() => server.close())
