@@ -35,6 +35,7 @@ enum Kind : uint32_t {
   kRows = 256,         // INSERT, UPDATE, DELETE
   kSchema = 512,       // CREATE, DROP, ALTER
   kCounts = 1024,      // count()
+  kBoundary = 2048,    // BEGIN, COMMIT, ROLLBACK without TO
 };
 
 // client-protocol §8.1, §9.8, §10
@@ -187,6 +188,8 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       if (OneOf(b, {"count"})) kind |= kCounts;
       break;
     case SQLITE_TRANSACTION:
+      kind |= kBoundary;
+      [[fallthrough]];
     case SQLITE_SAVEPOINT:
       kind |= kTransaction;
       break;
@@ -433,6 +436,7 @@ bool Statement::depends_on_connection() const {
   return !is_cacheable() || (kind_ & (kTransaction | kTemporary)) != 0;
 }
 bool Statement::is_transaction() const { return (kind_ & kTransaction) != 0; }
+bool Statement::is_boundary() const { return (kind_ & kBoundary) != 0; }
 
 bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransaction | kAttach | kPragmaSets)) == 0; }
 

@@ -124,6 +124,7 @@ class Statement {
   Outcome Finish(Outcome outcome);
   bool is_active() const { return active_; }
   bool is_transaction() const;  // BEGIN, COMMIT and the like: go to a worker if the transaction is large
+  bool is_boundary() const;     // one of those, and not about a savepoint
 
   // Ends it early: a read stops; a write that has begun to yield rows is complete and commits.
   Outcome Reset();

@@ -299,6 +299,8 @@ export class Statement {
   readonly isVacuum: boolean
   /** BEGIN, COMMIT, ROLLBACK, SAVEPOINT, RELEASE: as quick as the open transaction is small. */
   readonly isTransaction: boolean
+  /** One of those, and not about a savepoint. */
+  readonly isBoundary: boolean
   readonly parameterCount: number
   /** For Connection: running it again does the same as preparing and running its text again. */
   readonly isCacheable: boolean
@@ -321,7 +323,8 @@ export class Statement {
     this.isCacheable = (info & 4) !== 0
     this.isTransaction = (info & 8) !== 0
     this.#mayHaveLongStep = (info & 16) !== 0
-    this.parameterCount = info >> 5
+    this.isBoundary = (info & 32) !== 0
+    this.parameterCount = info >> 6
   }
 
   /** For Connection. False: it is remembered already, or may not be. */

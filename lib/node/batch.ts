@@ -44,6 +44,10 @@ export class Batch implements Responder {
     this.#body = body
   }
 
+  get keepsTransaction(): boolean {
+    return this.#stage === 'statements'
+  }
+
   start(): void {
     if (this.#statements.length === 0) {
       this.#client.failure(1, 'a batch needs a statement')

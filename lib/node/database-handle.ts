@@ -18,6 +18,8 @@ import { StatementTable } from './statement-table.js'
 export interface Responder {
   /** Each request is a message of its own; absent: it is a part of one. */
   readonly sendsMessages?: true
+  /** The open transaction is not for this request to end. */
+  readonly keepsTransaction?: boolean
   /** The whole answer, or its last message. */
   answer(message: Uint8Array): void
   failure(code: number, text: string): void
@@ -443,6 +445,10 @@ export class DatabaseHandle {
   #enter(): boolean {
     const statement = this.#statement!
     const lane = this.lane
+    if (statement.isBoundary && this.#responder?.keepsTransaction === true) {
+      this.#failure(sqliteError, 'a batch is one transaction: it takes no BEGIN, COMMIT or ROLLBACK')
+      return false
+    }
     if (lane.holder === this) {
       // Any statement of an open write transaction may be its commit, which needs room in the pipeline.
       if (lane.replicator.pipelineFull) return this.#waitForRoom()

@@ -87,3 +87,14 @@ test('one whose ROLLBACK is refused leaves no transaction, in which later writes
   t.is(await client.exec('INSERT INTO a VALUES(2)'), '12 no database opened')
   t.is(await other.exec('INSERT INTO a VALUES(3)'), '1/1')
 })
+
+test('none of its statements ends its transaction', async (t) => {
+  const { client } = await start(t)
+  for (const sql of ['COMMIT', 'ROLLBACK', 'INSERT INTO a VALUES(2); END; BEGIN']) {
+    client.request(batch('INSERT INTO a VALUES(1)', sql, 'INSERT INTO a VALUES(3)'))
+    t.regex(await client.answer(), /^1 statement 2 of 3: a batch is one transaction/)
+    t.is(await client.value('SELECT count(*) FROM a'), 0)
+  }
+  client.request(batch('SAVEPOINT s; ROLLBACK TO s; RELEASE s; INSERT INTO a VALUES(1)'))
+  t.is(await client.answer(), '1/1')
+})
