@@ -165,6 +165,7 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       if (OneOf(a, {"delete_database"}) && dqlite_has_savepoint(static_cast<Connection*>(self)->db_)) return SQLITE_DENY;
       if (b == nullptr) break;
       if (OneOf(a, {"journal_mode", "page_size", "wal_autocheckpoint", "synchronous"})) return SQLITE_DENY;
+      if (OneOf(a, {"temp_store_directory"})) return SQLITE_DENY;  // it is that of the whole process
       if (!OneOf(a, {"table_info", "table_xinfo", "table_list", "index_list", "index_info", "index_xinfo",
                      "foreign_key_list", "foreign_key_check", "integrity_check", "quick_check"}))
         kind |= kPragmaSets;

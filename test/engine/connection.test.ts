@@ -474,3 +474,11 @@ test('a long search for a pattern is left to a worker, and so are a few that are
   exec(connection, 'BEGIN; CREATE TABLE t(x TEXT COLLATE NOCASE UNIQUE)')
   t.regex(query(connection, "EXPLAIN QUERY PLAN SELECT x FROM t WHERE x LIKE 'a%'")[0]![3] as string, /^SEARCH/)
 })
+
+test('no client chooses where the process keeps temporary files', (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  // SQLite asks the VFS whether there is such a directory.
+  engine.database('/var')
+  t.throws(() => exec(connection, "PRAGMA temp_store_directory = '/var'"), { code: 'NOT_AUTHORIZED' })
+})
