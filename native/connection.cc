@@ -238,6 +238,8 @@ bool Connection::ShallEnd() {
 void Connection::SetError(int code) {
   if (vfs::Vfs::TakeTooBig(db_)) {
     SetError(SQLITE_TOOBIG, kFailedTooBig);
+  } else if (vfs::Vfs::TakeDeleteRefused(db_)) {
+    SetError(code, "PRAGMA delete_database must be the only change of its transaction, rolled back");
   } else {
     SetError(code, sqlite3_errmsg(db_));
   }

@@ -183,6 +183,7 @@ struct File {
   bool is_wal;
   uint8_t shared;  // bit per lock slot
   bool delete_requested;  // PRAGMA delete_database ran in the open write transaction
+  bool delete_refused;    // and its commit had other changes
   bool too_big;           // the last commit was refused for its size
   // Ends of the two views when it began to read: what it looks at is one of them.
   uint32_t pub_frame;
@@ -652,8 +653,12 @@ uint32_t Database::pages() const {
 
 bool Database::is_deleted() const {
   const WorkerGuard guard(mutex_);
-  if (pub_.pages != 1) return false;
-  const uint32_t frame = FindFrame(1, pub_.max_frame);
+  return IsDeletedIn(pub_);
+}
+
+bool Database::IsDeletedIn(const IndexHeader& view) const {
+  if (view.pages != 1) return false;
+  const uint32_t frame = FindFrame(1, view.max_frame);
   uint8_t size[4];
   store_->Read(frame != 0 ? frames_[frame - 1].page : main_.Get(1), 28, 4, size);
   return GetBigEndian32(size) == 0;
@@ -856,7 +861,11 @@ int Database::WriteWal(uint64_t offset, int bytes, const uint8_t* data) {
       writer->too_big = true;
       return commits ? SQLITE_TOOBIG : SQLITE_FULL;
     }
-    if (commits && writer->delete_requested) return SQLITE_ERROR;
+    // In a deleted database BEGIN IMMEDIATE itself mends the size in page 1. The deletion follows that commit.
+    if (commits && writer->delete_requested && !(index == spec_.max_frame && IsDeletedIn(spec_))) {
+      writer->delete_refused = true;
+      return SQLITE_ERROR;
+    }
     if (index == frames_.size()) frames_.push_back(Frame{{}, kNoPage});
     std::memcpy(frames_[index].header, data, wal::kFrameHeaderBytes);
     return SQLITE_OK;
@@ -1251,7 +1260,7 @@ int VfsMethods::Open(sqlite3_vfs* methods, sqlite3_filename name, sqlite3_file* 
   if (!is_wal && ((flags & SQLITE_OPEN_MAIN_DB) == 0 || self->connecting_ == nullptr)) return SQLITE_CANTOPEN;
   std::shared_ptr<Database> database = self->FindDatabase(path);
   if (database == nullptr) return SQLITE_CANTOPEN;
-  new (file) File{{&kFileMethods}, std::move(database), is_wal, 0, false, false, 0, 0, nullptr};
+  new (file) File{{&kFileMethods}, std::move(database), is_wal, 0, false, false, false, 0, 0, nullptr};
   if (out_flags != nullptr) *out_flags = flags;
   return SQLITE_OK;
 }
@@ -1341,6 +1350,11 @@ bool Vfs::IsReading(sqlite3* db) {
   if (file == nullptr) return false;
   const WorkerGuard guard(file->database->mutex_);
   return file->shared >> wal::kFirstReadLock != 0;
+}
+
+bool Vfs::TakeDeleteRefused(sqlite3* db) {
+  File* file = MainFileOf(db);
+  return file != nullptr && std::exchange(file->delete_refused, false);
 }
 
 bool Vfs::IsTooBig(sqlite3* db) {

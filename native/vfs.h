@@ -209,6 +209,7 @@ class Database {
   bool IndexFrame(uint32_t frame, uint32_t page_number);
   void CleanIndex(uint32_t max_frame);
   uint32_t FindFrame(uint32_t page_number, uint32_t max_frame) const;  // 0: not in the WAL
+  bool IsDeletedIn(const wal::IndexHeader& view) const;
   void CutFrames(uint32_t count);
   bool AddFrame(uint32_t page_number, uint32_t size_pages, const uint8_t* image);
   void OnWriteUnlocked(File* file);
@@ -343,6 +344,7 @@ class Vfs {
   // While this is true it gets no write lock: its statement ends with SQLITE_READONLY.
   static void RefuseWritesWhile(sqlite3* db, const bool* reads_only);
   static bool IsReading(sqlite3* db);   // has a view, which a checkpoint has to leave
+  static bool TakeDeleteRefused(sqlite3* db);  // was a deletion refused because of other changes? Forgets it
   static bool IsTooBig(sqlite3* db);
   static bool TakeTooBig(sqlite3* db);  // was a commit refused because of command_bytes_max? Forgets it
 

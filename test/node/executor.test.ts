@@ -615,6 +615,19 @@ test('a long text of statements gives others their turns', async (t) => {
   t.is(await other!.value('SELECT count(*) FROM a'), count + 1)
 })
 
+test('a database may be deleted twice, but not among other changes', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a(x)')
+  for (let i = 0; i < 2; i++) {
+    t.is(await client.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'), '0/0')
+    t.true(server.engine.find('test')!.isDeleted)
+  }
+  t.regex(await client.exec('BEGIN; CREATE TABLE b(x); PRAGMA delete_database; COMMIT'), /^1 .*the only change/)
+  t.regex(await client.exec('DROP TABLE b'), /no such table/)
+})
+
 test('PRAGMA delete_database empties the database, and it is gone with its last connection', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
