@@ -64,7 +64,9 @@ bool IsVacuum(const char* sql) {
   if (sql == nullptr) return false;
   for (;;) {
     while (std::isspace(static_cast<unsigned char>(*sql)) || *sql == ';') sql++;
-    if (sql[0] == '-' && sql[1] == '-') {
+    if (std::strncmp(sql, "\xef\xbb\xbf", 3) == 0) {
+      sql += 3;  // a byte order mark is a blank to SQLite
+    } else if (sql[0] == '-' && sql[1] == '-') {
       while (*sql != 0 && *sql != '\n') sql++;
     } else if (sql[0] == '/' && sql[1] == '*') {
       const char* end = std::strstr(sql + 2, "*/");

@@ -482,3 +482,9 @@ test('no client chooses where the process keeps temporary files', (t) => {
   engine.database('/var')
   t.throws(() => exec(connection, "PRAGMA temp_store_directory = '/var'"), { code: 'NOT_AUTHORIZED' })
 })
+
+test('VACUUM is known behind the byte order mark of a file', async (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  t.deepEqual(await execOnWorker(connection, '\ufeffVACUUM'), { kind: 'done' })
+})
