@@ -1205,3 +1205,16 @@ TEST(JobsStartOneByOneAndNoneWaitsForTheEndOfALongOne) {
   CHECK(WorkerPool::Clock::now() - begun >= 3 * kYouth);  // however slow the machine
   pool.Stop();
 }
+
+TEST(AWorkerHasStackForADeepPatternWhereThreadsGetLittle) {
+  pthread_attr_t usual, as_musl;
+  CHECK(pthread_getattr_default_np(&usual) == 0 && pthread_attr_init(&as_musl) == 0);
+  CHECK(pthread_attr_setstacksize(&as_musl, 128 * 1024) == 0 && pthread_setattr_default_np(&as_musl) == 0);
+  std::string pattern;
+  for (int i = 0; i < 20000; i++) pattern += "*a";
+  WorkerPool pool(1);
+  std::atomic<int> result{-1};
+  CHECK(pool.Submit([&] { result = sqlite3_strglob(pattern.c_str(), std::string(20000, 'a').c_str()); }));
+  while (result < 0) std::this_thread::yield();
+  CHECK(result == 0 && pthread_setattr_default_np(&usual) == 0);
+}

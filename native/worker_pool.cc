@@ -8,11 +8,31 @@
 #include <cerrno>
 #include <ctime>
 #include <iterator>
-#include <system_error>
+#include <memory>
 
 static constexpr time_t kIdleSecondsMax = 10;
 // When there are more threads than processors, the loop comes first: its work is short and everybody waits for it.
 static constexpr int kNice = 10;
+// As much as the loop has. SQLite goes as deep as an expression or a pattern does, and musl would give a thread 128 KiB.
+static constexpr size_t kStackBytes = 8 << 20;
+
+// std::thread has no word for the size of a stack.
+static bool Start(pthread_t* thread, std::function<void()> work) {
+  using Work = std::function<void()>;
+  const auto run = [](void* given) -> void* {
+    const std::unique_ptr<Work> own(static_cast<Work*>(given));
+    (*own)();
+    return nullptr;
+  };
+  auto given = std::make_unique<Work>(std::move(work));
+  pthread_attr_t attributes;
+  pthread_attr_init(&attributes);
+  pthread_attr_setstacksize(&attributes, kStackBytes);
+  const bool is_started = pthread_create(thread, &attributes, run, given.get()) == 0;
+  pthread_attr_destroy(&attributes);
+  if (is_started) given.release();
+  return is_started;
+}
 
 WorkerPool::WorkerPool(size_t threads_max, size_t young_max, Clock::duration youth)
     : threads_max_(threads_max), young_max_(std::max<size_t>(young_max, 1)), youth_(youth) {
@@ -50,16 +70,12 @@ bool WorkerPool::Summon(std::unique_lock<std::mutex>* lock, bool urgent) {
   if (!urgent && threads_.size() >= threads_max_) return true;
   threads_.emplace_back();
   const auto self = std::prev(threads_.end());
-  try {
-    // Under the lock: the thread waits for it before it looks at its own place in the list.
-    *self = std::thread([this, self] { Work(self); });
-  } catch (const std::system_error&) {
-    threads_.erase(self);
-  }
+  // Under the lock: the thread waits for it before it looks at its own place in the list.
+  if (!Start(&*self, [this, self] { Work(self); })) threads_.erase(self);
   return !threads_.empty();
 }
 
-void WorkerPool::Work(std::list<std::thread>::iterator self) {
+void WorkerPool::Work(std::list<pthread_t>::iterator self) {
   setpriority(PRIO_PROCESS, static_cast<id_t>(gettid()), kNice);  // of this thread only, on Linux; refused: no matter
   std::unique_lock lock(mutex_);
   for (bool is_wanted = true; !stopping_;) {
@@ -110,11 +126,11 @@ bool WorkerPool::Sleep(std::unique_lock<std::mutex>* lock) {
 }
 
 void WorkerPool::JoinEnded(std::unique_lock<std::mutex>* lock) {
-  std::list<std::thread> ended;
+  std::list<pthread_t> ended;
   ended.swap(ended_);
   if (ended.empty()) return;
   lock->unlock();
-  for (std::thread& thread : ended) thread.join();
+  for (const pthread_t thread : ended) pthread_join(thread, nullptr);
   lock->lock();
 }
 
@@ -124,9 +140,9 @@ void WorkerPool::Stop() {
   urgent_.clear();
   jobs_.clear();
   for (; idle_ > 0; idle_--) sem_post(&wakes_);
-  std::list<std::thread> threads;
+  std::list<pthread_t> threads;
   threads.swap(threads_);
   threads.splice(threads.end(), ended_);
   lock.unlock();
-  for (std::thread& thread : threads) thread.join();
+  for (const pthread_t thread : threads) pthread_join(thread, nullptr);
 }

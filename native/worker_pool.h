@@ -7,6 +7,7 @@
 // aside with a lock (malloc's, a database's) keeps the loop waiting until it has its next turn. Long ones soon cease to count.
 #pragma once
 
+#include <pthread.h>
 #include <semaphore.h>
 
 #include <chrono>
@@ -43,7 +44,7 @@ class WorkerPool {
   bool NeedsThread() const;             // to start one of those, or to wait until it may
   bool Summon(std::unique_lock<std::mutex>* lock, bool urgent);  // false: there is no thread, and none can be had
   void RunNext(std::unique_lock<std::mutex>* lock);
-  void Work(std::list<std::thread>::iterator self);
+  void Work(std::list<pthread_t>::iterator self);
   bool Sleep(std::unique_lock<std::mutex>* lock);  // false: nobody has asked for a long time
   void JoinEnded(std::unique_lock<std::mutex>* lock);
 
@@ -57,8 +58,8 @@ class WorkerPool {
   std::deque<std::function<void()>> jobs_;
   std::list<Clock::time_point> starts_;  // of the jobs that run, the oldest first
   bool is_watched_ = false;              // a thread waits for NextStart
-  std::list<std::thread> threads_;
-  std::list<std::thread> ended_;  // have left Work, not joined yet
+  std::list<pthread_t> threads_;
+  std::list<pthread_t> ended_;  // have left Work, not joined yet
   size_t idle_ = 0;  // asleep, and no post is on its way for them
   bool stopping_ = false;
 };
