@@ -8,6 +8,7 @@ import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import net from 'node:net'
 import path from 'node:path'
+import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
@@ -32,6 +33,8 @@ export interface NodeProcessOptions {
   readonly environment?: Readonly<Record<string, string>>
   /** What the terminal says to all processes at once, as Ctrl-C, does not reach it. */
   readonly detached?: boolean
+  /** Each line of its standard error. */
+  readonly onLine?: (line: string) => void
 }
 
 export class NodeProcess {
@@ -60,6 +63,7 @@ export class NodeProcess {
     child.stderr?.setEncoding('utf8').on('data', (text: string) => {
       this.#lastWords = (this.#lastWords + text).slice(-lastWordsCharactersMax)
     })
+    if (options.onLine !== undefined && child.stderr) createInterface(child.stderr).on('line', options.onLine)
     // Writing to a process that is gone is no news: `ended` says it.
     child.stdin?.on('error', () => undefined)
   }

@@ -313,7 +313,7 @@ export class Node {
       })
       await directory.keepVoteSilence(driver.voteSilenceMs)
       const onInternalError = (error: unknown): void =>
-        warn(error instanceof Error ? (error.stack ?? error.message) : String(error))
+        warn(`internal error: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`)
       const executor = new Executor({
         engine,
         replicator: driver,

@@ -169,7 +169,7 @@ export class Campaign {
     } finally {
       this.#networks.set(name, network.summary)
       await cluster.stop({ keepsData: this.#anomalies.length > 0 })
-      this.#report(deathsOf(cluster))
+      this.#report(troublesOf(cluster))
     }
   }
 
@@ -207,7 +207,7 @@ export class Campaign {
     stopping.abort()
     await Promise.all(running)
     if (hasRecovered) found.push(...(await this.#verdict(cluster, played)))
-    found.push(...deathsOf(cluster))
+    found.push(...troublesOf(cluster))
     const tally = this.#count(workload)
     if (tally.ok === 0) found.push({ name: 'unavailable', text: 'not one call succeeded' })
     say(
@@ -339,8 +339,10 @@ export class Campaign {
 export const inWords = ({ calls, ok, failed, unknown }: Tally): string =>
   `${calls} calls: ${ok} ok, ${failed} failed, ${unknown} unknown`
 
-const deathsOf = (cluster: TortureCluster): Anomaly[] =>
-  cluster.deaths.splice(0).map((text) => ({ name: 'node-died', text }))
+const troublesOf = (cluster: TortureCluster): Anomaly[] => [
+  ...cluster.deaths.splice(0).map((text) => ({ name: 'node-died', text })),
+  ...cluster.internalErrors.splice(0).map((text) => ({ name: 'internal-error', text })),
+]
 
 /** An error of another class is a defect, perhaps of this tool: its stack says where, and the run's traces are kept. */
 function anomalyOf(error: unknown): Anomaly {

@@ -63,6 +63,8 @@ export class TortureCluster {
   readonly members: Member[] = []
   /** Ends that nobody ordered, in words. */
   readonly deaths: string[] = []
+  /** Defects that their members have survived. */
+  readonly internalErrors: string[] = []
   readonly #options: TortureClusterOptions
   #nextId = 1n
   #admin: Client | undefined
@@ -160,6 +162,10 @@ export class TortureCluster {
         ...(member.clock !== undefined && { environment: member.clock.environment }),
         // Who ends without our order has died.
         detached: true,
+        onLine: (line) => {
+          const [, text] = /^dqlite: warning: internal error: (.*)/.exec(line) ?? []
+          if (text !== undefined) this.internalErrors.push(`${member.name}: ${text}`)
+        },
       })
       member.node = node
       member.isPaused = false
@@ -296,7 +302,7 @@ export class TortureCluster {
     await this.#forgetAdmin()
     await Promise.all(this.members.map((member) => (keepsData ? this.kill(member) : this.shutDown(member))))
     await this.network.stop()
-    keepsData ||= this.deaths.length > 0
+    keepsData ||= this.deaths.length > 0 || this.internalErrors.length > 0
     for (const { dir, disk } of this.members) {
       if (disk === undefined) continue
       const kept = `${dir}.kept`

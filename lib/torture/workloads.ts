@@ -39,7 +39,11 @@ const inexplicable: ReadonlySet<string> = new Set([
   'UNSAFE_INTEGER',
   'BAD_OPTION',
   'DATA_CORRUPT',
+  'IO_ERROR', // what a client sees of an internal error
+  'BAD_RESPONSE', // no bit turns on the way to a client
 ])
+
+export const isInexplicable = ({ code }: DqliteError): boolean => inexplicable.has(code) || code.startsWith('SQLITE')
 
 /** Moments of all histories: every beginning and every end is one. */
 let moment = 0
@@ -59,7 +63,7 @@ export abstract class Recording<Call extends Span> {
       if (!(error instanceof DqliteError)) throw error
       call.outcome = isRead ? 'none' : error.outcome
       this.errors.set(error.code, (this.errors.get(error.code) ?? 0) + 1)
-      if (inexplicable.has(error.code) || error.code.startsWith('SQLITE'))
+      if (isInexplicable(error))
         this.#inexplicable.push({
           name: 'unexpected-error',
           text: `${call.client} got ${error.code}: ${error.message}`,

@@ -7,6 +7,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { DqliteError } from '../../lib/errors.js'
 import { Campaign, type Report } from '../../lib/torture/campaign.js'
 import { workloads, type TortureWorkload } from '../../lib/torture/workloads.js'
 
@@ -112,3 +113,27 @@ test.serial('ids that no call has taken are an anomaly', async (t) => {
   const { report } = await run(t, ['repeated', () => workload])
   t.deepEqual(names(report), ['unwritten'])
 })
+
+test.serial('an internal error is an anomaly, though the member goes on and no call fails', async (t) => {
+  const program = `
+    import { encodeResponse } from '${import.meta.resolve('../../lib/codec/client-protocol.js')}'
+    const { server } = encodeResponse
+    encodeResponse.server = () => { encodeResponse.server = server; throw new TypeError('a mistake') }`
+  process.env['NODE_OPTIONS'] = `--import=data:text/javascript,${encodeURIComponent(program)}`
+  t.teardown(() => delete process.env['NODE_OPTIONS'])
+  const { report } = await run(t, ['ids', workloads.ids])
+  t.deepEqual(names(report), ['internal-error'])
+  t.regex(report.anomalies[0]!.text, /^n1: TypeError: a mistake/)
+})
+
+for (const code of ['BAD_RESPONSE', 'IO_ERROR'] as const)
+  test.serial(`no fault explains ${code}`, async (t) => {
+    const workload = workloads.ids()
+    const step = workload.step.bind(workload)
+    workload.step = (worker) => {
+      if (worker.name === 'w2') worker.client.exec = () => Promise.reject(new DqliteError(code, 'planted'))
+      return step(worker)
+    }
+    const { report } = await run(t, ['ids', () => workload])
+    t.true(names(report).includes('unexpected-error'))
+  })
