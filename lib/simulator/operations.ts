@@ -4,10 +4,11 @@
  */
 import type { Client } from '../client/client.js'
 import { DqliteError } from '../errors.js'
+import { isInexplicable } from '../torture/workloads.js'
 import type { Access, Operation } from './history.js'
 import type { Plan } from './plan.js'
 import type { Random } from './random.js'
-import { tokenOf, type Watch } from './watch.js'
+import { tokenOf, Violation, type Watch } from './watch.js'
 import type { World } from './world.js'
 
 export class Operations {
@@ -55,7 +56,7 @@ export class Operations {
       await act()
       operation.outcome = 'done'
     } catch (error) {
-      if (!(error instanceof DqliteError)) this.#world.fail(error)
+      this.#judge(error)
       operation.outcome = error instanceof DqliteError && error.outcome === 'none' ? 'none' : 'unknown'
       this.#world.trace(`${name}: ${String(error)}`)
     }
@@ -66,6 +67,11 @@ export class Operations {
       else this.#watch.forgetToken(access.value)
     }
     return operation.outcome === 'done'
+  }
+
+  #judge(error: unknown): void {
+    if (!(error instanceof DqliteError)) this.#world.fail(error)
+    else if (isInexplicable(error)) this.#world.fail(new Violation(`a client got ${error.code}: ${error.message}`))
   }
 
   #newValue(): number {
@@ -127,7 +133,7 @@ export class Operations {
     try {
       await client.exec('INSERT OR REPLACE INTO pads VALUES (?, ?)', [key, Buffer.alloc(bytes, key + 1)])
     } catch (error) {
-      if (!(error instanceof DqliteError)) this.#world.fail(error)
+      this.#judge(error)
     }
   }
 }

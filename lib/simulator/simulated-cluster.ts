@@ -151,7 +151,7 @@ export class Cluster {
       machine.life = 'refused'
       return
     }
-    if (isOurs && error.code === 'DISK_FAILED' && (machine.hasDiskTrouble || isNoRoom(error))) {
+    if (isOurs && error.code === 'DISK_FAILED' && (isOfDiskError(machine, error) || isNoRoom(error))) {
       this.#end(machine)
       machine.life = 'down'
       this.later(1000, () => {
@@ -168,9 +168,7 @@ export class Cluster {
     if (text.startsWith('there is room again')) this.watch.counts.disksWithRoomAgain++
     if (text.includes('is slow:')) this.watch.counts.disksSlow++
     if (text.startsWith('leadership is handed over')) this.watch.counts.handoversForDisks++
-    // Stacks are of what no peer, client or disk can be blamed for.
-    if (/\n\s+at /.test(text) && !machine.hasDiskTrouble)
-      this.world.fail(new Violation(`${machine.name} has an internal error: ${text}`))
+    if (text.startsWith('internal error: ')) this.world.fail(new Violation(`${machine.name} has an ${text}`))
   }
 
   #onFailure(machine: Machine, error: DqliteError): void {
@@ -180,7 +178,7 @@ export class Cluster {
       this.world.fail(new Violation(`${machine.name} stops because its disk is full: ${error.message}`))
       return
     }
-    if (!machine.hasDiskTrouble && !machine.isDamaged) {
+    if (!isOfDiskError(machine, error) && !(machine.isDamaged && error.code === 'DATA_CORRUPT')) {
       this.world.fail(new Violation(`${machine.name} stops taking part for no reason: ${error.stack}`))
       return
     }
@@ -595,6 +593,10 @@ export class Cluster {
     return voters.length > 0 && dead.length * 2 >= voters.length
   }
 }
+
+/** The code does not tell: a failed assertion ends a node with DISK_FAILED too. */
+const isOfDiskError = ({ hasDiskTrouble }: Machine, { message }: DqliteError): boolean =>
+  hasDiskTrouble && message.includes('EIO')
 
 /** Of the logs of those that run; none: nobody runs who has one. */
 const newestOf = (machines: readonly Machine[]): Raft | undefined =>

@@ -353,7 +353,7 @@ const planted: readonly PlantedFault[] = [
     replace: 'socket.write(out[0]!)\n',
     by: '{ socket.write(out[0]!); if (out[0]!.length === 24) socket.write(out[0]!) }\n',
     tool: 'sim',
-    notices: /released early: \d+ is in no entry/,
+    notices: /a client got BAD_RESPONSE|released early: \d+ is in no entry/,
   },
   {
     name: 'tells that nothing happened when nobody knows',

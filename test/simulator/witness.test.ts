@@ -1,5 +1,6 @@
 /** What the simulator must notice, with faults that a test plants into its own parts: a witness that sees nothing says nothing. */
 import test from 'ava'
+import { encodeResponse } from '../../lib/codec/client-protocol.js'
 import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
 import { checkBounds, checkIdle } from '../../lib/simulator/bounds.js'
 import { drawPlan, type Fault } from '../../lib/simulator/plan.js'
@@ -152,4 +153,39 @@ test.serial('a machine without power sends nothing, and what it would have had t
   network.onProcessEnd(here, false)
   await world.run(60_000)
   t.deepEqual(heard, ['first'])
+})
+
+function mistake(): never {
+  throw new TypeError('a mistake')
+}
+
+/** With one member, on whose disk an error waits that never comes. */
+function runWith(plant: (machine: Machine) => void): Promise<unknown> {
+  const cluster = new Cluster(planWith(1, { at: 1000, kind: 'disk error', target: 0, operation: 'none' }))
+  cluster.later(5000, () => plant(cluster.machines[0]!))
+  return cluster.run()
+}
+
+for (const [what, answer, message] of [
+  ['an internal error', mistake, /^n1 has an internal error: TypeError: a mistake/],
+  ['an answer of another type', encodeResponse.empty, /got BAD_RESPONSE/],
+  ['a damaged database', () => encodeResponse.failure(11, 'database disk image is malformed'), /got SQLITE/],
+] as const)
+  test.serial(`no fault explains ${what}`, async (t) => {
+    const { db } = encodeResponse
+    const restore = (): void => void Object.assign(encodeResponse, { db })
+    t.teardown(restore)
+    const once = (): Buffer => {
+      restore()
+      return answer()
+    }
+    await t.throwsAsync(
+      runWith(() => Object.assign(encodeResponse, { db: once })),
+      { message },
+    )
+  })
+
+test.serial('an error of a disk excuses no end for another reason', async (t) => {
+  const run = runWith(({ disk }) => (disk.rename = mistake))
+  await t.throwsAsync(run, { message: /^n1 stops taking part for no reason: .*a mistake/ })
 })
