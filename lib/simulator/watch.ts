@@ -438,8 +438,11 @@ export class Watch {
       const other = this.#members.get(id)
       return other !== undefined && (other.isDamaged || this.holds(other, index, term))
     })
-    // A configuration may have changed meanwhile by one voter: this asks a little less than the core does.
-    const least = Math.floor(Math.max(1, voters.length - 1) / 2) + 1
+    const { configuration, index: changedAt } = raft.committedConfiguration
+    const isOwn = raft.state === 'leader' && raft.term === term
+    const isSettled = isOwn && configuration === raft.configuration && changedAt <= index
+    // Otherwise the configuration may have changed meanwhile by one voter: this asks a little less than the core does.
+    const least = Math.floor((isSettled ? voters.length : Math.max(1, voters.length - 1)) / 2) + 1
     check(
       holders.length >= Math.min(least, voters.length),
       () =>

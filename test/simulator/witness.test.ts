@@ -75,7 +75,7 @@ test('a former leader that may still answer reads when the next one commits is n
   const [former, next] = [memberOf(1), memberOf(2)]
   for (const member of [former, next]) watch.add(member)
   const leaderIn = (term: number) =>
-    ({ term, state: 'leader', commitIndex: 9, configuration: { servers: [] } }) as unknown
+    ({ term, state: 'leader', commitIndex: 9, configuration: { servers: [] }, committedConfiguration: {} }) as unknown
   former.raft = leaderIn(1) as NonNullable<Watched['raft']>
   next.raft = leaderIn(2) as NonNullable<Watched['raft']>
   const commit = (index: number): void =>
@@ -188,4 +188,18 @@ for (const [what, answer, message] of [
 test.serial('an error of a disk excuses no end for another reason', async (t) => {
   const run = runWith(({ disk }) => (disk.rename = mistake))
   await t.throwsAsync(run, { message: /^n1 stops taking part for no reason: .*a mistake/ })
+})
+
+test('a commit that only half of the voters hold is noticed', (t) => {
+  const watch = new Watch(new World(1))
+  const members = [memberOf(1), memberOf(2)] as const
+  for (const member of members) watch.add(member)
+  members[0].promised.entries.set(1, 1)
+  const configuration = { servers: members.map(({ id }) => ({ id, role: 'voter' })) }
+  const committedConfiguration = { index: 0, configuration }
+  const raft = { term: 1, state: 'leader', commitIndex: 1, configuration, committedConfiguration } as unknown
+  const ready = { entries: [], committed: [{ index: 1, term: 1 }], messages: [] } as unknown as Ready
+  t.throws(() => watch.onReady(members[0], raft as NonNullable<Watched['raft']>, ready), {
+    message: /durable only on 1$/,
+  })
 })
