@@ -10,7 +10,7 @@ import { FaultyDisk } from './faulty-disk.js'
 import type { Machine } from './machine.js'
 import { Cluster } from './simulated-cluster.js'
 import { CrashModel, type DiskState } from './crash-model.js'
-import { drawPlan, type FaultKind, type Plan } from './plan.js'
+import { drawPlan, type Fault, type FaultKind, type Plan } from './plan.js'
 import { check, checkPromised, digestOf, type Promised, type Watch } from './watch.js'
 
 export interface CrashCounts {
@@ -58,9 +58,13 @@ const kinds: readonly FaultKind[] = [
   'power loss of all',
 ]
 
+const longAbsence: Fault = { at: 2000, kind: 'isolation', target: 'follower', way: 'both', forMs: 14_000 }
+
 export function crashPlan(seed: number): Plan {
   const plan = drawPlan(seed)
-  const snapshotThreshold = 8 + (seed % 3) * 24
+  // By chance only one run in twenty leaves somebody so far behind.
+  const installs = seed % 3 === 1
+  const snapshotThreshold = installs ? 4 : 8 + (seed % 3) * 24
   return {
     ...plan,
     members: 3,
@@ -72,7 +76,7 @@ export function crashPlan(seed: number): Plan {
     // Slow enough that writes are caught under way, quick enough not to wait for.
     disk: { readMs: 0.05, writeMs: 0.5, syncMs: 3 },
     limits: plan.limits.map((limits) => ({ ...limits, snapshotThreshold, snapshotTrailing: snapshotThreshold })),
-    faults: plan.faults.filter(({ kind }) => kinds.includes(kind)),
+    faults: [...plan.faults.filter(({ kind }) => kinds.includes(kind)), ...(installs ? [longAbsence] : [])],
   }
 }
 

@@ -8,10 +8,11 @@ import { readFileSync } from 'node:fs'
 import path from 'node:path'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { pathOf, plantedFaults } from '../mutants/planted.js'
-import { enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
+import { crashPlan, enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
 import { drawPlan, habits } from '../../lib/simulator/plan.js'
 import { pastFailures } from '../../lib/simulator/past-failures.js'
 import { commandOf, planOf, simulateNodes, type RunOptions } from '../../lib/simulator/simulate.js'
+import { Cluster } from '../../lib/simulator/simulated-cluster.js'
 import { shrink } from '../../lib/simulator/shrink.js'
 import { limitsOf } from '../../lib/simulator/window.js'
 
@@ -174,4 +175,14 @@ test('the faults to be planted still fit the sources', (t) => {
   }
   // A fault may be planted for a second tool as well, under its name.
   t.is(new Set(plantedFaults.map(({ name, tool }) => `${name}, ${tool}`)).size, plantedFaults.length)
+})
+
+test.serial('the first runs whose power losses are enumerated cut logs, take snapshots and install them', async (t) => {
+  const runs = []
+  for (let seed = 1; seed <= 5; seed++) runs.push(await new Cluster(crashPlan(seed)).run())
+  for (const name of ['truncations', 'snapshotsTaken', 'snapshotsInstalled'] as const)
+    t.true(
+      runs.some(({ counts }) => counts[name] > 0),
+      name,
+    )
 })
