@@ -48,10 +48,15 @@ export class Faults {
     return up.find((machine) => machine !== leader)
   }
 
+  #count(kind: FaultKind): void {
+    this.counts[kind] = (this.counts[kind] ?? 0) + 1
+  }
+
   inflict(fault: Fault): void {
     const machine = 'target' in fault ? this.#pick(fault.target) : undefined
     if ('target' in fault && machine === undefined) return
-    this.counts[fault.kind] = (this.counts[fault.kind] ?? 0) + 1
+    // These two often meet nothing, and count when they do.
+    if (fault.kind !== 'damage' && fault.kind !== 'disk error') this.#count(fault.kind)
     this.#cluster.world.trace(`fault: ${JSON.stringify(fault)} on ${machine?.name ?? 'all'}`)
     const back = (ms: number, run: () => void): void => {
       this.#undo.push(run)
@@ -133,6 +138,7 @@ export class Faults {
           if (kind !== fault.operation) return undefined
           disk.fault = undefined
           this.#cluster.world.trace(`${machine!.name}: EIO in ${kind}`)
+          this.#count('disk error')
           return 'EIO'
         }
         return
@@ -190,6 +196,7 @@ export class Faults {
     }
     const files = machine.disk.paths().filter((path) => patterns[zone].test(path) && damageable(path) > 0)
     const path = files[bit % Math.max(1, files.length)]
+    if (path !== undefined) this.#count('damage')
     // The end of a log that is gone shows nowhere; that something is gone before an open segment, in its first entry.
     const isFollowed =
       path !== files.sort().at(-1) ||

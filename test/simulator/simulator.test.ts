@@ -9,7 +9,7 @@ import path from 'node:path'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { pathOf, plantedFaults } from '../mutants/planted.js'
 import { crashPlan, enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
-import { drawPlan, habits } from '../../lib/simulator/plan.js'
+import { drawPlan, faultKinds, habits } from '../../lib/simulator/plan.js'
 import { pastFailures } from '../../lib/simulator/past-failures.js'
 import { commandOf, planOf, simulateNodes, type RunOptions } from '../../lib/simulator/simulate.js'
 import { Cluster } from '../../lib/simulator/simulated-cluster.js'
@@ -28,7 +28,7 @@ test.serial('runs that failed in the past pass', async (t) => {
 
 test.serial(`no schedule among ${seedCount} seeds breaks a promise of whole nodes`, async (t) => {
   t.timeout(600_000 + seedCount * 2000)
-  const totals: Record<string, number> = {}
+  const totals: Record<string, number> = Object.fromEntries(faultKinds.map((kind) => [kind, 0]))
   for (let seed = firstSeed; seed < firstSeed + seedCount; seed++) {
     try {
       const { counts, faults, virtualMs } = await simulateNodes({ seed })

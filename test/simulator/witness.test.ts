@@ -203,3 +203,12 @@ test('a commit that only half of the voters hold is noticed', (t) => {
     message: /durable only on 1$/,
   })
 })
+
+test.serial('damage that meets no file, and an error that meets no operation, are not counted', async (t) => {
+  const plan = planWith(
+    3,
+    { at: 0, kind: 'damage', zone: 'snapshot', bit: 0 },
+    { at: 0, kind: 'disk error', target: 1, operation: 'none' },
+  )
+  t.deepEqual((await new Cluster({ ...plan, limits: plan.limits.map(() => ({})) }).run()).faults, {})
+})
