@@ -12,6 +12,7 @@ import { bootTimeMs } from '../../lib/clock.js'
 import type { DqliteError, ErrorCode } from '../../lib/errors.js'
 import { Node, type NodeOptions } from '../../lib/node/node.js'
 import { FaultyDisk, type Fault } from '../../lib/simulator/faulty-disk.js'
+import { recover } from '../../lib/storage/offline.js'
 import { until } from '../support/wire.js'
 
 /** Elections within a second: the nodes are on one machine. */
@@ -447,4 +448,26 @@ test('a name that is only opened is in no snapshot', async (t) => {
     databases.map(({ name }) => name),
     ['app'],
   )
+})
+
+test('a leader of hundreds of members gives up no connection for the sake of another', async (t) => {
+  const dir = await directory(t)
+  const founder = await start(t, 1, { dir })
+  const { address } = founder
+  await founder.close()
+  const standbys = Array.from({ length: 270 }, (_, i) => ({
+    id: 2 + i,
+    address: `@${i.toString(36)}`,
+    role: 'standby' as const,
+  }))
+  await recover(dir, [{ id: 1, address, role: 'voter' }, ...standbys])
+  const signals: AbortSignal[] = []
+  await start(t, 1, {
+    dir,
+    address,
+    limits: { connectTimeoutMs: 600_000 },
+    dial: (_, { signal }) => new Promise(() => void signals.push(signal!)),
+  })
+  await until(() => signals.length >= standbys.length)
+  t.is(signals.filter(({ aborted }) => aborted).length, 0)
 })
