@@ -382,7 +382,7 @@ const isRole = (word: string | undefined): word is Role => word === 'voter' || w
  * gone 1 2                     tell 1 that nobody listens any more where 2 was
  * random 1 0.5                 what the server's chance says from now on
  * elect 1                      let time pass and votes flow until this server leads
- * propose 1 a b                two commands to server 1
+ * propose 1 a b                two commands to server 1; with thrifty=1 they go to a majority only, until `share 1`
  * change 1 add 4 | assign 4 voter | remove 4
  * transfer 1 2 | transfer 1    leadership from 1 to 2, or to anybody
  * read 1                       ask for a read index
@@ -425,12 +425,15 @@ const commands: Record<string, ((this: Conversation, line: Line) => void) | unde
   elect({ words: [id] }) {
     this.elect(this.server(id))
   },
-  propose({ words: [id, ...texts] }) {
+  propose({ words: [id, ...texts], options }) {
     const entries = texts.map((text) => ({
       type: 'command' as const,
       data: new TextEncoder().encode(text.padEnd(Math.ceil(text.length / 8) * 8)),
     }))
-    this.step(this.server(id), { type: 'propose', entries })
+    this.step(this.server(id), { type: 'propose', entries, isThrifty: options.has('thrifty') })
+  },
+  share({ words: [id] }) {
+    this.step(this.server(id), { type: 'share' })
   },
   change({ words: [at, what, word, role] }) {
     const id = BigInt(word ?? 0)
