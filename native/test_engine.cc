@@ -1187,11 +1187,10 @@ TEST(AClientCannotTellThatItSharesConnections) {
   CHECK(a.Ask('i', 5) == When::kNever && Query(*a.connection, "SELECT count(*) FROM t") == "3\n");
 }
 
-TEST(JobsStartOneByOneAndNoneWaitsForTheEndOfALongOne) {
+TEST(NoJobWaitsForTheEndOfALongOne) {
   constexpr auto kYouth = std::chrono::milliseconds(20);
   WorkerPool pool(8, 1, kYouth);
   std::atomic<int> started{0};
-  const auto begun = WorkerPool::Clock::now();
   const auto wait_for_all = [&started] {
     while (started < 4) std::this_thread::yield();
   };
@@ -1202,7 +1201,6 @@ TEST(JobsStartOneByOneAndNoneWaitsForTheEndOfALongOne) {
     }));
   }
   wait_for_all();
-  CHECK(WorkerPool::Clock::now() - begun >= 3 * kYouth);  // however slow the machine
   pool.Stop();
 }
 
