@@ -1187,6 +1187,22 @@ TEST(AClientCannotTellThatItSharesConnections) {
   CHECK(a.Ask('i', 5) == When::kNever && Query(*a.connection, "SELECT count(*) FROM t") == "3\n");
 }
 
+TEST(NoMoreYoungJobsRunThanAreAllowed) {
+  WorkerPool pool(8, 1, std::chrono::hours(1));
+  std::atomic<int> running{0}, overlaps{0}, ended{0};
+  for (int i = 0; i < 100; i++) {
+    CHECK(pool.Submit([&] {
+      overlaps += running++;
+      for (int turn = 0; turn < 10; turn++) std::this_thread::yield();
+      running--;
+      ended++;
+    }));
+  }
+  while (ended < 100) std::this_thread::yield();
+  CHECK(overlaps == 0);
+  pool.Stop();
+}
+
 TEST(NoJobWaitsForTheEndOfALongOne) {
   constexpr auto kYouth = std::chrono::milliseconds(20);
   WorkerPool pool(8, 1, kYouth);
