@@ -476,6 +476,7 @@ int Statement::LookAtProgram() {
 
 int Statement::Bind(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip, uint32_t* values) {
   if (active_) Reset();
+  has_large_values_ = bytes > offset + kInlineValueBytesMax;
   const int rc = tuple::Bind(handle_, body, bytes, offset, schema, skip, values);
   if (rc != SQLITE_OK && rc != tuple::kMalformed) connection_->SetError(rc);
   return rc;
@@ -691,6 +692,7 @@ Outcome Statement::Finish(Outcome outcome) {
   worker_commits_ = false;
   if (outcome == Outcome::kError) connection->rows_.Clear();
   if (outcome == Outcome::kOverBudget || outcome == Outcome::kRow) connection->set_past(past_);  // it was undone
+  if (has_large_values_ && outcome != Outcome::kOverBudget) sqlite3_clear_bindings(handle_);
   return outcome;
 }
 

@@ -150,6 +150,7 @@ class Statement {
   int parameter_count_ = 0;
   int program_ = 0;  // what LookAtProgram found
   int program_version_ = -1;
+  bool has_large_values_ = false;  // are bound: they go when it has ended, for it may be kept for long
   bool was_slow_ = false;  // over the budget, the last time it ran without one
   // Of the run in progress.
   bool active_ = false;

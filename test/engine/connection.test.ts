@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
+import { encodeParameters } from '../../lib/codec/tuple.js'
 import { RowsBuffer } from '../../lib/engine/connection.js'
 import { Engine } from '../../lib/engine/database.js'
 import { decodeRows, endless, exec, execOnWorker, query, queryOnWorker, replicate } from '../support/engine.js'
@@ -18,6 +19,19 @@ function open(options: EngineOptions = {}): { engine: Engine; database: Database
 const hex = (text: string): Buffer => Buffer.from(text.replaceAll(' ', ''), 'hex')
 const count = (limit: number): string =>
   `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${limit}) SELECT i FROM n`
+
+test('a statement keeps a large value for its second beginning on a worker, and no longer', async (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(x)')
+  const insert = connection.prepare(Buffer.from('INSERT INTO t VALUES(?)')).statement!
+  insert.bind(encodeParameters([Buffer.alloc(100_000)], 1), 0, 1, 0)
+  t.is(insert.execute().kind, 'overBudget')
+  await insert.executeOnWorker()
+  await insert.executeOnWorker()
+  replicate(database)
+  t.deepEqual(await queryOnWorker(connection, 'SELECT length(x) FROM t'), [[100_000n], [null]])
+})
 
 test('parameters and rows are the bytes of the protocol', async (t) => {
   const { engine, database, connection } = open()
