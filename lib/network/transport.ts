@@ -186,12 +186,6 @@ export class Transport {
     inbound.start(peer.rest)
   }
 
-  /** Ends the connections to a server that is no longer one. */
-  forget(id: ServerId): void {
-    this.#outbound.get(id)?.destroy()
-    this.#outbound.delete(id)
-  }
-
   /** Ends everything and waits for it. What has not been handed to the system is lost. */
   close(): Promise<void> {
     return (this.#closing ??= this.#close())

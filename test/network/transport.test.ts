@@ -715,18 +715,6 @@ test.serial('close ends streams, attempts and snapshots, and nothing happens aft
   await server.close()
 })
 
-test.serial('forgetting a server ends its stream', async (t) => {
-  const server = await rawServer((socket) => socket.resume())
-  const a = await member(1n)
-  a.transport.send([to({ id: 2n, address: server.address }, vote(1))])
-  await until(() => server.sockets.length === 1, 'connection')
-  a.transport.forget(2n)
-  await closed(server.sockets[0]!)
-  t.deepEqual(a.unreachable, [])
-  await a.close()
-  await server.close()
-})
-
 test('a message that has begun and does not go on ends its connection, silence between messages does not', async (t) => {
   const one = await member(1n, { messageTimeoutMs: 100 })
   const half = await connectTo(one.address)
