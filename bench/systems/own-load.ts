@@ -86,7 +86,7 @@ async function worker(name: string, database: string, options: OwnLoadOptions) {
         continue
       }
       const endedMs = performance.now()
-      if (beganMs >= fromMs && endedMs <= toMs) latenciesMs.push(endedMs - beganMs)
+      if (endedMs >= fromMs && endedMs <= toMs) latenciesMs.push(endedMs - beganMs)
     }
   } finally {
     await client.close()
