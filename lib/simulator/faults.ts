@@ -6,6 +6,7 @@ import { beginsWrite, readBatchHeader, segmentHeaderBytes } from '../codec/data-
 import { crc32 } from '../storage/addon-storage.js'
 import type { Machine } from './machine.js'
 import type { Fault, FaultKind, Plan, Target } from './plan.js'
+import { Random } from './random.js'
 import type { Network } from './simulated-network.js'
 import type { World } from './world.js'
 
@@ -207,8 +208,9 @@ export class Faults {
       this.#cluster.world.trace(`${machine.name}: ${path} is gone`)
     } else if (path !== undefined) {
       const bytes = Buffer.from(machine.disk.peek(path)!)
-      const at = bit % damageable(path)
-      bytes[at] = bytes[at]! ^ (1 << (bit % 8))
+      const random = new Random(bit)
+      const at = random.below(damageable(path))
+      bytes[at] = bytes[at]! ^ (1 << random.below(8))
       machine.disk.poke(path, bytes)
       machine.isDamaged = true
       machine.isVoteDamaged ||= zone === 'metadata'

@@ -7,7 +7,7 @@ import type { Habit } from './plan.js'
 import type { RunOptions } from './simulate.js'
 
 /** Habits that runs did not have yet when these failed: with them others would happen. */
-const later = ['rivals', 'absence', 'ageing', 'narrow'] as const satisfies readonly Habit[]
+const later = ['rivals', 'absence', 'ageing', 'narrow', 'compaction'] as const satisfies readonly Habit[]
 
 export const pastFailures: readonly { readonly run: RunOptions; readonly found: string; readonly pinnedBy: string }[] =
   [
@@ -113,7 +113,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'foreign-id.test.ts',
     },
     {
-      run: { seed: 10009, without: ['narrow'] },
+      run: { seed: 10009, without: ['narrow', 'compaction'] },
       found: 'a truncation took a segment away from which committed entries were being read, and the node stopped',
       pinnedBy: 'log-store.test.ts',
     },

@@ -82,6 +82,7 @@ export const habits = [
   'absence',
   'ageing',
   'narrow',
+  'compaction',
 ] as const
 export type Habit = (typeof habits)[number]
 
@@ -127,8 +128,7 @@ function drawFault(random: Random, kind: FaultKind, at: number): Fault {
   }
 }
 
-/** Narrow links are drawn apart. */
-const faultKinds: readonly FaultKind[] = [
+export const faultKinds: readonly FaultKind[] = [
   'crash',
   'power loss',
   'power loss of all',
@@ -145,6 +145,7 @@ const faultKinds: readonly FaultKind[] = [
   'clock drift',
   'transfer',
   'membership',
+  'narrow link',
 ]
 
 /**
@@ -202,6 +203,8 @@ export function drawPlan(
     minorityDelayMsMax: room.pick([5, 100]),
   }
   common.snapshotTrailing = Math.max(common.snapshotThreshold!, shape.pick([4, 16, 128, 8192]))
+  // Else hardly anybody is away for long enough to need a snapshot.
+  if (random.fork().chance(0.2) && !without.has('compaction')) common.snapshotThreshold = common.snapshotTrailing = 4
   const isMixed = timing.chance(0.3) && !without.has('timing')
   const drawTiming = (): { heartbeatMs: number; electionTimeoutMs: number } => {
     const heartbeatMs = timing.pick([100, 250, 500, 500, 500])
@@ -221,10 +224,13 @@ export function drawPlan(
   const splitting = sometimes(network, 0.6, () => network.pick([0.05, 0.5]))
   const refusal = sometimes(network, 0.2, () => 0.2)
   const corruption = sometimes(noise, 0.3, () => noise.pick([0.0003, 0.003, 0.03]))
-  const kinds = faultKinds.filter(
-    (kind) =>
-      faults.chance(kind === 'power loss of all' || kind === 'damage' ? 0.15 : 0.4) || (damage && kind === 'damage'),
-  )
+  // Narrow links are a habit, with a stream of their own.
+  const kinds = faultKinds
+    .filter((kind) => kind !== 'narrow link')
+    .filter(
+      (kind) =>
+        faults.chance(kind === 'power loss of all' || kind === 'damage' ? 0.15 : 0.4) || (damage && kind === 'damage'),
+    )
   const hurry = brief ? 3 : 1
   const everyMs = faults.pick(damage ? [500, 1000, 2000, 3000] : [1000, 3000, 8000, 20_000]) / hurry
   const list: Fault[] = []
