@@ -4,7 +4,7 @@
  * the checksum as an argument: its implementation is native.
  */
 import assert from 'node:assert/strict'
-import type { Configuration, EntryId, Index, ServerId, Term } from '../raft/types.js'
+import { termMax, type Configuration, type EntryId, type Index, type ServerId, type Term } from '../raft/types.js'
 import { ByteReader, ByteWriter, type Crc32, encodeKey, malformed, pad8 } from './bytes.js'
 import { decodeConfiguration, encodeConfiguration } from './log-entry.js'
 
@@ -136,6 +136,7 @@ export function decodeMetadata(bytes: Uint8Array): Metadata {
   const term = reader.index()
   const votedFor = reader.u64()
   if (version === 0) throw malformed('version 0')
+  if (term > termMax) throw malformed(`term ${term}, which no election reaches`)
   return { version, term, votedFor: votedFor === 0n ? undefined : votedFor }
 }
 

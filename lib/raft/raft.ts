@@ -65,6 +65,7 @@ import type {
   SnapshotDescription,
   Term,
 } from './types.js'
+import { termMax } from './types.js'
 
 export type { RaftOptions, RestoredState } from './core.js'
 
@@ -417,9 +418,6 @@ function tick(core: Core): void {
       break
   }
 }
-
-/** Far above what elections reach, and with room for more of them. */
-const termMax = 2 ** 52
 
 /** C members have no checksums. Stored, these would keep this server from starting or from campaigning. */
 function isImpossible(message: Message): boolean {

@@ -6,6 +6,8 @@
 /** Position in the log, from 1. Safe to 2^53 (asserted where bytes become numbers). */
 export type Index = number
 export type Term = number
+/** Far above what elections reach. Nobody listens to who says more. */
+export const termMax: Term = 2 ** 52
 /** 64 bits: ids are random in the dqlite world and do not fit a number. 0n is never a server. */
 export type ServerId = bigint
 

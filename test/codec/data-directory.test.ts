@@ -100,6 +100,8 @@ test('metadata is 32 bytes of four words', (t) => {
   const versionZero = Buffer.from(bytes)
   versionZero.writeUInt32LE(0, 8)
   t.throws(() => decodeMetadata(versionZero), { code: 'MALFORMED' })
+  const turned = encodeMetadata({ version: 3, term: 2 ** 52 + 7, votedFor: undefined })
+  t.throws(() => decodeMetadata(turned), { message: /no election reaches/ })
 })
 
 test('snapshot metadata round trips and is checked', (t) => {
