@@ -2,6 +2,7 @@
  * Addresses, and connections made to them. Knows the address grammar (client-protocol §1.1). Does not know what is
  * said on a connection, nor when to try again.
  */
+import dns from 'node:dns'
 import net from 'node:net'
 import { DqliteError } from '../errors.js'
 
@@ -90,7 +91,13 @@ export async function dial(address: string, options: DialOptions, localAddress?:
   if (signal?.aborted === true) throw aborted(address, signal)
   const socket =
     parsed.kind === 'tcp'
-      ? net.connect({ host: parsed.host, port: parsed.port, noDelay: true, ...(localAddress && { localAddress }) })
+      ? net.connect({
+          host: parsed.host,
+          port: parsed.port,
+          noDelay: true,
+          lookup,
+          ...(localAddress && { localAddress }),
+        })
       : net.connect({ path: parsed.path })
   return new Promise((resolve, reject) => {
     const settle = (error: DqliteError | undefined): void => {
@@ -115,6 +122,29 @@ export async function dial(address: string, options: DialOptions, localAddress?:
       settle(new DqliteError('NO_CONNECTION', `cannot connect to ${address}: ${explain(cause)}`, { cause })),
     )
   })
+}
+
+/** Those that run, or have just ended. */
+const lookups = new Map<string, Promise<Parameters<Parameters<net.LookupFunction>[2]>>>()
+
+/**
+ * One look-up of a name at a time. None can be ended, and a process runs two at once: those of attempts that were given up would
+ * queue without end, and every other name behind them. An address is kept for as long as it took, so that one which comes too
+ * late for each attempt serves the next.
+ */
+const lookup: net.LookupFunction = (host, options, done) => {
+  const key = JSON.stringify([host, options])
+  let answer = lookups.get(key)
+  if (answer === undefined) {
+    const startMs = performance.now()
+    answer = new Promise((resolve) => dns.lookup(host, options, (...result) => resolve(result)))
+    lookups.set(key, answer)
+    void answer.then(([error]) => {
+      if (error) lookups.delete(key)
+      else setTimeout(() => lookups.delete(key), performance.now() - startMs).unref()
+    })
+  }
+  void answer.then((result) => done(...result))
 }
 
 export const whenClosed = (socket: net.Socket): Promise<void> =>
