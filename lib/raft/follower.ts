@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { campaign, isOwnLogPersisted } from './candidate.js'
 import { isVoter, voterCount } from './configuration.js'
 import { endLeadership } from './leader.js'
+import { questionBase } from './questions.js'
 import type { Core, Peer } from './core.js'
 import type { AppendEntries, EntryId, Index, InstallSnapshot, ServerId, Term, TimeoutNow } from './types.js'
 
@@ -53,7 +54,9 @@ export function handleAppendEntries(core: Core, from: Peer, message: AppendEntri
   const { log } = core
 
   if (prev.index > log.lastIndex) {
-    rejectAppend(core, from, prev.index, log.lastIndex)
+    // A refusal would have the snapshot sent again while it is being installed. This promises nothing, and says that we are at it.
+    if (core.installing !== undefined && prev.index < questionBase) acceptAppend(core, from, 0)
+    else rejectAppend(core, from, prev.index, log.lastIndex)
     return
   }
   // What is committed here is equal on every leader (dissertation §3.6.3): no need to compare, and it may be compacted.

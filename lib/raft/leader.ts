@@ -502,7 +502,7 @@ function onSuccess(core: Core, leadership: Leadership, progress: Progress, lastL
       if (progress.nextIndex <= core.log.lastIndex) leadership.isSendDue = true
       break
     case 'snapshot':
-      // It says so for each piece that has come.
+      // It says so for each piece that has come, and for each heartbeat while it installs.
       progress.ticksInSnapshot = 0
       progress.matched(index)
       if (progress.matchIndex < progress.snapshotIndex) break

@@ -13,7 +13,7 @@ import type { AppendEntriesResult, Index, Refusal } from './types.js'
  * cannot exist: a follower, C or ours, refuses it and echoes the index in `rejected` (raft-wire §6.5): an answer with a
  * number on it, which nothing sent before can imitate. Numbered within a term; below 2^53, far above any log.
  */
-const questionBase: Index = 2 ** 52
+export const questionBase: Index = 2 ** 52
 
 /** Where a lone voter that starts may begin to count its questions. */
 const lifeMax = 2 ** 40

@@ -392,7 +392,10 @@ test('while a snapshot is installed entries are dropped silently and heartbeats 
   t.is(raft.ready(), undefined)
   t.is(raft.lastIndex, 1)
   receive(raft, 2n, append(2, [20, 2], [], 20))
-  t.deepEqual(results(raft).now, [refused(2, 20, 1, features)])
+  t.deepEqual(results(raft).now, [appended(2, 0, features)])
+  const question = 2 ** 52 + 1
+  receive(raft, 2n, append(2, [question, 2], [], 20))
+  t.deepEqual(results(raft).now, [refused(2, question, 1, features)])
   tick(raft, 100)
   t.is(raft.state, 'follower', 'nor does it campaign')
 })

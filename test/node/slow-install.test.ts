@@ -1,0 +1,37 @@
+/** A snapshot that takes longer to install than a leader waits for progress. In virtual time, with the default timing. */
+import test from 'ava'
+import { addressOf, VirtualCluster } from '../../bench/check/virtual-cluster.js'
+import { Client } from '../../lib/client/client.js'
+
+const rowBytes = 2_000_000
+
+test('a snapshot is not sent again while it is being installed', async (t) => {
+  const cluster = new VirtualCluster()
+  let sentBytes = 0
+  cluster.network.onSent = (_, to, bytes) => (sentBytes += to === addressOf(2) ? bytes : 0)
+  await cluster.run(async () => {
+    const limits = { snapshotThreshold: 4, snapshotTrailing: 4 }
+    const leader = await cluster.start(1, { limits })
+    const slow = await cluster.start(2, {}, (disk) => {
+      const open = disk.open.bind(disk)
+      disk.open = async (path, mode) => {
+        if (mode === 'read' && path.includes('snapshot')) await new Promise((resolve) => setTimeout(resolve, 100_000))
+        return open(path, mode)
+      }
+    })
+    await cluster.do(async () => {
+      await using db = new Client({ ...cluster.reach, database: 'app', timeoutMs: 500_000 })
+      await db.exec('CREATE TABLE t (x)')
+      for (const bytes of [1, 1, 1, 1, 1, 1, 1, 1, rowBytes, 1, 1, 1, 1])
+        await db.exec('INSERT INTO t VALUES (zeroblob(?))', [bytes])
+    })
+    await cluster.until(() => leader.metrics().snapshotsTaken > 1)
+    await cluster.do(async () => {
+      await using db = new Client(cluster.reach)
+      await db.add({ id: 2, address: addressOf(2), role: 'standby' })
+    })
+    await cluster.until(() => slow.status.lastApplied === leader.status.lastIndex)
+    t.is(slow.metrics().snapshotsInstalled, 1)
+    t.true(sentBytes < 1.3 * rowBytes, `${sentBytes} bytes were sent`)
+  })
+})
