@@ -193,6 +193,7 @@ export class App extends EventEmitter<AppEvents> {
       offlineAfterMs: limits.offlineAfterMs,
       isLeading: () => node.status.state === 'leader',
       isSomebodySilent: () => node.isSomebodySilent,
+      hears: (id) => node.hears(id),
       onRole: () => this.#tellRole(),
       onWarning: (text) => {
         this.#hindrance = text

@@ -27,6 +27,8 @@ export interface MembershipOptions {
   readonly isLeading: () => boolean
   /** While we lead: a member with a role does not answer the node. */
   readonly isSomebodySilent: () => boolean
+  /** While we lead: this member has a role, and answers the node. */
+  readonly hears: (id: ServerId) => boolean
   /** The leader has said which role this member has. */
   readonly onRole: () => void
   readonly onWarning: (text: string) => void
@@ -306,7 +308,10 @@ export class Membership {
     )
   }
 
-  /** A member that is away for a moment, because it restarts, keeps its role. */
+  /**
+   * A member that is away for a moment, because it restarts, keeps its role. So does one that the node hears: what it catches up
+   * with may fill its link, so that no new connection is in time.
+   */
   #lenient(states: readonly MemberState[]): MemberState[] {
     const nowMs = performance.now()
     const known = new Set(states.map(({ id }) => id))
@@ -320,7 +325,7 @@ export class Membership {
       }
       const sinceMs = this.#silentSinceMs.get(state.id) ?? nowMs
       this.#silentSinceMs.set(state.id, sinceMs)
-      if (nowMs - sinceMs >= this.#options.offlineAfterMs) return state
+      if (nowMs - sinceMs >= this.#options.offlineAfterMs && !this.#options.hears(state.id)) return state
       return { ...state, metadata: this.#metadata.get(state.id) ?? { failureDomain: 0n, weight: 0n } }
     })
   }

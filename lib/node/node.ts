@@ -442,6 +442,15 @@ export class Node {
       .some(({ id, role, isHeard }) => role !== 'spare' && (!isHeard || unreached.includes(id)))
   }
 
+  /**
+   * Whether this member has a role, and answers. Only a leader knows.
+   * @internal
+   */
+  hears(member: ServerId): boolean {
+    if (this.#transport.unreached.includes(member)) return false
+    return this.#driver.followers().some(({ id, role, isHeard }) => id === member && role !== 'spare' && isHeard)
+  }
+
   /** This node in figures: what it is, what it has done since it started, what waits. An object of its own each time. */
   metrics(): NodeMetrics {
     return this.#metrics()

@@ -6,6 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { App, type AppOptions, type MemberChange } from '../../lib/app/app.js'
 import { founderId, readMembers, writeIdentity, writeMembers } from '../../lib/app/identity.js'
 import type { DqliteError } from '../../lib/errors.js'
+import { dial } from '../../lib/network/dial.js'
 import { allSee, freeAddresses, openApp, openApps, quick, temporaryRoot, until } from './support.js'
 
 test('a single member is ready at once, and finds its data again', async (t) => {
@@ -378,4 +379,26 @@ test('a founder of go-dqlite that got no further than its yaml files starts', as
   const app = await openApp(t, { dir })
   await app.ready()
   t.is(app.role, 'voter')
+})
+
+test('a member that follows keeps its role, though no new connection gets through to it', async (t) => {
+  const crowded = new Set<string>()
+  let failures = 0
+  const { apps } = await openApps(t, 4, {
+    networkLatencyNs: 200_000_000,
+    rolesAdjustmentMs: 10,
+    offlineAfterMs: 0,
+    dial: (address, options) => {
+      if (!crowded.has(address)) return dial(address, options)
+      failures++
+      return Promise.reject(new Error('the link is full'))
+    },
+  })
+  await allSee(apps, 'standby,voter,voter,voter')
+  const standby = apps.find(({ role }) => role === 'standby')!
+  crowded.add(standby.address)
+  await until(() => failures >= 5, 'five looks at it')
+  const members = await apps[0]!.cluster.members()
+  crowded.clear()
+  t.is(members.find(({ id }) => id === standby.id)?.role, 'standby')
 })

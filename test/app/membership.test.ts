@@ -39,6 +39,7 @@ async function handOver(
     offlineAfterMs: 1000,
     isLeading: () => true,
     isSomebodySilent: () => false,
+    hears: () => false,
     onRole: () => undefined,
     onWarning: () => undefined,
   })
@@ -87,6 +88,7 @@ test('a leader that cannot write cluster.yaml is ready, gives roles, says so onc
     offlineAfterMs: 1000,
     isLeading: () => true,
     isSomebodySilent: () => false,
+    hears: () => false,
     onRole: () => undefined,
     onWarning: (text) => warnings.push(text),
   })
