@@ -30,7 +30,8 @@ export interface SurveyOptions {
 
 /** Members beyond are not asked. */
 const membersMax = 200
-const answerBytesMax = 1024 * 1024
+/** Figures have about a hundred bytes for each database. Who says more counts as not answering. */
+const answerBytesMax = 64 * 1024 * 1024
 const againMs = 250
 
 export async function surveyCluster(
@@ -77,8 +78,11 @@ async function ask(discovery: Discovery, address: string, timeoutMs: number): Pr
   try {
     const session = await discovery.connectTo(address, deadline)
     try {
+      deadline.restart()
       const leader = await session.request({ type: 'leader' }, 'server', deadline)
+      deadline.restart()
       const { servers } = await session.request({ type: 'cluster', format: 1n }, 'servers', deadline)
+      deadline.restart()
       const startMs = performance.now()
       const json = await session.metrics(deadline)
       return {

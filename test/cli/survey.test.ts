@@ -1,7 +1,11 @@
 /** What a running cluster says when it is asked: how far its members are, and why nobody leads. */
 import test from 'ava'
-import type net from 'node:net'
+import { once } from 'node:events'
+import net from 'node:net'
+import { mock } from 'node:test'
 import { surveyCluster } from '../../lib/cli/survey.js'
+import { connect } from '../../lib/client/client.js'
+import { encodeResponse } from '../../lib/codec/client-protocol.js'
 import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
 import { startNodes } from '../support/nodes.js'
@@ -50,4 +54,38 @@ test('an address that is none is refused before anybody is asked', async (t) => 
     code: 'BAD_OPTION',
     message: /no:such:address/,
   })
+})
+
+test('a member answers whose figures are of so many databases that they exceed a megabyte', async (t) => {
+  const [node] = await startNodes(t, 1)
+  const addresses = [node!.address]
+  // JSON has six characters for each of these: a few hundred stand for ten thousand.
+  const long = '\u0001'.repeat(490)
+  for (let i = 0; i < 400; i++) {
+    const client = await connect({ addresses, database: `${long}${i}` })
+    await client.exec('PRAGMA user_version = 1')
+    await client.close()
+  }
+  const { answers } = await surveyCluster({ addresses, answerTimeoutMs: 60_000, electionMs: 0 })
+  t.is(answers[0]!.figures?.databases.length, 400)
+})
+
+test.serial('a far member has the whole time for each of its answers', async (t) => {
+  const server = net.createServer().listen(0, '127.0.0.1')
+  t.teardown(() => void server.close())
+  await once(server, 'listening')
+  const address = `127.0.0.1:${(server.address() as net.AddressInfo).port}`
+  const servers = encodeResponse.servers([{ id: 1n, address, role: 'voter' }], 1)
+  const answers = [encodeResponse.server(1n, address), servers, servers]
+  server.on('connection', (socket) => {
+    socket.on('error', () => undefined)
+    socket.on('data', () => {
+      mock.timers.tick(900)
+      socket.write(answers.shift()!)
+    })
+  })
+  mock.timers.enable({ apis: ['setTimeout'] })
+  t.teardown(() => mock.timers.reset())
+  const { diagnosis } = await surveyCluster({ addresses: [address], answerTimeoutMs: 1000, electionMs: 0 })
+  t.is(diagnosis.verdict, 'healthy')
 })
