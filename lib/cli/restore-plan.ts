@@ -141,6 +141,8 @@ export async function finish(plan: RestorePlan, tx: Transaction): Promise<void> 
 export interface RowTarget {
   /** Of values in one statement, unless it is one row. */
   readonly statementBytesMax: number
+  /** Their number. Default: what every server takes. */
+  readonly valuesMax?: number
   exec(sql: string, values: readonly SqlValue[]): Promise<unknown>
   stream(sql: string): AsyncIterable<readonly SqlValue[]>
 }
@@ -199,7 +201,7 @@ class Inserts {
   constructor(target: RowTarget, { name, columns }: TablePlan) {
     this.#target = target
     this.#into = `INSERT INTO ${quoted(name)} (${columns.join(', ')}) VALUES`
-    this.#rowsMax = Math.max(1, Math.floor(valuesMax / columns.length))
+    this.#rowsMax = Math.max(1, Math.floor((target.valuesMax ?? valuesMax) / columns.length))
   }
 
   async add([kinds, ...values]: readonly SqlValue[]): Promise<void> {

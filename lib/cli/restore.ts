@@ -36,6 +36,8 @@ export interface RestoreFlags extends ClusterFlags {
 const callMs = 120_000
 /** A larger file does not fit into one transaction of members with the usual `transactionBytesMax`. */
 const wholeBytesMax = 128 * 1024 * 1024
+/** In one statement, each of which is a round trip. Of C members we cannot tell which take so many. */
+const valuesMax = 8192
 
 export async function restore(file: string, database: string, flags: RestoreFlags): Promise<void> {
   const stop = new AbortController()
@@ -186,6 +188,7 @@ async function copyWhole(
   return client.transaction(async (tx) => {
     const target: RowTarget = {
       statementBytesMax: 1024 * 1024,
+      ...(tx.isWithOurs && { valuesMax }),
       exec: (sql, values) => tx.exec(sql, values, { signal }),
       stream: (sql) => tx.stream<readonly SqlValue[]>(sql, [], { ...storedRows, signal }),
     }

@@ -287,6 +287,14 @@ export class Transaction extends Calls {
   }
 
   /**
+   * Its leader is no member of C dqlite.
+   * @internal
+   */
+  get isWithOurs(): boolean {
+    return this.#pinned.session.replicatesQueries
+  }
+
+  /**
    * A transaction in this one: what it did is undone alone when its callback throws. It takes no options; the time limit
    * and the signal of the outermost one count.
    */

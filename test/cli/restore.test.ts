@@ -160,6 +160,7 @@ class Gate {
       const member = net.connect(to, '127.0.0.1')
       let fate: Fate = 'arrives'
       socket.on('data', (bytes) => {
+        if (fate === 'is kept') return // the rest of a large request
         fate = this.onRequest(bytes)
         if (fate === 'is lost') socket.destroy()
         else if (fate !== 'is kept') member.write(bytes)
@@ -281,4 +282,28 @@ test('a restore whose COMMIT has no answer is not misled by what others write me
     t.regex((await dqlite('restore', '-s', address, file, database)).stderr, said)
     await written
   }
+})
+
+test('small rows do not cost a round trip for every hundred', async (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const [port, behind] = (await freePorts(2)) as [number, number]
+  const address = `127.0.0.1:${port}`
+  const gate = new Gate(port, behind)
+  t.teardown(() => gate.close())
+  const node = await Node.start({ id: 1, address, bind: `127.0.0.1:${behind}`, dir })
+  t.teardown(() => node.close())
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec(`
+    CREATE TABLE t (a);
+    INSERT INTO t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 20000) SELECT 'a' || i FROM n`)
+  const file = path.join(dir, 'source.db')
+  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  let inserts = 0
+  gate.onRequest = (bytes) => {
+    if (bytes.includes('INSERT')) inserts++
+    return 'arrives'
+  }
+  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+  t.true(inserts > 0 && inserts <= 10, `${inserts} statements`)
 })
