@@ -311,7 +311,10 @@ function sendProbe(core: Core, progress: Progress, limit: Index): void {
   let last = nextIndex - 1
   // What it does not answer need not carry entries again and again.
   if (progress.unansweredProbes === 0 && maySendEntries(core, progress))
-    for (let bytes = 0; last < limit && (bytes += core.log.at(last + 1).byteLength) <= probeBytesMax;) last++
+    for (let bytes = 0; last < limit; last++) {
+      bytes += core.log.at(last + 1).byteLength
+      if (bytes > probeBytesMax) break
+    }
   // See probeFurther.
   if (progress.mayBeC && nextIndex === 2) last = Math.max(last, Math.min(2, limit))
   progress.probedIndex = nextIndex - 1 + sendAppend(core, progress, nextIndex - 1, last).length

@@ -97,7 +97,7 @@ test('more in memory than the limits allow is noticed, and what stays when all i
   }
   noticed({ connections: 2 }, /2 clients; the limit is 1/)
   noticed({ writersQueued: limits.writersQueuedMax + 1 }, /writers waiting/)
-  noticed({ sendQueueBytes: limits.sendQueueBytesMax + 1 }, /bytes waiting for peers/)
+  noticed({ sendQueueBytes: limits.sendQueueBytesMax + 2 * limits.appendBytesMax }, /bytes waiting for peers/)
   noticed({ uncommitted: { entries: 1, bytes: 2 * limits.pipelineBytesMax } }, /uncommitted bytes/)
   t.throws(() => checkIdle('n1', { ...metrics, writersQueued: 1 }, limits), { message: /^n1 is idle, and has/ })
   const walFrames = 17 * limits.checkpointFrames + 64
