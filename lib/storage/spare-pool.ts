@@ -47,6 +47,8 @@ export class SparePool {
   #isClosed = false
   /** There was no room for another: the room says when to look again. */
   #waitsForRoom = false
+  /** What an attempt has left under the next name could not be removed: on some file systems that needs room, too. */
+  #isNameTaken = false
 
   constructor(options: SparePoolOptions) {
     this.#disk = options.disk
@@ -126,6 +128,8 @@ export class SparePool {
   async #create(): Promise<Spare> {
     const counter = this.#created + 1
     const name = path.join(this.#dir, openSegmentName(counter))
+    if (this.#isNameTaken) await this.#disk.unlink(name)
+    this.#isNameTaken = false
     const reused = await this.#reuse(name)
     const file = reused ?? (await this.#device.create(name))
     try {
@@ -133,7 +137,7 @@ export class SparePool {
       await this.#disk.syncDirectory(this.#dir)
     } catch (error) {
       await Promise.allSettled([file.close()])
-      await Promise.allSettled([this.#disk.unlink(name)])
+      await this.#disk.unlink(name).catch(() => (this.#isNameTaken = true))
       throw error
     }
     this.#created = counter

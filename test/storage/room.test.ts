@@ -296,3 +296,14 @@ test('an entry does not wait for a segment that found no room just before the wa
   t.true(isNoRoom(failure))
   await opened.close()
 })
+
+test('a segment that found no room, not even to be removed, is not in the way when there is some', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  disk.fault = ({ kind, path }) =>
+    path.includes('/open-') && (kind === 'allocate' || kind === 'unlink') ? 'ENOSPC' : undefined
+  const opened = await open(disk)
+  t.teardown(() => opened.close())
+  await until(() => opened.room.isFull)
+  disk.fault = undefined
+  await t.notThrowsAsync(opened.log.append([configurationEntry(1)]))
+})
