@@ -261,7 +261,9 @@ export class Outbound {
       if (performance.now() - this.#triedAtOnceSince > this.#options.reconnectMs) this.#connectNow()
     })
     // A write counts as activity while the system takes bytes of it: this fires when a peer has stopped reading.
-    connection.setTimeout(this.#options.progressTimeoutMs, () => {
+    // Not as the callback of setTimeout, which is called once: between followers a stream is idle for long.
+    connection.setTimeout(this.#options.progressTimeoutMs)
+    connection.on('timeout', () => {
       if (socket.writableLength > 0) socket.destroy()
     })
     // Nothing comes on this stream (raft-wire §1.2), but its end must be noticed.

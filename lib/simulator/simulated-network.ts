@@ -468,7 +468,7 @@ export class SimSocket extends net.Socket {
 
   override setTimeout(ms: number, onTimeout?: () => void): this {
     this.#timeoutMs = ms
-    if (onTimeout !== undefined) this.on('timeout', onTimeout)
+    if (onTimeout !== undefined) this.once('timeout', onTimeout)
     this.#touch()
     return this
   }

@@ -1,0 +1,66 @@
+// When a stream to a member is given up, on real sockets with TLS: they tell of their writes otherwise than plain ones.
+import test, { type ExecutionContext } from 'ava'
+import { once } from 'node:events'
+import type net from 'node:net'
+import tls from 'node:tls'
+import { Credentials } from '../../lib/network/credentials.js'
+import { dial } from '../../lib/network/dial.js'
+import { Outbound, type OutboundOptions } from '../../lib/network/outbound.js'
+import { tlsDial } from '../../lib/network/tls.js'
+import { crc32 } from '../../lib/storage/addon-storage.js'
+import { Authority } from '../support/certificates.js'
+import { rawServer, until } from './sockets.js'
+
+const MiB = 1024 * 1024
+const member = new Authority().issue({ names: ['127.0.0.1'] })
+
+interface Stream {
+  readonly send: (bytes: number) => void
+  readonly ours: net.Socket
+  /** Nobody reads it yet. */
+  readonly theirs: net.Socket
+}
+
+async function connected(t: ExecutionContext, options: Partial<OutboundOptions> = {}): Promise<Stream> {
+  const accepted: net.Socket[] = []
+  const dialed: net.Socket[] = []
+  const server = await rawServer((socket) =>
+    accepted.push(new tls.TLSSocket(socket, { isServer: true, ...member }).on('error', () => undefined)),
+  )
+  const outbound = new Outbound(server.address, {
+    id: 1n,
+    address: 'a',
+    crc32,
+    sendQueueBytesMax: MiB,
+    connectTimeoutMs: 60_000,
+    reconnectMs: 400,
+    progressTimeoutMs: 60_000,
+    dial: async (...how) => {
+      dialed.push(await tlsDial(dial, new Credentials(member))(...how))
+      return dialed.at(-1)!
+    },
+    onLost: () => undefined,
+    onRefused: () => undefined,
+    track: () => undefined,
+    ...options,
+  })
+  t.teardown(async () => {
+    outbound.destroy()
+    await server.close()
+  })
+  const send = (bytes: number): void => {
+    outbound.queue([Buffer.alloc(bytes)])
+    outbound.flush()
+  }
+  send(8)
+  await until(() => dialed[0]?.writableLength === 0, 'connected')
+  return { send, ours: dialed[0]!, theirs: accepted[0]! }
+}
+
+test('a stream that is blocked is given up, also if it was idle before', async (t) => {
+  const { send, ours } = await connected(t, { progressTimeoutMs: 100 })
+  send(8)
+  await once(ours, 'timeout')
+  send(64 * MiB)
+  await t.notThrowsAsync(until(() => ours.destroyed, 'it is given up'))
+})
