@@ -191,7 +191,8 @@ export class Outbound {
    */
   #isSilent(socket: PeerWire): boolean {
     // A member of C says nothing before a message is whole. Bytes that do not move have `progressTimeoutMs`.
-    if (socket.writableLength > 0) this.#unansweredSince = undefined
+    // A few say nothing: with TLS every write counts as waiting until the end of the turn.
+    if (socket.writableNeedDrain) this.#unansweredSince = undefined
     const since = this.#unansweredSince
     const timeoutMs = this.#options.silenceTimeoutMs ?? silenceTimeoutMsDefault
     return this.#snapshot === undefined && since !== undefined && performance.now() - since > timeoutMs

@@ -57,10 +57,21 @@ async function connected(t: ExecutionContext, options: Partial<OutboundOptions> 
   return { send, ours: dialed[0]!, theirs: accepted[0]! }
 }
 
-test('a stream that is blocked is given up, also if it was idle before', async (t) => {
+test.serial('a stream that is blocked is given up, also if it was idle before', async (t) => {
   const { send, ours } = await connected(t, { progressTimeoutMs: 100 })
   send(8)
   await once(ours, 'timeout')
   send(64 * MiB)
   await t.notThrowsAsync(until(() => ours.destroyed, 'it is given up'))
+})
+
+test.serial('a silent peer gets a new connection, also if it is sent two messages in a turn', async (t) => {
+  const { send, ours, theirs } = await connected(t, { silenceTimeoutMs: 500 })
+  theirs.resume()
+  const isReplaced = (): boolean => {
+    send(8)
+    send(8)
+    return ours.destroyed
+  }
+  await t.notThrowsAsync(until(isReplaced, 'it is replaced'))
 })
