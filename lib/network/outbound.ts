@@ -264,8 +264,13 @@ export class Outbound {
     // A write counts as activity while the system takes bytes of it: this fires when a peer has stopped reading.
     // Not as the callback of setTimeout, which is called once: between followers a stream is idle for long.
     connection.setTimeout(this.#options.progressTimeoutMs)
+    let unsentBytes: number | undefined
     connection.on('timeout', () => {
-      if (socket.writableLength > 0) socket.destroy()
+      const before = unsentBytes
+      unsentBytes = unsentBelowTls(connection)
+      if (socket.writableLength === 0) return
+      if (unsentBytes === before) socket.destroy()
+      else connection.setTimeout(this.#options.progressTimeoutMs)
     })
     // Nothing comes on this stream (raft-wire §1.2), but its end must be noticed.
     socket.resume()
@@ -379,6 +384,15 @@ export class Outbound {
       throw cause
     }
   }
+}
+
+/**
+ * With TLS Node takes a write for idle until all of it has left; only the handle below shows that it moves. Undefined without
+ * TLS, or where that handle is not as we know it.
+ */
+function unsentBelowTls(socket: net.Socket): number | undefined {
+  type Handle = { readonly _parent?: { readonly writeQueueSize?: number } }
+  return (socket as { readonly _handle?: Handle | null })._handle?._parent?.writeQueueSize
 }
 
 /** Resolves when the system has the bytes: memory stays at one chunk, whatever the snapshot, and the chunk may be reused. */

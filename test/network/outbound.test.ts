@@ -75,3 +75,18 @@ test.serial('a silent peer gets a new connection, also if it is sent two message
   }
   await t.notThrowsAsync(until(isReplaced, 'it is replaced'))
 })
+
+test.serial('a large message is not given up while its bytes move', async (t) => {
+  const { send, ours, theirs } = await connected(t)
+  send(128 * MiB)
+  for (let round = 0; round < 2; round++) {
+    for (let bytes = 0; bytes < 40 * MiB && !ours.destroyed;) {
+      const chunk = theirs.read() as Buffer | null
+      if (chunk === null) await once(theirs, 'readable')
+      else bytes += chunk.length
+    }
+    // As Node does, which sees nothing of a write before its end.
+    ours.emit('timeout')
+    t.false(ours.destroyed)
+  }
+})
