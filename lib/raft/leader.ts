@@ -306,6 +306,10 @@ function replicateTo(core: Core, leadership: Leadership, progress: Progress, lim
 /** A probe may be refused, or sent again while it is still under way: more than this waits until it is answered. */
 const probeBytesMax = 64 * 1024
 
+function isTooLargeForProbe({ log }: Core, index: Index): boolean {
+  return index >= log.firstIndex && index <= log.lastIndex && log.at(index).byteLength > probeBytesMax
+}
+
 function sendProbe(core: Core, progress: Progress, limit: Index): void {
   const { nextIndex } = progress
   let last = nextIndex - 1
@@ -429,6 +433,8 @@ function onRejection(core: Core, leadership: Leadership, progress: Progress, mes
       }
       progress.becomeProbe()
       progress.narrow()
+      // So C says that it could not write (raft-wire §6.5). A probe without that entry succeeds: it waits for the heartbeat.
+      if (progress.mayBeC && rejected === progress.nextIndex) progress.isProbing = isTooLargeForProbe(core, rejected)
       return
     case 'probe':
       if (rejected !== progress.nextIndex - 1) return

@@ -258,6 +258,18 @@ test('a refusal in the pipeline goes back to what is known, unless it is late (r
   t.deepEqual(appendsTo(settle(raft).messages, 2n), [[3, 4, 5]])
 })
 
+test('a large entry that a C member could not write comes again after a heartbeat, not at once (raft-wire §6.5)', (t) => {
+  const raft = leader()
+  propose(raft, bytes(100_000))
+  settle(raft)
+  receive(raft, 2n, refused(2, 3, 2, 0))
+  t.deepEqual(appendsTo(settle(raft).messages, 2n), [])
+  tick(raft, testOptions.heartbeatTicks)
+  t.deepEqual(appendsTo(settle(raft).messages, 2n), [[2]])
+  receive(raft, 2n, appended(2, 2, 0))
+  t.deepEqual(appendsTo(settle(raft).messages, 2n)[0], [2, 3])
+})
+
 test('a lost message shows at the next heartbeat (raft-wire §6.4)', (t) => {
   const cluster = new Cluster(three)
   cluster.elect()
