@@ -1,7 +1,10 @@
 // Runs every registered test, or those whose name contains one of the arguments. See native_test.h.
 #include "native_test.h"
 
+#include <unistd.h>
+
 #include <chrono>
+#include <csignal>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
@@ -20,6 +23,11 @@ void FailCheck(const char* file, int line, const char* condition) {
   std::abort();
 }
 
+// The longest test takes seconds. At this limit the program ends, and names the one that hangs.
+static constexpr unsigned kTestSecondsMax = 300;
+
+static void OnAlarm(int) { FailCheck(__FILE__, __LINE__, "it ends"); }
+
 static bool Wanted(const char* name, int argc, char** argv) {
   if (argc < 2) return true;
   for (int i = 1; i < argc; i++) {
@@ -32,10 +40,12 @@ static bool Wanted(const char* name, int argc, char** argv) {
 extern "C" void __sanitizer_cov_trace_pc() {}
 
 int main(int argc, char** argv) {
+  std::signal(SIGALRM, OnAlarm);
   int count = 0;
   for (NativeTest* test = first; test != nullptr; test = test->next) {
     if (!Wanted(test->name, argc, argv)) continue;
     running = test->name;
+    alarm(kTestSecondsMax);
     const auto start = std::chrono::steady_clock::now();
     test->run();
     const auto elapsed = std::chrono::steady_clock::now() - start;

@@ -1,9 +1,12 @@
 // Tests of connections, statements, tuples and workers: client-protocol §4, §7.4–7.6, §9.8, §10, §17.
+#include <unistd.h>
+
 #include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <cstdio>
 #include <cstring>
+#include <fstream>
 #include <thread>
 
 #include "connection.h"
@@ -1187,6 +1190,13 @@ TEST(AClientCannotTellThatItSharesConnections) {
   CHECK(a.Ask('i', 5) == When::kNever && Query(*a.connection, "SELECT count(*) FROM t") == "3\n");
 }
 
+// proc(5): the state follows the name, which is in parentheses.
+static bool IsAsleep(pid_t thread) {
+  std::string stat;
+  std::getline(std::ifstream("/proc/self/task/" + std::to_string(thread) + "/stat"), stat);
+  return stat.find(") S ") != std::string::npos;
+}
+
 TEST(NoMoreYoungJobsRunThanAreAllowed) {
   WorkerPool pool(8, 1, std::chrono::hours(1));
   std::atomic<int> running{0}, overlaps{0}, ended{0};
@@ -1200,6 +1210,28 @@ TEST(NoMoreYoungJobsRunThanAreAllowed) {
   }
   while (ended < 100) std::this_thread::yield();
   CHECK(overlaps == 0);
+  pool.Stop();
+}
+
+TEST(StopDoesNotWaitForTheStartOfAJobThatItForgets) {
+  WorkerPool pool(8, 1, std::chrono::hours(1));
+  std::atomic<bool> is_running{false}, may_end{false};
+  CHECK(pool.Submit([&] {
+    is_running = true;
+    while (!may_end) std::this_thread::yield();
+  }));
+  while (!is_running) std::this_thread::yield();
+  // The thread of an urgent job finds the other job waiting behind the young one, and waits for its start.
+  std::atomic<pid_t> watcher{0};
+  std::atomic<bool> is_queued{false};
+  CHECK(pool.Submit([&] {
+    while (!is_queued) std::this_thread::yield();
+    watcher = gettid();
+  }, true));
+  CHECK(pool.Submit([] {}));
+  is_queued = true;
+  while (watcher == 0 || !IsAsleep(watcher)) std::this_thread::yield();
+  may_end = true;
   pool.Stop();
 }
 

@@ -85,9 +85,7 @@ void WorkerPool::Work(std::list<pthread_t>::iterator self) {
       RunNext(&lock);
     } else if (is_needed) {
       is_watched_ = true;
-      lock.unlock();
-      std::this_thread::sleep_until(next_start);
-      lock.lock();
+      stops_.wait_until(lock, next_start, [this] { return stopping_; });
       is_watched_ = false;
     } else if (is_wanted && !HasExtra()) {
       is_wanted = Sleep(&lock);
@@ -137,6 +135,7 @@ void WorkerPool::JoinEnded(std::unique_lock<std::mutex>* lock) {
 void WorkerPool::Stop() {
   std::unique_lock lock(mutex_);
   stopping_ = true;
+  stops_.notify_all();
   urgent_.clear();
   jobs_.clear();
   for (; idle_ > 0; idle_--) sem_post(&wakes_);

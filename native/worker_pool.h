@@ -11,6 +11,7 @@
 #include <semaphore.h>
 
 #include <chrono>
+#include <condition_variable>
 #include <cstddef>
 #include <deque>
 #include <functional>
@@ -54,6 +55,7 @@ class WorkerPool {
   std::mutex mutex_;
   // No condition variable: who signals one of glibc may have to wait until those who were woken before have run.
   sem_t wakes_;
+  std::condition_variable stops_;  // for the thread that waits for NextStart; only Stop signals it, which waits anyway
   std::deque<std::function<void()>> urgent_;
   std::deque<std::function<void()>> jobs_;
   std::list<Clock::time_point> starts_;  // of the jobs that run, the oldest first
