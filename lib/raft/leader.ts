@@ -42,8 +42,7 @@ export function becomeLeader(core: Core, { isStart = false } = {}): void {
   const leadership = new Leadership()
   core.leadership = leadership
   leadership.termStartIndex = isStart ? core.log.lastIndex : core.log.lastIndex + 1
-  // A lone voter may lead a second time in its term: answers to its former life must not pass for answers to this one.
-  if (isStart) leadership.question = firstQuestion(core)
+  leadership.question = firstQuestion(core, isStart)
   core.configuration = core.configurations.newest.configuration
   leadership.onConfiguration(core)
   for (let index = core.commitIndex + 1; index <= core.log.lastIndex; index++)

@@ -11,14 +11,22 @@ import type { AppendEntriesResult, Index, Refusal } from './types.js'
 /**
  * Results do not say to which message they belong. Where that matters we ask by an AppendEntries about an entry that
  * cannot exist: a follower, C or ours, refuses it and echoes the index in `rejected` (raft-wire §6.5): an answer with a
- * number on it, which nothing sent before can imitate. Numbered within a term; below 2^53, far above any log.
+ * number on it, which nothing sent before can imitate. Below 2^53, far above any log.
  */
 export const questionBase: Index = 2 ** 52
 
-/** Where a lone voter that starts may begin to count its questions. */
-const lifeMax = 2 ** 40
+const questionsPerTerm = 1e12
+/** So many terms have room below 2^53; then their numbers come again. */
+const termsApart = 4000
 
-export const firstQuestion = (core: Core): number => Math.floor(core.options.random() * lifeMax)
+/**
+ * Each term has numbers of its own: a question of an earlier one is echoed, too, under the term of who refuses it, and we may
+ * lead that by now. A lone voter that starts may lead a second time in its term, and begins anywhere among them.
+ */
+export function firstQuestion(core: Core, isStart: boolean): number {
+  const first = (core.term % termsApart) * questionsPerTerm
+  return isStart ? first + Math.floor(core.options.random() * questionsPerTerm) : first
+}
 
 /** Of the question that this answers, if it answers one. */
 export const numberOfQuestion = ({ rejected }: AppendEntriesResult): number | undefined =>

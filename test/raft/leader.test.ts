@@ -559,7 +559,7 @@ test('the success of a snapshot does not vouch for what a C follower has behind 
     ['installSnapshot'],
   )
   receive(raft, 2n, appended(2, 5, 0))
-  const [before, behind] = [2 ** 52 + 1, 2 ** 52 + 2]
+  const [before, behind] = [2 ** 52 + 2e12 + 1, 2 ** 52 + 2e12 + 2]
   t.deepEqual(appendsTo(settle(raft).messages, 2n), [[5, 6], [6, 7], [before], [7], [behind]])
   receive(raft, 2n, appended(2, 9, 0))
   t.is(raft.commitIndex, 5)

@@ -144,6 +144,25 @@ test('only a leader reads, and pending reads vanish with the office (dissertatio
   t.deepEqual(settle(raft).reads, [])
 })
 
+test('a question of an earlier term, which is refused in the present one, confirms no read (raft-wire §6.5)', (t) => {
+  const raft = leader()
+  read(raft, 1)
+  const [{ message: old }] = settle(raft).messages as [Envelope]
+  while (raft.state === 'leader') tick(raft)
+  elect(raft)
+  receive(raft, 3n, appended(3, 3))
+  const follower = server({ id: 2n, term: 3 })
+  receive(follower, 1n, old)
+  const [answer] = ofType(settle(follower).messages, 'appendEntriesResult')
+  // While that is under way the other two may have elected one of them.
+  read(raft, 2)
+  const [round] = rounds(settle(raft).messages)
+  receive(raft, 2n, answer!)
+  t.deepEqual(settle(raft).reads, [])
+  receive(raft, 2n, refused(3, round!.index, 1))
+  t.deepEqual(settle(raft).reads, [{ id: 2, index: 3 }])
+})
+
 test('a leader cut off from its cluster answers no read (dissertation §6.4)', (t) => {
   const cluster = new Cluster(three)
   const old = cluster.elect()
