@@ -44,6 +44,8 @@ export interface ReceivingOptions {
 }
 
 export interface InboundOptions extends ReceivingOptions {
+  /** Asked before each chunk. False: the connection ends. */
+  readonly isAdmitted: () => boolean
   readonly onBytes: () => void
 }
 
@@ -91,6 +93,7 @@ export class Inbound {
   }
 
   #receive(chunk: Uint8Array): void {
+    if (!this.#options.isAdmitted()) return this.destroy()
     this.#options.onBytes()
     this.#receivedBytes += chunk.length
     this.#stream.push(chunk)

@@ -151,13 +151,33 @@ export function whyNotMember(socket: net.Socket, address: string, credentials: C
 }
 
 type Member = Pick<Server, 'id' | 'address'>
+type Peer = Member & { readonly socket: net.Socket }
+
+/** `whyNotPeer` by those who are `known` at each call. Who has passed is looked at again only when they have changed. */
+export function judgeOfPeers(
+  known: () => readonly Member[],
+  credentials: Credentials,
+): (peer: Peer) => string | undefined {
+  const passed = new WeakMap<Peer, readonly Member[]>()
+  return (peer) => {
+    const members = known()
+    const before = passed.get(peer)
+    if (before !== undefined && areSame(before, members)) return undefined
+    const why = whyNotPeer(peer, members, credentials)
+    if (why === undefined) passed.set(peer, members)
+    return why
+  }
+}
+
+const areSame = (one: readonly Member[], other: readonly Member[]): boolean =>
+  one.length === other.length && one.every(({ id, address }, i) => id === other[i]!.id && address === other[i]!.address)
 
 /**
  * Why a peer is not who it says. It chooses the address that it announces, so its certificate must also be valid for one that
  * `known` has for its id; or, if there is none, for that of any of them. With nobody known its own word is all there is.
  */
-export function whyNotPeer(
-  { id, address, socket }: Member & { readonly socket: net.Socket },
+function whyNotPeer(
+  { id, address, socket }: Peer,
   known: readonly Member[],
   credentials: Credentials,
 ): string | undefined {

@@ -14,7 +14,7 @@ import type { PeerConnection } from './listener.js'
 import { Outbound, type SendingOptions } from './outbound.js'
 
 export interface TransportOptions extends SendingOptions, ReceivingOptions {
-  /** Why whoever said CONNECT is not who it says; undefined: it is. Default: everybody is. */
+  /** Why whoever said CONNECT is not who it says; undefined: it is. Asked again whenever bytes come. Default: everybody is. */
   readonly whyNotPeer?: (peer: PeerConnection) => string | undefined
   /** How many servers the configuration has. Default: none. */
   readonly members?: () => number
@@ -165,10 +165,8 @@ export class Transport {
       if (this.#closing === undefined) this.#warn(id, `a peer announced the impossible id ${id.toString()}`)
       return
     }
-    const why = this.#options.whyNotPeer?.(peer)
-    if (why !== undefined) {
+    if (!this.#admits(peer)) {
       socket.destroy()
-      this.#warn(id, `the connection from server ${id.toString()} at ${peer.address} was refused: ${why}`)
       return
     }
     // A peer has one connection to us; an older one is what a lost connection left behind.
@@ -177,6 +175,7 @@ export class Transport {
     const inbound = new Inbound(peer, {
       ...this.#options,
       onWarning: (text) => this.#warn(id, text),
+      isAdmitted: () => this.#admits(peer),
       onBytes: () => this.#outbound.get(id)?.heard(),
     })
     this.#inbound.set(id, inbound)
@@ -184,6 +183,14 @@ export class Transport {
       if (this.#inbound.get(id) === inbound) this.#inbound.delete(id)
     })
     inbound.start(peer.rest)
+  }
+
+  #admits(peer: PeerConnection): boolean {
+    const { id, address } = peer
+    const why = this.#options.whyNotPeer?.(peer)
+    if (why !== undefined)
+      this.#warn(id, `the connection from server ${id.toString()} at ${address} was refused: ${why}`)
+    return why === undefined
   }
 
   /** Ends everything and waits for it. What has not been handed to the system is lost. */

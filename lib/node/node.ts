@@ -16,7 +16,7 @@ import { dial, guarded, parseAddress, type Dial, type Wire } from '../network/di
 import { createLink } from '../network/link.js'
 import { DirectSocket } from '../network/direct-socket.js'
 import { Listener } from '../network/listener.js'
-import { tlsDial, whyNotPeer } from '../network/tls.js'
+import { judgeOfPeers, tlsDial } from '../network/tls.js'
 import { Transport } from '../network/transport.js'
 import { checkLogger, type Logger } from '../logger.js'
 import {
@@ -329,7 +329,7 @@ export class Node {
         crc32,
         dial: credentials === undefined ? dialPlain : tlsDial(dialPlain, credentials),
         ...(credentials !== undefined && {
-          whyNotPeer: (peer) => whyNotPeer(peer, certainMembers(driver), credentials),
+          whyNotPeer: judgeOfPeers(() => certainMembers(driver), credentials),
         }),
         members: () => driver.configuration().servers.length,
         messageTimeoutMs: limits.requestTimeoutMs,

@@ -7,7 +7,7 @@ import tls from 'node:tls'
 import test, { type ExecutionContext } from 'ava'
 
 import { freePorts } from '../../lib/cli/node-process.js'
-import { encodeConnect } from '../../lib/codec/peer-protocol.js'
+import { encodeConnect, encodeMessage } from '../../lib/codec/peer-protocol.js'
 import { connect, Node, type NodeOptions, type TlsOptions } from '../../lib/index.js'
 import { closed } from '../network/sockets.js'
 import { Authority } from '../support/certificates.js'
@@ -157,6 +157,63 @@ test('the certificate of another host speaks neither as a member nor as a new on
     await announce(addresses[to]!, app, id, 'app.example:1')
     t.regex(warnings.join(), new RegExp(`server ${id} at app.example:1 was refused: its certificate`))
   }
+})
+
+/** A connection that the node at `to` has accepted. What is returned says a far higher term on it, and hangs up. */
+async function admitted(to: string, pem: typeof clientTls, id: bigint, address: string): Promise<() => Promise<void>> {
+  const open = async (): Promise<tls.TLSSocket> => {
+    const socket = tls.connect({ host: '127.0.0.1', port: Number(to.split(':')[1]), ...pem })
+    socket.on('error', () => undefined).resume()
+    await once(socket, 'secureConnect')
+    socket.write(encodeConnect(id, address))
+    return socket
+  }
+  // Nothing says that a connection is accepted but the end of the one that it replaces.
+  const sockets = [await open(), await open()]
+  await Promise.race(sockets.map(closed))
+  const socket = sockets.find(({ destroyed }) => !destroyed)!
+  return async () => {
+    const deposing = { type: 'appendEntriesResult', term: 1000, rejected: 0, lastLogIndex: 0, features: 0 } as const
+    socket.end(Buffer.concat(encodeMessage(deposing, id)))
+    await closed(socket)
+  }
+}
+
+test('who was believed while no leader was known is not heard once there is one', async (t) => {
+  const { nodes, addresses, warnings } = await start(t, 2, { networkLatencyNs: 200_000_000 })
+  const depose = await admitted(addresses[1]!, authority.issue({ names: ['app.example'] }), 9n, 'app.example:1')
+  await using db = await connect({ addresses, database: 'app', tls: clientTls })
+  await db.add({ id: 2n, address: addresses[1]! })
+  await until(() => nodes[1]!.status.servers.length === 2)
+  await depose()
+  t.is(nodes[1]!.status.term, 1)
+  t.regex(warnings.join(), /server 9 at app.example:1 was refused: its certificate is not that of any member/)
+})
+
+test('a member that has been removed is not heard on the connection that it had', async (t) => {
+  const { nodes, addresses, warnings } = await start(t, 2, { networkLatencyNs: 200_000_000 })
+  await using db = await connect({ addresses, database: 'app', tls: clientTls })
+  await db.add({ id: 2n, address: addresses[1]! })
+  await db.add({ id: 3n, address: '127.0.0.2:1', role: 'spare' })
+  await until(() => nodes[1]!.status.servers.length === 3)
+  const depose = await admitted(addresses[1]!, authority.issue({ names: ['127.0.0.2'] }), 3n, '127.0.0.2:1')
+  await db.remove(3n)
+  await until(() => nodes[1]!.status.servers.length === 2)
+  await depose()
+  t.is(nodes[1]!.status.term, 1)
+  t.regex(warnings.join(), /server 3 at 127.0.0.2:1 was refused: its certificate is not that of any member/)
+})
+
+test('a leader that removes itself is heard until that is committed', async (t) => {
+  const address = `127.0.0.2:${(await freePorts(1))[0]}`
+  const elsewhere = { address, tls: authority.issue({ names: ['127.0.0.2'] }) }
+  const { nodes, addresses } = await start(t, 3, (id) => (id === 1 ? elsewhere : {}))
+  await using db = await connect({ addresses: [address, ...addresses], database: 'app', tls: clientTls })
+  await db.add({ id: 2n, address: addresses[1]! })
+  await db.add({ id: 3n, address: addresses[2]! })
+  await db.remove(1n)
+  await db.exec('CREATE TABLE IF NOT EXISTS t (x)', [], { idempotent: true })
+  t.is(nodes[1]!.status.servers.length, 2)
 })
 
 for (const [what, id] of [
