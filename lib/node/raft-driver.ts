@@ -662,9 +662,9 @@ export class RaftDriver implements Replicator {
   }
 
   #tellChanges(): void {
-    const { state, term } = this.#raft
+    const { state, term, hasLeader } = this.#raft
     // A known leader does not change within a term, but for our own losing it: most turns ask no further.
-    const isOld = this.#toldLeader !== undefined && term === this.#toldTerm && state === this.#toldState
+    const isOld = hasLeader && this.#toldLeader !== undefined && term === this.#toldTerm && state === this.#toldState
     if (!isOld) {
       this.#toldTerm = term
       this.#toldState = state

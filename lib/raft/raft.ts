@@ -258,6 +258,11 @@ export class Raft {
     return Math.max(1, core.electionTimeoutTicks - core.electionElapsedTicks)
   }
 
+  /** It leads, or follows somebody. */
+  get hasLeader(): boolean {
+    return this.#core.state === 'leader' || this.#core.leader !== undefined
+  }
+
   /** `undefined` while unknown, and while leadership is being transferred. */
   get leader(): { id: ServerId; address: string } | undefined {
     const core = this.#core

@@ -434,6 +434,19 @@ test('a name that is only opened, or deleted, is gone with its last connection, 
   t.deepEqual(names(), ['app'])
 })
 
+test('a standby tells that it knows no leader any more', async (t) => {
+  const leaders: (bigint | undefined)[] = []
+  const one = await start(t, 1)
+  const standby = await start(t, 2, {
+    onEvent: (event) => event.type === 'leader' && leaders.push(event.leader?.id),
+  })
+  await (await client(t, [one])).add({ id: 2, address: standby.address, role: 'standby' })
+  await until(() => leaders.length > 0)
+  await one.close()
+  await until(() => leaders.at(-1) === undefined)
+  t.deepEqual(leaders.slice(-2), [1n, undefined])
+})
+
 test('a name that is only opened is in no snapshot', async (t) => {
   const options = { dir: await directory(t), address: await freeAddress(), limits: { snapshotThreshold: 4 } }
   let hasSnapshot = false
