@@ -156,6 +156,8 @@ export class DatabaseHandle {
   #sliceEndMs = notStarted
   /** The query was ended for the sake of the WAL; told to the client with the answer to it, or to the next request. */
   #hasEndedReading = false
+  /** The last query was ended so, and has taken a transaction with it. */
+  #hasLostTransaction = false
 
   constructor(lane: Lane, connection: Connection, statementsMax: number) {
     this.lane = lane
@@ -239,6 +241,7 @@ export class DatabaseHandle {
     this.#dependsOnBefore = 0
     this.#needsProof = false
     this.#sliceEndMs = notStarted
+    this.#hasLostTransaction = false
     const replicator = this.lane.replicator
     if (this.#hasEndedReading) return this.#refuseEnded()
     if (replicator.needsBarrier && !this.#inTransaction) {
@@ -1003,8 +1006,18 @@ export class DatabaseHandle {
     this.#hasEndedReading = false
     this.#statement!.reset()
     if (!this.#afterStatement()) return
+    this.#hasLostTransaction = this.#inTransaction
     this.#rollBack()
+    if (this.#interrupted) this.onAnswerSkipped()
     this.#failure(sqliteInterrupt, endedReading)
+  }
+
+  /**
+   * Who sends INTERRUPT discards all up to EMPTY (§9.7). If that was the news of a rollback, the next request is refused with it:
+   * it is meant for the transaction, and would be committed by itself.
+   */
+  onAnswerSkipped(): void {
+    if (this.#hasLostTransaction) this.#hasEndedReading = true
   }
 
   /**

@@ -140,6 +140,7 @@ export class Handlers {
         return
       case 'interrupt':
         // Nothing runs when it gets here (§9.7); what runs is interrupted by the gateway.
+        client.handle?.onAnswerSkipped()
         client.answer(encodeResponse.empty())
         return
       case 'add':

@@ -95,6 +95,43 @@ test('a client that does not read its rows does not hold the log back for ever',
   t.deepEqual(server.internalErrors, [])
 })
 
+test('who skips to the answer to INTERRUPT is told afterwards that the transaction is gone', async (t) => {
+  const server = await startServer({ checkpointFrames: 200, walFramesMax: 2000 })
+  t.teardown(() => server.close())
+  const writer = await filled(server)
+  const reader = await WireClient.open(server)
+  await reader.exec('BEGIN')
+  reader.socket.pause()
+  reader.requestQuery(`SELECT p.filling FROM a p, a q, a r`)
+  await until(() => [...server.ends.values()].some((socket) => socket.writableNeedDrain))
+  await write(writer, 60)
+  reader.request({ type: 'interrupt' })
+  reader.socket.resume()
+  while ((await reader.next()).type !== 'empty');
+  t.regex(await reader.exec('DELETE FROM a'), ended)
+  t.is(await reader.value('SELECT count(*) FROM a'), rows)
+  t.deepEqual(server.internalErrors, [])
+})
+
+test('so is one whose INTERRUPT meets the end of its query on a worker', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  await filled(server)
+  const handle = server.executor.open('test')
+  const exec = (sql: string): Promise<string> =>
+    new Promise((resolve, fail) => {
+      const answer = (): void => resolve('answered')
+      const failure = (code: number, text: string): void => resolve(`${code} ${text}`)
+      handle.execSql({ answer, failure, fail, part: () => true }, Buffer.from(sql), new Uint8Array(), 0, 0)
+    })
+  await exec('BEGIN')
+  const interrupted = exec(endless)
+  t.true(handle.interrupt())
+  handle.endReading()
+  t.is(await interrupted, 'answered')
+  t.regex(await exec('DELETE FROM a'), ended)
+})
+
 test('a writer that needs a thread has one, however many queries run', async (t) => {
   const server = await startServer({}, { workerThreadsMax: 2 })
   t.teardown(() => server.close())
