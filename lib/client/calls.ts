@@ -218,17 +218,16 @@ async function execAndTidy(
   const rollback = requestFor('exec', session, 'ROLLBACK', [])
   const request = requestFor('exec', session, sql, parameters)
   const [answer, rolledBack] = await session.requests([request, rollback], ['result', 'result'], deadline)
+  // Code 1 is "no transaction is active". After another refusal there may be one, which nobody will commit.
+  const mayBeOpen = rolledBack instanceof DqliteError && rolledBack.code !== 'SQLITE_ERROR' && anyOpensTransaction(sql)
+  if (mayBeOpen) session.close()
   if (answer instanceof DqliteError) throw answer
   if (!(rolledBack instanceof DqliteError))
     throw new DqliteError(
       'SQLITE_ERROR',
       'the text left a transaction open; it has been rolled back. Use transaction() for transactions that span calls',
     )
-  // Code 1 is "no transaction is active". After another refusal there may have been one, which nobody will commit.
-  if (rolledBack.code !== 'SQLITE_ERROR' && anyOpensTransaction(sql)) {
-    session.close()
-    throw outcomeUnknown(rolledBack, 'a transaction that the text has left open, if any, is rolled back')
-  }
+  if (mayBeOpen) throw outcomeUnknown(rolledBack, 'a transaction that the text has left open, if any, is rolled back')
   return execResult(answer, rowOptions)
 }
 

@@ -362,6 +362,19 @@ test('a text that may have left a transaction open has no success if the leader 
   }
 })
 
+test('a text that fails leaves no transaction to the next call, also if its ROLLBACK is refused', async (t) => {
+  const server = await fakeServer(t, (_request, connection, sql) => {
+    if (sql === 'ROLLBACK') return connection.fail(10250, 'not leader') // during a handover, which then fails
+    if (sql !== 'BEGIN; INSERT') return undefined
+    connection.inTransaction = true
+    return connection.fail(19, 'constraint failed')
+  })
+  const db = clientOf(t, [server], { sessionsMax: 1 })
+  t.is((await failure(t, db.exec('BEGIN; INSERT'))).code, 'SQLITE_CONSTRAINT')
+  await db.exec('UPDATE')
+  t.false(server.connections.at(-1)!.inTransaction)
+})
+
 test('close lets calls end that were made before, also those that wait, and cuts what does not end', async (t) => {
   const held: FakeConnection[] = []
   const server = await fakeServer(t, (_request, connection, sql) => {
