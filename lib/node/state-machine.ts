@@ -138,7 +138,7 @@ export class StateMachine {
   openImage(): StateImage {
     const images = this.#engine
       .databases()
-      .filter(({ isLocal }) => !isLocal)
+      .filter(({ isLocal, isDeleted }) => !isLocal && !isDeleted)
       .map((database) => ({ name: database.name, image: database.openImage() }))
     // C 1.11 would restore "db1" into "db10", were that there first.
     images.sort((a, b) => a.name.length - b.name.length)

@@ -447,11 +447,12 @@ test('a standby tells that it knows no leader any more', async (t) => {
   t.deepEqual(leaders.slice(-2), [1n, undefined])
 })
 
-test('a name that is only opened is in no snapshot', async (t) => {
+test('a name that is only opened, or deleted, is in no snapshot', async (t) => {
   const options = { dir: await directory(t), address: await freeAddress(), limits: { snapshotThreshold: 4 } }
   let hasSnapshot = false
   const node = await start(t, 1, { ...options, onEvent: ({ type }) => (hasSnapshot ||= type === 'snapshot') })
   await client(t, [node], 'open')
+  await (await client(t, [node], 'deleted')).transaction((tx) => tx.exec('PRAGMA delete_database'))
   const db = await client(t, [node])
   for (let i = 1; i <= 20; i++) await db.exec(`PRAGMA user_version = ${i}`)
   await until(() => hasSnapshot)
