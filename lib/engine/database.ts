@@ -53,6 +53,9 @@ export interface Applied {
 
 const nameBytesMax = 504
 
+/** Acts when it is prepared. */
+const forgetSchemaSql = Buffer.from('PRAGMA writable_schema = RESET')
+
 /** All pages of any command. */
 const pagesMax = 0xffffffff
 /** Pages of a large command that are applied in one turn of the loop: about a millisecond, in fresh memory. */
@@ -331,7 +334,17 @@ export class Database {
     this.#reclaimer.moved(command.byteLength)
     const applied = this.#applyPart(command, 0, pagesMax)
     const isDeleted = applied % 2 === 1
+    if (isDeleted) this.#forgetSchema()
     return { walFrames: (applied - Number(isDeleted)) / 2, isDeleted }
+  }
+
+  /**
+   * Of connections that a new leader has opened before it has applied its log. The next database of this name may count the
+   * versions of its schema from 0 again: SQLite would take one with the same number for the one that it knows.
+   */
+  #forgetSchema(): void {
+    for (const connection of this.#connections)
+      if (!connection.isBusy && !connection.isClosed) connection.prepare(forgetSchemaSql).statement?.finalize()
   }
 
   /**
