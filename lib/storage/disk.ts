@@ -144,13 +144,24 @@ export async function readWhole(disk: Disk, file: string, bytesMax: number): Pro
   }
 }
 
+/** Creates it, in the place of what an attempt has left: on some file systems removing that needs room, too. */
+export async function createTemporary(disk: Disk, temporary: string): Promise<DiskFile> {
+  try {
+    return await disk.open(temporary, 'create')
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
+    await disk.unlink(temporary)
+    return disk.open(temporary, 'create')
+  }
+}
+
 /**
  * A file that is there completely or not at all (disk-format §4.7): temporary name, content, fsync, rename, fsync of
  * the directory. `pieces` are written one after the other.
  */
 export async function writeNew(disk: Disk, dir: string, name: string, pieces: readonly Uint8Array[]): Promise<void> {
   const temporary = path.join(dir, `tmp-${name}`)
-  const file = await disk.open(temporary, 'create')
+  const file = await createTemporary(disk, temporary)
   try {
     let position = 0
     for (const piece of pieces) {

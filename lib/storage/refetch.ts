@@ -11,7 +11,6 @@ import {
   metadataFileName,
   metadataSlot,
   parseFileName,
-  temporaryPrefix,
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
 import type { Configuration, EntryId, Index, Server, ServerId } from '../raft/types.js'
@@ -194,8 +193,6 @@ export async function prepareRefetch(options: {
     )
   const prefix = `${corruptPrefix}${Date.now()}000000-`
   try {
-    const temporary = `${temporaryPrefix}${catchUpFileName}`
-    if (names.includes(temporary)) await disk.unlink(path.join(dir, temporary))
     await writeNew(disk, dir, catchUpFileName, [encodeCatchUp(plan.forgotten, crc32)])
     // From the end, and snapshots last: an open segment has its place from what is before it, and would be another log alone.
     for (const kind of ['openSegment', 'closedSegment', 'snapshot', 'snapshotMeta'] as const) {

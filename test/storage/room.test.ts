@@ -307,3 +307,23 @@ test('a segment that found no room, not even to be removed, is not in the way wh
   disk.fault = undefined
   await t.notThrowsAsync(opened.log.append([configurationEntry(1)]))
 })
+
+test('a truncation that found no room, not even to remove what it had begun, is done when there is some', async (t) => {
+  const { disk, log, room } = await prepared(t)
+  await log.append(entriesBetween(2, 12, 1000))
+  disk.fault = ({ kind, path }) =>
+    path.includes('/tmp-0') && (kind === 'write' || kind === 'unlink') ? 'ENOSPC' : undefined
+  room.onChange = () => void setImmediate(() => (disk.fault = undefined))
+  await t.notThrowsAsync(log.truncateAfter(5))
+})
+
+test('a reserve that found no room, not even to be removed, is set aside when there is some', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  disk.fault = ({ kind, path }) => (path === reserve && kind !== 'create' ? 'ENOSPC' : undefined)
+  const opened = await open(disk)
+  t.teardown(() => opened.close())
+  await until(() => opened.room.isFull)
+  disk.fault = undefined
+  await until(() => !opened.room.isFull)
+  t.is(disk.peek(reserve)?.byteLength, reserveBytes)
+})
