@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict'
 import path from 'node:path'
 import { openSegmentName } from '../codec/data-directory.js'
-import { type Disk, type DiskFile, type AppendWriter, isNoRoom, writeAll } from './disk.js'
+import { type Disk, type DiskFile, type AppendWriter, isMissing, isNoRoom, writeAll } from './disk.js'
 import type { Room } from './room.js'
 import type { UsedFiles } from './used-files.js'
 
@@ -128,7 +128,10 @@ export class SparePool {
   async #create(): Promise<Spare> {
     const counter = this.#created + 1
     const name = path.join(this.#dir, openSegmentName(counter))
-    if (this.#isNameTaken) await this.#disk.unlink(name)
+    if (this.#isNameTaken)
+      await this.#disk.unlink(name).catch((error: unknown) => {
+        if (!isMissing(error)) throw error
+      })
     this.#isNameTaken = false
     const reused = await this.#reuse(name)
     const file = reused ?? (await this.#device.create(name))

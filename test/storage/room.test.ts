@@ -327,3 +327,15 @@ test('a reserve that found no room, not even to be removed, is set aside when th
   await until(() => !opened.room.isFull)
   t.is(disk.peek(reserve)?.byteLength, reserveBytes)
 })
+
+test('a segment that could not be removed is not missed when somebody else has made room with it', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  disk.fault = ({ kind, path }) =>
+    path.includes('/open-') && (kind === 'allocate' || kind === 'unlink') ? 'ENOSPC' : undefined
+  const opened = await open(disk)
+  t.teardown(() => opened.close())
+  await until(() => opened.room.isFull)
+  disk.fault = undefined
+  await disk.unlink(`${dir}/open-1`)
+  await t.notThrowsAsync(opened.log.append([configurationEntry(1)]))
+})
