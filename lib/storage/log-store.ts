@@ -150,7 +150,7 @@ export class DiskLogStore implements LogStore {
     this.#lastIndex = next - 1
     return this.#exclusively(`empty the log for entry ${next}`, async () => {
       while (this.#segments.length > 0) await this.#unlinkLast()
-      await this.#unlinkStale()
+      await this.#room.insist('delete old segments', () => this.#unlinkStale())
       this.#writer.continueAt(next)
     })
   }
@@ -288,7 +288,7 @@ export class DiskLogStore implements LogStore {
       cut = short.segment
     }
     // What comes next takes its number from the last closed segment, and that must not be one of these.
-    if (this.#stale.length > 0) await this.#unlinkStale()
+    if (this.#stale.length > 0) await this.#room.insist('delete old segments', () => this.#unlinkStale())
     // From the end, each made durable before the next: what remains is contiguous whichever unlinks survive a crash.
     while (this.#segments.length > 0 && this.#segments.at(-1)!.last > index) await this.#unlinkLast()
     if (cut !== undefined) this.#segments.push(cut)

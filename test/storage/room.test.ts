@@ -6,6 +6,7 @@ import { FaultyDisk, type DiskOperation } from '../../lib/simulator/faulty-disk.
 import { inChunks, snapshotContent } from '../support/snapshot-content.js'
 import { until } from '../support/wire.js'
 import { isNoRoom, systemError } from '../../lib/storage/disk.js'
+import type { LogStore } from '../../lib/storage/log-store.js'
 import { openDataDirectory, type OpenedDirectory, type OpenOptions } from '../../lib/storage/open.js'
 
 const dir = '/data'
@@ -339,3 +340,20 @@ test('a segment that could not be removed is not missed when somebody else has m
   await disk.unlink(`${dir}/open-1`)
   await t.notThrowsAsync(opened.log.append([configurationEntry(1)]))
 })
+
+for (const [what, act] of [
+  ['truncated', (log: LogStore) => log.truncateAfter(13)],
+  ['emptied', (log: LogStore) => log.reset(100)],
+] as const)
+  test(`a log waits to be ${what} until there is room to remove what a compaction has left`, async (t) => {
+    const { disk, log } = await prepared(t)
+    for (const entry of entriesBetween(2, 14, 5000)) await log.append([entry])
+    await until(() => disk.paths().includes(`${dir}/0000000000000011-0000000000000013`))
+    let refusals = 0
+    disk.fault = ({ kind, path }) =>
+      path.includes('0000000000000001-') && (kind === 'rename' || kind === 'unlink') && refusals++ < 3
+        ? 'ENOSPC'
+        : undefined
+    t.true(isNoRoom(await t.throwsAsync(log.compact(8))))
+    await t.notThrowsAsync(act(log))
+  })
