@@ -85,7 +85,10 @@ export class Room {
   async wait(what: string, cause: unknown): Promise<void> {
     if (!isNoRoom(cause) || this.#isClosed) throw diskFailed(what, cause)
     this.declareFull(what)
-    if (await this.relieve({ withReserve: true })) return
+    const isRelieved = await this.relieve({ withReserve: true })
+    // A look that was under way may have found room meanwhile, and then no other would follow.
+    this.declareFull(what)
+    if (isRelieved) return
     if (!this.#isClosed) await new Promise<void>((resolve) => this.#waiting.push(resolve))
   }
 

@@ -357,3 +357,30 @@ for (const [what, act] of [
     t.true(isNoRoom(await t.throwsAsync(log.compact(8))))
     await t.notThrowsAsync(act(log))
   })
+
+test('who finds no room just as the disk is taken to have some again is not forgotten', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  disk.fault = ({ kind, path }) => (kind === 'allocate' && path === reserve ? 'ENOSPC' : undefined)
+  const opened = await open(disk)
+  t.teardown(() => opened.close())
+  await until(() => opened.room.isFull)
+  // The vote is refused while the reserve is set aside, which cannot be given back then.
+  const refused = new Set<string>()
+  let saved: Promise<void> | undefined
+  const openFile = disk.open.bind(disk)
+  disk.open = async (file, mode) => {
+    if (file === reserve && saved === undefined) {
+      disk.fault = ({ kind }) => {
+        if ((kind !== 'write' && kind !== 'unlink') || refused.has(kind)) return undefined
+        refused.add(kind)
+        return 'ENOSPC'
+      }
+      saved = opened.metadata.save({ term: 1, votedFor: 2n })
+      await until(() => refused.has('write'))
+      await new Promise(setImmediate)
+    }
+    return openFile(file, mode)
+  }
+  await until(() => refused.has('unlink'))
+  await t.notThrowsAsync(saved!)
+})
