@@ -489,8 +489,10 @@ export class Client extends Calls {
    */
   async dump(name = this.#options.database, options: MemberCallOptions = {}): Promise<DumpedDatabase> {
     if (typeof name !== 'string') throw new DqliteError('BAD_OPTION', 'dump needs the name of a database')
+    // A long time limit is meant for the bytes: the next leader is looked for no longer than by any call.
+    const again = { ...options, timeoutMs: Math.min(options.timeoutMs ?? Infinity, this.#limits.timeoutMs) }
     for (let tries = 1; ; tries++) {
-      const address = await this.#addressFor('dump', options)
+      const address = await this.#addressFor('dump', tries === 1 ? options : again)
       const request = { type: 'dump', name, isForLeader: options.address === undefined } as const
       try {
         const { files } = await this.#askAt(address, request, 'files', 'dump', options, dumpBytesMax)

@@ -14,6 +14,7 @@ import { SqliteFile } from '../../lib/cli/sqlite-file.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
+import { FakeServer } from '../support/fake-server.js'
 
 function temporaryDirectory(t: ExecutionContext): string {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-backup-'))
@@ -269,4 +270,15 @@ test('cluster: members are added, assigned, led by another, removed; one that is
     t.is(status, 0)
     t.regex(stdout, /--addresses <list>[^]*--tls-cert/)
   }
+})
+
+test('a backup whose leader ceases to lead does not wait for another one beyond its time limit', async (t) => {
+  const server = await FakeServer.start(({ type }, connection) => {
+    if (type !== 'dump') return undefined
+    server.leader = undefined
+    return connection.fail(10250, 'not leader')
+  })
+  t.teardown(() => server.stop())
+  const file = path.join(temporaryDirectory(t), 'app.db')
+  await oneLine(t, /no leader|sent nothing/, 'backup', '-s', server.address, '--timeout', '2000', 'app', file)
 })
