@@ -2,7 +2,7 @@
  * `dqlite inspect`, `last-entry` and `recover`: what an operator asks of a data directory while its node is stopped. Knows
  * flags and how to print. What files mean is storage/'s.
  */
-import { stat } from 'node:fs/promises'
+import { readdir, stat } from 'node:fs/promises'
 import { roles } from '../codec/client-protocol.js'
 import { DqliteError } from '../errors.js'
 import { inspect as inspectDirectory, type Inspection } from '../node/inspection.js'
@@ -65,7 +65,11 @@ export async function survivorFrom(text: string): Promise<Survivor> {
       last: { index: Number(match[2]), term: Number(match[3]) },
     }
   if (text === '') throw new DqliteError('BAD_OPTION', `option --other is ""; it must be a directory, or "INDEX TERM"`)
-  return readSurvivor(text, { onWarning: warn })
+  const survivor = await readSurvivor(text, { onWarning: warn })
+  // As where a disk is not mounted: it would count as a member that was compared, and is behind.
+  if ((await readdir(text)).length === 0)
+    throw new DqliteError('BAD_OPTION', `--other ${text} is empty; a member that really has no entry is "0 0"`)
+  return survivor
 }
 
 /** One directory under two names would look like two members that were compared. */
