@@ -5,6 +5,7 @@
 import { readdir, stat } from 'node:fs/promises'
 import { roles } from '../codec/client-protocol.js'
 import { DqliteError } from '../errors.js'
+import { parseAddress } from '../network/dial.js'
 import { inspect as inspectDirectory, type Inspection } from '../node/inspection.js'
 import {
   lastEntry as lastEntryOf,
@@ -53,7 +54,17 @@ export async function recover(flags: RecoverFlags): Promise<void> {
   const isCompared = soleSurvivor || allSurvivors
   const options = { others, isCompared, isForced: force === true, onWarning: warn }
   const { index, term } = await recoverDirectory(dir, servers, options)
+  for (const { address } of servers) warnOfAddress(address)
   say(`${index} ${term}`)
+}
+
+/** No refusal: a program that dials by itself may take any text for an address. */
+function warnOfAddress(address: string): void {
+  try {
+    parseAddress(address)
+  } catch (error) {
+    warn(`${(error as Error).message}; unless the members dial in a way of their own, recover again with the right one`)
+  }
 }
 
 /** `INDEX TERM` as last-entry prints it, with or without a name and `=` before it; or a directory. */

@@ -152,3 +152,13 @@ test('a directory that is not there, or holds nothing, is refused and not made',
   t.regex((await dqlite('inspect', '--dir', empty)).stdout, /nothing irregular/)
   t.deepEqual(readdirSync(empty), [])
 })
+
+test('recover warns of an address that cannot be dialled', async (t) => {
+  const dir = temporaryDirectory(t)
+  const [port] = await freePorts(1)
+  await (await NodeProcess.start({ id: 1n, address: `127.0.0.1:${port}`, dir })).stop()
+  const cluster = '[{"id":1,"address":"127.0.0.1:90001","role":0}]'
+  const { status, stderr } = await dqlite('recover', '--dir', dir, '--cluster', cluster)
+  t.is(status, 0)
+  t.regex(stderr, /^.*warning: address "127.0.0.1:90001" cannot be used: there is no port 90001; .*\n$/)
+})
