@@ -49,7 +49,7 @@ for (const logWriter of logWriterMethods) {
     await opened.log.truncateAfter(102)
     await opened.close()
     t.true(fs.readdirSync(dir).every((name) => !name.startsWith('open-') && !name.startsWith('tmp-')))
-    t.is(fs.statSync(path.join(dir, 'metadata1')).mode & 0o777, 0o600)
+    for (const name of fs.readdirSync(dir)) t.is(fs.statSync(path.join(dir, name)).mode & 0o777, 0o600, name)
     const again = await openDataDirectory({ ...options, dir, logCacheBytesMax: 1e9 })
     t.deepEqual(again.restored.entries.map(described), entries.slice(0, 102).map(described))
     t.is(again.restored.votedFor, 2n)
