@@ -459,7 +459,7 @@ struct WeakFunction {
   WeakFunction(const WeakFunction&) = delete;
   WeakFunction& operator=(const WeakFunction&) = delete;
 
-  // A number; 0: it is gone. It starts nothing that could not wait for another callback: there is no turn of its own for promises.
+  // A number; 0: it is gone. Its microtasks wait until the socket that asked lets them run.
   double Ask() const {
     double answer = 0;
     napi_handle_scope scope = nullptr;

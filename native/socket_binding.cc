@@ -157,6 +157,16 @@ void Tell(Socket* socket, Event event, size_t value) {
   napi_close_handle_scope(env, scope);
 }
 
+// Node runs them when a callback ends. An answerer asks JavaScript by plain calls, in the middle of its own work.
+void RunMicrotasks(const Sockets* all) {
+  napi_handle_scope handles;
+  if (napi_open_handle_scope(all->env, &handles) != napi_ok) return;
+  napi_callback_scope callback;
+  if (napi_open_callback_scope(all->env, nullptr, all->context, &callback) == napi_ok)
+    napi_close_callback_scope(all->env, callback);
+  napi_close_handle_scope(all->env, handles);
+}
+
 void OnPoll(uv_poll_t* poll, int status, int events);
 
 void Poll(Socket* socket) {
@@ -244,6 +254,7 @@ bool Receive(Socket* socket) {
       return false;
     }
     socket->is_waiting = waits;
+    if (waits) RunMicrotasks(all);
     if (reply.when == Answerer::When::kNow) SendAnswer(socket, reply.message);
     if (reply.when != Answerer::When::kNever) return false;
   }

@@ -29,10 +29,12 @@ export interface PipelineLimits {
 const sharedEntryBytesMax = 1024 * 1024
 
 /**
- * So many share the cost of their entries well enough, unless more are under way: then as many as those. Many writers so fall
- * into two halves, of which one is on its way to the disks while the other one runs.
+ * So many share the cost of their entries well enough, unless there are more than twice as many writers: then half of those. One
+ * half is on its way to the disks while the other one runs.
  */
 const companyTransactions = 8
+/** Fewer run in less time than the disks need for one more entry. */
+const urgentTransactions = 16
 
 export class Pipeline {
   readonly #limits: PipelineLimits
@@ -41,6 +43,10 @@ export class Pipeline {
   #uncommittedBytes = 0
   #uncommittedTransactions = 0
   #gathered: CapturedEntry[] = []
+  #gatheredBytes = 0
+  #gatheredTransactions = 0
+  /** The most transactions that were uncommitted at once, less one for each commit since: writers that leave are forgotten. */
+  #writers = 0
   /** By ascending index. */
   #held: { readonly index: Index; readonly release: Release }[] = []
   #roomWaiters: (() => void)[] = []
@@ -63,16 +69,20 @@ export class Pipeline {
     return this.#uncommitted.length >= pipelineEntriesMax || this.#uncommittedBytes >= pipelineBytesMax
   }
 
+  /** What is gathered should not wait for the end of the turn. */
+  get isGatheredUrgent(): boolean {
+    return this.#hasGathered(urgentTransactions)
+  }
+
   /** Little is gathered, and an entry of ours is under way, before which theirs cannot be committed: others may join them. */
   get hasTimeForCompany(): boolean {
-    if (this.#gathered.length === this.#uncommitted.length) return false
-    let [transactions, bytes] = [0, 0]
-    for (const entry of this.#gathered) {
-      transactions += entry.transactions
-      bytes += entry.bytes
-    }
-    const underWay = this.#uncommittedTransactions - transactions
-    return transactions < Math.max(companyTransactions, underWay) && bytes < sharedEntryBytesMax
+    return this.#gathered.length < this.#uncommitted.length && !this.#hasGathered(companyTransactions)
+  }
+
+  /** So many, and half of the writers; or all that there is room for. */
+  #hasGathered(transactions: number): boolean {
+    if (this.#gatheredTransactions >= Math.max(transactions, this.#writers / 2)) return true
+    return this.#gatheredBytes >= sharedEntryBytesMax || (this.#gathered.length > 0 && this.isFull)
   }
 
   /**
@@ -84,6 +94,9 @@ export class Pipeline {
     const mayBeShared = announced > 0
     this.#uncommittedBytes += bytes
     this.#uncommittedTransactions += 1
+    this.#gatheredBytes += bytes
+    this.#gatheredTransactions += 1
+    this.#writers = Math.max(this.#writers, this.#uncommittedTransactions)
     const newest = this.#gathered.findLast((entry) => entry.database === database)
     if (newest?.mayBeShared === true && mayBeShared && newest.bytes + bytes <= sharedEntryBytesMax) {
       newest.transactions += 1
@@ -102,6 +115,7 @@ export class Pipeline {
     if (this.#gathered.length === 0) return noEntries
     const gathered = this.#gathered
     this.#gathered = []
+    this.#gatheredBytes = this.#gatheredTransactions = 0
     return gathered
   }
 
@@ -124,6 +138,7 @@ export class Pipeline {
       count += 1
     }
     const committed = count > 0 ? uncommitted.splice(0, count) : noEntries
+    if (count > 0) this.#writers = Math.max(this.#writers - 1, this.#uncommittedTransactions)
     const held = this.#held
     let due = 0
     while (due < held.length && held[due]!.index <= index) due += 1
@@ -145,7 +160,7 @@ export class Pipeline {
     this.#uncommitted = []
     this.#uncommittedBytes = 0
     this.#uncommittedTransactions = 0
-    this.#gathered = []
+    this.takeGathered()
     for (const { release } of held) release(error())
     this.#wakeRoomWaiters()
   }

@@ -1,7 +1,7 @@
 /**
  * Drives the Raft core on Node's event loop: time, disk and network on one side, the state machine on the other.
  * Takes one Ready at the end of each turn, so that everything captured in a turn leaves as one disk write and one
- * AppendEntries per follower. Knows the order in which a Ready must be handled; decides nothing that Raft decides,
+ * AppendEntries per follower; another one before, if half of many writers are captured. Knows the order in which a Ready must be handled; decides nothing that Raft decides,
  * knows no SQL and no byte layout.
  */
 import { strict as assert } from 'node:assert'
@@ -456,7 +456,16 @@ export class RaftDriver implements Replicator {
     if (this.#pipeline.bytes >= this.#uncommittedBytesMax) return 'pipelineFull'
     const index = this.#pipeline.gather(database, announced, this.#raft.lastIndex)
     this.#dueFlush()
+    if (this.#pipeline.isGatheredUrgent) queueMicrotask(this.#flushGathered)
     return index
+  }
+
+  /**
+   * Between two requests. If all writers that are answered together shared the next entry too, the loop and the disks would
+   * only take turns (decision 8).
+   */
+  readonly #flushGathered = (): void => {
+    if (this.#pipeline.isGatheredUrgent) this.#flush()
   }
 
   /**

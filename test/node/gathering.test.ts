@@ -1,9 +1,10 @@
 /** When captured transactions enter the log at once, and when they wait for others while an entry is under way. */
 import test, { type ExecutionContext } from 'ava'
+import type { Engine } from '../../lib/engine/database.js'
 import type { Node } from '../../lib/node/node.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
-import { until } from '../support/wire.js'
+import { until, WireClient } from '../support/wire.js'
 
 /**
  * A leader whose own disk holds the entry of a first write back, or that of the only other member does; `write` ends when one
@@ -65,6 +66,47 @@ test('eight writes wait for no more, or as many as are under way', async (t) => 
   disk.goOn()
   await Promise.all(writes)
   t.is(entries(), 2)
+})
+
+/** `writeAtOnce`: so many writers are read in one turn of the leader's loop; gives the entries that came of it. */
+async function withWriters(t: ExecutionContext, count: number, { isDirect = true } = {}) {
+  let engine!: Engine
+  const [node] = (await startNodes(t, 1, {
+    limits: { statementBudgetMs: 10_000 },
+    seams: { onOpened: (opened) => (engine = opened.engine) },
+  })) as [Node]
+  const port = Number(node.address.split(':')[1])
+  const writers = await Promise.all(Array.from({ length: count }, () => WireClient.open({ port })))
+  await writers[0]!.exec('CREATE TABLE a (id INTEGER PRIMARY KEY)')
+  let texts = 0
+  // A text that comes again needs no JavaScript.
+  const sql = (): string => `INSERT INTO a VALUES (NULL) -- ${isDirect ? 0 : texts++}`
+  for (const writer of writers) await writer.exec(sql())
+  return async (howMany: number): Promise<number> => {
+    const { lastIndex } = node.status
+    const { directRequests } = engine
+    const some = writers.slice(0, howMany)
+    for (const writer of some) writer.requestExec(sql())
+    for (const writer of some) t.regex(await writer.answer(), /^\d+\/1$/)
+    t.is(engine.directRequests - directRequests, isDirect ? howMany : 0)
+    return node.status.lastIndex - lastIndex
+  }
+}
+
+for (const isDirect of [true, false])
+  test(`half of many writers leave before the others of their turn run, ${isDirect ? 'without' : 'with'} JavaScript`, async (t) => {
+    const writeAtOnce = await withWriters(t, 64, { isDirect })
+    t.is(await writeAtOnce(15), 1)
+    t.is(await writeAtOnce(64), 3, '16, 16 and 32: how many there are shows only as they come')
+    t.is(await writeAtOnce(60), 2)
+  })
+
+test('writers that have left are forgotten', async (t) => {
+  const writeAtOnce = await withWriters(t, 64)
+  await writeAtOnce(64)
+  t.is(await writeAtOnce(24), 1)
+  for (let i = 0; i < 64; i++) await writeAtOnce(1)
+  t.is(await writeAtOnce(24), 2)
 })
 
 test('what fills an entry by itself waits for no other', async (t) => {
