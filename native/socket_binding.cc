@@ -74,8 +74,8 @@ struct Socket;
 // What all sockets of one environment share.
 struct Sockets {
   static constexpr size_t kChunkBytes = Answerer::kAnswerBytesMax;
-  // Of one socket in one turn of the loop; then the others have theirs.
-  static constexpr size_t kTurnBytesMax = 1024 * 1024;
+  // Of one socket in one turn of the loop; then the others have theirs. In fresh memory they take up to 4 ms.
+  static constexpr size_t kTurnBytesMax = 512 * 1024;
 
   napi_env env = nullptr;
   uv_loop_t* loop = nullptr;
@@ -350,32 +350,34 @@ napi_value SocketTake(const Call& call) {
   return call.Undefined();
 }
 
-// write(bytes, offset) → how many the system has taken; negative: -errno
+// write(bytes, offset, bytesMax) → how many the system has taken; negative: -errno
 napi_value SocketWrite(const Call& call) {
   Socket* socket = SocketOf(call);
   const Bytes bytes = call.GetBytes(0);
   const size_t offset = call.Size(1);
   assert(!socket->is_closed && offset <= bytes.size);
-  return call.FromNumber(static_cast<double>(Send(socket, bytes.data + offset, bytes.size - offset)));
+  const size_t size = std::min(bytes.size - offset, call.Size(2));
+  return call.FromNumber(static_cast<double>(Send(socket, bytes.data + offset, size)));
 }
 
-// writeAll(chunks) → how many bytes the system has taken of all together; negative: -errno
+// writeAll(chunks, bytesMax) → the same, of all together
 napi_value SocketWriteAll(const Call& call) {
   constexpr size_t kPiecesMax = 64;  // in one call of the system
   const Socket* socket = SocketOf(call);
   assert(!socket->is_closed);
   uint32_t count = 0;
   napi_get_array_length(call.env, call.Value(0), &count);
+  const size_t bytes_max = call.Size(1);
   size_t taken = 0;
-  for (uint32_t next = 0; next < count;) {
+  for (uint32_t next = 0; next < count && taken < bytes_max;) {
     std::array<iovec, kPiecesMax> pieces;
     size_t bytes = 0, n = 0;
     for (; next < count && n < kPiecesMax; next++, n++) {
       napi_value chunk = nullptr;
       napi_get_element(call.env, call.Value(0), next, &chunk);
       const Bytes piece = BytesOf(call.env, chunk);
-      pieces[n] = {piece.data, piece.size};
-      bytes += piece.size;
+      pieces[n] = {piece.data, std::min(piece.size, bytes_max - taken - bytes)};
+      bytes += pieces[n].iov_len;
     }
     msghdr message{};
     message.msg_iov = pieces.data();

@@ -345,9 +345,20 @@ export class ByteQueue {
     return this.#gather?.subarray(0, this.#gathered)
   }
 
+  /**
+   * Where the next `n` bytes belong, if they are all of that piece. Who puts them there, and pushes this view, spares a copy and
+   * as much garbage as the piece is large.
+   */
+  placeFor(n: number): Buffer | undefined {
+    const end = this.#gathered + n
+    return this.#gather !== undefined && end <= this.#gather.length
+      ? this.#gather.subarray(this.#gathered, end)
+      : undefined
+  }
+
   #pushGathered(gather: Buffer, chunk: Uint8Array): void {
     const part = chunk.subarray(0, gather.length - this.#gathered)
-    gather.set(part, this.#gathered)
+    if (part.buffer !== gather.buffer) gather.set(part, this.#gathered)
     this.#gathered += part.byteLength
     this.#length += part.byteLength
     this.push(chunk.subarray(part.byteLength))

@@ -481,6 +481,11 @@ export class PeerMessageStream {
     this.#queue.push(chunk)
   }
 
+  /** As `ByteQueue.placeFor`. */
+  placeFor(bytes: number): Buffer | undefined {
+    return this.#queue.placeFor(bytes)
+  }
+
   /** After `next` gave undefined: a part of a message is here. */
   get hasBegun(): boolean {
     return this.#queue.length + this.#surplusBytes > 0 || this.#preamble !== undefined || this.#append !== undefined

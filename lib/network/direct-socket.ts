@@ -17,8 +17,8 @@ interface NativeSocket {
   read(isOn: boolean): void
   readLargeChunks(): void
   take(target: Uint8Array): void
-  write(bytes: Uint8Array, offset: number): number
-  writeAll(chunks: readonly Uint8Array[]): number
+  write(bytes: Uint8Array, offset: number, bytesMax: number): number
+  writeAll(chunks: readonly Uint8Array[], bytesMax: number): number
   awaitWritable(): void
   offer(answerer: object): void
   end(): void
@@ -37,6 +37,9 @@ const socketEvents = { data: 0, unsent: 1, writable: 2, end: 3, error: 4 } as co
 /** Bytes that the system has not taken; beyond, the writer is asked to wait for 'drain'. */
 const highWaterBytes = 64 * 1024
 
+/** The system takes bytes for as long as the other end reads them. What is beyond waits for the next turn of the loop. */
+const sendBytesMax = 512 * 1024
+
 /** Of Node's socket: as old as Node, but nobody promises it. Where it is not as we know it, the socket stays Node's. */
 interface Handle {
   readonly fd?: number
@@ -46,6 +49,8 @@ interface Handle {
 }
 
 type Done = (error?: Error | null) => void
+
+type PlaceFor = (bytes: number) => Buffer | undefined
 
 interface Unsent {
   readonly chunk: Uint8Array
@@ -64,6 +69,7 @@ export class DirectSocket extends EventEmitter implements ServerWire {
   readonly #unsent: Unsent[] = []
   #unsentBytes = 0
   #endsWhenSent = false
+  #placeFor: PlaceFor | undefined
 
   private constructor(socket: Socket, handle: Handle, Native: NativeSocketClass) {
     super()
@@ -112,8 +118,12 @@ export class DirectSocket extends EventEmitter implements ServerWire {
     return this.#socket
   }
 
-  /** Of up to 1 MiB instead of 64 KiB: most messages of a leader then come in one, and need not be put together. */
-  readLargeChunks(): void {
+  /**
+   * Of up to 512 KiB instead of 64: most messages of a leader then come in one, and need not be put together. `placeFor` may say
+   * where a chunk of so many bytes belongs; else it gets memory of its own.
+   */
+  readLargeChunks(placeFor?: PlaceFor): void {
+    this.#placeFor = placeFor
     this.#native.readLargeChunks()
   }
 
@@ -127,7 +137,7 @@ export class DirectSocket extends EventEmitter implements ServerWire {
   #onEvent(event: number, value: number): void {
     switch (event) {
       case socketEvents.data:
-        this.emit('data', this.#take(value))
+        this.emit('data', this.#take(value, this.#placeFor?.(value)))
         return
       case socketEvents.unsent:
         this.#keep(this.#take(value), undefined)
@@ -145,8 +155,7 @@ export class DirectSocket extends EventEmitter implements ServerWire {
     }
   }
 
-  #take(bytes: number): Buffer {
-    const chunk = Buffer.allocUnsafe(bytes)
+  #take(bytes: number, chunk: Buffer = Buffer.allocUnsafe(bytes)): Buffer {
     this.#native.take(chunk)
     return chunk
   }
@@ -198,7 +207,7 @@ export class DirectSocket extends EventEmitter implements ServerWire {
       this.#keep(chunk, done)
       return !this.writableNeedDrain
     }
-    const sent = this.#native.write(chunk, 0)
+    const sent = this.#native.write(chunk, 0, sendBytesMax)
     if (sent < 0) {
       // Not within the call, as with any socket.
       setImmediate(() => this.#fail(-sent))
@@ -230,10 +239,11 @@ export class DirectSocket extends EventEmitter implements ServerWire {
 
   #sendRest(): void {
     const unsent = this.#unsent
-    while (unsent.length > 0) {
+    for (let left = sendBytesMax; unsent.length > 0;) {
       const next = unsent[0]!
-      const sent = this.#native.write(next.chunk, next.offset)
+      const sent = this.#native.write(next.chunk, next.offset, left)
       if (sent < 0) return this.#fail(-sent)
+      left -= sent
       next.offset += sent
       this.#unsentBytes -= sent
       if (next.offset < next.chunk.byteLength) return this.#awaitWritable()
@@ -262,7 +272,7 @@ export class DirectSocket extends EventEmitter implements ServerWire {
   /** One system call for all of them. */
   #writeAll(chunks: readonly Uint8Array[]): void {
     if (this.destroyed || this.#endsWhenSent) return
-    let sent = this.#unsent.length > 0 ? 0 : this.#native.writeAll(chunks)
+    let sent = this.#unsent.length > 0 ? 0 : this.#native.writeAll(chunks, sendBytesMax)
     if (sent < 0) return void setImmediate(() => this.#fail(-sent))
     for (const chunk of chunks) {
       const rest = chunk.byteLength - sent

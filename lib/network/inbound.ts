@@ -65,7 +65,7 @@ export class Inbound {
   constructor(peer: PeerConnection, options: InboundOptions) {
     const { id, address } = peer
     const socket = DirectSocket.over(peer.socket)
-    if (socket instanceof DirectSocket) socket.readLargeChunks()
+    if (socket instanceof DirectSocket) socket.readLargeChunks((bytes) => this.#stream.placeFor(bytes))
     this.#peer = { id, address, socket }
     this.#options = options
     this.#stream = new PeerMessageStream({

@@ -124,3 +124,22 @@ test('a queue gives back the bytes in any cut, and earlier views keep theirs', (
     { numRuns: 100 },
   )
 })
+
+test('a large piece has a place for the chunks that lie within it, and takes others as they come', (t) => {
+  const piece = Buffer.from(Array.from({ length: 1024 * 1024 }, (_, i) => i % 251))
+  const quarter = piece.length / 4
+  const queue = new ByteQueue()
+  queue.push(piece.subarray(0, quarter))
+  t.is(queue.placeFor(quarter), undefined)
+  queue.gather(piece.length)
+  queue.push(piece.subarray(quarter, 2 * quarter))
+  const place = queue.placeFor(quarter)!
+  place.set(piece.subarray(2 * quarter, 3 * quarter))
+  queue.push(place)
+  t.is(queue.placeFor(quarter + 4), undefined)
+  queue.push(Buffer.concat([piece.subarray(3 * quarter), Buffer.from('next')]))
+  t.is(queue.placeFor(1), undefined)
+  const taken = queue.take(piece.length)
+  t.true(piece.equals(taken) && taken.buffer === place.buffer)
+  t.is(Buffer.from(queue.take(4)).toString(), 'next')
+})

@@ -71,7 +71,7 @@ test('bytes arrive while it is not paused, each chunk in memory of its own', asy
   )
 })
 
-test('a chunk has at most 64 KiB, or 1 MiB for who asks for large ones', async (t) => {
+test('a chunk has at most 64 KiB, or 512 KiB for who asks for large ones', async (t) => {
   const sent = numbered(32 * MiB)
   const largestChunk = async (areLarge: boolean): Promise<number> => {
     const { client, server } = await pair(t)
@@ -85,8 +85,39 @@ test('a chunk has at most 64 KiB, or 1 MiB for who asks for large ones', async (
   }
   t.is(await largestChunk(false), 64 * 1024)
   const large = await largestChunk(true)
-  t.true(large > 64 * 1024 && large <= MiB, String(large))
+  t.true(large > 64 * 1024 && large <= MiB / 2, String(large))
 })
+
+test('chunks arrive where they belong, for who says where that is', async (t) => {
+  const { client, server } = await pair(t)
+  const sent = numbered(4 * MiB)
+  const place = Buffer.alloc(sent.length)
+  let at = 0
+  server.readLargeChunks((bytes) => place.subarray(at, at + bytes))
+  server.on('data', (chunk: Uint8Array) => (at += chunk.length))
+  client.end(sent)
+  await once(server.resume(), 'end')
+  t.true(place.equals(sent))
+})
+
+for (const pieces of [1, 3, 96])
+  test(`of a large message in ${pieces} pieces 512 KiB leave in one turn at most`, async (t) => {
+    const { client, server } = await pair(t)
+    const content = numbered(6 * MiB)
+    const pieceBytes = content.length / pieces
+    server.cork()
+    for (let at = 0; at < content.length; at += pieceBytes) server.write(content.subarray(at, at + pieceBytes))
+    server.uncork()
+    const unsent = [content.length, server.writableLength]
+    const received = read(client, content.length)
+    while (server.writableLength > 0) {
+      await new Promise(setImmediate)
+      unsent.push(server.writableLength)
+    }
+    t.true(content.equals(await received))
+    const most = Math.max(...unsent.slice(1).map((bytes, i) => unsent[i]! - bytes))
+    t.true(most <= MiB / 2, String(most))
+  })
 
 test('what the system does not take waits, in order, and says when there is room', async (t) => {
   const { client, server } = await pair(t)
