@@ -59,7 +59,7 @@ export const nodeOptions = {
     'How long a writer waits for its turn; then BUSY "database is locked". 0: refuse at once.',
   ),
   statementBudgetMs: number(
-    4,
+    2,
     'ms',
     1,
     10_000,
