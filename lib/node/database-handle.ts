@@ -537,7 +537,7 @@ export class DatabaseHandle {
     return false
   }
 
-  // Released in the middle of the driver's work: what may propose waits for a turn of its own.
+  // Released in the middle of the driver's work: the statement waits for a turn of its own.
   readonly #onDrained = (error: DqliteError | undefined): void => {
     if (error === undefined) setImmediate(this.#onRoom)
   }

@@ -89,8 +89,9 @@ export interface Replicator {
    * The cheap form of `whenApplied`, for responses: `release(undefined)` when `index` is applied and published and this
    * node leads in the term in which `hold` was called; `release(LEADERSHIP_LOST "leadership lost")` as soon as it does
    * not any more, even if the entry survives. Exactly once; in order of index. Already applied: called at once, inside
-   * `hold`. A release may write to sockets and may call `hold`; it never calls `propose` (callers defer that to a turn
-   * of their own), so the driver may release in the middle of its own work. It does not throw.
+   * `hold`. A release may write to sockets, and may call `hold`, `confirm` and `propose`: a batch goes on there with its next
+   * statement. The driver releases in the middle of its own work, so these only take note, and nothing is appended or applied
+   * within them. A release does not throw.
    */
   hold(index: Index, release: (error: DqliteError | undefined) => void): void
 
