@@ -120,6 +120,7 @@ export class DatabaseHandle {
   #abandoned = false
   /** As SQLite's autocommit flag says after the last statement. */
   #inTransaction = false
+  #onNextWorker: (() => void) | undefined
 
   /** When the wait for the writer's turn ends in BUSY; set by the lane. */
   queuedUntilMs = 0
@@ -297,6 +298,8 @@ export class DatabaseHandle {
     }
     this.#life.move(state)
     this.#working = job.then((outcome) => goOn(() => step(outcome)), onFailed).catch(this.lane.onInternalError)
+    if (this.#onNextWorker !== undefined) setImmediate(this.#onNextWorker)
+    this.#onNextWorker = undefined
   }
 
   #onThrown(error: unknown): void {
@@ -907,7 +910,7 @@ export class DatabaseHandle {
 
   /**
    * INTERRUPT while a request runs (§9.7). True: that request will be answered by the one EMPTY that is owed. False: it
-   * cannot be stopped any more; it is answered as usual and INTERRUPT after it.
+   * cannot be stopped now (see `whenOnWorker`); it is answered as usual and INTERRUPT after it.
    */
   interrupt(): boolean {
     if (this.#interrupted) return false // one EMPTY for each
@@ -947,6 +950,11 @@ export class DatabaseHandle {
         if (!this.#batchSent || this.#statement!.isReadOnly) this.connection.interrupt()
         return true
     }
+  }
+
+  /** `run` is called once, in a turn of its own, when a worker has got its next job: only there a statement may have no end. */
+  whenOnWorker(run: () => void): void {
+    this.#onNextWorker = run
   }
 
   /**

@@ -238,9 +238,17 @@ class Gateway implements Client {
     if (ahead?.request?.type === 'interrupt') {
       // Taken out first: the interrupted request may be answered, and the next one started, inside the call.
       this.#ahead = undefined
-      if (this.handle?.interrupt() !== true) this.#ahead = ahead
+      if (this.handle?.interrupt() !== true) {
+        this.#ahead = ahead
+        this.handle?.whenOnWorker(this.#lookAgain)
+      }
     }
     if (this.#isBusy) this.#limitReadAhead()
+  }
+
+  /** A later statement of a text or batch may be one that can be stopped. */
+  readonly #lookAgain = (): void => {
+    if (this.#isBusy && !this.#isClosed) this.#lookAhead()
   }
 
   /** While requests wait for something else than their own bytes. */

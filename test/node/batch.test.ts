@@ -1,6 +1,6 @@
 /** BATCH as one transaction among other clients: what interrupts it, and what it may not hold up. */
 import test, { type ExecutionContext } from 'ava'
-import type { ClientRequest } from '../../lib/codec/client-protocol.js'
+import { encodeRequest, type ClientRequest } from '../../lib/codec/client-protocol.js'
 import { startServer, until, WireClient, type TestServer } from '../support/wire.js'
 
 const batch = (...texts: string[]): ClientRequest => ({
@@ -34,6 +34,28 @@ test('INTERRUPT while it waits for its turn: nothing of it happens', async (t) =
   }
   client.request(batch('INSERT INTO a VALUES(1)'))
   t.is(await client.answer(), '1/1')
+})
+
+test('INTERRUPT between two statements stops a later one that has no end, also of a text', async (t) => {
+  const { server, client } = await start(t)
+  const endless =
+    'SELECT count(*) FROM (WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT n FROM c)'
+  const text = `INSERT INTO a VALUES(1); ${endless}`
+  server.replicator.auto = false
+  for (const request of [
+    { type: 'execSql', schema: 1, databaseId: 0n, sql: text, params: new Uint8Array() } as const,
+    batch('INSERT INTO a VALUES(2)', endless),
+  ]) {
+    // The first statement is waited for when INTERRUPT is read.
+    server.replicator.mayAnswerRead = false
+    client.send(Buffer.concat([encodeRequest(request), encodeRequest({ type: 'interrupt' })]))
+    await until(() => server.replicator.holds + server.replicator.confirmations === 1)
+    server.replicator.mayAnswerRead = true
+    server.replicator.commit()
+    server.replicator.confirmed()
+    t.is(await client.answer(), 'empty')
+    t.is(await client.value('SELECT group_concat(x) FROM a'), '1')
+  }
 })
 
 test('others have their turns beside a long one', async (t) => {
