@@ -375,6 +375,7 @@ export class Lane {
       this.onInternalError(error)
     }
     this.#isVoid = false
+    this.#executor.onLaneIdle(this) // its handles were closed while it was void
   }
 
   async abandonHandles(): Promise<void> {

@@ -788,6 +788,25 @@ test('a transfer that begins while a worker writes voids the chain; if it fails 
   t.deepEqual(server.internalErrors, [])
 })
 
+test('a database whose only transaction was void is forgotten when that is dropped', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  const database = server.engine.find('test')!
+  // The batch waits between its statement and its COMMIT.
+  server.replicator.mayAnswerRead = false
+  const statements = [{ isQuery: false, sql: 'CREATE TABLE a(x)', params: new Uint8Array() }]
+  client.request({ type: 'batch', databaseId: 0n, statements })
+  await until(() => server.replicator.confirmations === 1)
+  server.replicator.beginHandover()
+  server.replicator.confirmed()
+  t.is(await client.answer(), notLeader)
+  server.replicator.becomeLeader()
+  server.replicator.handedOver()
+  await until(() => database.speculative === 0)
+  t.is(server.engine.find('test'), undefined)
+})
+
 test('temporary tables are written without a log entry and queue like any writer', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
