@@ -197,6 +197,7 @@ class RestoreTarget {
 
   constructor(database: Database, mainBytes: number, walBytes: number) {
     this.#database = database
+    if (database.isLocal) database.isArriving = true
     this.#restore = database.restore(mainBytes)
     this.#mainBytesLeft = mainBytes
     this.#wal = walBytes > 0 ? new WalImageReader(database.name) : undefined
@@ -219,6 +220,7 @@ class RestoreTarget {
     if (this.#mainBytesLeft !== 0)
       throw new DqliteError('DATA_CORRUPT', `database ${this.#database.name} is cut short in the snapshot`)
     this.#wal?.finish()
+    this.#database.isArriving = false
   }
 
   abort(): void {

@@ -3,6 +3,8 @@ import { DqliteError } from '../../lib/errors.js'
 import { encodeParameters, type SqlValue } from '../../lib/codec/tuple.js'
 import type { ClientRequest } from '../../lib/codec/client-protocol.js'
 import { startNodes } from '../support/nodes.js'
+import { StateMachine } from '../../lib/node/state-machine.js'
+import { collected } from '../support/snapshot-content.js'
 import { startServer, summary, WireClient } from '../support/wire.js'
 
 const noParams = new Uint8Array()
@@ -313,3 +315,35 @@ test('a member that the log or a snapshot could not hold is not added', async (t
   t.is(await add(3n, 'b'.repeat(600_000)), '1 the configuration would take more than 1048576 bytes')
   t.is(node!.status.servers.length, 2)
 })
+
+test('DUMP knows nothing of a database until its first snapshot is restored, and the old one during the next', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  server.replicator.isLeader = false
+  const client = await WireClient.connect(server)
+  const dumped = async (): Promise<string | number> => {
+    const answer = await client.ask({ type: 'dump', name: 'test.db' })
+    return answer.type === 'files' ? answer.files[0]!.content.length / 4096 : summary(answer)
+  }
+  const seen: (string | number)[] = []
+  async function* inHalves(content: Buffer): AsyncGenerator<Uint8Array> {
+    yield content.subarray(0, content.length / 2)
+    seen.push(await dumped())
+    yield content.subarray(content.length / 2)
+  }
+  const stateMachine = new StateMachine(server.engine, { checkpointFrames: 1000 })
+  for (const rows of [10, 20]) await stateMachine.restore(inHalves(await contentWith(rows)))
+  t.deepEqual([...seen, await dumped()], ['1002 database does not exists', 12, 22])
+})
+
+/** Of a snapshot with one database, which has two pages and one more for each row. */
+async function contentWith(rows: number): Promise<Buffer> {
+  const server = await startServer()
+  const client = await WireClient.open(server, 'test.db')
+  await client.exec(`CREATE TABLE a(x); ${'INSERT INTO a VALUES(zeroblob(3000));'.repeat(rows)}`)
+  const image = new StateMachine(server.engine, { checkpointFrames: 1000 }).openImage()
+  const content = await collected(image.content())
+  image.close()
+  await server.close()
+  return content
+}
