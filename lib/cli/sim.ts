@@ -9,7 +9,7 @@ import { enumerateCrashes, noCrashCounts } from '../simulator/crash.js'
 import { pastFailures } from '../simulator/past-failures.js'
 import { habits } from '../simulator/plan.js'
 import { shrink } from '../simulator/shrink.js'
-import { commandOf, simulateNodes, type RunOptions } from '../simulator/simulate.js'
+import { commandOf, planOf, simulateNodes, type RunOptions } from '../simulator/simulate.js'
 import type { Result } from '../simulator/simulated-cluster.js'
 import { windows } from '../simulator/window.js'
 import { realNowMs } from '../simulator/world.js'
@@ -85,11 +85,13 @@ function planFromFlags(flags: SimFlags): Plan {
     )
   if (kind === 'one') {
     const { seed, keep, without } = flags
-    const kept = keep === '' ? [] : keep?.split(',').map((text) => wholeNumber('--keep', text, 0, countMax))
+    const whole: RunOptions = { seed: wholeNumber('--seed', seed!, 0, seedMax), ...mannerOf(flags) }
+    // With all habits: a run that was made smaller may name faults that have gone with one.
+    const lastFault = planOf(whole).faults.length - 1
+    const kept = keep === '' ? [] : keep?.split(',').map((text) => wholeNumber('--keep', text, 0, lastFault))
     const run: RunOptions = {
-      seed: wholeNumber('--seed', seed!, 0, seedMax),
+      ...whole,
       without: without === undefined ? [] : chosen('--without', without, habits),
-      ...mannerOf(flags),
       ...(kept !== undefined && { keep: kept }),
     }
     return { kind, run }

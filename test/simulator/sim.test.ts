@@ -46,6 +46,7 @@ const refused: readonly (readonly [readonly string[], RegExp])[] = [
   [['--minutes', 'two'], /option --minutes is "two"/],
   [['--window', '2'], /option --window is "2"; it must be 1 or max/],
   [['--seed', '1', '--keep', '1,,2'], /option --keep is ""/],
+  [['--seed', '1', '--keep', '9999'], /option --keep is "9999"; it must be a whole number from 0 to \d+\n/],
   [['--seed', '1', '--without', 'rain'], /option --without is "rain"; it must be all, or of loss, splitting/],
   [['--keep', '1'], /option --keep does not go with many seeds/],
   [['--crash', '--seed', '1'], /option --seed does not go with --crash/],
