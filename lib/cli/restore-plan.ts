@@ -33,7 +33,8 @@ export interface RestorePlan {
   /** Views and triggers: after the rows, so that no trigger fires. */
   readonly afterwards: readonly string[]
   readonly sequences: readonly SqlValue[][]
-  readonly pragmas: readonly string[]
+  /** Those that are not 0. */
+  readonly pragmas: readonly { readonly name: string; readonly value: number }[]
   readonly rows: number
 }
 
@@ -75,10 +76,10 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     tables.push({ name, sql, columns: hasRowid ? ['rowid', ...names] : names, order, rows: Number(rows) })
   }
   const hasSequences = (await listOf(source, "SELECT 1 FROM sqlite_master WHERE name = 'sqlite_sequence'")).length > 0
-  const pragmas: string[] = []
+  const pragmas: { name: string; value: number }[] = []
   for (const pragma of ['user_version', 'application_id']) {
     const [[value] = []] = await listOf(source, `PRAGMA ${pragma}`)
-    if (value !== 0n) pragmas.push(`PRAGMA ${pragma} = ${String(value)}`)
+    if (value !== 0n) pragmas.push({ name: pragma, value: Number(value) })
   }
   return {
     names: schema.map(([, name]) => String(name)),
@@ -134,7 +135,8 @@ export const storedRows = { rowMode: 'array', integers: 'bigint', dates: 'raw' }
 export async function finish(plan: RestorePlan, tx: Transaction): Promise<void> {
   if (plan.sequences.length > 0) await tx.exec('DELETE FROM sqlite_sequence')
   for (const pair of plan.sequences) await tx.exec('INSERT INTO sqlite_sequence (name, seq) VALUES (?, ?)', pair)
-  for (const sql of [...plan.afterwards, ...plan.pragmas]) await tx.exec(sql)
+  for (const sql of plan.afterwards) await tx.exec(sql)
+  for (const { name, value } of plan.pragmas) await tx.exec(`PRAGMA ${name} = ${value}`)
 }
 
 /** Where rows go: a transaction, or several. What `exec` was given `stream` can read. */
@@ -182,6 +184,15 @@ export async function hasSameRows(source: SqliteFile, plan: RestorePlan, target:
     for await (const row of source.rows(sql)) here.add(row)
     for await (const row of target.stream(sql, [], storedRows)) there.add(row)
     if (here.end() !== there.end()) return false
+  }
+  return true
+}
+
+/** Of a file without tables they are all that there is to see. */
+export async function hasSamePragmas(plan: RestorePlan, target: Calls): Promise<boolean> {
+  for (const { name, value } of plan.pragmas) {
+    const [row] = await target.query<[number]>(`PRAGMA ${name}`, [], { rowMode: 'array' })
+    if (row?.[0] !== value) return false
   }
   return true
 }

@@ -18,6 +18,7 @@ import { dropParts, partNames, restoreInParts, withoutForeignKeys } from './rest
 import {
   copyRows,
   finish,
+  hasSamePragmas,
   hasSameRows,
   planOf,
   storedRows,
@@ -164,7 +165,8 @@ async function settle(source: SqliteFile, plan: RestorePlan, client: Client, err
     // As a writer: it comes after whatever is still under way.
     const names = new Set(await client.transaction(namesIn))
     found = plan.names.filter((name) => names.has(name)).length
-    if (found === plan.names.length && (await hasSameRows(source, plan, client))) return
+    const hasAllNames = found === plan.names.length
+    if (hasAllNames && (await hasSamePragmas(plan, client)) && (await hasSameRows(source, plan, client))) return
   } catch (cause) {
     const advice =
       'whether anything was restored is not known: run it again, which refuses a database that is not empty'

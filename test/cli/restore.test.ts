@@ -284,6 +284,25 @@ test('a restore whose COMMIT has no answer is not misled by what others write me
   }
 })
 
+test('a file that has nothing but a version is not restored by a COMMIT that is lost', async (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const [port, behind] = (await freePorts(2)) as [number, number]
+  const address = `127.0.0.1:${port}`
+  const gate = new Gate(port, behind)
+  t.teardown(() => gate.close())
+  const node = await Node.start({ id: 1, address, bind: `127.0.0.1:${behind}`, dir })
+  t.teardown(() => node.close())
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('PRAGMA user_version = 7')
+  const file = path.join(dir, 'source.db')
+  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  gate.commit = 'is lost'
+  t.regex((await dqlite('restore', '-s', address, file, 'copy')).stderr, /; nothing was restored: run it again\n$/)
+  gate.commit = 'has no answer'
+  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+})
+
 test('small rows do not cost a round trip for every hundred', async (t) => {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
   t.teardown(() => rmSync(dir, { recursive: true, force: true }))
