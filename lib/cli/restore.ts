@@ -138,6 +138,7 @@ async function copy(source: SqliteFile, plan: RestorePlan, client: Client, targe
   } catch (error) {
     if (!(error instanceof DqliteError)) throw error
     if (error.code === 'ABORTED') target.signal.throwIfAborted() // in its own words
+    if (error.code === 'CONNECTION_LOST' && !isFinished) throw nothingRestored(error, largeRequest)
     if (error.outcome !== 'unknown') throw error
     if (!isFinished) throw nothingRestored(error) // whatever is there now is somebody else's
     await settle(source, plan, client, error)
@@ -152,8 +153,11 @@ async function namesIn(target: Calls): Promise<string[]> {
   return (await target.query<{ name: string }>(query)).map(({ name }) => name)
 }
 
-const nothingRestored = (error: DqliteError): DqliteError =>
-  new DqliteError(error.code, `${error.message}; nothing was restored: run it again`, { cause: error })
+/** A member does not say why it closes a connection. */
+const largeRequest = ' (if that happens each time, start the members with a larger requestBytesMax)'
+
+const nothingRestored = (error: DqliteError, hint = ''): DqliteError =>
+  new DqliteError(error.code, `${error.message}${hint}; nothing was restored: run it again`, { cause: error })
 
 /**
  * Nobody has said how the last COMMIT ended. It made everything or nothing, so what is there tells: the rows, too, for a program

@@ -326,3 +326,17 @@ test('small rows do not cost a round trip for every hundred', async (t) => {
   t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
   t.true(inserts > 0 && inserts <= 10, `${inserts} statements`)
 })
+
+test('a restore whose requests are too large for the members names their limit', async (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const [port] = (await freePorts(1)) as [number]
+  const address = `127.0.0.1:${port}`
+  const node = await Node.start({ id: 1, address, dir, limits: { requestBytesMax: 65536 } })
+  t.teardown(() => node.close())
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('CREATE TABLE t (a); INSERT INTO t VALUES (zeroblob(100000))')
+  const file = path.join(dir, 'source.db')
+  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  t.regex((await dqlite('restore', '-s', address, file, 'copy')).stderr, /larger requestBytesMax.*nothing was restored/)
+})
