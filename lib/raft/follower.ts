@@ -154,11 +154,11 @@ function campaignAfter(core: Core, silenceTicks: number, turn: number): void {
 
 /**
  * Somebody before us has asked for votes, and cannot have ours: its turn is not waited out. Among more than three voters it is,
- * as those who move up would ask together with those who do not.
+ * as those who move up would ask together with those who do not. Never into our own silence: the leader may be heard again.
  */
 export function moveUpInLine(core: Core): void {
   if (core.state === 'follower' && core.isLeaderGone && voterCount(core.configuration) <= 3)
-    core.electionTimeoutTicks -= turnTicks(core)
+    core.electionTimeoutTicks = Math.max(core.silenceTicks, core.electionTimeoutTicks - turnTicks(core))
 }
 
 const turnTicks = (core: Core): number => Math.max(core.options.heartbeatTicks, phaseTicks)

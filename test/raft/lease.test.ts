@@ -6,6 +6,7 @@ import {
   command,
   elect,
   electionTimeoutTicks,
+  installSnapshot,
   leader,
   members,
   ofType,
@@ -257,6 +258,19 @@ test('the turn of a voter that lacks entries is not waited out; that of one who 
     [ticksAfterRequest(2), ticksAfterRequest(3), ticksAfterRequest(2, '4', '5')],
     [1, heartbeatTicks, heartbeatTicks],
   )
+})
+
+test('who has moved up in line and hears its leader again keeps the silence that it promises', (t) => {
+  const raft = server({ id: 2n, term: 2, electionTimeoutTicks: 30, heartbeatTicks: 5 })
+  receive(raft, 1n, installSnapshot(2, [9, 2]))
+  raft.step({ type: 'gone', server: 1n })
+  tick(raft, raft.voteSilenceTicks)
+  // All in one tick: it refuses a pre-vote, has installed the snapshot, and answers a question.
+  receive(raft, 3n, requestVote(3, [9, 2], { preVote: true }))
+  settle(raft)
+  receive(raft, 1n, append(2, [2 ** 52 + 1, 2]))
+  tick(raft, raft.voteSilenceTicks - 1)
+  t.deepEqual(ofType(settle(raft).messages, 'requestVote'), [])
 })
 
 test('the absence of anybody but the leader means nothing, and that of the leader nothing to a spare', (t) => {
