@@ -79,7 +79,7 @@ export const nodeOptions = {
     'bytes',
     1 * MiB,
     64 * GiB,
-    'Client messages that have not arrived as a whole, all together; beyond, who sends more of a large one is disconnected.',
+    'Client messages that are arriving or not yet answered, all together; beyond, who sends more of a large one is disconnected.',
   ),
   outgoingBytesMax: number(
     1 * GiB,

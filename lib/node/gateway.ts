@@ -99,7 +99,7 @@ export class Gateways {
   }
 }
 
-/** What all clients have sent and nobody has taken yet. */
+/** What all clients have sent and nobody has answered yet. */
 interface Incoming {
   bytes: number
 }
@@ -151,6 +151,8 @@ class Gateway implements Client {
   #closing: Promise<void> = Promise.resolve()
   /** Pushed into the stream and not yet taken out as messages. */
   #bufferedBytes = 0
+  /** Of the request that runs: it may wait for long, for its turn or for its client to read. */
+  #runningBytes = 0
   #isPaused = false
   /** Runs while a request has begun, is not complete, and nothing of ours keeps it from being read. */
   #timer: NodeJS.Timeout | undefined
@@ -274,6 +276,7 @@ class Gateway implements Client {
       }
       if (this.#timer !== undefined) this.#stopTimer()
       this.#isBusy = true
+      if (next.request !== undefined) this.#countRunning(next.body.length)
       this.#serve(next)
       if (this.#isBusy && !this.#isClosed) this.#watch(next.request)
       // Most chunks hold one request: no clock is asked for it.
@@ -296,6 +299,11 @@ class Gateway implements Client {
       this.#isPaused = false
       this.#socket.resume()
     } else if (this.#bufferedBytes === 0) this.#offer()
+  }
+
+  #countRunning(bytes: number): void {
+    this.#incoming.bytes += bytes - this.#runningBytes
+    this.#runningBytes = bytes
   }
 
   /** Nothing is under way: the next request may be one that needs no JavaScript. */
@@ -393,6 +401,7 @@ class Gateway implements Client {
     if (this.#texts !== undefined) this.#unwatch(this.#texts)
     this.#out.push(message)
     this.#isBusy = false
+    this.#countRunning(0)
     this.onGone = undefined
     this.#afterDrain = undefined
     this.#stopTakeTimer()
@@ -533,6 +542,7 @@ class Gateway implements Client {
     this.#isClosed = true
     this.#incoming.bytes -= this.#bufferedBytes
     this.#bufferedBytes = 0
+    this.#countRunning(0)
     if (this.#texts !== undefined) this.#unwatch(this.#texts, 'the connection has ended')
     this.#stopTimer()
     this.#stopTakeTimer()

@@ -992,6 +992,30 @@ test('requests that do not arrive as a whole have a limit for all clients togeth
   t.is(await again.value('SELECT length(?)', 'x'.repeat(900 * 1024)), 900 * 1024)
 })
 
+test('a large request counts towards that limit until it is answered', async (t) => {
+  const server = await startServer({ incomingBytesMax: 1024 * 1024 })
+  t.teardown(() => server.close())
+  const value = 'x'.repeat(700 * 1024)
+  const holder = await WireClient.open(server)
+  const first = await WireClient.open(server)
+  const second = await WireClient.open(server)
+  await holder.exec('CREATE TABLE a(x); BEGIN IMMEDIATE')
+  first.requestExec('INSERT INTO a VALUES (?)', value)
+  await until(() => server.executor.writersQueued === 1)
+  second.requestExec('INSERT INTO a VALUES (?)', value)
+  await until(() => server.gateways.connections === 2 || server.executor.writersQueued === 2)
+  t.is(server.executor.writersQueued, 1)
+  await holder.exec('COMMIT')
+  t.is(await first.answer(), '1/1')
+  // Its bytes are free again, and so are those of a client that leaves while it waits.
+  await holder.exec('BEGIN IMMEDIATE')
+  first.requestExec('INSERT INTO a VALUES (?)', value)
+  await until(() => server.executor.writersQueued === 1)
+  await first.end()
+  await until(() => server.executor.writersQueued === 0)
+  t.is(await holder.value('SELECT length(?)', value), value.length)
+})
+
 test('how long the other machine is silent is known of TCP, and of nothing else', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
