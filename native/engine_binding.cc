@@ -119,7 +119,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
 
   // Loop thread. Starts `statement`, which has begun, on a worker; the promise gets the outcome's number.
   napi_value RunOnWorker(const std::shared_ptr<engine::Statement>& statement, size_t batch_bytes) {
-    const bool writes = !statement->is_read_only() || statement->is_transaction();
+    const bool writes = !statement->is_read_only() || statement->is_transaction() || statement->connection()->is_writing();
     auto outcome = std::make_shared<Outcome>(Outcome::kError);
     return RunOnWorker(
         {statement->connection()->shared_from_this(),

@@ -147,6 +147,25 @@ test('a writer that needs a thread has one, however many queries run', async (t)
   t.deepEqual(server.internalErrors, [])
 })
 
+/** Every thread has a query without end, in another database; with the one that a writer may have left. */
+async function takeAllThreads(server: TestServer, threads: number): Promise<void> {
+  for (let i = 0; i <= threads; i++) {
+    const reader = await WireClient.open(server, 'other')
+    reader.requestQuery('WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n')
+    // Its query has left the loop when a later request is answered.
+    await (await WireClient.connect(server)).ask({ type: 'leader' })
+  }
+}
+
+test('so has a query in a transaction that writes, for which all other writers wait', async (t) => {
+  const server = await startServer({}, { workerThreadsMax: 1 })
+  t.teardown(() => server.close())
+  const writer = await filled(server)
+  await takeAllThreads(server, 1)
+  await writer.exec('BEGIN IMMEDIATE')
+  t.is((await writer.query('SELECT * FROM a')).rows.length, rows)
+})
+
 test('a read by key waits for no thread, also in a turn whose budget is used up', async (t) => {
   const server = await startServer({}, { workerThreadsMax: 1 })
   t.teardown(() => server.close())
