@@ -151,7 +151,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
       }
       if (tell) doorbell_->Ring();
     };
-    if (!pool_.Submit(run, urgent)) {
+    if (!pool_.Submit(run, urgent, raw->connection.get())) {
       const std::lock_guard guard(mutex_);
       raw->connection->Interrupt();  // what runs, here, then only says so
       raw->run();
@@ -159,6 +159,12 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
       napi_call_threadsafe_function(tell_loop_, nullptr, napi_tsfn_nonblocking);
     }
     return promise;
+  }
+
+  // Loop thread. A job that waits for a thread ends here: the queries before it may never do, and it keeps its view.
+  void Interrupt(engine::Connection* connection) {
+    connection->Interrupt();
+    if (const std::function<void()> run = pool_.Withdraw(connection)) run();
   }
 
   // For every connection, which may live longer than this.
@@ -736,7 +742,7 @@ napi_value ConnectionRemember(const Call& call) {
 }
 
 napi_value ConnectionInterrupt(const Call& call) {
-  ConnectionOf(call)->Interrupt();
+  call.Self<ConnectionObject>()->core->Interrupt(ConnectionOf(call));
   return call.Undefined();
 }
 napi_value ConnectionClose(const Call& call) {

@@ -39,17 +39,26 @@ WorkerPool::WorkerPool(size_t threads_max, size_t young_max, Clock::duration you
   sem_init(&wakes_, 0, 0);
 }
 
-bool WorkerPool::Submit(std::function<void()> job, bool urgent) {
+bool WorkerPool::Submit(std::function<void()> job, bool urgent, const void* owner) {
   std::unique_lock lock(mutex_);
   if (stopping_) return false;
   JoinEnded(&lock);
-  std::deque<std::function<void()>>& jobs = urgent ? urgent_ : jobs_;
-  jobs.push_back(std::move(job));
+  std::deque<Queued>& jobs = urgent ? urgent_ : jobs_;
+  jobs.push_back({std::move(job), owner});
   // Who takes a job summons a thread for the one behind it.
   if (!urgent && (jobs.size() > 1 || !NeedsThread())) return true;
   if (Summon(&lock, urgent)) return true;
   jobs.pop_back();
   return false;
+}
+
+std::function<void()> WorkerPool::Withdraw(const void* owner) {
+  const std::lock_guard guard(mutex_);
+  const auto place = std::find_if(jobs_.begin(), jobs_.end(), [owner](const Queued& each) { return each.owner == owner; });
+  if (place == jobs_.end()) return nullptr;
+  std::function<void()> job = std::move(place->job);
+  jobs_.erase(place);
+  return job;
 }
 
 WorkerPool::Clock::time_point WorkerPool::NextStart() const {
@@ -97,8 +106,8 @@ void WorkerPool::Work(std::list<pthread_t>::iterator self) {
 }
 
 void WorkerPool::RunNext(std::unique_lock<std::mutex>* lock) {
-  std::deque<std::function<void()>>& jobs = urgent_.empty() ? jobs_ : urgent_;
-  std::function<void()> job = std::move(jobs.front());
+  std::deque<Queued>& jobs = urgent_.empty() ? jobs_ : urgent_;
+  std::function<void()> job = std::move(jobs.front().job);
   jobs.pop_front();
   const auto start = starts_.insert(starts_.end(), Clock::now());
   if (NeedsThread()) Summon(lock, false);

@@ -34,11 +34,18 @@ class WorkerPool {
 
   // Loop thread. The queue holds at most one job per connection, and connections are limited.
   // False: no thread can be had, the job is forgotten.
-  bool Submit(std::function<void()> job, bool urgent = false);
+  bool Submit(std::function<void()> job, bool urgent = false, const void* owner = nullptr);
+  // Takes back the job of `owner` if it is not urgent and has not started. Else the function is empty.
+  std::function<void()> Withdraw(const void* owner);
   // Waits for running jobs, forgets queued ones, joins every thread. The owner interrupts what runs before. Final.
   void Stop();
 
  private:
+  struct Queued {
+    std::function<void()> job;
+    const void* owner;
+  };
+
   // One more than the limit is for an urgent job: queries that wait are not its business.
   bool HasExtra() const { return threads_.size() > threads_max_; }
   Clock::time_point NextStart() const;  // of a job that is not urgent
@@ -56,8 +63,8 @@ class WorkerPool {
   // No condition variable: who signals one of glibc may have to wait until those who were woken before have run.
   sem_t wakes_;
   std::condition_variable stops_;  // for the thread that waits for NextStart; only Stop signals it, which waits anyway
-  std::deque<std::function<void()>> urgent_;
-  std::deque<std::function<void()>> jobs_;
+  std::deque<Queued> urgent_;
+  std::deque<Queued> jobs_;
   std::list<Clock::time_point> starts_;  // of the jobs that run, the oldest first
   bool is_watched_ = false;              // a thread waits for NextStart
   std::list<pthread_t> threads_;

@@ -176,6 +176,29 @@ test('a read by key waits for no thread, also in a turn whose budget is used up'
   t.is(await client.value('SELECT generation FROM a WHERE x = 7'), 0)
 })
 
+test('a query that waits for a thread needs none to end: by INTERRUPT, with its client, or at the limit of the log', async (t) => {
+  const server = await startServer({ checkpointFrames: 200, walFramesMax: 2000 }, { workerThreadsMax: 1 })
+  t.teardown(() => server.close())
+  const writer = await filled(server)
+  await takeAllThreads(server, 1)
+  const waiting = async (): Promise<WireClient> => {
+    const reader = await WireClient.open(server)
+    reader.requestQuery('SELECT * FROM a')
+    await reader.next() // the first batch is made on the loop
+    return reader
+  }
+  const interrupted = await waiting()
+  t.is((await interrupted.ask({ type: 'interrupt' })).type, 'empty')
+  const { handles } = server.executor.open('test').lane
+  const before = handles.size
+  await (await waiting()).end()
+  await until(() => handles.size === before)
+  const reader = await waiting()
+  t.is((await write(writer, 60)).length, 1)
+  t.regex(await reader.answer(), ended)
+  t.deepEqual(server.internalErrors, [])
+})
+
 test('large values leave and arrive unharmed, inline or not', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
