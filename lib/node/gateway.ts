@@ -61,6 +61,7 @@ export class Gateways {
   readonly #options: GatewaysOptions
   readonly #gateways = new Set<Gateway>()
   readonly #incoming: Incoming = { bytes: 0 }
+  readonly #slice = new PumpSlice()
   readonly #unsent: UnsentAnswers
   readonly #timer: NodeJS.Timeout
   #isClosed = false
@@ -84,7 +85,7 @@ export class Gateways {
       client.socket.destroy()
       return
     }
-    const gateway = new Gateway(client, this.#options, this.#incoming, this.#unsent, () =>
+    const gateway = new Gateway(client, this.#options, this.#incoming, this.#slice, this.#unsent, () =>
       this.#gateways.delete(gateway),
     )
     this.#gateways.add(gateway)
@@ -112,8 +113,23 @@ const readAheadBytesMax = 64 * 1024
 /** Of a request that has begun this much must come in `requestTimeoutMs`, or all of it. */
 const progressBytes = 64 * 1024
 
-/** Pipelined requests of one connection are served for this long, then other connections get their turn. */
+/** Pipelined requests are served for this long in one turn of the loop, those of all connections together. */
 const pumpSliceMs = 4
+/** Then each connection has this long: enough for some answers in one write, and a thousand keep no heartbeat back. */
+const pumpSliceMsMin = 0.05
+
+class PumpSlice {
+  #endMs: number | undefined
+
+  /** For a connection that begins now. */
+  endMs(nowMs: number): number {
+    if (this.#endMs === undefined) {
+      this.#endMs = nowMs + pumpSliceMs
+      setImmediate(() => (this.#endMs = undefined))
+    }
+    return Math.max(this.#endMs, nowMs + pumpSliceMsMin)
+  }
+}
 
 /** Of the statements of a slow request; the rest is left out. */
 const shownBytesMax = 64 * 1024
@@ -139,6 +155,7 @@ class Gateway implements Client {
   readonly #handlers: Handlers
   readonly #options: GatewaysOptions
   readonly #incoming: Incoming
+  readonly #slice: PumpSlice
   readonly #unsent: UnsentAnswers
   readonly #onClosed: () => void
 
@@ -175,6 +192,7 @@ class Gateway implements Client {
     client: AcceptedClient,
     options: GatewaysOptions,
     incoming: Incoming,
+    slice: PumpSlice,
     unsent: UnsentAnswers,
     onClosed: () => void,
   ) {
@@ -184,6 +202,7 @@ class Gateway implements Client {
     this.#handlers = options.handlers
     this.#options = options
     this.#incoming = incoming
+    this.#slice = slice
     this.#unsent = unsent
     this.#onClosed = onClosed
   }
@@ -282,7 +301,7 @@ class Gateway implements Client {
       // Most chunks hold one request: no clock is asked for it.
       if (this.#isBusy || this.#bufferedBytes === 0) continue
       const nowMs = performance.now()
-      if (sliceEndMs === 0) sliceEndMs = nowMs + pumpSliceMs
+      if (sliceEndMs === 0) sliceEndMs = this.#slice.endMs(nowMs)
       else if (nowMs > sliceEndMs) {
         this.#pumpLater()
         break
