@@ -117,4 +117,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'a truncation took a segment away from which committed entries were being read, and the node stopped',
       pinnedBy: 'log-store.test.ts',
     },
+    {
+      run: { seed: 78000206, damage: true },
+      found: 'the simulator looked for a late vote of a removed member on the disk of the one that had replaced it',
+      pinnedBy: 'simulator.test.ts',
+    },
   ]

@@ -313,7 +313,7 @@ export class Cluster {
   /** A machine whose member was removed becomes a new one: at the same address, with another id and an empty disk. */
   #replace(machine: Machine): void {
     this.crash(machine, true)
-    // By then nothing that it has sent is under way.
+    // By then little that it has sent is under way.
     this.later(5000, () => {
       if (this.#isCalm) return
       if (machine.life !== 'down' && machine.life !== 'refused') return this.#replace(machine)

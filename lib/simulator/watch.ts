@@ -351,7 +351,8 @@ export class Watch {
   /** What a message promises must be on its sender's disk by now. */
   #onMessage(receiver: Watched, { from, message }: Extract<RaftEvent, { type: 'receive' }>): void {
     const sender = this.#members.get(from)
-    if (sender === undefined || sender.isVoteDamaged) return
+    // Behind a partition a message may outlive its sender, whose machine is another member now, with an empty disk.
+    if (sender?.id !== from || sender.isVoteDamaged) return
     if (message.type === 'requestVoteResult' && message.granted && message.preVote !== true) {
       const { term, votedFor } = durableVote(sender)
       check(
