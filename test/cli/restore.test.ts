@@ -192,6 +192,18 @@ class Gate {
   }
 }
 
+async function startBehindGate(t: ExecutionContext): Promise<{ dir: string; address: string; gate: Gate }> {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const [port, behind] = (await freePorts(2)) as [number, number]
+  const address = `127.0.0.1:${port}`
+  const gate = new Gate(port, behind)
+  t.teardown(() => gate.close())
+  const node = await Node.start({ id: 1, address, bind: `127.0.0.1:${behind}`, dir })
+  t.teardown(() => node.close())
+  return { dir, address, gate }
+}
+
 test('a restore says whether it took place, also if nobody has answered its COMMIT, and after a signal', async (t) => {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
   t.teardown(() => rmSync(dir, { recursive: true, force: true }))
@@ -253,14 +265,7 @@ test('a restore says whether it took place, also if nobody has answered its COMM
 })
 
 test('a restore whose COMMIT has no answer is not misled by what others write meanwhile', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  const [port, behind] = (await freePorts(2)) as [number, number]
-  const address = `127.0.0.1:${port}`
-  const gate = new Gate(port, behind)
-  t.teardown(() => gate.close())
-  const node = await Node.start({ id: 1, address, bind: `127.0.0.1:${behind}`, dir })
-  t.teardown(() => node.close())
+  const { dir, address, gate } = await startBehindGate(t)
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec('CREATE TABLE t (a); INSERT INTO t VALUES (1)')
   const file = path.join(dir, 'source.db')
@@ -285,14 +290,7 @@ test('a restore whose COMMIT has no answer is not misled by what others write me
 })
 
 test('a file that has nothing but a version is not restored by a COMMIT that is lost', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  const [port, behind] = (await freePorts(2)) as [number, number]
-  const address = `127.0.0.1:${port}`
-  const gate = new Gate(port, behind)
-  t.teardown(() => gate.close())
-  const node = await Node.start({ id: 1, address, bind: `127.0.0.1:${behind}`, dir })
-  t.teardown(() => node.close())
+  const { dir, address, gate } = await startBehindGate(t)
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec('PRAGMA user_version = 7')
   const file = path.join(dir, 'source.db')
@@ -304,14 +302,7 @@ test('a file that has nothing but a version is not restored by a COMMIT that is 
 })
 
 test('small rows do not cost a round trip for every hundred', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  const [port, behind] = (await freePorts(2)) as [number, number]
-  const address = `127.0.0.1:${port}`
-  const gate = new Gate(port, behind)
-  t.teardown(() => gate.close())
-  const node = await Node.start({ id: 1, address, bind: `127.0.0.1:${behind}`, dir })
-  t.teardown(() => node.close())
+  const { dir, address, gate } = await startBehindGate(t)
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec(`
     CREATE TABLE t (a);

@@ -298,7 +298,8 @@ test('an entry does not wait for a segment that found no room just before the wa
   await opened.close()
 })
 
-test('a segment that found no room, not even to be removed, is not in the way when there is some', async (t) => {
+/** There was no room for a segment, nor to remove it; now there is. */
+async function withSegmentLeftOver(t: ExecutionContext) {
   const disk = new FaultyDisk({ seed: 1 })
   disk.fault = ({ kind, path }) =>
     path.includes('/open-') && (kind === 'allocate' || kind === 'unlink') ? 'ENOSPC' : undefined
@@ -306,6 +307,11 @@ test('a segment that found no room, not even to be removed, is not in the way wh
   t.teardown(() => opened.close())
   await until(() => opened.room.isFull)
   disk.fault = undefined
+  return { disk, opened }
+}
+
+test('a segment that found no room, not even to be removed, is not in the way when there is some', async (t) => {
+  const { opened } = await withSegmentLeftOver(t)
   await t.notThrowsAsync(opened.log.append([configurationEntry(1)]))
 })
 
@@ -330,13 +336,7 @@ test('a reserve that found no room, not even to be removed, is set aside when th
 })
 
 test('a segment that could not be removed is not missed when somebody else has made room with it', async (t) => {
-  const disk = new FaultyDisk({ seed: 1 })
-  disk.fault = ({ kind, path }) =>
-    path.includes('/open-') && (kind === 'allocate' || kind === 'unlink') ? 'ENOSPC' : undefined
-  const opened = await open(disk)
-  t.teardown(() => opened.close())
-  await until(() => opened.room.isFull)
-  disk.fault = undefined
+  const { disk, opened } = await withSegmentLeftOver(t)
   await disk.unlink(`${dir}/open-1`)
   await t.notThrowsAsync(opened.log.append([configurationEntry(1)]))
 })
