@@ -74,7 +74,7 @@ struct Socket;
 // What all sockets of one environment share.
 struct Sockets {
   static constexpr size_t kChunkBytes = Answerer::kAnswerBytesMax;
-  // Of one socket in one turn of the loop; then the others have theirs. In fresh memory they take up to 4 ms.
+  // Of one socket in one turn of the loop; then the others have theirs. Twice as many took 7 ms in fresh memory.
   static constexpr size_t kTurnBytesMax = 512 * 1024;
 
   napi_env env = nullptr;

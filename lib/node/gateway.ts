@@ -115,7 +115,7 @@ const progressBytes = 64 * 1024
 
 /** Pipelined requests are served for this long in one turn of the loop, those of all connections together. */
 const pumpSliceMs = 4
-/** Then each connection has this long: enough for some answers in one write, and a thousand keep no heartbeat back. */
+/** Then each connection has this long: enough for some answers in one write. A turn still grows with their number. */
 const pumpSliceMsMin = 0.05
 
 class PumpSlice {

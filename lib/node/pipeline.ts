@@ -33,7 +33,7 @@ const sharedEntryBytesMax = 1024 * 1024
  * half is on its way to the disks while the other one runs.
  */
 const companyTransactions = 8
-/** Fewer run in less time than the disks need for one more entry. */
+/** Fewer wait for the end of the turn: with eight, sixteen writers gained nothing, and their slowest commits took longer. */
 const urgentTransactions = 16
 
 export class Pipeline {

@@ -1,8 +1,8 @@
 /**
  * Drives the Raft core on Node's event loop: time, disk and network on one side, the state machine on the other.
  * Takes one Ready at the end of each turn, so that everything captured in a turn leaves as one disk write and one
- * AppendEntries per follower; another one before, if half of many writers are captured. Knows the order in which a Ready must be handled; decides nothing that Raft decides,
- * knows no SQL and no byte layout.
+ * AppendEntries per follower; another one before, if half of many writers are captured. Knows the order in which a Ready
+ * must be handled; decides nothing that Raft decides, knows no SQL and no byte layout.
  */
 import { strict as assert } from 'node:assert'
 
