@@ -4,7 +4,6 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { clientFromFlags } from '../../lib/cli/cluster-client.js'
-import { freePorts } from '../../lib/cli/node-process.js'
 import { hasCNode, startCCluster, startOwnCluster, type TestCluster } from '../support/cluster.js'
 import { dqlite, dqliteWith } from '../support/command.js'
 import { startNodes } from '../support/nodes.js'
@@ -49,8 +48,7 @@ test('as JSON each result is a line', async (t) => {
 
 const withC = hasCNode() ? test : test.skip
 withC('a dump is read by C dqlite, and one that it made is SQL, infinite numbers too', async (t) => {
-  const [port] = await freePorts(1)
-  const other = await startCCluster(1, port!)
+  const other = await startCCluster(1)
   t.teardown(() => other.stop())
   const [ours, theirs] = [cluster.addresses[0]!, other.addresses[0]!]
   const script = "CREATE TABLE t (a); INSERT INTO t VALUES (9e999), (-9e999), ('Inf'), (2.0), (x'00'), (NULL)"

@@ -254,8 +254,7 @@ test('what cannot be is refused in one line, a dead cluster too', async (t) => {
 
 const withC = hasCNode() ? test : test.skip
 withC('the shell, backup, restore and cluster status work with C dqlite', async (t) => {
-  const [port] = await freePorts(1)
-  const cluster = await startCCluster(1, port!)
+  const cluster = await startCCluster(1)
   t.teardown(() => cluster.stop())
   const [address] = cluster.addresses as [string]
   const script =

@@ -11,7 +11,7 @@ test('the client works with a cluster of C dqlite nodes, through two changes of 
     return
   }
   t.timeout(120_000)
-  const cluster = await startCCluster(3, 19_310)
+  const cluster = await startCCluster(3)
   t.teardown(() => cluster.stop())
   await exerciseClient(t, cluster)
   // Rows that a write gives, and a further write: without a transaction the leader would not survive it.

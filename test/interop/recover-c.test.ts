@@ -7,7 +7,7 @@ import os from 'node:os'
 import path from 'node:path'
 import test from 'ava'
 import { connect, lastEntry, Node, recover } from '../../lib/index.js'
-import { cNodeProgram, hasCNode, startCCluster } from '../support/cluster.js'
+import { cNodeProgram, freeAddress, hasCNode, startCCluster } from '../support/cluster.js'
 
 test('after the loss of two of three C nodes the third goes on alone, in C and in Node', async (t) => {
   if (!hasCNode()) {
@@ -18,7 +18,7 @@ test('after the loss of two of three C nodes the third goes on alone, in C and i
   t.timeout(120_000)
   const root = await mkdtemp(path.join(os.tmpdir(), 'dqlite-recover-'))
   t.teardown(() => rm(root, { recursive: true, force: true }))
-  const cluster = await startCCluster(3, 19_540)
+  const cluster = await startCCluster(3)
   const survivor = path.join(root, 'survivor')
   try {
     await using db = await connect({ addresses: cluster.addresses, database: 'app.db' })
@@ -29,7 +29,7 @@ test('after the loss of two of three C nodes the third goes on alone, in C and i
   } finally {
     await cluster.stop()
   }
-  const address = '127.0.0.1:19545'
+  const address = await freeAddress()
   const { index } = await lastEntry(survivor)
   t.deepEqual(await recover(survivor, [{ id: 1n, address, role: 'voter' }]), { index: index + 1, term: 1 })
   const ours = path.join(root, 'ours')

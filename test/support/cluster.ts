@@ -65,7 +65,7 @@ export function startOwnCluster(size: number): Promise<TestCluster> {
   })
 }
 
-async function freeAddress(): Promise<string> {
+export async function freeAddress(): Promise<string> {
   const [port] = await freePorts(1)
   return `127.0.0.1:${port}`
 }
@@ -79,9 +79,9 @@ export const cNodeProgram = path.join(
 
 export const hasCNode = (): boolean => existsSync(cNodeProgram)
 
-export function startCCluster(size: number, firstPort: number): Promise<TestCluster> {
+export function startCCluster(size: number): Promise<TestCluster> {
   return startCluster(size, async (id, dir) => {
-    const address = `127.0.0.1:${firstPort + id - 1}`
+    const address = await freeAddress()
     await mkdir(dir, { recursive: true })
     const child = spawn(cNodeProgram, [String(id), address, dir], { stdio: 'ignore' })
     await listening(address, child)
