@@ -153,6 +153,14 @@ export class Outbound {
     this.#unansweredSince = undefined
   }
 
+  /** What waits here is given up; a message that has begun to leave takes its connection with it. */
+  dropBacklog(): void {
+    this.#drop()
+    if (this.#snapshot !== undefined) this.endSnapshot()
+    else if (this.#state.name === 'connected' && this.#state.socket.writableNeedDrain)
+      this.#replaceConnection(this.#state.socket)
+  }
+
   get queuedBytes(): number {
     return this.#waitingBytes + (this.#state.name === 'connected' ? this.#state.socket.writableLength : 0)
   }

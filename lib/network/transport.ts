@@ -136,6 +136,11 @@ export class Transport {
     for (const outbound of this.#outbound.values()) outbound.endSnapshot()
   }
 
+  /** What waits for anybody is lost, snapshots too; the connections of those who have kept pace stay. */
+  dropBacklogs(): void {
+    for (const outbound of this.#outbound.values()) outbound.dropBacklog()
+  }
+
   async #sendSnapshot(
     to: ServerId,
     address: string,

@@ -105,6 +105,7 @@ export class RaftDriver implements Replicator {
   readonly #raft: Raft
   readonly #tickMs: number
   readonly #uncommittedBytesMax: number
+  #transport: Transport | undefined
   #sender: Sender | undefined
   readonly #time: RaftClock
   #flushDue: NodeJS.Immediate | undefined
@@ -232,6 +233,7 @@ export class RaftDriver implements Replicator {
   /** Starts time. Messages flow from now on. */
   start(transport: Transport): void {
     const { directory, limits } = this.#options
+    this.#transport = transport
     this.#sender = new Sender({
       transport,
       directory,
@@ -873,6 +875,8 @@ export class RaftDriver implements Replicator {
     this.#permitReads()
     this.#pipeline.abandon(leadershipLost)
     this.#requests.failReads()
+    // While those bytes arrive we count as a leader there (`onArriving`), and our votes would wait behind them.
+    this.#transport?.dropBacklogs()
     // Connections that saw the speculative view must be closed before it is dropped, and dropped before anything
     // of the next leader is applied (vfs constraints 14 and 15).
     const abandoning = Promise.all(this.#leadershipLostListeners.map(async (listener) => listener()))

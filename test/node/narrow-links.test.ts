@@ -94,3 +94,49 @@ test.serial('so it does by a snapshot', arrivesOnce, {
     await addThird('voter')
   },
 })
+
+/** Sizes of rows; with a threshold of 4 a snapshot has the large one, and the log has lost the first. */
+const aroundLarge = [1, 1, 1, 1, 1, 1, 1, 1, 4 * MB, 1, 1, 1, 1]
+
+for (const [what, limits] of [
+  ['entries', {}],
+  ['snapshot', { snapshotThreshold: 4, snapshotTrailing: 4 }],
+] as const)
+  test.serial(`an election does not wait for the ${what} of one who leads no more`, async (t) => {
+    const cluster = new VirtualCluster()
+    const { network } = cluster
+    const [first, far, third] = members.map(addressOf) as [string, string, string]
+    await cluster.run(async () => {
+      const nodes: Node[] = []
+      for (const member of members) nodes.push(await cluster.start(member, { limits }))
+      const [leader, follower] = nodes as [Node, Node, Node]
+      network.narrow(far, bytesPerMs)
+      await cluster.do(async () => {
+        await using db = new Client({ ...cluster.reach, database: 'app', timeoutMs: 500_000 })
+        for (const id of [2, 3]) await db.add({ id, address: addressOf(id) })
+        await db.exec('CREATE TABLE t (x)')
+        network.cut(first, far)
+        network.breakConnections(far, 1)
+        await new Promise((resolve) => setTimeout(resolve, 1000))
+        for (const bytes of aroundLarge) await db.exec('INSERT INTO t VALUES (zeroblob(?))', [bytes])
+      })
+      const { lastIndex } = follower.status
+      if (what === 'snapshot') await cluster.until(() => leader.metrics().snapshot.bytes > MB)
+      let sentBytes = 0
+      network.onSent = (_, to, bytes) => (sentBytes += to === far ? bytes : 0)
+      network.heal(first, far)
+      await cluster.until(() => sentBytes > MB / 2)
+      t.is(leader.metrics().followers[0]!.state, what === 'snapshot' ? 'snapshot' : 'replicate')
+      // The third is gone for good; the answers of the second are held up until the first has stepped down.
+      for (const other of [first, far]) {
+        network.cut(third, other)
+        network.cut(other, third)
+      }
+      network.cut(far, first)
+      await cluster.until(() => leader.status.state !== 'leader')
+      network.heal(far, first)
+      await cluster.until(() => leader.status.state === 'leader')
+      t.is(follower.status.lastIndex, lastIndex, 'nothing of the old term had to arrive first')
+      await cluster.until(() => follower.status.lastApplied === leader.status.lastIndex)
+    })
+  })
