@@ -23,7 +23,7 @@ export interface ReceivingOptions {
   /** In this time a message that has begun must be complete, or go on by 64 KiB. */
   readonly messageTimeoutMs?: number
   readonly onMessage: (from: ServerId, address: string, message: Message) => void
-  /** While the data of one AppendEntries goes on arriving, `tell` is called every so often. */
+  /** While the data of one AppendEntries, or a snapshot, read or not, goes on arriving, `tell` is called every so often. */
   readonly arriving?: {
     readonly everyMs: number
     readonly tell: (from: ServerId, address: string, term: Term) => void
@@ -113,28 +113,34 @@ export class Inbound {
         continue
       }
       const contentBytes = received.content?.byteLength ?? 0
-      this.#content = new InboundContent(this.#stream, socket, this.#options.progressTimeoutMs, () => {
-        this.#content = undefined
-        socket.resume()
-        this.#deliver()
+      this.#toldAtMs = -Infinity
+      this.#content = new InboundContent(this.#stream, socket, this.#options.progressTimeoutMs, {
+        progress: () => this.#tellArriving(message.term),
+        end: () => {
+          this.#content = undefined
+          socket.resume()
+          this.#deliver()
+        },
       })
       this.#options.onSnapshot(id, address, message, contentBytes, this.#content)
     }
   }
 
   #awaitRest(): void {
-    const { id, address, socket } = this.#peer
-    if (!this.#stream.hasBegun || socket.destroyed) return
-    const nowMs = performance.now()
-    const { arriving } = this.#options
+    if (!this.#stream.hasBegun || this.#peer.socket.destroyed) return
     const term = this.#stream.arrivingTerm
     if (this.#timer === undefined) {
-      this.#toldAtMs = nowMs
+      this.#toldAtMs = performance.now()
       this.#limitTime()
-    } else if (term !== undefined && arriving !== undefined && nowMs - this.#toldAtMs >= arriving.everyMs) {
-      this.#toldAtMs = nowMs
-      arriving.tell(id, address, term)
-    }
+    } else if (term !== undefined) this.#tellArriving(term)
+  }
+
+  #tellArriving(term: Term): void {
+    const { arriving } = this.#options
+    const nowMs = performance.now()
+    if (arriving === undefined || nowMs - this.#toldAtMs < arriving.everyMs) return
+    this.#toldAtMs = nowMs
+    arriving.tell(this.#peer.id, this.#peer.address, term)
   }
 
   #limitTime(): void {
@@ -171,6 +177,12 @@ export class Inbound {
   }
 }
 
+interface ContentEvents {
+  /** A piece was read, or thrown away. */
+  readonly progress: () => void
+  readonly end: () => void
+}
+
 /**
  * The content of a snapshot on its way in: for one reader, once. Ended early, the rest is received and thrown away,
  * so that the stream stays in step. Without progress, of the peer or of the reader, the connection ends.
@@ -178,16 +190,16 @@ export class Inbound {
 class InboundContent implements AsyncIterable<Uint8Array>, AsyncIterator<Uint8Array> {
   readonly #stream: PeerMessageStream
   readonly #socket: Wire
-  readonly #onEnd: () => void
+  readonly #on: ContentEvents
   readonly #timer: NodeJS.Timeout
   #isDiscarding = false
   #hasEnded = false
   #wake: (() => void) | undefined
 
-  constructor(stream: PeerMessageStream, socket: Wire, progressTimeoutMs: number, onEnd: () => void) {
+  constructor(stream: PeerMessageStream, socket: Wire, progressTimeoutMs: number, on: ContentEvents) {
     this.#stream = stream
     this.#socket = socket
-    this.#onEnd = onEnd
+    this.#on = on
     this.#timer = setTimeout(() => socket.destroy(), progressTimeoutMs)
     socket.pause()
   }
@@ -249,6 +261,7 @@ class InboundContent implements AsyncIterable<Uint8Array>, AsyncIterator<Uint8Ar
   #progress(): void {
     // A cleared timer must stay so: what is buffered may be read after the connection ended.
     if (!this.#socket.destroyed) this.#timer.refresh()
+    this.#on.progress()
   }
 
   onBytes(): void {
@@ -272,6 +285,6 @@ class InboundContent implements AsyncIterable<Uint8Array>, AsyncIterator<Uint8Ar
     this.#hasEnded = true
     clearTimeout(this.#timer)
     // Not from within the reader: what the next messages do is none of its business.
-    queueMicrotask(this.#onEnd)
+    queueMicrotask(this.#on.end)
   }
 }

@@ -295,10 +295,9 @@ export class RaftDriver implements Replicator {
     contentBytes: number,
     content: AsyncIterable<Uint8Array>,
   ): Promise<void> {
-    const arriving = this.#snapshots.receive(message.snapshot, address, contentBytes, content, {
-      piece: this.#heartbeats(from, address, message.term),
-      whole: () => this.#step({ type: 'receive', from, address, message }),
-    })
+    const arriving = this.#snapshots.receive(message.snapshot, address, contentBytes, content, () =>
+      this.#step({ type: 'receive', from, address, message }),
+    )
     this.#arrivingSnapshots.add(arriving)
     await arriving.finally(() => this.#arrivingSnapshots.delete(arriving))
   }
@@ -315,16 +314,6 @@ export class RaftDriver implements Replicator {
   onArriving(from: ServerId, address: string, term: Term): void {
     const heartbeat: Message = { type: 'appendEntries', term, prev: { index: 0, term: 0 }, commitIndex: 0, entries: [] }
     this.onMessage(from, address, heartbeat)
-  }
-
-  #heartbeats(from: ServerId, address: string, term: Term): () => void {
-    let beatAtMs = 0
-    return () => {
-      const nowMs = performance.now()
-      if (nowMs - beatAtMs < this.#options.limits.heartbeatMs) return
-      beatAtMs = nowMs
-      this.onArriving(from, address, term)
-    }
   }
 
   #isStopped(): boolean {

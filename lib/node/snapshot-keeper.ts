@@ -190,7 +190,7 @@ export class SnapshotKeeper {
   // -------------------------------------------------------------------------------------------- a leader's
 
   /**
-   * Stores what a leader sends in a temporary file. When it is whole, `on.whole` tells Raft, which asks for it by
+   * Stores what a leader sends in a temporary file. When it is whole, `onWhole` tells Raft, which asks for it by
    * `takeReceived`, once what it handed out before is applied; or does not want it.
    */
   async receive(
@@ -198,7 +198,7 @@ export class SnapshotKeeper {
     from: string,
     contentBytes: number,
     content: AsyncIterable<Uint8Array>,
-    on: { readonly piece: () => void; readonly whole: () => void },
+    onWhole: () => void,
   ): Promise<void> {
     const { directory, disk, clock, isRunning, raft, onWarning } = this.#options
     if (!isRunning() || this.#received !== undefined || disk.refusesSnapshots(clock())) {
@@ -208,7 +208,7 @@ export class SnapshotKeeper {
     }
     let received: ReceivedSnapshot
     try {
-      received = await directory.snapshots.receive(snapshot, contentBytes, watched(content, on.piece))
+      received = await directory.snapshots.receive(snapshot, contentBytes, content)
     } catch (error) {
       // It may not have been begun to read: then nothing else of this leader would be.
       await content[Symbol.asyncIterator]().return?.()
@@ -224,7 +224,7 @@ export class SnapshotKeeper {
       return
     }
     this.#received = received
-    on.whole()
+    onWhole()
     const wanted = raft.awaitedSnapshot?.last
     const { last } = received.description
     if (this.#received === received && (wanted?.index !== last.index || wanted.term !== last.term)) {
@@ -283,12 +283,5 @@ export class SnapshotKeeper {
     await this.#settle()
     // The node has more to close, and its next start removes the file.
     await this.#received?.discard().catch((error: Error) => this.#options.onWarning(error.message))
-  }
-}
-
-async function* watched(content: AsyncIterable<Uint8Array>, onPiece: () => void): AsyncGenerator<Uint8Array> {
-  for await (const piece of content) {
-    onPiece()
-    yield piece
   }
 }

@@ -140,3 +140,33 @@ for (const [what, limits] of [
       await cluster.until(() => follower.status.lastApplied === leader.status.lastIndex)
     })
   })
+
+test.serial('a member is heard while it throws away a snapshot that it could not store', async (t) => {
+  const cluster = new VirtualCluster()
+  cluster.network.narrow(addressOf(2), bytesPerMs)
+  await cluster.run(async () => {
+    const leader = await cluster.start(1, { limits: { snapshotThreshold: 4, snapshotTrailing: 4 } })
+    let hasFailed = false
+    const far = await cluster.start(2, {}, (disk) => {
+      const open = disk.open.bind(disk)
+      disk.open = (path, mode) => {
+        if (hasFailed || !path.includes('snapshot')) return open(path, mode)
+        hasFailed = true
+        return Promise.reject(Object.assign(new Error('input/output error'), { code: 'EIO' }))
+      }
+    })
+    await cluster.do(async () => {
+      await using db = new Client({ ...cluster.reach, database: 'app', timeoutMs: 500_000 })
+      await db.exec('CREATE TABLE t (x)')
+      for (const bytes of aroundLarge) await db.exec('INSERT INTO t VALUES (zeroblob(?))', [bytes])
+    })
+    await cluster.until(() => leader.metrics().snapshot.bytes > MB)
+    await cluster.do(async () => {
+      await using db = new Client(cluster.reach)
+      await db.add({ id: 2, address: addressOf(2), role: 'standby' })
+    })
+    await cluster.until(() => hasFailed)
+    await cluster.until(() => far.status.lastApplied === leader.status.lastIndex || !leader.hears(2n))
+    t.is(far.status.lastApplied, leader.status.lastIndex)
+  })
+})
