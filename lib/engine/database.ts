@@ -189,7 +189,7 @@ export class Engine {
 
 export class Database {
   readonly name: string
-  /** It was made for a snapshot that has not brought all of it yet: what it holds is no state that it ever had. */
+  /** It was made for a snapshot, or a large entry, that has not brought all of it yet: what it holds is no state that it ever had. */
   isArriving = false
   readonly #native: NativeDatabase
   readonly #connections = new Set<Connection>()

@@ -63,7 +63,9 @@ export class StateMachine {
     const name = this.#names.of(entry.data)
     if (name === undefined) return
     const database = this.#engine.replicated(name)
+    database.isArriving = database.isLocal
     await database.applyInParts(entry.data)
+    database.isArriving = false
     while (database.walFrames >= this.#checkpointFrames && database.checkpoint() === 'more')
       await new Promise(setImmediate)
   }

@@ -1,11 +1,13 @@
 import test from 'ava'
 import { DqliteError } from '../../lib/errors.js'
 import { encodeParameters, type SqlValue } from '../../lib/codec/tuple.js'
-import type { ClientRequest } from '../../lib/codec/client-protocol.js'
+import { decodeResponse, encodeRequest, protocolVersion, type ClientRequest } from '../../lib/codec/client-protocol.js'
+import { MessageStream, type RawMessage } from '../../lib/codec/message-stream.js'
+import { createLink } from '../../lib/network/link.js'
 import { startNodes } from '../support/nodes.js'
 import { StateMachine } from '../../lib/node/state-machine.js'
 import { collected } from '../support/snapshot-content.js'
-import { startServer, summary, WireClient } from '../support/wire.js'
+import { startServer, summary, until, WireClient } from '../support/wire.js'
 
 const noParams = new Uint8Array()
 const open: ClientRequest = { type: 'open', name: 'test', flags: 0n, vfs: '' }
@@ -334,6 +336,43 @@ test('DUMP knows nothing of a database until its first snapshot is restored, and
   const stateMachine = new StateMachine(server.engine, { checkpointFrames: 1000 })
   for (const rows of [10, 20]) await stateMachine.restore(inHalves(await contentWith(rows)))
   t.deepEqual([...seen, await dumped()], ['1002 database does not exists', 12, 22])
+})
+
+test('DUMP knows nothing of a database until its first large entry is applied, and the old one during the next', async (t) => {
+  const [leader, follower] = [await startServer(), await startServer()]
+  t.teardown(() => Promise.all([leader.close(), follower.close()]))
+  follower.replicator.isLeader = false
+  const commands: Uint8Array[] = []
+  leader.replicator.onCommand = (data) => void commands.push(data)
+  const writer = await WireClient.open(leader, 'test.db')
+  await writer.exec('CREATE TABLE a AS SELECT zeroblob(2000000)')
+  await writer.exec('INSERT INTO a SELECT * FROM a')
+  const [near, far] = createLink()
+  follower.gateways.accept({ socket: far, protocol: protocolVersion, rest: new Uint8Array() })
+  const stream = new MessageStream({ bodyBytesMax: 2 ** 30 })
+  near.on('data', (chunk) => stream.push(chunk))
+  /** A link brings the request within the call: between two parts. */
+  const dumped = async (): Promise<string | number> => {
+    near.write(encodeRequest({ type: 'dump', name: 'test.db' }))
+    let message: RawMessage | undefined
+    await until(() => (message = stream.next()) !== undefined)
+    const answer = decodeResponse(message!, { legacy: false })
+    return answer.type === 'files' ? Math.round(answer.files[0]!.content.length / 1e6) : summary(answer)
+  }
+  const stateMachine = new StateMachine(follower.engine, { checkpointFrames: 1000 })
+  const seen: (string | number)[] = []
+  for (const [i, data] of commands.entries()) {
+    const applying = stateMachine.applyInParts({
+      type: 'command',
+      index: i + 1,
+      term: 1,
+      byteLength: data.length,
+      data,
+    })
+    seen.push(await dumped())
+    await applying
+  }
+  t.deepEqual([...seen, await dumped()], ['1002 database does not exists', 2, 4])
 })
 
 /** Of a snapshot with one database, which has two pages and one more for each row. */

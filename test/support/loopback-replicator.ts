@@ -28,6 +28,8 @@ export class LoopbackReplicator implements Replicator {
   nextOutcome: DqliteError | undefined
   readonly changes: (ConfigurationChange | { type: 'transfer'; to: ServerId | undefined })[] = []
   readonly commands: { index: Index; database: string; bytes: number }[] = []
+  /** Gets the data of each. */
+  onCommand: ((data: Uint8Array) => void) | undefined
 
   #lastIndex: Index = 0
   #pending: { index: Index; database: Database }[] = []
@@ -75,6 +77,7 @@ export class LoopbackReplicator implements Replicator {
     const index = ++this.#lastIndex
     this.#pending.push({ index, database })
     this.commands.push({ index, database: database.name, bytes: command.length })
+    this.onCommand?.(command)
     if (this.auto && !this.#commitDue) {
       this.#commitDue = true
       setImmediate(() => {
