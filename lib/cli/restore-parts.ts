@@ -73,15 +73,15 @@ function tooBig(error: unknown): never {
   if (!(error instanceof DqliteError) || error.code !== 'TOO_BIG') throw error
   throw new DqliteError(
     'TOO_BIG',
-    'a single row, or an index, needs a larger transaction than the members allow; start them with a larger transactionBytesMax',
+    'a single row, or an index, needs more than the members allow; start them with a larger transactionBytesMax, or a larger requestBytesMax',
     { cause: error },
   )
 }
 
 /** Statements in transactions of a limited size. */
 class Transactions implements RowTarget {
-  /** Where members allow little, it is by statements that transactions become smaller. */
-  readonly statementBytesMax = 64 * 1024
+  /** Where members allow little, it is by statements that transactions become smaller. With its text one fits the least `requestBytesMax`. */
+  readonly statementBytesMax = 32 * 1024
   readonly #client: Client
   readonly #signal: AbortSignal
   #statements: [string, readonly SqlValue[]][] = []

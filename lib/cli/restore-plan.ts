@@ -216,12 +216,12 @@ class Inserts {
   }
 
   async add([kinds, ...values]: readonly SqlValue[]): Promise<void> {
+    let bytes = 0
+    for (const value of values) bytes += value instanceof Uint8Array ? value.byteLength : 8
+    if (this.#marks.length === this.#rowsMax || this.#bytes + bytes > this.#target.statementBytesMax) await this.flush()
     this.#marks.push(`(${[...String(kinds)].map((kind) => marks[kind] ?? '?').join(', ')})`)
-    for (const value of values) {
-      this.#values.push(value)
-      this.#bytes += value instanceof Uint8Array ? value.byteLength : 8
-    }
-    if (this.#marks.length === this.#rowsMax || this.#bytes > this.#target.statementBytesMax) await this.flush()
+    this.#values.push(...values)
+    this.#bytes += bytes
   }
 
   async flush(): Promise<void> {

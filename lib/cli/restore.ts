@@ -47,8 +47,10 @@ export async function restore(file: string, database: string, flags: RestoreFlag
   const { source, byteLength, sha256, plan } = await orAborted(readSource(file, flags.sha256), signal)
   try {
     const asked = await clientFromFlags(flags)
-    await asked.leader({ signal }).finally(() => asked.close()) // a dead cluster is noticed within --timeout
-    const client = await clientFromFlags(flags, { database, timeoutMs: callMs, sessionsMax: 1 })
+    const leader = await asked.metrics({ signal }).finally(() => asked.close()) // a dead cluster is noticed within --timeout
+    // What is larger fails here with TOO_BIG, and then comes in parts.
+    const requestBytesMax = leader?.requestBytesMax
+    const client = await clientFromFlags(flags, { database, timeoutMs: callMs, sessionsMax: 1, requestBytesMax })
     try {
       await copy(source, plan, client, { database, isLarge: byteLength > wholeBytesMax, signal })
       process.exitCode = undefined // a signal may have come when all was there
@@ -153,7 +155,7 @@ async function namesIn(target: Calls): Promise<string[]> {
   return (await target.query<{ name: string }>(query)).map(({ name }) => name)
 }
 
-/** A member does not say why it closes a connection. */
+/** A member does not say why it closes a connection, and the next leader may take less than the first. */
 const largeRequest = ' (if that happens each time, start the members with a larger requestBytesMax)'
 
 const nothingRestored = (error: DqliteError, hint = ''): DqliteError =>

@@ -60,6 +60,8 @@ export interface InternalOptions {
   readonly keepsSettings?: boolean
   /** A name in double quotes that nothing has is a text, as SQLite itself has it. Default false: it is an error. */
   readonly allowsQuotedTexts?: boolean
+  /** What the members are known to take: larger statements and batches fail with TOO_BIG, unsent. Answers may be larger. */
+  readonly requestBytesMax?: number | undefined
 }
 
 export interface TransactionOptions {

@@ -126,7 +126,7 @@ export class Client extends Calls {
   constructor(options: ClientOptions)
   constructor(
     options: ClientOptions,
-    { neighbour, keepsSettings = false, allowsQuotedTexts = false }: InternalOptions = {},
+    { neighbour, keepsSettings = false, allowsQuotedTexts = false, requestBytesMax = Infinity }: InternalOptions = {},
   ) {
     super()
     checkOptions(options)
@@ -150,6 +150,7 @@ export class Client extends Calls {
     })
     this.#discovery = discovery
     const prepare = async (session: Session, deadline: Deadline): Promise<void> => {
+      session.requestBytesMax = Math.min(messageBytesMax, requestBytesMax)
       await this.#prepareSession(session, allowsQuotedTexts, deadline)
       if (this.#isWithoutForeignKeys) await execOn(session, 'PRAGMA foreign_keys = OFF', [], {}, deadline)
     }

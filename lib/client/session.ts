@@ -71,6 +71,8 @@ const announcedBytesMax = 2 ** 32
 
 export class Session {
   readonly address: string
+  /** A larger request is not sent. */
+  requestBytesMax: number
   readonly #socket: Wire
   readonly #messages: MessageStream
   readonly #messageBytesMax: number
@@ -97,7 +99,7 @@ export class Session {
     this.address = address
     this.#socket = socket
     this.#hasGreeted = options.isGreeted ?? false
-    this.#messageBytesMax = options.messageBytesMax
+    this.requestBytesMax = this.#messageBytesMax = options.messageBytesMax
     this.#messages = new MessageStream({ bodyBytesMax: options.messageBytesMax })
     const maybeTcp = socket as Partial<{ setKeepAlive(on: boolean, delayMs: number): void }>
     maybeTcp.setKeepAlive?.(true, keepAliveMs)
@@ -390,10 +392,10 @@ export class Session {
     const message = encodeRequest(request)
     const bodyBytes = message.length - messageHeaderBytes
     // A server would close the connection, and nobody would know why.
-    if (bodyBytes > this.#messageBytesMax)
+    if (bodyBytes > this.requestBytesMax)
       throw new DqliteError(
         'TOO_BIG',
-        `a request of ${bodyBytes} bytes is not sent: at most ${this.#messageBytesMax} may be (messageBytesMax, and requestBytesMax of the nodes)`,
+        `a request of ${bodyBytes} bytes is not sent: at most ${this.requestBytesMax} may be (messageBytesMax, and requestBytesMax of the nodes)`,
       )
     return message
   }

@@ -104,6 +104,8 @@ export interface NodeMetrics extends RaftStatus {
   readonly uncommitted: { readonly entries: number; readonly bytes: number }
   /** Waiting for the connections to other members. */
   readonly sendQueueBytes: number
+  /** Its option: a client that sends a larger message loses its connection, and is not told why. */
+  readonly requestBytesMax: number
 
   readonly databases: readonly DatabaseMetrics[]
   /** Only the leader knows them; else empty. */
@@ -154,6 +156,7 @@ const kinds: Readonly<Record<keyof NodeMetrics, Kind>> = {
   writersQueued: 'number',
   uncommitted: { entries: 'number', bytes: 'number' },
   sendQueueBytes: 'number',
+  requestBytesMax: 'number',
   databases: listOf({ name: 'string', bytes: 'number', walFrames: 'number', connections: 'number' }),
   followers: listOf({
     id: 'string',

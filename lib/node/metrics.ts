@@ -5,6 +5,7 @@
 import type { Durations, NodeMetrics } from '../codec/node-metrics.js'
 import type { Engine } from '../engine/database.js'
 import type { Transport } from '../network/transport.js'
+import type { NodeLimits } from '../options.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import type { Executor } from './executor.js'
 import type { Gateways } from './gateway.js'
@@ -51,6 +52,7 @@ const pageBytes = 4096
 export interface MeasuredParts {
   readonly reporter: Reporter
   readonly startedMs: number
+  readonly limits: NodeLimits
   readonly directory: OpenedDirectory
   readonly engine: Engine
   readonly driver: RaftDriver
@@ -94,6 +96,7 @@ export function readMetrics(parts: MeasuredParts): NodeMetrics {
     writersQueued: executor.writersQueued,
     uncommitted: driver.uncommitted,
     sendQueueBytes: transport.queuedBytes,
+    requestBytesMax: parts.limits.requestBytesMax,
     databases: engine.databases().map((database) => ({
       name: database.name,
       bytes: database.livePages * pageBytes,

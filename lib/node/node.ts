@@ -348,7 +348,7 @@ export class Node {
         onWarning: warn,
       })
       const metadata = { failureDomain: checked.failureDomain, weight: checked.weight }
-      const measured = { reporter, startedMs, directory, engine, driver, executor, transport }
+      const measured = { reporter, startedMs, limits, directory, engine, driver, executor, transport }
       const metrics = (): NodeMetrics => readMetrics({ ...measured, gateways })
       const handlers = new Handlers({ engine, replicator: driver, executor, metadata, metrics })
       const gateways: Gateways = new Gateways({

@@ -318,7 +318,7 @@ test('small rows do not cost a round trip for every hundred', async (t) => {
   t.true(inserts > 0 && inserts <= 10, `${inserts} statements`)
 })
 
-test('a restore whose requests are too large for the members names their limit', async (t) => {
+test('a restore keeps to the requests that the members take, and names their limit if one row is beyond it', async (t) => {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
   t.teardown(() => rmSync(dir, { recursive: true, force: true }))
   const [port] = (await freePorts(1)) as [number]
@@ -326,8 +326,16 @@ test('a restore whose requests are too large for the members names their limit',
   const node = await Node.start({ id: 1, address, dir, limits: { requestBytesMax: 65536 } })
   t.teardown(() => node.close())
   await using source = await connect({ addresses: [address], database: 'source' })
-  await source.exec('CREATE TABLE t (a); INSERT INTO t VALUES (zeroblob(100000))')
-  const file = path.join(dir, 'source.db')
+  await source.exec(`
+    CREATE TABLE t (a);
+    INSERT INTO t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 5000)
+      SELECT iif(i % 500 < 2, randomblob(60000), iif(i < 2000, hex(randomblob(200)), i)) FROM n`)
+  const [file, beyond] = [path.join(dir, 'source.db'), path.join(dir, 'beyond.db')]
   t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
-  t.regex((await dqlite('restore', '-s', address, file, 'copy')).stderr, /larger requestBytesMax.*nothing was restored/)
+  const restored = await dqlite('restore', '-s', address, file, 'copy')
+  t.is(restored.stderr, '')
+  t.regex(restored.stdout, /1 tables, 5000 rows, checked\n$/)
+  await source.exec('INSERT INTO t VALUES (zeroblob(100000))')
+  t.is((await dqlite('backup', '-s', address, 'source', beyond)).stderr, '')
+  t.regex((await dqlite('restore', '-s', address, beyond, 'other')).stderr, /a single row.*larger requestBytesMax/)
 })

@@ -33,6 +33,7 @@ export const exampleMetrics: NodeMetrics = {
   writersQueued: 0,
   uncommitted: { entries: 0, bytes: 0 },
   sendQueueBytes: 0,
+  requestBytesMax: 65_536,
   databases: [{ name: 'app', bytes: 4096, walFrames: 0, connections: 0 }],
   followers: [],
 }
