@@ -2,7 +2,7 @@
  * `dqlite inspect`, `last-entry` and `recover`: what an operator asks of a data directory while its node is stopped. Knows
  * flags and how to print. What files mean is storage/'s.
  */
-import { readdir, stat } from 'node:fs/promises'
+import { stat } from 'node:fs/promises'
 import { roles } from '../codec/client-protocol.js'
 import { DqliteError } from '../errors.js'
 import { parseAddress } from '../network/dial.js'
@@ -76,11 +76,7 @@ export async function survivorFrom(text: string): Promise<Survivor> {
       last: { index: Number(match[2]), term: Number(match[3]) },
     }
   if (text === '') throw new DqliteError('BAD_OPTION', `option --other is ""; it must be a directory, or "INDEX TERM"`)
-  const survivor = await readSurvivor(text, { onWarning: warn })
-  // As where a disk is not mounted: it would count as a member that was compared, and is behind.
-  if ((await readdir(text)).length === 0)
-    throw new DqliteError('BAD_OPTION', `--other ${text} is empty; a member that really has no entry is "0 0"`)
-  return survivor
+  return readSurvivor(text, { onWarning: warn })
 }
 
 /** One directory under two names would look like two members that were compared. */

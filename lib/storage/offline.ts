@@ -78,7 +78,8 @@ const idMax = (1n << 64n) - 1n
 
 /**
  * Index and term of the last entry that is in the directory, committed or not; 0 and 0 if there is none. Changes nothing.
- * Rejects with DIRECTORY_LOCKED while a node runs there, with DATA_CORRUPT or DIRECTORY_FOREIGN if a node could not start.
+ * Rejects with DIRECTORY_LOCKED while a node runs there, with DATA_CORRUPT or DIRECTORY_FOREIGN if a node could not start,
+ * with BAD_OPTION if the directory is empty: no node has run there.
  */
 export async function lastEntry(dir: string, options: OfflineOptions = {}): Promise<EntryId> {
   return (await readSurvivor(dir, options)).last
@@ -87,7 +88,9 @@ export async function lastEntry(dir: string, options: OfflineOptions = {}): Prom
 /** The same with what is left of the log, for `recover`. */
 export async function readSurvivor(dir: string, options: OfflineOptions = {}): Promise<Required<Survivor>> {
   const disk = options.disk ?? new NodeDisk()
-  await mustBeData(disk, dir)
+  // As where a disk is not mounted: it would count as a member that was compared, and is behind.
+  if ((await mustBeData(disk, dir)).length === 0)
+    throw new DqliteError('BAD_OPTION', `${dir} is empty; a member that really has no entry counts as "0 0"`)
   const isLocked = await disk.isLocked(path.join(dir, lockFileName)).catch((cause: unknown) => {
     throw diskFailed(`look at the lock of ${dir}`, cause)
   })
@@ -235,11 +238,13 @@ async function forget(disk: Disk, dir: string): Promise<void> {
   }
 }
 
-async function mustBeData(disk: Disk, dir: string): Promise<void> {
+/** The names in it. */
+async function mustBeData(disk: Disk, dir: string): Promise<readonly string[]> {
   const names = await disk.list(dir).catch((cause: unknown) => {
     throw diskFailed(`use ${dir} as a data directory`, cause)
   })
   refuseForeign(dir, names)
+  return names
 }
 
 function lastOf({ entries, snapshot }: Log): EntryId {

@@ -148,7 +148,7 @@ test('a directory that is not there, or holds nothing, is refused and not made',
   t.false(existsSync(missing))
   await refuses(t, ['recover', '--dir', empty, '--cluster', cluster], /holds no entries/)
   await refuses(t, ['recover', '--dir', missing, '--cluster', cluster, '--other', empty], /is empty/)
-  t.is((await dqlite('last-entry', '--dir', empty)).stdout, '0 0\n')
+  await refuses(t, ['last-entry', '--dir', empty], /is empty/)
   t.regex((await dqlite('inspect', '--dir', empty)).stdout, /nothing irregular/)
   t.deepEqual(readdirSync(empty), [])
 })

@@ -43,8 +43,10 @@ test('the last entry is read without a change, from open segments and closed one
   }
 })
 
-test('a directory without entries has entry 0 of term 0; one that is not there is refused and not made', async (t) => {
+test('a directory without entries has entry 0 of term 0; an empty one is refused, and so is one that is not there, which is not made', async (t) => {
   const disk = new FaultyDisk({ seed: 1 })
+  await refuses(t, disk, lastEntry(dir, { disk }), { code: 'BAD_OPTION', message: /\/data is empty/ })
+  await (await open(disk)).close()
   t.deepEqual(await lastEntry(dir, { disk }), { index: 0, term: 0 })
   await refuses(t, disk, recover(dir, [one], { disk }), { code: 'DIRECTORY_FOREIGN', message: /nothing to recover/ })
   for (const attempt of [lastEntry('/nowhere/at/all'), recover('/nowhere/at/all', [one])])
