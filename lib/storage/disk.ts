@@ -145,13 +145,17 @@ export async function readWhole(disk: Disk, file: string, bytesMax: number): Pro
 }
 
 /** Creates it, in the place of what an attempt has left: on some file systems removing that needs room, too. */
-export async function createTemporary(disk: Disk, temporary: string): Promise<DiskFile> {
+export async function createAnew(
+  disk: Disk,
+  name: string,
+  create = () => disk.open(name, 'create'),
+): Promise<DiskFile> {
   try {
-    return await disk.open(temporary, 'create')
+    return await create()
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
-    await disk.unlink(temporary)
-    return disk.open(temporary, 'create')
+    await disk.unlink(name)
+    return create()
   }
 }
 
@@ -161,7 +165,7 @@ export async function createTemporary(disk: Disk, temporary: string): Promise<Di
  */
 export async function writeNew(disk: Disk, dir: string, name: string, pieces: readonly Uint8Array[]): Promise<void> {
   const temporary = path.join(dir, `tmp-${name}`)
-  const file = await createTemporary(disk, temporary)
+  const file = await createAnew(disk, temporary)
   try {
     let position = 0
     for (const piece of pieces) {

@@ -12,7 +12,7 @@
  */
 import path from 'node:path'
 import { temporaryPrefix } from '../codec/data-directory.js'
-import { type Disk, createTemporary, diskFailed, isNoRoom } from './disk.js'
+import { type Disk, createAnew, diskFailed, isNoRoom } from './disk.js'
 
 /** A temporary name: the next start deletes it, C dqlite's too, and has that much room to start with (disk-format §5). */
 export const reserveFileName = `${temporaryPrefix}reserve`
@@ -169,7 +169,7 @@ export class Room {
     if (reserveBytes === 0 || this.#isReserved) return true
     if (this.#isClosed) return false
     try {
-      const file = await createTemporary(disk, this.#reservePath)
+      const file = await createAnew(disk, this.#reservePath)
       this.#isReserved = true
       try {
         await file.allocate(reserveBytes)

@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict'
 import path from 'node:path'
 import { openSegmentName } from '../codec/data-directory.js'
-import { type Disk, type DiskFile, type AppendWriter, isMissing, isNoRoom, writeAll } from './disk.js'
+import { type Disk, type DiskFile, type AppendWriter, createAnew, isNoRoom, writeAll } from './disk.js'
 import type { Room } from './room.js'
 import type { UsedFiles } from './used-files.js'
 
@@ -47,8 +47,6 @@ export class SparePool {
   #isClosed = false
   /** There was no room for another: the room says when to look again. */
   #waitsForRoom = false
-  /** What an attempt has left under the next name could not be removed: on some file systems that needs room, too. */
-  #isNameTaken = false
 
   constructor(options: SparePoolOptions) {
     this.#disk = options.disk
@@ -128,19 +126,14 @@ export class SparePool {
   async #create(): Promise<Spare> {
     const counter = this.#created + 1
     const name = path.join(this.#dir, openSegmentName(counter))
-    if (this.#isNameTaken)
-      await this.#disk.unlink(name).catch((error: unknown) => {
-        if (!isMissing(error)) throw error
-      })
-    this.#isNameTaken = false
     const reused = await this.#reuse(name)
-    const file = reused ?? (await this.#device.create(name))
+    const file = reused ?? (await createAnew(this.#disk, name, () => this.#device.create(name)))
     try {
       if (reused === undefined && !(await file.allocate(this.#segmentBytes))) await this.#fillWithZeros(file)
       await this.#disk.syncDirectory(this.#dir)
     } catch (error) {
       await Promise.allSettled([file.close()])
-      await this.#disk.unlink(name).catch(() => (this.#isNameTaken = true))
+      await Promise.allSettled([this.#disk.unlink(name)])
       throw error
     }
     this.#created = counter
