@@ -1,5 +1,5 @@
 /** What queries that take long, or never end, do to the write-ahead log and to those who write. */
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { startServer, until, WireClient, type TestServer } from '../support/wire.js'
 
 const rows = 100
@@ -21,6 +21,19 @@ async function write(writer: WireClient, generations: number): Promise<string[]>
   for (let i = 0; i < generations; i++)
     answers.add(await writer.exec('UPDATE a SET generation = generation + 1, filling = upper(filling)'))
   return [...answers]
+}
+
+/** Sixty generations take the log to its limit. */
+async function startWithShortLog(t: ExecutionContext) {
+  const server = await startServer({ checkpointFrames: 200, walFramesMax: 2000 })
+  t.teardown(() => server.close())
+  return { server, writer: await filled(server), reader: await WireClient.open(server) }
+}
+
+async function leaveRowsUnread(server: TestServer, reader: WireClient): Promise<void> {
+  reader.socket.pause()
+  reader.requestQuery(`SELECT p.filling FROM a p, a q, a r`)
+  await until(() => [...server.ends.values()].some((socket) => socket.writableNeedDrain))
 }
 
 const database = (server: TestServer) => server.engine.find('test')!
@@ -53,10 +66,7 @@ test('beside a view that stays open writers go on, and memory is that of the dat
 })
 
 test('an idle transaction that reads is ended when the log has reached its limit, and says so', async (t) => {
-  const server = await startServer({ checkpointFrames: 200, walFramesMax: 2000 })
-  t.teardown(() => server.close())
-  const writer = await filled(server)
-  const reader = await WireClient.open(server)
+  const { server, writer, reader } = await startWithShortLog(t)
   await reader.exec('BEGIN')
   t.is(await reader.value('SELECT max(generation) FROM a'), 0)
   t.is((await write(writer, 60)).length, 1)
@@ -68,10 +78,7 @@ test('an idle transaction that reads is ended when the log has reached its limit
 })
 
 test('a query on a worker is ended when the log has reached its limit', async (t) => {
-  const server = await startServer({ checkpointFrames: 200, walFramesMax: 2000 })
-  t.teardown(() => server.close())
-  const writer = await filled(server)
-  const reader = await WireClient.open(server)
+  const { server, writer, reader } = await startWithShortLog(t)
   reader.requestQuery(endless)
   t.is((await write(writer, 60)).length, 1)
   t.regex(await reader.answer(), ended)
@@ -80,13 +87,8 @@ test('a query on a worker is ended when the log has reached its limit', async (t
 })
 
 test('a client that does not read its rows does not hold the log back for ever', async (t) => {
-  const server = await startServer({ checkpointFrames: 200, walFramesMax: 2000 })
-  t.teardown(() => server.close())
-  const writer = await filled(server)
-  const reader = await WireClient.open(server)
-  reader.socket.pause()
-  reader.requestQuery(`SELECT p.filling FROM a p, a q, a r`)
-  await until(() => [...server.ends.values()].some((socket) => socket.writableNeedDrain))
+  const { server, writer, reader } = await startWithShortLog(t)
+  await leaveRowsUnread(server, reader)
   t.is((await write(writer, 60)).length, 1)
   t.true(database(server).walFrames < 2000 + 1000)
   reader.socket.resume()
@@ -96,14 +98,9 @@ test('a client that does not read its rows does not hold the log back for ever',
 })
 
 test('who skips to the answer to INTERRUPT is told afterwards that the transaction is gone', async (t) => {
-  const server = await startServer({ checkpointFrames: 200, walFramesMax: 2000 })
-  t.teardown(() => server.close())
-  const writer = await filled(server)
-  const reader = await WireClient.open(server)
+  const { server, writer, reader } = await startWithShortLog(t)
   await reader.exec('BEGIN')
-  reader.socket.pause()
-  reader.requestQuery(`SELECT p.filling FROM a p, a q, a r`)
-  await until(() => [...server.ends.values()].some((socket) => socket.writableNeedDrain))
+  await leaveRowsUnread(server, reader)
   await write(writer, 60)
   reader.request({ type: 'interrupt' })
   reader.socket.resume()
