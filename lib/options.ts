@@ -129,7 +129,7 @@ export const nodeOptions = {
     'ms',
     10,
     86_400_000,
-    'A client that has said nothing after its protocol word by then is closed. After its first request it may be silent for ever.',
+    'A client that has said nothing after its protocol word by then is closed. After its first request it may be silent for ever, but see idleTransactionMsMax.',
   ),
   requestTimeoutMs: number(
     30_000,
@@ -145,6 +145,13 @@ export const nodeOptions = {
     10_000,
     3_600_000,
     'A transaction whose client is on a machine that has not even acknowledged anything for so long is rolled back.',
+  ),
+  idleTransactionMsMax: number(
+    60_000,
+    'ms',
+    10,
+    86_400_000,
+    'A client that holds the write lock and neither asks nor reads for so long, while another writer has asked for the lock, is disconnected, and its transaction rolled back.',
   ),
   statementsMax: number(10_000, 'statements', 1, 1_000_000, 'Prepared statements per connection; one more is refused.'),
   rowsBatchBytes: number(

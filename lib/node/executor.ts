@@ -76,6 +76,8 @@ export class Lane {
   readonly handles = new Set<DatabaseHandle>()
   /** Has the turn: runs a writing statement, or has a write transaction open. */
   holder: DatabaseHandle | undefined
+  /** When a writer last asked for the turn, and did not get it at once. */
+  wantedAtMs = -Infinity
   /** The newest entry of this database; what the speculative view stands on. */
   tip: Index = 0
 
@@ -142,9 +144,10 @@ export class Lane {
       return 'taken'
     }
     if (!this.#mayLead() || this.#isVoid) return 'notLeader'
+    this.wantedAtMs = performance.now()
     if (this.#limits.busyTimeoutMs === 0 && this.holder !== undefined) return 'refused'
     if (this.#queue.size >= this.#limits.writersQueuedMax) return 'refused'
-    handle.queuedUntilMs = performance.now() + (this.#limits.busyTimeoutMs || pauseMsMax)
+    handle.queuedUntilMs = this.wantedAtMs + (this.#limits.busyTimeoutMs || pauseMsMax)
     this.#queue.add(handle)
     this.#armTimer()
     return 'queued'

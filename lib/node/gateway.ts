@@ -45,9 +45,12 @@ export interface GatewaysOptions {
     | 'requestTimeoutMs'
     | 'slowStatementMs'
     | 'vanishedMs'
+    | 'idleTransactionMsMax'
   >
   /** Told of failures that no client can be blamed for; the client gets "leader exec failed". */
   readonly onInternalError: (error: unknown) => void
+  /** A transaction was ended for the sake of other writers. */
+  readonly onWarning?: (text: string) => void
   /** A statement has taken `slowStatementMs` or longer. */
   readonly onSlow?: (statement: SlowStatement) => void
   /** Without it a CONNECT among requests closes the connection. */
@@ -70,9 +73,13 @@ export class Gateways {
     this.#options = options
     this.#unsent = new UnsentAnswers(options.limits.outgoingBytesMax)
     const look = (): void => {
-      for (const gateway of this.#gateways) gateway.endIfVanished()
+      for (const gateway of this.#gateways) {
+        gateway.endIfVanished()
+        gateway.endIfIdleWriter()
+      }
     }
-    this.#timer = setInterval(look, options.limits.vanishedMs / 2).unref()
+    const { vanishedMs, idleTransactionMsMax } = options.limits
+    this.#timer = setInterval(look, Math.min(vanishedMs, idleTransactionMsMax) / 2).unref()
   }
 
   get connections(): number {
@@ -183,6 +190,8 @@ class Gateway implements Client {
   #sinceMs = 0
   /** While there is an `#afterDrain`: since when the client has to read. */
   #noRoomSinceMs = 0
+  /** When it was first seen to hold the write lock with nothing coming or leaving since. */
+  #idleSinceMs: number | undefined
   /** The message behind the running request. */
   #ahead: Decoded | undefined
   #out: Uint8Array[] = []
@@ -224,6 +233,7 @@ class Gateway implements Client {
 
   readonly #onData = (chunk: Uint8Array): void => {
     if (this.#isClosed) return
+    this.#idleSinceMs = undefined
     this.#stream.push(chunk)
     this.#bufferedBytes += chunk.length
     this.#incoming.bytes += chunk.length
@@ -485,6 +495,7 @@ class Gateway implements Client {
   #flush(): void {
     const out = this.#out
     if (out.length === 0) return
+    this.#idleSinceMs = undefined
     this.#out = []
     const socket = this.#socket
     if (out.length === 1) socket.write(out[0]!)
@@ -554,6 +565,27 @@ class Gateway implements Client {
     if (this.handle?.mayHoldOthersUp !== true && !(this.#isPaused && this.#isBusy)) return
     const { limits, silenceMs = (socket) => DirectSocket.silenceMs(socket) } = this.#options
     if ((silenceMs(this.#socket) ?? 0) > limits.vanishedMs) this.#onGone()
+  }
+
+  /**
+   * A client that is there, and keeps the write lock without using it. Only the end of the connection tells every client that its
+   * transaction is gone: after a mere error, its next statements would be committed one by one.
+   */
+  endIfIdleWriter(): void {
+    const { handle } = this
+    if (handle === undefined || handle.lane.holder !== handle) return
+    if (this.#isBusy && this.#afterDrain === undefined) return // it waits for us
+    const { lane } = handle
+    const { limits, onWarning } = this.#options
+    const nowMs = performance.now()
+    const sinceMs = (this.#idleSinceMs ??= nowMs)
+    const isWanted = lane.writersQueued > 0 || lane.wantedAtMs > sinceMs
+    if (!isWanted || nowMs - sinceMs < limits.idleTransactionMsMax) return
+    this.#onGone()
+    onWarning?.(
+      `a write transaction on ${JSON.stringify(lane.database.name)} was rolled back, and its connection closed: ` +
+        `its client did nothing for ${limits.idleTransactionMsMax} ms while others wanted to write (idleTransactionMsMax)`,
+    )
   }
 
   /** Open transaction rolled back, queued writer removed, running statement interrupted, statements freed (§9.6). */

@@ -355,6 +355,7 @@ export class Node {
         handlers,
         limits,
         onInternalError,
+        onWarning: warn,
         onSlow: reporter.slow,
         onPeer: (peer) => transport.accept(peer),
       })

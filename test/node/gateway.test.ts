@@ -898,6 +898,52 @@ test('a transaction of a client whose machine is gone is rolled back; who is not
   t.deepEqual((await idle.query('SELECT a FROM t')).rows, [[2], [3]])
 })
 
+test('a silent client loses its write transaction, and its connection, once another writer has asked for the lock', async (t) => {
+  for (const busyTimeoutMs of [0, 20_000]) {
+    const server = await startServer({ idleTransactionMsMax: 100, busyTimeoutMs })
+    t.teardown(() => server.close())
+    const [silent, reader, other] = [
+      await WireClient.open(server),
+      await WireClient.open(server),
+      await WireClient.open(server),
+    ]
+    const alone = await WireClient.open(server, 'unwanted')
+    await alone.exec('BEGIN; CREATE TABLE t (a)')
+    await other.exec('CREATE TABLE t (a)')
+    await reader.exec('BEGIN')
+    t.is(await reader.value('SELECT count(*) FROM t'), 0)
+    await silent.exec('BEGIN; INSERT INTO t VALUES (1)')
+    const endMs = performance.now() + 20_000
+    let answer: string
+    do answer = await other.exec('INSERT INTO t VALUES (2)')
+    while (answer === '5 database is locked' && performance.now() < endMs)
+    if (!t.is(answer, '1/1')) return
+    t.true(await silent.closed())
+    t.deepEqual((await other.query('SELECT a FROM t')).rows, [[2]])
+    // Both have been silent for longer.
+    t.is(await reader.value('SELECT count(*) FROM t'), 0)
+    t.is(await alone.exec('COMMIT'), '0/0')
+    t.regex(server.warnings.join('\n'), /^a write transaction on "test" was rolled back.*idleTransactionMsMax.$/)
+  }
+})
+
+test('so does one that takes no rows in it; one whose statement runs is not silent', async (t) => {
+  const server = await startServer({ idleTransactionMsMax: 100 })
+  t.teardown(() => server.close())
+  const [busy, waiting] = [await WireClient.open(server, 'busy'), await WireClient.open(server, 'busy')]
+  await busy.exec('BEGIN IMMEDIATE')
+  busy.requestQuery(`SELECT count(*) FROM (${many})`, 1e15)
+  await until(() => ![...server.executor.open('busy').lane.handles][0]!.isIdle)
+  waiting.requestExec('CREATE TABLE t (a)')
+  await until(() => server.executor.writersQueued === 1)
+  const [deaf, other] = [await WireClient.open(server), await WireClient.open(server)]
+  await deaf.exec('BEGIN IMMEDIATE')
+  deaf.socket.pause()
+  deaf.requestQuery(`SELECT hex(zeroblob(1000)) FROM (${many})`, 1e15)
+  t.is(await other.exec('CREATE TABLE t (a)'), '0/0')
+  t.is((await busy.ask({ type: 'interrupt' })).type, 'empty')
+})
+
 test('a client whose machine is gone while it reads what it has written holds nobody up', async (t) => {
   const unheard = new Set<ServerWire>()
   const server = await startServer({}, {}, (socket) => (unheard.has(socket) ? 20_000 : 0))

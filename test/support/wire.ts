@@ -32,6 +32,7 @@ export interface TestServer {
   readonly gateways: Gateways
   /** What the node would have logged. */
   readonly internalErrors: unknown[]
+  readonly warnings: string[]
   /** Slow writes that had no request in a gateway. */
   readonly slow: SlowStatement[]
   /** Those that had one. */
@@ -64,10 +65,12 @@ export async function startServer(
   const handlers = new Handlers({ engine, replicator, executor, metadata, metrics })
   const peers: HandedOverPeer[] = []
   const slowRequests: SlowStatement[] = []
+  const warnings: string[] = []
   const gateways = new Gateways({
     handlers,
     limits: all,
     onInternalError,
+    onWarning: (text) => void warnings.push(text),
     onPeer: (peer) => peers.push(peer),
     onSlow: (statement) => void slowRequests.push(statement),
     ...(silenceMs && { silenceMs }),
@@ -103,6 +106,7 @@ export async function startServer(
     executor,
     gateways,
     internalErrors,
+    warnings,
     slow,
     slowRequests,
     peers,
