@@ -314,6 +314,7 @@ class Arrival {
     if (chunk[0] !== tlsHandshakeRecord) return this.#refuse('this node speaks TLS only')
     socket.unshift(chunk)
     acceptor.accept(socket, {
+      from: this.from,
       onSecure: (secure) => this.#secured(secure),
       onFailed: (why) => this.#door.refused(this.from, `its TLS handshake failed: ${why}`),
     })

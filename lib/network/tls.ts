@@ -189,12 +189,14 @@ function whyNotPeer(
   return own.some(fits) ? undefined : `its certificate is not that of ${own[0]!.address}, where that member is`
 }
 
-/** Handshakes at once, each a millisecond of the loop; more wait in order. */
+/** Handshakes at once, each a millisecond of the loop; more wait. */
 const lanesMax = 64
 /** While others wait, a handshake that has not come to an end by then gives way. */
 const patienceMs = 1000
 
 export interface Accepting {
+  /** The IP address it comes from. */
+  readonly from: string | undefined
   /** Shows a certificate or none, from our authorities or not: `whyUnauthorized` says. */
   readonly onSecure: (socket: tls.TLSSocket) => void
   /** The connection has been closed. */
@@ -209,7 +211,7 @@ interface Waiting extends Accepting {
 export class TlsAcceptor {
   readonly #credentials: Credentials
   readonly #idle: Lane[] = []
-  readonly #busy = new Set<Lane>()
+  readonly #busy = new Map<Lane, Accepting['from']>()
   readonly #waiting = new Set<Waiting>()
 
   constructor(credentials: Credentials) {
@@ -220,19 +222,27 @@ export class TlsAcceptor {
     const waiting: Waiting = { raw, ...accepting }
     this.#waiting.add(waiting)
     raw.once('close', () => this.#waiting.delete(waiting))
-    if (this.#busy.size >= lanesMax) for (const lane of this.#busy) if (lane.giveWay()) break
+    if (this.#busy.size >= lanesMax) for (const lane of this.#busy.keys()) if (lane.giveWay()) break
     this.#next()
   }
 
   #next(): void {
-    for (const waiting of this.#waiting) {
-      if (this.#busy.size >= lanesMax) return
+    while (this.#waiting.size > 0 && this.#busy.size < lanesMax) {
+      const waiting = this.#firstInLine()
       this.#waiting.delete(waiting)
       if (!waiting.raw.destroyed) this.#begin(waiting)
     }
   }
 
-  #begin({ raw, onSecure, onFailed }: Waiting): void {
+  /** The oldest from the address with the fewest lanes: in mere order, each 64 that stall would cost all behind them a second. */
+  #firstInLine(): Waiting {
+    const lanes = new Map<Accepting['from'], number>()
+    for (const from of this.#busy.values()) lanes.set(from, (lanes.get(from) ?? 0) + 1)
+    const lanesOf = ({ from }: Waiting): number => lanes.get(from) ?? 0
+    return [...this.#waiting].reduce((first, other) => (lanesOf(other) < lanesOf(first) ? other : first))
+  }
+
+  #begin({ raw, from, onSecure, onFailed }: Waiting): void {
     const { pem } = this.#credentials.current
     let lane = this.#idle.pop()
     // New certificates are for new connections.
@@ -240,7 +250,7 @@ export class TlsAcceptor {
       this.#idle.length = 0
       lane = new Lane(pem)
     }
-    this.#busy.add(lane)
+    this.#busy.set(lane, from)
     const done = lane
     lane.begin(
       raw,
