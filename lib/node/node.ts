@@ -40,7 +40,7 @@ import { Executor } from './executor.js'
 import { Gateways } from './gateway.js'
 import { Handlers } from './handlers.js'
 import { watchLoop } from './loop-load.js'
-import { readMetrics } from './metrics.js'
+import { type MeasuredParts, readMetrics } from './metrics.js'
 import { RaftDriver, type NodeEvent, type RaftDriverOptions } from './raft-driver.js'
 import { Reporter, type ReporterOptions } from './reporter.js'
 import { extensionsFromOptions, functionsFromOptions, type SqlFunctions } from './sql-functions.js'
@@ -138,6 +138,8 @@ export interface NodeSeams {
   readonly createRaft?: RaftDriverOptions['createRaft']
   /** The directory is open and the databases are restored; Raft begins next. */
   readonly onOpened?: (parts: { readonly directory: OpenedDirectory; readonly engine: Engine }) => void
+  /** Everything runs. */
+  readonly onStarted?: (parts: MeasuredParts) => void
 }
 
 /** What a node knows of itself and its cluster at this moment, without asking anybody. */
@@ -362,6 +364,7 @@ export class Node {
       driver.start(transport)
       rooms = { gateways, transport }
       for (const { start } of early) start(rooms)
+      seams.onStarted?.({ ...measured, gateways })
       reporter.started()
       return new Node({
         checked,

@@ -3,25 +3,29 @@
  * Sees what the node says of itself in figures; what no figure tells is not seen here.
  */
 import type { NodeMetrics } from '../codec/node-metrics.js'
+import type { MeasuredParts } from '../node/metrics.js'
 import type { NodeLimits } from '../options.js'
-import { check } from './watch.js'
+import { check, Violation } from './watch.js'
 
 /** More than any transaction of the simulated clients has. */
 export const transactionBytesMax = 256 * 1024
 const pageBytes = 4096
 
-/** At any moment. `sockets`: connections of others to this node that are open. */
-export function checkBounds(name: string, metrics: NodeMetrics, limits: NodeLimits, sockets: number): void {
-  const { uncommitted, writersQueued, sendQueueBytes, connections, databases, followers } = metrics
-  const below = (what: string, value: number, limit: number): void =>
-    check(value <= limit, () => `${name} has ${value} ${what}; the limit is ${limit}`)
-  // The last one in may be large.
-  below('uncommitted bytes', uncommitted.bytes, limits.pipelineBytesMax + databases.length * transactionBytesMax)
-  below('writers waiting', writersQueued, limits.writersQueuedMax * databases.length)
+/** After every event of a node. `sockets`: those of its process that are open. */
+export function checkBounds(name: string, parts: MeasuredParts, sockets: number): void {
+  const { limits, driver, executor, transport, gateways } = parts
+  // The last one in may be large. The simulated clients use one database.
+  below(name, 'uncommitted bytes', driver.uncommitted.bytes, limits.pipelineBytesMax + transactionBytesMax)
+  below(name, 'writers waiting', executor.writersQueued, limits.writersQueuedMax)
   // The largest message does not count.
   const queueBytesMax = limits.sendQueueBytesMax + limits.appendBytesMax + transactionBytesMax
-  below('bytes waiting for peers', sendQueueBytes, queueBytesMax * Math.max(1, followers.length))
-  below('clients', connections, sockets)
+  const peers = Math.max(1, driver.configuration().servers.length - 1)
+  below(name, 'bytes waiting for peers', transport.queuedBytes, queueBytesMax * peers)
+  below(name, 'clients', gateways.connections, sockets)
+}
+
+function below(name: string, what: string, value: number, limit: number): void {
+  if (value > limit) throw new Violation(`${name} has ${value} ${what}; the limit is ${limit}`)
 }
 
 /** When nobody asks for anything any more. */

@@ -3,6 +3,7 @@
  * not know what happens to it.
  */
 import type { DqliteError } from '../errors.js'
+import type { MeasuredParts } from '../node/metrics.js'
 import type { Node } from '../node/node.js'
 import type { NodeLimits } from '../options.js'
 import type { ServerId } from '../raft/types.js'
@@ -29,6 +30,7 @@ export class Machine implements Watched {
   life: Life = 'down'
   process: Process | undefined
   node: Node | undefined
+  parts: MeasuredParts | undefined
   isDamaged = false
   isVoteDamaged = false
   /** An error was put on its disk in this life, or waits there: it may stop taking part. */

@@ -21,8 +21,6 @@ import { check, Promised, Violation, Watch } from './watch.js'
 import { Process, World } from './world.js'
 
 const calmMs = 120_000
-/** Events from one look at what nodes keep in memory to the next: it costs as much as dozens of events. */
-const boundsEvery = 1024
 
 export interface Result {
   readonly hash: number
@@ -61,7 +59,7 @@ export class Cluster {
     this.world.afterEvent = (ran) => {
       const machine = this.#byProcess.get(ran)
       if (machine === undefined || machine.process !== ran) return
-      if (this.world.events % boundsEvery === 0) this.#checkBounds(machine)
+      if (machine.parts !== undefined) checkBounds(machine.name, machine.parts, this.network.socketsOf(ran))
       const { elections } = this.watch.counts
       this.watch.look(machine)
       if (plan.comparesRivals && this.watch.counts.elections > elections) this.#onElected(machine)
@@ -128,6 +126,7 @@ export class Cluster {
               permitReads(untilMs)
             }
           },
+          onStarted: (parts) => (machine.parts = parts),
         },
       })
       machine.node = node
@@ -195,6 +194,7 @@ export class Cluster {
     if (process === undefined) return
     machine.process = undefined
     machine.node = undefined
+    machine.parts = undefined
     machine.raft = undefined
     machine.engine = undefined
     machine.readsPermittedUntilMs = -Infinity
@@ -220,15 +220,6 @@ export class Cluster {
 
   later(ms: number, run: () => void): void {
     this.world.after(this.#control, ms, run)
-  }
-
-  #checkBounds(machine: Machine): void {
-    const { name, limits, node, process, station } = machine
-    if (node === undefined) return
-    let sockets = 0
-    for (const socket of this.network.sockets)
-      if (socket.process === process && socket.localName === station.address) sockets++
-    checkBounds(name, node.metrics(), limits, sockets)
   }
 
   get leader(): Machine | undefined {

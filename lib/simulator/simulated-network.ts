@@ -53,7 +53,8 @@ export class Network {
   /** Extra delay by link. */
   readonly #clogs = new Map<string, number>()
   readonly #held = new Map<string, (() => void)[]>()
-  readonly sockets = new Set<SimSocket>()
+  /** The open ones, by whose they are. */
+  readonly #sockets = new Map<Process, Set<SimSocket>>()
   readonly counts = { connections: 0, refused: 0, resets: 0, retransmissions: 0, turnedBits: 0, bytes: 0 }
   /** Told of what a socket gives to its kernel at once. */
   onSent: ((from: string, to: string, bytes: number) => void) | undefined
@@ -71,6 +72,19 @@ export class Network {
       this.#stations.set(address, station)
     }
     return station
+  }
+
+  socketsOf(process: Process): number {
+    return this.#sockets.get(process)?.size ?? 0
+  }
+
+  #onOpen(socket: SimSocket): void {
+    const { process } = socket
+    this.#sockets.set(process, (this.#sockets.get(process) ?? new Set<SimSocket>()).add(socket))
+  }
+
+  onClosed(socket: SimSocket): void {
+    this.#sockets.get(socket.process)?.delete(socket)
   }
 
   // --------------------------------------------------------------------------------------------------- faults
@@ -112,7 +126,7 @@ export class Network {
 
   /** Connections of this station break, as a middlebox or a pulled cable would have it. */
   breakConnections(address: string, chance: number): void {
-    for (const socket of [...this.sockets]) {
+    for (const socket of [...this.#sockets.values()].flatMap((sockets) => [...sockets])) {
       if (socket.localName !== address || !this.#random.chance(chance)) continue
       this.counts.resets++
       socket.onReset(this.#random.between(0, 50))
@@ -122,12 +136,11 @@ export class Network {
 
   /** The kernel closes what a dead process had open; without power nobody does. */
   onProcessEnd(process: Process, tellsPeers: boolean): void {
-    for (const socket of [...this.sockets]) {
-      if (socket.process !== process) continue
-      this.sockets.delete(socket)
+    for (const socket of this.#sockets.get(process) ?? []) {
       if (tellsPeers) socket.tellEnd(true)
       else socket.losePower()
     }
+    this.#sockets.delete(process)
   }
 
   // -------------------------------------------------------------------------------------------------- passage
@@ -220,7 +233,7 @@ export class Network {
           const there = new SimSocket(this, listener.process, to, from)
           here.peer = there
           there.peer = here
-          this.sockets.add(there)
+          this.#onOpen(there)
           this.world.after(listener.process, 0, () => listener.accept(there))
           answer(
             () => {
@@ -228,7 +241,7 @@ export class Network {
                 reject(reset())
                 return
               }
-              this.sockets.add(here)
+              this.#onOpen(here)
               resolve(here)
             },
             () => here.destroy(),
@@ -458,7 +471,7 @@ export class SimSocket extends net.Socket {
   }
 
   override _destroy(error: Error | null, done: (error?: Error | null) => void): void {
-    this.#network.sockets.delete(this)
+    this.#network.onClosed(this)
     const isAbrupt = error !== null || this.#arrived.length > 0 || this.readableLength > 0
     this.tellEnd(isAbrupt)
     this.isGone = true

@@ -2,6 +2,7 @@
 import test from 'ava'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
 import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
+import type { MeasuredParts } from '../../lib/node/metrics.js'
 import { checkBounds, checkIdle } from '../../lib/simulator/bounds.js'
 import { drawPlan, type Fault } from '../../lib/simulator/plan.js'
 import { Random } from '../../lib/simulator/random.js'
@@ -88,17 +89,33 @@ test('a former leader that may still answer reads when the next one commits is n
 test('more in memory than the limits allow is noticed, and what stays when all is quiet', (t) => {
   const { limits } = memberOf(1)
   const database = { name: 'test', bytes: 4096, walFrames: 1, connections: 1 }
-  const quiet = { uncommitted: { entries: 0, bytes: 0 }, writersQueued: 0, sendQueueBytes: 0, connections: 1 }
-  const metrics = { ...quiet, databases: [database], followers: [] } as unknown as NodeMetrics
-  checkBounds('n1', metrics, limits, 1)
-  checkIdle('n1', metrics, limits)
-  const noticed = (change: Partial<NodeMetrics>, message: RegExp): void => {
-    t.throws(() => checkBounds('n1', { ...metrics, ...change }, limits, 1), { instanceOf: Violation, message })
+  const metrics = {
+    uncommitted: { entries: 0, bytes: 0 },
+    writersQueued: 0,
+    databases: [database],
+  } as unknown as NodeMetrics
+  const driver = { uncommitted: { bytes: 0 }, configuration: () => ({ servers: [] }) }
+  const quiet = {
+    limits,
+    driver,
+    executor: { writersQueued: 0 },
+    transport: { queuedBytes: 0 },
+    gateways: { connections: 1 },
   }
-  noticed({ connections: 2 }, /2 clients; the limit is 1/)
-  noticed({ writersQueued: limits.writersQueuedMax + 1 }, /writers waiting/)
-  noticed({ sendQueueBytes: limits.sendQueueBytesMax + 2 * limits.appendBytesMax }, /bytes waiting for peers/)
-  noticed({ uncommitted: { entries: 1, bytes: 2 * limits.pipelineBytesMax } }, /uncommitted bytes/)
+  const look = (change: Partial<typeof quiet>) => () =>
+    checkBounds('n1', { ...quiet, ...change } as unknown as MeasuredParts, 1)
+  look({})()
+  checkIdle('n1', metrics, limits)
+  const noticed = (change: Partial<typeof quiet>, message: RegExp): void => {
+    t.throws(look(change), { instanceOf: Violation, message })
+  }
+  noticed({ gateways: { connections: 2 } }, /2 clients; the limit is 1/)
+  noticed({ executor: { writersQueued: limits.writersQueuedMax + 1 } }, /writers waiting/)
+  noticed(
+    { transport: { queuedBytes: limits.sendQueueBytesMax + 2 * limits.appendBytesMax } },
+    /bytes waiting for peers/,
+  )
+  noticed({ driver: { ...driver, uncommitted: { bytes: 2 * limits.pipelineBytesMax } } }, /uncommitted bytes/)
   t.throws(() => checkIdle('n1', { ...metrics, writersQueued: 1 }, limits), { message: /^n1 is idle, and has/ })
   const walFrames = 17 * limits.checkpointFrames + 64
   const long = { ...metrics, databases: [{ ...database, walFrames }] }
