@@ -55,7 +55,9 @@ void ExportSilence(Napi::Env env, Napi::Object exports) {
 
 #include <array>
 #include <cstring>
+#include <list>
 #include <memory>
+#include <optional>
 #include <unordered_set>
 
 namespace {
@@ -76,13 +78,19 @@ struct Sockets {
   static constexpr size_t kChunkBytes = Answerer::kAnswerBytesMax;
   // Of one socket in one turn of the loop; then the others have theirs. Twice as many took 7 ms in fresh memory.
   static constexpr size_t kTurnBytesMax = 512 * 1024;
+  // Of all clients together in one turn, with what JavaScript does when it is told; then they wait in `line`, and members and
+  // timers have the loop. Not left to the system: it reports sockets in the same order each time, and the last would starve.
+  static constexpr uint64_t kSliceNs = 4'000'000;
 
   napi_env env = nullptr;
   uv_loop_t* loop = nullptr;
   napi_async_context context = nullptr;
   napi_async_cleanup_hook_handle hook = nullptr;
   std::unordered_set<Socket*> open;
-  size_t closing = 0;  // libuv has not let go of them yet
+  size_t closing = 0;  // handles that libuv has not let go of yet
+  std::list<Socket*> line;
+  uint64_t spent_ns = 0;
+  uv_idle_t next_turn;  // runs while some of the slice is spent; the loop does not sleep then
   bool ends = false;
   std::array<uint8_t, kTurnBytesMax> chunk;  // what take() copies from
   size_t chunk_bytes = 0;
@@ -100,6 +108,9 @@ struct Socket final : Answerer::Asker {
   bool is_offered = false;
   bool is_waiting = false;  // the answerer has promised an answer: what comes now has to wait for it
   bool is_deaf = false;     // and something has come
+  bool shares_turns = false;
+  std::optional<std::list<Socket*>::iterator> place;  // in the line, where it is not polled
+  int status = 0, events = 0;                         // as libuv has told them last
   size_t chunk_bytes_max = Sockets::kChunkBytes;
   std::shared_ptr<Answerer> answerer;
   int holders = 2;  // the JavaScript object, libuv
@@ -120,13 +131,14 @@ void EndWhenEmpty(Sockets* all) {
 void CloseSocket(Socket* socket) {
   if (socket->is_closed) return;
   socket->is_closed = true;
-  // It may be closed by what it has just told: the rest of OnPoll looks at these.
+  // It may be closed by what it has just told: the rest of Serve looks at these.
   socket->is_reading = socket->awaits_writable = false;
   if (socket->is_waiting) socket->answerer->Forget(socket);
   socket->answerer = nullptr;
   Sockets* all = socket->all;
   napi_delete_reference(all->env, socket->on_event);
   all->open.erase(socket);
+  if (socket->place) all->line.erase(*socket->place);
   all->closing++;
   uv_poll_stop(&socket->poll);
   close(socket->fd);
@@ -172,7 +184,7 @@ void OnPoll(uv_poll_t* poll, int status, int events);
 void Poll(Socket* socket) {
   const int events =
       (socket->is_reading && !socket->is_deaf ? UV_READABLE : 0) | (socket->awaits_writable ? UV_WRITABLE : 0);
-  if (events == 0) {
+  if (events == 0 || socket->place) {
     uv_poll_stop(&socket->poll);
   } else {
     uv_poll_start(&socket->poll, events, OnPoll);
@@ -273,9 +285,9 @@ void Socket::Deliver(Answerer::Message answer) {
   SendAnswer(this, answer);
 }
 
-void OnPoll(uv_poll_t* poll, int status, int events) {
-  Socket* socket = static_cast<Socket*>(poll->data);
-  if (status < 0) {
+void Serve(Socket* socket) {
+  const int events = socket->events;
+  if (socket->status < 0) {
     // libuv says EBADF for whatever is wrong; the socket knows more.
     int error = 0;
     socklen_t size = sizeof error;
@@ -295,6 +307,37 @@ void OnPoll(uv_poll_t* poll, int status, int events) {
   // Whoever is told may pause or close it.
   for (size_t bytes = 0; bytes < Sockets::kTurnBytesMax && socket->is_reading; bytes += socket->chunk_bytes_max)
     if (!Receive(socket)) return;
+}
+
+void ServeClient(Socket* socket) {
+  const uint64_t start_ns = uv_hrtime();
+  Serve(socket);
+  socket->all->spent_ns += uv_hrtime() - start_ns;
+}
+
+void OnNextTurn(uv_idle_t* next_turn) {
+  Sockets* all = static_cast<Sockets*>(next_turn->data);
+  all->spent_ns = 0;
+  if (all->line.empty()) uv_idle_stop(next_turn);
+  while (!all->line.empty() && all->spent_ns < Sockets::kSliceNs) {
+    Socket* socket = all->line.front();
+    all->line.pop_front();
+    socket->place.reset();
+    Poll(socket);
+    ServeClient(socket);
+  }
+}
+
+void OnPoll(uv_poll_t* poll, int status, int events) {
+  Socket* socket = static_cast<Socket*>(poll->data);
+  socket->status = status;
+  socket->events = events;
+  if (!socket->shares_turns) return Serve(socket);
+  Sockets* all = socket->all;
+  uv_idle_start(&all->next_turn, OnNextTurn);
+  if (all->spent_ns < Sockets::kSliceNs) return ServeClient(socket);  // so nobody waits
+  socket->place = all->line.insert(all->line.end(), socket);
+  Poll(socket);
 }
 
 Socket* SocketOf(const Call& call) { return call.Self<Socket>(); }
@@ -338,6 +381,12 @@ napi_value SocketRead(const Call& call) {
 // readLargeChunks(): of as many bytes as a turn allows
 napi_value SocketReadLargeChunks(const Call& call) {
   SocketOf(call)->chunk_bytes_max = Sockets::kTurnBytesMax;
+  return call.Undefined();
+}
+
+// shareTurns(): it is a client's
+napi_value SocketShareTurns(const Call& call) {
+  SocketOf(call)->shares_turns = true;
   return call.Undefined();
 }
 
@@ -426,7 +475,12 @@ void EndEnvironment(napi_async_cleanup_hook_handle, void* data) {
   all->ends = true;
   const std::unordered_set<Socket*> open = all->open;
   for (Socket* socket : open) CloseSocket(socket);
-  EndWhenEmpty(all);
+  all->closing++;
+  uv_close(reinterpret_cast<uv_handle_t*>(&all->next_turn), [](uv_handle_t* handle) {
+    Sockets* rest = static_cast<Sockets*>(handle->data);
+    rest->closing--;
+    EndWhenEmpty(rest);
+  });
 }
 
 }  // namespace
@@ -436,12 +490,15 @@ void InitSocket(Napi::Env napi, Napi::Object exports) {
   auto* all = new Sockets;
   all->env = env;
   napi_get_uv_event_loop(env, &all->loop);
+  uv_idle_init(all->loop, &all->next_turn);
+  all->next_turn.data = all;
   napi_async_init(env, nullptr, Napi::String::New(napi, "dqlite:socket"), &all->context);
   napi_add_async_cleanup_hook(env, EndEnvironment, all, &all->hook);
   exports.Set("DirectSocket", Napi::Value(env, DefineClass(env, "DirectSocket", Export<NewSocket>, all,
       {
           Method("read", Export<SocketRead>),
           Method("readLargeChunks", Export<SocketReadLargeChunks>),
+          Method("shareTurns", Export<SocketShareTurns>),
           Method("take", Export<SocketTake>),
           Method("write", Export<SocketWrite>),
           Method("writeAll", Export<SocketWriteAll>),

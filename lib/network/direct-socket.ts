@@ -16,6 +16,7 @@ import type { ServerWire } from './dial.js'
 interface NativeSocket {
   read(isOn: boolean): void
   readLargeChunks(): void
+  shareTurns(): void
   take(target: Uint8Array): void
   write(bytes: Uint8Array, offset: number, bytesMax: number): number
   writeAll(chunks: readonly Uint8Array[], bytesMax: number): number
@@ -125,6 +126,11 @@ export class DirectSocket extends EventEmitter implements ServerWire {
   readLargeChunks(placeFor?: PlaceFor): void {
     this.#placeFor = placeFor
     this.#native.readLargeChunks()
+  }
+
+  /** It is a client's: all those together have a slice of each turn of the loop, and beyond it wait in line. */
+  shareTurns(): void {
+    this.#native.shareTurns()
   }
 
   /** Requests are shown to `answerer`, an object of the addon's, until one comes that it does not answer. */

@@ -65,7 +65,7 @@ export class Batch implements Responder {
     const endMs = performance.now() + sliceMs
     while (this.#isDue) {
       if (performance.now() > endMs) {
-        setImmediate(this.#onPauseOver)
+        this.later(this.#onPauseOver)
         return
       }
       this.#isDue = false
@@ -106,6 +106,10 @@ export class Batch implements Responder {
   }
 
   // ---------------------------------------------------------------------------------------------- what the handle says
+
+  later(resume: () => void): void {
+    this.#client.later(resume)
+  }
 
   answer(message: Uint8Array): void {
     switch (this.#stage) {

@@ -26,12 +26,15 @@ export interface Responder {
   fail(error: unknown): void
   /** A message with more to follow. `false`: produce the next one when `resume` is called (the socket has drained). */
   part(message: Uint8Array, resume: () => void): boolean
+  /** The request has had its slice of this turn of the loop: `resume` is called when other clients have had theirs. */
+  later(resume: () => void): void
 }
 
 /** Whatever an interrupted request would have been answered, it is owed one EMPTY (§9.7). */
 function onlyEmpty(responder: Responder): Responder {
   const answer = (): void => responder.answer(encodeResponse.empty())
-  return { answer, failure: answer, fail: answer, part: () => assert.fail('an interrupted request has one answer') }
+  const never = (): never => assert.fail('an interrupted request has one answer')
+  return { answer, failure: answer, fail: answer, part: never, later: never }
 }
 
 //                    ┌────────── interrupt, time limit ───────────┐
@@ -387,7 +390,7 @@ export class DatabaseHandle {
       if (this.#offset >= this.#sql.length) return this.#finish(this.#result())
       if (this.#isSliceOver()) {
         this.#life.move('pausing')
-        setImmediate(this.#onPauseOver)
+        this.#responder!.later(this.#onPauseOver)
         return
       }
     }

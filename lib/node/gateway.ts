@@ -3,7 +3,8 @@
  * the answers in order. Knows the socket: back-pressure both ways, disconnects, what is malformed.
  * Does not know what a request means (handlers) nor how SQL is executed (executor).
  *
- * The next request starts when the answer of the previous one has been handed to the socket, and the socket has room.
+ * The next request starts when the answer of the previous one has been handed to the socket, the socket has room, and it is
+ * this client's turn (`ClientLine`).
  * While a request runs the stream is read a little further, to notice an INTERRUPT and the end of the connection.
  */
 import { Socket } from 'node:net'
@@ -15,6 +16,7 @@ import type { ServerWire } from '../network/dial.js'
 import { DirectSocket } from '../network/direct-socket.js'
 import type { NodeLimits } from '../options.js'
 import type { ServerId } from '../raft/types.js'
+import { ClientLine } from './client-line.js'
 import type { DatabaseHandle } from './database-handle.js'
 import type { Client, Handlers } from './handlers.js'
 import { UnsentAnswers } from './unsent-answers.js'
@@ -64,7 +66,7 @@ export class Gateways {
   readonly #options: GatewaysOptions
   readonly #gateways = new Set<Gateway>()
   readonly #incoming: Incoming = { bytes: 0 }
-  readonly #slice = new PumpSlice()
+  readonly #line = new ClientLine()
   readonly #unsent: UnsentAnswers
   readonly #timer: NodeJS.Timeout
   #isClosed = false
@@ -92,7 +94,7 @@ export class Gateways {
       client.socket.destroy()
       return
     }
-    const gateway = new Gateway(client, this.#options, this.#incoming, this.#slice, this.#unsent, () =>
+    const gateway = new Gateway(client, this.#options, this.#incoming, this.#line, this.#unsent, () =>
       this.#gateways.delete(gateway),
     )
     this.#gateways.add(gateway)
@@ -120,24 +122,6 @@ const readAheadBytesMax = 64 * 1024
 /** Of a request that has begun this much must come in `requestTimeoutMs`, or all of it. */
 const progressBytes = 64 * 1024
 
-/** Pipelined requests are served for this long in one turn of the loop, those of all connections together. */
-const pumpSliceMs = 4
-/** Then each connection has this long: enough for some answers in one write. A turn still grows with their number. */
-const pumpSliceMsMin = 0.05
-
-class PumpSlice {
-  #endMs: number | undefined
-
-  /** For a connection that begins now. */
-  endMs(nowMs: number): number {
-    if (this.#endMs === undefined) {
-      this.#endMs = nowMs + pumpSliceMs
-      setImmediate(() => (this.#endMs = undefined))
-    }
-    return Math.max(this.#endMs, nowMs + pumpSliceMsMin)
-  }
-}
-
 /** Of the statements of a slow request; the rest is left out. */
 const shownBytesMax = 64 * 1024
 
@@ -162,15 +146,14 @@ class Gateway implements Client {
   readonly #handlers: Handlers
   readonly #options: GatewaysOptions
   readonly #incoming: Incoming
-  readonly #slice: PumpSlice
+  readonly #line: ClientLine
   readonly #unsent: UnsentAnswers
   readonly #onClosed: () => void
 
   /** A request runs: its answer has not been given yet. */
   #isBusy = false
   #isPumping = false
-  #isPumpDue = false
-  #isDrainDue = false
+  #isInLine = false
   #isClosed = false
   #closing: Promise<void> = Promise.resolve()
   /** Pushed into the stream and not yet taken out as messages. */
@@ -201,7 +184,7 @@ class Gateway implements Client {
     client: AcceptedClient,
     options: GatewaysOptions,
     incoming: Incoming,
-    slice: PumpSlice,
+    line: ClientLine,
     unsent: UnsentAnswers,
     onClosed: () => void,
   ) {
@@ -211,13 +194,14 @@ class Gateway implements Client {
     this.#handlers = options.handlers
     this.#options = options
     this.#incoming = incoming
-    this.#slice = slice
+    this.#line = line
     this.#unsent = unsent
     this.#onClosed = onClosed
   }
 
   start(rest: Uint8Array): void {
     const socket = this.#socket
+    if (socket instanceof DirectSocket) socket.shareTurns()
     socket.on('data', this.#onData)
     socket.on('drain', this.#onDrain)
     socket.on('end', this.#onGone)
@@ -241,8 +225,10 @@ class Gateway implements Client {
     if (this.#incoming.bytes > this.#options.limits.incomingBytesMax && this.#bufferedBytes > readAheadBytesMax)
       return this.#onGone()
     if (this.#isBusy) this.#lookAhead()
-    else if (this.#isPumpDue) this.#limitReadAhead()
-    else this.#pump()
+    else if (this.#isInLine || !this.#line.tryNow(this.#pump)) {
+      this.#joinLine()
+      this.#limitReadAhead()
+    }
   }
 
   #next(): Decoded | undefined {
@@ -292,10 +278,9 @@ class Gateway implements Client {
   }
 
   /** Starts requests as long as each is answered at once. */
-  #pump(): void {
+  readonly #pump = (): void => {
     if (this.#isPumping || this.#isClosed) return
     this.#isPumping = true
-    let sliceEndMs = 0
     while (!this.#isBusy && !this.#isClosed && !this.#socket.writableNeedDrain) {
       const next = this.#next()
       if (next === undefined) {
@@ -308,12 +293,8 @@ class Gateway implements Client {
       if (next.request !== undefined) this.#countRunning(next.body.length)
       this.#serve(next)
       if (this.#isBusy && !this.#isClosed) this.#watch(next.request)
-      // Most chunks hold one request: no clock is asked for it.
-      if (this.#isBusy || this.#bufferedBytes === 0) continue
-      const nowMs = performance.now()
-      if (sliceEndMs === 0) sliceEndMs = this.#slice.endMs(nowMs)
-      else if (nowMs > sliceEndMs) {
-        this.#pumpLater()
+      if (!this.#isBusy && this.#bufferedBytes > 0 && this.#line.isShareOver) {
+        this.#joinLine()
         break
       }
     }
@@ -322,7 +303,7 @@ class Gateway implements Client {
     this.#flush()
     if (this.#isBusy) {
       if (this.#bufferedBytes > 0 || this.#isPaused) this.#lookAhead()
-    } else if (this.#isPumpDue || this.#socket.writableNeedDrain) {
+    } else if (this.#isInLine || this.#socket.writableNeedDrain) {
       this.#limitReadAhead()
     } else if (this.#isPaused) {
       this.#isPaused = false
@@ -377,15 +358,27 @@ class Gateway implements Client {
     this.#timer = undefined
   }
 
-  #pumpLater(): void {
-    if (this.#isPumpDue) return
-    this.#isPumpDue = true
-    setImmediate(this.#onPumpDue)
+  #joinLine(): void {
+    this.#isInLine = true
+    this.#line.join(this.#onTurn)
   }
 
-  readonly #onPumpDue = (): void => {
-    this.#isPumpDue = false
+  /** Goes on with whatever has waited: a part of an answer, the making of the next one, requests. */
+  readonly #onTurn = (): void => {
+    this.#isInLine = false
+    this.#flush()
+    const afterDrain = this.#afterDrain
+    if (afterDrain !== undefined && !this.#socket.writableNeedDrain) {
+      this.#afterDrain = undefined
+      this.#stopTakeTimer()
+      if (this.#texts !== undefined) this.#sinceMs += performance.now() - this.#noRoomSinceMs
+      afterDrain()
+    }
     if (!this.#isBusy) this.#pump()
+  }
+
+  later(resume: () => void): void {
+    this.#line.join(resume)
   }
 
   #serve(next: Decoded): void {
@@ -437,7 +430,7 @@ class Gateway implements Client {
     if (this.#isPumping) return // the pump goes on
     this.#flush()
     // An answer may come from the middle of somebody else's work: the next request gets a turn of its own.
-    if (this.#ahead !== undefined || this.#bufferedBytes > 0 || this.#isPaused) this.#pumpLater()
+    if (this.#ahead !== undefined || this.#bufferedBytes > 0 || this.#isPaused) this.#joinLine()
     else this.#offer()
   }
 
@@ -455,8 +448,8 @@ class Gateway implements Client {
   part(message: Uint8Array, resume: () => void): boolean {
     if (this.#isClosed) return false
     this.#out.push(message)
-    this.#flush()
-    if (!this.#socket.writableNeedDrain) return !this.#isClosed
+    if (!this.#line.tryNow(this.#flush)) this.#joinLine()
+    else if (!this.#socket.writableNeedDrain) return !this.#isClosed
     if (this.#texts !== undefined) this.#noRoomSinceMs = performance.now()
     this.#afterDrain = resume
     if (this.handle?.writesAlone === true) this.#limitTaking()
@@ -470,7 +463,7 @@ class Gateway implements Client {
     this.#socket.write(bytes, (error) => {
       this.#stopTakeTimer()
       if (error) return // the connection ends
-      setImmediate(() => {
+      this.later(() => {
         if (!this.#isClosed) next()
       })
     })
@@ -492,7 +485,7 @@ class Gateway implements Client {
   }
 
   /** Everything that was answered in this turn leaves in one write. */
-  #flush(): void {
+  readonly #flush = (): void => {
     const out = this.#out
     if (out.length === 0) return
     this.#idleSinceMs = undefined
@@ -514,21 +507,7 @@ class Gateway implements Client {
   readonly #onDrain = (): void => {
     this.#unsent.forget(this.#socket)
     this.#stopTakeTimer()
-    if (this.#isDrainDue) return
-    this.#isDrainDue = true
-    setImmediate(this.#onDrainDue)
-  }
-
-  readonly #onDrainDue = (): void => {
-    this.#isDrainDue = false
-    if (this.#isClosed || this.#socket.writableNeedDrain) return
-    const afterDrain = this.#afterDrain
-    if (afterDrain !== undefined) {
-      this.#afterDrain = undefined
-      if (this.#texts !== undefined) this.#sinceMs += performance.now() - this.#noRoomSinceMs
-      afterDrain()
-    }
-    if (!this.#isBusy) this.#pump()
+    this.#joinLine()
   }
 
   // ---------------------------------------------------------------------------------------------- end

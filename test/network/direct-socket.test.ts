@@ -313,3 +313,37 @@ test('a worker thread may end with sockets open', async (t) => {
   const [code] = (await once(worker, 'exit')) as [number]
   t.is(code, 7)
 })
+
+test.serial(
+  "clients' sockets share a slice of each turn and are read in order; a member's does not wait",
+  async (t) => {
+    const pairs = await Promise.all(Array.from({ length: 40 }, () => pair(t)))
+    const member = await pair(t)
+    const read: number[] = []
+    const work = new Int32Array(new SharedArrayBuffer(4))
+    for (const [i, { client, server }] of pairs.entries()) {
+      server.shareTurns()
+      server.resume().on('data', () => {
+        read.push(i)
+        Atomics.wait(work, 0, 0, 2) // half a slice, or more
+        client.write('again')
+      })
+      client.setNoDelay(true).write('first')
+      t.teardown(() => server.destroy())
+    }
+    const heard = once(member.server.resume(), 'data').then(() => read.length)
+    member.client.write('heartbeat')
+    // One that is closed while it waits leaves the line.
+    const leaving = pairs.length - 1
+    let most = 0
+    for (let before = 0; read.length < 2 * leaving; before = read.length) {
+      await new Promise(setImmediate)
+      most = Math.max(most, read.length - before)
+      if (read.length > 0) pairs[leaving]!.server.destroy()
+    }
+    t.true(most <= 2, `${most} in one turn`)
+    t.true((await heard) <= 4)
+    t.is(new Set(read.slice(0, leaving)).size, leaving)
+    t.deepEqual(read.slice(leaving, 2 * leaving).toSorted(), read.slice(0, leaving).toSorted())
+  },
+)

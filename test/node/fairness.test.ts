@@ -1,8 +1,10 @@
-/** Overload is a queue: who came first is served first, of the writers of a database and of those who read. */
-import test from 'ava'
+/** Overload is a queue: who came first is served first, of the writers of a database, of those who read, and for the loop. */
+import test, { type ExecutionContext } from 'ava'
+import type { Socket } from 'node:net'
 import { encodeRequest } from '../../lib/codec/client-protocol.js'
 import { encodeParameters } from '../../lib/codec/tuple.js'
 import type { DirectSocket } from '../../lib/network/direct-socket.js'
+import { functionsFromOptions } from '../../lib/node/sql-functions.js'
 import { Random } from '../../lib/simulator/random.js'
 import { startServer, until, WireClient, type TestServer } from '../support/wire.js'
 
@@ -109,4 +111,100 @@ test('those who read are answered in the order in which they came, however many 
   await holder.exec('COMMIT')
   await until(() => writers.answered.length === clientsCount)
   t.deepEqual(server.internalErrors, [])
+})
+
+/** Only `work` takes time, a millisecond: four to a slice. Counts how often it is called in one turn of the loop. */
+function meter(t: ExecutionContext): { work: () => void; mostUntil: (isDone: () => boolean) => Promise<number> } {
+  let count = 0
+  const now = performance.now.bind(performance)
+  const startMs = Math.ceil(now())
+  performance.now = () => startMs + count
+  t.teardown(() => (performance.now = now))
+  const mostUntil = async (isDone: () => boolean): Promise<number> => {
+    let most = 0
+    for (let before = count; !isDone(); before = count) {
+      await new Promise(setImmediate)
+      most = Math.max(most, count - before)
+    }
+    return most
+  }
+  return { work: () => void count++, mostUntil }
+}
+
+/** A slice as requests arrive and one for the line, each with what had begun when it ended. */
+const worksPerTurnMax = 20
+
+for (const [kind, wireOf] of [
+  ["the addon's sockets", undefined],
+  ["Node's sockets, as with TLS", (socket: Socket) => socket],
+] as const)
+  test.serial(`clients that send requests ahead share a slice of each turn, and take turns: ${kind}`, async (t) => {
+    const served: number[] = []
+    let work = (): void => undefined
+    const functions = { note: (client: unknown) => (work(), served.push(Number(client))) }
+    const server = await startServer(
+      {},
+      { functions: functionsFromOptions(functions), statementBudgetMs: 10_000 },
+      undefined,
+      wireOf,
+    )
+    t.teardown(() => server.close())
+    const clients = await Promise.all(Array.from({ length: 50 }, () => WireClient.open(server)))
+    const metered = meter(t)
+    work = metered.work
+    const requestsCount = 100
+    for (const [i, client] of clients.entries()) {
+      const params = encodeParameters([i], 1)
+      const request = encodeRequest({ type: 'querySql', schema: 1, databaseId: 0n, sql: 'SELECT note(?)', params })
+      client.send(Buffer.concat(Array.from({ length: requestsCount }, () => request)))
+    }
+    const most = await metered.mostUntil(() => served.length === clients.length * requestsCount)
+    t.true(most <= worksPerTurnMax, `${most} requests in one turn`)
+    // From when all have come until long before any is through, one round is as the other.
+    const from = Math.max(...clients.map((_, i) => served.indexOf(i)))
+    const round = (n: number): number[] => served.slice(from + n * clients.length, from + (n + 1) * clients.length)
+    t.is(new Set(round(1)).size, clients.length)
+    t.deepEqual(round(2), round(1))
+  })
+
+test.serial('so do the statements of long texts and batches', async (t) => {
+  let left = 0
+  let work = (): void => undefined
+  const functions = { note: () => (work(), left--, 0) }
+  const server = await startServer({}, { functions: functionsFromOptions(functions), statementBudgetMs: 10_000 })
+  t.teardown(() => server.close())
+  const clients = await Promise.all(Array.from({ length: 20 }, (_, i) => WireClient.open(server, `own${i}`)))
+  const metered = meter(t)
+  work = metered.work
+  const sql = 'SELECT 1 WHERE note();'
+  const statements = Array.from({ length: 50 }, () => ({ isQuery: false, sql, params: encodeParameters([], 1) }))
+  for (const asBatch of [false, true]) {
+    left = clients.length * statements.length
+    for (const client of clients) {
+      if (asBatch) client.request({ type: 'batch', databaseId: 0n, statements })
+      else client.requestExec(sql.repeat(statements.length))
+    }
+    const most = await metered.mostUntil(() => left === 0)
+    t.true(most <= worksPerTurnMax, `${most} statements in one turn`)
+    for (const client of clients) t.not((await client.next()).type, 'failure')
+  }
+})
+
+test.serial('so do the parts of long results', async (t) => {
+  const server = await startServer({ rowsBatchBytes: 4096 })
+  t.teardown(() => server.close())
+  const clients = await Promise.all(Array.from({ length: 50 }, () => WireClient.open(server)))
+  const { work, mostUntil } = meter(t)
+  for (const client of clients) {
+    const socket = serverEnd(server, client)
+    const write = socket.write.bind(socket)
+    socket.write = (chunk) => (work(), write(chunk))
+    client.requestQuery('WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT i FROM n')
+  }
+  const parts = clients.map(() => 0)
+  const most = await mostUntil(() => {
+    for (const [i, client] of clients.entries()) while (client.peek() !== undefined) parts[i]!++
+    return parts.every((count) => count >= 10)
+  })
+  t.true(most <= worksPerTurnMax, `${most} parts in one turn`)
 })

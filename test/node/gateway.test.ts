@@ -1062,28 +1062,6 @@ test('a large request counts towards that limit until it is answered', async (t)
   t.is(await holder.value('SELECT length(?)', value), value.length)
 })
 
-test.serial('clients that send requests ahead share one slice of a turn of the loop', async (t) => {
-  const server = await startServer()
-  t.teardown(() => server.close())
-  const clients = await Promise.all(Array.from({ length: 20 }, () => WireClient.open(server)))
-  // Only requests take time: a quarter of a millisecond each, sixteen to a slice.
-  let served = 0
-  const now = performance.now.bind(performance)
-  const startMs = now()
-  performance.now = () => startMs + served / 4
-  t.teardown(() => (performance.now = now))
-  server.replicator.leader = () => void served++
-  const requests = Buffer.concat(Array.from({ length: 100 }, () => encodeRequest({ type: 'leader' })))
-  for (const client of clients) client.send(requests)
-  let [before, most] = [0, 0]
-  await until(() => {
-    most = Math.max(most, served - before)
-    before = served
-    return served === clients.length * 100
-  })
-  t.true(most < clients.length * 8, `${most} requests in one turn`)
-})
-
 test('how long the other machine is silent is known of TCP, and of nothing else', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())

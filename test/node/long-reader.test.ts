@@ -119,7 +119,13 @@ test('so is one whose INTERRUPT meets the end of its query on a worker', async (
     new Promise((resolve, fail) => {
       const answer = (): void => resolve('answered')
       const failure = (code: number, text: string): void => resolve(`${code} ${text}`)
-      handle.execSql({ answer, failure, fail, part: () => true }, Buffer.from(sql), new Uint8Array(), 0, 0)
+      handle.execSql(
+        { answer, failure, fail, part: () => true, later: setImmediate },
+        Buffer.from(sql),
+        new Uint8Array(),
+        0,
+        0,
+      )
     })
   await exec('BEGIN')
   const interrupted = exec(endless)
