@@ -22,7 +22,11 @@ export const errorKinds = {
   // Wire codes: client protocol §8.1.
   SQLITE_ERROR: { wire: 1, retry: 'no', meaning: 'SQL or request error; the text says which' },
   INCOMPLETE: { wire: 4, retry: 'unknown', meaning: 'of several statements only the first ones were committed' },
-  BUSY: { wire: 5, retry: 'safe', meaning: 'the writer queue or a configuration change did not get its turn in time' },
+  BUSY: {
+    wire: 5,
+    retry: 'safe',
+    meaning: 'a writer, a query that needs a thread or a configuration change did not get its turn in time',
+  },
   BUSY_SNAPSHOT: { wire: 517, retry: 'safe', meaning: 'a read transaction tried to write after somebody else had' },
   IO_ERROR: { wire: 10, retry: 'no', meaning: 'the node could not execute the request' },
   NOT_FOUND: { wire: 12, retry: 'no', meaning: 'no database opened, or no statement with that id' },

@@ -72,7 +72,13 @@ export const nodeOptions = {
     3_600_000,
     'A JavaScript function that a statement calls and that runs longer is ended, and the statement fails.',
   ),
-  workerThreadsMax: number(64, 'threads', 1, 1024, 'Heavy statements at once; more wait for a thread.'),
+  workerThreadsMax: number(
+    64,
+    'threads',
+    1,
+    1024,
+    'Heavy statements at once; more wait for a thread, for busyTimeoutMs but a second at least; then BUSY.',
+  ),
   requestBytesMax: number(256 * MiB, 'bytes', 64 * KiB, 1 * GiB, 'A client message above it closes the connection.'),
   incomingBytesMax: number(
     1 * GiB,

@@ -161,10 +161,18 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
     return promise;
   }
 
-  // Loop thread. A job that waits for a thread ends here: the queries before it may never do, and it keeps its view.
-  void Interrupt(engine::Connection* connection) {
+  // Loop thread. A job that waits for a thread ends here, as interrupted. False: there is none, or it has one.
+  bool Withdraw(engine::Connection* connection) {
+    const std::function<void()> run = pool_.Withdraw(connection);
+    if (!run) return false;
     connection->Interrupt();
-    if (const std::function<void()> run = pool_.Withdraw(connection)) run();
+    run();
+    return true;
+  }
+
+  // Loop thread. The queries before one that waits may never end, and it keeps its view.
+  void Interrupt(engine::Connection* connection) {
+    if (!Withdraw(connection)) connection->Interrupt();
   }
 
   // For every connection, which may live longer than this.
@@ -745,6 +753,9 @@ napi_value ConnectionInterrupt(const Call& call) {
   call.Self<ConnectionObject>()->core->Interrupt(ConnectionOf(call));
   return call.Undefined();
 }
+napi_value ConnectionWithdraw(const Call& call) {
+  return call.FromBool(call.Self<ConnectionObject>()->core->Withdraw(ConnectionOf(call)));
+}
 napi_value ConnectionClose(const Call& call) {
   ConnectionOf(call)->Close();
   return call.Undefined();
@@ -911,6 +922,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("giveRows", Export<ConnectionGiveRows>),
           Method("remember", Export<ConnectionRemember>),
           Method("interrupt", Export<ConnectionInterrupt>),
+          Method("withdraw", Export<ConnectionWithdraw>),
           Method("close", Export<ConnectionClose>),
       }));
   environment->statement = Keep(env, DefineClass(env, "Statement", Adopt<StatementObject>, nullptr,

@@ -62,6 +62,7 @@ export interface NativeConnection {
    */
   remember(type: number, body: Uint8Array, bytes: number, statement: NativeStatement): boolean
   interrupt(): void
+  withdraw(): boolean
   close(): void
 }
 

@@ -182,7 +182,7 @@ export class Connection {
     return this.#native.isReading()
   }
 
-  /** A worker runs a statement: until it has ended, only `interrupt` and `close` may be called. */
+  /** A worker runs a statement: until it has ended, only `interrupt`, `withdraw` and `close` may be called. */
   get isBusy(): boolean {
     return this.#running !== undefined
   }
@@ -223,6 +223,11 @@ export class Connection {
   /** What runs, on a worker or between two batches, ends with SQLITE_INTERRUPT. */
   interrupt(): void {
     this.#native.interrupt()
+  }
+
+  /** As `interrupt`, for a query that still waits for a thread. False: there is none, and nothing has happened. */
+  withdraw(): boolean {
+    return this.#native.withdraw()
   }
 
   /** Rolls back what is open. Waits for a worker, which it interrupts. Twice is fine. */

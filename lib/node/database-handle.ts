@@ -108,6 +108,12 @@ const inlineValuesBytes = 1024 * 1024
 const endedReading =
   'interrupted: the query, or its transaction, held back the write-ahead log, which has reached walFramesMax'
 
+const noThread: StepOutcome = {
+  kind: 'error',
+  code: 5,
+  message: 'no thread was free for the query: as many others run as workerThreadsMax allows',
+}
+
 export class DatabaseHandle {
   readonly lane: Lane
   readonly connection: Connection
@@ -303,6 +309,16 @@ export class DatabaseHandle {
     this.#working = job.then((outcome) => goOn(() => step(outcome)), onFailed).catch(this.lane.onInternalError)
     if (this.#onNextWorker !== undefined) setImmediate(this.#onNextWorker)
     this.#onNextWorker = undefined
+  }
+
+  /** A read may wait for its thread behind queries without end: then it is BUSY. A writer always has one. */
+  #awaitStatement(job: Promise<StepOutcome>, step: (outcome: StepOutcome) => void): void {
+    if (this.lane.holder === this) return this.#awaitWorker('worker', job, step)
+    let isWithdrawn = false
+    const tooLong = setTimeout(() => (isWithdrawn = this.connection.withdraw()), this.lane.threadWaitMsMax)
+    const stopTimer = (): void => clearTimeout(tooLong)
+    job.then(stopTimer, stopTimer)
+    this.#awaitWorker('worker', job, (outcome) => step(isWithdrawn ? noThread : outcome))
   }
 
   #onThrown(error: unknown): void {
@@ -613,7 +629,7 @@ export class DatabaseHandle {
     switch (outcome.kind) {
       case 'overBudget':
         this.lane.spendTurn()
-        this.#awaitWorker('worker', this.#statement!.executeOnWorker(), this.#onExecutedByWorker)
+        this.#awaitStatement(this.#statement!.executeOnWorker(), this.#onExecutedByWorker)
         return false
       case 'done': {
         const wasInTransaction = this.#inTransaction
@@ -654,7 +670,7 @@ export class DatabaseHandle {
     const statement = this.#statement!
     while (!this.#onWorker) if (!this.#onRows(statement.rows(lane.rows), lane.rows)) return
     const target = lane.takeWorkerRows()
-    this.#awaitWorker('worker', statement.rowsOnWorker(target), (outcome) => {
+    this.#awaitStatement(statement.rowsOnWorker(target), (outcome) => {
       const goesOn = this.#onRows(outcome, target)
       lane.giveWorkerRows(target)
       if (goesOn) this.#produce()

@@ -411,6 +411,11 @@ export class Lane {
     this.#executor.spendTurn()
   }
 
+  /** How long a query waits for a thread. A short wait is a pause of the node's own: few start at once. */
+  get threadWaitMsMax(): number {
+    return Math.max(this.#limits.busyTimeoutMs, pauseMsMax)
+  }
+
   takeWorkerRows(): RowsBuffer {
     return this.#executor.takeWorkerRows()
   }

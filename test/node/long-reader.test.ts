@@ -202,6 +202,25 @@ test('a query that waits for a thread needs none to end: by INTERRUPT, with its 
   t.deepEqual(server.internalErrors, [])
 })
 
+test('a query that gets no thread is told BUSY and keeps its transaction; one that has a thread runs on', async (t) => {
+  const server = await startServer({ busyTimeoutMs: 0 }, { workerThreadsMax: 1 })
+  t.teardown(() => server.close())
+  const client = await filled(server)
+  const running = await WireClient.open(server)
+  running.requestQuery(endless)
+  // Its query has left the loop when a later request is answered.
+  await client.ask({ type: 'leader' })
+  const busy = /^5 no thread was free for the query/
+  client.requestQuery('SELECT * FROM a')
+  t.regex((await client.rows()) as string, busy) // behind the first batch, which is made on the loop
+  await client.exec('BEGIN')
+  t.regex(await client.exec(endless), busy)
+  t.is((await running.ask({ type: 'interrupt' })).type, 'empty')
+  t.is((await client.query('SELECT * FROM a')).rows.length, rows)
+  t.regex(await client.exec('COMMIT'), /^\d+\/\d+$/)
+  t.deepEqual(server.internalErrors, [])
+})
+
 test('large values leave and arrive unharmed, inline or not', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
