@@ -92,7 +92,7 @@ export const nodeOptions = {
     'bytes',
     1 * MiB,
     64 * GiB,
-    'Answers that clients have not taken, all together; beyond, who has let more than 256 KiB wait longest is disconnected.',
+    'Answers that clients have not taken and the values that their queries keep, all together; beyond, who has let more than 256 KiB wait longest is disconnected.',
   ),
   transactionBytesMax: number(
     256 * MiB,

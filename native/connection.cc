@@ -14,6 +14,7 @@ extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
+extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
 extern "C" int dqlite_replace_substr(sqlite3* db);
 extern "C" void dqlite_limit_searches();
 extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
@@ -365,6 +366,8 @@ bool Connection::HasName(const std::string& table, const std::string& column) co
   return sqlite3_table_column_metadata(db_, "main", table.c_str(), column.empty() ? nullptr : column.c_str(), nullptr,
                                        nullptr, nullptr, nullptr, nullptr) == SQLITE_OK;
 }
+
+int64_t Connection::ValueBytes() const { return busy_ || active_ == nullptr ? 0 : dqlite_value_bytes(active_->handle_); }
 
 void Connection::WriteResult(uint8_t* out) const {
   const int64_t rowid = sqlite3_last_insert_rowid(db_);

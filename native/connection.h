@@ -186,6 +186,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool is_writing() const;      // holds the write lock
   bool is_reading() const;      // holds a view that the log has to keep
   bool HasWrittenMuch() const;  // to commit or roll back would hold the loop. Not while busy
+  // Of the values that a statement keeps between two batches.
+  int64_t ValueBytes() const;
   static constexpr size_t kResultBytes = 16;
   void WriteResult(uint8_t* out) const;  // last_insert_rowid, int64 · changes, uint64 (RESULT, client-protocol §6)
   Past past() const;

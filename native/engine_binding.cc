@@ -709,6 +709,9 @@ napi_value ConnectionTail(const Call& call) {
 }
 napi_value ConnectionIsWriting(const Call& call) { return call.FromBool(ConnectionOf(call)->is_writing()); }
 napi_value ConnectionHasWrittenMuch(const Call& call) { return call.FromBool(ConnectionOf(call)->HasWrittenMuch()); }
+napi_value ConnectionValueBytes(const Call& call) {
+  return call.FromNumber(static_cast<double>(ConnectionOf(call)->ValueBytes()));
+}
 napi_value ConnectionIsReading(const Call& call) { return call.FromBool(ConnectionOf(call)->is_reading()); }
 napi_value ConnectionIsBusy(const Call& call) { return call.FromBool(ConnectionOf(call)->is_busy()); }
 napi_value ConnectionErrorCode(const Call& call) { return call.FromInt(ConnectionOf(call)->error().code); }
@@ -909,6 +912,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("tail", Export<ConnectionTail>),
           Method("hasWrittenMuch", Export<ConnectionHasWrittenMuch>),
           Method("isWriting", Export<ConnectionIsWriting>),
+          Method("valueBytes", Export<ConnectionValueBytes>),
           Method("isReading", Export<ConnectionIsReading>),
           Method("isBusy", Export<ConnectionIsBusy>),
           Method("errorCode", Export<ConnectionErrorCode>),

@@ -43,6 +43,7 @@ export interface NativeConnection {
   tail(): number
   isWriting(): boolean
   hasWrittenMuch(): boolean
+  valueBytes(): number
   isReading(): boolean
   isBusy(): boolean
   errorCode(): number

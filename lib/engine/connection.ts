@@ -177,6 +177,11 @@ export class Connection {
     return this.#native.hasWrittenMuch()
   }
 
+  /** What a query that is between two batches keeps of values, also of those that are in no row. Else 0. */
+  get valueBytes(): number {
+    return this.#native.valueBytes()
+  }
+
   /** Holds a view of the database, which the write-ahead log has to keep. Not while a worker has the connection. */
   get isReading(): boolean {
     return this.#native.isReading()

@@ -497,7 +497,7 @@ class Gateway implements Client {
       for (const message of out) socket.write(message)
       socket.uncork()
     }
-    if (socket.writableNeedDrain) this.#unsent.add(socket, out)
+    if (socket.writableNeedDrain) this.#unsent.add(socket, out, this.handle?.connection.valueBytes ?? 0)
   }
 
   /**

@@ -1,6 +1,7 @@
 /**
  * Answers that their clients have not taken, of all connections together. A connection holds one batch of rows, but a
- * row may be as large as SQLite allows. Knows sockets and bytes; does not know what was asked.
+ * row may be as large as SQLite allows, and so may the values of the query that waits to make the next one.
+ * Knows sockets and bytes; does not know what was asked.
  */
 import type { ServerWire } from '../network/dial.js'
 
@@ -17,9 +18,12 @@ export class UnsentAnswers {
     this.#bytesMax = bytesMax
   }
 
-  /** `socket` had no room for these. Beyond the limit others are closed: this client may be one that reads. */
-  add(socket: ServerWire, messages: readonly Uint8Array[]): void {
-    const bytes = messages.reduce((sum, { length }) => sum + length, 0)
+  /**
+   * `socket` had no room for these, and its query keeps `valueBytes` until it has. Beyond the limit others are closed: this
+   * client may be one that reads.
+   */
+  add(socket: ServerWire, messages: readonly Uint8Array[], valueBytes: number): void {
+    const bytes = messages.reduce((sum, { length }) => sum + length, valueBytes)
     const own = (this.#bySocket.get(socket) ?? 0) + bytes
     this.#bytes += bytes
     this.#bySocket.set(socket, own)

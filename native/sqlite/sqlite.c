@@ -25,6 +25,17 @@ int dqlite_keeps_changes(sqlite3_stmt* statement) { return ((const Vdbe*)stateme
 
 int dqlite_has_savepoint(sqlite3* db) { return db->pSavepoint != 0; }
 
+// What a statement that has stopped at a row keeps of values: its parameters, and all that it has read or made on the way.
+sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement) {
+  const Vdbe* const program = (const Vdbe*)statement;
+  sqlite3_int64 bytes = 0;
+  for (int i = 0; i < program->nMem + program->nVar; i++) {
+    const Mem* const value = i < program->nMem ? &program->aMem[i] : &program->aVar[i - program->nMem];
+    bytes += value->szMalloc + ((value->flags & MEM_Dyn) != 0 ? value->n : 0);
+  }
+  return bytes;
+}
+
 // Changed pages in the cache, counted up to `most`.
 int dqlite_dirty_pages(sqlite3* db, int most) {
   const PgHdr* page = sqlite3BtreePager(db->aDb[0].pBt)->pPCache->pDirty;

@@ -1002,7 +1002,8 @@ test('who does not take its dump is disconnected; who pauses in the rows of a qu
 
 test('large answers that are not taken have a limit for all clients together, which costs the oldest', async (t) => {
   const bytes = 20_000_000
-  const server = await startServer({ outgoingBytesMax: 2.5 * bytes })
+  // Each counts twice: as the answer, and as SQLite's value.
+  const server = await startServer({ outgoingBytesMax: 5 * bytes })
   t.teardown(() => server.close())
   const reader = await WireClient.open(server)
   await reader.query('SELECT zeroblob(?)', bytes)
@@ -1020,6 +1021,28 @@ test('large answers that are not taken have a limit for all clients together, wh
   )
   t.is(((await reader.value('SELECT zeroblob(?)', 3 * bytes)) as Uint8Array).length, 3 * bytes)
   await until(() => server.gateways.connections === 1)
+})
+
+test('the values that a query holds while its rows are not taken count towards that limit', async (t) => {
+  const bytes = 8 * 1024 * 1024
+  const server = await startServer({ outgoingBytesMax: 2.5 * bytes })
+  t.teardown(() => server.close())
+  const ends: DirectSocket[] = []
+  for (let i = 0; i < 4; i++) {
+    const deaf = await WireClient.open(server)
+    const end = server.ends.get(deaf.socket.localPort!)!
+    ends.push(end)
+    deaf.socket.pause()
+    deaf.requestQuery(
+      'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT substr(zeroblob(?), 1, 1000) FROM n',
+      bytes,
+    )
+    await until(() => end.writableNeedDrain)
+  }
+  t.deepEqual(
+    ends.map(({ destroyed }) => destroyed),
+    [true, true, false, false],
+  )
 })
 
 test('requests that do not arrive as a whole have a limit for all clients together', async (t) => {
