@@ -582,7 +582,10 @@ class Recovery {
         corrupt('metadata1', 'term and vote are missing (metadata1, metadata2), but there are entries'),
         this.#metadataAdvice(entries, snapshot),
       )
-    if (metadata.version > 1 && slots.size === 1) {
+    // Not only the last one: a recovery ends the log with an entry of term 1 (disk-format §5).
+    const term = entries.reduce((max, entry) => Math.max(max, entry.term), snapshot?.name.term ?? 0)
+    // The second file is short, too, if the second change was interrupted; a later term shows that it was not.
+    if (slots.size === 1 && (metadata.version > 1 || (short.length > 0 && term > metadata.term))) {
       const other = metadataFileName(metadataSlot(metadata.version))
       const name = metadataFileName(metadataSlot(metadata.version + 1))
       const problem = short.includes(name) ? 'it is too short' : 'it is missing'
@@ -594,8 +597,6 @@ class Recovery {
         this.#metadataAdvice(entries, snapshot),
       )
     }
-    // Not only the last one: a recovery ends the log with an entry of term 1 (disk-format §5).
-    const term = entries.reduce((max, entry) => Math.max(max, entry.term), snapshot?.name.term ?? 0)
     if (term > metadata.term)
       throw refused(
         corrupt(metadataFileName(metadataSlot(metadata.version)), `term ${metadata.term}, but entries of term ${term}`),

@@ -499,6 +499,17 @@ test('entries without term and vote are refused', async (t) => {
   await (await open(disk)).close()
 })
 
+test('where the newer term was in a metadata file that is cut short, that one is named, and not the whole one', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  const opened = await open(disk)
+  await opened.metadata.save({ term: 1, votedFor: undefined })
+  await opened.metadata.save({ term: 2, votedFor: undefined })
+  await opened.log.append([...entriesBetween(1, 3), commandEntry(4, 16, 2)])
+  await opened.close()
+  disk.poke(file('metadata2'), Buffer.alloc(5))
+  await refuses(t, disk, { code: 'DATA_CORRUPT', message: /^metadata2 is damaged: it is too short/ })
+})
+
 test('one of two metadata files that is missing or short is refused: it may have held a newer vote', async (t) => {
   const disk = new FaultyDisk({ seed: 1 })
   const opened = await open(disk)
