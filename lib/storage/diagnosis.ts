@@ -25,7 +25,8 @@ import {
 } from './examine.js'
 import { giveBack, takeLock } from './open.js'
 import { readDirectory } from './recovery.js'
-import { asSentence, planRefetch, prepareRefetch, sayBound } from './refetch.js'
+import { asSentence, findingOf, planRefetch, prepareRefetch, sayBound } from './refetch.js'
+import { reserveFileName } from './room.js'
 
 export type DirectoryVerdict =
   /** Nothing was ever stored. */
@@ -158,7 +159,9 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
     if (!hasState)
       return {
         verdict: 'empty',
-        advice: 'Nothing was stored here yet: a new member may start here.',
+        advice: names.some((name) => name.startsWith(quarantinePrefix))
+          ? `What was stored here is in ${quarantinePrefix}…: a member with a NEW id (not 1) may start here. Under its old id it has forgotten its vote and its entries.`
+          : 'Nothing was stored here yet: a new member may start here.',
         repair: undefined,
       }
     if (content.last.index === 0 && content.term > 0) return judgeWithoutEntries(dir, content, owner)
@@ -171,9 +174,16 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       torn === undefined
         ? 'As far as these files tell, nothing that was acknowledged is lost.'
         : `The end of ${torn.file} is cut off, and kept as ${corruptPrefix}… if there is room: an interrupted write as a rule, but if the disk has damaged it, it may have been acknowledged.`
+    const damaged = [...found.snapshots, ...found.segments.filter(({ kind }) => kind === 'closed')]
+      .filter(({ problem }) => problem !== undefined)
+      .map(({ file }) => file)
+    const what =
+      damaged.length === 0
+        ? 'Start the node: it puts right what is left of an interrupted stop.'
+        : `Damaged: ${damaged.join(', ')}. A node starts all the same, from the other files. Look at the disk (dmesg, smartctl).`
     return {
       verdict: 'startRepairs',
-      advice: `Start the node: it puts right what is left of an interrupted stop. ${cost}`,
+      advice: `${what} ${cost}`,
       repair:
         'do what a start does: close open segments, cut off interrupted writes, delete temporary files, set aside damage whose content is here twice',
     }
@@ -195,7 +205,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
     return {
       verdict: 'refetch',
       advice:
-        `${asSentence(refusal.message)} Other voters hold what was acknowledged: start the node (with --auto-recovery 1, the default). It sets its log and snapshots ` +
+        `${findingOf(refusal)} Other voters hold what was acknowledged: start the node (with --auto-recovery 1, the default). It sets its log and snapshots ` +
         `aside and fetches them again; until it has ${sayBound(plan.forgotten)}, it does not campaign and votes only for members that have it. ` +
         `Leave it to that only if the other members are well: dqlite doctor -s ADDRESS.`,
       repair: `set ${plan.files.length} files of the log and of snapshots aside (${corruptPrefix}…), so that the next start fetches them from the other members`,
@@ -343,6 +353,7 @@ function explainSegment(report: SegmentReport): FileDiagnosis {
 function explainOther(file: string, { isInUse, halves }: Examination): Omit<FileDiagnosis, 'file'> | undefined {
   if (file === lockFileName)
     return { isBad: false, means: isInUse ? 'the lock, held by a running node' : 'the lock, free' }
+  if (file === reserveFileName) return { isBad: false, means: 'room that is kept for the day of a full disk' }
   if (halves.includes(file)) return { isBad: true, means: 'half a snapshot' }
   if (file.startsWith(corruptPrefix))
     return { isBad: false, means: 'was set aside, is never read; delete it when nobody needs it' }
@@ -388,6 +399,7 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       case 'startRepairs': {
         hasChanged = true
         await (await readDirectory(read)).repair()
+        await setAsideOlderSnapshots(disk, dir, found.snapshots)
         return 'did what a start would have done'
       }
       case 'refetch': {
@@ -419,6 +431,22 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
   } finally {
     if (hasChanged) await lock.release()
     else await giveBack(disk, dir, lock)
+  }
+}
+
+/** The damaged ones that a start leaves where they are, because it reads no further than a newer one that is whole. */
+async function setAsideOlderSnapshots(disk: Disk, dir: string, snapshots: readonly SnapshotReport[]): Promise<void> {
+  const wholeAt = Math.max(...snapshots.map(({ index, problem }) => (problem === undefined ? index : 0)))
+  const files = snapshots
+    .filter(({ index, problem }) => problem !== undefined && index < wholeAt)
+    .flatMap(({ file }) => [file, `${file}.meta`])
+  const prefix = `${corruptPrefix}${Date.now()}000000-`
+  try {
+    for (const name of await disk.list(dir))
+      if (files.includes(name)) await disk.rename(path.join(dir, name), path.join(dir, prefix + name))
+    await disk.syncDirectory(dir)
+  } catch (cause) {
+    throw diskFailed(`set snapshots of ${dir} aside`, cause)
   }
 }
 

@@ -10,7 +10,7 @@ import { type AppendWriter, type Disk, type DiskLock, NodeDisk, diskFailed } fro
 import { DiskLogStore, type LogStore } from './log-store.js'
 import { DiskMetadataStore, type MetadataStore } from './metadata-store.js'
 import { type Findings, readDirectory } from './recovery.js'
-import { asSentence, prepareRefetch, sayBound } from './refetch.js'
+import { findingOf, prepareRefetch, sayBound } from './refetch.js'
 import { Room } from './room.js'
 import { DiskSnapshotStore, type SnapshotStore } from './snapshot-store.js'
 import { keepVoteSilence } from './vote-silence.js'
@@ -82,7 +82,7 @@ export async function openDataDirectory(options: OpenOptions): Promise<OpenedDir
       if (id === undefined || !(cause instanceof DqliteError) || cause.code !== 'DATA_CORRUPT') throw cause
       const { prefix, plan } = await prepareRefetch({ disk, dir, id, cause })
       onWarning(
-        `${asSentence(cause.message)} Its log and snapshots are set aside as ${prefix}… and fetched from the other members; until it has ` +
+        `${findingOf(cause)} Its log and snapshots are set aside as ${prefix}… and fetched from the other members; until it has ` +
           `what it may have acknowledged (${sayBound(plan.forgotten)}) it does not campaign, and votes only for members that have it.`,
       )
       return read()

@@ -125,6 +125,10 @@ export const sayBound = ({ term, index }: EntryId): string =>
 /** More is said behind it. */
 export const asSentence = (text: string): string => (text.endsWith('.') ? text : `${text}.`)
 
+/** What is wrong, without the remedies of a refusal: they are for who cannot fetch it, and cost entries. */
+export const findingOf = (refusal: Error): string =>
+  asSentence((refusal.cause instanceof DqliteError ? refusal.cause : refusal).message)
+
 function furthest(one: EntryId, other: EntryId | undefined): EntryId {
   if (other === undefined || one.term > other.term) return one
   return other.term > one.term || other.index > one.index ? other : one

@@ -70,6 +70,7 @@ async function refetches(t: ExecutionContext, disk: FaultyDisk, bound: EntryId):
   t.is(opened.restored.term, 3, 'term and vote stay')
   t.is(opened.restored.votedFor, 1n)
   t.regex(opened.warnings[0]!, /set aside .* does not campaign/)
+  t.notRegex(opened.warnings[0]!, /nothing was changed|mv /, 'what a refusal would have advised')
   for (const name of log)
     t.true(
       names(disk).some((each) => /^corrupt-\d+-/.test(each) && each.endsWith(`-${name}`)),
@@ -434,6 +435,47 @@ test('the doctor prepares a damaged directory for a refetch, and moves one witho
   await diagnosed(t, holed, 'membersUnknown', /Restore a backup; what the sentence before proposes costs entries/)
 })
 
+test('who can fetch what is lost is not told how to go on without it', async (t) => {
+  const { advice } = await diagnoseDirectory(dir, { disk: await damaged(threeVoters) })
+  t.regex(advice, /^\d{16}-\d{16} is damaged: [^.]*\. Other voters hold/)
+})
+
+/** Nothing is lost with the older one, and a start does not look at it. */
+async function withOlderSnapshotDamaged(): Promise<{ disk: FaultyDisk; older: string }> {
+  const disk = await installed(100, 200)
+  await repairDirectory(dir, { disk })
+  const older = names(disk).find((name) => /^snapshot-3-100-\d+$/.test(name))!
+  flip(disk, older, 40)
+  return { disk, older }
+}
+
+test('damage that costs nothing is not blamed on an interrupted stop', async (t) => {
+  const { disk, older } = await withOlderSnapshotDamaged()
+  await diagnosed(t, disk, 'startRepairs', new RegExp(`^Damaged: ${older}\\. .*Look at the disk`))
+})
+
+test('a repair sets a damaged older snapshot aside', async (t) => {
+  const { disk, older } = await withOlderSnapshotDamaged()
+  const content = disk.peek(file(older))
+  await repairDirectory(dir, { disk })
+  await diagnosed(t, disk, 'healthy', /Nothing to do/)
+  t.deepEqual(disk.peek(file(names(disk).find((name) => name.endsWith(`-${older}`))!)), content)
+})
+
+test('a directory that the doctor has emptied is not one in which nothing was ever stored', async (t) => {
+  const { disk } = await written()
+  disk.poke(file('metadata1'), undefined)
+  await repairDirectory(dir, { disk })
+  await diagnosed(t, disk, 'empty', /quarantine-.*NEW id/)
+})
+
+test('the reserve is not taken for what an interrupted write has left', async (t) => {
+  const { disk } = await written({ stop: 'kill' })
+  disk.poke(file('tmp-reserve'), Buffer.alloc(8))
+  const { files } = await diagnoseDirectory(dir, { disk })
+  t.regex(files.find(({ file }) => file === 'tmp-reserve')!.means, /full disk/)
+})
+
 test('a log that is gone is no healthy directory: the vote, or the role that it had, tells a member that never got an entry from one that lost them', async (t) => {
   const gone = async (votedFor: bigint | undefined): Promise<FaultyDisk> => {
     const { disk } = await written()
@@ -458,7 +500,7 @@ test('a log that is gone is no healthy directory: the vote, or the role that it 
   const voted = await gone(3n)
   await diagnosed(t, voted, 'rejoin', /term 4 and voted: it had entries.*dqlite recover/)
   t.regex((await repairDirectory(dir, { disk: voted }))!, /quarantine-\d+/)
-  await diagnosed(t, voted, 'empty', /new member/)
+  await diagnosed(t, voted, 'empty', /NEW id/)
 })
 
 test('the doctor repairs nothing while a node runs', async (t) => {
