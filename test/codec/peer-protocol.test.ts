@@ -120,6 +120,23 @@ for (const [name, message, bytes] of samples)
     t.deepEqual(decodeOne(bytes), message)
   })
 
+test('nothing of what the memory held before is in a message, a barrier or a configuration', (t) => {
+  const allocUnsafe = Buffer.allocUnsafe.bind(Buffer)
+  const encodedOver = (junk: number): string[] => {
+    Buffer.allocUnsafe = (bytes) => Buffer.alloc(bytes, junk)
+    try {
+      return [
+        encodeConnect(3n, 'a:1'),
+        encodeConfiguration(configuration),
+        ...samples.map(([, message]) => encode(message)),
+      ].map((bytes) => bytes.toString('hex'))
+    } finally {
+      Buffer.allocUnsafe = allocUnsafe
+    }
+  }
+  t.deepEqual(encodedOver(0xcc), encodedOver(0))
+})
+
 test('the shorter and longer forms of other versions are read', (t) => {
   t.like(
     decodeOne(`0300000000000000 2000000000000000 0500000000000000 0200000000000000 0900000000000000

@@ -491,11 +491,10 @@ test('malformed input closes the connection, or is refused where it may go on', 
     ['0200000004020000 0000000000000000 0000000000000000', '1 unrecognized schema version'],
     ['0100000005020000 0000000000000000', '1 unrecognized schema version'],
     ['0200000009020000 0000000000000000 0000000000000000', '1 unrecognized schema version'],
-    ['0300000008000000 0000000000000000 53454c4543540000 ff01010101010101', '1 bind parameters'],
+    ['0400000008000000 0000000000000000 53454c454354203f 0000000000000000 ff01010101010101', '1 bind parameters'],
   ] as const) {
     client.sendHex(bytes)
-    const answer = summary(await client.next())
-    if (expected !== '1 bind parameters') t.is(answer, expected, bytes)
+    t.is(summary(await client.next()), expected, bytes)
   }
   // Extra bytes and a non-zero "extra" field are ignored.
   client.sendHex('0300000001004711 0100000000000000 ffffffffffffffff ffffffffffffffff')

@@ -6,7 +6,7 @@ import { MessageStream, type RawMessage } from '../../lib/codec/message-stream.j
 import { createLink } from '../../lib/network/link.js'
 import { startNodes } from '../support/nodes.js'
 import { StateMachine } from '../../lib/node/state-machine.js'
-import { collected } from '../support/snapshot-content.js'
+import { collected, inChunks } from '../support/snapshot-content.js'
 import { startServer, summary, until, WireClient } from '../support/wire.js'
 
 const noParams = new Uint8Array()
@@ -293,6 +293,21 @@ test('a second statement that is refused has not been run', async (t) => {
   t.is(await client.value('SELECT count(*) FROM sqlite_schema'), 1)
 })
 
+test('PRAGMA delete_database as a query does what it does through EXEC', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a(x)')
+  client.requestQuery('PRAGMA delete_database')
+  t.regex(JSON.stringify(await client.rows()), /^"1 .*must be run in a write transaction/)
+  await client.exec('BEGIN IMMEDIATE')
+  client.requestQuery('PRAGMA delete_database')
+  t.like(await client.rows(), { rows: [] })
+  await client.exec('COMMIT')
+  t.is(await client.value('SELECT count(*) FROM sqlite_schema'), 0)
+  t.deepEqual(server.internalErrors, [])
+})
+
 test('VACUUM works and is replicated', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
@@ -373,6 +388,19 @@ test('DUMP knows nothing of a database until its first large entry is applied, a
     await applying
   }
   t.deepEqual([...seen, await dumped()], ['1002 database does not exists', 2, 4])
+})
+
+test('a database that a snapshot does not name is gone when that is restored', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server, 'deleted.db')
+  await client.exec('CREATE TABLE a(x)')
+  await client.end()
+  await until(() => server.gateways.connections === 0)
+  const names = (): string[] => server.engine.databases().map(({ name }) => name)
+  t.deepEqual(names(), ['deleted.db'])
+  await new StateMachine(server.engine, { checkpointFrames: 1000 }).restore(inChunks(await contentWith(1), 4096))
+  t.deepEqual(names(), ['test.db'])
 })
 
 /** Of a snapshot with one database, which has two pages and one more for each row. */
