@@ -88,6 +88,8 @@ function planFromFlags(flags: SimFlags): Plan {
     const whole: RunOptions = { seed: wholeNumber('--seed', seed!, 0, seedMax), ...mannerOf(flags) }
     // With all habits: a run that was made smaller may name faults that have gone with one.
     const lastFault = planOf(whole).faults.length - 1
+    if (lastFault < 0 && keep !== undefined && keep !== '')
+      throw badFlag('--keep', keep, 'empty: this seed has no faults')
     const kept = keep === '' ? [] : keep?.split(',').map((text) => wholeNumber('--keep', text, 0, lastFault))
     const run: RunOptions = {
       ...whole,

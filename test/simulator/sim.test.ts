@@ -2,7 +2,7 @@
 import test from 'ava'
 import { spawnSync } from 'node:child_process'
 import { cliPath } from '../../lib/cli/node-process.js'
-import { habits } from '../../lib/simulator/plan.js'
+import { drawPlan, habits } from '../../lib/simulator/plan.js'
 
 const sim = (...args: readonly string[]) =>
   spawnSync(process.execPath, [cliPath, 'sim', ...args], { encoding: 'utf8', timeout: 300_000 })
@@ -39,6 +39,9 @@ test('the help names every habit', (t) => {
   t.is(status, 0)
 })
 
+let faultless = 0
+while (drawPlan(faultless).faults.length > 0) faultless++
+
 const refused: readonly (readonly [readonly string[], RegExp])[] = [
   [['--seed', 'x'], /option --seed is "x"; it must be a whole number from 0 to 4294967295/],
   [['--seed', '4294967296'], /option --seed is "4294967296"/],
@@ -47,6 +50,7 @@ const refused: readonly (readonly [readonly string[], RegExp])[] = [
   [['--window', '2'], /option --window is "2"; it must be 1 or max/],
   [['--seed', '1', '--keep', '1,,2'], /option --keep is ""/],
   [['--seed', '1', '--keep', '9999'], /option --keep is "9999"; it must be a whole number from 0 to \d+\n/],
+  [['--seed', `${faultless}`, '--keep', '0'], /option --keep is "0"; it must be empty: this seed has no faults\n/],
   [['--seed', '1', '--without', 'rain'], /option --without is "rain"; it must be all, or of loss, splitting/],
   [['--keep', '1'], /option --keep does not go with many seeds/],
   [['--crash', '--seed', '1'], /option --seed does not go with --crash/],
