@@ -264,6 +264,9 @@ export class Network {
 /** Bytes, the end of the stream, or the end of the connection. */
 type Piece = Buffer | null | 'reset'
 
+/** At the mark writers are told to wait, and nothing more is read. Node's own is 16 KiB in version 20 and 64 KiB from 22 on. */
+const socketOptions = { allowHalfOpen: false, highWaterMark: 16 * 1024 }
+
 export class SimSocket extends net.Socket {
   readonly process: Process
   readonly localName: string
@@ -287,7 +290,7 @@ export class SimSocket extends net.Socket {
   #timeoutGeneration = 0
 
   constructor(network: Network, process: Process, localName: string, remoteName: string) {
-    super({ allowHalfOpen: false })
+    super(socketOptions)
     this.#network = network
     this.process = process
     this.localName = localName

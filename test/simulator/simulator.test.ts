@@ -97,7 +97,7 @@ test.serial('a seed replays exactly', async (t) => {
   t.not((await record({ seed: 3 })).hash, (await record({ seed: 4 })).hash)
 })
 
-test('a seed replays exactly elsewhere: in another time zone and language, with other hashes, without threads', (t) => {
+test('a seed replays exactly elsewhere: in another time zone and language, with other hashes and buffers, without threads', (t) => {
   const traceOf = (flags: string[], env: NodeJS.ProcessEnv): string | undefined => {
     const { stdout } = spawnSync(process.execPath, [...flags, cliPath, 'sim', '--seed=4711'], {
       encoding: 'utf8',
@@ -109,6 +109,9 @@ test('a seed replays exactly elsewhere: in another time zone and language, with 
   t.truthy(here)
   t.is(traceOf(['--hash-seed=777'], { TZ: 'Asia/Kathmandu', LANG: 'tr_TR.UTF-8', LC_ALL: 'tr_TR.UTF-8' }), here)
   t.is(traceOf(['--single-threaded'], { TZ: 'America/St_Johns', LANG: 'C', UV_THREADPOOL_SIZE: '1' }), here)
+  // Versions of Node differ in how much a stream holds.
+  const tinyBuffers = "import stream from 'node:stream'; stream.setDefaultHighWaterMark(false, 1)"
+  t.is(traceOf([`--import=data:text/javascript,${tinyBuffers}`], {}), here)
 })
 
 test('what is left out of a plan does not move the rest', (t) => {
