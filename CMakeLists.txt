@@ -20,7 +20,7 @@ if(NOT CMAKE_BUILD_TYPE)
   set(CMAKE_BUILD_TYPE Release)
 endif()
 set(CMAKE_C_FLAGS_RELEASE "-O2")
-set(CMAKE_CXX_FLAGS_RELEASE "-O2") # no NDEBUG: asserts stay on
+set(CMAKE_CXX_FLAGS_RELEASE "-O2 -UNDEBUG") # asserts stay on, also with zig, which defines NDEBUG when it optimizes
 set(WARNINGS -Wall -Wextra)
 if(DQLITE_WERROR)
   list(APPEND WARNINGS -Werror)
