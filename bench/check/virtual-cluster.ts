@@ -13,7 +13,16 @@ export const addressOf = (member: number): string => `10.0.0.${member}:9001`
 
 const seed = 1
 /** As within a rack, and the same for every packet. */
-const network = { latencyMinMs: 0.1, latencyMaxMs: 0.1, loss: 0, splitting: 0, refusal: 0, corruption: 0 }
+const network = {
+  latencyMinMs: 0.1,
+  latencyMaxMs: 0.1,
+  loss: 0,
+  splitting: 0,
+  refusal: 0,
+  corruption: 0,
+  duplication: 0,
+  reordering: 0,
+}
 const windowBytes = 1024 * 1024
 const diskTiming = { readMs: 0.05, writeMs: 0.02, syncMs: 0.05 }
 /** Of virtual time, for any step. */

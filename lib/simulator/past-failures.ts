@@ -6,8 +6,9 @@
 import type { Habit } from './plan.js'
 import type { RunOptions } from './simulate.js'
 
+const disorder = ['duplication', 'reordering'] as const satisfies readonly Habit[]
 /** Habits that runs did not have yet when these failed: with them others would happen. */
-const later = ['rivals', 'absence', 'ageing', 'narrow', 'compaction'] as const satisfies readonly Habit[]
+const later = ['rivals', 'absence', 'ageing', 'narrow', 'compaction', ...disorder] as const satisfies readonly Habit[]
 
 export const pastFailures: readonly { readonly run: RunOptions; readonly found: string; readonly pinnedBy: string }[] =
   [
@@ -113,12 +114,12 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'foreign-id.test.ts',
     },
     {
-      run: { seed: 10009, without: ['narrow', 'compaction'] },
+      run: { seed: 10009, without: ['narrow', 'compaction', ...disorder] },
       found: 'a truncation took a segment away from which committed entries were being read, and the node stopped',
       pinnedBy: 'log-store.test.ts',
     },
     {
-      run: { seed: 78000206, damage: true },
+      run: { seed: 78000206, damage: true, without: disorder },
       found: 'the simulator looked for a late vote of a removed member on the disk of the one that had replaced it',
       pinnedBy: 'simulator.test.ts',
     },

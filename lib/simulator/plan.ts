@@ -83,6 +83,8 @@ export const habits = [
   'ageing',
   'narrow',
   'compaction',
+  'duplication',
+  'reordering',
 ] as const
 export type Habit = (typeof habits)[number]
 
@@ -224,6 +226,9 @@ export function drawPlan(
   const splitting = sometimes(network, 0.6, () => network.pick([0.05, 0.5]))
   const refusal = sometimes(network, 0.2, () => 0.2)
   const corruption = sometimes(noise, 0.3, () => noise.pick([0.0003, 0.003, 0.03]))
+  const disorder = random.fork()
+  const duplication = sometimes(disorder, 0.25, () => disorder.pick([0.01, 0.1, 0.3]))
+  const reordering = sometimes(disorder, 0.25, () => disorder.pick([0.01, 0.1, 0.3]))
   // Narrow links are a habit, with a stream of their own.
   const kinds = faultKinds
     .filter((kind) => kind !== 'narrow link')
@@ -254,6 +259,8 @@ export function drawPlan(
       splitting: without.has('splitting') ? 0 : splitting,
       refusal: without.has('refusal') ? 0 : refusal,
       corruption: without.has('corruption') ? 0 : corruption,
+      duplication: without.has('duplication') ? 0 : duplication,
+      reordering: without.has('reordering') ? 0 : reordering,
       windowBytes: network.pick([4096, 64 * 1024, 1024 * 1024]),
     },
     disk: { readMs: 0.05, writeMs: disk.pick([0.02, 0.5]), syncMs: disk.pick([0.05, 1, 10]) },

@@ -126,7 +126,11 @@ export class Cluster {
               permitReads(untilMs)
             }
           },
-          onStarted: (parts) => (machine.parts = parts),
+          onStarted: (parts) => {
+            machine.parts = parts
+            const onMessage = parts.driver.onMessage.bind(parts.driver)
+            parts.driver.onMessage = (...whose) => this.network.disorder(process, () => onMessage(...whose))
+          },
         },
       })
       machine.node = node
@@ -466,7 +470,14 @@ export class Cluster {
     this.#isCalm = true
     if (this.plan.absence !== undefined) this.#absent = this.#minority(this.plan.absence)
     this.#faults.undoAll()
-    this.network.options = { ...this.network.options, loss: 0, refusal: 0, corruption: 0 }
+    this.network.options = {
+      ...this.network.options,
+      loss: 0,
+      refusal: 0,
+      corruption: 0,
+      duplication: 0,
+      reordering: 0,
+    }
     for (const machine of this.machines) {
       machine.disk.fault = undefined
       machine.disk.capacityBytes = Infinity

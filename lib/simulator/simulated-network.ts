@@ -2,7 +2,7 @@
  * The network between simulated processes: connections that behave as TCP's do where it matters. Bytes of one connection
  * arrive in order or the connection ends; everything else may happen to them: they are late, cut into other pieces, stuck
  * behind a partition in one direction, lost with their connection, or given to a peer that has stopped reading. Knows
- * streams of bytes; does not know what they say.
+ * streams of bytes; does not know what they say. Behind the streams, whole messages may come twice and out of order.
  */
 import net from 'node:net'
 import type { Random } from './random.js'
@@ -19,6 +19,10 @@ export interface NetworkOptions {
   readonly refusal: number
   /** Chance that a piece between members arrives with one bit turned. */
   readonly corruption: number
+  /** Chance that a message between members comes once more, later. */
+  readonly duplication: number
+  /** Chance that it is held back while others pass. */
+  readonly reordering: number
   /** Bytes under way in one direction of a connection; at it, writers wait. */
   readonly windowBytes: number
 }
@@ -55,7 +59,16 @@ export class Network {
   readonly #held = new Map<string, (() => void)[]>()
   /** The open ones, by whose they are. */
   readonly #sockets = new Map<Process, Set<SimSocket>>()
-  readonly counts = { connections: 0, refused: 0, resets: 0, retransmissions: 0, turnedBits: 0, bytes: 0 }
+  readonly counts = {
+    connections: 0,
+    refused: 0,
+    resets: 0,
+    retransmissions: 0,
+    turnedBits: 0,
+    duplicates: 0,
+    heldBack: 0,
+    bytes: 0,
+  }
   /** Told of what a socket gives to its kernel at once. */
   onSent: ((from: string, to: string, bytes: number) => void) | undefined
 
@@ -193,6 +206,25 @@ export class Network {
     this.counts.turnedBits++
     const bit = this.#random.below(bytes.length * 8)
     bytes[bit >> 3]! ^= 1 << (bit & 7)
+  }
+
+  /**
+   * `take` gives a whole message of a member to `process`. Within one connection nothing comes twice or overtakes; across two, and
+   * through a proxy, it may, and Raft is to bear it (dissertation §3.3).
+   */
+  disorder(process: Process, take: () => void): void {
+    const { duplication, reordering } = this.options
+    if (this.#random.chance(duplication)) {
+      this.counts.duplicates++
+      this.#takeLate(process, take)
+    }
+    if (!this.#random.chance(reordering)) return take()
+    this.counts.heldBack++
+    this.#takeLate(process, take)
+  }
+
+  #takeLate(process: Process, take: () => void): void {
+    this.world.after(process, this.#random.interval(this.#random.pick([5, 200, 4000])), take)
   }
 
   split(length: number): number {

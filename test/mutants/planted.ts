@@ -136,6 +136,14 @@ const planted: readonly PlantedFault[] = [
     notices: lost,
   },
   {
+    name: 'cuts its log for entries that come a second time',
+    file: 'raft/follower.ts',
+    replace: 'if (term === entry.term || (term === undefined && entry.index < log.firstIndex)) continue',
+    by: 'if ((term === entry.term && entry.index <= core.commitIndex) || (term === undefined && entry.index < log.firstIndex)) continue',
+    tool: 'sim',
+    notices: lost,
+  },
+  {
     name: 'believes in a commit index beyond what it was sent',
     file: 'raft/follower.ts',
     replace: 'Math.min(message.commitIndex, covered))',

@@ -4,11 +4,11 @@ import { encodeResponse } from '../../lib/codec/client-protocol.js'
 import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
 import type { MeasuredParts } from '../../lib/node/metrics.js'
 import { checkBounds, checkIdle } from '../../lib/simulator/bounds.js'
-import { drawPlan, type Fault } from '../../lib/simulator/plan.js'
+import { drawPlan, type Fault, habits } from '../../lib/simulator/plan.js'
 import { Random } from '../../lib/simulator/random.js'
 import type { Machine } from '../../lib/simulator/machine.js'
 import { Cluster } from '../../lib/simulator/simulated-cluster.js'
-import { Network } from '../../lib/simulator/simulated-network.js'
+import { Network, type NetworkOptions } from '../../lib/simulator/simulated-network.js'
 import { Violation, Watch, type Watched } from '../../lib/simulator/watch.js'
 import { Process, World } from '../../lib/simulator/world.js'
 import type { Entry, Ready, Role } from '../../lib/raft/types.js'
@@ -139,6 +139,8 @@ test.serial('a machine without power sends nothing, and what it would have had t
     splitting: 0,
     refusal: 0,
     corruption: 0,
+    duplication: 0,
+    reordering: 0,
     windowBytes: 1e6,
   }
   const network = new Network(world, options)
@@ -170,6 +172,28 @@ test.serial('a machine without power sends nothing, and what it would have had t
   network.onProcessEnd(here, false)
   await world.run(60_000)
   t.deepEqual(heard, ['first'])
+})
+
+test.serial('messages between members come twice, or overtake each other, only where the plan says so', async (t) => {
+  const arrivals = async (disorder: Partial<NetworkOptions>): Promise<number[]> => {
+    const plan = drawPlan(5, new Set(habits))
+    const world = new World(1)
+    const network = new Network(world, { ...plan.network, ...disorder })
+    const member = new Process(world, 'n1', new Random(1), { rate: 1, startMs: 0 })
+    const taken: number[] = []
+    for (let i = 0; i < 50; i++) world.after(member, i, () => network.disorder(member, () => taken.push(i)))
+    await world.run(600_000)
+    return taken
+  }
+  const sent = Array.from({ length: 50 }, (_, i) => i)
+  const sorted = (numbers: Iterable<number>): number[] => [...numbers].sort((a, b) => a - b)
+  t.deepEqual(await arrivals({}), sent)
+  const repeated = await arrivals({ duplication: 0.3 })
+  t.true(repeated.length > sent.length)
+  t.deepEqual([...new Set(repeated)], sent)
+  const shuffled = await arrivals({ reordering: 0.3 })
+  t.notDeepEqual(shuffled, sent)
+  t.deepEqual(sorted(shuffled), sent)
 })
 
 function mistake(): never {
