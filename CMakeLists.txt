@@ -58,7 +58,10 @@ set(SQLITE_API_OPTIONS SQLITE_ENABLE_SNAPSHOT)
 
 # Everything that does not know N-API. Files are listed by room; a new file is a new line here.
 add_library(core OBJECT
+  native/page_store.cc
   native/vfs.cc
+  native/image.cc
+  native/sqlite_vfs.cc
   native/tuple.cc
   native/connection.cc
   native/extensions.cc
@@ -75,7 +78,8 @@ target_compile_definitions(core PUBLIC ${SQLITE_API_OPTIONS})
 target_compile_options(core PRIVATE "$<$<COMPILE_LANGUAGE:CXX>:${WARNINGS}>")
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
   # gcc would copy a page with `rep movs`, which is slow on AMD's processors unless both ends are aligned alike.
-  set_source_files_properties(native/vfs.cc PROPERTIES COMPILE_OPTIONS -mstringop-strategy=libcall)
+  set_source_files_properties(native/page_store.cc native/vfs.cc native/image.cc
+    PROPERTIES COMPILE_OPTIONS -mstringop-strategy=libcall)
 endif()
 
 find_package(Threads REQUIRED)

@@ -32,8 +32,8 @@
 #include <vector>
 
 #include "sqlite3.h"
+#include "sqlite_vfs.h"
 #include "tuple.h"
-#include "vfs.h"
 
 namespace engine {
 

@@ -29,9 +29,10 @@
 #include "function_binding.h"
 #include "direct_requests.h"
 #include "direct_writes.h"
+#include "image.h"
 #include "shared_connections.h"
+#include "sqlite_vfs.h"
 #include "tuple.h"
-#include "vfs.h"
 #include "worker_pool.h"
 
 namespace {

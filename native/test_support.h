@@ -7,7 +7,8 @@
 
 #include "connection.h"
 #include "native_test.h"
-#include "vfs.h"
+#include "image.h"
+#include "sqlite_vfs.h"
 
 // One engine with one database.
 class TestNode {

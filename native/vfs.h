@@ -1,6 +1,7 @@
 // The VFS: holds databases in memory, captures each transaction at SQLite's commit, publishes or drops it later.
 //
 // Knows pages, frames, the wal-index and its locks. Does not know Raft, SQL, N-API or clients.
+// Beside it: page_store.h keeps the images, sqlite_vfs.h is what SQLite calls, image.h reads and restores a whole database.
 //
 // Every database has two views. SPEC is what SQLite's shared wal-index header says: all transactions that SQLite has
 // committed. PUB is a copy of the header as of the last published transaction. A reader that may only see what is
@@ -16,7 +17,6 @@
 // frames are only written by the holder of the write lock, above SPEC, and only freed when no view in use has them.
 #pragma once
 
-#include <array>
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
@@ -24,49 +24,32 @@
 #include <memory>
 #include <mutex>
 #include <string>
-#include <string_view>
 #include <unordered_map>
 #include <vector>
 
+#include "page_store.h"
 #include "sqlite3.h"
 #include "wal.h"
 
 namespace vfs {
 
-// Names one page image in a PageStore. Not an address.
-using PageRef = uint64_t;
-inline constexpr PageRef kNoPage = 0;
-
-// Where page images live. Calls that change the set of images come one at a time; Read may run beside them for images
-// that stay.
-class PageStore {
- public:
-  virtual ~PageStore() = default;
-  virtual PageRef Add(const uint8_t* image) = 0;  // kNoPage: no memory
-  virtual void Overwrite(PageRef ref, const uint8_t* image) = 0;
-  virtual void Read(PageRef ref, uint32_t offset, uint32_t bytes, uint8_t* out) const = 0;
-  virtual void Free(PageRef ref) = 0;
-  virtual uint64_t Pages() const = 0;
-};
-
-std::unique_ptr<PageStore> MakeMemoryPageStore();
-
-// Page number → image. Sparse, so that a wild page number costs little.
-class PageTable {
- public:
-  PageRef Get(uint32_t page_number) const;
-  // Returns what was there before.
-  PageRef Set(uint32_t page_number, PageRef ref);
-  // Forgets the pages above, and adds the images that they had to `cut`.
-  void CutAbove(uint32_t page_number, std::vector<PageRef>* cut);
-
- private:
-  static constexpr uint32_t kLeafPages = 1024;
-  std::vector<std::unique_ptr<std::array<PageRef, kLeafPages>>> leaves_;
-};
-
-struct File;  // an open main or WAL file, vfs.cc
+class Database;
 class Image;
+
+// An open main or WAL file.
+struct File {
+  sqlite3_file base;
+  std::shared_ptr<Database> database;
+  bool is_wal;
+  uint8_t shared;  // bit per lock slot
+  bool delete_requested;  // PRAGMA delete_database ran in the open write transaction
+  bool delete_refused;    // and its commit had other changes
+  bool too_big;           // the last commit was refused for its size
+  // Ends of the two views when it began to read: what it looks at is one of them.
+  uint32_t pub_frame;
+  uint32_t spec_frame;
+  const bool* reads_only;  // Vfs::RefuseWritesWhile
+};
 
 // A command in memory of its own.
 struct Encoded {
@@ -256,110 +239,6 @@ class Database {
   uint32_t applied_ = 0;         // makes every header that Apply writes unique
   std::vector<uint32_t> images_; // frames of the command being encoded, last image of each page
   std::vector<uint32_t> seen_;   // a set of page numbers, for CollectImages
-};
-
-// A page image that has left the database and that open images still have to read.
-struct KeptPage {
-  KeptPage(PageStore* in, PageRef of) : store(in), ref(of) {}
-  ~KeptPage() {
-    if (ref != kNoPage) store->Free(ref);
-  }
-  KeptPage(const KeptPage&) = delete;
-  KeptPage& operator=(const KeptPage&) = delete;
-  PageStore* const store;
-  PageRef ref;
-};
-
-// The committed view of one instant, pinned: page after page, with the size in page 1's header equal to the number of
-// pages (disk-format §8). Keeps the old content when the database is replaced or forgotten. It holds up neither the
-// checkpoint nor the log: a main page that is replaced before it was read here leaves its old image to us. A log that
-// cannot begin again costs every reader a look at each of its regions, for every page.
-class Image {
- public:
-  friend class Database;
-  explicit Image(std::shared_ptr<Database> database);
-  ~Image();
-  Image(const Image&) = delete;
-  Image& operator=(const Image&) = delete;
-
-  uint64_t bytes() const { return static_cast<uint64_t>(pages_) * wal::kPageBytes; }
-  size_t Read(uint8_t* out, size_t bytes);  // the next bytes; 0: the end
-  void Close();
-
- private:
-  // Not read yet.
-  bool Needs(uint32_t page_number) const { return page_number <= pages_ && page_number > offset_ / wal::kPageBytes; }
-
-  std::shared_ptr<Database> database_;
-  uint32_t max_frame_;  // of the log as it is; 0 once it has begun again
-  std::unordered_map<uint32_t, std::shared_ptr<KeptPage>> kept_;  // by page number
-  uint32_t pages_;
-  uint64_t offset_ = 0;
-};
-
-// New content for a database, collected in chunks of any size.
-class Restore {
- public:
-  Restore(std::string name, uint64_t bytes, const Options& options);
-  const char* Write(const uint8_t* chunk, size_t bytes);  // nullptr or what is wrong, then and from then on
-  // The restored database; empty, with `error` set, if a chunk was refused or the content is not whole.
-  std::shared_ptr<Database> Finish(const char** error);
-
- private:
-  const char* Add(const uint8_t* chunk, size_t bytes);
-
-  const char* problem_ = nullptr;
-  std::shared_ptr<Database> database_;
-  uint64_t bytes_;
-  uint64_t written_ = 0;
-  std::vector<uint8_t> page_;  // the beginning of a page whose rest has not come yet
-};
-
-// What a name stands for: the content can be replaced while the name stays.
-struct Slot {
-  std::string name;
-  std::shared_ptr<Database> database;
-  uint32_t connections = 0;
-};
-
-// One instance per engine, registered with SQLite under a name of its own.
-class Vfs {
- public:
-  explicit Vfs(const Options& options);
-  ~Vfs();  // no connection may be open
-  Vfs(const Vfs&) = delete;
-  Vfs& operator=(const Vfs&) = delete;
-
-  static bool IsName(std::string_view name);           // may a database have this name?
-  std::shared_ptr<Slot> Open(const std::string& name);  // existing or new
-  std::shared_ptr<Slot> Find(const std::string& name) const;
-  const std::vector<std::shared_ptr<Slot>>& slots() const { return slots_; }  // in order of creation
-  bool Drop(const std::string& name);                  // false: connections are open
-  const Options& options() const { return options_; }
-
-  // Opens SQLite on the slot's database; the caller owns the handle and has counted the connection.
-  int Connect(const Slot& slot, sqlite3** out);
-  // The main file's state of a connection.
-  static bool HoldsWriteLock(sqlite3* db);
-  // While this is true it gets no write lock: its statement ends with SQLITE_READONLY.
-  static void RefuseWritesWhile(sqlite3* db, const bool* reads_only);
-  static bool IsReading(sqlite3* db);   // has a view, which a checkpoint has to leave
-  static bool TakeDeleteRefused(sqlite3* db);  // was a deletion refused because of other changes? Forgets it
-  static bool IsTooBig(sqlite3* db);
-  static bool TakeTooBig(sqlite3* db);  // was a commit refused because of command_bytes_max? Forgets it
-
- private:
-  friend struct VfsMethods;
-  std::shared_ptr<Database> FindDatabase(std::string_view name) const;
-
-  const Options options_;
-  std::string registered_name_;
-  sqlite3_vfs methods_{};
-  sqlite3_vfs* unix_;
-  mutable std::mutex mutex_;
-  std::vector<std::shared_ptr<Slot>> slots_;
-  std::unordered_map<std::string, std::shared_ptr<Slot>> by_name_;
-  const Slot* connecting_ = nullptr;  // the only time at which a main file may be opened (no ATTACH)
 };
 
 }  // namespace vfs

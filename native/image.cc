@@ -1,0 +1,127 @@
+// See image.h.
+#include "image.h"
+
+#include <algorithm>
+#include <cstring>
+#include <utility>
+
+namespace vfs {
+
+using wal::IndexHeader;
+using wal::kPageBytes;
+using wal::PutBigEndian32;
+
+Image::Image(std::shared_ptr<Database> database) : database_(std::move(database)) {
+  const WorkerGuard guard(database_->mutex_);
+  max_frame_ = database_->pub_.max_frame;
+  pages_ = database_->pub_.pages;
+  database_->open_images_.push_back(this);
+}
+
+Image::~Image() { Close(); }
+
+void Image::Close() {
+  if (database_ == nullptr) return;
+  {
+    const WorkerGuard guard(database_->mutex_);
+    std::erase(database_->open_images_, this);
+    kept_.clear();
+  }
+  database_ = nullptr;
+}
+
+size_t Image::Read(uint8_t* out, size_t bytes) {
+  size_t done = 0;
+  while (database_ != nullptr && done < bytes && offset_ < this->bytes()) {
+    const uint32_t page = static_cast<uint32_t>(offset_ / kPageBytes) + 1;
+    const uint32_t within = static_cast<uint32_t>(offset_ % kPageBytes);
+    const uint32_t part = static_cast<uint32_t>(std::min<size_t>(bytes - done, kPageBytes - within));
+    PageRef ref;
+    {
+      const WorkerGuard guard(database_->mutex_);
+      const auto kept = kept_.find(page);
+      const uint32_t frame = kept != kept_.end() ? 0 : database_->FindFrame(page, max_frame_);
+      if (kept != kept_.end()) ref = kept->second->ref;
+      else ref = frame != 0 ? database_->frames_[frame - 1].page : database_->main_.Get(page);
+    }
+    if (ref == kNoPage) {
+      std::memset(out + done, 0, part);  // never written: the page at the pending byte
+    } else if (page == 1) {
+      uint8_t first[kPageBytes];
+      database_->store_->Read(ref, 0, kPageBytes, first);
+      PutBigEndian32(first + 28, pages_);
+      std::memcpy(out + done, first + within, part);
+    } else {
+      database_->store_->Read(ref, within, part, out + done);
+    }
+    done += part;
+    offset_ += part;
+    if (!kept_.empty() && within + part == kPageBytes) {
+      const WorkerGuard guard(database_->mutex_);
+      kept_.erase(page);
+    }
+  }
+  return done;
+}
+
+Restore::Restore(std::string name, uint64_t bytes, const Options& options)
+    : database_(std::make_shared<Database>(std::move(name), options)), bytes_(bytes) {
+  page_.reserve(kPageBytes);
+}
+
+const char* Restore::Write(const uint8_t* chunk, size_t bytes) {
+  if (problem_ == nullptr) problem_ = Add(chunk, bytes);
+  return problem_;
+}
+
+const char* Restore::Add(const uint8_t* chunk, size_t bytes) {
+  if (database_ == nullptr) return "already finished";
+  if (bytes > bytes_ - written_) return "more content than announced";
+  while (bytes > 0) {
+    const uint8_t* image = chunk;
+    size_t part = kPageBytes;
+    if (!page_.empty() || bytes < kPageBytes) {
+      part = std::min(bytes, kPageBytes - page_.size());
+      page_.insert(page_.end(), chunk, chunk + part);
+      image = page_.data();
+    }
+    if (page_.empty() || page_.size() == kPageBytes) {
+      const uint64_t page = written_ / kPageBytes + 1;
+      if (page > INT32_MAX) return "more pages than a database can have";
+      const PageRef ref = database_->store_->Add(image);
+      if (ref == kNoPage) return "no memory";
+      const PageRef before = database_->main_.Set(static_cast<uint32_t>(page), ref);
+      if (before != kNoPage) database_->store_->Free(before);
+      page_.clear();
+    }
+    chunk += part;
+    bytes -= part;
+    written_ += part;
+  }
+  return nullptr;
+}
+
+std::shared_ptr<Database> Restore::Finish(const char** error) {
+  *error = problem_;
+  if (problem_ != nullptr) return nullptr;
+  if (database_ == nullptr) *error = "already finished";
+  else if (written_ != bytes_) *error = "less content than announced";
+  else if (bytes_ == 0 || bytes_ % kPageBytes != 0) *error = "not a whole number of pages";
+  if (*error != nullptr) return nullptr;
+  const uint32_t pages = static_cast<uint32_t>(bytes_ / kPageBytes);
+  uint8_t header[24];
+  database_->store_->Read(database_->main_.Get(1), 0, sizeof header, header);
+  if (std::memcmp(header, "SQLite format 3", 16) != 0 || header[16] != kPageBytes >> 8 || header[17] != 0 ||
+      header[18] != 2 || header[19] != 2) {
+    *error = "page 1 is not that of an SQLite database in WAL mode with pages of 4096 bytes";
+    return nullptr;
+  }
+  database_->main_pages_ = pages;
+  IndexHeader index = database_->spec_;
+  index.pages = pages;
+  database_->WriteHeader(index);
+  database_->pub_ = database_->spec_;
+  return std::move(database_);
+}
+
+}  // namespace vfs

@@ -1,0 +1,188 @@
+// See page_store.h.
+#include "page_store.h"
+
+#include <sys/mman.h>
+#include <unistd.h>
+
+#include <atomic>
+#include <cstddef>
+#include <cstring>
+#include <new>
+#include <unordered_set>
+
+#include "wal.h"
+
+namespace vfs {
+
+namespace {
+
+using wal::kPageBytes;
+
+// Memory for page images, straight from the system. Not from malloc: it leaves a gap beside each aligned block, which buffers
+// that pass through then touch, and a growing database took 1.4 times its size. Any thread.
+namespace slabs {
+
+// Size and alignment.
+constexpr size_t kBytes = 1 << 20;
+
+// Free ones, for all databases of the process: a checkpoint frees what the next transactions need, and the first touch of fresh
+// memory costs more than a copy. More are given back.
+class Spares {
+ public:
+  ~Spares() {
+    while (void* slab = Take()) munmap(slab, kBytes);
+  }
+  void* Take() {
+    for (std::atomic<void*>& place : places_) {
+      if (void* slab = place.exchange(nullptr)) return slab;
+    }
+    return nullptr;
+  }
+  bool Keep(void* slab) {
+    for (std::atomic<void*>& place : places_) {
+      void* none = nullptr;
+      if (place.compare_exchange_strong(none, slab)) return true;
+    }
+    return false;
+  }
+
+ private:
+  static constexpr size_t kSlabsMax = 8;
+  std::array<std::atomic<void*>, kSlabsMax> places_{};
+};
+Spares spares;
+
+// With any content. nullptr: no memory.
+void* Allocate() {
+  if (void* spare = spares.Take()) return spare;
+  // Just enough to hold an aligned one. Mappings grow downwards, so that joins the one before: a process may have only 65,530.
+  const size_t more = kBytes - static_cast<size_t>(getpagesize());
+  void* const mapped = mmap(nullptr, kBytes + more, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+  if (mapped == MAP_FAILED) return nullptr;
+  const size_t below = -reinterpret_cast<uintptr_t>(mapped) % kBytes;
+  uint8_t* const slab = static_cast<uint8_t*>(mapped) + below;
+  if (below > 0) munmap(mapped, below);
+  if (below < more) munmap(slab + kBytes, more - below);
+  return slab;
+}
+
+void Free(void* slab) {
+  if (!spares.Keep(slab)) munmap(slab, kBytes);
+}
+
+}  // namespace slabs
+
+// Images in slabs of 256 pages. Freed pages are used again last in, first out: the first touch of fresh memory costs
+// more than the copy. A slab that is empty is given back unless it is the only one with room.
+class MemoryPageStore final : public PageStore {
+ public:
+  ~MemoryPageStore() override {
+    for (Slab* slab : slabs_) slabs::Free(slab);
+  }
+
+  PageRef Add(const uint8_t* image) override {
+    if (partial_ == nullptr && !AddSlab()) return kNoPage;
+    Slab* slab = partial_;
+    uint8_t* page = slab->free;
+    if (page != nullptr) {
+      std::memcpy(&slab->free, page, sizeof slab->free);
+    } else {
+      page = reinterpret_cast<uint8_t*>(slab) + (1 + slab->fresh++) * static_cast<size_t>(kPageBytes);
+    }
+    if (++slab->used == kSlabPages) Unlink(slab);
+    std::memcpy(page, image, kPageBytes);
+    pages_++;
+    return reinterpret_cast<PageRef>(page);
+  }
+
+  void Overwrite(PageRef ref, const uint8_t* image) override {
+    std::memcpy(reinterpret_cast<uint8_t*>(ref), image, kPageBytes);
+  }
+
+  void Read(PageRef ref, uint32_t offset, uint32_t bytes, uint8_t* out) const override {
+    std::memcpy(out, reinterpret_cast<const uint8_t*>(ref) + offset, bytes);
+  }
+
+  uint64_t Pages() const override { return pages_; }
+
+  void Free(PageRef ref) override {
+    uint8_t* page = reinterpret_cast<uint8_t*>(ref);
+    Slab* slab = reinterpret_cast<Slab*>(ref & ~static_cast<PageRef>(kSlabBytes - 1));
+    std::memcpy(page, &slab->free, sizeof slab->free);
+    slab->free = page;
+    pages_--;
+    if (slab->used-- == kSlabPages) Link(slab);
+    if (slab->used == 0 && (slab->next != nullptr || slab->previous != nullptr)) {
+      Unlink(slab);
+      slabs_.erase(slab);
+      slabs::Free(slab);
+    }
+  }
+
+ private:
+  static constexpr size_t kSlabBytes = slabs::kBytes;
+  static constexpr uint32_t kSlabPages = kSlabBytes / kPageBytes - 1;  // the first page is the slab's own
+
+  struct Slab {
+    uint8_t* free;   // linked through the first bytes of each free page
+    uint32_t fresh;  // pages handed out for the first time so far
+    uint32_t used;
+    Slab* next;  // among those with room
+    Slab* previous;
+  };
+
+  bool AddSlab() {
+    void* memory = slabs::Allocate();
+    if (memory == nullptr) return false;
+    Slab* slab = new (memory) Slab{};
+    slabs_.insert(slab);
+    Link(slab);
+    return true;
+  }
+  void Link(Slab* slab) {
+    slab->previous = nullptr;
+    slab->next = partial_;
+    if (partial_ != nullptr) partial_->previous = slab;
+    partial_ = slab;
+  }
+  void Unlink(Slab* slab) {
+    if (slab->previous != nullptr) slab->previous->next = slab->next;
+    if (slab->next != nullptr) slab->next->previous = slab->previous;
+    if (partial_ == slab) partial_ = slab->next;
+    slab->next = slab->previous = nullptr;
+  }
+
+  std::unordered_set<Slab*> slabs_;
+  Slab* partial_ = nullptr;
+  uint64_t pages_ = 0;
+};
+
+}  // namespace
+
+std::unique_ptr<PageStore> MakeMemoryPageStore() { return std::make_unique<MemoryPageStore>(); }
+
+PageRef PageTable::Set(uint32_t page_number, PageRef ref) {
+  const uint32_t leaf = (page_number - 1) / kLeafPages;
+  if (leaf >= leaves_.size()) leaves_.resize(leaf + 1);
+  if (leaves_[leaf] == nullptr) leaves_[leaf] = std::make_unique<std::array<PageRef, kLeafPages>>();
+  PageRef& place = (*leaves_[leaf])[(page_number - 1) % kLeafPages];
+  const PageRef before = place;
+  place = ref;
+  return before;
+}
+
+void PageTable::CutAbove(uint32_t page_number, std::vector<PageRef>* cut) {
+  const uint32_t first_leaf = page_number / kLeafPages;
+  for (uint32_t leaf = first_leaf; leaf < leaves_.size(); leaf++) {
+    if (leaves_[leaf] == nullptr) continue;
+    for (uint32_t i = leaf == first_leaf ? page_number % kLeafPages : 0; i < kLeafPages; i++) {
+      PageRef& place = (*leaves_[leaf])[i];
+      if (place != kNoPage) cut->push_back(place);
+      place = kNoPage;
+    }
+  }
+  const size_t leaves = (static_cast<size_t>(page_number) + kLeafPages - 1) / kLeafPages;
+  if (leaves < leaves_.size()) leaves_.resize(leaves);
+}
+
+}  // namespace vfs

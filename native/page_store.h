@@ -1,0 +1,47 @@
+// Where page images are kept, and which one a page number has. Does not know what is in a page, the log, views or locks.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <memory>
+#include <vector>
+
+namespace vfs {
+
+// Names one page image in a PageStore. Not an address.
+using PageRef = uint64_t;
+inline constexpr PageRef kNoPage = 0;
+
+// Where page images live. Calls that change the set of images come one at a time; Read may run beside them for images
+// that stay.
+class PageStore {
+ public:
+  virtual ~PageStore() = default;
+  virtual PageRef Add(const uint8_t* image) = 0;  // kNoPage: no memory
+  virtual void Overwrite(PageRef ref, const uint8_t* image) = 0;
+  virtual void Read(PageRef ref, uint32_t offset, uint32_t bytes, uint8_t* out) const = 0;
+  virtual void Free(PageRef ref) = 0;
+  virtual uint64_t Pages() const = 0;
+};
+
+std::unique_ptr<PageStore> MakeMemoryPageStore();
+
+// Page number → image. Sparse, so that a wild page number costs little.
+class PageTable {
+ public:
+  PageRef Get(uint32_t page_number) const {
+    const uint32_t leaf = (page_number - 1) / kLeafPages;
+    if (leaf >= leaves_.size() || leaves_[leaf] == nullptr) return kNoPage;
+    return (*leaves_[leaf])[(page_number - 1) % kLeafPages];
+  }
+  // Returns what was there before.
+  PageRef Set(uint32_t page_number, PageRef ref);
+  // Forgets the pages above, and adds the images that they had to `cut`.
+  void CutAbove(uint32_t page_number, std::vector<PageRef>* cut);
+
+ private:
+  static constexpr uint32_t kLeafPages = 1024;
+  std::vector<std::unique_ptr<std::array<PageRef, kLeafPages>>> leaves_;
+};
+
+}  // namespace vfs
