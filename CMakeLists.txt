@@ -95,6 +95,7 @@ if(DQLITE_NATIVE_TEST)
     native/native_test.cc
     native/test_vfs.cc
     native/test_engine.cc
+    native/test_worker_pool.cc
     native/test_storage.cc
     native/test_support.cc)
   add_library(test_extension MODULE native/test_extension.c)
@@ -115,6 +116,7 @@ else()
   add_library(dqlite SHARED
     native/addon.cc
     native/clock_binding.cc
+    native/core_binding.cc
     native/engine_binding.cc
     native/function_binding.cc
     native/call_limit.cc

@@ -1,47 +1,26 @@
-// The engine's border with JavaScript: converts arguments, keeps lifetimes, brings worker results back to the loop.
+// The engine's border with JavaScript: converts arguments and keeps lifetimes. Workers' jobs are in core_binding.h.
 // lib/engine/ is the only caller and checks every argument's range; values of SQL never cross.
 //
 // Ownership: each JavaScript object holds one of the shared pointers below, so any order of garbage collection is fine.
 //   Engine → EngineCore → Vfs      Connection → engine::Connection → Vfs, Slot      Statement → engine::Statement → …
-// A running worker job keeps its EngineCore and its statement. The environment's cleanup hook interrupts what runs and
-// joins the threads, so a worker never outlives the environment, and never touches it.
 #include <napi.h>
 
 #include <algorithm>
 #include <cassert>
-#include <functional>
-#include <list>
 #include <memory>
-#include <mutex>
 #include <string>
 #include <utility>
-#include <vector>
-
-#if defined(__GLIBC__)
-#include <malloc.h>
-#endif
 
 #include "bindings.h"
 #include "call.h"
 #include "connection.h"
-#include "doorbell.h"
-#include "extensions.h"
-#include "function_binding.h"
+#include "core_binding.h"
 #include "direct_requests.h"
 #include "direct_writes.h"
 #include "image.h"
 #include "shared_connections.h"
 #include "sqlite_vfs.h"
 #include "tuple.h"
-#include "worker_pool.h"
-
-namespace {
-
-using engine::Outcome;
-
-// ------------------------------------------------------------------------------------------------- objects
-
-class EngineCore;
 
 // The classes that only C++ instantiates, of one environment.
 struct Environment {
@@ -52,6 +31,12 @@ struct Environment {
   const napi_env env;
   napi_ref database = nullptr, connection = nullptr, statement = nullptr, image = nullptr, restore = nullptr;
 };
+
+namespace {
+
+using engine::Outcome;
+
+// ------------------------------------------------------------------------------------------------- objects
 
 // Keeps a value of JavaScript's alive. Loop thread.
 struct Reference {
@@ -94,225 +79,6 @@ struct RestoreObject {
 int Encode(const engine::Statement& statement, Outcome outcome) {
   return static_cast<int>(outcome) | (statement.connection()->in_transaction() ? 8 : 0);
 }
-
-// What a worker does with a connection, which is busy meanwhile.
-struct Job {
-  std::shared_ptr<engine::Connection> connection;
-  std::function<void()> run;    // worker
-  std::function<int()> finish;  // loop: what the promise gets
-  napi_deferred deferred = nullptr;
-};
-
-class EngineCore : public std::enable_shared_from_this<EngineCore> {
- public:
-  EngineCore(napi_env env, Environment* environment, const vfs::Options& options, size_t threads_max, int budget_ms)
-      : env(env),
-        environment(environment),
-        vfs(std::make_shared<vfs::Vfs>(options)),
-        budget_ms(budget_ms),
-        pool_(threads_max) {}
-  ~EngineCore() {
-    Stop();
-    if (tell_loop_ == nullptr || environment_ended_) return;
-    napi_remove_env_cleanup_hook(env, OnEnvironmentEnds, this);
-    napi_release_threadsafe_function(tell_loop_, napi_tsfn_abort);
-  }
-
-  // Loop thread. Starts `statement`, which has begun, on a worker; the promise gets the outcome's number.
-  napi_value RunOnWorker(const std::shared_ptr<engine::Statement>& statement, size_t batch_bytes) {
-    const bool writes = !statement->is_read_only() || statement->is_transaction() || statement->connection()->is_writing();
-    auto outcome = std::make_shared<Outcome>(Outcome::kError);
-    return RunOnWorker(
-        {statement->connection()->shared_from_this(),
-         [statement, batch_bytes, outcome] { *outcome = statement->End(statement->Run(true, batch_bytes)); },
-         [statement, outcome] { return Encode(*statement, statement->Finish(*outcome)); }},
-        writes);
-  }
-
-  // Loop thread. An urgent job waits for no others.
-  napi_value RunOnWorker(Job described, bool urgent) {
-    napi_value promise = nullptr;
-    auto job = std::make_unique<Job>(std::move(described));
-    napi_create_promise(env, &job->deferred, &promise);
-    ConnectWithLoop();
-    Job* raw = job.get();
-    raw->connection->set_busy(true);
-    if (running_.empty()) {
-      self_ = shared_from_this();
-      napi_ref_threadsafe_function(env, tell_loop_);  // the process waits for the answer
-    }
-    running_.push_back(std::move(job));
-    const auto run = [this, raw] {
-      raw->run();
-      bool tell;
-      {
-        const std::lock_guard guard(mutex_);
-        tell = completed_.empty();
-        completed_.push_back(raw);
-      }
-      if (tell) doorbell_->Ring();
-    };
-    if (!pool_.Submit(run, urgent, raw->connection.get())) {
-      const std::lock_guard guard(mutex_);
-      raw->connection->Interrupt();  // what runs, here, then only says so
-      raw->run();
-      completed_.push_back(raw);
-      napi_call_threadsafe_function(tell_loop_, nullptr, napi_tsfn_nonblocking);
-    }
-    return promise;
-  }
-
-  // Loop thread. A job that waits for a thread ends here, as interrupted. False: there is none, or it has one.
-  bool Withdraw(engine::Connection* connection) {
-    const std::function<void()> run = pool_.Withdraw(connection);
-    if (!run) return false;
-    connection->Interrupt();
-    run();
-    return true;
-  }
-
-  // Loop thread. The queries before one that waits may never end, and it keeps its view.
-  void Interrupt(engine::Connection* connection) {
-    if (!Withdraw(connection)) connection->Interrupt();
-  }
-
-  // For every connection, which may live longer than this.
-  std::shared_ptr<engine::LoopTurn> SharedLoopTurn() {
-    if (loop_turn_ != nullptr) return loop_turn_;
-    return loop_turn_ = std::make_shared<engine::LoopTurn>([weak = weak_from_this()] {
-             const std::shared_ptr<EngineCore> core = weak.lock();
-             if (core == nullptr || core->stopped_) return;
-             core->ConnectWithLoop();
-             napi_call_threadsafe_function(core->tell_loop_, nullptr, napi_tsfn_nonblocking);
-           });
-  }
-
-  // Frees what nobody uses any more, which takes as long as it is large. Urgent: memory must not pile up behind queries.
-  void Discard(std::shared_ptr<void> unused) {
-    auto held = std::make_shared<std::shared_ptr<void>>(std::move(unused));
-    if (!pool_.Submit([held] { held->reset(); }, true)) held->reset();
-  }
-
-  // A hint: without a thread, or with another C library, it does nothing.
-  void Trim() {
-#if defined(__GLIBC__)
-    pool_.Submit([] { malloc_trim(0); });
-#endif
-  }
-
-  bool is_stopped() const { return stopped_; }
-  void InterruptAll() {
-    for (const std::unique_ptr<Job>& job : running_) job->connection->Interrupt();
-  }
-
-  // Joins the workers. What they ran is not finished: only for an end at which nobody waits for it.
-  void Stop() {
-    if (stopped_) return;
-    stopped_ = true;
-    InterruptAll();
-    if (functions != nullptr) functions->Stop();  // workers may wait for us
-    pool_.Stop();
-    doorbell_ = nullptr;
-    for (const std::unique_ptr<Job>& job : running_) job->connection->set_busy(false);
-    functions = nullptr;  // gone with the last connection
-  }
-
-  // What the application adds to SQL is on every connection that is opened from then on.
-  void AddFunctions(napi_value definitions, napi_value later, int call_ms_max) {
-    functions = std::make_shared<SqlFunctions>(
-        env, later, call_ms_max, [this] { napi_call_threadsafe_function(tell_loop_, nullptr, napi_tsfn_nonblocking); });
-    uint32_t count = 0;
-    napi_get_array_length(env, definitions, &count);
-    for (uint32_t i = 0; i < count; i++) {
-      napi_value definition = nullptr;
-      napi_get_element(env, definitions, i, &definition);
-      functions->Add(definition);
-    }
-  }
-  bool extends_sql() const { return functions != nullptr || !extensions.empty(); }
-  std::string Install(sqlite3* db, engine::Connection* connection) const {
-    if (!extensions.empty()) connection->set_has_extensions();
-    const std::string problem = extensions.Load(db);
-    if (!problem.empty() || functions == nullptr) return problem;
-    return functions->Install(db, connection) == SQLITE_OK ? "" : sqlite3_errmsg(db);
-  }
-
-  const napi_env env;
-  Environment* const environment;
-  const std::shared_ptr<vfs::Vfs> vfs;
-  const std::shared_ptr<engine::Permit> permit = std::make_shared<engine::Permit>();
-  const int budget_ms;
-  engine::Extensions extensions;
-  std::shared_ptr<SqlFunctions> functions;  // nullptr: there are none
-
- private:
-  void ConnectWithLoop() {
-    if (tell_loop_ != nullptr) return;
-    const Napi::HandleScope scope(env);  // a request that needs no JavaScript has none
-    napi_value name = nullptr;
-    napi_create_string_utf8(env, "dqlite worker", NAPI_AUTO_LENGTH, &name);
-    auto* context = new std::weak_ptr<EngineCore>(shared_from_this());
-    napi_create_threadsafe_function(env, nullptr, nullptr, name, 0, 1, context, DeleteContext, context, OnTold,
-                                    &tell_loop_);
-    napi_unref_threadsafe_function(env, tell_loop_);
-    if (!stopped_) doorbell_ = std::make_unique<Doorbell>(env, tell_loop_);
-    // Hooks run last in, first out: ours comes before the thread-safe function's, when it can still be called.
-    napi_add_env_cleanup_hook(env, OnEnvironmentEnds, this);
-  }
-
-  static void DeleteContext(napi_env, void* data, void*) { delete static_cast<std::weak_ptr<EngineCore>*>(data); }
-
-  static void OnEnvironmentEnds(void* data) {
-    EngineCore* core = static_cast<EngineCore*>(data);
-    core->environment_ended_ = true;
-    core->Stop();
-    core->running_.clear();
-    const std::shared_ptr<EngineCore> last = std::move(core->self_);
-  }
-
-  static void OnTold(napi_env env, napi_value, void* context, void*) {
-    if (env == nullptr) return;  // the environment ends: the context is gone already
-    const std::shared_ptr<EngineCore> core = static_cast<std::weak_ptr<EngineCore>*>(context)->lock();
-    if (core == nullptr || core->stopped_) return;
-    if (core->loop_turn_ != nullptr) core->loop_turn_->End();
-    if (core->functions != nullptr) core->functions->OnTold();
-    core->FinishCompleted();
-  }
-
-  void FinishCompleted() {
-    std::vector<Job*> completed;
-    {
-      const std::lock_guard guard(mutex_);
-      completed.swap(completed_);
-    }
-    for (Job* raw : completed) {
-      const auto place =
-          std::find_if(running_.begin(), running_.end(), [raw](const auto& job) { return job.get() == raw; });
-      assert(place != running_.end());
-      const std::unique_ptr<Job> job = std::move(*place);
-      running_.erase(place);
-      job->connection->set_busy(false);
-      napi_value number = nullptr;
-      napi_create_int32(env, job->finish(), &number);
-      napi_resolve_deferred(env, job->deferred, number);
-    }
-    if (running_.empty() && self_ != nullptr) {
-      napi_unref_threadsafe_function(env, tell_loop_);
-      self_ = nullptr;  // the caller holds another
-    }
-  }
-
-  WorkerPool pool_;
-  std::shared_ptr<engine::LoopTurn> loop_turn_;
-  napi_threadsafe_function tell_loop_ = nullptr;
-  std::unique_ptr<Doorbell> doorbell_;  // for workers, as long as there are any
-  std::list<std::unique_ptr<Job>> running_;
-  std::shared_ptr<EngineCore> self_;  // while something runs
-  bool stopped_ = false;
-  bool environment_ended_ = false;
-  std::mutex mutex_;
-  std::vector<Job*> completed_;  // run, not finished yet
-};
 
 template <typename T>
 void Delete(napi_env, void* object, void*) {
@@ -844,8 +610,15 @@ napi_value StatementRows(const Call& call) {
 
 napi_value OnWorker(const Call& call, engine::Use use, size_t batch_bytes) {
   const StatementObject* object = call.Self<StatementObject>();
-  if (!object->statement->Begin(use, true)) return call.FromInt(Encode(*object->statement, Outcome::kError));
-  return object->core->RunOnWorker(object->statement, batch_bytes);
+  const std::shared_ptr<engine::Statement>& statement = object->statement;
+  if (!statement->Begin(use, true)) return call.FromInt(Encode(*statement, Outcome::kError));
+  const bool writes = !statement->is_read_only() || statement->is_transaction() || statement->connection()->is_writing();
+  auto outcome = std::make_shared<Outcome>(Outcome::kError);
+  return object->core->RunOnWorker(
+      {statement->connection()->shared_from_this(),
+       [statement, batch_bytes, outcome] { *outcome = statement->End(statement->Run(true, batch_bytes)); },
+       [statement, outcome] { return Encode(*statement, statement->Finish(*outcome)); }},
+      writes);
 }
 
 // executeOnWorker(), rowsOnWorker(batchBytes) → a promise of the outcome, or at once the outcome "error"

@@ -1,0 +1,185 @@
+// See core_binding.h.
+#include "core_binding.h"
+
+#include <napi.h>
+
+#include <algorithm>
+#include <cassert>
+#include <utility>
+
+#if defined(__GLIBC__)
+#include <malloc.h>
+#endif
+
+namespace {
+
+void DeleteContext(napi_env, void* data, void*) { delete static_cast<std::weak_ptr<EngineCore>*>(data); }
+
+}  // namespace
+
+EngineCore::EngineCore(napi_env env, Environment* environment, const vfs::Options& options, size_t threads_max, int budget_ms)
+    : env(env),
+      environment(environment),
+      vfs(std::make_shared<vfs::Vfs>(options)),
+      budget_ms(budget_ms),
+      pool_(threads_max) {}
+
+EngineCore::~EngineCore() {
+  Stop();
+  if (tell_loop_ == nullptr || environment_ended_) return;
+  napi_remove_env_cleanup_hook(env, OnEnvironmentEnds, this);
+  napi_release_threadsafe_function(tell_loop_, napi_tsfn_abort);
+}
+
+napi_value EngineCore::RunOnWorker(Job described, bool urgent) {
+  napi_value promise = nullptr;
+  auto job = std::make_unique<Job>(std::move(described));
+  napi_create_promise(env, &job->deferred, &promise);
+  ConnectWithLoop();
+  Job* raw = job.get();
+  raw->connection->set_busy(true);
+  if (running_.empty()) {
+    self_ = shared_from_this();
+    napi_ref_threadsafe_function(env, tell_loop_);  // the process waits for the answer
+  }
+  running_.push_back(std::move(job));
+  const auto run = [this, raw] {
+    raw->run();
+    bool tell;
+    {
+      const std::lock_guard guard(mutex_);
+      tell = completed_.empty();
+      completed_.push_back(raw);
+    }
+    if (tell) doorbell_->Ring();
+  };
+  if (!pool_.Submit(run, urgent, raw->connection.get())) {
+    const std::lock_guard guard(mutex_);
+    raw->connection->Interrupt();  // what runs, here, then only says so
+    raw->run();
+    completed_.push_back(raw);
+    napi_call_threadsafe_function(tell_loop_, nullptr, napi_tsfn_nonblocking);
+  }
+  return promise;
+}
+
+bool EngineCore::Withdraw(engine::Connection* connection) {
+  const std::function<void()> run = pool_.Withdraw(connection);
+  if (!run) return false;
+  connection->Interrupt();
+  run();
+  return true;
+}
+
+void EngineCore::Interrupt(engine::Connection* connection) {
+  if (!Withdraw(connection)) connection->Interrupt();
+}
+
+void EngineCore::InterruptAll() {
+  for (const std::unique_ptr<Job>& job : running_) job->connection->Interrupt();
+}
+
+std::shared_ptr<engine::LoopTurn> EngineCore::SharedLoopTurn() {
+  if (loop_turn_ != nullptr) return loop_turn_;
+  return loop_turn_ = std::make_shared<engine::LoopTurn>([weak = weak_from_this()] {
+           const std::shared_ptr<EngineCore> core = weak.lock();
+           if (core == nullptr || core->stopped_) return;
+           core->ConnectWithLoop();
+           napi_call_threadsafe_function(core->tell_loop_, nullptr, napi_tsfn_nonblocking);
+         });
+}
+
+void EngineCore::Discard(std::shared_ptr<void> unused) {
+  auto held = std::make_shared<std::shared_ptr<void>>(std::move(unused));
+  if (!pool_.Submit([held] { held->reset(); }, true)) held->reset();
+}
+
+void EngineCore::Trim() {
+#if defined(__GLIBC__)
+  pool_.Submit([] { malloc_trim(0); });
+#endif
+}
+
+void EngineCore::Stop() {
+  if (stopped_) return;
+  stopped_ = true;
+  InterruptAll();
+  if (functions != nullptr) functions->Stop();  // workers may wait for us
+  pool_.Stop();
+  doorbell_ = nullptr;
+  for (const std::unique_ptr<Job>& job : running_) job->connection->set_busy(false);
+  functions = nullptr;  // gone with the last connection
+}
+
+void EngineCore::AddFunctions(napi_value definitions, napi_value later, int call_ms_max) {
+  functions = std::make_shared<SqlFunctions>(
+      env, later, call_ms_max, [this] { napi_call_threadsafe_function(tell_loop_, nullptr, napi_tsfn_nonblocking); });
+  uint32_t count = 0;
+  napi_get_array_length(env, definitions, &count);
+  for (uint32_t i = 0; i < count; i++) {
+    napi_value definition = nullptr;
+    napi_get_element(env, definitions, i, &definition);
+    functions->Add(definition);
+  }
+}
+
+std::string EngineCore::Install(sqlite3* db, engine::Connection* connection) const {
+  if (!extensions.empty()) connection->set_has_extensions();
+  const std::string problem = extensions.Load(db);
+  if (!problem.empty() || functions == nullptr) return problem;
+  return functions->Install(db, connection) == SQLITE_OK ? "" : sqlite3_errmsg(db);
+}
+
+void EngineCore::ConnectWithLoop() {
+  if (tell_loop_ != nullptr) return;
+  const Napi::HandleScope scope(env);  // a request that needs no JavaScript has none
+  napi_value name = nullptr;
+  napi_create_string_utf8(env, "dqlite worker", NAPI_AUTO_LENGTH, &name);
+  auto* context = new std::weak_ptr<EngineCore>(shared_from_this());
+  napi_create_threadsafe_function(env, nullptr, nullptr, name, 0, 1, context, DeleteContext, context, OnTold,
+                                  &tell_loop_);
+  napi_unref_threadsafe_function(env, tell_loop_);
+  if (!stopped_) doorbell_ = std::make_unique<Doorbell>(env, tell_loop_);
+  // Hooks run last in, first out: ours comes before the thread-safe function's, when it can still be called.
+  napi_add_env_cleanup_hook(env, OnEnvironmentEnds, this);
+}
+
+void EngineCore::OnEnvironmentEnds(void* data) {
+  EngineCore* core = static_cast<EngineCore*>(data);
+  core->environment_ended_ = true;
+  core->Stop();
+  core->running_.clear();
+  const std::shared_ptr<EngineCore> last = std::move(core->self_);
+}
+
+void EngineCore::OnTold(napi_env env, napi_value, void* context, void*) {
+  if (env == nullptr) return;  // the environment ends: the context is gone already
+  const std::shared_ptr<EngineCore> core = static_cast<std::weak_ptr<EngineCore>*>(context)->lock();
+  if (core == nullptr || core->stopped_) return;
+  if (core->loop_turn_ != nullptr) core->loop_turn_->End();
+  if (core->functions != nullptr) core->functions->OnTold();
+  core->FinishCompleted();
+}
+
+void EngineCore::FinishCompleted() {
+  std::vector<Job*> completed;
+  {
+    const std::lock_guard guard(mutex_);
+    completed.swap(completed_);
+  }
+  for (Job* raw : completed) {
+    const auto place =
+        std::find_if(running_.begin(), running_.end(), [raw](const auto& job) { return job.get() == raw; });
+    assert(place != running_.end());
+    const std::unique_ptr<Job> job = std::move(*place);
+    running_.erase(place);
+    job->connection->set_busy(false);
+    napi_value number = nullptr;
+    napi_create_int32(env, job->finish(), &number);
+    napi_resolve_deferred(env, job->deferred, number);
+  }
+  if (running_.empty() && self_ != nullptr) {
+    napi_unref_threadsafe_function(env, tell_loop_);
+    self_ = nullptr;  // the caller holds another
+  }
+}

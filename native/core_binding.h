@@ -1,0 +1,89 @@
+// What all objects of one engine share, and the jobs of its workers: from the loop to a thread, and back into a promise.
+// Does not know what a job does, nor the classes that JavaScript sees (engine_binding.cc).
+//
+// A running job keeps the EngineCore and its connection. The environment's cleanup hook interrupts what runs and joins the
+// threads, so a worker never outlives the environment, and never touches it.
+#pragma once
+
+#include <node_api.h>
+
+#include <functional>
+#include <list>
+#include <memory>
+#include <mutex>
+#include <string>
+#include <vector>
+
+#include "connection.h"
+#include "direct_requests.h"
+#include "doorbell.h"
+#include "extensions.h"
+#include "function_binding.h"
+#include "sqlite_vfs.h"
+#include "worker_pool.h"
+
+struct Environment;  // engine_binding.cc
+
+// Loop thread.
+class EngineCore : public std::enable_shared_from_this<EngineCore> {
+ public:
+  // What a worker does with a connection, which is busy meanwhile.
+  struct Job {
+    std::shared_ptr<engine::Connection> connection;
+    std::function<void()> run;    // worker
+    std::function<int()> finish;  // loop: what the promise gets
+    napi_deferred deferred = nullptr;
+  };
+
+  EngineCore(napi_env env, Environment* environment, const vfs::Options& options, size_t threads_max, int budget_ms);
+  ~EngineCore();
+
+  // Returns the promise. An urgent job waits for no others.
+  napi_value RunOnWorker(Job described, bool urgent);
+  // A job that waits for a thread ends here, as interrupted. False: there is none, or it has one.
+  bool Withdraw(engine::Connection* connection);
+  // Withdraws it if it can: the queries before one that waits may never end, and it keeps its view.
+  void Interrupt(engine::Connection* connection);
+  void InterruptAll();
+
+  // For every connection, which may live longer than this.
+  std::shared_ptr<engine::LoopTurn> SharedLoopTurn();
+  // Frees what nobody uses any more, which takes as long as it is large. Urgent: memory must not pile up behind queries.
+  void Discard(std::shared_ptr<void> unused);
+  // A hint: without a thread, or with another C library, it does nothing.
+  void Trim();
+
+  // Joins the workers. What they ran is not finished: only for an end at which nobody waits for it.
+  void Stop();
+  bool is_stopped() const { return stopped_; }
+
+  // What the application adds to SQL is on every connection that is opened from then on.
+  void AddFunctions(napi_value definitions, napi_value later, int call_ms_max);
+  bool extends_sql() const { return functions != nullptr || !extensions.empty(); }
+  std::string Install(sqlite3* db, engine::Connection* connection) const;
+
+  const napi_env env;
+  Environment* const environment;
+  const std::shared_ptr<vfs::Vfs> vfs;
+  const std::shared_ptr<engine::Permit> permit = std::make_shared<engine::Permit>();
+  const int budget_ms;
+  engine::Extensions extensions;
+  std::shared_ptr<SqlFunctions> functions;  // nullptr: there are none
+
+ private:
+  void ConnectWithLoop();
+  static void OnEnvironmentEnds(void* data);
+  static void OnTold(napi_env env, napi_value, void* context, void*);
+  void FinishCompleted();
+
+  WorkerPool pool_;
+  std::shared_ptr<engine::LoopTurn> loop_turn_;
+  napi_threadsafe_function tell_loop_ = nullptr;
+  std::unique_ptr<Doorbell> doorbell_;  // for workers, as long as there are any
+  std::list<std::unique_ptr<Job>> running_;
+  std::shared_ptr<EngineCore> self_;  // while something runs
+  bool stopped_ = false;
+  bool environment_ended_ = false;
+  std::mutex mutex_;
+  std::vector<Job*> completed_;  // run, not finished yet
+};

@@ -1,0 +1,88 @@
+// Tests of the worker pool: when its jobs start, how it stops, what its threads have.
+#include <pthread.h>
+#include <unistd.h>
+
+#include <atomic>
+#include <chrono>
+#include <fstream>
+#include <string>
+#include <thread>
+
+#include "native_test.h"
+#include "sqlite3.h"
+#include "worker_pool.h"
+
+// proc(5): the state follows the name, which is in parentheses.
+static bool IsAsleep(pid_t thread) {
+  std::string stat;
+  std::getline(std::ifstream("/proc/self/task/" + std::to_string(thread) + "/stat"), stat);
+  return stat.find(") S ") != std::string::npos;
+}
+
+TEST(NoMoreYoungJobsRunThanAreAllowed) {
+  WorkerPool pool(8, 1, std::chrono::hours(1));
+  std::atomic<int> running{0}, overlaps{0}, ended{0};
+  for (int i = 0; i < 100; i++) {
+    CHECK(pool.Submit([&] {
+      overlaps += running++;
+      for (int turn = 0; turn < 10; turn++) std::this_thread::yield();
+      running--;
+      ended++;
+    }));
+  }
+  while (ended < 100) std::this_thread::yield();
+  CHECK(overlaps == 0);
+  pool.Stop();
+}
+
+TEST(StopDoesNotWaitForTheStartOfAJobThatItForgets) {
+  WorkerPool pool(8, 1, std::chrono::hours(1));
+  std::atomic<bool> is_running{false}, may_end{false};
+  CHECK(pool.Submit([&] {
+    is_running = true;
+    while (!may_end) std::this_thread::yield();
+  }));
+  while (!is_running) std::this_thread::yield();
+  // The thread of an urgent job finds the other job waiting behind the young one, and waits for its start.
+  std::atomic<pid_t> watcher{0};
+  std::atomic<bool> is_queued{false};
+  CHECK(pool.Submit([&] {
+    while (!is_queued) std::this_thread::yield();
+    watcher = gettid();
+  }, true));
+  CHECK(pool.Submit([] {}));
+  is_queued = true;
+  while (watcher == 0 || !IsAsleep(watcher)) std::this_thread::yield();
+  may_end = true;
+  pool.Stop();
+}
+
+TEST(NoJobWaitsForTheEndOfALongOne) {
+  constexpr auto kYouth = std::chrono::milliseconds(20);
+  WorkerPool pool(8, 1, kYouth);
+  std::atomic<int> started{0};
+  const auto wait_for_all = [&started] {
+    while (started < 4) std::this_thread::yield();
+  };
+  for (int i = 0; i < 4; i++) {
+    CHECK(pool.Submit([&] {
+      started++;
+      wait_for_all();
+    }));
+  }
+  wait_for_all();
+  pool.Stop();
+}
+
+TEST(AWorkerHasStackForADeepPatternWhereThreadsGetLittle) {
+  pthread_attr_t usual, as_musl;
+  CHECK(pthread_getattr_default_np(&usual) == 0 && pthread_attr_init(&as_musl) == 0);
+  CHECK(pthread_attr_setstacksize(&as_musl, 128 * 1024) == 0 && pthread_setattr_default_np(&as_musl) == 0);
+  std::string pattern;
+  for (int i = 0; i < 20000; i++) pattern += "*a";
+  WorkerPool pool(1);
+  std::atomic<int> result{-1};
+  CHECK(pool.Submit([&] { result = sqlite3_strglob(pattern.c_str(), std::string(20000, 'a').c_str()); }));
+  while (result < 0) std::this_thread::yield();
+  CHECK(result == 0 && pthread_setattr_default_np(&usual) == 0);
+}
