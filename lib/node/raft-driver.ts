@@ -12,8 +12,6 @@ import type { Database } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { NodeLimits, ReadConsistency, SnapshotStrategy } from '../options.js'
 import type { Transport } from '../network/transport.js'
-import { findServer, isVoter } from '../raft/configuration.js'
-import { featureDiskFull } from '../raft/core.js'
 import { Raft, type RaftOptions, type RestoredState } from '../raft/raft.js'
 import type {
   Configuration,
@@ -42,6 +40,7 @@ import { notLeader, RaftRequests } from './raft-requests.js'
 import { Sender } from './sender.js'
 import { SnapshotKeeper, type TakenSnapshot } from './snapshot-keeper.js'
 import type { StateMachine } from './state-machine.js'
+import { Succession } from './succession.js'
 import { Thrift } from './thrift.js'
 
 export interface RaftDriverOptions {
@@ -91,9 +90,6 @@ const clockDriftMax = 0.1
 /** Entries of so many bytes are worth a message and a write to everybody: they wait for no more. */
 const thriftyBytesMax = 256 * 1024
 
-/** So often a leader that stops looks whether its successor is there at all; a lost connection is back sooner. */
-const successorLookMs = 500
-
 /** Room for configurations and barriers beside the transactions that are under way. */
 const configurationsBytesMax = 64 * 1024
 
@@ -130,10 +126,7 @@ export class RaftDriver implements Replicator {
   #isLoopBusy = false
   readonly #applier: Applier
   readonly #requests = new RaftRequests()
-
-  /** Set from the start of a transfer until somebody leads again. */
-  #handoverEndsAt: number | undefined
-  #afterHandover: (() => void)[] = []
+  readonly #succession: Succession
 
   /** As told last. */
   #readsPermittedUntil = -Infinity
@@ -203,6 +196,15 @@ export class RaftDriver implements Replicator {
       onPassed: (ticks, nowMs) => this.#count(ticks, nowMs),
       onDue: (ticks, nowMs) => this.#tick(ticks, nowMs),
     })
+    this.#succession = new Succession({
+      replicator: this,
+      raft: this.#raft,
+      disk: this.#disk,
+      electionTimeoutMs: limits.electionTimeoutMs,
+      isLed: () => this.#leading !== undefined || this.leader() !== undefined,
+      clock: options.clock,
+      onWarning: options.onWarning,
+    })
     const isRunning = (): boolean => !this.#stopped && this.#failure === undefined
     this.#applier = new Applier({
       stateMachine: options.stateMachine,
@@ -241,7 +243,7 @@ export class RaftDriver implements Replicator {
       // Members of ours say so by this bit; C's leave it 0.
       takesLargeSnapshots: (to) => this.#raft.progress().some(({ id, features }) => id === to && (features & 1) !== 0),
       onUnreachable: (to) => this.onUnreachable(to),
-      onUnread: (to) => this.#handOverForMember(to),
+      onUnread: (to) => this.#succession.forMember(to),
       onWarning: this.#options.onWarning,
       onFailure: (error) => this.#leaveOffice(error),
     })
@@ -261,7 +263,7 @@ export class RaftDriver implements Replicator {
     this.#time.stop()
     this.#thrift.stop()
     clearImmediate(this.#flushDue)
-    this.#endHandover()
+    this.#succession.end()
     this.#loseLeadership()
     await this.#abandoning
     this.#requests.fail(() => new DqliteError('CLOSED', 'server is shutting down', { wire: 1 }))
@@ -341,54 +343,15 @@ export class RaftDriver implements Replicator {
   }
 
   get isHandingOver(): boolean {
-    return this.#handoverEndsAt !== undefined && !this.#isHandoverOver()
-  }
-
-  #isHandoverOver(): boolean {
-    if (this.isTransferring) return false
-    // No leader speaks to a spare, or to one that is removed.
-    if ((findServer(this.#raft.configuration, this.id)?.role ?? 'spare') === 'spare') return true
-    return this.#leading !== undefined || this.leader() !== undefined || this.#options.clock() > this.#handoverEndsAt!
+    return this.#succession.isUnderWay
   }
 
   afterHandover(run: () => void): void {
-    if (this.#handoverEndsAt === undefined) setImmediate(run)
-    else this.#afterHandover.push(run)
+    this.#succession.after(run)
   }
 
-  #endHandover(): void {
-    this.#handoverEndsAt = undefined
-    const waiting = this.#afterHandover
-    this.#afterHandover = []
-    for (const run of waiting) setImmediate(run)
-  }
-
-  /**
-   * Before this node stops: the voter that is furthest takes over. Resolves when it does, or when it is not going to:
-   * the node stops in any case. Who was answered was answered by a majority.
-   */
-  async handOver(timeoutMs: number): Promise<void> {
-    const isNeeded = this.isLeader && this.#raft.leaseUntil !== Infinity
-    if (!isNeeded && !this.isTransferring) return
-    // One that is under way is seen through: nobody else may have the change that takes our vote.
-    const begun = isNeeded ? this.transfer(undefined) : Promise.resolve()
-    const done = begun.then(() => new Promise<void>((resolve) => this.afterHandover(resolve)))
-    const endMs = this.#options.clock() + timeoutMs
-    let timer: NodeJS.Timeout | undefined
-    const givenUp = new Promise<never>((_, reject) => {
-      const look = (): void => {
-        if (this.#raft.isSuccessorAway) reject(new Error('the successor cannot be reached'))
-        else if (this.#options.clock() >= endMs) reject(new Error(`nobody took over within ${timeoutMs} ms`))
-      }
-      timer = setInterval(look, Math.min(timeoutMs, successorLookMs))
-    })
-    try {
-      await Promise.race([done, givenUp])
-    } catch (error) {
-      this.#options.onWarning(`leadership was not handed over: ${(error as Error).message}`)
-    } finally {
-      clearInterval(timer)
-    }
+  handOver(timeoutMs: number): Promise<void> {
+    return this.#succession.beforeStop(timeoutMs)
   }
 
   leader(): { readonly id: ServerId; readonly address: string } | undefined {
@@ -625,8 +588,7 @@ export class RaftDriver implements Replicator {
     if (this.#leading === undefined && state === 'leader') {
       this.#leading = { term, electionIndex: this.#raft.lastIndex }
     }
-    if (this.isTransferring) this.#handoverEndsAt ??= this.#options.clock() + 2 * this.#options.limits.electionTimeoutMs
-    else if (this.#handoverEndsAt !== undefined && this.#isHandoverOver()) this.#endHandover()
+    this.#succession.notice()
     this.#permitReads()
   }
 
@@ -771,34 +733,10 @@ export class RaftDriver implements Replicator {
     const raft = this.#raft
     const news = this.#disk.look(now, this.#leading === undefined ? undefined : raft)
     if (news !== undefined) this.#step({ type: 'disk', ...news })
-    if (this.isLeader && this.#disk.shouldNotLead(now)) this.#handOverForDisk(raft.heir, this.#disk.state, now)
+    this.#succession.ifDiskIsBad(now)
     // With no more to apply nobody else would ask. Not while something is half applied.
     if (this.#snapshots.isOwed && !this.#applier.isDraining && raft.installingSnapshot === undefined)
       this.#snapshots.takeIfDue(raft.lastApplied)
-  }
-
-  /** Another disk may give what ours does not. Not Raft's `heir`, who must do without us: we go on storing entries. */
-  #handOverForMember(behind: ServerId): void {
-    const now = this.#options.clock()
-    if (!this.isLeader || !this.#disk.handoverPause.isOver(now)) return
-    const { configuration, commitIndex } = this.#raft
-    const heir = this.#raft
-      .progress()
-      .filter(({ id }) => id !== behind && isVoter(configuration, id))
-      .find(
-        ({ isHeard, matchIndex, features }) =>
-          isHeard && matchIndex >= commitIndex && (features & featureDiskFull) === 0,
-      )
-    this.#handOverForDisk(heir?.id, 'not readable', now)
-  }
-
-  #handOverForDisk(heir: ServerId | undefined, state: string, now: number): void {
-    if (heir === undefined) return
-    this.#disk.handoverPause.begin(now)
-    this.#options.onWarning(`leadership is handed over to server ${heir}: the disk of this one is ${state}`)
-    this.transfer(heir).catch((error: unknown) => {
-      this.#options.onWarning(`leadership was not handed over: ${(error as Error).message}`)
-    })
   }
 
   /**
@@ -826,7 +764,7 @@ export class RaftDriver implements Replicator {
     const failure = error === this.#dying ? this.#dying! : diskFailure(error, this.#options.directory.dir)
     this.#failure = failure
     this.#time.stop()
-    this.#endHandover()
+    this.#succession.end()
     this.#loseLeadership()
     this.#requests.fail(leadershipLost)
     this.#options.onFailure(failure)

@@ -1,0 +1,131 @@
+/**
+ * Leadership on its way to another member: when this node gives it away (before it stops, or because of its disk), to whom,
+ * and how long requests wait for the next leader. Asks for a transfer as any client would; does not know how Raft carries it
+ * out, nor the loop.
+ */
+import { findServer, isVoter } from '../raft/configuration.js'
+import { featureDiskFull } from '../raft/core.js'
+import type { Raft } from '../raft/raft.js'
+import type { ServerId } from '../raft/types.js'
+import type { DiskHealth } from './disk-health.js'
+import type { Replicator } from './replicator.js'
+
+/** So often a leader that stops looks whether its successor is there at all; a lost connection is back sooner. */
+const successorLookMs = 500
+
+export interface SuccessionOptions {
+  readonly replicator: Pick<Replicator, 'id' | 'isLeader' | 'isTransferring' | 'transfer'>
+  readonly raft: Pick<Raft, 'configuration' | 'commitIndex' | 'heir' | 'isSuccessorAway' | 'leaseUntil' | 'progress'>
+  readonly disk: DiskHealth
+  readonly electionTimeoutMs: number
+  /** This node leads, or knows who does. */
+  readonly isLed: () => boolean
+  readonly clock: () => number
+  readonly onWarning: (text: string) => void
+}
+
+export class Succession {
+  readonly #options: SuccessionOptions
+  /** Set from the start of a transfer until somebody leads again. */
+  #endsAtMs: number | undefined
+  #waiting: (() => void)[] = []
+
+  constructor(options: SuccessionOptions) {
+    this.#options = options
+  }
+
+  // -------------------------------------------------------------------------------------------- while it lasts
+
+  /** See `Replicator.isHandingOver`. */
+  get isUnderWay(): boolean {
+    if (this.#endsAtMs === undefined) return false
+    const { replicator, raft, isLed, clock } = this.#options
+    if (replicator.isTransferring) return true
+    // No leader speaks to a spare, or to one that is removed.
+    if ((findServer(raft.configuration, replicator.id)?.role ?? 'spare') === 'spare') return false
+    return !isLed() && clock() <= this.#endsAtMs
+  }
+
+  /** See `Replicator.afterHandover`. */
+  after(run: () => void): void {
+    if (this.#endsAtMs === undefined) setImmediate(run)
+    else this.#waiting.push(run)
+  }
+
+  /** After each step of Raft: a transfer may have begun, whoever asked for it, or somebody may lead again. */
+  notice(): void {
+    const { replicator, clock, electionTimeoutMs } = this.#options
+    if (replicator.isTransferring) this.#endsAtMs ??= clock() + 2 * electionTimeoutMs
+    else if (this.#endsAtMs !== undefined && !this.isUnderWay) this.end()
+  }
+
+  end(): void {
+    this.#endsAtMs = undefined
+    for (const run of this.#waiting.splice(0)) setImmediate(run)
+  }
+
+  // -------------------------------------------------------------------------------------------- reasons to begin one
+
+  /**
+   * The voter that is furthest takes over. Resolves when it does, or when it is not going to: the node stops in any case.
+   * Who was answered was answered by a majority.
+   */
+  async beforeStop(timeoutMs: number): Promise<void> {
+    const { replicator, raft, clock } = this.#options
+    const isNeeded = replicator.isLeader && raft.leaseUntil !== Infinity
+    if (!isNeeded && !replicator.isTransferring) return
+    // One that is under way is seen through: nobody else may have the change that takes our vote.
+    const begun = isNeeded ? replicator.transfer(undefined) : Promise.resolve()
+    const done = begun.then(() => new Promise<void>((resolve) => this.after(resolve)))
+    const endMs = clock() + timeoutMs
+    let timer: NodeJS.Timeout | undefined
+    const givenUp = new Promise<never>((_, reject) => {
+      const look = (): void => {
+        if (raft.isSuccessorAway) reject(new Error('the successor cannot be reached'))
+        else if (clock() >= endMs) reject(new Error(`nobody took over within ${timeoutMs} ms`))
+      }
+      timer = setInterval(look, Math.min(timeoutMs, successorLookMs))
+    })
+    try {
+      await Promise.race([done, givenUp])
+    } catch (error) {
+      this.#onFailed(error)
+    } finally {
+      clearInterval(timer)
+    }
+  }
+
+  /** A leader's disk is full or slow. */
+  ifDiskIsBad(nowMs: number): void {
+    const { replicator, raft, disk } = this.#options
+    if (replicator.isLeader && disk.shouldNotLead(nowMs)) this.#forDisk(raft.heir, disk.state, nowMs)
+  }
+
+  /** Another disk may give `behind` what ours does not. Not Raft's `heir`, who must do without us: we go on storing entries. */
+  forMember(behind: ServerId): void {
+    const { replicator, raft, disk, clock } = this.#options
+    const nowMs = clock()
+    if (!replicator.isLeader || !disk.handoverPause.isOver(nowMs)) return
+    const { configuration, commitIndex } = raft
+    const heir = raft
+      .progress()
+      .filter(({ id }) => id !== behind && isVoter(configuration, id))
+      .find(
+        ({ isHeard, matchIndex, features }) =>
+          isHeard && matchIndex >= commitIndex && (features & featureDiskFull) === 0,
+      )
+    this.#forDisk(heir?.id, 'not readable', nowMs)
+  }
+
+  #forDisk(heir: ServerId | undefined, state: string, nowMs: number): void {
+    if (heir === undefined) return
+    const { replicator, disk, onWarning } = this.#options
+    disk.handoverPause.begin(nowMs)
+    onWarning(`leadership is handed over to server ${heir}: the disk of this one is ${state}`)
+    replicator.transfer(heir).catch((error: unknown) => this.#onFailed(error))
+  }
+
+  #onFailed(error: unknown): void {
+    this.#options.onWarning(`leadership was not handed over: ${(error as Error).message}`)
+  }
+}
