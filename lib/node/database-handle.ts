@@ -1,7 +1,8 @@
 /**
  * One client's open database: its SQLite connection, its prepared statements and the one request that runs on it
  * (client-protocol §9.1: all session state lives here). Knows the steps of a request from barrier to held response.
- * Does not know sockets, message headers of requests, or how the turn of writers is handed on (`Lane` does).
+ * Does not know sockets, message headers of requests, how the turn of writers is handed on (`Lane` does), or what a held
+ * response waits for (`AnswerGate` does).
  */
 import assert from 'node:assert/strict'
 import { encodeResponse, messageHeader, responseCodes, statementCodes } from '../codec/client-protocol.js'
@@ -9,7 +10,7 @@ import type { Connection, Prepared, RowsBuffer, Statement, StepOutcome } from '.
 
 import { DqliteError } from '../errors.js'
 import { Lifecycle, type Moves } from '../lifecycle.js'
-import type { Index } from '../raft/types.js'
+import { AnswerGate } from './answer-gate.js'
 import type { Lane } from './executor.js'
 import { hasStatementAfter, isLongStatement } from './sql-bytes.js'
 import { StatementTable } from './statement-table.js'
@@ -152,14 +153,7 @@ export class DatabaseHandle {
   #onWorker = false
   #interrupted = false
   #batchSent = false
-  /** Something of this request was appended: after a loss of leadership the outcome is unknown. */
-  #appended = false
-  /** Highest index whose effects the answer may show (C2.5); 0: the committed view. */
-  #dependsOn: Index = 0
-  #dependsOnBefore: Index = 0
-  /** The answer shows state, and nothing yet says that it was not old: see `Replicator.mayAnswerRead`. */
-  #needsProof = false
-  #neededProofBefore = false
+  readonly #gate: AnswerGate
   #heldMessage: Uint8Array | undefined
   #heldCode = 0
   #heldText = ''
@@ -173,6 +167,7 @@ export class DatabaseHandle {
     this.lane = lane
     this.connection = connection
     this.statements = new StatementTable(statementsMax)
+    this.#gate = new AnswerGate(lane.replicator)
   }
 
   get isClosed(): boolean {
@@ -246,10 +241,7 @@ export class DatabaseHandle {
     this.#onWorker = false
     this.#interrupted = false
     this.#batchSent = false
-    this.#appended = false
-    this.#dependsOn = 0
-    this.#dependsOnBefore = 0
-    this.#needsProof = false
+    this.#gate.reset()
     this.#sliceEndMs = notStarted
     this.#hasLostTransaction = false
     const replicator = this.lane.replicator
@@ -359,13 +351,13 @@ export class DatabaseHandle {
 
   #prepareForClient(): void {
     // The schema that SQLite looked at may be of the speculative view: the answer waits for it, also a failure.
-    this.#dependsOn = this.lane.tip
+    this.#gate.dependsOn = this.lane.tip
     if (this.statements.isFull) return this.#failure(18, 'too many prepared statements on this connection')
     const sql = this.#sql
-    this.#needsProof = true // "no such table" is an answer from the state
+    this.#gate.needsProof = true // "no such table" is an answer from the state
     const prepared = this.#prepareNext(false)
     if (prepared === undefined) return
-    this.#needsProof = false
+    this.#gate.needsProof = false
     const { statement, tail } = prepared
     if (statement === undefined) return this.#failure(0, 'empty statement')
     if (this.#schema === 0 && hasStatementAfter(this.#sql, tail)) {
@@ -387,13 +379,9 @@ export class DatabaseHandle {
   #nextStatement(): void {
     for (;;) {
       const first = this.#offset === 0
-      this.#dependsOnBefore = this.#dependsOn
-      this.#dependsOn = Math.max(this.#dependsOn, this.lane.tip) // for what prepare may throw
-      this.#neededProofBefore = this.#needsProof
-      this.#needsProof = true
+      this.#gate.look(this.lane.tip) // for what prepare may throw
       const prepared = this.#prepareNext(first)
-      this.#dependsOn = this.#dependsOnBefore
-      this.#needsProof = this.#neededProofBefore
+      this.#gate.forgetLook()
       if (prepared === undefined) return
       if (prepared.statement === undefined) return this.#finish(this.#result())
       this.#offset = prepared.tail
@@ -446,8 +434,8 @@ export class DatabaseHandle {
   }
 
   #onlyStatement(): void {
-    this.#dependsOn = this.lane.tip
-    this.#needsProof = true
+    this.#gate.dependsOn = this.lane.tip
+    this.#gate.needsProof = true
     const prepared = this.#prepareNext(true)
     if (prepared === undefined) return
     const { statement, tail } = prepared
@@ -455,7 +443,7 @@ export class DatabaseHandle {
     this.#statement = statement
     this.#ownership = 'cached'
     if (hasStatementAfter(this.#sql, tail)) return this.#failure(sqliteError, 'nonempty statement tail')
-    this.#dependsOn = 0
+    this.#gate.dependsOn = 0
     this.#enter()
   }
 
@@ -463,7 +451,7 @@ export class DatabaseHandle {
 
   /** Earlier statements of the running request are in the log. */
   get hasAppended(): boolean {
-    return this.#appended
+    return this.#gate.hasAppended
   }
 
   /** True: an EXEC_SQL statement has ended well and the next one may follow. */
@@ -481,7 +469,7 @@ export class DatabaseHandle {
     }
     if (!statement.needsWriteTurn) {
       // It looks at the committed view, where what its own text has written must be by then.
-      const followsWrite = this.#appended && !this.#inTransaction && !statement.isTransaction
+      const followsWrite = this.#gate.hasAppended && !this.#inTransaction && !statement.isTransaction
       return followsWrite ? this.#drainPipeline() : this.#run()
     }
     const { nameClash } = lane
@@ -524,7 +512,7 @@ export class DatabaseHandle {
 
   /** The lane says: not in time, or not any more. Nothing has happened. */
   refuseTurn(code: number, text: string): void {
-    if (this.#appended) {
+    if (this.#gate.hasAppended) {
       // Earlier statements of this text are in flight: the refusal of a later one must not overtake their commit.
       this.#life.move('running')
       return this.#failure(code, text)
@@ -569,13 +557,10 @@ export class DatabaseHandle {
   /** True: an EXEC_SQL statement has ended well and the next one may follow. */
   #run(): boolean {
     const statement = this.#statement!
-    this.#dependsOnBefore = this.#dependsOn
-    this.#neededProofBefore = this.#needsProof
-    this.#needsProof = true
     // C2.5/C2.6: only a read-only statement outside a transaction looks at the committed view. And not every PRAGMA:
     // some have their answer from the schema that they were compiled with.
-    if ((!statement.isReadOnly || !statement.isCacheable || this.#inTransaction) && this.lane.tip > this.#dependsOn)
-      this.#dependsOn = this.lane.tip
+    const seesCommitted = statement.isReadOnly && statement.isCacheable && !this.#inTransaction
+    this.#gate.look(seesCommitted ? 0 : this.lane.tip)
     if (!this.#bind(statement)) return false
     if (this.#kind === 'query' || this.#kind === 'querySql') {
       this.#onWorker = this.#startsOnWorker(statement)
@@ -635,10 +620,7 @@ export class DatabaseHandle {
         const wasInTransaction = this.#inTransaction
         if (!this.#afterStatement()) return false
         // BEGIN has shown nothing of the speculative view: its answer does not wait.
-        if (!wasInTransaction && this.#inTransaction) {
-          this.#dependsOn = this.#dependsOnBefore
-          this.#needsProof = this.#neededProofBefore
-        }
+        if (!wasInTransaction && this.#inTransaction) this.#gate.forgetLook()
         if (this.#interrupted || this.#kind === 'exec') {
           this.#finish(this.#result())
           return false
@@ -719,36 +701,11 @@ export class DatabaseHandle {
 
   #sendPart(message: Uint8Array): boolean {
     this.#batchSent = true
-    const replicator = this.lane.replicator
-    const isApplied = this.#dependsOn <= replicator.lastApplied
-    if (isApplied && this.#isProven()) return this.#passPart(message)
+    if (this.#gate.mayLeave()) return this.#passPart(message)
     this.#heldMessage = message
     this.#life.move('holdingPart')
-    if (isApplied) replicator.confirm(this.#onPartConfirmed)
-    else replicator.hold(this.#dependsOn, this.#onPartReleased)
+    this.#gate.wait(this.#onPartReleased)
     return false
-  }
-
-  /**
-   * Asked when everything has been executed, last of all before the answer leaves. A transaction of this request that is
-   * committed is proof: its entry was acknowledged by a majority after the request had come. All batches of a query are of
-   * one snapshot: what proves the first proves the rest.
-   */
-  #isProven(): boolean {
-    if (!this.#needsProof || this.#appended) return true
-    if (!this.lane.replicator.mayAnswerRead) return false
-    this.#needsProof = false
-    return true
-  }
-
-  readonly #onConfirmed = (error: DqliteError | undefined): void => {
-    if (error === undefined) this.#needsProof = false
-    this.#onReleased(error)
-  }
-
-  readonly #onPartConfirmed = (error: DqliteError | undefined): void => {
-    if (error === undefined) this.#needsProof = false
-    this.#onPartReleased(error)
   }
 
   #passPart(message: Uint8Array): boolean {
@@ -763,8 +720,6 @@ export class DatabaseHandle {
   }
 
   readonly #onPartReleased = (error: DqliteError | undefined): void => {
-    if (!this.#life.is('holdingPart')) return
-    if (error === undefined && !this.#isProven()) return this.lane.replicator.confirm(this.#onPartConfirmed)
     const message = this.#heldMessage!
     this.#heldMessage = undefined
     this.#life.move('running')
@@ -804,7 +759,7 @@ export class DatabaseHandle {
     if (!this.#capture()) {
       this.#refreshTransaction()
       // The chain ends before us; earlier statements of this text may be in it.
-      const appended = this.#appended
+      const appended = this.#gate.hasAppended
       this.#life.move('idle')
       this.#giveBack()
       const responder = this.#end()
@@ -827,8 +782,7 @@ export class DatabaseHandle {
       const index = lane.replicator.propose(lane.database, bytes)
       if (typeof index === 'string') return false
       lane.onAppended(index, Math.abs(bytes))
-      this.#appended = true
-      this.#dependsOn = index
+      this.#gate.onAppended(index)
     }
     return true
   }
@@ -850,7 +804,7 @@ export class DatabaseHandle {
 
   #finish(message: Uint8Array): void {
     this.#giveBack()
-    if (this.#mayLeave()) {
+    if (this.#gate.mayLeave()) {
       this.#life.move('idle')
       this.#end()?.answer(message)
     } else {
@@ -859,25 +813,19 @@ export class DatabaseHandle {
     }
   }
 
-  #mayLeave(): boolean {
-    return this.#dependsOn <= this.lane.replicator.lastApplied && this.#isProven()
-  }
-
   #holdAnswer(): void {
     this.#life.move('holding')
-    const replicator = this.lane.replicator
-    if (this.#dependsOn <= replicator.lastApplied) replicator.confirm(this.#onConfirmed)
-    else replicator.hold(this.#dependsOn, this.#onReleased)
+    this.#gate.wait(this.#onReleased)
   }
 
   #failure(code: number, text: string): void {
-    const reason = this.#appended ? refusals.get(code) : undefined
+    const reason = this.#gate.hasAppended ? refusals.get(code) : undefined
     if (reason !== undefined) {
       code = sqliteAbort
       text = `the first statements of the text are committed, the rest is not: ${reason}`
     }
     this.#giveBack()
-    if (this.#mayLeave()) {
+    if (this.#gate.mayLeave()) {
       this.#life.move('idle')
       this.#end()?.failure(code, text)
     } else {
@@ -889,8 +837,6 @@ export class DatabaseHandle {
   }
 
   readonly #onReleased = (error: DqliteError | undefined): void => {
-    if (!this.#life.is('holding')) return
-    if (error === undefined && !this.#isProven()) return this.lane.replicator.confirm(this.#onConfirmed)
     this.#life.move('idle')
     const message = this.#heldMessage
     this.#heldMessage = undefined
@@ -941,14 +887,14 @@ export class DatabaseHandle {
       case 'pausing':
         return false
       case 'compiling':
-        if (this.#appended) return false
+        if (this.#gate.hasAppended) return false
         this.#interrupted = true
         this.connection.interrupt()
         return true
       case 'barrier':
       case 'queued':
       case 'room':
-        if (this.#appended || this.#life.is('room')) return false
+        if (this.#gate.hasAppended || this.#life.is('room')) return false
         this.lane.forget(this)
         this.#life.move('idle')
         this.#giveBack()
@@ -1058,7 +1004,7 @@ export class DatabaseHandle {
       const wasReading = this.#statement?.isReadOnly === true
       const responder = this.#end()
       const closing = this.close()
-      if (this.#appended || ((state === 'worker' || state === 'sending') && wasReading) || state === 'holding')
+      if (this.#gate.hasAppended || ((state === 'worker' || state === 'sending') && wasReading) || state === 'holding')
         responder?.failure(10506, 'leadership lost')
       else responder?.failure(10250, 'not leader')
       return closing
@@ -1073,6 +1019,7 @@ export class DatabaseHandle {
     if (this.connection.isBusy) this.connection.interrupt()
     this.lane.forget(this)
     this.#life.move('closed')
+    this.#gate.close()
     this.#end()
     this.#heldMessage = undefined
     this.#closing =

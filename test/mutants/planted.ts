@@ -325,8 +325,8 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'answers writes without waiting for their commit',
-    file: 'node/database-handle.ts',
-    replace: 'return this.#dependsOn <= this.lane.replicator.lastApplied && this.#isProven()',
+    file: 'node/answer-gate.ts',
+    replace: 'return this.dependsOn <= this.#replicator.lastApplied && this.#isProven()',
     by: 'return true',
     tool: 'sim',
     notices: /released early|is lost|no serial order|was seen with/,

@@ -1,0 +1,97 @@
+/**
+ * When the answer to a request may leave: all that it may show is committed, and it is proven that nobody else has led
+ * meanwhile. One request at a time. Knows indexes and the replicator; does not know SQL, or what the answer is.
+ */
+import type { DqliteError } from '../errors.js'
+import type { Index } from '../raft/types.js'
+import type { Release } from './pipeline.js'
+import type { Replicator } from './replicator.js'
+
+export class AnswerGate {
+  /** Highest index whose effects the answer may show (C2.5); 0: the committed view. */
+  dependsOn: Index = 0
+  /** The answer shows state, and nothing yet says that it was not old: see `Replicator.mayAnswerRead`. */
+  needsProof = false
+
+  readonly #replicator: Replicator
+  #hasAppended = false
+  #dependsOnBefore: Index = 0
+  #neededProofBefore = false
+  #release: Release | undefined
+
+  constructor(replicator: Replicator) {
+    this.#replicator = replicator
+  }
+
+  /** Something of this request was appended: after a loss of leadership the outcome is unknown. */
+  get hasAppended(): boolean {
+    return this.#hasAppended
+  }
+
+  /** A request begins. */
+  reset(): void {
+    this.dependsOn = 0
+    this.needsProof = false
+    this.#hasAppended = false
+  }
+
+  /** SQLite is about to look at the state up to `index`; 0: at the committed view. */
+  look(index: Index): void {
+    this.#dependsOnBefore = this.dependsOn
+    this.#neededProofBefore = this.needsProof
+    this.dependsOn = Math.max(this.dependsOn, index)
+    this.needsProof = true
+  }
+
+  /** The answer shows nothing of the last `look`. */
+  forgetLook(): void {
+    this.dependsOn = this.#dependsOnBefore
+    this.needsProof = this.#neededProofBefore
+  }
+
+  onAppended(index: Index): void {
+    this.#hasAppended = true
+    this.dependsOn = index
+  }
+
+  mayLeave(): boolean {
+    return this.dependsOn <= this.#replicator.lastApplied && this.#isProven()
+  }
+
+  /** After `mayLeave` has said no: `release` is called once, under the rules of `Replicator.hold`. */
+  wait(release: Release): void {
+    this.#release = release
+    if (this.dependsOn <= this.#replicator.lastApplied) this.#replicator.confirm(this.#onConfirmed)
+    else this.#replicator.hold(this.dependsOn, this.#onReleased)
+  }
+
+  /** Who waits is not called. For good: the replicator's release still comes, and would be taken for the next one's. */
+  close(): void {
+    this.#release = undefined
+  }
+
+  /**
+   * Asked when everything has been executed, last of all before the answer leaves. A transaction of this request that is
+   * committed is proof: its entry was acknowledged by a majority after the request had come. All batches of a query are of
+   * one snapshot: what proves the first proves the rest.
+   */
+  #isProven(): boolean {
+    if (!this.needsProof || this.#hasAppended) return true
+    if (!this.#replicator.mayAnswerRead) return false
+    this.needsProof = false
+    return true
+  }
+
+  readonly #onConfirmed = (error: DqliteError | undefined): void => {
+    if (error === undefined) this.needsProof = false
+    this.#onReleased(error)
+  }
+
+  readonly #onReleased = (error: DqliteError | undefined): void => {
+    const release = this.#release
+    if (release === undefined) return
+    if (error === undefined && !this.#isProven()) return this.#replicator.confirm(this.#onConfirmed)
+    this.#release = undefined
+    release(error)
+  }
+}
