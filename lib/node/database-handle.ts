@@ -109,11 +109,11 @@ const inlineValuesBytes = 1024 * 1024
 const endedReading =
   'interrupted: the query, or its transaction, held back the write-ahead log, which has reached walFramesMax'
 
-const noThread: StepOutcome = {
+const noThread = {
   kind: 'error',
   code: 5,
   message: 'no thread was free for the query: as many others run as workerThreadsMax allows',
-}
+} as const
 
 export class DatabaseHandle {
   readonly lane: Lane
@@ -822,7 +822,7 @@ export class DatabaseHandle {
     const reason = this.#gate.hasAppended ? refusals.get(code) : undefined
     if (reason !== undefined) {
       code = sqliteAbort
-      text = `the first statements of the text are committed, the rest is not: ${reason}`
+      text = `the first statements of the text are committed, the rest is not: ${text === noThread.message ? text : reason}`
     }
     this.#giveBack()
     if (this.#gate.mayLeave()) {

@@ -213,6 +213,10 @@ test('a query that gets no thread is told BUSY and keeps its transaction; one th
   const busy = /^5 no thread was free for the query/
   client.requestQuery('SELECT * FROM a')
   t.regex((await client.rows()) as string, busy) // behind the first batch, which is made on the loop
+  t.regex(
+    await client.exec(`CREATE TABLE b(x); ${endless}`),
+    /^4 the first statements of the text are committed, the rest is not: no thread was free/,
+  )
   await client.exec('BEGIN')
   t.regex(await client.exec(endless), busy)
   t.is((await running.ask({ type: 'interrupt' })).type, 'empty')
