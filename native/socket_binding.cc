@@ -390,6 +390,8 @@ napi_value SocketShareTurns(const Call& call) {
   return call.Undefined();
 }
 
+napi_value SocketIsInLine(const Call& call) { return call.FromBool(SocketOf(call)->place.has_value()); }
+
 // take(target): the bytes of the event that is being told
 napi_value SocketTake(const Call& call) {
   const Sockets* all = SocketOf(call)->all;
@@ -499,6 +501,7 @@ void InitSocket(Napi::Env napi, Napi::Object exports) {
           Method("read", Export<SocketRead>),
           Method("readLargeChunks", Export<SocketReadLargeChunks>),
           Method("shareTurns", Export<SocketShareTurns>),
+          Method("isInLine", Export<SocketIsInLine>),
           Method("take", Export<SocketTake>),
           Method("write", Export<SocketWrite>),
           Method("writeAll", Export<SocketWriteAll>),

@@ -17,6 +17,7 @@ interface NativeSocket {
   read(isOn: boolean): void
   readLargeChunks(): void
   shareTurns(): void
+  isInLine(): boolean
   take(target: Uint8Array): void
   write(bytes: Uint8Array, offset: number, bytesMax: number): number
   writeAll(chunks: readonly Uint8Array[], bytesMax: number): number
@@ -131,6 +132,11 @@ export class DirectSocket extends EventEmitter implements ServerWire {
   /** It is a client's: all those together have a slice of each turn of the loop, and beyond it wait in line. */
   shareTurns(): void {
     this.#native.shareTurns()
+  }
+
+  /** Something has come, or there is room again, and it waits for its turn to tell. */
+  get isInLine(): boolean {
+    return !this.destroyed && this.#native.isInLine()
   }
 
   /** Requests are shown to `answerer`, an object of the addon's, until one comes that it does not answer. */

@@ -553,7 +553,8 @@ class Gateway implements Client {
   endIfIdleWriter(): void {
     const { handle } = this
     if (handle === undefined || handle.lane.holder !== handle) return
-    if (this.#isBusy && this.#afterDrain === undefined) return // it waits for us
+    const isInLine = this.#isInLine || (this.#socket instanceof DirectSocket && this.#socket.isInLine)
+    if (isInLine || (this.#isBusy && this.#afterDrain === undefined)) return // it waits for us
     const { lane } = handle
     const { limits, onWarning } = this.#options
     const nowMs = performance.now()

@@ -294,18 +294,24 @@ test('who is gone already, or has something to say already, stays a socket of No
   client.destroy()
 })
 
-test('a worker thread may end with sockets open', async (t) => {
+test('a worker thread may end with sockets open, while some wait in line', async (t) => {
   const directSocket = new URL('../../lib/network/direct-socket.js', import.meta.url).href
   const worker = new Worker(
     `const net = require('node:net')
      import(${JSON.stringify(directSocket)}).then(({ DirectSocket }) => {
+       const ends = []
        const server = net.createServer({ pauseOnConnect: true }, (socket) => {
          const direct = DirectSocket.over(socket)
-         direct.on('data', () => process.exit(direct instanceof DirectSocket ? 7 : 8))
-         direct.resume()
+         ends.push(direct)
+         direct.shareTurns()
+         direct.resume().on('data', () => {
+           if (ends.some(({ isInLine }) => isInLine)) process.exit(7)
+           Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5) // more than a slice
+         })
        })
        server.listen(0, '127.0.0.1', () => {
-         for (let i = 0; i < 5; i++) net.connect(server.address().port, '127.0.0.1').write('x')
+         const clients = Array.from({ length: 5 }, () => net.connect(server.address().port, '127.0.0.1'))
+         setInterval(() => clients.forEach((client) => client.write('x')))
        })
      })`,
     { eval: true },

@@ -134,10 +134,12 @@ function meter(t: ExecutionContext): { work: () => void; mostUntil: (isDone: () 
 /** A slice as requests arrive and one for the line, each with what had begun when it ended. */
 const worksPerTurnMax = 20
 
-for (const [kind, wireOf] of [
+const wires = [
   ["the addon's sockets", undefined],
   ["Node's sockets, as with TLS", (socket: Socket) => socket],
-] as const)
+] as const
+
+for (const [kind, wireOf] of wires)
   test.serial(`clients that send requests ahead share a slice of each turn, and take turns: ${kind}`, async (t) => {
     const served: number[] = []
     let work = (): void => undefined
@@ -208,3 +210,21 @@ test.serial('so do the parts of long results', async (t) => {
   })
   t.true(most <= worksPerTurnMax, `${most} parts in one turn`)
 })
+
+for (const [kind, wireOf] of wires)
+  test.serial(`who holds the write lock is not idle while its request waits in line: ${kind}`, async (t) => {
+    const never = new Int32Array(new SharedArrayBuffer(4))
+    const functions = functionsFromOptions({ work: () => Atomics.wait(never, 0, 0, 5) })
+    const engine = { functions, statementBudgetMs: 10_000 }
+    const server = await startServer({ idleTransactionMsMax: 20 }, engine, undefined, wireOf)
+    t.teardown(() => server.close())
+    const [writer, holder] = [await WireClient.open(server), await WireClient.open(server)]
+    const others = await Promise.all(Array.from({ length: 50 }, () => WireClient.open(server)))
+    await holder.exec('BEGIN; CREATE TABLE t (a)')
+    await writer.ask({ type: 'leader' }) // the system reports first whom it has reported last
+    writer.requestExec('CREATE TABLE u (a)')
+    for (const other of others) other.requestQuery('SELECT work()')
+    t.is(await holder.exec('COMMIT'), '0/0')
+    t.is(await writer.answer(), '0/0')
+    t.deepEqual(server.warnings, [])
+  })
