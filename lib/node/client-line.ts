@@ -60,10 +60,14 @@ export class ClientLine {
     this.#isTurnDue = false
     this.#spentMs = 0
     let left = this.#waiting.size // who joins meanwhile waits for the next turn
-    for (const work of this.#waiting) {
-      if (left-- === 0 || this.#spentMs >= sliceMs) return this.#awaitTurn()
-      this.#waiting.delete(work)
-      this.#run(work)
+    try {
+      for (const work of this.#waiting) {
+        if (left-- === 0 || this.#spentMs >= sliceMs) return
+        this.#waiting.delete(work)
+        this.#run(work)
+      }
+    } finally {
+      if (this.#waiting.size > 0) this.#awaitTurn() // an application may outlive what is thrown
     }
   }
 }

@@ -4,6 +4,7 @@ import type { Socket } from 'node:net'
 import { encodeRequest } from '../../lib/codec/client-protocol.js'
 import { encodeParameters } from '../../lib/codec/tuple.js'
 import type { DirectSocket } from '../../lib/network/direct-socket.js'
+import { ClientLine } from '../../lib/node/client-line.js'
 import { functionsFromOptions } from '../../lib/node/sql-functions.js'
 import { Random } from '../../lib/simulator/random.js'
 import { startServer, until, WireClient, type TestServer } from '../support/wire.js'
@@ -228,3 +229,22 @@ for (const [kind, wireOf] of wires)
     t.is(await writer.answer(), '0/0')
     t.deepEqual(server.warnings, [])
   })
+
+test.serial('work that throws does not leave those behind it waiting', (t) => {
+  const turns: (() => void)[] = []
+  const original = setImmediate
+  const line = new ClientLine()
+  let isServed = false
+  Object.assign(globalThis, { setImmediate: (turn: () => void) => turns.push(turn) })
+  try {
+    line.join(() => {
+      throw new Error('a mistake')
+    })
+    line.join(() => (isServed = true))
+    t.throws(turns.shift()!, { message: 'a mistake' })
+    turns.shift()?.()
+  } finally {
+    Object.assign(globalThis, { setImmediate: original })
+  }
+  t.true(isServed)
+})
