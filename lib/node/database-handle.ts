@@ -837,7 +837,7 @@ export class DatabaseHandle {
   }
 
   readonly #onReleased = (error: DqliteError | undefined): void => {
-    this.#life.move('idle')
+    if (!this.isClosed) this.#life.move('idle') // see `abandonVoid`
     const message = this.#heldMessage
     this.#heldMessage = undefined
     const responder = this.#end()
@@ -994,7 +994,7 @@ export class DatabaseHandle {
   }
 
   /**
-   * Leadership was lost, or the chain is void: ends the running request with what is known of its outcome (§9.5), closes
+   * Leadership was lost, or see `abandonVoid`: ends the running request with what is known of its outcome (§9.5), closes
    * the connection, and appends nothing any more.
    */
   abandon(): Promise<void> {
@@ -1013,15 +1013,27 @@ export class DatabaseHandle {
     return this.close()
   }
 
+  /**
+   * The chain is void behind what is in the log, which is still committed here. An answer that only waits for that needs no
+   * connection any more, and leaves as it would have.
+   */
+  abandonVoid(): Promise<void> {
+    return this.#life.is('holding') ? this.#endSession() : this.abandon()
+  }
+
   /** Rolls back, frees everything, gives the turn away; resolves when the SQLite connection is gone. Never rejects. */
   close(): Promise<void> {
     if (this.#closing !== undefined) return this.#closing
-    if (this.connection.isBusy) this.connection.interrupt()
-    this.lane.forget(this)
-    this.#life.move('closed')
     this.#gate.close()
     this.#end()
     this.#heldMessage = undefined
+    return this.#endSession()
+  }
+
+  #endSession(): Promise<void> {
+    if (this.connection.isBusy) this.connection.interrupt()
+    this.lane.forget(this)
+    this.#life.move('closed')
     this.#closing =
       this.#working === undefined ? this.#closeConnection() : this.#working.then(() => this.#closeConnection())
     return this.#closing

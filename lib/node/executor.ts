@@ -363,7 +363,7 @@ export class Lane {
     this.#isVoid = true
     this.refuseQueued()
     const tip = this.tip
-    void this.abandonHandles().then(() => {
+    void Promise.all([...this.handles].map((handle) => handle.abandonVoid())).then(() => {
       this.replicator.hold(tip, (error) => {
         if (error === undefined) setImmediate(this.#dropVoidTail) // else the driver drops it
       })

@@ -778,13 +778,30 @@ test('a transfer that begins while a worker writes voids the chain; if it fails 
   server.replicator.isLeader = true
   t.is(await bystander!.exec('SELECT 1'), '12 no database opened')
   server.replicator.commit()
-  t.is(await first!.answer().catch(() => 'closed'), lost)
+  t.is(await first!.answer(), '-1/1', 'it was in the log before')
   await until(() => server.engine.find('test')!.speculative === 0)
   await settled()
   server.replicator.auto = true
   t.is((await bystander!.ask({ type: 'open', name: 'test', flags: 0n, vfs: '' })).type, 'db')
   t.is(await bystander!.value('SELECT group_concat(x) FROM a'), '-1')
   t.is(await bystander!.exec('INSERT INTO a VALUES(5)'), '5/1')
+  t.deepEqual(server.internalErrors, [])
+})
+
+test('an answer that outlives its connection in a void chain is not given if leadership is lost before its commit', async (t) => {
+  const server = await startServer({}, { statementBudgetMs: 1 })
+  t.teardown(() => server.close())
+  await byHand(server)
+  const [first, worker, bystander] = await clients(server, 3)
+  first!.requestExec('INSERT INTO a VALUES(-1)')
+  await until(() => server.replicator.holds === 1)
+  worker!.requestExec(`INSERT INTO a ${many}`, 600_000)
+  bystander!.requestExec('INSERT INTO a VALUES(-2)')
+  await until(() => server.executor.writersQueued === 1)
+  Object.assign(server.replicator, { isLeader: false, isTransferring: true })
+  t.is(await worker!.answer(), notLeader)
+  await server.replicator.loseLeadership()
+  t.is(await first!.answer(), lost)
   t.deepEqual(server.internalErrors, [])
 })
 
