@@ -63,7 +63,7 @@ export const nodeOptions = {
     'ms',
     1,
     10_000,
-    'Statements hold the loop for so long in one turn, all together; then they move to worker threads.',
+    'Statements hold the loop for so long in one turn, all together; then they move to worker threads. All work for clients has twice as long; then they wait in line for the next turn.',
   ),
   functionMsMax: number(
     1000,

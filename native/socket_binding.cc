@@ -78,9 +78,6 @@ struct Sockets {
   static constexpr size_t kChunkBytes = Answerer::kAnswerBytesMax;
   // Of one socket in one turn of the loop; then the others have theirs. Twice as many took 7 ms in fresh memory.
   static constexpr size_t kTurnBytesMax = 512 * 1024;
-  // Of all clients together in one turn, with what JavaScript does when it is told; then they wait in `line`, and members and
-  // timers have the loop. Not left to the system: it reports sockets in the same order each time, and the last would starve.
-  static constexpr uint64_t kSliceNs = 4'000'000;
 
   napi_env env = nullptr;
   uv_loop_t* loop = nullptr;
@@ -88,8 +85,10 @@ struct Sockets {
   napi_async_cleanup_hook_handle hook = nullptr;
   std::unordered_set<Socket*> open;
   size_t closing = 0;  // handles that libuv has not let go of yet
+  // Clients wait here when their slice of a turn is spent, and members and timers have the loop. Not left to the system: it
+  // reports sockets in the same order each time, and the last would starve.
   std::list<Socket*> line;
-  uint64_t spent_ns = 0;
+  uint64_t spent_ns = 0;  // by all clients in this turn, with what JavaScript does when it is told
   uv_idle_t next_turn;  // runs while some of the slice is spent; the loop does not sleep then
   bool ends = false;
   std::array<uint8_t, kTurnBytesMax> chunk;  // what take() copies from
@@ -108,7 +107,7 @@ struct Socket final : Answerer::Asker {
   bool is_offered = false;
   bool is_waiting = false;  // the answerer has promised an answer: what comes now has to wait for it
   bool is_deaf = false;     // and something has come
-  bool shares_turns = false;
+  uint64_t slice_ns = 0;    // 0: it is no client's
   std::optional<std::list<Socket*>::iterator> place;  // in the line, where it is not polled
   int status = 0, events = 0;                         // as libuv has told them last
   size_t chunk_bytes_max = Sockets::kChunkBytes;
@@ -319,7 +318,7 @@ void OnNextTurn(uv_idle_t* next_turn) {
   Sockets* all = static_cast<Sockets*>(next_turn->data);
   all->spent_ns = 0;
   if (all->line.empty()) uv_idle_stop(next_turn);
-  while (!all->line.empty() && all->spent_ns < Sockets::kSliceNs) {
+  while (!all->line.empty() && all->spent_ns < all->line.front()->slice_ns) {
     Socket* socket = all->line.front();
     all->line.pop_front();
     socket->place.reset();
@@ -332,10 +331,10 @@ void OnPoll(uv_poll_t* poll, int status, int events) {
   Socket* socket = static_cast<Socket*>(poll->data);
   socket->status = status;
   socket->events = events;
-  if (!socket->shares_turns) return Serve(socket);
+  if (socket->slice_ns == 0) return Serve(socket);
   Sockets* all = socket->all;
   uv_idle_start(&all->next_turn, OnNextTurn);
-  if (all->spent_ns < Sockets::kSliceNs) return ServeClient(socket);  // so nobody waits
+  if (all->spent_ns < socket->slice_ns) return ServeClient(socket);  // so nobody waits
   socket->place = all->line.insert(all->line.end(), socket);
   Poll(socket);
 }
@@ -384,9 +383,9 @@ napi_value SocketReadLargeChunks(const Call& call) {
   return call.Undefined();
 }
 
-// shareTurns(): it is a client's
+// shareTurns(sliceMs): it is a client's
 napi_value SocketShareTurns(const Call& call) {
-  SocketOf(call)->shares_turns = true;
+  SocketOf(call)->slice_ns = static_cast<uint64_t>(call.Number(0) * 1e6);
   return call.Undefined();
 }
 

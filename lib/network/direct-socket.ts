@@ -16,7 +16,7 @@ import type { ServerWire } from './dial.js'
 interface NativeSocket {
   read(isOn: boolean): void
   readLargeChunks(): void
-  shareTurns(): void
+  shareTurns(sliceMs: number): void
   isInLine(): boolean
   take(target: Uint8Array): void
   write(bytes: Uint8Array, offset: number, bytesMax: number): number
@@ -129,9 +129,9 @@ export class DirectSocket extends EventEmitter implements ServerWire {
     this.#native.readLargeChunks()
   }
 
-  /** It is a client's: all those together have a slice of each turn of the loop, and beyond it wait in line. */
-  shareTurns(): void {
-    this.#native.shareTurns()
+  /** It is a client's: all those together have `sliceMs` of each turn of the loop, and beyond it wait in line. */
+  shareTurns(sliceMs: number): void {
+    this.#native.shareTurns(sliceMs)
   }
 
   /** Something has come, or there is room again, and it waits for its turn to tell. */

@@ -48,6 +48,7 @@ export interface GatewaysOptions {
     | 'slowStatementMs'
     | 'vanishedMs'
     | 'idleTransactionMsMax'
+    | 'statementBudgetMs'
   >
   /** Told of failures that no client can be blamed for; the client gets "leader exec failed". */
   readonly onInternalError: (error: unknown) => void
@@ -66,13 +67,15 @@ export class Gateways {
   readonly #options: GatewaysOptions
   readonly #gateways = new Set<Gateway>()
   readonly #incoming: Incoming = { bytes: 0 }
-  readonly #line = new ClientLine()
+  readonly #line: ClientLine
   readonly #unsent: UnsentAnswers
   readonly #timer: NodeJS.Timeout
   #isClosed = false
 
   constructor(options: GatewaysOptions) {
     this.#options = options
+    // As much again for reading, decoding and answering as for the statements.
+    this.#line = new ClientLine(2 * options.limits.statementBudgetMs)
     this.#unsent = new UnsentAnswers(options.limits.outgoingBytesMax)
     const look = (): void => {
       for (const gateway of this.#gateways) {
@@ -201,7 +204,7 @@ class Gateway implements Client {
 
   start(rest: Uint8Array): void {
     const socket = this.#socket
-    if (socket instanceof DirectSocket) socket.shareTurns()
+    if (socket instanceof DirectSocket) socket.shareTurns(this.#line.sliceMs)
     socket.on('data', this.#onData)
     socket.on('drain', this.#onDrain)
     socket.on('end', this.#onGone)

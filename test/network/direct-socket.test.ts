@@ -303,7 +303,7 @@ test('a worker thread may end with sockets open, while some wait in line', async
        const server = net.createServer({ pauseOnConnect: true }, (socket) => {
          const direct = DirectSocket.over(socket)
          ends.push(direct)
-         direct.shareTurns()
+         direct.shareTurns(4)
          direct.resume().on('data', () => {
            if (ends.some(({ isInLine }) => isInLine)) process.exit(7)
            Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5) // more than a slice
@@ -328,7 +328,7 @@ test.serial(
     const read: number[] = []
     const work = new Int32Array(new SharedArrayBuffer(4))
     for (const [i, { client, server }] of pairs.entries()) {
-      server.shareTurns()
+      server.shareTurns(4)
       server.resume().on('data', () => {
         read.push(i)
         Atomics.wait(work, 0, 0, 2) // half a slice, or more

@@ -233,7 +233,7 @@ for (const [kind, wireOf] of wires)
 test.serial('work that throws does not leave those behind it waiting', (t) => {
   const turns: (() => void)[] = []
   const original = setImmediate
-  const line = new ClientLine()
+  const line = new ClientLine(4)
   let isServed = false
   Object.assign(globalThis, { setImmediate: (turn: () => void) => turns.push(turn) })
   try {
