@@ -120,3 +120,23 @@ test('none of its statements ends its transaction', async (t) => {
   client.request(batch('SAVEPOINT s; ROLLBACK TO s; RELEASE s; INSERT INTO a VALUES(1)'))
   t.is(await client.answer(), '1/1')
 })
+
+test('one that is in the log gives all its answers although a handover has closed its connection', async (t) => {
+  const { server, client, other } = await start(t)
+  server.replicator.auto = false
+  // More than a socket takes at once.
+  client.request(batch('INSERT INTO a VALUES(-1)', 'SELECT zeroblob(16000000)'))
+  await until(() => server.replicator.holds === 1)
+  const many = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 600000) SELECT n FROM c'
+  other.requestExec(`INSERT INTO a ${many}`)
+  const bystander = await WireClient.open(server)
+  bystander.requestExec('INSERT INTO a VALUES(-2)')
+  await until(() => server.executor.writersQueued === 1)
+  Object.assign(server.replicator, { isLeader: false, isTransferring: true })
+  t.is(await other.answer(), '10250 not leader')
+  await until(() => server.engine.find('test')!.connections === 0)
+  server.replicator.commit()
+  t.is(await client.answer(), '1/1')
+  t.regex(await client.answer(), /^rows/)
+  t.deepEqual(server.internalErrors, [])
+})
