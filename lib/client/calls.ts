@@ -24,6 +24,7 @@ import type { Prepared, PreparedText, Result, Session } from './session.js'
 import {
   anyOpensTransaction,
   certainlyWritesRows,
+  endsWithCommit,
   keepsRowsOnConflict,
   mayBeSeveralStatements,
   mayOpenTransaction,
@@ -227,7 +228,8 @@ async function execAndTidy(
       'SQLITE_ERROR',
       'the text left a transaction open; it has been rolled back. Use transaction() for transactions that span calls',
     )
-  if (mayBeOpen) throw outcomeUnknown(rolledBack, 'a transaction that the text has left open, if any, is rolled back')
+  if (mayBeOpen && !endsWithCommit(sql))
+    throw outcomeUnknown(rolledBack, 'a transaction that the text has left open, if any, is rolled back')
   return execResult(answer, rowOptions)
 }
 

@@ -677,8 +677,9 @@ export class Client extends Calls {
     const isNotLeader = cause.code === 'NOT_LEADER' || isHandleLost
     if (isNotLeader || cause.code === 'LEADERSHIP_LOST') session.close()
     if (!session.isUsable) this.#pool.dropServer(session.address)
-    const error = withOutcome(cause, call)
-    const mayRepeat = call.isRepeatable || (!isPartial(cause, call) && (cause.retryable || isHandleLost))
+    const judged = session.hasRefusedWhole(cause) ? { ...call, isSeveral: false } : call
+    const error = withOutcome(cause, judged)
+    const mayRepeat = call.isRepeatable || (!isPartial(cause, judged) && (cause.retryable || isHandleLost))
     if (cause.code === 'BUSY') return { error, verdict: mayRepeat ? 'busy' : 'no' }
     const isLost = isNotLeader || cause.code === 'LEADERSHIP_LOST' || cause.code === 'CONNECTION_LOST'
     return { error, verdict: isLost && mayRepeat ? 'again' : 'no' }

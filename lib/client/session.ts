@@ -258,6 +258,18 @@ export class Session {
     return this.#hasBatch // a member of ours
   }
 
+  /**
+   * Was a text of several statements refused as a whole, for want of leadership? Once one of them is in its log a member of ours
+   * says INCOMPLETE or LEADERSHIP_LOST instead; nothing like that is known of C dqlite.
+   */
+  hasRefusedWhole({ wire, message }: DqliteError): boolean {
+    if (!this.#hasBatch) return false
+    // An SQL function may fail with the second code, too.
+    return (
+      wire === errorKinds.NOT_LEADER.wire || (wire === errorKinds.NOT_FOUND.wire && message === 'no database opened')
+    )
+  }
+
   /** A BATCH: the server has run all of it, or nothing. Rows whose values the policy refuses come as that error. */
   async batch(
     statements: readonly ClientBatchStatement[],

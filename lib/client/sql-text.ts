@@ -74,6 +74,13 @@ export function opensTransaction(sql: string): boolean {
 /** Does a statement of this text, and not only a word in it, open one? */
 export const anyOpensTransaction = (sql: string): boolean => outline(sql).split(';').some(opensTransaction)
 
+/** Is COMMIT the last statement of this text? END is not asked for: it also ends a trigger. */
+export const endsWithCommit = (sql: string): boolean =>
+  outline(sql)
+    .split(';')
+    .map(firstWord)
+    .findLast((word) => word !== '') === 'commit'
+
 const transactionWords = new Set(['begin', 'commit', 'end', 'rollback'])
 const createsTrigger = /^\s*create\s+(?:temp(?:orary)?\s+)?trigger\b/i
 const undoesSavepoint = /^\s*rollback(?:\s+transaction)?\s+to\b/i

@@ -164,6 +164,34 @@ test('several statements are not repeated: the first ones may have been committe
   t.is(others[1].asked('INSERT'), 1)
 })
 
+test('several statements are repeated where a member of ours says that it does not lead: it has committed none', async (t) => {
+  for (const [code, text, isRepeated] of [
+    [10250, 'not leader', true],
+    [12, 'no database opened', true],
+    [12, 'unknown operation', false],
+    [10506, 'leadership lost', false],
+    [4, 'the first statements of the text are committed, the rest is not: another member leads', false],
+  ] as const) {
+    const servers = await twoServers(t)
+    servers[0].isOurs = true
+    failover(servers, 'INSERT a; INSERT b', (connection) => connection.fail(code, text))
+    const call = clientOf(t, servers).exec('INSERT a; INSERT b')
+    if (isRepeated) await call
+    else t.is((await failure(t, call)).outcome, 'unknown', text)
+    t.is(servers[1].asked('INSERT a; INSERT b'), isRepeated ? 1 : 0, text)
+  }
+})
+
+test('a text that has ended with COMMIT is done, also if leadership goes before the ROLLBACK behind it', async (t) => {
+  const servers = await twoServers(t)
+  failover(servers, 'ROLLBACK', notLeader)
+  await clientOf(t, servers).exec('BEGIN; INSERT a; COMMIT; -- done')
+  const others = await twoServers(t)
+  failover(others, 'ROLLBACK', notLeader)
+  const open = await failure(t, clientOf(t, others).exec("BEGIN; COMMIT; BEGIN; INSERT '; COMMIT'"))
+  t.is(open.outcome, 'unknown')
+})
+
 test('of several statements a refused one does not say that nothing has happened', async (t) => {
   const server = await fakeServer(t, (_request, connection, sql) =>
     sql?.startsWith('INSERT') === true ? connection.fail(2067, 'UNIQUE constraint failed: t.a') : undefined,
