@@ -354,8 +354,10 @@ export class RaftDriver implements Replicator {
     return this.#succession.beforeStop(timeoutMs)
   }
 
+  /** Itself by the address that it has, as its followers name it: at one that it had, which the configuration may list, is nobody. */
   leader(): { readonly id: ServerId; readonly address: string } | undefined {
-    return this.#failure === undefined ? this.#raft.leader : undefined
+    const leader = this.#failure === undefined ? this.#raft.leader : undefined
+    return leader?.id === this.id && leader.address !== this.address ? { id: this.id, address: this.address } : leader
   }
 
   configuration(): Configuration {

@@ -209,6 +209,22 @@ test('a member comes back under another address, as a name, and the cluster foll
   t.true(readFileSync(path.join(root, '3', 'info.yaml'), 'utf8').includes(address))
 })
 
+test('a voter that is elected under an address which the cluster does not have yet is found, and tells it', async (t) => {
+  const { apps } = await openApps(t, 3, { handoverMs: 1 })
+  await allSee(apps, 'voter,voter,voter')
+  // All at once, as in a power cut: nobody gives his vote away.
+  await Promise.all(apps.map(({ node }) => node.close()))
+  await Promise.all(apps.map((app) => app.close()))
+  const newest = apps.toSorted((a, b) => b.node.status.lastIndex - a.node.status.lastIndex)[0]!
+  const [address] = await freeAddresses(1)
+  const slow = apps.filter((app) => app !== newest).map(({ dir }) => openApp(t, { dir, networkLatencyNs: 200_000_000 }))
+  const others = await Promise.all(slow)
+  const moved = await openApp(t, { dir: newest.dir, address: address! })
+  await moved.ready({ timeoutMs: 30_000 })
+  await others[0]!.db('t').exec('CREATE TABLE k (v)')
+  t.is((await moved.cluster.members()).find(({ id }) => id === moved.id)?.address, address!)
+})
+
 test('the only member may change its address', async (t) => {
   const dir = temporaryRoot(t)
   const [first, second] = await freeAddresses(2)
