@@ -375,6 +375,7 @@ export class App extends EventEmitter<AppEvents> {
           address: this.address,
           connect: () => this.node.connectLocally(),
           leader: () => this.#followed,
+          members: () => this.#membership.members.map(({ address }) => address),
         },
       },
     )

@@ -62,6 +62,7 @@ export class Membership {
   readonly #metadata = new Map<ServerId, NonNullable<MemberState['metadata']>>()
   #written = ''
   #told: { readonly role: Role | undefined } | undefined
+  #members: readonly Server[] = []
   #leader: LeaderInfo | undefined
   #lastWarning = ''
 
@@ -72,6 +73,11 @@ export class Membership {
   /** This member's own role, as the leader said last; none if it is no member. Undefined: it has not been asked yet. */
   get told(): { readonly role: Role | undefined } | undefined {
     return this.#told
+  }
+
+  /** The members, as the leader said last. */
+  get members(): readonly Server[] {
+    return this.#members
   }
 
   /** Who leads, by what this member was told last. */
@@ -182,6 +188,7 @@ export class Membership {
 
   async #askMembers(): Promise<readonly Server[]> {
     const members = await this.#options.client.members({ signal: this.#stop.signal, timeoutMs: findLeaderMs })
+    this.#members = members
     this.#told = { role: members.find(({ id }) => id === this.#options.identity.id)?.role }
     this.#options.onRole()
     return members

@@ -39,6 +39,8 @@ export interface Neighbour {
   connect(): Wire | undefined
   /** Whom it follows, or itself. */
   leader(): string | undefined
+  /** Addresses of the members that it knows of: a spare follows nobody, and those of the start may be gone. */
+  members(): readonly string[]
 }
 
 const probesMax = 10
@@ -108,11 +110,12 @@ export class Discovery {
     this.learn([...this.#members.filter(({ id }) => id !== member.id), member])
   }
 
-  /** Addresses to ask: members, voters first, then the caller's. */
+  /** Addresses to ask: members, voters first, then the neighbour's, then the caller's. */
   get addresses(): string[] {
     const rank = { voter: 0, standby: 1, spare: 2 } as const
     const members = [...this.#members].sort((a, b) => rank[a.role] - rank[b.role])
-    return [...new Set([...members.map((member) => member.address), ...this.#options.addresses])]
+    const { neighbour, addresses } = this.#options
+    return [...new Set([...members.map((member) => member.address), ...(neighbour?.members() ?? []), ...addresses])]
   }
 
   /** A new session with the leader, verified by its own word. */

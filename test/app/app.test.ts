@@ -225,6 +225,20 @@ test('a voter that is elected under an address which the cluster does not have y
   t.is((await moved.cluster.members()).find(({ id }) => id === moved.id)?.address, address!)
 })
 
+test('a spare finds its databases when the member that it joined by is gone', async (t) => {
+  // Nobody is replaced: it stays a spare.
+  const options = { standbys: 0, offlineAfterMs: 600_000, handoverMs: 1 }
+  const { apps, addresses, root } = await openApps(t, 3, options)
+  await allSee(apps, 'voter,voter,voter')
+  const [address] = await freeAddresses(1)
+  const spare = await openApp(t, { ...options, dir: path.join(root, '4'), address: address!, cluster: [addresses[0]!] })
+  const early = spare.db('early')
+  await spare.ready()
+  await apps[0]!.node.close()
+  for (const db of [early, spare.db('late')]) await db.exec('CREATE TABLE k (v)')
+  t.is(spare.role, 'spare')
+})
+
 test('the only member may change its address', async (t) => {
   const dir = temporaryRoot(t)
   const [first, second] = await freeAddresses(2)

@@ -175,7 +175,7 @@ test('the member in the same process is believed who leads, until that one disap
   // Both lead by their own word: one has lost its directory and founded another cluster.
   const [foreign, ours] = [await fakeServer(t), await fakeServer(t)]
   const told: { leader?: string } = {}
-  const neighbour = { address: 'here', connect: () => undefined, leader: () => told.leader }
+  const neighbour = { address: 'here', connect: () => undefined, leader: () => told.leader, members: () => [] }
   const db = new Client({ addresses: [foreign.address], database: 'app', timeoutMs: 5000 }, { neighbour })
   t.teardown(() => db.close({ timeoutMs: 1 }))
   await db.exec('INSERT 1')
