@@ -559,8 +559,17 @@ function defaultAddress(): string {
 
 /** Where no file tells its id, the one that we have made up must not take a member's directory over, as that of a C node. */
 function checkIsNobodys(dir: string, node: Node, { id, address }: files.Identity): void {
-  const owner = node.status.servers.find((each) => each.address === address)
-  if (owner === undefined || owner.id === id) return
+  const { servers } = node.status
+  const owner = servers.find((each) => each.address === address)
+  // Nobody but itself: it is new, or a founder whose first start was interrupted.
+  if (owner?.id === id || servers.every((each) => each.id === id)) return
+  if (owner === undefined)
+    throw new DqliteError(
+      'BAD_OPTION',
+      `${dir} is the directory of a member, but has no info.yaml that says of which, and none is known as ${address} ` +
+        `(${servers.map((each) => `${each.id} is ${each.address}`).join(', ')}): write one with the lines "ID: …", "Address: …" ` +
+        'and "Role: 0", or join as a new member in an empty directory',
+    )
   throw new DqliteError(
     'BAD_OPTION',
     `${dir} is the directory of member ${owner.id}, but has no info.yaml that says so: write one with the lines ` +

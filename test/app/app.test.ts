@@ -1,6 +1,6 @@
 /** A member for life: founding, joining, changing its address, handing over, leaving. Real nodes, in this process. */
 import test from 'ava'
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { App, type AppOptions, type MemberChange } from '../../lib/app/app.js'
@@ -223,6 +223,30 @@ test('a voter that is elected under an address which the cluster does not have y
   await moved.ready({ timeoutMs: 30_000 })
   await others[0]!.db('t').exec('CREATE TABLE k (v)')
   t.is((await moved.cluster.members()).find(({ id }) => id === moved.id)?.address, address!)
+})
+
+test('a directory that has lost its info.yaml is not taken for the founder’s, whatever the address', async (t) => {
+  const { apps, addresses } = await openApps(t, 3)
+  await allSee(apps, 'voter,voter,voter')
+  const { dir } = apps[2]!
+  await apps[2]!.close()
+  rmSync(path.join(dir, 'info.yaml'))
+  const [address] = await freeAddresses(1)
+  const refusal = { code: 'BAD_OPTION', message: /has no info\.yaml/ }
+  await t.throwsAsync(openApp(t, { dir, address: address! }), refusal)
+  await t.throwsAsync(openApp(t, { dir, address: address!, cluster: [addresses[0]!] }), refusal)
+  t.false(existsSync(path.join(dir, 'info.yaml')))
+})
+
+test('a founder that got no further than its log starts, also under another address', async (t) => {
+  const { apps } = await openApps(t, 1)
+  const { dir } = apps[0]!
+  await apps[0]!.close()
+  for (const file of ['info.yaml', 'cluster.yaml']) rmSync(path.join(dir, file))
+  const [address] = await freeAddresses(1)
+  const again = await openApp(t, { dir, address: address! })
+  await again.ready()
+  t.deepEqual(again.members, [{ id: founderId, address: address!, role: 'voter' }])
 })
 
 test('a spare finds its databases when the member that it joined by is gone', async (t) => {
