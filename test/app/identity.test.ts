@@ -83,3 +83,7 @@ test('ids are those that go-dqlite generates for an address and a moment', (t) =
   t.is(generateId('1', 0n), 3297041220608546238n, 'the id of a founder is made in this way')
   t.not(generateId('10.0.0.1:9000', 1n), generateId('10.0.0.1:9000', 2n))
 })
+
+test('a directory that cannot be synced is a failure of the disk, as a file is', async (t) => {
+  await t.throwsAsync(unmarkJoining(path.join(temporaryRoot(t), 'gone')), { code: 'DISK_FAILED' })
+})
