@@ -43,7 +43,7 @@ export interface AppOptions
    * port 9000 of the first network interface. Another one than before is told to the cluster.
    */
   readonly address?: string
-  /** Some members of the cluster to join. None: this member founds one. Ignored once it belongs to one. */
+  /** Some members of the cluster to join. None at its first start: this member founds one. Later they only help to find it. */
   readonly cluster?: readonly string[]
   /** What is preferred in roles is the lighter member. Default 0. */
   readonly weight?: bigint | number

@@ -154,7 +154,7 @@ export class Membership {
     if (code === 'BUSY' || (error as Error).message === hasRoleText) return
     let text = error instanceof Error ? error.message : String(error)
     if (code === 'NO_LEADER' && !this.#isReady)
-      text += '. A cluster begins with one member that is started without `cluster`'
+      text += '. A cluster begins with one member that is started without `cluster` the first time'
     if (text === this.#lastWarning) return
     this.#lastWarning = text
     this.#options.onWarning(text)
