@@ -731,11 +731,13 @@ void Statement::CloseAround(Outcome* result) {
     }
     case Around::kSavepoint: {
       const Error error = connection->error_;
-      if (!sqlite3_get_autocommit(connection->db_)) {
-        if (outcome == Outcome::kRow) connection->Control(&connection->rollback_to_, "ROLLBACK TO dqlite_statement");
-        connection->Control(&connection->release_, "RELEASE dqlite_statement");
-      }
-      connection->error_ = error;
+      if (sqlite3_get_autocommit(connection->db_)) break;
+      int rc = SQLITE_OK;
+      if (outcome == Outcome::kRow) rc = connection->Control(&connection->rollback_to_, "ROLLBACK TO dqlite_statement");
+      if (rc == SQLITE_OK) rc = connection->Control(&connection->release_, "RELEASE dqlite_statement");
+      // FTS5 writes what it has gathered then, which may be too much, and the end of the transaction.
+      if (rc != SQLITE_OK) outcome = Outcome::kError;
+      else connection->error_ = error;
       break;
     }
   }

@@ -434,6 +434,26 @@ test('a RELEASE that is refused for its size leaves no transaction, in which lat
   t.false(connection.inTransaction)
 })
 
+for (const begin of ['', 'BEGIN'])
+  for (const isOnWorker of [false, true])
+    test(`a write to FTS5 of about the largest size is whole or refused: "${begin}", on a worker: ${isOnWorker}`, async (t) => {
+      const outcomes = new Set<string>()
+      // At one of these the limit is met only by what FTS5 writes when the statement's savepoint is released.
+      for (let rows = 12; rows < 20; rows++) {
+        const { engine, database, connection } = open({ transactionBytesMax: 256 * 1024 })
+        t.teardown(() => engine.close())
+        exec(connection, `PRAGMA cache_size = 4; CREATE VIRTUAL TABLE t USING fts5(id, k, v); ${begin}`)
+        replicate(database)
+        const sql = `INSERT INTO t(k, v) SELECT 4 * i, zeroblob(14400) FROM (${count(rows)})`
+        const insert = connection.prepare(Buffer.from(sql)).statement!
+        const outcome = isOnWorker ? await insert.executeOnWorker() : insert.execute()
+        replicate(database)
+        outcomes.add(outcome.kind === 'error' ? outcome.message.slice(0, 19) : outcome.kind)
+        t.deepEqual(query(connection, 'SELECT count(*) FROM t'), [[BigInt(outcome.kind === 'done' ? rows : 0)]])
+      }
+      t.deepEqual([...outcomes], ['done', 'transaction too big'])
+    })
+
 test('after a write to an R-Tree has failed, the next read is not of that time', (t) => {
   const { engine, database, connection } = open()
   t.teardown(() => engine.close())
