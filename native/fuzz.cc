@@ -3,8 +3,8 @@
 //   native_fuzz TARGET SEED SECONDS RUNS CORPUS [KEPT]      native_fuzz TARGET input HEX
 //
 // CORPUS: a file with an input per line in hex; lines that begin with # are comments; it may be missing. KEPT: a file to write,
-// with the inputs that are worth to be kept there. Deterministic by
-// seed and number of runs. Coverage comes from the compiler (-fsanitize-coverage=trace-pc). When something is found, by a
+// with the inputs that are worth to be kept there. An input replays; a
+// seed need not find the same ones twice. Coverage comes from the compiler (-fsanitize-coverage=trace-pc). When something is found, by a
 // sanitizer, by CHECK or by the alarm of an input that takes too long, the input is printed as a command that repeats it.
 #include "fuzz.h"
 
