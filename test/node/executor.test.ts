@@ -758,7 +758,8 @@ test('a VACUUM that is refused while it waits for the pipeline gives the turn ba
   t.is(await writer!.exec('INSERT INTO a VALUES(2)'), '2/1')
 })
 
-test('a transfer that begins while a worker writes voids the chain; if it fails the database goes on', async (t) => {
+/** `first` waits for its commit, `bystander` for its turn, and the write of a worker between them has been refused. */
+async function withVoidChain(t: ExecutionContext) {
   const server = await startServer({}, { statementBudgetMs: 1 })
   t.teardown(() => server.close())
   await byHand(server)
@@ -772,6 +773,11 @@ test('a transfer that begins while a worker writes voids the chain; if it fails 
   server.replicator.isLeader = false
   server.replicator.isTransferring = true
   t.is(await worker!.answer(), notLeader)
+  return { server, first, bystander }
+}
+
+test('a transfer that begins while a worker writes voids the chain; if it fails the database goes on', async (t) => {
+  const { server, first, bystander } = await withVoidChain(t)
   t.is(await bystander!.answer(), notLeader)
   t.is(await bystander!.exec('SELECT 1'), notLeader)
   server.replicator.isTransferring = false
@@ -789,17 +795,7 @@ test('a transfer that begins while a worker writes voids the chain; if it fails 
 })
 
 test('an answer that outlives its connection in a void chain is not given if leadership is lost before its commit', async (t) => {
-  const server = await startServer({}, { statementBudgetMs: 1 })
-  t.teardown(() => server.close())
-  await byHand(server)
-  const [first, worker, bystander] = await clients(server, 3)
-  first!.requestExec('INSERT INTO a VALUES(-1)')
-  await until(() => server.replicator.holds === 1)
-  worker!.requestExec(`INSERT INTO a ${many}`, 600_000)
-  bystander!.requestExec('INSERT INTO a VALUES(-2)')
-  await until(() => server.executor.writersQueued === 1)
-  Object.assign(server.replicator, { isLeader: false, isTransferring: true })
-  t.is(await worker!.answer(), notLeader)
+  const { server, first } = await withVoidChain(t)
   await server.replicator.loseLeadership()
   t.is(await first!.answer(), lost)
   t.deepEqual(server.internalErrors, [])
