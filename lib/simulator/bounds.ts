@@ -19,8 +19,9 @@ export function checkBounds(name: string, parts: MeasuredParts, sockets: number)
   below(name, 'writers waiting', executor.writersQueued, limits.writersQueuedMax)
   // The largest message does not count.
   const queueBytesMax = limits.sendQueueBytesMax + limits.appendBytesMax + transactionBytesMax
-  const peers = Math.max(1, driver.configuration().servers.length - 1)
-  below(name, 'bytes waiting for peers', transport.queuedBytes, queueBytesMax * peers)
+  // A leader has a queue for each follower. Who these are is dear to ask after every event.
+  const queues = transport.queuedBytes > queueBytesMax ? Math.max(1, driver.followers().length) : 1
+  below(name, 'bytes waiting for peers', transport.queuedBytes, queueBytesMax * queues)
   below(name, 'clients', gateways.connections, sockets)
 }
 

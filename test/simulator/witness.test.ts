@@ -94,7 +94,7 @@ test('more in memory than the limits allow is noticed, and what stays when all i
     writersQueued: 0,
     databases: [database],
   } as unknown as NodeMetrics
-  const driver = { uncommitted: { bytes: 0 }, configuration: () => ({ servers: [] }) }
+  const driver = { uncommitted: { bytes: 0 }, followers: (): number[] => [] }
   const quiet = {
     limits,
     driver,
@@ -111,10 +111,12 @@ test('more in memory than the limits allow is noticed, and what stays when all i
   }
   noticed({ gateways: { connections: 2 } }, /2 clients; the limit is 1/)
   noticed({ executor: { writersQueued: limits.writersQueuedMax + 1 } }, /writers waiting/)
-  noticed(
-    { transport: { queuedBytes: limits.sendQueueBytesMax + 2 * limits.appendBytesMax } },
-    /bytes waiting for peers/,
-  )
+  // Only a leader has more to say than fits into one queue.
+  const queuedBytes = limits.sendQueueBytesMax + 2 * limits.appendBytesMax
+  const leader = { ...driver, followers: () => [2, 3] }
+  noticed({ transport: { queuedBytes } }, /bytes waiting for peers/)
+  look({ driver: leader, transport: { queuedBytes } })()
+  noticed({ driver: leader, transport: { queuedBytes: 2 * queuedBytes } }, /bytes waiting for peers/)
   noticed({ driver: { ...driver, uncommitted: { bytes: 2 * limits.pipelineBytesMax } } }, /uncommitted bytes/)
   t.throws(() => checkIdle('n1', { ...metrics, writersQueued: 1 }, limits), { message: /^n1 is idle, and has/ })
   const walFrames = 17 * limits.checkpointFrames + 64
@@ -194,6 +196,16 @@ test.serial('messages between members come twice, or overtake each other, only w
   const shuffled = await arrivals({ reordering: 0.3 })
   t.notDeepEqual(shuffled, sent)
   t.deepEqual(sorted(shuffled), sent)
+})
+
+test.serial('whole nodes get such messages', async (t) => {
+  const plan = planWith(3)
+  const { counts } = await new Cluster({
+    ...plan,
+    network: { ...plan.network, duplication: 0.1, reordering: 0.1 },
+  }).run()
+  t.true(counts.duplicates > 0)
+  t.true(counts.heldBack > 0)
 })
 
 function mistake(): never {
