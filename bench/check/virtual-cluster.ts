@@ -4,7 +4,7 @@
  */
 import type { ClientOptions } from '../../lib/client/client.js'
 import { Node, type NodeOptions } from '../../lib/node/node.js'
-import { Network } from '../../lib/simulator/simulated-network.js'
+import { faultless, Network } from '../../lib/simulator/simulated-network.js'
 import { SlowDisk } from '../../lib/simulator/slow-disk.js'
 import { Process, World } from '../../lib/simulator/world.js'
 
@@ -13,24 +13,14 @@ export const addressOf = (member: number): string => `10.0.0.${member}:9001`
 
 const seed = 1
 /** As within a rack, and the same for every packet. */
-const network = {
-  latencyMinMs: 0.1,
-  latencyMaxMs: 0.1,
-  loss: 0,
-  splitting: 0,
-  refusal: 0,
-  corruption: 0,
-  duplication: 0,
-  reordering: 0,
-}
-const windowBytes = 1024 * 1024
+const network = { ...faultless, latencyMinMs: 0.1, latencyMaxMs: 0.1, splitting: 0, windowBytes: 1024 * 1024 }
 const diskTiming = { readMs: 0.05, writeMs: 0.02, syncMs: 0.05 }
 /** Of virtual time, for any step. */
 const stepMsMax = 600_000
 
 export class VirtualCluster {
   readonly world = new World(seed)
-  readonly network = new Network(this.world, { ...network, windowBytes })
+  readonly network = new Network(this.world, network)
   readonly #nodes: { readonly node: Node; readonly process: Process }[] = []
   readonly #user = this.#process('user')
   readonly reach: Pick<ClientOptions, 'addresses' | 'dial'> = {

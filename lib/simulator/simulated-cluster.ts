@@ -15,7 +15,7 @@ import { checkHistory } from './history.js'
 import { dir, Machine } from './machine.js'
 import { Operations, schemaSql } from './operations.js'
 import type { Absence, FaultKind, Plan } from './plan.js'
-import { Network, type SimSocket } from './simulated-network.js'
+import { faultless, Network, type SimSocket } from './simulated-network.js'
 import { SlowDisk } from './slow-disk.js'
 import { check, Promised, Violation, Watch } from './watch.js'
 import { Process, World } from './world.js'
@@ -470,14 +470,7 @@ export class Cluster {
     this.#isCalm = true
     if (this.plan.absence !== undefined) this.#absent = this.#minority(this.plan.absence)
     this.#faults.undoAll()
-    this.network.options = {
-      ...this.network.options,
-      loss: 0,
-      refusal: 0,
-      corruption: 0,
-      duplication: 0,
-      reordering: 0,
-    }
+    this.network.options = { ...this.network.options, ...faultless }
     for (const machine of this.machines) {
       machine.disk.fault = undefined
       machine.disk.capacityBytes = Infinity

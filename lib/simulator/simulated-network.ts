@@ -27,6 +27,9 @@ export interface NetworkOptions {
   readonly windowBytes: number
 }
 
+/** Nothing is lost, refused, changed, repeated or overtaken. */
+export const faultless = { loss: 0, refusal: 0, corruption: 0, duplication: 0, reordering: 0 } as const
+
 /** A machine on the network, whatever runs on it. */
 export interface Station {
   readonly address: string

@@ -8,7 +8,7 @@ import { drawPlan, type Fault, habits } from '../../lib/simulator/plan.js'
 import { Random } from '../../lib/simulator/random.js'
 import type { Machine } from '../../lib/simulator/machine.js'
 import { Cluster } from '../../lib/simulator/simulated-cluster.js'
-import { Network, type NetworkOptions } from '../../lib/simulator/simulated-network.js'
+import { faultless, Network, type NetworkOptions } from '../../lib/simulator/simulated-network.js'
 import { Violation, Watch, type Watched } from '../../lib/simulator/watch.js'
 import { Process, World } from '../../lib/simulator/world.js'
 import type { Entry, Ready, Role } from '../../lib/raft/types.js'
@@ -134,17 +134,7 @@ for (const how of ['crashed', 'in', 'out', 'both'] as const)
 
 test.serial('a machine without power sends nothing, and what it would have had to send again is lost', async (t) => {
   const world = new World(1)
-  const options = {
-    latencyMinMs: 20,
-    latencyMaxMs: 20,
-    loss: 0,
-    splitting: 0,
-    refusal: 0,
-    corruption: 0,
-    duplication: 0,
-    reordering: 0,
-    windowBytes: 1e6,
-  }
+  const options = { ...faultless, latencyMinMs: 20, latencyMaxMs: 20, splitting: 0, windowBytes: 1e6 }
   const network = new Network(world, options)
   const process = (name: string) => new Process(world, name, new Random(1), { rate: 1, startMs: 0 })
   const [here, there] = [process('here'), process('there')]
