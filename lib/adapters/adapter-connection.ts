@@ -8,9 +8,9 @@
  *          └───── rollback ─────┴───────────────────────┘
  */
 import type { RowOptions, SqlValue } from '../codec/tuple.js'
-import type { Parameters, Row, RowList, RowStream } from '../client/calls.js'
+import type { Parameters, Row, RowList } from '../client/calls.js'
 import type { Client } from '../client/client.js'
-import { aboutForeignKeys, countsChanges, firstWord, yieldsRows } from '../client/sql-text.js'
+import { aboutForeignKeys, countsChanges, firstWord, writesRows, yieldsRows } from '../client/sql-text.js'
 import type { Transaction, TransactionMode } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 
@@ -156,8 +156,19 @@ export class Connection {
     }
   }
 
-  stream(sql: string, parameters: readonly unknown[] = [], signal?: AbortSignal): RowStream<Row> {
+  stream(sql: string, parameters: readonly unknown[] = [], signal?: AbortSignal): AsyncIterable<Row> {
+    // Only a transaction is without foreign keys. The rows of what writes are all in memory either way.
+    if (!this.#foreignKeys && writesRows(sql)) return this.streamAtOnce(sql, parameters, signal)
     return this.calls.stream(sql, valuesOf(parameters), { signal })
+  }
+
+  /** The statement is over before the first row is given. */
+  async *streamAtOnce(sql: string, parameters?: readonly unknown[], signal?: AbortSignal): AsyncGenerator<Row> {
+    yield* (await this.execute(sql, parameters, signal)).rows
+  }
+
+  get enforcesForeignKeys(): boolean {
+    return this.#foreignKeys
   }
 
   /** Enforced again by default. As in SQLite it changes nothing while a transaction is open. */

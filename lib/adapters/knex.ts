@@ -8,8 +8,9 @@ import { createRequire } from 'node:module'
 import { Readable, type Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { Knex } from 'knex'
-import type { Row } from '../client/calls.js'
 import type { Client } from '../client/client.js'
+import { aboutForeignKeys } from '../client/sql-text.js'
+import { DqliteError } from '../errors.js'
 import { checkDatabase, Connection } from './adapter-connection.js'
 
 /** What we use of Knex's own client for SQLite, which comes without types. */
@@ -19,6 +20,8 @@ interface KnexTransaction {
   begin(connection: Connection): Promise<unknown>
 }
 interface SqliteClient extends Knex.Client {
+  /** It is the client of one transaction. */
+  readonly transacting?: boolean
   transaction(...args: unknown[]): Knex.Transaction & KnexTransaction
 }
 
@@ -31,11 +34,10 @@ interface KnexQuery {
   context?: { readonly lastID: unknown; readonly changes: unknown }
 }
 
-/** All at once: a query in the loop that reads a transaction's rows would find their stream open. */
-async function* rowsIn(transaction: Connection, query: KnexQuery): AsyncGenerator<Row> {
-  const { rows } = await transaction.execute(query.sql!, query.bindings)
-  for (const row of rows) yield row
-}
+/** Taken from a pool, and not named by anybody since: the next query of whoever uses one may get another. */
+const anonymous = new WeakSet<Connection>()
+/** What is said of foreign keys on such a one holds for its pool, which with Knex's own clients is one connection. */
+const poolsWithoutForeignKeys = new WeakSet<object>()
 
 const SqliteBase = createRequire(import.meta.url)('knex/lib/dialects/sqlite3/index.js') as new (
   config: Knex.Config,
@@ -71,6 +73,18 @@ export function dqlite(database: Client): typeof Knex.Client {
       await connection.end()
     }
 
+    override async acquireConnection(): Promise<Connection> {
+      const connection = (await super.acquireConnection()) as Connection
+      connection.setForeignKeys(!poolsWithoutForeignKeys.has(this.pool!))
+      anonymous.add(connection)
+      return connection
+    }
+
+    /** Knex calls it for `.connection(connection)`. */
+    processPassedConnection(connection: Connection): void {
+      anonymous.delete(connection)
+    }
+
     /** What only reads need not wait for writers; isolation is always the highest. */
     override transaction(...args: unknown[]): ReturnType<SqliteClient['transaction']> {
       const transaction = super.transaction(...args)
@@ -88,16 +102,31 @@ export function dqlite(database: Client): typeof Knex.Client {
           if (query.sql === 'COMMIT;') await connection.rollback()
           throw error
         })
+      if (this.transacting !== true && anonymous.has(connection)) await this.settle(connection, query.sql)
       const isRaw = query.method === undefined || query.method === 'raw'
       query.response = isRaw && changes !== undefined ? { changes, lastInsertRowid } : rows
       query.context = { lastID: lastInsertRowid, changes }
       return query
     }
 
+    /** What a statement has left on a connection that goes to anybody next. */
+    private async settle(connection: Connection, sql: string): Promise<void> {
+      const pragma = aboutForeignKeys(sql)
+      if (pragma === 'off') poolsWithoutForeignKeys.add(this.pool!)
+      if (pragma === 'on') poolsWithoutForeignKeys.delete(this.pool!)
+      if (!connection.isInTransaction) return
+      await connection.rollback()
+      throw new DqliteError('SQLITE_ERROR', 'the next query may get another connection: use knex.transaction()')
+    }
+
     /** Outside of a transaction as the consumer reads; who leaves early ends the query. */
     async _stream(connection: Connection, query: KnexQuery, stream: Writable): Promise<void> {
       if (!query.sql) throw new Error('The query is empty')
-      const rows = connection.isInTransaction ? rowsIn(connection, query) : connection.stream(query.sql, query.bindings)
+      const { sql, bindings } = query
+      // A query in the loop that reads a transaction's rows would find their stream open.
+      const rows = connection.isInTransaction
+        ? connection.streamAtOnce(sql, bindings)
+        : connection.stream(sql, bindings)
       await pipeline(Readable.from(rows), stream)
     }
   }

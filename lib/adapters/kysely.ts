@@ -143,7 +143,7 @@ class DqliteDriver implements Driver {
   }
 
   async releaseConnection(connection: DqliteConnection): Promise<void> {
-    await connection.inner.end()
+    await connection.release()
   }
 
   async destroy(): Promise<void> {
@@ -154,6 +154,7 @@ class DqliteDriver implements Driver {
 class DqliteConnection implements DatabaseConnection {
   readonly inner: Connection
   #running = new AbortController()
+  #statements = 0
 
   constructor(database: Client) {
     this.inner = new Connection(database)
@@ -165,11 +166,26 @@ class DqliteConnection implements DatabaseConnection {
     this.#running = new AbortController()
   }
 
+  /**
+   * A query by itself has a connection by itself, which shows only now. Who is not told goes on to drop a table, and loses the
+   * rows that refer to it, or to write what no ROLLBACK takes back.
+   */
+  async release(): Promise<void> {
+    const wasInVain = this.#statements === 1 && (this.inner.isInTransaction || !this.inner.enforcesForeignKeys)
+    await this.inner.end()
+    if (wasInVain)
+      throw new DqliteError(
+        'SQLITE_ERROR',
+        'BEGIN and PRAGMA foreign_keys end with their connection, and the next query has another: use db.transaction() or db.connection()',
+      )
+  }
+
   async say(sql: string): Promise<void> {
     await this.executeQuery(CompiledQuery.raw(sql))
   }
 
   async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
+    this.#statements++
     // Dropping a table would go on to delete the rows that refer to it.
     if (this.inner.isInTransaction && aboutForeignKeys(sql) === 'off')
       throw new DqliteError(
@@ -198,6 +214,7 @@ class DqliteConnection implements DatabaseConnection {
   ): AsyncIterableIterator<QueryResult<R>> {
     if (!(Number.isInteger(chunkRows) && chunkRows > 0))
       throw new DqliteError('BAD_OPTION', `the chunk size of a stream is ${chunkRows}; it must be a positive integer`)
+    this.#statements++
     let rows: R[] = []
     // A transaction would be lost with a query that is aborted.
     const inTime = this.inner.isInTransaction ? undefined : signal

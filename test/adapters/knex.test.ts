@@ -314,3 +314,36 @@ test('Knex: migrations go up and down, once each', async (t) => {
   t.is(await codeOf(db.migrate.latest(config)), 'SQLITE_ERROR')
   t.false(await db.schema.hasTable('half'))
 })
+
+test('Knex: foreign keys are as a raw statement has said, whichever connection of the pool comes next', async (t) => {
+  const db = await knex(t, 'pooled')
+  await createTables(db)
+  await db('person').insert({ name: 'Ada' })
+  await db('pet').insert({ owner: 1 })
+  const ofThree = async (): Promise<unknown> =>
+    (await Promise.all([1, 2, 3].map(() => db.raw<unknown[]>('PRAGMA foreign_keys')))).flat()
+  // As a migration gets it.
+  await db.withUserParams({}).raw('PRAGMA foreign_keys = OFF')
+  await Promise.all([db('pet').select(), db('person').delete()])
+  t.deepEqual(await db('pet').pluck('owner'), [1])
+  t.deepEqual(await ofThree(), Array(3).fill({ foreign_keys: 0 }))
+  await db.raw('PRAGMA foreign_keys = ON')
+  t.deepEqual(await ofThree(), Array(3).fill({ foreign_keys: 1 }))
+
+  const client = db.client as Knex.Client
+  const own: unknown = await client.acquireConnection()
+  await db.raw('PRAGMA foreign_keys = OFF').connection(own)
+  t.deepEqual(await db.raw('PRAGMA foreign_keys').connection(own), [{ foreign_keys: 0 }])
+  t.deepEqual(await ofThree(), Array(3).fill({ foreign_keys: 1 }), 'who has a connection speaks for that alone')
+  await client.releaseConnection(own)
+  t.deepEqual(await ofThree(), Array(3).fill({ foreign_keys: 1 }))
+})
+
+test('Knex: a raw BEGIN is refused: its transaction would go to whoever gets the connection next', async (t) => {
+  const db = await knex(t, 'raw-begin')
+  await createTables(db)
+  await t.throwsAsync(db.raw('BEGIN').then(quiet), { code: 'SQLITE_ERROR', message: /transaction\(\)/ })
+  await db('person').insert({ name: 'Ada' })
+  const other = await knex(t, 'raw-begin')
+  t.deepEqual(await other('person').pluck('name'), ['Ada'])
+})

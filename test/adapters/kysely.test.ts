@@ -525,3 +525,22 @@ test('Kysely: the name of a savepoint is no SQL', async (t) => {
   t.deepEqual(await trx.selectFrom('pet').selectAll().execute(), [])
   await trx.commit().execute()
 })
+
+test('Kysely: what would not last until the next statement is refused, before that counts on it', async (t) => {
+  const db = await kysely('forgotten')
+  for (const text of ['pragma foreign_keys = off', 'begin'])
+    await t.throwsAsync(sql.raw(text).execute(db), { code: 'SQLITE_ERROR', message: /db\.connection\(\)/ })
+  await sql`pragma foreign_keys = on`.execute(db)
+  await createTables(db) // nobody has kept the write lock
+})
+
+test('Kysely: foreign keys are off for a stream that writes, too', async (t) => {
+  const db = await kysely('streamed')
+  await createTables(db)
+  await sql`insert into person (name) values ('Ada'); insert into pet (owner) values (1)`.execute(db)
+  await db.connection().execute(async (one) => {
+    await sql`pragma foreign_keys = off`.execute(one)
+    for await (const row of one.deleteFrom('person').returning('name').stream()) t.deepEqual(row, { name: 'Ada' })
+  })
+  t.deepEqual(await db.selectFrom('pet').select('owner').execute(), [{ owner: 1 }])
+})
