@@ -27,9 +27,14 @@ export async function importRows(
     throw new DqliteError('BAD_PARAMETER', 'the file is empty: its first line must name the columns')
   if (head.length > valuesMax)
     throw new DqliteError('BAD_PARAMETER', `${head.length} columns; at most ${valuesMax} can be imported`)
+  const named = new Set<string>()
   const columns = head.map((name) => {
     if (name === null)
       throw new DqliteError('BAD_PARAMETER', 'the first line must name the columns; one of them has no name')
+    // SQLite would take the first and drop the other without a word. It knows no case beyond ASCII.
+    const folded = name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
+    if (named.has(folded)) throw new DqliteError('BAD_PARAMETER', `the first line names the column ${name} twice`)
+    named.add(folded)
     return quoted(name)
   })
   for (const [i, row] of rows.entries())

@@ -17,9 +17,9 @@ export interface Script {
 }
 
 // Whole tokens. A text or comment that is not closed matches to the end of the script, and is then not complete.
-const space = /\s+|--[^\n]*(?:\n|$)|\/\*[^*]*(?:\*(?!\/)[^*]*)*\*\//y
-const token =
-  /'[^']*(?:''[^']*)*'|"[^"]*(?:""[^"]*)*"|`[^`]*(?:``[^`]*)*`|\[[^\]]*\]|[\p{L}\p{N}_$]+|[^\s\p{L}\p{N}_$]/uy
+// A text with a doubled quote is two of them. A repeated group, or the flag u, would need stack for each character of a value.
+const space = /\s+|--[^\n]*(?:\n|$)|\/\*[^]*?\*\//y
+const token = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[\w$\x80-\uffff]+|\S/y
 const opener = /^(?:['"`[]|\/\*)/
 const command = /\.[^\n;]*/y
 

@@ -17,11 +17,24 @@ export const schemaQuery =
 /** Columns that can be written: generated ones are not among them. */
 export const columnsQuery = 'SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 0 ORDER BY cid'
 
+/** Is the rowid a value of its own? Not where it is the key, which then has no index, nor WITHOUT ROWID. */
+const ownRowidQuery = `SELECT NOT EXISTS (SELECT 1 FROM pragma_table_info(?1) WHERE pk)
+  OR EXISTS (SELECT 1 FROM pragma_index_list(?1) i, pragma_index_xinfo(i.name) c WHERE i.origin = 'pk' AND c.cid = -1)`
+const takenNamesQuery = 'SELECT lower(name) FROM pragma_table_xinfo(?)'
+const rowidNames = ['rowid', '_rowid_', 'oid']
+
 /** The quote() of older members says Inf, which is a name in SQL; and a text ends for it with a NUL. */
 const literalOf = (column: string): string =>
   `CASE typeof(${column}) WHEN 'real' THEN replace(quote(${column}), 'Inf', '9e999') ` +
   `WHEN 'text' THEN iif(instr(${column}, char(0)), 'CAST(x''' || hex(${column}) || ''' AS TEXT)', quote(${column})) ` +
   `ELSE quote(${column}) END`
+
+/** With commas between them. In halves: SQLite takes no expression that is deeper than 1000. */
+function joined(literals: readonly string[]): string {
+  if (literals.length === 1) return literals[0]!
+  const half = literals.length >> 1
+  return `(${joined(literals.slice(0, half))} || ',' || ${joined(literals.slice(half))})`
+}
 
 /** Literals from their bytes. SQLite keeps texts that are not UTF-8, which no string can hold. */
 function exactly(literals: Uint8Array): string {
@@ -34,9 +47,9 @@ function exactly(literals: Uint8Array): string {
 }
 
 const isVirtual = ({ type, sql }: Entry): boolean => type === 'table' && /^create\s+virtual\b/i.test(sql)
-/** Made and filled by the modules of virtual tables. */
+/** Made and filled by the modules of virtual tables, or only named as if they were. */
 const shadowsQuery = "SELECT name FROM pragma_table_list WHERE type = 'shadow' AND schema = 'main'"
-/** Where AUTOINCREMENT goes on. */
+/** Where AUTOINCREMENT goes on. It outlives the last such table, and nothing else makes it. */
 const sequences = 'sqlite_sequence'
 const sequencesQuery = `SELECT count(*) FROM sqlite_master WHERE name = '${sequences}'`
 
@@ -46,7 +59,13 @@ export async function* sqlDump(target: Calls, signal: AbortSignal | undefined): 
   const rowType = (await firstColumn<string>("SELECT hex('a')"))[0] === '61' ? 'BLOB' : 'TEXT' // or it is in UTF-16
   async function* rowsOf(name: string): AsyncGenerator<string> {
     const columns = (await firstColumn<string>(columnsQuery, [name])).map(quoted)
-    const values = columns.map(literalOf).join(` || ',' || `)
+    // Others may refer to rowids: an index of words does, and would find the wrong rows.
+    if ((await firstColumn<number>(ownRowidQuery, [name]))[0]) {
+      const taken = await firstColumn<string>(takenNamesQuery, [name])
+      const rowid = rowidNames.find((each) => !taken.includes(each))
+      if (rowid !== undefined) columns.unshift(rowid)
+    }
+    const values = joined(columns.map(literalOf))
     const rows = target.stream<[string | Uint8Array]>(`SELECT CAST(${values} AS ${rowType}) FROM ${quoted(name)}`, [], {
       rowMode: 'array',
       signal,
@@ -66,12 +85,19 @@ export async function* sqlDump(target: Calls, signal: AbortSignal | undefined): 
   }
   // They make their shadow tables, which then get what was in them.
   for (const { sql } of virtual) yield statement(sql)
-  const filled = (await firstColumn<number>(sequencesQuery))[0]! > 0 ? [...shadows, sequences] : shadows
-  for (const name of filled) {
+  for (const { sql } of schema.filter(({ type, name }) => type === 'table' && shadows.has(name)))
+    yield statement(sql.replace(/^CREATE TABLE/, '$& IF NOT EXISTS'))
+  const hasSequences =
+    schema.some(({ sql }) => /\bautoincrement\b/i.test(sql)) && (await firstColumn<number>(sequencesQuery))[0]! > 0
+  for (const name of hasSequences ? [...shadows, sequences] : shadows) {
     yield `DELETE FROM ${quoted(name)};\n`
     yield* rowsOf(name)
   }
   for (const { sql } of plain.filter(({ type }) => type !== 'table')) yield statement(sql)
+  for (const pragma of ['user_version', 'application_id']) {
+    const [value] = await firstColumn<number>(`PRAGMA ${pragma}`)
+    if (value !== 0) yield `PRAGMA ${pragma}=${value};\n`
+  }
   yield 'COMMIT;\n'
 }
 

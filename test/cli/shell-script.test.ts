@@ -1,5 +1,5 @@
 /** `dqlite shell` as scripts meet it: dumps that other members read, CSV files with a mistake, results as JSON. */
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
@@ -93,4 +93,63 @@ test('a dump keeps the bytes of a text that is not UTF-8', async (t) => {
   const { stdout: dump } = await run('bytes', script)
   const { stdout } = await run('same-bytes', `${dump} SELECT typeof(a) || hex(a) || b || quote(c) FROM t`)
   t.regex(stdout, /text4DFC27üX'FF'/)
+})
+
+/** What the questions give, as CSV, in a database that was made from the dump of the one that the script makes. */
+async function afterDump(t: ExecutionContext, database: string, script: string, questions: string): Promise<string> {
+  const run = async (name: string, text: string): Promise<string> => {
+    const { stdout, stderr } = await dqliteWith(text, 'shell', '-s', cluster.addresses[0]!, '--mode', 'csv', name)
+    t.is(stderr, '')
+    return stdout
+  }
+  return run(`${database}-again`, `${await run(database, `${script}; .dump`)}${questions}`)
+}
+
+test('a dump keeps rowids, by which an index of words finds its rows', async (t) => {
+  const script = `CREATE TABLE doc (body); INSERT INTO doc VALUES ('one'), ('two'), ('three'); DELETE FROM doc WHERE rowid = 1;
+    CREATE VIRTUAL TABLE words USING fts5(body, content=doc); INSERT INTO words (words) VALUES ('rebuild');
+    CREATE TABLE named (RowId TEXT PRIMARY KEY, oid AS (1)); INSERT INTO named (_rowid_, rowid) VALUES (7, 'a');
+    CREATE TABLE keyed (a INTEGER PRIMARY KEY) WITHOUT ROWID; INSERT INTO keyed VALUES (8)`
+  const questions = "SELECT body, named._rowid_ AS id, a FROM words('two'), named, keyed"
+  t.is(await afterDump(t, 'rowids', script, questions), 'body,id,a\ntwo,7,8\n')
+})
+
+test('a dump keeps user_version and application_id', async (t) => {
+  const script = 'PRAGMA user_version = 7; PRAGMA application_id = -9'
+  const questions = 'SELECT * FROM pragma_user_version, pragma_application_id'
+  t.is(await afterDump(t, 'versions', script, questions), 'user_version,application_id\n7,-9\n')
+})
+
+test('a dump can be read after the last table with AUTOINCREMENT was dropped', async (t) => {
+  const script = 'CREATE TABLE gone (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE gone; CREATE TABLE kept (a)'
+  t.is(await afterDump(t, 'dropped', script, '.tables'), 'kept\n')
+})
+
+test('a dump makes a table that is only named as those of an index of words are', async (t) => {
+  const script = `CREATE TABLE page_content (body); INSERT INTO page_content VALUES ('mine');
+    CREATE VIRTUAL TABLE page USING fts5(body, content=page_content); INSERT INTO page (page) VALUES ('rebuild')`
+  t.is(await afterDump(t, 'content', script, "SELECT body FROM page('mine')"), 'body\nmine\n')
+})
+
+test('a dump has a table of as many columns as SQLite allows', async (t) => {
+  const columns = Array.from({ length: 2000 }, (_, i) => `c${i} DEFAULT ${i}`)
+  const script = `CREATE TABLE wide (${columns.join()}); INSERT INTO wide (c1) VALUES ('x')`
+  t.is(await afterDump(t, 'wide', script, 'SELECT c0, c1, c1999 FROM wide'), 'c0,c1,c1999\n0,x,1999\n')
+})
+
+test('a dump can be read that has a large value, and letters beyond Latin-1', async (t) => {
+  const script = "CREATE TABLE t (a); INSERT INTO t VALUES ('日本'), (zeroblob(6000000))"
+  t.is(await afterDump(t, 'large', script, 'SELECT length(a) AS n FROM t'), 'n\n2\n6000000\n')
+})
+
+test('a CSV file that names a column twice is refused: SQLite would drop the values of one', async (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-import-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const file = path.join(dir, 'a.csv')
+  writeFileSync(file, 'name,Name\nAda,Lovelace\n')
+  const script = `CREATE TABLE t (name); .import ${file} t`
+  t.like(await dqlite('shell', '-s', cluster.addresses[0]!, 'twice', script), {
+    status: 1,
+    stderr: 'dqlite: the first line names the column Name twice\n',
+  })
 })
