@@ -11,7 +11,7 @@ import { importRows } from './import-rows.js'
 import { isMode, modes } from './render.js'
 import { cutScript, textOf } from './script.js'
 import type { ShellSession } from './shell-session.js'
-import { sqlDump } from './sql-dump.js'
+import { sqlDump, statement } from './sql-dump.js'
 
 interface Command {
   readonly usage: string
@@ -129,7 +129,7 @@ const commands: Readonly<Record<string, Command>> = {
         [pattern],
         { rowMode: 'array', signal },
       )
-      for (const [sql] of texts) shell.write(`${sql};\n`)
+      for (const [sql] of texts) shell.write(statement(sql))
     },
   },
   '.import': {
@@ -152,7 +152,7 @@ const commands: Readonly<Record<string, Command>> = {
       const { items, rest } = cutScript(`${await readText(file!)}\n;`)
       if (rest !== '') throw new DqliteError('SQLITE_ERROR', `${file}: the last statement is not complete`)
       for (const item of items) {
-        if (item.kind === 'command' && item.text.startsWith('.read'))
+        if (item.kind === 'command' && item.text.toLowerCase().startsWith('.read'))
           throw new DqliteError('BAD_PARAMETER', `${file}: a file that is read cannot read another one`)
         await shell.run(item, signal)
         if (shell.isOver) return

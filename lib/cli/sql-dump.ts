@@ -102,4 +102,4 @@ export async function* sqlDump(target: Calls, signal: AbortSignal | undefined): 
 }
 
 /** A comment at its end would swallow the semicolon. */
-const statement = (sql: string): string => (/--[^\n]*$/.test(sql) ? `${sql}\n;\n` : `${sql};\n`)
+export const statement = (sql: string): string => (/--[^\n]*$/.test(sql) ? `${sql}\n;\n` : `${sql};\n`)

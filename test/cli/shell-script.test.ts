@@ -153,3 +153,21 @@ test('a CSV file that names a column twice is refused: SQLite would drop the val
     stderr: 'dqlite: the first line names the column Name twice\n',
   })
 })
+
+test('a comment at the end of a statement does not swallow the semicolon of .schema', async (t) => {
+  const script = 'CREATE TABLE t (a); CREATE INDEX i ON t (a) /* one */ -- two\n; CREATE TABLE u (b); .schema'
+  const { stdout } = await dqlite('shell', '-s', cluster.addresses[0]!, 'schema', script)
+  t.like(await dqliteWith(`${stdout}.tables`, 'shell', '-s', cluster.addresses[0]!, 'same-schema'), {
+    stdout: 't\nu\n',
+    stderr: '',
+  })
+})
+
+test('a file that is read reads no other, however it spells the command', async (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-read-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const [outer, inner] = [path.join(dir, 'outer.sql'), path.join(dir, 'inner.sql')]
+  writeFileSync(outer, `.READ ${inner}`)
+  writeFileSync(inner, '')
+  t.regex((await dqlite('shell', '-s', cluster.addresses[0]!, 'read', `.read ${outer}`)).stderr, /cannot read another/)
+})
