@@ -354,7 +354,8 @@ function explainOther(file: string, { isInUse, halves }: Examination): Omit<File
   if (file === lockFileName)
     return { isBad: false, means: isInUse ? 'the lock, held by a running node' : 'the lock, free' }
   if (file === reserveFileName) return { isBad: false, means: 'room that is kept for the day of a full disk' }
-  if (halves.includes(file)) return { isBad: true, means: 'half a snapshot' }
+  if (halves.includes(file))
+    return { isBad: true, means: `half a snapshot: its ${file.endsWith('.meta') ? 'content' : '.meta'} is missing` }
   if (file.startsWith(corruptPrefix))
     return { isBad: false, means: 'was set aside, is never read; delete it when nobody needs it' }
   if (file.startsWith(quarantinePrefix))

@@ -236,7 +236,7 @@ class Examiner {
         if (names.includes(meta)) found.push(parsed.snapshot)
         else {
           this.#halves.push(name)
-          this.#odd(`${name} has no ${meta}: half a snapshot, which a start deletes`)
+          this.#odd(`${name} has no ${meta}: half a snapshot, which a start cannot use`)
         }
       } else if (parsed?.kind === 'snapshotMeta' && !names.includes(snapshotFileName(parsed.snapshot))) {
         this.#halves.push(name)
@@ -283,10 +283,12 @@ class Examiner {
   async #segments(names: readonly string[], snapshots: readonly SnapshotReport[]): Promise<SegmentReport[]> {
     const closed: { name: string; first: Index; last: Index }[] = []
     const open: { name: string; counter: number }[] = []
+    let newestIndex = 0
     for (const name of names) {
       const parsed = parseFileName(name)
       if (parsed?.kind === 'closedSegment') closed.push({ name, first: parsed.first, last: parsed.last })
       if (parsed?.kind === 'openSegment') open.push({ name, counter: parsed.counter })
+      if (parsed?.kind === 'snapshot') newestIndex = Math.max(newestIndex, parsed.snapshot.index)
     }
     closed.sort((a, b) => a.first - b.first || a.last - b.last)
     open.sort((a, b) => a.counter - b.counter)
@@ -302,7 +304,7 @@ class Examiner {
       reports.push(problem === undefined ? report : { ...report, problem })
     }
     // As a start counts: also behind a snapshot that cannot be read.
-    let next = (closed.at(-1)?.last ?? Math.max(0, ...snapshots.map(({ index }) => index))) + 1
+    let next = (closed.at(-1)?.last ?? newestIndex) + 1
     for (const { name } of open) {
       const report = await this.#segment(name, 'open', next)
       if (report.tail === 'torn')

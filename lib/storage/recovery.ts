@@ -13,6 +13,8 @@
  *   where they begin.
  * - A damaged snapshot, while the log reaches from an older good snapshot (or from entry 1) over its index, in its term:
  *   with `autoRecovery` it is set aside and the older one is used. Nothing is lost. Without `autoRecovery`: refused.
+ * - A snapshot's content without its metadata: deleted if a good snapshot is as new. Set aside if the log reaches over it, as above.
+ *   Otherwise it may be the only copy: refused.
  * - A damaged closed segment whose entries a good snapshot holds: with `autoRecovery` it is set aside. Nothing is lost.
  *   Without: refused.
  * - One of the two metadata files is missing though the other one is not the first ever written, or it is damaged, or older than
@@ -103,9 +105,9 @@ interface Listing {
   readonly open: { name: string; counter: number }[]
   /** Oldest first. */
   readonly snapshots: SnapshotName[]
-  /** Snapshots' content without metadata; they are litter too. */
-  readonly orphans: { readonly name: string; readonly snapshot: SnapshotName }[]
-  /** Temporary files and halves of snapshots. */
+  /** Snapshots' content without metadata, oldest first. */
+  readonly orphans: SnapshotName[]
+  /** Temporary files, and what there is of snapshots without content. */
   readonly litter: string[]
   readonly hasCatchUp: boolean
 }
@@ -156,21 +158,30 @@ class Recovery {
 
     const forgotten = listing.hasCatchUp ? await this.#readCatchUp() : undefined
     const { snapshot, damaged } = await this.#chooseSnapshot(listing)
+    const orphans = this.#newerOrphans(listing, snapshot)
     const log = await this.#readLog(listing, snapshot).catch((error: unknown) => {
-      const newest = damaged[0]
-      throw newest === undefined ? error : refused(newest.error, this.#snapshotAdvice(false, newest.name))
+      const [newest, orphan] = [damaged[0], orphans.at(-1)]
+      if (newest !== undefined) throw refused(newest.error, this.#snapshotAdvice(false, newest.name))
+      const isDamage = error instanceof DqliteError && error.code === 'DATA_CORRUPT'
+      throw orphan !== undefined && isDamage ? this.#orphanRefusal(orphan, false) : error
     })
     const kept = this.#reconcile(log, snapshot)
+    const goesOn = log.first <= (snapshot?.name.index ?? 0) + 1
+    const isInLog = ({ index, term }: SnapshotName): boolean => goesOn && kept && this.#entries.termAt(index) === term
 
     for (const { name, error } of damaged) {
-      const covers =
-        log.first <= (snapshot?.name.index ?? 0) + 1 && kept && this.#entries.termAt(name.index) === name.term
+      const covers = isInLog(name)
       if (!covers || !this.#options.autoRecovery) throw refused(error, this.#snapshotAdvice(covers, name))
       this.#options.onWarning(`${error.message}; it is set aside, the log replaces it`)
       this.#steps.push(() => this.#setAside([snapshotFileName(name), snapshotMetaFileName(name)]))
     }
+    for (const orphan of orphans) {
+      if (!isInLog(orphan)) throw this.#orphanRefusal(orphan, goesOn || log.segments.length === 0)
+      const name = snapshotFileName(orphan)
+      this.#options.onWarning(`${name}.meta is missing; ${name} is set aside, the log replaces it`)
+      this.#steps.push(() => this.#setAside([name]))
+    }
     const last = kept ? log.next - 1 : (snapshot?.name.index ?? 0)
-    this.#checkOrphans(listing, last)
     this.#check({ ...found, snapshot, kept, firstSegment: log.segments[0]?.name })
 
     const chosen = snapshot?.name
@@ -240,8 +251,8 @@ class Recovery {
     const orphans: Listing['orphans'] = []
     for (const [name, snapshot] of contents) {
       if (!metas.delete(`${name}.meta`)) {
-        litter.push(name)
-        if (!(await this.#isEmpty(name))) orphans.push({ name, snapshot })
+        if (await this.#isEmpty(name)) litter.push(name)
+        else orphans.push(snapshot)
       } else if (await this.#isEmpty(name)) litter.push(`${name}.meta`, name)
       else snapshots.push(snapshot)
     }
@@ -251,7 +262,7 @@ class Recovery {
       closed: closed.sort((a, b) => a.first - b.first || a.last - b.last),
       open: open.sort((a, b) => a.counter - b.counter),
       snapshots: snapshots.sort(compareSnapshotNames),
-      orphans,
+      orphans: orphans.sort(compareSnapshotNames),
       litter,
       hasCatchUp,
     }
@@ -393,7 +404,7 @@ class Recovery {
       this.#entries.clear()
     }
     // Without a closed segment the log begins behind the newest snapshot, also if that one cannot be read.
-    const newestIndex = Math.max(snapshotIndex, ...listing.snapshots.map(({ index }) => index))
+    const newestIndex = Math.max(snapshotIndex, ...[...listing.snapshots, ...listing.orphans].map(({ index }) => index))
     let next = (segments.at(-1)?.last ?? run.at(-1)?.last ?? newestIndex) + 1
     const first = segments[0]?.first ?? next
     next = await this.#readOpenSegments(listing, segments, next)
@@ -544,16 +555,25 @@ class Recovery {
 
   /**
    * Content is written after its metadata, and removed after it (disk-format §7.1): without metadata it is what is left
-   * of an old snapshot. One that knows more than all that is left was not removed by us.
+   * of an old snapshot, and is deleted. Gives those that know more than the good one: they were not removed by us.
    */
-  #checkOrphans(listing: Listing, last: Index): void {
-    const orphan = listing.orphans.find(({ snapshot }) => snapshot.index > last)
-    if (orphan === undefined) return
-    const { name, snapshot } = orphan
-    throw refused(
-      corrupt(`${name}.meta`, `it is missing, and nothing but ${name} holds the entries up to ${snapshot.index}`),
-      `Bring ${name}.meta back from where ${this.#dir} was copied, or ${rejoin}. To go on without these ` +
-        `entries: ${setAsideCommand(this.#dir, [name])}`,
+  #newerOrphans({ orphans }: Listing, snapshot: StoredSnapshot | undefined): SnapshotName[] {
+    const newer = orphans.filter(({ index }) => index > (snapshot?.name.index ?? 0))
+    const old = orphans.filter((orphan) => !newer.includes(orphan)).map(snapshotFileName)
+    if (old.length > 0) this.#steps.push(() => this.#unlink(old))
+    return newer
+  }
+
+  /** `canGo`: what is left without it is a log, if a shorter one. */
+  #orphanRefusal(orphan: SnapshotName, canGo: boolean): DqliteError {
+    const name = snapshotFileName(orphan)
+    return refused(
+      corrupt(
+        `${name}.meta`,
+        `it is missing, and the log does not replace ${name}, the state of the entries up to ${orphan.index}`,
+      ),
+      `Bring ${name}.meta back from where ${this.#dir} was copied. ${restoreAdvice(this.#dir)}` +
+        (canGo ? `. To go on without these entries: ${setAsideCommand(this.#dir, [name])}` : ''),
     )
   }
 

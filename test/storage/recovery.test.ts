@@ -769,6 +769,43 @@ test('a damaged snapshot that nothing replaces is refused', async (t) => {
   await refuses(t, disk, { code: 'DATA_CORRUPT', message: new RegExp(`${newest} is damaged.*does not replace it`) })
 })
 
+test('a snapshot without its .meta is deleted only if a whole one is as new; if the log replaces it, it is set aside', async (t) => {
+  for (const which of ['older', 'newest'] as const) {
+    const { disk, [which]: name } = await withSnapshots()
+    disk.poke(file(`${name}.meta`), undefined)
+    const content = disk.peek(file(name))
+    const opened = await open(disk)
+    await opened.close()
+    t.is(opened.restored.entries.length, 200)
+    t.false(names(disk).includes(name))
+    const aside = names(disk).filter((each) => each.startsWith('corrupt-'))
+    t.deepEqual(
+      aside.map((each) => disk.peek(file(each))),
+      which === 'older' ? [] : [content],
+    )
+    t.is(opened.warnings.length, aside.length)
+  }
+})
+
+test('a snapshot without its .meta is not deleted for a log that has another entry in its place', async (t) => {
+  const { disk } = await written({ last: 100, stop: 'close' })
+  disk.poke(file('snapshot-7-80-17'), Buffer.alloc(8))
+  await refuses(t, disk, { code: 'DATA_CORRUPT', message: /^snapshot-7-80-17\.meta is damaged: it is missing/ })
+})
+
+test('entries of C dqlite behind a snapshot without its .meta do not pass for those that it holds', async (t) => {
+  const { disk, newest } = await withSnapshots()
+  for (const name of [...segments(disk), `${newest}.meta`]) disk.poke(file(name), undefined)
+  disk.poke(file('open-1'), segmentOf(entriesBetween(151, 250, 64).map(asWritten)))
+  await refuses(t, disk, { code: 'DATA_CORRUPT', message: (text) => /^\S+\.meta .*Bring(?!.* mv )/.test(text) })
+})
+
+test('where the log depends on a snapshot without its .meta, that file is asked for, and no segment is given up', async (t) => {
+  const { disk, newest } = await withSnapshots({ compactTo: 120 })
+  disk.poke(file(`${newest}.meta`), undefined)
+  await refuses(t, disk, { code: 'DATA_CORRUPT', message: (text) => /^\S+\.meta .*Bring(?!.* mv )/.test(text) })
+})
+
 test('a snapshot of a newer format is foreign', async (t) => {
   const { disk, newest } = await withSnapshots()
   const bytes = Buffer.from(disk.peek(file(`${newest}.meta`))!)
