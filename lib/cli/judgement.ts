@@ -9,7 +9,7 @@ import type { Index, Server, ServerId, Term } from '../raft/types.js'
 /** What a member says of itself, as far as it is needed here. */
 export type Figures = Pick<
   NodeMetrics,
-  'state' | 'term' | 'lastIndex' | 'lastTerm' | 'isCatchingUp' | 'disk' | 'unreached'
+  'state' | 'term' | 'lastIndex' | 'lastTerm' | 'isCatchingUp' | 'disk' | 'diskWaitMs' | 'unreached'
 >
 
 export interface Answer {
@@ -58,6 +58,13 @@ export interface ClusterDiagnosis {
   /** An election, or a member that has just started, may end it by itself: worth asking again. */
   readonly mayPass: boolean
 }
+
+/** A disk that has stored nothing for so long, while entries wait, helps no write. */
+const diskWaitMsMax = 3000
+
+/** One that is full, or has failed, is called that. */
+const standsStill = (figures: Figures | undefined): figures is Figures & { readonly diskWaitMs: number } =>
+  (figures?.disk === 'good' || figures?.disk === 'slow') && (figures.diskWaitMs ?? 0) >= diskWaitMsMax
 
 const isLeaders = ({ leader, address }: Answer): boolean => leader?.address === address
 const nameOf = ({ id, address }: Pick<Server, 'id' | 'address'>): string => `${id} (${address})`
@@ -151,21 +158,23 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
   if (leaders.length === 1) {
     const { address } = leaders[0]!
     const isDeaf = ({ server }: Voter): boolean => answering(server)?.leader?.address !== address
-    const deaf = here.filter((voter) => isDeaf(voter) && !failed.includes(voter) && !full.includes(voter))
-    const storing = here.length - full.length - failed.length - deaf.length
-    const left = storing - majority
+    const still = here.filter(({ figures }) => standsStill(figures))
+    const unable = [...full, ...failed, ...still]
+    const deaf = here.filter((voter) => isDeaf(voter) && !unable.includes(voter))
+    const left = here.length - unable.length - deaf.length - majority
     if (full.length > 0 && (left < 0 || full.some(({ server }) => server.address === address)))
       return judged(
         'diskFull',
         `${address} leads, and no write can be stored: ${full.length === 1 ? 'the disk' : 'the disks'} of ${names(serversOf(full))} ` +
           `${full.length === 1 ? 'is' : 'are'} full. Reads go on and nothing is lost. Make room there: the nodes notice by themselves and take writes again.`,
       )
-    if (missing.length + full.length + failed.length + deaf.length === 0)
+    if (missing.length + unable.length + deaf.length === 0)
       return judged('healthy', `${address} leads and all ${count}. Nothing to do.`)
     const lacking = [
       ...(missing.length > 0 ? [`missing: ${names(missing)}`] : []),
       ...(full.length > 0 ? [`with a full disk: ${names(serversOf(full))}`] : []),
       ...(failed.length > 0 ? [`with a disk that has failed: ${names(serversOf(failed))}`] : []),
+      ...(still.length > 0 ? [`with a disk that stands still: ${names(serversOf(still))}`] : []),
       ...(deaf.length > 0 ? [`without a word from the leader: ${names(serversOf(deaf))}`] : []),
     ]
     return judged(
@@ -175,7 +184,9 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
           ? `${left} more may fail before writes stop. `
           : left === 0
             ? `One more that fails stops all writes. `
-            : `The leader cannot have a majority for long, unless it reaches members that this machine does not. `) +
+            : still.length > 0 && missing.length === 0
+              ? `No write can be stored now. `
+              : `The leader cannot have a majority for long, unless it reaches members that this machine does not. `) +
         [
           ...(missing.length > 0
             ? [
@@ -184,13 +195,16 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
             : full.length + failed.length > 0
               ? [`Make room on full disks; a node whose disk has failed is started again on a good one.`]
               : []),
+          ...(still.length > 0
+            ? [`Look at a disk that stands still (dmesg, iostat); when it goes on, so does its member.`]
+            : []),
           ...(deaf.length > 0
             ? [
                 `Who hears nothing has just started, so ask again; or the leader does not reach it under the address of this table, or it was started with another id.`,
               ]
             : []),
         ].join(' '),
-      missing.length + full.length + failed.length === 0,
+      missing.length + unable.length === 0,
     )
   }
   const named = [...new Set(speaking.flatMap(({ leader }) => (leader === undefined ? [] : [leader.address])))]
@@ -296,6 +310,8 @@ function saying(server: Server, answers: readonly Answer[]): string {
   if (answer === undefined) return 'was not asked'
   if (answer.problem !== undefined) return answer.problem
   if (answer.figures?.disk === 'failed') return 'takes no part: its disk has failed'
+  if (standsStill(answer.figures))
+    return `${isLeaders(answer) ? 'leads, but ' : ''}its disk has stored nothing for ${Math.floor(answer.figures.diskWaitMs / 1000)} s`
   if (isLeaders(answer)) return 'leads'
   if (answer.leader !== undefined) return `follows ${answer.leader.address}`
   if (server.role !== 'voter') return ''

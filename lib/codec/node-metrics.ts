@@ -100,6 +100,8 @@ export interface NodeMetrics extends RaftStatus {
   readonly connections: number
   /** Waiting for their turn. */
   readonly writersQueued: number
+  /** For how long entries have waited for its disk, which has stored none meanwhile. Older versions do not say. */
+  readonly diskWaitMs?: number
   /** Captured and not yet committed. */
   readonly uncommitted: { readonly entries: number; readonly bytes: number }
   /** Waiting for the connections to other members. */
@@ -154,6 +156,7 @@ const kinds: Readonly<Record<keyof NodeMetrics, Kind>> = {
   slowStatements: 'number',
   connections: 'number',
   writersQueued: 'number',
+  diskWaitMs: optional('number'),
   uncommitted: { entries: 'number', bytes: 'number' },
   sendQueueBytes: 'number',
   requestBytesMax: 'number',

@@ -142,6 +142,9 @@ export class DiskHealth {
   readonly handoverPause: GrowingPause
   /** Why new writers are refused, in words for a client. */
   outOfRoom: string | undefined
+  /** For how long entries had waited at the last tick, with none stored meanwhile. */
+  waitMs = 0
+  #waiting: { readonly lastPersisted: Index; readonly sinceMs: number } | undefined
   readonly #options: DiskHealthOptions
   readonly #slowDisk: SlowDiskDetector
   #saysFull = false
@@ -168,6 +171,13 @@ export class DiskHealth {
 
   refusesSnapshots(nowMs: number): boolean {
     return this.#options.room.isFull || !this.receivePause.isOver(nowMs)
+  }
+
+  /** At every tick. Only told to who asks: a follower whose disk stands still answers heartbeats like any other. */
+  measureWait(nowMs: number, { lastIndex, lastPersisted }: { lastIndex: Index; lastPersisted: Index }): void {
+    if (lastPersisted >= lastIndex) this.#waiting = undefined
+    else if (this.#waiting?.lastPersisted !== lastPersisted) this.#waiting = { lastPersisted, sinceMs: nowMs }
+    this.waitMs = Math.round(nowMs - (this.#waiting?.sinceMs ?? nowMs))
   }
 
   /** At every tick; `leader`: what it knows, if we lead. What the others are to be told, if that has changed. */

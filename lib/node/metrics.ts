@@ -94,6 +94,7 @@ export function readMetrics(parts: MeasuredParts): NodeMetrics {
     slowStatements: reporter.slowStatements,
     connections: gateways.connections,
     writersQueued: executor.writersQueued,
+    diskWaitMs: driver.diskWaitMs,
     uncommitted: driver.uncommitted,
     sendQueueBytes: transport.queuedBytes,
     requestBytesMax: parts.limits.requestBytesMax,

@@ -380,6 +380,10 @@ export class RaftDriver implements Replicator {
     return { state, term, commitIndex, lastIndex, lastTerm, lastApplied, lastPersisted, isCatchingUp, disk }
   }
 
+  get diskWaitMs(): number {
+    return this.#disk.waitMs
+  }
+
   /** Captured and not yet committed. */
   get uncommitted(): { readonly entries: number; readonly bytes: number } {
     const { entries, bytes } = this.#pipeline
@@ -733,6 +737,7 @@ export class RaftDriver implements Replicator {
   #watchDisk(now: number): void {
     if (this.#stopped || this.#failure !== undefined || this.#dying !== undefined) return
     const raft = this.#raft
+    this.#disk.measureWait(now, raft)
     const news = this.#disk.look(now, this.#leading === undefined ? undefined : raft)
     if (news !== undefined) this.#step({ type: 'disk', ...news })
     this.#succession.ifDiskIsBad(now)

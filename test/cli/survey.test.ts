@@ -8,7 +8,9 @@ import { connect } from '../../lib/client/client.js'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
 import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
-import { startNodes } from '../support/nodes.js'
+import { until } from '../app/support.js'
+import { clientOf, startNodes } from '../support/nodes.js'
+import { StoppingDisk } from '../support/stopping-disk.js'
 
 test('members that answer and do not reach each other are told apart from those that are about to elect', async (t) => {
   let isCut = false
@@ -47,6 +49,22 @@ test('members that answer and do not reach each other are told apart from those 
   isCut = false
   const again = await surveyCluster(ask)
   t.is(again.diagnosis.verdict, 'healthy', again.diagnosis.advice)
+})
+
+test('a cluster is not healthy while the disk of a follower stands still', async (t) => {
+  const disk = new StoppingDisk()
+  const nodes = await startNodes(t, 3, (id) => (id === 3 ? { disk } : {}))
+  t.teardown(() => disk.goOn())
+  const ask = { addresses: [nodes[0]!.address], answerTimeoutMs: 10_000, electionMs: 60_000 }
+  const diagnosis = async () => (await surveyCluster(ask)).diagnosis
+  disk.isStopped = true
+  await clientOf(t, nodes).exec('CREATE TABLE t (x)')
+  await until(async () => (await diagnosis()).verdict === 'degraded', 'degraded')
+  const { advice, members } = await diagnosis()
+  t.regex(advice, /with a disk that stands still: 3 \(.*\)\. One more that fails stops all writes\. Look at/)
+  t.regex(members[2]!.says, /its disk has stored nothing for \d+ s/)
+  disk.goOn()
+  await until(async () => (await diagnosis()).verdict === 'healthy', 'healthy')
 })
 
 test('an address that is none is refused before anybody is asked', async (t) => {
