@@ -64,7 +64,9 @@ export class Membership {
   #told: { readonly role: Role | undefined } | undefined
   #members: readonly Server[] = []
   #leader: LeaderInfo | undefined
-  #lastWarning = ''
+  /** What went wrong in this look, and in the one before. */
+  #problems = new Set<string>()
+  #problemsBefore = new Set<string>()
 
   constructor(options: MembershipOptions) {
     this.#options = options
@@ -113,6 +115,8 @@ export class Membership {
     while (!signal.aborted) {
       let pauseMs: number
       this.#isDue = false
+      this.#problemsBefore = this.#problems
+      this.#problems = new Set()
       try {
         pauseMs = await this.#look(onReady)
         failures = 0
@@ -148,16 +152,16 @@ export class Membership {
     })
   }
 
-  /** Once for each sentence: what fails is tried again and again. That others were faster is no news. */
+  /** Once for each sentence while it lasts: what fails is tried again and again. That others were faster is no news. */
   #warn(error: unknown): void {
     const code = error instanceof DqliteError ? error.code : undefined
     if (code === 'BUSY' || (error as Error).message === hasRoleText) return
     let text = error instanceof Error ? error.message : String(error)
     if (code === 'NO_LEADER' && !this.#isReady)
       text += '. A cluster begins with one member that is started without `cluster` the first time'
-    if (text === this.#lastWarning) return
-    this.#lastWarning = text
-    this.#options.onWarning(text)
+    const isNews = !this.#problems.has(text) && !this.#problemsBefore.has(text)
+    this.#problems.add(text)
+    if (isNews) this.#options.onWarning(text)
   }
 
   // ------------------------------------------------------------------------------------------------ one look
@@ -359,6 +363,8 @@ export class Membership {
         await client.transfer(undefined, { timeoutMs: left() })
       if (isReplaced) await client.assign(identity.id, 'spare', { timeoutMs: left() })
     } catch (error) {
+      // The next leader has seen a voter too many, and made us a spare before we asked.
+      if ((error as Error).message === hasRoleText) return
       this.#warn(new Error(`not everything was handed over: ${(error as Error).message}`))
     }
   }

@@ -15,7 +15,7 @@ const members = (['voter', 'voter', 'voter', 'spare', 'spare'] as const).map((ro
   role,
 }))
 
-/** Member 1 leads and hands over; `assign` is the cluster's answer. Gives what it asked for, in order. */
+/** Member 1 leads and hands over; `assign` is the cluster's answer. Gives what it asked for and warned of, in order. */
 async function handOver(
   timeoutMs: number,
   assign: (id: ServerId, timeoutMs: number) => Promise<void>,
@@ -41,7 +41,7 @@ async function handOver(
     isSomebodySilent: () => false,
     hears: () => false,
     onRole: () => undefined,
-    onWarning: () => undefined,
+    onWarning: (text) => asked.push(`! ${text}`),
   })
   await membership.handOver(timeoutMs)
   return asked
@@ -54,6 +54,13 @@ test('two voters that leave at once do not count on one replacement', async (t) 
   t.deepEqual(asked, ['4 voter', '5 voter', 'transfer', '1 spare'])
 })
 
+test('who leaves, and has been made a spare by the next leader already, warns of nothing', async (t) => {
+  const asked = await handOver(60_000, (id) =>
+    id === 1n ? Promise.reject(new DqliteError('SQLITE_ERROR', 'server role is not valid')) : Promise.resolve(),
+  )
+  t.deepEqual(asked, ['4 voter', 'transfer', '1 spare'])
+})
+
 test('a replacement that does not catch up leaves time for leadership', async (t) => {
   const times: number[] = []
   const asked = await handOver(2000, async (_, timeoutMs) => {
@@ -61,7 +68,7 @@ test('a replacement that does not catch up leaves time for leadership', async (t
     await new Promise((resolve) => setTimeout(resolve, Math.ceil(timeoutMs) + 1))
     throw new DqliteError('TIMEOUT', 'assign took too long')
   })
-  t.deepEqual(asked, ['4 voter', 'transfer'])
+  t.deepEqual(asked, ['4 voter', '! member 4 did not become voter: assign took too long', 'transfer'])
   t.true(times[0]! < 2000)
 })
 
@@ -99,4 +106,34 @@ test('a leader that cannot write cluster.yaml is ready, gives roles, says so onc
   await until(async () => (await readMembers(dir)).length > 0, 'cluster.yaml')
   t.is(warnings.length, 1)
   t.regex(warnings[0]!, /cannot write .*cluster\.yaml/)
+})
+
+test('a problem is told once while it lasts, and again when it comes back', async (t) => {
+  const problems = ['away', 'away', undefined, 'away', 'away']
+  const client: Partial<Client> = {
+    members: () => {
+      const problem = problems.shift()
+      return problem === undefined ? Promise.resolve(members) : Promise.reject(new DqliteError('TIMEOUT', problem))
+    },
+    leader: () => Promise.resolve(members[1]!),
+    describe: () => Promise.resolve({ failureDomain: 0n, weight: 0n }),
+  }
+  const warnings: string[] = []
+  const membership = new Membership({
+    identity: members[0]!,
+    dir: temporaryRoot(t),
+    client: client as Client,
+    targets: { voters: 3, standbys: 0 },
+    rolesAdjustmentMs: 10,
+    offlineAfterMs: 1000,
+    isLeading: () => false,
+    isSomebodySilent: () => false,
+    hears: () => false,
+    onRole: () => undefined,
+    onWarning: (text) => warnings.push(text),
+  })
+  t.teardown(() => membership.stop())
+  membership.start(() => undefined)
+  await until(() => problems.length === 0, 'all looks')
+  t.deepEqual(warnings, ['away', 'away'])
 })
