@@ -259,6 +259,7 @@ export class App extends EventEmitter<AppEvents> {
     let node = await start()
     try {
       if (known === undefined) checkIsNobodys(dir, node, identity)
+      await files.removeTemporaryFiles(dir)
       // The only one who votes needs nobody's leave for a new address, and could not ask for it: it leads nobody under
       // an address that the others do not know.
       if (mustRename(node, identity)) {

@@ -11,7 +11,7 @@
  * Files are replaced as a whole. Does not know when a member joins, nor the engine's own files.
  */
 import { createHash } from 'node:crypto'
-import { open, readFile, rename, rm, unlink } from 'node:fs/promises'
+import { open, readdir, readFile, rename, rm, unlink } from 'node:fs/promises'
 import path from 'node:path'
 import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
@@ -123,6 +123,17 @@ export async function makeDirectory(dir: string): Promise<void> {
   await makeDirectories(dir).catch((cause: unknown) => {
     throw failed('make', dir, cause)
   })
+}
+
+/** What a crash has left of `replace`. Only for who holds the directory: another process may be writing its own. */
+export async function removeTemporaryFiles(dir: string): Promise<void> {
+  try {
+    for (const name of await readdir(dir))
+      if ([infoFile, clusterFile, joinFile].includes(/^(.*)\.\d+\.tmp$/.exec(name)?.[1] ?? ''))
+        await unlink(path.join(dir, name))
+  } catch (cause) {
+    throw failed('remove temporary files of', dir, cause)
+  }
 }
 
 // ------------------------------------------------------------------------------------------------------ files

@@ -12,7 +12,7 @@ import {
   writeIdentity,
   writeMembers,
 } from '../../lib/app/identity.js'
-import { temporaryRoot } from './support.js'
+import { freeAddresses, openApp, temporaryRoot } from './support.js'
 
 test('an identity is three lines, its id 64 bits, its file nobody else’s business', async (t) => {
   const dir = temporaryRoot(t)
@@ -86,4 +86,15 @@ test('ids are those that go-dqlite generates for an address and a moment', (t) =
 
 test('a directory that cannot be synced is a failure of the disk, as a file is', async (t) => {
   await t.throwsAsync(unmarkJoining(path.join(temporaryRoot(t), 'gone')), { code: 'DISK_FAILED' })
+})
+
+test('what a crash has left of these files is removed by the next app, and nothing of anybody else', async (t) => {
+  const dir = temporaryRoot(t)
+  const [address] = await freeAddresses(1)
+  const others = ['cluster.yaml.old.tmp', 'my-info.yaml.17.tmp', 'notes.17.tmp']
+  for (const name of ['info.yaml.17.tmp', 'cluster.yaml.18.tmp', 'join.19.tmp', ...others])
+    writeFileSync(path.join(dir, name), '')
+  await (await openApp(t, { dir, address: address! })).close()
+  const left = readdirSync(dir).filter((name) => name.endsWith('.tmp'))
+  t.deepEqual(left.sort(), others)
 })
