@@ -24,9 +24,9 @@ import type { Prepared, PreparedText, Result, Session } from './session.js'
 import {
   anyOpensTransaction,
   certainlyWritesRows,
-  endsWithCommit,
   keepsRowsOnConflict,
   mayBeSeveralStatements,
+  mayLeaveTransactionOpen,
   mayOpenTransaction,
   onlyReads,
   opensTransaction,
@@ -228,7 +228,7 @@ async function execAndTidy(
       'SQLITE_ERROR',
       'the text left a transaction open; it has been rolled back. Use transaction() for transactions that span calls',
     )
-  if (mayBeOpen && !endsWithCommit(sql))
+  if (mayBeOpen && mayLeaveTransactionOpen(sql))
     throw outcomeUnknown(rolledBack, 'a transaction that the text has left open, if any, is rolled back')
   return execResult(answer, rowOptions)
 }

@@ -74,28 +74,41 @@ export function opensTransaction(sql: string): boolean {
 /** Does a statement of this text, and not only a word in it, open one? */
 export const anyOpensTransaction = (sql: string): boolean => outline(sql).split(';').some(opensTransaction)
 
-/** Is COMMIT the last statement of this text? END is not asked for: it also ends a trigger. */
-export const endsWithCommit = (sql: string): boolean =>
-  outline(sql)
-    .split(';')
-    .map(firstWord)
-    .findLast((word) => word !== '') === 'commit'
-
 const transactionWords = new Set(['begin', 'commit', 'end', 'rollback'])
-const createsTrigger = /^\s*create\s+(?:temp(?:orary)?\s+)?trigger\b/i
-const undoesSavepoint = /^\s*rollback(?:\s+transaction)?\s+to\b/i
+const createsTrigger = /^\s*(?:explain\s+(?:query\s+plan\s+)?)?create\s+(?:temp(?:orary)?\s+)?trigger\b/i
+const undoesSavepoint = /^\s*rollback\b[\s\S]*\bto\b/i
+const plainSavepoint = /^\s*(?:savepoint|release(?:\s+savepoint)?)\s+(\w+)\s*$/i
 
-/** The word of a statement in this text that begins or ends a transaction. What savepoints do stays in theirs. */
-export function transactionWordIn(sql: string): string | undefined {
-  if (!/\b(?:begin|commit|end|rollback)\b/i.test(sql)) return undefined
+/** In outline, without triggers, whose END is not that of a transaction, and without ROLLBACK TO, which ends none. */
+function* statementsOf(sql: string): Generator<{ readonly word: string; readonly statement: string }> {
   let isInTrigger = false
   for (const statement of outline(sql).split(';')) {
     const word = firstWord(statement)
     if (isInTrigger) isInTrigger = word !== 'end'
     else if (createsTrigger.test(statement)) isInTrigger = true
-    else if (transactionWords.has(word) && !undoesSavepoint.test(statement)) return word
+    else if (!undoesSavepoint.test(statement)) yield { word, statement }
   }
+}
+
+/** The word of a statement in this text that begins or ends a transaction. What savepoints do stays in theirs. */
+export function transactionWordIn(sql: string): string | undefined {
+  if (!/\b(?:begin|commit|end|rollback)\b/i.test(sql)) return undefined
+  for (const { word } of statementsOf(sql)) if (transactionWords.has(word)) return word
   return undefined
+}
+
+/** When all of this text has run, begun outside of a transaction. In doubt it may: a name in quotes is not read. */
+export function mayLeaveTransactionOpen(sql: string): boolean {
+  /** Savepoints, the outermost first. '': what no RELEASE is known to end. */
+  let open: string[] = []
+  for (const { word, statement } of statementsOf(sql)) {
+    const name = plainSavepoint.exec(statement)?.[1]?.toLowerCase()
+    if (word === 'savepoint' && name !== undefined) open.push(name)
+    else if (word === 'savepoint' || word === 'begin') open = ['']
+    else if (transactionWords.has(word)) open = []
+    else if (name !== undefined && open.includes(name)) open.length = open.lastIndexOf(name)
+  }
+  return open.length > 0
 }
 
 const foreignKeysPragma = /^pragma\s+(?:main\s*\.\s*)?foreign_keys\s*(?:[=(]\s*['"]?(?<value>\w+)['"]?\s*\)?)?[\s;]*$/i

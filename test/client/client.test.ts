@@ -192,6 +192,31 @@ test('a text that has ended with COMMIT is done, also if leadership goes before 
   t.is(open.outcome, 'unknown')
 })
 
+test('so is one that ends its transaction in another way, and none that may leave it open', async (t) => {
+  const trigger = 'CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END'
+  for (const [sql, outcome] of [
+    ['BEGIN; INSERT a; END', 'done'],
+    [`BEGIN; ${trigger}; END TRANSACTION; INSERT b`, 'done'],
+    ['BEGIN; INSERT a; ROLLBACK', 'done'],
+    ['SAVEPOINT a; INSERT a; RELEASE a', 'done'],
+    ['SAVEPOINT a; SAVEPOINT b; ROLLBACK TO b; release /* all */ savepoint A;', 'done'],
+    [`BEGIN; ${trigger}`, 'unknown'],
+    [`BEGIN; EXPLAIN ${trigger}`, 'unknown'],
+    ['BEGIN; SAVEPOINT a; RELEASE a', 'unknown'],
+    ['SAVEPOINT a; SAVEPOINT b; RELEASE b', 'unknown'],
+    ['SAVEPOINT a; SAVEPOINT a; RELEASE a', 'unknown'],
+    ['SAVEPOINT a; SAVEPOINT "a"; RELEASE a', 'unknown'],
+    ['SAVEPOINT "a"; SAVEPOINT "b"; RELEASE "b"', 'unknown'],
+    ['SAVEPOINT a; ROLLBACK TRANSACTION t TO a', 'unknown'],
+  ] as const) {
+    const servers = await twoServers(t)
+    servers[0].script = (_request, connection, text) => (text === 'ROLLBACK' ? notLeader(connection) : undefined)
+    const call = clientOf(t, servers).exec(sql)
+    if (outcome === 'done') await t.notThrowsAsync(call, sql)
+    else t.is((await failure(t, call)).outcome, outcome, sql)
+  }
+})
+
 test('of several statements a refused one does not say that nothing has happened', async (t) => {
   const server = await fakeServer(t, (_request, connection, sql) =>
     sql?.startsWith('INSERT') === true ? connection.fail(2067, 'UNIQUE constraint failed: t.a') : undefined,
