@@ -234,12 +234,12 @@ export class TlsAcceptor {
     }
   }
 
-  /** The oldest from the address with the fewest lanes: in mere order, each 64 that stall would cost all behind them a second. */
+  /** The newest from the address with the fewest lanes: in mere order, each 64 that stall would cost all behind them a second. */
   #firstInLine(): Waiting {
     const lanes = new Map<Accepting['from'], number>()
     for (const from of this.#busy.values()) lanes.set(from, (lanes.get(from) ?? 0) + 1)
     const lanesOf = ({ from }: Waiting): number => lanes.get(from) ?? 0
-    return [...this.#waiting].reduce((first, other) => (lanesOf(other) < lanesOf(first) ? other : first))
+    return [...this.#waiting].reduce((first, other) => (lanesOf(other) <= lanesOf(first) ? other : first))
   }
 
   #begin({ raw, from, onSecure, onFailed }: Waiting): void {

@@ -293,22 +293,26 @@ test('more slow handshakes than may run at once do not keep a quick one out', as
   for (const each of [...slow, socket]) each.destroy()
 })
 
-test('who comes from another address does not wait behind all the slow handshakes of one', async (t) => {
-  const heard = await listen(t, { handshakeTimeoutMs: 600_000 })
-  const port = Number(heard.listener.address.split(':')[1])
-  const slow: net.Socket[] = []
-  t.teardown(() => slow.forEach((socket) => socket.destroy()))
-  while (slow.length < 800) {
-    const socket = net.connect({ host: '127.0.0.1', port, localAddress: '127.0.0.2' })
-    slow.push(socket.on('error', () => undefined).resume())
-    await new Promise((resolve) => socket.write(Buffer.from('1603010200010001fc', 'hex'), resolve))
-  }
-  const ended = (): number => slow.filter((socket) => socket.destroyed).length
-  const before = ended()
-  const socket = await secure(heard.listener.address, { timeoutMs: 60_000 })
-  socket.destroy()
-  t.true(ended() - before < (slow.length - before) / 2, `${ended() - before} had to give way first`)
-})
+for (const [which, localAddress] of [
+  ['another', '127.0.0.2'],
+  ['the same', '127.0.0.1'],
+] as const)
+  test.serial(`who comes from ${which} address does not wait behind all the slow handshakes of one`, async (t) => {
+    const heard = await listen(t, { handshakeTimeoutMs: 600_000 })
+    const port = Number(heard.listener.address.split(':')[1])
+    const slow: net.Socket[] = []
+    t.teardown(() => slow.forEach((socket) => socket.destroy()))
+    while (slow.length < 800) {
+      const socket = net.connect({ host: '127.0.0.1', port, localAddress })
+      slow.push(socket.on('error', () => undefined).resume())
+      await new Promise((resolve) => socket.write(Buffer.from('1603010200010001fc', 'hex'), resolve))
+    }
+    const ended = (): number => slow.filter((socket) => socket.destroyed).length
+    const before = ended()
+    const socket = await secure(heard.listener.address, { timeoutMs: 60_000 })
+    socket.destroy()
+    t.true(ended() - before < (slow.length - before) / 2, `${ended() - before} had to give way first`)
+  })
 
 test('connections that are reset or closed at any point of a handshake harm nobody', async (t) => {
   const heard = await listen(t)
