@@ -25,7 +25,7 @@ import {
 } from './examine.js'
 import { giveBack, takeLock } from './open.js'
 import { readDirectory } from './recovery.js'
-import { asSentence, findingOf, planRefetch, prepareRefetch, sayBound } from './refetch.js'
+import { asSentence, findingOf, planRefetch, prepareRefetch, sayBound, wasOnlyMember } from './refetch.js'
 import { reserveFileName } from './room.js'
 
 export type DirectoryVerdict =
@@ -93,7 +93,8 @@ export async function diagnoseDirectory(dir: string, options: DiagnosisOptions =
 /** Throws DIRECTORY_FOREIGN for somebody else's: what is not there would read as a member without entries. */
 export function refuseForeign(dir: string, names: readonly string[]): void {
   const isOurs = (name: string): boolean =>
-    parseFileName(name) !== undefined ||
+    // Anybody's files may be named like our temporary ones.
+    (parseFileName(name) !== undefined && !name.startsWith(temporaryPrefix)) ||
     name === lockFileName ||
     name.startsWith(corruptPrefix) ||
     name.startsWith(quarantinePrefix)
@@ -118,7 +119,7 @@ export function judgeDirectory(
       : `last entry ${content.last.index} of term ${content.last.term}; term ${content.term}, vote for ` +
         `${content.votedFor === undefined ? 'nobody' : String(content.votedFor)}; ` +
         (configuration === undefined
-          ? content.term === 0 && !hadLogAmongOthers(owner)
+          ? content.term === 0 && !hadLogAmongOthers(owner) && !wasOnlyMember(owner.id, owner.members)
             ? 'member of no cluster yet'
             : 'members unknown'
           : `members ${configuration.servers.map((server) => `${server.id} ${server.role}`).join(', ')}`)
@@ -154,6 +155,14 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
           `Log, term and vote are gone, though this member had them, in a cluster with others: if the files are elsewhere, bring them back. ` +
           `Otherwise, if the other members are well (dqlite doctor -s ADDRESS): remove this member from the cluster, and let it join again with a NEW id.`,
         repair: emptying(dir),
+      }
+    if (content.last.index === 0 && content.term === 0 && wasOnlyMember(owner.id, owner.members))
+      return {
+        verdict: 'onlyCopy',
+        advice:
+          `Log, term and vote are gone, though this member had them, and it was the only one: if the files are elsewhere, bring them back. ` +
+          `Otherwise restore a backup. A start here begins without any data.`,
+        repair: undefined,
       }
     const hasState = found.metadata.length + found.segments.length + found.snapshots.length > 0
     if (!hasState)
@@ -270,7 +279,7 @@ function judgeWithoutEntries(
       repair: undefined,
     }
   const proof = votedFor === undefined ? 'was a voter' : 'voted'
-  if (own !== undefined && members.length === 1)
+  if (wasOnlyMember(id, members))
     return {
       verdict: 'onlyCopy',
       advice: `${isEmpty} and ${proof}: it had entries. ${files} It was the only member, and nobody else has them: otherwise restore a backup.`,
@@ -354,6 +363,8 @@ function explainOther(file: string, { isInUse, halves }: Examination): Omit<File
   if (file === lockFileName)
     return { isBad: false, means: isInUse ? 'the lock, held by a running node' : 'the lock, free' }
   if (file === reserveFileName) return { isBad: false, means: 'room that is kept for the day of a full disk' }
+  if (['info.yaml', 'cluster.yaml', 'join'].includes(file))
+    return { isBad: false, means: 'of an application: who this member is, whom it knows, or that it has yet to join' }
   if (halves.includes(file))
     return { isBad: true, means: `half a snapshot: its ${file.endsWith('.meta') ? 'content' : '.meta'} is missing` }
   if (file.startsWith(corruptPrefix))

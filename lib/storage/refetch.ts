@@ -45,7 +45,9 @@ export function planRefetch(
   if (refusal?.code !== 'DATA_CORRUPT') return { because: 'its log is not damaged' }
   // Before anything else that would have it join again, with an empty directory. Who fetches already has others, though what
   // is left of its log may name none.
-  if (found.forgotten === undefined && otherVoters(found, id) === 0) return whyAlone(found, names, id, members)
+  const others = otherVoters(found, id)
+  const isAlone = others === undefined ? wasOnlyMember(id, members) : others === 0
+  if (found.forgotten === undefined && isAlone) return whyAlone(found, names, id, members)
   if (names.includes(catchUpFileName) && found.forgotten === undefined)
     return { because: `${catchUpFileName} is damaged, which says what was lost before` }
   const state = metadata.reduce(
@@ -77,6 +79,10 @@ export function planRefetch(
   }
 }
 
+/** By the members as they were last seen. */
+export const wasOnlyMember = (id: ServerId | undefined, members: readonly Server[] = []): boolean =>
+  members.length === 1 && members[0]!.id === id
+
 const votersIn = ({ servers }: Configuration): Configuration['servers'] =>
   servers.filter(({ role }) => role === 'voter')
 
@@ -97,7 +103,7 @@ function whyAlone(
   const isWhole =
     endOfLog(found, names) !== undefined &&
     [...found.segments, ...found.snapshots].every(({ problem }) => problem === undefined)
-  if (isWhole || (members.length === 1 && members[0]!.id === id))
+  if (isWhole || wasOnlyMember(id, members))
     return { because: 'it was the only voter, and nobody else has its entries', isOnlyCopy: true }
   const danger = 'do not go on with what is left here, which would lead a second cluster'
   if (members.some((server) => server.role === 'voter' && server.id !== id && server.id !== 0n))

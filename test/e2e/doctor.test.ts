@@ -121,6 +121,29 @@ test('an application of one member that has lost its log is told that nobody els
   )
 })
 
+for (const [what, left] of [
+  ['its yaml files', []],
+  ['these and a snapshot without its .meta', ['snapshot-1-20-17']],
+] as const)
+  test(`an only member of which ${what} are left is neither called new nor told to join others`, async (t) => {
+    const { apps, root } = await openApps(t, 1)
+    const dir = path.join(root, '1')
+    await apps[0]!.close()
+    for (const name of readdirSync(dir)) if (!name.endsWith('.yaml')) rmSync(path.join(dir, name))
+    for (const name of left) writeFileSync(path.join(dir, name), 'x')
+    const { status, stdout } = await doctor(dir, '--repair')
+    t.is(status, 2, stdout)
+    t.regex(stdout, /\nonlyCopy: .*estore a backup/)
+    t.notRegex(stdout, /not of dqlite|no cluster yet/)
+    t.deepEqual(readdirSync(dir).sort(), ['cluster.yaml', 'info.yaml', ...left])
+  })
+
+test('a file whose name begins like a temporary one does not make a data directory', async (t) => {
+  const dir = temporaryDirectory(t)
+  for (const name of ['letter.txt', 'tmp-notes.txt']) writeFileSync(path.join(dir, name), 'x')
+  t.regex((await doctor(dir)).stderr, /not a data directory/)
+})
+
 test('where a member of an application must not come back, the next one there is another member', async (t) => {
   const { apps, root } = await openApps(t, 3)
   const known = await readIdentity(path.join(root, '3'))
