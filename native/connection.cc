@@ -15,6 +15,7 @@ extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
 extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
+extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, void (*run)(void*), void* argument);
 extern "C" int dqlite_replace_substr(sqlite3* db);
 extern "C" void dqlite_limit_searches();
 extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
@@ -578,18 +579,23 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   const bool may_be_undone = !rows_left_ && (kind_ & kTransaction) == 0 && (own_transaction || !MayWrite());
   connection->budget_armed_ = !on_worker && may_be_undone;
   const bool is_limited = connection->budget_armed_ && !connection->has_extensions_;
-  const int value_bytes_max =
-      is_limited ? sqlite3_limit(connection->db_, SQLITE_LIMIT_LENGTH, kInlineValueBytesMax) : 0;
   // What has no budget is measured instead: the next time it starts where it belonged this time.
   const bool is_measured = !read_only_ && !own_transaction;
   const auto begun = is_measured ? std::chrono::steady_clock::now() : std::chrono::steady_clock::time_point();
   const size_t captured = read_only_ ? 0 : connection->database()->speculative();
-  Outcome outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes);
+  Outcome outcome = Outcome::kError;
+  auto run = [&] { outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes); };
+  const auto call = [](void* function) { (*static_cast<decltype(run)*>(function))(); };
+  if (!is_limited) {
+    run();
+  } else if (dqlite_with_short_values(connection->db_, kInlineValueBytesMax, call, &run) != 0) {
+    sqlite3_reset(handle_);
+    outcome = Outcome::kOverBudget;
+  }
   // What has committed is not run again. OR FAIL does, also if a function finds the budget used up as the statement halts.
   if (outcome == Outcome::kOverBudget && !read_only_ && connection->database()->speculative() > captured)
     outcome = Outcome::kError;
   if (is_measured) was_slow_ = std::chrono::steady_clock::now() - begun > connection->budget_;
-  if (is_limited) sqlite3_limit(connection->db_, SQLITE_LIMIT_LENGTH, value_bytes_max);
   connection->budget_armed_ = false;
   return outcome;
 }

@@ -44,6 +44,24 @@ int dqlite_dirty_pages(sqlite3* db, int most) {
   return count;
 }
 
+static int HasLostValue(void* witness) { return ((const Parse*)witness)->nErr != 0; }
+
+// Calls `run` while no value may be longer than `bytes_max`. Not every longer one is an error: for a blob in the text, and for
+// what FTS5 and R-Tree bind to their own statements, SQLite goes on with NULL and tells only the parser that is at work. So
+// here is one that listens. Not 0: that has happened, nothing was committed since, and no result counts.
+int dqlite_with_short_values(sqlite3* db, int bytes_max, void (*run)(void*), void* argument) {
+  Parse witness;
+  sqlite3ParseObjectInit(&witness, db);
+  sqlite3_commit_hook(db, HasLostValue, &witness);
+  const int before = sqlite3_limit(db, SQLITE_LIMIT_LENGTH, bytes_max);
+  run(argument);
+  sqlite3_limit(db, SQLITE_LIMIT_LENGTH, before);
+  sqlite3_commit_hook(db, 0, 0);
+  sqlite3DbFree(db, witness.zErrMsg);
+  sqlite3ParseObjectReset(&witness);
+  return HasLostValue(&witness);
+}
+
 // substr(x, y) takes the longest value that there may be for the length that it was not given. On our loop that is a small
 // number (connection.cc), and substr('abc', -100000) would be empty.
 static void SubstrWithoutLength(sqlite3_context* context, int count, sqlite3_value** values) {

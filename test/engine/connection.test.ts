@@ -5,7 +5,7 @@ import { RowsBuffer } from '../../lib/engine/connection.js'
 import { Engine } from '../../lib/engine/database.js'
 import { decodeRows, endless, exec, execOnWorker, query, queryOnWorker, replicate } from '../support/engine.js'
 import { until } from '../support/wire.js'
-import type { Connection } from '../../lib/engine/connection.js'
+import type { Connection, Statement } from '../../lib/engine/connection.js'
 import type { Database } from '../../lib/engine/database.js'
 import type { EngineOptions } from '../../lib/engine/database.js'
 
@@ -31,6 +31,59 @@ test('a statement keeps a large value for its second beginning on a worker, and 
   await insert.executeOnWorker()
   replicate(database)
   t.deepEqual(await queryOnWorker(connection, 'SELECT length(x) FROM t'), [[100_000n], [null]])
+})
+
+/** As a node runs it: on the loop, and on a worker if that is too much. */
+async function execAnywhere(statement: Statement): Promise<string> {
+  const inline = statement.execute()
+  return (inline.kind === 'overBudget' ? await statement.executeOnWorker() : inline).kind
+}
+
+const prepared = (connection: Connection, sql: string): Statement => connection.prepare(Buffer.from(sql)).statement!
+const longBlob = `x'${'ab'.repeat(100_000)}'`
+
+for (const schema of ['main', 'temp'])
+  test(`a blob in the text that is too long for the loop is not written as NULL: ${schema}`, async (t) => {
+    const { engine, database, connection } = open()
+    t.teardown(() => engine.close())
+    exec(connection, `CREATE TABLE ${schema}.t(x); CREATE TABLE ${schema}.strict(x NOT NULL)`)
+    t.is(await execAnywhere(prepared(connection, `INSERT INTO t VALUES(${longBlob})`)), 'done')
+    t.is(await execAnywhere(prepared(connection, `INSERT OR FAIL INTO strict VALUES('a'), (${longBlob})`)), 'done')
+    replicate(database)
+    const lengths = 'SELECT length(x) FROM t UNION ALL SELECT length(x) FROM strict'
+    t.deepEqual(query(connection, lengths), [[100_000n], [1n], [100_000n]])
+  })
+
+test('a blob in the text that is too long for the loop is not read as NULL', async (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  for (const rows of [1, 10_000]) {
+    const select = prepared(connection, `SELECT length(${longBlob}) FROM (${count(rows)})`)
+    const target = new RowsBuffer()
+    t.is(select.rows(target).kind, 'overBudget')
+    await select.rowsOnWorker(target)
+    t.deepEqual(decodeRows(target.take())[0], [100_000n])
+  }
+})
+
+test('an R-Tree gets a long text each time that a statement runs', async (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE VIRTUAL TABLE r USING rtree(id, low, high, +note)')
+  const insert = prepared(connection, `INSERT INTO r VALUES(NULL, 1, 2, '${'a'.repeat(100_000)}')`)
+  for (let i = 0; i < 2; i++) t.is(await execAnywhere(insert), 'done')
+  replicate(database)
+  t.deepEqual(await queryOnWorker(connection, 'SELECT length(note) FROM r'), [[100_000n], [100_000n]])
+})
+
+test('pages of FTS5 that are too long for the loop are not lost', async (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, "CREATE VIRTUAL TABLE f USING fts5(x); INSERT INTO f(f, rank) VALUES('pgsz', 65536)")
+  const insert = prepared(connection, `INSERT INTO f SELECT 'aa bb cc dd ee ff gg hh' FROM (${count(6000)})`)
+  t.is(await execAnywhere(insert), 'done')
+  replicate(database)
+  t.deepEqual(await queryOnWorker(connection, 'PRAGMA integrity_check'), [['ok']])
 })
 
 test('parameters and rows are the bytes of the protocol', async (t) => {
