@@ -12,6 +12,7 @@
 extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes);
 extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
+extern "C" int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
 extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
@@ -53,6 +54,7 @@ constexpr int kProgressOps = 1000;
 constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4;  // of what dqlite_look_at_program finds
 // Of a database with fewer pages the loop may give back all, in two milliseconds, or count their rows, in five.
 constexpr uint64_t kInlineStepPages = 8192;
+constexpr const char* kTouch = "SELECT 1 FROM sqlite_schema LIMIT 1";
 constexpr const char* kFailedTooBig = "transaction too big: its pages need more than transactionBytesMax, rolled back";
 
 bool OneOf(const char* name, std::initializer_list<const char*> names) {
@@ -387,6 +389,12 @@ void Connection::set_past(const Past& past) {
   dqlite_set_changes(db_, past.changes, past.total_changes);
 }
 
+// If that fails, the client's next statement does, and says why.
+void Connection::LearnSchemaOf(const Statement& statement) {
+  assert(!busy_);
+  if (dqlite_has_other_schema(db_, statement.handle_) != 0) Control(&touch_, kTouch);
+}
+
 void Connection::Interrupt() {
   if (db_ == nullptr || (!busy_ && active_ == nullptr)) return;
   // SQLite forgets an interrupt that comes before the worker's first step.
@@ -543,7 +551,7 @@ bool Statement::Begin(Use use, bool on_worker) {
       rc = connection->OpenCommitted();
     // The view of a deferred transaction is that of its first read, which has to be here.
     if (rc == SQLITE_OK && on_worker && sqlite3_txn_state(connection->db_, "main") == SQLITE_TXN_NONE)
-      rc = connection->Control(&connection->touch_, "SELECT 1 FROM sqlite_schema LIMIT 1");
+      rc = connection->Control(&connection->touch_, kTouch);
   }
   if (rc != SQLITE_OK) {
     if (connection->around_ && !sqlite3_get_autocommit(connection->db_)) {

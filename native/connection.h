@@ -193,6 +193,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   Past past() const;
   // As if it had done these writes. Not while busy.
   void set_past(const Past& past);
+  // As if it had run this statement of a shared connection. By an older schema CREATE … IF NOT EXISTS would take the write lock
+  // for nothing, and a transaction would keep that. Not while busy.
+  void LearnSchemaOf(const Statement& statement);
   const Error& error() const { return error_; }
   tuple::Buffer& rows() { return rows_; }
   vfs::Database* database() const { return slot_->database.get(); }

@@ -76,6 +76,7 @@ Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker*
   if (values > static_cast<uint32_t>(statement->parameter_count())) return {};
   if (statement->is_read_only()) return Read(statement.get());
   if (!writes_->Write(connection_.get(), statement, asker)) return Leave(writes_->outcome());
+  if (is_shared) connection_->LearnSchemaOf(*statement);
   permit_->answered++;
   return {When::kLater};
 }
@@ -90,6 +91,7 @@ Answerer::Reply DirectRequests::Read(Statement* statement) {
   connection->set_without_javascript(false);
   const tuple::Buffer& rows = connection->rows();
   if (outcome != Outcome::kDone || rows.size() > kAnswerBytesMax) return Leave(outcome);
+  if (connection != connection_.get()) connection_->LearnSchemaOf(*statement);
   // Last of all, when the statement has looked: until now nobody else has acknowledged anything.
   if (!(BootTimeMs() < permit_->until_ms)) return {};
   permit_->answered++;

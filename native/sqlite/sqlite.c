@@ -23,6 +23,14 @@ void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_
 // Of a statement that has failed and is not reset yet: OR FAIL, or RAISE(FAIL), keeps what came before.
 int dqlite_keeps_changes(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->errorAction == OE_Fail; }
 
+// The statement, of another connection, has looked at a schema that `db` does not know.
+int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement) {
+  const Vdbe* const program = (const Vdbe*)statement;
+  if (!DbMaskTest(program->btreeMask, 0)) return 0;
+  return !DbHasProperty(db, 0, DB_SchemaLoaded) ||
+         db->aDb[0].pSchema->schema_cookie != program->db->aDb[0].pSchema->schema_cookie;
+}
+
 int dqlite_has_savepoint(sqlite3* db) { return db->pSavepoint != 0; }
 
 // What a statement that has stopped at a row keeps of values: its parameters, and all that it has read or made on the way.

@@ -85,8 +85,6 @@ async function answers(server: TestServer, steps: readonly Step[]): Promise<stri
   await clients[0]!.exec('CREATE TABLE a(id INTEGER PRIMARY KEY, x); CREATE TABLE b(n)')
   for (const { client, sql, value, isOdd } of steps) {
     const wire = clients[client]!
-    // Whether such a statement takes the write lock for nothing depends, in SQLite, on when its connection last saw the schema.
-    if (sql.includes(' EXISTS ')) await wire.exec('SELECT 1 FROM sqlite_schema WHERE rowid = 0')
     const values = sql.includes('?') ? [value] : []
     const asksForRows = /^SELECT|RETURNING/.test(sql) !== isOdd
     if (asksForRows) wire.requestQuery(sql, ...values)

@@ -212,6 +212,20 @@ test('a statement that had nothing to do writes when it has', async (t) => {
   }
 })
 
+for (const sql of [insert, 'SELECT x FROM a WHERE id = ?'])
+  test(`a client knows the schema that its request has met on a shared connection: ${sql}`, async (t) => {
+    const { server, client } = await start(t, { busyTimeoutMs: 0 })
+    server.engine.permitReads(Infinity)
+    const other = await WireClient.open(server)
+    const ask = (x: number): Promise<unknown> => (sql === insert ? other.exec(sql, x) : other.query(sql, x))
+    await ask(1)
+    await client.exec('CREATE VIEW v AS SELECT 1')
+    t.is(await direct(server, () => ask(2)), 1)
+    // Who does not know of the view takes the write lock to make it, and keeps that.
+    await other.exec('BEGIN; CREATE VIEW IF NOT EXISTS v AS SELECT 1')
+    t.is(await client.exec('INSERT INTO a VALUES(9, 9)'), '9/1')
+  })
+
 test('a transaction, a setting and a temporary table are the own of a client', async (t) => {
   const { server, client } = await start(t)
   await client.exec('CREATE TABLE child(a INTEGER REFERENCES a)')
