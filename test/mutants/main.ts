@@ -22,7 +22,7 @@ const triesMax: Readonly<Record<Tool, number>> = {
   crash: 8,
   torture: 10,
   reads: 2,
-  fuzz: 30,
+  fuzz: 10,
   direct: 1,
 }
 /** Ends what hangs; far above what a probe takes. */

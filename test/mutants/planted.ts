@@ -451,7 +451,7 @@ const planted: readonly PlantedFault[] = [
     replace: 'dqlite_keeps_changes(handle_) != 0',
     by: '(code & 0xff) == SQLITE_CONSTRAINT',
     tool: 'fuzz',
-    notices: /sees something else than plain SQLite|a second writer gets|image is malformed/,
+    notices: /the writer sees something else than plain SQLite/,
   },
   {
     name: 'gives the write lock to two connections',
