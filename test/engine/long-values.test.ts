@@ -1,0 +1,191 @@
+/**
+ * On the loop no value may be longer than 64 KiB, and what needs one begins anew on a worker. Nobody must be able to tell: every
+ * statement here runs as a node runs it and, on a twin database, on a worker from the start. Answers and databases are the same.
+ */
+import { createHash } from 'node:crypto'
+import test, { type ExecutionContext } from 'ava'
+import { RowsBuffer } from '../../lib/engine/connection.js'
+import { Engine } from '../../lib/engine/database.js'
+import { decodeRows, imageOf, replicate } from '../support/engine.js'
+
+const digest = (bytes: Uint8Array | string): string => createHash('sha1').update(bytes).digest('hex')
+const short = (sql: string): string => sql.replace(/(.{1,8}?)\1{40,}/g, '$1…').slice(0, 200)
+
+class Twin {
+  /** Statements that the loop has given up. */
+  moved = 0
+  readonly #triesLoop: boolean
+  readonly #database
+  readonly #connection
+
+  constructor(t: ExecutionContext, triesLoop: boolean) {
+    const engine = Engine.create({ statementBudgetMs: 10_000 })
+    t.teardown(() => engine.close())
+    this.#triesLoop = triesLoop
+    this.#database = engine.database('test.db')
+    this.#connection = this.#database.connect()
+  }
+
+  /** Without the header's two change counters, which depend on what a connection has rolled back. */
+  get image(): string {
+    return digest(imageOf(this.#database).fill(0, 24, 28).fill(0, 92, 96))
+  }
+
+  /** Its rows, long values as digests, or its error. */
+  async answer(sql: string): Promise<unknown> {
+    const statement = this.#connection.prepare(Buffer.from(sql)).statement!
+    const target = new RowsBuffer()
+    const rows: unknown[] = []
+    try {
+      let outcome = this.#triesLoop ? statement.rows(target) : await statement.rowsOnWorker(target)
+      if (outcome.kind === 'overBudget') this.moved++
+      for (; ; outcome = await statement.rowsOnWorker(target)) {
+        if (outcome.kind === 'error') return `${outcome.code} ${short(outcome.message)} ${outcome.message.length}`
+        if (outcome.kind !== 'overBudget') rows.push(...decodeRows(target.take()).map((row) => row.map(brief)))
+        if (outcome.kind === 'done') return rows
+      }
+    } finally {
+      statement.finalize()
+      replicate(this.#database)
+    }
+  }
+}
+
+const brief = (cell: unknown): unknown =>
+  Buffer.isBuffer(cell) || (typeof cell === 'string' && cell.length > 200) ? `${typeof cell} ${digest(cell)}` : cell
+
+function twins(t: ExecutionContext): { loop: Twin; compare: (sql: string) => Promise<unknown> } {
+  const [loop, worker] = [new Twin(t, true), new Twin(t, false)]
+  const compare = async (sql: string): Promise<unknown> => {
+    const expected = await worker.answer(sql)
+    t.deepEqual(await loop.answer(sql), expected, short(sql))
+    if (!sql.startsWith('SELECT')) t.is(loop.image, worker.image, short(sql))
+    return expected
+  }
+  return { loop, compare }
+}
+
+/** Just within the limit, so that what is made of them is beyond it; and beyond it. */
+const [nearly, beyond] = [65_000, 70_000]
+const text = (bytes: number, unit = 'a'): string => `'${unit.repeat(bytes / unit.length)}'`
+const blob = (bytes: number): string => `x'${'61'.repeat(bytes)}'`
+const array = (bytes: number): string => `'[${'"abcdefg",'.repeat(bytes / 10)}1]'`
+const long = [text(beyond), blob(beyond), text(nearly), blob(nearly), text(nearly, '%J'), array(nearly), '70000']
+
+test('no function of SQLite answers otherwise on the loop', async (t) => {
+  t.timeout(300_000)
+  const { loop, compare } = twins(t)
+  const functions = (await compare(
+    `SELECT DISTINCT name, narg FROM pragma_function_list WHERE builtin AND name GLOB '[a-z]*'
+     AND name NOT GLOB 'random*' AND name NOT GLOB 'current_*' AND name <> 'likelihood' AND narg <> 0`,
+  )) as [string, bigint][]
+  t.true(functions.length > 100)
+  for (const [name, arity] of functions)
+    for (const count of arity < 0n ? [2, 3] : [Number(arity)])
+      for (const value of long)
+        for (const other of count === 1 ? [''] : ["'$[#]'", '2']) {
+          const others = Array.from({ length: count - 1 }, () => other)
+          for (const list of new Set([[value, ...others].join(), [...others, value].join()])) {
+            const over = /^(?:lag|lead|ntile|\w+_value)$/.test(name) ? 'OVER ()' : ''
+            await compare(`SELECT "${name}"(${list}) ${over} FROM (VALUES (1), (2))`)
+          }
+        }
+  t.true(loop.moved > 500)
+})
+
+const rows = (count: number): string =>
+  `(WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count}) SELECT i FROM n)`
+
+const stories = (value: string): Record<string, string[]> => ({
+  'tables, indexes and triggers': [
+    `CREATE TABLE t(id INTEGER PRIMARY KEY, v UNIQUE, w DEFAULT ${value}, g AS (v || v), CHECK (v IS NOT ${value} || 'x'))`,
+    `CREATE INDEX partial ON t(w || w) WHERE w = ${value}`,
+    'CREATE TABLE copies(v PRIMARY KEY, n) WITHOUT ROWID',
+    `CREATE TRIGGER copy AFTER INSERT ON t BEGIN INSERT OR IGNORE INTO copies VALUES (new.g, ${value}); END`,
+    `CREATE TRIGGER refuse BEFORE DELETE ON copies BEGIN SELECT RAISE(FAIL, old.n || old.n); END`,
+    'INSERT INTO t(v) VALUES (1)',
+    `INSERT OR FAIL INTO t(v) VALUES (2), (${value}), (2)`,
+    `INSERT OR IGNORE INTO t(v) VALUES (${value}), (${value} || 'x'), (3) RETURNING g`,
+    `INSERT INTO t(v) VALUES (${value}) ON CONFLICT DO UPDATE SET w = w || excluded.w`,
+    `ALTER TABLE t ADD COLUMN added NOT NULL DEFAULT ${value}`,
+    'SELECT added, g FROM t ORDER BY w, v',
+    'ALTER TABLE t RENAME COLUMN w TO renamed',
+    'ALTER TABLE t RENAME TO u',
+    'CREATE TABLE again AS SELECT * FROM u',
+    'ALTER TABLE again DROP COLUMN v',
+    'DELETE FROM copies WHERE n NOT NULL',
+    "SELECT * FROM pragma_table_xinfo('u')",
+    'ANALYZE',
+    'REINDEX',
+    'PRAGMA integrity_check',
+    'PRAGMA optimize',
+    'SELECT name, payload FROM dbstat',
+  ],
+  'foreign keys': [
+    'CREATE TABLE parent(k PRIMARY KEY)',
+    `CREATE TABLE child(k DEFAULT ${value} REFERENCES parent ON DELETE SET DEFAULT ON UPDATE CASCADE)`,
+    `INSERT INTO parent VALUES (1), (${value})`,
+    'INSERT INTO child VALUES (1)',
+    'DELETE FROM parent WHERE k = 1',
+    'UPDATE parent SET k = k || k',
+    'PRAGMA foreign_key_check',
+    'SELECT * FROM child',
+  ],
+  FTS5: [
+    'CREATE VIRTUAL TABLE f USING fts5(a, b)',
+    `INSERT INTO f VALUES ('word', ${value})`,
+    `INSERT INTO f SELECT 'word', group_concat('word ' || i, ' ') FROM ${rows(6000)}`,
+    "SELECT highlight(f, 1, '<b>', '</b>'), snippet(f, 1, '[', ']', '…', 64) FROM f('word') ORDER BY rank",
+    `SELECT rowid FROM f(${value})`,
+    'CREATE VIRTUAL TABLE words USING fts5vocab(f, row)',
+    'SELECT count(*), max(term) FROM words',
+    "INSERT INTO f(f) VALUES ('integrity-check')",
+    'PRAGMA integrity_check',
+    'PRAGMA quick_check',
+    'SELECT * FROM pragma_integrity_check',
+    "INSERT INTO f(f) VALUES ('rebuild')",
+    "UPDATE f SET a = 'other' WHERE rowid = 1",
+    'DELETE FROM f WHERE rowid = 1',
+    "INSERT INTO f(f) VALUES ('optimize')",
+  ],
+  'FTS5 over a view, with long pages': [
+    'CREATE TABLE t(v)',
+    `INSERT INTO t VALUES (${value})`,
+    "CREATE VIEW doubled AS SELECT rowid AS id, v || ' ' || v AS v FROM t",
+    "CREATE VIRTUAL TABLE f USING fts5(v, content = 'doubled', content_rowid = 'id')",
+    "INSERT INTO f(f, rank) VALUES ('pgsz', 65536)",
+    "INSERT INTO f(f) VALUES ('rebuild')",
+    `INSERT INTO f SELECT 'aa bb cc dd ee ff gg hh' FROM ${rows(6000)}`,
+    'PRAGMA integrity_check',
+    "INSERT INTO f(f, rank) VALUES ('integrity-check', 1)",
+    "SELECT count(*) FROM f('aa')",
+    "SELECT v FROM f('a*') LIMIT 1",
+  ],
+  'R-Tree': [
+    'CREATE VIRTUAL TABLE r USING rtree(id, low, high, +note)',
+    `INSERT INTO r VALUES (1, 1, 2, ${value})`,
+    'UPDATE r SET low = 0',
+    'UPDATE r SET note = note || note',
+    'SELECT * FROM r',
+    "SELECT rtreecheck('r')",
+    'PRAGMA integrity_check',
+    'DELETE FROM r WHERE id = 1',
+  ],
+  'JSON and windows': [
+    `SELECT * FROM json_tree(json_object(CAST(${value} AS TEXT), json_array(1, hex(${value}))))`,
+    `SELECT group_concat(${value}) OVER (ROWS 1 PRECEDING), json_group_array(hex(${value})) OVER () FROM ${rows(3)}`,
+    `SELECT ${value} UNION SELECT ${value} || 'x' EXCEPT SELECT 1`,
+    `SELECT ${value} IN (${value}, 1, 2, 3), printf('%.*c', 70000, 'x'), printf('%s%s', ${value}, ${value})`,
+  ],
+})
+
+for (const name of Object.keys(stories('')))
+  test(`nothing is otherwise on the loop: ${name}`, async (t) => {
+    let moved = 0
+    for (const value of [text(beyond), blob(beyond), text(nearly), blob(nearly / 2)]) {
+      const { loop, compare } = twins(t)
+      for (const sql of stories(value)[name]!) await compare(sql)
+      moved += loop.moved
+    }
+    t.true(moved > 0)
+  })
