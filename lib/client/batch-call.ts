@@ -6,7 +6,7 @@ import { batchStatementsMax } from '../codec/client-protocol.js'
 import { encodeParameters, type RowOptions, type Rows, type SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { checkedFlag, refuseUnknown } from '../options.js'
-import { checkCount, checkText, type CallOptions } from './call-options.js'
+import { checkCount, checkText, copyOf, type CallOptions } from './call-options.js'
 import { execResult, shaper, type ExecResult, type Parameters, type Row, type RowList } from './calls.js'
 import type { Deadline } from './deadline.js'
 import type { Session } from './session.js'
@@ -69,7 +69,7 @@ export function batchStatements(items: readonly BatchItem[], options: BatchOptio
         'BAD_PARAMETER',
         `statement ${i + 1} is ${word.toUpperCase()}: a batch is one transaction by itself`,
       )
-    return { sql, parameters, isQuery: yieldsRows(sql) }
+    return { sql, parameters: copyOf(parameters), isQuery: yieldsRows(sql) }
   })
 }
 

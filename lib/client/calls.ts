@@ -11,6 +11,7 @@ import {
   callOptionNames,
   checkCount,
   checkText,
+  copyOf,
   execOptionNames,
   queryOptionNames,
   statementOptionNames,
@@ -527,12 +528,13 @@ export abstract class Calls {
     checkCount('the statement', sql, parameters)
     refuseUnknown('exec', options, execOptionNames)
     if (!this.sharesSessions) checkInTransaction(sql)
-    if (options.key !== undefined) return this.execOnce(options.key, sql, parameters, options)
+    const values = copyOf(parameters)
+    if (options.key !== undefined) return this.execOnce(options.key, sql, values, options)
     const { rowDefaults } = this.executor
     const tidy = this.sharesSessions && mayOpenTransaction(sql)
     const call = { ...execCall(sql, options), isSeveral: mayBeSeveralStatements(sql) }
     return run(this.executor, call, (session, deadline) =>
-      (tidy ? execAndTidy : execOn)(session, sql, parameters, rowDefaults, deadline),
+      (tidy ? execAndTidy : execOn)(session, sql, values, rowDefaults, deadline),
     )
   }
 
@@ -551,7 +553,7 @@ export abstract class Calls {
     checkCount('the statement', sql, parameters)
     refuseUnknown('query', options, queryOptionNames)
     this.#check(sql)
-    return queryWith(this.executor, sql, parameters, options)
+    return queryWith(this.executor, sql, copyOf(parameters), options)
   }
 
   /** The rows of one statement as they arrive, for `for await`. Nothing is sent before the first row is asked for. */
@@ -566,7 +568,7 @@ export abstract class Calls {
     checkCount('the statement', sql, parameters)
     refuseUnknown('stream', options, queryOptionNames)
     this.#check(sql)
-    return new RowStream(this.executor, sql, parameters, options)
+    return new RowStream(this.executor, sql, copyOf(parameters), options)
   }
 
   /** A statement to run often. Close it, or let `await using` do so. */
@@ -629,8 +631,9 @@ export class Statement {
     checkText('exec', this.sql, parameters)
     refuseUnknown('exec of a statement', options, statementOptionNames)
     const { rowDefaults } = this.#executor
+    const values = copyOf(parameters)
     return run(this.#executor, execCall(this.sql, options), (session, deadline) =>
-      execOn(session, this.#text, parameters, rowDefaults, deadline),
+      execOn(session, this.#text, values, rowDefaults, deadline),
     )
   }
 
@@ -644,7 +647,7 @@ export class Statement {
     this.#check()
     checkText('query', this.sql, parameters)
     refuseUnknown('query', options, queryOptionNames)
-    return queryWith(this.#executor, this.#text, parameters, options)
+    return queryWith(this.#executor, this.#text, copyOf(parameters), options)
   }
 
   /** Its rows as they arrive. */
@@ -657,7 +660,7 @@ export class Statement {
     this.#check()
     checkText('stream', this.sql, parameters)
     refuseUnknown('stream', options, queryOptionNames)
-    return new RowStream(this.#executor, this.#text, parameters, options)
+    return new RowStream(this.#executor, this.#text, copyOf(parameters), options)
   }
 
   /** Twice is fine. */

@@ -1,0 +1,35 @@
+/** Values on their way to one of our nodes and back. */
+import test from 'ava'
+import type { Calls } from '../../lib/client/calls.js'
+import type { SqlValue } from '../../lib/codec/tuple.js'
+import { clientOf, startNodes } from '../support/nodes.js'
+
+test('a call writes the values that it was given, whatever becomes of them while it waits', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec('CREATE TABLE t (n, bytes, at DATETIME)')
+  const sql = 'INSERT INTO t VALUES (?, ?, ?)'
+  await using statement = await db.prepare(sql)
+  await using returning = await db.prepare(`${sql} RETURNING n`)
+  const check = async (calls: Calls, way: (values: SqlValue[]) => Promise<unknown>): Promise<void> => {
+    const [bytes, at] = [Buffer.from([1]), new Date(1000)]
+    const values = [1, bytes, at]
+    const call = way(values)
+    values[0] = bytes[0] = at.setTime(2)
+    await call
+    const rows = await calls.query('DELETE FROM t RETURNING n, bytes, unixepoch(at)', [], { rowMode: 'array' })
+    t.deepEqual([...rows], [[1, Buffer.from([1]), 1]], String(way))
+  }
+  const first = async (rows: AsyncIterable<unknown>): Promise<unknown> => {
+    for await (const row of rows) return row
+    return undefined
+  }
+  await check(db, (values) => db.exec(sql, values))
+  await check(db, (values) => db.exec(sql, values, { key: 'one' }))
+  await check(db, (values) => db.query(returning.sql, values))
+  await check(db, (values) => first(db.stream(returning.sql, values)))
+  await check(db, (values) => db.batch([[sql, values]]))
+  await check(db, (values) => statement.exec(values))
+  await check(db, (values) => returning.query(values))
+  await check(db, (values) => first(returning.stream(values)))
+  await db.transaction((tx) => check(tx, (values) => tx.exec(sql, values)))
+})
