@@ -20,6 +20,8 @@ export interface Script {
 // A text with a doubled quote is two of them. A repeated group, or the flag u, would need stack for each character of a value.
 const space = /\s+|--[^\n]*(?:\n|$)|\/\*[^]*?\*\//y
 const token = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[\w$\x80-\uffff]+|\S/y
+// Not trim(): to SQLite a space beyond ASCII is a letter of the name before it.
+const spaceAtEnd = /(?<![\t-\r ])[\t-\r ]+$/
 const opener = /^(?:['"`[]|\/\*)/
 const command = /\.[^\n;]*/y
 
@@ -42,7 +44,7 @@ export function cutScript(text: string): Script {
     } else {
       const end = at === text.length ? undefined : endOfStatement(text, at)
       if (end === undefined) return { items, rest: text.slice(at) }
-      items.push({ kind: 'sql', text: text.slice(at, end - 1).trim() })
+      items.push({ kind: 'sql', text: text.slice(at, end - 1).replace(spaceAtEnd, '') })
       at = end
     }
   }
@@ -57,7 +59,7 @@ function skipSpace(text: string, from: number): number {
 /** Behind its semicolon; undefined: it is not complete. A trigger ends with `; END;` */
 function endOfStatement(text: string, from: number): number | undefined {
   const head: string[] = []
-  const headWords = 4
+  const headWords = 6
   let isTrigger = false
   let previous = ''
   let beforePrevious = ''
@@ -72,7 +74,7 @@ function endOfStatement(text: string, from: number): number | undefined {
     previous = found.toLowerCase()
     if (head.length < headWords) {
       head.push(previous)
-      isTrigger = /^(?:explain )?create (?:temp |temporary )?trigger\b/.test(head.join(' '))
+      isTrigger = /^(?:explain (?:query plan )?)?create (?:temp |temporary )?trigger\b/.test(head.join(' '))
     }
   }
 }
