@@ -4,10 +4,22 @@
  * side of "no, it may write". Does not parse.
  */
 
-// Space, semicolons and comments, then the first word. It always matches, or every way to join comments would be tried.
-const leadingWord = /^(?:[\s;]|--[^\n]*(?:\n|$)|\/\*[\s\S]*?\*\/)*([a-z]*)/i
-// String literals, quoted names and comments: what is in them is no SQL. A group for each character would need stack for each.
-const opaque = /(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?(?:\*\/|$)/g
+// A group that is repeated needs stack for each time: none here is repeated without a limit.
+const gap = /[\s;]+|--[^\n]*|\/\*[^]*?\*\//y
+const letters = /[a-z]*/iy
+/** Tokens in which words, quotes and semicolons are no SQL, as SQLite cuts them. */
+const opaque = new RegExp(
+  [
+    /--[^\n]*|\/\*(?!$)[^]*?(?:\*\/|$)|\ufeff/, // as good as space
+    /(?:'[^']*'){1,1000}|(?:"[^"]*"){1,1000}|(?:`[^`]*`){1,1000}|\[[^\]]*\]?/,
+    /\?\d+|[$:@#][\w$:\x80-\uffff]+(?:\([^\t-\r )]*\)?)?/, // parameters: `:update`, and Tcl's `$a(;)`
+    /(?:\b\w+[$\x80-\uffff]|[\x80-\uffff])[\w$\x80-\uffff]*/, // names in which \b would find words, or \s space
+  ]
+    .map(({ source }) => source)
+    .join('|'),
+  'g',
+)
+const isSpace = (token: string): boolean => /^[-/\ufeff]/.test(token)
 const writingWords = new Set(['insert', 'replace', 'update', 'delete', 'with'])
 const writingWord = /\b(?:insert|update|delete|replace)\b/i
 
@@ -15,13 +27,14 @@ const writingWord = /\b(?:insert|update|delete|replace)\b/i
 export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
 
 export function firstWord(sql: string): string {
-  return leadingWord.exec(sql)?.[1]?.toLowerCase() ?? ''
+  letters.lastIndex = gap.lastIndex = 0
+  while (gap.test(sql)) letters.lastIndex = gap.lastIndex
+  return letters.exec(sql)![0].toLowerCase()
 }
 
-const outline = (sql: string): string => sql.replace(opaque, (match) => (/^[-/]/.test(match) ? ' ' : "''"))
+const outline = (sql: string): string => sql.replace(opaque, (token) => (isSpace(token) ? ' ' : "''"))
 
-export const withoutComments = (sql: string): string =>
-  sql.replace(opaque, (match) => (/^[-/]/.test(match) ? ' ' : match))
+export const withoutComments = (sql: string): string => sql.replace(opaque, (token) => (isSpace(token) ? ' ' : token))
 
 /** For a single statement, as QUERY takes it. */
 export function onlyReads(sql: string): boolean {
@@ -54,9 +67,16 @@ export function countsChanges(sql: string): boolean {
   return writingWords.has(firstWord(sql)) && !yieldsRows(sql)
 }
 
+/** Does this single statement insert each row that it changes? An upsert may not. */
+export function onlyInserts(sql: string): boolean {
+  const word = firstWord(sql)
+  const inserts = word === 'insert' || word === 'replace' || (word === 'with' && /\binto\b/i.test(outline(sql)))
+  return inserts && !(/conflict/i.test(sql) && /\bdo\s+update\b/i.test(outline(sql)))
+}
+
 /** The first of several statements may have been committed when a later one fails. */
 export function mayBeSeveralStatements(sql: string): boolean {
-  return sql.includes(';') && /;[\s;]*[^\s;]/.test(outline(sql))
+  return sql.includes(';') && /;[ \t\n\f\r]*[^ \t\n\f\r;]/.test(outline(sql))
 }
 
 /** OR FAIL keeps the rows before the one that is refused. A schema can say the same, which no text shows. */
@@ -154,8 +174,8 @@ const countMarks = (text: string): number => text.split('?').length - 1
  */
 export function otherCountOfValues(sql: string, given: number): number | undefined {
   if (countMarks(sql) === given && !(given > 0 && mayHide.test(sql))) return undefined // nearly always
-  const text = sql.replace(opaque, ' ')
-  if (/\?\d|[:@$'"`[]/.test(text) || mayBeSeveralStatements(sql)) return undefined
+  const text = sql.replace(opaque, (token) => (/^[?$:@#]|^\[[^\]]*$/.test(token) ? '$' : ' '))
+  if (/[$'"`]/.test(text) || mayBeSeveralStatements(sql)) return undefined
   const taken = countMarks(text)
   return taken === given ? undefined : taken
 }

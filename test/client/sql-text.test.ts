@@ -157,3 +157,14 @@ test('comments without a statement, and a literal of megabytes, are judged as ot
   t.true(countsChanges(`INSERT INTO t VALUES (x'${'00'.repeat(10_000_000)}')`))
   t.false(onlyReads('/* a */\n'.repeat(100)))
 })
+
+test('millions of apostrophes, spaces or comments are judged as few are', (t) => {
+  t.true(countsChanges(`INSERT INTO t VALUES ('${"''".repeat(6_000_000)}')`))
+  t.true(onlyReads(`${' '.repeat(12_000_000)}SELECT 1`))
+  t.true(onlyReads(`${'--\n'.repeat(6_000_000)}SELECT 1`))
+})
+
+test('a million semicolons or brackets are not gone through once for each', (t) => {
+  t.false(mayBeSeveralStatements(`SELECT 1${';'.repeat(1_000_000)}`))
+  t.false(countsChanges('['.repeat(1_000_000)))
+})

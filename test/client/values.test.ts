@@ -2,6 +2,7 @@
 import test from 'ava'
 import type { Calls } from '../../lib/client/calls.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
+import type { DqliteError } from '../../lib/errors.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 
 test('a call writes the values that it was given, whatever becomes of them while it waits', async (t) => {
@@ -32,4 +33,11 @@ test('a call writes the values that it was given, whatever becomes of them while
   await check(db, (values) => returning.query(values))
   await check(db, (values) => first(returning.stream(values)))
   await db.transaction((tx) => check(tx, (values) => tx.exec(sql, values)))
+})
+
+test('a write before a space that is none to SQLite is not said to have failed', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec('CREATE TABLE t (a)')
+  const error = await t.throwsAsync<DqliteError>(db.exec('INSERT INTO t VALUES (1);\u00a0'))
+  t.deepEqual([(await db.query('SELECT a FROM t')).length, error.outcome], [1, 'unknown'])
 })
