@@ -10,7 +10,7 @@
 import type { RowOptions, SqlValue } from '../codec/tuple.js'
 import type { Parameters, Row, RowList } from '../client/calls.js'
 import type { Client } from '../client/client.js'
-import { aboutForeignKeys, countsChanges, firstWord, writesRows, yieldsRows } from '../client/sql-text.js'
+import { aboutForeignKeys, countsChanges, onlyInserts, writesRows, yieldsRows } from '../client/sql-text.js'
 import type { Transaction, TransactionMode } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 
@@ -22,18 +22,11 @@ export function checkDatabase(database: unknown): void {
   throw new DqliteError('BAD_OPTION', `an adapter needs a database, what app.db(name) or connect() gives${hint}`)
 }
 
-const insertion = /\b(?:insert|replace)\s+(?:or\s+\w+\s+)?into\b/i
-const upsert = /\bon\s+conflict\b[^]*\bdo\s+update\b/i
-
 /**
  * SQLite goes on naming the last row that was inserted, into whichever table, whatever else is written. Of an upsert it
  * does not say whether it inserted.
  */
-export function hasInserted(sql: string, changes: number): boolean {
-  const word = firstWord(sql)
-  const inserts = word === 'insert' || word === 'replace' || (word === 'with' && insertion.test(sql))
-  return inserts && changes > 0 && !upsert.test(sql)
-}
+export const hasInserted = (sql: string, changes: number): boolean => changes > 0 && onlyInserts(sql)
 
 /** What came of one statement. */
 export interface Answer<R = Row> {

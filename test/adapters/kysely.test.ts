@@ -249,6 +249,9 @@ test('Kysely: values beyond SQLite are those of the client', async (t) => {
     t.deepEqual([updated.insertId, updated.numAffectedRows], [undefined, 1n])
     const inserted = await sql`with one as (select 'd') insert into once (name) select * from one`.execute(trx)
     t.is(inserted.insertId, 2n)
+    const told = await sql`insert into once (name) values ('on conflict do update')`.execute(trx)
+    const quoted = await sql`with one as (select 'insert into') update other set id = 78`.execute(trx)
+    t.deepEqual([told.insertId, quoted.insertId], [3n, undefined])
   })
 })
 
