@@ -40,10 +40,20 @@ function joined(literals: readonly string[]): string {
 function exactly(literals: Uint8Array): string {
   const bytes = Buffer.from(literals)
   if (isUtf8(bytes)) return bytes.toString()
-  return bytes.toString('latin1').replace(/(?:'[^']*')+/g, (literal) => {
-    if (!/[\x80-\xff]/.test(literal)) return literal
-    return `CAST(x'${Buffer.from(literal.slice(1, -1).replaceAll("''", "'"), 'latin1').toString('hex')}' AS TEXT)`
-  })
+  const text = bytes.toString('latin1')
+  let exact = ''
+  let at = 0
+  // By hand: a pattern would need stack for each doubled quote.
+  for (let start; (start = text.indexOf("'", at)) >= 0;) {
+    exact += text.slice(at, start)
+    at = start
+    while (text[at] === "'") at = text.indexOf("'", at + 1) + 1 || text.length
+    const literal = text.slice(start, at)
+    exact += /[\x80-\xff]/.test(literal)
+      ? `CAST(x'${Buffer.from(literal.slice(1, -1).replaceAll("''", "'"), 'latin1').toString('hex')}' AS TEXT)`
+      : literal
+  }
+  return exact + text.slice(at)
 }
 
 const isVirtual = ({ type, sql }: Entry): boolean => type === 'table' && /^create\s+virtual\b/i.test(sql)

@@ -171,3 +171,11 @@ test('a file that is read reads no other, however it spells the command', async 
   writeFileSync(inner, '')
   t.regex((await dqlite('shell', '-s', cluster.addresses[0]!, 'read', `.read ${outer}`)).stderr, /cannot read another/)
 })
+
+test('a dump has a text of millions of apostrophes beside one that is not UTF-8', async (t) => {
+  const script = `CREATE TABLE t (a, b); INSERT INTO t VALUES (printf('%.6000000c', ''''), CAST(x'27fc2727' AS TEXT))`
+  t.is(
+    await afterDump(t, 'apostrophes', script, 'SELECT length(a) AS a, hex(b) AS b FROM t'),
+    'a,b\n6000000,27FC2727\n',
+  )
+})
