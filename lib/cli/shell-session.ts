@@ -104,7 +104,7 @@ export class ShellSession {
 
   async #sql(sql: string, signal: AbortSignal | undefined): Promise<void> {
     const word = firstWord(sql)
-    if (transactionWordIn(sql) === word) return this.#control(word, withoutComments(sql).trim())
+    if (transactionWordIn(sql) === word) return this.#control(word, withoutComments(sql).trim(), signal)
     if (word === 'savepoint' && this.#open === undefined)
       throw new DqliteError('SQLITE_ERROR', 'a savepoint needs an open transaction: begin it with BEGIN')
     if (yieldsRows(sql)) {
@@ -128,17 +128,26 @@ export class ShellSession {
   }
 
   /** SQLite never sees the text: a statement behind a forgotten semicolon would be lost with it. */
-  async #control(word: string, text: string): Promise<void> {
+  async #control(word: string, text: string, signal: AbortSignal | undefined): Promise<void> {
     if (!control.test(text))
       throw new DqliteError('SQLITE_ERROR', `syntax error behind ${word.toUpperCase()}: is a semicolon missing?`)
-    if (word === 'begin') await this.#begin(text)
+    if (word === 'begin') await this.#begin(text, signal)
     else await this.#end(word === 'rollback' ? 'rollback' : 'commit')
   }
 
-  async #begin(sql: string): Promise<void> {
+  async #begin(sql: string, signal: AbortSignal | undefined): Promise<void> {
     if (this.#open !== undefined) throw new DqliteError('SQLITE_ERROR', 'a transaction is open already')
     const mode = /\b(immediate|exclusive)\b/i.exec(sql)?.[1]?.toLowerCase() as TransactionMode | undefined
-    this.#open = await OpenTransaction.begin(this.client, mode ?? 'deferred')
+    // The signal ends the wait for the lock, not the transaction, which outlives this statement.
+    const waiting = new AbortController()
+    const abort = (): void => waiting.abort(signal?.reason)
+    if (signal?.aborted === true) abort()
+    signal?.addEventListener('abort', abort)
+    try {
+      this.#open = await OpenTransaction.begin(this.client, mode ?? 'deferred', waiting.signal)
+    } finally {
+      signal?.removeEventListener('abort', abort)
+    }
   }
 
   async #end(how: 'commit' | 'rollback'): Promise<void> {
@@ -178,14 +187,14 @@ class OpenTransaction {
     this.#ended = ended
   }
 
-  static begin(client: Client, mode: TransactionMode): Promise<OpenTransaction> {
+  static begin(client: Client, mode: TransactionMode, signal: AbortSignal): Promise<OpenTransaction> {
     return new Promise((resolve, reject) => {
       const ended: Promise<void> = client.transaction(
         (tx) =>
           new Promise<void>((release, abandon) => {
             resolve(new OpenTransaction(tx, release, abandon, () => ended))
           }),
-        { mode, runsMax: 1 },
+        { mode, runsMax: 1, signal },
       )
       ended.catch(reject) // it did not begin; later errors are those of commit and rollback
     })

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { History } from '../../lib/cli/shell-history.js'
+import { connect } from '../../lib/client/client.js'
 import { startOwnCluster, type TestCluster } from '../support/cluster.js'
 import { atTerminal, terminalMissing } from '../support/terminal.js'
 
@@ -86,6 +87,19 @@ atPty('a transaction that is gone with its connection is over for the shell, too
     ['still here', ''],
     ['dqlite> ', ctrlD],
   )
+})
+
+atPty('Ctrl-C ends a BEGIN that waits for the lock of another', async (t) => {
+  await using other = await connect({ addresses: cluster.addresses, database: 'locked' })
+  const argv = [process.execPath, cliPath, 'shell', '-s', cluster.addresses[0]!, '--timeout', '3600000', 'locked']
+  const steps: [string, string][] = [
+    ['dqlite> ', 'SELECT 1; BEGIN IMMEDIATE;\r'],
+    ['└', ctrlC],
+    ['ended by Ctrl-C', ''],
+    ['dqlite> ', ctrlD],
+  ]
+  const run = await other.transaction(() => atTerminal(argv, steps, { DQLITE_HISTORY: path.join(dir, 'locked') }))
+  t.is(run.failure, null, run.output)
 })
 
 atPty('the results of statements that are pasted together begin on lines of their own', async (t) => {
