@@ -92,8 +92,40 @@ export function inOneLine(text: string): string | undefined {
   return line.trim()
 }
 
-/** Without the mark of its byte order. Of another encoding every letter beyond ASCII would be stored as U+FFFD. */
-export function textOf(bytes: Uint8Array, source: string): string {
-  if (!isUtf8(bytes)) throw new DqliteError('BAD_PARAMETER', `${source} is not UTF-8; iconv converts it`)
-  return new TextDecoder().decode(bytes)
+/**
+ * All of a source in pieces of whole lines: it may be longer than a string can be. Refused before any of it is used if it
+ * is not UTF-8: every letter beyond ASCII would be stored as U+FFFD.
+ */
+export async function piecesOf(chunks: AsyncIterable<Buffer>, source: string): Promise<Buffer[]> {
+  const pieces: Buffer[] = []
+  let begun: Buffer[] = []
+  for await (const chunk of chunks) {
+    const end = chunk.lastIndexOf('\n') + 1
+    if (end > 0) {
+      pieces.push(Buffer.concat([...begun, chunk.subarray(0, end)]))
+      begun = []
+    }
+    begun.push(chunk.subarray(end))
+  }
+  pieces.push(Buffer.concat(begun))
+  if (!pieces.every(isUtf8)) throw new DqliteError('BAD_PARAMETER', `${source} is not UTF-8; iconv converts it`)
+  return pieces
+}
+
+/** The last statement needs no semicolon. Throws `ifIncomplete`, behind all the others, if it is not complete even so. */
+export function* itemsOf(pieces: readonly Buffer[], ifIncomplete: string): Generator<ScriptItem> {
+  let text = ''
+  let restLength = 0
+  for (const piece of pieces) {
+    text += piece.toString()
+    // A statement of many pieces is not gone through anew for each.
+    if (text.length < 2 * restLength) continue
+    const { items, rest } = cutScript(text)
+    yield* items
+    text = rest
+    restLength = rest.length
+  }
+  const { items, rest } = cutScript(`${text}\n;`)
+  yield* items
+  if (rest !== '') throw new DqliteError('SQLITE_ERROR', ifIncomplete)
 }

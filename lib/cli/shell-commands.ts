@@ -2,14 +2,15 @@
  * The shell's commands: a dot, a name, arguments. Those that go-dqlite's shell has answer as it does (client-protocol
  * §14.1), the others as SQLite's own. Does not know how a line is read.
  */
-import { readFile, writeFile } from 'node:fs/promises'
+import { createReadStream } from 'node:fs'
+import { writeFile } from 'node:fs/promises'
 import type { Calls } from '../client/calls.js'
 import type { Member } from '../client/discovery.js'
 import { DqliteError } from '../errors.js'
 import { parseCsv } from './csv.js'
 import { importRows } from './import-rows.js'
 import { isMode, modes } from './render.js'
-import { cutScript, textOf } from './script.js'
+import { itemsOf, piecesOf } from './script.js'
 import type { ShellSession } from './shell-session.js'
 import { sqlDump, statement } from './sql-dump.js'
 
@@ -138,7 +139,8 @@ const commands: Readonly<Record<string, Command>> = {
     argumentsMin: 2,
     argumentsMax: 2,
     act: async (shell, [file, table], signal) => {
-      const rows = parseCsv(await readText(file!))
+      // The decoder drops the mark of the byte order.
+      const rows = parseCsv(new TextDecoder().decode(Buffer.concat(await readPieces(file!))))
       const count = await importRows(shell.target, table!, rows, signal)
       if (shell.isChatty) shell.write(`${count} ${count === 1 ? 'row' : 'rows'} imported\n`)
     },
@@ -149,11 +151,13 @@ const commands: Readonly<Record<string, Command>> = {
     argumentsMin: 1,
     argumentsMax: 1,
     act: async (shell, [file], signal) => {
-      const { items, rest } = cutScript(`${await readText(file!)}\n;`)
-      if (rest !== '') throw new DqliteError('SQLITE_ERROR', `${file}: the last statement is not complete`)
-      for (const item of items) {
+      const pieces = await readPieces(file!)
+      const ifIncomplete = `${file}: the last statement is not complete`
+      // Through all of it before any of it runs.
+      for (const item of itemsOf(pieces, ifIncomplete))
         if (item.kind === 'command' && item.text.toLowerCase().startsWith('.read'))
           throw new DqliteError('BAD_PARAMETER', `${file}: a file that is read cannot read another one`)
+      for (const item of itemsOf(pieces, ifIncomplete)) {
         await shell.run(item, signal)
         if (shell.isOver) return
       }
@@ -227,9 +231,9 @@ function goMembers(members: readonly Member[]): string {
   return `[\n${each.join(',\n')}\n]`
 }
 
-async function readText(file: string): Promise<string> {
+async function readPieces(file: string): Promise<Buffer[]> {
   try {
-    return textOf(await readFile(file), 'it')
+    return await piecesOf(createReadStream(file), 'it')
   } catch (cause) {
     throw new DqliteError('BAD_PARAMETER', `cannot read ${file}: ${(cause as Error).message}`, { cause })
   }

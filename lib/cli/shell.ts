@@ -2,13 +2,12 @@
  * `dqlite shell`: flags, and whether a person types, a script comes on standard input, or all is in an argument. What is
  * done with a statement is shell-session.ts's.
  */
-import { buffer as readAll } from 'node:stream/consumers'
 import { DqliteError } from '../errors.js'
 import { clientFromFlags, runOnce } from './cluster-client.js'
 import type { ClusterFlags, GoTlsFlags } from './cluster-flags.js'
 import { printable } from './output.js'
 import { isMode, modes, type Mode } from './render.js'
-import { cutScript, textOf } from './script.js'
+import { itemsOf, piecesOf } from './script.js'
 import { ShellSession } from './shell-session.js'
 import { converse } from './shell-terminal.js'
 
@@ -42,7 +41,7 @@ export async function shell(database: string, command: string | undefined, flags
       await client.connect() // a person learns at once that nobody leads, not after a long statement
       await converse(session)
     } else {
-      const script = command ?? textOf(await readAll(process.stdin), 'standard input')
+      const script = command === undefined ? await piecesOf(process.stdin, 'standard input') : [Buffer.from(command)]
       await runOnce(client, () => runScript(session, script))
     }
   } finally {
@@ -50,15 +49,12 @@ export async function shell(database: string, command: string | undefined, flags
   }
 }
 
-/** Ends at the first failure: what follows may rest on it. The last statement needs no semicolon. */
-async function runScript(session: ShellSession, text: string): Promise<void> {
-  const { items, rest } = cutScript(`${text}\n;`)
-  for (const item of items) {
+/** Ends at the first failure: what follows may rest on it. */
+async function runScript(session: ShellSession, script: readonly Buffer[]): Promise<void> {
+  for (const item of itemsOf(script, 'the last statement is not complete: a text or comment is open')) {
     await session.run(item)
     if (session.isOver) return
   }
-  if (rest !== '')
-    throw new DqliteError('SQLITE_ERROR', 'the last statement is not complete: a text or comment is open')
   if (session.inTransaction)
     throw new DqliteError('SQLITE_ERROR', 'the script left a transaction open; it has been rolled back')
 }

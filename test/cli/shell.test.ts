@@ -4,10 +4,11 @@ import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { Readable } from 'node:stream'
 import { parseCsv } from '../../lib/cli/csv.js'
 import { tableOf, tableWithin } from '../../lib/cli/output.js'
 import { rendered, type Mode } from '../../lib/cli/render.js'
-import { cutScript } from '../../lib/cli/script.js'
+import { cutScript, itemsOf, piecesOf } from '../../lib/cli/script.js'
 import { mergeWal } from '../../lib/cli/wal-merge.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
 import { DqliteError } from '../../lib/errors.js'
@@ -45,6 +46,26 @@ test('a command is a line, or up to a semicolon', (t) => {
     { kind: 'command', text: '.leader' },
     { kind: 'command', text: '.help' },
   ])
+})
+
+test('a script is the same, whatever chunks it comes in', async (t) => {
+  const script =
+    "\ufeff.tables\nSELECT 'é;\n\ufeff日' -- ;\n;/*\n;*/CREATE TRIGGER x BEGIN\nSELECT 1;\nEND;\nSELECT\n.5"
+  const bytes = Buffer.from(script)
+  for (let size = 1; size <= bytes.length; size++) {
+    const chunks = []
+    for (let at = 0; at < bytes.length; at += size) chunks.push(bytes.subarray(at, at + size))
+    t.deepEqual([...itemsOf(await piecesOf(Readable.from(chunks), 'it'), 'open')], cutScript(`${script};`).items)
+  }
+  t.throws(() => [...itemsOf([Buffer.from("SELECT 'a;\n")], 'open')], { message: 'open' })
+  await t.throwsAsync(piecesOf(Readable.from([Buffer.from('a\nü', 'latin1')]), 'it'), { message: /not UTF-8/ })
+})
+
+test('a script may be longer than a string can be', (t) => {
+  const pieces = Array<Buffer>(600).fill(Buffer.from(`SELECT '${'x'.repeat(1_000_000)}';\n`))
+  let count = 0
+  for (const { kind } of itemsOf(pieces, 'open')) if (kind === 'sql') count++
+  t.is(count, 600)
 })
 
 async function shown(mode: Mode, columns: string[], ...rows: SqlValue[][]): Promise<string> {
