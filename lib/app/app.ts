@@ -148,6 +148,7 @@ export class App extends EventEmitter<AppEvents> {
   readonly cluster: Client
   readonly #options: AppOptions
   readonly #limits: AppLimits
+  readonly #log: Log
   readonly #membership: Membership
   readonly #addresses: readonly string[]
   readonly #databases = new Map<string, Client>()
@@ -182,7 +183,7 @@ export class App extends EventEmitter<AppEvents> {
     this.#options = options
     this.#limits = limits
     this.#addresses = addresses
-    const log = new Log({ node: String(this.id), address: this.address }, options.logger, process.env.LIBDQLITE_TRACE)
+    this.#log = new Log({ node: String(this.id), address: this.address }, options.logger, process.env.LIBDQLITE_TRACE)
     this.cluster = this.#client({ timeoutMs: adminTimeoutMs })
     this.#membership = new Membership({
       identity,
@@ -197,8 +198,7 @@ export class App extends EventEmitter<AppEvents> {
       onRole: () => this.#tellRole(),
       onWarning: (text) => {
         this.#hindrance = text
-        log.write('warn', {}, text)
-        this.#announce('warning', text)
+        this.#warn(text)
       },
     })
     this.#ready = new Promise((resolve, reject) => {
@@ -242,11 +242,17 @@ export class App extends EventEmitter<AppEvents> {
       if (app !== undefined) act(app)
       else early.push(() => act(app!))
     }
+    let isFoundedAgain = false
     const start = (): Promise<Node> =>
       Node.start({
         ...nodeOptions(options),
         ...identity,
-        onEmpty: (founds) => (founds ? checkHasNoCluster : checkWasNoVoter)(dir, identity, seen),
+        onEmpty: (founds) => {
+          checkWasNotAlone(dir, identity, seen)
+          if (founds) checkHasNoCluster(dir, identity, seen)
+          else checkWasNoVoter(dir, identity, seen)
+          isFoundedAgain = founds && known !== undefined
+        },
         onWarning: (text) => tell((each) => each.#announce('warning', text)),
         onFailure: (error) =>
           tell((each) => {
@@ -280,6 +286,14 @@ export class App extends EventEmitter<AppEvents> {
       }
       if (known?.address !== address) await files.writeIdentity(dir, identity)
       const addresses = [...new Set([address, ...seen.map((each) => each.address), ...cluster])]
+      // go-dqlite writes its files before it founds the cluster, and may have got no further: nothing tells which it is.
+      if (isFoundedAgain)
+        early.push(() =>
+          app!.#warn(
+            `${dir} has ${files.infoFile} but no log: a new cluster is founded, without data. That is right only if its first start ` +
+              'was interrupted; otherwise stop it and bring its files back, or restore a backup',
+          ),
+        )
       app = new App({ options, limits, identity, addresses, node })
     } catch (error) {
       await node.close()
@@ -389,6 +403,11 @@ export class App extends EventEmitter<AppEvents> {
   /** By itself: what a listener throws is the process's business, and keeps this member from nothing. */
   #announce<Name extends keyof AppEvents>(name: Name, value: AppEvents[Name][0]): void {
     queueMicrotask(() => this.emit<keyof AppEvents>(name, value))
+  }
+
+  #warn(text: string): void {
+    this.#log.write('warn', {}, text)
+    this.#announce('warning', text)
   }
 
   #onNodeEvent(event: NodeEvent): void {
@@ -578,6 +597,16 @@ function checkIsNobodys(dir: string, node: Node, { id, address }: files.Identity
   )
 }
 
+/** Its own id is in that file only when a leader has told it, and that was this member, with a log. */
+function checkWasNotAlone(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
+  if (seen.length !== 1 || seen[0]!.id !== id) return
+  throw new DqliteError(
+    'DATA_CORRUPT',
+    `${dir} has no log, but its ${files.clusterFile} names it as the only member of a cluster that has run: its data is not here. ` +
+      `Bring its files back; or delete ${files.infoFile} and ${files.clusterFile} to found a new cluster, and restore a backup`,
+  )
+}
+
 /** A first start, also one of go-dqlite, lists members with id 0 (client-protocol §12.2): other ids a cluster has told. */
 function checkHasNoCluster(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
   const others = seen.filter((each) => each.id !== 0n && each.id !== id)
@@ -592,7 +621,7 @@ function checkHasNoCluster(dir: string, { id }: files.Identity, seen: readonly S
 
 /** No unfinished join looks so: a member becomes a voter when it has stored the log. */
 function checkWasNoVoter(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
-  if (seen.length < 2 || !seen.some((each) => each.id === id && each.role === 'voter')) return
+  if (!seen.some((each) => each.id === id && each.role === 'voter')) return
   throw new DqliteError(
     'DATA_CORRUPT',
     `${dir} has neither log nor vote, but its ${files.clusterFile} names it as a voter: the others count on what it has forgotten. ` +

@@ -161,7 +161,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
         verdict: 'onlyCopy',
         advice:
           `Log, term and vote are gone, though this member had them, and it was the only one: if the files are elsewhere, bring them back. ` +
-          `Otherwise restore a backup. A start here begins without any data.`,
+          `Otherwise delete info.yaml and cluster.yaml, start it, and restore a backup.`,
         repair: undefined,
       }
     const hasState = found.metadata.length + found.segments.length + found.snapshots.length > 0

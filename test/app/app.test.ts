@@ -1,6 +1,6 @@
 /** A member for life: founding, joining, changing its address, handing over, leaving. Real nodes, in this process. */
 import test from 'ava'
-import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { App, type AppOptions, type MemberChange } from '../../lib/app/app.js'
@@ -247,6 +247,32 @@ test('a founder that got no further than its log starts, also under another addr
   const again = await openApp(t, { dir, address: address! })
   await again.ready()
   t.deepEqual(again.members, [{ id: founderId, address: address!, role: 'voter' }])
+})
+
+test('an only member of which the yaml files are left does not begin anew unasked', async (t) => {
+  const { apps } = await openApps(t, 1)
+  const { dir } = apps[0]!
+  await apps[0]!.close()
+  for (const name of readdirSync(dir)) if (!name.endsWith('.yaml')) rmSync(path.join(dir, name))
+  const refusal = { code: 'DATA_CORRUPT', message: /only member.*delete info\.yaml and cluster\.yaml/ }
+  await t.throwsAsync(openApp(t, { dir }), refusal)
+  t.false(existsSync(path.join(dir, 'metadata1')))
+  // One that has outlived its founder.
+  await writeIdentity(dir, { id: 7n, address: apps[0]!.address })
+  await writeMembers(dir, [{ id: 7n, address: apps[0]!.address, role: 'voter' }])
+  await t.throwsAsync(openApp(t, { dir }), refusal)
+})
+
+test('a founder of go-dqlite that got no further than its yaml files starts, and says that it has nothing', async (t) => {
+  const dir = temporaryRoot(t)
+  const [address] = (await freeAddresses(1)) as [string]
+  await writeIdentity(dir, { id: founderId, address })
+  await writeMembers(dir, [{ id: 0n, address, role: 'voter' }])
+  const app = await openApp(t, { dir })
+  const warnings: string[] = []
+  app.on('warning', (text) => warnings.push(text))
+  await app.ready()
+  t.regex(warnings.join(), /has info\.yaml but no log: a new cluster is founded/)
 })
 
 test('a spare finds its databases when the member that it joined by is gone', async (t) => {
