@@ -2,11 +2,12 @@
  * `dqlite doctor`: explains a data directory or a running cluster, and says what to do. Knows flags, how to print, and exit
  * statuses: 0 nothing to do, 1 it could not look, 2 something is wrong. What it means is diagnosis.ts's and judgement.ts's.
  */
-import { readIdentity, readMembers, renewIdentity } from '../app/identity.js'
+import { clusterFile, infoFile, readIdentity, readMembers, renewIdentity } from '../app/identity.js'
 import { DqliteError } from '../errors.js'
 import { nodeLimits } from '../options.js'
 import {
   type DiagnosisOptions,
+  type DirectoryDiagnosis,
   type DirectoryVerdict,
   diagnoseDirectory,
   repairDirectory,
@@ -14,7 +15,7 @@ import {
 import { addressesFrom, millisecondsFrom } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { memberId, wholeNumber } from './flag-values.js'
-import { plainJson, say, sayTable, tell } from './output.js'
+import { plainJson, say, sayTable } from './output.js'
 import { surveyCluster } from './survey.js'
 import { tlsFromFlags } from './tls-flags.js'
 
@@ -49,7 +50,8 @@ async function doctorDirectory(dir: string, { id, repair, json }: DoctorFlags): 
   const onRejoin = (): Promise<void> => renewIdentity(dir)
   const done = repair === true ? await repairDirectory(dir, { ...options, onRejoin }) : undefined
   // A repair may have made it the directory of another member.
-  const diagnosis = await diagnoseDirectory(dir, { ...options, ...(done !== undefined && (await ownerOf(dir))) })
+  const ofLog = await diagnoseDirectory(dir, { ...options, ...(done !== undefined && (await ownerOf(dir))) })
+  const diagnosis = options.broken === undefined ? ofLog : withBroken(ofLog, options.broken)
   if (!fine.has(diagnosis.verdict)) process.exitCode = attention
   if (json === true) {
     say(plainJson({ ...diagnosis, ...(repair === true && { repaired: done ?? null }) }))
@@ -67,17 +69,36 @@ async function doctorDirectory(dir: string, { id, repair, json }: DoctorFlags): 
   if (repair !== true && diagnosis.repair !== undefined) say(`--repair would ${diagnosis.repair}.`)
 }
 
+/** A file of an application that keeps it from starting. */
+interface BrokenFile {
+  readonly file: string
+  readonly problem: string
+}
+
 /** What an application has written beside the log of its member. */
-async function ownerOf(dir: string): Promise<Pick<DiagnosisOptions, 'id' | 'members'>> {
+async function ownerOf(dir: string): Promise<Pick<DiagnosisOptions, 'id' | 'members'> & { broken?: BrokenFile }> {
+  let file = infoFile
   try {
     const known = await readIdentity(dir)
-    return known === undefined ? {} : { id: known.id, members: await readMembers(dir) }
+    file = clusterFile
+    const members = await readMembers(dir)
+    return known === undefined ? {} : { id: known.id, members }
   } catch (error) {
-    // The log can be judged without it.
-    if (error instanceof DqliteError && error.code === 'DATA_CORRUPT') tell(`warning: ${error.message}`)
-    else throw error
-    return {}
+    if (!(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') throw error
+    return { broken: { file, problem: error.message } } // the log can be judged without it
   }
+}
+
+/** What is wrong with the log comes first. */
+function withBroken(diagnosis: DirectoryDiagnosis, { file, problem }: BrokenFile): DirectoryDiagnosis {
+  const files = diagnosis.files.map((each) => (each.file === file ? { file, isBad: true, means: problem } : each))
+  if (!fine.has(diagnosis.verdict)) return { ...diagnosis, files }
+  const remedy =
+    file === infoFile
+      ? 'Put back a copy, or write it with the lines "ID: …" and "Address: …" of this member (dqlite inspect lists the members)'
+      : 'Put back a copy, or delete it: it is written again'
+  const advice = `An application does not start here, because its ${file} is damaged. ${remedy}; then ask again.`
+  return { ...diagnosis, files, verdict: 'appFiles', advice }
 }
 
 // ------------------------------------------------------------------------------------------------------ cluster

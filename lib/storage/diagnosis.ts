@@ -46,6 +46,8 @@ export type DirectoryVerdict =
   | 'onlyCopy'
   /** One of these two: what would say whether it had others is lost. */
   | 'membersUnknown'
+  /** The log is well, but a file that an application keeps beside it is damaged: said by who reads those. */
+  | 'appFiles'
   | 'newerFormat'
   /** The disk does not give a file. */
   | 'unreadable'
@@ -436,6 +438,7 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       case 'catchingUp':
       case 'onlyCopy':
       case 'membersUnknown':
+      case 'appFiles':
       case 'newerFormat':
       case 'unreadable':
     }

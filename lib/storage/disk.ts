@@ -7,6 +7,7 @@
 import fs from 'node:fs'
 import { constants as osConstants, devNull } from 'node:os'
 import path from 'node:path'
+import { temporaryPrefix } from '../codec/data-directory.js'
 import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
 import { type NativeLogWriter, storageAddon } from './addon-storage.js'
@@ -345,8 +346,12 @@ export class NodeDisk implements Disk {
     await makeDirectories(dir)
   }
 
-  list(dir: string): Promise<string[]> {
-    return call((done) => fs.readdir(dir, done))
+  /** A directory that is named like a temporary file is somebody else's: it would be taken for one, and cannot be deleted. */
+  async list(dir: string): Promise<string[]> {
+    const found = await call<fs.Dirent[]>((done) => fs.readdir(dir, { withFileTypes: true }, done))
+    return found
+      .filter((each) => !(each.isDirectory() && each.name.startsWith(temporaryPrefix)))
+      .map(({ name }) => name)
   }
 
   async syncDirectory(dir: string): Promise<void> {

@@ -1,6 +1,6 @@
 /** `dqlite doctor` as operators meet it: processes, statuses, one line per refusal. */
 import test, { type ExecutionContext } from 'ava'
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { readIdentity, readMembers } from '../../lib/app/identity.js'
@@ -143,6 +143,31 @@ test('a file whose name begins like a temporary one does not make a data directo
   for (const name of ['letter.txt', 'tmp-notes.txt']) writeFileSync(path.join(dir, name), 'x')
   t.regex((await doctor(dir)).stderr, /not a data directory/)
 })
+
+test('a directory whose name begins like a temporary file is left alone, and stands in nobody’s way', async (t) => {
+  const { apps } = await openApps(t, 1)
+  const { dir, id, address } = apps[0]!
+  await apps[0]!.close()
+  mkdirSync(path.join(dir, 'tmp-mine'))
+  writeFileSync(path.join(dir, 'tmp-1'), '')
+  t.regex((await doctor(dir, '--repair')).stdout, /\nhealthy: /)
+  const cluster = JSON.stringify([{ id: String(id), address, role: 0 }])
+  t.is((await dqlite('recover', '--dir', dir, '--cluster', cluster)).stderr, '')
+  await (await openApp(t, { dir })).ready()
+  t.true(existsSync(path.join(dir, 'tmp-mine')))
+})
+
+for (const file of ['info.yaml', 'cluster.yaml'])
+  test(`a directory where a broken ${file} keeps an application from starting is not healthy`, async (t) => {
+    const { apps } = await openApps(t, 1)
+    const { dir } = apps[0]!
+    await apps[0]!.close()
+    writeFileSync(path.join(dir, file), 'ID: [')
+    await t.throwsAsync(openApp(t, { dir }), { code: 'DATA_CORRUPT' })
+    const { status, stdout } = await doctor(dir)
+    t.is(status, 2, stdout)
+    t.regex(stdout, new RegExp(`! . ${file} .*is not YAML[^]*\\nappFiles: .*${file} is damaged`))
+  })
 
 test('where a member of an application must not come back, the next one there is another member', async (t) => {
   const { apps, root } = await openApps(t, 3)
