@@ -240,7 +240,7 @@ class Examiner {
         }
       } else if (parsed?.kind === 'snapshotMeta' && !names.includes(snapshotFileName(parsed.snapshot))) {
         this.#halves.push(name)
-        this.#odd(`${name} has no content beside it: half a snapshot, which a start deletes`)
+        this.#odd(`${name} has no content beside it: half a snapshot, which a start cannot use`)
       }
     }
     const reports: SnapshotReport[] = []
@@ -258,7 +258,7 @@ class Examiner {
       const { configuration, configurationIndex } = description
       return { ...report, contentBytes, configurationIndex, configuration, databases }
     } catch (cause) {
-      const problem = bytes === 0 ? 'it is empty: half a snapshot, which a start deletes' : reasonOf(cause)
+      const problem = bytes === 0 ? 'it is empty: half a snapshot, which a start cannot use' : reasonOf(cause)
       this.#odd(bytes === 0 ? `${file}: ${problem}` : problem)
       return { ...report, problem }
     }

@@ -15,6 +15,8 @@
  *   with `autoRecovery` it is set aside and the older one is used. Nothing is lost. Without `autoRecovery`: refused.
  * - A snapshot's content without its metadata: deleted if a good snapshot is as new. Set aside if the log reaches over it, as above.
  *   Otherwise it may be the only copy: refused.
+ * - Its metadata without content, or with an empty one: deleted if the content is still a temporary file, for then it was never
+ *   finished. Otherwise it may have been installed and acknowledged: as content without metadata.
  * - A damaged closed segment whose entries a good snapshot holds: with `autoRecovery` it is set aside. Nothing is lost.
  *   Without: refused.
  * - One of the two metadata files is missing though the other one is not the first ever written, or it is damaged, or older than
@@ -46,6 +48,7 @@ import {
   parseFileName,
   snapshotFileName,
   snapshotMetaFileName,
+  temporaryPrefix,
   whyMisplaced,
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
@@ -62,6 +65,8 @@ const segmentBytesMax = 2 ** 32 - 2
 const snapshotsTried = 2
 /** A command that would move more files than this says it in words. */
 const filesNamedMax = 16
+/** What C dqlite calls a snapshot's content while it writes it (disk-format §7.1). */
+const foreignContent = /^tmp-[A-Za-z0-9]{6}$/
 
 export interface RecoveryOptions {
   readonly disk: Disk
@@ -99,15 +104,26 @@ interface ClosedFile {
   readonly last: Index
 }
 
+/** Half a snapshot. */
+interface Orphan extends SnapshotName {
+  /** What there is of it. */
+  readonly files: readonly string[]
+  /** The other half. */
+  readonly lost: string
+  readonly problem: 'missing' | 'empty'
+}
+
 interface Listing {
   readonly metadata: ReadonlyMap<1 | 2, string>
   readonly closed: ClosedFile[]
   readonly open: { name: string; counter: number }[]
   /** Oldest first. */
   readonly snapshots: SnapshotName[]
-  /** Snapshots' content without metadata, oldest first. */
-  readonly orphans: SnapshotName[]
-  /** Temporary files, and what there is of snapshots without content. */
+  /** Oldest first. */
+  readonly orphans: Orphan[]
+  /** Metadata of snapshots whose content is still a temporary file. */
+  readonly unfinished: string[]
+  /** Temporary files, and empty content without metadata. */
   readonly litter: string[]
   readonly hasCatchUp: boolean
 }
@@ -151,6 +167,8 @@ class Recovery {
     const found = await this.#readMetadata(listing)
     const { metadata, slots } = found
     litter.push(...found.short)
+    // Before the temporary files, which say that they are unfinished.
+    if (listing.unfinished.length > 0) this.#steps.push(() => this.#unlink(listing.unfinished))
     if (litter.length > 0) this.#steps.push(() => this.#unlink(litter))
     const damagedMetadata = [...found.damaged.keys()].map(metadataFileName)
     if (damagedMetadata.length > 0) this.#steps.push(() => this.#setAside(damagedMetadata))
@@ -158,8 +176,8 @@ class Recovery {
 
     const forgotten = listing.hasCatchUp ? await this.#readCatchUp() : undefined
     const { snapshot, damaged } = await this.#chooseSnapshot(listing)
-    const orphans = this.#newerOrphans(listing, snapshot)
-    const log = await this.#readLog(listing, snapshot).catch((error: unknown) => {
+    const orphans = this.#newerOrphans(listing, snapshot, forgotten)
+    const log = await this.#readLog({ ...listing, orphans }, snapshot).catch((error: unknown) => {
       const [newest, orphan] = [damaged[0], orphans.at(-1)]
       if (newest !== undefined) throw refused(newest.error, this.#snapshotAdvice(false, newest.name))
       const isDamage = error instanceof DqliteError && error.code === 'DATA_CORRUPT'
@@ -177,9 +195,9 @@ class Recovery {
     }
     for (const orphan of orphans) {
       if (!isInLog(orphan)) throw this.#orphanRefusal(orphan, goesOn || log.segments.length === 0)
-      const name = snapshotFileName(orphan)
-      this.#options.onWarning(`${name}.meta is missing; ${name} is set aside, the log replaces it`)
-      this.#steps.push(() => this.#setAside([name]))
+      const { files, lost, problem } = orphan
+      this.#options.onWarning(`${lost} is ${problem}; ${files.at(-1)} is set aside, the log replaces it`)
+      this.#steps.push(() => this.#setAside(files))
     }
     const last = kept ? log.next - 1 : (snapshot?.name.index ?? 0)
     this.#check({ ...found, snapshot, kept, firstSegment: log.segments[0]?.name })
@@ -250,19 +268,27 @@ class Recovery {
     const snapshots: SnapshotName[] = []
     const orphans: Listing['orphans'] = []
     for (const [name, snapshot] of contents) {
-      if (!metas.delete(`${name}.meta`)) {
+      const meta = `${name}.meta`
+      if (!metas.delete(meta)) {
         if (await this.#isEmpty(name)) litter.push(name)
-        else orphans.push(snapshot)
-      } else if (await this.#isEmpty(name)) litter.push(`${name}.meta`, name)
+        else orphans.push({ ...snapshot, files: [name], lost: meta, problem: 'missing' })
+      } else if (await this.#isEmpty(name))
+        orphans.push({ ...snapshot, files: [name, meta], lost: name, problem: 'empty' })
       else snapshots.push(snapshot)
     }
-    litter.push(...metas.keys())
+    const unfinished: string[] = []
+    for (const [meta, snapshot] of metas) {
+      const lost = snapshotFileName(snapshot)
+      if (litter.some((name) => name === temporaryPrefix + lost || foreignContent.test(name))) unfinished.push(meta)
+      else orphans.push({ ...snapshot, files: [meta], lost, problem: 'missing' })
+    }
     return {
       metadata,
       closed: closed.sort((a, b) => a.first - b.first || a.last - b.last),
       open: open.sort((a, b) => a.counter - b.counter),
       snapshots: snapshots.sort(compareSnapshotNames),
       orphans: orphans.sort(compareSnapshotNames),
+      unfinished,
       litter,
       hasCatchUp,
     }
@@ -554,26 +580,31 @@ class Recovery {
   }
 
   /**
-   * Content is written after its metadata, and removed after it (disk-format §7.1): without metadata it is what is left
-   * of an old snapshot, and is deleted. Gives those that know more than the good one: they were not removed by us.
+   * Content is removed after its metadata (disk-format §7.1): so half an old snapshot is deleted. As is the metadata that
+   * refetch.ts was interrupted from setting aside, whose loss is written down. Gives those that know more than the good one:
+   * they were not removed by us.
    */
-  #newerOrphans({ orphans }: Listing, snapshot: StoredSnapshot | undefined): SnapshotName[] {
-    const newer = orphans.filter(({ index }) => index > (snapshot?.name.index ?? 0))
-    const old = orphans.filter((orphan) => !newer.includes(orphan)).map(snapshotFileName)
+  #newerOrphans({ orphans }: Listing, snapshot: StoredSnapshot | undefined, forgotten: EntryId | undefined): Orphan[] {
+    const isForgotten = (orphan: Orphan): boolean =>
+      orphan.lost === snapshotFileName(orphan) &&
+      forgotten !== undefined &&
+      (orphan.term - forgotten.term || orphan.index - forgotten.index) <= 0
+    const newer = orphans.filter((orphan) => orphan.index > (snapshot?.name.index ?? 0) && !isForgotten(orphan))
+    const old = orphans.filter((orphan) => !newer.includes(orphan)).flatMap(({ files }) => files)
     if (old.length > 0) this.#steps.push(() => this.#unlink(old))
     return newer
   }
 
   /** `canGo`: what is left without it is a log, if a shorter one. */
-  #orphanRefusal(orphan: SnapshotName, canGo: boolean): DqliteError {
-    const name = snapshotFileName(orphan)
+  #orphanRefusal(orphan: Orphan, canGo: boolean): DqliteError {
+    const { files, lost, problem, index } = orphan
     return refused(
       corrupt(
-        `${name}.meta`,
-        `it is missing, and the log does not replace ${name}, the state of the entries up to ${orphan.index}`,
+        lost,
+        `it is ${problem}, and the log does not replace ${snapshotFileName(orphan)}, the state of the entries up to ${index}`,
       ),
-      `Bring ${name}.meta back from where ${this.#dir} was copied. ${restoreAdvice(this.#dir)}` +
-        (canGo ? `. To go on without these entries: ${setAsideCommand(this.#dir, [name])}` : ''),
+      `Bring ${lost} back from where ${this.#dir} was copied. ${restoreAdvice(this.#dir)}` +
+        (canGo ? `. To go on without these entries: ${setAsideCommand(this.#dir, files)}` : ''),
     )
   }
 

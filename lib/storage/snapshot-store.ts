@@ -304,7 +304,10 @@ export class DiskSnapshotStore implements SnapshotStore {
     return temporary
   }
 
-  /** Metadata first, then the content under its name: from then on the snapshot exists (disk-format §7.1). */
+  /**
+   * Metadata first, then the content under its name: from then on the snapshot exists (disk-format §7.1). Until then the content
+   * waits under a name that says whose it is: by that a start tells an interruption from content that was lost.
+   */
   #publish(description: SnapshotDescription, contentBytes: number, temporary: string): Promise<void> {
     const published = this.#turn.then(async () => {
       const { index, term } = description.last
@@ -315,16 +318,27 @@ export class DiskSnapshotStore implements SnapshotStore {
         timestampMs = Math.max(timestampMs, before.timestampMs + 1)
       const name = { term, index, timestampMs }
       assert(before === undefined || compareSnapshotNames(before, name) < 0, 'a snapshot is newer than all before it')
+      const content = path.join(this.#dir, snapshotFileName(name))
+      const waiting = path.join(this.#dir, temporaryPrefix + snapshotFileName(name))
       try {
         await this.#barrier()
+        await this.#disk.rename(temporary, waiting)
+        await this.#disk.syncDirectory(this.#dir)
         await writeNew(this.#disk, this.#dir, snapshotMetaFileName(name), [encodeSnapshotMeta(description, crc32)])
-        await this.#disk.rename(temporary, path.join(this.#dir, snapshotFileName(name)))
+        await this.#disk.rename(waiting, content)
         await this.#disk.syncDirectory(this.#dir)
       } catch (cause) {
-        // Whichever of the two it is by now. Metadata last: content alone would look like the rest of something lost.
-        await Promise.allSettled([this.#disk.unlink(temporary)])
-        await Promise.allSettled([this.#disk.unlink(path.join(this.#dir, snapshotFileName(name)))])
-        await Promise.allSettled([this.#disk.unlink(path.join(this.#dir, snapshotMetaFileName(name)))])
+        // Back the way it came, from wherever it is by now: either half alone would look like the rest of something lost.
+        for (const undo of [
+          () => this.#disk.rename(content, waiting),
+          () => this.#disk.unlink(content),
+          () => this.#disk.syncDirectory(this.#dir),
+          () => this.#disk.unlink(path.join(this.#dir, snapshotMetaFileName(name))),
+          () => this.#disk.syncDirectory(this.#dir),
+          () => this.#disk.unlink(waiting),
+          () => this.#disk.unlink(temporary),
+        ])
+          await Promise.allSettled([undo()])
         throw diskFailed(`write ${snapshotFileName(name)}`, cause)
       }
       this.#names.push(name)

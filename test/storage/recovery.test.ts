@@ -3,6 +3,8 @@ import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import {
   batchHeaderBytes,
+  catchUpFileName,
+  encodeCatchUp,
   encodeMetadata,
   openSegmentName,
   placeMark,
@@ -804,6 +806,58 @@ test('where the log depends on a snapshot without its .meta, that file is asked 
   const { disk, newest } = await withSnapshots({ compactTo: 120 })
   disk.poke(file(`${newest}.meta`), undefined)
   await refuses(t, disk, { code: 'DATA_CORRUPT', message: (text) => /^\S+\.meta .*Bring(?!.* mv )/.test(text) })
+})
+
+for (const [what, content] of [
+  ['missing', undefined],
+  ['empty', Buffer.alloc(0)],
+] as const) {
+  const message = new RegExp(`^snapshot-1-150-\\d+ is damaged: it is ${what}, and the log does not replace`)
+
+  test(`an installed snapshot whose content is ${what} is not taken for one that was never finished`, async (t) => {
+    const { disk, older, newest } = await withSnapshots()
+    for (const name of segments(disk)) disk.poke(file(name), undefined)
+    disk.poke(file(newest), content)
+    await refuses(t, disk, { code: 'DATA_CORRUPT', message })
+    // Entries of C dqlite would pass for those behind the older one.
+    disk.poke(file('open-1'), segmentOf(entriesBetween(151, 250, 64).map(asWritten)))
+    await refuses(t, disk, { code: 'DATA_CORRUPT', message })
+    for (const name of ['open-1', older, `${older}.meta`]) disk.poke(file(name), undefined)
+    await refuses(t, disk, { code: 'DATA_CORRUPT', message })
+  })
+
+  test(`a snapshot whose content is ${what} is asked for where the log was compacted, and else done without`, async (t) => {
+    const compacted = await withSnapshots({ compactTo: 120 })
+    compacted.disk.poke(file(compacted.newest), content)
+    await refuses(t, compacted.disk, { code: 'DATA_CORRUPT', message })
+    const { disk, newest } = await withSnapshots()
+    disk.poke(file(newest), content)
+    const opened = await open(disk)
+    await opened.close()
+    t.is(opened.restored.entries.length, 200)
+    t.false(names(disk).some((name) => name.startsWith(newest)))
+  })
+}
+
+test('the .meta of an installation whose content is still a temporary file is deleted, also that of C dqlite', async (t) => {
+  for (const temporary of ['tmp-snapshot-1-80-17', 'tmp-a8Xk2Q']) {
+    const { disk } = await written({ last: 3, stop: 'close' })
+    for (const name of ['snapshot-1-80-17.meta', temporary]) disk.poke(file(name), Buffer.alloc(8))
+    const opened = await open(disk)
+    await opened.close()
+    t.deepEqual([opened.restored.entries.length, opened.warnings], [3, []])
+    t.false(names(disk).includes('snapshot-1-80-17.meta'))
+  }
+})
+
+test('a .meta without content is deleted where its loss is written down, and not if it is beyond that', async (t) => {
+  const { disk } = await written({ last: 3, stop: 'close' })
+  disk.poke(file('snapshot-1-80-17.meta'), Buffer.alloc(8))
+  disk.poke(file(catchUpFileName), encodeCatchUp({ term: 1, index: 79 }, crc32))
+  await refuses(t, disk, { code: 'DATA_CORRUPT', message: /^snapshot-1-80-17 is damaged: it is missing/ })
+  disk.poke(file(catchUpFileName), encodeCatchUp({ term: 1, index: 80 }, crc32))
+  await (await open(disk)).close()
+  t.false(names(disk).includes('snapshot-1-80-17.meta'))
 })
 
 test('a snapshot of a newer format is foreign', async (t) => {
