@@ -20,7 +20,7 @@ import { abortOnSignals } from './interruption.js'
 import { say } from './output.js'
 import { comeLast, BackupPace } from './backup-pace.js'
 import { Progress } from './progress-bar.js'
-import { SqliteFile } from './sqlite-file.js'
+import { logBeside, SqliteFile } from './sqlite-file.js'
 import { mergeWal } from './wal-merge.js'
 
 export interface BackupFlags extends ClusterFlags {
@@ -63,6 +63,12 @@ export async function backup(database: string, file: string, flags: BackupFlags)
     throw new DqliteError('BAD_PARAMETER', `${file} is no plain file; a backup needs a name of its own`)
   if (known !== undefined && flags.force !== true)
     throw new DqliteError('BAD_PARAMETER', `${file} exists; --force replaces it`)
+  const log = await logBeside(file)
+  if (log !== undefined)
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      `${log} is of another database, and SQLite would apply it to the backup: move it away, or take another name`,
+    )
   try {
     accessSync(path.dirname(path.resolve(file)), constants.W_OK)
   } catch (cause) {
@@ -188,6 +194,7 @@ async function sizeOf(database: string, flags: BackupFlags): Promise<number | un
 /** The file appears when it is whole, on the disk, and has been read again. Gives its SHA-256. */
 async function writeWhole(file: string, bytes: Buffer, work: Work): Promise<string> {
   const partial = `${file}.${process.pid}.partial`
+  const partialSum = checksumFile(partial)
   try {
     // Rows are for those who may read them in the cluster.
     const handle = await open(partial, 'wx+', 0o600)
@@ -198,17 +205,18 @@ async function writeWhole(file: string, bytes: Buffer, work: Work): Promise<stri
     } finally {
       await handle.close()
     }
+    // All that needs room comes before anything has its name.
+    await writeFile(partialSum, `${sha256}  ${path.basename(file)}\n`, { mode: 0o600, flush: true })
     work.signal.throwIfAborted()
     // At no moment a sum stands beside a file that is not its own.
     await rm(checksumFile(file), { force: true })
     await rename(partial, file)
-    await writeFile(partial, `${sha256}  ${path.basename(file)}\n`, { mode: 0o600, flush: true })
-    await rename(partial, checksumFile(file))
+    await rename(partialSum, checksumFile(file))
     const directory = await open(path.dirname(path.resolve(file)), 'r')
     await directory.sync().finally(() => directory.close())
     return sha256
   } catch (cause) {
-    await rm(partial, { force: true })
+    for (const each of [partial, partialSum]) await rm(each, { force: true })
     if (cause instanceof DqliteError || work.signal.aborted) throw cause
     throw cannotWrite(file, cause)
   }

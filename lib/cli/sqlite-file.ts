@@ -3,7 +3,7 @@
  * engine can take. Changes nothing on disk, and knows no cluster.
  */
 import { createReadStream } from 'node:fs'
-import { stat } from 'node:fs/promises'
+import { realpath, stat } from 'node:fs/promises'
 import { quoted } from '../client/sql-text.js'
 import { decodeRows, type SqlValue } from '../codec/tuple.js'
 import { MessageStream } from '../codec/message-stream.js'
@@ -32,14 +32,12 @@ export class SqliteFile {
 
   /** The bytes of the file, in parts, or a sentence about why they cannot be used. */
   static async read(file: string): Promise<readonly Buffer[]> {
-    for (const suffix of ['-wal', '-journal']) {
-      const beside = await stat(`${file}${suffix}`).catch(() => undefined)
-      if (beside !== undefined && beside.size > 0)
-        throw new DqliteError(
-          'BAD_PARAMETER',
-          `${file}${suffix} holds a part of the database: open ${file} with sqlite3 and close it, then there is one file`,
-        )
-    }
+    const log = await logBeside(file)
+    if (log !== undefined)
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        `${log} holds a part of the database: open ${file} with sqlite3 and close it, then there is one file`,
+      )
     try {
       const parts: Buffer[] = []
       const stream: AsyncIterable<Buffer> = createReadStream(file, { highWaterMark: partBytes })
@@ -138,6 +136,16 @@ export class SqliteFile {
   async close(): Promise<void> {
     await this.#engine.close()
   }
+}
+
+/** A log or journal that SQLite would apply to a file of this name. It keeps them beside the file that a link leads to. */
+export async function logBeside(file: string): Promise<string | undefined> {
+  const real = await realpath(file).catch(() => file) // who needs the file says why it is not there
+  for (const log of [`${real}-wal`, `${real}-journal`]) {
+    const found = await stat(log).catch(() => undefined)
+    if (found !== undefined && found.size > 0) return log
+  }
+  return undefined
 }
 
 function checkHeader(file: string, header: Buffer): void {

@@ -173,49 +173,55 @@ const hasSqlite = python('').status === 0
 if (!hasSqlite) test.skip('skipped: python3 with its sqlite3 module is not here', (t) => t.pass())
 const withSqlite = hasSqlite ? test : test.skip
 
-withSqlite("a member's log is merged up to its last whole transaction, and a torn one is left out", (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-wal-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  const file = path.join(dir, 'source')
-  const made = python(
-    `c = sqlite3.connect(sys.argv[1], isolation_level=None)
+withSqlite(
+  "a member's log is merged up to its last whole transaction, a torn one is left out, a damaged one refused",
+  (t) => {
+    const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-wal-'))
+    t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+    const file = path.join(dir, 'source')
+    const made = python(
+      `c = sqlite3.connect(sys.argv[1], isolation_level=None)
 for sql in ['PRAGMA journal_mode=WAL', 'PRAGMA wal_autocheckpoint=0', 'CREATE TABLE t (x)',
             'PRAGMA wal_checkpoint(TRUNCATE)', 'INSERT INTO t VALUES (1)']: c.execute(sql).fetchall()
 shutil.copy(sys.argv[1] + '-wal', sys.argv[1] + '-first')
 c.execute('INSERT INTO t VALUES (randomblob(20000))')
 shutil.copy(sys.argv[1] + '-wal', sys.argv[1] + '-both')
 shutil.copy(sys.argv[1], sys.argv[1] + '-main')`,
-    file,
-  )
-  t.is(made.status, 0)
-  const [main, first, wal] = ['main', 'first', 'both'].map((name) => readFileSync(`${file}-${name}`)) as [
-    Buffer,
-    Buffer,
-    Buffer,
-  ]
-  const rowsAfter = (log: Buffer): number => {
-    const merged = path.join(dir, 'merged')
-    writeFileSync(merged, mergeWal(Buffer.from(main), log))
-    const { stdout } = python(
-      `c = sqlite3.connect('file:' + sys.argv[1] + '?mode=ro', uri=True)
-print(*[c.execute(q).fetchone()[0] for q in ('PRAGMA integrity_check', 'PRAGMA journal_mode', 'SELECT count(*) FROM t')])`,
-      merged,
+      file,
     )
-    t.regex(stdout, /^ok delete \d+\n$/)
-    return Number(stdout.trim().split(' ')[2])
-  }
-  t.is(rowsAfter(wal), 2)
-  t.is(rowsAfter(first), 1)
-  t.is(rowsAfter(wal.subarray(0, wal.length - 100)), 1)
-  const flipped = Buffer.from(wal)
-  flipped[first.length + 500]! ^= 1
-  t.is(rowsAfter(flipped), 1)
-  t.is(rowsAfter(Buffer.alloc(0)), 0)
-  const badHeader = Buffer.from(wal)
-  badHeader[16]! ^= 1
-  t.throws(() => mergeWal(main, badHeader), { instanceOf: DqliteError, code: 'DATA_CORRUPT' })
-  t.throws(() => mergeWal(main.subarray(0, 4096), Buffer.alloc(0)), {
-    instanceOf: DqliteError,
-    message: /by its header/,
-  })
-})
+    t.is(made.status, 0)
+    const [main, first, wal] = ['main', 'first', 'both'].map((name) => readFileSync(`${file}-${name}`)) as [
+      Buffer,
+      Buffer,
+      Buffer,
+    ]
+    const rowsAfter = (log: Buffer): number => {
+      const merged = path.join(dir, 'merged')
+      writeFileSync(merged, mergeWal(Buffer.from(main), log))
+      const { stdout } = python(
+        `c = sqlite3.connect('file:' + sys.argv[1] + '?mode=ro', uri=True)
+print(*[c.execute(q).fetchone()[0] for q in ('PRAGMA integrity_check', 'PRAGMA journal_mode', 'SELECT count(*) FROM t')])`,
+        merged,
+      )
+      t.regex(stdout, /^ok delete \d+\n$/)
+      return Number(stdout.trim().split(' ')[2])
+    }
+    t.is(rowsAfter(wal), 2)
+    t.is(rowsAfter(first), 1)
+    t.is(rowsAfter(wal.subarray(0, wal.length - 100)), 1)
+    const flipped = Buffer.from(wal)
+    flipped[first.length + 500]! ^= 1
+    t.throws(() => mergeWal(Buffer.from(main), flipped), {
+      code: 'DATA_CORRUPT',
+      message: /frame with a wrong checksum/,
+    })
+    t.is(rowsAfter(Buffer.alloc(0)), 0)
+    const badHeader = Buffer.from(wal)
+    badHeader[16]! ^= 1
+    t.throws(() => mergeWal(main, badHeader), { instanceOf: DqliteError, code: 'DATA_CORRUPT' })
+    t.throws(() => mergeWal(main.subarray(0, 4096), Buffer.alloc(0)), {
+      instanceOf: DqliteError,
+      message: /by its header/,
+    })
+  },
+)

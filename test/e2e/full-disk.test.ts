@@ -4,7 +4,17 @@
  */
 import test, { type ExecutionContext } from 'ava'
 import { execFileSync } from 'node:child_process'
-import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync, statfsSync, writeSync } from 'node:fs'
+import {
+  closeSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  readdirSync,
+  rmSync,
+  statfsSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { App } from '../../lib/app/app.js'
@@ -13,6 +23,8 @@ import { surveyCluster } from '../../lib/cli/survey.js'
 import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { quick } from '../app/support.js'
+import { startOwnCluster } from '../support/cluster.js'
+import { dqlite } from '../support/command.js'
 import { until } from '../support/wire.js'
 
 const patience = { answerTimeoutMs: 10_000, electionMs: 60_000 }
@@ -244,4 +256,21 @@ mounted('an app becomes ready where no block is free', async (t) => {
   await using app = await App.open(options)
   await app.ready()
   t.deepEqual(await app.db('app').query('SELECT a FROM t'), [{ a: 7 }])
+})
+
+mounted('a backup that has room for the file, but not for its checksum, fails and leaves nothing', async (t) => {
+  const root = mkdtempSync(path.join(tmpdir(), 'dqlite-full-'))
+  t.teardown(() => rmSync(root, { recursive: true, force: true }))
+  const disk = new Disk(path.join(root, 'disk'))
+  t.teardown(mountDisk(disk.dir))
+  const cluster = await startOwnCluster(1)
+  t.teardown(() => cluster.stop())
+  await using db = new Client({ addresses: cluster.addresses, database: 'app' })
+  await db.exec('CREATE TABLE t (x)')
+  const file = path.join(disk.dir, 'app.db')
+  writeFileSync(file, (await db.dump()).main)
+  disk.fill()
+  rmSync(file)
+  t.regex((await dqlite('backup', '-s', cluster.addresses[0]!, 'app', file)).stderr, /cannot write .*ENOSPC/)
+  t.deepEqual(readdirSync(disk.dir), ['ballast'])
 })
