@@ -3,10 +3,12 @@
  * in as many transactions as it takes, and one short transaction gives them their real names. Whoever fails, or is killed,
  * leaves nothing but such tables, which the next restore drops. Does not know when that is necessary.
  */
+import { randomBytes } from 'node:crypto'
 import type { Client } from '../client/client.js'
 import { quoted } from '../client/sql-text.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
+import { tell } from './output.js'
 import { copyRows, finish, storedRows, type RestorePlan, type RestoreWork, type RowTarget } from './restore-plan.js'
 import type { SqliteFile } from './sqlite-file.js'
 
@@ -23,10 +25,9 @@ export async function restoreInParts(
   client: Client,
   { signal, onRow, onFinished }: RestoreWork,
 ): Promise<void> {
-  // Rows come without a check of their foreign keys; so what is referred to is looked at in the file.
-  for await (const [table] of source.rows('PRAGMA foreign_key_check'))
-    throw new DqliteError('BAD_PARAMETER', `a row of table ${String(table)} refers to one that is not there`)
-  const parts = new Map(plan.tables.map((table, i) => [table.name, `${partPrefix}${i + 1}`]))
+  // A second restore drops these tables as leftovers: its own, which may be half filled, must not pass for them.
+  const run = randomBytes(4).toString('hex')
+  const parts = new Map(plan.tables.map((table, i) => [table.name, `${partPrefix}${i + 1}_${run}`]))
   try {
     const target = new Transactions(client, signal)
     for (const table of plan.tables) {
@@ -45,15 +46,16 @@ export async function restoreInParts(
       onFinished()
     })
   } catch (error) {
-    // The next restore tries again where this cannot.
-    await dropParts(client).catch(() => undefined)
+    await dropParts(client, `${partNames}_${run}`).catch((cause: Error) =>
+      tell(`warning: tables ${partPrefix}… may be left, which the next restore drops: ${cause.message}`),
+    )
     throw error
   }
 }
 
 /** What a restore has left that was cut short. No VACUUM: members of C dqlite 1.11 do not survive one. */
-export async function dropParts(client: Client): Promise<void> {
-  const query = `SELECT name FROM sqlite_master WHERE type = 'table' AND name GLOB '${partNames}'`
+export async function dropParts(client: Client, names = partNames): Promise<void> {
+  const query = `SELECT name FROM sqlite_master WHERE type = 'table' AND name GLOB '${names}'`
   const parts = await client.query<[string]>(query, [], { rowMode: 'array' })
   if (parts.length === 0) return
   await withoutForeignKeys(client)

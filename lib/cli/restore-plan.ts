@@ -2,6 +2,7 @@
  * What of a plain SQLite file goes into a cluster, and how its rows become statements. Does not know which transactions they
  * are in.
  */
+import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import type { Calls } from '../client/calls.js'
 import { quoted } from '../client/sql-text.js'
@@ -9,7 +10,7 @@ import type { Transaction } from '../client/transaction.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { valuesMax } from './import-rows.js'
-import { schemaQuery } from './sql-dump.js'
+import { joined, rowidNames, schemaQuery } from './sql-dump.js'
 import type { SqliteFile } from './sqlite-file.js'
 
 // ---------------------------------------------------------------------------------------------------- what to copy
@@ -17,7 +18,7 @@ import type { SqliteFile } from './sqlite-file.js'
 export interface TablePlan {
   readonly name: string
   readonly sql: string
-  /** In quotes, those that can be written; `rowid` among them where it is a value of its own. */
+  /** In quotes, those that can be written; the rowid among them where a name is left for it. */
   readonly columns: readonly string[]
   /** The end of a SELECT that gives the rows as they are stored, whichever indexes there are. */
   readonly order: string
@@ -33,10 +34,12 @@ export interface RestorePlan {
   /** Views and triggers: after the rows, so that no trigger fires. */
   readonly afterwards: readonly string[]
   readonly sequences: readonly SqlValue[][]
-  /** Those that are not 0. */
+  /** Also those that are 0: a database whose tables were dropped has its own. */
   readonly pragmas: readonly { readonly name: string; readonly value: number }[]
   readonly rows: number
 }
+
+const sequencesQuery = "SELECT 1 FROM sqlite_master WHERE name = 'sqlite_sequence'"
 
 async function listOf(source: SqliteFile, sql: string): Promise<SqlValue[][]> {
   const list: SqlValue[][] = []
@@ -48,6 +51,13 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
   const tables: TablePlan[] = []
   const indexes: { sql: string; table: string }[] = []
   const afterwards: string[] = []
+  // A string cannot hold it: a DEFAULT or a CHECK would arrive as another.
+  for await (const [name, sql] of source.rows('SELECT name, CAST(sql AS BLOB) FROM sqlite_master'))
+    if (sql instanceof Uint8Array && !isUtf8(sql))
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        `in ${file} the definition of ${String(name)} is not UTF-8: change it in a copy`,
+      )
   const schema = await listOf(source, schemaQuery)
   for (const [type, entryName, entrySql, entryTable] of schema) {
     const [name, sql] = [String(entryName), String(entrySql)]
@@ -59,27 +69,26 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     if (/^create\s+virtual\b/i.test(sql))
       throw new DqliteError(
         'BAD_PARAMETER',
-        `${file} has the virtual table ${name}, which only SQL makes again: sqlite3 ${file} .dump | dqlite shell … NAME`,
+        `${file} has the virtual table ${name}, which only SQL makes again: sqlite3 ${file} '.dump --preserve-rowids' | dqlite shell … NAME`,
       )
     const text = `'${name.replaceAll("'", "''")}'`
-    const columns = (
-      await listOf(source, `SELECT name FROM pragma_table_xinfo(${text}) WHERE hidden = 0 ORDER BY cid`)
-    ).map(([column]) => String(column))
+    const columns = await listOf(source, `SELECT name, hidden FROM pragma_table_xinfo(${text}) ORDER BY cid`)
     const [[isWithoutRowid] = []] = await listOf(
       source,
       `SELECT wr FROM pragma_table_list(${text}) WHERE schema = 'main'`,
     )
-    const hasRowid = isWithoutRowid === 0n && !columns.some((column) => column.toLowerCase() === 'rowid')
+    const taken = columns.map(([column]) => String(column).toLowerCase())
+    const rowid = isWithoutRowid === 0n ? rowidNames.find((each) => !taken.includes(each)) : undefined
     const [[rows] = []] = await listOf(source, `SELECT count(*) FROM ${quoted(name)}`)
-    const names = columns.map(quoted)
+    const names = columns.filter(([, hidden]) => hidden === 0n).map(([column]) => quoted(String(column)))
     const order = isWithoutRowid === 0n ? 'NOT INDEXED' : await orderOfKey(source, text)
-    tables.push({ name, sql, columns: hasRowid ? ['rowid', ...names] : names, order, rows: Number(rows) })
+    tables.push({ name, sql, columns: rowid === undefined ? names : [rowid, ...names], order, rows: Number(rows) })
   }
-  const hasSequences = (await listOf(source, "SELECT 1 FROM sqlite_master WHERE name = 'sqlite_sequence'")).length > 0
+  const hasSequences = (await listOf(source, sequencesQuery)).length > 0
   const pragmas: { name: string; value: number }[] = []
   for (const pragma of ['user_version', 'application_id']) {
     const [[value] = []] = await listOf(source, `PRAGMA ${pragma}`)
-    if (value !== 0n) pragmas.push({ name: pragma, value: Number(value) })
+    pragmas.push({ name: pragma, value: Number(value) })
   }
   return {
     names: schema.map(([, name]) => String(name)),
@@ -121,7 +130,7 @@ export interface RestoreWork {
  * declared type may change a value on its way.
  */
 function selectOf({ name, columns, order }: TablePlan): string {
-  const kinds = columns.map((column) => `substr(typeof(${column}), 1, 1)`).join(' || ')
+  const kinds = joined(columns.map((column) => `substr(typeof(${column}), 1, 1)`))
   const values = columns.map(
     (column) => `CASE typeof(${column}) WHEN 'text' THEN CAST(${column} AS BLOB) ELSE ${column} END`,
   )
@@ -133,7 +142,8 @@ export const storedRows = { rowMode: 'array', integers: 'bigint', dates: 'raw' }
 
 /** What comes last, after tables, rows and indexes, and is quick. */
 export async function finish(plan: RestorePlan, tx: Transaction): Promise<void> {
-  if (plan.sequences.length > 0) await tx.exec('DELETE FROM sqlite_sequence')
+  // The rows have made counters, also where the file has none.
+  if ((await tx.query(sequencesQuery)).length > 0) await tx.exec('DELETE FROM sqlite_sequence')
   for (const pair of plan.sequences) await tx.exec('INSERT INTO sqlite_sequence (name, seq) VALUES (?, ?)', pair)
   for (const sql of plan.afterwards) await tx.exec(sql)
   for (const { name, value } of plan.pragmas) await tx.exec(`PRAGMA ${name} = ${value}`)
@@ -219,7 +229,12 @@ class Inserts {
     let bytes = 0
     for (const value of values) bytes += value instanceof Uint8Array ? value.byteLength : 8
     if (this.#marks.length === this.#rowsMax || this.#bytes + bytes > this.#target.statementBytesMax) await this.flush()
-    this.#marks.push(`(${[...String(kinds)].map((kind) => marks[kind] ?? '?').join(', ')})`)
+    this.#marks.push(
+      `(${String(kinds)
+        .split(',')
+        .map((kind) => marks[kind] ?? '?')
+        .join(', ')})`,
+    )
     this.#values.push(...values)
     this.#bytes += bytes
   }

@@ -21,7 +21,7 @@ export const columnsQuery = 'SELECT name FROM pragma_table_xinfo(?) WHERE hidden
 const ownRowidQuery = `SELECT NOT EXISTS (SELECT 1 FROM pragma_table_info(?1) WHERE pk)
   OR EXISTS (SELECT 1 FROM pragma_index_list(?1) i, pragma_index_xinfo(i.name) c WHERE i.origin = 'pk' AND c.cid = -1)`
 const takenNamesQuery = 'SELECT lower(name) FROM pragma_table_xinfo(?)'
-const rowidNames = ['rowid', '_rowid_', 'oid']
+export const rowidNames = ['rowid', '_rowid_', 'oid']
 
 /** The quote() of older members says Inf, which is a name in SQL; and a text ends for it with a NUL. */
 const literalOf = (column: string): string =>
@@ -30,7 +30,7 @@ const literalOf = (column: string): string =>
   `ELSE quote(${column}) END`
 
 /** With commas between them. In halves: SQLite takes no expression that is deeper than 1000. */
-function joined(literals: readonly string[]): string {
+export function joined(literals: readonly string[]): string {
   if (literals.length === 1) return literals[0]!
   const half = literals.length >> 1
   return `(${joined(literals.slice(0, half))} || ',' || ${joined(literals.slice(half))})`

@@ -2,14 +2,14 @@
 import test, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import net from 'node:net'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { text } from 'node:stream/consumers'
 import { cliPath, freePorts } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/client/client.js'
-import { Node } from '../../lib/node/node.js'
+import { Node, type NodeOptions } from '../../lib/node/node.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
 
@@ -148,6 +148,70 @@ test('a table comes back in parts whose CHECK and partial index call it by its n
     t.deepEqual(await copy.query(all), await source.query(all))
 })
 
+const wide = Array.from({ length: 1998 }, (_, i) => `c${i}`)
+for (const [what, sql, queries, before] of [
+  [
+    'rowids come back, though columns have their names',
+    `CREATE TABLE t (rowid, _rowid_); INSERT INTO t (oid, rowid) VALUES (7, 'a');
+     CREATE TABLE u (a, ROWID AS (a + 1)); INSERT INTO u (oid, a) VALUES (9, 1)`,
+    ['SELECT oid AS o, * FROM t', 'SELECT oid AS o, * FROM u'],
+  ],
+  [
+    'a table of 1998 columns comes back',
+    `CREATE TABLE t (${wide.join()}); INSERT INTO t (c2, c1997) VALUES (2.0, 'z')`,
+    ['SELECT * FROM t', 'SELECT typeof(c2) FROM t'],
+  ],
+  [
+    'counters that were deleted do not come back',
+    'CREATE TABLE t (a INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (5); DELETE FROM sqlite_sequence',
+    ['SELECT * FROM sqlite_sequence'],
+  ],
+  [
+    'the version of a database whose tables were dropped gives way to that of the file, also to 0',
+    'CREATE TABLE t (a)',
+    ['PRAGMA user_version', 'PRAGMA application_id'],
+    'PRAGMA user_version = 9; PRAGMA application_id = 3',
+  ],
+] as const)
+  test(what, async (t) => {
+    const { dir, address } = await start(t)
+    await using source = await connect({ addresses: [address], database: 'source' })
+    await using copy = await connect({ addresses: [address], database: 'copy' })
+    await source.exec(sql)
+    if (before !== undefined) await copy.exec(before)
+    const file = path.join(dir, 'source.db')
+    t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+    t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+    for (const query of queries) t.deepEqual([...(await copy.query(query))], [...(await source.query(query))], query)
+  })
+
+test('the log of a file is found behind a link; no backup is put beside a log that SQLite would apply to it', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('CREATE TABLE t (a)')
+  const [file, link] = [path.join(dir, 'source.db'), path.join(dir, 'link.db')]
+  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  writeFileSync(`${file}-wal`, 'x')
+  symlinkSync(file, link)
+  t.regex((await dqlite('restore', '-s', address, link, 'copy')).stderr, /source\.db-wal holds a part of the database/)
+  t.regex((await dqlite('backup', '-s', address, '--force', 'source', file)).stderr, /source\.db-wal .*another name/)
+  const other = path.join(dir, 'other.db')
+  writeFileSync(`${other}-journal`, 'x')
+  t.regex((await dqlite('backup', '-s', address, 'source', other)).stderr, /other\.db-journal .*another name/)
+  t.false(existsSync(other))
+})
+
+test('a schema that is not UTF-8 is refused, not changed', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec("CREATE TABLE t (a DEFAULT 'caf?')")
+  const { main } = await source.dump()
+  main[Buffer.from(main).indexOf('caf?') + 3] = 0xe9
+  const file = path.join(dir, 'source.db')
+  writeFileSync(file, main)
+  t.regex((await dqlite('restore', '-s', address, file, 'copy')).stderr, /definition of t is not UTF-8/)
+})
+
 type Fate = 'arrives' | 'is kept' | 'is lost' | 'has no answer'
 
 /** Stands before a member, and decides what becomes of a request and its connection. */
@@ -192,14 +256,17 @@ class Gate {
   }
 }
 
-async function startBehindGate(t: ExecutionContext): Promise<{ dir: string; address: string; gate: Gate }> {
+async function startBehindGate(
+  t: ExecutionContext,
+  limits: NodeOptions['limits'] = {},
+): Promise<{ dir: string; address: string; gate: Gate }> {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
   t.teardown(() => rmSync(dir, { recursive: true, force: true }))
   const [port, behind] = (await freePorts(2)) as [number, number]
   const address = `127.0.0.1:${port}`
   const gate = new Gate(port, behind)
   t.teardown(() => gate.close())
-  const node = await Node.start({ id: 1, address, bind: `127.0.0.1:${behind}`, dir })
+  const node = await Node.start({ id: 1, address, bind: `127.0.0.1:${behind}`, dir, limits })
   t.teardown(() => node.close())
   return { dir, address, gate }
 }
@@ -299,6 +366,63 @@ test('a file that has nothing but a version is not restored by a COMMIT that is 
   t.regex((await dqlite('restore', '-s', address, file, 'copy')).stderr, /; nothing was restored: run it again\n$/)
   gate.commit = 'has no answer'
   t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+})
+
+const small = { transactionBytesMax: 1_000_000 }
+
+/** Too large for one transaction of a member with these limits. */
+async function largeFile(dir: string, address: string, more?: string): Promise<string> {
+  await using source = await connect({ addresses: [address], database: 'source', sessionsMax: 1 })
+  await source.exec('CREATE TABLE t (a, b); CREATE INDEX i ON t (a)')
+  for (let a = 1; a <= 4; a++) await source.exec('INSERT INTO t VALUES (?, zeroblob(400000))', [a])
+  if (more !== undefined) await source.exec(more)
+  const file = path.join(dir, 'source.db')
+  await dqlite('backup', '-s', address, 'source', file)
+  return file
+}
+
+test('a restore in parts does not take the half-filled tables of a second one for its own', async (t) => {
+  const { dir, address, gate } = await startBehindGate(t, small)
+  const file = await largeFile(dir, address)
+  const restoreUntil = async (request: RegExp, signal: NodeJS.Signals, fate: Fate) => {
+    const child = spawn(process.execPath, [cliPath, 'restore', '-s', address, file, 'copy'])
+    t.teardown(() => child.kill('SIGKILL'))
+    await new Promise<void>((resolve) => {
+      gate.onRequest = (bytes) => {
+        if (!request.test(bytes.toString('latin1'))) return 'arrives'
+        child.kill(signal)
+        gate.onRequest = () => 'arrives'
+        resolve()
+        return fate
+      }
+    })
+    return child
+  }
+  const first = await restoreUntil(/RENAME[^]*CREATE INDEX/, 'SIGSTOP', 'arrives')
+  await restoreUntil(/INSERT INTO "dqlite_restore/, 'SIGKILL', 'is kept')
+  first.kill('SIGCONT')
+  t.deepEqual(await once(first, 'close'), [1, null])
+  await using copy = await connect({ addresses: [address], database: 'copy' })
+  t.deepEqual([...(await copy.query("SELECT name FROM sqlite_master WHERE name = 't'"))], [])
+})
+
+test('a restore in parts that cannot drop them says so', async (t) => {
+  const { dir, address, gate } = await startBehindGate(t, small)
+  const file = await largeFile(dir, address)
+  gate.onRequest = (bytes) =>
+    /INSERT INTO "dqlite_restore|DROP TABLE/.test(bytes.toString('latin1')) ? 'is lost' : 'arrives'
+  const { stderr } = await dqlite('restore', '-s', address, file, 'copy')
+  t.regex(stderr, /tables dqlite_restore_… may be left[^]*nothing was restored/)
+})
+
+test('a row that refers to none comes back in parts, as it does in one transaction', async (t) => {
+  const { dir, address } = await startBehindGate(t, small)
+  const orphan = `PRAGMA foreign_keys = OFF; CREATE TABLE p (id INTEGER PRIMARY KEY);
+    CREATE TABLE c (p REFERENCES p ON DELETE CASCADE); INSERT INTO c VALUES (7)`
+  const file = await largeFile(dir, address, orphan)
+  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+  await using copy = await connect({ addresses: [address], database: 'copy' })
+  t.deepEqual([...(await copy.query('SELECT p FROM c'))], [{ p: 7 }])
 })
 
 test('small rows do not cost a round trip for every hundred', async (t) => {

@@ -122,7 +122,7 @@ test('a backup beside writes is one instant, a plain file with its checksum, and
   t.is((await dqlite('backup', ...servers, 'words', path.join(dir, 'words'))).stderr, '')
   await oneLine(
     t,
-    /virtual table words.* sqlite3 .*words \.dump \| dqlite shell/,
+    /virtual table words.* sqlite3 .*words '\.dump --preserve-rowids' \| dqlite shell/,
     'restore',
     ...servers,
     path.join(dir, 'words'),
