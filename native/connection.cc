@@ -39,6 +39,7 @@ enum Kind : uint32_t {
   kSchema = 512,       // CREATE, DROP, ALTER
   kCounts = 1024,      // count()
   kBoundary = 2048,    // BEGIN, COMMIT, ROLLBACK without TO
+  kDeletesDatabase = 4096,
 };
 
 // client-protocol §8.1, §9.8, §10
@@ -167,8 +168,8 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       kind |= kPragma;
       if (OneOf(a, {"optimize"})) kind |= kRebuilds;
       if (OneOf(a, {"wal_checkpoint", "busy_timeout", "read_uncommitted", "locking_mode"})) return SQLITE_DENY;
-      // ROLLBACK TO would not take it back.
-      if (OneOf(a, {"delete_database"}) && dqlite_has_savepoint(static_cast<Connection*>(self)->db_)) return SQLITE_DENY;
+      // SQLite does not know it, and makes a statement that does nothing.
+      if (OneOf(a, {"delete_database"}) && (schema == nullptr || OneOf(schema, {"main"}))) kind |= kDeletesDatabase;
       if (b == nullptr) break;
       if (OneOf(a, {"journal_mode", "page_size", "wal_autocheckpoint", "synchronous"})) return SQLITE_DENY;
       if (OneOf(a, {"temp_store_directory"})) return SQLITE_DENY;  // it is that of the whole process
@@ -301,6 +302,19 @@ void Connection::EndRolledBack() {
   Control(&rollback_, "ROLLBACK");
 }
 
+bool Connection::RequestDeletion() {
+  if (dqlite_has_savepoint(db_)) {
+    SetError(SQLITE_AUTH, "not authorized");  // ROLLBACK TO would not take it back
+    return false;
+  }
+  if (!is_writing()) {
+    SetError(SQLITE_ERROR, "PRAGMA delete_database must be run in a write transaction. Use BEGIN IMMEDIATE to start one.");
+    return false;
+  }
+  vfs::Vfs::DeleteAtCommit(db_);
+  return true;
+}
+
 // The statements that this file runs itself, prepared once.
 int Connection::Control(sqlite3_stmt** cached, const char* sql) {
   dqlite_clear_interrupt(db_);  // none is meant for them
@@ -347,6 +361,7 @@ std::unique_ptr<Statement> Connection::TakeCompiled(size_t* tail) {
   if (handle == nullptr) return nullptr;
   uint32_t kind = prepared_kind_;
   if (IsVacuum(sqlite3_sql(handle))) kind |= kVacuum;
+  if (sqlite3_stmt_isexplain(handle) != 0) kind &= ~kDeletesDatabase;
   auto statement = std::make_unique<Statement>(shared_from_this(), handle, kind);
   statements_.insert(statement.get());
   return statement;
@@ -512,6 +527,7 @@ bool Statement::Begin(Use use, bool on_worker) {
     Reset();
   }
   if (connection->active_ != nullptr) connection->active_->Reset();
+  if ((kind_ & kDeletesDatabase) != 0 && !connection->RequestDeletion()) return false;
   past_ = connection->past();
   use_ = use;
   rows_left_ = false;

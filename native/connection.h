@@ -236,6 +236,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   int Control(sqlite3_stmt** cached, const char* sql);
   int OpenCommitted();
   void EndRolledBack();
+  bool RequestDeletion();  // false: refused, see error()
   void SetError(int code);
   void SetError(int code, std::string message) { error_ = {code, std::move(message)}; }
   static int Authorize(void* self, int action, const char* a, const char* b, const char* c, const char* d);

@@ -112,29 +112,11 @@ struct VfsMethods {
       case SQLITE_FCNTL_PERSIST_WAL:
         *static_cast<int*>(argument) = 1;
         return SQLITE_OK;
-      case SQLITE_FCNTL_PRAGMA:
-        return Pragma(self, static_cast<char**>(argument));
       case SQLITE_FCNTL_COMMIT_PHASETWO:
         return self->delete_requested ? self->database->CommitDeletion(self) : SQLITE_OK;
       default:
         return SQLITE_NOTFOUND;
     }
-  }
-  // arguments: 0 the answer or error text · 1 name · 2 value or null. Runs when the statement is prepared.
-  static int Pragma(File* file, char** arguments) {
-    if (sqlite3_stricmp(arguments[1], "delete_database") != 0) return SQLITE_NOTFOUND;
-    bool writing;
-    {
-      const WorkerGuard guard(file->database->mutex_);
-      writing = file->database->exclusive_[wal::kWriteLock] == file;
-    }
-    if (!writing) {
-      arguments[0] = sqlite3_mprintf(
-          "PRAGMA delete_database must be run in a write transaction. Use BEGIN IMMEDIATE to start one.");
-      return SQLITE_ERROR;
-    }
-    file->delete_requested = true;
-    return SQLITE_OK;
   }
   static int SectorSize(sqlite3_file*) { return kPageBytes; }
   static int DeviceCharacteristics(sqlite3_file*) {
@@ -291,6 +273,8 @@ bool Vfs::IsReading(sqlite3* db) {
   const WorkerGuard guard(file->database->mutex_);
   return file->shared >> wal::kFirstReadLock != 0;
 }
+
+void Vfs::DeleteAtCommit(sqlite3* db) { MainFileOf(db)->delete_requested = true; }
 
 bool Vfs::TakeDeleteRefused(sqlite3* db) {
   File* file = MainFileOf(db);

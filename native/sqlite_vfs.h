@@ -44,6 +44,7 @@ class Vfs {
   // While this is true it gets no write lock: its statement ends with SQLITE_READONLY.
   static void RefuseWritesWhile(sqlite3* db, const bool* reads_only);
   static bool IsReading(sqlite3* db);   // has a view, which a checkpoint has to leave
+  static void DeleteAtCommit(sqlite3* db);     // of the write transaction that it has open
   static bool TakeDeleteRefused(sqlite3* db);  // was a deletion refused because of other changes? Forgets it
   static bool IsTooBig(sqlite3* db);
   static bool TakeTooBig(sqlite3* db);  // was a commit refused because of command_bytes_max? Forgets it

@@ -293,6 +293,29 @@ test('a second statement that is refused has not been run', async (t) => {
   t.is(await client.value('SELECT count(*) FROM sqlite_schema'), 1)
 })
 
+test('PRAGMA delete_database deletes when it is run, not when it is prepared or explained', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  const tables = (): Promise<unknown> => client.value('SELECT count(*) FROM sqlite_schema')
+  await client.exec('CREATE TABLE a(x); BEGIN IMMEDIATE')
+  await client.query('EXPLAIN PRAGMA delete_database')
+  await client.exec('PRAGMA temp.delete_database; COMMIT')
+  t.is(await tables(), 1)
+
+  await client.exec('BEGIN IMMEDIATE')
+  await client.ask({ type: 'prepare', schema: 0, databaseId: 0n, sql: 'PRAGMA delete_database' })
+  await client.exec('COMMIT')
+  t.is(await tables(), 1)
+
+  const run = { type: 'exec', schema: 0, databaseId: 0, statementId: 0, params: new Uint8Array(0) } as const
+  t.like(await client.ask(run), { type: 'failure', code: 1 })
+  await client.exec('BEGIN IMMEDIATE')
+  t.like(await client.ask(run), { type: 'result' })
+  await client.exec('COMMIT')
+  t.is(await tables(), 0)
+})
+
 test('PRAGMA delete_database as a query does what it does through EXEC', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
