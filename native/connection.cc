@@ -40,6 +40,7 @@ enum Kind : uint32_t {
   kCounts = 1024,      // count()
   kBoundary = 2048,    // BEGIN, COMMIT, ROLLBACK without TO
   kDeletesDatabase = 4096,
+  kGoesStale = 8192,   // SQLite would not prepare it again after each change of the schema that concerns it
 };
 
 // client-protocol §8.1, §9.8, §10
@@ -361,7 +362,10 @@ std::unique_ptr<Statement> Connection::TakeCompiled(size_t* tail) {
   if (handle == nullptr) return nullptr;
   uint32_t kind = prepared_kind_;
   if (IsVacuum(sqlite3_sql(handle))) kind |= kVacuum;
-  if (sqlite3_stmt_isexplain(handle) != 0) kind &= ~kDeletesDatabase;
+  // EXPLAIN runs nothing, and so not the look at the schema's version either.
+  if (sqlite3_stmt_isexplain(handle) != 0) kind = (kind & ~kDeletesDatabase) | kGoesStale;
+  // What is found in an attached database stays found there, also when `main` gets a table of that name.
+  if (sqlite3_db_name(db_, 2) != nullptr) kind |= kGoesStale;
   auto statement = std::make_unique<Statement>(shared_from_this(), handle, kind);
   statements_.insert(statement.get());
   return statement;
@@ -460,7 +464,7 @@ void Statement::Finalize() {
 }
 
 bool Statement::is_vacuum() const { return (kind_ & kVacuum) != 0; }
-bool Statement::is_cacheable() const { return (kind_ & (kPragma | kAttach | kVacuum)) == 0; }
+bool Statement::is_cacheable() const { return (kind_ & (kPragma | kAttach | kVacuum | kGoesStale)) == 0; }
 bool Statement::changes_rows() const {
   return (kind_ & kRows) != 0 && (kind_ & (kTransaction | kAttach | kPragma | kRebuilds | kVacuum | kSchema)) == 0;
 }

@@ -92,7 +92,8 @@ class Statement {
 
   bool is_read_only() const { return read_only_; }
   bool is_vacuum() const;
-  bool is_cacheable() const;  // running it again does the same: no PRAGMA, some of which act when they are prepared
+  // Running it again does what its text would: no EXPLAIN, and no PRAGMA, some of which act when they are prepared.
+  bool is_cacheable() const;
   // Uses what only its connection has: another one would do something else.
   bool depends_on_connection() const;
   const char* sql() const { return sqlite3_sql(handle_); }

@@ -177,3 +177,14 @@ test('to our own client the empty text in a column of dates is not NULL', async 
   // Twice: the second answer is a direct one.
   for (let i = 0; i < 2; i++) t.deepEqual([...(await client.query('SELECT d FROM t'))], [{ d: '' }, { d: null }])
 })
+
+test('a plan that is asked for again is that of the schema as it is now', async (t) => {
+  const { client } = await start(t)
+  const plan = async (): Promise<unknown> =>
+    (await client.query('EXPLAIN QUERY PLAN SELECT id FROM a WHERE x = 1')).rows[0]![3]
+  for (let i = 0; i < 2; i++) t.is(await plan(), 'SCAN a')
+  await client.exec('CREATE INDEX by_x ON a(x)')
+  t.is(await plan(), 'SEARCH a USING COVERING INDEX by_x (x=?)')
+  await client.exec('BEGIN; DROP INDEX by_x')
+  t.is(await plan(), 'SCAN a')
+})

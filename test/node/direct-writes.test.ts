@@ -335,3 +335,12 @@ test('the log begins again beside clients that share connections', async (t) => 
   t.is(count, 200)
   t.true(frames < 40, `${frames} frames`)
 })
+
+test('a text that comes again writes to the table that has its name now, not to an attached one', async (t) => {
+  const { client } = await start(t)
+  await client.exec("ATTACH '' AS scratch; CREATE TABLE scratch.b(x)")
+  await client.exec('INSERT INTO b VALUES(?)', 1)
+  await client.exec('CREATE TABLE main.b(x)')
+  await client.exec('INSERT INTO b VALUES(?)', 2)
+  t.deepEqual((await client.query('SELECT x FROM main.b')).rows, [[2]])
+})
