@@ -86,6 +86,27 @@ int dqlite_replace_substr(sqlite3* db) {
   return rc != SQLITE_OK ? rc : sqlite3_create_function(db, "substring", 2, flags, 0, SubstrWithoutLength, 0, 0);
 }
 
+// FTS5 asks whether another connection has written before it reads or writes, but not before PRAGMA integrity_check: it would
+// compare the rows with the index as it remembers it, and call that damaged.
+static int CheckCurrentIndex(sqlite3_vtab* table, const char* schema, const char* name, int is_quick, char** problem) {
+  const int rc = fts5NewTransaction((Fts5FullTable*)table);
+  return rc != SQLITE_OK ? rc : fts5IntegrityMethod(table, schema, name, is_quick, problem);
+}
+
+// Before the connection's first statement.
+void dqlite_replace_fts5_check(sqlite3* db) {
+  static sqlite3_module methods;  // SQLite's own are constant
+  Module* const fts5 = sqlite3HashFind(&db->aModule, "fts5");
+  sqlite3_mutex* const mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_STATIC_APP1);
+  sqlite3_mutex_enter(mutex);
+  if (methods.xIntegrity == 0) {
+    methods = *fts5->pModule;
+    methods.xIntegrity = CheckCurrentIndex;
+  }
+  sqlite3_mutex_leave(mutex);
+  fts5->pModule = &methods;
+}
+
 // To look for a pattern in a text may take the product of their lengths, in one step. Above the first, hundreds of rows
 // are too many between two looks at the budget; above the second one call may take milliseconds.
 enum { DQLITE_COMPARISONS_UNTIMED = 1 << 12, DQLITE_COMPARISONS_MAX = 1 << 20 };

@@ -344,3 +344,14 @@ test('a text that comes again writes to the table that has its name now, not to 
   await client.exec('INSERT INTO b VALUES(?)', 2)
   t.deepEqual((await client.query('SELECT x FROM main.b')).rows, [[2]])
 })
+
+test('a sound index of FTS5 is not called damaged after writes that another connection has run', async (t) => {
+  const { client } = await start(t)
+  await client.exec('CREATE VIRTUAL TABLE f USING fts5(x)')
+  for (const word of ['one', 'two', 'three']) {
+    await client.exec('INSERT INTO f VALUES(?)', word)
+    t.is(await client.value('PRAGMA integrity_check'), 'ok')
+  }
+  await client.exec("UPDATE f_content SET c0 = 'four'")
+  t.regex(String(await client.value('PRAGMA integrity_check')), /checksum mismatch/)
+})
