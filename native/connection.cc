@@ -762,6 +762,9 @@ void Statement::CloseAround(Outcome* result) {
       if (rc != SQLITE_OK && (outcome == Outcome::kDone || around == Around::kWrite)) {
         connection->error_ = commit_error;  // a deferred foreign key, or too big
         outcome = Outcome::kError;
+        // SQLite has counted its rows, which it does not for a statement whose own commit fails.
+        const Past now = connection->past();
+        if (changes_rows()) dqlite_set_changes(connection->db_, 0, now.total_changes - now.changes);
       }
       break;
     }

@@ -575,3 +575,16 @@ test('VACUUM is known behind the byte order mark of a file', async (t) => {
   t.teardown(() => engine.close())
   t.deepEqual(await execOnWorker(connection, '\ufeffVACUUM'), { kind: 'done' })
 })
+
+test('a write whose commit fails has changed no rows, on a worker as on the loop', async (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE p(id PRIMARY KEY); CREATE TABLE c(p REFERENCES p DEFERRABLE INITIALLY DEFERRED)')
+  replicate(database)
+  const orphans = 'INSERT INTO c VALUES(1), (2)'
+  const counts = 'SELECT changes(), total_changes()'
+  t.throws(() => exec(connection, orphans), { message: /FOREIGN KEY/ })
+  t.deepEqual(query(connection, counts), [[0n, 0n]])
+  t.like(await execOnWorker(connection, orphans), { kind: 'error', code: 787 })
+  t.deepEqual(query(connection, counts), [[0n, 0n]])
+})
