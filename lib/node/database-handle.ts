@@ -158,10 +158,13 @@ export class DatabaseHandle {
   #heldCode = 0
   #heldText = ''
   #sliceEndMs = notStarted
-  /** The query was ended for the sake of the WAL; told to the client with the answer to it, or to the next request. */
+  /**
+   * The query was ended for the sake of the WAL, or see `onAnswerSkipped`; told to the client with the answer to it, or to the
+   * next request.
+   */
   #hasEndedReading = false
-  /** The last query was ended so, and has taken a transaction with it. */
-  #hasLostTransaction = false
+  /** The last request has failed and taken a transaction with it: what to say to who has not heard of that. */
+  #lossText: string | undefined
 
   constructor(lane: Lane, connection: Connection, statementsMax: number) {
     this.lane = lane
@@ -190,7 +193,8 @@ export class DatabaseHandle {
 
   /** Between two requests: the next one may be one that the addon can answer. */
   offer(socket: { offer(answerer: object): void }): void {
-    if (this.#life.is('idle') && !this.#inTransaction && !this.#hasEndedReading) this.connection.offer(socket)
+    if (this.#hasEndedReading || this.#lossText !== undefined) return // the next one has to come here
+    if (this.#life.is('idle') && !this.#inTransaction) this.connection.offer(socket)
   }
 
   // ------------------------------------------------------------------------------------------ requests
@@ -243,9 +247,9 @@ export class DatabaseHandle {
     this.#batchSent = false
     this.#gate.reset()
     this.#sliceEndMs = notStarted
-    this.#hasLostTransaction = false
     const replicator = this.lane.replicator
     if (this.#hasEndedReading) return this.#refuseEnded()
+    this.#lossText = undefined
     if (replicator.needsBarrier && !this.#inTransaction) {
       // §9.4: a fresh leader's state machine may lag behind what the previous leader acknowledged.
       this.#life.move('barrier')
@@ -257,8 +261,10 @@ export class DatabaseHandle {
 
   /** The transaction that this statement belongs to is gone. */
   #refuseEnded(): void {
+    const text = this.#lossText ?? endedReading
     this.#hasEndedReading = false
-    this.#end()?.failure(sqliteInterrupt, endedReading)
+    this.#lossText = undefined
+    this.#end()?.failure(sqliteInterrupt, text)
   }
 
   readonly #onBarrier = (): void => {
@@ -633,8 +639,7 @@ export class DatabaseHandle {
         this.#failure(sqliteError, 'rows yielded when none expected for EXEC request')
         return false
       case 'error':
-        if (!this.#afterStatement()) return false
-        this.#failure(outcome.code, outcome.message)
+        this.#onFailed(outcome.code, outcome.message)
         return false
       case 'part':
         return assert.fail('EXEC produces no batches')
@@ -681,7 +686,7 @@ export class DatabaseHandle {
         return false
       case 'error':
         // The batch that was begun is forgotten: a clean FAILURE, not one behind rows (§7.6).
-        if (this.#afterStatement()) this.#failure(outcome.code, outcome.message)
+        this.#onFailed(outcome.code, outcome.message)
         return false
       case 'row':
         return assert.fail('QUERY yields batches')
@@ -753,6 +758,16 @@ export class DatabaseHandle {
   }
 
   // ------------------------------------------------------------------------------------------ the end of a request
+
+  /** SQLite may have rolled everything back, also for a read: one that needs room in the cache writes what was there. */
+  #onFailed(code: number, text: string): void {
+    const wasInTransaction = this.#inTransaction
+    if (!this.#afterStatement()) return
+    if (wasInTransaction && !this.#inTransaction)
+      this.#lossText = `interrupted: the statement before had failed, and its transaction is rolled back: ${text}`
+    if (this.#interrupted) this.onAnswerSkipped()
+    this.#failure(code, text)
+  }
 
   /** Looks at what SQLite has committed, and gives the turn back. False: the chain is void, the request is answered. */
   #afterStatement(): boolean {
@@ -979,7 +994,7 @@ export class DatabaseHandle {
     this.#hasEndedReading = false
     this.#statement!.reset()
     if (!this.#afterStatement()) return
-    this.#hasLostTransaction = this.#inTransaction
+    if (this.#inTransaction) this.#lossText = endedReading
     this.#rollBack()
     if (this.#interrupted) this.onAnswerSkipped()
     this.#failure(sqliteInterrupt, endedReading)
@@ -990,7 +1005,7 @@ export class DatabaseHandle {
    * it is meant for the transaction, and would be committed by itself.
    */
   onAnswerSkipped(): void {
-    if (this.#hasLostTransaction) this.#hasEndedReading = true
+    if (this.#lossText !== undefined) this.#hasEndedReading = true
   }
 
   /**

@@ -1,0 +1,79 @@
+/** A query whose failure takes its transaction with it, and a client that has stopped listening to that query. */
+import test from 'ava'
+import { clientOf, startNodes } from '../support/nodes.js'
+import { startServer, WireClient } from '../support/wire.js'
+
+const transactionBytesMax = 64 * 1024
+const numbers = (count: number): string =>
+  `(WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count}) SELECT i FROM n)`
+const schema = `CREATE TABLE a(x); CREATE TABLE pages(x); CREATE TABLE b(x); ${`INSERT INTO b SELECT zeroblob(3900) FROM ${numbers(10)};`.repeat(5)}`
+/** More than a transaction may have, all of it in SQLite's cache, which then has no room for what is read. */
+const fillCache = `INSERT INTO pages SELECT zeroblob(3900) FROM ${numbers(100)}; PRAGMA cache_size = 10`
+const failsBehindRows = `SELECT zeroblob(3000) FROM ${numbers(3)} UNION ALL SELECT count(*) FROM b`
+
+test('what follows a stream that was left is not committed by itself when its query has ended the transaction', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1, { limits: { transactionBytesMax } }))
+  await db.exec(schema)
+  const done = db.transaction(async (tx) => {
+    await tx.exec(fillCache)
+    const rows = tx.stream(failsBehindRows)
+    await rows.next()
+    await db.exec('DELETE FROM pages', [], { retryBusy: true }) // has its turn when the transaction is gone
+    await rows.return()
+    await tx.exec('INSERT INTO a VALUES (1)')
+  })
+  const error = await t.throwsAsync(done)
+  t.deepEqual([...(await db.query('SELECT x FROM a'))], [])
+  t.like(error, { outcome: 'none' })
+  t.regex(error.message, /transactionBytesMax/)
+})
+
+test('who skips a failure on the way to EMPTY is refused once, and only if the transaction is gone', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a(x UNIQUE)')
+  for (const [conflict, expected] of [
+    ['ABORT', /^1\/1$/],
+    ['ROLLBACK', /^9 interrupted: .* rolled back: UNIQUE constraint failed: a.x$/],
+  ] as const) {
+    await client.exec('BEGIN')
+    client.requestQuery(`INSERT OR ${conflict} INTO a VALUES (1), (1) RETURNING x`)
+    t.regex(await client.answer(), /UNIQUE/)
+    t.is((await client.ask({ type: 'interrupt' })).type, 'empty')
+    t.regex(await client.exec('INSERT INTO a VALUES (2)'), expected)
+    await client.exec('ROLLBACK')
+    t.is(await client.value('SELECT count(*) FROM a'), 0)
+  }
+  t.deepEqual(server.internalErrors, [])
+})
+
+test('so is one whose INTERRUPT meets that failure on a worker', async (t) => {
+  const server = await startServer({}, { transactionBytesMax })
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec(schema)
+  await client.exec('CREATE VIRTUAL TABLE f USING fts5(x)')
+  await client.exec(`BEGIN; INSERT INTO f VALUES ('word'); ${fillCache}`)
+  client.requestQuery(failsBehindRows)
+  client.request({ type: 'interrupt' })
+  while ((await client.next()).type !== 'empty');
+  await client.exec('INSERT INTO a VALUES (1)')
+  await client.exec('ROLLBACK')
+  t.is(await client.value('SELECT count(*) FROM a'), 0)
+  t.deepEqual(server.internalErrors, [])
+})
+
+test('who has heard of the failure is not refused for the INTERRUPT of a later query', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a(x UNIQUE)')
+  server.engine.permitReads(Infinity)
+  const read = 'SELECT x FROM a WHERE x = 1'
+  await client.query(read) // the addon may answer it from now on
+  t.regex(await client.exec('BEGIN; INSERT OR ROLLBACK INTO a VALUES (1), (1)'), /UNIQUE/)
+  t.is(await client.value(read), undefined)
+  t.is((await client.ask({ type: 'interrupt' })).type, 'empty')
+  t.is(await client.exec('INSERT INTO a VALUES (2)'), '1/1')
+})
