@@ -89,14 +89,14 @@ export function isPartial(error: DqliteError, { isSeveral, batchSize, sql = '' }
   return batchSize === undefined && error.code.startsWith('SQLITE_CONSTRAINT') && keepsRowsOnConflict(sql)
 }
 
+/** In SQLite's words alone, as with other drivers: programs read the constraint from them. */
+export const doneInPart = (error: DqliteError): DqliteError =>
+  new DqliteError(error.code, error.message, { cause: error, retry: 'unknown', wire: error.wire! })
+
 /** The error with the outcome that it has for this call. */
 export function withOutcome(error: DqliteError, call: Call): DqliteError {
   if (call.isRead) return nothingHappened(error)
-  if (isPartial(error, call)) {
-    if (call.isSeveral === true) return outcomeUnknown(error)
-    // In SQLite's words alone, as with other drivers: programs read the constraint from them.
-    return new DqliteError(error.code, error.message, { cause: error, retry: 'unknown', wire: error.wire! })
-  }
+  if (isPartial(error, call)) return call.isSeveral === true ? outcomeUnknown(error) : doneInPart(error)
   // Not the server refuses it, but who asked: after the fact.
   return error.code === 'UNSAFE_INTEGER' ? outcomeUnknown(error, 'the statement has been executed') : error
 }

@@ -10,9 +10,9 @@
  *                  └─ connection or leadership lost, time limit, abort ─► the server rolls back, nothing happened
  */
 import type { RowOptions } from '../codec/tuple.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, errorKinds } from '../errors.js'
 import { batchIn, batchStatements, type BatchItem, type BatchOptions, type BatchResult } from './batch-call.js'
-import { Calls, execOn, run, withOutcome, type Call, type Executor, type Lease, type Row } from './calls.js'
+import { Calls, doneInPart, execOn, run, withOutcome, type Call, type Executor, type Lease, type Row } from './calls.js'
 import { Deadline, nothingHappened } from './deadline.js'
 import { leaderLost } from './pool.js'
 import type { PreparedText, Session } from './session.js'
@@ -37,6 +37,11 @@ export function checkCallback(callback: unknown): void {
 
 /** After these a transaction may be run again. */
 const rerunCodes: ReadonlySet<string> = new Set([...leaderLost, 'BUSY', 'BUSY_SNAPSHOT'])
+
+const sqliteMismatch = 20
+/** A value of the wrong type, for a rowid or a STRICT table: SQLite may have no journal to undo the statement with. */
+const isWrongType = ({ wire }: DqliteError): boolean =>
+  wire === sqliteMismatch || wire === errorKinds.SQLITE_CONSTRAINT_DATATYPE.wire
 
 /** The session of a running transaction, shared by the transactions nested in it. */
 export class Pinned {
@@ -229,7 +234,7 @@ export class Pinned {
   #judgeCall(cause: unknown, call: Call): unknown {
     const error = this.#judge(cause)
     if (this.failure || !(error instanceof DqliteError) || call.sql === undefined) return error
-    const shown = withOutcome(error, call)
+    const shown = withOutcome(isWrongType(error) ? doneInPart(error) : error, call)
     if (shown.outcome === 'unknown') this.#doubts.set(shown, nothingHappened(error))
     return shown
   }

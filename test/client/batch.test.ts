@@ -206,6 +206,26 @@ test('a call that fails after it has written has an unknown outcome, until its t
   }
 })
 
+test('a value of the wrong type leaves the rows before it in a transaction, and only there', async (t) => {
+  const db = await open(t)
+  await db.exec('CREATE TABLE s (id INTEGER) STRICT; CREATE TABLE r (id INTEGER PRIMARY KEY)')
+  for (const [verb, table] of [
+    ['INSERT', 's'],
+    ['REPLACE', 'r'],
+  ]) {
+    const act = (calls: Pick<Client, 'exec'>): Promise<unknown> =>
+      calls.exec(`${verb} INTO ${table} VALUES (1), (2), ('three')`)
+    const fails = async (call: Promise<unknown>, calls: Pick<Client, 'exec'>): Promise<unknown[]> => {
+      const { outcome } = await t.throwsAsync(call, { instanceOf: DqliteError })
+      return [outcome, (await calls.exec(`DELETE FROM ${table}`)).changes]
+    }
+    t.deepEqual(await db.transaction((tx) => fails(act(tx), tx)), ['unknown', 2])
+    t.deepEqual(await db.transaction((tx) => fails(tx.transaction(act), tx)), ['none', 0])
+    t.deepEqual(await fails(db.transaction(act), db), ['none', 0])
+    t.deepEqual(await fails(act(db), db), ['none', 0])
+  }
+})
+
 test('an empty batch gives nothing, also in a transaction', async (t) => {
   const db = await open(t)
   t.deepEqual(await db.batch([]), [])
