@@ -80,7 +80,8 @@ export interface TransactionOptions {
   readonly runsMax?: number
   /**
    * The name of this one transaction, the same when it is tried again: it is committed once, also after a failure whose
-   * outcome is unknown. What the callback gives is kept as JSON, for a later try to give it again.
+   * outcome is unknown. What the callback gives is kept as JSON, for a later try to give it again. It takes the
+   * write lock at once, whatever the `mode`.
    */
   readonly key?: string
 }

@@ -202,8 +202,10 @@ export class Client extends Calls {
     const { key } = options
     if (key === undefined) return this.#transaction(callback, options)
     checkKey(key)
+    // The key is looked for under the write lock, which an earlier try has until it is committed or never will be.
+    const mode = options.mode === 'deferred' ? 'immediate' : checkMode(options.mode)
     return this.#settled(options, (left) =>
-      this.#transaction((tx) => onceIn(tx, key, callback), { ...options, ...left }),
+      this.#transaction((tx) => onceIn(tx, key, callback), { ...options, ...left, mode }),
     )
   }
 

@@ -1,6 +1,7 @@
 /** Batches, templates, keys and what is refused before it is sent: against a real node, in part through a bad network. */
 import net from 'node:net'
 import { once } from 'node:events'
+import { Duplex } from 'node:stream'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { Client, type ClientOptions } from '../../lib/client/client.js'
@@ -324,6 +325,44 @@ function cutAfter(statements: number, cut: () => void, tx: { exec: unknown }): v
     return result
   }
 }
+
+test('a deferred transaction with a key does not run again while its first COMMIT is on the way', async (t) => {
+  /** The first COMMIT stays in the network, and the client loses its connection. It arrives when somebody waits for it. */
+  let deliver: (() => void) | undefined
+  const dial = async (address: string): Promise<Duplex> => {
+    const [host, port] = address.split(':')
+    const far = net.connect(Number(port), host)
+    t.teardown(() => void far.destroy())
+    await once(far, 'connect')
+    const near = new Duplex({
+      read: () => undefined,
+      write(chunk: Uint8Array, _, done) {
+        const text = Buffer.from(chunk).toString()
+        if (text.includes('BEGIN IMMEDIATE')) deliver?.()
+        if (deliver !== undefined || !text.includes('COMMIT')) return void far.write(chunk, done)
+        deliver = () => void far.write(chunk)
+        near.destroy()
+      },
+    })
+    far.on('data', (chunk) => near.push(chunk)).on('error', () => near.destroy())
+    return near
+  }
+  const db = await open(t, { dial })
+  await db.exec('DELETE FROM k', [], { key: 'makes the table' })
+  let runs = 0
+  const value = await db.transaction(
+    async (tx) => {
+      if (++runs > 1) deliver!()
+      // As query builders do.
+      await tx.exec('INSERT INTO k (v) VALUES (1)').catch((cause: unknown) => {
+        throw new Error('the query has failed', { cause })
+      })
+      return runs
+    },
+    { key: 'only', mode: 'deferred' },
+  )
+  t.deepEqual([value, runs, (await db.query('SELECT v FROM k')).length], [1, 1, 1])
+})
 
 test('a repeated write with a key is told what the first was, in the same types', async (t) => {
   const cte = 'WITH old AS (SELECT 1 AS id) DELETE FROM k WHERE id IN (SELECT id FROM old)'
