@@ -16,7 +16,8 @@
  * - A snapshot's content without its metadata: deleted if a good snapshot is as new. Set aside if the log reaches over it, as above.
  *   Otherwise it may be the only copy: refused.
  * - Its metadata without content, or with an empty one: deleted if the content is still a temporary file, for then it was never
- *   finished. Otherwise it may have been installed and acknowledged: as content without metadata.
+ *   finished. Set aside if the log that its installation would have removed is still there: C dqlite 1.11 has no temporary file
+ *   while it compresses. Otherwise it may have been installed and acknowledged: as content without metadata.
  * - A damaged closed segment whose entries a good snapshot holds: with `autoRecovery` it is set aside. Nothing is lost.
  *   Without: refused.
  * - One of the two metadata files is missing though the other one is not the first ever written, or it is damaged, or older than
@@ -193,10 +194,15 @@ class Recovery {
       this.#options.onWarning(`${error.message}; it is set aside, the log replaces it`)
       this.#steps.push(() => this.#setAside([snapshotFileName(name), snapshotMetaFileName(name)]))
     }
+    // An installation closes the log before it writes anything, and removes it before it is acknowledged (disk-format §7.1).
+    const hasOldLog = goesOn && kept && log.segments.length > 0 && this.#openNames.size === 0
     for (const orphan of orphans) {
-      if (!isInLog(orphan)) throw this.#orphanRefusal(orphan, goesOn || log.segments.length === 0)
       const { files, lost, problem } = orphan
-      this.#options.onWarning(`${lost} is ${problem}; ${files.at(-1)} is set aside, the log replaces it`)
+      const mayBeUnfinished = problem === 'missing' && lost === snapshotFileName(orphan)
+      if (!isInLog(orphan) && !(mayBeUnfinished && hasOldLog))
+        throw this.#orphanRefusal(orphan, goesOn || log.segments.length === 0)
+      const why = isInLog(orphan) ? 'the log replaces it' : 'its installation was interrupted'
+      this.#options.onWarning(`${lost} is ${problem}; ${files.at(-1)} is set aside, ${why}`)
       this.#steps.push(() => this.#setAside(files))
     }
     const last = kept ? log.next - 1 : (snapshot?.name.index ?? 0)

@@ -850,8 +850,24 @@ test('the .meta of an installation whose content is still a temporary file is de
   }
 })
 
+test('the .meta that is all C dqlite 1.11 has written of an installation is done without: the old log is still there', async (t) => {
+  for (const meta of ['snapshot-1-80-17.meta', 'snapshot-2-3-17.meta']) {
+    const { disk } = await written({ last: 3, stop: 'close' })
+    disk.poke(file(meta), Buffer.alloc(8))
+    // But it would have closed the log before: these may be entries behind the snapshot.
+    disk.poke(file('open-1'), segmentOf(entriesBetween(81, 82, 64).map(asWritten)))
+    await refuses(t, disk, { code: 'DATA_CORRUPT', message: /it is missing, and the log does not replace/ })
+    disk.poke(file('open-1'), Buffer.alloc(4096))
+    const opened = await open(disk)
+    await opened.close()
+    t.is(opened.restored.entries.length, 3)
+    t.regex(opened.warnings.join(), /its installation was interrupted/)
+    t.false(names(disk).includes(meta))
+  }
+})
+
 test('a .meta without content is deleted where its loss is written down, and not if it is beyond that', async (t) => {
-  const { disk } = await written({ last: 3, stop: 'close' })
+  const { disk } = await written({ last: 0, stop: 'close' })
   disk.poke(file('snapshot-1-80-17.meta'), Buffer.alloc(8))
   disk.poke(file(catchUpFileName), encodeCatchUp({ term: 1, index: 79 }, crc32))
   await refuses(t, disk, { code: 'DATA_CORRUPT', message: /^snapshot-1-80-17 is damaged: it is missing/ })
