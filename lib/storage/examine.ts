@@ -23,13 +23,13 @@ import {
 } from '../codec/data-directory.js'
 import { entryTypeCodes } from '../codec/log-entry.js'
 import { DqliteError } from '../errors.js'
-import type { Configuration, Entry, EntryId, Index, ServerId, Term } from '../raft/types.js'
+import type { Configuration, Entry, EntryId, Index, ServerId, SnapshotDescription, Term } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { type Disk, NodeDisk, diskFailed, readFully, readWhole } from './disk.js'
 import { type Findings, readDirectory } from './recovery.js'
 import { reserveFileName } from './room.js'
 import { type Segment, configurationBehind, entryAt, scanSegment } from './segment.js'
-import { decodeContent, verifySnapshot } from './snapshot-store.js'
+import { decodeContent, readDescription, verifySnapshot } from './snapshot-store.js'
 
 /** One of the two files with term and vote. */
 export interface MetadataReport {
@@ -105,6 +105,8 @@ export interface Examination {
   readonly irregularities: readonly string[]
   /** Names of snapshots whose other half is not there. */
   readonly halves: readonly string[]
+  /** What those of them say that are a `.meta`. */
+  readonly withoutContent: readonly SnapshotDescription[]
   /** What was lost and must come back before this member counts (decision 14). */
   readonly forgotten: EntryId | undefined
   /** Undefined: a start is refused, see `refusal`. */
@@ -135,6 +137,7 @@ class Examiner {
   readonly #dir: string
   readonly #irregularities: string[] = []
   readonly #halves: string[] = []
+  readonly #withoutContent: SnapshotDescription[] = []
   #refusal: DqliteError | undefined
 
   constructor(disk: Disk, dir: string) {
@@ -161,6 +164,7 @@ class Examiner {
       otherFiles,
       irregularities: this.#irregularities,
       halves: this.#halves,
+      withoutContent: this.#withoutContent,
       forgotten,
       content,
       refusal: this.#refusal,
@@ -241,6 +245,11 @@ class Examiner {
       } else if (parsed?.kind === 'snapshotMeta' && !names.includes(snapshotFileName(parsed.snapshot))) {
         this.#halves.push(name)
         this.#odd(`${name} has no content beside it: half a snapshot, which a start cannot use`)
+        try {
+          this.#withoutContent.push(await readDescription(this.#disk, this.#dir, parsed.snapshot))
+        } catch (cause) {
+          this.#odd(reasonOf(cause))
+        }
       }
     }
     const reports: SnapshotReport[] = []

@@ -140,9 +140,9 @@ function furthest(one: EntryId, other: EntryId | undefined): EntryId {
   return other.term > one.term || other.index > one.index ? other : one
 }
 
-function newestConfiguration({ segments, snapshots }: Examination): Configuration | undefined {
+function newestConfiguration({ segments, snapshots, withoutContent }: Examination): Configuration | undefined {
   let newest: { readonly index: Index; readonly configuration: Configuration } | undefined
-  for (const { configurationIndex: index, configuration } of snapshots)
+  for (const { configurationIndex: index, configuration } of [...snapshots, ...withoutContent])
     if (configuration !== undefined && index !== undefined && index >= (newest?.index ?? 0))
       newest = { index, configuration }
   for (const { configuration } of segments)

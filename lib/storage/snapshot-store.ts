@@ -416,26 +416,28 @@ export async function* decodeContent(file: DiskFile, name: string): AsyncGenerat
 const damaged = (name: string, why: string, cause?: unknown): DqliteError =>
   new DqliteError('DATA_CORRUPT', `${name} is damaged: ${why}`, cause === undefined ? {} : { cause })
 
-/**
- * Reads a snapshot completely and checks it: metadata, frame, checksums, structure. Throws DATA_CORRUPT that names the
- * file, DIRECTORY_FOREIGN for a newer format.
- */
-export async function verifySnapshot(disk: Disk, dir: string, name: SnapshotName): Promise<VerifiedSnapshot> {
+/** What its metadata says. Throws as `verifySnapshot`. */
+export async function readDescription(disk: Disk, dir: string, name: SnapshotName): Promise<SnapshotDescription> {
   const metaName = snapshotMetaFileName(name)
-  const contentName = snapshotFileName(name)
   const metaBytes = await readWhole(disk, path.join(dir, metaName), metaBytesMax).catch((cause: unknown) => {
     throw diskFailed(`read ${metaName}`, cause)
   })
   if (metaBytes === undefined) throw damaged(metaName, 'it is missing')
   if (metaBytes.byteLength >= 8 && isNewerFormat(formatOf(metaBytes))) throw newer(metaName)
-  const description = ((): SnapshotDescription => {
-    try {
-      const meta = decodeSnapshotMeta(metaBytes, crc32)
-      return { last: { index: name.index, term: name.term }, ...meta }
-    } catch (cause) {
-      throw damaged(metaName, cause instanceof Error ? cause.message : 'not readable', cause)
-    }
-  })()
+  try {
+    return { last: { index: name.index, term: name.term }, ...decodeSnapshotMeta(metaBytes, crc32) }
+  } catch (cause) {
+    throw damaged(metaName, cause instanceof Error ? cause.message : 'not readable', cause)
+  }
+}
+
+/**
+ * Reads a snapshot completely and checks it: metadata, frame, checksums, structure. Throws DATA_CORRUPT that names the
+ * file, DIRECTORY_FOREIGN for a newer format.
+ */
+export async function verifySnapshot(disk: Disk, dir: string, name: SnapshotName): Promise<VerifiedSnapshot> {
+  const description = await readDescription(disk, dir, name)
+  const contentName = snapshotFileName(name)
   const file = await disk.open(path.join(dir, contentName), 'read').catch((cause: unknown) => {
     throw diskFailed(`open ${contentName}`, cause)
   })

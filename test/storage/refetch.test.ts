@@ -309,6 +309,13 @@ async function installed(...indexes: number[]): Promise<FaultyDisk> {
   return disk
 }
 
+test('a new member of which the .meta of its first snapshot is all there is fetches it from the members named there', async (t) => {
+  // As C dqlite 1.11 leaves it, too, when it is killed while it installs.
+  const disk = await installed(100)
+  for (const name of names(disk)) if (!/^metadata|\.meta$/.test(name)) disk.poke(file(name), undefined)
+  await refetches(t, disk, { term: 3, index: Infinity })
+})
+
 test('wherever setting files aside is interrupted, no start takes the rest for another log', async (t) => {
   let moved = 0
   for (let at = 2; at < 120; at++) {
