@@ -13,7 +13,9 @@ import { copyRows, finish, storedRows, type RestorePlan, type RestoreWork, type 
 import type { SqliteFile } from './sqlite-file.js'
 
 const partPrefix = 'dqlite_restore_'
-export const partNames = `${partPrefix}[0-9]*`
+/** Number of the table, and which restore has made it. Any other name is somebody's own. */
+const partName = new RegExp(`^${partPrefix}[1-9]\\d*_[0-9a-f]{8}$`)
+export const isPart = (table: string): boolean => partName.test(table)
 /** Of values in one transaction; their pages take more. */
 const transactionBytesMax = 8 * 1024 * 1024
 /** An index of a large table is one statement. */
@@ -46,7 +48,7 @@ export async function restoreInParts(
       onFinished()
     })
   } catch (error) {
-    await dropParts(client, `${partNames}_${run}`).catch((cause: Error) =>
+    await dropParts(client, run).catch((cause: Error) =>
       tell(`warning: tables ${partPrefix}… may be left, which the next restore drops: ${cause.message}`),
     )
     throw error
@@ -54,12 +56,12 @@ export async function restoreInParts(
 }
 
 /** What a restore has left that was cut short. No VACUUM: members of C dqlite 1.11 do not survive one. */
-export async function dropParts(client: Client, names = partNames): Promise<void> {
-  const query = `SELECT name FROM sqlite_master WHERE type = 'table' AND name GLOB '${names}'`
-  const parts = await client.query<[string]>(query, [], { rowMode: 'array' })
+export async function dropParts(client: Client, run = ''): Promise<void> {
+  const tables = await client.query<{ name: string }>("SELECT name FROM sqlite_master WHERE type = 'table'")
+  const parts = tables.filter(({ name }) => isPart(name) && name.endsWith(run))
   if (parts.length === 0) return
   await withoutForeignKeys(client)
-  for (const [part] of parts) await client.exec(`DROP TABLE ${quoted(part)}`)
+  for (const { name } of parts) await client.exec(`DROP TABLE ${quoted(name)}`)
 }
 
 /** Of the one session that the client has. */

@@ -14,7 +14,7 @@ import type { ClusterFlags } from './cluster-flags.js'
 import { abortOnSignals, orAborted } from './interruption.js'
 import { say } from './output.js'
 import { Progress } from './progress-bar.js'
-import { dropParts, partNames, restoreInParts, withoutForeignKeys } from './restore-parts.js'
+import { dropParts, isPart, restoreInParts, withoutForeignKeys } from './restore-parts.js'
 import {
   copyRows,
   finish,
@@ -151,8 +151,9 @@ async function copy(source: SqliteFile, plan: RestorePlan, client: Client, targe
 
 /** Tables, indexes, views and triggers, without what a restore that was cut short has left. */
 async function namesIn(target: Calls): Promise<string[]> {
-  const query = `SELECT name FROM sqlite_master WHERE name NOT GLOB 'sqlite_*' AND tbl_name NOT GLOB '${partNames}'`
-  return (await target.query<{ name: string }>(query)).map(({ name }) => name)
+  const query = "SELECT name, tbl_name AS owner FROM sqlite_master WHERE name NOT GLOB 'sqlite_*'"
+  const all = await target.query<{ name: string; owner: string }>(query)
+  return all.filter(({ owner }) => !isPart(owner)).map(({ name }) => name)
 }
 
 /** A member does not say why it closes a connection, and the next leader may take less than the first. */

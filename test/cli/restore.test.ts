@@ -406,6 +406,20 @@ test('a restore in parts does not take the half-filled tables of a second one fo
   t.deepEqual([...(await copy.query("SELECT name FROM sqlite_master WHERE name = 't'"))], [])
 })
 
+test("a table whose name only begins as that of a part is somebody's: the database is not empty", async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('CREATE TABLE t (x)')
+  const file = path.join(dir, 'source.db')
+  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  for (const name of ['dqlite_restore_1', 'dqlite_restore_2024_log', 'dqlite_restore_1st_20240131']) {
+    await using target = await connect({ addresses: [address], database: name })
+    await target.exec(`CREATE TABLE ${name} (x)`)
+    t.regex((await dqlite('restore', '-s', address, file, name)).stderr, /is not empty/, name)
+    t.deepEqual([...(await target.query('SELECT name FROM sqlite_master'))], [{ name }])
+  }
+})
+
 test('a restore in parts that cannot drop them says so', async (t) => {
   const { dir, address, gate } = await startBehindGate(t, small)
   const file = await largeFile(dir, address)

@@ -189,7 +189,7 @@ test('a database that is too large for one transaction comes in parts, and still
   t.is((await dqlite('backup', ...servers, 'app', file)).stderr, '')
   // Somebody was killed while he did the same.
   await using copy = await db('copy')
-  await copy.exec('CREATE TABLE dqlite_restore_1 (x); CREATE TABLE dqlite_restore_7 (x)')
+  await copy.exec('CREATE TABLE dqlite_restore_1_09af3c7e (x); CREATE TABLE dqlite_restore_17_09af3c7e (x)')
   const restored = await dqlite('restore', ...servers, file, 'copy')
   t.deepEqual([restored.stderr, restored.status], ['', 0])
   const all = async (one: Awaited<ReturnType<typeof db>>): Promise<unknown[]> => [
