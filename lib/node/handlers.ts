@@ -315,6 +315,17 @@ export class Handlers {
       throw new DqliteError('UNKNOWN_DATABASE', 'database does not exists')
     const image = database.openImage()
     let left = image.byteLength
+    let heads: Buffer[]
+    try {
+      heads = encodeResponse.filesHeads([
+        { name, byteLength: left },
+        { name: `${name}-wal`, byteLength: 0 },
+      ])
+    } catch (error) {
+      image.close() // no message is as long as 32 GiB
+      throw error
+    }
+    const [head, tail] = heads as [Buffer, Buffer]
     let isOpen = true
     const close = (): void => {
       if (!isOpen) return
@@ -343,10 +354,6 @@ export class Handlers {
       close()
       client.answer(tail)
     }
-    const [head, tail] = encodeResponse.filesHeads([
-      { name, byteLength: left },
-      { name: `${name}-wal`, byteLength: 0 },
-    ]) as [Buffer, Buffer]
     client.piece(head, send)
   }
 }

@@ -425,6 +425,20 @@ test('DUMP of a large database is streamed, and a client that leaves in the midd
   t.deepEqual(server.internalErrors, [])
 })
 
+test('a DUMP that is too long for a message is refused, and frees the image', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a(x); INSERT INTO a VALUES(zeroblob(100000))')
+  const database = server.engine.database('test')
+  const image = database.openImage()
+  database.openImage = () => Object.assign(image, { byteLength: 2 ** 35 })
+  t.is((await client.ask({ type: 'dump', name: 'test' })).type, 'failure')
+  // An open image of a larger database keeps the log from beginning again.
+  await client.exec('DROP TABLE a; VACUUM')
+  t.is(database.checkpoint(), 'done')
+})
+
 test('DUMP sends one piece in a turn of the loop, each in the memory of the last, and all of it', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
