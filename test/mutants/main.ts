@@ -17,7 +17,7 @@ const root = path.resolve(import.meta.dirname, '../../..')
 const page = path.join(root, 'docs/mutants.md')
 /** Seeds, beside those with which a tool begins. */
 const triesMax: Readonly<Record<Tool, number>> = {
-  sim: 150,
+  sim: 600,
   core: 1500,
   crash: 8,
   torture: 10,
@@ -71,7 +71,7 @@ function probe(fault: PlantedFault): { readonly hasNoticed: boolean; readonly wo
     else writeFileSync(path.join(copy, 'dist/lib', fault.file.replace(/\.ts$/, '.js')), compiled(mutated(fault)))
     const { status, stdout, stderr, signal } = spawnSync(
       process.execPath,
-      [path.join(copy, 'dist/test/mutants/probe.js'), fault.tool, String(triesMax[fault.tool])],
+      [path.join(copy, 'dist/test/mutants/probe.js'), fault.tool, String(triesMax[fault.tool]), fault.notices.source],
       { encoding: 'utf8', timeout: probeTimeoutMs },
     )
     if (status === 3) return { hasNoticed: true, words: stdout.trim() }

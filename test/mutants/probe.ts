@@ -1,6 +1,7 @@
 /**
- * Runs one of the tools until it notices something, for a copy of the product with a planted fault. Prints what was noticed
- * and exits with 3; with 0 if nothing was. `node probe.js TOOL TRIES`. Each try has a seed of its own.
+ * Runs one of the tools until it notices a planted fault in the words that belong to it, for a copy of the product. Prints them
+ * and exits with 3, or after all tries the first other words; with 0 if there were none. `node probe.js TOOL TRIES PATTERN`.
+ * Each try has a seed of its own.
  */
 import { spawnSync } from 'node:child_process'
 import path from 'node:path'
@@ -73,16 +74,21 @@ function fuzzNative(target: string, seed: number): void {
   throw new Error([...new Set([lines[0], lines[check]])].join('; '))
 }
 
-const [tool, tries] = process.argv.slice(2)
+const [tool, tries, pattern] = process.argv.slice(2)
 const { from = [], run } = probes[tool as Tool]
+let noticed: string | undefined
 for (const seed of [...from, ...Array.from({ length: Number(tries) }, (_, i) => 10_000 + i)]) {
   try {
     await run(seed)
   } catch (error) {
     const words = error instanceof Error ? error.message : String(error)
     // The simulators name it themselves.
-    console.log(words.startsWith(`seed ${seed}`) ? words : `seed ${seed}: ${words}`)
-    process.exit(3)
+    const said = words.startsWith(`seed ${seed}`) ? words : `seed ${seed}: ${words}`
+    // A fault does harm in several ways, and which comes first changes with every change of the product.
+    const isItsOwn = new RegExp(pattern!).test(said)
+    if (isItsOwn || noticed === undefined) noticed = said
+    if (isItsOwn) break
   }
 }
-process.exit(0)
+if (noticed !== undefined) console.log(noticed)
+process.exit(noticed === undefined ? 0 : 3)
