@@ -12,6 +12,7 @@
 extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes);
 extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
+extern "C" void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema);
 extern "C" int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
@@ -194,6 +195,7 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
     case SQLITE_INSERT:
     case SQLITE_UPDATE:
       kind |= OneOf(a, {"sqlite_master", "sqlite_temp_master"}) ? kSchema : kRows;
+      dqlite_journal_if_strict(static_cast<Connection*>(self)->db_, a, schema);
       break;
     case SQLITE_FUNCTION:
       if (OneOf(b, {"count"})) kind |= kCounts;
@@ -746,7 +748,7 @@ void Statement::CloseAround(Outcome* result) {
     case Around::kSnapshot:
     case Around::kWrite: {
       const Error error = connection->error_;
-      // As in autocommit. An error alone may have undone nothing: for a wrong type in a STRICT table SQLite has no journal.
+      // As in autocommit. An error alone may have undone nothing: for a rowid of a wrong type SQLite has no journal.
       const bool keep = around == Around::kSnapshot || outcome == Outcome::kDone ||
                         (outcome == Outcome::kError && keeps_changes_);
       const bool open = !sqlite3_get_autocommit(connection->db_);

@@ -13,6 +13,9 @@
 #include "snapshot_frame.h"
 #include "test_support.h"
 
+// sqlite/sqlite.c
+extern "C" void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema);
+
 using engine::Outcome;
 
 namespace {
@@ -278,6 +281,12 @@ class PlainConnection {
     CHECK(sqlite3_open(path, &db_) == SQLITE_OK);
     sqlite3_extended_result_codes(db_, 1);
     CHECK(Exec("PRAGMA foreign_keys=1; PRAGMA synchronous=0") == "");
+    // The one defect of SQLite's that we have mended and that programs meet.
+    const auto authorize = [](void* db, int action, const char* table, const char*, const char* schema, const char*) {
+      if (action == SQLITE_INSERT || action == SQLITE_UPDATE) dqlite_journal_if_strict(static_cast<sqlite3*>(db), table, schema);
+      return SQLITE_OK;
+    };
+    sqlite3_set_authorizer(db_, authorize, db_);
   }
   ~PlainConnection() { sqlite3_close(db_); }
   PlainConnection(const PlainConnection&) = delete;
@@ -399,6 +408,7 @@ class Program {
       case 26: return "VACUUM";
       case 27: return Next(2) == 0 ? "PRAGMA auto_vacuum=" + std::to_string(Next(3)) : "PRAGMA cache_size=" + std::to_string(Next(30));
       case 28: return Next(2) == 0 ? "REINDEX" : "ANALYZE";
+      case 29: return "REPLACE INTO " + table + "(id, v) VALUES(1, 1), (" + (Next(2) == 0 ? "'v'" : Number()) + ", 1)";
       case 30: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY, k INT, v ANY) STRICT";
       case 31: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY, k REFERENCES " + Table() + " DEFERRABLE INITIALLY DEFERRED, v CHECK(k IS NOT " + Number() + "))";
       case 32: return "CREATE TRIGGER r" + std::to_string(Next(3)) + " AFTER INSERT ON " + table + " WHEN new.k % 7 = 3 BEGIN SELECT RAISE(" + (Next(2) == 0 ? "FAIL" : "ABORT") + ", 'no'); END";

@@ -23,6 +23,14 @@ void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_
 // Of a statement that has failed and is not reset yet: OR FAIL, or RAISE(FAIL), keeps what came before.
 int dqlite_keeps_changes(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->errorAction == OE_Fail; }
 
+// From the authorizer, for a table that is written. Within a transaction SQLite can undo only a statement of which it has noted
+// that it may fail, and it forgets to note that for the types of a STRICT table. The rows before the wrong one would stay, and a
+// REPLACE would leave its old row out of the indexes. Not for every table: FTS5 must get no savepoint from its own statements.
+void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema) {
+  const Table* const table = sqlite3FindTable(db, name, schema);
+  if (table != 0 && (table->tabFlags & TF_Strict) != 0) sqlite3MayAbort(db->pParse);
+}
+
 // The statement, of another connection, has looked at a schema that `db` does not know.
 int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement) {
   const Vdbe* const program = (const Vdbe*)statement;

@@ -207,12 +207,12 @@ test('a call that fails after it has written has an unknown outcome, until its t
   }
 })
 
-test('a value of the wrong type leaves the rows before it in a transaction, and only there', async (t) => {
+test('a value of the wrong type may leave the rows before it in a transaction, and only there', async (t) => {
   const db = await open(t)
   await db.exec('CREATE TABLE s (id INTEGER) STRICT; CREATE TABLE r (id INTEGER PRIMARY KEY)')
-  for (const [verb, table] of [
-    ['INSERT', 's'],
-    ['REPLACE', 'r'],
+  for (const [verb, table, left] of [
+    ['INSERT', 's', 0],
+    ['REPLACE', 'r', 2],
   ]) {
     const act = (calls: Pick<Client, 'exec'>): Promise<unknown> =>
       calls.exec(`${verb} INTO ${table} VALUES (1), (2), ('three')`)
@@ -220,7 +220,7 @@ test('a value of the wrong type leaves the rows before it in a transaction, and 
       const { outcome } = await t.throwsAsync(call, { instanceOf: DqliteError })
       return [outcome, (await calls.exec(`DELETE FROM ${table}`)).changes]
     }
-    t.deepEqual(await db.transaction((tx) => fails(act(tx), tx)), ['unknown', 2])
+    t.deepEqual(await db.transaction((tx) => fails(act(tx), tx)), ['unknown', left])
     t.deepEqual(await db.transaction((tx) => fails(tx.transaction(act), tx)), ['none', 0])
     t.deepEqual(await fails(db.transaction(act), db), ['none', 0])
     t.deepEqual(await fails(act(db), db), ['none', 0])

@@ -417,13 +417,43 @@ test('EXEC of a statement that yields a row leaves nothing locked', async (t) =>
 test('a write that fails leaves nothing, also where SQLite keeps no journal for the statement', async (t) => {
   const { engine, database, connection } = open()
   t.teardown(() => engine.close())
-  exec(connection, 'CREATE TABLE t(x INTEGER) STRICT')
+  exec(connection, 'CREATE TABLE t(x INTEGER PRIMARY KEY)')
   replicate(database)
-  const insert = "INSERT INTO t VALUES (1), (2), ('three')"
-  t.throws(() => query(connection, `${insert} RETURNING x`), { message: /^3091 / })
-  t.like(await execOnWorker(connection, insert), { code: 3091 })
+  const insert = "REPLACE INTO t VALUES (1), (2), ('three')"
+  t.throws(() => query(connection, `${insert} RETURNING x`), { message: /^20 / })
+  t.like(await execOnWorker(connection, insert), { code: 20 })
   t.is(replicate(database), 0)
 })
+
+for (const schema of ['main', 'temp'])
+  for (const write of [
+    "REPLACE INTO t VALUES (1, 'z', 'x')",
+    "UPDATE OR REPLACE t SET id = 2, n = 'x' WHERE id = 1",
+    "UPDATE t SET n = iif(id = 1, 7, 'x')",
+    "INSERT OR IGNORE INTO t VALUES (3, 'c', 3), (4, 'd', 'x')",
+    "INSERT INTO through VALUES ('x')",
+  ])
+    test(`a wrong type for a STRICT table undoes its statement within a transaction: ${schema}, ${write}`, (t) => {
+      const { engine, database, connection } = open()
+      t.teardown(() => engine.close())
+      exec(
+        connection,
+        `CREATE TABLE ${schema}.t(id INTEGER PRIMARY KEY, u TEXT, n INT) STRICT; CREATE INDEX ${schema}.u ON t(u);
+         CREATE TABLE ${schema}.through(n);
+         CREATE TRIGGER ${schema}.through AFTER INSERT ON through BEGIN REPLACE INTO t VALUES (1, 'z', new.n); END`,
+      )
+      // SQLite prepares it again for the schema of the transaction.
+      const statement = prepared(connection, write)
+      exec(connection, `BEGIN; CREATE INDEX ${schema}.n ON through(n)`)
+      exec(connection, "INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 2)")
+      t.like(statement.execute(), { code: 3091 })
+      exec(connection, 'COMMIT')
+      replicate(database)
+      t.deepEqual(query(connection, 'PRAGMA integrity_check'), [['ok']])
+      t.deepEqual(query(connection, 'SELECT group_concat(id || u || n), (SELECT count(*) FROM through) FROM t'), [
+        ['1a1,2b2', 0n],
+      ])
+    })
 
 test('when OR FAIL cannot commit the rows before the conflict, the error says that', async (t) => {
   const { engine, connection } = open()

@@ -446,10 +446,10 @@ const planted: readonly PlantedFault[] = [
     notices: /LivePages\(\) <= leader->pages\(\)/,
   },
   {
-    name: 'commits what came before any broken constraint',
+    name: 'commits what came before a rowid of a wrong type',
     file: 'connection.cc',
     replace: 'dqlite_keeps_changes(handle_) != 0',
-    by: '(code & 0xff) == SQLITE_CONSTRAINT',
+    by: 'dqlite_keeps_changes(handle_) != 0 || code == SQLITE_MISMATCH',
     tool: 'fuzz',
     notices: /the writer sees something else than plain SQLite/,
   },
