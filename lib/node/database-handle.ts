@@ -106,6 +106,7 @@ const inlineSqlBytes = 32 * 1024
 /** Values of a statement that are written inline where its budget cannot be kept. */
 const inlineValuesBytes = 1024 * 1024
 
+const failedBefore = 'interrupted: the statement before had failed, and its transaction is rolled back'
 const endedReading =
   'interrupted: the query, or its transaction, held back the write-ahead log, which has reached walFramesMax'
 
@@ -158,13 +159,13 @@ export class DatabaseHandle {
   #heldCode = 0
   #heldText = ''
   #sliceEndMs = notStarted
+  /** The query on a worker has been interrupted for the sake of the WAL. */
+  #isEndingRead = false
   /**
-   * The query was ended for the sake of the WAL, or see `onAnswerSkipped`; told to the client with the answer to it, or to the
-   * next request.
+   * The client's transaction has been rolled back since its last request began. Unless an answer has told it so, the next
+   * request is refused with `text`: it is meant for that transaction, and would be committed by itself.
    */
-  #hasEndedReading = false
-  /** The last request has failed and taken a transaction with it: what to say to who has not heard of that. */
-  #lossText: string | undefined
+  #rolledBack: { readonly text: string; isTold: boolean } | undefined
 
   constructor(lane: Lane, connection: Connection, statementsMax: number) {
     this.lane = lane
@@ -193,7 +194,7 @@ export class DatabaseHandle {
 
   /** Between two requests: the next one may be one that the addon can answer. */
   offer(socket: { offer(answerer: object): void }): void {
-    if (this.#hasEndedReading || this.#lossText !== undefined) return // the next one has to come here
+    if (this.#rolledBack !== undefined) return // the next one has to come here
     if (this.#life.is('idle') && !this.#inTransaction) this.connection.offer(socket)
   }
 
@@ -244,12 +245,14 @@ export class DatabaseHandle {
     this.#isBound = false
     this.#onWorker = false
     this.#interrupted = false
+    this.#isEndingRead = false
     this.#batchSent = false
     this.#gate.reset()
     this.#sliceEndMs = notStarted
     const replicator = this.lane.replicator
-    if (this.#hasEndedReading) return this.#refuseEnded()
-    this.#lossText = undefined
+    const rolledBack = this.#rolledBack
+    this.#rolledBack = undefined
+    if (rolledBack?.isTold === false) return this.#end()?.failure(sqliteInterrupt, rolledBack.text)
     if (replicator.needsBarrier && !this.#inTransaction) {
       // §9.4: a fresh leader's state machine may lag behind what the previous leader acknowledged.
       this.#life.move('barrier')
@@ -257,14 +260,6 @@ export class DatabaseHandle {
       return
     }
     this.#goOn(this.#start)
-  }
-
-  /** The transaction that this statement belongs to is gone. */
-  #refuseEnded(): void {
-    const text = this.#lossText ?? endedReading
-    this.#hasEndedReading = false
-    this.#lossText = undefined
-    this.#end()?.failure(sqliteInterrupt, text)
   }
 
   readonly #onBarrier = (): void => {
@@ -616,7 +611,7 @@ export class DatabaseHandle {
 
   /** EXEC, EXEC_SQL. True: the statement has ended well and, in a text, the next one may follow. */
   #onExecuted(outcome: StepOutcome): boolean {
-    if (this.#hasEndedReading && !this.#isAlreadyDone(outcome)) return false
+    if (this.#isEndingRead && !this.#isAlreadyDone(outcome)) return false
     switch (outcome.kind) {
       case 'overBudget':
         this.lane.spendTurn()
@@ -666,7 +661,7 @@ export class DatabaseHandle {
 
   /** True: produce the next batch now. */
   #onRows(outcome: StepOutcome, target: RowsBuffer): boolean {
-    if (this.#hasEndedReading && !this.#isAlreadyDone(outcome)) return false
+    if (this.#isEndingRead && !this.#isAlreadyDone(outcome)) return false
     switch (outcome.kind) {
       case 'overBudget':
         this.lane.spendTurn()
@@ -764,8 +759,7 @@ export class DatabaseHandle {
     const wasInTransaction = this.#inTransaction
     if (!this.#afterStatement()) return
     if (wasInTransaction && !this.#inTransaction)
-      this.#lossText = `interrupted: the statement before had failed, and its transaction is rolled back: ${text}`
-    if (this.#interrupted) this.onAnswerSkipped()
+      this.#rolledBack = { text: `${failedBefore}: ${text}`, isTold: !this.#interrupted }
     this.#failure(code, text)
   }
 
@@ -942,11 +936,11 @@ export class DatabaseHandle {
    * with it the transaction it is in. Whoever writes is left alone: it waits for nobody, and holds the turn.
    */
   endReading(): void {
-    if (this.lane.holder === this || this.#hasEndedReading) return
+    if (this.lane.holder === this || this.#isEndingRead) return
     switch (this.#life.state) {
       case 'worker':
         if (!this.#statement!.isReadOnly) return
-        this.#hasEndedReading = true
+        this.#isEndingRead = true
         this.connection.interrupt()
         return
       case 'sending':
@@ -956,11 +950,12 @@ export class DatabaseHandle {
       case 'idle':
       case 'queued':
         if (!this.#inTransaction || !this.connection.isReading) return
-        this.#hasEndedReading = true
         this.#rollBack()
-        if (!this.#life.is('queued')) return
+        if (this.#life.is('idle')) {
+          this.#rolledBack = { text: endedReading, isTold: false }
+          return
+        }
         this.lane.forget(this)
-        this.#hasEndedReading = false
         this.refuseTurn(sqliteInterrupt, endedReading)
         return
       case 'closed':
@@ -985,27 +980,22 @@ export class DatabaseHandle {
 
   /** It had come to its end before it could be interrupted; else that is answered here. */
   #isAlreadyDone(outcome: StepOutcome): boolean {
+    this.#isEndingRead = false
     if (outcome.kind !== 'done') this.#failEnded()
-    else this.#hasEndedReading = false
     return outcome.kind === 'done'
   }
 
   readonly #failEnded = (): void => {
-    this.#hasEndedReading = false
     this.#statement!.reset()
     if (!this.#afterStatement()) return
-    if (this.#inTransaction) this.#lossText = endedReading
+    if (this.#inTransaction) this.#rolledBack = { text: endedReading, isTold: !this.#interrupted }
     this.#rollBack()
-    if (this.#interrupted) this.onAnswerSkipped()
     this.#failure(sqliteInterrupt, endedReading)
   }
 
-  /**
-   * Who sends INTERRUPT discards all up to EMPTY (§9.7). If that was the news of a rollback, the next request is refused with it:
-   * it is meant for the transaction, and would be committed by itself.
-   */
+  /** Who sends INTERRUPT discards all up to EMPTY (§9.7), also the news of a rollback. */
   onAnswerSkipped(): void {
-    if (this.#lossText !== undefined) this.#hasEndedReading = true
+    if (this.#rolledBack !== undefined) this.#rolledBack.isTold = false
   }
 
   /**
