@@ -5,6 +5,8 @@ import { DqliteError } from '../errors.js'
 
 // What a cell has outside of quotes; then what ends it.
 const rest = /([^",\r\n]*)(,|\r\n|\n|\r|$)/y
+const otherSeparator = /[^",\r\n;\t]*([;\t])/y
+const lineEnd = /\r\n?|\n/
 
 /** Behind the quotes that open here, with "" for a quote in them; else here. A pattern would need stack for each "". */
 function behindQuotes(text: string, from: number): number {
@@ -17,11 +19,26 @@ function behindQuotes(text: string, from: number): number {
   return at
 }
 
+/**
+ * What many spreadsheets save as CSV would pass for one column. It is not read by its own separator either: its numbers
+ * may have decimal commas, which SQLite takes for texts.
+ */
+function checkSeparator(text: string): void {
+  otherSeparator.lastIndex = behindQuotes(text, 0)
+  const found = otherSeparator.exec(text)?.[1]
+  if (found !== undefined)
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      `CSV line 1: cells are separated by ${found === ';' ? 'semicolons' : 'tabs'}; save the file with commas, or put the first name in quotes if it has one in it`,
+    )
+}
+
 /** `null` is an empty cell without quotes. */
 export type CsvRow = readonly (string | null)[]
 
 /** Throws BAD_PARAMETER that names the line. */
 export function parseCsv(text: string): CsvRow[] {
+  checkSeparator(text)
   const rows: CsvRow[] = []
   let row: (string | null)[] = []
   for (let at = 0; at < text.length;) {
@@ -30,7 +47,7 @@ export function parseCsv(text: string): CsvRow[] {
     rest.lastIndex = behind
     const found = rest.exec(text)
     if (found === null || (isQuoted && found[1] !== '')) {
-      const line = text.slice(0, at).split('\n').length
+      const line = text.slice(0, at).split(lineEnd).length
       throw new DqliteError(
         'BAD_PARAMETER',
         `CSV line ${line}: a quote that is not closed, or not at the edge of a cell`,
@@ -48,5 +65,5 @@ export function parseCsv(text: string): CsvRow[] {
 }
 
 /** Where that row begins, from 1 on: a cell may have several lines. */
-export const lineOf = (rows: readonly CsvRow[], at: number): number =>
-  rows.slice(0, at).reduce((line, row) => line + row.join('').split('\n').length, 1)
+export const lineOf = (rows: readonly CsvRow[], row: CsvRow): number =>
+  rows.slice(0, rows.indexOf(row)).reduce((line, before) => line + before.join().split(lineEnd).length, 1)

@@ -22,27 +22,30 @@ export async function importRows(
   all: readonly CsvRow[],
   signal: AbortSignal | undefined,
 ): Promise<number> {
-  const [head, ...rows] = all
+  const [head] = all
   if (head === undefined)
     throw new DqliteError('BAD_PARAMETER', 'the file is empty: its first line must name the columns')
   if (head.length > valuesMax)
     throw new DqliteError('BAD_PARAMETER', `${head.length} columns; at most ${valuesMax} can be imported`)
   const named = new Set<string>()
-  const columns = head.map((name) => {
+  const columns = head.map((name, i) => {
     if (name === null)
-      throw new DqliteError('BAD_PARAMETER', 'the first line must name the columns; one of them has no name')
+      throw new DqliteError('BAD_PARAMETER', `the first line must name the columns; column ${i + 1} has no name`)
     // SQLite would take the first and drop the other without a word. It knows no case beyond ASCII.
     const folded = name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
     if (named.has(folded)) throw new DqliteError('BAD_PARAMETER', `the first line names the column ${name} twice`)
     named.add(folded)
     return quoted(name)
   })
-  for (const [i, row] of rows.entries())
-    if (row.length !== head.length)
+  const rows: CsvRow[] = []
+  for (const row of all.slice(1)) {
+    if (row.length === head.length) rows.push(row)
+    else if (!isBlank(row))
       throw new DqliteError(
         'BAD_PARAMETER',
-        `line ${lineOf(all, i + 1)} has ${row.length} cells, the first line names ${head.length}`,
+        `line ${lineOf(all, row)} has ${row.length} cells, the first line names ${head.length}`,
       )
+  }
   const marks = `(${columns.map(() => '?').join(', ')})`
   const insert = (tx: Calls, some: readonly CsvRow[]): Promise<unknown> =>
     tx.exec(
@@ -50,30 +53,68 @@ export async function importRows(
       some.flat(),
       { signal },
     )
+  let dangling: Dangling | undefined
   const act = async (tx: Calls): Promise<void> => {
     await tx.exec(
       `CREATE TABLE IF NOT EXISTS ${quoted(table)} (${columns.map((name) => `${name} TEXT`).join(', ')})`,
       [],
       { signal },
     )
+    // A row may refer to one of a later statement. COMMIT checks that, and ends the setting; in somebody else's transaction
+    // it would hold for their statements too, and to end it sooner makes SQLite forget what is wrong.
+    const refersToItself = (await tx.query(selfReferences, [table, table], { signal })).length > 0
+    const defers = refersToItself && !(target instanceof Transaction)
+    if (defers) await tx.exec(deferForeignKeys, [], { signal })
     const rowsAtOnce = Math.floor(valuesMax / columns.length)
     for (let at = 0; at < rows.length; at += rowsAtOnce) {
       const some = rows.slice(at, at + rowsAtOnce)
       try {
         await insert(tx, some)
       } catch (error) {
-        if (!isRefusal(error)) throw error
+        if (!isRefusal(error)) throw withNameInQuotes(error)
         // Which of them it is, each says for itself.
-        for (const [i, row] of some.entries())
+        for (const row of some)
           await insert(tx, [row]).catch((cause: unknown) => {
             if (!isRefusal(cause)) throw cause
-            throw new DqliteError('BAD_PARAMETER', `line ${lineOf(all, at + i + 1)}: ${cause.message}`, { cause })
+            const hint =
+              refersToItself && isDangling(cause) ? `; if it refers to a later line, say ${deferForeignKeys} first` : ''
+            throw new DqliteError('BAD_PARAMETER', `line ${lineOf(all, row)}: ${cause.message}${hint}`, { cause })
           })
       }
     }
+    // No refusal by itself: it may have been there before.
+    if (defers) [dangling] = await tx.query<Dangling>(firstDangling, [table], { integers: 'bigint', signal })
   }
-  await (target instanceof Transaction ? target.transaction(act) : target.transaction(act, { signal }))
+  try {
+    await (target instanceof Transaction ? target.transaction(act) : target.transaction(act, { signal }))
+  } catch (cause) {
+    if (!isDangling(cause) || dangling === undefined) throw cause
+    const row = dangling.rowid === null ? 'a row' : `the row with rowid ${dangling.rowid}`
+    throw new DqliteError('BAD_PARAMETER', `${cause.message}: ${row} refers to none of ${dangling.parent}`, { cause })
+  }
   return rows.length
+}
+
+const deferForeignKeys = 'PRAGMA defer_foreign_keys = ON'
+const selfReferences =
+  'SELECT 1 FROM pragma_foreign_keys, pragma_foreign_key_list(?) WHERE foreign_keys AND "table" = ? COLLATE NOCASE'
+const firstDangling = 'SELECT rowid, parent FROM pragma_foreign_key_check(?) LIMIT 1'
+type Dangling = { rowid: bigint | null; parent: string }
+
+const isDangling = (error: unknown): error is DqliteError =>
+  error instanceof DqliteError && error.code === 'SQLITE_CONSTRAINT_FOREIGNKEY'
+
+/** Not asked in a file of one column: there an empty line is NULL. */
+const isBlank = (row: CsvRow): boolean => row.length === 1 && (row[0] ?? '').trim() === ''
+
+/** In SQLite's words nobody sees a space beside the name. */
+function withNameInQuotes(error: unknown): unknown {
+  const found = error instanceof DqliteError && /^(table .+?) has no column named (.+)$/s.exec(error.message)
+  if (!found) return error
+  return new DqliteError(
+    'BAD_PARAMETER',
+    `the first line names the column ${JSON.stringify(found[2])}, which ${found[1]} does not have`,
+  )
 }
 
 /** Of a row: a constraint, or a value of the wrong type. */

@@ -108,6 +108,9 @@ export async function piecesOf(chunks: AsyncIterable<Buffer>, source: string): P
     begun.push(chunk.subarray(end))
   }
   pieces.push(Buffer.concat(begun))
+  // Without its mark, UTF-16 of plain letters is valid UTF-8.
+  if (pieces.some((piece) => piece.includes(0)))
+    throw new DqliteError('BAD_PARAMETER', `${source} has NUL bytes: it is no text, or UTF-16, which iconv converts`)
   if (!pieces.every(isUtf8)) throw new DqliteError('BAD_PARAMETER', `${source} is not UTF-8; iconv converts it`)
   return pieces
 }

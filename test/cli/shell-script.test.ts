@@ -179,3 +179,84 @@ test('a dump has a text of millions of apostrophes beside one that is not UTF-8'
     'a,b\n6000000,27FC2727\n',
   )
 })
+
+/** What the script says, in which FILE is a file of this content. */
+async function withFile(
+  t: ExecutionContext,
+  database: string,
+  content: string | Buffer,
+  script: string,
+): Promise<string> {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-import-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const file = path.join(dir, 'a')
+  writeFileSync(file, content)
+  const { stdout, stderr } = await dqlite(
+    'shell',
+    '-s',
+    cluster.addresses[0]!,
+    '--mode',
+    'csv',
+    database,
+    script.replace('FILE', file),
+  )
+  return stdout + stderr
+}
+
+test.serial('a CSV file with semicolons or tabs between its cells is refused, not taken for one column', async (t) => {
+  const said = (csv: string) => withFile(t, 'separators', csv, '.import FILE t; SELECT * FROM t')
+  for (const csv of ['id;name\n1;Ada\n', '"id";"name"\n1;Ada\n', 'id;net, EUR\n1;2,5\n', 'sep=;\nid;name\n'])
+    t.regex(await said(csv), /line 1: cells are separated by semicolons/)
+  t.regex(await said('id\tname\n1\tAda\n'), /line 1: cells are separated by tabs/)
+  t.is(await said('"a;b",c;d\n1;2,3\t4\n'), 'a;b,c;d\n1;2,3\t4\n')
+})
+
+test.serial('a blank line of a CSV file is no row, unless there is only one column', async (t) => {
+  const script = '.import FILE t; SELECT count(*) AS n FROM t'
+  t.is(await withFile(t, 'blank', '\ufeffa,b\r\n1,2\r\n\r\n \t\r\n,\r\n\r\n', script), 'n\n2\n')
+  t.is(await withFile(t, 'blank-one', 'a\n1\n\n2\n', script), 'n\n3\n')
+  const unique = `CREATE TABLE t (a UNIQUE, b); ${script}`
+  for (const [i, end] of ['\n', '\r\n', '\r'].entries()) {
+    t.regex(await withFile(t, `blank-${i}`, 'a,b\n\n1,"x\ny"\n\n1,z'.replaceAll('\n', end), unique), /line 6: UNIQUE/)
+    t.regex(await withFile(t, `blank-${i}`, 'a,b\n\n"'.replaceAll('\n', end), script), /line 3: a quote/)
+  }
+})
+
+test.serial('a first line of a CSV file that does not fit says where', async (t) => {
+  const script = 'CREATE TABLE IF NOT EXISTS t (a, b); .import FILE t'
+  t.regex(await withFile(t, 'heads', 'a,b,\n1,2,\n', script), /column 3 has no name/)
+  t.regex(await withFile(t, 'heads', 'a ,b\n1,2\n', script), /the column "a ", which table t does not have/)
+})
+
+test.serial('a file in UTF-16 is refused as that, with or without its mark', async (t) => {
+  for (const mark of ['', '\ufeff'])
+    for (const [text, script] of [
+      ['a,b\r\n1,2\r\n', '.import FILE t'],
+      ['SELECT 1;\r\n', '.read FILE'],
+    ] as const)
+      t.regex(await withFile(t, 'utf-16', Buffer.from(mark + text, 'utf16le'), script), /UTF-16/)
+})
+
+test.serial('rows of a CSV file may refer to later ones of their table, however far', async (t) => {
+  const ring = `id,next\n${Array.from({ length: 300 }, (_, i) => `${i},${(i + 1) % 300}\n`).join('')}`
+  const make = 'CREATE TABLE t (id INTEGER PRIMARY KEY, next REFERENCES T);'
+  const count = 'SELECT count(*) AS n FROM t'
+  t.is(
+    await withFile(t, 'ring', ring, `${make} .import FILE t; ${count}; PRAGMA defer_foreign_keys`),
+    'n\n300\ndefer_foreign_keys\n0\n',
+  )
+  t.regex(
+    await withFile(t, 'torn', `${ring}777,888\n`, `${make} .import FILE t`),
+    /FOREIGN KEY constraint failed.*rowid 777/,
+  )
+  t.is(await withFile(t, 'torn', '', count), 'n\n0\n')
+  t.regex(await withFile(t, 'torn', ring, 'BEGIN; .import FILE t'), /line 2: FOREIGN KEY.*PRAGMA defer_foreign_keys/)
+  t.is(
+    await withFile(t, 'torn', ring, `BEGIN; PRAGMA defer_foreign_keys = ON; .import FILE t; COMMIT; ${count}`),
+    'n\n300\n',
+  )
+  const other = 'CREATE TABLE u (id, next REFERENCES t); .import FILE u'
+  t.is(await withFile(t, 'ring', 'id,next\n1,1\n2,888\n', other), 'dqlite: line 3: FOREIGN KEY constraint failed\n')
+  const keyless = 'PRAGMA foreign_keys = OFF; CREATE TABLE t (id, next REFERENCES t (id)); .import FILE t'
+  t.is(await withFile(t, 'unchecked', ring, keyless), '')
+})
