@@ -36,6 +36,8 @@ export interface RestorePlan {
   readonly sequences: readonly SqlValue[][]
   /** Also those that are 0: a database whose tables were dropped has its own. */
   readonly pragmas: readonly { readonly name: string; readonly value: number }[]
+  /** Not copied: only a VACUUM sets it, which members of C dqlite 1.11 do not survive. */
+  readonly autoVacuum: number
   readonly rows: number
 }
 
@@ -90,6 +92,7 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     const [[value] = []] = await listOf(source, `PRAGMA ${pragma}`)
     pragmas.push({ name: pragma, value: Number(value) })
   }
+  const [[autoVacuum] = []] = await listOf(source, 'PRAGMA auto_vacuum')
   return {
     names: schema.map(([, name]) => String(name)),
     tables,
@@ -97,6 +100,7 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     afterwards,
     sequences: hasSequences ? await listOf(source, 'SELECT name, seq FROM sqlite_sequence') : [],
     pragmas,
+    autoVacuum: Number(autoVacuum),
     rows: tables.reduce((sum, { rows }) => sum + rows, 0),
   }
 }

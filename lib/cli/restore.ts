@@ -12,7 +12,7 @@ import { checksumFile, sha256Of } from './backup.js'
 import { clientFromFlags } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { abortOnSignals, orAborted } from './interruption.js'
-import { say } from './output.js'
+import { say, tell } from './output.js'
 import { Progress } from './progress-bar.js'
 import { dropParts, isPart, restoreInParts, withoutForeignKeys } from './restore-parts.js'
 import {
@@ -54,7 +54,11 @@ export async function restore(file: string, database: string, flags: RestoreFlag
     try {
       await copy(source, plan, client, { database, isLarge: byteLength > wholeBytesMax, signal })
       process.exitCode = undefined // a signal may have come when all was there
-      const { tables, rows } = plan
+      const { tables, rows, autoVacuum } = plan
+      if (autoVacuum !== 0)
+        tell(
+          `warning: auto_vacuum of ${file} is not restored; unless a member is C dqlite before 1.18.2, set it in the shell: "PRAGMA auto_vacuum = ${autoVacuum}; VACUUM"`,
+        )
       const result = { file, database, tables: tables.length, rows, sha256 }
       const sentence = `${database} has what ${file} has: ${tables.length} tables, ${rows} rows, checked`
       say(flags.json === true ? JSON.stringify(result) : sentence)

@@ -212,6 +212,18 @@ test('a schema that is not UTF-8 is refused, not changed', async (t) => {
   t.regex((await dqlite('restore', '-s', address, file, 'copy')).stderr, /definition of t is not UTF-8/)
 })
 
+test('a restore says that auto_vacuum is left behind, and how it is set', async (t) => {
+  const { dir, address } = await start(t)
+  const shell = (database: string, script: string) => dqlite('shell', '-s', address, '--mode', 'csv', database, script)
+  await shell('source', 'PRAGMA auto_vacuum = 2; VACUUM; CREATE TABLE t (a)')
+  const file = path.join(dir, 'source.db')
+  await dqlite('backup', '-s', address, 'source', file)
+  const { status, stderr } = await dqlite('restore', '-s', address, file, 'copy')
+  t.is(status, 0)
+  const remedy = /warning: auto_vacuum .*"(.+)"/.exec(stderr)?.[1]
+  t.is((await shell('copy', `${remedy}; PRAGMA auto_vacuum`)).stdout.slice(-14), 'auto_vacuum\n2\n')
+})
+
 type Fate = 'arrives' | 'is kept' | 'is lost' | 'has no answer'
 
 /** Stands before a member, and decides what becomes of a request and its connection. */
