@@ -131,12 +131,15 @@ export function mayLeaveTransactionOpen(sql: string): boolean {
   return open.length > 0
 }
 
-const foreignKeysPragma = /^pragma\s+(?:main\s*\.\s*)?foreign_keys\s*(?:[=(]\s*['"]?(?<value>\w+)['"]?\s*\)?)?[\s;]*$/i
+/** SQLite takes a word of a PRAGMA in any of its quotes. */
+const quotedWord = /(['"`])(\w+)\1|\[(\w+)\]/g
+const foreignKeysPragma =
+  /^[\s;]*pragma\s+(?:\w+\s*\.\s*)?foreign_keys\s*(?:[=(]\s*(?<value>\w+)(?:\s*\))?[\s;]*|;[\s;]*)?$/i
 
 /** Undefined: this is no single PRAGMA foreign_keys. */
 export function aboutForeignKeys(sql: string): 'asks' | 'on' | 'off' | undefined {
   if (firstWord(sql) !== 'pragma') return undefined
-  const found = foreignKeysPragma.exec(withoutComments(sql).trim())
+  const found = foreignKeysPragma.exec(withoutComments(sql).replace(quotedWord, ' $2$3 '))
   if (found === null) return undefined
   const value = found.groups?.value
   if (value === undefined) return 'asks'

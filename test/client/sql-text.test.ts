@@ -1,5 +1,6 @@
 import test from 'ava'
 import {
+  aboutForeignKeys,
   countsChanges,
   yieldsRows,
   mayBeSeveralStatements,
@@ -167,4 +168,23 @@ test('millions of apostrophes, spaces or comments are judged as few are', (t) =>
 test('a million semicolons or brackets are not gone through once for each', (t) => {
   t.false(mayBeSeveralStatements(`SELECT 1${';'.repeat(1_000_000)}`))
   t.false(countsChanges('['.repeat(1_000_000)))
+})
+
+test('PRAGMA foreign_keys is known however its words are quoted, and behind empty statements', (t) => {
+  for (const sql of [
+    'PRAGMA "foreign_keys" = OFF',
+    "PRAGMA'foreign_keys'='no'",
+    'PRAGMA [main].`foreign_keys`([off])',
+    'PRAGMA temp.foreign_keys = 0',
+    '; /* first */ ;PRAGMA foreign_keys = 0;',
+  ])
+    t.is(aboutForeignKeys(sql), 'off', sql)
+  t.is(aboutForeignKeys(';PRAGMA [foreign_keys] = `on`'), 'on')
+  t.is(aboutForeignKeys('PRAGMA "foreign_keys"'), 'asks')
+  for (const sql of [
+    'PRAGMA "defer_foreign_keys" = 0',
+    'PRAGMA "foreign_keys = 0"',
+    'PRAGMA foreign_keys = 0; SELECT 1',
+  ])
+    t.is(aboutForeignKeys(sql), undefined, sql)
 })
