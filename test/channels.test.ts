@@ -98,6 +98,10 @@ test('a transaction is told as a whole, and its calls', async (t) => {
   t.is(ended[0]!.mode, 'immediate')
   t.true(ended[0]!.durationMs! > 0)
   t.is((ended[1]!.error as Error).message, 'no')
+  await client.transaction(async () => undefined, { mode: 'deferred' })
+  await client.transaction(async () => undefined, { mode: 'deferred', key: 'k' })
+  t.is(ended[2]!.mode, 'deferred')
+  t.is(ended[3]!.mode, 'immediate', 'as it was begun')
 })
 
 test('nodes tell who leads, who the members are, and what is written, committed and kept', async (t) => {

@@ -194,16 +194,14 @@ export class Client extends Calls {
     checkCallback(callback)
     refuseUnknown('transaction', options, transactionOptionNames)
     if (!transactionChannel.hasSubscribers) return this.#anyTransaction(callback, options)
-    const { mode = 'immediate' } = options
-    return tracedTransaction(this.executor.database, mode, () => this.#anyTransaction(callback, options))
+    return tracedTransaction(this.executor.database, modeOf(options), () => this.#anyTransaction(callback, options))
   }
 
   async #anyTransaction<T>(callback: (tx: Transaction) => Promise<T>, options: TransactionOptions): Promise<T> {
     const { key } = options
     if (key === undefined) return this.#transaction(callback, options)
     checkKey(key)
-    // The key is looked for under the write lock, which an earlier try has until it is committed or never will be.
-    const mode = options.mode === 'deferred' ? 'immediate' : checkMode(options.mode)
+    const mode = modeOf(options)
     return this.#settled(options, (left) =>
       this.#transaction((tx) => onceIn(tx, key, callback), { ...options, ...left, mode }),
     )
@@ -858,4 +856,9 @@ function serverId(id: ServerId | number): ServerId {
   if (!isUint64(id) || BigInt(id) === 0n)
     throw new DqliteError('BAD_PARAMETER', `server id ${String(id)} is no whole number from 1 to 2^64 - 1`)
   return BigInt(id)
+}
+
+/** A key is looked for under the write lock, which an earlier try has until it is committed or never will be. */
+function modeOf({ mode = 'immediate', key }: TransactionOptions): TransactionMode {
+  return key !== undefined && mode === 'deferred' ? 'immediate' : mode
 }
