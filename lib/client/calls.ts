@@ -528,8 +528,8 @@ export abstract class Calls {
     checkCount('the statement', sql, parameters)
     refuseUnknown('exec', options, execOptionNames)
     if (!this.sharesSessions) checkInTransaction(sql)
+    if (options.key !== undefined) return this.execOnce(options.key, sql, parameters, options)
     const values = copyOf(parameters)
-    if (options.key !== undefined) return this.execOnce(options.key, sql, values, options)
     const { rowDefaults } = this.executor
     const tidy = this.sharesSessions && mayOpenTransaction(sql)
     const call = { ...execCall(sql, options), isSeveral: mayBeSeveralStatements(sql) }

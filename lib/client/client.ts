@@ -323,13 +323,11 @@ export class Client extends Calls {
 
   async #execOnce(key: string, sql: string, parameters: Parameters, options: ExecOptions): Promise<ExecResult> {
     const { timeoutMs, signal } = options
+    // As without a key, none may yield rows: a query would not say its changes.
+    const statements = batchStatements(keyedWrite(key, sql, parameters), {}).map((one) => ({ ...one, isQuery: false }))
+    const values = statements[keyedWriteIndex]!.parameters // a copy: the caller may change its own from here on
     for (let tries = 1; ; tries++) {
       try {
-        // As without a key, none may yield rows: a query would not say its changes.
-        const statements = batchStatements(keyedWrite(key, sql, parameters), {}).map((one) => ({
-          ...one,
-          isQuery: false,
-        }))
         // Its key makes it harmless to repeat.
         const results = await this.#batch(statements, { timeoutMs, signal, idempotent: true })
         const { lastInsertRowid, changes } = results[keyedWriteIndex]!
@@ -341,7 +339,7 @@ export class Client extends Calls {
           const [row] = await asking.catch((cause: unknown) => {
             throw cause instanceof DqliteError ? outcomeUnknown(cause) : cause
           })
-          if (row !== undefined) return resultOf(row, key, [sql, parameters], this.executor.rowDefaults)
+          if (row !== undefined) return resultOf(row, key, [sql, values], this.executor.rowDefaults)
         } else if (isKeysMissing(error))
           await this.exec(createKeys, [], { timeoutMs, signal, idempotent: true, retryBusy: true })
         else throw error

@@ -1,5 +1,6 @@
 /** Values on their way to one of our nodes and back. */
 import test from 'ava'
+import { mock } from 'node:test'
 import type { Calls } from '../../lib/client/calls.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
 import type { DqliteError } from '../../lib/errors.js'
@@ -40,4 +41,23 @@ test('a write before a space that is none to SQLite is not said to have failed',
   await db.exec('CREATE TABLE t (a)')
   const error = await t.throwsAsync<DqliteError>(db.exec('INSERT INTO t VALUES (1);\u00a0'))
   t.deepEqual([(await db.query('SELECT a FROM t')).length, error.outcome], [1, 'unknown'])
+})
+
+test.serial('a write with a key copies its values once, and is known by them when it comes again', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec('CREATE TABLE t (bytes)')
+  const from = mock.method(Buffer, 'from')
+  t.teardown(() => from.mock.restore())
+  const blobBytes = 4321
+  for (const time of ['first', 'again']) {
+    from.mock.resetCalls()
+    const bytes = Buffer.alloc(blobBytes)
+    const call = db.exec('INSERT INTO t VALUES (?)', [bytes], { key: 'one' })
+    bytes.fill(1)
+    t.is((await call).lastInsertRowid, 1)
+    const copies = from.mock.calls.filter(
+      ({ arguments: [value] }) => Buffer.isBuffer(value) && value.length === blobBytes,
+    )
+    t.is(copies.length, 1, time)
+  }
 })
