@@ -152,7 +152,8 @@ async function readYaml(file: string): Promise<unknown> {
   if (text === undefined) return undefined
   const { parse } = await yaml()
   try {
-    return parse(text, { intAsBigInt: true, logLevel: 'error' }) as unknown
+    // The parser does not take a list behind a mark of the byte order.
+    return parse(text.replace(/^\ufeff/, ''), { intAsBigInt: true, logLevel: 'error' }) as unknown
   } catch (cause) {
     throw new DqliteError('DATA_CORRUPT', `${file} is not YAML: ${(cause as Error).message.split('\n', 1)[0]}`, {
       cause,

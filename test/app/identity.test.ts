@@ -32,6 +32,12 @@ test('an identity is read in any order of its keys, with an address in quotes', 
   t.deepEqual(await readIdentity(dir), { id: 3297041220608546238n, address: '@node' })
 })
 
+test('members are read as an editor of Windows saves them', async (t) => {
+  const dir = temporaryRoot(t)
+  writeFileSync(path.join(dir, 'cluster.yaml'), '\ufeff- ID: 7\r\n  Address: a:1\r\n  Role: 1\r\n')
+  t.deepEqual(await readMembers(dir), [{ id: 7n, address: 'a:1', role: 'standby' }])
+})
+
 test('members are a list with the numbers of go-dqlite for roles', async (t) => {
   const dir = temporaryRoot(t)
   t.deepEqual(await readMembers(dir), [])
