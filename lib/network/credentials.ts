@@ -108,8 +108,9 @@ export class Credentials {
       key: read('key', this.#options.key),
       ca: read('ca', this.#options.ca),
     }
-    const certificate = parseCertificate('cert', pem.cert)
-    parseCertificate('ca', pem.ca)
+    const chain = parseCertificates('cert', pem.cert)
+    const authorities = parseCertificates('ca', pem.ca)
+    const certificate = chain[0]!
     if (!certificate.checkPrivateKey(parseKey(pem.key)))
       throw bad('option tls.key is not the key of the certificate in tls.cert')
     const nowMs = Date.now()
@@ -122,7 +123,7 @@ export class Credentials {
       checkUsage(certificate, serverUsage, 'server')
       const why =
         whyNot(certificate, this.nameOf(this.#address)) ??
-        (isFrom(pem.ca, pem.cert) ? undefined : 'it is not from an authority in tls.ca')
+        (isFrom(authorities, chain) ? undefined : 'it is not from an authority in tls.ca')
       if (why !== undefined)
         throw bad(`option tls.cert: other members would refuse the certificate of ${this.#address}: ${why}`)
     }
@@ -165,23 +166,24 @@ export function whyNot(certificate: X509Certificate, name: string): string | und
   return `it is not valid for ${name}, but for ${certificate.subjectAltName ?? 'no name at all'}`
 }
 
-function parseCertificate(name: Material, pem: Buffer): X509Certificate {
-  try {
-    return new X509Certificate(pem)
-  } catch {
-    throw bad(`option tls.${name} holds no certificate in PEM form`)
-  }
+/** Not behind a `#`, by which people take one out of a file. */
+const certificateStart = /-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----(?<!#.*)/g
+
+/** All of them, one at least. Of authorities TLS would take those before a damaged one, or none of DER, and say nothing. */
+function parseCertificates(name: Material, pem: Buffer): X509Certificate[] {
+  const starts = [...pem.toString('latin1').matchAll(certificateStart)]
+  if (starts.length === 0) throw bad(`option tls.${name} holds no certificate in PEM form`)
+  return starts.map(({ index }, i) => {
+    try {
+      return new X509Certificate(pem.subarray(index))
+    } catch {
+      throw bad(`option tls.${name}: certificate ${i + 1} is damaged: cut off, indented, or not on lines of its own`)
+    }
+  })
 }
 
-const certificatesIn = (pem: Buffer): X509Certificate[] =>
-  (pem.toString('latin1').match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? []).map(
-    (each) => new X509Certificate(each),
-  )
-
 /** One of the authorities has issued the first certificate of the chain, or an authority that follows in the chain. */
-function isFrom(authorities: Buffer, chain: Buffer): boolean {
-  const trusted = certificatesIn(authorities)
-  const [first, ...others] = certificatesIn(chain)
+function isFrom(trusted: readonly X509Certificate[], [first, ...others]: readonly X509Certificate[]): boolean {
   const isIssuedBy = (child: X509Certificate, parent: X509Certificate): boolean =>
     child.checkIssued(parent) && child.verify(parent.publicKey)
   for (let last = first; last !== undefined;) {

@@ -1,4 +1,5 @@
 import test from 'ava'
+import { X509Certificate } from 'node:crypto'
 import { mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
@@ -25,6 +26,22 @@ const refused: readonly (readonly [string, object | string, RegExp])[] = [
   ],
   ['a certificate that is none', { ...good, cert: Buffer.from('x') }, /tls\.cert holds no certificate/],
   ['an authority that is none', { ...good, ca: good.key }, /tls\.ca holds no certificate/],
+  ['an authority in DER', { ...good, ca: new X509Certificate(good.ca).raw }, /tls\.ca holds no certificate in PEM/],
+  [
+    'a second authority that is indented',
+    { ...good, ca: good.ca + good.ca.replace(/^/gm, ' ') },
+    /tls\.ca: certificate 2 is damaged/,
+  ],
+  [
+    'two authorities on one line',
+    { ...good, ca: good.ca + good.ca.trim() + good.ca },
+    /tls\.ca: certificate 2 is damaged/,
+  ],
+  [
+    'a chain that is cut off',
+    { ...good, cert: (good.cert + good.ca).slice(0, -100) },
+    /tls\.cert: certificate 2 is damaged/,
+  ],
   ['a key that is none', { ...good, key: good.cert }, /tls\.key holds no private key/],
   ["somebody else's key", { ...good, key: authority.issue().key }, /tls\.key is not the key of the certificate/],
   ['an expired certificate', authority.issue({ notAfter: new Date(Date.now() - dayMs / 2) }), /tls\.cert.*expired on/],
@@ -64,6 +81,11 @@ test("a member's certificate must be that of its address, by host name, IP addre
   t.notThrows(() => new Credentials({ ...good, ca: both }, { address: '127.0.0.1:1' }))
   // The common name of every certificate here is "tests only".
   t.throws(() => of('127.0.0.1:9001', 'tests'), { message: /not valid/ })
+})
+
+test('certificates are read as editors leave them: with a mark, CRLF, and one taken out by #', (t) => {
+  const ca = `\ufeff${good.ca}${good.ca.replace(/^/gm, '# ')}\n${good.ca}`.replaceAll('\n', '\r\n')
+  t.notThrows(() => new Credentials({ ...good, ca }))
 })
 
 test('no key is ever part of a message, whatever was passed for its path', (t) => {
