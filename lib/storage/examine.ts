@@ -26,6 +26,7 @@ import { DqliteError } from '../errors.js'
 import type { Configuration, Entry, EntryId, Index, ServerId, SnapshotDescription, Term } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { type Disk, NodeDisk, diskFailed, readFully, readWhole } from './disk.js'
+import { segmentBytesMax } from './found-log.js'
 import { type Findings, readDirectory } from './recovery.js'
 import { reserveFileName } from './room.js'
 import { type Segment, configurationBehind, entryAt, scanSegment } from './segment.js'
@@ -483,8 +484,6 @@ function summaryOf(segment: Segment, bytes: Buffer): Pick<SegmentReport, 'term' 
   return { term, ...(configuration && { configuration }) }
 }
 
-/** As recovery.ts reads them. */
-const segmentBytesMax = 2 ** 32 - 2
 const nobody: EntryId = { index: 0, term: 0 }
 
 const reasonOf = (cause: unknown): string => (cause instanceof Error ? cause.message : String(cause))

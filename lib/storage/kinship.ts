@@ -5,9 +5,7 @@
  */
 import { encodeConfiguration } from '../codec/log-entry.js'
 import type { Configuration, Entry, Index, Term } from '../raft/types.js'
-import type { Findings } from './recovery.js'
-
-export type Log = Pick<Findings, 'entries' | 'snapshot'>
+import { type Log, entryOf, newestConfiguration } from './found-log.js'
 
 /** The end of a sentence that says why not; undefined: nothing speaks against it. */
 export function whyStrangers(ours: Log, theirs: Log): string | undefined {
@@ -27,7 +25,7 @@ export function whyStrangers(ours: Log, theirs: Log): string | undefined {
       continue
     }
     isShared = true
-    const [one, other] = [entryAt(ours, index), entryAt(theirs, index)]
+    const [one, other] = [entryOf(ours, index), entryOf(theirs, index)]
     if (one !== undefined && other !== undefined && !isSame(one, other))
       return `its entry ${index} of term ${there} is another one than here`
   }
@@ -36,18 +34,10 @@ export function whyStrangers(ours: Log, theirs: Log): string | undefined {
   return undefined
 }
 
-export function newestConfiguration({ entries, snapshot }: Log): Configuration | undefined {
-  return (
-    entries.findLast((entry) => entry.type === 'configuration')?.configuration ?? snapshot?.description.configuration
-  )
-}
-
 const lastIndex = ({ entries, snapshot }: Log): Index => entries.at(-1)?.index ?? snapshot?.name.index ?? 0
 
-const entryAt = ({ entries }: Log, index: Index): Entry | undefined => entries[index - (entries[0]?.index ?? 0)]
-
 const termAt = (log: Log, index: Index): Term | undefined =>
-  entryAt(log, index)?.term ?? (log.snapshot?.name.index === index ? log.snapshot.name.term : undefined)
+  entryOf(log, index)?.term ?? (log.snapshot?.name.index === index ? log.snapshot.name.term : undefined)
 
 function isSame(one: Entry, other: Entry): boolean {
   if (one.type === 'configuration' && other.type === 'configuration')

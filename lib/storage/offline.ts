@@ -22,8 +22,9 @@ import type { EntryId, Role, Server, ServerId, Term } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { refuseForeign } from './diagnosis.js'
 import { type Disk, NodeDisk, blockBytes, diskFailed, writeNew } from './disk.js'
+import { type Log, highestTerm, newestConfiguration } from './found-log.js'
 import { DiskMetadataStore } from './metadata-store.js'
-import { type Log, newestConfiguration, whyStrangers } from './kinship.js'
+import { whyStrangers } from './kinship.js'
 import { giveBack, takeLock } from './open.js'
 import { type Findings, readDirectory } from './recovery.js'
 
@@ -223,7 +224,7 @@ const sayAmbiguous = (name: string): string =>
  * a recovery makes none better or worse.
  */
 function beforeRecovery({ entries, snapshot }: Log): Log {
-  const term = entries.reduce((max, entry) => Math.max(max, entry.term), snapshot?.name.term ?? 0)
+  const term = highestTerm({ entries, snapshot })
   const end = entries.findLastIndex((entry) => entry.term === term || entry.term !== recoveryTerm)
   return { entries: entries.slice(0, end + 1), snapshot }
 }
@@ -259,9 +260,8 @@ function lastOf({ entries, snapshot }: Log): EntryId {
  * Also the end of a lost vote.
  */
 async function saveMetadata(disk: Disk, dir: string, findings: Findings): Promise<void> {
-  const { metadata, metadataSlots, entries, snapshot } = findings
-  const known = entries.reduce((max, entry) => Math.max(max, entry.term), snapshot?.name.term ?? 0)
-  const term = Math.max(metadata.term, known) + 1
+  const { metadata, metadataSlots } = findings
+  const term = Math.max(metadata.term, highestTerm(findings)) + 1
   const store = new DiskMetadataStore({ disk, dir, current: metadata, slots: metadataSlots })
   try {
     await store.save({ term, votedFor: undefined })

@@ -561,7 +561,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'believes what it reads of a write that failed',
-    file: 'storage/recovery.ts',
+    file: 'storage/repair.ts',
     replace: '        await writeAll(file, content, 0)\n',
     by: '',
     tool: 'sim',

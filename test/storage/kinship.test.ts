@@ -1,7 +1,8 @@
 /** Which two logs cannot be of one cluster, and which odd ones can. */
 import test from 'ava'
 import type { Configuration, Entry } from '../../lib/raft/types.js'
-import { type Log, whyStrangers } from '../../lib/storage/kinship.js'
+import type { Log } from '../../lib/storage/found-log.js'
+import { whyStrangers } from '../../lib/storage/kinship.js'
 import { commandEntry } from '../support/entries.js'
 
 const members = (...hosts: string[]): Configuration => ({

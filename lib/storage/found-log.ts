@@ -1,0 +1,333 @@
+/**
+ * The log as a start finds it (disk-format §4, §5): which segments it is, and which entries. Of snapshots it knows only where they end.
+ *
+ * What counts as damage, and what is done about it:
+ *
+ * - The last write to the last open segment, if it is not whole: an interrupted one, which nobody was told had succeeded. Cut
+ *   off. Batches that run past the end of the file are the same thing. Damage to that one write looks the same, and in files
+ *   of C dqlite, which do not say where a write begins, damage to any other one that no further segment follows. So a
+ *   copy is kept: tails.ts.
+ * - A segment that says that it begins with another entry than its place gives it: a file before an open one is gone, or the end
+ *   of one, or a closed one has the name of another. With wrong numbers its entries would pass for others. C dqlite's do not say
+ *   where they begin.
+ * - A damaged closed segment whose entries a good snapshot holds: with `autoRecovery` it is set aside. Nothing is lost.
+ *   Without: refused.
+ * - Any other damage may have hit entries that were acknowledged, and a member that forgets those can make the cluster
+ *   lose them. Always refused with DATA_CORRUPT, which names the file and the command that resolves it; moving the file
+ *   away is the operator's consent. C dqlite sets such files aside silently; we do not (disk-format §5,
+ *   recommendations).
+ */
+import { type SnapshotName, closedSegmentName, formatOf } from '../codec/data-directory.js'
+import type { Configuration, Entry, Index, Term } from '../raft/types.js'
+import { crc32 } from './addon-storage.js'
+import { corrupt, cutCommand, doubtAdvice, refused, restoreAdvice, setAsideCommand } from './advice.js'
+import { type ClosedFile, type Listing, readListed } from './listing.js'
+import type { Reading } from './recovery.js'
+import { type Segment, entryAt, isAllZero, scanSegment } from './segment.js'
+import type { StoredSnapshot } from './snapshot-store.js'
+
+/** Segments are 8 MiB, or as long as one huge entry; a file beyond is not read. */
+export const segmentBytesMax = 2 ** 32 - 2
+/** A command that would move more files than this says it in words. */
+const filesNamedMax = 16
+
+export interface Log {
+  readonly snapshot: StoredSnapshot | undefined
+  /** Contiguous; older commands without data. */
+  readonly entries: readonly Entry[]
+}
+
+export interface FoundLog extends Log {
+  /** Contiguous; those that were open have the names that they get. */
+  readonly segments: readonly Segment[]
+  /** Where those that were open are before the repair: their names now, by their names then. */
+  readonly openNames: ReadonlyMap<string, string>
+  /** Closed segments that no longer belong to the log. */
+  readonly stale: readonly string[]
+  /** Where it begins, also if it has no entry. */
+  readonly first: Index
+  readonly next: Index
+}
+
+export const entryOf = ({ entries }: Log, index: Index): Entry | undefined => entries[index - (entries[0]?.index ?? 0)]
+
+/** Not only the last one: a recovery ends the log with an entry of term 1 (disk-format §5). */
+export const highestTerm = ({ entries, snapshot }: Log): Term =>
+  entries.reduce((max, entry) => Math.max(max, entry.term), snapshot?.name.term ?? 0)
+
+export const newestConfiguration = ({ entries, snapshot }: Log): Configuration | undefined =>
+  entries.findLast((entry) => entry.type === 'configuration')?.configuration ?? snapshot?.description.configuration
+
+export function checkFirstEntry(dir: string, { entries: [first], segments, openNames }: FoundLog): void {
+  if (first?.index !== 1 || first.type === 'configuration') return
+  const { name } = segments[0]!
+  throw refused(
+    corrupt(openNames.get(name) ?? name, 'entry 1 is not a configuration; the file before it may be missing'),
+    restoreAdvice(dir),
+  )
+}
+
+export class LogReader {
+  readonly #reading: Reading
+  /** Without those that are found to be left from a truncation. */
+  readonly #closed: ClosedFile[]
+  readonly #open: readonly string[]
+  readonly #entries: EntryCache
+  readonly #openNames = new Map<string, string>()
+
+  constructor(reading: Reading, listing: Listing) {
+    this.#reading = reading
+    this.#closed = [...listing.closed]
+    this.#open = listing.open.map(({ name }) => name)
+    this.#entries = new EntryCache(reading.logCacheBytesMax)
+  }
+
+  /** `newestIndex`: of all snapshots, also those that cannot be read. */
+  async read(snapshot: StoredSnapshot | undefined, newestIndex: Index): Promise<FoundLog> {
+    const { dir, autoRecovery, onWarning, repair } = this.#reading
+    const snapshotIndex = snapshot?.name.index ?? 0
+    const run = this.#contiguousRun(snapshotIndex)
+    const stale = this.#closed.filter((file) => !run.includes(file)).map((file) => file.name)
+    let segments: Segment[] = []
+    const damaged: string[] = []
+    for (const file of run) {
+      const bytes = await readListed(this.#reading, file.name, segmentBytesMax)
+      const { segment, damage } = scanSegment(bytes, file.name, file.first, crc32)
+      const problem =
+        damage !== undefined
+          ? `${damage.problem}, at byte ${damage.offset}`
+          : segment.last !== file.last
+            ? `it ends with entry ${segment.last}`
+            : undefined
+      if (problem === undefined) {
+        segments.push(segment)
+        this.#entries.take(segment, bytes)
+        continue
+      }
+      const error = corrupt(file.name, problem)
+      if (file.last > snapshotIndex) throw refused(error, this.#lossAdvice(file.name, segment.last + 1))
+      if (!autoRecovery)
+        throw refused(
+          error,
+          `A snapshot holds its entries: start with autoRecovery (dqlite serve --auto-recovery 1), which sets it aside, ` +
+            `or do it: ${setAsideCommand(dir, [file.name])}`,
+        )
+      onWarning(`${error.message}; it is set aside, a snapshot holds its entries`)
+      damaged.push(file.name)
+      // The log begins after it.
+      stale.push(...segments.map((segment) => segment.name))
+      segments = []
+      this.#entries.clear()
+    }
+    // Without a closed segment the log begins behind the newest snapshot, also if that one cannot be read.
+    let next = (segments.at(-1)?.last ?? run.at(-1)?.last ?? newestIndex) + 1
+    const first = segments[0]?.first ?? next
+    next = await this.#readOpenSegments(segments, next)
+    // With which entry an open segment begins, only the closed one before it tells. So a damaged one stays until those behind it
+    // have names of their own; and what is older goes first, or the next start would count from there.
+    if (damaged.length > 0) {
+      repair.unlink(stale.splice(0))
+      repair.setAside(damaged)
+    }
+    const log = { snapshot, entries: this.#entries.entries, segments, openNames: this.#openNames, stale, first, next }
+    return snapshot === undefined ? log : this.#reconcile(log, snapshot.name)
+  }
+
+  /** The closed segments that are the log: contiguous up to the last one. */
+  #contiguousRun(snapshotIndex: Index): ClosedFile[] {
+    const { dir, onWarning, repair } = this.#reading
+    const files: ClosedFile[] = []
+    /** What interrupted truncations wrote. */
+    const cuts: ClosedFile[] = []
+    for (const file of [...this.#closed]) {
+      const before = files.at(-1)
+      if (before !== undefined && before.first === file.first) {
+        // An interrupted truncation: its result beside the original (disk-format §4.6). The original is taken, as if the
+        // truncation had not begun: nothing can have been appended after it, since appends wait for its end, and the
+        // leader will ask for it again. The other way round could lose entries: C dqlite, started in this state with a
+        // snapshot, may have gone on with the original.
+        files[files.length - 1] = file
+        repair.unlink([before.name])
+        onWarning(`${before.name} is left from an interrupted truncation and is deleted`)
+        this.#closed.splice(this.#closed.indexOf(before), 1)
+        cuts.push(before)
+        continue
+      }
+      if (before !== undefined && file.first <= before.last) {
+        const cut = cuts.find((one) => one.first === before.first && one.last + 1 === file.first)
+        throw refused(
+          corrupt(file.name, `${before.name} holds some of its entries too`),
+          cut === undefined
+            ? this.#lossAdvice(file.name, file.first, file.last <= before.last)
+            : // Nothing follows a truncation that did not happen.
+              `The log was cut after entry ${cut.last} (${cut.name}) and went on in ${file.name}, so that ${before.name} is ` +
+                `what the cut should have deleted: ${setAsideCommand(dir, [before.name])}`,
+        )
+      }
+      files.push(file)
+    }
+    let from = Math.max(0, files.length - 1)
+    while (from > 0 && files[from - 1]!.last + 1 === files[from]!.first) from--
+    const run = files.slice(from)
+    const first = run[0]?.first ?? snapshotIndex + 1
+    if (first > snapshotIndex + 1)
+      throw refused(
+        corrupt(
+          run[0]!.name,
+          `no file holds the entries from ${(files[from - 1]?.last ?? snapshotIndex) + 1} to ${first - 1}`,
+        ),
+        from === 0 && snapshotIndex === 0
+          ? restoreAdvice(dir)
+          : this.#lossAdvice(run[0]!.name, (files[from - 1]?.last ?? snapshotIndex) + 1),
+      )
+    return run
+  }
+
+  /** Continues the log through the open segments, which become closed ones. The index after the last entry. */
+  async #readOpenSegments(segments: Segment[], from: Index): Promise<Index> {
+    const { onWarning, repair } = this.#reading
+    let next = from
+    /** An open segment that ended early: nothing written later may follow. */
+    let ended: { name: string; problem: string } | undefined
+    for (const name of this.#open) {
+      const bytes = await readListed(this.#reading, name, segmentBytesMax)
+      if (isAllZero(bytes, 0)) {
+        repair.unlink([name])
+        ended ??= { name, problem: 'nothing was written to it' }
+        continue
+      }
+      if (ended !== undefined)
+        throw refused(
+          corrupt(ended.name, `${ended.problem}, but ${name}, which is written later, holds something`),
+          this.#lossAdvice(name, next),
+        )
+      const scanned = scanSegment(bytes, name, next, crc32)
+      const { segment, damage, goodBytes } = scanned
+      if (damage?.kind === 'foreign')
+        throw refused(
+          corrupt(name, `${damage.problem}, at byte ${damage.offset}`),
+          this.#lossAdvice(name, segment.last + 1),
+        )
+      if (damage?.kind === 'durable')
+        throw refused(
+          corrupt(name, `${damage.problem}, at byte ${damage.offset}, and what was written later is whole`),
+          this.#cutAdvice(name, segment, goodBytes),
+        )
+      if (goodBytes === 0) {
+        // The first block was never written, but a later one was; or the block is damaged. Kept, in case of the latter.
+        if (bytes.byteLength >= 8 && formatOf(bytes) !== 0n)
+          throw refused(corrupt(name, damage!.problem), this.#lossAdvice(name, next))
+        onWarning(`${name} has no beginning: its first write was interrupted; it is set aside`)
+        repair.setAside([name])
+        ended = { name, problem: 'its first write was interrupted' }
+        continue
+      }
+      if (damage !== undefined) {
+        ended = { name, problem: `${damage.problem}, at byte ${damage.offset}` }
+        if (!scanned.isTailZero) {
+          repair.tail = { name, offset: goodBytes, bytes: bytes.subarray(goodBytes) }
+          onWarning(
+            `${name}: ${damage.problem}, at byte ${damage.offset}: an interrupted write, as far as one can tell; the log ends with entry ${segment.last}`,
+          )
+        }
+      }
+      if (segment.count === 0) {
+        repair.unlink([name])
+        continue
+      }
+      const closedName = closedSegmentName(segment.first, segment.last)
+      repair.close(name, closedName, bytes.subarray(0, goodBytes))
+      this.#openNames.set(closedName, name)
+      this.#entries.take(segment, bytes)
+      segment.name = closedName
+      segments.push(segment)
+      next = segment.last + 1
+      if (damage !== undefined && scanned.isTailZero) ended = undefined
+    }
+    return next
+  }
+
+  /**
+   * What is left of the log beside the snapshot. One that ends before it, or that holds another entry at its index, is
+   * what an installation was interrupted from replacing (dissertation §5.3: then the whole log is discarded).
+   */
+  #reconcile(log: FoundLog, { index, term }: SnapshotName): FoundLog {
+    const { onWarning, repair } = this.#reading
+    const termThere = entryOf(log, index)?.term
+    if (log.next - 1 >= index && (termThere === undefined || termThere === term)) return log
+    // After the open segments have been closed, from the end: what remains after a crash is contiguous.
+    const names = [...log.stale, ...log.segments.map((segment) => segment.name)].reverse()
+    const why = log.next - 1 < index ? `ends with entry ${log.next - 1}` : `has another entry ${index}`
+    if (names.length > 0)
+      onWarning(`the log ${why}, before the snapshot at ${index}: it is dropped, the snapshot replaces it`)
+    for (const name of names) repair.unlink([name])
+    return { ...log, entries: [], segments: [], stale: [], first: index + 1, next: index + 1 }
+  }
+
+  /** What to do when entries from `index` on are in doubt. The command moves `name` and, by default, all that follows. */
+  #lossAdvice(name: string, index: Index, isAlone = false): string {
+    const { dir } = this.#reading
+    const after = [...this.#closed.map((file) => file.name), ...this.#open]
+    const names = isAlone ? [name] : after.slice(after.indexOf(name))
+    return doubtAdvice(
+      index,
+      names.length <= filesNamedMax
+        ? setAsideCommand(dir, names)
+        : `move ${name} and every segment after it out of ${dir}`,
+    )
+  }
+
+  /** As `#lossAdvice`, of an open segment that is good up to here: that much of it can stay. */
+  #cutAdvice(name: string, { count, last }: Segment, goodBytes: number): string {
+    if (count === 0) return this.#lossAdvice(name, last + 1)
+    const after = this.#open.slice(this.#open.indexOf(name) + 1)
+    return doubtAdvice(last + 1, cutCommand(this.#reading.dir, name, goodBytes, after))
+  }
+}
+
+/** All entries read so far, with the data of the newest ones. */
+class EntryCache {
+  readonly #bytesMax: number
+  #entries: Entry[] = []
+  #bytes = 0
+  /** Commands before this position have lost their data. */
+  #evicted = 0
+
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax
+  }
+
+  get entries(): readonly Entry[] {
+    return this.#entries
+  }
+
+  take(segment: Segment, bytes: Buffer): void {
+    for (let index = segment.first; index <= segment.last; index++) {
+      const place = segment.place(index)
+      let entry: Entry
+      try {
+        entry = entryAt(index, place, bytes, place.offset)
+      } catch (cause) {
+        throw corrupt(segment.name, `entry ${index} does not decode`, cause)
+      }
+      this.#entries.push(entry)
+      if (entry.type === 'command') this.#bytes += entry.byteLength
+    }
+    this.#evict()
+  }
+
+  #evict(): void {
+    for (; this.#bytes > this.#bytesMax; this.#evicted++) {
+      const entry = this.#entries[this.#evicted]!
+      if (entry.type !== 'command') continue
+      this.#entries[this.#evicted] = { ...entry, data: undefined }
+      this.#bytes -= entry.byteLength
+    }
+  }
+
+  clear(): void {
+    this.#entries = []
+    this.#bytes = 0
+    this.#evicted = 0
+  }
+}

@@ -1,0 +1,96 @@
+/**
+ * Term and vote as a start finds them (disk-format §3). Refused if one of the two files is missing though the other one is not the
+ * first ever written, or is damaged, or older than it can be: the newer one may be gone, with a vote, and who votes twice in a term
+ * elects two leaders. C dqlite takes what is left. Of the log it knows only the highest term and the members.
+ */
+import {
+  type Metadata,
+  decodeMetadata,
+  formatOf,
+  isNewerFormat,
+  metadataBytes,
+  metadataFileName,
+  metadataSlot,
+  whyMisplaced,
+} from '../codec/data-directory.js'
+import { DqliteError } from '../errors.js'
+import { corrupt, recoverCommand, refused, rejoin } from './advice.js'
+import { type Log, highestTerm, newestConfiguration } from './found-log.js'
+import { type Listing, readListed } from './listing.js'
+import type { Reading } from './recovery.js'
+import { isAllZero } from './segment.js'
+
+interface FoundMetadata {
+  /** The newest good one. */
+  readonly metadata: Metadata
+  /** Good ones. */
+  readonly slots: ReadonlySet<1 | 2>
+  readonly short: readonly string[]
+  readonly damaged: ReadonlyMap<1 | 2, DqliteError>
+}
+
+export async function readMetadata(reading: Reading, listing: Listing): Promise<FoundMetadata> {
+  const found = new Map<1 | 2, Metadata>()
+  const short: string[] = []
+  const damaged = new Map<1 | 2, DqliteError>()
+  for (const [slot, name] of listing.metadata) {
+    try {
+      const bytes = await readListed(reading, name, metadataBytes)
+      // Never completely written: its creation was not acknowledged.
+      if (bytes.byteLength < metadataBytes || isAllZero(bytes, 0)) {
+        short.push(name)
+        continue
+      }
+      const format = formatOf(bytes)
+      if (isNewerFormat(format))
+        throw new DqliteError('DIRECTORY_FOREIGN', `${name} has format ${format.toString()}: a newer dqlite wrote it`)
+      found.set(slot, decodeMetadata(bytes))
+    } catch (cause) {
+      if (!(cause instanceof DqliteError)) throw cause
+      if (cause.code === 'MALFORMED') damaged.set(slot, corrupt(name, cause.message, cause))
+      else if (cause.code === 'DATA_CORRUPT') damaged.set(slot, cause)
+      else throw cause
+    }
+  }
+  for (const [slot, one] of found) {
+    const problem = whyMisplaced(slot, one, found.get(slot === 1 ? 2 : 1))
+    if (problem !== undefined) damaged.set(slot, corrupt(metadataFileName(slot), problem))
+  }
+  for (const slot of damaged.keys()) found.delete(slot)
+  let metadata: Metadata = { version: 0, term: 0, votedFor: undefined }
+  for (const one of found.values()) if (one.version > metadata.version) metadata = one
+  return { metadata, slots: new Set(found.keys()), short, damaged }
+}
+
+/** Throws if a term or a vote may be lost. */
+export function checkMetadata(dir: string, { metadata, slots, short, damaged }: FoundMetadata, log: Log): void {
+  const refusal = (error: DqliteError): DqliteError => refused(error, metadataAdvice(dir, log))
+  for (const error of damaged.values()) throw refusal(error)
+  const isEmpty = log.entries.length === 0 && log.snapshot === undefined
+  if (metadata.version === 0 && !isEmpty)
+    throw refusal(corrupt('metadata1', 'term and vote are missing (metadata1, metadata2), but there are entries'))
+  const term = highestTerm(log)
+  // The second file is short, too, if the second change was interrupted; a later term shows that it was not.
+  if (slots.size === 1 && (metadata.version > 1 || (short.length > 0 && term > metadata.term))) {
+    const other = metadataFileName(metadataSlot(metadata.version))
+    const name = metadataFileName(metadataSlot(metadata.version + 1))
+    const problem = short.includes(name) ? 'it is too short' : 'it is missing'
+    throw refusal(
+      corrupt(name, `${problem}, and may have held a newer term or vote than version ${metadata.version} in ${other}`),
+    )
+  }
+  if (term > metadata.term)
+    throw refusal(
+      corrupt(metadataFileName(metadataSlot(metadata.version)), `term ${metadata.term}, but entries of term ${term}`),
+    )
+}
+
+function metadataAdvice(dir: string, log: Log): string {
+  const configuration = newestConfiguration(log)
+  if (configuration === undefined) return `There is no entry either: ${rejoin}`
+  return (
+    `If other members of the cluster hold its data, ${rejoin}. If this directory was copied from ` +
+    `another member, copy metadata1 and metadata2 too. If it is all that is left of the cluster: ` +
+    recoverCommand(dir, configuration)
+  )
+}

@@ -1,0 +1,197 @@
+/**
+ * Snapshots as a start finds them (disk-format §5, §7.1): which one it goes on from, and what becomes of damaged ones and of
+ * orphans, which have only one of their two files. Asks the log what it holds; does not know segments' bytes.
+ */
+import path from 'node:path'
+import {
+  type SnapshotName,
+  compareSnapshotNames,
+  snapshotFileName,
+  snapshotMetaFileName,
+  temporaryPrefix,
+} from '../codec/data-directory.js'
+import { DqliteError } from '../errors.js'
+import type { EntryId, Index } from '../raft/types.js'
+import { corrupt, refused, restoreAdvice, setAsideCommand } from './advice.js'
+import { diskFailed } from './disk.js'
+import { type FoundLog, entryOf } from './found-log.js'
+import type { Listing } from './listing.js'
+import type { Reading } from './recovery.js'
+import { type StoredSnapshot, verifySnapshot } from './snapshot-store.js'
+
+/** Besides the newest snapshot only the one before it is kept, and tried. */
+const snapshotsTried = 2
+/** What C dqlite calls a snapshot's content while it writes it (disk-format §7.1). */
+const foreignContent = /^tmp-[A-Za-z0-9]{6}$/
+
+/** Half a snapshot. */
+interface Orphan extends SnapshotName {
+  /** What there is of it. */
+  readonly files: readonly string[]
+  /** The other half. */
+  readonly lost: string
+  readonly problem: 'missing' | 'empty'
+}
+
+interface Pairs {
+  /** Oldest first. */
+  readonly whole: readonly SnapshotName[]
+  /** Oldest first. */
+  readonly orphans: readonly Orphan[]
+  /** To be deleted: metadata whose content is still a temporary file, so that it was never finished. */
+  readonly unfinished: readonly string[]
+  /** To be deleted: empty content without metadata. */
+  readonly empty: readonly string[]
+}
+
+interface Damaged {
+  readonly name: SnapshotName
+  readonly error: DqliteError
+}
+
+interface Choice {
+  /** The newest good one. */
+  readonly snapshot: StoredSnapshot | undefined
+  readonly older: readonly SnapshotName[]
+  /** Newer ones, for which the log has to stand in. Newest first. */
+  readonly damaged: readonly Damaged[]
+  /** The same, oldest first. */
+  readonly orphans: readonly Orphan[]
+  /** Of all these, readable or not. */
+  readonly newestIndex: Index
+}
+
+// ---------------------------------------------------------------------------------------------- before the log
+
+export async function pairSnapshots(reading: Reading, { contents, metas, temporary }: Listing): Promise<Pairs> {
+  const whole: SnapshotName[] = []
+  const orphans: Orphan[] = []
+  const empty: string[] = []
+  for (const [name, snapshot] of contents) {
+    const meta = `${name}.meta`
+    if (await isEmpty(reading, name)) {
+      if (metas.has(meta)) orphans.push({ ...snapshot, files: [name, meta], lost: name, problem: 'empty' })
+      else empty.push(name)
+    } else if (metas.has(meta)) whole.push(snapshot)
+    else orphans.push({ ...snapshot, files: [name], lost: meta, problem: 'missing' })
+  }
+  const unfinished: string[] = []
+  for (const [meta, snapshot] of metas) {
+    if (contents.has(meta.slice(0, -'.meta'.length))) continue
+    const lost = snapshotFileName(snapshot)
+    if (temporary.some((name) => name === temporaryPrefix + lost || foreignContent.test(name))) unfinished.push(meta)
+    else orphans.push({ ...snapshot, files: [meta], lost, problem: 'missing' })
+  }
+  return { whole: whole.sort(compareSnapshotNames), orphans: orphans.sort(compareSnapshotNames), unfinished, empty }
+}
+
+async function isEmpty({ disk, dir }: Reading, name: string): Promise<boolean> {
+  try {
+    const file = await disk.open(path.join(dir, name), 'read')
+    try {
+      return (await file.size()) === 0
+    } finally {
+      await file.close()
+    }
+  } catch (cause) {
+    throw diskFailed(`open ${name}`, cause)
+  }
+}
+
+export async function chooseSnapshot(reading: Reading, pairs: Pairs, forgotten: EntryId | undefined): Promise<Choice> {
+  let snapshot: StoredSnapshot | undefined
+  const damaged: Damaged[] = []
+  for (const name of pairs.whole.slice(-snapshotsTried).reverse()) {
+    try {
+      snapshot = await verifySnapshot(reading.disk, reading.dir, name)
+      break
+    } catch (error) {
+      if (!(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') throw error
+      damaged.push({ name, error })
+    }
+  }
+  const chosen = snapshot?.name
+  const older = chosen === undefined ? [] : pairs.whole.filter((name) => compareSnapshotNames(name, chosen) < 0)
+  const orphans = pairs.orphans.filter((orphan) => !isObsolete(orphan, chosen?.index ?? 0, forgotten))
+  reading.repair.unlink(pairs.orphans.filter((orphan) => !orphans.includes(orphan)).flatMap(({ files }) => files))
+  const newestIndex = Math.max(0, ...[...pairs.whole, ...orphans].map(({ index }) => index))
+  return { snapshot, older, damaged, orphans, newestIndex }
+}
+
+/**
+ * Content is removed after its metadata (disk-format §7.1): so half a snapshot is deleted if a good one is as new. As is the
+ * metadata that refetch.ts was interrupted from setting aside, whose loss is written down. Other orphans were not made by us.
+ */
+function isObsolete(orphan: Orphan, goodIndex: Index, forgotten: EntryId | undefined): boolean {
+  if (orphan.index <= goodIndex) return true
+  return (
+    orphan.lost === snapshotFileName(orphan) &&
+    forgotten !== undefined &&
+    (orphan.term - forgotten.term || orphan.index - forgotten.index) <= 0
+  )
+}
+
+// ---------------------------------------------------------------------------------------------- beside the log
+
+/**
+ * Sets aside what is newer than the good snapshot, where nothing is lost by that. Otherwise it may be the only copy: throws.
+ *
+ * - A damaged one or an orphan, while the log reaches from the good snapshot (or from entry 1) over its index, in its term. A
+ *   damaged one only with `autoRecovery`.
+ * - Metadata without content, while the log that its installation would have removed is still there: C dqlite 1.11 has no
+ *   temporary file while it compresses. Without that log it may have been installed and acknowledged.
+ */
+export function setAsideNewer(reading: Reading, { snapshot, damaged, orphans }: Choice, log: FoundLog): void {
+  const { dir, autoRecovery, onWarning, repair } = reading
+  const goesOn = log.first <= (snapshot?.name.index ?? 0) + 1
+  const isInLog = ({ index, term }: SnapshotName): boolean => goesOn && entryOf(log, index)?.term === term
+  for (const one of damaged) {
+    const covers = isInLog(one.name)
+    if (!covers || !autoRecovery) throw damagedRefusal(dir, one, covers)
+    onWarning(`${one.error.message}; it is set aside, the log replaces it`)
+    repair.setAside([snapshotFileName(one.name), snapshotMetaFileName(one.name)])
+  }
+  // An installation closes the log before it writes anything, and removes it before it is acknowledged (disk-format §7.1).
+  const hasOldLog = goesOn && log.segments.length > 0 && log.openNames.size === 0
+  for (const orphan of orphans) {
+    const { files, lost, problem } = orphan
+    const mayBeUnfinished = problem === 'missing' && lost === snapshotFileName(orphan)
+    if (!isInLog(orphan) && !(mayBeUnfinished && hasOldLog))
+      throw orphanRefusal(dir, orphan, goesOn || log.segments.length === 0)
+    const why = isInLog(orphan) ? 'the log replaces it' : 'its installation was interrupted'
+    onWarning(`${lost} is ${problem}; ${files.at(-1)} is set aside, ${why}`)
+    repair.setAside(files)
+  }
+}
+
+/** What to throw for a log that cannot be read: it may only seem damaged, because the snapshot that it goes on from is. */
+export function blameNewer(dir: string, { damaged, orphans }: Choice, error: unknown): unknown {
+  if (damaged[0] !== undefined) return damagedRefusal(dir, damaged[0], false)
+  const orphan = orphans.at(-1)
+  const isDamage = error instanceof DqliteError && error.code === 'DATA_CORRUPT'
+  return orphan !== undefined && isDamage ? orphanRefusal(dir, orphan, false) : error
+}
+
+/** `covers`: the log replaces it. */
+function damagedRefusal(dir: string, { name, error }: Damaged, covers: boolean): DqliteError {
+  if (!covers) return refused(error, `The log does not replace it. ${restoreAdvice(dir)}`)
+  const file = snapshotFileName(name)
+  return refused(
+    error,
+    `An older snapshot and the log hold everything: start with autoRecovery (dqlite serve --auto-recovery 1), which ` +
+      `sets ${file} and its .meta aside, or do it: ${setAsideCommand(dir, [file, snapshotMetaFileName(name)])}`,
+  )
+}
+
+/** `canGo`: what is left without it is a log, if a shorter one. */
+function orphanRefusal(dir: string, orphan: Orphan, canGo: boolean): DqliteError {
+  const { files, lost, problem, index } = orphan
+  return refused(
+    corrupt(
+      lost,
+      `it is ${problem}, and the log does not replace ${snapshotFileName(orphan)}, the state of the entries up to ${index}`,
+    ),
+    `Bring ${lost} back from where ${dir} was copied. ${restoreAdvice(dir)}` +
+      (canGo ? `. To go on without these entries: ${setAsideCommand(dir, files)}` : ''),
+  )
+}
