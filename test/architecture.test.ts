@@ -60,6 +60,7 @@ const mayImport: Readonly<Record<string, readonly string[]>> = {
     'directories',
     'client/',
     'node/',
+    'codec/app-files',
     'storage/offline',
     'network/dial',
     'raft/types',

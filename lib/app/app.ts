@@ -11,6 +11,7 @@ import type { Duplex } from 'node:stream'
 import { callOptionNames, type CallOptions } from '../client/call-options.js'
 import { Client, type ClientOptions, type SlowCall } from '../client/client.js'
 import { Deadline } from '../client/deadline.js'
+import { wasOnlyMember } from '../codec/app-files.js'
 import { DqliteError } from '../errors.js'
 import { checkLogger, Log } from '../logger.js'
 import { parseAddress, refuseWildcard } from '../network/dial.js'
@@ -597,9 +598,8 @@ function checkIsNobodys(dir: string, node: Node, { id, address }: files.Identity
   )
 }
 
-/** Its own id is in that file only when a leader has told it, and that was this member, with a log. */
 function checkWasNotAlone(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
-  if (seen.length !== 1 || seen[0]!.id !== id) return
+  if (!wasOnlyMember(id, seen)) return
   throw new DqliteError(
     'DATA_CORRUPT',
     `${dir} has no log, but its ${files.clusterFile} names it as the only member of a cluster that has run: its data is not here. ` +

@@ -13,13 +13,12 @@
 import { createHash } from 'node:crypto'
 import { open, readdir, readFile, rename, rm, unlink } from 'node:fs/promises'
 import path from 'node:path'
+import { appFiles, clusterFile, infoFile, joinFile } from '../codec/app-files.js'
 import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 
-export const infoFile = 'info.yaml'
-export const clusterFile = 'cluster.yaml'
-export const joinFile = 'join'
+export { clusterFile, infoFile }
 
 export interface Identity {
   readonly id: ServerId
@@ -129,8 +128,7 @@ export async function makeDirectory(dir: string): Promise<void> {
 export async function removeTemporaryFiles(dir: string): Promise<void> {
   try {
     for (const name of await readdir(dir))
-      if ([infoFile, clusterFile, joinFile].includes(/^(.*)\.\d+\.tmp$/.exec(name)?.[1] ?? ''))
-        await unlink(path.join(dir, name))
+      if (appFiles.includes(/^(.*)\.\d+\.tmp$/.exec(name)?.[1] ?? '')) await unlink(path.join(dir, name))
   } catch (cause) {
     throw failed('remove temporary files of', dir, cause)
   }

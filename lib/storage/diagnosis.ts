@@ -4,6 +4,7 @@
  * nothing that holds entries, a term or a vote: it moves it aside.
  */
 import path from 'node:path'
+import { appFiles, clusterFile, infoFile, wasOnlyMember } from '../codec/app-files.js'
 import {
   closedSegmentName,
   corruptPrefix,
@@ -25,7 +26,7 @@ import {
 } from './examine.js'
 import { giveBack, takeLock } from './open.js'
 import { readDirectory } from './recovery.js'
-import { asSentence, findingOf, planRefetch, prepareRefetch, sayBound, wasOnlyMember } from './refetch.js'
+import { asSentence, findingOf, planRefetch, prepareRefetch, sayBound } from './refetch.js'
 import { reserveFileName } from './room.js'
 
 export type DirectoryVerdict =
@@ -163,7 +164,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
         verdict: 'onlyCopy',
         advice:
           `Log, term and vote are gone, though this member had them, and it was the only one: if the files are elsewhere, bring them back. ` +
-          `Otherwise delete info.yaml and cluster.yaml, start it, and restore a backup.`,
+          `Otherwise delete ${infoFile} and ${clusterFile}, start it, and restore a backup.`,
         repair: undefined,
       }
     const hasState = found.metadata.length + found.segments.length + found.snapshots.length > 0
@@ -365,7 +366,7 @@ function explainOther(file: string, { isInUse, halves }: Examination): Omit<File
   if (file === lockFileName)
     return { isBad: false, means: isInUse ? 'the lock, held by a running node' : 'the lock, free' }
   if (file === reserveFileName) return { isBad: false, means: 'room that is kept for the day of a full disk' }
-  if (['info.yaml', 'cluster.yaml', 'join'].includes(file))
+  if (appFiles.includes(file))
     return { isBad: false, means: 'of an application: who this member is, whom it knows, or that it has yet to join' }
   if (halves.includes(file))
     return { isBad: true, means: `half a snapshot: its ${file.endsWith('.meta') ? 'content' : '.meta'} is missing` }

@@ -4,6 +4,7 @@
  * how it is done. What the bound means for votes is the core's.
  */
 import path from 'node:path'
+import { wasOnlyMember } from '../codec/app-files.js'
 import {
   catchUpFileName,
   corruptPrefix,
@@ -78,10 +79,6 @@ export function planRefetch(
     }),
   }
 }
-
-/** By the members as they were last seen. */
-export const wasOnlyMember = (id: ServerId | undefined, members: readonly Server[] = []): boolean =>
-  members.length === 1 && members[0]!.id === id
 
 const votersIn = ({ servers }: Configuration): Configuration['servers'] =>
   servers.filter(({ role }) => role === 'voter')
