@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import type { Configuration, Index, Role, Server, ServerId, SnapshotDescription } from './types.js'
 
-export const emptyConfiguration: Configuration = { servers: [] }
+const emptyConfiguration: Configuration = { servers: [] }
 
 export function findServer(configuration: Configuration, id: ServerId): Server | undefined {
   for (const server of configuration.servers) if (server.id === id) return server

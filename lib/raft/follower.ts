@@ -8,7 +8,16 @@ import { isVoter, voterCount } from './configuration.js'
 import { endLeadership } from './leader.js'
 import { questionBase } from './questions.js'
 import type { Core, Peer } from './core.js'
-import type { AppendEntries, EntryId, Index, InstallSnapshot, ServerId, Term, TimeoutNow } from './types.js'
+import type {
+  AppendEntries,
+  AppendEntriesResult,
+  EntryId,
+  Index,
+  InstallSnapshot,
+  ServerId,
+  Term,
+  TimeoutNow,
+} from './types.js'
 
 /** Ends whatever this server was. `term` at or above ours. */
 export function becomeFollower(core: Core, term: Term): void {
@@ -180,24 +189,17 @@ export function commitPersisted(core: Core): void {
   if (index > core.commitIndex) core.commitIndex = index
 }
 
-export function acceptAppend(core: Core, to: Peer, lastLogIndex: Index): void {
-  core.send(to, {
-    type: 'appendEntriesResult',
-    term: core.term,
-    rejected: 0,
-    lastLogIndex,
-    features: core.features,
-  })
+/** `rejected`: 0 if nothing is. */
+export function appendResult(core: Core, rejected: Index, lastLogIndex: Index): AppendEntriesResult {
+  return { type: 'appendEntriesResult', term: core.term, rejected, lastLogIndex, features: core.features }
 }
 
-export function rejectAppend(core: Core, to: Peer, rejected: Index, lastLogIndex: Index): void {
-  core.send(to, {
-    type: 'appendEntriesResult',
-    term: core.term,
-    rejected,
-    lastLogIndex,
-    features: core.features,
-  })
+export function acceptAppend(core: Core, to: Peer, lastLogIndex: Index): void {
+  core.send(to, appendResult(core, 0, lastLogIndex))
+}
+
+function rejectAppend(core: Core, to: Peer, rejected: Index, lastLogIndex: Index): void {
+  core.send(to, appendResult(core, rejected, lastLogIndex))
 }
 
 /** Our disk lost what we were about to acknowledge: the leader is to send it again (raft-wire §6.5). */

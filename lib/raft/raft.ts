@@ -22,6 +22,7 @@ import { findServer, isOnlyVoter, type IndexedConfiguration } from './configurat
 import { Core, type Peer, type RaftOptions, type RestoredState } from './core.js'
 import {
   acceptAppend,
+  appendResult,
   commitPersisted,
   followerPersistFailed,
   handleAppendEntries,
@@ -482,15 +483,5 @@ function snapshotTaken(core: Core, snapshot: SnapshotDescription, trailing: numb
 }
 
 function acknowledgement(core: Core, to: Peer, lastLogIndex: Index): Envelope {
-  return {
-    to: to.id,
-    address: to.address,
-    message: {
-      type: 'appendEntriesResult',
-      term: core.term,
-      rejected: 0,
-      lastLogIndex,
-      features: core.features,
-    },
-  }
+  return { to: to.id, address: to.address, message: appendResult(core, 0, lastLogIndex) }
 }
