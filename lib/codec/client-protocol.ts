@@ -417,7 +417,7 @@ export const statementCodes = {
 } as const
 
 export const unrecognizedRequestText = 'unrecognized request type'
-export const unrecognizedSchemaText = 'unrecognized schema version'
+const unrecognizedSchemaText = 'unrecognized schema version'
 
 /**
  * Throws what the answer must be: PARSE or SQLITE_ERROR travel as FAILURE and the connection stays usable (unknown

@@ -20,6 +20,8 @@ export const isNewerFormat = (format: bigint): boolean => format > BigInt(diskFo
 export const lockFileName = 'dqlite-lock'
 export const temporaryPrefix = 'tmp-'
 export const corruptPrefix = 'corrupt-'
+/** Before the name of a file that is set aside, with the time in nanoseconds. */
+export const setAsidePrefix = (nowMs: number): string => `${corruptPrefix}${nowMs}000000-`
 /** Ours alone: C dqlite leaves it alone, and does not heed it. */
 export const catchUpFileName = 'catch-up'
 /** Ours alone, too. */
@@ -359,13 +361,13 @@ export function decodeSnapshotMeta(bytes: Uint8Array, crc32: Crc32): SnapshotMet
 //   0: u64 format = 1 · 8: u64 n
 //  16: n × { text name, NUL and zeros to 8 · u64 bytes of main · u64 bytes of wal · main · wal }
 // `wal` is a WAL file's image in snapshots of dqlite up to 1.16; later ones, and ours, have none.
-export const contentHeaderBytes = 16
+const contentHeaderBytes = 16
 
 export function encodeContentHeader(databases: number): Buffer {
   return new ByteWriter(contentHeaderBytes).u64(diskFormat).u64(databases).finish()
 }
 
-export function databaseHeaderBytes(name: string): number {
+function databaseHeaderBytes(name: string): number {
   return pad8(encodeKey(name).byteLength + 1) + 16
 }
 

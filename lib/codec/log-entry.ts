@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import type { Configuration, Entry, Index, Role, Server, Term } from '../raft/types.js'
-import { ByteReader, ByteWriter, asBuffer, decodeName, encodeKey, malformed, pad8 } from './bytes.js'
+import { ByteReader, ByteWriter, decodeName, encodeKey, malformed, pad8 } from './bytes.js'
 
 /** The names of databases in commands, as bytes. */
 export { encodeKey } from './bytes.js'
@@ -235,9 +235,4 @@ export function entryData(entry: Entry): Uint8Array {
       return data
     }
   }
-}
-
-/** Equal as configurations of one cluster: the same servers in the same order. */
-export function sameConfiguration(a: Configuration, b: Configuration): boolean {
-  return asBuffer(encodeConfiguration(a)).equals(encodeConfiguration(b))
 }

@@ -10,6 +10,7 @@ import {
   corruptPrefix,
   lockFileName,
   parseFileName,
+  setAsidePrefix,
   temporaryPrefix,
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
@@ -105,7 +106,7 @@ export function refuseForeign(dir: string, names: readonly string[]): void {
     throw new DqliteError('DIRECTORY_FOREIGN', `${dir} is not a data directory: no file of dqlite is in it`)
 }
 
-export function judgeDirectory(
+function judgeDirectory(
   dir: string,
   found: Examination,
   names: readonly string[],
@@ -456,7 +457,7 @@ async function setAsideOlderSnapshots(disk: Disk, dir: string, snapshots: readon
   const files = snapshots
     .filter(({ index, problem }) => problem !== undefined && index < wholeAt)
     .flatMap(({ file }) => [file, `${file}.meta`])
-  const prefix = `${corruptPrefix}${Date.now()}000000-`
+  const prefix = setAsidePrefix(Date.now())
   try {
     for (const name of await disk.list(dir))
       if (files.includes(name)) await disk.rename(path.join(dir, name), path.join(dir, prefix + name))

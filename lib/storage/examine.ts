@@ -26,7 +26,8 @@ import { DqliteError } from '../errors.js'
 import type { Configuration, Entry, EntryId, Index, ServerId, SnapshotDescription, Term } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { type Disk, NodeDisk, diskFailed, readFully, readWhole } from './disk.js'
-import { segmentBytesMax } from './found-log.js'
+import { lastOf, segmentBytesMax } from './found-log.js'
+import { type ClosedFile, listingOf } from './listing.js'
 import { type Findings, readDirectory } from './recovery.js'
 import { reserveFileName } from './room.js'
 import { type Segment, configurationBehind, entryAt, scanSegment } from './segment.js'
@@ -291,17 +292,8 @@ class Examiner {
   // --------------------------------------------------------------------------------------------------- segments
 
   async #segments(names: readonly string[], snapshots: readonly SnapshotReport[]): Promise<SegmentReport[]> {
-    const closed: { name: string; first: Index; last: Index }[] = []
-    const open: { name: string; counter: number }[] = []
-    let newestIndex = 0
-    for (const name of names) {
-      const parsed = parseFileName(name)
-      if (parsed?.kind === 'closedSegment') closed.push({ name, first: parsed.first, last: parsed.last })
-      if (parsed?.kind === 'openSegment') open.push({ name, counter: parsed.counter })
-      if (parsed?.kind === 'snapshot') newestIndex = Math.max(newestIndex, parsed.snapshot.index)
-    }
-    closed.sort((a, b) => a.first - b.first || a.last - b.last)
-    open.sort((a, b) => a.counter - b.counter)
+    const { closed, open, contents } = listingOf(names)
+    const newestIndex = Math.max(0, ...[...contents.values()].map(({ index }) => index))
     const snapshotIndex = snapshots.findLast(({ problem }) => problem === undefined)?.index ?? 0
     this.#seams(closed, snapshotIndex)
 
@@ -327,7 +319,7 @@ class Examiner {
   }
 
   /** Where closed segments do not follow each other. */
-  #seams(closed: readonly { name: string; first: Index; last: Index }[], snapshotIndex: Index): void {
+  #seams(closed: readonly ClosedFile[], snapshotIndex: Index): void {
     let before: { name: string; last: Index } | undefined
     for (const file of closed) {
       if (before !== undefined && file.first <= before.last)
@@ -428,12 +420,11 @@ class Examiner {
     }
     for (const name of findings.stale) this.#odd(`${name} no longer belongs to the log; it is deleted after a snapshot`)
     const { metadata, snapshot, entries } = findings
-    const last = entries.at(-1)
     const newest = entries.findLast((entry) => entry.type === 'configuration')
     return {
       term: metadata.term,
       votedFor: metadata.votedFor,
-      last: last !== undefined ? { index: last.index, term: last.term } : (snapshot?.description.last ?? nobody),
+      last: lastOf(findings),
       configuration:
         newest !== undefined
           ? { index: newest.index, configuration: newest.configuration }
@@ -483,7 +474,5 @@ function summaryOf(segment: Segment, bytes: Buffer): Pick<SegmentReport, 'term' 
   }
   return { term, ...(configuration && { configuration }) }
 }
-
-const nobody: EntryId = { index: 0, term: 0 }
 
 const reasonOf = (cause: unknown): string => (cause instanceof Error ? cause.message : String(cause))

@@ -18,7 +18,7 @@
  *   recommendations).
  */
 import { type SnapshotName, closedSegmentName, formatOf } from '../codec/data-directory.js'
-import type { Configuration, Entry, Index, Term } from '../raft/types.js'
+import type { Configuration, Entry, EntryId, Index, Term } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { corrupt, cutCommand, doubtAdvice, refused, restoreAdvice, setAsideCommand } from './advice.js'
 import { type ClosedFile, type Listing, readListed } from './listing.js'
@@ -50,6 +50,12 @@ export interface FoundLog extends Log {
 }
 
 export const entryOf = ({ entries }: Log, index: Index): Entry | undefined => entries[index - (entries[0]?.index ?? 0)]
+
+export function lastOf({ entries, snapshot }: Log): EntryId {
+  const last = entries.at(-1)
+  if (last !== undefined) return { index: last.index, term: last.term }
+  return snapshot?.description.last ?? { index: 0, term: 0 }
+}
 
 /** Not only the last one: a recovery ends the log with an entry of term 1 (disk-format §5). */
 export const highestTerm = ({ entries, snapshot }: Log): Term =>

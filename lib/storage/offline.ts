@@ -7,7 +7,6 @@ import path from 'node:path'
 import {
   batchHeaderBytes,
   batchPreambleBytes,
-  catchUpFileName,
   closedSegmentName,
   lockFileName,
   segmentHeaderBytes,
@@ -22,11 +21,12 @@ import type { EntryId, Role, Server, ServerId, Term } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { refuseForeign } from './diagnosis.js'
 import { type Disk, NodeDisk, blockBytes, diskFailed, writeNew } from './disk.js'
-import { type Log, highestTerm, newestConfiguration } from './found-log.js'
+import { type Log, highestTerm, lastOf, newestConfiguration } from './found-log.js'
 import { DiskMetadataStore } from './metadata-store.js'
 import { whyStrangers } from './kinship.js'
 import { giveBack, takeLock } from './open.js'
 import { type Findings, readDirectory } from './recovery.js'
+import { endRefetch } from './refetch.js'
 
 /** For `lastEntry` and `recover`. */
 export interface OfflineOptions {
@@ -162,7 +162,8 @@ export async function recover(
     await writeNew(disk, dir, name, [encodeSegment(configuration)]).catch((cause: unknown) => {
       throw diskFailed(`write ${name}`, cause)
     })
-    if (findings.forgotten !== undefined) await forget(disk, dir)
+    // The configuration that was written makes this log the whole truth.
+    if (findings.forgotten !== undefined) await endRefetch(disk, dir)
     return { index, term: recoveryTerm }
   } finally {
     if (written) await lock.release()
@@ -229,16 +230,6 @@ function beforeRecovery({ entries, snapshot }: Log): Log {
   return { entries: entries.slice(0, end + 1), snapshot }
 }
 
-/** The configuration that was written makes this log the whole truth. */
-async function forget(disk: Disk, dir: string): Promise<void> {
-  try {
-    await disk.unlink(path.join(dir, catchUpFileName))
-    await disk.syncDirectory(dir)
-  } catch (cause) {
-    throw diskFailed(`delete ${catchUpFileName}`, cause)
-  }
-}
-
 /** The names in it. */
 async function mustBeData(disk: Disk, dir: string): Promise<readonly string[]> {
   const names = await disk.list(dir).catch((cause: unknown) => {
@@ -246,12 +237,6 @@ async function mustBeData(disk: Disk, dir: string): Promise<readonly string[]> {
   })
   refuseForeign(dir, names)
   return names
-}
-
-function lastOf({ entries, snapshot }: Log): EntryId {
-  const last = entries.at(-1)
-  if (last !== undefined) return { index: last.index, term: last.term }
-  return snapshot?.description.last ?? { index: 0, term: 0 }
 }
 
 /**

@@ -3,14 +3,14 @@
  * stores. In this order, and back in reverse. Knows who is opened when; what the files mean is recovery.ts's.
  */
 import path from 'node:path'
-import { catchUpFileName, lockFileName } from '../codec/data-directory.js'
+import { lockFileName } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
 import type { Entry, EntryId, ServerId, SnapshotDescription, Term } from '../raft/types.js'
 import { type AppendWriter, type Disk, type DiskLock, NodeDisk, diskFailed } from './disk.js'
 import { DiskLogStore, type LogStore } from './log-store.js'
 import { DiskMetadataStore, type MetadataStore } from './metadata-store.js'
 import { type Findings, readDirectory } from './recovery.js'
-import { findingOf, prepareRefetch, sayBound } from './refetch.js'
+import { endRefetch, findingOf, prepareRefetch, sayBound } from './refetch.js'
 import { Room } from './room.js'
 import { DiskSnapshotStore, type SnapshotStore } from './snapshot-store.js'
 import { keepVoteSilence } from './vote-silence.js'
@@ -173,14 +173,7 @@ function openStores(parts: {
     metadata,
     snapshots,
     warnings,
-    remembered: async () => {
-      try {
-        await disk.unlink(path.join(dir, catchUpFileName))
-        await disk.syncDirectory(dir)
-      } catch (cause) {
-        throw diskFailed(`delete ${catchUpFileName}`, cause)
-      }
-    },
+    remembered: () => endRefetch(disk, dir),
     keepVoteSilence: (silenceMs) => keepVoteSilence({ disk, dir, silenceMs, onWarning }),
     close: () =>
       (closing ??= (async () => {

@@ -7,17 +7,18 @@ import path from 'node:path'
 import { wasOnlyMember } from '../codec/app-files.js'
 import {
   catchUpFileName,
-  corruptPrefix,
   encodeCatchUp,
   metadataFileName,
   metadataSlot,
   parseFileName,
+  setAsidePrefix,
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
 import type { Configuration, EntryId, Index, Server, ServerId } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { type Disk, diskFailed, writeNew } from './disk.js'
 import { examineDirectory, type Examination } from './examine.js'
+import { listingOf } from './listing.js'
 
 export interface RefetchPlan {
   /** No lost entry was behind this one; the index is Infinity if the end of the log is not to be believed. */
@@ -153,13 +154,9 @@ function newestConfiguration({ segments, snapshots, withoutContent }: Examinatio
  */
 function endOfLog({ segments, snapshots, halves }: Examination, names: readonly string[]): Index | undefined {
   if (halves.length > 0) return undefined
-  const closed = names
-    .map((name) => parseFileName(name))
-    .filter((parsed) => parsed?.kind === 'closedSegment')
-    .sort((a, b) => a.first - b.first || a.last - b.last)
   const snapshotIndex = snapshots.reduce((index, one) => Math.max(index, one.index), 0)
   let end = 0
-  for (const { first, last } of closed) {
+  for (const { first, last } of listingOf(names).closed) {
     const isNext = first === end + 1 || (end === 0 && first <= snapshotIndex + 1)
     const isBehindSnapshot = first > end && first <= snapshotIndex + 1
     if (!isNext && !isBehindSnapshot) return undefined
@@ -198,7 +195,7 @@ export async function prepareRefetch(options: {
         cause,
       },
     )
-  const prefix = `${corruptPrefix}${Date.now()}000000-`
+  const prefix = setAsidePrefix(Date.now())
   try {
     await writeNew(disk, dir, catchUpFileName, [encodeCatchUp(plan.forgotten, crc32)])
     // From the end, and snapshots last: an open segment has its place from what is before it, and would be another log alone.
@@ -213,4 +210,14 @@ export async function prepareRefetch(options: {
     throw diskFailed(`set the log of ${dir} aside`, error)
   }
   return { plan, prefix }
+}
+
+/** Nothing is lacking any more: the bound goes. */
+export async function endRefetch(disk: Disk, dir: string): Promise<void> {
+  try {
+    await disk.unlink(path.join(dir, catchUpFileName))
+    await disk.syncDirectory(dir)
+  } catch (cause) {
+    throw diskFailed(`delete ${catchUpFileName}`, cause)
+  }
 }

@@ -5,10 +5,10 @@
 import path from 'node:path'
 import {
   type Metadata,
-  corruptPrefix,
   encodeMetadata,
   metadataFileName,
   metadataSlot,
+  setAsidePrefix,
 } from '../codec/data-directory.js'
 import { type Disk, diskFailed, writeAll } from './disk.js'
 import { type Tail, keepTail } from './tails.js'
@@ -51,7 +51,7 @@ export class Repair {
   setAside(names: readonly string[]): void {
     if (names.length === 0) return
     this.#note(`rename ${names.join(', ')}`, async () => {
-      const prefix = `${corruptPrefix}${Date.now()}000000-`
+      const prefix = setAsidePrefix(Date.now())
       for (const name of names) await this.#disk.rename(path.join(this.#dir, name), path.join(this.#dir, prefix + name))
     })
   }

@@ -3,7 +3,7 @@
  * same (decision 26). For a person to look at: no node reads them, nor does C dqlite (disk-format §1). Does not know entries.
  */
 import path from 'node:path'
-import { corruptPrefix } from '../codec/data-directory.js'
+import { corruptPrefix, setAsidePrefix } from '../codec/data-directory.js'
 import { type Disk, diskFailed, writeNew } from './disk.js'
 
 /** Of a longer one, the beginning is kept. */
@@ -25,7 +25,7 @@ export async function keepTail(
   { disk, dir, onWarning }: { readonly disk: Disk; readonly dir: string; readonly onWarning: (text: string) => void },
   { name, offset, bytes }: Tail,
 ): Promise<void> {
-  const copy = `${corruptPrefix}${Date.now()}000000-${name}-from-${offset}`
+  const copy = `${setAsidePrefix(Date.now())}${name}-from-${offset}`
   let end = Math.min(bytes.byteLength, tailBytesMax)
   while (end > 0 && bytes[end - 1] === 0) end--
   try {
