@@ -27,6 +27,7 @@ import type { Configuration, Entry, EntryId, Index, ServerId, SnapshotDescriptio
 import { crc32 } from './addon-storage.js'
 import { type Disk, NodeDisk, diskFailed, readFully, readWhole } from './disk.js'
 import { lastOf, segmentBytesMax } from './found-log.js'
+import { isUnfinished } from './found-snapshots.js'
 import { type ClosedFile, listingOf } from './listing.js'
 import { type Findings, readDirectory } from './recovery.js'
 import { reserveFileName } from './room.js'
@@ -292,8 +293,9 @@ class Examiner {
   // --------------------------------------------------------------------------------------------------- segments
 
   async #segments(names: readonly string[], snapshots: readonly SnapshotReport[]): Promise<SegmentReport[]> {
-    const { closed, open, contents } = listingOf(names)
-    const newestIndex = Math.max(0, ...[...contents.values()].map(({ index }) => index))
+    const { closed, open, contents, metas, temporary } = listingOf(names)
+    const finished = [...metas.values()].filter((name) => !isUnfinished(name, temporary))
+    const newestIndex = Math.max(0, ...[...contents.values(), ...finished].map(({ index }) => index))
     const snapshotIndex = snapshots.findLast(({ problem }) => problem === undefined)?.index ?? 0
     this.#seams(closed, snapshotIndex)
 

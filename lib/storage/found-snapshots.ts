@@ -38,7 +38,7 @@ interface Pairs {
   readonly whole: readonly SnapshotName[]
   /** Oldest first. */
   readonly orphans: readonly Orphan[]
-  /** To be deleted: metadata whose content is still a temporary file, so that it was never finished. */
+  /** To be deleted: metadata of snapshots that were never finished. */
   readonly unfinished: readonly string[]
   /** To be deleted: empty content without metadata. */
   readonly empty: readonly string[]
@@ -79,11 +79,15 @@ export async function pairSnapshots(reading: Reading, { contents, metas, tempora
   for (const [meta, snapshot] of metas) {
     if (contents.has(meta.slice(0, -'.meta'.length))) continue
     const lost = snapshotFileName(snapshot)
-    if (temporary.some((name) => name === temporaryPrefix + lost || foreignContent.test(name))) unfinished.push(meta)
+    if (isUnfinished(snapshot, temporary)) unfinished.push(meta)
     else orphans.push({ ...snapshot, files: [meta], lost, problem: 'missing' })
   }
   return { whole: whole.sort(compareSnapshotNames), orphans: orphans.sort(compareSnapshotNames), unfinished, empty }
 }
+
+/** Of metadata without content: that is still a temporary file. */
+export const isUnfinished = (snapshot: SnapshotName, temporary: readonly string[]): boolean =>
+  temporary.some((name) => name === temporaryPrefix + snapshotFileName(snapshot) || foreignContent.test(name))
 
 async function isEmpty({ disk, dir }: Reading, name: string): Promise<boolean> {
   try {

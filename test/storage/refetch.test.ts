@@ -316,6 +316,29 @@ test('a new member of which the .meta of its first snapshot is all there is fetc
   await refetches(t, disk, { term: 3, index: Infinity })
 })
 
+test('an open segment is counted from a snapshot of which only the .meta is left: it is whole, and its members are the newer ones', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  const opened = await open(disk)
+  await opened.metadata.save({ term: 3, votedFor: 1n })
+  const content = snapshotContent(3)
+  const description = { last: { index: 100, term: 3 }, configuration: threeVoters, configurationIndex: 90 }
+  await (await opened.snapshots.receive(description, content.byteLength, inChunks(content, 4096))).install()
+  await opened.log.reset(101)
+  await opened.log.append([{ ...configurationEntry(configurationOf('voter', 'voter')), index: 101, term: 3 }])
+  await opened.log.append([{ ...configurationEntry(configurationOf('voter')), index: 102, term: 3 }])
+  disk.kill()
+  for (const name of names(disk)) if (/^snapshot-[\d-]+$/.test(name)) disk.poke(file(name), undefined)
+  // One that was never finished does not count.
+  disk.poke(file('snapshot-3-102-1.meta'), Buffer.alloc(0))
+  disk.poke(file('tmp-snapshot-3-102-1'), content)
+  const { files } = await diagnoseDirectory(dir, { disk, id: 1n })
+  t.true(
+    files.some(({ means }) => means.startsWith('entries 101 to 102, not closed')),
+    JSON.stringify(files),
+  )
+  await t.throwsAsync(open(disk, 1n), { code: 'DATA_CORRUPT', message: /it was the only voter/ })
+})
+
 test('wherever setting files aside is interrupted, no start takes the rest for another log', async (t) => {
   let moved = 0
   for (let at = 2; at < 120; at++) {
