@@ -9,6 +9,7 @@
  */
 import type { Client } from '../client/client.js'
 import type { LeaderInfo } from '../client/client-options.js'
+import { AbortReason } from '../client/deadline.js'
 import { DqliteError } from '../errors.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { isJoining, markJoining, unmarkJoining, writeMembers, type Identity } from './identity.js'
@@ -104,7 +105,7 @@ export class Membership {
   }
 
   async stop(): Promise<void> {
-    this.#stop.abort(new DqliteError('CLOSED', 'the app is closing'))
+    this.#stop.abort(new AbortReason('CLOSED', 'the app is closing'))
     this.#wake?.()
     await this.#running
   }

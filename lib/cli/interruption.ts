@@ -3,7 +3,7 @@
  * their names and exit statuses. Does not know the work.
  */
 import os from 'node:os'
-import { DqliteError } from '../errors.js'
+import { AbortReason } from '../client/deadline.js'
 
 const names = { SIGINT: 'Ctrl-C', SIGTERM: 'SIGTERM', SIGHUP: 'SIGHUP' } as const
 type Name = keyof typeof names
@@ -13,7 +13,7 @@ export function abortOnSignals(controller: AbortController, outcome: string): ()
   const onSignal = (name: Name): void => {
     forget()
     process.exitCode = 128 + os.constants.signals[name] // as shells say it
-    controller.abort(new DqliteError('ABORTED', `${outcome}: ${names[name]}`, { retry: 'safe' }))
+    controller.abort(new AbortReason('ABORTED', `${outcome}: ${names[name]}`, { retry: 'safe' }))
   }
   const forget = (): void => {
     for (const name of Object.keys(names)) process.off(name, onSignal)

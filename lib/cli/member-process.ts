@@ -4,6 +4,7 @@
  */
 import path from 'node:path'
 import { App } from '../app/app.js'
+import { AbortReason } from '../client/deadline.js'
 import { DqliteError } from '../errors.js'
 import { parseAddress } from '../network/dial.js'
 import type { TlsOptions } from '../options.js'
@@ -28,7 +29,7 @@ export async function runAsMember({ flags, tls, readyMs, run }: Program): Promis
   for (const address of [flags.db, ...(flags.join ?? [])]) parseAddress(address)
   if (flags.disk === true) tell('--disk changes nothing: the log is on the disk, databases are in memory')
   const ending = new AbortController()
-  void whenAskedToEnd({ stdin: false }).then(() => ending.abort(new DqliteError('ABORTED', 'asked to end')))
+  void whenAskedToEnd({ stdin: false }).then(() => ending.abort(new AbortReason('ABORTED', 'asked to end')))
   const app = await App.open({
     dir: memberDirectory(flags),
     address: flags.db,

@@ -57,7 +57,7 @@ import {
   type MemberCallOptions,
   type TransactionOptions,
 } from './client-options.js'
-import { Deadline, backoffMs, knownNotSent, nothingHappened, outcomeUnknown } from './deadline.js'
+import { AbortReason, Deadline, backoffMs, knownNotSent, nothingHappened, outcomeUnknown } from './deadline.js'
 import { Discovery, type Member } from './discovery.js'
 import {
   checkKey,
@@ -575,7 +575,7 @@ export class Client extends Calls {
       this.#discovery.close()
     }
     // Those that are left say so. Transactions first: they would take the end of their session for a lost connection.
-    this.#cut.abort(new DqliteError('CLOSED', 'the client was closed while the transaction was running'))
+    this.#cut.abort(new AbortReason('CLOSED', 'the client was closed while the transaction was running'))
     this.#pool.destroy(new DqliteError('ABORTED', 'the client was closed while the call was running'))
   }
 

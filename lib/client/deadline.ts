@@ -17,6 +17,12 @@ export interface DeadlineOptions {
 const signalListenersMax = 10_000
 const timeoutMsMax = 2 ** 31 - 1 // setTimeout fires at once beyond
 
+/**
+ * The reason of a signal of our own, which speaks for itself: a client that closes, a command that is interrupted. Any other error
+ * is only the cause of ABORTED, also one of ours: what another call has failed with would be taken for what became of this one.
+ */
+export class AbortReason extends DqliteError {}
+
 export class Deadline {
   readonly what: string
   readonly timeoutMs: number
@@ -139,8 +145,7 @@ export class Deadline {
 
   readonly #onAbort = (): void => {
     const cause: unknown = this.#signals.find((signal) => signal.aborted)?.reason
-    // A signal whose reason is an error of ours speaks for itself: a client that closes, a transaction that is over.
-    if (cause instanceof DqliteError) this.#end(cause)
+    if (cause instanceof AbortReason) this.#end(cause)
     else this.#end(new DqliteError('ABORTED', `${this.what} was aborted`, { cause, retry: 'safe' }))
   }
 

@@ -13,7 +13,7 @@
 import { DqliteError } from '../errors.js'
 import type { Wire } from '../network/dial.js'
 import type { Role, ServerId } from '../raft/types.js'
-import { Deadline, backoffMs } from './deadline.js'
+import { AbortReason, Deadline, backoffMs } from './deadline.js'
 import { Session, type Dial } from './session.js'
 
 /** A member as the cluster lists it. */
@@ -48,7 +48,7 @@ const probesMax = 10
 const membersMax = 1000
 const backoff = { firstMs: 50, maxMs: 500 }
 /** Why questions end to which nobody waits for the answer. One for all, as nobody looks at it: an error costs its stack. */
-const unwanted = new DqliteError('ABORTED', 'the answer is not needed any more')
+const unwanted = new AbortReason('ABORTED', 'the answer is not needed any more')
 /** A round does not wait longer than this for servers that do not answer: they may still win in the next one. */
 const roundMs = 500
 

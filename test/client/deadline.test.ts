@@ -1,6 +1,7 @@
 import test from 'ava'
 import { setMaxListeners } from 'node:events'
 import { Deadline } from '../../lib/client/deadline.js'
+import { DqliteError } from '../../lib/errors.js'
 
 test('a signal that may have any number of listeners ends a call like any other', (t) => {
   const stop = new AbortController()
@@ -8,4 +9,11 @@ test('a signal that may have any number of listeners ends a call like any other'
   const deadline = new Deadline({ timeoutMs: 1000, signals: [stop.signal], what: 'the call' })
   stop.abort()
   t.is(deadline.error?.code, 'ABORTED')
+})
+
+test('an error of another call as the reason of a signal is only the cause of ABORTED', (t) => {
+  const reason = new DqliteError('CONNECTION_LOST', 'of another call')
+  const { error } = new Deadline({ timeoutMs: 1000, signals: [AbortSignal.abort(reason)], what: 'the call' })
+  t.deepEqual([error?.code, error?.outcome], ['ABORTED', 'none'])
+  t.is(error?.cause, reason)
 })
