@@ -202,8 +202,8 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
       try {
         return await callback(new DqliteTransaction(this.#on(tx), this.#dialect, this.#schema))
       } catch (error) {
-        // Drizzle wraps the client's errors; the client knows its own.
-        if (!(error instanceof Error && error.cause instanceof DqliteError)) throw error
+        // Drizzle wraps the client's errors, but not those of savepoints and batches; the client knows its own.
+        if (error instanceof DqliteError || !(error instanceof Error && error.cause instanceof DqliteError)) throw error
         wrapper = { error, cause: error.cause }
         throw error.cause
       }

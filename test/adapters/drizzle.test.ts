@@ -6,8 +6,10 @@ import { blob, integer, numeric, real, sqliteTable, text, type BaseSQLiteDatabas
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import type { Duplex } from 'node:stream'
 import { Connection } from '../../lib/adapters/adapter-connection.js'
 import { drizzle, migrate, type DqliteDatabase } from '../../lib/adapters/drizzle.js'
+import { dial } from '../../lib/network/dial.js'
 import { betterSqlite, codeOf, notCompiled, withCluster } from './setup.js'
 
 const test = anyTest.serial
@@ -229,6 +231,23 @@ test('Drizzle: a transaction that loses its leader runs again at the new one', a
   })
   t.true(runs > 1)
   t.deepEqual(names(await db.select().from(person)), ['Ada', 'Grace'])
+})
+
+test('Drizzle: a transaction that loses its connection at a savepoint runs again', async (t) => {
+  const sockets: Duplex[] = []
+  const client = await open('savepoint', {
+    dial: async (address, options) => {
+      const socket = await dial(address, options)
+      sockets.push(socket)
+      return socket
+    },
+  })
+  let runs = 0
+  await drizzle(client).transaction(async (tx) => {
+    if (++runs === 1) for (const socket of sockets) socket.destroy()
+    await tx.transaction(async () => undefined)
+  })
+  t.is(runs, 2)
 })
 
 test('Drizzle: the client may be among the options, as for its own drivers', async (t) => {
