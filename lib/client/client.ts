@@ -92,7 +92,7 @@ const assignTimeoutMs = 60_000
 const dumpBytesMax = 0x1fff_ffff * 8
 /** When so many leaders in a row have ceased to lead before they began it, a dump fails with NOT_LEADER. */
 const dumpTriesMax = 3
-/** Calls that lose their leader while the client closes look for the next one so long after that. */
+/** A client that closes gives up when it has looked for a leader for so long in vain: calls that need one fail with CLOSED. */
 const lastSearchMs = 5000
 const forever = 2 ** 31 - 1
 
@@ -531,8 +531,8 @@ export class Client extends Calls {
 
   /**
    * Calls that were made before may end, for `timeoutMs` (default: the client's). Then those that run are cut with ABORTED,
-   * transactions and those that still wait with CLOSED. A stream of which nobody asks for the next rows is not waited for. Twice is
-   * fine. Do not await it in the callback of a transaction, which it waits for.
+   * transactions and those that still wait with CLOSED. A stream of which nobody asks for the next rows is not waited for, nor a
+   * leader that is not found in 5 s. Twice is fine. Do not await it in the callback of a transaction, which it waits for.
    */
   async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     refuseUnknown('close', options, { timeoutMs: true })
@@ -564,14 +564,13 @@ export class Client extends Calls {
   }
 
   async #close(grace: Deadline): Promise<void> {
-    const search = setTimeout(() => this.#discovery.close(), lastSearchMs)
+    this.#discovery.closeAfterSearchOf(lastSearchMs)
     try {
       await grace.race(this.#pool.close())
     } catch {
       // Only the deadline ends this.
     } finally {
       grace.dispose()
-      clearTimeout(search)
       this.#discovery.close()
     }
     // Those that are left say so. Transactions first: they would take the end of their session for a lost connection.

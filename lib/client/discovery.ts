@@ -68,6 +68,7 @@ export class Discovery {
   /** Whoever it was that disappointed last. */
   #former: string | undefined
   #search: Search | undefined
+  #searchMsMax: number | undefined
   #isClosed = false
 
   constructor(options: DiscoveryOptions) {
@@ -78,6 +79,16 @@ export class Discovery {
   close(): void {
     this.#isClosed = true
     this.#search?.fail(closed())
+  }
+
+  /** From now on a search that goes on for so long ends in `close`. */
+  closeAfterSearchOf(ms: number): void {
+    this.#searchMsMax = ms
+    this.#limitSearch()
+  }
+
+  #limitSearch(): void {
+    if (this.#searchMsMax !== undefined) this.#search?.limit(this.#searchMsMax, () => this.close())
   }
 
   /** The server that led last time. */
@@ -243,6 +254,7 @@ export class Discovery {
         this.#search = undefined
       },
     })
+    this.#limitSearch()
     const search = this.#search
     search.enter()
     try {
@@ -281,6 +293,7 @@ class Search {
   readonly #known = new Map<string, Session>()
   #places = probesMax
   #waiters = 0
+  #limit: NodeJS.Timeout | undefined
   #session: Session | undefined
   #win: () => void = () => undefined
   #lose: (error: DqliteError) => void = () => undefined
@@ -313,7 +326,13 @@ class Search {
     this.#lose(error)
   }
 
+  /** The first limit counts. */
+  limit(ms: number, onOver: () => void): void {
+    this.#limit ??= setTimeout(onOver, ms)
+  }
+
   #end(): void {
+    clearTimeout(this.#limit)
     this.#controller.abort(unwanted)
     for (const session of this.#known.values()) session.close()
     this.#known.clear()

@@ -8,6 +8,7 @@ import type { Session } from '../../lib/client/session.js'
 import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
 import { clientOf, failure, fakeServer, twoServers } from '../support/client-setup.js'
+import type { FakeConnection } from '../support/fake-server.js'
 import { until } from '../support/wire.js'
 
 /** A listener that accepts, says what it is told, and nothing more. */
@@ -132,6 +133,32 @@ test('a search ends with its signal, and some time after its client', async (t) 
   setTimeout(() => void db.close(), 50)
   t.is((await closed).code, 'CLOSED')
   t.is((await failure(t, db.query('SELECT 1'))).code, 'CLOSED')
+})
+
+test('a call that needs another leader late in the closing of its client finds it', async (t) => {
+  const [first, second] = await twoServers(t)
+  const arrived = new Promise<FakeConnection>((resolve) => {
+    first.script = (_request, connection, sql) => {
+      if (sql !== 'INSERT') return undefined
+      resolve(connection)
+      return 'answered'
+    }
+  })
+  const db = clientOf(t, [first, second], { timeoutMs: 60_000 })
+  const write = db.exec('INSERT')
+  const connection = await arrived
+  const closing = db.close()
+
+  // So long does a client that closes search in vain.
+  const ignorant = await fakeServer(t)
+  ignorant.leader = undefined
+  const other = clientOf(t, [ignorant], { timeoutMs: 60_000 })
+  await Promise.all([failure(t, other.query('SELECT 1')), other.close()])
+
+  first.leader = second.leader = second.address
+  connection.fail(10250, 'not leader')
+  await Promise.all([write, closing])
+  t.is(second.asked('INSERT'), 1)
 })
 
 test('a remembered leader that has fallen silent is given up for another', async (t) => {
