@@ -117,6 +117,8 @@ export class Client extends Calls {
   readonly #pool: Pool
   /** Ends transactions whose callbacks do not end. */
   readonly #cut = new AbortController()
+  /** Ends calls on connections of their own. */
+  readonly #cutApart = new AbortController()
   /** Where settings are kept: also by the next session, or a DROP TABLE there would delete the rows that refer to it. */
   #isWithoutForeignKeys = false
   #closing: Promise<void> | undefined
@@ -171,7 +173,7 @@ export class Client extends Calls {
           return lease
         })
       },
-      transact: (act, options) => this.#transaction(act, limitsOf(options)),
+      transact: (act, options) => this.#asOne(() => this.#transaction(act, limitsOf(options))),
       remember: () => undefined,
       forget: (text) => {
         this.#pool.forEach((session) => {
@@ -193,8 +195,8 @@ export class Client extends Calls {
     this.#checkDatabase()
     checkCallback(callback)
     refuseUnknown('transaction', options, transactionOptionNames)
-    if (!transactionChannel.hasSubscribers) return this.#anyTransaction(callback, options)
-    return tracedTransaction(this.executor.database, modeOf(options), () => this.#anyTransaction(callback, options))
+    const act = (): Promise<T> => this.#asOne(() => this.#anyTransaction(callback, options))
+    return transactionChannel.hasSubscribers ? tracedTransaction(this.executor.database, modeOf(options), act) : act()
   }
 
   async #anyTransaction<T>(callback: (tx: Transaction) => Promise<T>, options: TransactionOptions): Promise<T> {
@@ -243,14 +245,11 @@ export class Client extends Calls {
       clientOptions.transactionRunsMax,
       options.runsMax ?? this.#limits.transactionRunsMax,
     )
-    const held = this.#pool.admit()
-    if (held !== undefined) await held
     const whole = new Deadline({
       timeoutMs: options.timeoutMs ?? forever,
       signals: [options.signal, this.#cut.signal],
       what: 'the transaction',
     })
-    this.#pool.enter()
     const rerunUntilMs = performance.now() + Math.min(timeoutMs, whole.timeoutMs)
     try {
       for (let runs = 1; ; runs++) {
@@ -271,7 +270,6 @@ export class Client extends Calls {
       }
     } finally {
       whole.dispose()
-      this.#pool.exit()
     }
   }
 
@@ -281,7 +279,8 @@ export class Client extends Calls {
    * are refused with BAD_PARAMETER, more than 100,000 statements, or 64 MiB of answers, with TOO_BIG.
    */
   async batch<R = Row>(items: readonly BatchItem[], options: BatchOptions = {}): Promise<BatchResult<R>[]> {
-    return this.#batch(batchStatements(items, options), options)
+    const statements = batchStatements(items, options)
+    return this.#asOne(() => this.#batch(statements, options))
   }
 
   async #batch<R>(statements: readonly BatchStatement[], options: BatchOptions): Promise<BatchResult<R>[]> {
@@ -292,6 +291,7 @@ export class Client extends Calls {
       what: 'the batch',
       sql: statements.map(({ sql }) => sql).join('; '),
       batchSize: statements.length,
+      isPart: true,
       isRead,
       isRepeatable: isRead || options.idempotent === true,
       retryBusy: options.retryBusy ?? true,
@@ -317,7 +317,7 @@ export class Client extends Calls {
     options: ExecOptions,
   ): Promise<ExecResult> {
     checkKey(key)
-    const act = (): Promise<ExecResult> => this.#execOnce(key, sql, parameters, options)
+    const act = (): Promise<ExecResult> => this.#asOne(() => this.#execOnce(key, sql, parameters, options))
     return queryChannel.hasSubscribers ? tracedWhole(this.executor.database, sql, act) : act()
   }
 
@@ -335,13 +335,18 @@ export class Client extends Calls {
       } catch (error) {
         if (tries === keyTriesMax) throw error
         if (isKeyKnown(error)) {
-          const asking = this.query<KeyedResult>(findResult, [key], { timeoutMs, signal, integers: 'bigint' })
-          const [row] = await asking.catch((cause: unknown) => {
+          const asking = this.#batch<KeyedResult>(batchStatements([[findResult, [key]]], {}), {
+            timeoutMs,
+            signal,
+            integers: 'bigint',
+          })
+          const [found] = await asking.catch((cause: unknown) => {
             throw cause instanceof DqliteError ? outcomeUnknown(cause) : cause
           })
+          const [row] = found!.rows
           if (row !== undefined) return resultOf(row, key, [sql, values], this.executor.rowDefaults)
         } else if (isKeysMissing(error))
-          await this.exec(createKeys, [], { timeoutMs, signal, idempotent: true, retryBusy: true })
+          await this.#batch(batchStatements(createKeys, {}), { timeoutMs, signal, idempotent: true })
         else throw error
       }
     }
@@ -409,6 +414,10 @@ export class Client extends Calls {
   /** Who leads, by its own word. NO_LEADER if nobody does in time. */
   async leader(options: CallOptions = {}): Promise<LeaderInfo> {
     refuseUnknown('leader', options, callOptionNames)
+    return this.#asOne(() => this.#leader(options))
+  }
+
+  #leader(options: CallOptions): Promise<LeaderInfo> {
     const call = adminCall('leader', options, { isRead: true })
     return run(this.#admin, call, async (session, deadline) => {
       const { id, address } = await session.request({ type: 'leader' }, 'server', deadline)
@@ -438,26 +447,33 @@ export class Client extends Calls {
     const { address, role = 'voter' } = server
     checkRole(role)
     checkAddress(address)
-    await this.#tell({ type: 'add', id, address }, 'add', options)
-    if (role !== 'spare') await this.assign(id, role, options)
+    await this.#asOne(async () => {
+      await this.#tell({ type: 'add', id, address }, 'add', options)
+      if (role !== 'spare') await this.#assign(id, role, options)
+    })
     this.#discovery.learnOne({ id, address, role })
   }
 
   /** Changes a member's role. To become a voter it must be reachable and catch up: up to 60 s unless told otherwise. */
   async assign(id: ServerId | number, role: Role, options: CallOptions = {}): Promise<void> {
     checkRole(role)
+    await this.#asOne(() => this.#assign(serverId(id), role, options))
+  }
+
+  #assign(id: ServerId, role: Role, options: CallOptions): Promise<void> {
     const timeoutMs = options.timeoutMs ?? Math.max(assignTimeoutMs, this.#limits.timeoutMs)
-    await this.#tell({ type: 'assign', id: serverId(id), role }, 'assign', { ...options, timeoutMs })
+    return this.#tell({ type: 'assign', id, role }, 'assign', { ...options, timeoutMs })
   }
 
   /** Takes a member out of the cluster. It may be gone for good; if it runs, stop it afterwards. */
   async remove(id: ServerId | number, options: CallOptions = {}): Promise<void> {
-    await this.#tell({ type: 'remove', id: serverId(id) }, 'remove', options)
+    await this.#asOne(() => this.#tell({ type: 'remove', id: serverId(id) }, 'remove', options))
   }
 
   /** Hands leadership to this voter, or to one that the leader picks. Calls of clients wait meanwhile. */
   async transfer(id?: ServerId | number, options: CallOptions = {}): Promise<void> {
-    await this.#tell({ type: 'transfer', id: id === undefined ? 0n : serverId(id) }, 'transfer', options)
+    const request = { type: 'transfer', id: id === undefined ? 0n : serverId(id) } as const
+    await this.#asOne(() => this.#tell(request, 'transfer', options))
     const former = this.#discovery.leader
     if (former !== undefined) this.#pool.dropServer(former)
   }
@@ -470,9 +486,11 @@ export class Client extends Calls {
 
   /** The figures of the leader, or of the given member. Undefined: it is a member of C dqlite, which has none. */
   async metrics(options: MemberCallOptions = {}): Promise<NodeMetrics | undefined> {
-    const address = await this.#addressFor('metrics', options)
-    const json = await this.#at(address, 'metrics', options, (session, deadline) => session.metrics(deadline))
-    return json === undefined ? undefined : badResponse(`the metrics of ${address}`, () => decodeNodeMetrics(json))
+    return this.#asOne(async () => {
+      const address = await this.#addressFor('metrics', options)
+      const json = await this.#at(address, 'metrics', options, (session, deadline) => session.metrics(deadline))
+      return json === undefined ? undefined : badResponse(`the metrics of ${address}`, () => decodeNodeMetrics(json))
+    })
   }
 
   /** Sets the weight of the leader, or of the given member, until it restarts. */
@@ -488,6 +506,10 @@ export class Client extends Calls {
    */
   async dump(name = this.#options.database, options: MemberCallOptions = {}): Promise<DumpedDatabase> {
     if (typeof name !== 'string') throw new DqliteError('BAD_OPTION', 'dump needs the name of a database')
+    return this.#asOne(() => this.#dump(name, options))
+  }
+
+  async #dump(name: string, options: MemberCallOptions): Promise<DumpedDatabase> {
     // A long time limit is meant for the bytes: the next leader is looked for no longer than by any call.
     const again = { ...options, timeoutMs: Math.min(options.timeoutMs ?? Infinity, this.#limits.timeoutMs) }
     for (let tries = 1; ; tries++) {
@@ -511,7 +533,8 @@ export class Client extends Calls {
   /** Resolves once there is a session with the leader. */
   async connect(options: CallOptions = {}): Promise<this> {
     refuseUnknown('connect', options, callOptionNames)
-    await run(this.#admin, adminCall('connect', options, { isRead: true }), () => Promise.resolve())
+    const call = adminCall('connect', options, { isRead: true })
+    await this.#asOne(() => run(this.#admin, call, () => Promise.resolve()))
     return this
   }
 
@@ -575,10 +598,24 @@ export class Client extends Calls {
     }
     // Those that are left say so. Transactions first: they would take the end of their session for a lost connection.
     this.#cut.abort(new AbortReason('CLOSED', 'the client was closed while the transaction was running'))
-    this.#pool.destroy(new DqliteError('ABORTED', 'the client was closed while the call was running'))
+    const reason = new AbortReason('ABORTED', 'the client was closed while the call was running')
+    this.#cutApart.abort(reason)
+    this.#pool.destroy(reason)
   }
 
   // ------------------------------------------------------------------------------------------------ sessions
+
+  /** A call that may have several steps, each of them `isPart`: it is let in once, and closing waits for the last. */
+  async #asOne<T>(act: () => Promise<T>): Promise<T> {
+    const held = this.#pool.admit()
+    if (held !== undefined) await held
+    this.#pool.enter()
+    try {
+      return await act()
+    } finally {
+      this.#pool.exit()
+    }
+  }
 
   get #admin(): Pick<Executor, 'database' | 'lease'> {
     return { database: undefined, lease: (call, act) => this.#lease(call, act) }
@@ -706,10 +743,13 @@ export class Client extends Calls {
     options: MemberCallOptions,
   ): Promise<ResponseOf<Type>> {
     refuseUnknown(what, options, memberCallOptionNames)
-    if (options.address !== undefined) return this.#askAt(options.address, request, expected, what, options)
+    const { address } = options
+    if (address !== undefined) return this.#asOne(() => this.#askAt(address, request, expected, what, options))
     // The one that changes something says all of it, and can be said again.
     const call = { ...adminCall(what, options, { isRead: request.type !== 'weight' }), isRepeatable: true }
-    return run(this.#admin, call, (session, deadline) => session.request(request, expected, deadline))
+    return this.#asOne(() =>
+      run(this.#admin, call, (session, deadline) => session.request(request, expected, deadline)),
+    )
   }
 
   #askAt<Type extends ResponseType>(
@@ -729,7 +769,7 @@ export class Client extends Calls {
   async #addressFor(what: string, options: MemberCallOptions): Promise<string> {
     refuseUnknown(what, options, memberCallOptionNames)
     const { address, ...rest } = options
-    return address ?? (await this.leader(rest)).address
+    return address ?? (await this.#leader(rest)).address
   }
 
   /** On a connection of its own to that member. */
@@ -745,7 +785,7 @@ export class Client extends Calls {
   ): Promise<T> {
     const timeoutMs = options.timeoutMs ?? this.#limits.timeoutMs
     checkAddress(address)
-    const deadline = new Deadline({ timeoutMs, signals: [options.signal], what })
+    const deadline = new Deadline({ timeoutMs, signals: [options.signal, this.#cutApart.signal], what })
     try {
       const session = await this.#discovery.connectTo(address, deadline, messageBytesMax)
       try {
@@ -811,7 +851,7 @@ export async function connect(options: ClientOptions & { readonly signal?: Abort
 }
 
 function adminCall(what: string, options: CallOptions, { isRead }: { isRead: boolean }): Call {
-  return { what, isRead, isRepeatable: isRead, timeoutMs: options.timeoutMs, signal: options.signal }
+  return { what, isPart: true, isRead, isRepeatable: isRead, timeoutMs: options.timeoutMs, signal: options.signal }
 }
 
 /** The few words in which leaders, C's too, refuse a change (client-protocol §7.9 to §7.12), and what is meant. */

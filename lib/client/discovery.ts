@@ -69,15 +69,15 @@ export class Discovery {
   #former: string | undefined
   #search: Search | undefined
   #searchMsMax: number | undefined
-  #isClosed = false
+  readonly #closed = new AbortController()
 
   constructor(options: DiscoveryOptions) {
     this.#options = options
   }
 
-  /** Ends a search; those who wait for it fail. */
+  /** Nobody is asked any more who leads; those who wait for it fail. */
   close(): void {
-    this.#isClosed = true
+    this.#closed.abort(unwanted)
     this.#search?.fail(closed())
   }
 
@@ -133,7 +133,7 @@ export class Discovery {
   async connect(deadline: Deadline): Promise<Session> {
     for (;;) {
       deadline.check()
-      if (this.#isClosed) throw closed()
+      if (this.#closed.signal.aborted) throw closed()
       const leader = this.own ?? this.#leader
       const session = leader === undefined ? await this.#join(deadline) : await this.#tryAgain(leader, deadline)
       if (session) return session
@@ -149,7 +149,7 @@ export class Discovery {
     const leads = async (server: string): Promise<boolean> => {
       const deadline = new Deadline({
         timeoutMs: this.#options.probeTimeoutMs,
-        signals: [asking.signal],
+        signals: [asking.signal, this.#closed.signal],
         what: `asking ${server} who leads`,
       })
       try {
@@ -205,6 +205,7 @@ export class Discovery {
   async #tryAgain(leader: string, deadline: Deadline): Promise<Session | undefined> {
     const probe = new Deadline({
       timeoutMs: Math.min(this.#options.probeTimeoutMs, Math.max(1, deadline.remainingMs)),
+      signals: [this.#closed.signal],
       what: `asking ${leader} who leads`,
     })
     const asking = this.#ask(leader, probe).finally(() => probe.dispose())

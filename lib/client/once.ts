@@ -20,10 +20,11 @@ const keepMs = 7 * 24 * 60 * 60 * 1000
 const expiredMax = 10
 const keyLengthMax = 255
 
-export const createKeys =
+export const createKeys = [
   'CREATE TABLE IF NOT EXISTS dqlite_keys (key TEXT PRIMARY KEY, at INTEGER NOT NULL, write TEXT NOT NULL, changes INTEGER, ' +
-  'last_rowid INTEGER, value TEXT) WITHOUT ROWID; ' +
-  'CREATE INDEX IF NOT EXISTS dqlite_keys_at ON dqlite_keys (at)'
+    'last_rowid INTEGER, value TEXT) WITHOUT ROWID',
+  'CREATE INDEX IF NOT EXISTS dqlite_keys_at ON dqlite_keys (at)',
+]
 const expireKeys = `DELETE FROM dqlite_keys WHERE key IN (SELECT key FROM dqlite_keys WHERE at < ? ORDER BY at LIMIT ${expiredMax})`
 const insertKey = 'INSERT INTO dqlite_keys (key, at, write, value) VALUES (?, ?, ?, ?)'
 const startWrite = 'INSERT INTO dqlite_keys (key, at, write) VALUES (?, ?, ?)'
@@ -88,7 +89,7 @@ export async function onceIn<T>(tx: Transaction, key: string, callback: (tx: Tra
     .query<{ write: string; value: string | null }>(findValue, [key])
     .catch(async (error: unknown) => {
       if (!isKeysMissing(error)) throw error
-      await tx.exec(createKeys)
+      await tx.exec(createKeys.join('; '))
       return []
     })
   const [known] = found

@@ -33,6 +33,7 @@ export interface PoolOptions {
 export class Pool {
   readonly #options: PoolOptions
   readonly #idle: Session[] = []
+  readonly #opening = new Set<Session>()
   readonly #busy = new Set<Session>()
   /** Busy ones that wait for the program, not it for them, and how far it is. */
   readonly #resting = new Map<Session, Progress>()
@@ -177,6 +178,7 @@ export class Pool {
     this.#onDrained?.()
     this.#places.refuseWaiters(closed())
     for (const session of [...this.#idle]) session.close()
+    for (const session of this.#opening) session.close(closed())
     for (const session of [...this.#busy]) session.close(reason)
   }
 
@@ -196,13 +198,17 @@ export class Pool {
 
   async #open(deadline: Deadline): Promise<Session> {
     const session = await this.#options.discovery.connect(deadline)
+    this.#opening.add(session)
     try {
+      if (this.#isDestroyed) throw closed()
       await this.#options.prepare(session, deadline)
       return session
     } catch (error) {
       session.close()
       if (error instanceof DqliteError && leaderLost.has(error.code)) this.dropServer(session.address)
       throw error
+    } finally {
+      this.#opening.delete(session)
     }
   }
 
