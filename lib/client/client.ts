@@ -322,22 +322,27 @@ export class Client extends Calls {
   }
 
   async #execOnce(key: string, sql: string, parameters: Parameters, options: ExecOptions): Promise<ExecResult> {
-    const { timeoutMs, signal } = options
     // As without a key, none may yield rows: a query would not say its changes.
     const statements = batchStatements(keyedWrite(key, sql, parameters), {}).map((one) => ({ ...one, isQuery: false }))
     const values = statements[keyedWriteIndex]!.parameters // a copy: the caller may change its own from here on
+    const { timeoutMs = this.#limits.timeoutMs, signal } = options
+    const startMs = performance.now()
+    /** One limit for all steps; the first gets it as it was given, and refuses what is none. */
+    const left = (): CallOptions => ({ timeoutMs: Math.max(1, timeoutMs - (performance.now() - startMs)), signal })
     for (let tries = 1; ; tries++) {
       try {
         // Its key makes it harmless to repeat.
-        const results = await this.#batch(statements, { timeoutMs, signal, idempotent: true })
+        const results = await this.#batch(statements, {
+          ...(tries === 1 ? { timeoutMs, signal } : left()),
+          idempotent: true,
+        })
         const { lastInsertRowid, changes } = results[keyedWriteIndex]!
         return { lastInsertRowid, changes }
       } catch (error) {
         if (tries === keyTriesMax) throw error
         if (isKeyKnown(error)) {
           const asking = this.#batch<KeyedResult>(batchStatements([[findResult, [key]]], {}), {
-            timeoutMs,
-            signal,
+            ...left(),
             integers: 'bigint',
           })
           const [found] = await asking.catch((cause: unknown) => {
@@ -346,7 +351,7 @@ export class Client extends Calls {
           const [row] = found!.rows
           if (row !== undefined) return resultOf(row, key, [sql, values], this.executor.rowDefaults)
         } else if (isKeysMissing(error))
-          await this.#batch(batchStatements(createKeys, {}), { timeoutMs, signal, idempotent: true })
+          await this.#batch(batchStatements(createKeys, {}), { ...left(), idempotent: true })
         else throw error
       }
     }

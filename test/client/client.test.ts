@@ -106,6 +106,17 @@ test('an idempotent write that fails after a try of unknown outcome says so', as
   t.deepEqual([error.code, error.outcome, error.retryable], ['BUSY', 'unknown', false])
 })
 
+test('a write with a key has one time limit for all its steps', async (t) => {
+  let tries = 0
+  const server = await fakeServer(t, async (_request, connection, sql) => {
+    if (!sql.startsWith('DELETE FROM dqlite_keys')) return undefined
+    await pause(300) // one try fits into the limit, two do not
+    return ++tries === 1 ? connection.fail(1, 'no such table: dqlite_keys') : undefined
+  })
+  await failure(t, clientOf(t, [server]).exec('INSERT', [], { key: 'first', timeoutMs: 500 }))
+  t.is(server.asked('UPDATE dqlite_keys'), 0)
+})
+
 test('reads are repeated, also after their connection broke; what may write is not', async (t) => {
   const reads = ['SELECT 1', ' -- why\n/* so */ VALUES (1)', 'WITH a AS (SELECT 1) SELECT * FROM a', 'EXPLAIN DELETE']
   for (const sql of reads) {
