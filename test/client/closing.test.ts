@@ -1,5 +1,4 @@
 /** A client that closes, and calls of several steps: each is done as a whole, or cut, and nothing of it stays. */
-import { once } from 'node:events'
 import test from 'ava'
 import { Client } from '../../lib/client/client.js'
 import { clientOf, failure, fakeServer } from '../support/client-setup.js'
@@ -79,7 +78,8 @@ for (const [what, type, code] of [
     const arrived = unanswered(server, type)
     const dump = failure(t, db.dump())
     const { socket } = await arrived
-    await Promise.all([once(socket, 'close'), db.close({ timeoutMs: 0 })])
+    const ended = new Promise((resolve) => socket.once('close', resolve)) // also by a reset
+    await Promise.all([ended, db.close({ timeoutMs: 0 })])
     const error = await dump
     t.deepEqual([error.code, error.outcome], [code, 'none'])
   })
