@@ -10,11 +10,12 @@ test.after.always(async () => (await cluster).stop())
 
 const hourMs = 3_600_000
 
-/** Where a request of this type has come, which gets no answer. */
+/** Where a request of this type has come, which gets no answer; nor does any after it. */
 const unanswered = (server: FakeServer, wanted: string): Promise<FakeConnection> =>
   new Promise((resolve) => {
     server.script = ({ type }, connection) => {
       if (type !== wanted) return undefined
+      server.script = () => 'answered'
       resolve(connection)
       return 'answered'
     }
