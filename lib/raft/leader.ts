@@ -297,7 +297,9 @@ function replicateTo(core: Core, leadership: Leadership, progress: Progress, lim
       else if (progress.isHeartbeatDue) sendHeartbeat(core, progress)
       break
     case 'snapshot':
-      if (progress.isHeartbeatDue) sendAppend(core, progress, limit, limit)
+      if (!progress.isHeartbeatDue) break
+      sendAppend(core, progress, limit, limit)
+      if (progress.mayBeC) askForSnapshot(core, progress)
       break
   }
 }
@@ -369,11 +371,28 @@ function sendSnapshot(core: Core, progress: Progress): void {
     if (progress.state !== 'probe') progress.becomeProbe()
     return
   }
-  progress.becomeSnapshot(snapshot.last.index)
+  progress.becomeSnapshot(snapshot.last.index, ++leadershipOf(core).question)
   progress.ticksSinceSend = 0
   progress.isHeartbeatDue = false
   progress.sentIndex = Math.max(progress.sentIndex, snapshot.last.index)
   core.send(progress, { type: 'installSnapshot', term: core.term, snapshot })
+}
+
+/**
+ * A C member that is busy with another snapshot, its own too, drops ours without a word (raft-wire §6.6). While it installs one it
+ * says that it has nothing; so if it names an entry when it answers a question that has followed ours, it is not at it. It may
+ * stay busy for long, and each attempt sends all: we ask after an election timeout, and after twice as long each time.
+ */
+function askForSnapshot(core: Core, progress: Progress): void {
+  if (progress.ticksInSnapshot >= core.options.electionTimeoutTicks * 2 ** progress.droppedSnapshots)
+    ask(core, progress, progress.snapshotQuestion)
+}
+
+function noticeDroppedSnapshot(leadership: Leadership, progress: Progress, question: number, stored: Index): void {
+  if (progress.state !== 'snapshot' || question !== progress.snapshotQuestion || stored === 0) return
+  progress.droppedSnapshots++
+  progress.becomeProbe()
+  leadership.isSendDue = true
 }
 
 /** The transport could not send: go back to what is known. */
@@ -409,6 +428,7 @@ export function handleAppendEntriesResult(core: Core, from: Peer, message: Appen
   if (question !== undefined) {
     onQuestionAnswered(core, leadership, progress, question)
     settleDoubt(core, leadership, progress, question)
+    noticeDroppedSnapshot(leadership, progress, question, message.lastLogIndex)
   } else if (message.rejected !== 0) onRejection(core, leadership, progress, message)
   else onSuccess(core, leadership, progress, message.lastLogIndex)
 }
@@ -510,7 +530,7 @@ function onSuccess(core: Core, leadership: Leadership, progress: Progress, lastL
       if (progress.nextIndex <= core.log.lastIndex) leadership.isSendDue = true
       break
     case 'snapshot':
-      // It says so for each piece that has come, and for each heartbeat while it installs.
+      // One of ours says so for each piece that has come, and for each heartbeat while it installs.
       progress.ticksInSnapshot = 0
       progress.matched(index)
       if (progress.matchIndex < progress.snapshotIndex) break

@@ -12,7 +12,7 @@ import type { Entry, Index, ServerId } from './types.js'
 //     ▲   │            rejection,     ────────────────┘
 //     │   │ entries    unreachable
 //     │   ▼ compacted
-//   snapshot: only heartbeats until installed, refused, unreachable or timed out
+//   snapshot: only heartbeats until installed, refused, dropped, unreachable or timed out
 export type ProgressState = 'probe' | 'replicate' | 'snapshot'
 
 export class Progress {
@@ -71,6 +71,10 @@ export class Progress {
 
   snapshotIndex: Index = 0
   ticksInSnapshot = 0
+  /** Asked only behind that snapshot: who answers it has had all of it. */
+  snapshotQuestion = 0
+  /** Since it last took entries. */
+  droppedSnapshots = 0
 
   /** The newest question it has answered. */
   confirmedQuestion = 0
@@ -116,15 +120,17 @@ export class Progress {
 
   becomeReplicate(): void {
     this.state = 'replicate'
+    this.droppedSnapshots = 0
     this.nextIndex = this.matchIndex + 1
     this.isProbing = false
     this.#clearInflight()
   }
 
-  becomeSnapshot(index: Index): void {
+  becomeSnapshot(index: Index, question: number): void {
     this.state = 'snapshot'
     this.doubt = undefined
     this.snapshotIndex = index
+    this.snapshotQuestion = question
     this.ticksInSnapshot = 0
     this.isProbing = false
     this.#clearInflight()

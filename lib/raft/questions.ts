@@ -1,6 +1,6 @@
 /**
  * Questions with a number on them: how a leader learns that somebody has heard it since. On them rest the lease, reads
- * without a lease, and what it believes of a C member's log. Does not know entries.
+ * without a lease, and what it believes of a C member's log and snapshot. Does not know entries.
  */
 import { majorityOf, voterCount } from './configuration.js'
 import { promisedSilence, type Core } from './core.js'

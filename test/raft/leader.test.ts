@@ -559,7 +559,8 @@ test('the success of a snapshot does not vouch for what a C follower has behind 
     ['installSnapshot'],
   )
   receive(raft, 2n, appended(2, 5, 0))
-  const [before, behind] = [2 ** 52 + 2e12 + 1, 2 ** 52 + 2e12 + 2]
+  // The first number was kept for the snapshot.
+  const [before, behind] = [2 ** 52 + 2e12 + 2, 2 ** 52 + 2e12 + 3]
   t.deepEqual(appendsTo(settle(raft).messages, 2n), [[5, 6], [6, 7], [before], [7], [behind]])
   receive(raft, 2n, appended(2, 9, 0))
   t.is(raft.commitIndex, 5)
@@ -598,6 +599,59 @@ test('a snapshot that goes on for longer is not sent twice', (t) => {
     if (ticks % 10 === 0) receive(raft, 2n, appended(2, 0))
     t.is(stateOf(raft, 2n)[0], 'snapshot')
   }
+  t.false(all(settle(raft)).some(({ type }) => type === 'installSnapshot'))
+})
+
+/**
+ * Ticks until the snapshot leaves again, if it does before the time limit. The follower is one of C, which refuses whatever else
+ * comes and says that it has `stored`.
+ */
+function ticksUntilSentAgain(raft: Raft, stored: number): number | undefined {
+  for (let ticks = 1; ticks < testOptions.installSnapshotTimeoutTicks; ticks++) {
+    tick(raft)
+    receive(raft, 3n, appended(2, raft.lastIndex))
+    for (const [prevIndex] of appendsTo(settle(raft).messages, 2n)) receive(raft, 2n, refused(2, prevIndex!, stored, 0))
+    if (all(settle(raft)).some(({ type }) => type === 'installSnapshot')) return ticks
+  }
+  return undefined
+}
+
+function installingAtC(): Raft {
+  const raft = installing()
+  propose(raft)
+  receive(raft, 2n, refused(2, 8, 1, 0))
+  settle(raft)
+  return raft
+}
+
+test('a snapshot that a C follower has dropped is sent again, after twice as long each time (raft-wire §6.6)', (t) => {
+  const raft = installingAtC()
+  t.deepEqual(
+    [1, 2, 3].map(() => ticksUntilSentAgain(raft, 1)),
+    [electionTimeoutTicks, 2 * electionTimeoutTicks, undefined],
+  )
+})
+
+test('a snapshot that a C follower installs is not sent again (raft-wire §6.6)', (t) => {
+  t.is(ticksUntilSentAgain(installingAtC(), 0), undefined)
+})
+
+test('what a C follower said before a snapshot reached it does not have that sent again', (t) => {
+  const raft = installingAtC()
+  const waitForQuestion = (): number => {
+    for (;;) {
+      tick(raft)
+      receive(raft, 3n, appended(2, raft.lastIndex))
+      const question = appendsTo(settle(raft).messages, 2n).find(([prevIndex]) => prevIndex! > 2 ** 52)
+      if (question !== undefined) return question[0]!
+      if (stateOf(raft, 2n)[0] !== 'snapshot') throw new Error('nothing was asked')
+    }
+  }
+  const first = waitForQuestion()
+  receive(raft, 2n, refused(2, first, 1, 0))
+  t.true(all(settle(raft)).some(({ type }) => type === 'installSnapshot'))
+  waitForQuestion()
+  for (const late of [8, first]) receive(raft, 2n, refused(2, late, 1, 0))
   t.false(all(settle(raft)).some(({ type }) => type === 'installSnapshot'))
 })
 

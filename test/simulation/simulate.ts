@@ -7,6 +7,7 @@
  * Not simulated: wrong bytes (codec and storage tests do that), Byzantine members, two servers with one disk.
  */
 import type { RaftOptions } from '../../lib/raft/raft.js'
+import { numberOfQuestion } from '../../lib/raft/questions.js'
 import { Raft } from '../../lib/raft/raft.js'
 import type {
   Configuration,
@@ -812,6 +813,9 @@ function likeC({ server, isAnsweringSnapshot }: Host, message: Message): Message
   if (message.type === 'appendEntries' && server.raft?.term === message.term)
     return { ...message, commitIndex: server.raft.commitIndex }
   if (message.type === 'appendEntriesResult') {
+    // While it installs a snapshot it has nothing.
+    if (numberOfQuestion(message) !== undefined && server.raft?.installingSnapshot !== undefined)
+      return { ...message, lastLogIndex: 0, features: 0 }
     // Success names everything on the disk, a stale tail included.
     const lastLogIndex =
       message.rejected === 0 && !server.isInstalling && !isAnsweringSnapshot
