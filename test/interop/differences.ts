@@ -57,6 +57,16 @@ export const differences: readonly Difference[] = [
     theirs: 'rows ["count(*)"] 1:1 done',
     ours: 'rows ["count(*)"] 1:0 done',
   }),
+  when('a blank or a comment behind the last semicolon does not hide the result', {
+    sequence: 'what follows an executed statement',
+    request: /;.+$/s,
+    theirs: 'result 0/0',
+    ours: /^result \d\/1$/,
+  }),
+  when('an unknown column is not taken for a change of the schema', {
+    theirs: 'failure 17 "no such column: missing"',
+    ours: 'failure 1 "no such column: missing"',
+  }),
   when('names that belong to SQLite are refused with a reason (§7.3)', {
     request: /^open x-(wal|journal)$/,
     ours: /^failure 14 "not a name a database can have/,
@@ -122,6 +132,20 @@ export const differences: readonly Difference[] = [
     request: /PRAGMA/,
     theirs: 'failure 1 "not an error"',
     ours: 'rows []  done',
+  }),
+  when('a query without columns is executed', {
+    sequence: 'a transaction that a query begins',
+    ours: /^(rows|result)/,
+  }),
+  when('whatever SQLite does not call read-only waits for the writer (since 1.18.2, §9.3)', {
+    sequence: 'what might write, beside a writer',
+    theirs: /^(result|rows)/,
+    ours: 'failure 5 "database is locked"',
+  }),
+  when('and has not begun when it is refused', {
+    sequence: 'changes after a write that was refused',
+    theirs: 'rows ["changes()"] 1:0 done',
+    ours: 'rows ["changes()"] 1:2 done',
   }),
   {
     name: 'DUMP is one merged file (since 1.18.3, §7.14)',

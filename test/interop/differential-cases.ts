@@ -165,6 +165,11 @@ const statements: Sequence[] = [
     Q('SELECT 1;'),
     Q('SELECT 1; -- more'),
   ),
+  execs(
+    'what follows an executed statement',
+    'CREATE TABLE t (a)',
+    ...[';', '; ', ';\n', ';;', '; -- more', ' -- more'].map((tail) => `INSERT INTO t VALUES (1)${tail}`),
+  ),
   sql('a second statement to prepare', P('SELECT 1; SELECT 2'), Y(0)),
   sql('a second statement to query', Q('SELECT 1; SELECT 2')),
   sql(
@@ -453,6 +458,32 @@ const transactions: Sequence[] = [
     on(1, E('INSERT INTO t VALUES (3)')),
   ),
   sql(
+    'what might write, beside a writer',
+    E('CREATE TABLE t (a)'),
+    on(1, E('BEGIN IMMEDIATE')),
+    E('CREATE TABLE IF NOT EXISTS t (a)'),
+    E('DROP TABLE IF EXISTS missing'),
+    E('CREATE TEMP TABLE m (a)'),
+    E('PRAGMA optimize'),
+    Q('PRAGMA journal_mode'),
+    Q('EXPLAIN QUERY PLAN DELETE FROM t'),
+  ),
+  sql(
+    'a transaction that has written only a temporary table holds nobody up',
+    E('CREATE TABLE t (a); CREATE TEMP TABLE m (a)'),
+    E('BEGIN; INSERT INTO m VALUES (1)'),
+    on(1, E('INSERT INTO t VALUES (1)')),
+    E('COMMIT'),
+  ),
+  sql(
+    'changes after a write that was refused',
+    E('CREATE TABLE t (a); INSERT INTO t VALUES (1), (2)'),
+    on(1, E('BEGIN IMMEDIATE')),
+    E('DELETE FROM t'),
+    Q('SELECT changes()'),
+  ),
+  sql('a transaction that a query begins', Q('BEGIN'), E('COMMIT')),
+  sql(
     'a reader that writes too late',
     E('CREATE TABLE t (a)'),
     on(1, E('BEGIN')),
@@ -547,6 +578,7 @@ const errors: Sequence[] = [
     '1',
     "'",
   ),
+  sql('an unknown column before any table was read', E('CREATE TABLE t (a)'), on(1, Q('SELECT missing'))),
   queries(
     'errors of functions',
     'SELECT 1 WHERE 0',
