@@ -95,6 +95,7 @@ if(DQLITE_NATIVE_TEST)
     native/native_test.cc
     native/test_vfs.cc
     native/test_engine.cc
+    native/test_memory.cc
     native/test_worker_pool.cc
     native/test_storage.cc
     native/test_support.cc)

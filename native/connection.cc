@@ -11,6 +11,7 @@
 // sqlite/sqlite.c
 extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes);
 extern "C" void dqlite_clear_interrupt(sqlite3* db);
+extern "C" void dqlite_roll_back(sqlite3* db);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema);
 extern "C" int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement);
@@ -144,7 +145,7 @@ void Connection::Close() {
   assert(!busy_);
   closing_ = true;
   // A statement that is finalized half-way commits what it has done. Nobody waits for that any more: undo it.
-  if (around_ || !sqlite3_get_autocommit(db_)) Control(&rollback_, "ROLLBACK");
+  if (around_ || !sqlite3_get_autocommit(db_)) dqlite_roll_back(db_);
   if (active_ != nullptr && active_->worker_commits_) database()->EndWorkerCommits();
   for (Statement* statement : statements_) {
     sqlite3_finalize(statement->handle_);
@@ -154,7 +155,7 @@ void Connection::Close() {
   statements_.clear();
   active_ = nullptr;
   for (sqlite3_stmt* handle : to_finalize_) sqlite3_finalize(handle);
-  for (sqlite3_stmt* handle : {compiled_, begin_, begin_write_, commit_, rollback_, touch_, savepoint_, release_, rollback_to_})
+  for (sqlite3_stmt* handle : {compiled_, begin_, begin_write_, commit_, touch_, savepoint_, release_, rollback_to_})
     sqlite3_finalize(handle);
   const int rc = sqlite3_close(db_);
   assert(rc == SQLITE_OK);
@@ -295,7 +296,7 @@ bool Connection::HoldCommitted() {
 void Connection::LetGo() {
   if (!holds_committed_) return;
   holds_committed_ = false;
-  Control(&commit_, "COMMIT");
+  if (Control(&commit_, "COMMIT") != SQLITE_OK) dqlite_roll_back(db_);
 }
 
 // What SQLite leaves of a transaction that it has rolled back by itself: its view, if R-Tree had a page open, and the next
@@ -303,8 +304,7 @@ void Connection::LetGo() {
 void Connection::EndRolledBack() {
   const bool is_open = !sqlite3_get_autocommit(db_);
   if (is_open ? error_.message != kFailedTooBig : sqlite3_txn_state(db_, "main") == SQLITE_TXN_NONE) return;
-  if (!is_open) Control(&begin_, "BEGIN");
-  Control(&rollback_, "ROLLBACK");
+  dqlite_roll_back(db_);
 }
 
 bool Connection::RequestDeletion() {
@@ -578,11 +578,7 @@ bool Statement::Begin(Use use, bool on_worker) {
       rc = connection->Control(&connection->touch_, kTouch);
   }
   if (rc != SQLITE_OK) {
-    if (connection->around_ && !sqlite3_get_autocommit(connection->db_)) {
-      const Error error = connection->error_;
-      connection->Control(&connection->rollback_, "ROLLBACK");
-      connection->error_ = error;
-    }
+    if (connection->around_ && !sqlite3_get_autocommit(connection->db_)) dqlite_roll_back(connection->db_);
     connection->around_ = false;
     around_ = Around::kNothing;
     worker_commits_ = false;
@@ -755,10 +751,7 @@ void Statement::CloseAround(Outcome* result) {
       int rc = SQLITE_OK;
       if (open && keep) rc = connection->Control(&connection->commit_, "COMMIT");
       const Error commit_error = connection->error_;
-      // On a worker, an interrupt that was meant for the statement may meet this one.
-      while (!sqlite3_get_autocommit(connection->db_) &&
-             connection->Control(&connection->rollback_, "ROLLBACK") == SQLITE_INTERRUPT) {
-      }
+      if (!sqlite3_get_autocommit(connection->db_)) dqlite_roll_back(connection->db_);
       connection->around_ = false;
       connection->error_ = error;
       if (rc != SQLITE_OK && (outcome == Outcome::kDone || around == Around::kWrite)) {
@@ -776,9 +769,13 @@ void Statement::CloseAround(Outcome* result) {
       int rc = SQLITE_OK;
       if (outcome == Outcome::kRow) rc = connection->Control(&connection->rollback_to_, "ROLLBACK TO dqlite_statement");
       if (rc == SQLITE_OK) rc = connection->Control(&connection->release_, "RELEASE dqlite_statement");
-      // FTS5 writes what it has gathered then, which may be too much, and the end of the transaction.
-      if (rc != SQLITE_OK) outcome = Outcome::kError;
-      else connection->error_ = error;
+      if (rc == SQLITE_OK) {
+        connection->error_ = error;
+        break;
+      }
+      // FTS5 writes what it has gathered then, which may be too much; or there is no memory. What has failed must not stay.
+      outcome = Outcome::kError;
+      dqlite_roll_back(connection->db_);
       break;
     }
   }

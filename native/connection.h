@@ -246,7 +246,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   std::shared_ptr<vfs::Vfs> vfs_;
   std::shared_ptr<vfs::Slot> slot_;
   sqlite3* db_ = nullptr;
-  sqlite3_stmt *begin_ = nullptr, *begin_write_ = nullptr, *commit_ = nullptr, *rollback_ = nullptr, *touch_ = nullptr;
+  sqlite3_stmt *begin_ = nullptr, *begin_write_ = nullptr, *commit_ = nullptr, *touch_ = nullptr;
   sqlite3_stmt *savepoint_ = nullptr, *release_ = nullptr, *rollback_to_ = nullptr;
   std::unordered_set<Statement*> statements_;
   Statement* active_ = nullptr;

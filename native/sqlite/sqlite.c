@@ -12,6 +12,16 @@ enum {
 // then no COMMIT and no ROLLBACK could do.
 void dqlite_clear_interrupt(sqlite3* db) { AtomicStore(&db->u1.isInterrupted, 0); }
 
+// What ROLLBACK does, without a statement: that needs memory, and may be interrupted. This cannot fail.
+void dqlite_roll_back(sqlite3* db) {
+  db->nVdbeRead++;  // SQLite counts on the statement, and leaves the view to others that still run
+  sqlite3RollbackAll(db, SQLITE_ABORT_ROLLBACK);
+  db->nVdbeRead--;
+  db->autoCommit = 1;
+  sqlite3CloseSavepoints(db);
+  if (db->nVdbeRead == 0) sqlite3RollbackAll(db, SQLITE_OK);  // R-Tree's has just ended
+}
+
 // What changes() and total_changes() say next. A statement may run on another connection than its client's
 // (shared_connections.h), or a second time after it was undone, and its past has to go with it. There is a function that
 // sets last_insert_rowid(), and none for these.
