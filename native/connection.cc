@@ -20,7 +20,7 @@ extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
 extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
 extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, void (*run)(void*), void* argument);
 extern "C" int dqlite_replace_substr(sqlite3* db);
-extern "C" void dqlite_replace_fts5_check(sqlite3* db);
+extern "C" void dqlite_mend_fts5(sqlite3* db);
 extern "C" void dqlite_limit_searches();
 extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
 
@@ -102,7 +102,7 @@ std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std:
   connection->budget_ = std::chrono::milliseconds(budget_ms);
   int rc = connection->vfs_->Connect(*connection->slot_, &connection->db_);
   sqlite3* db = connection->db_;
-  if (rc == SQLITE_OK) dqlite_replace_fts5_check(db);
+  if (rc == SQLITE_OK) dqlite_mend_fts5(db);
   if (rc == SQLITE_OK) rc = dqlite_replace_substr(db);
   if (rc == SQLITE_OK && install) {
     const std::string problem = install(db, connection.get());

@@ -149,3 +149,8 @@ TEST(WithoutMemoryAReadLeavesNoTransaction) {
 TEST(WithoutMemoryWhatFailsInATransactionDoesNotStay) {
   FailEach(kTable, {{"BEGIN"}, {kUpdate}, {kReturning}, {"SAVEPOINT s"}, {kUpdate}, {"ROLLBACK TO s"}, {"COMMIT"}}, kSelect);
 }
+
+TEST(WithoutMemoryFts5KeepsItsTotals) {
+  FailEach("CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES('one')", {{"INSERT INTO f VALUES('one more')"}},
+           "SELECT rowid FROM f('one')");
+}

@@ -111,8 +111,14 @@ static int CheckCurrentIndex(sqlite3_vtab* table, const char* schema, const char
   return rc != SQLITE_OK ? rc : fts5IntegrityMethod(table, schema, name, is_quick, problem);
 }
 
+// Without memory to read its totals, FTS5 may remember zeros for them beyond the rollback. The next write would store those.
+static int BeginWithoutTotals(sqlite3_vtab* table) {
+  ((Fts5FullTable*)table)->pStorage->bTotalsValid = 0;
+  return fts5BeginMethod(table);
+}
+
 // Before the connection's first statement.
-void dqlite_replace_fts5_check(sqlite3* db) {
+void dqlite_mend_fts5(sqlite3* db) {
   static sqlite3_module methods;  // SQLite's own are constant
   Module* const fts5 = sqlite3HashFind(&db->aModule, "fts5");
   sqlite3_mutex* const mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_STATIC_APP1);
@@ -120,6 +126,7 @@ void dqlite_replace_fts5_check(sqlite3* db) {
   if (methods.xIntegrity == 0) {
     methods = *fts5->pModule;
     methods.xIntegrity = CheckCurrentIndex;
+    methods.xBegin = BeginWithoutTotals;
   }
   sqlite3_mutex_leave(mutex);
   fts5->pModule = &methods;
