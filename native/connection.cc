@@ -135,6 +135,8 @@ void Connection::RefuseQuotedTexts() {
   sqlite3_db_config(db_, SQLITE_DBCONFIG_DQS_DDL, 0, nullptr);
 }
 
+void Connection::HideStatements() { sqlite3_create_module(db_, "sqlite_stmt", nullptr, nullptr); }
+
 Connection::~Connection() {
   assert(!busy_);
   Close();

@@ -223,6 +223,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool plain_nulls() const { return plain_nulls_; }
   // A name in double quotes that nothing has is an error, and no text: "naem" = 'Ada'. Before the first statement.
   void RefuseQuotedTexts();
+  // There is no table sqlite_stmt, which has the texts of all its statements. Before the first statement.
+  void HideStatements();
   // Some extensions take the limit of a value's length for an error of their own: it is not lowered on the loop then.
   void set_has_extensions() { has_extensions_ = true; }
   // Has the schema, as this connection knows it, a table with this column? Without a column: such a table? Not while busy.

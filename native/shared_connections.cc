@@ -14,6 +14,7 @@ std::shared_ptr<Statement> SharedConnections::Share(const Statement& own) {
     connection = open_();
     if (connection == nullptr) return nullptr;
     connection->RefuseQuotedTexts();  // where one is meant, only who allows it may run the statement
+    connection->HideStatements();     // they are those of all clients; who asks gets its own
   }
   size_t tail = 0;
   std::shared_ptr<Statement> shared = connection->Prepare(sql.c_str(), sql.size(), true, &tail);

@@ -1186,3 +1186,24 @@ TEST(AClientCannotTellThatItSharesConnections) {
   CHECK(count(a) == 3 && count(b) == 2);
   CHECK(a.Ask('i', 5) == When::kNever && Query(*a.connection, "SELECT count(*) FROM t") == "3\n");
 }
+
+TEST(AClientDoesNotFindTheStatementsOfOthers) {
+  TestNode node;
+  Served served(&node);
+  served.permit->until_ms = std::numeric_limits<double>::infinity();
+  ServedClient a(&served), b(&served);
+  CHECK(Exec(*a.connection, "CREATE TABLE t(x); CREATE VIEW v AS SELECT 'nothing' AS sql").empty());
+  served.Commit();
+  a.Remember('r', "SELECT 'secret', ?");
+  a.Remember('w', "INSERT INTO t VALUES(length('secret') + ?)");
+  b.Remember('r', "SELECT group_concat(sql), ? FROM sqlite_stmt");
+  b.Remember('w', "INSERT INTO t SELECT group_concat(sql) || ? FROM sqlite_stmt");
+  b.Remember('v', "SELECT group_concat(sql), ? FROM v");
+  CHECK(b.Ask('r', 0) == When::kNow && b.Ask('w', 0) == When::kLater);
+  // Nor by a statement that was harmless when it came to be shared.
+  CHECK(Exec(*b.connection, "DROP VIEW v; CREATE VIEW v AS SELECT sql FROM sqlite_stmt").empty());
+  served.Commit();
+  b.Ask('v', 0);
+  for (const std::string& answer : b.socket.answers) CHECK(answer.find("secret") == std::string::npos);
+  CHECK(Query(*b.connection, "SELECT instr(x, 'secret') FROM t") == "0\n");
+}
