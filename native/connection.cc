@@ -179,7 +179,8 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       if (OneOf(a, {"delete_database"}) && (schema == nullptr || OneOf(schema, {"main"}))) kind |= kDeletesDatabase;
       if (b == nullptr) break;
       if (OneOf(a, {"journal_mode", "page_size", "wal_autocheckpoint", "synchronous"})) return SQLITE_DENY;
-      if (OneOf(a, {"temp_store_directory"})) return SQLITE_DENY;  // it is that of the whole process
+      // Those of the whole process.
+      if (OneOf(a, {"temp_store_directory", "soft_heap_limit", "hard_heap_limit"})) return SQLITE_DENY;
       if (!OneOf(a, {"table_info", "table_xinfo", "table_list", "index_list", "index_info", "index_xinfo",
                      "foreign_key_list", "foreign_key_check", "integrity_check", "quick_check"}))
         kind |= kPragmaSets;

@@ -273,6 +273,7 @@ TEST(StatementsOfSection10AreRefused) {
        {"PRAGMA journal_mode=DELETE", "PRAGMA journal_mode=WAL", "PRAGMA page_size=4096", "PRAGMA synchronous=2",
         "PRAGMA wal_autocheckpoint=5", "PRAGMA wal_checkpoint", "PRAGMA wal_checkpoint(TRUNCATE)", "PRAGMA busy_timeout",
         "PRAGMA busy_timeout=5", "PRAGMA read_uncommitted", "PRAGMA locking_mode", "PRAGMA main.locking_mode=EXCLUSIVE",
+        "PRAGMA soft_heap_limit=1", "PRAGMA hard_heap_limit=1",
         "ATTACH 'x.db' AS x", "ATTACH ':memory:' AS x", "ATTACH ? AS x", "ATTACH ''||'x' AS x"}) {
     CHECK(Prepare(*connection, sql) == nullptr);
     CHECK(connection->error().code == 23);
