@@ -98,10 +98,10 @@ std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std:
   std::shared_ptr<Connection> connection(new Connection);
   connection->vfs_ = std::move(vfs);
   connection->slot_ = std::move(slot);
-  connection->slot_->connections++;
   connection->budget_ = std::chrono::milliseconds(budget_ms);
   int rc = connection->vfs_->Connect(*connection->slot_, &connection->db_);
   sqlite3* db = connection->db_;
+  if (db != nullptr) connection->slot_->connections++;  // until Close; without memory there may be nothing to close
   if (rc == SQLITE_OK) dqlite_mend_fts5(db);
   if (rc == SQLITE_OK) rc = dqlite_replace_substr(db);
   if (rc == SQLITE_OK && install) {

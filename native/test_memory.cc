@@ -55,6 +55,9 @@ struct Step {
 
 const char kFailed[] = "failed";
 
+// With other words clients take the code for "not leader".
+bool SaysNoMemory(const engine::Error& error) { return error.code == SQLITE_NOMEM && error.message == "out of memory"; }
+
 // A leader whose last transaction is not published, and a client.
 struct Scene {
   explicit Scene(const char* schema) {
@@ -72,7 +75,7 @@ struct Scene {
       if (outcome == Outcome::kOverBudget) outcome = Run(*statement, step.use, true);
     }
     std::string rows;
-    if (outcome == Outcome::kError) CHECK(connection->error().code == SQLITE_NOMEM);
+    if (outcome == Outcome::kError) CHECK(SaysNoMemory(connection->error()));
     else if (step.use == Use::kRows) FormatRows(connection->rows(), &rows);
     connection->LetGo();
     return outcome == Outcome::kError ? kFailed : rows;
@@ -136,6 +139,17 @@ const char kUpdate[] = "UPDATE t SET v = v + 1";
 const char kReturning[] = "UPDATE t SET v = v * 2 RETURNING v";
 
 }  // namespace
+
+TEST(WithoutMemoryNoConnectionIsLeft) {
+  const Shortage shortage;
+  const Scene scene(kTable);
+  const auto open = [&scene] {
+    engine::Error error;
+    CHECK(engine::Connection::Open(scene.node.vfs(), scene.node.slot(), 1000, &error) != nullptr || SaysNoMemory(error));
+  };
+  for (int allocations = 0; shortage.After(allocations, open); allocations++)
+    CHECK(scene.node.slot()->connections == 1 && scene.node->is_idle());
+}
 
 TEST(WithoutMemoryAWriteLeavesNoTransaction) {
   FailEach(kTable, {{kUpdate}, {kUpdate, Use::kExecute, kWorker}, {kReturning, Use::kRows}}, kSelect);
