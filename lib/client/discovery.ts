@@ -243,18 +243,36 @@ export class Discovery {
     }
   }
 
-  /** Waits for the search. One of those who wait gets the session; the others find the leader remembered. */
-  async #join(deadline: Deadline): Promise<Session | undefined> {
-    this.#search ??= new Search({
-      addresses: () => this.addresses,
-      isPatient: this.#members.length > 0,
-      ask: (address, probe, known) => this.#ask(address, probe, known),
+  /** A stand-by names no leader (client-protocol §7.1), but lists the members: while we know of none, those are asked, too. */
+  #newSearch(): Search {
+    const listed = new Set<string>()
+    const isPatient = this.#members.length > 0
+    return new Search({
+      addresses: () => [...new Set([...this.addresses, ...listed])],
+      isPatient,
+      ask: async (address, probe, known) => {
+        const asked = await this.#ask(address, probe, known)
+        if (asked.leader !== undefined || isPatient) return asked
+        try {
+          const { servers } = await asked.session.request({ type: 'cluster', format: 1n }, 'servers', probe)
+          for (const each of servers) if (listed.size < membersMax) listed.add(each.address)
+          return asked
+        } catch (error) {
+          asked.session.close()
+          throw error
+        }
+      },
       probeTimeoutMs: this.#options.probeTimeoutMs,
       onFound: (leader) => {
         this.#leader = leader
         this.#search = undefined
       },
     })
+  }
+
+  /** Waits for the search. One of those who wait gets the session; the others find the leader remembered. */
+  async #join(deadline: Deadline): Promise<Session | undefined> {
+    this.#search ??= this.#newSearch()
     this.#limitSearch()
     const search = this.#search
     search.enter()

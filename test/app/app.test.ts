@@ -179,6 +179,15 @@ test('a second member has the data, and knows its role', async (t) => {
   t.is(apps[1]!.role, 'standby')
 })
 
+test('a member joins through a stand-by, which names no leader', async (t) => {
+  const { apps, addresses, root } = await openApps(t, 2)
+  await allSee(apps, 'standby,voter')
+  const [address] = await freeAddresses(1)
+  const third = await openApp(t, { dir: path.join(root, '3'), address: address!, cluster: [addresses[1]!] })
+  await third.ready({ timeoutMs: 30_000 })
+  t.is(third.role, 'voter')
+})
+
 test('a voter that closes gives its vote to another member', async (t) => {
   const { apps } = await openApps(t, 4)
   await allSee(apps, 'standby,voter,voter,voter')

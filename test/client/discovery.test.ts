@@ -99,6 +99,16 @@ test('members are learned, and asked when the given addresses are gone', async (
   t.is(b.asked('querySql'), 1)
 })
 
+test('a stand-by, which names no leader, leads to it by its list of members', async (t) => {
+  const [leader, standby] = await twoServers(t)
+  standby.leader = undefined
+  standby.members = [
+    { id: 1n, address: leader.address, role: 'voter' },
+    { id: 2n, address: standby.address, role: 'standby' },
+  ]
+  t.is((await clientOf(t, [standby], { timeoutMs: 10_000 }).leader()).address, leader.address)
+})
+
 test('at most ten servers are asked at once', async (t) => {
   let dialling = 0
   let most = 0
