@@ -295,8 +295,10 @@ export class Membership {
       const lenient = this.#lenient(states)
       const change = adjustment(targets, lenient, identity.id)
       const isAbsent = (id: ServerId): boolean => states.find((each) => each.id === id)?.metadata === undefined
-      // Who is promoted has answered just now.
-      const candidates = change?.candidates.filter((id) => change.role === 'spare' || !isAbsent(id)) ?? []
+      const all = change?.candidates ?? []
+      // Who is promoted has answered just now. A role is taken first from one that has not: the others may be the bare majority.
+      // And from one alone: what has failed may have happened.
+      const candidates = change?.role === 'spare' ? [all.find(isAbsent) ?? all[0]!] : all.filter((id) => !isAbsent(id))
       if (change === undefined || !(await this.#assignFirst(change.role, candidates)))
         return isWanting(states) || candidates.length > 0 ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
     }

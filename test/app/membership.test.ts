@@ -1,12 +1,12 @@
 /** What a member does about roles when the cluster answers other than it should: a client of the test's making. */
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { mkdirSync } from 'node:fs'
 import path from 'node:path'
 import { readMembers } from '../../lib/app/identity.js'
 import { Membership } from '../../lib/app/membership.js'
 import type { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
-import type { Role, ServerId } from '../../lib/raft/types.js'
+import type { Role, Server, ServerId } from '../../lib/raft/types.js'
 import { temporaryRoot, until } from './support.js'
 
 const members = (['voter', 'voter', 'voter', 'spare', 'spare'] as const).map((role, i) => ({
@@ -70,6 +70,51 @@ test('a replacement that does not catch up leaves time for leadership', async (t
   })
   t.deepEqual(asked, ['4 voter', '! member 4 did not become voter: assign took too long', 'transfer'])
   t.true(times[0]! < 2000)
+})
+
+/** Member 1 leads five voters, of which three are wanted. Gives the changes that it asks for. */
+async function shrink(t: ExecutionContext, silent: readonly ServerId[], error?: DqliteError): Promise<string[]> {
+  let known: Server[] = members.map((each) => ({ ...each, role: 'voter' }))
+  const asked: string[] = []
+  const client: Partial<Client> = {
+    members: () => Promise.resolve(known),
+    leader: () => Promise.resolve(members[0]!),
+    describe: ({ address } = {}) =>
+      members.some((each) => each.address === address && silent.includes(each.id))
+        ? Promise.reject(new DqliteError('NO_CONNECTION', 'nobody listens there'))
+        : Promise.resolve({ failureDomain: 0n, weight: 0n }),
+    assign: async (id: ServerId | number, role: Role) => {
+      asked.push(`${id} ${role}`)
+      known = known.map((each) => (each.id === id ? { ...each, role } : each))
+      if (error !== undefined) throw error
+    },
+  }
+  const membership = new Membership({
+    identity: members[0]!,
+    dir: temporaryRoot(t),
+    client: client as Client,
+    targets: { voters: 3, standbys: 0 },
+    rolesAdjustmentMs: 10,
+    offlineAfterMs: 600_000,
+    isLeading: () => true,
+    isSomebodySilent: () => false,
+    hears: () => false,
+    onRole: () => undefined,
+    onWarning: () => undefined,
+  })
+  membership.start(() => undefined)
+  await until(() => asked.length >= 2, 'two changes')
+  await membership.stop()
+  return asked
+}
+
+test('of too many voters those go that do not answer, though they are not given up yet', async (t) => {
+  t.deepEqual(await shrink(t, [4n, 5n]), ['4 spare', '5 spare'])
+})
+
+test('a vote that may have been taken is counted before the next one is', async (t) => {
+  const lost = new DqliteError('LEADERSHIP_LOST', 'server has lost leadership')
+  t.deepEqual(await shrink(t, [], lost), ['2 spare', '3 spare'])
 })
 
 test('a leader that cannot write cluster.yaml is ready, gives roles, says so once, and writes it later', async (t) => {
