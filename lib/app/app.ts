@@ -196,6 +196,7 @@ export class App extends EventEmitter<AppEvents> {
       isLeading: () => node.status.state === 'leader',
       isSomebodySilent: () => node.isSomebodySilent,
       hears: (id) => node.hears(id),
+      declineRoles: (why) => node.declineRoles(why),
       onRole: () => this.#tellRole(),
       onWarning: (text) => {
         this.#hindrance = text

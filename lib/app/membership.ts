@@ -30,6 +30,8 @@ export interface MembershipOptions {
   readonly isSomebodySilent: () => boolean
   /** While we lead: this member has a role, and answers the node. */
   readonly hears: (id: ServerId) => boolean
+  /** Others are to take the member at our address for offline, and why; undefined: not any more. */
+  readonly declineRoles: (why: string | undefined) => void
   /** The leader has said which role this member has. */
   readonly onRole: () => void
   readonly onWarning: (text: string) => void
@@ -108,6 +110,8 @@ export class Membership {
     this.#stop.abort(new AbortReason('CLOSED', 'the app is closing'))
     this.#wake?.()
     await this.#running
+    // Or the leader gives back the role that is handed over next, and others that leave choose us for theirs.
+    this.#options.declineRoles('the member is leaving')
   }
 
   async #run(onReady: () => void): Promise<void> {
@@ -218,6 +222,9 @@ export class Membership {
     const { signal } = this.#stop
     const members = await this.#askMembers()
     const self = members.find((each) => each.id === id)
+    const other = members.find((each) => each.address === address && each.id !== id)
+    // Members are asked by address: our answers would keep the role of one that is gone.
+    this.#options.declineRoles(other && `member ${other.id} is not here: this is ${id}`)
     const isNew = await isJoining(dir)
     if (self?.address === address) {
       // Also when the answer to an earlier ADD was lost.
@@ -231,7 +238,6 @@ export class Membership {
           'to take part again. If another member has lost its directory and founded a new cluster, it is that one which has to begin ' +
           'with an empty directory, and to join',
       )
-    const other = members.find((each) => each.address === address && each.id !== id)
     if (other !== undefined)
       throw new DqliteError(
         'BAD_OPTION',

@@ -41,6 +41,8 @@ export interface Client extends Responder {
 export interface NodeMetadata {
   failureDomain: number | bigint
   weight: number | bigint
+  /** Why DESCRIBE is refused. */
+  refusal?: string | undefined
 }
 
 export interface HandlersOptions {
@@ -169,6 +171,7 @@ export class Handlers {
         return
       case 'describe':
         if (request.format !== 0n) client.failure(15, 'bad format version')
+        else if (this.#metadata.refusal !== undefined) client.failure(1, this.#metadata.refusal)
         else client.answer(encodeResponse.metadata(this.#metadata.failureDomain, this.#metadata.weight))
         return
       case 'weight':

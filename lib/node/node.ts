@@ -38,7 +38,7 @@ import { type Disk, NodeDisk } from '../storage/disk.js'
 import { openDataDirectory, type OpenedDirectory } from '../storage/open.js'
 import { Executor } from './executor.js'
 import { Gateways } from './gateway.js'
-import { Handlers } from './handlers.js'
+import { Handlers, type NodeMetadata } from './handlers.js'
 import { watchLoop } from './loop-load.js'
 import { type MeasuredParts, readMetrics } from './metrics.js'
 import { RaftDriver, type NodeEvent, type RaftDriverOptions } from './raft-driver.js'
@@ -189,6 +189,7 @@ export class Node {
   readonly #limits: NodeLimits
   readonly #credentials: Credentials | undefined
   readonly #reporter: Reporter
+  readonly #metadata: NodeMetadata
   readonly #metrics: () => NodeMetrics
   #closing: Promise<void> | undefined
 
@@ -202,6 +203,7 @@ export class Node {
     readonly listener: Listener
     readonly gateways: Gateways
     readonly reporter: Reporter
+    readonly metadata: NodeMetadata
     readonly metrics: () => NodeMetrics
   }) {
     this.id = parts.checked.id
@@ -216,6 +218,7 @@ export class Node {
     this.#limits = parts.checked.limits
     this.#credentials = parts.checked.credentials
     this.#reporter = parts.reporter
+    this.#metadata = parts.metadata
     this.#metrics = parts.metrics
   }
 
@@ -376,6 +379,7 @@ export class Node {
         transport,
         listener,
         gateways,
+        metadata,
         metrics,
       })
     } catch (error) {
@@ -453,6 +457,14 @@ export class Node {
   hears(member: ServerId): boolean {
     if (this.#transport.unreached.includes(member)) return false
     return this.#driver.followers().some(({ id, role, isHeard }) => id === member && role !== 'spare' && isHeard)
+  }
+
+  /**
+   * Refuses DESCRIBE with this sentence; undefined: not any more. Who gives roles takes the member at this address for offline then.
+   * @internal
+   */
+  declineRoles(why: string | undefined): void {
+    this.#metadata.refusal = why
   }
 
   /** This node in figures: what it is, what it has done since it started, what waits. An object of its own each time. */

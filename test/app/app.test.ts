@@ -199,6 +199,43 @@ test('a voter that closes gives its vote to another member', async (t) => {
   t.pass()
 })
 
+test('a voter that closes does not get its vote back, though nobody else is in its failure domain', async (t) => {
+  const looks = new Map<string, number>()
+  const options: Partial<AppOptions> = {
+    rolesAdjustmentMs: 10,
+    dial: (address, options) => {
+      looks.set(address, (looks.get(address) ?? 0) + 1)
+      return dial(address, options)
+    },
+  }
+  const { apps, addresses, root } = await openApps(t, 3, options)
+  const [address] = (await freeAddresses(1)) as [string]
+  const dir = path.join(root, '4')
+  const leaving = await openApp(t, { ...options, dir, address, cluster: addresses, failureDomain: 1 })
+  await leaving.ready()
+  await allSee([leaving], 'standby,voter,voter,voter')
+  await until(() => leaving.role === 'voter', 'its failure domain has a voter')
+  const roles: unknown[] = []
+  for (const app of apps)
+    app.on('member', ({ id, before, after }) => {
+      if (id === leaving.id && before?.role === 'spare') roles.push(after?.role)
+    })
+  const isSpare = (): boolean => apps.some((app) => app.members.find(({ id }) => id === leaving.id)?.role === 'spare')
+  let closing: Promise<void> | undefined
+  // Its node runs as long as this transaction.
+  const transaction = leaving.db('t').transaction(async () => {
+    if (closing !== undefined) return
+    closing = leaving.close()
+    await until(() => isSpare() || roles.length > 0, 'the handover')
+    looks.clear()
+    await until(() => (looks.get(address) ?? 0) >= 10, 'ten looks at it')
+  })
+  await Promise.allSettled([transaction]) // its leader may go
+  await closing
+  t.deepEqual(roles, [])
+  t.true(isSpare())
+})
+
 test('a member comes back under another address, as a name, and the cluster follows', async (t) => {
   const { apps, root } = await openApps(t, 3)
   await allSee(apps, 'voter,voter,voter')
@@ -412,6 +449,21 @@ test('a member whose address belongs to another one is told so', async (t) => {
     apps[0]!.members.map(({ id }) => id),
     [apps[0]!.id, wiped.id],
   )
+})
+
+test('a voter that has lost its directory is replaced, though another app answers at its address', async (t) => {
+  const { apps, addresses, root } = await openApps(t, 4)
+  await allSee(apps, 'standby,voter,voter,voter')
+  const lost = apps.find((app) => app.role === 'voter' && app.node.status.state !== 'leader')!
+  const others = apps.filter((app) => app !== lost)
+  await lost.node.close()
+  const wiped = await openApp(t, { dir: path.join(root, 'wiped'), address: lost.address, cluster: addresses })
+  await until(() => others.every(({ role }) => role === 'voter'), 'the stand-by votes')
+  await allSee(others, 'spare,voter,voter,voter')
+  await others[0]!.cluster.remove(lost.id)
+  await wiped.ready()
+  await allSee(others, 'standby,voter,voter,voter')
+  t.is((await wiped.cluster.describe({ address: wiped.address })).weight, 0n)
 })
 
 test('closing does not wait for a cluster that is not there', async (t) => {

@@ -40,6 +40,7 @@ async function handOver(
     isLeading: () => true,
     isSomebodySilent: () => false,
     hears: () => false,
+    declineRoles: () => undefined,
     onRole: () => undefined,
     onWarning: (text) => asked.push(`! ${text}`),
   })
@@ -99,6 +100,7 @@ async function shrink(t: ExecutionContext, silent: readonly ServerId[], error?: 
     isLeading: () => true,
     isSomebodySilent: () => false,
     hears: () => false,
+    declineRoles: () => undefined,
     onRole: () => undefined,
     onWarning: () => undefined,
   })
@@ -141,6 +143,7 @@ test('a leader that cannot write cluster.yaml is ready, gives roles, says so onc
     isLeading: () => true,
     isSomebodySilent: () => false,
     hears: () => false,
+    declineRoles: () => undefined,
     onRole: () => undefined,
     onWarning: (text) => warnings.push(text),
   })
@@ -174,6 +177,7 @@ test('a problem is told once while it lasts, and again when it comes back', asyn
     isLeading: () => false,
     isSomebodySilent: () => false,
     hears: () => false,
+    declineRoles: () => undefined,
     onRole: () => undefined,
     onWarning: (text) => warnings.push(text),
   })
