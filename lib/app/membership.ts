@@ -343,6 +343,8 @@ export class Membership {
         this.#metadata.set(state.id, state.metadata)
         return state
       }
+      // It has none to keep, and as the best candidate it would stand in the way of every other change.
+      if (state.role === 'spare') return state
       const sinceMs = this.#silentSinceMs.get(state.id) ?? nowMs
       this.#silentSinceMs.set(state.id, sinceMs)
       if (nowMs - sinceMs >= this.#options.offlineAfterMs && !this.#options.hears(state.id)) return state

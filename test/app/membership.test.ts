@@ -73,9 +73,16 @@ test('a replacement that does not catch up leaves time for leadership', async (t
   t.true(times[0]! < 2000)
 })
 
-/** Member 1 leads five voters, of which three are wanted. Gives the changes that it asks for. */
-async function shrink(t: ExecutionContext, silent: readonly ServerId[], error?: DqliteError): Promise<string[]> {
-  let known: Server[] = members.map((each) => ({ ...each, role: 'voter' }))
+const fiveVoters = members.map((each): Server => ({ ...each, role: 'voter' }))
+
+/** Member 1 leads, and wants three voters and a stand-by. Gives the first `count` changes that it asks for. */
+async function adjust(
+  t: ExecutionContext,
+  count: number,
+  cluster: { readonly members: readonly Server[]; readonly silent?: readonly ServerId[]; readonly error?: DqliteError },
+): Promise<string[]> {
+  const { silent = [], error } = cluster
+  let known = [...cluster.members]
   const asked: string[] = []
   const client: Partial<Client> = {
     members: () => Promise.resolve(known),
@@ -83,7 +90,7 @@ async function shrink(t: ExecutionContext, silent: readonly ServerId[], error?: 
     describe: ({ address } = {}) =>
       members.some((each) => each.address === address && silent.includes(each.id))
         ? Promise.reject(new DqliteError('NO_CONNECTION', 'nobody listens there'))
-        : Promise.resolve({ failureDomain: 0n, weight: 0n }),
+        : Promise.resolve({ failureDomain: 1n, weight: 0n }),
     assign: async (id: ServerId | number, role: Role) => {
       asked.push(`${id} ${role}`)
       known = known.map((each) => (each.id === id ? { ...each, role } : each))
@@ -94,7 +101,7 @@ async function shrink(t: ExecutionContext, silent: readonly ServerId[], error?: 
     identity: members[0]!,
     dir: temporaryRoot(t),
     client: client as Client,
-    targets: { voters: 3, standbys: 0 },
+    targets: { voters: 3, standbys: 1 },
     rolesAdjustmentMs: 10,
     offlineAfterMs: 600_000,
     isLeading: () => true,
@@ -104,19 +111,23 @@ async function shrink(t: ExecutionContext, silent: readonly ServerId[], error?: 
     onRole: () => undefined,
     onWarning: () => undefined,
   })
+  t.teardown(() => membership.stop())
   membership.start(() => undefined)
-  await until(() => asked.length >= 2, 'two changes')
-  await membership.stop()
-  return asked
+  await until(() => asked.length >= count, `${count} changes`)
+  return asked.slice(0, count)
 }
 
 test('of too many voters those go that do not answer, though they are not given up yet', async (t) => {
-  t.deepEqual(await shrink(t, [4n, 5n]), ['4 spare', '5 spare'])
+  t.deepEqual(await adjust(t, 2, { members: fiveVoters, silent: [4n, 5n] }), ['4 spare', '5 spare'])
 })
 
 test('a vote that may have been taken is counted before the next one is', async (t) => {
   const lost = new DqliteError('LEADERSHIP_LOST', 'server has lost leadership')
-  t.deepEqual(await shrink(t, [], lost), ['2 spare', '3 spare'])
+  t.deepEqual(await adjust(t, 3, { members: fiveVoters, error: lost }), ['2 spare', '3 spare', '2 standby'])
+})
+
+test('a spare that does not answer is not waited for, whatever its failure domain', async (t) => {
+  t.deepEqual(await adjust(t, 1, { members, silent: [4n] }), ['5 standby'])
 })
 
 test('a leader that cannot write cluster.yaml is ready, gives roles, says so once, and writes it later', async (t) => {
