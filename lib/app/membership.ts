@@ -163,7 +163,8 @@ export class Membership {
     if (code === 'BUSY' || (error as Error).message === hasRoleText) return
     let text = error instanceof Error ? error.message : String(error)
     if (code === 'NO_LEADER' && !this.#isReady)
-      text += '. A cluster begins with one member that is started without `cluster` the first time'
+      text +=
+        '. A cluster begins with one member that is started without `cluster` the first time; the others name a voter or a standby there'
     const isNews = !this.#problems.has(text) && !this.#problemsBefore.has(text)
     this.#problems.add(text)
     if (isNews) this.#options.onWarning(text)
@@ -187,8 +188,9 @@ export class Membership {
       await this.#write(await this.#askMembers())
       await this.#askLeader()
     }
-    if (!isLeading()) return rolesAdjustmentMs
-    return this.#adjust()
+    if (isLeading()) return this.#adjust()
+    this.#silentSinceMs.clear() // who comes and goes from now on, we do not see
+    return rolesAdjustmentMs
   }
 
   async #askLeader(): Promise<void> {

@@ -2,8 +2,9 @@
 import test, { type ExecutionContext } from 'ava'
 import { mkdirSync } from 'node:fs'
 import path from 'node:path'
+import { mock } from 'node:test'
 import { readMembers } from '../../lib/app/identity.js'
-import { Membership } from '../../lib/app/membership.js'
+import { Membership, type MembershipOptions } from '../../lib/app/membership.js'
 import type { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import type { Role, Server, ServerId } from '../../lib/raft/types.js'
@@ -14,6 +15,25 @@ const members = (['voter', 'voter', 'voter', 'spare', 'spare'] as const).map((ro
   address: `127.0.0.1:${i + 1}`,
   role,
 }))
+
+const offlineAfterMs = 600_000
+
+/** Of member 1, which leads and wants three voters. */
+const membershipOf = (client: Partial<Client>, options: Partial<MembershipOptions> & { dir: string }): Membership =>
+  new Membership({
+    identity: members[0]!,
+    client: client as Client,
+    targets: { voters: 3, standbys: 0 },
+    rolesAdjustmentMs: 10,
+    offlineAfterMs,
+    isLeading: () => true,
+    isSomebodySilent: () => false,
+    hears: () => false,
+    declineRoles: () => undefined,
+    onRole: () => undefined,
+    onWarning: () => undefined,
+    ...options,
+  })
 
 /** Member 1 leads and hands over; `assign` is the cluster's answer. Gives what it asked for and warned of, in order. */
 async function handOver(
@@ -30,18 +50,8 @@ async function handOver(
     },
     transfer: () => Promise.resolve(void asked.push('transfer')),
   }
-  const membership = new Membership({
-    identity: { id: 1n, address: members[0]!.address },
+  const membership = membershipOf(client, {
     dir: '/nowhere',
-    client: client as Client,
-    targets: { voters: 3, standbys: 0 },
-    rolesAdjustmentMs: 1000,
-    offlineAfterMs: 1000,
-    isLeading: () => true,
-    isSomebodySilent: () => false,
-    hears: () => false,
-    declineRoles: () => undefined,
-    onRole: () => undefined,
     onWarning: (text) => asked.push(`! ${text}`),
   })
   await membership.handOver(timeoutMs)
@@ -97,19 +107,9 @@ async function adjust(
       if (error !== undefined) throw error
     },
   }
-  const membership = new Membership({
-    identity: members[0]!,
+  const membership = membershipOf(client, {
     dir: temporaryRoot(t),
-    client: client as Client,
     targets: { voters: 3, standbys: 1 },
-    rolesAdjustmentMs: 10,
-    offlineAfterMs: 600_000,
-    isLeading: () => true,
-    isSomebodySilent: () => false,
-    hears: () => false,
-    declineRoles: () => undefined,
-    onRole: () => undefined,
-    onWarning: () => undefined,
   })
   t.teardown(() => membership.stop())
   membership.start(() => undefined)
@@ -130,6 +130,36 @@ test('a spare that does not answer is not waited for, whatever its failure domai
   t.deepEqual(await adjust(t, 1, { members, silent: [4n] }), ['5 standby'])
 })
 
+test.serial('who leads again does not count a silence from the time before', async (t) => {
+  let [nowMs, isLeading, looks] = [0, true, 0]
+  const now = mock.method(performance, 'now', () => nowMs)
+  t.teardown(() => now.mock.restore())
+  const asked: string[] = []
+  const client: Partial<Client> = {
+    members: () => Promise.resolve(members).finally(() => looks++),
+    leader: () => Promise.resolve(members[0]!),
+    describe: ({ address } = {}) =>
+      address === members[2]!.address
+        ? Promise.reject(new DqliteError('NO_CONNECTION', 'nobody listens there'))
+        : Promise.resolve({ failureDomain: 0n, weight: 0n }),
+    assign: (id: ServerId | number, role: Role) => Promise.resolve(void asked.push(`${id} ${role}`)),
+  }
+  const membership = membershipOf(client, { dir: temporaryRoot(t), isLeading: () => isLeading })
+  t.teardown(() => membership.stop())
+  const someLooks = (before = looks): Promise<void> => until(() => looks > before + 4, 'some looks')
+  membership.start(() => undefined)
+  await someLooks()
+  isLeading = false
+  await someLooks()
+  nowMs += offlineAfterMs
+  isLeading = true
+  await someLooks()
+  t.deepEqual(asked, [])
+  nowMs += offlineAfterMs
+  await someLooks()
+  t.is(asked[0], '4 voter')
+})
+
 test('a leader that cannot write cluster.yaml is ready, gives roles, says so once, and writes it later', async (t) => {
   const dir = path.join(temporaryRoot(t), 'not yet')
   let known: { id: ServerId; address: string; role: Role }[] = members.map((each) =>
@@ -144,18 +174,8 @@ test('a leader that cannot write cluster.yaml is ready, gives roles, says so onc
     },
   }
   const warnings: string[] = []
-  const membership = new Membership({
-    identity: members[0]!,
+  const membership = membershipOf(client, {
     dir,
-    client: client as Client,
-    targets: { voters: 3, standbys: 0 },
-    rolesAdjustmentMs: 10,
-    offlineAfterMs: 1000,
-    isLeading: () => true,
-    isSomebodySilent: () => false,
-    hears: () => false,
-    declineRoles: () => undefined,
-    onRole: () => undefined,
     onWarning: (text) => warnings.push(text),
   })
   t.teardown(() => membership.stop())
@@ -178,18 +198,9 @@ test('a problem is told once while it lasts, and again when it comes back', asyn
     describe: () => Promise.resolve({ failureDomain: 0n, weight: 0n }),
   }
   const warnings: string[] = []
-  const membership = new Membership({
-    identity: members[0]!,
+  const membership = membershipOf(client, {
     dir: temporaryRoot(t),
-    client: client as Client,
-    targets: { voters: 3, standbys: 0 },
-    rolesAdjustmentMs: 10,
-    offlineAfterMs: 1000,
     isLeading: () => false,
-    isSomebodySilent: () => false,
-    hears: () => false,
-    declineRoles: () => undefined,
-    onRole: () => undefined,
     onWarning: (text) => warnings.push(text),
   })
   t.teardown(() => membership.stop())
