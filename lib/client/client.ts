@@ -90,8 +90,8 @@ const keyTriesMax = 5
 const assignTimeoutMs = 60_000
 /** A dump is one message of any size the header can announce. */
 const dumpBytesMax = 0x1fff_ffff * 8
-/** When so many leaders in a row have ceased to lead before they began it, a dump fails with NOT_LEADER. */
-const dumpTriesMax = 3
+/** When so many leaders in a row were lost before they had answered, `dump` and `metrics` fail with the last one's error. */
+const readTriesMax = 3
 /** A client that closes gives up when it has looked for a leader for so long in vain: calls that need one fail with CLOSED. */
 const lastSearchMs = 5000
 const forever = 2 ** 31 - 1
@@ -491,8 +491,7 @@ export class Client extends Calls {
 
   /** The figures of the leader, or of the given member. Undefined: it is a member of C dqlite, which has none. */
   async metrics(options: MemberCallOptions = {}): Promise<NodeMetrics | undefined> {
-    return this.#asOne(async () => {
-      const address = await this.#addressFor('metrics', options)
+    return this.#readFrom('metrics', options, async (address) => {
       const json = await this.#at(address, 'metrics', options, (session, deadline) => session.metrics(deadline))
       return json === undefined ? undefined : badResponse(`the metrics of ${address}`, () => decodeNodeMetrics(json))
     })
@@ -511,14 +510,7 @@ export class Client extends Calls {
    */
   async dump(name = this.#options.database, options: MemberCallOptions = {}): Promise<DumpedDatabase> {
     if (typeof name !== 'string') throw new DqliteError('BAD_OPTION', 'dump needs the name of a database')
-    return this.#asOne(() => this.#dump(name, options))
-  }
-
-  async #dump(name: string, options: MemberCallOptions): Promise<DumpedDatabase> {
-    // A long time limit is meant for the bytes: the next leader is looked for no longer than by any call.
-    const again = { ...options, timeoutMs: Math.min(options.timeoutMs ?? Infinity, this.#limits.timeoutMs) }
-    for (let tries = 1; ; tries++) {
-      const address = await this.#addressFor('dump', tries === 1 ? options : again)
+    return this.#readFrom('dump', options, async (address) => {
       const request = { type: 'dump', name, isForLeader: options.address === undefined } as const
       try {
         const { files } = await this.#askAt(address, request, 'files', 'dump', options, dumpBytesMax)
@@ -526,11 +518,10 @@ export class Client extends Calls {
           files.find((each) => each.name === file)?.content ?? new Uint8Array()
         return { main: content(name), wal: content(`${name}-wal`), address }
       } catch (error) {
-        const code = error instanceof DqliteError ? error.code : undefined
-        if (code === 'UNKNOWN_DATABASE') throw new DqliteError(code, `${address} has no database ${name}`)
-        if (code !== 'NOT_LEADER' || tries === dumpTriesMax) throw error
+        const isUnknown = error instanceof DqliteError && error.code === 'UNKNOWN_DATABASE'
+        throw isUnknown ? new DqliteError(error.code, `${address} has no database ${name}`) : error
       }
-    }
+    })
   }
 
   // ------------------------------------------------------------------------------------------------ life
@@ -770,11 +761,25 @@ export class Client extends Calls {
     return this.#at(address, what, options, act, { messageBytesMax, isRead: request.type !== 'weight' })
   }
 
-  /** Of the given member, or of the leader. */
-  async #addressFor(what: string, options: MemberCallOptions): Promise<string> {
+  /** From the given member, or from the leader, and from the next when that one is lost. */
+  #readFrom<T>(what: string, options: MemberCallOptions, read: (address: string) => Promise<T>): Promise<T> {
     refuseUnknown(what, options, memberCallOptionNames)
-    const { address, ...rest } = options
-    return address ?? (await this.#leader(rest)).address
+    const { address: named, ...first } = options
+    // A long time limit is meant for the bytes: the next leader is looked for no longer than by any call.
+    const again = { ...first, timeoutMs: Math.min(first.timeoutMs ?? Infinity, this.#limits.timeoutMs) }
+    return this.#asOne(async () => {
+      if (named !== undefined) return read(named)
+      for (let tries = 1; ; tries++) {
+        const { address } = await this.#leader(tries === 1 ? first : again)
+        try {
+          return await read(address)
+        } catch (error) {
+          const isLost = error instanceof DqliteError && (leaderLost.has(error.code) || error.code === 'NO_CONNECTION')
+          if (!isLost || tries === readTriesMax) throw error
+          this.#pool.dropServer(address)
+        }
+      }
+    })
   }
 
   /** On a connection of its own to that member. */

@@ -1,8 +1,9 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import test from 'ava'
-import { decodeRequest, encodeResponse } from '../../lib/codec/client-protocol.js'
+import { decodeRequest, encodeResponse, metricsFormat } from '../../lib/codec/client-protocol.js'
 import { Client } from '../../lib/client/client.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
+import { dial } from '../../lib/network/dial.js'
 import { clientOf, failure, fakeServer, twoServers } from '../support/client-setup.js'
 import { rowsMessage, type FakeConnection, type FakeServer, type Script } from '../support/fake-server.js'
 
@@ -568,6 +569,50 @@ test('a dump does not come from one that has ceased to lead, unless that one was
   const db = clientOf(t, [first, second])
   t.is((await db.dump()).address, second.address)
   t.is((await db.dump('app', { address: first.address })).address, first.address)
+})
+
+for (const what of ['dump', 'metrics'] as const) {
+  const isAsked = (request: Parameters<Script>[0]): boolean =>
+    request.type === 'dump' || (request.type === 'cluster' && request.format === metricsFormat)
+  const answer: Script = (request, connection) =>
+    request.type === 'dump' ? connection.send(encodeResponse.files([])) : undefined
+
+  test(`${what}: the next leader is asked when the connection is lost; a member that was named is asked once`, async (t) => {
+    const [first, second] = await twoServers(t)
+    let losses = 0
+    second.script = answer
+    first.script = (request, connection) => {
+      if (!isAsked(request)) return undefined
+      losses++
+      first.leader = second.leader = second.address
+      return connection.close()
+    }
+    const db = clientOf(t, [first, second])
+    await db[what]()
+    const named = { address: first.address }
+    const error = await failure(t, what === 'dump' ? db.dump('app', named) : db.metrics(named))
+    t.deepEqual([error.code, error.outcome, losses], ['CONNECTION_LOST', 'none', 2])
+  })
+
+  test(`${what}: a leader that takes no more connections is not believed on an old one`, async (t) => {
+    const [first, second] = await twoServers(t)
+    second.script = answer
+    let isGone = false
+    const db = clientOf(t, [first, second], {
+      dial: (address, options) =>
+        isGone && address === first.address ? Promise.reject(new Error('refused')) : dial(address, options),
+    })
+    await db.connect()
+    isGone = true
+    second.leader = second.address
+    await t.notThrowsAsync(db[what]())
+  })
+}
+
+test('a dump that loses its connection each time is not asked for without end', async (t) => {
+  const server = await fakeServer(t)
+  const error = await failure(t, clientOf(t, [server]).dump())
+  t.deepEqual([error.code, error.outcome, server.asked('dump')], ['CONNECTION_LOST', 'none', 3])
 })
 
 test('one request is one write', async (t) => {
