@@ -19,6 +19,7 @@ import type {
   ServerId,
   SnapshotDescription,
   Term,
+  TimeoutNow,
 } from './types.js'
 
 export interface RaftOptions {
@@ -202,6 +203,8 @@ export class Core {
   outcomes: Outcome[] = []
   /** A success that the leader is owed once our disk holds `index`. One answers for all before it. */
   owedAck: { readonly to: Peer; index: Index } | undefined
+  /** Came before our disk had all that it names: it is heard again after the next write. */
+  earlyTimeoutNow: { readonly from: Peer; readonly message: TimeoutNow } | undefined
 
   constructor(
     readonly options: RaftOptions,

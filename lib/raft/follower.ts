@@ -184,9 +184,17 @@ function placeInLine(core: Core, id: ServerId | undefined): number {
 }
 
 /** A follower applies what is committed once its own disk has it (raft-wire §6.5). */
-export function commitPersisted(core: Core): void {
+function commitPersisted(core: Core): void {
   const index = Math.min(core.knownCommitIndex, core.lastPersisted)
   if (index > core.commitIndex) core.commitIndex = index
+}
+
+export function followerPersisted(core: Core): void {
+  commitPersisted(core)
+  const early = core.earlyTimeoutNow
+  if (early === undefined) return
+  core.earlyTimeoutNow = undefined
+  handleTimeoutNow(core, early.from, early.message)
 }
 
 /** `rejected`: 0 if nothing is. */
@@ -257,6 +265,7 @@ export function handleTimeoutNow(core: Core, from: Peer, message: TimeoutNow): v
   if (message.term !== core.term) return
   if (!isVoter(core.configuration, core.id) || core.installing !== undefined || core.forgotten !== undefined) return
   if (message.last.index !== core.log.lastIndex || message.last.term !== core.log.lastTerm) return
-  if (!isOwnLogPersisted(core)) return
-  campaign(core, { isTransfer: true })
+  if (isOwnLogPersisted(core)) campaign(core, { isTransfer: true })
+  // C 1.11 asks right behind its last entries, and only once. To wait is no more than a message that is late.
+  else core.earlyTimeoutNow = { from, message }
 }

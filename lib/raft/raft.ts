@@ -23,7 +23,7 @@ import { Core, type Peer, type RaftOptions, type RestoredState } from './core.js
 import {
   acceptAppend,
   appendResult,
-  commitPersisted,
+  followerPersisted,
   followerPersistFailed,
   handleAppendEntries,
   handleInstallSnapshot,
@@ -103,7 +103,7 @@ export class Raft {
         if (core.persisted(event.last)) {
           evict(core)
           if (core.state === 'leader') leaderPersisted(core)
-          else commitPersisted(core)
+          else followerPersisted(core)
         }
         return undefined
       case 'persistFailed':

@@ -164,6 +164,38 @@ test('only a voter that follows the sender and has exactly its log obeys (raft-w
   refuses(installing, 2n)
 })
 
+/** Asked right behind entry 3, as C 1.11 asks. */
+function askedWhileWriting(): Raft {
+  const raft = server({ term: 2, log: [2] })
+  receive(raft, 2n, append(2, [2, 2], [command(3, 2)]))
+  receive(raft, 2n, timeoutNow(2, [3, 2]))
+  return raft
+}
+
+test('who is asked while it writes its last entries campaigns when its disk has them', (t) => {
+  const raft = askedWhileWriting()
+  t.is(raft.state, 'follower')
+  t.deepEqual(
+    ofType(settle(raft).messagesAfterPersist, 'requestVote').map(({ term, disruptLeader }) => [term, disruptLeader]),
+    [
+      [3, true],
+      [3, true],
+    ],
+  )
+})
+
+test('but not if the leader has gone on meanwhile, or another one leads', (t) => {
+  for (const [from, message] of [
+    [2n, append(2, [3, 2], [command(4, 2)])],
+    [3n, append(3, [3, 2])],
+  ] as const) {
+    const raft = askedWhileWriting()
+    receive(raft, from, message)
+    settle(raft)
+    t.is(raft.state, 'follower')
+  }
+})
+
 test('a cluster hands over within a round trip, and nothing is lost', (t) => {
   const cluster = new Cluster(members('1', '2', '3', '4', '5'))
   const old = cluster.elect()
