@@ -22,6 +22,8 @@ class CallLimit {
 
   void Begin();  // no call is under way
   bool End();    // true: it was ended, and what it gave means nothing
+  // After End has said true. It has taken back every request to end JavaScript, also one of Node's: this makes that again.
+  void EndAll() { terminate_(isolate_); }
 
  private:
   // Of call_: the number of the call, and in its lowest bits how it stands.

@@ -52,6 +52,14 @@ int ToInt(napi_env env, napi_value value) {
   return result;
 }
 
+// Is the thread being ended? Then Node-API refuses whatever might run JavaScript. No exception may be pending.
+bool IsEnding(napi_env env) {
+  napi_value undefined = nullptr;
+  bool is_equal = false;
+  napi_get_undefined(env, &undefined);
+  return napi_strict_equals(env, undefined, undefined, &is_equal) != napi_ok;
+}
+
 }  // namespace
 
 SqlFunctions::SqlFunctions(napi_env env, napi_value later, int call_ms_max, std::function<void()> tell_loop)
@@ -237,6 +245,7 @@ bool SqlFunctions::Call(const Function& function, const Question& question, Grou
     is_calling_ = false;
     if (ended) {
       TakeException();
+      if (IsEnding(env_)) limit_.EndAll();
       *problem = "it took longer than functionMsMax, " + std::to_string(call_ms_max_) + " ms, and was ended";
     } else if (status != napi_ok) {
       *problem = TakeException();

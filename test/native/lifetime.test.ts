@@ -1,4 +1,6 @@
 import { execFile } from 'node:child_process'
+import os from 'node:os'
+import path from 'node:path'
 import { promisify } from 'node:util'
 import { Worker } from 'node:worker_threads'
 import test from 'ava'
@@ -186,6 +188,36 @@ test('a thread can be ended while it is in a function that does not end', async 
   await new Promise((resolve, reject) => worker.once('message', resolve).once('error', reject))
   await worker.terminate()
   t.pass()
+})
+
+test('a thread that is ended while a function is over its time ends all the same', async (t) => {
+  // Who waits for the system hears of neither end until it returns, and then of both at once.
+  const source = `
+    ${imports}
+    import { readSync } from 'node:fs'
+    import { parentPort, workerData } from 'node:worker_threads'
+    const byte = Buffer.alloc(1)
+    ${withFunction('parentPort.postMessage(0); readSync(workerData, byte)').replace('functions:', 'functionMsMax: 100, functions:')}
+    try { query(database.connect(), 'SELECT f(1)') } finally { for (;;); }
+  `
+  const { stdout } = await node(`
+    import { execFileSync } from 'node:child_process'
+    import { once } from 'node:events'
+    import fs from 'node:fs'
+    import { Worker } from 'node:worker_threads'
+    const dir = fs.mkdtempSync(${JSON.stringify(path.join(os.tmpdir(), 'dqlite-lifetime-'))})
+    execFileSync('mkfifo', [dir + '/pipe'])
+    const pipe = fs.openSync(dir + '/pipe', 'r+')
+    fs.rmSync(dir, { recursive: true })
+    const worker = new Worker(new URL(${JSON.stringify(moduleOf(source))}), { workerData: pipe })
+    await once(worker, 'message')
+    await new Promise((resolve) => setTimeout(resolve, 300)) // nothing tells that its time is over
+    const ended = worker.terminate()
+    fs.writeSync(pipe, 'x')
+    await ended
+    console.log('ended')
+  `)
+  t.is(stdout, 'ended\n')
 })
 
 test('several threads load the addon, each with its own databases, and end while statements run', async (t) => {
