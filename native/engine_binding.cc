@@ -85,18 +85,22 @@ void Delete(napi_env, void* object, void*) {
   delete static_cast<T*>(object);
 }
 
+// Gives `object` to `self`. That fails while the thread is being ended: then it stays with who has it.
+template <typename T>
+void Wrap(napi_env env, napi_value self, std::unique_ptr<T>* object) {
+  if (napi_wrap(env, self, object->get(), Delete<T>, nullptr, nullptr) == napi_ok) object->release();
+}
+
 // A new JavaScript object of the class, which owns `object`.
 template <typename T>
 napi_value NewObject(napi_env env, napi_ref constructor, std::unique_ptr<T> object) {
   napi_value function = nullptr, external = nullptr, result = nullptr;
   napi_get_reference_value(env, constructor, &function);
-  napi_create_external(env, object.get(), nullptr, nullptr, &external);
-  if (napi_new_instance(env, function, 1, &external, &result) != napi_ok) return nullptr;
-  object.release();
-  return result;
+  napi_create_external(env, &object, nullptr, nullptr, &external);
+  return napi_new_instance(env, function, 1, &external, &result) == napi_ok ? result : nullptr;
 }
 
-// The constructors of classes that only C++ instantiates: the argument is the object.
+// The constructors of classes that only C++ instantiates: the argument is NewObject's `object`.
 template <typename T>
 napi_value Adopt(napi_env env, napi_callback_info info) {
   napi_value argument = nullptr, self = nullptr;
@@ -107,7 +111,7 @@ napi_value Adopt(napi_env env, napi_callback_info info) {
     napi_throw_type_error(env, nullptr, "not a public constructor");
     return nullptr;
   }
-  napi_wrap(env, self, object, Delete<T>, nullptr, nullptr);
+  Wrap(env, self, static_cast<std::unique_ptr<T>*>(object));
   return self;
 }
 
@@ -120,7 +124,7 @@ napi_value NewEngine(const Call& call) {
   auto object = std::make_unique<EngineObject>();
   object->core = std::make_shared<EngineCore>(call.env, static_cast<Environment*>(call.data), options, call.Size(0),
                                               static_cast<int>(call.Number(1)));
-  napi_wrap(call.env, call.self, object.release(), Delete<EngineObject>, nullptr, nullptr);
+  Wrap(call.env, call.self, &object);
   return call.self;
 }
 

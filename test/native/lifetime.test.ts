@@ -220,6 +220,37 @@ test('a thread that is ended while a function is over its time ends all the same
   t.is(stdout, 'ended\n')
 })
 
+test('a thread that is ended while the addon makes an object leaves nothing behind', async (t) => {
+  // An object that nobody owns would keep the engine: its databases, and the thread that limits functions.
+  const source = `
+    import { parentPort } from 'node:worker_threads'
+    import { addon } from ${JSON.stringify(new URL('../../lib/addon.js', import.meta.url).href)}
+    const engine = new addon.Engine(1, 1, 1 << 20)
+    engine.addFunctions([], () => {}, 1000)
+    const name = Buffer.from('a')
+    parentPort.postMessage(0)
+    for (;;) engine.database(name, true)
+  `
+  const { stdout } = await node(`
+    import { once } from 'node:events'
+    import { readdir } from 'node:fs/promises'
+    import { Worker } from 'node:worker_threads'
+    // Not readdirSync: libuv's own threads are there from the start so.
+    const threads = async () => (await readdir('/proc/self/task')).length
+    const before = await threads()
+    async function startAndEnd() {
+      const worker = new Worker(new URL(${JSON.stringify(moduleOf(source))}))
+      await once(worker, 'message')
+      await new Promise((resolve) => setTimeout(resolve, 5)) // anywhere in its loop
+      await worker.terminate()
+    }
+    for (let i = 0; i < 5; i++) await Promise.all(Array.from({ length: 8 }, startAndEnd))
+    while ((await threads()) > before); // one that was joined is listed for a moment longer
+    console.log('nothing')
+  `)
+  t.is(stdout, 'nothing\n')
+})
+
 test('several threads load the addon, each with its own databases, and end while statements run', async (t) => {
   const url = moduleOf(threadSource)
   for (let round = 0; round < 3; round++) {
