@@ -123,4 +123,10 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'the simulator looked for a late vote of a removed member on the disk of the one that had replaced it',
       pinnedBy: 'simulator.test.ts',
     },
+    {
+      run: { seed: 92000080, damage: true },
+      found:
+        'a bit in the length of CONNECT switched the checksums of its connection off, and a damaged entry was stored',
+      pinnedBy: 'listener.test.ts',
+    },
   ]

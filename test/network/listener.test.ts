@@ -132,6 +132,18 @@ test('a CONNECT that is broken or far too long is closed', async (t) => {
   await heard.close()
 })
 
+test('a CONNECT whose length has grown on the way is closed: it would swallow the announcement of checksums', async (t) => {
+  const heard = await listen(t)
+  const socket = await heard.connect()
+  const grown = Buffer.concat([connect, Buffer.alloc(8)])
+  grown[word.length]! += 1
+  socket.write(grown)
+  await until(() => socket.closed || heard.peers.length > 0, 'a verdict')
+  t.is(heard.peers.length, 0)
+  socket.destroy()
+  await heard.close()
+})
+
 test('who says nothing is closed in time, who has said the word may be silent', async (t) => {
   const heard = await listen(t, { handshakeTimeoutMs: 100 })
   const silent = await heard.connect()
