@@ -172,6 +172,15 @@ const i64: Field<bigint> = { read: (r) => r.i64(), write: (w, v) => w.i64(v) }
 const text: Field<string> = { read: (r) => r.text(), write: (w, v) => w.text(v) }
 /** What is compared byte by byte: names of databases and addresses. */
 const name: Field<string> = { read: (r) => r.name(), write: (w, v) => w.text(v) }
+/** Of CONNECT, whose length may have grown on the way: it would swallow the announcement of checksums (decision 17). */
+const lastName: Field<string> = {
+  ...name,
+  read(r) {
+    const value = r.name()
+    if (r.remaining > 0) throw malformed('a CONNECT that goes on behind its address')
+    return value
+  },
+}
 const sql: Field<Uint8Array, string | Uint8Array> = { read: (r) => r.textBytes(), write: (w, v) => w.text(v) }
 const params: Field<number, Uint8Array> = { read: (r) => r.offset, write: (w, v) => w.raw(v) }
 const rest: Field<Uint8Array> = { read: (r) => r.bytes(r.remaining), write: (w, v) => w.raw(v) }
@@ -384,7 +393,7 @@ const requests = {
   execSql: sqlRequest<'execSql'>(8, { databaseId: u64, sql, params }, readSql('execSql')),
   querySql: sqlRequest<'querySql'>(9, { databaseId: u64, sql, params }, readSql('querySql')),
   interrupt: request<'interrupt'>(10, { _databaseId: unusedWord }),
-  connect: request<'connect'>(11, { id: u64, address: name }),
+  connect: request<'connect'>(11, { id: u64, address: lastName }),
   add: request<'add'>(12, { id: u64, address: name }),
   assign: request<'assign'>(13, { id: u64, role: assignedRole }),
   remove: request<'remove'>(14, { id: u64 }),
@@ -421,7 +430,7 @@ const unrecognizedSchemaText = 'unrecognized schema version'
 
 /**
  * Throws what the answer must be: PARSE or SQLITE_ERROR travel as FAILURE and the connection stays usable (unknown
- * type, unknown schema); MALFORMED closes it (client-protocol §1.5). Bytes after the last field are ignored.
+ * type, unknown schema); MALFORMED closes it (client-protocol §1.5). Bytes after the last field are ignored, except in CONNECT.
  */
 export function decodeRequest(message: RawMessage): Request {
   const found = requestByCode[message.type]

@@ -81,7 +81,6 @@ const bindPatienceMs = 500
 const bindRetryMs = 10
 /** Id and address; addresses are short. */
 const connectBytesMax = 4096
-const wordBytes = 8
 /** Whoever is silent is asked by TCP whether it is still there; `vanishedMs` of a node is longer. */
 const keepAliveDelayMs = 5_000
 /** Word, and the header of the first message up to its type. */
@@ -398,9 +397,6 @@ class Arrival {
     if (message === undefined) return undefined
     const request = decodeRequest(message)
     assert(request.type === 'connect')
-    // A length that grew on the way would swallow the message that announces checksums (decision 17): none would be looked at.
-    const addressEnd = message.body.indexOf(0, wordBytes) // behind the id
-    if (message.body.length - addressEnd > wordBytes) throw malformed('a CONNECT that goes on behind its address')
     this.#release()
     const { id, address } = request
     return () => this.#door.options.onPeer({ id, address, socket: this.#socket, rest: stream.takeRest() })

@@ -562,6 +562,19 @@ test('CONNECT among other requests hands the stream over with everything behind 
   peer!.socket.destroy()
 })
 
+test('CONNECT among other requests is closed if it goes on behind its address', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.connect(server)
+  const grown = Buffer.concat([encodeRequest({ type: 'connect', id: 7n, address: '127.0.0.1:7' }), Buffer.alloc(8)])
+  grown[0]! += 1
+  client.send(encodeRequest({ type: 'client', id: 1n }))
+  t.is((await client.next()).type, 'welcome')
+  client.send(grown)
+  await until(() => server.gateways.connections === 0)
+  t.is(server.peers.length, 0)
+})
+
 test('random bytes never harm the server', async (t) => {
   const server = await startServer({ requestBytesMax: 64 * 1024 })
   t.teardown(() => server.close())
