@@ -72,8 +72,6 @@ export interface Call {
   readonly isRepeatable: boolean
   /** It changes nothing: however it ends, nothing has happened. */
   readonly isRead: boolean
-  /** Of a call that the client has let in already: it is done also while the client closes. */
-  readonly isPart?: boolean
   /** It keeps the session beyond the first answer, while the program works. */
   readonly holdsSession?: boolean
   /** An error of the server may come after a part of it was committed. */

@@ -11,7 +11,9 @@
 import { createHash } from 'node:crypto'
 import { encodeParameters, type RowOptions } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
-import { execResult, type ExecResult, type Parameters } from './calls.js'
+import { batchStatements, type BatchOptions, type BatchResult, type BatchStatement } from './batch-call.js'
+import { execResult, type CallOptions, type ExecResult, type Parameters } from './calls.js'
+import { Deadline, outcomeUnknown } from './deadline.js'
 import type { Transaction } from './transaction.js'
 
 /** How long a key is kept, by the clocks of the clients. */
@@ -19,8 +21,10 @@ const keepMs = 7 * 24 * 60 * 60 * 1000
 /** Old keys that one write deletes at most: what comes in at most also goes. */
 const expiredMax = 10
 const keyLengthMax = 255
+/** The table of keys was missing, the key was known and has expired meanwhile: each happens once. */
+const keyTriesMax = 5
 
-export const createKeys = [
+const createKeys = [
   'CREATE TABLE IF NOT EXISTS dqlite_keys (key TEXT PRIMARY KEY, at INTEGER NOT NULL, write TEXT NOT NULL, changes INTEGER, ' +
     'last_rowid INTEGER, value TEXT) WITHOUT ROWID',
   'CREATE INDEX IF NOT EXISTS dqlite_keys_at ON dqlite_keys (at)',
@@ -29,7 +33,7 @@ const expireKeys = `DELETE FROM dqlite_keys WHERE key IN (SELECT key FROM dqlite
 const insertKey = 'INSERT INTO dqlite_keys (key, at, write, value) VALUES (?, ?, ?, ?)'
 const startWrite = 'INSERT INTO dqlite_keys (key, at, write) VALUES (?, ?, ?)'
 const storeResult = 'UPDATE dqlite_keys SET changes = changes(), last_rowid = last_insert_rowid() WHERE key = ?'
-export const findResult = 'SELECT write, changes, last_rowid FROM dqlite_keys WHERE key = ?'
+const findResult = 'SELECT write, changes, last_rowid FROM dqlite_keys WHERE key = ?'
 const findValue = 'SELECT write, value FROM dqlite_keys WHERE key = ?'
 
 export function checkKey(key: unknown): asserts key is string {
@@ -53,7 +57,7 @@ function checkSameWrite(key: string, found: string, wanted: string): void {
 }
 
 /** The statements of one keyed write, for one batch; the result is that of the third. */
-export function keyedWrite(key: string, sql: string, parameters: Parameters): [string, Parameters][] {
+function keyedWrite(key: string, sql: string, parameters: Parameters): [string, Parameters][] {
   const now = Date.now()
   return [
     [expireKeys, [now - keepMs]],
@@ -62,18 +66,18 @@ export function keyedWrite(key: string, sql: string, parameters: Parameters): [s
     [storeResult, [key]],
   ]
 }
-export const keyedWriteIndex = 2
+const keyedWriteIndex = 2
 
-export const isKeysMissing = (error: unknown): boolean =>
+const isKeysMissing = (error: unknown): boolean =>
   error instanceof DqliteError && /no such table: (?:main\.)?dqlite_keys\b/.test(error.message)
-export const isKeyKnown = (error: unknown): boolean =>
+const isKeyKnown = (error: unknown): boolean =>
   error instanceof DqliteError && error.message.includes('UNIQUE constraint failed: dqlite_keys.key')
 
 /** Read with `integers: 'bigint'`. */
-export type KeyedResult = { write: string; changes: bigint | null; last_rowid: bigint | null }
+type KeyedResult = { write: string; changes: bigint | null; last_rowid: bigint | null }
 
 /** What the first try was told. BAD_OPTION: it was another write. */
-export function resultOf(
+function resultOf(
   row: KeyedResult,
   key: string,
   [sql, parameters]: readonly [string, Parameters],
@@ -81,6 +85,63 @@ export function resultOf(
 ): ExecResult {
   checkSameWrite(key, row.write, nameOfWrite(sql, parameters))
   return execResult({ rowsAffected: row.changes ?? 0n, lastInsertRowid: row.last_rowid ?? 0n }, rowOptions)
+}
+
+type Batch = <R>(statements: readonly BatchStatement[], options: BatchOptions) => Promise<BatchResult<R>[]>
+
+interface KeyedExec {
+  readonly key: string
+  readonly sql: string
+  readonly parameters: Parameters
+  /** For all steps together. */
+  readonly timeoutMs: number
+  readonly signal: AbortSignal | undefined
+}
+
+/** One statement: what came of it now, or of an earlier try. */
+export async function execOnce(
+  batch: Batch,
+  { key, sql, parameters, timeoutMs, signal }: KeyedExec,
+  rowOptions: RowOptions,
+): Promise<ExecResult> {
+  // As without a key, none may yield rows: a query would not say its changes.
+  const statements = batchStatements(keyedWrite(key, sql, parameters), {}).map((one) => ({ ...one, isQuery: false }))
+  const values = statements[keyedWriteIndex]!.parameters // a copy: the caller may change its own from here on
+  const whole = new Deadline({ timeoutMs, what: 'the statement' })
+  const left = (): CallOptions => ({ timeoutMs: Math.max(1, whole.remainingMs), signal })
+  try {
+    for (let tries = 1; ; tries++) {
+      try {
+        // Its key makes it harmless to repeat.
+        const { lastInsertRowid, changes } = (await batch(statements, { ...left(), idempotent: true }))[
+          keyedWriteIndex
+        ]!
+        return { lastInsertRowid, changes }
+      } catch (error) {
+        if (tries === keyTriesMax) throw error
+        if (isKeyKnown(error)) {
+          const row = await storedResult(batch, key, left())
+          if (row !== undefined) return resultOf(row, key, [sql, values], rowOptions)
+        } else if (isKeysMissing(error)) await batch(batchStatements(createKeys, {}), { ...left(), idempotent: true })
+        else throw error
+      }
+    }
+  } finally {
+    whole.dispose()
+  }
+}
+
+/** Undefined: the key has expired meanwhile. It was there, so an error does not mean that nothing has happened. */
+async function storedResult(batch: Batch, key: string, options: CallOptions): Promise<KeyedResult | undefined> {
+  try {
+    const [found] = await batch<KeyedResult>(batchStatements([[findResult, [key]]], {}), {
+      ...options,
+      integers: 'bigint',
+    })
+    return found!.rows[0]
+  } catch (error) {
+    throw error instanceof DqliteError ? outcomeUnknown(error) : error
+  }
 }
 
 /** In a transaction that has begun: what the callback gave when it was committed, or gives now. */

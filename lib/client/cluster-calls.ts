@@ -1,0 +1,267 @@
+/**
+ * What a client asks of the cluster itself: who leads, members and their roles, figures, dumps. `Client` documents the
+ * calls, and has let each one in. Knows nothing of SQL.
+ */
+import { badResponse, roles, type ClientRequest, type ResponseType } from '../codec/client-protocol.js'
+import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
+import { DqliteError, toldToCaller } from '../errors.js'
+import { isUint64, refuseUnknown } from '../options.js'
+import type { Role, ServerId } from '../raft/types.js'
+import { callOptionNames, memberCallOptionNames } from './call-options.js'
+import { run, type Call, type CallOptions, type Executor } from './calls.js'
+import type { DumpedDatabase, LeaderInfo, MemberCallOptions } from './client-options.js'
+import { Deadline, nothingHappened } from './deadline.js'
+import type { Discovery, Member } from './discovery.js'
+import type { Lend } from './leases.js'
+import { leaderLost, type Pool } from './pool.js'
+import type { ResponseOf, Session } from './session.js'
+
+/** A server that becomes a voter catches up first: rounds of up to 50 s (client-protocol §7.10). */
+const assignTimeoutMs = 60_000
+/** A dump is one message of any size the header can announce. */
+const dumpBytesMax = 0x1fff_ffff * 8
+/** When so many leaders in a row were lost before they had answered, `dump` and `metrics` fail with the last one's error. */
+const readTriesMax = 3
+
+/** How a client reaches its cluster. */
+interface Reach {
+  readonly discovery: Discovery
+  readonly pool: Pool
+  /** For calls that do not say. */
+  readonly timeoutMs: number
+  /** Ends calls on connections of their own. */
+  readonly cut: AbortSignal
+}
+
+export class ClusterCalls {
+  readonly #admin: Pick<Executor, 'database' | 'lease'>
+  readonly #reach: Reach
+
+  constructor(step: Lend, reach: Reach) {
+    this.#admin = { database: undefined, lease: step }
+    this.#reach = reach
+  }
+
+  async connect(options: CallOptions): Promise<void> {
+    refuseUnknown('connect', options, callOptionNames)
+    await run(this.#admin, adminCall('connect', options, { isRead: true }), () => Promise.resolve())
+  }
+
+  leader(options: CallOptions): Promise<LeaderInfo> {
+    refuseUnknown('leader', options, callOptionNames)
+    const call = adminCall('leader', options, { isRead: true })
+    return run(this.#admin, call, async (session, deadline) => {
+      const { id, address } = await session.request({ type: 'leader' }, 'server', deadline)
+      if (address !== session.address) throw new DqliteError('NOT_LEADER', `${session.address} does not lead any more`)
+      return { id, address }
+    })
+  }
+
+  async members(options: MemberCallOptions): Promise<Member[]> {
+    const { servers } = await this.#ask({ type: 'cluster', format: 1n }, 'servers', 'members', options)
+    const members = membersOf(servers)
+    this.#reach.discovery.learn(members)
+    return members
+  }
+
+  async add(
+    server: { readonly id: ServerId | number; readonly address: string; readonly role?: Role },
+    options: CallOptions,
+  ): Promise<void> {
+    refuseUnknown('a new member', server, newMemberNames)
+    const id = serverId(server.id)
+    const { address, role = 'voter' } = server
+    checkRole(role)
+    checkAddress(address)
+    await this.#tell({ type: 'add', id, address }, 'add', options)
+    if (role !== 'spare') await this.assign(id, role, options)
+    this.#reach.discovery.learnOne({ id, address, role })
+  }
+
+  assign(id: ServerId | number, role: Role, options: CallOptions): Promise<void> {
+    checkRole(role)
+    const timeoutMs = options.timeoutMs ?? Math.max(assignTimeoutMs, this.#reach.timeoutMs)
+    return this.#tell({ type: 'assign', id: serverId(id), role }, 'assign', { ...options, timeoutMs })
+  }
+
+  remove(id: ServerId | number, options: CallOptions): Promise<void> {
+    return this.#tell({ type: 'remove', id: serverId(id) }, 'remove', options)
+  }
+
+  async transfer(id: ServerId | number | undefined, options: CallOptions): Promise<void> {
+    const request = { type: 'transfer', id: id === undefined ? 0n : serverId(id) } as const
+    await this.#tell(request, 'transfer', options)
+    const former = this.#reach.discovery.leader
+    if (former !== undefined) this.#reach.pool.dropServer(former)
+  }
+
+  async describe(options: MemberCallOptions): Promise<{ failureDomain: bigint; weight: bigint }> {
+    const { failureDomain, weight } = await this.#ask({ type: 'describe', format: 0n }, 'metadata', 'describe', options)
+    return { failureDomain, weight }
+  }
+
+  async metrics(options: MemberCallOptions): Promise<NodeMetrics | undefined> {
+    return this.#readFrom('metrics', options, async (address) => {
+      const json = await this.#at(address, 'metrics', options, (session, deadline) => session.metrics(deadline))
+      return json === undefined ? undefined : badResponse(`the metrics of ${address}`, () => decodeNodeMetrics(json))
+    })
+  }
+
+  async weight(weight: bigint | number, options: MemberCallOptions): Promise<void> {
+    if (!isUint64(weight))
+      throw new DqliteError('BAD_PARAMETER', `weight ${String(weight)} is no whole number from 0 to 2^64 - 1`)
+    await this.#ask({ type: 'weight', weight: BigInt(weight) }, 'empty', 'weight', options)
+  }
+
+  async dump(name: string | undefined, options: MemberCallOptions): Promise<DumpedDatabase> {
+    if (typeof name !== 'string') throw new DqliteError('BAD_OPTION', 'dump needs the name of a database')
+    return this.#readFrom('dump', options, async (address) => {
+      const request = { type: 'dump', name, isForLeader: options.address === undefined } as const
+      try {
+        const { files } = await this.#askAt(address, request, 'files', 'dump', options, dumpBytesMax)
+        const content = (file: string): Uint8Array =>
+          files.find((each) => each.name === file)?.content ?? new Uint8Array()
+        return { main: content(name), wal: content(`${name}-wal`), address }
+      } catch (error) {
+        const isUnknown = error instanceof DqliteError && error.code === 'UNKNOWN_DATABASE'
+        throw isUnknown ? new DqliteError(error.code, `${address} has no database ${name}`) : error
+      }
+    })
+  }
+
+  // ------------------------------------------------------------------------------------------------ single requests
+
+  /**
+   * A request that the leader alone serves and that changes something. BUSY means that another change is under way, of an
+   * App that manages roles perhaps: nothing has happened, and its end is waited for.
+   */
+  async #tell(request: ClientRequest, what: string, options: CallOptions): Promise<void> {
+    refuseUnknown(what, options, callOptionNames)
+    const call = { ...adminCall(what, options, { isRead: false }), retryBusy: true }
+    try {
+      await run(this.#admin, call, (session, deadline) => session.request(request, 'empty', deadline))
+    } catch (error) {
+      throw inWords(error, request)
+    }
+  }
+
+  /** A request that every server answers for itself. */
+  #ask<Type extends ResponseType>(
+    request: ClientRequest,
+    expected: Type,
+    what: string,
+    options: MemberCallOptions,
+  ): Promise<ResponseOf<Type>> {
+    refuseUnknown(what, options, memberCallOptionNames)
+    const { address } = options
+    if (address !== undefined) return this.#askAt(address, request, expected, what, options)
+    // The one that changes something says all of it, and can be said again.
+    const call = { ...adminCall(what, options, { isRead: request.type !== 'weight' }), isRepeatable: true }
+    return run(this.#admin, call, (session, deadline) => session.request(request, expected, deadline))
+  }
+
+  #askAt<Type extends ResponseType>(
+    address: string,
+    request: ClientRequest,
+    expected: Type,
+    what: string,
+    options: CallOptions,
+    messageBytesMax?: number,
+  ): Promise<ResponseOf<Type>> {
+    const act = (session: Session, deadline: Deadline): Promise<ResponseOf<Type>> =>
+      session.request(request, expected, deadline)
+    return this.#at(address, what, options, act, { messageBytesMax, isRead: request.type !== 'weight' })
+  }
+
+  /** From the given member, or from the leader, and from the next when that one is lost. */
+  async #readFrom<T>(what: string, options: MemberCallOptions, read: (address: string) => Promise<T>): Promise<T> {
+    refuseUnknown(what, options, memberCallOptionNames)
+    const { address: named, ...first } = options
+    // A long time limit is meant for the bytes: the next leader is looked for no longer than by any call.
+    const again = { ...first, timeoutMs: Math.min(first.timeoutMs ?? Infinity, this.#reach.timeoutMs) }
+    if (named !== undefined) return read(named)
+    for (let tries = 1; ; tries++) {
+      const { address } = await this.leader(tries === 1 ? first : again)
+      try {
+        return await read(address)
+      } catch (error) {
+        const isLost = error instanceof DqliteError && (leaderLost.has(error.code) || error.code === 'NO_CONNECTION')
+        if (!isLost || tries === readTriesMax) throw error
+        this.#reach.pool.dropServer(address)
+      }
+    }
+  }
+
+  /** On a connection of its own to that member. */
+  async #at<T>(
+    address: string,
+    what: string,
+    options: CallOptions,
+    act: (session: Session, deadline: Deadline) => Promise<T>,
+    {
+      messageBytesMax,
+      isRead = true,
+    }: { readonly messageBytesMax?: number | undefined; readonly isRead?: boolean } = {},
+  ): Promise<T> {
+    const timeoutMs = options.timeoutMs ?? this.#reach.timeoutMs
+    checkAddress(address)
+    const deadline = new Deadline({ timeoutMs, signals: [options.signal, this.#reach.cut], what })
+    try {
+      const session = await this.#reach.discovery.connectTo(address, deadline, messageBytesMax)
+      try {
+        return await act(session, deadline)
+      } finally {
+        session.close()
+      }
+    } catch (error) {
+      throw isRead && error instanceof DqliteError ? nothingHappened(error) : error
+    } finally {
+      deadline.dispose()
+    }
+  }
+}
+
+function adminCall(what: string, options: CallOptions, { isRead }: { isRead: boolean }): Call {
+  return { what, isRead, isRepeatable: isRead, timeoutMs: options.timeoutMs, signal: options.signal }
+}
+
+/** The few words in which leaders, C's too, refuse a change (client-protocol §7.9 to §7.12), and what is meant. */
+const refusals: Readonly<Record<string, (id: string) => string>> = {
+  'remove: server ID is not valid': (id) => `no member has the id ${id}`,
+  'assign: Resource not found': (id) => `no member has the id ${id}, or it has that role already`,
+  'assign: no connection to remote server available': (id) =>
+    `member ${id} could not be reached, or did not catch up with the others; it is no voter. Assigned again, it goes on from where it is`,
+  'transfer: Resource not found': () => 'there is nobody to hand over to: no other member is a voter',
+  'transfer: server ID is not valid': (id) => `nobody else who votes has the id ${id}, so it cannot lead`,
+}
+
+function inWords(error: unknown, request: ClientRequest): unknown {
+  if (!(error instanceof DqliteError) || !('id' in request)) return error
+  const words = refusals[`${request.type}: ${error.message}`]?.(String(request.id))
+  if (words === undefined) return error
+  return toldToCaller(new DqliteError(error.code, words, error.wire === undefined ? {} : { wire: error.wire }))
+}
+
+const newMemberNames = { id: true, address: true, role: true } as const
+
+export function membersOf(servers: ResponseOf<'servers'>['servers']): Member[] {
+  return servers.map(({ id, address, role }) => ({ id, address, role: role ?? 'spare' }))
+}
+
+function checkRole(role: Role): void {
+  if (!roles.includes(role))
+    throw new DqliteError('BAD_PARAMETER', `role ${String(role)} is none of ${roles.join(', ')}`)
+}
+
+function checkAddress(address: unknown): void {
+  if (typeof address !== 'string' || address === '')
+    throw new DqliteError('BAD_PARAMETER', `the address of a member is ${String(address)}; it must be host:port`)
+}
+
+function serverId(id: ServerId | number): ServerId {
+  if (typeof id === 'number' && !Number.isSafeInteger(id))
+    throw new DqliteError('BAD_PARAMETER', `server id ${id} is no whole number within 2^53; give it as a bigint`)
+  if (!isUint64(id) || BigInt(id) === 0n)
+    throw new DqliteError('BAD_PARAMETER', `server id ${String(id)} is no whole number from 1 to 2^64 - 1`)
+  return BigInt(id)
+}

@@ -1,0 +1,173 @@
+/**
+ * Lends a call a session with the leader, and decides what is sent again after a failure: only what certainly did not
+ * happen, or what the caller vouches for. Does not know what a call sends.
+ *
+ *   call ─► session from the pool ─► answer
+ *              ▲        │
+ *              │        ├─ NOT_LEADER, or lost before it was sent ─► forget the leader, again until the deadline
+ *              │        ├─ lost on the way ─► reads and idempotent calls: again; others: outcome unknown, thrown
+ *              └────────┴─ anything else ─► thrown
+ */
+import { DqliteError } from '../errors.js'
+import { isPartial, withOutcome, type Call, type Lease, type Progress } from './calls.js'
+import { Deadline, backoffMs, knownNotSent, outcomeUnknown } from './deadline.js'
+import type { Use } from './places.js'
+import { leaderLost, type Pool } from './pool.js'
+import type { Session } from './session.js'
+
+const retryBackoff = { firstMs: 10, maxMs: 500 }
+const drainMs = 1000
+
+/** The first answer has come, or the last error. */
+export type OnEnded = (call: Call, startMs: number, error: unknown) => void
+
+/** Runs `act` on a session, again on another one where that is safe. The lease must be released. */
+export type Lend = <T>(
+  call: Call,
+  act: (session: Session, deadline: Deadline) => Promise<T>,
+  onEnded?: OnEnded,
+) => Promise<Lease<T>>
+
+/** For calls that do not say. */
+interface Defaults {
+  readonly timeoutMs: number
+  readonly retryBusy: boolean
+}
+
+export class Leases {
+  readonly #pool: Pool
+  readonly #defaults: Defaults
+
+  constructor(pool: Pool, defaults: Defaults) {
+    this.#pool = pool
+    this.#defaults = defaults
+  }
+
+  /** For a call of one step. */
+  readonly whole: Lend = (call, act, onEnded) => this.#lease(call, act, onEnded, true)
+
+  readonly #step: Lend = (call, act, onEnded) => this.#lease(call, act, onEnded, false)
+
+  /** A call of several steps is let in once: they are done also while the client closes, which waits for the last. */
+  async inSteps<T>(act: (step: Lend) => Promise<T>): Promise<T> {
+    const held = this.#pool.admit()
+    if (held !== undefined) await held
+    this.#pool.enter()
+    try {
+      return await act(this.#step)
+    } finally {
+      this.#pool.exit()
+    }
+  }
+
+  async #lease<T>(
+    call: Call,
+    act: (session: Session, deadline: Deadline) => Promise<T>,
+    onEnded: OnEnded | undefined,
+    isWhole: boolean,
+  ): Promise<Lease<T>> {
+    const held = isWhole ? this.#pool.admit() : undefined
+    if (held !== undefined) await held
+    const timeoutMs = call.timeoutMs ?? this.#defaults.timeoutMs
+    const startMs = performance.now()
+    const deadline = new Deadline({ timeoutMs, signals: [call.signal], what: call.what })
+    // Not before: a deadline may refuse its options.
+    if (isWhole) this.#pool.enter()
+    const retryBusy = call.retryBusy ?? this.#defaults.retryBusy
+    const use = call.holdsSession === true ? 'hold' : call.isRead ? 'read' : 'write'
+    /** The error of the last try that was followed by another one. */
+    let previous: DqliteError | undefined
+    /** A try may have taken effect, so the whole has an unknown outcome unless it succeeds. */
+    let mayHaveHappened = false
+    try {
+      for (let tries = 0; ; tries++) {
+        let session: Session
+        try {
+          if (previous) await deadline.sleep(backoffMs(tries - 1, retryBackoff))
+          session = await this.#pool.acquire(use, deadline)
+        } catch (cause) {
+          const error = knownNotSent(cause)
+          if (!(error instanceof DqliteError)) throw error
+          // "busy" says more than "took too long".
+          if (!leaderLost.has(error.code)) throw previous && error.code === 'TIMEOUT' ? previous : error
+          // Whoever led a moment ago did not open the database any more: the next one is looked for.
+          previous = error
+          continue
+        }
+        try {
+          const value = await act(session, deadline)
+          onEnded?.(call, startMs, undefined)
+          return new HeldSession(value, session, deadline, call, use, isWhole, this.#pool)
+        } catch (cause) {
+          const { error, verdict } = judge(cause, session, call, this.#pool)
+          this.#pool.release(session, use)
+          if (!(error instanceof DqliteError) || verdict === 'no' || (verdict === 'busy' && !retryBusy)) throw error
+          previous = error
+          mayHaveHappened ||= error.outcome === 'unknown'
+        }
+      }
+    } catch (error) {
+      deadline.dispose()
+      if (isWhole) this.#pool.exit()
+      const shown = mayHaveHappened && error instanceof DqliteError && !call.isRead ? outcomeUnknown(error) : error
+      onEnded?.(call, startMs, shown)
+      throw shown
+    }
+  }
+}
+
+interface Judgement {
+  readonly error: unknown
+  readonly verdict: 'again' | 'busy' | 'no'
+}
+
+/** What to make of an error: the one to show, and whether the call may be sent again. */
+function judge(cause: unknown, session: Session, call: Call, pool: Pool): Judgement {
+  if (!(cause instanceof DqliteError)) {
+    session.close() // a mistake in this client: the session's state is not known
+    return { error: cause, verdict: 'no' }
+  }
+  const isHandleLost = cause.code === 'NOT_FOUND' // leadership was lost and regained (client-protocol §9.5)
+  const isNotLeader = cause.code === 'NOT_LEADER' || isHandleLost
+  if (isNotLeader || cause.code === 'LEADERSHIP_LOST') session.close()
+  if (!session.isUsable) pool.dropServer(session.address)
+  const judged = session.hasRefusedWhole(cause) ? { ...call, isSeveral: false } : call
+  const error = withOutcome(cause, judged)
+  const mayRepeat = call.isRepeatable || (!isPartial(cause, judged) && (cause.retryable || isHandleLost))
+  if (cause.code === 'BUSY') return { error, verdict: mayRepeat ? 'busy' : 'no' }
+  const isLost = isNotLeader || cause.code === 'LEADERSHIP_LOST' || cause.code === 'CONNECTION_LOST'
+  return { error, verdict: isLost && mayRepeat ? 'again' : 'no' }
+}
+
+/** A class, where closures would do: there is one for every call. */
+class HeldSession<T> implements Lease<T> {
+  readonly drainMs = drainMs
+
+  constructor(
+    readonly value: T,
+    readonly session: Session,
+    readonly deadline: Deadline,
+    readonly call: Call,
+    readonly use: Use,
+    readonly isWhole: boolean,
+    readonly pool: Pool,
+  ) {}
+
+  judge(error: unknown): unknown {
+    return judge(error, this.session, this.call, this.pool).error
+  }
+
+  rest(progress: Progress): void {
+    this.pool.rest(this.session, progress)
+  }
+
+  wake(): void {
+    this.pool.wake(this.session)
+  }
+
+  release(): void {
+    this.deadline.dispose()
+    this.pool.release(this.session, this.use)
+    if (this.isWhole) this.pool.exit()
+  }
+}
