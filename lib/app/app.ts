@@ -453,7 +453,8 @@ export class App extends EventEmitter<AppEvents> {
   // ------------------------------------------------------------------------------------------------ the end
 
   /**
-   * Lets the calls end that were made, gives role and leadership to others (for at most `handoverMs`), stops. Never fails because
+   * Lets the calls end that were made, gives role and leadership to others (for at most `handoverMs`), stops. Calls get the
+   * `timeoutMs` of their database, 15 s by default; `db.close({ timeoutMs })` beforehand cuts them sooner. Never fails because
    * nobody could take over: the others then replace this member. Twice is fine.
    */
   close(): Promise<void> {
@@ -482,7 +483,10 @@ export class App extends EventEmitter<AppEvents> {
   }
 
   async #handOver(): Promise<void> {
-    if (this.node.status.leader !== undefined) await this.#membership.handOver(this.#limits.handoverMs)
+    const { leader } = this.node.status
+    // A node that led until somebody closed it has found no successor: there is no leader to ask.
+    if (leader === undefined || (leader.id === this.id && this.node.isClosed)) return
+    await this.#membership.handOver(this.#limits.handoverMs)
   }
 
   /**

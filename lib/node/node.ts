@@ -440,6 +440,14 @@ export class Node {
   }
 
   /**
+   * Whether `close` was called. Its `status` stays that of its last moment.
+   * @internal
+   */
+  get isClosed(): boolean {
+    return this.#closing !== undefined
+  }
+
+  /**
    * Whether a member with a role does not answer, or cannot be connected to. Only a leader knows.
    * @internal
    */

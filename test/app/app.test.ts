@@ -475,6 +475,15 @@ test('closing does not wait for a cluster that is not there', async (t) => {
   await refused
 })
 
+test('an app whose node was closed before it does not look for a leader to hand over to', async (t) => {
+  const app = (await openApps(t, 1)).apps[0]!
+  const warnings: string[] = []
+  app.on('warning', (text) => warnings.push(text))
+  await app.node.close()
+  await app.close()
+  t.deepEqual(warnings, [])
+})
+
 test('events tell of snapshots and of slow statements', async (t) => {
   const { apps } = await openApps(t, 1, { slowMs: 0, limits: { snapshotThreshold: 4, snapshotTrailing: 4 } })
   const slow: unknown[] = []
