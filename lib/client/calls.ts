@@ -327,6 +327,8 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
   #columns: readonly string[] | undefined
   /** Set while somebody waits for a batch: who asks meanwhile comes after him. */
   #tail: Promise<void> | undefined
+  /** How it ended at its signal, until somebody asks. */
+  #end: Promise<IteratorResult<Arrived, undefined>> | undefined
 
   constructor(executor: Executor, command: Command, parameters: Parameters, options: QueryOptions) {
     this.#batches = this.#receive(executor, command, parameters, options)
@@ -368,7 +370,9 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
     for (;;) {
       const row = this.#take()
       if (row !== undefined) return row
-      const { done, value } = await this.#batches.next()
+      const next = this.#end ?? this.#batches.next()
+      this.#end = undefined
+      const { done, value } = await next
       if (done === true) return { done, value }
       this.#arrived = value
     }
@@ -377,6 +381,7 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
   async return(): Promise<IteratorResult<R, undefined>> {
     await this.#batches.return(undefined)
     this.#arrived = undefined // also what came for a next() that was waiting
+    this.#end = undefined
     return { done: true, value: undefined }
   }
 
@@ -408,6 +413,11 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
         throw toldToCaller(error)
       })
     const { deadline, value } = lease
+    // Who has aborted need not come back: the session is given up now. The deadline has heard of it before us.
+    const onAbort = (): void => {
+      this.#end = this.#batches.next()
+      this.#end.catch(() => undefined) // told to who asks
+    }
     let batch = value.first
     try {
       for (;;) {
@@ -415,9 +425,11 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
         const arrived = { rows: batch.rows, shape: shaper(batch.columns, options.rowMode), deadline, given: 0 }
         deadline.pause()
         lease.rest(arrived)
+        call.signal?.addEventListener('abort', onAbort)
         try {
           yield arrived
         } finally {
+          call.signal?.removeEventListener('abort', onAbort)
           lease.wake()
         }
         if (arrived.given < arrived.rows.length && deadline.error)

@@ -308,6 +308,25 @@ test("a signal ends a stream while its consumer works, and the stream's rest is 
   t.deepEqual([error.code, seen.length], ['ABORTED', 2])
 })
 
+for (const [what, isDone] of [
+  ['are still to come', false],
+  ['have all come', true],
+] as const)
+  test(`an aborted stream whose rows ${what} frees its place though nobody reads on, and who does is told`, async (t) => {
+    const server = await fakeServer(t, (request, connection) =>
+      isQuery(request.type) ? connection.send(batch(0, 5, isDone)) : undefined,
+    )
+    const db = clientOf(t, [server], { sessionsMax: 1 })
+    const controller = new AbortController()
+    const rows = db.stream('SELECT n', [], { signal: controller.signal })
+    await rows.next()
+    controller.abort()
+    await db.exec('INSERT')
+    const error = await failure(t, rows.next())
+    t.deepEqual([error.code, error.outcome], ['ABORTED', 'none'])
+    t.true((await rows.next()).done)
+  })
+
 test('an integer beyond 2^53 is refused or a bigint, and the session goes on', async (t) => {
   const big = 2n ** 60n
   const server = await fakeServer(t, (request, connection) =>
