@@ -54,7 +54,7 @@ function assign(core: Core, leadership: Leadership, request: number, id: ServerI
     return
   }
   // Dissertation §4.2.1: a new voter that is far behind would stop commits.
-  leadership.promotion = { request, id, round: 1, targetIndex: lastIndex, ticks: 0 }
+  leadership.promotion = { request, id, round: 1, targetIndex: lastIndex, ticks: 0, hasAnswered: false }
   leadership.isSendDue = true
 }
 
@@ -90,6 +90,13 @@ export function tickPromotion(core: Core, leadership: Leadership): void {
   promotion.ticks++
   const isLastRoundSlow = promotion.round >= maxCatchUpRounds && promotion.ticks > electionTimeoutTicks
   if (isLastRoundSlow || promotion.ticks > catchUpRoundTimeoutTicks) giveUp(core, leadership, promotion)
+}
+
+/** Nobody listens where it did: other changes need not wait for it. One that has not answered yet may be about to start. */
+export function promotedGone(core: Core, id: ServerId): void {
+  const { leadership } = core
+  const promotion = leadership?.promotion
+  if (promotion?.id === id && promotion.hasAnswered) giveUp(core, leadership!, promotion)
 }
 
 function giveUp(core: Core, leadership: Leadership, { request }: Promotion): void {

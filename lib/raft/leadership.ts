@@ -15,6 +15,7 @@ export interface Promotion {
   round: number
   targetIndex: Index
   ticks: number
+  hasAnswered: boolean
 }
 
 interface Transfer {

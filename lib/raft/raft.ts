@@ -34,7 +34,7 @@ import {
   started,
   tickFollower,
 } from './follower.js'
-import { change } from './configuration-change.js'
+import { change, promotedGone } from './configuration-change.js'
 import { heir, isLeaving, transfer } from './handover.js'
 import {
   becomeLeader,
@@ -133,6 +133,7 @@ export class Raft {
         return undefined
       case 'gone':
         leaderGone(core, event.server)
+        promotedGone(core, event.server)
         return undefined
       case 'readIndex':
         return readIndex(core, event.id)

@@ -197,6 +197,26 @@ test.serial(
   },
 )
 
+test.serial('a member that dies while it catches up holds up no other change of members', async (t) => {
+  const first = await start(t, 1n, { catchUpRoundTimeoutMs: 3_600_000 })
+  const db = await client(t, first.node)
+  const member = await fake(t, 2n, first.node.address)
+  // It has nothing, and says so; what it is sent then it never stores.
+  let refusals = 0
+  member.answer = (message) =>
+    message.type === 'appendEntries' && refusals++ === 0
+      ? { type: 'appendEntriesResult', term: message.term, rejected: message.prev.index, lastLogIndex: 0, features: 0 }
+      : undefined
+  const promoted = db.add({ id: 2, address: member.address })
+  const failed = t.throwsAsync(promoted, { message: /could not be reached, or did not catch up/ })
+  await until('entries from further down', () =>
+    member.received.some((message) => message.type === 'appendEntries' && message.prev.index <= 1),
+  )
+  await member.stop()
+  await failed
+  await db.add({ id: 3, address: '127.0.0.1:1', role: 'spare' })
+})
+
 test.serial('acknowledgements beyond what was sent, of a stale tail, commit nothing', async (t) => {
   const first = await start(t, 1n)
   const db = await client(t, first.node)

@@ -213,6 +213,18 @@ test('a server that cannot be reached is not promoted (raft-wire §6.7)', (t) =>
   t.is(rolesOf(raft)[3], '4 spare')
 })
 
+test('a server whose process ends while it catches up is given up at once, one that has not started yet is not', (t) => {
+  const raft = promoting()
+  raft.step({ type: 'gone', server: 4n })
+  receive(raft, 4n, appended(2, 0))
+  raft.step({ type: 'gone', server: 3n })
+  t.deepEqual(settle(raft).outcomes, [])
+  raft.step({ type: 'gone', server: 4n })
+  t.deepEqual(settle(raft).outcomes, [{ request: t0, result: 'noConnection' }])
+  t.is(rolesOf(raft)[3], '4 spare')
+  t.is(assign(raft, 3n, 'standby'), undefined)
+})
+
 test('a server that does not catch up can be removed at once, and no other', (t) => {
   const raft = promoting()
   t.is(ask(raft, { type: 'remove', id: 2n }), 'changeInProgress')
