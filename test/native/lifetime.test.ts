@@ -17,9 +17,10 @@ const node = (source: string, ...flags: string[]): Promise<{ stdout: string; std
 
 test('a process exits while a worker runs a statement', async (t) => {
   const { stdout } = await node(`
-    const database = Engine.create().database('a')
-    for (let i = 0; i < 3; i++) void queryOnWorker(database.connect(), endless)
-    setTimeout(() => { console.log('exit'); process.exit(0) }, 30)
+    ${withCalledFunction}
+    for (let i = 0; i < 3; i++) void queryOnWorker(database.connect(), endless.replace('SELECT 1', 'SELECT f(1)'))
+    await called
+    console.log('exit'); process.exit(0)
   `)
   t.is(stdout, 'exit\n')
 })
@@ -51,21 +52,29 @@ const withFunction = (body: string): string => `
   const many = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT f(i) + 1 FROM n) SELECT count(*) FROM n'
 `
 
+/** `called`: a worker is in its statement, and has had its first answer. */
+const withCalledFunction = `
+  let onCall
+  const called = new Promise((resolve) => (onCall = resolve))
+  ${withFunction('setImmediate(onCall); return n')}
+`
+
 test('a function may end the process, and a worker that waits for one holds it up no longer than a statement', async (t) => {
   for (const run of ["query(database.connect(), 'SELECT f(7)')", 'await queryOnWorker(database.connect(), many)']) {
     const source = `${withFunction("console.log('exit'); process.exit(0)")} ${run}; console.log('not reached')`
     t.is((await node(source)).stdout, 'exit\n')
   }
   const { stdout } = await node(`
-    ${withFunction('return n')}
+    ${withCalledFunction}
     for (let i = 0; i < 3; i++) void queryOnWorker(database.connect(), many)
-    setTimeout(() => { console.log('exit'); process.exit(0) }, 30)
+    await called
+    console.log('exit'); process.exit(0)
   `)
   t.is(stdout, 'exit\n')
   const closed = await node(`
-    ${withFunction('return n')}
+    ${withCalledFunction}
     const running = [1, 2, 3].map(() => queryOnWorker(database.connect(), many).catch((error) => error.message))
-    await new Promise((resolve) => setTimeout(resolve, 30))
+    await called
     await engine.close()
     console.log((await Promise.all(running)).join())
   `)
@@ -228,8 +237,10 @@ test('a thread that is ended while the addon makes an object leaves nothing behi
     const engine = new addon.Engine(1, 1, 1 << 20)
     engine.addFunctions([], () => {}, 1000)
     const name = Buffer.from('a')
-    parentPort.postMessage(0)
-    for (;;) engine.database(name, true)
+    for (let made = 0; ; made++) {
+      engine.database(name, true)
+      if (made === 1000) parentPort.postMessage(0) // its end comes anywhere in the loop
+    }
   `
   const { stdout } = await node(`
     import { once } from 'node:events'
@@ -241,7 +252,6 @@ test('a thread that is ended while the addon makes an object leaves nothing behi
     async function startAndEnd() {
       const worker = new Worker(new URL(${JSON.stringify(moduleOf(source))}))
       await once(worker, 'message')
-      await new Promise((resolve) => setTimeout(resolve, 5)) // anywhere in its loop
       await worker.terminate()
     }
     for (let i = 0; i < 5; i++) await Promise.all(Array.from({ length: 8 }, startAndEnd))
