@@ -184,3 +184,13 @@ test('a log answers like an array that is walked', (t) => {
   )
   t.pass()
 })
+
+test('what was taken before a snapshot replaced the log is not given again', (t) => {
+  const barrier = (index: Index, term: Term): Entry => ({ type: 'barrier', index, term, byteLength: 8 })
+  const range = { first: 2, last: 2, entriesMax: 1, bytesMax: 8 }
+  const log = new Log(0, undefined, [barrier(1, 1), barrier(2, 1)])
+  log.take(range)
+  log.reset({ index: 1, term: 2 })
+  log.append(barrier(2, 2))
+  t.deepEqual(log.take(range), [barrier(2, 2)])
+})

@@ -5,6 +5,7 @@ import {
   appended,
   bytes,
   command,
+  elect,
   leader,
   members,
   ofType,
@@ -171,6 +172,21 @@ test('the heir of a leader with a bad disk is heard and has a good one, and the 
   t.not(raft.heir, undefined)
   t.is(leader({ configuration: members('1', '2') }).heir, undefined, 'of two both are needed')
   t.is(server().heir, undefined, 'a follower has none')
+})
+
+test('standbys, and voters that are silent or have nothing, are no heirs and no part of that majority', (t) => {
+  const raft = server({ configuration: members('1', '2', '3', '4s') })
+  elect(raft)
+  says(raft, 2n, 1)
+  says(raft, 4n, 1)
+  t.is(raft.heir, undefined, '3 has nothing')
+  says(raft, 3n, 1)
+  t.not(raft.heir, undefined)
+  for (let times = 0; times < 2; times++) {
+    tick(raft, testOptions.electionTimeoutTicks)
+    says(raft, 2n, 1)
+  }
+  t.is(raft.heir, undefined, '3 is silent')
 })
 
 test('a transfer without a target prefers a good disk to a longer log', (t) => {

@@ -174,6 +174,15 @@ test('a candidate returns to follower when a leader of its term speaks (disserta
   t.is(raft.leader?.id, 3n)
 })
 
+test('votes that come when the campaign is over elect nobody (dissertation §3.4)', (t) => {
+  const raft = server()
+  tick(raft, electionTimeoutTicks)
+  receive(raft, 2n, voteResult(2, true, true))
+  receive(raft, 3n, append(2, [1, 1]))
+  receive(raft, 2n, voteResult(2, true, false))
+  t.is(raft.state, 'follower')
+})
+
 test('a split vote ends with a new round, which begins with a pre-vote (dissertation §3.4, §9.6)', (t) => {
   const raft = server()
   tick(raft, electionTimeoutTicks)
@@ -210,6 +219,15 @@ test('standbys, spares and servers without configuration never campaign (raft-wi
     t.is(raft.state, 'follower')
     t.is(raft.ready(), undefined)
   }
+})
+
+test('a standby stops naming a leader that has gone silent (raft-wire §6.3)', (t) => {
+  const raft = server({ configuration: members('1s', '2') })
+  receive(raft, 2n, append(2, [1, 1]))
+  tick(raft, electionTimeoutTicks - 1)
+  t.true(raft.hasLeader)
+  tick(raft)
+  t.false(raft.hasLeader)
 })
 
 test('a server that an uncommitted change demotes may have to lead once more, to bring the change about (dissertation §4.2.2)', (t) => {
@@ -302,6 +320,15 @@ test('a server left alone by a change of the running term leads in a new one: th
   t.is(fromSnapshot.term, 6)
 })
 
+test('to have bootstrapped the cluster is a claim to term 1 only (dissertation §3.4)', (t) => {
+  const entries = [
+    ...logOf(members('1')),
+    configurationEntry(2, 1, members('1', '2')),
+    configurationEntry(3, 5, members('1')),
+  ]
+  t.is(server({ term: 5, entries }).term, 6)
+})
+
 test('the only voter elects itself when it has been a follower (dissertation §3.4)', (t) => {
   const raft = server({ configuration: members('1', '2s') })
   receive(raft, 2n, refused(5, 1, 1))
@@ -330,6 +357,15 @@ test('a leader that hears no majority for an election timeout steps down (disser
     receive(heard, 3n, refused(2, 99, 0))
   }
   t.is(heard.state, 'leader')
+})
+
+test('standbys that it hears are no part of that majority (dissertation §6.2)', (t) => {
+  const raft = leader({ configuration: members('1', '2', '3', '4s') })
+  for (let ticks = 0; ticks < 2 * electionTimeoutTicks; ticks++) {
+    receive(raft, 4n, appended(2, 2))
+    tick(raft)
+  }
+  t.is(raft.state, 'follower')
 })
 
 test('a leader that hears of a higher term steps down (dissertation §3.3)', (t) => {

@@ -1,20 +1,25 @@
 import test from 'ava'
 import {
   addressOf,
+  all,
   append,
   appended,
   barrier,
   bytes,
   command,
   configurationEntry,
+  elect,
   installSnapshot,
   logOf,
   members,
+  ofType,
   persist,
   receive,
   refused,
+  requestVote,
   server,
   settle,
+  snapshotOf,
   take,
   three,
   tick,
@@ -130,6 +135,13 @@ test('an acknowledgement that has not left is dropped with the term: what it spe
   t.deepEqual(messagesAfterPersist, [{ to: 3n, address: addressOf(3n), message: appended(3, 2, features) }])
 })
 
+test('nor is it given in the new term, whose leader may have other entries there (raft-wire §6.5)', (t) => {
+  const raft = server({ term: 2 })
+  receive(raft, 2n, append(2, [1, 1], [command(2, 2), command(3, 2)]))
+  receive(raft, 3n, append(3, [1, 1]))
+  t.deepEqual(results(raft), { now: [], afterPersist: [appended(3, 1, features)] })
+})
+
 test('the commit index follows the leader as far as the log is known to agree (dissertation §3.5)', (t) => {
   const raft = server({ log: [2, 2, 2, 2] })
   settle(raft)
@@ -163,6 +175,21 @@ test('a conflict with what is committed is neither taken nor answered, and is re
   const taken = take(raft)
   t.deepEqual([...taken.messages, ...taken.messagesAfterPersist], [])
   t.is(raft.lastIndex, 3)
+})
+
+test('the last committed entry is as safe from a conflict as those before it (dissertation §3.6.3)', (t) => {
+  for (const message of [append(7, [2, 2], [command(3, 7)]), append(7, [3, 7], [command(4, 7)])]) {
+    const raft = server({ log: [2, 2] })
+    receive(raft, 2n, append(2, [3, 2], [], 3))
+    receive(raft, 3n, message)
+    t.deepEqual([raft.conflictIndex, raft.lastIndex, raft.termAt(3)], [3, 3, 2])
+  }
+})
+
+test('entries that a snapshot has replaced are no conflict, and those behind them are taken (dissertation §5.1)', (t) => {
+  const raft = server({ term: 2, entries: [], snapshot: snapshotOf([3, 2]) })
+  receive(raft, 2n, append(2, [1, 1], [command(2, 2), command(3, 2), command(4, 2)]))
+  t.deepEqual(results(raft).afterPersist, [appended(2, 4, features)])
 })
 
 test('a configuration is in force on a follower once persisted, and gone when truncated (raft-wire §6.2, §6.7)', (t) => {
@@ -288,6 +315,21 @@ test('entries that outrun the disk are dropped at a bound, and taken again when 
   t.is(raft.lastIndex, 8)
 })
 
+test('entries that a truncation or a snapshot took away no longer count towards that bound', (t) => {
+  const tooMuch = append(2, [1, 1], [command(2, 2, bytes(800))])
+  const raft = server({ term: 2, pipelineBytesMax: 100 })
+  receive(raft, 2n, tooMuch)
+  receive(raft, 3n, append(3, [1, 1], [command(2, 3)]))
+  t.is(raft.termAt(2), 3)
+
+  const replaced = server({ term: 2, pipelineBytesMax: 100 })
+  receive(replaced, 2n, tooMuch)
+  receive(replaced, 2n, installSnapshot(2, [9, 2]))
+  settle(replaced)
+  receive(replaced, 2n, append(2, [9, 2], [command(10, 2)]))
+  t.is(replaced.lastIndex, 10)
+})
+
 test('the refusal of a lower term is never the 0 that means success (raft-wire §2.4)', (t) => {
   const raft = server({ term: 5, log: [2, 2] })
   receive(raft, 2n, append(4, [0, 0]))
@@ -376,6 +418,51 @@ test('a snapshot of what the log holds is acknowledged and not installed (raft-w
   t.is(raft.commitIndex, 3, 'a snapshot is of committed entries')
 })
 
+test('nor is one that is older than ours, although its entry is gone: it would take back what is applied', (t) => {
+  const raft = server({ term: 2, entries: [], snapshot: snapshotOf([9, 2]) })
+  receive(raft, 2n, installSnapshot(2, [5, 2]))
+  t.is(settle(raft).snapshot, undefined)
+  t.is(raft.commitIndex, 9)
+})
+
+test('who was brought up by a snapshot campaigns among its members, and passes it on (dissertation §5.1)', (t) => {
+  const raft = server({ term: 0, entries: [] })
+  receive(raft, 2n, installSnapshot(2, [9, 2]))
+  settle(raft)
+  elect(raft)
+  receive(raft, 3n, refused(3, 9, 1))
+  t.deepEqual(ofType(settle(raft).messages, 'installSnapshot'), [{ ...installSnapshot(3, [9, 2]), to: 3n }])
+})
+
+test('what the disk reports when no leader is known any more is told to nobody', (t) => {
+  const last = { index: 9, term: 2 }
+  const reports = [
+    { type: 'snapshotInstalled', last },
+    { type: 'snapshotFailed', last },
+    { type: 'persistFailed', first: 2 },
+  ] as const
+  for (const report of reports) {
+    const raft = server({ term: 2 })
+    receive(raft, 2n, append(2, [1, 1], [command(2, 2)]))
+    if (report.type !== 'persistFailed') receive(raft, 2n, installSnapshot(2, [9, 2]))
+    receive(raft, 3n, requestVote(3, [9, 2], { disruptLeader: true }))
+    take(raft)
+    raft.step(report)
+    t.deepEqual(results(raft), { now: [], afterPersist: [] }, report.type)
+  }
+})
+
+test('a report of another snapshot than the one that is being installed changes nothing', (t) => {
+  const raft = server({ term: 2 })
+  receive(raft, 2n, installSnapshot(2, [9, 2]))
+  take(raft)
+  for (const type of ['snapshotInstalled', 'snapshotFailed'] as const) {
+    raft.step({ type, last: { index: 8, term: 2 } })
+    raft.step({ type, last: { index: 9, term: 1 } })
+  }
+  t.deepEqual(raft.installingSnapshot, snapshotOf([9, 2]))
+})
+
 test('a snapshot of a lower term is refused (dissertation §5.1)', (t) => {
   const raft = server({ term: 5 })
   receive(raft, 2n, installSnapshot(4, [20, 4]))
@@ -429,6 +516,15 @@ test('entries that were not yet handed to the disk go with the log that a snapsh
   t.is(raft.lastIndex, 20)
 })
 
+test('so do a truncation, a commit and an acknowledgement that were due', (t) => {
+  const raft = server({ log: [1, 1] })
+  receive(raft, 2n, append(2, [2, 1], [command(3, 2)], 2))
+  receive(raft, 2n, installSnapshot(2, [9, 2]))
+  const taken = settle(raft)
+  t.deepEqual([taken.truncateAfter, taken.committed], [undefined, []])
+  t.deepEqual(all(taken), [appended(2, 9, features)])
+})
+
 test('a write that ends after a snapshot has replaced its entries changes nothing', (t) => {
   const raft = server({ term: 2 })
   receive(raft, 2n, append(2, [1, 1], [command(2, 2)]))
@@ -459,6 +555,12 @@ test('the only voter believes no leader and votes for nobody: none can have been
     [{ type: 'requestVoteResult', term, granted: false, preVote: false }],
   )
   t.deepEqual([raft.state, raft.term, raft.lastIndex, raft.conflictIndex], ['leader', term, lastIndex, lastIndex])
+})
+
+test('that holds from its first entry on', (t) => {
+  const raft = server({ configuration: members('1') })
+  receive(raft, 2n, append(5, [1, 1]))
+  t.deepEqual([raft.state, raft.term], ['leader', 1])
 })
 
 test('who fetches a lost log back reads of a time when it was alone, and goes on believing leaders (decision 14)', (t) => {

@@ -83,6 +83,12 @@ test('commands are refused while too many entries or bytes wait for commit; barr
   t.is(propose(byBytes), undefined)
 })
 
+test('what a new leader finds uncommitted counts towards those bytes', (t) => {
+  const raft = server({ entries: [...logOf(three), command(2, 1, bytes(800))], pipelineBytesMax: 800 })
+  elect(raft)
+  t.is(propose(raft), 'pipelineFull')
+})
+
 // ------------------------------------------------------------------------------------------------ commit
 
 test('an entry is committed when a majority has it on disk (dissertation §3.5)', (t) => {
@@ -258,6 +264,17 @@ test('a refusal in the pipeline goes back to what is known, unless it is late (r
   t.deepEqual(appendsTo(settle(raft).messages, 2n), [[3, 4, 5]])
 })
 
+test('after a refusal the pipeline begins with one message and doubles, whatever bytes were under way', (t) => {
+  const raft = leader({ appendEntriesMax: 1, inflightBytesMax: 32 })
+  propose(raft, ...Array.from({ length: 12 }, () => bytes()))
+  t.is(appendsTo(settle(raft).messages, 2n).length, 4)
+  const sentAfter = (answer: Message) => {
+    receive(raft, 2n, answer)
+    return appendsTo(settle(raft).messages, 2n).length
+  }
+  t.deepEqual([refused(2, 4, 2), appended(2, 3), appended(2, 5)].map(sentAfter), [1, 2, 4])
+})
+
 test('a large entry that a C member could not write comes again after a heartbeat, not at once (raft-wire §6.5)', (t) => {
   const raft = leader()
   propose(raft, bytes(100_000))
@@ -309,6 +326,21 @@ test('a heartbeat goes to everybody who got nothing for heartbeatTicks, with the
   )
 })
 
+test('and not more often: an idle leader sleeps from one to the next, or to its look for a majority', (t) => {
+  const raft = leader({ heartbeatTicks: 4, lease: { tickLength: 1, fraction: 0.9 } })
+  const sleeps = Array.from({ length: 4 }, () => {
+    const ticks = raft.nextTickThatMatters
+    for (let left = ticks; left > 0; left--) raft.step({ type: 'tick', now: 0 })
+    return [ticks, settle(raft).messages.length]
+  })
+  t.deepEqual(sleeps, [
+    [4, 2],
+    [4, 2],
+    [2, 0],
+    [2, 2],
+  ])
+})
+
 test('a follower that lost what it had acknowledged is found out and repaired (raft-wire §6.4)', (t) => {
   const raft = leader({ log: [1, 1, 1] })
   t.deepEqual(stateOf(raft, 2n), ['replicate', 5, 6])
@@ -319,6 +351,12 @@ test('a follower that lost what it had acknowledged is found out and repaired (r
   receive(raft, 2n, refused(2, 5, 2))
   t.deepEqual(stateOf(raft, 2n), ['probe', 2, 3])
   t.deepEqual(appendsTo(settle(raft).messages, 2n), [[2, 3, 4, 5]])
+})
+
+test('also if that is one entry only: it no longer counts as held', (t) => {
+  const raft = leader()
+  for (let times = 0; times < 2; times++) receive(raft, 2n, refused(2, 2, 1))
+  t.deepEqual(stateOf(raft, 2n), ['probe', 1, 2])
 })
 
 // Ours: 1…4 of old terms, the barrier is 5. The follower's disk holds 1…9, of which 3…9 are stale. One entry per message.
@@ -365,6 +403,37 @@ test('a C follower is believed when it has accepted a heartbeat between two ques
   t.is(commitAfter(), 1, 'the heartbeat was lost')
   t.is(commitAfter(appended(2, 9, 0), refused(2, 5, 9, 0)), 1)
   t.is(commitAfter(refused(2, 5, 9, 0), appended(2, 9, 0)), 1)
+})
+
+test('a C follower is not asked before the barrier has left: it would accept a heartbeat with its stale tail', (t) => {
+  const raft = server({ log: [1, 1, 1], appendEntriesMax: 1, inflightAppendsMax: 2 })
+  elect(raft)
+  receive(raft, 2n, refused(2, 4, 1, 0))
+  settle(raft)
+  receive(raft, 2n, appended(2, 9, 0))
+  t.deepEqual(appendsTo(settle(raft).messages, 2n), [
+    [2, 3],
+    [3, 4],
+  ])
+})
+
+test('questions to a C follower have numbers of their own, and only both answers around a success count', (t) => {
+  const raft = probingStaleTail()
+  receive(raft, 2n, appended(2, 9, 0))
+  const [before, , behind] = appendsTo(settle(raft).messages, 2n).slice(-3).flat()
+  raft.step({ type: 'readIndex', id: 1 })
+  receive(raft, 3n, appended(2, 5))
+  propose(raft)
+  const [read] = appendsTo(settle(raft).messages, 2n).at(-1)!
+  t.true(read! > behind!, 'or an older answer would confirm the read')
+
+  const matchAfter = (...answers: readonly Message[]) => {
+    for (const answer of answers) receive(raft, 2n, answer)
+    return stateOf(raft, 2n)[1]
+  }
+  const success = appended(2, 9, 0)
+  t.is(matchAfter(refused(2, before!, 9, 0), refused(2, behind!, 9, 0), success), 5, 'no success between them')
+  t.is(matchAfter(refused(2, read!, 9, 0)), 5, 'the answer to another question')
 })
 
 test('a C follower that had the barrier in memory only may come back with its stale tail (raft-wire §6.4)', (t) => {
@@ -452,6 +521,20 @@ test('a lone voter on disk is a lone voter, whomever it is about to promote (raf
   t.deepEqual(appendsTo(take(raft).messages, 2n), [[1, 2, 3]])
   propose(raft)
   t.deepEqual(appendsTo(take(raft).messages, 2n), [[3, 4]], 'from now on a restart cannot lead in this term')
+})
+
+test('so is one that has just demoted the other voter, in the term of its bootstrap (raft-wire §6.3)', (t) => {
+  const raft = server({ configuration: members('1', '2s') })
+  settle(raft)
+  receive(raft, 2n, appended(1, 1))
+  raft.step({ type: 'change', request: 1, change: { type: 'assign', id: 2n, role: 'voter' } })
+  settle(raft)
+  receive(raft, 2n, appended(1, 2))
+  raft.step({ type: 'change', request: 2, change: { type: 'assign', id: 2n, role: 'standby' } })
+  propose(raft)
+  t.deepEqual(take(raft).messages, [])
+  persist(raft, 4, 1)
+  t.deepEqual(appendsTo(take(raft).messages, 2n), [[2, 3, 4]])
 })
 
 // ------------------------------------------------------------------------------------------------ own disk
@@ -667,6 +750,12 @@ test('a snapshot that could not be sent is given up until the follower is heard 
   t.true(all(settle(raft)).some(({ type }) => type === 'installSnapshot'))
 })
 
+test('a snapshot is given up when the disk of its receiver turns out to be full', (t) => {
+  const raft = installing()
+  receive(raft, 2n, appended(2, 0, 1 + 2))
+  t.is(stateOf(raft, 2n)[0], 'probe')
+})
+
 test('a cluster brings a server back by snapshot', (t) => {
   const cluster = new Cluster(three)
   cluster.elect()
@@ -708,6 +797,11 @@ test('a snapshot beyond the end of the stored log replaces it', (t) => {
   const raft = server({ entries: logOf(three, 1, 1), snapshot: snapshotOf([9, 2]) })
   t.deepEqual([raft.commitIndex, raft.lastIndex, raft.termAt(9)], [9, 9, 2])
   t.is(raft.termAt(2), undefined)
+})
+
+test('also if it is beyond by one entry', (t) => {
+  const raft = server({ entries: logOf(three, 1, 1), snapshot: snapshotOf([4, 2]) })
+  t.deepEqual([raft.firstIndex, raft.lastIndex], [5, 4])
 })
 
 test('a heartbeat carries no entries that wait for room in the pipeline', (t) => {

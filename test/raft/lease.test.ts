@@ -174,6 +174,14 @@ test('a change of the members voids what the old ones promised (dissertation §4
   t.is(raft.leaseUntil, 1300 + 360)
 })
 
+test('so it does when the answer of one who stays comes after the change', (t) => {
+  const raft = trusted()
+  const [first] = questionsAt(raft, 1000)
+  raft.step({ type: 'change', request: 1, change: { type: 'remove', id: 3n } })
+  answer(raft, 2n, first!.index)
+  t.is(raft.leaseUntil, -Infinity)
+})
+
 test('a leader that removes itself has no lease: the last voter may lead alone the moment it starts', (t) => {
   const configuration = members('1', '2')
   const raft = trusted([2n], { configuration })
@@ -296,6 +304,15 @@ test('a leader that is heard a tick later was not gone', (t) => {
   receive(raft, 1n, append(2, [1, 1]))
   tick(raft, electionTimeoutTicks)
   t.is(raft.state, 'follower')
+})
+
+test('its last words, in the tick of the news, do not take the news back', (t) => {
+  const raft = server({ id: 2n, term: 2 })
+  receive(raft, 1n, append(2, [1, 1]))
+  raft.step({ type: 'gone', server: 1n })
+  receive(raft, 1n, append(2, [1, 1]))
+  tick(raft, electionTimeoutTicks - 1)
+  t.is(raft.state, 'candidate')
 })
 
 test('the news gets nobody a vote: who has heard the leader is silent all the same', (t) => {

@@ -133,6 +133,17 @@ test('a server that is removed or demoted to spare gets nothing more (raft-wire 
   }
 })
 
+test('of a server that is removed and added again nothing is known: it catches up before it votes', (t) => {
+  const raft = leader({ configuration: members('1', '2', '3', '4s') })
+  ask(raft, { type: 'remove', id: 4n })
+  commit(raft)
+  ask(raft, { type: 'add', id: 4n, address: 'elsewhere' })
+  t.is(raft.progress().find(({ id }) => id === 4n)!.matchIndex, 0)
+  commit(raft)
+  assign(raft, 4n, 'voter')
+  t.is(settle(raft).messages.find(({ to }) => to === 4n)!.address, 'elsewhere')
+})
+
 // ------------------------------------------------------------------------------------------------ promotion
 
 test('a standby that has everything becomes voter at once (raft-wire §6.7)', (t) => {
@@ -175,6 +186,24 @@ test('a round that took less than an election timeout is good enough (dissertati
   propose(raft)
   tick(raft, electionTimeoutTicks - 1)
   receive(raft, 4n, appended(2, 4))
+  t.is(rolesOf(raft)[3], '4 voter')
+})
+
+test('a round ends with all that the log had when it began, however fast a part of it comes (dissertation §4.2.1)', (t) => {
+  const raft = promoting()
+  receive(raft, 4n, refused(2, 3, 0))
+  settle(raft)
+  receive(raft, 4n, appended(2, 3))
+  t.is(rolesOf(raft)[3], '4 spare')
+  t.is(assign(raft, 4n, 'standby'), 'changeInProgress')
+
+  propose(raft, bytes(), bytes())
+  keepAlive(raft, electionTimeoutTicks)
+  receive(raft, 4n, appended(2, 4))
+  settle(raft)
+  receive(raft, 4n, appended(2, 5))
+  t.is(rolesOf(raft)[3], '4 spare', 'nor in the second round')
+  receive(raft, 4n, appended(2, 6))
   t.is(rolesOf(raft)[3], '4 voter')
 })
 

@@ -163,6 +163,14 @@ test('a question of an earlier term, which is refused in the present one, confir
   t.deepEqual(settle(raft).reads, [{ id: 2, index: 3 }])
 })
 
+test('nor does an answer to a question that has not been asked (dissertation §6.4)', (t) => {
+  const raft = leader()
+  raft.step({ type: 'readIndex', id: 1 })
+  const [question] = ofType(settle(raft).messages, 'appendEntries')
+  receive(raft, 2n, refused(2, question!.prev.index + 1, 2))
+  t.deepEqual(settle(raft).reads, [])
+})
+
 test('a leader cut off from its cluster answers no read (dissertation §6.4)', (t) => {
   const cluster = new Cluster(three)
   const old = cluster.elect()

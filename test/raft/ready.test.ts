@@ -5,11 +5,14 @@ import {
   bytes,
   Cluster,
   command,
+  configurationEntry,
   leader,
   members,
+  ofType,
   persist,
   propose,
   receive,
+  refused,
   server,
   settle,
   snapshotOf,
@@ -74,6 +77,29 @@ test('a write that a truncation has cut counts up to the cut', (t) => {
   t.is(raft.lastPersisted, 2)
   persist(raft, 3, 3)
   t.is(raft.lastPersisted, 3)
+})
+
+test('a truncation makes nothing durable, and a second one gives a write nothing back', (t) => {
+  const raft = server({ term: 2 })
+  receive(raft, 2n, append(2, [1, 1], [command(2, 2), command(3, 2), command(4, 2)]))
+  take(raft)
+  receive(raft, 3n, append(3, [2, 2], [command(3, 3), command(4, 3)]))
+  take(raft)
+  t.is(raft.lastPersisted, 1)
+  receive(raft, 2n, append(4, [3, 3], [command(4, 4)]))
+  take(raft)
+  persist(raft, 4, 2)
+  t.is(raft.lastPersisted, 2)
+})
+
+test('a write that has ended is forgotten: the same entry, cut and written again, counts by its new report', (t) => {
+  const raft = server()
+  receive(raft, 2n, append(2, [1, 1], [command(2, 2)]))
+  settle(raft)
+  receive(raft, 3n, append(3, [1, 1], [command(2, 3)]))
+  receive(raft, 2n, append(4, [1, 1], [command(2, 2)]))
+  settle(raft)
+  t.is(raft.lastPersisted, 2)
 })
 
 test('entries that are truncated before they were handed out need no truncation of the disk', (t) => {
@@ -164,6 +190,18 @@ test('a follower keeps the data of a command until it is applied', (t) => {
   t.is(raft.cachedBytes, 0)
 })
 
+test('what others have committed stays in memory, through a snapshot too, until our own disk has it', (t) => {
+  const raft = leader()
+  propose(raft)
+  take(raft)
+  for (const id of [2n, 3n]) receive(raft, id, appended(2, 3))
+  take(raft)
+  raft.step({ type: 'applied', index: 3 })
+  raft.step({ type: 'snapshotTaken', snapshot: snapshotOf([3, 2]), trailing: 0 })
+  raft.step({ type: 'persistFailed', first: 3 })
+  t.deepEqual(take(raft).entries, [command(3, 2)])
+})
+
 test('restored entries may have no data, and are applied nevertheless', (t) => {
   const raft = server({
     configuration: members('1'),
@@ -186,6 +224,9 @@ test('a snapshot older than the last one changes nothing', (t) => {
   raft.step({ type: 'snapshotTaken', snapshot: snapshotOf([3, 1]), trailing: 0 })
   t.is(raft.firstIndex, 6)
   t.is(raft.termAt(5), 1)
+  receive(raft, 2n, refused(2, 6, 1))
+  receive(raft, 2n, refused(2, 6, 1))
+  t.deepEqual(ofType(settle(raft).messages, 'installSnapshot')[0]?.snapshot, snapshotOf([5, 1]))
 })
 
 test('the log is trimmed again and again without losing an entry', (t) => {
@@ -212,6 +253,23 @@ test('the configuration that belongs to a snapshot can be asked for by index', (
   t.is(raft.committedConfiguration.index, 3)
   t.deepEqual(raft.configurationAt(2), { configuration: three, index: 1 })
   t.is(raft.configurationAt(3).configuration.servers.length, 2)
+})
+
+test('a snapshot keeps the configuration of its index, although a later one is in the log', (t) => {
+  const grown = members('1', '2', '3', '4x')
+  const raft = server({ term: 2 })
+  receive(raft, 2n, append(2, [1, 1], [command(2, 2), configurationEntry(3, 2, grown)], 2))
+  settle(raft)
+  raft.step({ type: 'snapshotTaken', snapshot: snapshotOf([2, 2]), trailing: 0 })
+  receive(raft, 3n, append(3, [2, 2], [command(3, 3)]))
+  t.deepEqual(raft.configuration, three)
+})
+
+test('the entries before an index are counted up to a number, to so many bytes, and to the beginning of the log', (t) => {
+  const raft = server({ log: [1, 1, 1] })
+  t.is(raft.entriesWithin(4, 2, Infinity), 2)
+  t.is(raft.entriesWithin(4, 9, 16), 2)
+  t.is(raft.entriesWithin(4, 9, Infinity), 4)
 })
 
 test('whatever restarts keeps what it promised: a cluster loses nothing that was committed', (t) => {

@@ -50,6 +50,18 @@ test('a target that is behind is asked when it has everything (dissertation §3.
   t.deepEqual(askedOf(raft), [[3n, 2, 3, 2]])
 })
 
+test('the target is not asked before all is committed: the clients of these entries get their answer from us', (t) => {
+  const raft = leader({ configuration: members('1', '2', '3', '4') })
+  propose(raft)
+  settle(raft)
+  receive(raft, 2n, appended(2, 3))
+  transfer(raft, 2n)
+  t.deepEqual(askedOf(raft), [])
+  receive(raft, 3n, appended(2, 3))
+  tick(raft, testOptions.heartbeatTicks)
+  t.deepEqual(askedOf(raft), [[2n, 2, 3, 2]])
+})
+
 test('of two that have everything, the one that has answered the last question is chosen', (t) => {
   const raft = leader()
   raft.step({ type: 'readIndex', id: 1 })
@@ -162,6 +174,13 @@ test('only a voter that follows the sender and has exactly its log obeys (raft-w
   const installing = following()
   receive(installing, 2n, installSnapshot(2, [9, 2]))
   refuses(installing, 2n)
+})
+
+test('who has lost entries does not obey (decision 14)', (t) => {
+  const raft = server({ term: 2, forgotten: { index: Infinity, term: 2 } })
+  receive(raft, 2n, append(2, [1, 1]))
+  receive(raft, 2n, timeoutNow(2, [1, 1]))
+  t.is(raft.state, 'follower')
 })
 
 /** Asked right behind entry 3, as C 1.11 asks. */

@@ -9,6 +9,7 @@ import {
   leader,
   members,
   ofType,
+  persist,
   receive,
   refused,
   requestVote,
@@ -43,6 +44,15 @@ test('a vote survives a restart (dissertation §3.8)', (t) => {
   const raft = server({ term: 4, votedFor: 3n })
   t.false(answerTo(raft, requestVote(4, [1, 1]), 2n).granted)
   t.true(answerTo(raft, requestVote(4, [1, 1]), 3n).granted)
+})
+
+test('a vote in a term that is stored already is stored, too (dissertation §3.8)', (t) => {
+  const raft = server({ term: 2 })
+  receive(raft, 2n, append(2, [1, 1]))
+  tick(raft, electionTimeoutTicks - 1)
+  t.deepEqual(answerTo(raft, requestVote(2, [1, 1])).vote, { term: 2, votedFor: 2n })
+  tick(raft, electionTimeoutTicks - 1)
+  t.is(raft.state, 'follower', 'and restarts the election clock')
 })
 
 test('a granted vote leaves after the disk write, a refusal at once (dissertation §3.8)', (t) => {
@@ -195,6 +205,33 @@ test('a server without a log gives no vote: it has lost its disk, or was never a
   t.false(answerTo(server({ term: 0, entries: [] }), requestVote(1, [0, 0])).granted)
 })
 
+test('who has lost entries votes only for a log that is as up-to-date as the lost one (decision 14)', (t) => {
+  const grants = (last: [number, number]) =>
+    answerTo(server({ term: 3, entries: [], forgotten: { index: 5, term: 3 } }), requestVote(5, last)).granted
+  t.false(grants([9, 2]))
+  t.false(grants([4, 3]))
+  t.true(grants([5, 3]))
+  t.true(grants([2, 4]))
+})
+
+test('what was lost is back when the disk has as much: by entries, by a snapshot, or at a start (decision 14)', (t) => {
+  const lost = { term: 2, forgotten: { index: 3, term: 2 } }
+  const raft = server(lost)
+  receive(raft, 2n, append(2, [1, 1], [command(2, 2)]))
+  settle(raft)
+  receive(raft, 2n, append(2, [2, 2], [command(3, 2)]))
+  take(raft)
+  t.deepEqual(raft.forgotten, lost.forgotten)
+  persist(raft, 3, 2)
+  t.is(raft.forgotten, undefined)
+
+  const installed = server(lost)
+  receive(installed, 2n, installSnapshot(2, [3, 2]))
+  settle(installed)
+  t.is(installed.forgotten, undefined)
+  t.is(server({ ...lost, log: [2, 2] }).forgotten, undefined)
+})
+
 test('a server that is installing a snapshot does not vote (raft-wire §6.3)', (t) => {
   const raft = server({ term: 2 })
   receive(raft, 3n, installSnapshot(2, [9, 2]))
@@ -215,6 +252,13 @@ test('after a start a server is silent on votes for quietTicks: it may have prom
   tick(raft)
   t.true(answerTo(raft, requestVote(2, [1, 1], { preVote: true })).granted)
   t.true(answerTo(raft, requestVote(2, [1, 1])).granted)
+})
+
+test('so is one that has lost its log: it may have promised all the same (decision 14)', (t) => {
+  const raft = server({ quietTicks: 1, term: 2, entries: [], forgotten: { index: 3, term: 2 } })
+  t.false(answerTo(raft, requestVote(3, [3, 2])).granted)
+  tick(raft)
+  t.true(answerTo(raft, requestVote(3, [3, 2])).granted)
 })
 
 test('the silence does not stand in the way of a transfer', (t) => {
