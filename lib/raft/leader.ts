@@ -541,7 +541,8 @@ function onSuccess(core: Core, leadership: Leadership, progress: Progress, lastL
   }
   if (!isNews) return
   if (leadership.promotion?.id === progress.id) advancePromotion(core, leadership, leadership.promotion, progress)
-  if (leadership.transfer?.to === progress.id) leadership.isSendDue = true
+  // A transfer waits for its target, and for a commit, which anybody's answer may bring.
+  if (leadership.transfer !== undefined) leadership.isSendDue = true
   if (index > core.commitIndex) advanceCommit(core, leadership)
 }
 

@@ -58,8 +58,7 @@ test('the target is not asked before all is committed: the clients of these entr
   transfer(raft, 2n)
   t.deepEqual(askedOf(raft), [])
   receive(raft, 3n, appended(2, 3))
-  tick(raft, testOptions.heartbeatTicks)
-  t.deepEqual(askedOf(raft), [[2n, 2, 3, 2]])
+  t.deepEqual(askedOf(raft), [[2n, 2, 3, 2]], 'but then at once, whoever has completed the majority')
 })
 
 test('of two that have everything, the one that has answered the last question is chosen', (t) => {
