@@ -221,7 +221,7 @@ export class Core {
     for (const entry of restored.entries)
       if (
         entry.type === 'configuration' &&
-        entry.index <= this.log.lastIndex &&
+        entry.index >= this.log.firstIndex &&
         entry.index > this.configurations.newest.index
       )
         this.configurations.push(entry.configuration, entry.index)

@@ -799,7 +799,12 @@ test('a snapshot beyond the end of the stored log replaces it', (t) => {
   t.is(raft.termAt(2), undefined)
 })
 
-test('also if it is beyond by one entry', (t) => {
+test('a configuration in the replaced log goes with it: it may never have been committed', (t) => {
+  const entries = [...logOf(three), configurationEntry(2, 1, members('1', '2'))]
+  t.deepEqual(server({ entries, snapshot: snapshotOf([9, 2]) }).configuration, three)
+})
+
+test('a snapshot that is beyond it by one entry replaces it, too', (t) => {
   const raft = server({ entries: logOf(three, 1, 1), snapshot: snapshotOf([4, 2]) })
   t.deepEqual([raft.firstIndex, raft.lastIndex], [5, 4])
 })
