@@ -324,7 +324,7 @@ export class Core {
     if (this.lastHandedToPersist <= index) return
     this.lastHandedToPersist = index
     this.lastPersisted = Math.min(this.lastPersisted, index)
-    this.truncateAfterIndex = Math.min(this.truncateAfterIndex ?? index, index)
+    this.truncateAfterIndex = index
     for (const write of this.#writes) write.keptTo = Math.min(write.keptTo, index)
   }
 

@@ -271,14 +271,10 @@ export function heldByAll(core: Core): Index {
 
 function replicateTo(core: Core, leadership: Leadership, progress: Progress, limit: Index): void {
   const { log } = core
-  if (
-    progress.state !== 'snapshot' &&
-    (progress.nextIndex < log.firstIndex || log.termAt(progress.nextIndex - 1) === undefined)
-  )
-    sendSnapshot(core, progress)
+  if (progress.state !== 'snapshot' && log.termAt(progress.nextIndex - 1) === undefined) sendSnapshot(core, progress)
   switch (progress.state) {
     case 'probe':
-      if (log.termAt(progress.nextIndex - 1) === undefined || progress.nextIndex < log.firstIndex) {
+      if (log.termAt(progress.nextIndex - 1) === undefined) {
         // Compacted, and nothing heard from it: a heartbeat that it will refuse tells us that it is there.
         if (progress.isHeartbeatDue || !progress.isProbing) sendAppend(core, progress, limit, limit)
         progress.isProbing = true

@@ -77,12 +77,8 @@ export class Leadership {
     const { servers } = core.configuration
     this.hasVote = isVoter(core.configuration, core.id)
     for (const id of this.others.keys()) if (!servers.some((server) => server.id === id)) this.others.delete(id)
-    for (const { id, address } of servers) {
-      if (id === core.id) continue
-      const progress = this.others.get(id)
-      if (progress === undefined) this.others.set(id, new Progress(id, address, core.log.lastIndex + 1))
-      else progress.address = address
-    }
+    for (const { id, address } of servers)
+      if (id !== core.id && !this.others.has(id)) this.others.set(id, new Progress(id, address, core.log.lastIndex + 1))
     // The majority that committed last may be none any more.
     for (const progress of this.others.values()) progress.isNeeded = true
     this.isSendDue = true

@@ -29,8 +29,6 @@ export class Log {
   /** The position before the first entry. Its term is unknown after a restart with entries older than the snapshot. */
   #baseIndex: Index = 0
   #baseTerm: Term | undefined = 0
-  /** End of the newest snapshot: a position whose term is known even if its entry is gone. */
-  #snapshotLast: EntryId = { index: 0, term: 0 }
 
   readonly #cacheBytesMax: number
   #cachedBytes = 0
@@ -45,19 +43,19 @@ export class Log {
 
   constructor(cacheBytesMax: number, snapshot: SnapshotDescription | undefined, entries: readonly Entry[]) {
     this.#cacheBytesMax = cacheBytesMax
-    if (snapshot !== undefined) this.#snapshotLast = snapshot.last
+    const snapshotLast = snapshot?.last ?? { index: 0, term: 0 }
     const first = entries[0]?.index ?? 0
     const last = first + entries.length - 1
     // A log that ends before the snapshot was replaced by it.
-    this.#slots = entries.length > 0 && last >= this.#snapshotLast.index ? entries.slice() : []
+    this.#slots = entries.length > 0 && last >= snapshotLast.index ? entries.slice() : []
     if (this.#slots.length > 0) {
-      assert(first <= this.#snapshotLast.index + 1, 'a gap between snapshot and log')
+      assert(first <= snapshotLast.index + 1, 'a gap between snapshot and log')
       this.#baseIndex = first - 1
       this.#baseTerm =
-        this.#baseIndex === 0 ? 0 : this.#baseIndex === this.#snapshotLast.index ? this.#snapshotLast.term : undefined
+        this.#baseIndex === 0 ? 0 : this.#baseIndex === snapshotLast.index ? snapshotLast.term : undefined
     } else {
-      this.#baseIndex = this.#snapshotLast.index
-      this.#baseTerm = this.#snapshotLast.term
+      this.#baseIndex = snapshotLast.index
+      this.#baseTerm = snapshotLast.term
     }
     let cachedBytes = 0
     for (let position = 0; position < this.#slots.length; position++) {
@@ -67,8 +65,8 @@ export class Log {
     }
     this.#cachedBytes = cachedBytes
     this.#evictNext = this.firstIndex
-    if (this.#snapshotLast.index >= this.firstIndex)
-      assert(this.termAt(this.#snapshotLast.index) === this.#snapshotLast.term, 'snapshot and log disagree')
+    if (snapshotLast.index >= this.firstIndex)
+      assert(this.termAt(snapshotLast.index) === snapshotLast.term, 'snapshot and log disagree')
   }
 
   get firstIndex(): Index {
@@ -90,8 +88,7 @@ export class Log {
   termAt(index: Index): Term | undefined {
     const position = index - this.#baseIndex
     if (position > 0) return this.#slots[this.#head + position - 1]?.term
-    if (position === 0) return this.#baseTerm
-    return index === this.#snapshotLast.index ? this.#snapshotLast.term : undefined
+    return position === 0 ? this.#baseTerm : undefined
   }
 
   /** The entry at an index that the log holds. */
@@ -158,9 +155,8 @@ export class Log {
     this.#forgetTaken()
   }
 
-  /** A snapshot exists that ends at `last`: everything up to `trimTo` may go. */
-  trim(last: EntryId, trimTo: Index): void {
-    this.#snapshotLast = last
+  /** A snapshot holds everything up to `trimTo`: it may go. */
+  trim(trimTo: Index): void {
     const upTo = Math.min(trimTo, this.lastIndex)
     if (upTo <= this.#baseIndex) return
     const term = this.termAt(upTo)
@@ -186,7 +182,6 @@ export class Log {
     this.#cachedBytes = 0
     this.#baseIndex = last.index
     this.#baseTerm = last.term
-    this.#snapshotLast = last
     this.#evictNext = last.index + 1
     this.#forgetTaken()
   }

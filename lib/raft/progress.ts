@@ -89,7 +89,7 @@ export class Progress {
 
   constructor(
     readonly id: ServerId,
-    public address: string,
+    readonly address: string,
     nextIndex: Index,
   ) {
     this.nextIndex = nextIndex

@@ -479,7 +479,7 @@ function snapshotTaken(core: Core, snapshot: SnapshotDescription, trailing: numb
   if (core.snapshot !== undefined && last.index <= core.snapshot.last.index) return
   core.snapshot = snapshot
   // Nothing that the disk has yet to write may go.
-  core.log.trim(last, Math.min(last.index - trailing, core.lastPersisted))
+  core.log.trim(Math.min(last.index - trailing, core.lastPersisted))
   core.configurations.trim(last.index)
 }
 

@@ -65,7 +65,7 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'never cuts its log in memory',
     file: 'raft/raft.ts',
-    replace: 'core.log.trim(last, Math.min(last.index - trailing, core.lastPersisted))',
+    replace: 'core.log.trim(Math.min(last.index - trailing, core.lastPersisted))',
     by: '',
     tool: 'sim',
     notices: /keeps its log from/,

@@ -24,10 +24,7 @@ class NaiveLog {
 
   termAt(index: Index): Term | undefined {
     if (index === this.base.index) return this.base.term
-    return (
-      this.entries.find((entry) => entry.index === index)?.term ??
-      (index === this.snapshotLast.index ? this.snapshotLast.term : undefined)
-    )
+    return this.entries.find((entry) => entry.index === index)?.term
   }
 
   truncateAfter(index: Index): void {
@@ -155,7 +152,7 @@ test('a log answers like an array that is walked', (t) => {
               const indexTerm = naive.termAt(index)!
               if (index < naive.snapshotLast.index) break
               const upTo = between(0, index, action.behind)
-              log.trim({ index, term: indexTerm }, upTo)
+              log.trim(upTo)
               naive.trim({ index, term: indexTerm }, upTo)
               break
             }
