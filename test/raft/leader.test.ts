@@ -449,6 +449,19 @@ test('a C follower that had the barrier in memory only may come back with its st
   t.is(raft.commitIndex, 1)
 })
 
+test('nor is it believed any more when it refuses a probe below the barrier (raft-wire §6.4)', (t) => {
+  const raft = probingStaleTail()
+  receive(raft, 2n, appended(2, 9, 0))
+  const [before, , behind] = appendsTo(settle(raft).messages, 2n).slice(-3).flat()
+  for (const answer of [refused(2, before!, 5, 0), appended(2, 4, 0), refused(2, behind!, 5, 0)])
+    receive(raft, 2n, answer)
+  for (const answer of [refused(2, 5, 9, 0), refused(2, 4, 9, 0), appended(2, 9, 0)]) {
+    receive(raft, 2n, answer)
+    settle(raft)
+  }
+  t.is(raft.commitIndex, 1)
+})
+
 test('a C follower gets the first entry only when it has refused the second for an empty log (raft-wire §6.6)', (t) => {
   const answered = (lastLogIndex: number): number[][] => {
     const raft = server({ log: [1, 1, 1] })
