@@ -15,6 +15,7 @@ import { checkHistory } from './history.js'
 import { dir, Machine } from './machine.js'
 import { Operations, schemaSql } from './operations.js'
 import type { Absence, FaultKind, Plan } from './plan.js'
+import { SentMessages } from './sent-messages.js'
 import { faultless, Network, type SimSocket } from './simulated-network.js'
 import { SlowDisk } from './slow-disk.js'
 import { check, Promised, Violation, Watch } from './watch.js'
@@ -39,6 +40,7 @@ export class Cluster {
   readonly machines: Machine[] = []
   readonly operations: Operations
   readonly #faults = new Faults(this)
+  readonly #sent: SentMessages
   readonly #byProcess = new Map<Process, Machine>()
   readonly #control: Process
   readonly #clients: { client: Client; process: Process }[] = []
@@ -53,6 +55,7 @@ export class Cluster {
     this.world = new World(plan.seed)
     this.network = new Network(this.world, plan.network)
     this.watch = new Watch(this.world)
+    this.#sent = new SentMessages(this.watch)
     this.operations = new Operations(plan, this.world, this.watch)
     this.#control = this.#process('control')
     this.network.wire = this.#process('wire')
@@ -130,6 +133,8 @@ export class Cluster {
             machine.parts = parts
             const onMessage = parts.driver.onMessage.bind(parts.driver)
             parts.driver.onMessage = (...whose) => this.network.disorder(process, () => onMessage(...whose))
+            // Only where bits turn: it sums every message twice more.
+            if (this.plan.network.corruption > 0) this.#sent.attach(machine, parts)
           },
         },
       })

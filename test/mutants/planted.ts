@@ -608,7 +608,7 @@ const planted: readonly PlantedFault[] = [
     replace: 'if (this.#dataCrc !== payloadCrc)',
     by: 'if (payload.length < 0)',
     tool: 'sim',
-    notices: lost,
+    notices: /has not sent/,
   },
   {
     name: 'believes messages that were damaged on the way',
@@ -616,8 +616,7 @@ const planted: readonly PlantedFault[] = [
     replace: 'else if (crc32(header, 0, at, crc) !== stated)',
     by: 'else if (header.length < 0)',
     tool: 'sim',
-    // Mostly a vote or an acknowledgement that nobody gave.
-    notices: /its disk (says|ends)|log matching|leader completeness|committed|both lead/,
+    notices: /has not sent/,
   },
 ]
 
