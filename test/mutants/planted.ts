@@ -149,7 +149,7 @@ const planted: readonly PlantedFault[] = [
     replace: 'Math.min(message.commitIndex, covered))',
     by: 'message.commitIndex)',
     tool: 'core',
-    notices: lost,
+    notices: /for committed; it was told/,
   },
   {
     name: 'tells a commit index beyond what it sends',

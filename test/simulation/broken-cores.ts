@@ -204,7 +204,7 @@ export const brokenCores: Readonly<Record<string, BrokenCore>> = {
       if (event.type !== 'receive' || message?.type !== 'appendEntries') return event
       return { ...event, message: { ...message, commitIndex: message.commitIndex + 1 } }
     }),
-    notices: /nobody has committed|no leader has committed/,
+    notices: /for committed; it was told|nobody has committed|no leader has committed/,
   },
   'answers reads without asking anybody': {
     createRaft: (options, restored) =>

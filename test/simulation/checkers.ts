@@ -120,6 +120,8 @@ export class Checker {
   #acknowledgedIndex: Index = 0
   /** By leader: the end of its log when it was elected. */
   readonly #electionIndexes = new Map<ServerId, Index>()
+  /** By server: how far leaders have told it that entries are committed, and shown it which. */
+  readonly #toldIndexes = new Map<ServerId, Index>()
   readonly #clockOf: (server: ModelServer) => number
 
   constructor(servers: ReadonlyMap<ServerId, ModelServer>, clockOf: (server: ModelServer) => number = () => Infinity) {
@@ -296,6 +298,7 @@ export class Checker {
       )
     }
     this.#afterStep(server, before)
+    this.#checkFollowerCommit(server, event, before)
     if (event.type === 'propose' && refusal === undefined) {
       check(
         raft.lastIndex === before.lastIndex + event.entries.length,
@@ -331,6 +334,23 @@ export class Checker {
     // A leader may commit its own removal and step down in one step (§4.2.2).
     const isLeaders = raft.state === 'leader' || (before.state === 'leader' && raft.term === before.term)
     if (isLeaders && raft.commitIndex > before.commitIndex) this.#checkLeaderCommit(server)
+  }
+
+  /** raft-wire §6.5: behind what a message covers may be a stale tail. Harm comes of it too rarely to be waited for. */
+  #checkFollowerCommit({ id, raft }: ModelServer, event: RaftEvent, before: Before): void {
+    let told = this.#toldIndexes.get(id) ?? 0
+    if (event.type === 'receive') {
+      const { message } = event
+      if (message.type === 'installSnapshot') told = Math.max(told, message.snapshot.last.index)
+      if (message.type === 'appendEntries')
+        told = Math.max(told, Math.min(message.commitIndex, message.prev.index + message.entries.length))
+      this.#toldIndexes.set(id, told)
+    }
+    const { state, commitIndex } = raft!
+    check(
+      state === 'leader' || before.state === 'leader' || commitIndex <= Math.max(told, before.commitIndex),
+      () => `server ${id} takes ${commitIndex} for committed; it was told so of what it was sent up to ${told}`,
+    )
   }
 
   #checkElected(server: ModelServer): void {
