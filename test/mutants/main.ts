@@ -69,9 +69,10 @@ function probe(fault: PlantedFault): { readonly hasNoticed: boolean; readonly wo
   try {
     if (isNative(fault)) buildFuzzerWith(root, fault.file, mutated(fault), copy)
     else writeFileSync(path.join(copy, 'dist/lib', fault.file.replace(/\.ts$/, '.js')), compiled(mutated(fault)))
+    const args = [fault.tool, String(triesMax[fault.tool]), fault.notices.source, fault.profile ?? '']
     const { status, stdout, stderr, signal } = spawnSync(
       process.execPath,
-      [path.join(copy, 'dist/test/mutants/probe.js'), fault.tool, String(triesMax[fault.tool]), fault.notices.source],
+      [path.join(copy, 'dist/test/mutants/probe.js'), ...args],
       { encoding: 'utf8', timeout: probeTimeoutMs },
     )
     if (status === 3) return { hasNoticed: true, words: stdout.trim() }

@@ -3,6 +3,7 @@
  * must fail with it, and the words in which. The text must stand in the file exactly once, so the list fails loudly when
  * the source moves on. None of this is ever part of the product.
  */
+import type { Profile } from '../simulation/swarm.js'
 
 /** What each does: probe.ts. */
 export const tools = ['sim', 'core', 'crash', 'torture', 'reads', 'fuzz', 'direct'] as const
@@ -15,6 +16,8 @@ export interface PlantedFault {
   readonly replace: string
   readonly by: string
   readonly tool: Tool
+  /** For `core`: laid over each seed, where the general mixture meets the fault too rarely. */
+  readonly profile?: Profile
   /** What the tool says. */
   readonly notices: RegExp
 }
@@ -165,6 +168,7 @@ const planted: readonly PlantedFault[] = [
     replace: '!progress.mayBeC || progress.holdsBarrier',
     by: 'true',
     tool: 'core',
+    profile: 'members like C',
     notices: /commits/,
   },
   {

@@ -1,6 +1,6 @@
 /**
  * Runs one of the tools until it notices a planted fault in the words that belong to it, for a copy of the product. Prints them
- * and exits with 3, or after all tries the first other words; with 0 if there were none. `node probe.js TOOL TRIES PATTERN`.
+ * and exits with 3, or after all tries the first other words; with 0 if there were none. `node probe.js TOOL TRIES PATTERN [PROFILE]`.
  * Each try has a seed of its own.
  */
 import { spawnSync } from 'node:child_process'
@@ -9,12 +9,14 @@ import { cliPath } from '../../lib/cli/node-process.js'
 import { enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
 import { simulateNodes } from '../../lib/simulator/simulate.js'
 import { simulate } from '../simulation/simulate.js'
+import { profiles, type Profile } from '../simulation/swarm.js'
 import type { Tool } from './planted.js'
 
 const statesPerSeed = 6000
 const fuzzRunsPerSeed = 400
 // Compiled to dist/test/mutants, in the copy.
 const root = path.resolve(import.meta.dirname, '../../..')
+const [tool, tries, pattern, profile] = process.argv.slice(2)
 
 interface Probe {
   /** Where the faults of past failures lie close together. */
@@ -27,7 +29,7 @@ const probes: Readonly<Record<Tool, Probe>> = {
   /** Whole nodes. The last one has large entries, small segments and full disks. */
   sim: { from: [174, 136, 22, 84, 228, 504439], run: (seed) => simulateNodes({ seed }) },
   /** The Raft core alone. */
-  core: { run: (seed) => simulate({ seed }) },
+  core: { run: (seed) => simulate({ seed, swarm: (drawn) => ({ ...drawn, ...profiles[profile as Profile] }) }) },
   /** Enumeration of power losses. */
   crash: { from: [1, 2, 3, 4, 5, 6], run: (seed) => enumerateCrashes(seed, statesPerSeed, noCrashCounts()) },
   /** Processes under faults. */
@@ -74,7 +76,6 @@ function fuzzNative(target: string, seed: number): void {
   throw new Error([...new Set([lines[0], lines[check]])].join('; '))
 }
 
-const [tool, tries, pattern] = process.argv.slice(2)
 const { from = [], run } = probes[tool as Tool]
 let noticed: string | undefined
 for (const seed of [...from, ...Array.from({ length: Number(tries) }, (_, i) => 10_000 + i)]) {
