@@ -453,6 +453,19 @@ test('whichever bit turns on the way, nothing is read that was not said', (t) =>
   t.is(refused, bytes.length * 8)
 })
 
+test('an announcement with a turned bit never passes for a message of C, whatever its checksum is', (t) => {
+  // The checksum of this CONNECT is small enough for a term: with type 3 the announcement reads as a RequestVote.
+  const whose = { ...sender, id: 2905n, address: '10.0.0.1:9001' }
+  const announcement = announced(whose.id, whose.address)
+  for (let bit = 0; bit < announcement.length * 8; bit++) {
+    const turned = Buffer.concat([announcement, checked])
+    turned[bit >> 3]! ^= 1 << (bit & 7)
+    const stream = new PeerMessageStream({ ...limits, sender: whose })
+    stream.push(turned)
+    t.throws(() => stream.next(), { code: 'MALFORMED' }, `bit ${bit}`)
+  }
+})
+
 test('the data of large entries is summed while it arrives, however it is cut', (t) => {
   const entries = [entry(10, 3 * 1024 * 1024), entry(11, 8), entry(12, 5 * 1024 * 1024)]
   const message: Plain = { type: 'appendEntries', term: 5, prev: { index: 9, term: 4 }, commitIndex: 8, entries }
