@@ -278,7 +278,8 @@ int Connection::OpenCommitted() {
     wal::IndexHeader published = committed_;
     rc = sqlite3_snapshot_open(db_, "main", reinterpret_cast<sqlite3_snapshot*>(&published));
   }
-  if (rc != SQLITE_OK) SetError(rc, std::string("cannot open the committed view: ") + sqlite3_errstr(rc));
+  // With other words than SQLite's own, clients take SQLITE_NOMEM for "not leader".
+  if (rc != SQLITE_OK) SetError(rc, std::string(rc == SQLITE_NOMEM ? "" : "cannot open the committed view: ") + sqlite3_errstr(rc));
   return rc;
 }
 

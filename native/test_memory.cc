@@ -160,6 +160,11 @@ TEST(WithoutMemoryAReadLeavesNoTransaction) {
   FailEach(kTable, {{kSelect, Use::kRows, kHeldView}}, kSelect);
 }
 
+// With an empty cache the view itself needs memory, for its first page.
+TEST(WithoutMemoryForTheCommittedViewItSaysSo) {
+  FailEach(kTable, {{"PRAGMA shrink_memory"}, {kSelect, Use::kRows}}, kSelect);
+}
+
 TEST(WithoutMemoryWhatFailsInATransactionDoesNotStay) {
   FailEach(kTable, {{"BEGIN"}, {kUpdate}, {kReturning}, {"SAVEPOINT s"}, {kUpdate}, {"ROLLBACK TO s"}, {"COMMIT"}}, kSelect);
 }
