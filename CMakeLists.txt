@@ -36,6 +36,7 @@ target_compile_definitions(vendor PRIVATE
   SQLITE_DEFAULT_FOREIGN_KEYS=1
   SQLITE_DEFAULT_CACHE_SIZE=-2000
   SQLITE_DEFAULT_SYNCHRONOUS=0 # what SQLite writes itself is temporary
+  SQLITE_MAX_WORKER_THREADS=0 # PRAGMA threads: what those would take is counted for nobody (native/sql_memory.h)
   SQLITE_USE_URI=0
   SQLITE_OMIT_DEPRECATED
   SQLITE_ENABLE_FTS5
@@ -61,6 +62,7 @@ add_library(core OBJECT
   native/page_store.cc
   native/vfs.cc
   native/image.cc
+  native/sql_memory.cc
   native/sqlite_vfs.cc
   native/tuple.cc
   native/connection.cc

@@ -101,6 +101,13 @@ export const nodeOptions = {
     500 * MiB,
     'A transaction whose pages need more is rolled back with SQLITE_TOOBIG. C peers refuse payloads over 500 MiB.',
   ),
+  sqlMemoryBytesMax: number(
+    2 * GiB,
+    'bytes',
+    16 * MiB,
+    1024 * GiB,
+    'Memory of SQL beyond 1 MiB for each connection, all together; temporary files may have 8 times as much. Who asks for more fails with SQLITE_TOOBIG, and its transaction is rolled back.',
+  ),
   writersQueuedMax: number(
     10_000,
     'writers',

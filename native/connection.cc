@@ -1,6 +1,7 @@
 // See connection.h.
 #include "connection.h"
 
+#include <algorithm>
 #include <cassert>
 #include <cctype>
 #include <cstring>
@@ -59,8 +60,16 @@ constexpr int kProgressOps = 1000;
 constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4;  // of what dqlite_look_at_program finds
 // Of a database with fewer pages the loop may give back all, in two milliseconds, or count their rows, in five.
 constexpr uint64_t kInlineStepPages = 8192;
+// A connection that keeps so many of BEGIN, COMMIT and ROLLBACK may be refused the memory for one more.
+constexpr int kOwedBoundariesMax = 16;
 constexpr const char* kTouch = "SELECT 1 FROM sqlite_schema LIMIT 1";
 constexpr const char* kFailedTooBig = "transaction too big: its pages need more than transactionBytesMax, rolled back";
+constexpr const char* kFailedMemory =
+    "statement too big: with the others of this node it needs more memory than sqlMemoryBytesMax, rolled back with its transaction";
+constexpr const char* kFailedFiles =
+    "statement too big: with the others of this node it needs more temporary files than 8 times sqlMemoryBytesMax, rolled back "
+    "with its transaction";
+static_assert(sql_memory::kFileBytesPerByte == 8);
 
 bool OneOf(const char* name, std::initializer_list<const char*> names) {
   for (const char* one : names) {
@@ -99,6 +108,8 @@ std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std:
   connection->vfs_ = std::move(vfs);
   connection->slot_ = std::move(slot);
   connection->budget_ = std::chrono::milliseconds(budget_ms);
+  connection->account_ = sql_memory::NewAccount(connection->vfs_->memory());
+  const sql_memory::Charge charge(connection->account_);  // each has its own copy of the schema
   int rc = connection->vfs_->Connect(*connection->slot_, &connection->db_);
   sqlite3* db = connection->db_;
   if (db != nullptr) connection->slot_->connections++;  // until Close; without memory there may be nothing to close
@@ -123,6 +134,7 @@ std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std:
   }
   if (rc != SQLITE_OK) {
     *error = {rc, db == nullptr ? sqlite3_errstr(rc) : sqlite3_errmsg(db)};
+    if (connection->FailIfRefused(charge)) *error = connection->error_;
     return nullptr;
   }
   sqlite3_set_authorizer(db, Authorize, connection.get());
@@ -261,6 +273,21 @@ void Connection::SetError(int code) {
   }
 }
 
+// What ends a transaction is prepared whatever others have taken.
+bool Connection::IsOwedMemory(std::string_view sql) const {
+  return sql.size() <= 8 && OneOf(std::string(sql).c_str(), {"COMMIT", "ROLLBACK"}) &&
+         std::ranges::count_if(statements_, &Statement::is_boundary) < kOwedBoundariesMax;
+}
+
+// After a call that has failed. SQLite rolls back the statement or the whole transaction, as it happens to be able to; a client
+// shall know which. Its own code would not do: with other words than "out of memory" clients take that for "not leader".
+bool Connection::FailIfRefused(const sql_memory::Charge& charge) {
+  if (charge.refusal() == sql_memory::Refusal::kNone) return false;
+  SetError(SQLITE_TOOBIG, charge.refusal() == sql_memory::Refusal::kMemory ? kFailedMemory : kFailedFiles);
+  if (in_transaction()) dqlite_roll_back(db_);
+  return true;
+}
+
 int Connection::Step(sqlite3_stmt* handle) {
   int rc = sqlite3_step(handle);
   if (rc == SQLITE_ROW) rc = SQLITE_DONE;
@@ -327,10 +354,11 @@ bool Connection::RequestDeletion() {
 // The statements that this file runs itself, prepared once.
 int Connection::Control(sqlite3_stmt** cached, const char* sql) {
   dqlite_clear_interrupt(db_);  // none is meant for them
+  const sql_memory::Charge charge(account_, cached == &touch_);  // that one may read a new schema
   if (*cached == nullptr) {
     const int rc = sqlite3_prepare_v3(db_, sql, -1, SQLITE_PREPARE_PERSISTENT, cached, nullptr);
     if (rc != SQLITE_OK) {
-      SetError(rc);
+      if (!FailIfRefused(charge)) SetError(rc);
       return rc;
     }
   }
@@ -338,6 +366,7 @@ int Connection::Control(sqlite3_stmt** cached, const char* sql) {
   const int64_t changes = sqlite3_changes64(db_);
   const int rc = Step(*cached);
   dqlite_set_changes(db_, changes, sqlite3_total_changes64(db_));
+  if (rc != SQLITE_OK) FailIfRefused(charge);
   return rc;
 }
 
@@ -357,9 +386,10 @@ void Connection::Compile(const char* sql, size_t bytes, bool terminated) {
   if (bytes == 0) return;
   prepared_kind_ = 0;
   const char* rest = sql + bytes;
+  const sql_memory::Charge charge(account_, !IsOwedMemory({sql, bytes}));
   const int rc = sqlite3_prepare_v3(db_, sql, terminated ? -1 : static_cast<int>(bytes), 0, &compiled_, &rest);
   if ((prepared_kind_ & (kPragmaSets | kAttach | kTemporary)) != 0) has_own_state_ = true;
-  if (rc != SQLITE_OK) return SetError(rc);
+  if (rc != SQLITE_OK && !FailIfRefused(charge)) SetError(rc);
   if (compiled_ != nullptr) compiled_bytes_ = static_cast<size_t>(rest - sql);
 }
 
@@ -516,9 +546,12 @@ int Statement::LookAtProgram() {
 int Statement::Bind(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip, uint32_t* values) {
   if (active_) Reset();
   has_large_values_ = bytes > offset + kInlineValueBytesMax;
+  const sql_memory::Charge charge(connection_->account_);
   const int rc = tuple::Bind(handle_, body, bytes, offset, schema, skip, values);
-  if (rc != SQLITE_OK && rc != tuple::kMalformed) connection_->SetError(rc);
-  return rc;
+  if (rc == SQLITE_OK || rc == tuple::kMalformed) return rc;
+  if (!connection_->FailIfRefused(charge)) connection_->SetError(rc);
+  sqlite3_clear_bindings(handle_);
+  return connection_->error_.code;
 }
 
 Outcome Statement::Execute() {
@@ -615,6 +648,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   const bool is_measured = !read_only_ && !own_transaction;
   const auto begun = is_measured ? std::chrono::steady_clock::now() : std::chrono::steady_clock::time_point();
   const size_t captured = read_only_ ? 0 : connection->database()->speculative();
+  const sql_memory::Charge charge(connection->account_, !is_boundary());
   Outcome outcome = Outcome::kError;
   auto run = [&] { outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes); };
   const auto call = [](void* function) { (*static_cast<decltype(run)*>(function))(); };
@@ -625,8 +659,14 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
     outcome = Outcome::kOverBudget;
   }
   // What has committed is not run again. OR FAIL does, also if a function finds the budget used up as the statement halts.
-  if (outcome == Outcome::kOverBudget && !read_only_ && connection->database()->speculative() > captured)
-    outcome = Outcome::kError;
+  if (outcome == Outcome::kOverBudget || outcome == Outcome::kError) {
+    if (!read_only_ && connection->database()->speculative() > captured) {
+      outcome = Outcome::kError;
+    } else if (connection->FailIfRefused(charge)) {
+      outcome = Outcome::kError;
+      keeps_changes_ = false;
+    }
+  }
   if (is_measured) was_slow_ = std::chrono::steady_clock::now() - begun > connection->budget_;
   connection->budget_armed_ = false;
   return outcome;
@@ -731,7 +771,10 @@ Outcome Statement::Finish(Outcome outcome) {
   if (outcome == Outcome::kError || outcome == Outcome::kOverBudget) connection->EndRolledBack();
   if (worker_commits_) connection->database()->EndWorkerCommits();
   worker_commits_ = false;
-  if (outcome == Outcome::kError) connection->rows_.Clear();
+  if (outcome == Outcome::kError) {
+    connection->rows_.Clear();
+    connection->rows_.Shrink(kFirstBatchBytes);
+  }
   if (outcome == Outcome::kOverBudget || outcome == Outcome::kRow) connection->set_past(past_);  // it was undone
   if (has_large_values_ && outcome != Outcome::kOverBudget) sqlite3_clear_bindings(handle_);
   return outcome;

@@ -28,9 +28,11 @@
 #include <functional>
 #include <memory>
 #include <string>
+#include <string_view>
 #include <unordered_set>
 #include <vector>
 
+#include "sql_memory.h"
 #include "sqlite3.h"
 #include "sqlite_vfs.h"
 #include "tuple.h"
@@ -240,6 +242,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   int OpenCommitted();
   void EndRolledBack();
   bool RequestDeletion();  // false: refused, see error()
+  bool IsOwedMemory(std::string_view sql) const;
+  bool FailIfRefused(const sql_memory::Charge& charge);
   void SetError(int code);
   void SetError(int code, std::string message) { error_ = {code, std::move(message)}; }
   static int Authorize(void* self, int action, const char* a, const char* b, const char* c, const char* d);
@@ -247,6 +251,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
 
   std::shared_ptr<vfs::Vfs> vfs_;
   std::shared_ptr<vfs::Slot> slot_;
+  sql_memory::OpenAccount account_;
   sqlite3* db_ = nullptr;
   sqlite3_stmt *begin_ = nullptr, *begin_write_ = nullptr, *commit_ = nullptr, *touch_ = nullptr;
   sqlite3_stmt *savepoint_ = nullptr, *release_ = nullptr, *rollback_to_ = nullptr;

@@ -117,10 +117,11 @@ napi_value Adopt(napi_env env, napi_callback_info info) {
 
 // ------------------------------------------------------------------------------------------------- Engine
 
-// new Engine(workerThreadsMax, statementBudgetMs, transactionBytesMax)
+// new Engine(workerThreadsMax, statementBudgetMs, transactionBytesMax, sqlMemoryBytesMax)
 napi_value NewEngine(const Call& call) {
   vfs::Options options;
   options.command_bytes_max = static_cast<uint64_t>(call.Number(2));
+  options.sql_memory_bytes_max = static_cast<int64_t>(call.Number(3));
   auto object = std::make_unique<EngineObject>();
   object->core = std::make_shared<EngineCore>(call.env, static_cast<Environment*>(call.data), options, call.Size(0),
                                               static_cast<int>(call.Number(1)));
@@ -478,6 +479,7 @@ napi_value ConnectionPrepareOnWorker(const Call& call) {
 napi_value ConnectionTail(const Call& call) {
   return call.FromNumber(static_cast<double>(call.Self<ConnectionObject>()->tail));
 }
+napi_value ConnectionInTransaction(const Call& call) { return call.FromBool(ConnectionOf(call)->in_transaction()); }
 napi_value ConnectionIsWriting(const Call& call) { return call.FromBool(ConnectionOf(call)->is_writing()); }
 napi_value ConnectionHasWrittenMuch(const Call& call) { return call.FromBool(ConnectionOf(call)->HasWrittenMuch()); }
 napi_value ConnectionValueBytes(const Call& call) {
@@ -689,6 +691,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("takePrepared", Export<ConnectionTakePrepared>),
           Method("tail", Export<ConnectionTail>),
           Method("hasWrittenMuch", Export<ConnectionHasWrittenMuch>),
+          Method("inTransaction", Export<ConnectionInTransaction>),
           Method("isWriting", Export<ConnectionIsWriting>),
           Method("valueBytes", Export<ConnectionValueBytes>),
           Method("isReading", Export<ConnectionIsReading>),

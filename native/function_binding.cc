@@ -154,7 +154,9 @@ void SqlFunctions::Serve() {
       Asked* asked = asked_.front();
       asked_.pop_front();
       lock.unlock();
+      sql_memory::Charge* const own = sql_memory::ExchangeCharge(asked->charge);
       Answer(asked->question);
+      sql_memory::ExchangeCharge(own);
       lock.lock();
       asked->is_answered = true;
       asked->answered.notify_one();  // under the lock: then it is gone

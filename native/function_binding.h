@@ -75,6 +75,7 @@ class SqlFunctions : public std::enable_shared_from_this<SqlFunctions> {
   // On the stack of a worker, which waits until it is answered.
   struct Asked {
     const Question& question;
+    sql_memory::Charge* charge = sql_memory::CurrentCharge();  // for the result
     bool is_answered = false;
     std::condition_variable answered = {};
   };

@@ -174,7 +174,7 @@ int VfsMethods::Open(sqlite3_vfs* methods, sqlite3_filename name, sqlite3_file* 
   Vfs* self = Self(methods);
   file->pMethods = nullptr;
   // Sorters, VACUUM's copy, temporary tables: real files of the process, unlinked at once.
-  if (name == nullptr) return self->unix_->xOpen(self->unix_, name, file, flags, out_flags);
+  if (name == nullptr) return sql_memory::OpenTemporaryFile(self->unix_, self->memory_.get(), file, flags, out_flags);
   std::string_view path(name);
   const bool is_wal = (flags & SQLITE_OPEN_WAL) != 0;
   if (is_wal && EndsWith(path, "-wal")) path.remove_suffix(4);
@@ -187,11 +187,14 @@ int VfsMethods::Open(sqlite3_vfs* methods, sqlite3_filename name, sqlite3_file* 
   return SQLITE_OK;
 }
 
-Vfs::Vfs(const Options& options) : options_(options), unix_(sqlite3_vfs_find("unix")) {
+Vfs::Vfs(const Options& options)
+    : options_(options),
+      memory_(std::make_shared<sql_memory::Limit>(options.sql_memory_bytes_max)),
+      unix_(sqlite3_vfs_find("unix")) {
   static std::atomic<uint64_t> instances{0};
   registered_name_ = "dqlite-" + std::to_string(++instances);
   methods_.iVersion = 2;
-  methods_.szOsFile = std::max(static_cast<int>(sizeof(File)), unix_->szOsFile);
+  methods_.szOsFile = std::max(static_cast<int>(sizeof(File)), sql_memory::TemporaryFileBytes(unix_));
   methods_.mxPathname = 1024;
   methods_.zName = registered_name_.c_str();
   methods_.pAppData = this;

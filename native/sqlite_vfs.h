@@ -10,6 +10,7 @@
 #include <unordered_map>
 #include <vector>
 
+#include "sql_memory.h"
 #include "sqlite3.h"
 #include "vfs.h"
 
@@ -36,6 +37,7 @@ class Vfs {
   const std::vector<std::shared_ptr<Slot>>& slots() const { return slots_; }  // in order of creation
   bool Drop(const std::string& name);                  // false: connections are open
   const Options& options() const { return options_; }
+  const std::shared_ptr<sql_memory::Limit>& memory() const { return memory_; }
 
   // Opens SQLite on the slot's database; the caller owns the handle and has counted the connection.
   int Connect(const Slot& slot, sqlite3** out);
@@ -54,6 +56,7 @@ class Vfs {
   std::shared_ptr<Database> FindDatabase(std::string_view name) const;
 
   const Options options_;
+  const std::shared_ptr<sql_memory::Limit> memory_;
   std::string registered_name_;
   sqlite3_vfs methods_{};
   sqlite3_vfs* unix_;

@@ -151,6 +151,26 @@ TEST(WithoutMemoryNoConnectionIsLeft) {
     CHECK(scene.node.slot()->connections == 1 && scene.node->is_idle());
 }
 
+TEST(WhatWasCountedForAConnectionGoesWithIt) {
+  const TestNode node;
+  const sql_memory::Limit& limit = *node.vfs()->memory();
+  auto connection = node.Connect();
+  CHECK(Exec(*connection,
+             "CREATE TEMP TABLE a AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 200) "
+             "SELECT printf('%32768d', i) b FROM n; CREATE TABLE t AS SELECT b FROM a; CREATE INDEX i ON t(b); "
+             "BEGIN; INSERT INTO a SELECT b FROM t; ROLLBACK; VACUUM")
+            .empty());
+  node.Commit();
+  CHECK(Scene::Run(*Prepare(*connection, "SELECT group_concat(b) FROM t"), Use::kRows, true) != Outcome::kError);
+  CHECK(limit.bytes > 0 && limit.file_bytes > 0);
+  {
+    const tuple::Buffer given(std::move(connection->rows()));
+    connection = nullptr;
+    CHECK(limit.bytes > 0 && limit.file_bytes == 0);
+  }
+  CHECK(limit.bytes == 0);
+}
+
 TEST(WithoutMemoryAWriteLeavesNoTransaction) {
   FailEach(kTable, {{kUpdate}, {kUpdate, Use::kExecute, kWorker}, {kReturning, Use::kRows}}, kSelect);
 }

@@ -37,7 +37,7 @@ bool Buffer::Grow(size_t bytes) {
   size_t capacity = capacity_ < 8192 ? 8192 : capacity_ * 2;
   if (capacity < size_ + bytes) capacity = size_ + bytes;
   if (capacity > kBytesMax) capacity = kBytesMax;
-  void* data = std::realloc(data_, capacity);
+  void* data = sql_memory::Reallocate(data_, capacity);
   if (data == nullptr) {
     failed_ = true;
     return false;
@@ -49,7 +49,7 @@ bool Buffer::Grow(size_t bytes) {
 
 void Buffer::Shrink(size_t bytes_max) {
   if (capacity_ <= 2 * bytes_max) return;
-  std::free(data_);
+  sql_memory::Free(data_);
   data_ = nullptr;
   size_ = capacity_ = 0;
 }

@@ -4,23 +4,24 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <cstdlib>
 #include <cstring>
 #include <utility>
 #include <vector>
 
+#include "sql_memory.h"
 #include "sqlite3.h"
 
 namespace tuple {
 
 // Bytes that grow. A growth that fails (no memory, above kBytesMax) is remembered, and later appends do nothing.
+// They count as the memory of SQL: a row may have one value two thousand times.
 class Buffer {
  public:
   // One ROWS message: far above any sensible row, far below what a length in words can say.
   static constexpr size_t kBytesMax = 1u << 30;
 
   Buffer() = default;
-  ~Buffer() { std::free(data_); }
+  ~Buffer() { sql_memory::Free(data_); }
   Buffer(Buffer&& other) noexcept
       : data_(std::exchange(other.data_, nullptr)),
         size_(std::exchange(other.size_, 0)),

@@ -99,6 +99,8 @@ class WorkerGuard {
 struct Options {
   // A transaction whose FRAMES command would be larger is refused at its commit, and rolled back by SQLite.
   uint64_t command_bytes_max = 256u << 20;
+  // A statement that would take the memory of all connections beyond it fails: sql_memory.h.
+  int64_t sql_memory_bytes_max = int64_t{2} << 30;
 };
 
 // One database. Unless a member says otherwise it belongs to the loop thread.

@@ -41,6 +41,7 @@ export interface NativeConnection {
   takePrepared(): NativeStatement | null | undefined
   /** How much of the text behind `offset` has been looked at. */
   tail(): number
+  inTransaction(): boolean
   isWriting(): boolean
   hasWrittenMuch(): boolean
   valueBytes(): number
@@ -161,6 +162,7 @@ export interface EngineAddon {
     workerThreadsMax: number,
     statementBudgetMs: number,
     transactionBytesMax: number,
+    sqlMemoryBytesMax: number,
   ) => NativeEngine
 }
 

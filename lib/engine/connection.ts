@@ -162,7 +162,7 @@ export class Connection {
     if (this.#hasRemembered) socket.offer(this.#native)
   }
 
-  /** An explicit transaction is open, as of the last outcome: nothing else changes it. */
+  /** An explicit transaction is open, as of the last outcome or error: nothing else changes it. */
   get inTransaction(): boolean {
     return this.#inTransaction
   }
@@ -253,6 +253,7 @@ export class Connection {
 
   /** For Statement: the error of the call that has just failed. */
   error(): DqliteError {
+    this.#inTransaction = this.#native.inTransaction() // it has ended if memory was refused
     return errorFromWire(this.#native.errorCode(), this.#native.errorMessage())
   }
 

@@ -28,6 +28,8 @@ export interface EngineOptions {
   readonly statementBudgetMs?: number
   /** A transaction whose command would be larger fails at its commit, with SQLITE_TOOBIG, and is rolled back. */
   readonly transactionBytesMax?: number
+  /** A statement that would take the memory of all connections beyond it fails with SQLITE_TOOBIG, and ends its transaction. */
+  readonly sqlMemoryBytesMax?: number
   /** On every connection. */
   readonly functions?: readonly SqlFunction[]
   /** A function that takes longer is ended, and its statement fails. */
@@ -91,9 +93,9 @@ export class Engine {
   /** Throws BAD_OPTION that names an extension which cannot be loaded. */
   static create(options: EngineOptions = {}): Engine {
     const { workerThreadsMax = 64, statementBudgetMs = 4, transactionBytesMax = 256 * 1024 * 1024 } = options
-    const { functions = [], functionMsMax = 1000, extensions = [] } = options
+    const { functions = [], functionMsMax = 1000, extensions = [], sqlMemoryBytesMax = 2 ** 31 } = options
     assert(workerThreadsMax >= 1 && statementBudgetMs >= 1 && transactionBytesMax >= 1 && functionMsMax >= 1)
-    const native = new engineAddon.Engine(workerThreadsMax, statementBudgetMs, transactionBytesMax)
+    const native = new engineAddon.Engine(workerThreadsMax, statementBudgetMs, transactionBytesMax, sqlMemoryBytesMax)
     for (const { path, entryPoint = '' } of extensions) {
       const problem = native.addExtension(path, entryPoint)
       if (problem !== undefined)

@@ -321,7 +321,7 @@ export class DatabaseHandle {
       return
     }
     try {
-      if (!this.#afterStatement()) return
+      if (!this.#afterFailure(error instanceof Error ? error.message : '')) return
     } catch (second) {
       this.lane.onInternalError(second)
     }
@@ -594,8 +594,7 @@ export class DatabaseHandle {
     } catch (error) {
       // Nothing was executed; a text that does not decode is worded by the protocol, not by SQLite (§8.3).
       if (!(error instanceof DqliteError) || error.wire === undefined) throw error
-      this.#afterStatement()
-      this.#failure(error.wire, error.message)
+      this.#onFailed(error.wire, error.message)
       return false
     }
     this.#isBound = true
@@ -754,13 +753,17 @@ export class DatabaseHandle {
 
   // ------------------------------------------------------------------------------------------ the end of a request
 
-  /** SQLite may have rolled everything back, also for a read: one that needs room in the cache writes what was there. */
   #onFailed(code: number, text: string): void {
+    if (this.#afterFailure(text)) this.#failure(code, text)
+  }
+
+  /** SQLite may have rolled everything back, also for a read: one that needs room in the cache writes what was there. */
+  #afterFailure(text: string): boolean {
     const wasInTransaction = this.#inTransaction
-    if (!this.#afterStatement()) return
+    if (!this.#afterStatement()) return false
     if (wasInTransaction && !this.#inTransaction)
       this.#rolledBack = { text: `${failedBefore}: ${text}`, isTold: !this.#interrupted }
-    this.#failure(code, text)
+    return true
   }
 
   /** Looks at what SQLite has committed, and gives the turn back. False: the chain is void, the request is answered. */
@@ -972,10 +975,20 @@ export class DatabaseHandle {
 
   #rollBack(): void {
     if (!this.#inTransaction) return
-    const { statement } = this.connection.prepare(rollbackSql)
+    const statement = this.#prepareRollback()
     statement?.execute()
     statement?.finalize()
     this.#inTransaction = this.connection.inTransaction
+  }
+
+  /** `undefined`: it was refused the memory, and that has rolled the transaction back. */
+  #prepareRollback(): Statement | undefined {
+    try {
+      return this.connection.prepare(rollbackSql).statement
+    } catch (error) {
+      if (this.connection.inTransaction) throw error
+      return undefined
+    }
   }
 
   /** It had come to its end before it could be interrupted; else that is answered here. */
@@ -1046,7 +1059,7 @@ export class DatabaseHandle {
 
   async #rollBackOnWorker(): Promise<void> {
     this.#statement?.reset()
-    await this.connection.prepare(rollbackSql).statement!.executeOnWorker()
+    await this.#prepareRollback()?.executeOnWorker()
   }
 
   async #closeConnection(): Promise<void> {

@@ -240,6 +240,7 @@ export class Node {
       workerThreadsMax: limits.workerThreadsMax,
       statementBudgetMs: limits.statementBudgetMs,
       transactionBytesMax: limits.transactionBytesMax,
+      sqlMemoryBytesMax: limits.sqlMemoryBytesMax,
       functions: functionsFromOptions(options.functions),
       functionMsMax: limits.functionMsMax,
       extensions: extensionsFromOptions(options.extensions),

@@ -1,0 +1,190 @@
+// See sql_memory.h.
+#include "sql_memory.h"
+
+#include <algorithm>
+#include <cassert>
+#include <cstdlib>
+#include <new>
+#include <utility>
+
+namespace sql_memory {
+
+struct Account {
+  const std::shared_ptr<Limit> limit;
+  std::atomic<int64_t> bytes{1};  // one of them until it is closed: who takes the last away deletes it
+};
+
+namespace {
+
+constexpr auto kRelaxed = std::memory_order_relaxed;
+
+thread_local Charge* current = nullptr;
+
+// Before each block.
+struct Header {
+  Account* account;  // nullptr: not counted
+  int64_t bytes;     // with the header
+};
+
+Header* HeaderOf(void* block) { return static_cast<Header*>(block) - 1; }
+
+int64_t BeyondOwn(int64_t bytes) { return std::max<int64_t>(bytes - kOwnBytes, 0); }
+
+void GiveBack(Account* account, int64_t bytes) {
+  Limit* const limit = account->limit.get();
+  int64_t before = account->bytes.load(kRelaxed);
+  // The limit first: once our bytes have left the account another thread may delete it, and the limit with it.
+  for (int64_t counted = 0;;) {
+    const int64_t due = BeyondOwn(before) - BeyondOwn(before - bytes);
+    if (due != counted) limit->bytes.fetch_sub(due - std::exchange(counted, due), kRelaxed);
+    if (account->bytes.compare_exchange_weak(before, before - bytes)) break;
+  }
+  if (before == bytes) delete account;
+}
+
+}  // namespace
+
+// What needs the inside of the thread's Charge.
+struct Books {
+  static Account* account() { return current == nullptr ? nullptr : current->account_; }
+
+  // `total`: with what is asked for, which makes `own` of it the asker's.
+  static bool Refuses(Refusal what, int64_t total, int64_t most, int64_t own) {
+    if (current == nullptr || !current->may_refuse_ || total <= (own > kSmallBytes ? most - most / 8 : most)) return false;
+    current->refusal_ = what;
+    return true;
+  }
+
+  static bool Take(Account* account, int64_t bytes) {
+    const int64_t now = account->bytes.fetch_add(bytes, kRelaxed) + bytes;
+    if (now <= kOwnBytes) return true;
+    Limit& limit = *account->limit;
+    const int64_t counted = BeyondOwn(now) - BeyondOwn(now - bytes);
+    const int64_t total = limit.bytes.fetch_add(counted, kRelaxed) + counted;
+    if (current == nullptr || !Refuses(Refusal::kMemory, total, limit.bytes_max, now - current->bytes_before_)) return true;
+    GiveBack(account, bytes);
+    return false;
+  }
+};
+
+OpenAccount NewAccount(std::shared_ptr<Limit> limit) { return OpenAccount(new Account{std::move(limit)}); }
+
+void CloseAccount::operator()(Account* account) const { GiveBack(account, 1); }
+
+Charge::Charge(const OpenAccount& account, bool may_refuse)
+    : account_(account.get()),
+      may_refuse_(may_refuse),
+      bytes_before_(account->bytes.load(kRelaxed)),
+      outer_(std::exchange(current, this)) {}
+
+Charge::~Charge() { current = outer_; }
+
+Charge* CurrentCharge() { return current; }
+Charge* ExchangeCharge(Charge* charge) { return std::exchange(current, charge); }
+
+// ------------------------------------------------------------------------------------------------- memory
+
+void* Reallocate(void* block, size_t bytes) {
+  const Header old = block == nullptr ? Header{} : *HeaderOf(block);
+  const Header next{old.account != nullptr ? old.account : Books::account(), static_cast<int64_t>(bytes + sizeof(Header))};
+  const int64_t growth = next.account == nullptr ? 0 : next.bytes - (old.account == nullptr ? 0 : old.bytes);
+  if (growth > 0 && !Books::Take(next.account, growth)) return nullptr;
+  const size_t size = static_cast<size_t>(next.bytes);
+  auto* const header = static_cast<Header*>(block == nullptr ? std::malloc(size) : std::realloc(HeaderOf(block), size));
+  if (header == nullptr) {
+    if (growth > 0) GiveBack(next.account, growth);
+    return nullptr;
+  }
+  if (growth < 0) GiveBack(next.account, -growth);
+  *header = next;
+  return header + 1;
+}
+
+void Free(void* block) {
+  if (block == nullptr) return;
+  const Header header = *HeaderOf(block);
+  std::free(HeaderOf(block));
+  if (header.account != nullptr) GiveBack(header.account, header.bytes);
+}
+
+namespace {
+
+// When the program is loaded, because SQLite takes another allocator only before its first use.
+[[maybe_unused]] const bool is_installed = [] {
+  const sqlite3_mem_methods methods = {
+      [](int bytes) { return Reallocate(nullptr, static_cast<size_t>(bytes)); },
+      Free,
+      [](void* block, int bytes) { return Reallocate(block, static_cast<size_t>(bytes)); },
+      [](void* block) { return static_cast<int>(HeaderOf(block)->bytes - static_cast<int64_t>(sizeof(Header))); },
+      [](int bytes) { return (bytes + 7) & ~7; },
+      [](void*) { return SQLITE_OK; },
+      [](void*) {},
+      nullptr,
+  };
+  const int rc = sqlite3_config(SQLITE_CONFIG_MALLOC, &methods);
+  assert(rc == SQLITE_OK);
+  return rc == SQLITE_OK;
+}();
+
+// ------------------------------------------------------------------------------------------------- temporary files
+
+// Behind the host's file, whose methods are these: its own, but for those that change the length.
+struct TemporaryFile {
+  // After SQLITE_FULL SQLite would roll a temporary database back, and shorten it, only when that is used the next time.
+  static constexpr int kRefused = SQLITE_NOMEM;
+
+  sqlite3_io_methods methods;
+  const sqlite3_io_methods* host;
+  Limit* limit;
+  int64_t bytes;
+
+  static TemporaryFile* Of(sqlite3_file* file) {
+    return reinterpret_cast<TemporaryFile*>(const_cast<sqlite3_io_methods*>(file->pMethods));
+  }
+
+  void SetLength(int64_t length) { limit->file_bytes.fetch_add(length - std::exchange(bytes, length), kRelaxed); }
+
+  bool Reach(int64_t length) {
+    if (length <= bytes) return true;
+    const int64_t total = limit->file_bytes.load(kRelaxed) + length - bytes;
+    if (Books::Refuses(Refusal::kFiles, total, limit->bytes_max * kFileBytesPerByte, length)) return false;
+    SetLength(length);
+    return true;
+  }
+
+  static int Write(sqlite3_file* file, const void* data, int count, sqlite3_int64 offset) {
+    return Of(file)->Reach(offset + count) ? Of(file)->host->xWrite(file, data, count, offset) : kRefused;
+  }
+  static int Truncate(sqlite3_file* file, sqlite3_int64 length) {
+    const int rc = Of(file)->host->xTruncate(file, length);
+    if (rc == SQLITE_OK) Of(file)->SetLength(length);
+    return rc;
+  }
+  static int Control(sqlite3_file* file, int op, void* argument) {
+    // A sorter has the room taken before it writes.
+    if (op == SQLITE_FCNTL_SIZE_HINT && !Of(file)->Reach(*static_cast<sqlite3_int64*>(argument))) return kRefused;
+    return Of(file)->host->xFileControl(file, op, argument);
+  }
+  static int Close(sqlite3_file* file) {
+    Of(file)->SetLength(0);
+    return Of(file)->host->xClose(file);
+  }
+};
+
+}  // namespace
+
+int TemporaryFileBytes(const sqlite3_vfs* host) { return host->szOsFile + static_cast<int>(sizeof(TemporaryFile)); }
+
+int OpenTemporaryFile(sqlite3_vfs* host, Limit* limit, sqlite3_file* file, int flags, int* out_flags) {
+  const int rc = host->xOpen(host, nullptr, file, flags, out_flags);
+  if (rc != SQLITE_OK) return rc;
+  auto* const self = new (reinterpret_cast<char*>(file) + host->szOsFile) TemporaryFile{*file->pMethods, file->pMethods, limit, 0};
+  self->methods.xWrite = TemporaryFile::Write;
+  self->methods.xTruncate = TemporaryFile::Truncate;
+  self->methods.xFileControl = TemporaryFile::Control;
+  self->methods.xClose = TemporaryFile::Close;
+  file->pMethods = &self->methods;
+  return SQLITE_OK;
+}
+
+}  // namespace sql_memory

@@ -1,0 +1,73 @@
+// What SQL takes of memory and of temporary files, and when it gets no more. Knows SQLite's allocator and its files of the
+// system; does not know statements or errors.
+//
+// One SQLite serves all nodes of a process, so its own limits would let a client of one take the memory of all. Here each
+// block knows the connection for which it was taken, and that knows its engine's Limit.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+
+#include "sqlite3.h"
+
+namespace sql_memory {
+
+// So much a connection may always have, and it counts towards no limit: its cache of pages, a schema, a few statements.
+inline constexpr int64_t kOwnBytes = 1 << 20;
+// A call that has taken more memory, or a longer file, is refused at seven eighths of a limit. The rest is for the others.
+inline constexpr int64_t kSmallBytes = 8 << 20;
+// Temporary files may be so many times as large as the limit of memory: a sort writes all its rows, up to twice.
+inline constexpr int64_t kFileBytesPerByte = 8;
+
+// Of all connections of an engine together. Any thread.
+struct Limit {
+  explicit Limit(int64_t bytes_max) : bytes_max(bytes_max) {}
+  const int64_t bytes_max;
+  std::atomic<int64_t> bytes{0}, file_bytes{0};
+};
+
+// What one connection has. It stays until its last block is freed, on whichever thread: rows are given away.
+struct Account;
+struct CloseAccount {
+  void operator()(Account* account) const;
+};
+using OpenAccount = std::unique_ptr<Account, CloseAccount>;
+OpenAccount NewAccount(std::shared_ptr<Limit> limit);
+
+enum class Refusal { kNone, kMemory, kFiles };
+
+// One call of SQLite: while it lives, what this thread takes is the account's. Outside of any nothing is counted.
+class Charge {
+ public:
+  explicit Charge(const OpenAccount& account, bool may_refuse = true);
+  ~Charge();
+  Charge(const Charge&) = delete;
+  Charge& operator=(const Charge&) = delete;
+
+  // SQLite does without some of what it is refused: then its call succeeds.
+  Refusal refusal() const { return refusal_; }
+
+ private:
+  friend struct Books;
+  Account* const account_;
+  const bool may_refuse_;
+  const int64_t bytes_before_;
+  Charge* const outer_;
+  Refusal refusal_ = Refusal::kNone;
+};
+
+// For a thread that does a part of another's call, which waits meanwhile. nullptr: none.
+Charge* CurrentCharge();
+Charge* ExchangeCharge(Charge* charge);
+
+// As realloc and free. SQLite's allocator is made of them from the start of the program.
+void* Reallocate(void* block, size_t bytes);
+void Free(void* block);
+
+// For xOpen: a file without a name, of the VFS `host`, whose length counts; beyond the limit writing fails.
+int TemporaryFileBytes(const sqlite3_vfs* host);  // szOsFile
+int OpenTemporaryFile(sqlite3_vfs* host, Limit* limit, sqlite3_file* file, int flags, int* out_flags);
+
+}  // namespace sql_memory

@@ -1,0 +1,119 @@
+/** What SQL takes of memory and temporary files: who is refused at `sqlMemoryBytesMax`, what is left of it, and who is not. */
+import test, { type ExecutionContext } from 'ava'
+import type { EngineOptions } from '../../lib/engine/database.js'
+import { clientOf, startNodes } from '../support/nodes.js'
+import { startServer, WireClient, type TestServer } from '../support/wire.js'
+
+const MiB = 1024 * 1024
+const sqlMemoryBytesMax = 16 * MiB
+const noMemory = /^18 statement too big: .* more memory than sqlMemoryBytesMax, rolled back with its transaction$/
+const noFiles = /^18 statement too big: .* more temporary files than 8 times sqlMemoryBytesMax, rolled back/
+
+/** Rows of 32 KiB in `b`. */
+const rows = (mebibytes: number): string =>
+  `(WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${mebibytes * 32}) SELECT i, printf('%32768d', i) b FROM n)`
+const concatenated = (mebibytes: number): string => `SELECT length(group_concat(b, '')) FROM ${rows(mebibytes)}`
+const sorted = (mebibytes: number): string => `SELECT count(*) FROM (SELECT 1 FROM ${rows(mebibytes)} GROUP BY b)`
+
+async function start(t: ExecutionContext, options: EngineOptions = {}): Promise<TestServer> {
+  const server = await startServer({}, { sqlMemoryBytesMax, ...options })
+  t.teardown(async () => {
+    await server.close()
+    if (server.internalErrors.length > 0) throw server.internalErrors[0]
+  })
+  return server
+}
+
+/** Prepares statements until even a small one is refused. They stay as long as the client. */
+async function hoard(client: WireClient): Promise<void> {
+  for (const bytes of [1_000_000, 20_000, 500, 0]) {
+    const sql = `SELECT '${'x'.repeat(bytes)}'`
+    for (
+      let count = 0;
+      (await client.ask({ type: 'prepare', databaseId: 0n, sql, schema: 0 })).type === 'stmt';
+      count++
+    )
+      if (count > 200) throw new Error('it is not refused')
+  }
+}
+
+const greedy: Record<string, readonly [sql: string, error: RegExp]> = {
+  group_concat: [concatenated(40), noMemory],
+  json_group_array: [`SELECT length(json_group_array(b)) FROM ${rows(40)}`, noMemory],
+  'one value': ['SELECT length(randomblob(40000000))', noMemory],
+  'a sort with a large cache': [`PRAGMA cache_size = 100000; CREATE TABLE c AS ${sorted(40)}`, noMemory],
+  'a temporary table in memory': [`CREATE TEMP TABLE c AS SELECT * FROM ${rows(40)}`, noMemory],
+  'a long text': [`SELECT length('${'x'.repeat(20 * MiB)}')`, noMemory],
+  'a sort': [sorted(200), noFiles],
+  'a temporary table': [`CREATE TEMP TABLE c AS SELECT * FROM ${rows(200)}`, noFiles],
+  'the queue of a recursion': [
+    'WITH RECURSIVE n(b) AS (SELECT zeroblob(32768) UNION ALL SELECT b FROM n, (VALUES (1), (2)) LIMIT 6400) SELECT count(*) FROM n',
+    noFiles,
+  ],
+}
+
+for (const [name, [sql, error]] of Object.entries(greedy)) {
+  test.serial(`${name} is refused, ends its transaction, and gives all back`, async (t) => {
+    const server = await start(t)
+    const [client, other] = [await WireClient.open(server), await WireClient.open(server)]
+    if (name.endsWith('in memory')) await client.exec('PRAGMA temp_store = MEMORY')
+    await client.exec('CREATE TABLE a(x)')
+    t.regex(await client.exec(sql), error)
+    await client.exec('BEGIN; INSERT INTO a VALUES (1)')
+    t.regex(await client.exec(sql), error)
+    t.is(await other.exec('INSERT INTO a VALUES (2)'), '1/1')
+    t.regex(await client.exec('COMMIT'), /no transaction is active/)
+    t.is(await client.value('SELECT sum(x) FROM a'), 2)
+    t.is(await other.value(concatenated(4)), 4 * MiB)
+    t.is(await other.value(sorted(40)), 40 * 32)
+  })
+}
+
+test.serial('parameters count, and a row that has one of them many times', async (t) => {
+  const server = await start(t)
+  const [client, other] = [await WireClient.open(server), await WireClient.open(server)]
+  await client.exec('CREATE TABLE a(x); BEGIN; INSERT INTO a VALUES (1)')
+  t.regex(await client.exec('INSERT INTO a VALUES (length(?))', Buffer.alloc(20 * MiB)), noMemory)
+  t.is(await other.exec('INSERT INTO a VALUES (2)'), '1/1')
+  client.requestQuery(`SELECT ${'?1, '.repeat(40)} 1`, Buffer.alloc(MiB))
+  t.regex(await client.answer(), noMemory)
+  t.is(await other.value(concatenated(4)), 4 * MiB)
+})
+
+test.serial('who has taken all stops no small statement, no commit, and no other node of the process', async (t) => {
+  const server = await start(t)
+  const [hoarder, writer] = [await WireClient.open(server), await WireClient.open(server)]
+  await writer.exec('CREATE TABLE a(x); CREATE VIRTUAL TABLE f USING fts5(x); PRAGMA cache_size = 10000')
+  for (let i = 0; i < 60; i++) await writer.query(`SELECT x + ${i} FROM a`) // they keep what the connection has in store
+  await writer.exec(`BEGIN; INSERT INTO a SELECT b FROM ${rows(3)}; INSERT INTO f SELECT i FROM ${rows(30)}`)
+  await hoard(hoarder)
+
+  const newcomer = await WireClient.open(server)
+  t.is(await newcomer.value('SELECT count(*) FROM a'), 0)
+  t.regex(await newcomer.exec(concatenated(4)), noMemory)
+  t.is(await (await WireClient.open(await start(t))).value(concatenated(4)), 4 * MiB)
+  t.notRegex(await writer.exec('COMMIT'), /too big/)
+  t.is(await newcomer.exec('INSERT INTO a VALUES (1)'), '97/1')
+})
+
+test.serial('a large statement leaves an eighth to the smaller ones', async (t) => {
+  const server = await start(t, { sqlMemoryBytesMax: 64 * MiB })
+  const [large, small] = [await WireClient.open(server), await WireClient.open(server)]
+  await large.exec('PRAGMA temp_store = MEMORY')
+  t.regex(await large.exec(`CREATE TEMP TABLE c AS SELECT * FROM ${rows(56)}`), noMemory)
+  t.notRegex(await large.exec(`CREATE TEMP TABLE c AS SELECT * FROM ${rows(50)}`), noMemory)
+  t.is(await small.value('SELECT length(randomblob(8000000))'), 8_000_000)
+})
+
+test.serial('an application gets TOO_BIG, also for what its functions return', async (t) => {
+  const functions = { filler: () => Buffer.alloc(MiB) }
+  const db = clientOf(t, await startNodes(t, 1, { limits: { sqlMemoryBytesMax }, functions }))
+  await db.exec('CREATE TABLE a(x)')
+  const done = db.transaction(async (tx) => {
+    await tx.exec('INSERT INTO a VALUES (1)')
+    await t.throwsAsync(tx.query(`SELECT length(max(${'filler(), '.repeat(40)} 1))`), { code: 'TOO_BIG' })
+    await tx.exec('INSERT INTO a VALUES (2)')
+  })
+  t.regex((await t.throwsAsync(done)).message, /sqlMemoryBytesMax/)
+  t.deepEqual([...(await db.query('SELECT x FROM a'))], [])
+})
