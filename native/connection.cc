@@ -572,6 +572,7 @@ bool Statement::Begin(Use use, bool on_worker) {
     Reset();
   }
   if (connection->active_ != nullptr) connection->active_->Reset();
+  connection->error_.message.clear();  // EndRolledBack would take an old one for this statement's
   if ((kind_ & kDeletesDatabase) != 0 && !connection->RequestDeletion()) return false;
   past_ = connection->past();
   use_ = use;

@@ -517,6 +517,19 @@ test('a RELEASE that is refused for its size leaves no transaction, in which lat
   t.false(connection.inTransaction)
 })
 
+test('a transaction that was too big does not end a later one', (t) => {
+  const { engine, connection } = open({ transactionBytesMax: 128 * 1024 })
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(x)')
+  // Prepared before, which forgets the last error. The read leaves the loop without one of its own.
+  const writes = ['BEGIN', 'INSERT INTO t VALUES (1)'].map((sql) => prepared(connection, sql))
+  const read = prepared(connection, `SELECT length(${longBlob})`)
+  t.throws(() => exec(connection, `INSERT INTO t SELECT zeroblob(3000) FROM (${count(50)})`), { message: /too big/ })
+  for (const write of writes) t.is(write.execute().kind, 'done')
+  t.is(read.rows(new RowsBuffer()).kind, 'overBudget')
+  t.true(connection.inTransaction)
+})
+
 for (const begin of ['', 'BEGIN'])
   for (const isOnWorker of [false, true])
     test(`a write to FTS5 of about the largest size is whole or refused: "${begin}", on a worker: ${isOnWorker}`, async (t) => {
