@@ -153,6 +153,25 @@ TEST(SeveralTransactionsShareACommand) {
   CHECK(follower.Image() == leader.Image());
 }
 
+// The loop may take and publish an announced one during the copy. Nothing would remove that copy then, and in the next log it
+// would be sent in place of a transaction that ends at the same frame.
+TEST(AWorkerThatHasCommittedNothingEncodesNothing) {
+  TestNode node;
+  auto connection = node.Connect();
+  auto on_worker = [&](const std::string& sql) {
+    auto statement = Prepare(*connection, sql);
+    CHECK(statement->Begin(engine::Use::kExecute, true));
+    CHECK(statement->Finish(statement->End(statement->Run(true, 0))) == Outcome::kDone);
+  };
+  CHECK(Exec(*connection, "CREATE TABLE t AS " + Big(500)).empty());
+  CHECK(node->AnnounceCaptured() > 0);
+  on_worker("UPDATE t SET s = '' WHERE i < 0");
+  CHECK(node->TakeEncoded().bytes == nullptr);
+  node.Commit();
+  on_worker("UPDATE t SET s = s || 'x'");
+  CHECK(node->TakeEncoded().bytes != nullptr);
+}
+
 // A page behind the new end must not come back with it.
 TEST(ATransactionThatMakesTheDatabaseSmallerSharesItsCommandWithNone) {
   TestNode node;

@@ -277,7 +277,7 @@ void Database::EncodeCaptured(size_t bytes_min) {
   uint32_t last_frame = 0;
   {
     const WorkerGuard guard(mutex_);
-    if (taken_ == captured_.size()) return;
+    if (announced_ == captured_.size()) return;
     const Transaction& transaction = captured_.back();
     last_frame = transaction.last_frame;
     if (encoded_.last_frame == last_frame) return;

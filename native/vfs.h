@@ -123,7 +123,7 @@ class Database {
   // Writes it: a FRAMES command (raft-wire §5.1) with the last image of each page.
   void TakeCaptured(uint8_t* out, size_t count);
   // Encodes the newest captured transaction ahead of time if its command has at least so many bytes. Any thread, between
-  // BeginWorkerCommits and EndWorkerCommits: what is captured stays where it is meanwhile.
+  // BeginWorkerCommits and EndWorkerCommits. Not one that is announced: that may be taken and published meanwhile.
   void EncodeCaptured(size_t bytes_min);
   Encoded TakeEncoded();              // what EncodeCaptured has made, if it is the next to take; empty: nothing
   uint32_t OpenFrames() const;        // written by the open transaction so far (spilled from SQLite's cache)
