@@ -3,6 +3,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
+#include <functional>
 #include <memory>
 #include <string>
 #include <vector>
@@ -78,6 +79,35 @@ std::string Big(int rows, int from = 0) {
   return "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT " + std::to_string(rows) + ") SELECT i + " +
          std::to_string(from) + " AS i, hex(zeroblob(400)) || i AS s FROM n";
 }
+
+// A connection that is interrupted, as a thread may be, before each of its locks and barriers in the wal-index. One at a time.
+class Interrupted {
+ public:
+  explicit Interrupted(const TestNode& node) {
+    sqlite3_file* file = nullptr;
+    connection = node.Connect([&file](sqlite3* db, engine::Connection*) {
+      sqlite3_file_control(db, "main", SQLITE_FCNTL_FILE_POINTER, &file);
+      return std::string();
+    });
+    real_ = methods_ = *file->pMethods;
+    methods_.xShmBarrier = [](sqlite3_file* self) {
+      if (meanwhile) meanwhile(0, 0);
+      real_.xShmBarrier(self);
+    };
+    methods_.xShmLock = [](sqlite3_file* self, int slot, int count, int flags) {
+      if (meanwhile) meanwhile(slot, flags);
+      return real_.xShmLock(self, slot, count, flags);
+    };
+    file->pMethods = &methods_;
+  }
+  ~Interrupted() { meanwhile = nullptr; }
+
+  std::shared_ptr<engine::Connection> connection;
+  static inline std::function<void(int slot, int flags)> meanwhile;  // no flags: a barrier
+
+ private:
+  static inline sqlite3_io_methods real_, methods_;
+};
 
 }  // namespace
 
@@ -477,6 +507,20 @@ TEST(ManyReadersOfDifferentAges) {
   CHECK(node->Checkpoint());
   CHECK(node->frames() == 0);
   CHECK(Query(*writer, "SELECT count(*) FROM t") == "2000\n");
+}
+
+TEST(AReaderThatMeetsAChangingHeaderKeepsNoWriterOut) {
+  TestNode node;
+  auto writer = node.Connect();
+  CHECK(Exec(*writer, "CREATE TABLE t(a)").empty());
+  const Interrupted compiler(node);
+  int writes = 0;
+  Interrupted::meanwhile = [&](int, int) {
+    if (++writes <= 4) CHECK(Exec(*writer, "INSERT INTO t VALUES(1)").empty());
+  };
+  // An unknown name makes SQLite look whether the schema has changed.
+  CHECK(Exec(*compiler.connection, "SELECT * FROM u") == "no such table: u");
+  CHECK(writes > 4);
 }
 
 TEST(ACheckpointNeedsQuiet) {

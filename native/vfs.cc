@@ -790,9 +790,10 @@ int Database::Lock(File* file, int first, int count, int flags) {
     }
     // Nobody recovers a wal-index, which we keep, and nobody but us checkpoints.
     if (slot == wal::kRecoverLock || slot == wal::kCheckpointLock) return SQLITE_IOERR_SHMLOCK;
-    // A reader that has just met a header being written locks it to look again: BUSY sends it there without the lock.
-    if (slot == wal::kWriteLock && file->reads_only != nullptr && *file->reads_only)
-      return was_reading ? SQLITE_READONLY : SQLITE_BUSY;
+    // A writer has a view. Who has none has just met a header being written, and locks it to look again: BUSY sends it there
+    // without the lock, which would be in a writer's way.
+    if (slot == wal::kWriteLock && !was_reading) return SQLITE_BUSY;
+    if (slot == wal::kWriteLock && file->reads_only != nullptr && *file->reads_only) return SQLITE_READONLY;
     // Only READ slots are locked several at a time, and those are always free: nothing is left half locked.
     exclusive_[slot] = file;
     if (slot == wal::kWriteLock) {
