@@ -509,6 +509,31 @@ TEST(ManyReadersOfDifferentAges) {
   CHECK(Query(*writer, "SELECT count(*) FROM t") == "2000\n");
 }
 
+// A worker that compiles reads the schema whenever it likes, also as the loop ends a commit.
+TEST(AReaderThatBeginsAsACommitEndsKeepsItsPages) {
+  TestNode node;
+  const Interrupted writer(node);
+  auto reader = node.Connect();
+  CHECK(Exec(*writer.connection, "CREATE TABLE t(a, b); INSERT INTO t SELECT 1, s FROM (" + Big(200) + ")").empty());
+  node.Commit();
+  CHECK(Exec(*reader, "BEGIN").empty());
+  auto select = Prepare(*reader, "SELECT a, b FROM t WHERE a = 2");
+  Interrupted::meanwhile = [&](int slot, int flags) {
+    if (slot == wal::kWriteLock && flags == (SQLITE_SHM_UNLOCK | SQLITE_SHM_EXCLUSIVE))
+      CHECK(select->Rows(1 << 20) == Outcome::kPart);
+  };
+  CHECK(Exec(*writer.connection, "UPDATE t SET a = 2").empty());
+  Interrupted::meanwhile = nullptr;
+  std::string rows;
+  FormatRows(reader->rows(), &rows);
+  CHECK(Exec(*writer.connection, "UPDATE t SET a = 3").empty());
+  node.Commit();
+  CHECK(!node->Checkpoint());
+  CHECK(select->Rows(1 << 20) == Outcome::kDone);
+  FormatRows(reader->rows(), &rows);
+  CHECK(std::count(rows.begin(), rows.end(), '\n') == 200);
+}
+
 TEST(AReaderThatMeetsAChangingHeaderKeepsNoWriterOut) {
   TestNode node;
   auto writer = node.Connect();
