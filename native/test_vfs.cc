@@ -670,6 +670,21 @@ TEST(TheDeletePragmaLeavesOnePage) {
   CheckImage(leader.Image());
 }
 
+// The rollback takes back the size that SQLite had mended in page 1, and without one a page 1 is a deletion.
+TEST(AWriteToADeletedDatabaseIsNoDeletion) {
+  TestNode leader, follower;
+  auto connection = leader.Connect();
+  CHECK(Exec(*connection, "CREATE TABLE t(a); BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT").empty());
+  Replicate(leader, follower);
+  CHECK(Exec(*connection, "SAVEPOINT s; CREATE TABLE u(a); ROLLBACK TO s; CREATE VIEW v AS SELECT 1; RELEASE s").empty());
+  Replicate(leader, follower);
+  CHECK(!leader->is_deleted() && !follower->is_deleted());
+  CHECK(Query(*follower.Connect(), "SELECT * FROM v") == "1\n");
+  CHECK(Exec(*connection, "CREATE TABLE u(a)").empty());
+  Replicate(leader, follower);
+  CheckImage(follower.Image());
+}
+
 // Open images at any moment, and the log moved, begun again and written under them.
 TEST(ImagesKeepWhatTheySawWhateverHappensToTheLog) {
   struct Open {

@@ -736,6 +736,13 @@ int Database::WriteWal(uint64_t offset, int bytes, const uint8_t* data) {
   if (within != wal::kFrameHeaderBytes || bytes != static_cast<int>(kPageBytes) || index >= frames_.size())
     return SQLITE_IOERR_WRITE;
   Frame& frame = frames_[index];
+  // ROLLBACK TO has taken back the size that SQLite mended in a deleted database: this would delete it again.
+  uint8_t first[kPageBytes];
+  if (GetBigEndian32(frame.header) == 1 && GetBigEndian32(data + 28) == 0) {
+    std::memcpy(first, data, kPageBytes);
+    PutBigEndian32(first + 28, spec_.pages);
+    data = first;
+  }
   if (frame.page != kNoPage) {
     store_->Overwrite(frame.page, data);
     return SQLITE_OK;
