@@ -229,10 +229,12 @@ size_t Database::CollectImages(uint32_t first_frame, uint32_t last_frame) {
   images_.clear();
   const uint32_t count = last_frame - first_frame + 1;
   const uint32_t mask = std::bit_ceil(2 * count) - 1;  // open addressing, at most half full
+  const int shift = std::countl_zero(mask);
   seen_.assign(mask + 1, 0);
   for (uint32_t frame = last_frame; frame >= first_frame; frame--) {
     const uint32_t page_number = GetBigEndian32(frames_[frame - 1].header);
-    uint32_t slot = page_number & mask;
+    // Scattered: pages come in runs, and each of a run that fell on another would walk all of that.
+    uint32_t slot = (page_number * 2654435769u) >> shift;
     while (seen_[slot] != 0 && seen_[slot] != page_number) slot = (slot + 1) & mask;
     if (seen_[slot] == page_number) continue;
     seen_[slot] = page_number;
