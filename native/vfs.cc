@@ -144,10 +144,12 @@ uint32_t Database::FindFrame(uint32_t page_number, uint32_t max_frame) const {
   for (uint32_t number = wal::RegionOf(max_frame) + 1; number-- > 0;) {
     const wal::Region region(regions_[number].get(), number);
     uint32_t found = 0;
-    for (uint32_t slot = wal::HashOf(page_number); region.hash[slot] != 0; slot = wal::NextHash(slot)) {
-      const uint32_t frame = region.frames_before + region.hash[slot];
-      const bool same = region.page_numbers[region.hash[slot] - 1] == page_number;
-      if (same && frame <= max_frame && frame > found) found = frame;
+    for (uint32_t slot = wal::HashOf(page_number);; slot = wal::NextHash(slot)) {
+      // Once: SQLite on a worker adds and removes frames above max_frame without the mutex.
+      const uint32_t place = __atomic_load_n(&region.hash[slot], __ATOMIC_RELAXED);
+      if (place == 0) break;
+      const uint32_t frame = region.frames_before + place;
+      if (frame <= max_frame && frame > found && region.page_numbers[place - 1] == page_number) found = frame;
     }
     if (found != 0) return found;
   }
