@@ -2,6 +2,7 @@ import path from 'node:path'
 import test from 'ava'
 import { type OpenOptions, openDataDirectory } from '../../lib/storage/open.js'
 import type { Entry } from '../../lib/raft/types.js'
+import { entryData } from '../../lib/codec/log-entry.js'
 import { commandEntry, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 
@@ -334,6 +335,7 @@ test('a segment that is being read is not written again under its reader', async
   })
   const reading = log.read(1, 10, 1 << 20)
   await reached
+  await log.read(1, 1, 1 << 20) // another reader comes and goes
   await log.compact(399)
   // More than all that was compacted: every old segment that may be taken is.
   for (let index = 401; index < 801; index += 5) await log.append(entriesBetween(index, index + 4, 1000))
@@ -385,4 +387,144 @@ test('a segment that cannot be closed stops the log: a failed fsync is not tried
     { code: 'DISK_FAILED', message: /close open-1/ },
   )
   await opened.close()
+})
+
+test('the name of a segment is durable before an entry in it is acknowledged', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  await (await open(disk)).log.append([configurationEntry(1)])
+  t.truthy(disk.peekDurable(`${dir}/open-1`))
+})
+
+test('a write begins with the last block of the one before it, also while that one runs', async (t) => {
+  const { disk, log } = await fresh()
+  const entries = entriesBetween(1, 4)
+  await log.append(entries.slice(0, 1))
+  const [second] = [log.append([entries[1]!]), log.append([entries[2]!])]
+  await second
+  await log.append([entries[3]!])
+  disk.crash()
+  t.true(same((await open(disk)).restored.entries, entries))
+})
+
+test('large batches share a segment with small ones, and what waits may be more than one write takes', async (t) => {
+  const { disk, log } = await fresh({ segmentBytes: 4 << 20 })
+  const sizes = [104, 1_100_000, 104, 600_000, 600_000, 1_100_000]
+  const entries = [configurationEntry(1), ...sizes.map((bytes, i) => commandEntry(i + 2, bytes))]
+  await Promise.all(entries.map((entry) => log.append([entry])))
+  disk.crash()
+  const { restored, warnings } = await open(disk, { logCacheBytesMax: 1e9 })
+  t.deepEqual(warnings, [])
+  t.true(Buffer.concat(restored.entries.map(entryData)).equals(Buffer.concat(entries.map(entryData))))
+})
+
+test('a large batch is written to a file that is long enough, and fails with any of its writes', async (t) => {
+  for (const failing of [1, 2]) {
+    const { disk, opened, log } = await fresh()
+    let writes = 0
+    disk.fault = ({ kind, path: file }) => {
+      if (kind !== 'append') return undefined
+      t.true(disk.contents.get(file)!.current.byteLength > 1_100_000)
+      return ++writes === failing ? 'EIO' : undefined
+    }
+    await t.throwsAsync(log.append([commandEntry(1, 1_100_000)]), { code: 'DISK_FAILED' })
+    await opened.close()
+  }
+})
+
+test('a segment is closed when its last write is durable, not before', async (t) => {
+  const { disk, opened, log } = await fresh()
+  await log.append([configurationEntry(1)])
+  let acknowledged = 0
+  disk.fault = ({ kind }) => void (kind === 'truncate' && t.is(acknowledged, 2))
+  for (const entry of entriesBetween(2, 3)) void log.append([entry]).then(() => acknowledged++)
+  await opened.close()
+})
+
+test('no segment is closed behind one that could not be', async (t) => {
+  const { disk, opened, log } = await fresh()
+  const rename = disk.rename.bind(disk)
+  const entries = entriesBetween(1, 4, 40_000)
+  const appended = log.append(entries)
+  disk.rename = async (from, to) => {
+    if (from.endsWith('open-1')) await appended.then(() => Promise.reject(new Error('no')))
+    return rename(from, to)
+  }
+  await opened.close()
+  t.deepEqual(segmentNames(disk), [])
+  disk.rename = rename
+  t.true(same((await open(disk)).restored.entries, entries))
+})
+
+test('a read waits for entries that are not written yet', async (t) => {
+  const { disk, opened, log } = await fresh({ retryMs: 1 })
+  // This disk shows a write at once, unless it has to be done again.
+  let writes = 0
+  disk.fault = ({ kind }) => (kind === 'append' && writes++ % 2 === 0 ? 'ENOSPC' : undefined)
+  for (const entry of [configurationEntry(1), commandEntry(2), commandEntry(2, 104), commandEntry(3, 8)]) {
+    void log.truncateAfter(entry.index - 1)
+    void log.append([entry])
+    t.true(same(await log.read(entry.index, entry.index, 1e9), [entry]))
+  }
+  await opened.close()
+})
+
+test('a read follows a segment that is being closed, and says whether one that is gone was compacted', async (t) => {
+  const { disk, opened, log } = await fresh()
+  const entries = entriesBetween(1, 5, 40_000)
+  const rename = disk.rename.bind(disk)
+  let read: Promise<Entry[]> | undefined
+  disk.rename = async (from, to) => {
+    await rename(from, to)
+    read ??= log.read(1, 2, 1e9)
+    await new Promise(setImmediate)
+  }
+  await log.append(entries)
+  t.true(same(await read!, entries.slice(0, 2)))
+  await log.truncateAfter(4)
+  t.is(log.entries, 4)
+  const openFile = disk.open.bind(disk)
+  disk.open = (file, mode) => log.compact(3).then(() => openFile(file, mode))
+  await t.throwsAsync(log.read(1, 2, 1e9), { code: 'NOT_FOUND' })
+  disk.poke(path.join(dir, segmentNames(disk)[0]!), undefined)
+  await t.throwsAsync(log.read(3, 3, 1e9), { code: 'DISK_FAILED' })
+  await opened.close()
+})
+
+test('who appends when a truncation ends comes behind those who have waited for it', async (t) => {
+  const { opened, log } = await fresh()
+  await log.append(entriesBetween(1, 3))
+  await Promise.all([log.truncateAfter(1).then(() => log.append([commandEntry(3)])), log.append([commandEntry(2)])])
+  await log.truncateAfter(9)
+  t.is(log.lastIndex, 3)
+  await opened.close()
+})
+
+test('a truncation that fails says so, and nothing is appended or deleted behind it', async (t) => {
+  const { disk, opened, log } = await fresh()
+  await log.append(entriesBetween(1, 3))
+  disk.fault = ({ kind }) => (kind === 'unlink' ? 'EIO' : undefined)
+  const failed = { code: 'DISK_FAILED', message: /delete 0{15}1-/ }
+  await Promise.all([log.truncateAfter(1), log.append([commandEntry(2)])].map((one) => t.throwsAsync(one, failed)))
+  disk.fault = undefined
+  await t.throwsAsync(log.append([commandEntry(3)]), failed)
+  await t.throwsAsync(log.compact(2), failed)
+  await opened.close()
+})
+
+test('the lock is kept until a truncation or a vote that is under way has ended', async (t) => {
+  for (const what of ['truncation', 'vote']) {
+    const { disk, opened, log } = await fresh()
+    await log.append(entriesBetween(1, 3))
+    const sync = disk.syncDirectory.bind(disk)
+    const openFile = disk.open.bind(disk)
+    disk.open = (file, mode) => new Promise(setImmediate).then(() => openFile(file, mode))
+    disk.syncDirectory = async (folder) => {
+      t.true(await disk.isLocked(`${dir}/dqlite-lock`), what)
+      return sync(folder)
+    }
+    const running = what === 'vote' ? opened.metadata.save({ term: 1, votedFor: 1n }) : log.truncateAfter(1)
+    await Promise.all([running, opened.close()])
+    await t.throwsAsync(opened.metadata.save({ term: 2, votedFor: undefined }), { code: 'CLOSED' })
+    await t.throwsAsync(log.append([]), { code: 'CLOSED' })
+  }
 })

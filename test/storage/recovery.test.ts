@@ -243,7 +243,13 @@ test('an open segment whose first write was lost is set aside', async (t) => {
   const { disk } = await written({ last: 2, stop: 'close' })
   const torn = Buffer.alloc(segmentBytes)
   torn.fill(7, 4096, 8192)
+  // Not if it has another beginning, or if a later one was written to.
+  disk.poke(file('open-1'), Buffer.alloc(segmentBytes, 7))
+  await refuses(t, disk, { code: 'DATA_CORRUPT', message: /^open-1 .*begins with format/ })
   disk.poke(file('open-1'), torn)
+  disk.poke(file('open-2'), segmentOf([asWritten(commandEntry(9))]))
+  await refuses(t, disk, { code: 'DATA_CORRUPT', message: /^open-1 .*interrupted, but open-2/ })
+  disk.poke(file('open-2'), undefined)
   const opened = await open(disk)
   t.is(opened.log.lastIndex, 2)
   t.regex(opened.warnings.join(), /open-1/)
@@ -871,6 +877,8 @@ test('a .meta without content is deleted where its loss is written down, and not
   disk.poke(file('snapshot-1-80-17.meta'), Buffer.alloc(8))
   disk.poke(file(catchUpFileName), encodeCatchUp({ term: 1, index: 79 }, crc32))
   await refuses(t, disk, { code: 'DATA_CORRUPT', message: /^snapshot-1-80-17 is damaged: it is missing/ })
+  disk.poke(file(catchUpFileName), encodeCatchUp({ term: 0, index: Infinity }, crc32))
+  await refuses(t, disk, { code: 'DATA_CORRUPT', message: /^snapshot-1-80-17 is damaged: it is missing/ })
   disk.poke(file(catchUpFileName), encodeCatchUp({ term: 1, index: 80 }, crc32))
   await (await open(disk)).close()
   t.false(names(disk).includes('snapshot-1-80-17.meta'))
@@ -1011,4 +1019,36 @@ test('a log with another entry at the index of the snapshot is dropped', async (
   t.deepEqual(opened.restored.entries, [])
   t.is(opened.log.lastIndex, 150)
   await opened.close()
+})
+
+test('a log that ends just before its snapshot is dropped, one that ends with it stays', async (t) => {
+  for (const last of [149, 150]) {
+    const { disk, entries } = await withSnapshots()
+    for (const name of segments(disk)) disk.poke(file(name), undefined)
+    disk.poke(file(`0000000000000149-0000000000000${last}`), segmentOf(entries.slice(148, last).map(asWritten)))
+    const { log, restored } = await open(disk)
+    t.deepEqual([log.lastIndex, restored.entries.length], [150, last === 150 ? 2 : 0])
+  }
+})
+
+test('an open segment without a whole batch leaves no closed one', async (t) => {
+  const { disk } = await written({ last: 2, stop: 'close' })
+  const before = segments(disk)
+  disk.poke(file('open-1'), segmentOf([asWritten(commandEntry(3))]).subarray(0, -8))
+  await (await open(disk)).close()
+  t.deepEqual(segments(disk), before)
+})
+
+test('the newest entries keep their data behind a damaged segment, though older ones have lost theirs', async (t) => {
+  const { disk } = await withSnapshots()
+  flip(disk, segments(disk)[2]!, 100)
+  const { entries } = (await open(disk, { logCacheBytesMax: 800 })).restored
+  const kept = entries.filter((entry) => entry.type === 'command' && entry.data !== undefined)
+  t.deepEqual(kept.map(described), entriesBetween(199, 200, 400).map(described))
+})
+
+test('a damaged note of what was lost is refused, though all else is whole', async (t) => {
+  const { disk } = await written({ last: 2, stop: 'close' })
+  disk.poke(file(catchUpFileName), Buffer.from('dqlite'))
+  await refuses(t, disk, { code: 'DATA_CORRUPT', message: /must not vote/ })
 })

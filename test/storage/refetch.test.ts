@@ -1,13 +1,15 @@
 /** A directory with a hole: what is set aside, what is remembered of it, and when that is refused. */
 import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
-import { decodeCatchUp, encodeCatchUp } from '../../lib/codec/data-directory.js'
+import { closedSegmentName, decodeCatchUp, encodeCatchUp } from '../../lib/codec/data-directory.js'
 import { configurationBytes, encodeConfiguration } from '../../lib/codec/log-entry.js'
 import type { Configuration, ConfigurationEntry, Entry, EntryId, Role } from '../../lib/raft/types.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { diagnoseDirectory, repairDirectory, type DirectoryVerdict } from '../../lib/storage/diagnosis.js'
+import { type Examination, examineDirectory } from '../../lib/storage/examine.js'
 import { lastEntry, recover } from '../../lib/storage/offline.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
+import { planRefetch } from '../../lib/storage/refetch.js'
 import { commandEntry, described } from '../support/entries.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 import { inChunks, snapshotContent } from '../support/snapshot-content.js'
@@ -107,6 +109,7 @@ test('a damaged segment: the log is set aside, and where it ended is remembered 
     const again = await open(disk, 1n)
     t.deepEqual(again.restored.forgotten, { term: 3, index: 120 })
     await again.remembered()
+    t.is(disk.peekDurable(file('catch-up')), undefined)
     await again.close()
     const last = await open(disk)
     t.is(last.restored.forgotten, undefined)
@@ -378,6 +381,36 @@ test('what was acknowledged behind a damaged snapshot counts, also if no segment
   t.deepEqual(entries, [])
   t.deepEqual(forgotten?.term, 3)
   t.true(forgotten!.index > 100, String(forgotten!.index))
+})
+
+test('the bound is behind all that may have been there, and the newest members decide who can help', async (t) => {
+  const found = await examineDirectory({ dir, disk: await installed(100) })
+  const { refusal } = await examineDirectory({ dir, disk: await damaged(threeVoters) })
+  const plan = (change: Partial<Examination>, files: string[] = []) => {
+    const planned = planRefetch({ ...found, refusal, segments: [], ...change }, files, 1n)
+    return 'because' in planned ? planned.because : `${planned.forgotten.term}/${planned.forgotten.index}`
+  }
+  const snapshot = found.snapshots[0]!
+  const older = { ...snapshot, index: 50, term: 2 }
+  const openWith = (entries: number) => ({ ...found.segments.at(-1)!, entries })
+  t.is(plan({ snapshots: [snapshot, older], segments: [openWith(5), openWith(0)] }), '3/105')
+  t.is(plan({ segments: [openWith(0), openWith(5)] }), '3/Infinity')
+  t.is(plan({}, [closedSegmentName(1, 20), closedSegmentName(101, 110)]), '3/110')
+  t.is(plan({}, [closedSegmentName(102, 110)]), '3/Infinity')
+  t.is(plan({}, [closedSegmentName(1, 120), closedSegmentName(90, 110)]), '3/Infinity')
+  // What was lost before counts, too.
+  t.is(plan({ forgotten: { term: 2, index: 500 } }), '3/100')
+  t.is(plan({ forgotten: { term: 3, index: 500 } }), '3/500')
+  t.is(plan({ forgotten: { term: 4, index: 1 } }), '4/1')
+
+  t.regex(plan({ refusal: undefined }), /not damaged/)
+  t.regex(plan({ metadata: [] }), /term and vote are missing/)
+  t.regex(plan({ snapshots: [{ ...snapshot, term: 4 }, older] }), /a vote is lost/)
+  t.regex(plan({ snapshots: [] }), /no configuration is left/)
+  t.is(plan({ snapshots: [{ ...snapshot, configuration: configurationOf('voter', 'voter') }] }), '3/100')
+  const alone = { ...snapshot, configurationIndex: 90, configuration: configurationOf('voter') }
+  const before = { ...openWith(5), configuration: { index: 1, configuration: threeVoters } }
+  t.regex(plan({ snapshots: [alone, older], segments: [before] }), /it was the only voter/)
 })
 
 async function restoredAfter(disk: FaultyDisk) {

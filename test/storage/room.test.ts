@@ -3,7 +3,7 @@ import test, { type ExecutionContext } from 'ava'
 import type { Entry } from '../../lib/raft/types.js'
 import { commandEntry, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { FaultyDisk, type DiskOperation } from '../../lib/simulator/faulty-disk.js'
-import { inChunks, snapshotContent } from '../support/snapshot-content.js'
+import { inChunks, noLog, snapshotContent } from '../support/snapshot-content.js'
 import { until } from '../support/wire.js'
 import { isNoRoom, systemError } from '../../lib/storage/disk.js'
 import type { LogStore } from '../../lib/storage/log-store.js'
@@ -107,6 +107,9 @@ test('term and vote are stored on a full disk, also when their files do not exis
   t.true(room.isFull)
   t.is(disk.peek(reserve), undefined, 'the reserve was given up for it')
   await metadata.save({ term: 2, votedFor: 3n })
+  disk.capacityBytes = Infinity
+  await new Promise<void>((resolve) => (room.onChange = resolve))
+  t.is(disk.peek(reserve)?.byteLength, reserveBytes, 'it is set aside again')
   await opened.close()
   const again = await open(disk)
   t.is(again.restored.term, 2)
@@ -181,6 +184,7 @@ test('a directory that is closed while something waits for room ends that with a
   const last = results.at(-1)!
   t.true(last.status === 'rejected' && isNoRoom(last.reason), 'the reason is told')
   // On what the start finds free it starts, full as the disk is.
+  t.truthy(disk.peek(reserve))
   const again = await open(disk)
   t.true(again.log.lastIndex >= durable)
   t.true(same(again.restored.entries.slice(1), entriesBetween(2, again.log.lastIndex, 1000)))
@@ -355,7 +359,9 @@ for (const [what, act] of [
         ? 'ENOSPC'
         : undefined
     t.true(isNoRoom(await t.throwsAsync(log.compact(8))))
-    await t.notThrowsAsync(act(log))
+    const left = disk.paths().filter((name) => /\/0{15}[1-4]-/.test(name))
+    await act(log)
+    for (const name of left) t.is(disk.peekDurable(name), undefined, name)
   })
 
 test('who finds no room just as the disk is taken to have some again is not forgotten', async (t) => {
@@ -383,4 +389,45 @@ test('who finds no room just as the disk is taken to have some again is not forg
   }
   await until(() => refused.has('unlink'))
   await t.notThrowsAsync(saved!)
+})
+
+test('a write that waits for room ends with the directory', async (t) => {
+  const { disk, opened, log } = await prepared(t, { retryMs: 3_600_000 })
+  let refusals = 0
+  disk.fault = ({ kind }) => (kind === 'append' && ++refusals > 0 ? 'ENOSPC' : undefined)
+  const failed = t.throwsAsync(log.append([commandEntry(2)]))
+  // The first refusal costs the reserve.
+  await until(() => refusals === 2)
+  await new Promise(setImmediate)
+  await opened.close()
+  t.true(isNoRoom(await failed))
+})
+
+test('old segments, an old snapshot and one that is being written go for a vote, before the reserve does', async (t) => {
+  const { disk, log, metadata, snapshots } = await prepared(t)
+  for (const entry of entriesBetween(2, 6, 10_000)) await log.append([entry])
+  const content = snapshotContent(1)
+  const take = (index: number, pieces = inChunks(content, 4096)) => {
+    const description = { last: { index, term: 1 }, configuration: { servers: [] }, configurationIndex: 1 }
+    return snapshots.take(description, content.byteLength, pieces, noLog)
+  }
+  let term = 1
+  const voteInPlaceOf = async (litter: string): Promise<void> => {
+    const isThere = () => disk.paths().some((name) => name.includes(litter))
+    t.true(isThere(), litter)
+    disk.fault = ({ kind, path }) => (kind === 'write' && path.includes('metadata') && isThere() ? 'ENOSPC' : undefined)
+    await metadata.save({ term: ++term, votedFor: 1n })
+    t.truthy(disk.peek(reserve), litter)
+  }
+  for (const index of [2, 3, 4]) await take(index)
+  await voteInPlaceOf('tmp-old-snapshot')
+  await log.compact(4)
+  await voteInPlaceOf('tmp-old-segment')
+  const slowly = (async function* () {
+    await new Promise(setImmediate)
+    yield content
+  })()
+  const failed = t.throwsAsync(take(5, slowly))
+  await voteInPlaceOf('tmp-snapshot')
+  t.true(isNoRoom(await failed))
 })

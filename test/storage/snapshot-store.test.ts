@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { SnapshotDescription } from '../../lib/raft/types.js'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
-import { openDataDirectory } from '../../lib/storage/open.js'
+import { type OpenedDirectory, openDataDirectory } from '../../lib/storage/open.js'
 import { configuration, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 import { until } from '../support/wire.js'
@@ -68,6 +68,7 @@ test('the two newest snapshots are kept', async (t) => {
   }
   t.is(snapshots(disk).length, 4)
   t.true(snapshots(disk).every((name) => /^snapshot-1-(20|30)-/.test(name)))
+  t.deepEqual(opened.warnings, [])
   await opened.close()
   t.false(names(disk).some((name) => name.startsWith('tmp-')))
 })
@@ -119,6 +120,8 @@ test('content that cannot be a snapshot is refused and leaves nothing behind', a
   const cases: [number, Buffer][] = [
     [content.byteLength, content.subarray(0, -8)],
     [content.byteLength - 8, content],
+    [content.byteLength - 8, content.subarray(0, -8)],
+    [content.byteLength + 8, content],
     [content.byteLength, Buffer.alloc(content.byteLength)],
     [content.byteLength + 8, Buffer.concat([content, Buffer.alloc(8)])],
   ]
@@ -242,4 +245,99 @@ test('a frame of independent blocks with checksums is read', (t) => {
   }
   t.true(reader!.isComplete)
   t.is(target.subarray(0, produced).toString(), content.toString())
+})
+
+const take = ({ snapshots }: OpenedDirectory, index: number, content = snapshotContent(1, index)) =>
+  snapshots.take(at(index), content.byteLength, inChunks(content, 256 * 1024), noLog)
+
+test('a snapshot is written over an old one that is longer, but not under a reader', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  const content = noise(2)
+  await take(opened, 2, content)
+  const [reader, other] = [await opened.snapshots.openNewest(), await opened.snapshots.openNewest()]
+  await other!.close()
+  await other!.close()
+  await take(opened, 3, content)
+  for (const index of [4, 5, 6]) await take(opened, index)
+  t.true((await collected(reader!.content)).equals(content))
+  await opened.close()
+  const again = await open(disk)
+  t.deepEqual([again.restored.snapshot, again.warnings], [at(6), []])
+})
+
+test('of snapshots of one entry the last is the newest, whatever the clock says', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  let nowMs = 100
+  disk.monotonicMs = () => nowMs--
+  await Promise.all([1, 2].map((pages) => take(opened, 7, snapshotContent(pages))))
+  await opened.close()
+  t.is((await open(disk)).snapshots.newestBytes, snapshotContent(2).byteLength)
+})
+
+test('the .meta of a snapshot is begun when its entries are in closed segments, and its content has a durable name', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  disk.fault = ({ kind, path: file }) => {
+    if (kind !== 'create' || !file.endsWith('.meta')) return undefined
+    t.truthy(disk.peekDurable(`${dir}/0000000000000006-0000000000000007`))
+    t.truthy(disk.peekDurable(file.slice(0, -'.meta'.length)))
+    return undefined
+  }
+  await Promise.all([opened.log.truncateAfter(5), opened.log.append(entriesBetween(6, 7)), take(opened, 7)])
+  await opened.close()
+})
+
+test('a snapshot that fails at any operation says so, and leaves nothing of itself', async (t) => {
+  for (let failing = 1, isReached = true; isReached; failing++) {
+    const { disk, opened } = await withEntries(2)
+    for (const index of [1, 1]) await take(opened, index)
+    const before = disk.operations
+    disk.fault = ({ kind, number }) => (kind !== 'read' && number === before + failing ? 'EIO' : undefined)
+    const error = await take(opened, 2).catch((cause: unknown) => cause)
+    isReached = disk.operations >= before + failing
+    disk.fault = undefined
+    // Old ones that cannot be deleted are only warned of.
+    if (error === undefined) t.is(opened.warnings.length, isReached ? 1 : 0, `${failing}`)
+    else t.like(error, { code: 'DISK_FAILED' })
+    disk.crash()
+    t.deepEqual((await open(disk)).restored.snapshot, at(error === undefined ? 2 : 1), `${failing}`)
+  }
+})
+
+test('a snapshot fails with the sync of a portion: a later one would say nothing', async (t) => {
+  const { disk, opened } = await withEntries(2)
+  let syncs = 0
+  disk.fault = ({ kind }) => (kind === 'sync' && ++syncs === 1 ? 'EIO' : undefined)
+  await t.throwsAsync(take(opened, 2, noise(1100)), { code: 'DISK_FAILED' })
+  await opened.close()
+})
+
+test('a snapshot that ends early or is not understood is refused, as a frame and raw', async (t) => {
+  const { disk, opened } = await withEntries(0)
+  const content = snapshotContent(1)
+  await take(opened, 7, content)
+  await opened.log.reset(8)
+  await opened.close()
+  const file = path.join(dir, snapshots(disk)[0]!)
+  const frame = disk.peek(file)!
+  for (const [bytes, code] of [
+    [frame.subarray(0, -4), 'DATA_CORRUPT'],
+    [Buffer.concat([frame, frame]), 'DATA_CORRUPT'],
+    [content.subarray(0, -8), 'DATA_CORRUPT'],
+    [Buffer.concat([content, Buffer.alloc(8)]), 'DATA_CORRUPT'],
+    [Buffer.concat([Buffer.of(2), content.subarray(1)]), 'DIRECTORY_FOREIGN'],
+  ] as const) {
+    disk.poke(file, bytes)
+    await t.throwsAsync(open(disk), { code, message: /^snapshot-1-7-/ })
+  }
+})
+
+test('a directory is closed when the snapshot that is being installed is', async (t) => {
+  const { disk, opened } = await withEntries(2)
+  const content = snapshotContent(1)
+  const received = await opened.snapshots.receive(at(100), content.byteLength, inChunks(content, 4096))
+  const openFile = disk.open.bind(disk)
+  disk.open = (file, mode) => new Promise(setImmediate).then(() => openFile(file, mode))
+  void received.install()
+  await opened.close()
+  t.deepEqual(opened.snapshots.newest, at(100))
 })
