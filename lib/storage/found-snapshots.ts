@@ -170,10 +170,10 @@ export function setAsideNewer(reading: Reading, { snapshot, damaged, orphans }: 
 
 /** What to throw for a log that cannot be read: it may only seem damaged, because the snapshot that it goes on from is. */
 export function blameNewer(dir: string, { damaged, orphans }: Choice, error: unknown): unknown {
+  if (!(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') return error
   if (damaged[0] !== undefined) return damagedRefusal(dir, damaged[0], false)
   const orphan = orphans.at(-1)
-  const isDamage = error instanceof DqliteError && error.code === 'DATA_CORRUPT'
-  return orphan !== undefined && isDamage ? orphanRefusal(dir, orphan, false) : error
+  return orphan === undefined ? error : orphanRefusal(dir, orphan, false)
 }
 
 /** `covers`: the log replaces it. */

@@ -1052,3 +1052,12 @@ test('a damaged note of what was lost is refused, though all else is whole', asy
   disk.poke(file(catchUpFileName), Buffer.from('dqlite'))
   await refuses(t, disk, { code: 'DATA_CORRUPT', message: /must not vote/ })
 })
+
+test('a log that cannot be read just now is not said to be lost, beside a damaged snapshot or half a one', async (t) => {
+  for (const meta of [undefined, Buffer.alloc(8)]) {
+    const { disk, newest } = await withSnapshots()
+    disk.poke(file(`${newest}.meta`), meta)
+    disk.fault = ({ path: name }) => (name === file(segments(disk)[0]!) ? 'EIO' : undefined)
+    await refuses(t, disk, { code: 'DISK_FAILED', message: /EIO/ })
+  }
+})
