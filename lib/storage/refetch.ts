@@ -203,8 +203,11 @@ export async function prepareRefetch(options: {
       const files = plan.files.filter((name) => parseFileName(name)?.kind === kind)
       // The longer number is the larger one.
       files.sort((a, b) => b.length - a.length || (a < b ? 1 : -1))
-      for (const name of files) await disk.rename(path.join(dir, name), path.join(dir, prefix + name))
-      await disk.syncDirectory(dir)
+      for (const name of files) {
+        await disk.rename(path.join(dir, name), path.join(dir, prefix + name))
+        // Or a power loss may keep the next rename, and not this one.
+        await disk.syncDirectory(dir)
+      }
     }
   } catch (error) {
     throw diskFailed(`set the log of ${dir} aside`, error)

@@ -1061,3 +1061,24 @@ test('a log that cannot be read just now is not said to be lost, beside a damage
     await refuses(t, disk, { code: 'DISK_FAILED', message: /EIO/ })
   }
 })
+
+test('whichever renames a power loss keeps of a log that is set aside, entries of C dqlite do not pass for others', async (t) => {
+  const servers = configuration.servers.map((server) => ({ ...server, role: 'voter' as const }))
+  const first = {
+    term: 1,
+    typeCode: entryTypeCode('configuration'),
+    data: Buffer.from(encodeConfiguration({ servers })),
+  }
+  for (let seed = 1; seed <= 12; seed++) {
+    const disk = new FaultyDisk({ seed })
+    disk.poke(file('metadata1'), encodeMetadata({ version: 1, term: 1, votedFor: undefined }))
+    disk.poke(file('0000000000000001-0000000000000001'), segmentOf([first]))
+    disk.poke(file('open-1'), segmentOf([asWritten(commandEntry(2))]).subarray(0, -8))
+    disk.poke(file('open-2'), segmentOf([asWritten(commandEntry(3))]))
+    disk.fault = () => (disk.peek(file('open-1')) === undefined ? 'crash' : undefined)
+    await t.throwsAsync(open(disk, { refetch: 1n }), { code: 'DISK_FAILED' })
+    disk.fault = undefined
+    disk.crash()
+    t.deepEqual((await open(disk, { refetch: 1n })).restored.entries.slice(1).map(described), [], `seed ${seed}`)
+  }
+})

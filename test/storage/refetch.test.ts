@@ -383,6 +383,23 @@ test('what was acknowledged behind a damaged snapshot counts, also if no segment
   t.true(forgotten!.index > 100, String(forgotten!.index))
 })
 
+test('files are set aside from the end, snapshots last, each durably before the next', async (t) => {
+  const disk = await installed(100)
+  for (const name of ['open-9', 'open-10']) disk.poke(file(name), Buffer.alloc(8))
+  for (const name of ['0000000000000001-0000000000000002', closed(disk)[0]!]) disk.poke(file(name), Buffer.alloc(8))
+  const some = (pattern: RegExp) => names(disk).filter((name) => pattern.test(name))
+  const order = [['open-10'], some(/^open-\d$/).reverse(), closed(disk).reverse(), some(/^snapshot-/)].flat()
+  const moved: string[] = []
+  disk.fault = ({ kind, path: name }) => {
+    if (kind !== 'rename' || name.includes('catch-up')) return undefined
+    t.false(moved.some((before) => disk.peekDurable(before) !== undefined))
+    moved.push(name)
+    return undefined
+  }
+  await restoredAfter(disk)
+  t.deepEqual(moved, order.map(file))
+})
+
 test('the bound is behind all that may have been there, and the newest members decide who can help', async (t) => {
   const found = await examineDirectory({ dir, disk: await installed(100) })
   const { refusal } = await examineDirectory({ dir, disk: await damaged(threeVoters) })
