@@ -954,10 +954,8 @@ export class DatabaseHandle {
       case 'queued':
         if (!this.#inTransaction || !this.connection.isReading) return
         this.#rollBack()
-        if (this.#life.is('idle')) {
-          this.#rolledBack = { text: endedReading, isTold: false }
-          return
-        }
+        this.#rolledBack = { text: endedReading, isTold: this.#life.is('queued') }
+        if (this.#life.is('idle')) return
         this.lane.forget(this)
         this.refuseTurn(sqliteInterrupt, endedReading)
         return

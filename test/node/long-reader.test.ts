@@ -110,6 +110,22 @@ test('who skips to the answer to INTERRUPT is told afterwards that the transacti
   t.deepEqual(server.internalErrors, [])
 })
 
+test('so is one whose query waited for the turn to write', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const [writer, reader] = [await WireClient.open(server), await WireClient.open(server)]
+  await writer.exec('CREATE TABLE a(x); BEGIN IMMEDIATE')
+  await reader.exec('BEGIN; SELECT x FROM a')
+  reader.requestQuery('INSERT INTO a VALUES(1) RETURNING x')
+  await until(() => server.executor.writersQueued === 1)
+  for (const handle of server.executor.open('test').lane.handles) handle.endReading()
+  reader.request({ type: 'interrupt' })
+  while ((await reader.next()).type !== 'empty');
+  await writer.exec('COMMIT')
+  t.regex(await reader.exec('INSERT INTO a VALUES(2)'), ended)
+  t.is(await reader.value('SELECT count(*) FROM a'), 0)
+})
+
 test('so is one whose INTERRUPT meets the end of its query on a worker', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
