@@ -1,0 +1,438 @@
+/**
+ * Handles without sockets: a request runs within its call until it waits, so that a test can say what happens at exactly that
+ * point, which is luck for a client.
+ */
+import test, { type ExecutionContext } from 'ava'
+import { setImmediate as turn } from 'node:timers/promises'
+import { responseCodes } from '../../lib/codec/client-protocol.js'
+import { DqliteError } from '../../lib/errors.js'
+import { Batch } from '../../lib/node/batch.js'
+import type { DatabaseHandle, Responder } from '../../lib/node/database-handle.js'
+import type { Client } from '../../lib/node/handlers.js'
+import { startServer, until, WireClient } from '../support/wire.js'
+
+const none = new Uint8Array()
+const notLeader = '10250 not leader'
+const lost = '10506 leadership lost'
+const numbers = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) SELECT n FROM c'
+
+/** Takes the first part of an answer and no more, as a full socket does. */
+class Request implements Responder {
+  /** 'ok', 'empty', or 'code text'. */
+  outcome: string | undefined
+  parts = 0
+  readonly later = setImmediate
+
+  answer(message: Uint8Array): void {
+    this.outcome = message[4] === responseCodes.empty ? 'empty' : 'ok'
+  }
+
+  failure(code: number, text: string): void {
+    this.outcome = `${code} ${text}`
+  }
+
+  fail(error: DqliteError): void {
+    this.failure(error.wire!, error.message)
+  }
+
+  part(): boolean {
+    this.parts++
+    return false
+  }
+
+  async ended(): Promise<string> {
+    await until(() => this.outcome !== undefined)
+    return this.outcome!
+  }
+}
+
+function send(handle: DatabaseHandle, sql: string, how: 'execSql' | 'querySql' | 'prepare' = 'execSql'): Request {
+  const request = new Request()
+  if (how === 'prepare') handle.prepare(request, Buffer.from(sql), 0)
+  else handle[how](request, Buffer.from(sql), none, 0, 0)
+  return request
+}
+
+function sendBatch(handle: DatabaseHandle, ...texts: string[]): Request {
+  const request = new Request()
+  const statements = texts.map((sql) => ({ isQuery: false, sql: Buffer.from(sql), params: 0, paramsBytes: 0 }))
+  new Batch(request as unknown as Client, handle, statements, none).start()
+  return request
+}
+
+const exec = (handle: DatabaseHandle, sql: string): Promise<string> => send(handle, sql).ended()
+
+/** A table `a` with the row 1, and three handles. */
+async function start(t: ExecutionContext, limits: Parameters<typeof startServer>[0] = {}) {
+  const server = await startServer(limits, { statementBudgetMs: 10_000 })
+  t.teardown(() => server.close())
+  const { executor, replicator } = server
+  const [one, two, three] = [executor.open('test'), executor.open('test'), executor.open('test')]
+  await exec(one, 'CREATE TABLE a(x UNIQUE); INSERT INTO a VALUES(1)')
+  const committed = async (): Promise<unknown> =>
+    (await WireClient.open(server)).value('SELECT group_concat(x) FROM (SELECT x FROM a LIMIT 9)')
+  return { server, executor, replicator, one, two, three, committed }
+}
+
+/** `sql` is run by a worker. Resolves when `meanwhile` was called, after the worker has ended and before the handle knows. */
+function endsOnWorker(handle: DatabaseHandle, sql: string, meanwhile: () => void): Promise<Request> {
+  const statement = handle.connection.prepare(Buffer.from(sql)).statement!
+  const executeOnWorker = statement.executeOnWorker.bind(statement)
+  const request = new Request()
+  return new Promise((resolve) => {
+    statement.execute = () => ({ kind: 'overBudget' })
+    statement.executeOnWorker = async () => {
+      const outcome = await executeOnWorker()
+      meanwhile()
+      resolve(request)
+      return outcome
+    }
+    handle.exec(request, statement, none, 0, 0)
+  })
+}
+
+// ------------------------------------------------------------------------------------------ what an answer waits for
+
+const fromWhatIsNotThere = [
+  ['SELECT * FROM b', 'prepare'],
+  ['SELECT * FROM b', 'querySql'],
+  ['DELETE FROM a WHERE x = 7; BEGIN', 'execSql'],
+  ['DELETE FROM a WHERE x = 7; SELECT 1 WHERE 0', 'execSql'],
+] as const
+
+test('what is missing is not told before that is committed, whatever follows in the text', async (t) => {
+  const { executor, replicator, one } = await start(t)
+  await exec(one, 'CREATE TABLE b(x); INSERT INTO a VALUES(7)')
+  replicator.auto = false
+  send(one, 'DROP TABLE b; DELETE FROM a WHERE x = 7')
+  await until(() => replicator.holds === 1)
+  const requests = fromWhatIsNotThere.map(([sql, how]) => send(executor.open('test'), sql, how))
+  await replicator.loseLeadership()
+  for (const request of requests) t.is(await request.ended(), lost)
+})
+
+test('nor by a leader that may be deposed', async (t) => {
+  const { executor, replicator } = await start(t)
+  replicator.mayAnswerRead = false
+  for (const [sql, how] of fromWhatIsNotThere) {
+    const request = send(executor.open('test'), sql, how)
+    replicator.confirmed(new DqliteError('NOT_LEADER', 'not leader'))
+    t.is(request.outcome, notLeader, sql)
+  }
+})
+
+test('who leaves while rows wait for a commit is not sent them', async (t) => {
+  const { replicator, one, two } = await start(t)
+  replicator.auto = false
+  const write = send(one, 'INSERT INTO a VALUES(2)')
+  await exec(two, 'BEGIN')
+  const read = send(two, numbers, 'querySql')
+  await until(() => replicator.holds === 2)
+  await two.close()
+  replicator.commit()
+  t.deepEqual([write.outcome, read.outcome, read.parts], ['ok', undefined, 0])
+})
+
+// ------------------------------------------------------------------------------------------ the outcome
+
+test('a text of which a part is in the log has an unknown outcome when the rest is refused, or abandoned', async (t) => {
+  const text = 'INSERT INTO a VALUES(2); BEGIN; UPDATE a SET x = -x; COMMIT'
+  for (const isAbandoned of [false, true]) {
+    const { replicator, one } = await start(t)
+    const request = send(one, text)
+    await until(() => one.connection.isBusy)
+    if (isAbandoned) await replicator.loseLeadership()
+    else replicator.beginHandover()
+    t.is(await request.ended(), lost)
+  }
+})
+
+test('it is not refused in the middle for want of room', async (t) => {
+  const { replicator, one } = await start(t)
+  replicator.onCommand = () => (replicator.outOfRoom = 'no room')
+  t.is(await exec(one, 'INSERT INTO a VALUES(2); INSERT INTO a VALUES(3)'), 'ok')
+})
+
+test('what a worker has committed for a client who has left enters the log, or is dropped', async (t) => {
+  const { replicator, one, two, three, committed } = await start(t)
+  await endsOnWorker(one, 'INSERT INTO a VALUES(2)', () => void one.close())
+  t.is(await exec(two, 'INSERT INTO a VALUES(3)'), 'ok')
+  await endsOnWorker(two, 'INSERT INTO a VALUES(4)', () => {
+    void two.close()
+    replicator.beginHandover()
+  })
+  await two.close()
+  replicator.becomeLeader()
+  replicator.handedOver()
+  t.true(three.isClosed, 'it would write on top of that')
+  await until(() => !three.lane.isVoid)
+  t.is(await committed(), '1,2,3')
+})
+
+test('what it has committed for one who was told that nothing happened does not', async (t) => {
+  const { replicator, one } = await start(t)
+  const { lastIndex } = replicator
+  const request = await endsOnWorker(one, 'INSERT INTO a VALUES(2)', () => void one.abandon())
+  await one.close()
+  t.deepEqual([request.outcome, replicator.lastIndex], [notLeader, lastIndex])
+})
+
+test('nothing is opened on a chain that is void, or while connections are closed for a lost leadership', async (t) => {
+  const { executor, replicator, one } = await start(t)
+  one.lane.voidTail()
+  t.throws(() => executor.open('test'), { code: 'NOT_LEADER' })
+  const losing = replicator.loseLeadership()
+  t.throws(() => executor.open('other'), { code: 'NOT_LEADER' })
+  await losing
+})
+
+test('a batch whose connection is closed between two statements is told that nothing happened', async (t) => {
+  const { replicator, one, committed } = await start(t)
+  replicator.mayAnswerRead = false
+  const request = sendBatch(one, 'INSERT INTO a VALUES(2)')
+  await until(() => replicator.confirmations === 1)
+  one.lane.voidTail()
+  replicator.mayAnswerRead = true
+  replicator.confirmed()
+  t.is(await request.ended(), notLeader)
+  await until(() => !one.lane.isVoid)
+  t.is(await committed(), '1')
+})
+
+test('one whose COMMIT is in the log is told that nobody knows, as is a write when the node closes', async (t) => {
+  for (const isBatch of [true, false]) {
+    const { executor, replicator, one } = await start(t)
+    replicator.auto = false
+    const request = (isBatch ? sendBatch : send)(one, 'INSERT INTO a VALUES(2)')
+    await until(() => replicator.holds === 1)
+    await (isBatch ? replicator.loseLeadership() : executor.close())
+    t.is(await request.ended(), lost)
+  }
+})
+
+test('a batch of nothing is refused, and one whose answers cannot be kept is undone', async (t) => {
+  const { one, committed } = await start(t)
+  t.regex(await sendBatch(one).ended(), /^1 /)
+  const execSql = one.execSql.bind(one)
+  one.execSql = (batch, sql, ...rest) => {
+    if (batch.keepsTransaction === true) batch.part({ byteLength: 2 ** 30 } as Uint8Array, () => undefined)
+    execSql(batch, sql, ...rest)
+  }
+  t.regex(await sendBatch(one, 'INSERT INTO a VALUES(2)').ended(), /^18 /)
+  t.is(await committed(), '1')
+})
+
+test('with a member of C dqlite no database is created with whose name that of another begins', async (t) => {
+  const { executor, replicator } = await start(t)
+  const create = (name: string): Promise<string> => exec(executor.open(name), 'CREATE TABLE IF NOT EXISTS b(x)')
+  t.is(await create('t'), 'ok')
+  replicator.leadsC = true
+  t.regex(await create('te'), /^14 database "te" is not created/)
+  t.deepEqual([await create('t'), await create('tests')], ['ok', 'ok'])
+})
+
+// ------------------------------------------------------------------------------------------ the turn
+
+test('a write that cannot be bound, or that throws, gives the turn back', async (t) => {
+  const { server, one, two } = await start(t, { busyTimeoutMs: 0 })
+  const broken = (): never => {
+    throw new Error('broken')
+  }
+  const malformed = (): never => {
+    throw new DqliteError('SQLITE_ERROR', 'no values', { wire: 1 })
+  }
+  for (const [fault, outcome] of [
+    [{ bind: malformed }, '1 no values'],
+    [{ bind: () => 1 }, '1 bind parameters'],
+    [{ rows: broken }, '10 leader exec failed'],
+    [{ rows: () => ({ kind: 'overBudget' }), rowsOnWorker: async () => broken() }, '10 leader exec failed'],
+  ] as const) {
+    const request = new Request()
+    const statement = one.connection.prepare(Buffer.from('DELETE FROM a')).statement!
+    one.query(request, Object.assign(statement, fault), none, 0, 0)
+    t.is(await request.ended(), outcome)
+    t.is(await exec(two, 'INSERT INTO a VALUES(NULL)'), 'ok')
+  }
+  t.is(server.internalErrors.length, 2)
+})
+
+test('a writer that was refused for want of room does not get the turn later', async (t) => {
+  const { server, replicator, one, two } = await start(t)
+  await exec(one, 'BEGIN IMMEDIATE')
+  const write = send(two, 'INSERT INTO a VALUES(2)')
+  replicator.outOfRoom = 'no room'
+  await exec(one, 'COMMIT')
+  t.deepEqual([write.outcome, server.internalErrors], ['13 no room', []])
+})
+
+test.serial('writers for whom a turn of the loop had no time have a later one', async (t) => {
+  const { one, two, three } = await start(t)
+  await exec(one, 'BEGIN IMMEDIATE')
+  const writes = [two, three].map((handle) => send(handle, 'INSERT INTO a VALUES(NULL)'))
+  let nowMs = performance.now()
+  performance.now = () => (nowMs += 3)
+  try {
+    send(one, 'COMMIT')
+  } finally {
+    Reflect.deleteProperty(performance, 'now')
+  }
+  t.is(one.lane.writersQueued, 1)
+  for (const write of writes) t.is(await write.ended(), 'ok')
+})
+
+test('who comes while the lane of those who have left is being forgotten keeps it: there is one turn', async (t) => {
+  const { executor, replicator, one, two, three } = await start(t)
+  replicator.auto = false
+  send(one, 'INSERT INTO a VALUES(2)')
+  await Promise.all([one.close(), two.close(), three.close()])
+  replicator.commit()
+  const { lane } = executor.open('test')
+  await turn()
+  t.true(executor.open('test').lane === lane)
+})
+
+test('writers wait during a handover, and go on each time that it fails', async (t) => {
+  const { replicator, one } = await start(t)
+  for (const x of [2, 3]) {
+    replicator.beginHandover()
+    const write = send(one, `INSERT INTO a VALUES(${x})`)
+    t.is(write.outcome, undefined)
+    replicator.becomeLeader()
+    replicator.handedOver()
+    t.is(await write.ended(), 'ok')
+  }
+  replicator.beginHandover()
+  const waiting = send(one, 'INSERT INTO a VALUES(4)')
+  replicator.handedOver()
+  t.is(waiting.outcome, notLeader)
+  t.is(send(one, 'INSERT INTO a VALUES(4)').outcome, notLeader)
+})
+
+test('a COMMIT waits again if others have taken the room, and not for a client who has left', async (t) => {
+  const { server, replicator, one, two, committed } = await start(t)
+  for (const handle of [one, two]) {
+    await exec(handle, `BEGIN; INSERT INTO a VALUES(${handle === one ? 2 : 3})`)
+    replicator.pipelineEntriesMax = 0
+    const commit = send(handle, 'COMMIT')
+    t.false(handle.interrupt())
+    replicator.commit()
+    await turn()
+    if (handle === two) await two.close()
+    replicator.pipelineEntriesMax = 1000
+    replicator.commit()
+    if (handle === one) t.is(await commit.ended(), 'ok')
+  }
+  t.is(await committed(), '1,2')
+  t.deepEqual(server.internalErrors, [])
+})
+
+test('writers that wait for the log to begin again go on after the commit, each time', async (t) => {
+  const { replicator, one, two } = await start(t, { checkpointFrames: 10 })
+  for (let i = 0; i < 2; i++) {
+    replicator.auto = false
+    send(one, `INSERT INTO a VALUES(zeroblob(${1_000_000 + i}))`)
+    await until(() => replicator.holds === 1)
+    const waiting = send(two, 'INSERT INTO a VALUES(NULL)')
+    t.is(one.lane.writersQueued, 1)
+    replicator.auto = true
+    replicator.commit()
+    t.is(await waiting.ended(), 'ok')
+  }
+})
+
+test('the barrier starts nothing that was interrupted, and its failure is an answer', async (t) => {
+  const { server, replicator, one, committed } = await start(t)
+  replicator.needsBarrier = true
+  const interrupted = send(one, 'INSERT INTO a VALUES(2)')
+  t.true(one.interrupt())
+  const next = send(one, 'INSERT INTO a VALUES(3)')
+  replicator.barrierApplied()
+  t.deepEqual([interrupted.outcome, await next.ended(), await committed()], ['empty', 'ok', '1,3'])
+  replicator.needsBarrier = true
+  replicator.barrier = () => Promise.reject(new DqliteError('NOT_LEADER', 'not leader'))
+  t.is(await exec(one, 'SELECT 1'), notLeader)
+  t.true(one.isIdle)
+  t.deepEqual(server.internalErrors, [])
+})
+
+// ------------------------------------------------------------------------------------------ INTERRUPT
+
+test('INTERRUPT leaves a write and a COMMIT on a worker alone: SQLite would end their transaction', async (t) => {
+  const { one, committed } = await start(t)
+  await exec(one, 'BEGIN')
+  for (const sql of ['INSERT INTO a VALUES(2)', 'COMMIT']) {
+    const request = endsOnWorker(one, sql, () => undefined)
+    t.false(one.interrupt())
+    t.is(await (await request).ended(), 'ok')
+  }
+  t.is(await committed(), '1,2')
+})
+
+test('and a text of which a part is in the log, while the rest waits for its turn', async (t) => {
+  const { replicator, one } = await start(t)
+  replicator.auto = false
+  replicator.pipelineEntriesMax = 1
+  const text = send(one, 'INSERT INTO a VALUES(2); INSERT INTO a VALUES(3)')
+  await until(() => one.lane.writersQueued === 1)
+  t.false(one.interrupt())
+  replicator.auto = true
+  replicator.commit()
+  t.is(await text.ended(), 'ok')
+})
+
+test('it ends rows that are held or not taken; their write is kept, and gives the turn back', async (t) => {
+  for (const isHeld of [false, true]) {
+    const { replicator, one, two } = await start(t)
+    replicator.mayAnswerRead = !isHeld
+    const write = send(one, `INSERT INTO a SELECT -n FROM (${numbers}) RETURNING x`, 'querySql')
+    t.deepEqual([one.interrupt(), one.interrupt()], [true, false])
+    replicator.confirmed()
+    t.is(await write.ended(), 'empty')
+    t.is(write.parts, isHeld ? 0 : 1)
+    replicator.mayAnswerRead = true
+    t.regex(await exec(two, 'INSERT INTO a VALUES(-1000)'), /UNIQUE/)
+  }
+})
+
+test('a write that has yielded rows is kept also if a worker makes the next ones', async (t) => {
+  const { one, two } = await start(t)
+  const sql = `INSERT INTO a SELECT -n FROM (${numbers}) RETURNING x`
+  const statement = one.connection.prepare(Buffer.from(sql)).statement!
+  const write = new Request()
+  write.part = () => {
+    statement.rows = () => ({ kind: 'overBudget' })
+    return ++write.parts === 1
+  }
+  one.connection.interrupt = () => t.fail('SQLite would undo it')
+  one.query(write, statement, none, 0, 0)
+  t.true(one.interrupt())
+  t.deepEqual([await write.ended(), write.parts], ['empty', 1])
+  t.regex(await exec(two, 'INSERT INTO a VALUES(-1000)'), /UNIQUE/)
+})
+
+// ------------------------------------------------------------------------------------------ the limit of the WAL
+
+test('the limit of the WAL ends no transaction that writes, and none that has not read', async (t) => {
+  const { one, two, committed } = await start(t)
+  await exec(one, 'BEGIN; INSERT INTO a VALUES(2)')
+  await exec(two, 'BEGIN')
+  const rows = send(one, numbers, 'querySql')
+  for (const handle of [one, two]) handle.endReading()
+  t.is(rows.outcome, undefined)
+  one.interrupt()
+  t.deepEqual([await exec(one, 'COMMIT'), await exec(two, 'COMMIT')], ['ok', 'ok'])
+  t.is(await committed(), '1,2')
+})
+
+test('a query that it ends takes its transaction along; after one without, nothing is refused', async (t) => {
+  const { one } = await start(t)
+  for (const isInTransaction of [true, false]) {
+    if (isInTransaction) await exec(one, 'BEGIN')
+    const rows = send(one, `${numbers}, a`, 'querySql')
+    one.endReading()
+    t.regex(await rows.ended(), /^9 .*walFramesMax$/)
+    t.deepEqual([one.connection.inTransaction, one.connection.isReading, one.mayHoldOthersUp], [false, false, false])
+  }
+  one.onAnswerSkipped()
+  t.is(await exec(one, 'DELETE FROM a'), 'ok')
+})

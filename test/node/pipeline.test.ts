@@ -1,0 +1,182 @@
+/** The books of what a leader has captured, and the way of committed entries into the databases, without Raft. */
+import test, { type ExecutionContext } from 'ava'
+import { Readable } from 'node:stream'
+import { setImmediate as turn } from 'node:timers/promises'
+import { Engine, type Database } from '../../lib/engine/database.js'
+import { DqliteError } from '../../lib/errors.js'
+import { Applier } from '../../lib/node/applier.js'
+import { Pipeline } from '../../lib/node/pipeline.js'
+import { StateMachine } from '../../lib/node/state-machine.js'
+import type { CommandEntry } from '../../lib/raft/types.js'
+import { startServer, until, WireClient } from '../support/wire.js'
+
+const database = {} as Database
+const lost = (): DqliteError => new DqliteError('LEADERSHIP_LOST', 'leadership lost')
+const entry = (index: number, data: Uint8Array | undefined): CommandEntry => ({
+  type: 'command',
+  index,
+  term: 1,
+  byteLength: data?.length ?? 8,
+  data,
+})
+
+test('an answer is released once: with its entry, in whatever order it was held, or with the leadership', (t) => {
+  const pipeline = new Pipeline({ pipelineEntriesMax: 9, pipelineBytesMax: 99 })
+  const released: string[] = []
+  for (const index of [3, 1, 4, 2]) pipeline.hold(index, (error) => released.push(`${index} ${error?.code ?? 'ok'}`))
+  pipeline.applied(2)
+  t.deepEqual(released.splice(0), ['1 ok', '2 ok'])
+  pipeline.abandon(lost)
+  pipeline.applied(4)
+  t.deepEqual(released, ['3 LEADERSHIP_LOST', '4 LEADERSHIP_LOST'])
+})
+
+test('a pipeline that is full of entries or of bytes has room again after a commit, and for the next leadership', async (t) => {
+  for (const limits of [
+    { pipelineEntriesMax: 2, pipelineBytesMax: 99 },
+    { pipelineEntriesMax: 9, pipelineBytesMax: 16 },
+  ]) {
+    const pipeline = new Pipeline(limits)
+    const unshared = -8
+    pipeline.gather(database, unshared, 0)
+    for (const makeRoom of [() => pipeline.applied(1), () => pipeline.abandon(lost)]) {
+      await pipeline.whenRoom()
+      pipeline.gather(database, unshared, 0)
+      t.true(pipeline.isFull)
+      const room = pipeline.whenRoom()
+      makeRoom()
+      await room
+    }
+    t.deepEqual([pipeline.entries, pipeline.bytes, pipeline.takeGathered()], [0, 0, []])
+  }
+})
+
+test('transactions share an entry if both may, and up to a size', (t) => {
+  const pipeline = new Pipeline({ pipelineEntriesMax: 9, pipelineBytesMax: Infinity })
+  const indexes = [8, 8, -8, 400_000, 400_000, 400_000].map((bytes) => pipeline.gather(database, bytes, 0))
+  t.deepEqual(indexes, [1, 1, 2, 3, 3, 4])
+})
+
+function machineOf(t: ExecutionContext): { engine: Engine; machine: StateMachine } {
+  const engine = Engine.create({})
+  t.teardown(() => engine.close())
+  return { engine, machine: new StateMachine(engine, { checkpointFrames: 10 }) }
+}
+
+test('what was captured is published in its own database, however long the leader leads, and not after that', (t) => {
+  const { machine } = machineOf(t)
+  const published = [0, 0]
+  const databases = published.map(
+    (_, i) => ({ publish: (count: number) => (published[i]! += count) }) as unknown as Database,
+  )
+  const entries = Array.from({ length: 3000 }, (_, i) => entry(i + 1, undefined))
+  for (const { index } of entries) machine.captured(index, databases[index % 3 === 0 ? 1 : 0]!, 2)
+  machine.applyAll(entries.slice(0, -3))
+  t.deepEqual(published, [3996, 1998])
+  machine.dropSpeculative()
+  machine.captured(3001, databases[1]!, 1)
+  machine.applyAll([entry(3001, undefined)])
+  t.deepEqual(published, [3996, 1999])
+})
+
+/** A machine that applies what the client writes to a leader. */
+async function followerOf(t: ExecutionContext) {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const follower = machineOf(t)
+  server.replicator.onCommand = (data) => follower.machine.apply(entry(server.replicator.lastIndex, data))
+  return { ...follower, server }
+}
+
+test('a follower keeps neither a long WAL nor a database that is deleted', async (t) => {
+  const { engine, server } = await followerOf(t)
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a AS SELECT zeroblob(100000)')
+  t.true(engine.find('test')!.walFrames < 10)
+  await client.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT')
+  t.is(engine.find('test'), undefined)
+})
+
+test('every database of a snapshot arrives, and one that is cut short is refused', async (t) => {
+  const { machine, server } = await followerOf(t)
+  for (const name of ['a', 'b']) await (await WireClient.open(server, name)).exec('CREATE TABLE a(x)')
+  const image = machine.openImage()
+  const pieces: Buffer[] = []
+  for await (const piece of image.content()) pieces.push(Buffer.from(piece))
+  image.close()
+  const target = machineOf(t)
+  for (let count = 1; count < pieces.length; count++)
+    await t.throwsAsync(target.machine.restore(Readable.from(pieces.slice(0, count))), { code: 'DATA_CORRUPT' })
+  await target.machine.restore(Readable.from(pieces))
+  const arrived = target.engine.databases().filter(({ isArriving }) => !isArriving)
+  t.deepEqual(
+    arrived.map(({ name }) => name),
+    ['a', 'b'],
+  )
+})
+
+/** An applier that notes the indexes that it applies; an entry of no bytes cannot be applied. */
+function applierOf() {
+  const applied: number[] = []
+  const failures: unknown[] = []
+  const host = { pause: undefined as Promise<void> | undefined, onRead: (): void => undefined }
+  const apply = ({ index, data }: CommandEntry): void => {
+    if (data!.length === 0) throw new Error('damaged')
+    applied.push(index)
+  }
+  const applyAll = (entries: CommandEntry[]): void => entries.forEach(apply)
+  const applyInParts = (large: CommandEntry): Promise<void> => turn(large).then(apply)
+  const isLarge = ({ byteLength }: CommandEntry): boolean => byteLength > 8
+  const applier = new Applier({
+    stateMachine: { apply, applyAll, applyInParts, isLarge, bytesToApply: () => 0 } as unknown as StateMachine,
+    committedBytesMax: 99,
+    readLog: async (first) => {
+      await turn()
+      host.onRead()
+      return [entry(first, new Uint8Array(8))]
+    },
+    pause: () => host.pause,
+    isRunning: () => failures.length === 0,
+    onApplied: () => undefined,
+    onFailure: (error) => failures.push(error),
+  })
+  return { applier, applied, failures, host }
+}
+
+test('nothing is applied while connections of a lost leadership are closed, nor before what is read back', async (t) => {
+  for (const isEvicted of [false, true]) {
+    const { applier, applied, host } = applierOf()
+    let goOn: (() => void) | undefined
+    const pause = (): void => {
+      host.pause = new Promise((resolve) => (goOn = resolve))
+    }
+    if (isEvicted) host.onRead = pause
+    else pause()
+    applier.apply([entry(1, isEvicted ? undefined : new Uint8Array(8))])
+    applier.apply([entry(2, new Uint8Array(8))])
+    await until(() => goOn !== undefined)
+    await turn()
+    t.deepEqual(applied, [])
+    goOn!()
+    await until(() => !applier.isDraining)
+    t.deepEqual(applied, [1, 2])
+  }
+})
+
+test('a large entry is applied over several turns, and before the next', async (t) => {
+  const { applier, applied } = applierOf()
+  applier.apply([entry(1, new Uint8Array(16)), entry(2, new Uint8Array(8))])
+  t.deepEqual(applied, [])
+  await until(() => !applier.isDraining)
+  t.deepEqual(applied, [1, 2])
+})
+
+test('an entry that cannot be applied stops the node, and nothing behind it is applied', async (t) => {
+  for (const pause of [undefined, Promise.resolve()]) {
+    const { applier, applied, failures, host } = applierOf()
+    host.pause = pause
+    applier.apply([entry(1, new Uint8Array()), entry(2, new Uint8Array(8))])
+    await until(() => !applier.isDraining)
+    t.deepEqual([applied, failures.length], [[], 1])
+  }
+})
