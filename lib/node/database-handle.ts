@@ -150,7 +150,6 @@ export class DatabaseHandle {
   #valuesConsumed = 0
   /** A worker has compiled the statement that is asked for next. */
   #isCompiled = false
-  #isBound = false
   #onWorker = false
   #interrupted = false
   #batchSent = false
@@ -242,8 +241,6 @@ export class DatabaseHandle {
     this.#schema = schema
     this.#valuesConsumed = 0
     this.#isCompiled = false
-    this.#isBound = false
-    this.#onWorker = false
     this.#interrupted = false
     this.#isEndingRead = false
     this.#batchSent = false
@@ -388,8 +385,6 @@ export class DatabaseHandle {
       this.#offset = prepared.tail
       this.#statement = prepared.statement
       this.#ownership = first ? 'cached' : 'transient'
-      this.#isBound = false
-      this.#onWorker = false
       if (!this.#enter()) return
       // It ran to its end at once: go on here rather than deeper in the stack.
       if (this.#offset >= this.#sql.length) return this.#finish(this.#result())
@@ -587,7 +582,6 @@ export class DatabaseHandle {
   }
 
   #bind(statement: Statement): boolean {
-    if (this.#isBound) return true
     let values: number
     try {
       values = statement.bind(this.#message, this.#params, this.#schema, this.#valuesConsumed)
@@ -597,7 +591,6 @@ export class DatabaseHandle {
       this.#onFailed(error.wire, error.message)
       return false
     }
-    this.#isBound = true
     const left = values - this.#valuesConsumed
     if (left > statement.parameterCount && this.#kind !== 'exec' && this.#kind !== 'execSql') {
       this.#afterStatement()
