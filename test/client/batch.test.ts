@@ -538,6 +538,9 @@ const wrongs: [title: string, act: Wrong, code: string, text: string][] = [
   ['exec of what gives rows', (db) => db.exec('SELECT 1'), 'SQLITE_ERROR', 'use query'],
   ['a query of two statements', (db) => db.query('SELECT 1; SELECT 2'), 'SQLITE_ERROR', 'only exec takes'],
   ['a batch of numbers', (db) => db.batch([1 as never]), 'BAD_PARAMETER', 'batch, statement 1, takes the text'],
+  ['a number as a key', (db) => db.transaction(async () => 1, { key: 1 as never }), 'BAD_OPTION', 'key must be a text'],
+  ['a key with NUL', (db) => db.exec('SELECT 1', [], { key: 'a\0b' }), 'BAD_OPTION', 'key must be a text'],
+  ['a batch with NUL', (db) => db.batch(['DELETE FROM k\0 WHERE 0']), 'BAD_PARAMETER', 'NUL'],
   ['an empty key', (db) => db.exec('SELECT 1', [], { key: '' }), 'BAD_OPTION', 'option key must be a text'],
   [
     'a key in a transaction',

@@ -51,6 +51,21 @@ test('who has waited longest comes next, of those for whom there is room', async
   t.is(places.taken, 2)
 })
 
+test('who came first is next whatever he wants it for, and leaves his room among the waiters to another', async (t) => {
+  const places = new Places({ sessionsMax: 1, waitersMax: 2 })
+  t.true(places.take('read'))
+  for (const [first, second] of [
+    ['read', 'write'],
+    ['write', 'read'],
+  ] as const) {
+    const waits = [first, second].map((use) => places.wait(use, unlimited()).then(() => use))
+    places.leave(first)
+    t.is(await Promise.race(waits), first)
+    places.leave(first)
+    await Promise.all(waits)
+  }
+})
+
 test('who has waited too long is told who holds the sessions', async (t) => {
   const places = new Places({ sessionsMax: 8, waitersMax: 1 })
   takeAll(places, 'hold')

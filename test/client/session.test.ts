@@ -276,8 +276,7 @@ test("a stream's time limit is for the server, not for the consumer", async (t) 
   let count = 0
   for await (const row of db.stream('SELECT n', [], { timeoutMs: 2000 })) {
     t.truthy(row)
-    count++
-    await pause(600) // four of them take longer than the limit
+    if (++count === 1) await pause(2100)
   }
   t.is(count, 4)
   const stuck = db.stream('SELECT stuck', [], { timeoutMs: 2000 })

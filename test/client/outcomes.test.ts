@@ -1,0 +1,337 @@
+/** Did it happen, is it sent again, and what is left on its session: the rare ways of a call, against a fake server. */
+import { getEventListeners } from 'node:events'
+import net from 'node:net'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import type { Client } from '../../lib/client/client.js'
+import type { Transaction } from '../../lib/client/transaction.js'
+import { encodeResponse } from '../../lib/codec/client-protocol.js'
+import { DqliteError } from '../../lib/errors.js'
+import { clientOf, failure, fakeServer } from '../support/client-setup.js'
+import { rowsMessage, type FakeConnection, type FakeServer } from '../support/fake-server.js'
+
+type Answer = (connection: FakeConnection) => 'answered' | undefined
+
+const lost: Answer = (connection) => connection.close()
+const silent: Answer = () => 'answered'
+const refused =
+  (wire: number, message = 'refused'): Answer =>
+  (connection) =>
+    connection.fail(wire, message)
+const busy = refused(5)
+const diskFull = refused(13)
+
+/** Requests whose line in the log has this text get these answers in turn, and then the usual one. */
+function answering(t: ExecutionContext, answers: Record<string, Answer[]>): Promise<FakeServer> {
+  return fakeServer(t, ({ type }, connection, sql) => {
+    const [, left] = Object.entries(answers).find(([text]) => `${type} ${sql}`.includes(text)) ?? []
+    return left?.shift()?.(connection)
+  })
+}
+
+async function told(t: ExecutionContext, call: Promise<unknown>): Promise<string> {
+  const { code, outcome } = await failure(t, call)
+  return `${code} ${outcome}`
+}
+
+const sqlOf = (server: FakeServer): string[] =>
+  server.log.filter((line) => line.includes('Sql ')).map((line) => line.replace(/^\w+ /, ''))
+
+const closed = ({ socket }: FakeConnection): Promise<unknown> =>
+  socket.closed ? Promise.resolve() : new Promise((resolve) => socket.once('close', resolve))
+
+/** An answer that aborts the call instead. */
+function aborting(): { signal: AbortSignal; abort: () => 'answered' } {
+  const controller = new AbortController()
+  return { signal: controller.signal, abort: () => (controller.abort(), 'answered') }
+}
+
+// ---------------------------------------------------------------------------------------------------- single calls
+
+test('a write whose key is known does not say that nothing has happened when its result cannot be read', async (t) => {
+  const server = await answering(t, { batch: [refused(1555, 'UNIQUE constraint failed: dqlite_keys.key'), diskFull] })
+  server.isOurs = true
+  t.is(await told(t, clientOf(t, [server]).exec('INSERT', [], { key: 'a' })), 'DATABASE_FULL unknown')
+})
+
+test('a call whose signal was aborted before is not sent, also where a session is ready', async (t) => {
+  const server = await fakeServer(t)
+  const db = await clientOf(t, [server]).connect()
+  const signal = AbortSignal.abort()
+  t.is(await told(t, db.exec('INSERT', [], { signal })), 'ABORTED none')
+  await db.transaction(async (tx) => t.is(await told(t, tx.exec('INSERT', [], { signal })), 'ABORTED none'))
+  t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'COMMIT'])
+})
+
+test('what fails while its database is opened has not happened, and leaves neither its place nor its connection', async (t) => {
+  const { signal, abort } = aborting()
+  const server = await answering(t, { open: [refused(14), abort] })
+  const db = clientOf(t, [server], { sessionsMax: 1 })
+  t.is(await told(t, db.exec('INSERT')), 'CANNOT_OPEN none')
+  await closed(server.connections[0]!)
+  t.is(await told(t, db.exec('INSERT', [], { signal })), 'ABORTED none')
+  await db.exec('INSERT')
+  t.is(server.asked('INSERT'), 1)
+})
+
+test('what is lost while it is only prepared, or begun, is sent again', async (t) => {
+  const server = await answering(t, {
+    prepare: [lost, () => undefined, lost],
+    'execSql OTHER': [lost],
+    BEGIN: [lost],
+  })
+  const db = clientOf(t, [server])
+  const statement = await db.prepare('INSERT')
+  await failure(t, db.exec('OTHER')) // the session that knows the statement is gone
+  await statement.exec([1])
+  await db.transaction(async () => undefined)
+  t.deepEqual([server.asked('prepare'), server.log.filter((line) => line === 'exec').length], [4, 1])
+})
+
+test('several statements are not sent again for BUSY, nor when only the ROLLBACK behind them is refused', async (t) => {
+  const server = await answering(t, { UPDATE: [busy], ROLLBACK: [refused(10250, 'not leader')] })
+  server.isOurs = true
+  const db = clientOf(t, [server], { retryBusy: true })
+  t.is(await told(t, db.exec('INSERT; UPDATE')), 'BUSY unknown')
+  t.is(await told(t, db.exec('INSERT; BEGIN')), 'NOT_LEADER unknown')
+  t.is(server.asked('INSERT'), 2)
+})
+
+test('OR FAIL keeps no rows in a batch, nor after another error than a constraint', async (t) => {
+  const server = await answering(t, { batch: [refused(2067)], execSql: [diskFull] })
+  server.isOurs = true
+  const db = clientOf(t, [server])
+  t.is(await told(t, db.batch(['INSERT OR FAIL'])), 'SQLITE_CONSTRAINT_UNIQUE none')
+  t.is(await told(t, db.exec('INSERT OR FAIL')), 'DATABASE_FULL none')
+})
+
+test('a batch that goes one by one runs again after a lost COMMIT only if it may, and heeds its signal', async (t) => {
+  const { signal, abort } = aborting()
+  const server = await answering(t, { COMMIT: [lost, lost], BEGIN: [abort] })
+  const db = clientOf(t, [server])
+  t.is(await told(t, db.batch(['INSERT'], { signal })), 'ABORTED none')
+  t.is(await told(t, db.batch(['INSERT'])), 'CONNECTION_LOST unknown')
+  await db.batch(['UPDATE'], { idempotent: true })
+  t.deepEqual([server.asked('INSERT'), server.asked('UPDATE')], [1, 2])
+})
+
+test('the rowid of a write is a bigint where a number would lie, and where bigints are wanted', async (t) => {
+  const large: Answer = (connection) => connection.send(encodeResponse.result(2n ** 53n + 1n, 1))
+  const server = await answering(t, { INSERT: [large] })
+  t.is((await clientOf(t, [server]).exec('INSERT')).lastInsertRowid, 2n ** 53n + 1n)
+  t.is((await clientOf(t, [server], { integers: 'bigint' }).exec('INSERT')).lastInsertRowid, 1n)
+})
+
+test('a change of the cluster whose answer is lost has an unknown outcome; only a weight is sent again', async (t) => {
+  const server = await answering(t, { remove: [lost], weight: [lost, lost], describe: [lost] })
+  const db = clientOf(t, [server])
+  const { address } = server
+  t.is(await told(t, db.remove(2)), 'CONNECTION_LOST unknown')
+  t.is(await told(t, db.weight(1, { address })), 'CONNECTION_LOST unknown')
+  t.is(await told(t, db.describe({ address })), 'CONNECTION_LOST none')
+  await db.weight(1)
+  t.deepEqual([server.asked('remove'), server.asked('weight')], [1, 3])
+})
+
+test('a member that names another leader on an old session is not taken at its word', async (t) => {
+  const [first, second] = [await fakeServer(t), await fakeServer(t)]
+  const db = await clientOf(t, [first]).connect()
+  first.leader = second.address
+  t.is((await db.leader()).address, second.address)
+  t.true(second.asked('leader') > 0)
+})
+
+// ---------------------------------------------------------------------------------------------------- transactions
+
+test('a transaction whose connection has ended before its COMMIT was sent runs again', async (t) => {
+  const server = await fakeServer(t)
+  let socket: net.Socket
+  const db = clientOf(t, [server], {
+    dial: async (address) => (socket = net.connect({ port: Number(address.split(':')[1]), host: '127.0.0.1' })),
+  })
+  let runs = 0
+  await db.transaction(async () => {
+    if (++runs === 1) await new Promise((resolve) => socket.destroy(new Error('reset')).once('close', resolve))
+  })
+  t.deepEqual([runs, server.asked('COMMIT')], [2, 1])
+})
+
+test('a COMMIT that finds its transaction gone with a lost leadership runs it again', async (t) => {
+  const server = await answering(t, { COMMIT: [refused(12, 'no database opened')] })
+  await clientOf(t, [server]).transaction((tx) => tx.exec('INSERT'))
+  t.is(server.asked('INSERT'), 2)
+})
+
+test("a callback does not run again for another call's error, nor after its own COMMIT", async (t) => {
+  const server = await answering(t, { INSERT: [busy] })
+  const db = clientOf(t, [server])
+  const callbacks: ((tx: Transaction) => Promise<unknown>)[] = [
+    () => Promise.reject(new DqliteError('BUSY', 'of another database')),
+    (tx) => tx.control('COMMIT').then(() => tx.exec('INSERT')),
+  ]
+  for (const callback of callbacks) t.is((await failure(t, db.transaction(callback))).code, 'BUSY')
+  t.is(server.asked('BEGIN'), 2)
+})
+
+test('an aborted transaction has not happened, unless it has sent a COMMIT of its own', async (t) => {
+  const db = clientOf(t, [await fakeServer(t)])
+  for (const [sql, outcome] of [
+    ['SAVEPOINT a', 'none'],
+    ['COMMIT', 'unknown'],
+  ] as const) {
+    const { signal, abort } = aborting()
+    const callback = (tx: Transaction): Promise<unknown> => tx.control(sql).then(() => new Promise(abort))
+    t.is(await told(t, db.transaction(callback, { signal })), `ABORTED ${outcome}`)
+  }
+})
+
+const stop = (): Promise<never> => Promise.reject(new DqliteError('BAD_OPTION', 'the callback gives up'))
+const ignore = (): undefined => undefined
+
+const unfinished: [string, () => Record<string, Answer[]>, (tx: Transaction) => Promise<unknown>, string][] = [
+  ['its ROLLBACK is refused', () => ({ ROLLBACK: [refused(10250)] }), stop, 'BAD_OPTION'],
+  [
+    'its callback throws while a call runs',
+    () => ({ INSERT: [silent] }),
+    async (tx) => {
+      const first = tx.exec('UPDATE')
+      tx.exec('INSERT').catch(ignore)
+      await first
+      await new Promise(setImmediate)
+      await stop()
+    },
+    'BAD_OPTION',
+  ],
+  ['a stream of it is left open', () => ({}), (tx) => tx.stream('SELECT 1').next(), 'SQLITE_ERROR'],
+  [
+    'a nested one is left open',
+    () => ({}),
+    (tx) => new Promise((inside) => void tx.transaction(() => new Promise(() => inside(undefined)))),
+    'SQLITE_ERROR',
+  ],
+  [
+    'a nested one cannot be undone',
+    () => ({ 'ROLLBACK TO': [diskFull] }),
+    (tx) => tx.transaction(stop).catch(ignore),
+    'SQLITE_ERROR',
+  ],
+  [
+    'a call that nobody awaits finds it rolled back',
+    () => ({ INSERT: [(connection) => ((connection.inTransaction = false), connection.fail(19, 'OR ROLLBACK'))] }),
+    async (tx) => {
+      await tx.exec('INSERT').catch(ignore)
+      tx.exec('UPDATE').catch(ignore)
+    },
+    'SQLITE_ERROR',
+  ],
+  [
+    'it cannot be told whether a failed statement has rolled it back',
+    () => ({ INSERT: [refused(19)], BEGIN: [ignore, diskFull] }),
+    (tx) => tx.exec('INSERT').catch(() => tx.exec('UPDATE')),
+    'DATABASE_FULL',
+  ],
+]
+for (const [what, answers, callback, code] of unfinished)
+  test(`a transaction is neither committed nor left to the next call when ${what}`, async (t) => {
+    const server = await answering(t, answers())
+    const db = clientOf(t, [server], { sessionsMax: 1 })
+    t.is(await told(t, db.transaction(callback)), `${code} none`)
+    await db.exec('NEXT')
+    t.deepEqual([server.asked('COMMIT'), server.connections.at(-1)!.inTransaction], [0, false])
+  })
+
+test('a call that comes after its transaction, or after a nested one, was ended is not sent', async (t) => {
+  const server = await fakeServer(t)
+  const db = clientOf(t, [server])
+  let kept!: Transaction
+  let late!: Promise<string>
+  server.script = (_request, _connection, sql) => {
+    if (sql.startsWith('RELEASE')) late = told(t, kept.exec('INSERT'))
+    return undefined
+  }
+  const callback = async (tx: Transaction): Promise<void> => {
+    await tx.transaction(async (inner) => (kept = inner))
+    kept = tx
+    await stop()
+  }
+  await failure(t, db.transaction(callback))
+  t.deepEqual([await late, await told(t, kept.exec('INSERT'))], ['CLOSED none', 'CLOSED none'])
+  t.is(server.asked('INSERT'), 0)
+})
+
+test('a call of a transaction that gives up its wait lets the next one have its turn, and no sooner', async (t) => {
+  const { signal, abort } = aborting()
+  const server = await answering(t, { FIRST: [() => void abort()] })
+  await clientOf(t, [server]).transaction(async (tx) => {
+    const calls = [tx.exec('FIRST'), told(t, tx.exec('SECOND', [], { signal })), tx.exec('THIRD')]
+    t.is((await Promise.all(calls))[1], 'ABORTED none')
+  })
+  t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'FIRST', 'THIRD', 'COMMIT'])
+})
+
+test('a call that is aborted on its way ends its transaction, of which nothing has happened', async (t) => {
+  const { signal, abort } = aborting()
+  const server = await answering(t, { INSERT: [abort] })
+  const callback = (tx: Transaction): Promise<unknown> => tx.exec('INSERT', [], { signal }).catch(ignore)
+  t.is(await told(t, clientOf(t, [server]).transaction(callback)), 'ABORTED none')
+  t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'INSERT'])
+})
+
+test('the callback of a transaction with a key does not run when the key is known, or cannot be looked for', async (t) => {
+  const known: Answer = (connection) => connection.send(rowsMessage(['write', 'value'], [['transaction', null]]))
+  const db = clientOf(t, [await answering(t, { querySql: [refused(10), known] })])
+  const call = (): Promise<unknown> => db.transaction(async () => t.fail('it must not run'), { key: 'a' })
+  t.is(await told(t, call()), 'IO_ERROR none')
+  t.is(await call(), undefined)
+})
+
+// ---------------------------------------------------------------------------------------------------- sessions
+
+test('transactions leave a session for the calls beside them, and writes leave one for reads', async (t) => {
+  const server = await answering(t, { WAITS: [silent, silent, silent] })
+  const db = clientOf(t, [server], { sessionsMax: 3 })
+  const three = <T>(act: () => Promise<T>): Promise<T[]> => Promise.all([act(), act(), act()])
+  await three(() => db.transaction(() => db.exec('INSERT')))
+  const { signal, abort } = aborting()
+  const writes = three(() => told(t, db.exec('WAITS', [], { signal })))
+  await db.query('SELECT 1')
+  abort()
+  t.is((await writes)[2], 'ABORTED none')
+})
+
+test('no later call finds what a batch has set on its session, nor a transaction that a stream would begin', async (t) => {
+  const server = await answering(t, { batch: [(connection) => connection.send(encodeResponse.result(0n, 0))] })
+  server.isOurs = true
+  const db = clientOf(t, [server])
+  await db.batch(['CREATE TEMP TABLE k (v)'])
+  await closed(server.connections[0]!)
+  t.throws(() => db.stream('BEGIN'), { message: /use transaction/ })
+})
+
+test('a statement is finalised once: the server may give its id to the next one', async (t) => {
+  const server = await fakeServer(t)
+  const db = clientOf(t, [server])
+  await (await db.prepare('INSERT')).close()
+  for (const sql of ['FIRST', 'SECOND']) await db.exec(sql)
+  t.is(server.asked('finalize'), 1)
+})
+
+test('calls that have ended, in whichever way, listen to their signal no more', async (t) => {
+  const server = await answering(t, { FAILS: [diskFull, diskFull], dqlite_keys: [diskFull] })
+  const db = clientOf(t, [server])
+  const options = { signal: new AbortController().signal }
+  for (const call of [
+    (calls: Client | Transaction) => calls.exec('INSERT', [], options),
+    (calls: Client | Transaction) => failure(t, calls.exec('FAILS', [], options)),
+    async (calls: Client | Transaction) => {
+      for await (const row of calls.stream('SELECT 1', [], options)) t.truthy(row)
+    },
+  ]) {
+    await call(db)
+    await db.transaction<unknown>(call, options)
+  }
+  await failure(t, db.transaction(stop, { ...options, key: 'a' }))
+  await db.describe({ ...options, address: server.address })
+  await closed(server.connections.at(-1)!)
+  t.deepEqual(getEventListeners(options.signal, 'abort'), [])
+})
