@@ -20,7 +20,7 @@ import {
   type ExecOptions,
   type QueryOptions,
 } from './call-options.js'
-import { afterSending, knownNotSent, nothingHappened, outcomeUnknown, type Deadline } from './deadline.js'
+import { afterSending, following, knownNotSent, nothingHappened, outcomeUnknown, type Deadline } from './deadline.js'
 import type { Prepared, PreparedText, Result, Session } from './session.js'
 import {
   anyOpensTransaction,
@@ -706,7 +706,11 @@ function queryWith<R>(
   if (call.isRead) return answer
   return answer.catch((error: unknown) => {
     if (!(error instanceof DqliteError && error.code === 'PARSE') || executor.transact === undefined) throw error
-    return executor.transact((tx) => tx.query<R>(call.sql, parameters, options), callOptions(options))
+    return executor
+      .transact((tx) => tx.query<R>(call.sql, parameters, options), callOptions(options))
+      .catch((later: unknown) => {
+        throw following(error, later)
+      })
   })
 }
 

@@ -47,7 +47,7 @@ import {
   type TransactionOptions,
 } from './client-options.js'
 import { ClusterCalls, membersOf } from './cluster-calls.js'
-import { AbortReason, Deadline, backoffMs, outcomeUnknown } from './deadline.js'
+import { AbortReason, Deadline, backoffMs, following, outcomeUnknown } from './deadline.js'
 import { Discovery, type Member } from './discovery.js'
 import { Leases, type Lend, type OnEnded } from './leases.js'
 import { checkKey, execOnce, onceIn } from './once.js'
@@ -277,10 +277,12 @@ export class Client extends Calls {
       )
     } catch (error) {
       if (!(error instanceof DqliteError && error.code === 'PARSE')) throw error
+      const once = (more: { timeoutMs?: number }): Promise<BatchResult<R>[]> =>
+        this.#transaction(step, (tx) => batchIn<R>(tx, statements, options), { ...limitsOf(options), ...more })
+      return (call.isRepeatable ? this.#settled(options, once) : once({})).catch((later: unknown) => {
+        throw following(error, later)
+      })
     }
-    const once = (more: { timeoutMs?: number }): Promise<BatchResult<R>[]> =>
-      this.#transaction(step, (tx) => batchIn<R>(tx, statements, options), { ...limitsOf(options), ...more })
-    return call.isRepeatable ? this.#settled(options, once) : once({})
   }
 
   protected override async execOnce(

@@ -199,6 +199,11 @@ export function outcomeUnknown(
   })
 }
 
+/** The error of a call that went on in another way after `earlier`: what may have happened then still may have. */
+export function following(earlier: DqliteError | undefined, error: unknown): unknown {
+  return earlier?.outcome === 'unknown' && error instanceof DqliteError ? outcomeUnknown(error) : error
+}
+
 /** The call itself had not been sent, only what prepares for it. */
 export function knownNotSent(error: unknown): unknown {
   return error instanceof DqliteError ? nothingHappened(error) : error

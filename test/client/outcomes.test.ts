@@ -48,6 +48,36 @@ function aborting(): { signal: AbortSignal; abort: () => 'answered' } {
 
 // ---------------------------------------------------------------------------------------------------- single calls
 
+for (const [what, type, call] of [
+  ['batch', 'batch', (db: Client) => db.batch(['UPDATE'], { idempotent: true })],
+  ['writing query', 'querySql', (db: Client) => db.query('UPDATE', [], { idempotent: true })],
+] as const)
+  test(`a ${what} that was lost with a leader of ours stays in doubt when it fails with one of C dqlite`, async (t) => {
+    const replaced: Answer = (connection) => {
+      server.isOurs = false
+      return connection.close()
+    }
+    const server = await answering(t, { [type]: [replaced], BEGIN: [diskFull, diskFull] })
+    server.isOurs = true
+    const db = clientOf(t, [server])
+    t.is(await told(t, call(db)), 'DATABASE_FULL unknown')
+    t.is(await told(t, call(db)), 'DATABASE_FULL none')
+  })
+
+test('a write with a key stays in doubt when the table of keys is made behind a try that may still arrive', async (t) => {
+  const missing = refused(1, 'no such table: dqlite_keys')
+  const made: Answer = (connection) => connection.send(encodeResponse.result(0n, 0), encodeResponse.result(0n, 0))
+  for (const [batch, outcome] of [
+    [[lost, missing, made, diskFull], 'unknown'],
+    [[missing, lost, made, diskFull], 'none'],
+  ] as const) {
+    const server = await answering(t, { batch: [...batch] })
+    server.isOurs = true
+    t.is(await told(t, clientOf(t, [server]).exec('INSERT', [], { key: 'a' })), `DATABASE_FULL ${outcome}`)
+    t.is(server.asked('batch'), 4)
+  }
+})
+
 test('a write whose key is known does not say that nothing has happened when its result cannot be read', async (t) => {
   const server = await answering(t, { batch: [refused(1555, 'UNIQUE constraint failed: dqlite_keys.key'), diskFull] })
   server.isOurs = true
