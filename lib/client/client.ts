@@ -292,7 +292,8 @@ export class Client extends Calls {
     options: ExecOptions,
   ): Promise<ExecResult> {
     checkKey(key)
-    const { timeoutMs = this.#limits.timeoutMs, signal } = options
+    const { signal } = options
+    const timeoutMs = options.timeoutMs ?? this.#limits.timeoutMs
     const act = (): Promise<ExecResult> =>
       this.#leases.inSteps((step) =>
         execOnce(

@@ -416,6 +416,12 @@ test('a key that names another write is refused, and the write is not done', asy
   )
 })
 
+test('a time limit of null is the default one, with a key as without', async (t) => {
+  const db = await open(t)
+  for (const key of [undefined, 'a'])
+    await t.notThrowsAsync(db.exec('DELETE FROM k', [], { key, timeoutMs: null as never }))
+})
+
 test('a failed write with a key leaves no key: it may be tried again', async (t) => {
   const db = await open(t)
   await db.exec('INSERT INTO k VALUES (1, 1)', [], { key: 'a' })
