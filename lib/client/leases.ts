@@ -109,7 +109,7 @@ export class Leases {
     } catch (error) {
       deadline.dispose()
       if (isWhole) this.#pool.exit()
-      const shown = mayHaveHappened && error instanceof DqliteError && !call.isRead ? outcomeUnknown(error) : error
+      const shown = mayHaveHappened && error instanceof DqliteError ? outcomeUnknown(error) : error
       onEnded?.(call, startMs, shown)
       throw shown
     }
