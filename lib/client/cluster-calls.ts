@@ -10,7 +10,7 @@ import type { Role, ServerId } from '../raft/types.js'
 import { callOptionNames, memberCallOptionNames } from './call-options.js'
 import { run, type Call, type CallOptions, type Executor } from './calls.js'
 import type { DumpedDatabase, LeaderInfo, MemberCallOptions } from './client-options.js'
-import { Deadline, nothingHappened } from './deadline.js'
+import { Deadline, nothingHappened, outcomeUnknown } from './deadline.js'
 import type { Discovery, Member } from './discovery.js'
 import type { Lend } from './leases.js'
 import { leaderLost, type Pool } from './pool.js'
@@ -74,7 +74,12 @@ export class ClusterCalls {
     checkRole(role)
     checkAddress(address)
     await this.#tell({ type: 'add', id, address }, 'add', options)
-    if (role !== 'spare') await this.assign(id, role, options)
+    try {
+      if (role !== 'spare') await this.assign(id, role, options)
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error
+      throw toldToCaller(outcomeUnknown(error, 'it has been added as a spare'))
+    }
     this.#reach.discovery.learnOne({ id, address, role })
   }
 
