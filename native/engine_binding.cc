@@ -308,6 +308,7 @@ napi_value DatabaseEndSharing(const Call& call) {
 napi_value DatabaseSpeculative(const Call& call) {
   return call.FromNumber(static_cast<double>(DatabaseOf(call)->speculative()));
 }
+napi_value DatabaseHasUnannounced(const Call& call) { return call.FromBool(DatabaseOf(call)->HasUnannounced()); }
 napi_value DatabaseFrames(const Call& call) { return call.FromNumber(DatabaseOf(call)->frames()); }
 napi_value DatabaseIsDeleted(const Call& call) { return call.FromBool(DatabaseOf(call)->is_deleted()); }
 // checkpoint(framesMax) → vfs::Progress
@@ -670,6 +671,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("failWrites", Export<DatabaseFailWrites>),
           Method("endSharing", Export<DatabaseEndSharing>),
           Method("speculative", Export<DatabaseSpeculative>),
+          Method("hasUnannounced", Export<DatabaseHasUnannounced>),
           Method("announceCaptured", Export<DatabaseAnnounceCaptured>),
           Method("takeCaptured", Export<DatabaseTakeCaptured>),
           Method("publish", Export<DatabasePublish>),

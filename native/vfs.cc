@@ -410,6 +410,12 @@ bool Database::MayHaveUnannounced() const {
   return worker_commits_ != 0 || announced_ < captured_.size();
 }
 
+bool Database::HasUnannounced() const {
+  const WorkerGuard guard(mutex_);
+  // Another thread's commit is in the shared header before it is captured.
+  return announced_ < captured_.size() || __atomic_load_n(&Headers()[0].max_frame, __ATOMIC_RELAXED) != spec_.max_frame;
+}
+
 // PRAGMA delete_database: the transaction wrote nothing, its commit is one page that is made here (raft-wire §5.2).
 int Database::CommitDeletion(File* file) {
   const WorkerGuard guard(mutex_);

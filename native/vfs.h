@@ -135,6 +135,7 @@ class Database {
   void BeginWorkerCommits();
   void EndWorkerCommits();
   bool MayHaveUnannounced() const;  // SPEC has, or may get at any moment, a transaction that nobody can wait for yet
+  bool HasUnannounced() const;      // it has one: SQLite may have shown it
   // A worker is about to get one of the connections, or has given it back.
   void AddWorker() { mutex_.AddWorker(); }
   void RemoveWorker() { mutex_.RemoveWorker(); }

@@ -94,6 +94,7 @@ export interface NativeDatabase {
   /** Closes the connections that clients share; their own are closed. */
   endSharing(): void
   speculative(): number
+  hasUnannounced(): boolean
   /** Bytes of its command at most; 0: there is none; negative: it must have a command of its own. */
   announceCaptured(): number
   /** Bytes written; 0: not so many are captured; negative: the bytes it needs, nothing was taken; bytes: a large one. */

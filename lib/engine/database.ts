@@ -279,6 +279,11 @@ export class Database {
     return this.#native.speculative()
   }
 
+  /** The speculative view has a transaction that was not announced yet: a worker's, whose job is about to end. */
+  get hasUnannounced(): boolean {
+    return this.#native.hasUnannounced()
+  }
+
   /**
    * Has SQLite committed a transaction that was not announced yet? To be asked after every statement that could have,
    * whatever its outcome. The bytes of its command at most; 0: none; negative: its command is not to be shared, because

@@ -311,12 +311,29 @@ export class DatabaseHandle {
     this.#awaitWorker('worker', job, (outcome) => step(isWithdrawn ? noThread : outcome))
   }
 
+  /**
+   * For an answer that shows the schema which SQLite has compiled with. That may be of a worker's commit which is in no entry
+   * yet, so that the gate could not wait for it. True: `step` follows when it is in one.
+   */
+  #waitsForEntry(step: () => void): boolean {
+    const { holder, database } = this.lane
+    if (holder === undefined || holder.#working === undefined || !database.hasUnannounced) return false
+    this.#life.move('pausing')
+    void holder.#working.then(() => {
+      if (!this.#life.is('pausing')) return
+      this.#gate.dependsOn = this.lane.tip
+      this.#goOn(step)
+    }) // never rejects
+    return true
+  }
+
   #onThrown(error: unknown): void {
     if (!this.#life.is('running')) {
       // Answered already, or nobody is left to be answered.
       this.lane.onInternalError(error)
       return
     }
+    if (this.#waitsForEntry(() => this.#onThrown(error))) return
     try {
       if (!this.#afterFailure(error instanceof Error ? error.message : '')) return
     } catch (second) {
@@ -363,14 +380,13 @@ export class DatabaseHandle {
       return this.#failure(sqliteError, 'nonempty statement tail')
     }
     const id = this.statements.add(statement, sql.subarray(0, tail))
-    this.#finish(
-      encodeResponse.stmt({
-        databaseId: 0,
-        statementId: id,
-        parameterCount: statement.parameterCount,
-        tail: this.#schema === 1 ? tail : undefined,
-      }),
-    )
+    const message = encodeResponse.stmt({
+      databaseId: 0,
+      statementId: id,
+      parameterCount: statement.parameterCount,
+      tail: this.#schema === 1 ? tail : undefined,
+    })
+    if (!this.#waitsForEntry(() => this.#finish(message))) this.#finish(message)
   }
 
   /** EXEC_SQL: the next statement of the text, after the one before has run (it may have created what this one uses). */
@@ -555,6 +571,7 @@ export class DatabaseHandle {
     const statement = this.#statement!
     // C2.5/C2.6: only a read-only statement outside a transaction looks at the committed view. And not every PRAGMA:
     // some have their answer from the schema that they were compiled with.
+    if (!statement.isCacheable && this.#waitsForEntry(this.#onTurn)) return false
     const seesCommitted = statement.isReadOnly && statement.isCacheable && !this.#inTransaction
     this.#gate.look(seesCommitted ? 0 : this.lane.tip)
     if (!this.#bind(statement)) return false

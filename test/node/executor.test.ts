@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import test, { type ExecutionContext } from 'ava'
 import { Statement, type StepOutcome } from '../../lib/engine/connection.js'
 import { DqliteError } from '../../lib/errors.js'
+import type { DatabaseHandle, Responder } from '../../lib/node/database-handle.js'
 import { settled, startServer, summary, until, WireClient, type TestServer } from '../support/wire.js'
 
 const many = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c WHERE n < ?) SELECT n FROM c'
@@ -968,6 +969,40 @@ test('a PRAGMA does not tell of a schema that is not committed', async (t) => {
   await replicator.loseLeadership()
   t.is(await answer, lost)
 })
+
+const noValues = new Uint8Array()
+const looksAtSchema: Record<string, (handle: DatabaseHandle, responder: Responder) => void> = {
+  PREPARE: (handle, responder) => handle.prepare(responder, Buffer.from('SELECT n FROM b'), 0),
+  'an error of EXEC': (handle, responder) =>
+    handle.execSql(responder, Buffer.from('CREATE TABLE b(n)'), noValues, 0, 0),
+  'an error of QUERY': (handle, responder) =>
+    handle.querySql(responder, Buffer.from('SELECT x FROM b'), noValues, 0, 0),
+  'a PRAGMA': (handle, responder) => handle.querySql(responder, Buffer.from('PRAGMA index_list(b)'), noValues, 0, 0),
+}
+
+for (const [what, look] of Object.entries(looksAtSchema))
+  test(`${what} does not tell of a schema that a worker has committed and the loop has not heard of`, async (t) => {
+    const server = await startServer({}, { statementBudgetMs: 1 })
+    t.teardown(() => server.close())
+    const { executor, replicator } = server
+    replicator.auto = false
+    const answers: string[] = []
+    const responder: Responder = {
+      answer: () => void answers.push('answer'),
+      failure: (code, text) => void answers.push(`${code} ${text}`),
+      fail: (error) => void answers.push((error as DqliteError).code),
+      part: () => assert.fail(),
+      later: () => assert.fail(),
+    }
+    const writer = executor.open('test')
+    writer.execSql(responder, Buffer.from(`CREATE TABLE b AS ${many.replace('?', '100000')}`), noValues, 0, 0)
+    while (writer.lane.database.speculative === 0); // the loop does not turn
+    look(executor.open('test'), responder)
+    await until(() => answers.length + replicator.holds === 2)
+    t.deepEqual(answers, [])
+    replicator.commit()
+    await until(() => answers.length === 2)
+  })
 
 test('a text that ends its transaction and asks for the turn again hands it on first', async (t) => {
   const server = await startServer()
