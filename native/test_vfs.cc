@@ -509,6 +509,25 @@ TEST(ManyReadersOfDifferentAges) {
   CHECK(Query(*writer, "SELECT count(*) FROM t") == "2000\n");
 }
 
+TEST(WhatNoReaderSeesIsFreedHoweverLongTheLogIs) {
+  TestNode node;
+  auto writer = node.Connect();
+  auto reader = node.Connect();
+  CHECK(Exec(*writer, "CREATE TABLE t(a, b); INSERT INTO t SELECT 0, s FROM (" + Big(200) + ")").empty());
+  node.Commit();
+  CHECK(Exec(*reader, "BEGIN").empty());
+  CHECK(Query(*reader, "SELECT sum(a) FROM t") == "0\n");
+  uint64_t pages_max = 0;
+  while (node->frames() < 20 * wal::kRegionFrames) {
+    CHECK(Exec(*writer, "UPDATE t SET a = a + 1").empty());
+    CHECK(node->Publish());
+    node->CheckpointPart(200);  // four times what was written
+    pages_max = std::max(pages_max, node->LivePages());
+  }
+  CHECK(pages_max < 2 * wal::kRegionFrames);
+  CHECK(Query(*reader, "SELECT sum(a) FROM t") == "0\n");
+}
+
 // A worker that compiles reads the schema whenever it likes, also as the loop ends a commit.
 TEST(AReaderThatBeginsAsACommitEndsKeepsItsPages) {
   TestNode node;

@@ -371,7 +371,7 @@ bool Database::DropSpeculative() {
   announced_ = 0;
   taken_ = 0;
   encoded_ = {};
-  unseen_next_ = 0;
+  sweep_ = {};
   CleanIndex(pub_.max_frame);
   CutFrames(pub_.max_frame);
   WriteHeader(pub_);
@@ -571,36 +571,39 @@ void Database::Backfill(uint32_t max_frame) {
 }
 
 // A version of a page between two views in use, neither of which sees it, is garbage. Goes from the end of the log to its
-// beginning, a part at a time, and begins again when the log has grown by as much as it has kept.
+// beginning, a part at a time, and begins again when the log has grown by as much as it has kept. Leaves out what it has
+// freed before: else each time would take longer, and leave more garbage behind it.
 void Database::FreeUnseen(uint32_t frames_max) {
-  if (unseen_next_ == 0) {
-    if (spec_.max_frame < unseen_begins_) return;
-    newer_.clear();
-    unseen_next_ = spec_.max_frame + 1;
+  auto& [left, kept, newer, last_frame, again_at] = sweep_;
+  if (left.empty()) {
+    if (spec_.max_frame < again_at) return;
+    left.assign(kept.rbegin(), kept.rend());
+    kept.clear();
+    for (last_frame = std::max(last_frame, backfilled_); last_frame < spec_.max_frame;) left.push_back(++last_frame);
   }
   std::vector<uint32_t> views{pub_.max_frame, spec_.max_frame};
   for (const Transaction& transaction : captured_) views.push_back(transaction.header.max_frame);
   for (const File* reader : readers_) views.insert(views.end(), {reader->pub_frame, reader->spec_frame});
   for (const Image* image : open_images_) views.push_back(image->max_frame_);
   std::sort(views.begin(), views.end());
-  for (; unseen_next_ > backfilled_ + 1 && frames_max > 0; frames_max--) {
-    const uint32_t frame = --unseen_next_;
+  for (; !left.empty() && left.back() > backfilled_ && frames_max > 0; frames_max--, left.pop_back()) {
+    const uint32_t frame = left.back();
     Frame& place = frames_[frame - 1];
     if (place.page == kNoPage) continue;
-    const auto [newer, is_newest] = newer_.try_emplace(GetBigEndian32(place.header), frame);
-    if (is_newest) continue;
+    const auto [version, is_newest] = newer.try_emplace(GetBigEndian32(place.header), frame);
     const auto view = std::lower_bound(views.begin(), views.end(), frame);
-    if (view == views.end() || *view >= newer->second) {
+    if (is_newest || (view != views.end() && *view < version->second)) {
+      version->second = frame;
+      kept.push_back(frame);
+    } else {
       store_->Free(place.page);
       place.page = kNoPage;
-    } else {
-      newer->second = frame;
     }
   }
-  if (unseen_next_ > backfilled_ + 1) return;
-  unseen_next_ = 0;
-  unseen_begins_ = spec_.max_frame + std::max<uint32_t>(wal::kRegionFrames, static_cast<uint32_t>(newer_.size()));
-  newer_ = {};
+  if (!left.empty() && left.back() > backfilled_) return;
+  left.clear();
+  again_at = spec_.max_frame + std::max<uint32_t>(wal::kRegionFrames, static_cast<uint32_t>(newer.size()));
+  newer.clear();
 }
 
 bool Database::Checkpoint() {
@@ -641,8 +644,8 @@ Progress Database::CheckpointPart(uint32_t frames_max) {
   assert(frames_.size() == spec_.max_frame);
   Backfill(spec_.max_frame);
   for (Image* image : open_images_) image->max_frame_ = 0;
-  backfilled_ = unseen_next_ = unseen_begins_ = 0;
-  newer_ = {};
+  backfilled_ = 0;
+  sweep_ = {};
   if (frames_.capacity() > 16 * wal::kRegionFrames) frames_ = {};
   frames_.clear();
   main_.CutAbove(spec_.pages, &unused_);

@@ -152,7 +152,8 @@ class Database {
   uint64_t LivePages() const;         // images held, of any age
   // Moves the log into the main pages, at most so many frames of it at a time, as far as the oldest reader allows; above
   // that it frees the images that no reader can see any more. So memory is that of the database and of what readers
-  // look at, however long they take; only headers and the index grow with the log until it begins again.
+  // look at, however long they take; only headers and the index grow with the log until it begins again. That needs calls
+  // for more frames than are written between them: else the images that are not freed yet grow with it, too.
   Progress CheckpointPart(uint32_t frames_max);
   // A database that has shrunk leaves images that nobody looks at: frees at most so many of them, says how many are left.
   size_t FreeUnused(size_t images_max);
@@ -174,6 +175,14 @@ class Database {
     wal::IndexHeader header;  // as of its commit
     uint32_t first_frame, last_frame;
     bool stands_alone;  // in a command of its own
+  };
+  // How far FreeUnseen has come.
+  struct Sweep {
+    std::vector<uint32_t> left;  // frames that it has yet to look at, the newest last
+    std::vector<uint32_t> kept;  // those that it has looked at and not freed, the newest first
+    std::unordered_map<uint32_t, uint32_t> newer;  // page number → the oldest version of it that is kept
+    uint32_t last_frame = 0;     // of the log when it began
+    uint32_t again_at = 0;       // it begins again when the log has grown to this
   };
 
   // --- called by SQLite through the VFS, any thread
@@ -232,9 +241,7 @@ class Database {
   std::vector<const File*> readers_;   // files with a shared lock on a READ slot
   std::vector<Image*> open_images_;
   uint32_t backfilled_ = 0;            // frames up to here have been moved into main_, which owns their images
-  uint32_t unseen_next_ = 0;           // FreeUnseen goes on below this frame; 0: at the end of the log
-  uint32_t unseen_begins_ = 0;         // … and begins again when the log has grown to this
-  std::unordered_map<uint32_t, uint32_t> newer_;  // page number → its oldest version that FreeUnseen has met
+  Sweep sweep_;
   std::vector<PageRef> unused_;        // FreeUnused
   bool applying_ = false;              // ApplyPart is under way
   uint32_t worker_commits_ = 0;
