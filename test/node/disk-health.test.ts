@@ -1,6 +1,6 @@
 /** When a disk is called slow, and when it is not: times are told, nothing waits. */
 import test from 'ava'
-import { GrowingPause, SlowDiskDetector } from '../../lib/node/disk-health.js'
+import { DiskHealth, GrowingPause, SlowDiskDetector } from '../../lib/node/disk-health.js'
 
 const tickMs = 100
 const slowDiskMs = 1000
@@ -98,4 +98,17 @@ test('a pause grows from the least to the most, and begins anew after a reset', 
   pause.reset()
   t.is(pause.nextMs, 10)
   t.true(pause.isOver(0))
+})
+
+test('a full disk takes no snapshot, and gives leadership away after each pause; room ends the pause', (t) => {
+  const room = { isFull: true }
+  const limits = { slowDiskMs, electionTimeoutMs: 1000 }
+  const disk = new DiskHealth({ dir: '/data', room, limits, tickMs, onWarning: (text) => t.fail(text) })
+  t.true(disk.refusesSnapshots(0) && disk.shouldNotLead(0))
+  disk.handoverPause.begin(0)
+  disk.onRoomChange()
+  t.deepEqual([disk.shouldNotLead(3999), disk.shouldNotLead(4000)], [false, true])
+  room.isFull = false
+  disk.onRoomChange()
+  t.deepEqual([disk.handoverPause.isOver(0), disk.refusesSnapshots(0), disk.shouldNotLead(0)], [true, false, false])
 })

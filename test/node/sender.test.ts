@@ -165,3 +165,28 @@ test('a disk that does not give what a member needs is told to the operator, onc
   t.is(warnings.length, 1)
   t.regex(warnings[0]!, /peer 2 .* cannot read open-1: EIO/)
 })
+
+test('a log that is damaged ends the node', async (t) => {
+  const damage = new DqliteError('DATA_CORRUPT', 'open-1 is damaged')
+  const { sender, failures, unreachable } = setup(damage, 1)
+  sender.send([append(2n, [evicted(1)])])
+  while (failures.length + unreachable.length === 0) await new Promise(setImmediate)
+  t.deepEqual(failures, [damage])
+})
+
+test('of what waits behind a read only heartbeats are dropped: not entries, nor a vote', async (t) => {
+  const { sender, sent } = setup([stored(1)], 1)
+  const message = { type: 'requestVoteResult', term: 2, granted: true, preVote: false } as const
+  const kept = [append(2n, [stored(2)]), { to: 2n, address: 'peer 2', message }]
+  sender.send([append(2n, [evicted(1)]), ...Array.from({ length: 1000 }, () => append(2n, [])), ...kept])
+  while (sent.length === 0) await new Promise(setImmediate)
+  t.deepEqual(sent.slice(100), kept)
+})
+
+test('a snapshot that is being opened when the node stops is not begun: nothing would end it', async (t) => {
+  const { sender, snapshots } = setup([], 1, 1)
+  sender.send([{ to: 2n, address: 'peer 2', message: { type: 'installSnapshot', term: 1, snapshot } }])
+  await Promise.resolve()
+  await sender.close()
+  t.deepEqual(snapshots, [])
+})

@@ -1,0 +1,180 @@
+/** When a node takes a snapshot and of what, and what becomes of those that arrive at a bad time. */
+import test, { type ExecutionContext } from 'ava'
+import { DqliteError } from '../../lib/errors.js'
+import type { NodeLimits } from '../../lib/options.js'
+import { driven, fate, snapshotAt, tickMs } from '../support/driven.js'
+import { commandEntry } from '../support/entries.js'
+
+const noRoom = Object.assign(new Error('no room'), { code: 'ENOSPC' })
+/** Longer than the first pause after a snapshot that found no room. */
+const pauseMs = 3000
+
+function keeping(t: ExecutionContext, limits: Partial<NodeLimits> = {}) {
+  const node = driven(t, { snapshotThreshold: 4, snapshotTrailing: 4, ...limits })
+  /** What follows from applying this entry. */
+  const apply = async (index: number, bytes = 64): Promise<string[]> => {
+    node.hand({ committed: [commandEntry(index, bytes)] })
+    return (await node.did()).filter((what) => what !== 'apply')
+  }
+  return { ...node, apply }
+}
+
+test.serial(
+  'one is taken at a time, of what the log has been given; then the core hears of it and the log is cut',
+  async (t) => {
+    const { apply, hold, did, directory, steps } = keeping(t)
+    directory.log.lastIndex = 9
+    t.deepEqual(await apply(10), [])
+    directory.log.lastIndex = 20
+    const end = hold('take 11')
+    t.deepEqual([await apply(11), await apply(12)], [['take 11'], []])
+    end()
+    t.deepEqual(await did(), ['close image', 'compact 8'])
+    t.deepEqual(steps.at(-1), { type: 'snapshotTaken', snapshot: snapshotAt(11), trailing: 4 })
+    t.deepEqual([await apply(14), (await apply(15))[0]], [[], 'take 15'])
+  },
+)
+
+test.serial('none ends with an entry of an older term than the newest one, as that of a recovery is', async (t) => {
+  const { apply, directory } = keeping(t)
+  directory.snapshots.newest = snapshotAt(3, 2)
+  t.deepEqual(await apply(10), [])
+})
+
+test.serial('many entries must have some bytes, and many bytes need not be many entries', async (t) => {
+  const { apply } = keeping(t, { snapshotLogBytesMin: 128, snapshotLogBytesMax: 1024 * 1024 })
+  t.deepEqual([await apply(10), (await apply(11))[0], await apply(20)], [[], 'take 11', []])
+  t.is((await apply(21))[0], 'take 21')
+  t.is((await apply(22, 1024 * 1024))[1], 'take 22')
+})
+
+test.serial(
+  'one that found no room is made up for, but not of databases that are half changed or half replaced',
+  async (t) => {
+    const { apply, hold, did, core, pass } = keeping(t)
+    const [endTake, endApply] = [hold('take 10'), hold('apply in parts')]
+    await apply(10)
+    endTake(noRoom)
+    t.deepEqual([await did(), await apply(11)], [['close image'], []])
+    core.installingSnapshot = snapshotAt(30)
+    pass(pauseMs)
+    t.deepEqual(await did(), [])
+    core.installingSnapshot = undefined
+    t.deepEqual(await apply(12, 2048), ['apply in parts'])
+    pass(tickMs)
+    t.deepEqual(await did(), [])
+    endApply()
+    t.is((await did())[0], 'take 12')
+  },
+)
+
+test.serial('it is made up for at a tick, unless that of a leader has taken its place', async (t) => {
+  const { apply, arrive, hand, hold, did, core, pass } = keeping(t, { snapshotLogBytesMax: 1024 * 1024 })
+  const end = hold('take 1')
+  await apply(1, 1024 * 1024)
+  end(noRoom)
+  await did()
+  const endAgain = hold('take 1')
+  pass(pauseMs)
+  endAgain(noRoom)
+  t.deepEqual(await did(), ['take 1', 'close image'])
+  await arrive(snapshotAt(30))
+  hand({ snapshot: snapshotAt(30) })
+  await did()
+  core.lastApplied = 30
+  pass(2 * pauseMs)
+  t.deepEqual(await did(), [])
+})
+
+test.serial(
+  'a disk that fails at a snapshot ends the node; a stop waits for one, and cuts no log after it',
+  async (t) => {
+    const failing = keeping(t)
+    const fail = failing.hold('take 10')
+    await failing.apply(10)
+    fail(new DqliteError('DISK_FAILED', 'cannot write a snapshot: EIO'))
+    t.deepEqual([await failing.did(), failing.seen.failures.length], [['close image'], 1])
+
+    const { driver, apply, arrive, hold, did } = keeping(t)
+    const [endTake, endApply] = [hold('take 10'), hold('apply in parts')]
+    await apply(10)
+    await apply(20, 2048)
+    await arrive(snapshotAt(30))
+    const stopped = driver.stop()
+    t.is(await fate(stopped), 'waits')
+    endTake()
+    t.deepEqual(await did(), ['receive 30', 'close image', 'discard 30'])
+    endApply()
+    t.deepEqual([await did(), await fate(stopped)], [[], 'done'])
+  },
+)
+
+test.serial("a leader's is installed when old connections are closed and our own is written", async (t) => {
+  const { driver, apply, arrive, become, hand, hold, did, steps } = keeping(t)
+  const endTake = hold('take 10')
+  await apply(10)
+  await arrive(snapshotAt(30))
+  hand({ snapshot: snapshotAt(30) })
+  t.deepEqual(await did(), ['receive 30'])
+  endTake()
+  t.deepEqual(await did(), ['close image', 'compact 7', 'install 30', 'reset 31', 'restore', 'close snapshot'])
+  t.deepEqual([steps.at(-1), await apply(31)], [{ type: 'snapshotInstalled', last: snapshotAt(30).last }, []])
+
+  let letGo = (): void => undefined
+  driver.onLeadershipLost(() => new Promise((resolve) => (letGo = resolve)))
+  become({ state: 'leader' })
+  become({ state: 'follower' })
+  await arrive(snapshotAt(40))
+  hand({ snapshot: snapshotAt(40) })
+  t.deepEqual(await did(), ['drop backlogs', 'receive 40'])
+  letGo()
+  t.deepEqual((await did()).slice(0, 2), ['drop speculative', 'install 40'])
+})
+
+test.serial(
+  'one that cannot be installed is not acknowledged: without room the node goes on, else it ends',
+  async (t) => {
+    const { arrive, hand, hold, did, steps, seen, pass } = keeping(t)
+    const install = async (error: Error): Promise<void> => {
+      const end = hold('install 30')
+      await arrive(snapshotAt(30))
+      hand({ snapshot: snapshotAt(30) })
+      await did()
+      end(error)
+      t.deepEqual(await did(), [])
+    }
+    await install(noRoom)
+    t.deepEqual(steps.slice(-2), [
+      { type: 'disk', isFull: true, isSlow: false },
+      { type: 'snapshotFailed', last: snapshotAt(30).last },
+    ])
+    await arrive(snapshotAt(30))
+    t.deepEqual([await did(), seen.failures], [['give up 30'], []])
+    pass(pauseMs)
+    await install(new Error('EIO'))
+    t.is(seen.failures.length, 1)
+  },
+)
+
+test.serial('only the one that the core waits for is kept, whatever else arrives', async (t) => {
+  const { driver, arrive, hand, hold, did } = keeping(t)
+  for (const wanted of [snapshotAt(19), snapshotAt(20, 2)]) {
+    await arrive(snapshotAt(20), wanted)
+    t.deepEqual(await did(), ['receive 20', 'discard 20'])
+  }
+  const [end21, end24] = [hold('receive 21'), hold('receive 24')]
+  const overtaken = arrive(snapshotAt(21))
+  const late = arrive(snapshotAt(24))
+  await arrive(snapshotAt(22))
+  await arrive(snapshotAt(23), snapshotAt(22))
+  end21()
+  await overtaken
+  t.deepEqual((await did()).slice(3), ['give up 23', 'discard 21'])
+  hand({ snapshot: snapshotAt(22) })
+  t.is((await did())[0], 'install 22')
+  await driver.stop()
+  await arrive(snapshotAt(25), snapshotAt(24))
+  end24()
+  await late
+  t.deepEqual(await did(), ['give up 25', 'discard 24'])
+})
