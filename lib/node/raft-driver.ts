@@ -578,6 +578,8 @@ export class RaftDriver implements Replicator {
   }
 
   #noticeRole(): void {
+    // The core of a node that has failed in this very step may still lead.
+    if (this.#failure !== undefined) return
     const { state, term, conflictIndex } = this.#raft
     if (conflictIndex !== undefined && !this.#hasConflict) {
       this.#hasConflict = true

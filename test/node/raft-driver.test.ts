@@ -160,6 +160,17 @@ for (const how of ['stops', 'fails'])
     },
   )
 
+test.serial('a leader that fails to put a transaction into the log does not take up its office again', async (t) => {
+  const { driver, become, propose, seen } = driven(t)
+  become({ state: 'leader' })
+  const index = propose(8, () => {
+    throw new RangeError('no memory')
+  }) as number
+  become({ isTransferring: true })
+  t.is(seen.failures.length, 1)
+  t.deepEqual([await fate(driver.whenApplied(index)), driver.isHandingOver], ['LEADERSHIP_LOST', false])
+})
+
 test.serial(
   'one that leads again in a later term does nothing until all connections of its old offices are closed',
   async (t) => {
