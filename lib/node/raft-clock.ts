@@ -72,7 +72,7 @@ export class RaftClock {
     this.#told = 0
     this.#planned = Math.min(togetherMax, nextTickThatMatters())
     const dueMs = fromMs + this.#planned * tickMs
-    this.#timer = setTimeout(() => this.#onTimer(dueMs), Math.ceil(dueMs - clock()))
+    this.#timer = setTimeout(() => this.#onTimer(dueMs), Math.max(1, Math.ceil(dueMs - clock())))
   }
 
   #onTimer(dueMs: number): void {

@@ -118,3 +118,18 @@ test.serial('whoever is told may stop it', (t) => {
 })
 
 test.after.always(() => mock.timers.reset())
+
+test.serial('a tick that is overdue when it comes to matter sets no negative timer, of which Node warns', (t) => {
+  let matters = 5
+  const { clock, told, pass, standStill } = clockwork(() => matters)
+  clock.start()
+  standStill(1.5 * tickMs)
+  matters = 1
+  const timers = mock.method(globalThis, 'setTimeout')
+  clock.review()
+  timers.mock.restore()
+  t.is(timers.mock.calls[0]!.arguments[1], 1)
+  pass(1)
+  clock.stop()
+  t.deepEqual(told, ['1 due'])
+})
