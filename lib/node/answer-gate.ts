@@ -7,20 +7,35 @@ import type { Index } from '../raft/types.js'
 import type { Release } from './pipeline.js'
 import type { Replicator } from './replicator.js'
 
+/** The transactions of one database that are not known to be committed. */
+interface Chain {
+  readonly replicator: Replicator
+  /** The newest entry. */
+  readonly tip: Index
+  /** Set while SQLite has committed more than that. Resolves when it is in an entry, or void; never rejects. */
+  readonly nextEntry: Promise<void> | undefined
+  readonly onInternalError: (error: unknown) => void
+}
+
 export class AnswerGate {
-  /** Highest index whose effects the answer may show (C2.5); 0: the committed view. */
-  dependsOn: Index = 0
   /** The answer shows state, and nothing yet says that it was not old: see `Replicator.mayAnswerRead`. */
   needsProof = false
 
+  readonly #chain: Chain
   readonly #replicator: Replicator
+  /** Highest index whose effects the answer may show (C2.5); 0: the committed view. */
+  #dependsOn: Index = 0
+  /** It may show more, which has no index so far. */
+  #showsSchema = false
   #hasAppended = false
   #dependsOnBefore: Index = 0
+  #showedSchemaBefore = false
   #neededProofBefore = false
   #release: Release | undefined
 
-  constructor(replicator: Replicator) {
-    this.#replicator = replicator
+  constructor(chain: Chain) {
+    this.#chain = chain
+    this.#replicator = chain.replicator
   }
 
   /** Something of this request was appended: after a loss of leadership the outcome is unknown. */
@@ -28,41 +43,63 @@ export class AnswerGate {
     return this.#hasAppended
   }
 
+  /** The answer waits for what is not in the log, and may never be. */
+  get awaitsEntry(): boolean {
+    return this.#showsSchema && this.#release !== undefined
+  }
+
   /** A request begins. */
   reset(): void {
-    this.dependsOn = 0
+    this.#dependsOn = 0
+    this.#showsSchema = false
     this.needsProof = false
     this.#hasAppended = false
   }
 
   /** SQLite is about to look at the state up to `index`; 0: at the committed view. */
   look(index: Index): void {
-    this.#dependsOnBefore = this.dependsOn
+    this.#dependsOnBefore = this.#dependsOn
+    this.#showedSchemaBefore = this.#showsSchema
     this.#neededProofBefore = this.needsProof
-    this.dependsOn = Math.max(this.dependsOn, index)
+    this.#dependsOn = Math.max(this.#dependsOn, index)
     this.needsProof = true
   }
 
-  /** The answer shows nothing of the last `look`. */
+  /**
+   * At the schema that SQLite compiles with: that of the speculative view, where a worker may commit at any moment. So only
+   * afterwards it is known how far that was.
+   */
+  lookAtSchema(): void {
+    this.look(0)
+    this.#showsSchema = true
+  }
+
+  /** The answer shows nothing of the last look. */
   forgetLook(): void {
-    this.dependsOn = this.#dependsOnBefore
+    this.#dependsOn = this.#dependsOnBefore
+    this.#showsSchema = this.#showedSchemaBefore
     this.needsProof = this.#neededProofBefore
   }
 
   onAppended(index: Index): void {
     this.#hasAppended = true
-    this.dependsOn = index
+    this.#dependsOn = index
   }
 
   mayLeave(): boolean {
-    return this.dependsOn <= this.#replicator.lastApplied && this.#isProven()
+    if (this.#showsSchema) {
+      if (this.#chain.nextEntry !== undefined) return false
+      this.#dependOnTip()
+    }
+    return this.#dependsOn <= this.#replicator.lastApplied && this.#isProven()
   }
 
   /** After `mayLeave` has said no: `release` is called once, under the rules of `Replicator.hold`. */
   wait(release: Release): void {
     this.#release = release
-    if (this.dependsOn <= this.#replicator.lastApplied) this.#replicator.confirm(this.#onConfirmed)
-    else this.#replicator.hold(this.dependsOn, this.#onReleased)
+    if (this.#showsSchema) this.#chain.nextEntry!.then(this.#onEntry).catch(this.#chain.onInternalError)
+    else if (this.#dependsOn <= this.#replicator.lastApplied) this.#replicator.confirm(this.#onConfirmed)
+    else this.#replicator.hold(this.#dependsOn, this.#onReleased)
   }
 
   /** Who waits is not called. For good: the replicator's release still comes, and would be taken for the next one's. */
@@ -80,6 +117,19 @@ export class AnswerGate {
     if (!this.#replicator.mayAnswerRead) return false
     this.needsProof = false
     return true
+  }
+
+  #dependOnTip(): void {
+    this.#showsSchema = false
+    this.#dependsOn = Math.max(this.#dependsOn, this.#chain.tip)
+  }
+
+  readonly #onEntry = (): void => {
+    const release = this.#release
+    if (release === undefined) return
+    this.#dependOnTip()
+    if (this.mayLeave()) this.#onReleased(undefined)
+    else this.wait(release)
   }
 
   readonly #onConfirmed = (error: DqliteError | undefined): void => {

@@ -170,7 +170,7 @@ export class DatabaseHandle {
     this.lane = lane
     this.connection = connection
     this.statements = new StatementTable(statementsMax)
-    this.#gate = new AnswerGate(lane.replicator)
+    this.#gate = new AnswerGate(lane)
   }
 
   get isClosed(): boolean {
@@ -179,6 +179,11 @@ export class DatabaseHandle {
 
   get isIdle(): boolean {
     return this.#life.is('idle')
+  }
+
+  /** While a worker has a job of this connection. Resolves when its outcome has been looked at. */
+  get working(): Promise<void> | undefined {
+    return this.#working
   }
 
   /** Others may be waiting for its lock, also that of a write whose rows are still being read. */
@@ -311,29 +316,12 @@ export class DatabaseHandle {
     this.#awaitWorker('worker', job, (outcome) => step(isWithdrawn ? noThread : outcome))
   }
 
-  /**
-   * For an answer that shows the schema which SQLite has compiled with. That may be of a worker's commit which is in no entry
-   * yet, so that the gate could not wait for it. True: `step` follows when it is in one.
-   */
-  #waitsForEntry(step: () => void): boolean {
-    const { holder, database } = this.lane
-    if (holder === undefined || holder.#working === undefined || !database.hasUnannounced) return false
-    this.#life.move('pausing')
-    void holder.#working.then(() => {
-      if (!this.#life.is('pausing')) return
-      this.#gate.dependsOn = this.lane.tip
-      this.#goOn(step)
-    }) // never rejects
-    return true
-  }
-
   #onThrown(error: unknown): void {
     if (!this.#life.is('running')) {
       // Answered already, or nobody is left to be answered.
       this.lane.onInternalError(error)
       return
     }
-    if (this.#waitsForEntry(() => this.#onThrown(error))) return
     try {
       if (!this.#afterFailure(error instanceof Error ? error.message : '')) return
     } catch (second) {
@@ -365,14 +353,11 @@ export class DatabaseHandle {
   }
 
   #prepareForClient(): void {
-    // The schema that SQLite looked at may be of the speculative view: the answer waits for it, also a failure.
-    this.#gate.dependsOn = this.lane.tip
     if (this.statements.isFull) return this.#failure(18, 'too many prepared statements on this connection')
     const sql = this.#sql
-    this.#gate.needsProof = true // "no such table" is an answer from the state
     const prepared = this.#prepareNext(false)
     if (prepared === undefined) return
-    this.#gate.needsProof = false
+    this.#gate.needsProof = false // only "no such table" and its like say what there is now
     const { statement, tail } = prepared
     if (statement === undefined) return this.#failure(0, 'empty statement')
     if (this.#schema === 0 && hasStatementAfter(this.#sql, tail)) {
@@ -386,17 +371,16 @@ export class DatabaseHandle {
       parameterCount: statement.parameterCount,
       tail: this.#schema === 1 ? tail : undefined,
     })
-    if (!this.#waitsForEntry(() => this.#finish(message))) this.#finish(message)
+    this.#finish(message)
   }
 
   /** EXEC_SQL: the next statement of the text, after the one before has run (it may have created what this one uses). */
   #nextStatement(): void {
     for (;;) {
       const first = this.#offset === 0
-      this.#gate.look(this.lane.tip) // for what prepare may throw
       const prepared = this.#prepareNext(first)
-      this.#gate.forgetLook()
       if (prepared === undefined) return
+      this.#gate.forgetLook()
       if (prepared.statement === undefined) return this.#finish(this.#result())
       this.#offset = prepared.tail
       this.#statement = prepared.statement
@@ -412,16 +396,20 @@ export class DatabaseHandle {
     }
   }
 
-  /** The statement at `#offset`. `undefined`: a worker has to compile it, and `#start` comes again when it has. */
+  /**
+   * The statement at `#offset`. `undefined`: a worker has to compile it, and `#start` comes again when it has. That it compiles,
+   * or why not, tells of the schema: it is the gate's last look.
+   */
   #prepareNext(isCached: boolean): Prepared | undefined {
     const { connection } = this
+    if (!this.#isCompiled && this.lane.usesWorkers && isLongStatement(this.#sql, this.#offset, inlineSqlBytes)) {
+      this.#awaitWorker('compiling', connection.prepareOnWorker(this.#sql, this.#offset), this.#onCompiled)
+      return undefined
+    }
+    this.#gate.lookAtSchema()
     if (this.#isCompiled) {
       this.#isCompiled = false
       return connection.takePrepared(this.#offset)
-    }
-    if (this.lane.usesWorkers && isLongStatement(this.#sql, this.#offset, inlineSqlBytes)) {
-      this.#awaitWorker('compiling', connection.prepareOnWorker(this.#sql, this.#offset), this.#onCompiled)
-      return undefined
     }
     return isCached ? connection.prepareCached(this.#sql) : connection.prepare(this.#sql, this.#offset)
   }
@@ -446,8 +434,6 @@ export class DatabaseHandle {
   }
 
   #onlyStatement(): void {
-    this.#gate.dependsOn = this.lane.tip
-    this.#gate.needsProof = true
     const prepared = this.#prepareNext(true)
     if (prepared === undefined) return
     const { statement, tail } = prepared
@@ -455,7 +441,7 @@ export class DatabaseHandle {
     this.#statement = statement
     this.#ownership = 'cached'
     if (hasStatementAfter(this.#sql, tail)) return this.#failure(sqliteError, 'nonempty statement tail')
-    this.#gate.dependsOn = 0
+    this.#gate.forgetLook()
     this.#enter()
   }
 
@@ -571,9 +557,8 @@ export class DatabaseHandle {
     const statement = this.#statement!
     // C2.5/C2.6: only a read-only statement outside a transaction looks at the committed view. And not every PRAGMA:
     // some have their answer from the schema that they were compiled with.
-    if (!statement.isCacheable && this.#waitsForEntry(this.#onTurn)) return false
-    const seesCommitted = statement.isReadOnly && statement.isCacheable && !this.#inTransaction
-    this.#gate.look(seesCommitted ? 0 : this.lane.tip)
+    if (!statement.isCacheable) this.#gate.lookAtSchema()
+    else this.#gate.look(statement.isReadOnly && !this.#inTransaction ? 0 : this.lane.tip)
     if (!this.#bind(statement)) return false
     if (this.#kind === 'query' || this.#kind === 'querySql') {
       this.#onWorker = this.#startsOnWorker(statement)
@@ -1028,9 +1013,10 @@ export class DatabaseHandle {
       this.#abandoned = true
       const state = this.#life.state
       const wasReading = this.#statement?.isReadOnly === true
+      const wasHeld = this.#isHeldForLog
       const responder = this.#end()
       const closing = this.close()
-      if (this.#gate.hasAppended || ((state === 'worker' || state === 'sending') && wasReading) || state === 'holding')
+      if (this.#gate.hasAppended || ((state === 'worker' || state === 'sending') && wasReading) || wasHeld)
         responder?.failure(10506, 'leadership lost')
       else responder?.failure(10250, 'not leader')
       return closing
@@ -1044,7 +1030,11 @@ export class DatabaseHandle {
    * connection any more, and leaves as it would have.
    */
   abandonVoid(): Promise<void> {
-    return this.#life.is('holding') ? this.#endSession() : this.abandon()
+    return this.#isHeldForLog ? this.#endSession() : this.abandon()
+  }
+
+  get #isHeldForLog(): boolean {
+    return this.#life.is('holding') && !this.#gate.awaitsEntry
   }
 
   /** Rolls back, frees everything, gives the turn away; resolves when the SQLite connection is gone. Never rejects. */

@@ -311,6 +311,12 @@ export class Lane {
 
   // -------------------------------------------------------------------------------------------------- the chain
 
+  /** See `Chain`: a worker has committed, and the loop has not heard of it. */
+  get nextEntry(): Promise<void> | undefined {
+    const working = this.holder?.working
+    return working !== undefined && this.database.hasUnannounced ? working : undefined
+  }
+
   onAppended(index: Index, commandBytes: number): void {
     assert(index >= this.tip)
     this.tip = index

@@ -330,7 +330,7 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'answers writes without waiting for their commit',
     file: 'node/answer-gate.ts',
-    replace: 'return this.dependsOn <= this.#replicator.lastApplied && this.#isProven()',
+    replace: 'return this.#dependsOn <= this.#replicator.lastApplied && this.#isProven()',
     by: 'return true',
     tool: 'sim',
     notices: /released early|is lost|no serial order|was seen with/,

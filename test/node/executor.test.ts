@@ -977,32 +977,53 @@ const looksAtSchema: Record<string, (handle: DatabaseHandle, responder: Responde
     handle.execSql(responder, Buffer.from('CREATE TABLE b(n)'), noValues, 0, 0),
   'an error of QUERY': (handle, responder) =>
     handle.querySql(responder, Buffer.from('SELECT x FROM b'), noValues, 0, 0),
+  'the refusal of a second statement': (handle, responder) =>
+    handle.querySql(responder, Buffer.from('SELECT n FROM b; SELECT 1'), noValues, 0, 0),
   'a PRAGMA': (handle, responder) => handle.querySql(responder, Buffer.from('PRAGMA index_list(b)'), noValues, 0, 0),
 }
 
-for (const [what, look] of Object.entries(looksAtSchema))
-  test(`${what} does not tell of a schema that a worker has committed and the loop has not heard of`, async (t) => {
-    const server = await startServer({}, { statementBudgetMs: 1 })
-    t.teardown(() => server.close())
-    const { executor, replicator } = server
-    replicator.auto = false
-    const answers: string[] = []
-    const responder: Responder = {
-      answer: () => void answers.push('answer'),
-      failure: (code, text) => void answers.push(`${code} ${text}`),
-      fail: (error) => void answers.push((error as DqliteError).code),
-      part: () => assert.fail(),
-      later: () => assert.fail(),
-    }
+/** `lookNow`: a worker commits the table b, and `look` comes before the loop has turned. */
+async function withUnheardCommit(t: ExecutionContext, look: (typeof looksAtSchema)[string]) {
+  const server = await startServer({}, { statementBudgetMs: 1 })
+  t.teardown(() => server.close())
+  const { executor, replicator } = server
+  replicator.auto = false
+  const answers: string[] = []
+  const responder: Responder = {
+    answer: () => void answers.push('answer'),
+    failure: (code, text) => void answers.push(`${code} ${text}`),
+    fail: (error) => void answers.push((error as DqliteError).code),
+    part: () => assert.fail(),
+    later: () => assert.fail(),
+  }
+  const lookNow = (): void => {
     const writer = executor.open('test')
     writer.execSql(responder, Buffer.from(`CREATE TABLE b AS ${many.replace('?', '100000')}`), noValues, 0, 0)
-    while (writer.lane.database.speculative === 0); // the loop does not turn
+    // The loop does not turn. Nor does it spin: on a busy machine the worker would hardly get a processor.
+    while (writer.lane.database.speculative === 0) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1)
     look(executor.open('test'), responder)
+  }
+  return { replicator, answers, lookNow }
+}
+
+for (const [what, look] of Object.entries(looksAtSchema)) {
+  test(`${what} does not tell of a schema that a worker has committed and the loop has not heard of`, async (t) => {
+    const { replicator, answers, lookNow } = await withUnheardCommit(t, look)
+    lookNow()
     await until(() => answers.length + replicator.holds === 2)
     t.deepEqual(answers, [])
     replicator.commit()
     await until(() => answers.length === 2)
   })
+
+  test(`${what} does not tell of a schema that a worker has committed and the log refuses`, async (t) => {
+    const { replicator, answers, lookNow } = await withUnheardCommit(t, look)
+    lookNow()
+    replicator.beginHandover()
+    await until(() => answers.length === 2)
+    t.deepEqual(answers, [notLeader, notLeader])
+  })
+}
 
 test('a text that ends its transaction and asks for the turn again hands it on first', async (t) => {
   const server = await startServer()
