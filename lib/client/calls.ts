@@ -20,7 +20,7 @@ import {
   type ExecOptions,
   type QueryOptions,
 } from './call-options.js'
-import { afterSending, following, knownNotSent, nothingHappened, outcomeUnknown, type Deadline } from './deadline.js'
+import { afterSending, knownNotSent, nothingHappened, outcomeUnknown, type Deadline } from './deadline.js'
 import type { Prepared, PreparedText, Result, Session } from './session.js'
 import {
   anyOpensTransaction,
@@ -127,8 +127,8 @@ export interface Executor {
   remember(text: PreparedText): void
   /** A statement was closed: sessions need not keep it. */
   forget(text: PreparedText): void
-  /** Runs `act` in a transaction; where one is open already there is no need to. */
-  transact?<T>(act: (tx: Calls) => Promise<T>, options: CallOptions): Promise<T>
+  /** Runs `act` in a transaction, as it has met with `refusal` outside. Where one is open already there is no need to. */
+  transact?<T>(act: (tx: Calls) => Promise<T>, options: CallOptions, refusal: DqliteError): Promise<T>
 }
 
 export async function run<T>(
@@ -706,11 +706,7 @@ function queryWith<R>(
   if (call.isRead) return answer
   return answer.catch((error: unknown) => {
     if (!(error instanceof DqliteError && error.code === 'PARSE') || executor.transact === undefined) throw error
-    return executor
-      .transact((tx) => tx.query<R>(call.sql, parameters, options), callOptions(options))
-      .catch((later: unknown) => {
-        throw following(error, later)
-      })
+    return executor.transact((tx) => tx.query<R>(call.sql, parameters, options), callOptions(options), error)
   })
 }
 

@@ -47,9 +47,9 @@ import {
   type TransactionOptions,
 } from './client-options.js'
 import { ClusterCalls, membersOf } from './cluster-calls.js'
-import { AbortReason, Deadline, backoffMs, following, outcomeUnknown } from './deadline.js'
+import { AbortReason, Deadline, backoffMs, outcomeUnknown, type Doubt } from './deadline.js'
 import { Discovery, type Member } from './discovery.js'
-import { Leases, type Lend, type OnEnded } from './leases.js'
+import { Leases, type Lend, type OnEnded, type Steps } from './leases.js'
 import { checkKey, execOnce, onceIn } from './once.js'
 import { Pool } from './pool.js'
 import { checkedDial, lockHint, type Session } from './session.js'
@@ -139,7 +139,11 @@ export class Client extends Calls {
       database,
       rowDefaults: { integers, dates },
       lease: this.#forSql(this.#leases.whole),
-      transact: (act, options) => this.#leases.inSteps((step) => this.#transaction(step, act, limitsOf(options))),
+      transact: (act, options, refusal) =>
+        this.#leases.inSteps(({ lend, doubt }) => {
+          doubt.note(refusal)
+          return this.#transaction(lend, act, limitsOf(options))
+        }),
       remember: () => undefined,
       forget: (text) => {
         this.#pool.forEach((session) => {
@@ -161,40 +165,39 @@ export class Client extends Calls {
     this.#checkDatabase()
     checkCallback(callback)
     refuseUnknown('transaction', options, transactionOptionNames)
-    const act = (): Promise<T> => this.#leases.inSteps((step) => this.#anyTransaction(step, callback, options))
+    const act = (): Promise<T> => this.#leases.inSteps((steps) => this.#anyTransaction(steps, callback, options))
     return transactionChannel.hasSubscribers ? tracedTransaction(this.executor.database, modeOf(options), act) : act()
   }
 
   async #anyTransaction<T>(
-    step: Lend,
+    { lend, doubt }: Steps,
     callback: (tx: Transaction) => Promise<T>,
     options: TransactionOptions,
   ): Promise<T> {
     const { key } = options
-    if (key === undefined) return this.#transaction(step, callback, options)
+    if (key === undefined) return this.#transaction(lend, callback, options)
     checkKey(key)
     const mode = modeOf(options)
-    return this.#settled(options, (left) =>
-      this.#transaction(step, (tx) => onceIn(tx, key, callback), { ...options, ...left, mode }),
+    return this.#settled(doubt, options, (left) =>
+      this.#transaction(lend, (tx) => onceIn(tx, key, callback), { ...options, ...left, mode }),
     )
   }
 
   /** What may be repeated whatever became of it, until its outcome is known or the time is over. */
   async #settled<T>(
+    doubt: Doubt,
     options: { readonly timeoutMs?: number | undefined; readonly signal?: AbortSignal | undefined },
     act: (left: { timeoutMs?: number }) => Promise<T>,
   ): Promise<T> {
     const timeoutMs = options.timeoutMs ?? this.#limits.timeoutMs
     const whole = new Deadline({ timeoutMs, signals: [options.signal], what: 'settling the outcome' })
-    let isInDoubt = false
     try {
       for (let tries = 0; ; tries++) {
         try {
           return await act(options.timeoutMs === undefined ? {} : { timeoutMs: Math.max(1, whole.remainingMs) })
         } catch (error) {
-          if (!(error instanceof DqliteError)) throw error
-          if (error.outcome !== 'unknown' || whole.error) throw isInDoubt ? outcomeUnknown(error) : error
-          isInDoubt = true
+          doubt.note(error)
+          if (!(error instanceof DqliteError) || error.outcome !== 'unknown' || whole.error) throw error
           try {
             await whole.sleep(backoffMs(tries, rerunBackoff))
           } catch {
@@ -208,7 +211,7 @@ export class Client extends Calls {
   }
 
   async #transaction<T>(
-    step: Lend,
+    lend: Lend,
     callback: (tx: Transaction) => Promise<T>,
     options: TransactionOptions,
   ): Promise<T> {
@@ -227,7 +230,7 @@ export class Client extends Calls {
     const rerunUntilMs = performance.now() + Math.min(timeoutMs, whole.timeoutMs)
     try {
       for (let runs = 1; ; runs++) {
-        const begun = await this.#begin(step, mode, whole, options.signal)
+        const begun = await this.#begin(lend, mode, whole, options.signal)
         begun.deadline.dispose()
         const { database, rowDefaults } = this.executor
         const pinned = new Pinned({ session: begun.session, database, rowDefaults, timeoutMs })
@@ -254,10 +257,14 @@ export class Client extends Calls {
    */
   async batch<R = Row>(items: readonly BatchItem[], options: BatchOptions = {}): Promise<BatchResult<R>[]> {
     const statements = batchStatements(items, options)
-    return this.#leases.inSteps((step) => this.#batch(step, statements, options))
+    return this.#leases.inSteps((steps) => this.#batch(steps, statements, options))
   }
 
-  async #batch<R>(step: Lend, statements: readonly BatchStatement[], options: BatchOptions): Promise<BatchResult<R>[]> {
+  async #batch<R>(
+    { lend, doubt }: Steps,
+    statements: readonly BatchStatement[],
+    options: BatchOptions,
+  ): Promise<BatchResult<R>[]> {
     if (statements.length === 0) return []
     const rowOptions = rowOptionsOf(this.executor, options)
     const isRead = statements.every(({ sql }) => onlyReads(sql))
@@ -272,16 +279,14 @@ export class Client extends Calls {
       signal: options.signal,
     }
     try {
-      return await run({ database: this.executor.database, lease: this.#forSql(step) }, call, (session, deadline) =>
+      return await run({ database: this.executor.database, lease: this.#forSql(lend) }, call, (session, deadline) =>
         batchOn<R>(session, statements, options, rowOptions, deadline),
       )
     } catch (error) {
       if (!(error instanceof DqliteError && error.code === 'PARSE')) throw error
       const once = (more: { timeoutMs?: number }): Promise<BatchResult<R>[]> =>
-        this.#transaction(step, (tx) => batchIn<R>(tx, statements, options), { ...limitsOf(options), ...more })
-      return (call.isRepeatable ? this.#settled(options, once) : once({})).catch((later: unknown) => {
-        throw following(error, later)
-      })
+        this.#transaction(lend, (tx) => batchIn<R>(tx, statements, options), { ...limitsOf(options), ...more })
+      return call.isRepeatable ? this.#settled(doubt, options, once) : once({})
     }
   }
 
@@ -295,9 +300,9 @@ export class Client extends Calls {
     const { signal } = options
     const timeoutMs = options.timeoutMs ?? this.#limits.timeoutMs
     const act = (): Promise<ExecResult> =>
-      this.#leases.inSteps((step) =>
+      this.#leases.inSteps((steps) =>
         execOnce(
-          (statements, batchOptions) => this.#batch(step, statements, batchOptions),
+          (statements, batchOptions) => this.#batch(steps, statements, batchOptions),
           { key, sql, parameters, timeoutMs, signal },
           this.executor.rowDefaults,
         ),
@@ -306,7 +311,7 @@ export class Client extends Calls {
   }
 
   async #begin(
-    step: Lend,
+    lend: Lend,
     mode: TransactionMode,
     whole: Deadline,
     signal: AbortSignal | undefined,
@@ -322,7 +327,7 @@ export class Client extends Calls {
       signal,
     }
     try {
-      return await step(call, (session, deadline) =>
+      return await lend(call, (session, deadline) =>
         execOn(session, `BEGIN ${mode.toUpperCase()}`, [], {}, deadline).catch((error: unknown) => {
           const isWaiting = error instanceof DqliteError && error.code === 'TIMEOUT' && mode !== 'deferred'
           if (!isWaiting) throw error
@@ -430,7 +435,7 @@ export class Client extends Calls {
   #askCluster<T>(act: (cluster: ClusterCalls) => Promise<T>): Promise<T> {
     const { timeoutMs } = this.#limits
     const reach = { discovery: this.#discovery, pool: this.#pool, timeoutMs, cut: this.#cutApart.signal }
-    return this.#leases.inSteps((step) => act(new ClusterCalls(step, reach)))
+    return this.#leases.inSteps(({ lend }) => act(new ClusterCalls(lend, reach)))
   }
 
   // ------------------------------------------------------------------------------------------------ life

@@ -199,9 +199,19 @@ export function outcomeUnknown(
   })
 }
 
-/** The error of a call that went on in another way after `earlier`: what may have happened then still may have. */
-export function following(earlier: DqliteError | undefined, error: unknown): unknown {
-  return earlier?.outcome === 'unknown' && error instanceof DqliteError ? outcomeUnknown(error) : error
+/** Of something that is tried several times, or in several ways: what may have happened in one still may have when the last fails. */
+export class Doubt {
+  #isRaised = false
+
+  /** A try has failed. */
+  note(error: unknown): void {
+    this.#isRaised ||= error instanceof DqliteError && error.outcome === 'unknown'
+  }
+
+  /** The error of the whole, from that of its last try. */
+  about(error: unknown): unknown {
+    return this.#isRaised && error instanceof DqliteError ? outcomeUnknown(error) : error
+  }
 }
 
 /** The call itself had not been sent, only what prepares for it. */

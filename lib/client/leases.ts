@@ -10,7 +10,7 @@
  */
 import { DqliteError } from '../errors.js'
 import { isPartial, withOutcome, type Call, type Lease, type Progress } from './calls.js'
-import { Deadline, backoffMs, knownNotSent, outcomeUnknown } from './deadline.js'
+import { Deadline, Doubt, backoffMs, knownNotSent } from './deadline.js'
 import type { Use } from './places.js'
 import { leaderLost, type Pool } from './pool.js'
 import type { Session } from './session.js'
@@ -28,6 +28,13 @@ export type Lend = <T>(
   onEnded?: OnEnded,
 ) => Promise<Lease<T>>
 
+/** For a call of several steps. */
+export interface Steps {
+  readonly lend: Lend
+  /** Decides the outcome of the call's error. It hears of every lease that fails; who tries again after anything else tells it. */
+  readonly doubt: Doubt
+}
+
 /** For calls that do not say. */
 interface Defaults {
   readonly timeoutMs: number
@@ -44,17 +51,18 @@ export class Leases {
   }
 
   /** For a call of one step. */
-  readonly whole: Lend = (call, act, onEnded) => this.#lease(call, act, onEnded, true)
-
-  readonly #step: Lend = (call, act, onEnded) => this.#lease(call, act, onEnded, false)
+  readonly whole: Lend = (call, act, onEnded) => this.#lease(call, act, onEnded, undefined)
 
   /** A call of several steps is let in once: they are done also while the client closes, which waits for the last. */
-  async inSteps<T>(act: (step: Lend) => Promise<T>): Promise<T> {
+  async inSteps<T>(act: (steps: Steps) => Promise<T>): Promise<T> {
     const held = this.#pool.admit()
     if (held !== undefined) await held
     this.#pool.enter()
+    const doubt = new Doubt()
     try {
-      return await act(this.#step)
+      return await act({ lend: (call, step, onEnded) => this.#lease(call, step, onEnded, doubt), doubt })
+    } catch (error) {
+      throw doubt.about(error)
     } finally {
       this.#pool.exit()
     }
@@ -64,8 +72,9 @@ export class Leases {
     call: Call,
     act: (session: Session, deadline: Deadline) => Promise<T>,
     onEnded: OnEnded | undefined,
-    isWhole: boolean,
+    ofSteps: Doubt | undefined,
   ): Promise<Lease<T>> {
+    const isWhole = ofSteps === undefined
     const held = isWhole ? this.#pool.admit() : undefined
     if (held !== undefined) await held
     const timeoutMs = call.timeoutMs ?? this.#defaults.timeoutMs
@@ -77,8 +86,7 @@ export class Leases {
     const use = call.holdsSession === true ? 'hold' : call.isRead ? 'read' : 'write'
     /** The error of the last try that was followed by another one. */
     let previous: DqliteError | undefined
-    /** A try may have taken effect, so the whole has an unknown outcome unless it succeeds. */
-    let mayHaveHappened = false
+    const doubt = new Doubt()
     try {
       for (let tries = 0; ; tries++) {
         let session: Session
@@ -103,13 +111,14 @@ export class Leases {
           this.#pool.release(session, use)
           if (!(error instanceof DqliteError) || verdict === 'no' || (verdict === 'busy' && !retryBusy)) throw error
           previous = error
-          mayHaveHappened ||= error.outcome === 'unknown'
+          doubt.note(error)
         }
       }
     } catch (error) {
       deadline.dispose()
       if (isWhole) this.#pool.exit()
-      const shown = mayHaveHappened && error instanceof DqliteError ? outcomeUnknown(error) : error
+      const shown = doubt.about(error)
+      ofSteps?.note(shown)
       onEnded?.(call, startMs, shown)
       throw shown
     }

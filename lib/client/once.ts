@@ -13,7 +13,7 @@ import { encodeParameters, type RowOptions } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { batchStatements, type BatchOptions, type BatchResult, type BatchStatement } from './batch-call.js'
 import { execResult, type CallOptions, type ExecResult, type Parameters } from './calls.js'
-import { Deadline, following, outcomeUnknown } from './deadline.js'
+import { Deadline, outcomeUnknown } from './deadline.js'
 import type { Transaction } from './transaction.js'
 
 /** How long a key is kept, by the clocks of the clients. */
@@ -68,7 +68,7 @@ function keyedWrite(key: string, sql: string, parameters: Parameters): [string, 
 }
 const keyedWriteIndex = 2
 
-const isKeysMissing = (error: unknown): error is DqliteError =>
+const isKeysMissing = (error: unknown): boolean =>
   error instanceof DqliteError && /no such table: (?:main\.)?dqlite_keys\b/.test(error.message)
 const isKeyKnown = (error: unknown): boolean =>
   error instanceof DqliteError && error.message.includes('UNIQUE constraint failed: dqlite_keys.key')
@@ -109,8 +109,6 @@ export async function execOnce(
   const values = statements[keyedWriteIndex]!.parameters // a copy: the caller may change its own from here on
   const whole = new Deadline({ timeoutMs, what: 'the statement' })
   const left = (): CallOptions => ({ timeoutMs: Math.max(1, whole.remainingMs), signal })
-  /** A try that was lost before the table was missed may arrive when the table is there. */
-  let missed: DqliteError | undefined
   try {
     for (let tries = 1; ; tries++) {
       try {
@@ -125,13 +123,10 @@ export async function execOnce(
           const row = await storedResult(batch, key, left())
           if (row !== undefined) return resultOf(row, key, [sql, values], rowOptions)
         } else if (isKeysMissing(error)) {
-          missed ??= error
           await batch(batchStatements(createKeys, {}), { ...left(), idempotent: true })
         } else throw error
       }
     }
-  } catch (error) {
-    throw following(missed, error)
   } finally {
     whole.dispose()
   }
