@@ -186,12 +186,17 @@ test(`members have the same bytes, with what was acknowledged and nothing that w
       await actsPassed(actsPerFault)
       const at = random.between(0, 2)
       const { id, address } = nodes[at]!
-      if (round % 4 !== 0) {
+      if (round % 4 !== 1) {
         await ledger.judge(admin.transfer())
         continue
       }
       await nodes[at]!.close()
-      await actsPassed(2 * actsPerFault) // as a rule it needs a snapshot then
+      await actsPassed(2 * actsPerFault)
+      // Until it needs a snapshot, whoever leads.
+      const { lastIndex } = nodes[at]!.status
+      const reachesBack = (other: Node): boolean => other.status.lastIndex - other.metrics().log.entries <= lastIndex
+      while (nodes.some((other, i) => i !== at && reachesBack(other)))
+        await ledger.judge(admin.exec(inserts[2]!, [++ledger.lastId]), ledger.lastId)
       const node = await Node.start({ id, address, dir: members[at]!.dir, ...optionsOf(at + 1) })
       t.teardown(() => node.close())
       nodes[at] = node
@@ -216,6 +221,6 @@ test(`members have the same bytes, with what was acknowledged and nothing that w
   t.deepEqual(await admin.query('PRAGMA integrity_check'), [{ integrity_check: 'ok' }])
   await until(() => new Set(nodes.map(({ status }) => status.lastApplied)).size === 1)
   t.is(new Set(members.map(({ engine }) => digestOf(engine))).size, 1)
-  const installed = nodes.map((node) => node.metrics().snapshotsInstalled)
-  t.log(`${ledger.acknowledged.length} of ${ids.size} acknowledged; snapshots installed: ${installed.join(', ')}`)
+  t.true(nodes.some((node) => node.metrics().snapshotsInstalled > 0))
+  t.log(`${ledger.acknowledged.length} of ${ids.size} acknowledged`)
 })
