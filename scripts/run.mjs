@@ -100,6 +100,14 @@ function handOver(file, ...more) {
   if (process.env.npm_lifecycle_event !== undefined) setInterval(look, 500)
 }
 
+/**
+ * For what starts many processes, which talk to this machine only. Where more authorities are named, as behind a company's
+ * proxy, Node 20 begins by reading all it has: that takes three times as long as the rest of its start.
+ */
+function withoutAuthorities() {
+  delete process.env.NODE_EXTRA_CA_CERTS
+}
+
 const [job, ...args] = process.argv.slice(2)
 const linted = ['lib', 'test', 'bench', 'examples']
 const node = (file, ...more) => run(process.execPath, [at(file), ...more])
@@ -113,6 +121,7 @@ switch (job) {
     break
   case 'test':
     await build()
+    withoutAuthorities()
     // Many tests wait for processes of their own: half as many files again as processors keep these busy.
     node('node_modules/ava/entrypoints/cli.mjs', `--concurrency=${Math.ceil(1.5 * availableParallelism())}`, ...args)
     break
@@ -148,6 +157,7 @@ switch (job) {
     break
   case 'mutants':
     await build()
+    withoutAuthorities()
     node('dist/test/mutants/main.js', ...args)
     break
   case 'lint':
