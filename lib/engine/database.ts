@@ -65,7 +65,7 @@ const applyPartPages = 128
 /** Images that nobody looks at any more, freed in one turn of the loop: well under a millisecond. */
 const freePartImages = 1024
 /** Frames of a checkpoint in one turn of the loop: about a millisecond. */
-const checkpointPartFrames = 4096
+export const checkpointPartFrames = 4096
 
 /** Commands are encoded into slabs of this size; a larger one gets its own memory. */
 const commandSlabBytes = 256 * 1024

@@ -10,7 +10,7 @@ import assert from 'node:assert/strict'
 import type { SlowStatement } from '../channels.js'
 import { encodeResponse } from '../codec/client-protocol.js'
 import { RowsBuffer } from '../engine/connection.js'
-import type { Database, Engine } from '../engine/database.js'
+import { checkpointPartFrames, type Database, type Engine } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
@@ -52,6 +52,12 @@ const pauseMsMax = 1000
  * into one more table for each 4,000 frames.
  */
 const drainFactor = 16
+
+/**
+ * A part of a checkpoint makes up for so many frames written. It looks at four times as many: to find those that no reader
+ * sees it goes through those that it has kept, too.
+ */
+const framesPerPart = checkpointPartFrames / 4
 
 /** SQLite's frame: page and header. */
 const frameBytes = 4096
@@ -327,20 +333,31 @@ export class Lane {
    * True: go on. The WAL moves into the database up to the oldest reader, a part for each writer. For it to begin again
    * new writers wait until both views meet, which takes one commit (C5.18). Readers in the way only postpone that: nobody
    * waits for them, until the WAL has reached its limit. Then they are ended.
+   *
+   * After more frames than a part makes up for, writers wait for further parts, one in a turn of the loop: else old pages would
+   * come faster than they go.
    */
   #checkpointed(): boolean {
     const frames = this.database.walFrames
     this.#framesEstimate = frames
     if (frames < this.#checkpointAt) return true
+    const isBehind = frames > this.#checkpointAt + framesPerPart
     switch (this.database.checkpoint()) {
       case 'done':
         this.#framesEstimate = 0
         this.#checkpointAt = this.#limits.checkpointFrames
         return true
       case 'more':
-        return true
+        if (isBehind) this.#advanceLater()
+        else this.#checkpointAt = frames
+        return !isBehind
       case 'readers':
-        this.#checkpointAt = frames + this.#limits.checkpointFrames
+        if (isBehind && frames < this.#limits.walFramesMax) {
+          this.#checkpointAt += framesPerPart
+          this.#advanceLater()
+          return false
+        }
+        this.#checkpointAt = frames + Math.min(this.#limits.checkpointFrames, framesPerPart)
         if (frames < this.#limits.walFramesMax) return true
         for (const handle of this.handles) handle.endReading()
         return this.#admits() // a request that ends hands the turn on

@@ -467,6 +467,15 @@ test('many pipelined writes of many clients all commit', async (t) => {
   t.deepEqual(server.internalErrors, [])
 })
 
+test('a transaction of more frames than one part of a checkpoint is moved as a whole before the next one', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec(`CREATE TABLE a(x); INSERT INTO a SELECT zeroblob(3000) FROM (${many})`, 4200)
+  t.is(await client.exec('INSERT INTO a VALUES(1)'), '4201/1')
+  t.true(server.engine.find('test')!.walFrames < 10)
+})
+
 test('a reader in the way only postpones the checkpoint', async (t) => {
   const server = await startServer({ checkpointFrames: 20 })
   t.teardown(() => server.close())

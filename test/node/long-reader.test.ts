@@ -65,6 +65,29 @@ test('beside a view that stays open writers go on, and memory is that of the dat
   t.deepEqual(server.internalErrors, [])
 })
 
+test('so it is after transactions of more frames than one part of a checkpoint looks at', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const [writer, reader] = [await WireClient.open(server), await WireClient.open(server)]
+  await writer.exec('CREATE TABLE a(x); CREATE TABLE b(x)')
+  await reader.exec('BEGIN; SELECT x FROM a')
+  await writer.exec('INSERT INTO a VALUES(zeroblob(4200 * 4096))')
+  await writer.exec('BEGIN; DELETE FROM a; INSERT INTO a VALUES(zeroblob(4300 * 4096)); COMMIT')
+  await writer.exec('INSERT INTO b VALUES(1)')
+  t.true(database(server).livePages < 5000, `${database(server).livePages} pages`)
+  t.is(await reader.value('SELECT count(*) FROM a'), 0)
+})
+
+test('so it is however many frames are written between two checkpoints', async (t) => {
+  const server = await startServer({ checkpointFrames: 9000 })
+  t.teardown(() => server.close())
+  const [writer, reader] = [await filled(server), await WireClient.open(server)]
+  await reader.exec('BEGIN; SELECT x FROM a WHERE x = 0')
+  await write(writer, 130)
+  t.true(database(server).livePages < 2 * 4096, `${database(server).livePages} pages`)
+  t.is(await reader.value('SELECT sum(generation) FROM a'), 0)
+})
+
 test('an idle transaction that reads is ended when the log has reached its limit, and says so', async (t) => {
   const { server, writer, reader } = await startWithShortLog(t)
   await reader.exec('BEGIN')
