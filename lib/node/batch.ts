@@ -91,9 +91,12 @@ export class Batch implements Responder {
       case 'begin':
         return handle.execSql(this, begin, noParams, 0, 0)
       case 'statements': {
-        const { isQuery, sql, params } = this.#statements[this.#next]!
-        if (isQuery) handle.querySql(this, sql, this.#body, params, 1)
-        else handle.execSql(this, sql, this.#body, params, 1)
+        const { isQuery, sql, params, paramsBytes } = this.#statements[this.#next]!
+        // As long as a request of its own: by that the handle tells what needs a worker.
+        const start = Math.max(0, params - sql.length)
+        const message = this.#body.subarray(start, params + paramsBytes)
+        if (isQuery) handle.querySql(this, sql, message, params - start, 1)
+        else handle.execSql(this, sql, message, params - start, 1)
         return
       }
       case 'commit':

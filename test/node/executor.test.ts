@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import test, { type ExecutionContext } from 'ava'
+import { encodeParameters, type SqlValue } from '../../lib/codec/tuple.js'
 import { Statement, type StepOutcome } from '../../lib/engine/connection.js'
 import { DqliteError } from '../../lib/errors.js'
 import type { DatabaseHandle, Responder } from '../../lib/node/database-handle.js'
@@ -931,6 +932,24 @@ test.serial('in a transaction a virtual table is written by a worker: one row ma
   const workers = watchWorkers(t)
   await client.exec("INSERT INTO texts(texts) VALUES('rebuild')")
   t.is(workers.executed, 1)
+})
+
+test.serial('the small statements of a large batch need no workers, a large one has one', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE t(x)')
+  const workers = watchWorkers(t)
+  const insert = (value: SqlValue, sql = 'INSERT INTO t VALUES(?)') => ({
+    isQuery: false,
+    sql,
+    params: encodeParameters([value], 1),
+  })
+  const large = 'x'.repeat(1100 * 1024)
+  const statements = [insert(1), insert(large), insert(2), insert(3, `INSERT INTO t VALUES(length('${large}') + ?)`)]
+  client.request({ type: 'batch', databaseId: 0n, statements })
+  for (const rowid of [1, 2, 3, 4]) t.is(await client.answer(), `${rowid}/1`)
+  t.is(workers.executed, 2)
 })
 
 test('the turn has one holder, also when a reader is ended for the WAL in the middle of a text', async (t) => {
