@@ -11,6 +11,9 @@ import type { Client } from './handlers.js'
 /** Answers of one batch, which are in memory until it is committed; one with more is rolled back. */
 const answerBytesMax = 64 * 1024 * 1024
 
+/** Small answers are joined up to this: a socket that is given 100,000 of them one by one holds the loop for seconds. */
+const joinedBytesMax = 16 * 1024
+
 const begin = Buffer.from('BEGIN IMMEDIATE')
 const commit = Buffer.from('COMMIT')
 const rollback = Buffer.from('ROLLBACK')
@@ -29,6 +32,9 @@ export class Batch implements Responder {
   readonly #body: Uint8Array
   readonly #answers: Uint8Array[] = []
   #answerBytes = 0
+  /** The last of `#answers`, which are yet to be joined. */
+  #loose = 0
+  #looseBytes = 0
   #stage: Stage = 'begin'
   #next = 0
   /** What the client is told after the rollback. */
@@ -173,8 +179,20 @@ export class Batch implements Responder {
   /** Beyond the limit nothing is kept: the statement ends, then all is undone. */
   #keep(message: Uint8Array): void {
     this.#answerBytes += message.byteLength
-    if (this.#answerBytes <= answerBytesMax) this.#answers.push(message)
-    else this.#answers.length = 0
+    if (this.#answerBytes > answerBytesMax) {
+      this.#answers.length = 0
+      return
+    }
+    if (this.#looseBytes + message.byteLength > joinedBytesMax) this.#join()
+    this.#answers.push(message)
+    this.#loose++
+    this.#looseBytes += message.byteLength
+  }
+
+  #join(): void {
+    if (this.#loose > 1) this.#answers.push(Buffer.concat(this.#answers.splice(-this.#loose)))
+    this.#loose = 0
+    this.#looseBytes = 0
   }
 
   // ---------------------------------------------------------------------------------------------- the end
@@ -193,6 +211,7 @@ export class Batch implements Responder {
 
   /** All at once: they are in memory anyway, and what a socket keeps has a limit for all clients. The last is the answer. */
   #send(): void {
+    this.#join()
     for (const message of this.#answers.slice(0, -1)) this.#client.part(message, () => undefined)
     this.#client.answer(this.#answers.at(-1)!)
   }

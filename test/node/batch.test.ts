@@ -76,6 +76,29 @@ test('others have their turns beside a long one', async (t) => {
   t.is(waiting, 1)
 })
 
+test('many small answers are few writes to the socket, each of which holds the loop', async (t) => {
+  const { server, client } = await start(t)
+  const end = server.ends.get(client.socket.localPort!)!
+  const write = end.write.bind(end)
+  let writes = 0
+  end.write = (...args) => {
+    writes++
+    return write(...args)
+  }
+  const rowids = Array.from({ length: 100 }, (_, i) => i + 1)
+  const inserts = rowids.map(() => 'INSERT INTO a VALUES(NULL)')
+  client.request(batch(...inserts, 'SELECT zeroblob(100000)', 'DELETE FROM a'))
+  const answers: string[] = []
+  while (answers.length < rowids.length) answers.push(await client.answer())
+  t.deepEqual(
+    answers,
+    rowids.map((rowid) => `${rowid}/1`),
+  )
+  t.like(await client.rows(), { rows: [[Buffer.alloc(100_000)]] })
+  t.is(await client.answer(), '100/100')
+  t.true(writes < 10, `${writes} writes`)
+})
+
 test('the answers of batches that are not taken count for outgoingBytesMax', async (t) => {
   const server = await startServer({ outgoingBytesMax: 1024 * 1024 })
   t.teardown(() => server.close())
