@@ -114,9 +114,10 @@ export class Engine {
   /** Existing or new; a new one has one local page, which is not replicated. */
   database(name: string): Database {
     const database = this.#databases.get(name) ?? this.#create(name, false)
-    if (database?.isOpenable !== true)
-      throw new DqliteError('CANNOT_OPEN', `not a name a database can have: ${JSON.stringify(name)}`)
-    return database
+    if (database?.isOpenable === true) return database
+    // It may be as long as a request, and six times that when it is quoted.
+    const shown = name.length > nameBytesMax ? `${name.slice(0, nameBytesMax)}…` : name
+    throw new DqliteError('CANNOT_OPEN', `not a name a database can have: ${JSON.stringify(shown)}`)
   }
 
   /**

@@ -106,6 +106,8 @@ test('names that no database can have are refused, odd ones are keys like any ot
     t.is((await client.ask({ ...open, name })).type, 'failure', name)
     t.is((await client.ask(open)).type, 'db')
   }
+  const endless = await (await WireClient.connect(server)).ask({ ...open, name: '\x01'.repeat(100_000) })
+  t.true(endless.type === 'failure' && endless.message.length < 4096)
   for (const name of ['a/b/c', '../x', 'TEST', 'é', 'x'.repeat(400)]) {
     const client = await WireClient.connect(server)
     t.is((await client.ask({ ...open, name })).type, 'db', name)
