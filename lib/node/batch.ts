@@ -98,11 +98,9 @@ export class Batch implements Responder {
         return handle.execSql(this, begin, noParams, 0, 0)
       case 'statements': {
         const { isQuery, sql, params, paramsBytes } = this.#statements[this.#next]!
-        // As long as a request of its own: by that the handle tells what needs a worker.
-        const start = Math.max(0, params - sql.length)
-        const message = this.#body.subarray(start, params + paramsBytes)
-        if (isQuery) handle.querySql(this, sql, message, params - start, 1)
-        else handle.execSql(this, sql, message, params - start, 1)
+        const values = this.#body.subarray(0, params + paramsBytes) // they are taken to reach to the end
+        if (isQuery) handle.querySql(this, sql, values, params, 1)
+        else handle.execSql(this, sql, values, params, 1)
         return
       }
       case 'commit':

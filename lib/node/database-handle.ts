@@ -103,7 +103,7 @@ const refusals: ReadonlyMap<number, string> = new Map([
 
 /** SQLite compiles a longer statement on a worker, which takes milliseconds for some hundred KiB. */
 const inlineSqlBytes = 32 * 1024
-/** Values of a statement that are written inline where its budget cannot be kept. */
+/** Text and values of a statement that is written inline where its budget cannot be kept. */
 const inlineValuesBytes = 1024 * 1024
 
 const failedBefore = 'interrupted: the statement before had failed, and its transaction is rolled back'
@@ -144,6 +144,8 @@ export class DatabaseHandle {
   #ownership: 'client' | 'cached' | 'transient' = 'client'
   #sql: Uint8Array = noBytes
   #offset = 0
+  /** Of `#statement` in `#sql`. */
+  #textBytes = 0
   #message: Uint8Array = noBytes
   #params = 0
   #schema: 0 | 1 = 0
@@ -241,6 +243,7 @@ export class DatabaseHandle {
     this.#ownership = 'client'
     this.#sql = sql
     this.#offset = 0
+    this.#textBytes = sql.length
     this.#message = message
     this.#params = params
     this.#schema = schema
@@ -382,6 +385,7 @@ export class DatabaseHandle {
       if (prepared === undefined) return
       this.#gate.forgetLook()
       if (prepared.statement === undefined) return this.#finish(this.#result())
+      this.#textBytes = prepared.tail - this.#offset
       this.#offset = prepared.tail
       this.#statement = prepared.statement
       this.#ownership = first ? 'cached' : 'transient'
@@ -580,7 +584,8 @@ export class DatabaseHandle {
     if (this.lane.isTurnSpent && statement.prefersWorker) return true
     if (!this.#inTransaction) return false
     if (statement.isTransaction) return this.connection.hasWrittenMuch
-    return statement.mayWrite && (this.#message.byteLength > inlineValuesBytes || statement.prefersWorker)
+    const bytes = this.#textBytes + this.#message.byteLength - this.#params
+    return statement.mayWrite && (bytes > inlineValuesBytes || statement.prefersWorker)
   }
 
   #bind(statement: Statement): boolean {

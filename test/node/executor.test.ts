@@ -940,16 +940,28 @@ test.serial('the small statements of a large batch need no workers, a large one 
   const client = await WireClient.open(server)
   await client.exec('CREATE TABLE t(x)')
   const workers = watchWorkers(t)
-  const insert = (value: SqlValue, sql = 'INSERT INTO t VALUES(?)') => ({
+  // Texts of their own: one that was slow the last time starts on a worker.
+  const insert = (value: SqlValue, expression: string) => ({
     isQuery: false,
-    sql,
+    sql: `INSERT INTO t VALUES(${expression})`,
     params: encodeParameters([value], 1),
   })
   const large = 'x'.repeat(1100 * 1024)
-  const statements = [insert(1), insert(large), insert(2), insert(3, `INSERT INTO t VALUES(length('${large}') + ?)`)]
+  const statements = [insert(1, '?'), insert(large, '?1'), insert(2, '-?'), insert(3, `length('${large}') + ?`)]
   client.request({ type: 'batch', databaseId: 0n, statements })
   for (const rowid of [1, 2, 3, 4]) t.is(await client.answer(), `${rowid}/1`)
   t.is(workers.executed, 2)
+})
+
+test.serial('so it is with the statements of a large text', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE t(x)')
+  const workers = watchWorkers(t)
+  const inserts = ['1', `length('${'x'.repeat(1100 * 1024)}')`, '3'].map((value) => `INSERT INTO t VALUES(${value});`)
+  t.is(await client.exec(`BEGIN; ${inserts.join(' ')} COMMIT`), '3/1')
+  t.is(workers.executed, 1)
 })
 
 test('the turn has one holder, also when a reader is ended for the WAL in the middle of a text', async (t) => {
