@@ -16,6 +16,10 @@ interface DialOptions {
   readonly signal?: AbortSignal
 }
 
+/** `X509Certificate` looks for PEM first, and would find one that the holder has had written into his subject. */
+const fromDer = (der: Buffer): X509Certificate =>
+  new X509Certificate(`-----BEGIN CERTIFICATE-----\n${der.toString('base64').replace(/.{64}(?!$)/g, '$&\n')}\n-----END CERTIFICATE-----\n`)
+
 // --------------------------------------------------------------------------------------------------------- dialling
 
 /**
@@ -56,7 +60,7 @@ function handshake(
       // An IP address has no place there (RFC 6066 §3).
       ...(/[A-Za-z]/.test(name) && !name.includes(':') && { servername: name }),
       checkServerIdentity: (_, { raw: der }) => {
-        const why = whyNot(new X509Certificate(der), name)
+        const why = whyNot(fromDer(der), name)
         if (why === undefined) return undefined
         return Object.assign(new Error(`its certificate is not its own: ${why}`), { code: foreignName })
       },

@@ -205,6 +205,14 @@ test('dialling: whose certificate is not that of the address is not spoken to, a
   ;(await byName(named, { timeoutMs: 5000 })).destroy()
 })
 
+test('dialling: a certificate is what the authority signed, not another one that stands in its subject', async (t) => {
+  const commonName = `\n${stranger.issue({ names: ['127.0.0.1'] }).cert}`
+  const impostor = new Credentials(authority.issue({ names: ['127.0.0.9'], commonName }))
+  const { listener } = await listen(t, { credentials: impostor })
+  const dialled = secure(listener.address, { timeoutMs: 5000 }).then((socket) => void socket.destroy())
+  await t.throwsAsync(dialled, { message: /not valid for 127\.0\.0\.1, but for IP Address:127\.0\.0\.9/ })
+})
+
 test.serial('dialling: the environment cannot switch the check of certificates off', async (t) => {
   process.env.NODE_TLS_REJECT_UNAUTHORIZED = '0'
   t.teardown(() => delete process.env.NODE_TLS_REJECT_UNAUTHORIZED)

@@ -13,6 +13,7 @@ type Pem = Required<Omit<TlsOptions, 'serverName'>> & {
 }
 
 export interface CertificateOptions {
+  readonly commonName?: string
   /** Host names and IPv4 addresses it is valid for. */
   readonly names?: readonly string[]
   readonly notBefore?: Date
@@ -110,7 +111,7 @@ export class Authority {
   issue(options: CertificateOptions = {}): Pem {
     const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
     const by = { commonName: this.#commonName, privateKey: this.#privateKey }
-    const cert = certificate({ commonName: 'tests only', publicKey }, by, false, options)
+    const cert = certificate({ commonName: options.commonName ?? 'tests only', publicKey }, by, false, options)
     return { cert, key: privateKey.export({ type: 'pkcs8', format: 'pem' }) as string, ca: this.cert }
   }
 }
