@@ -18,7 +18,9 @@ interface DialOptions {
 
 /** `X509Certificate` looks for PEM first, and would find one that the holder has had written into his subject. */
 const fromDer = (der: Buffer): X509Certificate =>
-  new X509Certificate(`-----BEGIN CERTIFICATE-----\n${der.toString('base64').replace(/.{64}(?!$)/g, '$&\n')}\n-----END CERTIFICATE-----\n`)
+  new X509Certificate(
+    `-----BEGIN CERTIFICATE-----\n${der.toString('base64').replace(/.{64}(?!$)/g, '$&\n')}\n-----END CERTIFICATE-----\n`,
+  )
 
 // --------------------------------------------------------------------------------------------------------- dialling
 
@@ -131,18 +133,33 @@ function alertOf(code: string): string | undefined {
 
 // -------------------------------------------------------------------------------------------------------- accepting
 
+/** Not by `getPeerX509Certificate`, which never frees the chain behind it: 400 KB for each connection, if somebody wants. */
+function shownBy(socket: tls.TLSSocket): X509Certificate | undefined {
+  const der = (socket.getPeerCertificate() as { readonly raw?: Buffer } | null)?.raw
+  return der && fromDer(der)
+}
+
 /** Why whoever is at the other end may not be here; undefined: its certificate comes from our authorities. */
 export function whyUnauthorized(socket: tls.TLSSocket): string | undefined {
   if (socket.authorized) return undefined
-  if (socket.getPeerX509Certificate() === undefined) return 'a certificate is needed, and none was shown'
   const code = String(socket.authorizationError)
+  // Node's word for none, too. What a stranger shows is not read without need.
+  if (code === 'UNABLE_TO_GET_ISSUER_CERT' && shownBy(socket) === undefined)
+    return 'a certificate is needed, and none was shown'
   return (explanations[code] ?? `its certificate is refused: ${code}`).replace(/^its certificate/, 'your certificate')
 }
 
+const authorizedOf = (socket: net.Socket): X509Certificate | undefined =>
+  socket instanceof tls.TLSSocket && socket.authorized ? shownBy(socket) : undefined
+
 /** Why this is not the member at `address`; undefined: its certificate is valid for it. */
-export function whyNotMember(socket: net.Socket, address: string, credentials: Credentials): string | undefined {
-  const certificate = socket instanceof tls.TLSSocket ? socket.getPeerX509Certificate() : undefined
-  if (certificate === undefined || !(socket as tls.TLSSocket).authorized) return 'it has shown no certificate'
+export function whyNotMember(
+  socket: net.Socket,
+  address: string,
+  credentials: Credentials,
+  certificate = authorizedOf(socket),
+): string | undefined {
+  if (certificate === undefined) return 'it has shown no certificate'
   let name: string
   try {
     name = credentials.nameOf(address)
@@ -185,9 +202,10 @@ function whyNotPeer(
   known: readonly Member[],
   credentials: Credentials,
 ): string | undefined {
-  const why = whyNotMember(socket, address, credentials)
+  const certificate = authorizedOf(socket)
+  const why = whyNotMember(socket, address, credentials, certificate)
   if (why !== undefined || known.length === 0) return why
-  const fits = (member: Member): boolean => whyNotMember(socket, member.address, credentials) === undefined
+  const fits = (member: Member): boolean => whyNotMember(socket, member.address, credentials, certificate) === undefined
   const own = known.filter((member) => member.id === id)
   if (own.length === 0) return known.some(fits) ? undefined : 'its certificate is not that of any member'
   return own.some(fits) ? undefined : `its certificate is not that of ${own[0]!.address}, where that member is`

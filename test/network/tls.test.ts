@@ -9,7 +9,7 @@ import { encodeConnect } from '../../lib/codec/peer-protocol.js'
 import { Credentials } from '../../lib/network/credentials.js'
 import { dial } from '../../lib/network/dial.js'
 import { Listener, type ListenerOptions, type PeerConnection } from '../../lib/network/listener.js'
-import { tlsDial, whyNotMember } from '../../lib/network/tls.js'
+import { TlsAcceptor, tlsDial, whyNotMember, whyUnauthorized } from '../../lib/network/tls.js'
 import { Authority } from '../support/certificates.js'
 import { closed, connectTo, rawServer, until } from './sockets.js'
 
@@ -205,7 +205,7 @@ test('dialling: whose certificate is not that of the address is not spoken to, a
   ;(await byName(named, { timeoutMs: 5000 })).destroy()
 })
 
-test('dialling: a certificate is what the authority signed, not another one that stands in its subject', async (t) => {
+test.serial('dialling: a certificate is what the authority signed, not one in its subject', async (t) => {
   const commonName = `\n${stranger.issue({ names: ['127.0.0.1'] }).cert}`
   const impostor = new Credentials(authority.issue({ names: ['127.0.0.9'], commonName }))
   const { listener } = await listen(t, { credentials: impostor })
@@ -274,6 +274,21 @@ test('whose certificate is not valid for the address it announces is no member',
   t.regex(whyNotMember(peer, 'a b', credentials)!, /cannot be used/)
   t.regex(whyNotMember(new net.Socket(), '127.0.0.1:7', credentials)!, /has shown no certificate/)
   socket.destroy()
+})
+
+test.serial('a look at a certificate leaves its chain to the connection, which frees it', async (t) => {
+  const acceptor = new TlsAcceptor(credentials)
+  let onSecure: (socket: tls.TLSSocket) => void
+  const server = await rawServer((raw) => acceptor.accept(raw, { from: undefined, onSecure, onFailed: t.fail }))
+  t.teardown(() => server.close())
+  for (const { cert, key } of [member, stranger.issue()]) {
+    const secured = new Promise<tls.TLSSocket>((resolve) => (onSecure = resolve))
+    connectTls(t, server.address, { cert: cert + stranger.cert, key })
+    const socket = (await secured).on('error', () => undefined)
+    t.is(whyUnauthorized(socket) === undefined, cert === member.cert)
+    t.is(whyNotMember(socket, '127.0.0.1:7', credentials) === undefined, cert === member.cert)
+    t.is(socket.getPeerX509Certificate()?.issuerCertificate?.subject, 'CN=tests only: another authority')
+  }
 })
 
 test('handshakes that never end are closed in time, and leave nothing', async (t) => {
