@@ -121,9 +121,7 @@ export class Credentials {
     checkUsage(certificate, clientUsage, 'client')
     if (this.#address !== undefined) {
       checkUsage(certificate, serverUsage, 'server')
-      const why =
-        whyNot(certificate, this.nameOf(this.#address)) ??
-        (isFrom(authorities, chain) ? undefined : 'it is not from an authority in tls.ca')
+      const why = whyNot(certificate, this.nameOf(this.#address)) ?? whyNotFrom(authorities, chain, pem.ca)
       if (why !== undefined)
         throw bad(`option tls.cert: other members would refuse the certificate of ${this.#address}: ${why}`)
     }
@@ -182,15 +180,23 @@ function parseCertificates(name: Material, pem: Buffer): X509Certificate[] {
   })
 }
 
+/** TLS follows a chain up to who has issued his own certificate, unless `openssl x509 -addtrust` has marked one before. */
+function whyNotFrom(authorities: X509Certificate[], chain: X509Certificate[], ca: Buffer): string | undefined {
+  if (!isFrom(authorities, chain)) return 'it is not from an authority in tls.ca'
+  const roots = authorities.filter(({ subject, issuer }) => subject === issuer)
+  if (ca.includes('BEGIN TRUSTED') || isFrom(roots, [...chain, ...authorities])) return undefined
+  return 'tls.ca lacks the root, the self-signed certificate that its authority comes from'
+}
+
 /** One of the authorities has issued the first certificate of the chain, or an authority that follows in the chain. */
 function isFrom(trusted: readonly X509Certificate[], [first, ...others]: readonly X509Certificate[]): boolean {
   const isIssuedBy = (child: X509Certificate, parent: X509Certificate): boolean =>
     child.checkIssued(parent) && child.verify(parent.publicKey)
-  for (let last = first; last !== undefined;) {
-    const child = last
+  // Every way up: an authority may have been signed by two.
+  const reached = new Set([first!])
+  for (const child of reached) {
     if (trusted.some((each) => each.raw.equals(child.raw) || isIssuedBy(child, each))) return true
-    const next = others.findIndex((each) => isIssuedBy(child, each))
-    last = next < 0 ? undefined : others.splice(next, 1)[0]
+    for (const each of others) if (isIssuedBy(child, each)) reached.add(each)
   }
   return false
 }

@@ -83,6 +83,19 @@ test("a member's certificate must be that of its address, by host name, IP addre
   t.throws(() => of('127.0.0.1:9001', 'tests'), { message: /not valid/ })
 })
 
+test("a member's certificate must lead to a root in ca: TLS believes no authority for its own sake", (t) => {
+  const between = new Authority('tests only: between', authority)
+  const { cert, key } = between.issue({ names: ['127.0.0.1'] })
+  const of = (cert: string, ca: string): Credentials => new Credentials({ cert, key, ca }, { address: '127.0.0.1:1' })
+  t.notThrows(() => of(cert + between.cert, authority.cert))
+  t.notThrows(() => of(cert, between.cert + authority.cert))
+  t.notThrows(() => of(cert, between.cert.replaceAll('CERTIFICATE', 'TRUSTED CERTIFICATE')))
+  const message = /would refuse the certificate .*: tls\.ca lacks the root/
+  t.throws(() => of(cert, between.cert), { message })
+  t.throws(() => of(cert + between.cert + authority.cert, between.cert), { message })
+  t.throws(() => of(cert, cert), { message })
+})
+
 test('certificates are read as editors leave them: with a mark, CRLF, and one taken out by #', (t) => {
   const ca = `\ufeff${good.ca}${good.ca.replace(/^/gm, '# ')}\n${good.ca}`.replaceAll('\n', '\r\n')
   t.notThrows(() => new Credentials({ ...good, ca }))

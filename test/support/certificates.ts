@@ -100,11 +100,14 @@ export class Authority {
   readonly #commonName: string
   readonly #privateKey: KeyObject
 
-  constructor(commonName = 'tests only: authority') {
+  /** Without `parent` it is a root. */
+  constructor(commonName = 'tests only: authority', parent?: Authority) {
     this.#commonName = commonName
     this.#privateKey = generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey
     const publicKey = createPublicKey(this.#privateKey)
-    this.cert = certificate({ commonName, publicKey }, { commonName, privateKey: this.#privateKey }, true, {})
+    const signer = parent ?? this
+    const by = { commonName: signer.#commonName, privateKey: signer.#privateKey }
+    this.cert = certificate({ commonName, publicKey }, by, true, {})
   }
 
   /** As the option `tls` takes it, with this authority as `ca`. */
