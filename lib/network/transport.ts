@@ -54,8 +54,9 @@ export class Transport {
 
   #warn(id: ServerId, text: string): void {
     const nowMs = performance.now()
-    if (nowMs - (this.#warnedAtMs.get(id) ?? -Infinity) < warningPauseMs) return
-    if (this.#warnedAtMs.size >= peersMax) this.#warnedAtMs.clear()
+    for (const [each, atMs] of this.#warnedAtMs) if (nowMs - atMs >= warningPauseMs) this.#warnedAtMs.delete(each)
+    // Whoever connects chooses his id.
+    if (this.#warnedAtMs.has(id) || this.#warnedAtMs.size >= peersMax) return
     this.#warnedAtMs.set(id, nowMs)
     this.#options.onWarning?.(text)
   }

@@ -1,6 +1,6 @@
 import test from 'ava'
 import assert from 'node:assert/strict'
-import type net from 'node:net'
+import net from 'node:net'
 import {
   encodeChecksumOf,
   encodeConnect,
@@ -736,6 +736,14 @@ test('who is not the peer that it says it is does not get in, and is reported', 
   await closed(other)
   t.deepEqual(one.warnings, ['the connection from server 2 at 127.0.0.1:2 was refused: it is somebody else'])
   await one.close()
+})
+
+test('who calls himself by another id each time does not fill the log', async (t) => {
+  const one = await member(1n, { whyNotPeer: () => 'it is somebody else' })
+  t.teardown(() => one.close())
+  for (let id = 2n; id < 1000n; id++)
+    one.transport.accept({ id, address: '127.0.0.1:2', socket: new net.Socket(), rest: new Uint8Array() })
+  t.is(one.warnings.length, 256)
 })
 
 test('a round to hundreds of members reaches the first of them', async (t) => {
