@@ -332,9 +332,10 @@ class Lane {
     this.#server.emit('connection', raw)
   }
 
-  /** True: its handshake took too long, and is over. */
+  /** True: its handshake took too long, and is over. Once: the lane is free only later in the turn, and for one. */
   giveWay(): boolean {
     if (!this.#isSlow) return false
+    this.#isSlow = false
     this.#raw?.destroy()
     return true
   }

@@ -2,6 +2,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { once } from 'node:events'
 import net from 'node:net'
+import { mock } from 'node:test'
 import tls from 'node:tls'
 import { decodeResponse, encodeHandshake, encodeRequest } from '../../lib/codec/client-protocol.js'
 import { MessageStream } from '../../lib/codec/message-stream.js'
@@ -314,6 +315,22 @@ test('more slow handshakes than may run at once do not keep a quick one out', as
   await once(socket, 'data')
   t.regex(heard.warnings[0]!, /its TLS handshake failed/)
   for (const each of [...slow, socket]) each.destroy()
+})
+
+test.serial('for each of those who come in one turn another slow handshake gives way', async (t) => {
+  const server = await rawServer((raw) => raw.pause())
+  t.teardown(() => server.close())
+  await Promise.all(Array.from({ length: 67 }, () => connectTo(server.address)))
+  await until(() => server.sockets.length === 67, 'all')
+  const acceptor = new TlsAcceptor(credentials)
+  const accept = (raw: net.Socket): void =>
+    acceptor.accept(raw, { from: undefined, onSecure: () => undefined, onFailed: () => undefined })
+  mock.timers.enable({ apis: ['setTimeout'] })
+  server.sockets.slice(0, 64).forEach(accept)
+  mock.timers.tick(1000)
+  mock.timers.reset()
+  server.sockets.slice(64).forEach(accept)
+  t.is(server.sockets.filter((raw) => raw.destroyed).length, 3)
 })
 
 for (const [which, localAddress] of [
