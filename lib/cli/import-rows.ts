@@ -54,7 +54,7 @@ export async function importRows(
       { signal },
     )
   let dangling: Dangling | undefined
-  const act = async (tx: Calls): Promise<void> => {
+  const act = async (tx: Calls, singlyFrom: number): Promise<void> => {
     await tx.exec(
       `CREATE TABLE IF NOT EXISTS ${quoted(table)} (${columns.map((name) => `${name} TEXT`).join(', ')})`,
       [],
@@ -66,33 +66,46 @@ export async function importRows(
     const defers = refersToItself && !(target instanceof Transaction)
     if (defers) await tx.exec(deferForeignKeys, [], { signal })
     const rowsAtOnce = Math.floor(valuesMax / columns.length)
-    for (let at = 0; at < rows.length; at += rowsAtOnce) {
-      const some = rows.slice(at, at + rowsAtOnce)
-      try {
-        await insert(tx, some)
-      } catch (error) {
-        if (!isRefusal(error)) throw withNameInQuotes(error)
-        // Which of them it is, each says for itself.
-        for (const row of some)
-          await insert(tx, [row]).catch((cause: unknown) => {
-            if (!isRefusal(cause)) throw cause
-            const hint =
-              refersToItself && isDangling(cause) ? `; if it refers to a later line, say ${deferForeignKeys} first` : ''
-            throw new DqliteError('BAD_PARAMETER', `line ${lineOf(all, row)}: ${cause.message}${hint}`, { cause })
-          })
-      }
+    for (let at = 0; at < rows.length;) {
+      const some = rows.slice(at, at + (at < singlyFrom ? rowsAtOnce : 1))
+      await insert(tx, some).catch((cause: unknown) => {
+        if (!isRefusal(cause)) throw withNameInQuotes(cause)
+        if (some.length > 1) throw new SomeRefused(at)
+        const hint =
+          refersToItself && isDangling(cause) ? `; if it refers to a later line, say ${deferForeignKeys} first` : ''
+        throw new DqliteError('BAD_PARAMETER', `line ${lineOf(all, some[0]!)}: ${cause.message}${hint}`, { cause })
+      })
+      at += some.length
     }
     // No refusal by itself: it may have been there before.
     if (defers) [dangling] = await tx.query<Dangling>(firstDangling, [table], { integers: 'bigint', signal })
   }
+  const attempt = (singlyFrom: number): Promise<void> =>
+    target instanceof Transaction
+      ? target.transaction((tx) => act(tx, singlyFrom))
+      : target.transaction((tx) => act(tx, singlyFrom), { signal })
   try {
-    await (target instanceof Transaction ? target.transaction(act) : target.transaction(act, { signal }))
+    await attempt(rows.length).catch((error: unknown) => {
+      if (!(error instanceof SomeRefused)) throw error
+      // Which of them it is, each says for itself. From the start: ON CONFLICT FAIL has kept some of them, ROLLBACK no row at all.
+      return attempt(error.at)
+    })
   } catch (cause) {
     if (!isDangling(cause) || dangling === undefined) throw cause
     const row = dangling.rowid === null ? 'a row' : `the row with rowid ${dangling.rowid}`
     throw new DqliteError('BAD_PARAMETER', `${cause.message}: ${row} refers to none of ${dangling.parent}`, { cause })
   }
   return rows.length
+}
+
+/** One of the rows of a statement, which begin there. */
+class SomeRefused extends Error {
+  readonly at: number
+
+  constructor(at: number) {
+    super('a row was refused')
+    this.at = at
+  }
 }
 
 const deferForeignKeys = 'PRAGMA defer_foreign_keys = ON'

@@ -260,3 +260,16 @@ test.serial('rows of a CSV file may refer to later ones of their table, however 
   const keyless = 'PRAGMA foreign_keys = OFF; CREATE TABLE t (id, next REFERENCES t (id)); .import FILE t'
   t.is(await withFile(t, 'unchecked', ring, keyless), '')
 })
+
+test.serial('a refused row names its own line, whatever its table does on a conflict', async (t) => {
+  const csv = `a,b\n${Array.from({ length: 200 }, (_, i) => `${i},x\n`).join('')}7,y\n`
+  const cases = [
+    ['FAIL', ''],
+    ['FAIL', 'BEGIN;'],
+    ['ROLLBACK', ''],
+  ]
+  const said = cases.map(([action, begin], i) =>
+    withFile(t, `conflict-${i}`, csv, `CREATE TABLE t (a UNIQUE ON CONFLICT ${action}, b); ${begin} .import FILE t`),
+  )
+  for (const each of await Promise.all(said)) t.is(each, 'dqlite: line 202: UNIQUE constraint failed: t.a\n')
+})
