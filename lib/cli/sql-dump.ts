@@ -3,7 +3,7 @@
  */
 import { isUtf8 } from 'node:buffer'
 import type { Calls } from '../client/calls.js'
-import { quoted } from '../client/sql-text.js'
+import { quoted, withoutComments } from '../client/sql-text.js'
 
 interface Entry {
   readonly type: string
@@ -98,7 +98,8 @@ export async function* sqlDump(target: Calls, signal: AbortSignal | undefined): 
   for (const { sql } of schema.filter(({ type, name }) => type === 'table' && shadows.has(name)))
     yield statement(sql.replace(/^CREATE TABLE/, '$& IF NOT EXISTS'))
   const hasSequences =
-    schema.some(({ sql }) => /\bautoincrement\b/i.test(sql)) && (await firstColumn<number>(sequencesQuery))[0]! > 0
+    schema.some(({ sql }) => /\bautoincrement\b/i.test(withoutComments(sql))) &&
+    (await firstColumn<number>(sequencesQuery))[0]! > 0
   for (const name of hasSequences ? [...shadows, sequences] : shadows) {
     yield `DELETE FROM ${quoted(name)};\n`
     yield* rowsOf(name)

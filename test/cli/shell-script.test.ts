@@ -121,7 +121,8 @@ test('a dump keeps user_version and application_id', async (t) => {
 })
 
 test('a dump can be read after the last table with AUTOINCREMENT was dropped', async (t) => {
-  const script = 'CREATE TABLE gone (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE gone; CREATE TABLE kept (a)'
+  const script =
+    'CREATE TABLE gone (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE gone; CREATE TABLE kept (a /* no AUTOINCREMENT */)'
   t.is(await afterDump(t, 'dropped', script, '.tables'), 'kept\n')
 })
 
