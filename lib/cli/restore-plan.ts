@@ -81,7 +81,8 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     )
     const taken = columns.map(([column]) => String(column).toLowerCase())
     const rowid = isWithoutRowid === 0n ? rowidNames.find((each) => !taken.includes(each)) : undefined
-    const [[rows] = []] = await listOf(source, `SELECT count(*) FROM ${quoted(name)}`)
+    // An index may need a collation that only the members have.
+    const [[rows] = []] = await listOf(source, `SELECT count(*) FROM ${quoted(name)} NOT INDEXED`)
     const names = columns.filter(([, hidden]) => hidden === 0n).map(([column]) => quoted(String(column)))
     const order = isWithoutRowid === 0n ? 'NOT INDEXED' : await orderOfKey(source, text)
     tables.push({ name, sql, columns: rowid === undefined ? names : [rowid, ...names], order, rows: Number(rows) })

@@ -14,7 +14,9 @@ import { pageBytesOf } from './wal-merge.js'
 
 const enginePageBytes = 4096
 const utf8 = 1
-const needsMore = /^(?:unknown|no such) function: |^no such module: /
+/** The last two are what SQLite says of a key whose collation it lacks, and of an index of words without its tokenizer. */
+const needsMore =
+  /^(?:unknown|no such) function: |^no such (?:module|collation sequence): |^no query solution$|^SQL logic error$/
 /** One row at least; a value may have a gigabyte. */
 const rowsBytesMax = 0x7fff_ffff
 
@@ -84,8 +86,8 @@ export class SqliteFile {
   }
 
   /**
-   * What SQLite finds wrong with it; undefined: nothing. A table whose schema needs functions or modules that only the members
-   * have is walked through, and not compared with its indexes.
+   * What SQLite finds wrong with it; undefined: nothing. A table whose schema needs what only the members have is walked
+   * through, and not compared with its indexes; one that is stored in the order of their collation cannot even be that.
    */
   async problem(): Promise<string | undefined> {
     const found = await this.#check('PRAGMA integrity_check(3)')
@@ -98,7 +100,7 @@ export class SqliteFile {
       const alone = await this.#check(`PRAGMA integrity_check('${name.replaceAll("'", "''")}')`)
       const isKnown = alone === undefined || !needsMore.test(alone)
       const problem = isKnown ? alone : await this.#check(`SELECT 'ok' FROM ${quoted(name)} NOT INDEXED GROUP BY 1`)
-      if (problem !== undefined) return problem
+      if (problem !== undefined && !needsMore.test(problem)) return problem
     }
     return undefined
   }

@@ -8,6 +8,8 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { text } from 'node:stream/consumers'
 import { cliPath, freePorts } from '../../lib/cli/node-process.js'
+import { planOf } from '../../lib/cli/restore-plan.js'
+import { SqliteFile } from '../../lib/cli/sqlite-file.js'
 import { connect } from '../../lib/client/client.js'
 import { Node, type NodeOptions } from '../../lib/node/node.js'
 import { startOwnCluster } from '../support/cluster.js'
@@ -210,6 +212,26 @@ test('a schema that is not UTF-8 is refused, not changed', async (t) => {
   const file = path.join(dir, 'source.db')
   writeFileSync(file, main)
   t.regex((await dqlite('restore', '-s', address, file, 'copy')).stderr, /definition of t is not UTF-8/)
+})
+
+test('a file is not called damaged for a collation or a tokenizer that only the members have', async (t) => {
+  const { address } = await start(t)
+  for (const [i, [sql, rows]] of (
+    [
+      ['CREATE TABLE t (a COLLATE nocase UNIQUE, b, c)', 1],
+      ['CREATE TABLE t (a COLLATE nocase PRIMARY KEY) WITHOUT ROWID'],
+      ['CREATE VIRTUAL TABLE t USING fts5(a, tokenize = porter)'],
+    ] as const
+  ).entries()) {
+    await using source = await connect({ addresses: [address], database: `source${i}` })
+    await source.exec(`${sql}; INSERT INTO t (a) VALUES ('a')`)
+    const main = Buffer.from((await source.dump()).main)
+    main.write('theirs', main.toString('latin1').search(/nocase|porter/))
+    const file = await SqliteFile.open('file', main.length, [main])
+    t.teardown(() => file.close())
+    t.is(await file.problem(), undefined, sql)
+    if (rows !== undefined) t.like(await planOf(file, 'file'), { rows })
+  }
 })
 
 test('a restore says that auto_vacuum is left behind, and how it is set', async (t) => {
