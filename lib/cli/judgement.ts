@@ -143,6 +143,15 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
         `these are two clusters. Either ${found.leader} had lost its directory and founded a new one instead of joining: then stop it, and start it with an ` +
         `empty directory and a new id, so that it joins the others. Or it was recovered: then stop the others, which need empty directories to join it.`,
     )
+  // Ids do not tell them apart: founders have the same one. But any two majorities of one cluster share a voter.
+  const followed = leaders.filter((leader) => hasMajority(leader, speaking))
+  if (followed.length > 1)
+    return judged(
+      'notOneCluster',
+      `${followed.map(({ address }) => address).join(' and ')} each lead a majority of the voters that they know: these are different clusters, and ` +
+        `each acknowledges writes that the other never gets. If they should be one, a node has founded a cluster of its own, or was recovered while ` +
+        `the others went on: take a backup of each, stop the members of one, and let them join the other with empty directories and new ids.`,
+    )
   if (leaders.length > 1) {
     const told = leaders.map(({ address, figures }) => `${address}${figures ? ` (term ${figures.term})` : ''}`)
     return judged(
@@ -291,6 +300,15 @@ function orphansOf(leaders: readonly Answer[], members: readonly Answer[]): read
       !servers.some((server) => server.address === one.address) &&
       one.servers.some(({ id }) => id === self?.id),
   )
+}
+
+/** Of the voters that it knows, most name it. */
+function hasMajority({ address, servers }: Answer, speaking: readonly Answer[]): boolean {
+  const voters = servers.filter(({ role }) => role === 'voter')
+  const following = voters.filter((voter) =>
+    speaking.some((one) => one.address === voter.address && one.leader?.address === address),
+  )
+  return following.length >= majorityOf(voters.length)
 }
 
 /** The leader's, or the one that most have. */

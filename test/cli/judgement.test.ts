@@ -99,6 +99,18 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     /different clusters/,
   ],
   [
+    'two clusters whose founders have one id',
+    [...answers(three, [1, 1, 1]), ...answers([{ id: 1n, address: 'x:1', role: 'voter' }], [1])],
+    'notOneCluster',
+    /^h1:1 and x:1 each lead a majority.*each acknowledges writes/,
+  ],
+  [
+    'a member that was recovered alone, while the others go on',
+    [...answers(serversOf('voter'), [1]), ...answers(three, ['-', 2, 2]).slice(1)],
+    'notOneCluster',
+    /^h1:1 and h2:1 each lead a majority/,
+  ],
+  [
     "two leaders: the older term's is the stale one",
     withFigures(answers(three, [1, 2, 2]), [{ term: 3 }, { term: 5 }, { term: 5 }]),
     'twoLeaders',
