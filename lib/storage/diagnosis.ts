@@ -6,6 +6,7 @@
 import path from 'node:path'
 import { appFiles, clusterFile, infoFile, wasOnlyMember } from '../codec/app-files.js'
 import {
+  type FileName,
   closedSegmentName,
   corruptPrefix,
   lockFileName,
@@ -143,7 +144,9 @@ type Owner = Pick<DiagnosisOptions, 'id' | 'members'>
 
 function judge(dir: string, found: Examination, names: readonly string[], owner: Owner): Judgement {
   const { content, refusal, forgotten } = found
-  if (content !== undefined && forgotten !== undefined)
+  // Also where that was interrupted, and files without entries are left.
+  const wasEmptied = found.metadata.length === 0 && names.some((name) => name.startsWith(quarantinePrefix))
+  if (content !== undefined && forgotten !== undefined && !wasEmptied)
     return {
       verdict: 'catchingUp',
       advice:
@@ -169,10 +172,10 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
         repair: undefined,
       }
     const hasState = found.metadata.length + found.segments.length + found.snapshots.length > 0
-    if (!hasState)
+    if (!hasState || wasEmptied)
       return {
         verdict: 'empty',
-        advice: names.some((name) => name.startsWith(quarantinePrefix))
+        advice: wasEmptied
           ? `What was stored here is in ${quarantinePrefix}…: a member with a NEW id (not 1) may start here. Under its old id it has forgotten its vote and its entries.`
           : 'Nothing was stored here yet: a new member may start here.',
         repair: undefined,
@@ -467,14 +470,33 @@ async function setAsideOlderSnapshots(disk: Disk, dir: string, snapshots: readon
   }
 }
 
+/**
+ * Term and vote first: without them a start refuses whatever is left of the log, which might pass for a whole one once its
+ * damage has gone. Then from old to new, so that the members that it still names are the last ones.
+ */
+const quarantineOrder: readonly FileName['kind'][] = [
+  'metadata',
+  'catchUp',
+  'snapshot',
+  'snapshotMeta',
+  'closedSegment',
+  'openSegment',
+  'voteSilence',
+  'temporary',
+]
+
 async function quarantine(disk: Disk, dir: string, names: readonly string[]): Promise<string> {
   const aside = path.join(dir, `${quarantinePrefix}${Date.now()}`)
   try {
     await disk.createDirectory(aside)
-    for (const name of names)
-      if (parseFileName(name) !== undefined) await disk.rename(path.join(dir, name), path.join(aside, name))
-    await disk.syncDirectory(aside)
     await disk.syncDirectory(dir)
+    for (const kind of quarantineOrder)
+      for (const name of names.filter((each) => parseFileName(each)?.kind === kind).sort()) {
+        await disk.rename(path.join(dir, name), path.join(aside, name))
+        // Or a power loss may keep the next rename, and not this one.
+        await disk.syncDirectory(aside)
+        await disk.syncDirectory(dir)
+      }
   } catch (cause) {
     throw diskFailed(`move the files of ${dir} to ${aside}`, cause)
   }

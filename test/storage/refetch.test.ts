@@ -549,6 +549,31 @@ test('a directory that the doctor has emptied is not one in which nothing was ev
   await diagnosed(t, disk, 'empty', /quarantine-.*NEW id/)
 })
 
+test('a directory that was being emptied when the doctor was interrupted is no member that may start', async (t) => {
+  const before = await installed(100)
+  await repairDirectory(dir, { disk: before })
+  before.poke(file('open-1'), Buffer.alloc(8))
+  before.poke(file('catch-up'), Buffer.from('dqlite'))
+  const verdicts = new Set<string>()
+  for (let at = 2, isDone = false; !isDone; at++) {
+    const disk = new FaultyDisk({ seed: at })
+    await disk.createDirectory(dir)
+    await disk.syncDirectory('/')
+    // In the order in which a real directory is listed.
+    for (const name of names(before).sort()) disk.poke(file(name), before.peek(file(name)))
+    let operations = 0
+    disk.fault = ({ kind }) => (kind !== 'read' && ++operations >= at / 2 ? 'crash' : undefined)
+    isDone = (await repairDirectory(dir, { disk }).catch(() => undefined)) !== undefined
+    disk.fault = undefined
+    // Of the process, or of the machine.
+    if (at % 2 === 0) disk.kill()
+    else disk.crash()
+    const { verdict, advice } = await diagnoseDirectory(dir, { disk })
+    verdicts.add(advice.includes('NEW id') ? verdict : `${verdict}, under the old id`)
+  }
+  t.deepEqual([...verdicts], ['rejoin', 'empty'])
+})
+
 test('the reserve is not taken for what an interrupted write has left', async (t) => {
   const { disk } = await written({ stop: 'kill' })
   disk.poke(file('tmp-reserve'), Buffer.alloc(8))
