@@ -26,6 +26,7 @@ import {
   type SnapshotReport,
   examineDirectory,
 } from './examine.js'
+import { listingOf } from './listing.js'
 import { giveBack, takeLock } from './open.js'
 import { readDirectory } from './recovery.js'
 import { asSentence, findingOf, planRefetch, prepareRefetch, sayBound } from './refetch.js'
@@ -37,6 +38,8 @@ export type DirectoryVerdict =
   | 'healthy'
   /** A term and not one entry: right for a member that never got any, and nothing here says whether this is one. */
   | 'noEntries'
+  /** The log ends before the snapshot: right while one was being installed, and nothing here says whether it was. */
+  | 'shortLog'
   /** A start sets right what an interrupted stop left; nothing is lost. */
   | 'startRepairs'
   /** A start fetches what was lost from the other members. */
@@ -181,6 +184,20 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
         repair: undefined,
       }
     if (content.last.index === 0 && content.term > 0) return judgeWithoutEntries(dir, content, owner)
+    const end = Math.max(
+      listingOf(names).closed.at(-1)?.last ?? 0,
+      ...found.segments.map(({ entries, lastIndex }) => (entries > 0 ? lastIndex : 0)),
+    )
+    if (end > 0 && end < content.last.index)
+      return {
+        verdict: 'shortLog',
+        advice:
+          `The log ends with entry ${end}, before the snapshot at ${content.last.index}. That is right only for a member that was stopped while it ` +
+          `received this snapshot: then start it. Otherwise its last segments are missing, with entries that it may have acknowledged: if they are ` +
+          `elsewhere, bring them back. If not, and the other members are well (dqlite doctor -s ADDRESS), remove this one from the cluster, and add ` +
+          `it again with an empty directory and a NEW id; if there are no others, a start goes on from the snapshot.`,
+        repair: undefined,
+      }
     const isTidy = !names.some((name) => name.startsWith(temporaryPrefix)) && found.halves.length === 0
     const isWhole = found.segments.every(({ kind, problem }) => kind === 'closed' && problem === undefined)
     if (isTidy && isWhole && found.snapshots.every(({ problem }) => problem === undefined))
@@ -440,6 +457,7 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       case 'empty':
       case 'healthy':
       case 'noEntries':
+      case 'shortLog':
       case 'catchingUp':
       case 'onlyCopy':
       case 'membersUnknown':

@@ -574,6 +574,16 @@ test('a directory that was being emptied when the doctor was interrupted is no m
   t.deepEqual([...verdicts], ['rejoin', 'empty'])
 })
 
+test('a log that ends before its snapshot is no healthy one, and a repair leaves what shows it', async (t) => {
+  const disk = await installed(200)
+  for (const name of names(disk)) if (/^\d{16}-|^open-/.test(name)) disk.poke(file(name), undefined)
+  const { disk: older } = await written()
+  for (const name of closed(older)) disk.poke(file(name), older.peek(file(name)))
+  await diagnosed(t, disk, 'shortLog', /ends with entry 120, before the snapshot at 200.*NEW id/)
+  t.is(await repairDirectory(dir, { disk }), undefined)
+  t.deepEqual(closed(disk), closed(older))
+})
+
 test('the reserve is not taken for what an interrupted write has left', async (t) => {
   const { disk } = await written({ stop: 'kill' })
   disk.poke(file('tmp-reserve'), Buffer.alloc(8))
