@@ -297,7 +297,8 @@ test('handshakes that never end are closed in time, and leave nothing', async (t
   const begun = Buffer.from('1603010200010001fc', 'hex')
   const slow = await Promise.all(Array.from({ length: 20 }, () => connectTo(heard.listener.address)))
   for (const [i, socket] of slow.entries()) socket.write(i % 2 === 0 ? begun : begun.subarray(0, 1))
-  await Promise.all(slow.map(closed))
+  // A reset, if the time was over before the bytes were read.
+  await Promise.all(slow.map((socket) => gone(socket.resume())))
   const socket = await secure(heard.listener.address, { timeoutMs: 5000 })
   socket.write(hello)
   await once(socket, 'data')
