@@ -127,7 +127,7 @@ class DqliteDriver implements Driver {
   }
 
   async rollbackTransaction(connection: DqliteConnection): Promise<void> {
-    await connection.say('rollback')
+    await connection.rollback()
   }
 
   async savepoint(connection: DqliteConnection, name: string): Promise<void> {
@@ -155,6 +155,8 @@ class DqliteConnection implements DatabaseConnection {
   readonly inner: Connection
   #running = new AbortController()
   #statements = 0
+  #isRollingBack = false
+  #isReleased = false
 
   constructor(database: Client) {
     this.inner = new Connection(database)
@@ -172,6 +174,7 @@ class DqliteConnection implements DatabaseConnection {
    */
   async release(): Promise<void> {
     const wasInVain = this.#statements === 1 && (this.inner.isInTransaction || !this.inner.enforcesForeignKeys)
+    this.#isReleased = true
     await this.inner.end()
     if (wasInVain)
       throw new DqliteError(
@@ -180,12 +183,31 @@ class DqliteConnection implements DatabaseConnection {
       )
   }
 
+  /**
+   * Kysely says it ahead of the statements that wait for this connection, as after a `Promise.all` of which one has failed, and
+   * lets them through until it has the answer: each would be committed by itself. Refused, they are all gone within this turn.
+   */
+  async rollback(): Promise<void> {
+    const said = this.say('rollback')
+    this.#isRollingBack = true
+    await said.finally(async () => {
+      await new Promise((resolve) => setImmediate(resolve))
+      this.#isRollingBack = false
+    })
+  }
+
+  #admit(): void {
+    if (this.#isRollingBack) throw new DqliteError('CLOSED', 'the transaction was rolled back')
+    if (this.#isReleased) throw new DqliteError('CLOSED', 'the transaction, or the connection, has ended')
+    this.#statements++
+  }
+
   async say(sql: string): Promise<void> {
     await this.executeQuery(CompiledQuery.raw(sql))
   }
 
   async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
-    this.#statements++
+    this.#admit()
     // Dropping a table would go on to delete the rows that refer to it.
     if (this.inner.isInTransaction && aboutForeignKeys(sql) === 'off')
       throw new DqliteError(
@@ -214,7 +236,7 @@ class DqliteConnection implements DatabaseConnection {
   ): AsyncIterableIterator<QueryResult<R>> {
     if (!(Number.isInteger(chunkRows) && chunkRows > 0))
       throw new DqliteError('BAD_OPTION', `the chunk size of a stream is ${chunkRows}; it must be a positive integer`)
-    this.#statements++
+    this.#admit()
     let rows: R[] = []
     // A transaction would be lost with a query that is aborted.
     const inTime = this.inner.isInTransaction ? undefined : signal

@@ -547,3 +547,20 @@ test('Kysely: foreign keys are off for a stream that writes, too', async (t) => 
   })
   t.deepEqual(await db.selectFrom('pet').select('owner').execute(), [{ owner: 1 }])
 })
+
+test('Kysely: statements that wait for their turn when their transaction is rolled back are not done without it', async (t) => {
+  const db = await kysely('queued')
+  await createTables(db)
+  const names = ['Ada', 'Ada', ...Array.from({ length: 20 }, (_, i) => `Grace ${i}`)]
+  let inserts: Promise<unknown>[] = []
+  const insertAll = (into: Kysely<Tables>): Promise<unknown> => {
+    inserts = names.map((name) => into.insertInto('person').values({ name }).execute())
+    return Promise.all(inserts)
+  }
+  const byText = async (one: Kysely<Tables>): Promise<unknown> => sql`begin`.execute(one).then(() => insertAll(one))
+  for (const act of [() => db.transaction().execute(insertAll), () => db.connection().execute(byText)]) {
+    t.is(await codeOf(act()), 'SQLITE_CONSTRAINT_UNIQUE')
+    await Promise.allSettled(inserts)
+    t.deepEqual(await db.selectFrom('person').select('name').execute(), [])
+  }
+})
