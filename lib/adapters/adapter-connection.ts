@@ -210,10 +210,9 @@ export class Connection {
     if (transaction !== undefined) await this.#undo(transaction)
   }
 
-  /** Of the connection: what was left open is rolled back, and nothing of it stays. */
+  /** Of the connection: what was left open is rolled back, and what was to be part of it is refused from then on. */
   async end(): Promise<void> {
-    await this.rollback()
-    this.#foreignKeys = true
+    if (this.#open !== undefined) await this.#undo(this.#open)
   }
 
   async #undo({ tx, rollback }: Open): Promise<void> {

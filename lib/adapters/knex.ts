@@ -39,6 +39,9 @@ const anonymous = new WeakSet<Connection>()
 /** What is said of foreign keys on such a one holds for its pool, which with Knex's own clients is one connection. */
 const poolsWithoutForeignKeys = new WeakSet<object>()
 
+/** The place in its pool that a connection has, until it is given back. */
+const places = new WeakMap<Connection, Connection>()
+
 const SqliteBase = createRequire(import.meta.url)('knex/lib/dialects/sqlite3/index.js') as new (
   config: Knex.Config,
 ) => SqliteClient
@@ -73,11 +76,25 @@ export function dqlite(database: Client): typeof Knex.Client {
       await connection.end()
     }
 
+    /**
+     * Another one each time. A stream gives its connection back twice, when its query ends and when it closes: the second time
+     * would take it from whoever has it by then, in the middle of a transaction perhaps.
+     */
     override async acquireConnection(): Promise<Connection> {
-      const connection = (await super.acquireConnection()) as Connection
+      const place = (await super.acquireConnection()) as Connection & { readonly __knexUid: string }
+      const connection = Object.assign(new Connection(database), { __knexUid: place.__knexUid })
+      places.set(connection, place)
       connection.setForeignKeys(!poolsWithoutForeignKeys.has(this.pool!))
       anonymous.add(connection)
       return connection
+    }
+
+    override async releaseConnection(connection: Connection): Promise<void> {
+      const place = places.get(connection)
+      if (place === undefined) return
+      places.delete(connection)
+      await connection.end()
+      await super.releaseConnection(place)
     }
 
     /** Knex calls it for `.connection(connection)`. */

@@ -1,5 +1,6 @@
 import anyTest, { type ExecutionContext } from 'ava'
 import knexModule, { type Knex } from 'knex'
+import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
@@ -346,4 +347,24 @@ test('Knex: a raw BEGIN is refused: its transaction would go to whoever gets the
   await db('person').insert({ name: 'Ada' })
   const other = await knex(t, 'raw-begin')
   t.deepEqual(await other('person').pluck('name'), ['Ada'])
+})
+
+test('Knex: a stream that ends does not give away the connection of a transaction that has begun meanwhile', async (t) => {
+  const db = await knex(t, 'released-twice')
+  await createTables(db)
+  const pool = (db.client as { pool: { numUsed(): number } }).pool
+  // Its rows are all there, so that it gives its connection back; and once more when they are read.
+  const stream = db.raw('select 1').stream()
+  await once(stream, 'finish')
+  await until(() => pool.numUsed() === 0)
+  const undone = db.transaction(async (trx) => {
+    await trx('person').insert({ name: 'Ada' })
+    await once(stream.resume(), 'close')
+    const beside = await codeOf(db('person').select())
+    await trx('person').insert({ name: 'Grace' })
+    throw new Error(`beside it: ${beside}`)
+  })
+  const error = await t.throwsAsync(async () => undone)
+  t.deepEqual(await db('person').pluck('name'), [])
+  t.is(error.message, 'beside it: undefined')
 })
