@@ -105,8 +105,11 @@ export function dqlite(database: Client): typeof Knex.Client {
     /** What only reads need not wait for writers; isolation is always the highest. */
     override transaction(...args: unknown[]): ReturnType<SqliteClient['transaction']> {
       const transaction = super.transaction(...args)
-      transaction.begin = (connection) =>
-        transaction.query(connection, transaction.readOnly === true ? 'BEGIN DEFERRED' : 'BEGIN IMMEDIATE')
+      transaction.begin = async (connection) => {
+        await transaction.query(connection, transaction.readOnly === true ? 'BEGIN DEFERRED' : 'BEGIN IMMEDIATE')
+        // Knex has rejected it with the reason, and would hand it out all the same, before that is heard.
+        if (transaction.isCompleted()) throw new DqliteError('CLOSED', 'the transaction has not begun')
+      }
       return transaction
     }
 

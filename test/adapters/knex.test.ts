@@ -368,3 +368,12 @@ test('Knex: a stream that ends does not give away the connection of a transactio
   t.deepEqual(await db('person').pluck('name'), [])
   t.is(error.message, 'beside it: undefined')
 })
+
+test('Knex: a transaction that cannot begin says why, and its callback does not run', async (t) => {
+  const client = await open('unbegun')
+  const db = makeKnex({ client: dqlite(client), log })
+  t.teardown(() => db.destroy())
+  await client.close()
+  t.is(await codeOf(db.transaction()), 'CLOSED')
+  t.is(await codeOf(db.transaction(async () => t.fail())), 'CLOSED')
+})
