@@ -18,6 +18,7 @@ interface KnexTransaction {
   readonly readOnly?: boolean
   query(connection: Connection, sql: string): Promise<unknown>
   begin(connection: Connection): Promise<unknown>
+  readonly transactor: Knex.Transaction
 }
 interface SqliteClient extends Knex.Client {
   /** It is the client of one transaction. */
@@ -45,6 +46,24 @@ const places = new WeakMap<Connection, Connection>()
 const SqliteBase = createRequire(import.meta.url)('knex/lib/dialects/sqlite3/index.js') as new (
   config: Knex.Config,
 ) => SqliteClient
+
+/** `await knex.transaction()` has no callback: Knex gives the `resolve` of a promise in its place. */
+const isResolver = (callback: unknown): boolean =>
+  typeof callback === 'function' && callback.name === '' && String(callback).endsWith('{ [native code] }')
+
+/**
+ * Knex's `commit()` resolves whatever became of it, and rejects the promise of the transaction, which nobody has who gave no
+ * callback: he would take for written what went with a leader.
+ */
+function tellOfFailedCommit(transaction: Knex.Transaction & KnexTransaction): void {
+  const commit = transaction.commit.bind(transaction) as (...args: unknown[]) => Promise<unknown>
+  const told = (...args: unknown[]): Promise<unknown> => {
+    const ended = commit(...args).then((response) => transaction.transactor.executionPromise.then(() => response))
+    ended.catch(() => undefined) // he may wait for `executionPromise` instead
+    return ended
+  }
+  Object.assign(transaction, { commit: told })
+}
 
 /**
  * The client for `knex({ client: dqlite(database) })`. The database, `app.db(name)` or what `connect` gave, stays
@@ -110,6 +129,7 @@ export function dqlite(database: Client): typeof Knex.Client {
         // Knex has rejected it with the reason, and would hand it out all the same, before that is heard.
         if (transaction.isCompleted()) throw new DqliteError('CLOSED', 'the transaction has not begun')
       }
+      if (isResolver(args[0])) tellOfFailedCommit(transaction)
       return transaction
     }
 

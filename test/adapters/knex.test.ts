@@ -377,3 +377,16 @@ test('Knex: a transaction that cannot begin says why, and its callback does not 
   t.is(await codeOf(db.transaction()), 'CLOSED')
   t.is(await codeOf(db.transaction(async () => t.fail())), 'CLOSED')
 })
+
+test('Knex: who commits by himself hears that it has failed', async (t) => {
+  const client = await open('controlled')
+  const db = makeKnex({ client: dqlite(client), log })
+  t.teardown(() => db.destroy())
+  await createTables(db)
+  const trx = await db.transaction()
+  await trx('person').insert({ name: 'Ada' })
+  await client.transfer()
+  t.regex(String(await codeOf(trx.commit())), /NOT_LEADER|LEADERSHIP_LOST|CONNECTION_LOST/)
+  await trx.rollback()
+  t.deepEqual(await db('person').select(), [])
+})
