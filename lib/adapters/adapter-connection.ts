@@ -10,7 +10,7 @@
 import type { RowOptions, SqlValue } from '../codec/tuple.js'
 import type { Parameters, Row, RowList } from '../client/calls.js'
 import type { Client } from '../client/client.js'
-import { aboutForeignKeys, countsChanges, onlyInserts, writesRows, yieldsRows } from '../client/sql-text.js'
+import { aboutForeignKeys, countsChanges, onlyInserts, onlyReads, writesRows, yieldsRows } from '../client/sql-text.js'
 import type { Transaction, TransactionMode } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 
@@ -137,7 +137,9 @@ export class Connection {
     }
     const pragma = aboutForeignKeys(sql)
     if (pragma !== undefined) return this.#foreignKeysAnswer(pragma) as Answer<R>
-    if (this.#foreignKeys || this.isInTransaction) return execute<R>(this.calls, sql, parameters, { signal })
+    // Only a transaction is without foreign keys, which are nothing to a read: it would wait for the write lock.
+    if (this.#foreignKeys || this.isInTransaction || onlyReads(sql))
+      return execute<R>(this.calls, sql, parameters, { signal })
     await this.begin()
     try {
       const answer = await execute<R>(this.calls, sql, parameters, { signal })

@@ -390,3 +390,14 @@ test('Knex: who commits by himself hears that it has failed', async (t) => {
   await trx.rollback()
   t.deepEqual(await db('person').select(), [])
 })
+
+test('Knex: without foreign keys a read does not wait for a transaction either', async (t) => {
+  const db = makeKnex({ client: dqlite(await open('unenforced', { timeoutMs: 5000 })), log })
+  t.teardown(() => db.destroy())
+  await createTables(db)
+  await db.raw('PRAGMA foreign_keys = OFF')
+  await db.transaction(async (trx) => {
+    await trx('person').insert({ name: 'Ada' })
+    t.deepEqual(await db('person').select(), [])
+  })
+})
