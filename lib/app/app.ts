@@ -157,6 +157,8 @@ export class App extends EventEmitter<AppEvents> {
   readonly #ready: Promise<void>
   /** What last stood in the way of being a member. */
   #hindrance: string | undefined
+  /** Why the node takes no part any more. */
+  #failure: string | undefined
   readonly #forgetSignals: () => void
   #failReady: (error: DqliteError) => void = () => undefined
   #servers: readonly Server[] = []
@@ -196,7 +198,7 @@ export class App extends EventEmitter<AppEvents> {
       isLeading: () => node.status.state === 'leader',
       isSomebodySilent: () => node.isSomebodySilent,
       hears: (id) => node.hears(id),
-      declineRoles: (why) => node.declineRoles(why),
+      declineRoles: (why) => node.declineRoles(this.#failure ?? why),
       onRole: () => this.#tellRole(),
       onWarning: (text) => {
         this.#hindrance = text
@@ -260,6 +262,9 @@ export class App extends EventEmitter<AppEvents> {
           tell((each) => {
             each.#followed = undefined // it may have led
             each.#membership.onLeader(undefined)
+            // It still answers clients: the leader would count on its vote, and not replace it.
+            each.#failure = `the member takes no part any more: ${error.code}`
+            each.node.declineRoles(each.#failure)
             each.#announce('failure', error)
           }),
         onEvent: (event) => tell((each) => each.#onNodeEvent(event)),

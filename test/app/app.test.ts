@@ -414,6 +414,21 @@ test('a founder that has lost its directory and founds again is stopped by the o
   t.deepEqual([...(await kept.db('t').query('SELECT name FROM sqlite_schema'))], [{ name: 'young' }])
 })
 
+test('a voter that has failed is replaced, though its process goes on', async (t) => {
+  const { apps, addresses, root } = await openApps(t, 3, { offlineAfterMs: 600_000, handoverMs: 1 })
+  await allSee(apps, 'voter,voter,voter')
+  for (const { node } of apps) await node.close()
+  const founder = await openApp(t, { dir: path.join(root, 'wiped'), address: addresses[0]! })
+  const failure = new Promise((resolve) => founder.once('failure', resolve))
+  await founder.db('t').exec('CREATE TABLE young (v)')
+  await Promise.all(['2', '3'].map((dir) => openApp(t, { dir: path.join(root, dir) })))
+  await failure
+  const [address] = await freeAddresses(1)
+  const fourth = await openApp(t, { dir: path.join(root, '4'), address: address!, cluster: addresses.slice(1) })
+  await until(() => fourth.members.some(({ id, role }) => id === founder.id && role === 'spare'), 'its vote is gone')
+  t.is(fourth.role, 'voter')
+})
+
 test('a member that is ready knows who leads, whatever its role', async (t) => {
   const { apps, root } = await openApps(t, 4, { voters: 3, standbys: 0 })
   const roles = (): string[] => apps.map(({ role }) => String(role)).sort()
