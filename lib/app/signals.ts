@@ -49,7 +49,9 @@ function onSignal(signal: NodeJS.Signals): void {
   // After the other listeners: one of them may close its app.
   void Promise.allSettled([...known].map(({ leave }) => Promise.resolve().then(leave))).then(() => {
     process.off(signal, onSignal)
-    if (process.listenerCount(signal) === 0 && wasHeardOnce.get(signal) !== true) process.kill(process.pid, signal)
+    // An app that has opened meanwhile decides nothing: it gets the signal in its turn.
+    const isOurs = process.listeners(signal).every((each) => each === onSignal)
+    if (isOurs && wasHeardOnce.get(signal) !== true) process.kill(process.pid, signal)
     else for (const { close } of known) void close()
   })
 }

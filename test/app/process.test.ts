@@ -199,3 +199,16 @@ for (const [title, listener, end] of [
     const { child, output } = start(t, text, temporaryRoot(t), ...(await freeAddresses(1)))
     t.deepEqual((await once(child, 'close')).slice(0, 2), [...end], output())
   })
+
+test('SIGTERM ends a program in which another app opens while the first one leaves', async (t) => {
+  const text = `import { App } from 'dqlite'
+    const [dir, first, second] = process.argv.slice(2)
+    const app = await App.open({ dir: dir + '/1', address: first })
+    // The first one waits for its transaction, and that for the second.
+    await app.db('t').transaction(async () => {
+      process.kill(process.pid, 'SIGTERM')
+      await App.open({ dir: dir + '/2', address: second })
+    })`
+  const { child, output } = start(t, text, temporaryRoot(t), ...(await freeAddresses(2)))
+  t.deepEqual((await once(child, 'close')).slice(0, 2), [null, 'SIGTERM'], output())
+})
