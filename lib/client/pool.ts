@@ -43,6 +43,7 @@ export class Pool {
   #isClosed = false
   #isDestroyed = false
   #held: { readonly until: Promise<void>; readonly refuse: (error: DqliteError) => void } | undefined
+  #draining: Promise<void> | undefined
   #onDrained: (() => void) | undefined
 
   constructor(options: PoolOptions) {
@@ -154,9 +155,9 @@ export class Pool {
     return this.#drained()
   }
 
+  /** One for `hold` and `close`, which come in either order. */
   #drained(): Promise<void> {
-    this.#onDrained?.() // who asked before has no need to know any more
-    return new Promise((resolve) => {
+    const draining = (this.#draining ??= new Promise((resolve) => {
       let before = new Map<Progress, number>()
       const watch = setInterval(() => {
         const now = new Map([...this.#resting.values()].map((progress) => [progress, progress.given]))
@@ -166,10 +167,12 @@ export class Pool {
       }, forgottenMs)
       this.#onDrained = () => {
         clearInterval(watch)
+        this.#draining = undefined
         resolve()
       }
-      this.#settleClose()
-    })
+    }))
+    this.#settleClose()
+    return draining
   }
 
   /** Ends those in use, too, and refuses who still waits. */

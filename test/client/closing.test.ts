@@ -84,3 +84,10 @@ for (const [what, type, code] of [
     const error = await dump
     t.deepEqual([error.code, error.outcome], [code, 'none'])
   })
+
+test('a client that closes keeps its time when its process is about to end', async (t) => {
+  const server = await fakeServer(t)
+  const db = clientOf(t, [server])
+  await Promise.all([db.transaction((tx) => tx.exec('INSERT')), db.close(), db.hold()])
+  t.is(server.asked('COMMIT'), 1)
+})
