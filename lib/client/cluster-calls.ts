@@ -50,11 +50,7 @@ export class ClusterCalls {
   leader(options: CallOptions): Promise<LeaderInfo> {
     refuseUnknown('leader', options, callOptionNames)
     const call = adminCall('leader', options, { isRead: true })
-    return run(this.#admin, call, async (session, deadline) => {
-      const { id, address } = await session.request({ type: 'leader' }, 'server', deadline)
-      if (address !== session.address) throw new DqliteError('NOT_LEADER', `${session.address} does not lead any more`)
-      return { id, address }
-    })
+    return run(this.#admin, call, stillLeads)
   }
 
   async members(options: MemberCallOptions): Promise<Member[]> {
@@ -162,7 +158,11 @@ export class ClusterCalls {
     if (address !== undefined) return this.#askAt(address, request, expected, what, options)
     // The one that changes something says all of it, and can be said again.
     const call = { ...adminCall(what, options, { isRead: request.type !== 'weight' }), isRepeatable: true }
-    return run(this.#admin, call, (session, deadline) => session.request(request, expected, deadline))
+    return run(this.#admin, call, async (session, deadline) => {
+      // Who led when the session was made would go on answering, also as a spare that hears of no change any more.
+      await stillLeads(session, deadline)
+      return session.request(request, expected, deadline)
+    })
   }
 
   #askAt<Type extends ResponseType>(
@@ -224,6 +224,12 @@ export class ClusterCalls {
       deadline.dispose()
     }
   }
+}
+
+async function stillLeads(session: Session, deadline: Deadline): Promise<LeaderInfo> {
+  const { id, address } = await session.request({ type: 'leader' }, 'server', deadline)
+  if (address !== session.address) throw new DqliteError('NOT_LEADER', `${session.address} does not lead any more`)
+  return { id, address }
 }
 
 function adminCall(what: string, options: CallOptions, { isRead }: { isRead: boolean }): Call {

@@ -42,6 +42,20 @@ test("a follower's hint leads to the leader, which is remembered", async (t) => 
   t.deepEqual(await db.leader(), { id: 1n, address: leader.address })
 })
 
+test('what is asked of the leader is not answered by one that led when its session was made', async (t) => {
+  const [first, second] = await twoServers(t)
+  const db = clientOf(t, [first, second])
+  await db.connect()
+  const calls = { cluster: () => db.members(), describe: () => db.describe(), weight: () => db.weight(1) }
+  for (const [request, call] of Object.entries(calls)) {
+    const [former, next] = first.leader === first.address ? [first, second] : [second, first]
+    former.leader = next.leader = next.address
+    const before = next.asked(request)
+    await call()
+    t.true(next.asked(request) > before, request)
+  }
+})
+
 test('hints that go in circles end in NO_LEADER, which says what each server said', async (t) => {
   const [a, b] = await twoServers(t)
   a.leader = b.address
