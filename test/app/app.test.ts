@@ -394,7 +394,7 @@ test('a member that was removed does not come back by itself, and says what to d
 })
 
 test('a founder that has lost its directory and founds again is stopped by the others, who go on', async (t) => {
-  const { apps, addresses, root } = await openApps(t, 3)
+  const { apps, addresses, root } = await openApps(t, 3, { handoverMs: 1 })
   await allSee(apps, 'voter,voter,voter')
   await apps[0]!.db('t').exec('CREATE TABLE old (v)')
   // All at once, as in a power cut: nobody gives his vote away.
