@@ -163,13 +163,13 @@ Columns::Kind Columns::KindOf(const char* declared_type) {
 void Columns::Load(sqlite3_stmt* statement) {
   const int count = sqlite3_column_count(statement);
   kinds_.clear();
-  prefix_.Clear();
-  prefix_.AppendWord(static_cast<uint64_t>(count));
+  const uint64_t word = static_cast<uint64_t>(count);
+  prefix_.assign(reinterpret_cast<const char*>(&word), 8);
   for (int i = 0; i < count; i++) {
     kinds_.push_back(KindOf(sqlite3_column_decltype(statement, i)));
     const char* name = sqlite3_column_name(statement, i);
-    if (name == nullptr) name = "";
-    prefix_.AppendText(name, std::strlen(name));
+    if (name != nullptr) prefix_.append(name);
+    prefix_.resize(Pad8(prefix_.size() + 1));
   }
 }
 

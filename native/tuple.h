@@ -5,6 +5,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
+#include <string>
 #include <utility>
 #include <vector>
 
@@ -89,7 +90,7 @@ class Columns {
   static Kind KindOf(const char* declared_type);
 
   std::vector<Kind> kinds_;
-  Buffer prefix_;
+  std::string prefix_;  // no Buffer: it is kept, and must not be refused. SQLite's own copy of the names has been counted
 };
 
 // Header of a message (§3): 0 words of the body, uint32 · 4 type · 5 schema · 6 zero, uint16.

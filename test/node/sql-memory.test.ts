@@ -1,8 +1,9 @@
 /** What SQL takes of memory and temporary files: who is refused at `sqlMemoryBytesMax`, what is left of it, and who is not. */
 import test, { type ExecutionContext } from 'ava'
+import { encodeParameters } from '../../lib/codec/tuple.js'
 import type { EngineOptions } from '../../lib/engine/database.js'
 import { clientOf, startNodes } from '../support/nodes.js'
-import { startServer, WireClient, type TestServer } from '../support/wire.js'
+import { startServer, WireClient, type RowsAnswer, type TestServer } from '../support/wire.js'
 
 const MiB = 1024 * 1024
 const sqlMemoryBytesMax = 16 * MiB
@@ -35,6 +36,17 @@ async function hoard(client: WireClient): Promise<void> {
     )
       if (count > 200) throw new Error('it is not refused')
   }
+}
+
+async function prepare(client: WireClient, sql: string): Promise<number> {
+  const answer = await client.ask({ type: 'prepare', databaseId: 0n, sql, schema: 0 })
+  if (answer.type !== 'stmt') throw new Error(JSON.stringify(answer))
+  return answer.statementId
+}
+
+function query(client: WireClient, statementId: number): Promise<RowsAnswer | string> {
+  client.request({ type: 'query', schema: 1, databaseId: 0, statementId, params: encodeParameters([], 1) })
+  return client.rows()
 }
 
 const greedy: Record<string, readonly [sql: string, error: RegExp]> = {
@@ -94,6 +106,14 @@ test.serial('who has taken all stops no small statement, no commit, and no other
   t.is(await (await WireClient.open(await start(t))).value(concatenated(4)), 4 * MiB)
   t.notRegex(await writer.exec('COMMIT'), /too big/)
   t.is(await newcomer.exec('INSERT INTO a VALUES (1)'), '97/1')
+})
+
+test.serial('a query for which there is just enough has its columns and its rows', async (t) => {
+  const client = await WireClient.open(await start(t))
+  await client.query('SELECT 1')
+  const statementId = await prepare(client, 'SELECT 7 AS seven')
+  await hoard(client)
+  t.deepEqual(await query(client, statementId), { columns: ['seven'], rows: [[7]], parts: 1 })
 })
 
 test.serial('a large statement leaves an eighth to the smaller ones', async (t) => {
