@@ -715,7 +715,8 @@ Outcome Statement::RunRows(size_t batch_bytes) {
   bool begun = false;
   size_t prefix_bytes = 0;
   tuple::BeginMessage(out);
-  for (;;) {
+  // Also before the first step, in which a write without rows commits.
+  while (!out->failed()) {
     if (begun && out->size() > prefix_bytes && out->size() >= limit) {
       tuple::EndRows(out, tuple::kPartMarker);
       if (out->failed()) break;
@@ -744,7 +745,6 @@ Outcome Statement::RunRows(size_t batch_bytes) {
       return Outcome::kDone;
     }
     if (columns_.count() > 0 && !columns_.AppendRow(handle_, connection_->plain_nulls_, out)) break;
-    if (out->failed()) break;
   }
   const bool too_big = out->failed();
   out->Clear();

@@ -116,6 +116,18 @@ test.serial('a query for which there is just enough has its columns and its rows
   t.deepEqual(await query(client, statementId), { columns: ['seven'], rows: [[7]], parts: 1 })
 })
 
+test.serial('a write that is asked for rows, and is refused the memory for its answer, has not happened', async (t) => {
+  const server = await start(t)
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a(x)')
+  const statementId = await prepare(client, 'INSERT INTO a VALUES (1)')
+  await client.ask({ type: 'exec', schema: 1, databaseId: 0, statementId, params: encodeParameters([], 1) })
+  await hoard(client)
+  const answer = await query(client, statementId)
+  t.is(await (await WireClient.open(server)).value('SELECT count(*) FROM a'), 1)
+  t.regex(answer as string, noMemory)
+})
+
 test.serial('a large statement leaves an eighth to the smaller ones', async (t) => {
   const server = await start(t, { sqlMemoryBytesMax: 64 * MiB })
   const [large, small] = [await WireClient.open(server), await WireClient.open(server)]
