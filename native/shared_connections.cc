@@ -4,7 +4,7 @@
 namespace engine {
 
 std::shared_ptr<Statement> SharedConnections::Share(const Statement& own) {
-  if (own.depends_on_connection()) return nullptr;
+  if (own.depends_on_connection() || own.MemoryBytes() > kStatementBytesMax) return nullptr;
   const std::string sql = own.sql();
   const auto known = statements_.find(sql);
   if (known != statements_.end()) return known->second;

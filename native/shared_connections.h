@@ -20,6 +20,8 @@ class SharedConnections {
  public:
   // Each text once; those beyond it run on their clients' own connections.
   static constexpr size_t kStatementsMax = 256;
+  // So do larger ones: what is shared is compiled once more, on the loop, and stays when its client has gone.
+  static constexpr int kStatementBytesMax = 64 * 1024;
 
   using Open = std::function<std::shared_ptr<Connection>()>;  // nullptr: failed
   explicit SharedConnections(Open open) : open_(std::move(open)) {}

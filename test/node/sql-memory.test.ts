@@ -128,6 +128,16 @@ test.serial('a write that is asked for rows, and is refused the memory for its a
   t.regex(answer as string, noMemory)
 })
 
+test.serial('large statements that are finalized leave nothing with the connections that clients share', async (t) => {
+  const client = await WireClient.open(await start(t))
+  for (let i = 0; i < 12; i++) {
+    const statementId = await prepare(client, `SELECT ${i} AS n /* ${'x'.repeat(MiB)} */`)
+    await query(client, statementId)
+    await client.ask({ type: 'finalize', databaseId: 0, statementId })
+  }
+  t.is(await client.value('SELECT length(randomblob(9000000))'), 9_000_000)
+})
+
 test.serial('a large statement leaves an eighth to the smaller ones', async (t) => {
   const server = await start(t, { sqlMemoryBytesMax: 64 * MiB })
   const [large, small] = [await WireClient.open(server), await WireClient.open(server)]
