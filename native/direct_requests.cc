@@ -89,8 +89,11 @@ Answerer::Reply DirectRequests::Read(Statement* statement) {
   const Outcome outcome = statement->Rows(kBatchBytes);
   if (outcome == Outcome::kPart) statement->Reset();
   connection->set_without_javascript(false);
-  const tuple::Buffer& rows = connection->rows();
-  if (outcome != Outcome::kDone || rows.size() > kAnswerBytesMax) return Leave(outcome);
+  tuple::Buffer& rows = connection->rows();
+  if (outcome != Outcome::kDone || rows.size() > kAnswerBytesMax) {
+    rows.Shrink(kAnswerBytesMax);  // one row may have any size, and nobody takes it from a shared connection
+    return Leave(outcome);
+  }
   if (connection != connection_.get()) connection_->LearnSchemaOf(*statement);
   // Last of all, when the statement has looked: until now nobody else has acknowledged anything.
   if (!(BootTimeMs() < permit_->until_ms)) return {};

@@ -138,6 +138,15 @@ test.serial('large statements that are finalized leave nothing with the connecti
   t.is(await client.value('SELECT length(randomblob(9000000))'), 9_000_000)
 })
 
+test.serial('a row that is too large to be answered without JavaScript takes its memory once', async (t) => {
+  const server = await start(t)
+  server.engine.permitReads(Infinity)
+  const client = await WireClient.open(server)
+  const wide = `SELECT ${'?1, '.repeat(100)} 1`
+  await client.query(wide, 'x')
+  t.is((await client.query(wide, 'x'.repeat(50_000))).rows.length, 1)
+})
+
 test.serial('a large statement leaves an eighth to the smaller ones', async (t) => {
   const server = await start(t, { sqlMemoryBytesMax: 64 * MiB })
   const [large, small] = [await WireClient.open(server), await WireClient.open(server)]
