@@ -13,6 +13,7 @@ import net from 'node:net'
 import type tls from 'node:tls'
 import { ByteQueue, ByteReader, malformed } from '../codec/bytes.js'
 import {
+  connectBytesMax,
   connectCode,
   decodeRequest,
   encodeResponse,
@@ -79,8 +80,6 @@ const warningPauseMs = 60_000
  */
 const bindPatienceMs = 500
 const bindRetryMs = 10
-/** Id and address; addresses are short. */
-const connectBytesMax = 4096
 /** Whoever is silent is asked by TCP whether it is still there; `vanishedMs` of a node is longer. */
 const keepAliveDelayMs = 5_000
 /** Word, and the header of the first message up to its type. */

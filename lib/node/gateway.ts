@@ -8,7 +8,13 @@
  * While a request runs the stream is read a little further, to notice an INTERRUPT and the end of the connection.
  */
 import { Socket } from 'node:net'
-import { decodeRequest, encodeResponse, legacyProtocolVersion, type Request } from '../codec/client-protocol.js'
+import {
+  connectBytesMax,
+  decodeRequest,
+  encodeResponse,
+  legacyProtocolVersion,
+  type Request,
+} from '../codec/client-protocol.js'
 import { messageHeaderBytes, MessageStream } from '../codec/message-stream.js'
 import { DqliteError } from '../errors.js'
 import type { SlowStatement } from '../channels.js'
@@ -387,8 +393,9 @@ class Gateway implements Client {
   #serve(next: Decoded): void {
     try {
       if (next.request === undefined) throw next.error
-      if (next.request.type === 'connect') this.#handOver(next.request.id, next.request.address)
-      else this.#handlers.handle(this, next.request, next.body)
+      if (next.request.type !== 'connect') this.#handlers.handle(this, next.request, next.body)
+      else if (next.body.length > connectBytesMax) this.#hangUp()
+      else this.#handOver(next.request.id, next.request.address)
     } catch (error) {
       if (error instanceof DqliteError && error.code === 'MALFORMED') this.#hangUp()
       else this.fail(error)

@@ -575,6 +575,17 @@ test('CONNECT among other requests is closed if it goes on behind its address', 
   t.is(server.peers.length, 0)
 })
 
+test('CONNECT among other requests may be no longer than as the first one', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.connect(server)
+  client.send(encodeRequest({ type: 'client', id: 1n }))
+  t.is((await client.next()).type, 'welcome')
+  client.send(encodeRequest({ type: 'connect', id: 7n, address: 'x'.repeat(4096) }))
+  await until(() => server.gateways.connections === 0)
+  t.is(server.peers.length, 0)
+})
+
 test('random bytes never harm the server', async (t) => {
   const server = await startServer({ requestBytesMax: 64 * 1024 })
   t.teardown(() => server.close())
