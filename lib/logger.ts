@@ -30,6 +30,17 @@ export function checkLogger(logger: Partial<Logger> | null | undefined): void {
     throw new DqliteError('BAD_OPTION', `option logger has no method ${missing.join(', ')}; it must be like pino's`)
 }
 
+/** What a database or a member says must not steer the terminal. Tabs and line ends stay. */
+export const printable = (text: string): string =>
+  text.replaceAll(
+    /[\u0000-\u0008\u000b-\u001f\u007f-\u009f]/g,
+    (c) => `\\x${c.charCodeAt(0).toString(16).padStart(2, '0')}`,
+  )
+
+/** Nor may it begin a line of its own. Each run of spaces is matched once: it may be as long as its sender likes. */
+export const asLine = (text: string): string =>
+  printable(text.replaceAll(/\s+/g, (spaces) => (spaces.includes('\n') ? ' ' : spaces)))
+
 /** 0 or nothing: silence. Any other value than 1 to 5 means everything, as it did before there were levels. */
 function tracedFrom(value: string | undefined): number {
   if (value === undefined || value === '' || value === '0') return levels.length
@@ -61,9 +72,10 @@ export class Log {
     const logger = this.#logger
     if (logger === undefined || (level === 'debug' && !this.#hasDebug)) return
     const all = { ...this.#fields, ...fields }
+    const line = asLine(text)
     this.#guarded(() => {
-      if (level === 'fatal' && logger.fatal === undefined) logger.error(all, text)
-      else logger[level]!(all, text)
+      if (level === 'fatal' && logger.fatal === undefined) logger.error(all, line)
+      else logger[level]!(all, line)
     })
   }
 
@@ -72,9 +84,7 @@ export class Log {
     const details = JSON.stringify({ ...this.#fields, ...fields }, (_, value: unknown) =>
       value instanceof Error ? value.message : value,
     )
-    process.stderr.write(
-      `LIBDQLITE ${Date.now()}000000 ${level.toUpperCase()} ${text.replaceAll('\n', ' ')} ${details}\n`,
-    )
+    process.stderr.write(`LIBDQLITE ${Date.now()}000000 ${level.toUpperCase()} ${asLine(text)} ${details}\n`)
   }
 
   /** A logger that throws is not the business of who had something to say; the process is told once. */

@@ -8,6 +8,7 @@ import type { Client } from '../client/client.js'
 import type { Member } from '../client/discovery.js'
 import { roles } from '../codec/client-protocol.js'
 import { DqliteError } from '../errors.js'
+import { asLine } from '../logger.js'
 import type { Role } from '../raft/types.js'
 import { addressesFrom, clientFromFlags, millisecondsFrom, runOnce } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
@@ -95,8 +96,8 @@ export const status = (flags: MembershipFlags): Promise<void> =>
     if (flags.json === true) say(plainJson(members))
     else {
       say(statusTable(members))
-      for (const { address, problem } of members) if (problem !== undefined) say(`! ${address}: ${problem}`)
-      if (diagnosis.leader === undefined) say(`! ${diagnosis.advice}`)
+      for (const { address, problem } of members) if (problem !== undefined) say(asLine(`! ${address}: ${problem}`))
+      if (diagnosis.leader === undefined) say(`! ${asLine(diagnosis.advice)}`)
     }
     if (diagnosis.leader === undefined || members.some(({ answers }) => !answers)) process.exitCode = 2
   })
@@ -155,7 +156,7 @@ const limitOf = ({ timeout }: MembershipFlags): CallOptions =>
   timeout === undefined ? {} : { timeoutMs: millisecondsFrom(timeout) }
 
 function done(flags: MembershipFlags, outcome: object, sentence: string): void {
-  say(flags.json === true ? plainJson(outcome) : sentence)
+  say(flags.json === true ? plainJson(outcome) : asLine(sentence))
 }
 
 /** By id or by address. Who is to keep no vote must not be the last who has one. */

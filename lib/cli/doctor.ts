@@ -4,6 +4,7 @@
  */
 import { clusterFile, infoFile, readIdentity, readMembers, renewIdentity } from '../app/identity.js'
 import { DqliteError } from '../errors.js'
+import { asLine } from '../logger.js'
 import { nodeLimits } from '../options.js'
 import {
   type DiagnosisOptions,
@@ -129,6 +130,6 @@ async function doctorCluster(flags: DoctorFlags): Promise<void> {
       answers ? says : `! ${says}`,
     ]),
   )
-  for (const remark of diagnosis.remarks) say(`! ${remark}`)
-  say(`\n${diagnosis.verdict}: ${diagnosis.advice}`)
+  for (const remark of diagnosis.remarks) say(`! ${asLine(remark)}`)
+  say(`\n${diagnosis.verdict}: ${asLine(diagnosis.advice)}`)
 }

@@ -5,6 +5,7 @@
  */
 import { Command, CommanderError, Option } from 'commander'
 import { readFileSync } from 'node:fs'
+import { asLine } from '../logger.js'
 import type { BackupFlags } from './backup.js'
 import type { AddFlags, MembershipFlags } from './cluster.js'
 import { addClusterFlags } from './cluster-flags.js'
@@ -316,7 +317,7 @@ function oneLine(error: unknown): string {
     if (text === '') text = cause.message
     else if (!isSaid) text += `: ${cause.message}`
   }
-  return (text || 'no reason was given').replaceAll(/\s*\n\s*/g, ' ')
+  return asLine(text || 'no reason was given')
 }
 
 /** The command that was asked for, and its words. */

@@ -3,18 +3,12 @@
  * database or the network. Does not know what is said.
  */
 import Table from 'cli-table3'
+import { asLine, printable } from '../logger.js'
 
 export const say = (text = ''): void => void process.stdout.write(`${text}\n`)
 
 /** To whoever runs the command, beside its output: one line. */
-export const tell = (text: string): void => void process.stderr.write(`dqlite: ${text.replaceAll(/\s*\n\s*/g, ' ')}\n`)
-
-/** What a database or a member says must not steer the terminal. Tabs and line ends stay. */
-export const printable = (text: string): string =>
-  text.replaceAll(
-    /[\u0000-\u0008\u000b-\u001f\u007f-\u009f]/g,
-    (c) => `\\x${c.charCodeAt(0).toString(16).padStart(2, '0')}`,
-  )
+export const tell = (text: string): void => void process.stderr.write(`dqlite: ${asLine(text)}\n`)
 
 export type Cell = string | number
 

@@ -3,7 +3,8 @@
  * client gives. Does not know where rows come from, nor where text goes.
  */
 import type { SqlValue } from '../codec/tuple.js'
-import { printable, tableOf, tableWithin } from './output.js'
+import { printable } from '../logger.js'
+import { tableOf, tableWithin } from './output.js'
 
 export const modes = ['table', 'json', 'csv', 'line', 'tabular'] as const
 export type Mode = (typeof modes)[number]

@@ -14,6 +14,7 @@ import { runInNewContext } from 'node:vm'
 import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
 import type { NodeMessages } from '../channels.js'
+import { asLine } from '../logger.js'
 import type { MetricsServer } from '../monitoring/metrics-server.js'
 import { parseAddress } from '../network/dial.js'
 import { dialThroughProxy } from '../network/dial-proxy.js'
@@ -191,13 +192,14 @@ async function listenForMetrics(address: string): Promise<MetricsServer> {
   return MetricsServer.listen(where)
 }
 
+/** As that of output.ts, whose tables a node need not load. */
+const tell = (text: string): void => void process.stderr.write(`dqlite: ${asLine(text)}\n`)
+
 function sayWhatIsSlow(): void {
   subscribe('dqlite:slow', (message) => {
     const { database, sqlWithoutValues, durationMs, error } = message as NodeMessages['dqlite:slow']
     const outcome = error === undefined ? '' : ` (${error})`
-    process.stderr.write(
-      `dqlite: slow statement, ${Math.round(durationMs)} ms, database ${database}: ${sqlWithoutValues}${outcome}\n`,
-    )
+    tell(`slow statement, ${Math.round(durationMs)} ms, database ${database}: ${sqlWithoutValues}${outcome}`)
   })
 }
 
@@ -208,7 +210,7 @@ export async function serve(flags: ServeFlags): Promise<void> {
   let reload = (): void => undefined // while it starts the files are read anyway
   const asked = whenAskedToEnd({ stdin: true, onHangUp: options.tls && (() => reload()) })
   const warnings: string[] = []
-  let warn = (text: string) => void warnings.push(text)
+  let warn = (text: string): void => void warnings.push(text)
   let fail: (error: DqliteError) => void
   const failed = new Promise<DqliteError>((resolve) => (fail = resolve))
 
@@ -228,7 +230,7 @@ export async function serve(flags: ServeFlags): Promise<void> {
   metrics?.show(node)
   if (flags.slowLog !== undefined) sayWhatIsSlow()
   // A start that fails says one thing; what was odd about one that succeeds is said after it.
-  warn = (text) => void process.stderr.write(`dqlite: warning: ${text.replaceAll(/\s*\n\s*/g, ' ')}\n`)
+  warn = (text) => tell(`warning: ${text}`)
   process.stdout.write(`ready ${node.bindAddress ?? options.address}\n`)
   for (const text of warnings) warn(text)
   reload = () => {

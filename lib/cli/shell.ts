@@ -5,7 +5,7 @@
 import { DqliteError } from '../errors.js'
 import { clientFromFlags, runOnce } from './cluster-client.js'
 import type { ClusterFlags, GoTlsFlags } from './cluster-flags.js'
-import { printable } from './output.js'
+import { printable } from '../logger.js'
 import { isMode, modes, type Mode } from './render.js'
 import { itemsOf, piecesOf } from './script.js'
 import { ShellSession } from './shell-session.js'

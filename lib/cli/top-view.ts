@@ -3,7 +3,7 @@
  * Pure. Does not know how members are asked, nor what a terminal is.
  */
 import type { Durations, NodeMetrics } from '../codec/node-metrics.js'
-import { printable } from './output.js'
+import { printable } from '../logger.js'
 import type { ClusterDiagnosis, ClusterVerdict } from './judgement.js'
 import type { MemberAnswer } from './survey.js'
 

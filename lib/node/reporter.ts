@@ -5,7 +5,7 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { nodeChannels, type NodeMessages, type NodeName, type SlowStatement } from '../channels.js'
 import type { DqliteError } from '../errors.js'
-import { Log, type Logger } from '../logger.js'
+import { asLine, Log, type Logger } from '../logger.js'
 import type { ServerId } from '../raft/types.js'
 import { withoutValues } from '../redact.js'
 import type { NodeEvent } from './raft-driver.js'
@@ -59,7 +59,7 @@ export class Reporter {
   readonly warning = (text: string): void => {
     this.#log.write('warn', {}, text)
     const { onWarning } = this.#options
-    if (onWarning !== undefined) afterwards(() => onWarning(text))
+    if (onWarning !== undefined) afterwards(() => onWarning(asLine(text)))
   }
 
   readonly failure = (error: DqliteError): void => {

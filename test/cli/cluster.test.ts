@@ -1,6 +1,7 @@
 /** What `dqlite cluster`, `top` and flags say where something is missing: a majority, a reason, a letter. */
 import test from 'ava'
 import { freePorts } from '../../lib/cli/node-process.js'
+import { Client } from '../../lib/client/client.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
 
@@ -48,6 +49,18 @@ test('what is so already succeeds, and what cannot be is said once and in words'
   const [port] = await freePorts(1)
   const { stderr } = await run('add', `127.0.0.1:${port}`, '--id', '2', '--timeout', '100')
   t.is(stderr.match(/ECONNREFUSED/g)?.length, 1, stderr)
+})
+
+test('an address that a client has added steers no terminal', async (t) => {
+  const cluster = await startOwnCluster(1)
+  t.teardown(() => cluster.stop())
+  const run = (...args: string[]) => dqlite('cluster', ...args, '-s', cluster.addresses[0]!)
+  await using client = new Client({ addresses: cluster.addresses })
+  await client.add({ id: 2n, address: '@\u001b[2J', role: 'spare' })
+  for (const { stdout, stderr } of await Promise.all([run('status'), run('remove', '3')])) {
+    t.true((stdout + stderr).includes(String.raw`@\x1b[2J`))
+    t.false((stdout + stderr).includes('\u001b'))
+  }
 })
 
 test('a misspelt option is named, with the one that was meant, though another one is missing for it', async (t) => {

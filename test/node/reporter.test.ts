@@ -18,3 +18,23 @@ test('callbacks run when the step that has news for them is over: what they thro
   await Promise.resolve()
   t.deepEqual(told.slice(2), ['a failure'], 'who wants warnings only hears of the end, too')
 })
+
+test('an address that a peer has chosen neither begins a line of the log nor steers a terminal', async (t) => {
+  const told: string[] = []
+  const line = (_: object, text: string) => void told.push(text)
+  const reporter = new Reporter({
+    id: 1n,
+    address: 'a:1',
+    logger: { debug: line, info: line, warn: line, error: line },
+    onWarning: (text) => void told.push(text),
+    onFailure: undefined,
+    onEvent: undefined,
+    hasName: () => false,
+  })
+  const address = 'b:1\n\u001b[2J\rforged'
+  reporter.warning(`${address} was refused`)
+  reporter.event({ type: 'leader', term: 1, leader: { id: 2n, address } })
+  await Promise.resolve()
+  const shown = String.raw`b:1 \x1b[2J\x0dforged`
+  t.deepEqual(told, [`${shown} was refused`, `${shown} leads`, `${shown} was refused`])
+})
