@@ -113,15 +113,15 @@ export class Credentials {
     const certificate = chain[0]!
     if (!certificate.checkPrivateKey(parseKey(pem.key)))
       throw bad('option tls.key is not the key of the certificate in tls.cert')
-    const nowMs = Date.now()
-    if (nowMs > Date.parse(certificate.validTo))
-      throw bad(`option tls.cert: the certificate expired on ${certificate.validTo}`)
-    if (nowMs < Date.parse(certificate.validFrom))
-      throw bad(`option tls.cert: the certificate is not valid before ${certificate.validFrom}`)
+    const whyNotNow = whyOutOfTime(certificate)
+    if (whyNotNow !== undefined) throw bad(`option tls.cert: the certificate ${whyNotNow}`)
     checkUsage(certificate, clientUsage, 'client')
     if (this.#address !== undefined) {
       checkUsage(certificate, serverUsage, 'server')
-      const why = whyNot(certificate, this.nameOf(this.#address)) ?? whyNotFrom(authorities, chain, pem.ca)
+      const why =
+        whyNot(certificate, this.nameOf(this.#address)) ??
+        whyNotFrom(authorities, chain, pem.ca) ??
+        whyLapsed(authorities, chain, pem.ca)
       if (why !== undefined)
         throw bad(`option tls.cert: other members would refuse the certificate of ${this.#address}: ${why}`)
     }
@@ -186,6 +186,26 @@ function whyNotFrom(authorities: X509Certificate[], chain: X509Certificate[], ca
   const roots = authorities.filter(({ subject, issuer }) => subject === issuer)
   if (ca.includes('BEGIN TRUSTED') || isFrom(roots, [...chain, ...authorities])) return undefined
   return 'tls.ca lacks the root, the self-signed certificate that its authority comes from'
+}
+
+/** The end of a sentence about it; undefined: it is valid now. */
+function whyOutOfTime({ validFrom, validTo }: X509Certificate): string | undefined {
+  if (Date.now() > Date.parse(validTo)) return `expired on ${validTo}`
+  return Date.now() < Date.parse(validFrom) ? `is not valid before ${validFrom}` : undefined
+}
+
+/** Files keep authorities whose time is over, beside their successors: only one that the chain cannot do without counts. */
+function whyLapsed(authorities: X509Certificate[], chain: X509Certificate[], ca: Buffer): string | undefined {
+  const gone = new Set<X509Certificate>()
+  const left = (all: X509Certificate[]): X509Certificate[] => all.filter((each) => !gone.has(each))
+  for (const each of [...chain.slice(1), ...authorities]) {
+    const why = whyOutOfTime(each)
+    if (why === undefined) continue
+    gone.add(each)
+    if (whyNotFrom(left(authorities), left(chain), ca) !== undefined)
+      return `its authority ${each.subject.replaceAll('\n', ', ')} ${why}`
+  }
+  return undefined
 }
 
 /** One of the authorities has issued the first certificate of the chain, or an authority that follows in the chain. */

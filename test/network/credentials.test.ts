@@ -96,6 +96,22 @@ test("a member's certificate must lead to a root in ca: TLS believes no authorit
   t.throws(() => of(cert, cert), { message })
 })
 
+test("the authorities that a member's certificate comes from must be valid now; others in ca need not", (t) => {
+  const past = { notAfter: new Date(Date.now() - dayMs / 2) }
+  const oldRoot = new Authority('tests only: old root', undefined, past)
+  const oldBetween = new Authority('tests only: old between', authority, past)
+  const early = new Authority('tests only: early', undefined, { notBefore: new Date(Date.now() + dayMs / 2) })
+  const of = (issuer: Authority, ca: string, chain = ''): Credentials => {
+    const { cert, key } = issuer.issue({ names: ['127.0.0.1'] })
+    return new Credentials({ cert: cert + chain, key, ca }, { address: '127.0.0.1:1' })
+  }
+  t.throws(() => of(oldRoot, oldRoot.cert), { message: /would refuse .*old root expired on/ })
+  t.throws(() => of(oldBetween, oldRoot.cert + authority.cert, oldBetween.cert), { message: /old between expired on/ })
+  t.throws(() => of(oldBetween, oldBetween.cert + authority.cert), { message: /old between expired on/ })
+  t.throws(() => of(early, early.cert), { message: /early is not valid before/ })
+  t.notThrows(() => of(authority, oldRoot.cert + authority.cert, oldBetween.cert))
+})
+
 test('certificates are read as editors leave them: with a mark, CRLF, and one taken out by #', (t) => {
   const ca = `\ufeff${good.ca}${good.ca.replace(/^/gm, '# ')}\n${good.ca}`.replaceAll('\n', '\r\n')
   t.notThrows(() => new Credentials({ ...good, ca }))

@@ -101,13 +101,13 @@ export class Authority {
   readonly #privateKey: KeyObject
 
   /** Without `parent` it is a root. */
-  constructor(commonName = 'tests only: authority', parent?: Authority) {
+  constructor(commonName = 'tests only: authority', parent?: Authority, options: CertificateOptions = {}) {
     this.#commonName = commonName
     this.#privateKey = generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey
     const publicKey = createPublicKey(this.#privateKey)
     const signer = parent ?? this
     const by = { commonName: signer.#commonName, privateKey: signer.#privateKey }
-    this.cert = certificate({ commonName, publicKey }, by, true, {})
+    this.cert = certificate({ commonName, publicKey }, by, true, options)
   }
 
   /** As the option `tls` takes it, with this authority as `ca`. */
