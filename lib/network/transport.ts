@@ -177,12 +177,19 @@ export class Transport {
     }
     // A peer has one connection to us; an older one is what a lost connection left behind.
     this.#inbound.get(id)?.destroy()
+    this.#inbound.delete(id)
     if (this.#inbound.size >= this.#streamsMax) evictOldest(this.#inbound)
-    const inbound = new Inbound(peer, {
+    const inbound: Inbound = new Inbound(peer, {
       ...this.#options,
       onWarning: (text) => this.#warn(id, text),
       isAdmitted: () => this.#admits(peer),
-      onBytes: () => this.#outbound.get(id)?.heard(),
+      onBytes: () => {
+        this.#outbound.get(id)?.heard()
+        // To the end of the map, as in `#reach`.
+        if (this.#inbound.get(id) !== inbound) return
+        this.#inbound.delete(id)
+        this.#inbound.set(id, inbound)
+      },
     })
     this.#inbound.set(id, inbound)
     void this.#track(inbound.closed).then(() => {

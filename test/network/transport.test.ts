@@ -746,6 +746,30 @@ test('who calls himself by another id each time does not fill the log', async (t
   t.is(one.warnings.length, 256)
 })
 
+test('among too many peers the one that is silent for longest loses its connection, not the first that came', async (t) => {
+  const one = await member(1n)
+  t.teardown(() => one.close())
+  const busy = await connectTo(one.address)
+  const speak = async (term: number): Promise<void> => {
+    busy.write(Buffer.concat(encodeMessage({ type: 'requestVoteResult', term, granted: true, preVote: false }, 2n)))
+    await until(() => one.received.length === term, 'its message')
+  }
+  const silent = (id: number): net.Socket => {
+    const socket = new net.Socket()
+    one.transport.accept({ id: BigInt(id), address: '127.0.0.1:2', socket, rest: new Uint8Array() })
+    return socket
+  }
+  busy.write(encodeConnect(2n, '127.0.0.1:2'))
+  await speak(1)
+  const sockets = Array.from({ length: 255 }, (_, i) => silent(3 + i))
+  await speak(2)
+  silent(257)
+  t.false(sockets[0]!.destroyed, 'who comes again takes his own place')
+  silent(258)
+  t.true(sockets[0]!.destroyed)
+  await speak(3)
+})
+
 test('a round to hundreds of members reaches the first of them', async (t) => {
   const absent = Array.from({ length: 300 }, (_, i) => ({ id: BigInt(3 + i), address: nobodyThere() }))
   const [one, two] = [await member(1n, { members: () => 2 + absent.length }), await member(2n)]
