@@ -112,5 +112,8 @@ export async function* sqlDump(target: Calls, signal: AbortSignal | undefined): 
   yield 'COMMIT;\n'
 }
 
-/** A comment at its end would swallow the semicolon. */
-export const statement = (sql: string): string => (/--[^\n]*$/.test(sql) ? `${sql}\n;\n` : `${sql};\n`)
+/** A comment at its end would swallow the semicolon; SQLite keeps one that was never closed, too. */
+export function statement(sql: string): string {
+  const end = [';', '\n;'].find((each) => withoutComments(sql + each).endsWith(';')) ?? ' */;'
+  return `${sql}${end}\n`
+}

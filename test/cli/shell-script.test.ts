@@ -164,6 +164,19 @@ test('a comment at the end of a statement does not swallow the semicolon of .sch
   })
 })
 
+test('a dump closes a comment that a view or an index has left open', async (t) => {
+  const [address] = cluster.addresses as [string]
+  await using client = await clientFromFlags({ servers: address }, { database: 'unclosed' })
+  await client.exec('CREATE TABLE t (a)')
+  await client.exec('CREATE INDEX i ON t (a) /* -- open')
+  await client.exec('CREATE VIEW v AS SELECT 1 /* open')
+  await client.exec("CREATE VIEW w AS SELECT '/*' -- /*")
+  const { stdout } = await dqlite('shell', '-s', address, 'unclosed', '.dump')
+  const script = `${stdout}SELECT name FROM sqlite_master`
+  const loaded = await dqliteWith(script, 'shell', '-s', address, '--mode', 'csv', 'closed')
+  t.like(loaded, { stdout: 'name\nt\ni\nv\nw\n', stderr: '' })
+})
+
 test('a file that is read reads no other, however it spells the command', async (t) => {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-read-'))
   t.teardown(() => rmSync(dir, { recursive: true, force: true }))
