@@ -2,7 +2,7 @@
  * `dqlite doctor`: explains a data directory or a running cluster, and says what to do. Knows flags, how to print, and exit
  * statuses: 0 nothing to do, 1 it could not look, 2 something is wrong. What it means is diagnosis.ts's and judgement.ts's.
  */
-import { clusterFile, infoFile, readIdentity, readMembers, renewIdentity } from '../app/identity.js'
+import { clusterFile, type Identity, infoFile, readIdentity, readMembers, renewIdentity } from '../app/identity.js'
 import { DqliteError } from '../errors.js'
 import { asLine } from '../logger.js'
 import { nodeLimits } from '../options.js'
@@ -79,14 +79,16 @@ interface BrokenFile {
 /** What an application has written beside the log of its member. */
 async function ownerOf(dir: string): Promise<Pick<DiagnosisOptions, 'id' | 'members'> & { broken?: BrokenFile }> {
   let file = infoFile
+  let known: Identity | undefined
   try {
-    const known = await readIdentity(dir)
+    known = await readIdentity(dir)
     file = clusterFile
     const members = await readMembers(dir)
     return known === undefined ? {} : { id: known.id, members }
   } catch (error) {
     if (!(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') throw error
-    return { broken: { file, problem: error.message } } // the log can be judged without it
+    // The log can be judged without it.
+    return { ...(known !== undefined && { id: known.id }), broken: { file, problem: error.message } }
   }
 }
 

@@ -3,11 +3,14 @@ import test, { type ExecutionContext } from 'ava'
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-import { readIdentity, readMembers } from '../../lib/app/identity.js'
+import { readIdentity, readMembers, writeIdentity } from '../../lib/app/identity.js'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
-import { connect } from '../../lib/index.js'
+import { closedSegmentName } from '../../lib/codec/data-directory.js'
+import { connect, recover } from '../../lib/index.js'
+import { openDataDirectory } from '../../lib/storage/open.js'
 import { openApp, openApps, until } from '../app/support.js'
 import { dqlite, dqliteIn, type CommandRun } from '../support/command.js'
+import { entriesBetween } from '../support/entries.js'
 
 function temporaryDirectory(t: ExecutionContext): string {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-doctor-'))
@@ -168,6 +171,24 @@ for (const file of ['info.yaml', 'cluster.yaml'])
     t.is(status, 2, stdout)
     t.regex(stdout, new RegExp(`! . ${file} .*is not YAML[^]*\\nappFiles: .*${file} is damaged`))
   })
+
+test('a broken cluster.yaml does not hide whose directory it is: a stand-by has not the only copy', async (t) => {
+  const dir = temporaryDirectory(t)
+  const members = [
+    { id: 1n, address: 'a:1', role: 'voter' },
+    { id: 2n, address: 'a:2', role: 'standby' },
+  ] as const
+  const opened = await openDataDirectory({ dir, autoRecovery: true, logCacheBytesMax: 0 })
+  await opened.metadata.save({ term: 1, votedFor: undefined })
+  await opened.log.append(entriesBetween(1, 3, 400, 1))
+  await opened.close()
+  await recover(dir, members)
+  const segment = path.join(dir, closedSegmentName(1, 3))
+  writeFileSync(segment, readFileSync(segment).fill(0xff, 200, 208))
+  await writeIdentity(dir, members[1])
+  writeFileSync(path.join(dir, 'cluster.yaml'), 'ID: [')
+  t.like(JSON.parse((await doctor(dir, '--json')).stdout), { verdict: 'refetch' })
+})
 
 test('where a member of an application must not come back, the next one there is another member', async (t) => {
   const { apps, root } = await openApps(t, 3)
