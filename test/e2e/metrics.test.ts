@@ -1,6 +1,7 @@
 /** `dqlite serve --metrics` and `--slow-log`: scraped over HTTP, and refused where it cannot be. */
 import test, { type ExecutionContext } from 'ava'
 import { cpSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import net from 'node:net'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { cliPath, freePorts, NodeProcess } from '../../lib/cli/node-process.js'
@@ -30,6 +31,11 @@ test('Prometheus finds the node and its process there, and nothing else', async 
   t.is((await fetch(url)).status, 404)
   for (const odd of ['//', '//[', '/%']) t.is((await fetch(`${url}${odd}`)).status, 404, odd)
   t.is((await fetch(`${url}/metrics`, { method: 'POST' })).status, 405)
+  const ask = 'GET /metrics HTTP/1.1\r\nHost: a\r\n'
+  const socket = net.connect(metricsPort!, '127.0.0.1')
+  socket.write(`${ask}\r\n${ask}Connection: close\r\n\r\n`)
+  const statuses = (await socket.toArray()).join('').match(/(?<=^HTTP\/1\.1 )\d+/gm)
+  t.deepEqual([...statuses!], ['200', '429'], 'one packet does not order many scrapes')
   await t.throwsAsync(start(2n, `127.0.0.1:${metricsPort}`), { message: /cannot serve metrics at .*EADDRINUSE/ })
   await t.throwsAsync(start(2n, path.join(dir, 'metrics.sock')), { message: /option --metrics .* must be host:port/ })
   t.is(await node.stop(), 'status 0')
