@@ -87,6 +87,8 @@ async function answer(db: Client, request: http.IncomingMessage, response: http.
     response.setHeader('X-Content-Type-Options', 'nosniff') // a value is whatever somebody has put there
     response.end(body)
   }
+  // It has none while an earlier answer is under way. This request would overtake that one, and each would keep a value in memory.
+  if (response.socket === null) return respond(429, 'one request at a time\n')
   try {
     const key = keyOf(request)
     if (key === undefined) return respond(400, 'bad path\n')

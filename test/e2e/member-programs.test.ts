@@ -4,6 +4,7 @@ import type { ExecutionContext } from 'ava'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import net from 'node:net'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { cliPath, NodeProcess } from '../../lib/cli/node-process.js'
@@ -50,6 +51,10 @@ test('three demos: what one was told the others answer, also after the leader wa
   t.deepEqual(await ask(apis[1]!, 'k'), [200, 'v'])
   const [status, text] = await ask(apis[1]!, 'k', { method: 'PUT', body: 'x'.repeat(17 * 1024 * 1024) })
   t.deepEqual([status, text], [413, 'a value has at most 16777216 bytes\n'])
+  const socket = net.connect(Number(apis[0]!.split(':')[1]), apis[0]!.split(':')[0])
+  const request = (method: string, rest: string): string => `${method} /line HTTP/1.1\r\nHost: a\r\n${rest}`
+  socket.write(request('PUT', 'Content-Length: 5\r\n\r\nfirst') + request('GET', 'Connection: close\r\n\r\n'))
+  t.regex((await socket.toArray()).join(''), /doneHTTP\/1\.1 429 /, 'no request overtakes the one before it')
 
   interface Member {
     readonly address: string
