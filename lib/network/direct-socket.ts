@@ -55,8 +55,8 @@ type Done = (error?: Error | null) => void
 type PlaceFor = (bytes: number) => Buffer | undefined
 
 interface Unsent {
-  readonly chunk: Uint8Array
-  offset: number
+  /** What is left of it. */
+  chunk: Uint8Array
   readonly done: Done | undefined
 }
 
@@ -237,7 +237,7 @@ export class DirectSocket extends EventEmitter implements ServerWire {
   /** The system takes it later. The chunk is not copied: whoever wants its memory back says so with `done`. */
   #keep(chunk: Uint8Array, done: Done | undefined): void {
     if (this.#unsent.length === 0) this.#awaitWritable()
-    this.#unsent.push({ chunk, offset: 0, done })
+    this.#unsent.push({ chunk, done })
     this.#unsentBytes += chunk.byteLength
     if (this.#unsentBytes > highWaterBytes) this.writableNeedDrain = true
   }
@@ -249,20 +249,24 @@ export class DirectSocket extends EventEmitter implements ServerWire {
     if (timeout !== undefined && timeout > 0) this.#socket.setTimeout(timeout)
   }
 
+  /** Together: a client that asks ahead and reads late has thousands of small answers waiting. */
   #sendRest(): void {
     const unsent = this.#unsent
-    for (let left = sendBytesMax; unsent.length > 0;) {
-      const next = unsent[0]!
-      const sent = this.#native.write(next.chunk, next.offset, left)
-      if (sent < 0) return this.#fail(-sent)
-      left -= sent
-      next.offset += sent
-      this.#unsentBytes -= sent
-      if (next.offset < next.chunk.byteLength) return this.#awaitWritable()
-      unsent.shift()
-      next.done?.()
-      if (this.destroyed) return
+    const chunks: Uint8Array[] = []
+    for (let bytes = 0; bytes < sendBytesMax && chunks.length < unsent.length;) {
+      const { chunk } = unsent[chunks.length]!
+      chunks.push(chunk)
+      bytes += chunk.byteLength
     }
+    let sent = this.#native.writeAll(chunks, sendBytesMax)
+    if (sent < 0) return this.#fail(-sent)
+    this.#unsentBytes -= sent
+    let whole = 0
+    while (whole < chunks.length && sent >= chunks[whole]!.byteLength) sent -= chunks[whole++]!.byteLength
+    if (sent > 0) unsent[whole]!.chunk = chunks[whole]!.subarray(sent)
+    for (const { done } of unsent.splice(0, whole)) done?.()
+    if (this.destroyed) return
+    if (unsent.length > 0) return this.#awaitWritable()
     if (this.#endsWhenSent) return this.#end()
     if (!this.writableNeedDrain) return
     this.writableNeedDrain = false

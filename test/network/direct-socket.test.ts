@@ -164,6 +164,21 @@ test('more corked chunks than one system call takes, and more bytes than the sys
   t.is(server.writableLength, 0)
 })
 
+test('thousands of small chunks that have waited leave together, not by a system call each', async (t) => {
+  const { client, server } = await pair(t)
+  client.pause()
+  let before = 0
+  for (; server.writableLength === 0; before += MiB) server.write(Buffer.alloc(MiB))
+  const content = numbered(64_000)
+  const unsent: number[] = []
+  for (let at = 0; at < content.length; at += 16)
+    server.write(content.subarray(at, at + 16), () => unsent.push(server.writableLength))
+  t.true(content.equals((await read(client, before + content.length)).subarray(before)))
+  t.is(unsent.length, 4000)
+  const writes = new Set(unsent).size
+  t.true(writes < 100, `${writes} writes`)
+})
+
 test('who limits the idle time counts from when a byte moved last: the limit begins again with each part', async (t) => {
   const { client, server, original } = await pair(t)
   client.pause()
