@@ -7,7 +7,7 @@
  */
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
-import { encodeKey } from '../codec/log-entry.js'
+import { encodeKey, pagesAfterCommand } from '../codec/log-entry.js'
 import { DqliteError, errorFromWire } from '../errors.js'
 import { engineAddon, nativeProgress } from './addon-engine.js'
 import { Connection } from './connection.js'
@@ -66,6 +66,9 @@ const applyPartPages = 128
 const freePartImages = 1024
 /** Frames of a checkpoint in one turn of the loop: about a millisecond. */
 export const checkpointPartFrames = 4096
+/** A database that has lost so many pages does not wait for `checkpointFrames`: after a VACUUM they may never come. */
+const shrunkPagesMin = 1024
+const pageBytes = 4096
 
 /** Commands are encoded into slabs of this size; a larger one gets its own memory. */
 const commandSlabBytes = 256 * 1024
@@ -200,6 +203,10 @@ export class Database {
   #slabUsed = 0
   readonly #reclaimer: Reclaimer
   #isFreeing = false
+  /** As the last command has said; and the most since the WAL was empty, all of which are in memory until it is again. */
+  #pages = 0
+  #pagesKept = 0
+  #isCheckpointDue = false
   #isHalfApplied = false
   #isLocal = true
 
@@ -299,6 +306,12 @@ export class Database {
    * are not so many. Of several it has the last image of each page only: whoever applies it makes all of them, or none.
    */
   takeCaptured(count = 1): Uint8Array | undefined {
+    const command = this.#encodeCaptured(count)
+    if (command !== undefined) this.#noteSize(command)
+    return command
+  }
+
+  #encodeCaptured(count: number): Uint8Array | undefined {
     this.#slab ??= Buffer.allocUnsafeSlow(commandSlabBytes)
     const taken = this.#native.takeCaptured(this.#slab, this.#slabUsed, count)
     if (typeof taken !== 'number') {
@@ -330,6 +343,7 @@ export class Database {
   publish(count = 1): void {
     assert(this.#native.publish(count), 'so many are not captured')
     this.#isLocal = false
+    this.#checkpointIfShrunk()
   }
 
   /** Forgets what is captured and not published. Every connection that saw it must be closed before (C4.15). */
@@ -370,8 +384,13 @@ export class Database {
     this.#isLocal = false
     const applied = this.#native.apply(command, from, pages)
     this.#isHalfApplied = typeof applied === 'number' && applied < 0
-    if (typeof applied === 'number') return applied
-    throw new DqliteError('DATA_CORRUPT', `cannot apply a command to database ${this.name}: ${applied}`)
+    if (typeof applied !== 'number')
+      throw new DqliteError('DATA_CORRUPT', `cannot apply a command to database ${this.name}: ${applied}`)
+    if (!this.#isHalfApplied) {
+      this.#noteSize(command)
+      this.#checkpointIfShrunk()
+    }
+    return applied
   }
 
   // ------------------------------------------------------------------------------------------ maintenance
@@ -402,8 +421,27 @@ export class Database {
    */
   checkpoint(): CheckpointProgress {
     const progress = nativeProgress[this.#native.checkpoint(checkpointPartFrames)]!
-    if (progress === 'done' && !this.#isFreeing) this.#freeUnused()
+    if (progress !== 'done') return progress
+    this.#pagesKept = this.#pages
+    if (!this.#isFreeing) this.#freeUnused()
     return progress
+  }
+
+  #noteSize(command: Uint8Array): void {
+    this.#pages = pagesAfterCommand(command) ?? this.#pages
+    this.#pagesKept = Math.max(this.#pagesKept, this.#pages)
+  }
+
+  /** A part in a turn of the loop. With somebody in the way, again after the next transaction. */
+  #checkpointIfShrunk(): void {
+    if (this.#pagesKept - this.#pages < shrunkPagesMin || this.#isCheckpointDue) return
+    this.#isCheckpointDue = true
+    setImmediate(this.#onCheckpointDue)
+  }
+
+  readonly #onCheckpointDue = (): void => {
+    this.#isCheckpointDue = false
+    if (this.checkpoint() === 'more') this.#checkpointIfShrunk()
   }
 
   /** What a database that has shrunk leaves, a part in a turn of the loop. */
@@ -419,6 +457,7 @@ export class Database {
   /** New content, collected beside the old until `finish`. No connection may be open then. */
   restore(byteLength: number): DatabaseRestore {
     this.#isLocal = false
+    this.#pages = this.#pagesKept = byteLength / pageBytes
     this.#reclaimer.moved(byteLength)
     return new DatabaseRestore(this.name, this.#native, this.#native.restore(byteLength))
   }

@@ -340,6 +340,8 @@ export class Lane {
   #checkpointed(): boolean {
     const frames = this.database.walFrames
     this.#framesEstimate = frames
+    // The WAL of a database that has shrunk begins again without us.
+    this.#checkpointAt = Math.min(this.#checkpointAt, frames + this.#limits.checkpointFrames)
     if (frames < this.#checkpointAt) return true
     const isBehind = frames > this.#checkpointAt + framesPerPart
     switch (this.database.checkpoint()) {

@@ -36,6 +36,30 @@ test('a captured transaction applied elsewhere gives the identical image', async
   await close()
 })
 
+test('a database that has shrunk gives its pages back without waiting for more frames, on every member', async (t) => {
+  const { leader, follower, close } = nodes()
+  t.teardown(close)
+  const connection = leader.connect()
+  exec(connection, `CREATE TABLE t(v); INSERT INTO t SELECT zeroblob(3500) FROM (${rows(2000)})`)
+  replicate(leader, follower)
+  t.deepEqual([leader.checkpoint(), follower.checkpoint()], ['done', 'done'])
+  const image = follower.openImage()
+  const livePages = async (): Promise<number[]> => {
+    for (let turn = 0; turn < 10; turn++) await new Promise(setImmediate)
+    return [leader.livePages, follower.livePages]
+  }
+  exec(connection, 'DELETE FROM t; VACUUM')
+  replicate(leader, follower)
+  const [ofLeader, ofFollower] = await livePages()
+  t.is(ofLeader, 2)
+  t.true(ofFollower! > 2000, 'the image looks at them')
+  image.close()
+  exec(connection, 'INSERT INTO t VALUES(1)')
+  replicate(leader, follower)
+  t.deepEqual(await livePages(), [3, 2])
+  t.deepEqual(imageOf(leader), imageOf(follower))
+})
+
 test('what a database leaves that has shrunk is freed a part in a turn of the loop', async (t) => {
   const { leader, close } = nodes()
   const connection = leader.connect()

@@ -88,6 +88,20 @@ test('so it is however many frames are written between two checkpoints', async (
   t.is(await reader.value('SELECT sum(generation) FROM a'), 0)
 })
 
+test('a long log that has begun again for a VACUUM does not grow as long again', async (t) => {
+  const server = await startServer({ checkpointFrames: 200 })
+  t.teardown(() => server.close())
+  const [writer, reader] = [await filled(server), await WireClient.open(server)]
+  await writer.exec('CREATE TABLE b(x)')
+  await reader.exec('BEGIN; SELECT x FROM a WHERE x = 0')
+  await writer.exec('INSERT INTO b VALUES(zeroblob(1100 * 4096)); DROP TABLE b')
+  await reader.exec('COMMIT')
+  await writer.exec('VACUUM')
+  await until(() => database(server).walFrames === 0)
+  await write(writer, 10)
+  t.true(database(server).walFrames < 400, `${database(server).walFrames} frames`)
+})
+
 test('an idle transaction that reads is ended when the log has reached its limit, and says so', async (t) => {
   const { server, writer, reader } = await startWithShortLog(t)
   await reader.exec('BEGIN')
