@@ -1071,11 +1071,11 @@ export class DatabaseHandle {
     try {
       // Closing frees the statements and undoes what is half done, a statement that yields rows included.
       this.#statement = undefined
-      this.statements.clear()
-      await this.connection.close()
+      await this.lane.closeConnection(this.connection)
     } catch (error) {
       this.lane.onInternalError(error)
     } finally {
+      this.statements.clear() // not before: the collector would free those of all waiting connections in one turn
       this.lane.onClosed(this)
     }
   }

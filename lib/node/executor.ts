@@ -9,11 +9,12 @@
 import assert from 'node:assert/strict'
 import type { SlowStatement } from '../channels.js'
 import { encodeResponse } from '../codec/client-protocol.js'
-import { RowsBuffer } from '../engine/connection.js'
+import { type Connection, RowsBuffer } from '../engine/connection.js'
 import { checkpointPartFrames, type Database, type Engine } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
+import { ClientLine } from './client-line.js'
 import { DatabaseHandle, sqliteFull } from './database-handle.js'
 import type { Replicator } from './replicator.js'
 
@@ -42,6 +43,8 @@ export type ExecutorLimits = Pick<
 
 /** Queued writers are served for this long, then timers and sockets (heartbeats among them) get their turn. */
 const writersSliceMs = 4
+/** The same for connections that are all closed at once, each with its schema and statements: a thousand take 200 ms. */
+const closingSliceMs = 4
 
 /** With busyTimeoutMs 0 nobody waits for another writer; the node's own pauses (pipeline, checkpoint) are not BUSY at once. */
 const pauseMsMax = 1000
@@ -418,6 +421,10 @@ export class Lane {
 
   // -------------------------------------------------------------------------------------------------- handles
 
+  closeConnection(connection: Connection): Promise<void> {
+    return this.#executor.closeConnection(connection)
+  }
+
   onClosed(handle: DatabaseHandle): void {
     this.handles.delete(handle)
     if (this.holder === handle) {
@@ -460,6 +467,7 @@ export class Executor {
   readonly #lanes = new Map<string, Lane>()
   readonly #rows: RowsBuffer
   readonly #workerRows: RowsBuffer[] = []
+  readonly #closingLine = new ClientLine(closingSliceMs)
   #isTurnSpent = false
   #isStopping = false
   #isClosed = false
@@ -522,6 +530,15 @@ export class Executor {
       lane.refuseQueued()
     }
     await Promise.all(lanes.map((lane) => lane.abandonHandles()))
+  }
+
+  /** Of a handle that is closed. Where all are, the election that follows does not wait for SQLite to free them. */
+  closeConnection(connection: Connection): Promise<void> {
+    if (!this.#isStopping) return connection.close()
+    return new Promise((resolve) => {
+      const close = (): void => resolve(connection.close())
+      if (!this.#closingLine.tryNow(close)) this.#closingLine.join(close)
+    })
   }
 
   /** Without connections a lane keeps nothing but its tip, which matters only while it is not applied. */
