@@ -97,7 +97,7 @@ export class Applier {
       if (!hasData(head)) {
         const last = this.#queue.at(-1)!.index
         const read = await readLog(head.index, last, committedBytesMax)
-        this.#queue.splice(0, read.length, ...read)
+        for (const [at, entry] of read.entries()) this.#queue[at] = entry
         await pause()
       } else if (this.#fitsInTurn([head])) {
         this.#queue.shift()

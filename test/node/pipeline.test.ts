@@ -116,7 +116,7 @@ test('every database of a snapshot arrives, and one that is cut short is refused
 })
 
 /** An applier that notes the indexes that it applies; an entry of no bytes cannot be applied. */
-function applierOf() {
+function applierOf(readFrom = (first: number) => [entry(first, new Uint8Array(8))]) {
   const applied: number[] = []
   const failures: unknown[] = []
   const host = { pause: undefined as Promise<void> | undefined, onRead: (): void => undefined }
@@ -133,7 +133,7 @@ function applierOf() {
     readLog: async (first) => {
       await turn()
       host.onRead()
-      return [entry(first, new Uint8Array(8))]
+      return readFrom(first)
     },
     pause: () => host.pause,
     isRunning: () => failures.length === 0,
@@ -161,6 +161,15 @@ test('nothing is applied while connections of a lost leadership are closed, nor 
     await until(() => !applier.isDraining)
     t.deepEqual(applied, [1, 2])
   }
+})
+
+test('more entries are read back at once than a call can have arguments', async (t) => {
+  const indexes = Array.from({ length: 200_000 }, (_, i) => i + 1)
+  const [sound, damaged] = [new Uint8Array(8), new Uint8Array()] // the second ends the test
+  const { applier, applied } = applierOf(() => indexes.map((index) => entry(index, index === 1 ? sound : damaged)))
+  applier.apply(indexes.map((index) => entry(index, undefined)))
+  await until(() => !applier.isDraining)
+  t.deepEqual(applied, [1])
 })
 
 test('a large entry is applied over several turns, and before the next', async (t) => {
