@@ -618,7 +618,7 @@ size_t Database::FreeUnused(size_t images_max) {
     store_->Free(unused_.back());
     unused_.pop_back();
   }
-  if (unused_.empty()) unused_ = {};
+  if (unused_.empty()) unused_.shrink_to_fit();
   return unused_.size();
 }
 
@@ -646,8 +646,8 @@ Progress Database::CheckpointPart(uint32_t frames_max) {
   for (Image* image : open_images_) image->max_frame_ = 0;
   backfilled_ = 0;
   sweep_ = {};
-  if (frames_.capacity() > 16 * wal::kRegionFrames) frames_ = {};
   frames_.clear();
+  if (frames_.capacity() > 16 * wal::kRegionFrames) frames_.shrink_to_fit();
   main_.CutAbove(spec_.pages, &unused_);
   main_pages_ = spec_.pages;
   IndexHeader header = spec_;
