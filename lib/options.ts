@@ -303,7 +303,7 @@ export const nodeOptions = {
     'frames',
     1,
     1_000_000,
-    'WAL frames after which they are moved into the database; at 16 times as many, writers wait one commit for the WAL to begin again.',
+    'WAL frames after which they are moved into the database; at 16 times as many, writers wait one commit for the WAL to begin again. Each database keeps so many, of 4 KiB, beside its pages.',
   ),
   walFramesMax: number(
     1_000_000,
