@@ -157,9 +157,13 @@ export class Connection {
     return this.calls.stream(sql, valuesOf(parameters), { signal })
   }
 
-  /** The statement is over before the first row is given. */
-  async *streamAtOnce(sql: string, parameters?: readonly unknown[], signal?: AbortSignal): AsyncGenerator<Row> {
-    yield* (await this.execute(sql, parameters, signal)).rows
+  /** The statement is over before the first row is given. It begins now: when that is asked for, its transaction may be over. */
+  streamAtOnce(sql: string, parameters?: readonly unknown[], signal?: AbortSignal): AsyncIterable<Row> {
+    const answer = this.execute(sql, parameters, signal)
+    answer.catch(() => undefined) // told to who reads
+    return (async function* () {
+      yield* (await answer).rows
+    })()
   }
 
   get enforcesForeignKeys(): boolean {

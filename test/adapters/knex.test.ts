@@ -401,3 +401,18 @@ test('Knex: without foreign keys a read does not wait for a transaction either',
     t.deepEqual(await db('person').select(), [])
   })
 })
+
+test('Knex: a stream that writes is rolled back with its transaction, though nobody has read it yet', async (t) => {
+  const db = await knex(t, 'unread')
+  await createTables(db)
+  let read: Promise<unknown> | undefined
+  const undone = db.transaction(async (trx) => {
+    const begun = once(trx, 'query')
+    read = codeOf(trx('person').insert({ name: 'Ada' }).returning('id').stream().toArray())
+    await begun
+    throw new Error('no')
+  })
+  await t.throwsAsync(async () => undone, { message: 'no' })
+  await read
+  t.deepEqual(await db('person').select(), [])
+})
