@@ -66,6 +66,18 @@ function tellOfFailedCommit(transaction: Knex.Transaction & KnexTransaction): vo
 }
 
 /**
+ * Knex writes a query and its values into the message, while one error may end many calls: all of a transaction that is lost, all
+ * of a client that closes.
+ */
+function ownCopy(error: unknown): unknown {
+  if (!(error instanceof DqliteError)) return error
+  const { code, message, cause, wire, stack } = error
+  const retry = error.retryable ? 'safe' : error.outcome === 'unknown' ? 'unknown' : 'no'
+  const options = { retry, ...(cause !== undefined && { cause }), ...(wire !== undefined && { wire }) } as const
+  return Object.assign(new DqliteError(code, message, options), { stack })
+}
+
+/**
  * The client for `knex({ client: dqlite(database) })`. The database, `app.db(name)` or what `connect` gave, stays
  * yours: `destroy()` does not close it.
  */
@@ -140,7 +152,7 @@ export function dqlite(database: Client): typeof Knex.Client {
         .catch(async (error: unknown) => {
           // Knex says no ROLLBACK after a COMMIT that failed, and gives the connection to others.
           if (query.sql === 'COMMIT;') await connection.rollback()
-          throw error
+          throw ownCopy(error)
         })
       if (this.transacting !== true && anonymous.has(connection)) await this.settle(connection, query.sql)
       const isRaw = query.method === undefined || query.method === 'raw'

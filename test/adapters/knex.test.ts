@@ -5,6 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { dqlite } from '../../lib/adapters/knex.js'
+import { DqliteError } from '../../lib/errors.js'
 import { until } from '../support/wire.js'
 import { betterSqlite, codeOf, notCompiled, withCluster } from './setup.js'
 
@@ -415,4 +416,24 @@ test('Knex: a stream that writes is rolled back with its transaction, though nob
   await t.throwsAsync(async () => undone, { message: 'no' })
   await read
   t.deepEqual(await db('person').select(), [])
+})
+
+test('Knex: the error of a query has no values of another that has failed for the same reason', async (t) => {
+  const client = await open('shared-error')
+  const db = makeKnex({ client: dqlite(client), log })
+  t.teardown(() => db.destroy())
+  await createTables(db)
+  const trx = await db.transaction()
+  await client.transfer()
+  const insert = (name: string): Promise<DqliteError> =>
+    t.throwsAsync(async () => trx('person').insert({ name }), { instanceOf: DqliteError })
+  const errors = [await insert('Ada'), await insert('Grace')]
+  await trx.rollback()
+  t.deepEqual(
+    errors.map(({ message, outcome, retryable }) => [message.match(/Ada|Grace/g), outcome, retryable]),
+    [
+      [['Ada'], 'none', true],
+      [['Grace'], 'none', true],
+    ],
+  )
 })
