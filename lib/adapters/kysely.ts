@@ -123,11 +123,11 @@ class DqliteDriver implements Driver {
   }
 
   async commitTransaction(connection: DqliteConnection): Promise<void> {
-    await connection.say('commit')
+    await connection.endTransaction('commit')
   }
 
   async rollbackTransaction(connection: DqliteConnection): Promise<void> {
-    await connection.rollback()
+    await connection.endTransaction('rollback')
   }
 
   async savepoint(connection: DqliteConnection, name: string): Promise<void> {
@@ -155,7 +155,7 @@ class DqliteConnection implements DatabaseConnection {
   readonly inner: Connection
   #running = new AbortController()
   #statements = 0
-  #isRollingBack = false
+  #isEnding = false
   #isReleased = false
 
   constructor(database: Client) {
@@ -187,17 +187,17 @@ class DqliteConnection implements DatabaseConnection {
    * Kysely says it ahead of the statements that wait for this connection, as after a `Promise.all` of which one has failed, and
    * lets them through until it has the answer: each would be committed by itself. Refused, they are all gone within this turn.
    */
-  async rollback(): Promise<void> {
-    const said = this.say('rollback')
-    this.#isRollingBack = true
+  async endTransaction(word: 'commit' | 'rollback'): Promise<void> {
+    const said = this.say(word)
+    this.#isEnding = true
     await said.finally(async () => {
       await new Promise((resolve) => setImmediate(resolve))
-      this.#isRollingBack = false
+      this.#isEnding = false
     })
   }
 
   #admit(): void {
-    if (this.#isRollingBack) throw new DqliteError('CLOSED', 'the transaction was rolled back')
+    if (this.#isEnding) throw new DqliteError('CLOSED', 'the transaction has ended')
     if (this.#isReleased) throw new DqliteError('CLOSED', 'the transaction, or the connection, has ended')
     this.#statements++
   }

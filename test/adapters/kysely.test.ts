@@ -564,3 +564,32 @@ test('Kysely: statements that wait for their turn when their transaction is roll
     t.deepEqual(await db.selectFrom('person').select('name').execute(), [])
   }
 })
+
+test('Kysely: statements that wait for their turn when their transaction is committed are not done behind it', async (t) => {
+  const db = await kysely('left-behind')
+  await createTables(db)
+  for (const foreignKeys of ['on', 'off']) {
+    let codes: Promise<unknown>[] = []
+    await db.connection().execute(async (one) => {
+      await sql.raw(`pragma foreign_keys = ${foreignKeys}`).execute(one)
+      await one.transaction().execute(async (trx) => {
+        codes = Array.from({ length: 20 }, (_, i) =>
+          codeOf(
+            trx
+              .insertInto('person')
+              .values({ name: `${foreignKeys} ${i}` })
+              .execute(),
+          ),
+        )
+        await codes[0]
+      })
+    })
+    await Promise.all(codes)
+    // The second one may have begun before the COMMIT.
+    const late = await db.deleteFrom('person').returning('name').execute()
+    t.deepEqual(
+      late.filter(({ name }) => !/ [01]$/.test(name)),
+      [],
+    )
+  }
+})
