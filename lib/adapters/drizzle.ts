@@ -197,15 +197,15 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
     refuseUnknown('transaction', config, transactionOptionNames)
     const { behavior = 'immediate' } = config
     const calls = this.#calls
-    let wrapper: { readonly error: unknown; readonly cause: DqliteError } | undefined
+    let wrapper: { readonly error: Error; readonly cause: DqliteError } | undefined
     const inner = async (tx: Transaction): Promise<T> => {
       try {
         return await callback(new DqliteTransaction(this.#on(tx), this.#dialect, this.#schema))
       } catch (error) {
         // Drizzle wraps the client's errors, but not those of savepoints and batches; the client knows its own.
         if (error instanceof DqliteError || !(error instanceof Error && error.cause instanceof DqliteError)) throw error
-        wrapper = { error, cause: error.cause }
-        throw error.cause
+        wrapper = { error, cause: tx.undone(error.cause) }
+        throw wrapper.cause
       }
     }
     try {
@@ -213,7 +213,10 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
         ? calls.transaction(inner)
         : calls.transaction(inner, { mode: behavior }))
     } catch (error) {
-      throw wrapper?.cause === error ? wrapper?.error : error
+      if (wrapper === undefined || wrapper.cause !== error) throw error
+      // No assignment, which throws: it may be the program's own, and frozen.
+      Reflect.set(wrapper.error, 'cause', error)
+      throw wrapper.error
     }
   }
 

@@ -300,6 +300,14 @@ export class Transaction extends Calls {
   }
 
   /**
+   * What becomes of an error that its callback throws.
+   * @internal
+   */
+  undone(error: DqliteError): DqliteError {
+    return this.#pinned.undone(error) as DqliteError
+  }
+
+  /**
    * A transaction in this one: what it did is undone alone when its callback throws. It takes no options; the time limit
    * and the signal of the outermost one count.
    */

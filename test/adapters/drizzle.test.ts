@@ -496,3 +496,12 @@ test('foreign keys that would not stay off are refused, before a DROP TABLE coun
   await db.$client.exec('PRAGMA foreign_keys=OFF; DROP TABLE person')
   t.is((await db.select().from(pet)).length, 1)
 })
+
+test('Drizzle: an error that is without doubt once its transaction is undone is still one of its own', async (t) => {
+  const db = await withTables('undoubted')
+  const wrong = async (tx: Pick<Ours, 'run'>): Promise<unknown> => tx.run(sql`insert into pet values ('one', 1, 'Rex')`)
+  for (const act of [() => db.transaction(wrong), () => db.transaction((tx) => tx.transaction(wrong))]) {
+    const error = await t.throwsAsync(act, { message: /^Failed query/ })
+    t.like(error.cause, { name: 'DqliteError', outcome: 'none' })
+  }
+})
