@@ -40,6 +40,18 @@ function release(signal: NodeJS.Signals): void {
   process.off(signal, onSignal)
 }
 
+/**
+ * The listeners of `signal-exit`, which many packages bring along. They decide nothing: beside another one they wait for the signal
+ * to come again. Its versions 3 and 4 count them here, for each other.
+ */
+function bystanders(): number {
+  const counts = [
+    Reflect.get(process, '__signal_exit_emitter__'),
+    Reflect.get(globalThis, Symbol.for('signal-exit emitter')),
+  ] as ({ readonly count?: number } | undefined)[]
+  return counts.reduce((sum, each) => sum + (each?.count ?? 0), 0)
+}
+
 function onSignal(signal: NodeJS.Signals): void {
   const isHeardOnce = process.rawListeners(signal).some((each) => 'listener' in each)
   wasHeardOnce.set(signal, isHeardOnce)
@@ -50,8 +62,8 @@ function onSignal(signal: NodeJS.Signals): void {
   void Promise.allSettled([...known].map(({ leave }) => Promise.resolve().then(leave))).then(() => {
     process.off(signal, onSignal)
     // An app that has opened meanwhile decides nothing: it gets the signal in its turn.
-    const isOurs = process.listeners(signal).every((each) => each === onSignal)
-    if (isOurs && wasHeardOnce.get(signal) !== true) process.kill(process.pid, signal)
+    const others = process.listeners(signal).filter((each) => each !== onSignal)
+    if (others.length <= bystanders() && wasHeardOnce.get(signal) !== true) process.kill(process.pid, signal)
     else for (const { close } of known) void close()
   })
 }

@@ -212,3 +212,16 @@ test('SIGTERM ends a program in which another app opens while the first one leav
   const { child, output } = start(t, text, temporaryRoot(t), ...(await freeAddresses(2)))
   t.deepEqual((await once(child, 'close')).slice(0, 2), [null, 'SIGTERM'], output())
 })
+
+test('SIGTERM ends a program in which signal-exit listens, which leaves the end to whoever else does', async (t) => {
+  const text = `import { App } from 'dqlite'
+    import { onExit } from 'signal-exit'
+    const [dir, address] = process.argv.slice(2)
+    onExit((_, signal) => console.log(signal))
+    await App.open({ dir, address })
+    setTimeout(() => process.exit(7), 20_000)
+    process.kill(process.pid, 'SIGTERM')`
+  const { child, output } = start(t, text, temporaryRoot(t), ...(await freeAddresses(1)))
+  t.deepEqual((await once(child, 'close')).slice(0, 2), [null, 'SIGTERM'], output())
+  t.is(output(), 'SIGTERM\n')
+})
