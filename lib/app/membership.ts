@@ -245,12 +245,27 @@ export class Membership {
         'BAD_OPTION',
         `${address} is the address of member ${other.id}, not of ${id}; remove that member if it is gone for good`,
       )
+    // Another leader does not reach us at the old address, so it has its majority without us.
+    if (self?.role === 'voter' && this.#options.isLeading()) await this.#checkOthersSuffice(members)
     // Written first: half-way through we are no member, and must be let in again.
     if (!isNew) await markJoining(dir)
     if (self !== undefined) await client.remove(id, { signal })
     await client.add({ id, address, role: 'spare' }, { signal })
     await unmarkJoining(dir)
     return this.#askMembers()
+  }
+
+  /** A removal counts from when it is in the log: if the others cannot commit it, nobody leads until they can. */
+  async #checkOthersSuffice(members: readonly Server[]): Promise<void> {
+    const others = members.filter(({ id, role }) => role === 'voter' && id !== this.#options.identity.id)
+    const states = await this.#states(others)
+    const silent = others.filter((_, i) => states[i]!.metadata === undefined)
+    if (silent.length === 0 || silent.length * 2 < others.length) return
+    throw new DqliteError(
+      'TIMEOUT',
+      'the new address is not told yet, for without this member the voters would have no majority: ' +
+        `${silent.map(({ id, address }) => `${id} (${address})`).join(', ')} must answer, or be removed`,
+    )
   }
 
   /** Where roles are missing, the first that starts takes one, and brings a second voter with it if it is alone. */

@@ -208,3 +208,31 @@ test('a problem is told once while it lasts, and again when it comes back', asyn
   await until(() => problems.length === 0, 'all looks')
   t.deepEqual(warnings, ['away', 'away'])
 })
+
+test('a leader with a new address does not remove itself while the other voters would have no majority', async (t) => {
+  const identity = { id: 1n, address: '127.0.0.1:11' }
+  const asked: string[] = []
+  let away: string | undefined = members[2]!.address
+  const client: Partial<Client> = {
+    members: () => Promise.resolve(members),
+    leader: () => Promise.resolve(identity),
+    describe: async (options) => {
+      if (options?.address === away) throw new DqliteError('TIMEOUT', 'away')
+      return { failureDomain: 0n, weight: 0n }
+    },
+    remove: async () => void asked.push(away === undefined ? 'remove' : 'remove too soon'),
+    add: async () => void asked.push('add'),
+  }
+  const membership = membershipOf(client, {
+    identity,
+    dir: temporaryRoot(t),
+    onWarning: (text) => {
+      asked.push(text)
+      away = undefined
+    },
+  })
+  t.teardown(() => membership.stop())
+  await new Promise<void>((resolve) => membership.start(resolve))
+  t.regex(asked[0]!, /no majority: 3 \(127\.0\.0\.1:3\)/)
+  t.deepEqual(asked.slice(1, 3), ['remove', 'add'])
+})
