@@ -240,10 +240,11 @@ export class App extends EventEmitter<AppEvents> {
     }
     const seen = await files.readMembers(dir)
     let app: App | undefined
-    // What happens before there is an app is told when somebody can listen.
+    // What happens before there is an app is told when somebody can listen, and nothing before it.
     const early: (() => void)[] = []
+    let isHeard = false
     const tell = (act: (app: App) => void): void => {
-      if (app !== undefined) act(app)
+      if (isHeard) act(app!)
       else early.push(() => act(app!))
     }
     let isFoundedAgain = false
@@ -307,7 +308,8 @@ export class App extends EventEmitter<AppEvents> {
       throw error
     }
     setImmediate(() => {
-      for (const act of early) act()
+      isHeard = true
+      for (const act of early.splice(0)) act()
     })
     return app
   }

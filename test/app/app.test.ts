@@ -2,6 +2,7 @@
 import test from 'ava'
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
+import { mock } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
 import { App, type AppOptions, type MemberChange } from '../../lib/app/app.js'
 import { founderId, readMembers, writeIdentity, writeMembers } from '../../lib/app/identity.js'
@@ -566,4 +567,21 @@ test('a member that follows keeps its role, though no new connection gets throug
   const members = await apps[0]!.cluster.members()
   crowded.clear()
   t.is(members.find(({ id }) => id === standby.id)?.role, 'standby')
+})
+
+test.serial('what has happened while an app opened is told before what happens next', async (t) => {
+  const [address, other] = (await freeAddresses(2)) as [string, string]
+  const dir = temporaryRoot(t)
+  const immediates = mock.method(globalThis, 'setImmediate')
+  const app = await App.open({ ...quick, dir, address }).finally(() => immediates.mock.restore())
+  t.teardown(() => app.close())
+  // The turn in which it tells them comes behind one of the node's.
+  const replay = immediates.mock.calls.find((call) => String(call.arguments[0]).includes('of early'))!
+  clearImmediate(replay.result)
+  const changes: string[] = []
+  app.on('member', ({ after }) => changes.push(after?.role ?? 'gone'))
+  await app.cluster.add({ id: 2, address: other, role: 'spare' })
+  await new Promise((resolve) => setImmediate(resolve))
+  await Promise.resolve().then(replay.arguments[0])
+  t.deepEqual(changes, ['voter', 'spare'])
 })
