@@ -353,15 +353,11 @@ export class Lane {
         this.#checkpointAt = this.#limits.checkpointFrames
         return true
       case 'more':
-        if (isBehind) this.#advanceLater()
-        else this.#checkpointAt = frames
-        return !isBehind
+        if (isBehind) return this.#waitForPart()
+        this.#checkpointAt = frames
+        return true
       case 'readers':
-        if (isBehind && frames < this.#limits.walFramesMax) {
-          this.#checkpointAt += framesPerPart
-          this.#advanceLater()
-          return false
-        }
+        if (isBehind && frames < this.#limits.walFramesMax) return this.#waitForPart()
         this.#checkpointAt = frames + Math.min(this.#limits.checkpointFrames, framesPerPart)
         if (frames < this.#limits.walFramesMax) return true
         for (const handle of this.handles) handle.endReading()
@@ -377,6 +373,13 @@ export class Lane {
         }
         return false
     }
+  }
+
+  /** Only until what was written is made up for: the whole of a long WAL takes hundreds of turns. */
+  #waitForPart(): false {
+    this.#checkpointAt += framesPerPart
+    this.#advanceLater()
+    return false
   }
 
   readonly #onDrained = (): void => {

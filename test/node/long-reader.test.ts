@@ -88,6 +88,21 @@ test('so it is however many frames are written between two checkpoints', async (
   t.is(await reader.value('SELECT sum(generation) FROM a'), 0)
 })
 
+test('a writer behind a large transaction does not wait for all of a long log that a reader has left', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const [writer, reader] = [await filled(server), await WireClient.open(server)]
+  await writer.exec('CREATE TABLE b(x)')
+  await reader.exec('BEGIN; SELECT x FROM a WHERE x = 0')
+  await write(writer, 130)
+  await writer.exec('INSERT INTO b VALUES(zeroblob(2100 * 4096))')
+  await reader.exec('COMMIT')
+  t.is(await writer.exec('INSERT INTO b VALUES(1)'), '2/1')
+  t.true(database(server).walFrames > 130 * rows, 'it has gone on before the end of the checkpoint')
+  await write(writer, 3)
+  t.true(database(server).walFrames <= 3 * rows, 'which those behind it have reached')
+})
+
 test('a long log that has begun again for a VACUUM does not grow as long again', async (t) => {
   const server = await startServer({ checkpointFrames: 200 })
   t.teardown(() => server.close())
