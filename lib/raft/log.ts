@@ -189,10 +189,12 @@ export class Log {
   /**
    * Drops the data of commands below `neededFrom`, and of the oldest others while the cache is too large, but of none
    * above `upTo`. What is dropped early never leaves the collector's young generation, where it is cheap.
+   * `extraBytes`: by so many the cache may be larger.
    */
-  evict(upTo: Index, neededFrom: Index): void {
+  evict(upTo: Index, neededFrom: Index, extraBytes = 0): void {
     const end = Math.min(upTo, this.lastIndex)
-    while (this.#evictNext <= end && (this.#evictNext < neededFrom || this.#cachedBytes > this.#cacheBytesMax)) {
+    const bytesMax = this.#cacheBytesMax + extraBytes
+    while (this.#evictNext <= end && (this.#evictNext < neededFrom || this.#cachedBytes > bytesMax)) {
       const slot = this.#head + this.#evictNext++ - this.#baseIndex - 1
       const entry = this.#slots[slot]!
       if (entry.type !== 'command' || entry.data === undefined) continue

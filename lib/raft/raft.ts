@@ -471,6 +471,9 @@ function applied(core: Core, index: Index): void {
 function evict(core: Core): void {
   const neededFrom = core.state === 'leader' ? heldByAll(core) + 1 : Infinity
   core.log.evict(Math.min(core.lastApplied, core.lastPersisted), neededFrom)
+  // A follower's acknowledgements do not wait for its state machine, which may be replaying a long log: nothing holds the leader back.
+  if (core.state !== 'leader')
+    core.log.evict(Math.min(core.commitIndex, core.lastPersisted), 0, core.options.pipelineBytesMax)
 }
 
 function snapshotTaken(core: Core, snapshot: SnapshotDescription, trailing: number): void {

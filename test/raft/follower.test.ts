@@ -315,6 +315,24 @@ test('entries that outrun the disk are dropped at a bound, and taken again when 
   t.is(raft.lastIndex, 8)
 })
 
+test('entries that outrun the state machine leave memory at a bound, and are handed out to be read back', (t) => {
+  const raft = server({ term: 2, pipelineBytesMax: 200, logCacheBytesMax: 100 })
+  for (let index = 2; index <= 100; index++) {
+    const message = append(2, [index - 1, index === 2 ? 1 : 2], [command(index, 2, bytes(80))])
+    receive(raft, 2n, { ...message, commitIndex: index })
+    take(raft)
+    persist(raft, index, 2)
+  }
+  t.deepEqual([raft.commitIndex, raft.lastApplied, raft.cachedBytes], [100, 1, 240])
+  raft.step({ type: 'applied', index: 2 })
+  const { committed } = take(raft)
+  t.is(committed.length, 98)
+  t.deepEqual(
+    committed.filter((entry) => entry.type === 'command' && entry.data !== undefined).map(({ index }) => index),
+    [98, 99, 100],
+  )
+})
+
 test('entries that a truncation or a snapshot took away no longer count towards that bound', (t) => {
   const tooMuch = append(2, [1, 1], [command(2, 2, bytes(800))])
   const raft = server({ term: 2, pipelineBytesMax: 100 })
