@@ -42,6 +42,8 @@ const poolsWithoutForeignKeys = new WeakSet<object>()
 
 /** The place in its pool that a connection has, until it is given back. */
 const places = new WeakMap<Connection, Connection>()
+/** It is a stream that gives it back in this moment, not who has taken it: he may have a transaction on it. */
+const ofClosingStream = new WeakSet<Connection>()
 
 const SqliteBase = createRequire(import.meta.url)('knex/lib/dialects/sqlite3/index.js') as new (
   config: Knex.Config,
@@ -122,10 +124,9 @@ export function dqlite(database: Client): typeof Knex.Client {
 
     override async releaseConnection(connection: Connection): Promise<void> {
       const place = places.get(connection)
-      if (place === undefined) return
       places.delete(connection)
-      await connection.end()
-      await super.releaseConnection(place)
+      if (!ofClosingStream.delete(connection)) await connection.end()
+      if (place !== undefined) await super.releaseConnection(place)
     }
 
     /** Knex calls it for `.connection(connection)`. */
@@ -175,6 +176,7 @@ export function dqlite(database: Client): typeof Knex.Client {
     async _stream(connection: Connection, query: KnexQuery, stream: Writable): Promise<void> {
       if (!query.sql) throw new Error('The query is empty')
       const { sql, bindings } = query
+      if (this.transacting !== true) stream.prependOnceListener('close', () => ofClosingStream.add(connection))
       // A query in the loop that reads a transaction's rows would find their stream open.
       const rows = connection.isInTransaction
         ? connection.streamAtOnce(sql, bindings)

@@ -437,3 +437,18 @@ test('Knex: the error of a query has no values of another that has failed for th
     ],
   )
 })
+
+test('Knex: a stream on a connection of the caller does not end his transaction', async (t) => {
+  const db = await knex(t, 'own-stream')
+  await createTables(db)
+  const client = db.client as Knex.Client
+  const own: unknown = await client.acquireConnection()
+  await db.raw('BEGIN').connection(own)
+  await db('person').insert({ name: 'Ada' }).connection(own)
+  await once(db('person').connection(own).stream().resume(), 'close')
+  await db.raw('COMMIT').connection(own)
+  await db.raw('BEGIN').connection(own)
+  await client.releaseConnection(own)
+  await db('person').insert({ name: 'Grace' })
+  t.deepEqual(await db('person').pluck('name').orderBy('id'), ['Ada', 'Grace'])
+})
