@@ -59,12 +59,22 @@ const isResolver = (callback: unknown): boolean =>
  */
 function tellOfFailedCommit(transaction: Knex.Transaction & KnexTransaction): void {
   const commit = transaction.commit.bind(transaction) as (...args: unknown[]) => Promise<unknown>
+  const rollback = transaction.rollback.bind(transaction) as (...args: unknown[]) => Promise<unknown>
+  let isRolledBack = false
+  const noted = (...args: unknown[]): Promise<unknown> => {
+    isRolledBack ||= !transaction.isCompleted()
+    return rollback(...args)
+  }
   const told = (...args: unknown[]): Promise<unknown> => {
-    const ended = commit(...args).then((response) => transaction.transactor.executionPromise.then(() => response))
+    const ended = commit(...args).then(async (response) => {
+      await transaction.transactor.executionPromise // which a rollback without a reason resolves
+      if (isRolledBack) throw new DqliteError('CLOSED', 'the transaction was rolled back')
+      return response
+    })
     ended.catch(() => undefined) // he may wait for `executionPromise` instead
     return ended
   }
-  Object.assign(transaction, { commit: told })
+  Object.assign(transaction, { commit: told, rollback: noted })
 }
 
 /**

@@ -438,6 +438,17 @@ test('Knex: the error of a query has no values of another that has failed for th
   )
 })
 
+test('Knex: what was rolled back is not acknowledged by a commit() behind it', async (t) => {
+  const db = await knex(t, 'commit-too-late')
+  const undone = await db.transaction()
+  await undone.rollback()
+  t.is(await codeOf(undone.commit()), 'CLOSED')
+  const done = await db.transaction()
+  await done.commit()
+  await done.rollback()
+  t.is(await codeOf(done.commit()), undefined)
+})
+
 test('Knex: a stream on a connection of the caller does not end his transaction', async (t) => {
   const db = await knex(t, 'own-stream')
   await createTables(db)
