@@ -140,10 +140,7 @@ export class Client extends Calls {
       rowDefaults: { integers, dates },
       lease: this.#forSql(this.#leases.whole),
       transact: (act, options, refusal) =>
-        this.#leases.inSteps(({ lend, doubt }) => {
-          doubt.note(refusal)
-          return this.#transaction(lend, act, limitsOf(options))
-        }),
+        this.#leases.inSteps(({ lend }) => this.#transaction(lend, act, limitsOf(options)), refusal),
       remember: () => undefined,
       forget: (text) => {
         this.#pool.forEach((session) => {

@@ -53,18 +53,24 @@ export class Leases {
   /** For a call of one step. */
   readonly whole: Lend = (call, act, onEnded) => this.#lease(call, act, onEnded, undefined)
 
-  /** A call of several steps is let in once: they are done also while the client closes, which waits for the last. */
-  async inSteps<T>(act: (steps: Steps) => Promise<T>): Promise<T> {
-    const held = this.#pool.admit()
-    if (held !== undefined) await held
-    this.#pool.enter()
+  /**
+   * A call of several steps is let in once: they are done also while the client closes, which waits for the last. `earlier`: how it
+   * has failed in another way before.
+   */
+  async inSteps<T>(act: (steps: Steps) => Promise<T>, earlier?: DqliteError): Promise<T> {
     const doubt = new Doubt()
+    doubt.note(earlier)
     try {
-      return await act({ lend: (call, step, onEnded) => this.#lease(call, step, onEnded, doubt), doubt })
+      const held = this.#pool.admit()
+      if (held !== undefined) await held
+      this.#pool.enter()
+      try {
+        return await act({ lend: (call, step, onEnded) => this.#lease(call, step, onEnded, doubt), doubt })
+      } finally {
+        this.#pool.exit()
+      }
     } catch (error) {
       throw doubt.about(error)
-    } finally {
-      this.#pool.exit()
     }
   }
 

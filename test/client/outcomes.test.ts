@@ -64,6 +64,18 @@ for (const [what, type, call] of [
     t.is(await told(t, call(db)), 'DATABASE_FULL none')
   })
 
+test('a writing query that was lost stays in doubt when the client closes before it goes on with C dqlite', async (t) => {
+  const replaced: Answer = (connection) => {
+    server.isOurs = false
+    void db.close()
+    return connection.close()
+  }
+  const server = await answering(t, { querySql: [replaced] })
+  server.isOurs = true
+  const db = clientOf(t, [server])
+  t.is(await told(t, db.query('UPDATE', [], { idempotent: true })), 'CLOSED unknown')
+})
+
 test('a write with a key stays in doubt when the table of keys is made behind a try that may still arrive', async (t) => {
   const missing = refused(1, 'no such table: dqlite_keys')
   const made: Answer = (connection) => connection.send(encodeResponse.result(0n, 0), encodeResponse.result(0n, 0))
