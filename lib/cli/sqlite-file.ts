@@ -14,9 +14,11 @@ import { pageBytesOf } from './wal-merge.js'
 
 const enginePageBytes = 4096
 const utf8 = 1
-/** The last two are what SQLite says of a key whose collation it lacks, and of an index of words without its tokenizer. */
-const needsMore =
-  /^(?:unknown|no such) function: |^no such (?:module|collation sequence): |^no query solution$|^SQL logic error$/
+/** The last is what SQLite says of a key whose collation it lacks. */
+const needsMore = /^(?:unknown|no such) function: |^no such (?:module|collation sequence): |^no query solution$/
+/** All that it says of an index of words without its tokenizer, or without what its content needs; of a damaged one, too. */
+const vague = 'SQL logic error'
+const mayNeedMore = /\b(?:tokenize|content)\s*=/i
 /** One row at least; a value may have a gigabyte. */
 const rowsBytesMax = 0x7fff_ffff
 
@@ -91,15 +93,17 @@ export class SqliteFile {
    */
   async problem(): Promise<string | undefined> {
     const found = await this.#check('PRAGMA integrity_check(3)')
-    if (found === undefined || !needsMore.test(found)) return found
+    if (found === undefined || !(needsMore.test(found) || found === vague)) return found
     const tables: SqlValue[][] = []
-    for await (const row of this.rows("SELECT name FROM sqlite_master WHERE type = 'table' AND rootpage > 0"))
+    for await (const row of this.rows("SELECT name, rootpage, sql FROM sqlite_master WHERE type = 'table'"))
       tables.push(row)
-    for (const [table] of tables) {
+    for (const [table, rootPage, sql] of tables) {
       const name = String(table)
       const alone = await this.#check(`PRAGMA integrity_check('${name.replaceAll("'", "''")}')`)
-      const isKnown = alone === undefined || !needsMore.test(alone)
-      const problem = isKnown ? alone : await this.#check(`SELECT 'ok' FROM ${quoted(name)} NOT INDEXED GROUP BY 1`)
+      if (alone === undefined || (alone === vague && mayNeedMore.test(String(sql)))) continue
+      if (!needsMore.test(alone)) return alone === vague ? `table ${name}: ${alone}` : alone
+      if (rootPage === 0n) continue // virtual: what it stores is in tables of its own
+      const problem = await this.#check(`SELECT 'ok' FROM ${quoted(name)} NOT INDEXED GROUP BY 1`)
       if (problem !== undefined && !needsMore.test(problem)) return problem
     }
     return undefined

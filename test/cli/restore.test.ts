@@ -234,6 +234,25 @@ test('a file is not called damaged for a collation or a tokenizer that only the 
   }
 })
 
+test('a damaged index of words is not taken for one that lacks its tokenizer, nor hidden by such a one', async (t) => {
+  const { address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec(
+    "CREATE VIRTUAL TABLE p USING fts5(a, tokenize = porter); CREATE VIRTUAL TABLE t USING fts5(a); INSERT INTO t VALUES ('intact')",
+  )
+  const { main } = await source.dump()
+  for (const [changes, problem] of [
+    [{ t_content: 't_contemt' }, /SQL logic error/],
+    [{ porter: 'theirs', '0intact': '0broken' }, /checksum mismatch for table "t"/],
+  ] as const) {
+    let content = Buffer.from(main).toString('latin1')
+    for (const [from, to] of Object.entries(changes)) content = content.replaceAll(from, to)
+    const file = await SqliteFile.open('file', main.length, [Buffer.from(content, 'latin1')])
+    t.teardown(() => file.close())
+    t.regex(String(await file.problem()), problem)
+  }
+})
+
 test('a restore says that auto_vacuum is left behind, and how it is set', async (t) => {
   const { dir, address } = await start(t)
   const shell = (database: string, script: string) => dqlite('shell', '-s', address, '--mode', 'csv', database, script)
