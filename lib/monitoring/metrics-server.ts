@@ -3,11 +3,12 @@
  * knows of the process. Knows HTTP. Has no TLS and no passwords: it listens where it is told, and nowhere else.
  */
 import { createServer, type Server } from 'node:http'
+import type { Socket } from 'node:net'
 import { collectDefaultMetrics, Registry } from 'prom-client'
 import { DqliteError } from '../errors.js'
 import { collectMetrics, type Measured } from './prometheus.js'
 
-/** One more is closed at once. */
+/** For one more, the one that has gone longest without a request is closed: silent ones would keep Prometheus out. */
 const connectionsMax = 100
 
 export class MetricsServer {
@@ -16,7 +17,10 @@ export class MetricsServer {
   #isReady = false
 
   private constructor() {
+    /** In the order of their last requests. */
+    const sockets = new Set<Socket>()
     this.#server = createServer((request, response) => {
+      if (sockets.delete(request.socket)) sockets.add(request.socket)
       const [pathname] = request.url!.split('?', 1)
       const say = (status: number, text: string, type = 'text/plain; charset=utf-8'): void =>
         void response.writeHead(status, { 'content-type': type }).end(request.method === 'HEAD' ? undefined : text)
@@ -31,7 +35,13 @@ export class MetricsServer {
           (error: unknown) => say(500, `${String(error)}\n`),
         )
     })
-    this.#server.maxConnections = connectionsMax
+    this.#server.on('connection', (socket) => {
+      sockets.add(socket.once('close', () => sockets.delete(socket)))
+      if (sockets.size <= connectionsMax) return
+      const [oldest] = sockets
+      sockets.delete(oldest!)
+      oldest!.destroy()
+    })
   }
 
   /** Rejects with ADDRESS_IN_USE. Until `show` it answers 503. */

@@ -1,5 +1,6 @@
 /** `dqlite serve --metrics` and `--slow-log`: scraped over HTTP, and refused where it cannot be. */
 import test, { type ExecutionContext } from 'ava'
+import { once } from 'node:events'
 import { cpSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import net from 'node:net'
 import { tmpdir } from 'node:os'
@@ -36,6 +37,14 @@ test('Prometheus finds the node and its process there, and nothing else', async 
   socket.write(`${ask}\r\n${ask}Connection: close\r\n\r\n`)
   const statuses = (await socket.toArray()).join('').match(/(?<=^HTTP\/1\.1 )\d+/gm)
   t.deepEqual([...statuses!], ['200', '429'], 'one packet does not order many scrapes')
+  for (let i = 0; i < 100; i++) {
+    const silent = net.connect(metricsPort!, '127.0.0.1').on('error', () => undefined)
+    t.teardown(() => silent.destroy())
+    await once(silent, 'connect')
+  }
+  const late = net.connect(metricsPort!, '127.0.0.1')
+  late.write(`${ask}Connection: close\r\n\r\n`)
+  t.regex((await late.toArray()).join(''), /^HTTP\/1\.1 200/, 'silent connections keep nobody out')
   await t.throwsAsync(start(2n, `127.0.0.1:${metricsPort}`), { message: /cannot serve metrics at .*EADDRINUSE/ })
   await t.throwsAsync(start(2n, path.join(dir, 'metrics.sock')), { message: /option --metrics .* must be host:port/ })
   t.is(await node.stop(), 'status 0')
