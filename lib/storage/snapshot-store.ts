@@ -397,6 +397,8 @@ export async function* decodeContent(file: DiskFile, name: string): AsyncGenerat
       at += step[0]!
       if (step[1]! > 0) yield target.subarray(0, step[1])
       else if (step[0] === 0) throw damaged(name, 'the frame does not go on')
+      // One read may expand to 250 pieces, and who takes them need not wait for anything.
+      if (at < n) await new Promise(setImmediate)
     }
     if (n < source.byteLength) break
   }

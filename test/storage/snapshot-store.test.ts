@@ -53,6 +53,29 @@ test('a snapshot is streamed to a frame and back, whatever the pieces', async (t
   }
 })
 
+test('what one read of a snapshot expands to is not given out in one turn of the loop', async (t) => {
+  const { opened } = await withEntries(10)
+  const pages = 2048
+  const content = snapshotContent(pages)
+  content.fill(0, content.byteLength - pages * 4096)
+  await take(opened, 7, content)
+  const newest = (await opened.snapshots.openNewest())!
+  let [bytesInTurn, mostInTurn, bytes] = [0, 0, 0]
+  let turn = setImmediate(function next() {
+    bytesInTurn = 0
+    turn = setImmediate(next)
+  })
+  for await (const { byteLength } of newest.content) {
+    bytes += byteLength
+    mostInTurn = Math.max(mostInTurn, (bytesInTurn += byteLength))
+  }
+  clearImmediate(turn)
+  t.is(bytes, content.byteLength)
+  t.true(mostInTurn <= 512 * 1024, `${mostInTurn} bytes in a turn`)
+  await newest.close()
+  await opened.close()
+})
+
 test('without a snapshot there is none to open', async (t) => {
   const { opened } = await withEntries(2)
   t.is(opened.snapshots.newest, undefined)
