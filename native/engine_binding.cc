@@ -310,6 +310,7 @@ napi_value DatabaseSpeculative(const Call& call) {
 }
 napi_value DatabaseHasUnannounced(const Call& call) { return call.FromBool(DatabaseOf(call)->HasUnannounced()); }
 napi_value DatabaseFrames(const Call& call) { return call.FromNumber(DatabaseOf(call)->frames()); }
+napi_value DatabasePages(const Call& call) { return call.FromNumber(DatabaseOf(call)->pages()); }
 napi_value DatabaseIsDeleted(const Call& call) { return call.FromBool(DatabaseOf(call)->is_deleted()); }
 // checkpoint(framesMax) → vfs::Progress
 napi_value DatabaseCheckpoint(const Call& call) {
@@ -678,6 +679,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("dropSpeculative", Export<DatabaseDrop>),
           Method("apply", Export<DatabaseApply>),
           Method("walFrames", Export<DatabaseFrames>),
+          Method("pages", Export<DatabasePages>),
           Method("isDeleted", Export<DatabaseIsDeleted>),
           Method("checkpoint", Export<DatabaseCheckpoint>),
           Method("freeUnused", Export<DatabaseFreeUnused>),

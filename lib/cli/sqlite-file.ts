@@ -8,11 +8,10 @@ import { quoted } from '../client/sql-text.js'
 import { decodeRows, type SqlValue } from '../codec/tuple.js'
 import { MessageStream } from '../codec/message-stream.js'
 import { type Connection, RowsBuffer } from '../engine/connection.js'
-import { Engine } from '../engine/database.js'
+import { Engine, pageBytes as enginePageBytes } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import { pageBytesOf } from './wal-merge.js'
 
-const enginePageBytes = 4096
 const utf8 = 1
 /** The last is what SQLite says of a key whose collation it lacks. */
 const needsMore = /^(?:unknown|no such) function: |^no such (?:module|collation sequence): |^no query solution$/

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import type { Configuration, Entry, Index, Role, Server, Term } from '../raft/types.js'
-import { ByteReader, ByteWriter, decodeName, encodeKey, malformed, pad8, u32At } from './bytes.js'
+import { ByteReader, ByteWriter, decodeName, encodeKey, malformed, pad8 } from './bytes.js'
 
 /** The names of databases in commands, as bytes. */
 export { encodeKey } from './bytes.js'
@@ -141,23 +141,6 @@ export function commandDatabase(data: Uint8Array): string | undefined {
   if (reader.u8() !== commandFormat || reader.u8() !== commandCodes.frames) return undefined
   reader.bytes(6)
   return reader.key()
-}
-
-/**
- * The pages that its database has after a FRAMES command, which must be whole: page 1 says so at 28, big-endian (raft-wire §5.2).
- * Undefined: as many as before.
- */
-export function pagesAfterCommand(data: Uint8Array): number | undefined {
-  const fields = pad8(data.indexOf(0, 8) + 1)
-  const count = u32At(data, fields + 16)
-  const numbers = fields + 24
-  for (let i = count - 1; i >= 0; i--) {
-    if (u32At(data, numbers + 8 * i) !== 1) continue
-    const pageSize = data[fields + 20]! | (data[fields + 21]! << 8)
-    const at = numbers + 8 * count + i * pageSize + 28
-    return ((data[at]! << 24) | (data[at + 1]! << 16) | (data[at + 2]! << 8) | data[at + 3]!) >>> 0
-  }
-  return undefined
 }
 
 /** As `commandDatabase`, for a log: most commands begin as the one before, whose name is known then. */

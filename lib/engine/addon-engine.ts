@@ -107,6 +107,8 @@ export interface NativeDatabase {
    */
   apply(command: Uint8Array, from: number, pagesMax: number): number | string
   walFrames(): number
+  /** Of the committed view. */
+  pages(): number
   isDeleted(): boolean
   livePages(): number
   /** One of `nativeProgress`. */

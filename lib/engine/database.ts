@@ -7,7 +7,7 @@
  */
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
-import { encodeKey, pagesAfterCommand } from '../codec/log-entry.js'
+import { encodeKey } from '../codec/log-entry.js'
 import { DqliteError, errorFromWire } from '../errors.js'
 import { engineAddon, nativeProgress } from './addon-engine.js'
 import { Connection } from './connection.js'
@@ -53,6 +53,9 @@ export interface Applied {
   readonly isDeleted: boolean
 }
 
+/** Of every database, as in C dqlite. */
+export const pageBytes = 4096
+
 const nameBytesMax = 504
 
 /** Acts when it is prepared. */
@@ -68,7 +71,6 @@ const freePartImages = 1024
 export const checkpointPartFrames = 4096
 /** A database that has lost so many pages does not wait for `checkpointFrames`: after a VACUUM they may never come. */
 const shrunkPagesMin = 1024
-const pageBytes = 4096
 
 /** Commands are encoded into slabs of this size; a larger one gets its own memory. */
 const commandSlabBytes = 256 * 1024
@@ -203,8 +205,7 @@ export class Database {
   #slabUsed = 0
   readonly #reclaimer: Reclaimer
   #isFreeing = false
-  /** As the last command has said; and the most since the WAL was empty, all of which are in memory until it is again. */
-  #pages = 0
+  /** The most that it has had since the WAL was empty, all of which are in memory until it is again. */
   #pagesKept = 0
   #isCheckpointDue = false
   #isHalfApplied = false
@@ -306,12 +307,6 @@ export class Database {
    * are not so many. Of several it has the last image of each page only: whoever applies it makes all of them, or none.
    */
   takeCaptured(count = 1): Uint8Array | undefined {
-    const command = this.#encodeCaptured(count)
-    if (command !== undefined) this.#noteSize(command)
-    return command
-  }
-
-  #encodeCaptured(count: number): Uint8Array | undefined {
     this.#slab ??= Buffer.allocUnsafeSlow(commandSlabBytes)
     const taken = this.#native.takeCaptured(this.#slab, this.#slabUsed, count)
     if (typeof taken !== 'number') {
@@ -386,10 +381,7 @@ export class Database {
     this.#isHalfApplied = typeof applied === 'number' && applied < 0
     if (typeof applied !== 'number')
       throw new DqliteError('DATA_CORRUPT', `cannot apply a command to database ${this.name}: ${applied}`)
-    if (!this.#isHalfApplied) {
-      this.#noteSize(command)
-      this.#checkpointIfShrunk()
-    }
+    if (!this.#isHalfApplied) this.#checkpointIfShrunk()
     return applied
   }
 
@@ -422,19 +414,16 @@ export class Database {
   checkpoint(): CheckpointProgress {
     const progress = nativeProgress[this.#native.checkpoint(checkpointPartFrames)]!
     if (progress !== 'done') return progress
-    this.#pagesKept = this.#pages
+    this.#pagesKept = this.#native.pages()
     if (!this.#isFreeing) this.#freeUnused()
     return progress
   }
 
-  #noteSize(command: Uint8Array): void {
-    this.#pages = pagesAfterCommand(command) ?? this.#pages
-    this.#pagesKept = Math.max(this.#pagesKept, this.#pages)
-  }
-
   /** A part in a turn of the loop. With somebody in the way, again after the next transaction. */
   #checkpointIfShrunk(): void {
-    if (this.#pagesKept - this.#pages < shrunkPagesMin || this.#isCheckpointDue) return
+    const pages = this.#native.pages()
+    this.#pagesKept = Math.max(this.#pagesKept, pages)
+    if (this.#pagesKept - pages < shrunkPagesMin || this.#isCheckpointDue) return
     this.#isCheckpointDue = true
     setImmediate(this.#onCheckpointDue)
   }
@@ -457,7 +446,7 @@ export class Database {
   /** New content, collected beside the old until `finish`. No connection may be open then. */
   restore(byteLength: number): DatabaseRestore {
     this.#isLocal = false
-    this.#pages = this.#pagesKept = byteLength / pageBytes
+    this.#pagesKept = byteLength / pageBytes
     this.#reclaimer.moved(byteLength)
     return new DatabaseRestore(this.name, this.#native, this.#native.restore(byteLength))
   }

@@ -10,7 +10,7 @@ import assert from 'node:assert/strict'
 import type { SlowStatement } from '../channels.js'
 import { encodeResponse } from '../codec/client-protocol.js'
 import { type Connection, RowsBuffer } from '../engine/connection.js'
-import { checkpointPartFrames, type Database, type Engine } from '../engine/database.js'
+import { checkpointPartFrames, type Database, type Engine, pageBytes } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
@@ -61,9 +61,6 @@ const drainFactor = 16
  * sees it goes through those that it has kept, too.
  */
 const framesPerPart = checkpointPartFrames / 4
-
-/** SQLite's frame: page and header. */
-const frameBytes = 4096
 
 /** Row buffers kept for workers; more are made when more work at once. */
 const workerRowsKept = 4
@@ -329,7 +326,7 @@ export class Lane {
   onAppended(index: Index, commandBytes: number): void {
     assert(index >= this.tip)
     this.tip = index
-    this.#framesEstimate += Math.ceil(commandBytes / frameBytes)
+    this.#framesEstimate += Math.ceil(commandBytes / pageBytes)
   }
 
   /**

@@ -3,7 +3,7 @@
  * the parts an addition where they work. What the figures mean is in codec/node-metrics.ts.
  */
 import type { Durations, NodeMetrics } from '../codec/node-metrics.js'
-import type { Engine } from '../engine/database.js'
+import { type Engine, pageBytes } from '../engine/database.js'
 import type { Transport } from '../network/transport.js'
 import type { NodeLimits } from '../options.js'
 import type { OpenedDirectory } from '../storage/open.js'
@@ -46,8 +46,6 @@ export class RaftCounters {
   readonly commitDurations = new DurationCounter()
   readonly appendDurations = new DurationCounter()
 }
-
-const pageBytes = 4096
 
 export interface MeasuredParts {
   readonly reporter: Reporter

@@ -6,11 +6,11 @@
  *   0 page number, big-endian uint32 · 4 database size in pages after a commit, else 0 · 8 salts and checksums · 24 page
  */
 import { encodeFrames } from '../codec/log-entry.js'
+import { pageBytes } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 
 const walHeaderBytes = 32
 const frameHeaderBytes = 24
-const pageBytes = 4096
 const frameBytes = frameHeaderBytes + pageBytes
 
 export class WalImageReader {
