@@ -400,14 +400,12 @@ napi_value SocketTake(const Call& call) {
   return call.Undefined();
 }
 
-// write(bytes, offset, bytesMax) → how many the system has taken; negative: -errno
+// write(bytes, bytesMax) → how many the system has taken; negative: -errno
 napi_value SocketWrite(const Call& call) {
   Socket* socket = SocketOf(call);
   const Bytes bytes = call.GetBytes(0);
-  const size_t offset = call.Size(1);
-  assert(!socket->is_closed && offset <= bytes.size);
-  const size_t size = std::min(bytes.size - offset, call.Size(2));
-  return call.FromNumber(static_cast<double>(Send(socket, bytes.data + offset, size)));
+  assert(!socket->is_closed);
+  return call.FromNumber(static_cast<double>(Send(socket, bytes.data, std::min(bytes.size, call.Size(1)))));
 }
 
 // writeAll(chunks, bytesMax) → the same, of all together

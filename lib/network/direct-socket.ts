@@ -19,7 +19,7 @@ interface NativeSocket {
   shareTurns(sliceMs: number): void
   isInLine(): boolean
   take(target: Uint8Array): void
-  write(bytes: Uint8Array, offset: number, bytesMax: number): number
+  write(bytes: Uint8Array, bytesMax: number): number
   writeAll(chunks: readonly Uint8Array[], bytesMax: number): number
   awaitWritable(): void
   offer(answerer: object): void
@@ -219,7 +219,7 @@ export class DirectSocket extends EventEmitter implements ServerWire {
       this.#keep(chunk, done)
       return !this.writableNeedDrain
     }
-    const sent = this.#native.write(chunk, 0, sendBytesMax)
+    const sent = this.#native.write(chunk, sendBytesMax)
     if (sent < 0) {
       // Not within the call, as with any socket.
       setImmediate(() => this.#fail(-sent))
