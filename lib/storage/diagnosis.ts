@@ -492,16 +492,16 @@ async function setAsideOlderSnapshots(disk: Disk, dir: string, snapshots: readon
  * Term and vote first: without them a start refuses whatever is left of the log, which might pass for a whole one once its
  * damage has gone. Then from old to new, so that the members that it still names are the last ones.
  */
-const quarantineOrder: readonly FileName['kind'][] = [
-  'metadata',
-  'catchUp',
-  'snapshot',
-  'snapshotMeta',
-  'closedSegment',
-  'openSegment',
-  'voteSilence',
-  'temporary',
-]
+const quarantineOrder = Object.keys({
+  metadata: true,
+  catchUp: true,
+  snapshot: true,
+  snapshotMeta: true,
+  closedSegment: true,
+  openSegment: true,
+  voteSilence: true,
+  temporary: true,
+} satisfies Record<FileName['kind'], true>)
 
 async function quarantine(disk: Disk, dir: string, names: readonly string[]): Promise<string> {
   const aside = path.join(dir, `${quarantinePrefix}${Date.now()}`)
