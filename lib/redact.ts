@@ -21,6 +21,13 @@ const wordsLength = 'x vacuum replace into '.length
 /** The tables of a statement are among these. */
 const afterTableWord = /\b(?:from|into|join|update|table|on) (?:["`[]([^"`\]]+)|(\w+))/gi
 
+/**
+ * The statements of a batch as one text. A comment at the end of one must not go on into the next: it could end in the middle
+ * of a value, and from there on values would be taken for words.
+ */
+export const asOneText = (statements: readonly string[]): string =>
+  statements.map((sql, i) => (i < statements.length - 1 && sql.includes('--') ? `${sql}\n` : sql)).join('; ')
+
 /** `hasName`: for who knows the schema. It has this table, or this column of it. */
 export function withoutValues(sql: string, hasName: (table: string, column?: string) => boolean = () => false): string {
   const isCut = sql.length > charactersMax

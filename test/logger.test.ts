@@ -101,6 +101,20 @@ test('slow statements of query builders are readable in the log', async (t) => {
     t.true(slow.includes(text), `${text}\n${slow.join('\n')}`)
 })
 
+test('a statement of a batch that ends in a comment does not turn the values of the next one into words', async (t) => {
+  const lines: Line[] = []
+  const logger = pinoInto(lines, 'info')
+  const nodes = await startNodes(t, 1, { logger, limits: { slowStatementMs: 5 } })
+  await clientOf(t, nodes, { logger, slowMs: 0 }).batch(['SELECT 1 -- first', "SELECT 'a\nsecret', 'secret'", slowSql])
+  const beginnings = lines
+    .filter(({ sql }) => String(sql).startsWith('SELECT ? '))
+    .map(({ msg, sql }) => [msg, String(sql).split('; WITH')[0]])
+  t.deepEqual(beginnings, [
+    ['slow statement', 'SELECT ? ; SELECT ?, ?'],
+    ['slow call', 'SELECT ? ; SELECT ?, ?'],
+  ])
+})
+
 test('entries are logged one by one only where debug is wanted', async (t) => {
   const lines: Line[] = []
   const [node] = await startNodes(t, 1, { logger: pinoInto(lines, 'debug') })

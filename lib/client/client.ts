@@ -11,7 +11,7 @@ import { dial as dialTcp } from '../network/dial.js'
 import { tlsDial } from '../network/tls.js'
 import { checkedNumber, clientLimits, clientOptions, refuseUnknown, type ClientLimits } from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
-import { withoutValues } from '../redact.js'
+import { asOneText, withoutValues } from '../redact.js'
 import {
   batchIn,
   batchOn,
@@ -267,7 +267,7 @@ export class Client extends Calls {
     const isRead = statements.every(({ sql }) => onlyReads(sql))
     const call: Call = {
       what: 'the batch',
-      sql: statements.map(({ sql }) => sql).join('; '),
+      sql: asOneText(statements.map(({ sql }) => sql)),
       batchSize: statements.length,
       isRead,
       isRepeatable: isRead || options.idempotent === true,

@@ -22,6 +22,7 @@ import type { ServerWire } from '../network/dial.js'
 import { DirectSocket } from '../network/direct-socket.js'
 import type { NodeLimits } from '../options.js'
 import type { ServerId } from '../raft/types.js'
+import { asOneText } from '../redact.js'
 import { ClientLine } from './client-line.js'
 import type { DatabaseHandle } from './database-handle.js'
 import type { Client, Handlers } from './handlers.js'
@@ -349,7 +350,7 @@ class Gateway implements Client {
       left -= text.length
     }
     const database = this.handle?.lane.database.name
-    this.#options.onSlow?.({ database, sql: shown.join('; '), durationMs, error })
+    this.#options.onSlow?.({ database, sql: asOneText(shown), durationMs, error })
   }
 
   #limitTime(): void {
