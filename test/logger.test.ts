@@ -115,6 +115,20 @@ test('a statement of a batch that ends in a comment does not turn the values of 
   ])
 })
 
+test('a statement that holds the loop for all its time is slow, too', async (t) => {
+  const lines: Line[] = []
+  const nap = (): null => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20)
+    return null
+  }
+  const limits = { slowStatementMs: 10, statementBudgetMs: 10_000, functionMsMax: 60_000 }
+  const nodes = await startNodes(t, 1, { logger: pinoInto(lines, 'info'), limits, functions: { nap } })
+  const client = clientOf(t, nodes)
+  await client.query('SELECT 1') // the first one waits for a barrier
+  await client.query('SELECT nap()')
+  t.is(lines.filter(({ sql }) => sql === 'SELECT nap()').length, 1)
+})
+
 test('entries are logged one by one only where debug is wanted', async (t) => {
   const lines: Line[] = []
   const [node] = await startNodes(t, 1, { logger: pinoInto(lines, 'debug') })

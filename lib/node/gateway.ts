@@ -176,8 +176,8 @@ class Gateway implements Client {
   /** Runs while the client is to take a part of an answer whose wait costs others. */
   #takeTimer: NodeJS.Timeout | undefined
   /**
-   * Statements of the request that runs, if it was not answered in the turn in which it began, and when that turn ended:
-   * what is answered at once has kept to its budget, and asks no clock. Later by the time in which its rows had no room.
+   * Statements of the request that runs, and when it began; later by the time in which its rows had no room. What is answered
+   * at once may be slow, too: a function is not stopped for the budget.
    */
   #texts: readonly Uint8Array[] | undefined
   #sinceMs = 0
@@ -301,8 +301,8 @@ class Gateway implements Client {
       if (this.#timer !== undefined) this.#stopTimer()
       this.#isBusy = true
       if (next.request !== undefined) this.#countRunning(next.body.length)
+      this.#watch(next.request)
       this.#serve(next)
-      if (this.#isBusy && !this.#isClosed) this.#watch(next.request)
       if (!this.#isBusy && this.#bufferedBytes > 0 && this.#line.isShareOver) {
         this.#joinLine()
         break
