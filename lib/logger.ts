@@ -73,10 +73,10 @@ export class Log {
     if (logger === undefined || (level === 'debug' && !this.#hasDebug)) return
     const all = { ...this.#fields, ...fields }
     const line = asLine(text)
-    this.#guarded(() => {
-      if (level === 'fatal' && logger.fatal === undefined) logger.error(all, line)
-      else logger[level]!(all, line)
-    })
+    const method = level === 'fatal' && logger.fatal === undefined ? 'error' : level
+    const written = this.#guarded<unknown>(() => logger[method]!(all, line))
+    // A rejection that nobody handles ends the process.
+    if (written instanceof Promise) written.catch((error: unknown) => this.#onFailure(error))
   }
 
   /** The first words are those of C dqlite's traces: who has filtered them goes on. */
@@ -92,10 +92,14 @@ export class Log {
     try {
       return act()
     } catch (error) {
-      if (!this.#hasFailed)
-        process.emitWarning(`the logger of dqlite throws, and lines are lost: ${String(error)}`, 'DqliteWarning')
-      this.#hasFailed = true
+      this.#onFailure(error)
       return undefined
     }
+  }
+
+  #onFailure(error: unknown): void {
+    if (!this.#hasFailed)
+      process.emitWarning(`the logger of dqlite throws, and lines are lost: ${String(error)}`, 'DqliteWarning')
+    this.#hasFailed = true
   }
 }

@@ -178,6 +178,17 @@ test('the process is told once of a logger that throws', async (t) => {
   )
 })
 
+test('a logger whose promise is rejected is one that throws', async (t) => {
+  const warned: string[] = []
+  const onWarning = (warning: Error): void => void warned.push(warning.message)
+  process.on('warning', onWarning)
+  t.teardown(() => process.off('warning', onWarning))
+  const info = (): unknown => Promise.reject(new Error('nobody takes it'))
+  new Log({}, { ...throwing, isLevelEnabled: () => false, info }).write('info', {}, 'a')
+  await new Promise(setImmediate)
+  t.true(warned.includes('the logger of dqlite throws, and lines are lost: Error: nobody takes it'))
+})
+
 test('what cannot log is refused by name', async (t) => {
   const options = { id: 1, address: '127.0.0.1:1', dir: 'nowhere' }
   await t.throwsAsync(Node.start({ ...options, logger: { info: fail } as unknown as Logger }), {
