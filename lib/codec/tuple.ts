@@ -203,7 +203,7 @@ function integer(value: bigint, column: string, options: RowOptions): number | b
   if (!Number.isSafeInteger(result))
     throw new DqliteError(
       'UNSAFE_INTEGER',
-      `column ${column} holds ${value.toString()}, which a number cannot; ask for integers as bigint`,
+      `column ${column} holds an integer that a number cannot; ask for integers as bigint`,
     )
   return result
 }

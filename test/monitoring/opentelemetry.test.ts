@@ -125,6 +125,13 @@ test.serial('an error says nothing of what stands in quotes', async (t) => {
   )
 })
 
+test.serial('an integer that is too large for a number is not shown', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1), { database: 'large' })
+  t.teardown(instrument())
+  await t.throwsAsync(client.query('SELECT ? AS card', [6011000990139424123n]), { code: 'UNSAFE_INTEGER' })
+  t.regex(spansOf('large')[0]!.status.message!, /^column card \D+$/)
+})
+
 test.serial(
   'whatever a transaction throws reaches its caller, and of a long text a span has the beginning',
   async (t) => {
