@@ -40,6 +40,8 @@ function withoutQuoted(text: string): string {
 export function instrument(options: InstrumentOptions = {}): () => void {
   refuseUnknown('instrument', options, { tracer: true })
   const { tracer = trace.getTracer('dqlite') } = options
+  if (typeof (tracer as Partial<Tracer> | null)?.startSpan !== 'function')
+    throw new DqliteError('BAD_OPTION', 'option tracer must be a Tracer, as getTracer() of a provider gives one')
   /** Those that have not ended. */
   const spans = new Map<QueryTrace | TransactionTrace, Span>()
   const enclosing = new AsyncLocalStorage<Enclosing | undefined>()

@@ -132,6 +132,11 @@ test.serial('an integer that is too large for a number is not shown', async (t) 
   t.regex(spansOf('large')[0]!.status.message!, /^column card \D+$/)
 })
 
+test.serial('what makes no spans is refused as a tracer', (t) => {
+  for (const tracer of [provider, 'dqlite', null])
+    t.throws(() => instrument({ tracer: tracer as never })(), { code: 'BAD_OPTION', message: /option tracer/ })
+})
+
 test.serial(
   'whatever a transaction throws reaches its caller, and of a long text a span has the beginning',
   async (t) => {
