@@ -559,6 +559,9 @@ function check(options: NodeOptions, onWarning: (text: string) => void): Checked
   if (bind !== false) parseAddress(bind)
   if (options.dial !== undefined && typeof options.dial !== 'function')
     throw new DqliteError('BAD_OPTION', 'option dial must be a function that gives a promise of a socket')
+  for (const name of ['onWarning', 'onFailure', 'onEvent'] as const)
+    if (options[name] !== undefined && typeof options[name] !== 'function')
+      throw new DqliteError('BAD_OPTION', `option ${name} must be a function`)
   checkedFlag('autoRecovery', options.autoRecovery)
   const snapshotStrategy = options.snapshotStrategy ?? 'static'
   if (!snapshotStrategies.includes(snapshotStrategy))

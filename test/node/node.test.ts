@@ -355,6 +355,8 @@ test('what cannot be is refused by name before anything is written or listened t
   for (const bind of [21407, true]) await refused({ bind: bind as never }, 'BAD_OPTION', /option bind is (21407|true);/)
   await refused({ autoRecovery: 'no' as never }, 'BAD_OPTION', /option autoRecovery is no; it must be true or false/)
   await refused({ functions: new Map([['f', () => 1]]) as never }, 'BAD_OPTION', /option functions/)
+  for (const name of ['onWarning', 'onFailure', 'onEvent'])
+    await refused({ [name]: console }, 'BAD_OPTION', new RegExp(`option ${name} must be a function`))
   await refused({ networkLatencyNs: 5 }, 'BAD_OPTION', /networkLatencyNs/)
   // As a program in JavaScript may say it, or one that spreads an object.
   const unknown = (options: object, text: RegExp): Promise<void> => refused(options, 'BAD_OPTION', text)
