@@ -112,7 +112,9 @@ export class Watch {
         send('instance', event, event.id)
         after = event.id
       }
-      if (events?.length === 0) seen = lastApplied
+      if (events?.length !== 0) continue
+      seen = lastApplied
+      after ??= 0 // there has been none so far: all that come are news, not only the last ones
     }
   }
 }

@@ -1,5 +1,5 @@
 /** Parts of the example daemon in this process, where a test can be in their way: a database that is busy, a member without a log. */
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { once } from 'node:events'
 import http from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -26,6 +26,24 @@ const { Watch } = await part<{
   Watch: new (parts: { app: App; instances: Pick<Instances, 'events'>; tls: object }) => Watch
 }>('watch.mjs')
 
+/** One who watches: what he has got so far, and his hanging up. */
+async function follow(t: ExecutionContext, watch: Watch): Promise<{ text: () => string; end: () => Promise<void> }> {
+  let watching: Promise<void> | undefined
+  const server = http.createServer((request, response) => void (watching = watch.stream(request, response)))
+  t.teardown(() => server.close())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const { port } = server.address() as AddressInfo
+  const [response] = (await once(http.get(`http://127.0.0.1:${port}`), 'response')) as [http.IncomingMessage]
+  let text = ''
+  response.setEncoding('utf8').on('data', (chunk: string) => (text += chunk))
+  const end = async (): Promise<void> => {
+    response.destroy()
+    await watching
+  }
+  t.teardown(end)
+  return { text: () => text, end }
+}
+
 test('a member that starts while nothing can be written waits until it can', async (t) => {
   const [address] = await freeAddresses(1)
   const app = await openApp(t, { dir: temporaryRoot(t), address: address!, slowMs: 50 })
@@ -43,6 +61,24 @@ test('a member that starts while nothing can be written waits until it can', asy
   })
   await preparing
   t.deepEqual([...(await instances.events())], [])
+})
+
+test('who watches before anything has happened misses nothing, however much happens between two looks', async (t) => {
+  const [address] = await freeAddresses(1)
+  const app = await openApp(t, { dir: temporaryRoot(t), address: address! })
+  const instances = new Instances(app.db('service'))
+  await instances.prepare()
+  const names = Array.from({ length: 25 }, (_, i) => `web${i}`)
+  let creating: Promise<unknown> | undefined
+  const events = async (after?: number): ReturnType<Instances['events']> => {
+    const found = await instances.events(after)
+    await (creating ??= Promise.all(names.map((name) => instances.create(name, name))))
+    return found
+  }
+  const { text, end } = await follow(t, new Watch({ app, instances: { events }, tls: {} }))
+  await until(() => text().includes(`id: ${names.length}\n`), 'the last event')
+  t.is(text().match(/^id: /gm)!.length, names.length)
+  await end()
 })
 
 test('a spare, to which no leader speaks, shows the members and what happens', async (t) => {
@@ -64,19 +100,11 @@ test('a spare, to which no leader speaks, shows the members and what happens', a
   const watch = new Watch({ app: spare, instances: { events }, tls: {} })
   t.deepEqual((await watch.cluster()).map(({ address }) => address).sort(), [...addresses, address].sort())
 
-  let watching: Promise<void> | undefined
-  const server = http.createServer((request, response) => void (watching = watch.stream(request, response)))
-  t.teardown(() => server.close())
-  await once(server.listen(0, '127.0.0.1'), 'listening')
-  const { port } = server.address() as AddressInfo
-  const [response] = (await once(http.get(`http://127.0.0.1:${port}`), 'response')) as [http.IncomingMessage]
-  let text = ''
-  response.setEncoding('utf8').on('data', (chunk: string) => (text += chunk))
+  const { text, end } = await follow(t, watch)
   for (const name of ['first', 'second']) {
     await until(() => looks.at(-1)?.length === 0, 'a look that finds nothing')
     await instances.create(name, name)
-    await until(() => text.includes(`"name":"${name}"`), `the event of ${name}`)
+    await until(() => text().includes(`"name":"${name}"`), `the event of ${name}`)
   }
-  response.destroy()
-  await watching
+  await end()
 })
