@@ -26,6 +26,7 @@ import {
   type DiskFile,
   abandon,
   diskFailed,
+  isMissing,
   readFully,
   readWhole,
   systemError,
@@ -251,8 +252,11 @@ export class DiskSnapshotStore implements SnapshotStore {
     const used = this.#usedContent.take()
     const temporary = used ?? path.join(this.#dir, `${temporaryPrefix}snapshot-content-${++this.#written}`)
     const file = await this.#disk.open(temporary, used === undefined ? 'create' : 'write').catch((cause: unknown) => {
+      // Somebody has made room with it.
+      if (used !== undefined && isMissing(cause)) return undefined
       throw diskFailed('create a snapshot', cause)
     })
+    if (file === undefined) return this.#writeAtPace(contentBytes, content, pace)
     try {
       const frame = new storageAddon.SnapshotFrameWriter(contentBytes)
       const target = Buffer.allocUnsafe(storageAddon.SnapshotFrameWriter.bound(pieceBytes))

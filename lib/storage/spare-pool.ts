@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict'
 import path from 'node:path'
 import { openSegmentName } from '../codec/data-directory.js'
-import { type Disk, type DiskFile, type AppendWriter, createAnew, isNoRoom, writeAll } from './disk.js'
+import { type Disk, type DiskFile, type AppendWriter, createAnew, isMissing, isNoRoom, writeAll } from './disk.js'
 import type { Room } from './room.js'
 import type { UsedFiles } from './used-files.js'
 
@@ -144,8 +144,9 @@ export class SparePool {
   async #reuse(name: string): Promise<DiskFile | undefined> {
     const used = this.#usedSegments.take()
     if (used === undefined) return undefined
-    const file = await this.#device.reopen(used)
+    let file: DiskFile | undefined
     try {
+      file = await this.#device.reopen(used)
       if (await file.allocateZeroed(this.#segmentBytes)) {
         // Before it is an open segment: what it held reads as entries.
         await file.sync()
@@ -153,7 +154,9 @@ export class SparePool {
         return file
       }
     } catch (error) {
-      await Promise.allSettled([file.close()])
+      await Promise.allSettled([file?.close()])
+      // Somebody has made room with it.
+      if (isMissing(error)) return undefined
       await Promise.allSettled([this.#disk.unlink(used)])
       throw error
     }

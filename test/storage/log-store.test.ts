@@ -273,6 +273,19 @@ test('compacted segments become new ones, which are zero before they have their 
   )
 })
 
+test('compacted segments that somebody has deleted to make room are not missed', async (t) => {
+  const { disk, opened, log } = await fresh()
+  await log.append(entriesBetween(1, 500, 1000))
+  await log.compact(499)
+  const old = disk.paths().filter((file) => file.includes('/tmp-old-segment-'))
+  t.true(old.length > 3)
+  for (const file of old) disk.poke(file, undefined)
+  const more = entriesBetween(501, 800, 1000)
+  await log.append(more)
+  t.true(same(await log.read(501, 800, 1 << 20), more))
+  await opened.close()
+})
+
 /** The writes of the log, in KiB from–to, for entries of these sizes, one after the other. */
 async function writesFor(sizes: readonly number[]): Promise<string[]> {
   const disk = new FaultyDisk({ seed: 1 })

@@ -288,6 +288,16 @@ test('a snapshot is written over an old one that is longer, but not under a read
   t.deepEqual([again.restored.snapshot, again.warnings], [at(6), []])
 })
 
+test('an old snapshot that somebody has deleted to make room is not missed', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  for (const index of [2, 3, 4]) await take(opened, index)
+  await disk.unlink(`${dir}/tmp-old-snapshot-1`)
+  await take(opened, 5)
+  await opened.close()
+  const again = await open(disk)
+  t.deepEqual([again.restored.snapshot, again.warnings], [at(5), []])
+})
+
 test('of snapshots of one entry the last is the newest, whatever the clock says', async (t) => {
   const { disk, opened } = await withEntries(10)
   let nowMs = 100
