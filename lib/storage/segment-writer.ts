@@ -207,8 +207,9 @@ export class SegmentWriter {
     if (this.#failed === undefined) await this.barrier().catch(() => undefined) // reported through onFailed
     if (this.#isBusy) await new Promise<void>((resolve) => (this.#onIdle = resolve))
     await this.#closing
-    await Promise.allSettled([...this.#openSegments].map(async (open) => open.file?.close()))
+    // First: one that is being prepared may still become the file of an open segment.
     await this.#spares.close()
+    await Promise.allSettled([...this.#openSegments].map(async (open) => open.file?.close()))
     await this.#options.device.close()
   }
 

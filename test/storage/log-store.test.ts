@@ -402,6 +402,32 @@ test('a segment that cannot be closed stops the log: a failed fsync is not tried
   await opened.close()
 })
 
+test('a log that fails while its next segment is being prepared leaves no file open', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  const files = new Set<string>()
+  let prepare = (): void => undefined
+  const isClosing = new Promise<void>((resolve) => (prepare = resolve))
+  const appendWriter = disk.appendWriter.bind(disk)
+  disk.appendWriter = async (folder) => {
+    const device = await appendWriter(folder)
+    const create = device.create.bind(device)
+    device.create = async (name) => {
+      if (name.endsWith('open-2')) await isClosing
+      const file = await create(name)
+      files.add(name)
+      file.close = async () => void files.delete(name)
+      return file
+    }
+    return device
+  }
+  const opened = await open(disk)
+  disk.fault = ({ kind }) => (kind === 'append' ? 'EIO' : undefined)
+  await t.throwsAsync(opened.log.append(entriesBetween(1, 100, 1000)), { code: 'DISK_FAILED' })
+  setImmediate(prepare)
+  await opened.close()
+  t.deepEqual([...files], [])
+})
+
 test('the name of a segment is durable before an entry in it is acknowledged', async (t) => {
   const disk = new FaultyDisk({ seed: 1 })
   await (await open(disk)).log.append([configurationEntry(1)])
