@@ -442,11 +442,12 @@ export class NodeDisk implements Disk {
     let failure: unknown
     for (const direct of [O_DIRECT, 0]) {
       const flags = O_WRONLY | direct
+      let writer: AppendWriter | undefined
       try {
         const fd = await call<number>((done) => fs.open(probe, flags | O_CREAT | O_EXCL, fileMode, done))
         try {
           const isDirect = direct !== 0
-          return new NodeAppendWriter(
+          writer = new NodeAppendWriter(
             (onDone) => new storageAddon.LogWriter(fd, isDirect, this.#forced, block, onDone),
             flags,
             this.#openFile,
@@ -456,12 +457,14 @@ export class NodeDisk implements Disk {
         }
       } catch (error) {
         failure = error
-      } finally {
-        // An open that fails with EINVAL leaves the file behind all the same.
-        await this.unlink(probe).catch((error: unknown) => {
-          if (!isMissing(error)) throw error
-        })
       }
+      // An open that fails with EINVAL leaves the file behind all the same.
+      await this.unlink(probe).catch(async (error: unknown) => {
+        if (isMissing(error)) return
+        await writer?.close()
+        throw error
+      })
+      if (writer !== undefined) return writer
     }
     if (!isNoRoom(failure)) throw failure
     // No room even for an empty file, so nothing can be tried here: what every file system takes, until the next start.

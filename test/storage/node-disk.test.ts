@@ -223,6 +223,24 @@ test('the collector may run while a write is in flight', async (t) => {
   await device.close()
 })
 
+test('a probe whose file cannot be removed leaves no descriptor open', (t) => {
+  const diskModule = path.resolve(openModule, '../disk.js')
+  // In a process of its own: here other tests open descriptors meanwhile.
+  const script = `import(${JSON.stringify(diskModule)}).then(async ({ NodeDisk, systemError }) => {
+    const disk = new NodeDisk()
+    disk.unlink = async (file) => { fs.unlinkSync(file); throw systemError(5, 'unlink') }
+    const count = async () => {
+      const code = await disk.appendWriter(${JSON.stringify(scratch(t))}).catch((error) => error.code)
+      // The loop gives the last one back at the end of its turn.
+      await new Promise(setImmediate).then(() => new Promise(setImmediate))
+      return [code, fs.readdirSync('/proc/self/fd').length]
+    }
+    const [[, before], [code, after]] = [await count(), await count()]
+    console.log(code, String(after - before))
+  })`
+  t.is(spawnSync(process.execPath, ['-e', script], { encoding: 'utf8' }).stdout, 'EIO 0\n')
+})
+
 test('checksums of the addon are those of the format', (t) => {
   const bytes = Buffer.from('123456789')
   t.is(storageAddon.crc32(bytes, 0, 9, 0), 0x89a1897f)
