@@ -26,6 +26,8 @@ export interface ShellOptions {
   /** `.cluster` and `.describe` as JSON. */
   readonly isJson: boolean
   readonly write: (text: string) => void
+  /** Resolves when the reader has taken what was written; undefined: it keeps up. */
+  readonly drained: () => Promise<unknown> | undefined
   /** Of the terminal that shows the output, if one does. */
   readonly columns: () => number | undefined
 }
@@ -39,6 +41,7 @@ export class ShellSession {
   readonly client: Client
   readonly database: string
   readonly write: ShellOptions['write']
+  readonly #drained: ShellOptions['drained']
   readonly #columns: ShellOptions['columns']
   mode: Mode
   isJson: boolean
@@ -48,12 +51,13 @@ export class ShellSession {
   isOver = false
   #open: OpenTransaction | undefined
 
-  constructor({ client, database, mode, isJson, write, columns }: ShellOptions) {
+  constructor({ client, database, mode, isJson, write, drained, columns }: ShellOptions) {
     this.client = client
     this.database = database
     this.mode = mode
     this.isJson = isJson
     this.write = write
+    this.#drained = drained
     this.#columns = columns
   }
 
@@ -77,7 +81,7 @@ export class ShellSession {
     }
   }
 
-  /** Writes what comes, and hears Ctrl-C meanwhile. */
+  /** Writes what comes, no faster than it is read, and hears Ctrl-C meanwhile. */
   async show(parts: AsyncIterable<string>): Promise<void> {
     let turnAtMs = performance.now()
     let isWithinLine = false
@@ -85,6 +89,7 @@ export class ShellSession {
       for await (const part of parts) {
         this.write(part)
         if (part !== '') isWithinLine = !part.endsWith('\n')
+        await this.#drained()
         if (performance.now() - turnAtMs < turnMs) continue
         await nextTurn()
         turnAtMs = performance.now()

@@ -2,6 +2,7 @@
  * `dqlite shell`: flags, and whether a person types, a script comes on standard input, or all is in an argument. What is
  * done with a statement is shell-session.ts's.
  */
+import { once } from 'node:events'
 import { DqliteError } from '../errors.js'
 import { clientFromFlags, runOnce } from './cluster-client.js'
 import type { ClusterFlags, GoTlsFlags } from './cluster-flags.js'
@@ -34,6 +35,8 @@ export async function shell(database: string, command: string | undefined, flags
     mode,
     isJson,
     write: (text) => void stdout.write(stdout.isTTY ? printable(text) : text),
+    // A pipe takes all that it is given into the memory of this process. If it fails, main.ts ends the process.
+    drained: () => (stdout.writableNeedDrain ? once(stdout, 'drain') : undefined),
     columns: () => (stdout.isTTY ? stdout.columns : undefined),
   })
   try {

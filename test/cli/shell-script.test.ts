@@ -1,9 +1,12 @@
 /** `dqlite shell` as scripts meet it: dumps that other members read, CSV files with a mistake, results as JSON. */
 import test, { type ExecutionContext } from 'ava'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { clientFromFlags } from '../../lib/cli/cluster-client.js'
+import { cliPath } from '../../lib/cli/node-process.js'
 import { hasCNode, startCCluster, startOwnCluster, type TestCluster } from '../support/cluster.js'
 import { dqlite, dqliteWith } from '../support/command.js'
 import { startNodes } from '../support/nodes.js'
@@ -286,4 +289,18 @@ test.serial('a refused row names its own line, whatever its table does on a conf
     withFile(t, `conflict-${i}`, csv, `CREATE TABLE t (a UNIQUE ON CONFLICT ${action}, b); ${begin} .import FILE t`),
   )
   for (const each of await Promise.all(said)) t.is(each, 'dqlite: line 202: UNIQUE constraint failed: t.a\n')
+})
+
+test.serial('a script is not far ahead of whoever reads its output, which would pile up in its memory', async (t) => {
+  const [address] = cluster.addresses as [string]
+  await using client = await clientFromFlags({ servers: address }, { database: 'slow' })
+  const rows = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 8) SELECT zeroblob(500000) FROM n'
+  const script = `${rows}; CREATE TABLE late (a)`
+  const child = spawn(process.execPath, [cliPath, 'shell', '-s', address, '--mode', 'csv', 'slow', script])
+  const closed = once(child, 'close')
+  let bytesBehind = 0
+  for await (const chunk of child.stdout as AsyncIterable<Buffer>)
+    if ((await client.query('SELECT 1 FROM sqlite_master')).length > 0) bytesBehind += chunk.length
+  t.deepEqual(await closed, [0, null])
+  t.true(bytesBehind < 1_000_000, `${bytesBehind} bytes`)
 })
