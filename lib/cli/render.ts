@@ -100,6 +100,8 @@ function csvCell(value: SqlValue): string {
   if (value === null) return ''
   if (value instanceof Uint8Array) return hex(value)
   if (value instanceof Date) return value.toISOString()
+  // As it is stored: imported again, the word would be a text, and to SQLite the text 'true' is false.
+  if (typeof value === 'boolean') return value ? '1' : '0'
   const text = String(value)
   return text === '' || /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
 }

@@ -304,3 +304,10 @@ test.serial('a script is not far ahead of whoever reads its output, which would 
   t.deepEqual(await closed, [0, null])
   t.true(bytesBehind < 1_000_000, `${bytesBehind} bytes`)
 })
+
+test.serial('booleans that are written as CSV and imported again are no texts', async (t) => {
+  const make = 'CREATE TABLE t (id, paid BOOLEAN);'
+  const csv = await withFile(t, 'flags', '', `${make} INSERT INTO t VALUES ('a', true), ('b', false); SELECT * FROM t`)
+  const script = `${make} .import FILE t; SELECT id, typeof(paid) AS type FROM t WHERE paid`
+  t.is(await withFile(t, 'flags-again', csv, script), 'id,type\na,integer\n')
+})
