@@ -55,11 +55,13 @@ export async function importRows(
     )
   let dangling: Dangling | undefined
   const act = async (tx: Calls, singlyFrom: number): Promise<void> => {
-    await tx.exec(
-      `CREATE TABLE IF NOT EXISTS ${quoted(table)} (${columns.map((name) => `${name} TEXT`).join(', ')})`,
-      [],
-      { signal },
-    )
+    // IF NOT EXISTS does not see a temporary table, which would get the rows beside an empty one that stays.
+    if ((await tx.query(temporaryTables, [table], { signal })).length === 0)
+      await tx.exec(
+        `CREATE TABLE IF NOT EXISTS ${quoted(table)} (${columns.map((name) => `${name} TEXT`).join(', ')})`,
+        [],
+        { signal },
+      )
     // A row may refer to one of a later statement. COMMIT checks that, and ends the setting; in somebody else's transaction
     // it would hold for their statements too, and to end it sooner makes SQLite forget what is wrong.
     const refersToItself = (await tx.query(selfReferences, [table, table], { signal })).length > 0
@@ -108,6 +110,7 @@ class SomeRefused extends Error {
   }
 }
 
+const temporaryTables = "SELECT 1 FROM sqlite_temp_master WHERE type IN ('table', 'view') AND name = ? COLLATE NOCASE"
 const deferForeignKeys = 'PRAGMA defer_foreign_keys = ON'
 const selfReferences =
   'SELECT 1 FROM pragma_foreign_keys, pragma_foreign_key_list(?) WHERE foreign_keys AND "table" = ? COLLATE NOCASE'

@@ -311,3 +311,8 @@ test.serial('booleans that are written as CSV and imported again are no texts', 
   const script = `${make} .import FILE t; SELECT id, typeof(paid) AS type FROM t WHERE paid`
   t.is(await withFile(t, 'flags-again', csv, script), 'id,type\na,integer\n')
 })
+
+test.serial('rows that are imported into a temporary table leave no table in the database', async (t) => {
+  const script = 'CREATE TEMP TABLE stage (a); .import FILE stage; SELECT * FROM stage; .tables'
+  t.is(await withFile(t, 'staged', 'a\n1\n', script), 'a\n1\n')
+})
