@@ -15,12 +15,13 @@ export const schemaQuery =
   "SELECT type, name, sql, tbl_name FROM sqlite_master WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY type = 'table' DESC, rowid"
 
 /** Columns that can be written: generated ones are not among them. */
-export const columnsQuery = 'SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 0 ORDER BY cid'
+export const columnsQuery = "SELECT name FROM pragma_table_xinfo(?, 'main') WHERE hidden = 0 ORDER BY cid"
 
 /** Is the rowid a value of its own? Not where it is the key, which then has no index, nor WITHOUT ROWID. */
-const ownRowidQuery = `SELECT NOT EXISTS (SELECT 1 FROM pragma_table_info(?1) WHERE pk)
-  OR EXISTS (SELECT 1 FROM pragma_index_list(?1) i, pragma_index_xinfo(i.name) c WHERE i.origin = 'pk' AND c.cid = -1)`
-const takenNamesQuery = 'SELECT lower(name) FROM pragma_table_xinfo(?)'
+const ownRowidQuery = `SELECT NOT EXISTS (SELECT 1 FROM pragma_table_info(?1, 'main') WHERE pk)
+  OR EXISTS (SELECT 1 FROM pragma_index_list(?1, 'main') i, pragma_index_xinfo(i.name, 'main') c
+    WHERE i.origin = 'pk' AND c.cid = -1)`
+const takenNamesQuery = "SELECT lower(name) FROM pragma_table_xinfo(?, 'main')"
 export const rowidNames = ['rowid', '_rowid_', 'oid']
 
 /** The quote() of older members says Inf, which is a name in SQL; and a text ends for it with a NUL. */
@@ -76,10 +77,9 @@ export async function* sqlDump(target: Calls, signal: AbortSignal | undefined): 
       if (rowid !== undefined) columns.unshift(rowid)
     }
     const values = joined(columns.map(literalOf))
-    const rows = target.stream<[string | Uint8Array]>(`SELECT CAST(${values} AS ${rowType}) FROM ${quoted(name)}`, [], {
-      rowMode: 'array',
-      signal,
-    })
+    // With its schema, as in all questions about it: a temporary table may have the same name.
+    const select = `SELECT CAST(${values} AS ${rowType}) FROM main.${quoted(name)}`
+    const rows = target.stream<[string | Uint8Array]>(select, [], { rowMode: 'array', signal })
     const into = `INSERT INTO ${quoted(name)} (${columns.join(',')}) VALUES`
     for await (const [row] of rows) yield `${into}(${typeof row === 'string' ? row : exactly(row)});\n`
   }

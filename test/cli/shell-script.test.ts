@@ -117,6 +117,12 @@ test('a dump keeps rowids, by which an index of words finds its rows', async (t)
   t.is(await afterDump(t, 'rowids', script, questions), 'body,id,a\ntwo,7,8\n')
 })
 
+test('a dump has the rows of a table, not those of a temporary one that hides it', async (t) => {
+  const script = `CREATE TABLE t (a, b); INSERT INTO t (rowid, a, b) VALUES (7, 'kept', 2);
+    CREATE TEMP TABLE t (a INTEGER PRIMARY KEY, rowid); INSERT INTO t VALUES (1, 1)`
+  t.is(await afterDump(t, 'hidden', script, 'SELECT rowid, * FROM t'), 'rowid,a,b\n7,kept,2\n')
+})
+
 test('a dump keeps user_version and application_id', async (t) => {
   const script = 'PRAGMA user_version = 7; PRAGMA application_id = -9'
   const questions = 'SELECT * FROM pragma_user_version, pragma_application_id'
