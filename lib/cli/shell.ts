@@ -56,7 +56,7 @@ export async function shell(database: string, command: string | undefined, flags
 async function runScript(session: ShellSession, script: readonly Buffer[]): Promise<void> {
   for (const item of itemsOf(script, 'the last statement is not complete: a text or comment is open')) {
     await session.run(item)
-    if (session.isOver) return
+    if (session.isOver) break
   }
   if (session.inTransaction)
     throw new DqliteError('SQLITE_ERROR', 'the script left a transaction open; it has been rolled back')

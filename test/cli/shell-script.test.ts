@@ -82,6 +82,15 @@ test('what stands behind BEGIN, COMMIT or ROLLBACK is not passed over', async (t
   t.like(await run(script), { stdout: 'kept\n', stderr: '' })
 })
 
+test('a script that leaves by .exit has failed if that rolls its transaction back', async (t) => {
+  const run = (script: string) => dqlite('shell', '-s', cluster.addresses[0]!, 'exit', script)
+  t.like(await run('BEGIN; CREATE TABLE lost (a); .exit'), {
+    status: 1,
+    stderr: 'dqlite: the script left a transaction open; it has been rolled back\n',
+  })
+  t.deepEqual(await run('.tables; .exit; SELEC'), { status: 0, stdout: '', stderr: '' })
+})
+
 test('a file that is not UTF-8 is refused', async (t) => {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-import-'))
   t.teardown(() => rmSync(dir, { recursive: true, force: true }))
