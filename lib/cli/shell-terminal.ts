@@ -144,13 +144,13 @@ class Conversation {
     const running = new AbortController()
     this.#running = running
     let hadTransaction = false
-    let wantsTransaction = false
+    let done = 0
     try {
       for (const item of items) {
         hadTransaction = this.#session.inTransaction
-        wantsTransaction = hadTransaction || opensTransaction(item.text)
         await this.#session.run(item, running.signal)
         if (this.#session.isOver) return
+        done++
       }
     } catch (error) {
       this.#forget()
@@ -158,8 +158,11 @@ class Conversation {
       const isRolledBack = hadTransaction && !this.#session.inTransaction && !isUnknown
       const outcome = isRolledBack ? '; the transaction was rolled back' : ''
       this.#session.write(`Error: ${wordsFor(error, running.signal)}${outcome}\n`)
-      // What was pasted as the rest of a transaction would be committed statement by statement.
-      if (wantsTransaction && !this.#session.inTransaction && this.#lines.length > 0) {
+      // What was pasted as the rest of a transaction would be committed statement by statement. So would the rest of a
+      // statement whose beginning is forgotten with this line: the body of a trigger.
+      const wantsTransaction = hadTransaction || items.slice(done).some(({ text }) => opensTransaction(text))
+      const isTorn = rest !== '' || (wantsTransaction && !this.#session.inTransaction)
+      if (isTorn && this.#lines.length > 0) {
         this.#lines.length = 0
         this.#session.write('The lines that were typed ahead are not run\n')
       }

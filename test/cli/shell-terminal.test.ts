@@ -74,6 +74,21 @@ atPty('the pasted rest of a transaction that is gone is not run', async (t) => {
   t.regex(output, /0 are there/)
 })
 
+atPty('the pasted rest of what began behind a failure, in its line, is not run', async (t) => {
+  const output = await converse(
+    t,
+    ['dqlite> ', 'CREATE TABLE spared AS SELECT 1 AS a;\r'],
+    ['dqlite> ', 'DROP TRIGGER x; CREATE TRIGGER x AFTER INSERT ON spared BEGIN\rDELETE FROM spared;\rEND;\r'],
+    ['no such trigger', ''],
+    ['dqlite> ', 'DROP TABLE none; BEGIN;\rINSERT INTO spared VALUES (2), (3);\rROLLBACK;\r'],
+    ['no such table', ''],
+    ['dqlite> ', "SELECT count(*) || ' are' || ' there' FROM spared;\r"],
+    ['are there', ''],
+    ['dqlite> ', ctrlD],
+  )
+  t.regex(output, /1 are there/)
+})
+
 atPty('a transaction that is gone with its connection is over for the shell, too', async (t) => {
   await converse(
     t,
