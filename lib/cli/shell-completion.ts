@@ -39,7 +39,8 @@ async function namesOf(session: ShellSession): Promise<string[]> {
   try {
     // Not in an open transaction: an answer that is late would end it.
     const rows = await session.client.query<[string]>(namesQuery, [], { rowMode: 'array', timeoutMs: answerMs })
-    return rows.map(([name]) => name)
+    // readline shows them as they are: they must not steer the terminal.
+    return rows.map(([name]) => name).filter((name) => !/\p{Cc}/u.test(name))
   } catch {
     return [] // no leader, or too slow: the statement itself will say so
   }

@@ -157,6 +157,13 @@ atPty('a table is not wider than the terminal, and no value steers it', async (t
   )
 })
 
+atPty('no name that Tab offers steers the terminal', async (t) => {
+  await using client = await connect({ addresses: cluster.addresses, database: 'pty' })
+  await client.exec('CREATE TABLE offered ("violet_t\u001b[35m", violet_too, violet_two)')
+  const output = await converse(t, ['dqlite> ', 'SELECT vio\t'], ['let_t', '\t'], ['violet_two', ctrlC], ['^C', ctrlD])
+  t.false(output.includes('\u001b[35m'))
+})
+
 function keepHistoryIn(t: ExecutionContext, file: string): void {
   const before = process.env.DQLITE_HISTORY
   process.env.DQLITE_HISTORY = file
