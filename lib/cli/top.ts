@@ -5,6 +5,7 @@
 import { DqliteError } from '../errors.js'
 import { addressesFrom, millisecondsFrom } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
+import { asLine } from '../logger.js'
 import { nodeOptions } from '../options.js'
 import { wholeNumber } from './flag-values.js'
 import { plainJson, say } from './output.js'
@@ -107,7 +108,7 @@ async function live(observer: Observer, intervalMs: number): Promise<void> {
         (report) => (lines = (size) => textOf(report, size)),
         (error: unknown) => {
           if (!(error instanceof DqliteError)) throw error
-          lines = ({ rows }) => [`! ${error.message}`].slice(0, rows)
+          lines = ({ rows }) => [`! ${asLine(error.message)}`].slice(0, rows)
         },
       )
       if ((await Promise.race([looked, ended])) === 'ended') return

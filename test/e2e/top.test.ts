@@ -2,6 +2,7 @@
 import test from 'ava'
 import { once } from 'node:events'
 import { createServer, type AddressInfo } from 'node:net'
+import { encodeResponse } from '../../lib/codec/client-protocol.js'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { dqlite, dqliteIn } from '../support/command.js'
 import { startProcesses } from '../support/processes.js'
@@ -65,3 +66,13 @@ for (const [name, key] of [
     t.true(run.isSane)
     t.true(run.output.endsWith('\u001b[?25h\u001b[?1049l'), 'the cursor and the other screen are back')
   })
+
+atPty('what a member says instead of an answer does not steer the terminal', async (t) => {
+  const refusal = encodeResponse.failure(1, 'in\u001b[35m\nviolet')
+  const member = createServer((socket) => socket.on('error', () => undefined).once('data', () => socket.write(refusal)))
+  t.teardown(() => member.close())
+  await once(member.listen(0, '127.0.0.1'), 'listening')
+  const address = `127.0.0.1:${(member.address() as AddressInfo).port}`
+  const run = await atTerminal([process.execPath, cliPath, 'top', '-s', address], [['violet', 'q']])
+  t.true(run.output.includes('in\\x1b[35m violet'), JSON.stringify(run.output))
+})
