@@ -188,7 +188,7 @@ function findInLists({ done, lists, writers }: History): Anomaly[] {
 
 /**
  * Whoever began after a transaction had ended sees all of it, or after somebody had seen some of it; and so does whoever
- * sees some of it himself. An append that nobody ever saw is in no list, so no cycle tells of it.
+ * sees some of it himself. A cycle would tell of it too, in less plain words.
  */
 function findLost({ operations, done, seen }: History): Anomaly[] {
   const found: Anomaly[] = []
@@ -262,6 +262,15 @@ function findInOrder({ operations, lists, writers, seen }: History): Anomaly[] {
   }
   for (const list of lists.values())
     for (let at = 1; at < list.length; at++) add('ww', writers.get(list[at - 1]!), writers.get(list[at]!))
+  // What was committed and never seen lies behind all that was, in an order that nobody knows.
+  const behind = new Map<number, Operation[]>()
+  for (const operation of nodes)
+    for (const access of operation.accesses) {
+      if (access.type !== 'append' || seen.has(access.value)) continue
+      behind.set(access.key, [...(behind.get(access.key) ?? []), operation])
+      const last = lists.get(access.key)?.at(-1)
+      if (last !== undefined) add('ww', writers.get(last), operation)
+    }
   for (const operation of nodes) {
     if (operation.outcome !== 'done') continue
     for (const access of operation.accesses) {
@@ -269,6 +278,7 @@ function findInOrder({ operations, lists, writers, seen }: History): Anomaly[] {
       const list = lists.get(access.key) ?? []
       if (access.values.length > 0) add('wr', writers.get(access.values.at(-1)!), operation)
       if (access.values.length < list.length) add('rw', operation, writers.get(list[access.values.length]!))
+      else for (const writer of behind.get(access.key) ?? []) add('rw', operation, writer)
     }
   }
   addTime(nodes, edges)

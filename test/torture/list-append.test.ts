@@ -143,6 +143,19 @@ const bad: Readonly<Record<string, { readonly named: string; readonly history: r
       done(10, 11, read(1, 10), read(2, 20)),
     ],
   },
+  'write skew at which nobody looks afterwards': {
+    named: 'G2',
+    history: [done(1, 9, read(1), append(2, 20)), done(2, 8, read(2), append(1, 10))],
+  },
+  'half a transaction of unknown outcome, of which the half that is there is read last': {
+    named: 'G-single-realtime',
+    history: [
+      unknown(1, append(1, 10), append(2, 20)),
+      done(3, 4, append(2, 21)),
+      done(5, 6, read(1)),
+      done(7, 8, read(2, 20, 21)),
+    ],
+  },
   'appends against real time': {
     named: 'G0-realtime',
     history: [done(1, 2, append(1, 10)), done(3, 4, append(1, 11)), done(5, 6, read(1, 11, 10))],
