@@ -353,17 +353,20 @@ export class Watch {
     const sender = this.#members.get(from)
     // Behind a partition a message may outlive its sender, whose machine is another member now, with an empty disk.
     if (sender?.id !== from || sender.isVoteDamaged) return
-    if (message.type === 'requestVoteResult' && message.granted && message.preVote !== true) {
-      const { term, votedFor } = durableVote(sender)
-      check(
-        term > message.term || (term === message.term && votedFor === receiver.id),
-        () =>
-          `${sender.name} votes for server ${receiver.id} in term ${message.term}; its disk says term ${term}, server ${votedFor}`,
-      )
-      if (message.term >= sender.promised.term) {
-        sender.promised.term = message.term
-        sender.promised.votedFor = receiver.id
-      }
+    const isGranted = message.type === 'requestVoteResult' && message.granted && message.preVote !== true
+    // Who asks for votes counts its own.
+    const isCandidate = message.type === 'requestVote' && !message.preVote
+    if (!isGranted && !isCandidate) return
+    const chosen = isCandidate ? from : receiver.id
+    const { term, votedFor } = durableVote(sender)
+    check(
+      term > message.term || (term === message.term && votedFor === chosen),
+      () =>
+        `${sender.name} votes for server ${chosen} in term ${message.term}; its disk says term ${term}, server ${votedFor}`,
+    )
+    if (message.term >= sender.promised.term) {
+      sender.promised.term = message.term
+      sender.promised.votedFor = chosen
     }
   }
 

@@ -1,6 +1,7 @@
 /** What the simulator must notice, with faults that a test plants into its own parts: a witness that sees nothing says nothing. */
 import test from 'ava'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
+import { encodeMetadata } from '../../lib/codec/data-directory.js'
 import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
 import type { MeasuredParts } from '../../lib/node/metrics.js'
 import { checkBounds, checkIdle } from '../../lib/simulator/bounds.js'
@@ -69,6 +70,30 @@ test('two configurations in one place of the log are noticed', (t) => {
   t.throws(() => store(two, 'spare'), { instanceOf: Violation, message: /two different entries 2\/t1/ })
   watch.compareConfigurations(one)
   t.throws(() => watch.compareConfigurations(two), { instanceOf: Violation, message: /members that n2 knows/ })
+})
+
+test('a candidate whose disk lacks its own vote is noticed, unless it only asks for pre-votes', (t) => {
+  const watch = new Watch(new World(1))
+  const [candidate, voter] = [memberOf(1), memberOf(2)]
+  watch.add(candidate)
+  const store = (votedFor: bigint | undefined): void =>
+    candidate.disk.poke(`${candidate.dir}/metadata1`, encodeMetadata({ version: 1, term: 2, votedFor }))
+  const ask = (preVote: boolean): void => {
+    const message = {
+      type: 'requestVote',
+      term: 2,
+      last: { index: 1, term: 1 },
+      disruptLeader: false,
+      preVote,
+    } as const
+    watch.onStep(voter, { type: 'receive', from: candidate.id, address: '10.0.0.1:9001', message })
+  }
+  store(undefined)
+  ask(true)
+  t.throws(() => ask(false), { instanceOf: Violation, message: /^n1 votes for server 1 in term 2; its disk says/ })
+  store(candidate.id)
+  ask(false)
+  t.like(candidate.promised, { term: 2, votedFor: candidate.id })
 })
 
 test('a former leader that may still answer reads when the next one commits is noticed', (t) => {
