@@ -484,7 +484,11 @@ export class Cluster {
     for (const machine of this.machines) this.start(machine)
     await this.#agree()
     // What was under way ends, one way or the other.
+    const agreedAt = this.world.events
     await this.world.run(20_000)
+    // Not what began since: without a majority the last reader asks for ever.
+    const open = this.operations.history.find(({ outcome, began }) => outcome === 'running' && began <= agreedAt)
+    check(open === undefined, () => `liveness: a call of ${open!.client} has not ended, long after its time was up`)
     for (const machine of this.machines) {
       this.watch.compareDatabases(machine)
       this.watch.compareConfigurations(machine)

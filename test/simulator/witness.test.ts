@@ -1,5 +1,6 @@
 /** What the simulator must notice, with faults that a test plants into its own parts: a witness that sees nothing says nothing. */
 import test from 'ava'
+import { Client } from '../../lib/client/client.js'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
 import { encodeMetadata } from '../../lib/codec/data-directory.js'
 import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
@@ -252,6 +253,16 @@ for (const [what, answer, message] of [
       { message },
     )
   })
+
+test.serial('a call that never ends is noticed', async (t) => {
+  const cluster = new Cluster(planWith(1))
+  cluster.later(5000, () => {
+    const client = new Client({ addresses: ['10.0.0.1:9001'] })
+    client.exec = () => new Promise(() => undefined)
+    void cluster.operations.append(client, 'patient', 0)
+  })
+  await t.throwsAsync(cluster.run(), { message: /^liveness: a call of patient has not ended/ })
+})
 
 test.serial('an error of a disk excuses no end for another reason', async (t) => {
   const run = runWith(({ disk }) => (disk.rename = mistake))
