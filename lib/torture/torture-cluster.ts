@@ -80,8 +80,10 @@ export class TortureCluster {
       for (let i = 0; i < options.nodes; i++) await cluster.create()
       await cluster.heal()
     } catch (error) {
+      const [death] = cluster.deaths
       await cluster.stop()
-      throw error
+      // Nobody else gets to see the deaths of this cluster.
+      throw death === undefined ? error : new DqliteError('NO_CONNECTION', death)
     }
     return cluster
   }
@@ -245,8 +247,7 @@ export class TortureCluster {
       for (const member of this.members) {
         // There is room, so a full disk excuses nobody who has ended by now from starting.
         if (member.node === undefined || member.node.hasEnded) member.mayEnd = false
-        if (!(await this.revive(member)))
-          throw new DqliteError('NO_CONNECTION', `${member.name} does not come back: see above`)
+        if (!(await this.revive(member))) throw new DqliteError('NO_CONNECTION', `${member.name} does not come back`)
       }
       try {
         if (await this.#isWhole()) {

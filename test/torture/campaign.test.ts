@@ -101,6 +101,12 @@ test.serial('a member that dies of the end of the run has died', async (t) => {
   t.deepEqual(names(report), ['node-died'])
 })
 
+test.serial('a cluster that does not start says why', async (t) => {
+  process.env['NODE_OPTIONS'] = "--import=data:text/javascript,console.error('no_addon');process.exit(3)"
+  t.teardown(() => delete process.env['NODE_OPTIONS'])
+  await t.throwsAsync(run(t, ['ids', workloads.ids]), { message: /^n1 does not start: .* status 3: no_addon$/ })
+})
+
 test.serial('ids that no call has taken are an anomaly', async (t) => {
   const workload = workloads.ids()
   const judge = workload.judge.bind(workload)
