@@ -93,7 +93,15 @@ export function planFromFlags(flags: TortureFlags): Plan {
 }
 
 async function emptyDirectory(dir: string | undefined): Promise<string> {
-  if (dir === undefined) return mkdtemp(path.join(tmpdir(), 'dqlite-torture-'))
+  if (dir === undefined) {
+    const prefix = path.join(tmpdir(), 'dqlite-torture-')
+    if (`${prefix}XXXXXX`.length > dirCharactersMax)
+      throw new DqliteError(
+        'BAD_OPTION',
+        `the directory for temporary files, ${tmpdir()}, has too long a path for sockets; name another place with --dir`,
+      )
+    return mkdtemp(prefix)
+  }
   const whole = path.resolve(dir)
   let entries: string[]
   try {

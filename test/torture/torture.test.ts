@@ -140,6 +140,13 @@ for (const [args, words] of refused)
     t.regex(stderr, /^dqlite: [^\n]+\n$/)
   })
 
+test('a place for temporary files that is too deep for sockets is refused in one line', async (t) => {
+  const { status, stdout, stderr } = await dqliteIn({ TMPDIR: `/${'x'.repeat(70)}` }, 'torture')
+  t.is(status, 1)
+  t.is(stdout, '')
+  t.regex(stderr, /^dqlite: the directory for temporary files, \/x+, has too long a path .* with --dir\n$/)
+})
+
 test('a directory that is not empty is left alone', async (t) => {
   const dir = await mkdtemp(path.join(tmpdir(), 'dqlite-full-'))
   t.teardown(() => rm(dir, { recursive: true }))
