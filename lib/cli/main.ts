@@ -365,12 +365,18 @@ function usageLine({ code, message }: CommanderError): string {
 }
 
 process.stderr.on('error', () => undefined) // nobody is left to be told
+let hasOutputFailed = false
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   // Nobody reads on: `dqlite … | head`. A member does not need to be heard; others end as by SIGPIPE, with work undone.
   if (error.code === 'EPIPE' && /^dqlite (?:serve|demo)$/.test(asked().name)) return
-  if (error.code === 'EPIPE') process.exit(process.exitCode ?? 141)
-  process.stderr.write(`dqlite: the output cannot be written: ${error.message}\n`)
-  process.exit(1)
+  if (error.code === 'EPIPE') process.exitCode ??= 141
+  else {
+    if (!hasOutputFailed) process.stderr.write(`dqlite: the output cannot be written: ${error.message}\n`)
+    hasOutputFailed = true
+    process.exitCode = 1
+  }
+  // That one ends by itself, when it has taken away its processes, mounts and directory.
+  if (asked().name !== 'dqlite torture') process.exit()
 })
 
 try {

@@ -159,6 +159,8 @@ export async function torture(flags: TortureFlags): Promise<void> {
 
   const ending = new AbortController()
   void whenAskedToEnd({ stdin: isInNamespaces() }).then(() => ending.abort())
+  // Ctrl-C ends a `tee` behind us first, and a terminal that closes takes the output with it.
+  process.stdout.on('error', () => ending.abort())
   const options = {
     dir,
     seed,

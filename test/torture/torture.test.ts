@@ -72,6 +72,19 @@ test.serial('a run that has tested nothing says so', async (t) => {
   t.is(said.stderr, 'dqlite: asked to end before anything was tested\n')
 })
 
+test.serial(
+  'a run that nobody reads any more ends as if it had been asked to, and leaves nothing behind',
+  async (t) => {
+    const dir = await mkdtemp(path.join(tmpdir(), 'dqlite-unread-'))
+    t.teardown(() => rm(dir, { recursive: true, force: true }))
+    const args = ['torture', ...'--nodes 1 --nemesis none --network proxy --dir'.split(' '), dir]
+    const child = spawn(process.execPath, [cliPath, ...args], { stdio: ['ignore', 'pipe', 'ignore'] })
+    child.stdout.destroy()
+    t.deepEqual(await once(child, 'close'), [141, null])
+    t.false(existsSync(dir))
+  },
+)
+
 test('networks come once, and in their own order', (t) => {
   const networks = (network: string) => planFromFlags({ nodes: '3', workload: 'all', nemesis: 'all', network }).networks
   t.deepEqual(networks('proxy,namespaces,proxy'), ['namespaces', 'proxy'])
