@@ -26,6 +26,8 @@ const thinkMsMax = 20
 const pairs = 0.4
 /** Anomalies of one phase in the report; one defect shows in many. */
 const shownMax = 8
+/** For what a workload does while nothing fails. At it the run goes on without it, or it could not even be asked to end. */
+const patienceMsDefault = 90_000
 
 export interface CampaignOptions {
   readonly dir: string
@@ -44,6 +46,8 @@ export interface CampaignOptions {
   readonly say: (line: string) => void
   /** Ends the run early, with a report of what there is. */
   readonly signal?: AbortSignal
+  /** In place of `patienceMsDefault`, for a test. */
+  readonly patienceMs?: number
 }
 
 export interface Tally {
@@ -195,7 +199,7 @@ export class Campaign {
     let hasRecovered = false
     try {
       const first = await cluster.client({ database })
-      await workload.setUp(first)
+      await this.#inTime('the setup', workload.setUp(first))
       await first.close()
       running = Array.from({ length: workersCount }, (_, i) => work(i))
       await this.#torment(cluster, faults, stopping.signal)
@@ -205,7 +209,12 @@ export class Campaign {
       found.push(anomalyOf(error))
     }
     stopping.abort()
-    await Promise.all(running)
+    try {
+      await this.#inTime('a step', Promise.all(running))
+    } catch (error) {
+      found.push(anomalyOf(error))
+      hasRecovered = false
+    }
     if (hasRecovered) found.push(...(await this.#verdict(cluster, played)))
     found.push(...troublesOf(cluster))
     const tally = this.#count(workload)
@@ -228,6 +237,22 @@ export class Campaign {
       this.#options.say(`${played.database} does not hold any more`)
       this.#report(found)
       await this.#keep(played)
+    }
+  }
+
+  async #inTime<T>(what: string, work: Promise<T>): Promise<T> {
+    const { patienceMs = patienceMsDefault } = this.#options
+    let timer: NodeJS.Timeout | undefined
+    const late = new Promise<never>((_, reject) => {
+      timer = setTimeout(
+        () => reject(new DqliteError('TIMEOUT', `${what} has not ended after ${patienceMs} ms`)),
+        patienceMs,
+      )
+    })
+    try {
+      return await Promise.race([work, late])
+    } finally {
+      clearTimeout(timer)
     }
   }
 
@@ -294,7 +319,7 @@ export class Campaign {
     const worker: Worker = { name: 'last', client, chance: this.#chance.fork() }
     const found: Anomaly[] = []
     try {
-      found.push(...(await workload.judge(worker)))
+      found.push(...(await this.#inTime('the check', workload.judge(worker))))
       const [check] = await client.query('PRAGMA integrity_check', [], { rowMode: 'array' })
       if (check?.[0] !== 'ok')
         found.push({ name: 'damaged', text: `SQLite's integrity check says ${String(check?.[0])}` })

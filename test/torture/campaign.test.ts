@@ -8,17 +8,28 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { DqliteError } from '../../lib/errors.js'
-import { Campaign, type Report } from '../../lib/torture/campaign.js'
+import { Campaign, type CampaignOptions, type Report } from '../../lib/torture/campaign.js'
 import { workloads, type TortureWorkload } from '../../lib/torture/workloads.js'
 
 /** One member, to which nothing is done; each workload has one phase. */
-async function run(t: ExecutionContext, ...named: (readonly [string, () => TortureWorkload])[]) {
+const run = (t: ExecutionContext, ...named: Named[]) => runWith(t, {}, named)
+
+type Named = readonly [string, () => TortureWorkload]
+
+async function runWith(t: ExecutionContext, seams: Pick<CampaignOptions, 'patienceMs'>, named: readonly Named[]) {
   const dir = await mkdtemp(path.join(tmpdir(), 'dqlite-campaign-'))
   t.teardown(() => rm(dir, { recursive: true }))
   const said: string[] = []
   const options = { dir, seed: 1, nodes: 1, length: { seconds: 0.2 * named.length }, phases: named.length, flags: [] }
   const report: Report = await new Campaign(
-    { ...options, workloads: new Map(named), nemeses: [], networks: ['proxy'], say: (line) => void said.push(line) },
+    {
+      ...options,
+      ...seams,
+      workloads: new Map(named),
+      nemeses: [],
+      networks: ['proxy'],
+      say: (line) => void said.push(line),
+    },
     { clocks: undefined, canMount: false, missing: new Map() },
   ).run()
   t.log(said.join('\n'))
@@ -105,6 +116,18 @@ test.serial('a cluster that does not start says why', async (t) => {
   process.env['NODE_OPTIONS'] = "--import=data:text/javascript,console.error('no_addon');process.exit(3)"
   t.teardown(() => delete process.env['NODE_OPTIONS'])
   await t.throwsAsync(run(t, ['ids', workloads.ids]), { message: /^n1 does not start: .* status 3: no_addon$/ })
+})
+
+test.serial('a step that never ends is an anomaly, and the end of the run', async (t) => {
+  const workload = workloads.ids()
+  workload.setUp = () => Promise.resolve()
+  workload.step = () => new Promise(() => undefined)
+  const { report } = await runWith(t, { patienceMs: 10 }, [
+    ['stuck', () => workload],
+    ['set', workloads.set],
+  ])
+  t.deepEqual(report.anomalies[0], { name: 'unavailable', text: 'a step has not ended after 10 ms' })
+  t.is(report.phases, 1)
 })
 
 test.serial('ids that no call has taken are an anomaly', async (t) => {
