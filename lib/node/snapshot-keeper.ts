@@ -220,7 +220,7 @@ export class SnapshotKeeper {
       return
     }
     if (!isRunning() || this.#hasReceived()) {
-      await received.discard()
+      await this.#discard(received)
       return
     }
     this.#received = received
@@ -229,7 +229,7 @@ export class SnapshotKeeper {
     const { last } = received.description
     if (this.#received === received && (wanted?.index !== last.index || wanted.term !== last.term)) {
       this.#received = undefined
-      await received.discard()
+      await this.#discard(received)
     }
   }
 
@@ -281,7 +281,11 @@ export class SnapshotKeeper {
   /** Waits for one that is being taken, and drops one that nobody asks for any more. */
   async close(): Promise<void> {
     await this.#settle()
-    // The node has more to close, and its next start removes the file.
-    await this.#received?.discard().catch((error: Error) => this.#options.onWarning(error.message))
+    if (this.#received !== undefined) await this.#discard(this.#received)
+  }
+
+  /** A file that stays harms nobody, and the next start removes it. */
+  #discard(received: ReceivedSnapshot): Promise<void> {
+    return received.discard().catch((error: Error) => this.#options.onWarning(error.message))
   }
 }

@@ -178,3 +178,13 @@ test.serial('only the one that the core waits for is kept, whatever else arrives
   await late
   t.deepEqual(await did(), ['give up 25', 'discard 24'])
 })
+
+test.serial('one that is not wanted and cannot be deleted is a warning, and no internal error', async (t) => {
+  const { arrive, hold, did, seen } = keeping(t)
+  const end = hold('discard 20')
+  const arrived = arrive(snapshotAt(20), snapshotAt(19))
+  await did()
+  end(new DqliteError('DISK_FAILED', 'cannot delete it: EIO'))
+  await t.notThrowsAsync(arrived)
+  t.deepEqual([seen.warnings, seen.failures], [['cannot delete it: EIO'], []])
+})
