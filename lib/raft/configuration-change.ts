@@ -16,7 +16,8 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
   if (leadership === undefined || leadership.transfer !== undefined) return 'notLeader'
   const { promotion } = leadership
   // Whoever removes the server that is to catch up does not want to wait for it: its address may be wrong.
-  const isGivenUp = wish.type === 'remove' && wish.id === promotion?.id
+  const isGivenUp =
+    promotion !== undefined && ((wish.type === 'remove' && wish.id === promotion.id) || isSilent(core, promotion))
   // A leader that has committed nothing of its term may hold a change that a previous one has already replaced.
   const isBusy =
     core.configurations.newest.index > core.commitIndex ||
@@ -24,26 +25,47 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
     !hasCommittedInTerm(core)
   if (isBusy) return 'changeInProgress'
   const { configuration } = core
+  const refusal = whyImpossible(configuration, wish)
+  if (refusal !== undefined) return refusal
+  if (promotion !== undefined) giveUp(core, leadership, promotion)
+  if (wish.type === 'assign') assign(core, leadership, request, wish.id, wish.role)
+  else appendConfiguration(core, leadership, request, changed(configuration, wish))
+  return undefined
+}
+
+function whyImpossible(configuration: Configuration, wish: ConfigurationChange): Refusal | undefined {
   const server = findServer(configuration, wish.id)
   switch (wish.type) {
     case 'add':
       if (server !== undefined) return 'duplicateId'
-      if (configuration.servers.some(({ address }) => address === wish.address)) return 'duplicateAddress'
-      appendConfiguration(core, leadership, request, withServer(configuration, wish.id, wish.address))
-      return undefined
+      return configuration.servers.some(({ address }) => address === wish.address) ? 'duplicateAddress' : undefined
     case 'remove':
       if (server === undefined) return 'unknownId'
       // Nobody could commit, nor ever change it back.
-      if (isOnlyVoter(configuration, wish.id)) return 'badTarget'
-      if (promotion !== undefined) giveUp(core, leadership, promotion)
-      appendConfiguration(core, leadership, request, withoutServer(configuration, wish.id))
-      return undefined
+      return isOnlyVoter(configuration, wish.id) ? 'badTarget' : undefined
     case 'assign':
       if (server === undefined) return 'unknownId'
-      if (server.role === wish.role || isOnlyVoter(configuration, wish.id)) return 'badRole'
-      assign(core, leadership, request, wish.id, wish.role)
-      return undefined
+      return server.role === wish.role || isOnlyVoter(configuration, wish.id) ? 'badRole' : undefined
   }
+}
+
+function changed(configuration: Configuration, wish: ConfigurationChange): Configuration {
+  switch (wish.type) {
+    case 'add':
+      return withServer(configuration, wish.id, wish.address)
+    case 'remove':
+      return withoutServer(configuration, wish.id)
+    case 'assign':
+      return withRole(configuration, wish.id, wish.role)
+  }
+}
+
+/** The part of a round's time for which other changes wait for a server that says nothing. */
+const silentPartOfRound = 0.1
+
+/** It keeps all of its time while nobody else wants a change: one of those may replace a voter that has failed. */
+function isSilent({ options }: Core, { silentTicks }: Promotion): boolean {
+  return silentTicks >= Math.max(options.electionTimeoutTicks, options.catchUpRoundTimeoutTicks * silentPartOfRound)
 }
 
 function assign(core: Core, leadership: Leadership, request: number, id: ServerId, role: Role): void {
@@ -54,7 +76,7 @@ function assign(core: Core, leadership: Leadership, request: number, id: ServerI
     return
   }
   // Dissertation §4.2.1: a new voter that is far behind would stop commits.
-  leadership.promotion = { request, id, round: 1, targetIndex: lastIndex, ticks: 0, hasAnswered: false }
+  leadership.promotion = { request, id, round: 1, targetIndex: lastIndex, ticks: 0, silentTicks: 0, hasAnswered: false }
   leadership.isSendDue = true
 }
 
@@ -88,6 +110,9 @@ export function tickPromotion(core: Core, leadership: Leadership): void {
   if (promotion === undefined) return
   const { maxCatchUpRounds, catchUpRoundTimeoutTicks, electionTimeoutTicks } = core.options
   promotion.ticks++
+  const progress = leadership.others.get(promotion.id)!
+  // A C member says nothing while a snapshot arrives.
+  if (progress.state !== 'snapshot' || !progress.mayBeC) promotion.silentTicks++
   const isLastRoundSlow = promotion.round >= maxCatchUpRounds && promotion.ticks > electionTimeoutTicks
   if (isLastRoundSlow || promotion.ticks > catchUpRoundTimeoutTicks) giveUp(core, leadership, promotion)
 }

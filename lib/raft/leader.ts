@@ -413,7 +413,10 @@ export function handleAppendEntriesResult(core: Core, from: Peer, message: Appen
   if (leadership === undefined || progress === undefined || message.term < core.term) return
   progress.isActive = true
   progress.unansweredProbes = 0
-  if (leadership.promotion?.id === from.id) leadership.promotion.hasAnswered = true
+  if (leadership.promotion?.id === from.id) {
+    leadership.promotion.hasAnswered = true
+    leadership.promotion.silentTicks = 0
+  }
   if (progress.features !== message.features) {
     // A disk that has room again is owed what it could not take.
     if (progress.hasFullDisk) leadership.isSendDue = true

@@ -15,6 +15,8 @@ export interface Promotion {
   round: number
   targetIndex: Index
   ticks: number
+  /** Since it last answered. */
+  silentTicks: number
   hasAnswered: boolean
 }
 

@@ -266,6 +266,14 @@ test('a server that does not catch up can be removed at once, and no other', (t)
   t.deepEqual(settle(raft).outcomes, [])
 })
 
+test('a server that answers while it catches up gives way to no other change, however slow it is', (t) => {
+  const raft = promoting()
+  keepAlive(raft, electionTimeoutTicks)
+  receive(raft, 4n, refused(2, 3, 0))
+  keepAlive(raft, electionTimeoutTicks - 1)
+  t.is(assign(raft, 3n, 'standby'), 'changeInProgress')
+})
+
 test('a change or promotion of a deposed leader has an unknown end (raft-wire §6.7)', (t) => {
   const raft = promoting()
   receive(raft, 2n, append(9, [1, 1]))
