@@ -71,11 +71,11 @@ function isSilent({ options }: Core, { silentTicks }: Promotion): boolean {
 function assign(core: Core, leadership: Leadership, request: number, id: ServerId, role: Role): void {
   const { lastIndex } = core.log
   const progress = leadership.others.get(id)
-  if (role !== 'voter' || progress === undefined || progress.matchIndex === lastIndex) {
+  if (role !== 'voter' || progress === undefined || (progress.matchIndex === lastIndex && progress.isReached)) {
     appendConfiguration(core, leadership, request, withRole(core.configuration, id, role))
     return
   }
-  // Dissertation §4.2.1: a new voter that is far behind would stop commits.
+  // Dissertation §4.2.1: a new voter that is far behind would stop commits. So would one that has all, and is away.
   leadership.promotion = { request, id, round: 1, targetIndex: lastIndex, ticks: 0, silentTicks: 0, hasAnswered: false }
   leadership.isSendDue = true
 }
@@ -89,9 +89,9 @@ function appendConfiguration(core: Core, leadership: Leadership, request: number
   finishRound(core, leadership)
 }
 
-/** Its match has moved: has it caught up, or does another round begin? */
+/** It has acknowledged something: has it caught up, or does another round begin? */
 export function advancePromotion(core: Core, leadership: Leadership, promotion: Promotion, progress: Progress): void {
-  if (progress.matchIndex < promotion.targetIndex) return
+  if (!promotion.hasAnswered || progress.matchIndex < promotion.targetIndex) return
   const { lastIndex } = core.log
   const isFast = promotion.ticks < core.options.electionTimeoutTicks
   // A transfer hands over the log as it is: the change waits.

@@ -538,8 +538,8 @@ function onSuccess(core: Core, leadership: Leadership, progress: Progress, lastL
       leadership.isSendDue = true
       break
   }
-  if (!isNews) return
   if (leadership.promotion?.id === progress.id) advancePromotion(core, leadership, leadership.promotion, progress)
+  if (!isNews) return
   // A transfer waits for its target, and for a commit, which anybody's answer may bring.
   if (leadership.transfer !== undefined) leadership.isSendDue = true
   if (index > core.commitIndex) advanceCommit(core, leadership)

@@ -152,6 +152,15 @@ test('a standby that has everything becomes voter at once (raft-wire §6.7)', (t
   t.is(rolesOf(raft)[3], '4 voter')
 })
 
+test('one that is away does not become voter by a transfer that fails meanwhile', (t) => {
+  const raft = leader({ configuration: members('1', '2', '3', '4s') })
+  raft.step({ type: 'unreachable', to: 4n })
+  assign(raft, 4n, 'voter')
+  t.is(raft.step({ type: 'transfer', request: 5, to: 3n }), undefined)
+  keepAlive(raft, electionTimeoutTicks)
+  t.is(rolesOf(raft)[3], '4 standby')
+})
+
 function promoting(options = {}): Raft {
   const raft = leader({ configuration: members('1', '2', '3', '4x'), log: [1, 1], ...options })
   t0 = nextRequest
