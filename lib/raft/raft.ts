@@ -66,7 +66,7 @@ import type {
   SnapshotDescription,
   Term,
 } from './types.js'
-import { termMax } from './types.js'
+import { indexMax, termMax } from './types.js'
 
 export type { RaftOptions, RestoredState } from './core.js'
 
@@ -429,7 +429,10 @@ function tick(core: Core): void {
 /** C members have no checksums. Stored, these would keep this server from starting or from campaigning. */
 function isImpossible(message: Message): boolean {
   if (message.term > termMax) return true
-  if (message.type === 'installSnapshot') return message.snapshot.last.term > message.term
+  if (message.type === 'installSnapshot') {
+    const { index, term } = message.snapshot.last
+    return term > message.term || index > indexMax
+  }
   if (message.type !== 'appendEntries') return false
   for (const { type, index, term } of message.entries)
     if (term > message.term || (index === 1 && type !== 'configuration')) return true

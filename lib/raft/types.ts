@@ -8,6 +8,8 @@ export type Index = number
 export type Term = number
 /** Far above what elections reach. Nobody listens to who says more. */
 export const termMax: Term = 2 ** 52
+/** Far above what a log reaches, and far below the indexes that stand for questions. No snapshot that says more is taken. */
+export const indexMax: Index = 2 ** 51
 /** 64 bits: ids are random in the dqlite world and do not fit a number. 0n is never a server. */
 export type ServerId = bigint
 

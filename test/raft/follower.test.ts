@@ -398,6 +398,8 @@ test('what no leader can have sent is not stored: no start would accept it', (t)
     append(2, [0, 0], [first, command(2, 5)]),
     append(2, [0, 0], [command(1, 2)]),
     installSnapshot(2, [5, 9]),
+    installSnapshot(2, [Number.MAX_SAFE_INTEGER, 2]),
+    installSnapshot(2, [2 ** 52 + 5, 2]),
   ]) {
     const raft = server({ term: 0, entries: [] })
     receive(raft, 2n, message)
