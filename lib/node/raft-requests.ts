@@ -105,6 +105,12 @@ function refusalError(refusal: Refusal, event: RaftEvent): DqliteError {
       return new DqliteError('SQLITE_ERROR', 'server role is not valid')
     case 'badTarget':
       return new DqliteError('SQLITE_ERROR', 'server ID is not valid')
+    case 'tooFewVotes':
+      return new DqliteError(
+        'SQLITE_ERROR',
+        'no leader could be elected after this change, for a member has lost entries: ' +
+          'let it catch up and transfer leadership, or add another voter first',
+      )
     case 'pipelineFull':
       return new DqliteError('BUSY', "operation can't be performed at this time")
   }

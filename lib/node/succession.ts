@@ -4,7 +4,7 @@
  * out, nor the loop.
  */
 import { findServer, isVoter } from '../raft/configuration.js'
-import { featureDiskFull } from '../raft/core.js'
+import { featureDiskFull, featureForgetful } from '../raft/core.js'
 import type { Raft } from '../raft/raft.js'
 import type { ServerId } from '../raft/types.js'
 import type { DiskHealth } from './disk-health.js'
@@ -112,7 +112,7 @@ export class Succession {
       .filter(({ id }) => id !== behind && isVoter(configuration, id))
       .find(
         ({ isHeard, matchIndex, features }) =>
-          isHeard && matchIndex >= commitIndex && (features & featureDiskFull) === 0,
+          isHeard && matchIndex >= commitIndex && (features & (featureDiskFull | featureForgetful)) === 0,
       )
     this.#forDisk(heir?.id, 'not readable', nowMs)
   }

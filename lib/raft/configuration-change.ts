@@ -2,7 +2,7 @@
  * Changes of the configuration, one server at a time: added, removed, or given another role, a voter's not before it has
  * caught up. That a change is in force as soon as it is in the log, and ends when it is committed, is leader.ts.
  */
-import { findServer, isOnlyVoter, withRole, withServer, withoutServer } from './configuration.js'
+import { findServer, isOnlyVoter, majorityOf, withRole, withServer, withoutServer } from './configuration.js'
 import type { Core } from './core.js'
 import { advanceCommit, appendEntry } from './leader.js'
 import { hasCommittedInTerm, type Leadership, type Promotion } from './leadership.js'
@@ -27,9 +27,11 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
   const { configuration } = core
   const refusal = whyImpossible(configuration, wish)
   if (refusal !== undefined) return refusal
+  const next = changed(configuration, wish)
+  if (canElect(leadership, configuration) && !canElect(leadership, next)) return 'tooFewVotes'
   if (promotion !== undefined) giveUp(core, leadership, promotion)
   if (wish.type === 'assign') assign(core, leadership, request, wish.id, wish.role)
-  else appendConfiguration(core, leadership, request, changed(configuration, wish))
+  else appendConfiguration(core, leadership, request, next)
   return undefined
 }
 
@@ -58,6 +60,12 @@ function changed(configuration: Configuration, wish: ConfigurationChange): Confi
     case 'assign':
       return withRole(configuration, wish.id, wish.role)
   }
+}
+
+/** Decision 14: who has lost entries may give no vote until there is a later term, which then would never come. */
+function canElect({ others }: Leadership, { servers }: Configuration): boolean {
+  const voters = servers.filter(({ role }) => role === 'voter')
+  return voters.filter(({ id }) => others.get(id)?.isForgetful !== true).length >= majorityOf(voters.length)
 }
 
 /** The part of a round's time for which other changes wait for a server that says nothing. */

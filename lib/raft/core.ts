@@ -95,11 +95,13 @@ export interface Peer {
  *   bit 0: this member keeps silent on votes after it has heard a leader, and after it starts, as it may have forgotten
  *   bit 1: its disk is full: it takes entries only if nobody else can, and no snapshot
  *   bit 2: its disk is slow: it should not lead
+ *   bit 3: it has lost entries: it does not campaign, and may vote for nobody of this term (decision 14)
  *   bits 8–31: for how long, in the unit of `now`; 0: it does not say
  */
 export const featureVoteSilence = 1
 export const featureDiskFull = 2
 export const featureDiskSlow = 4
+export const featureForgetful = 8
 const silenceUnit = 2 ** 8
 const silenceMax = 2 ** 24 - 1
 
@@ -262,7 +264,7 @@ export class Core {
 
   get features(): number {
     const disk = (this.isDiskFull ? featureDiskFull : 0) + (this.isDiskSlow ? featureDiskSlow : 0)
-    return this.#features + disk
+    return this.#features + disk + (this.forgotten === undefined ? 0 : featureForgetful)
   }
 
   heardLeader(): void {

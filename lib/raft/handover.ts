@@ -58,7 +58,7 @@ export function continueTransfer(core: Core, leadership: Leadership): void {
   askToTakeOver(core, target)
 }
 
-/** Prefers one that is reached, then one whose disk is good, then the one that has most, then the one heard last. */
+/** Prefers one that may campaign, then one that is reached, whose disk is good, that has most, that was heard last. */
 function furthestVoter(core: Core, leadership: Leadership): Progress | undefined {
   let best: Progress | undefined
   for (const { id, role } of core.configuration.servers) {
@@ -70,6 +70,7 @@ function furthestVoter(core: Core, leadership: Leadership): Progress | undefined
 }
 
 function isBetterHeir(one: Progress, other: Progress): boolean {
+  if (one.isForgetful !== other.isForgetful) return other.isForgetful
   if (one.isReached !== other.isReached) return one.isReached
   if (one.hasGoodDisk !== other.hasGoodDisk) return one.hasGoodDisk
   if (one.matchIndex !== other.matchIndex) return one.matchIndex > other.matchIndex
@@ -91,6 +92,7 @@ export function heir(core: Core): ServerId | undefined {
     if (role !== 'voter' || progress === undefined || progress.hasFullDisk) continue
     if (!progress.isHeard || progress.matchIndex === 0) continue
     able++
+    if (progress.isForgetful) continue
     if (progress.hasGoodDisk && (best === undefined || isBetterHeir(progress, best))) best = progress
   }
   return able < majorityOf(voterCount(core.configuration)) ? undefined : best?.id

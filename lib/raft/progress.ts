@@ -3,7 +3,7 @@
  * Arithmetic only; what to send, and what an answer means, is leader.ts.
  */
 import assert from 'node:assert/strict'
-import { featureDiskFull, featureDiskSlow, featureVoteSilence, type RaftOptions } from './core.js'
+import { featureDiskFull, featureDiskSlow, featureForgetful, featureVoteSilence, type RaftOptions } from './core.js'
 import type { Entry, Index, ServerId } from './types.js'
 
 //                    success                       window full: wait
@@ -53,6 +53,10 @@ export class Progress {
   /** Nothing that it says speaks against it as a leader. C members say nothing. */
   get hasGoodDisk(): boolean {
     return (this.features & (featureDiskFull | featureDiskSlow)) === 0
+  }
+
+  get isForgetful(): boolean {
+    return (this.features & featureForgetful) !== 0
   }
 
   get isHeard(): boolean {

@@ -343,6 +343,27 @@ test('removing the leader of a cluster elects another at once', (t) => {
   t.is(cluster.leader.commitIndex, cluster.leader.lastIndex)
 })
 
+test('no change leaves voters that need the vote of one who has lost entries: nobody could be elected (decision 14)', (t) => {
+  const cluster = new Cluster(three)
+  const old = cluster.elect()
+  cluster.loseLog(2n)
+  cluster.tick(electionTimeoutTicks)
+  t.is(ask(old, { type: 'remove', id: 1n }), 'tooFewVotes')
+  t.is(assign(old, 3n, 'standby'), 'tooFewVotes')
+  cluster.step(1n, { type: 'transfer', request: 1, to: 3n })
+  cluster.tick(testOptions.heartbeatTicks)
+  t.is(ask(cluster.raft(3n), { type: 'remove', id: 1n }), undefined)
+})
+
+test('who has lost entries can be removed, and does not become the second voter (decision 14)', (t) => {
+  const cluster = new Cluster(members('1', '2s'))
+  const { leader } = cluster
+  cluster.loseLog(2n)
+  cluster.tick(electionTimeoutTicks)
+  t.is(assign(leader, 2n, 'voter'), 'tooFewVotes')
+  t.is(ask(leader, { type: 'remove', id: 2n }), undefined)
+})
+
 // ------------------------------------------------------------------------------------------------ a life
 
 test('a cluster grows from one to three voters and shrinks again', (t) => {

@@ -286,6 +286,7 @@ interface Disk {
   votedFor: ServerId | undefined
   snapshot: SnapshotDescription | undefined
   entries: Entry[]
+  forgotten?: EntryId
 }
 
 export interface Member {
@@ -335,6 +336,17 @@ export class Cluster {
 
   restart(id: ServerId): Member {
     return this.start(id, this.get(id).disk)
+  }
+
+  /** A restart with a log that is lost, and of which nobody knows where it ended (decision 14). */
+  loseLog(id: ServerId): Member {
+    const { disk } = this.get(id)
+    return this.start(id, {
+      ...disk,
+      snapshot: undefined,
+      entries: [],
+      forgotten: { term: disk.term, index: Infinity },
+    })
   }
 
   get(id: ServerId): Member {

@@ -226,3 +226,14 @@ test('a cluster hands over within a round trip, and nothing is lost', (t) => {
   cluster.tick(testOptions.heartbeatTicks)
   for (const { raft } of cluster.members.values()) t.is(raft.commitIndex, lastIndex + 1)
 })
+
+test('who has lost entries is not chosen as successor: it would not campaign (decision 14)', (t) => {
+  const cluster = new Cluster(three)
+  const old = cluster.elect()
+  cluster.loseLog(2n)
+  cluster.tick(electionTimeoutTicks)
+  t.is(cluster.raft(2n).lastPersisted, old.lastIndex)
+  t.is(old.heir, 3n)
+  cluster.step(old.id, { type: 'transfer', request: 1, to: undefined })
+  t.is(cluster.leader.id, 3n)
+})
