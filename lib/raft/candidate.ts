@@ -30,6 +30,7 @@ export function isOwnLogPersisted(core: Core): boolean {
 export function campaign(core: Core, { isTransfer = false } = {}): void {
   assert(core.state !== 'leader')
   assert(core.canCampaign)
+  core.isInTheWay = false
   core.state = 'candidate'
   core.leader = undefined
   core.resetElectionTimer()
@@ -141,6 +142,8 @@ export function handleRequestVote(core: Core, from: Peer, message: RequestVote):
   if (term > core.term) becomeFollower(core, term)
   const isGranted = isGrantable(core, from, message)
   if (preVote && !isGranted) moveUpInLine(core)
+  // Only entries of a later term can have replaced the change by which it takes us for a voter.
+  if (message.last.term < core.log.lastTerm) core.isInTheWay = true
   answer(core, from, message, isGranted)
 }
 

@@ -188,6 +188,8 @@ export class Core {
   ticksSinceLeader = Infinity
   /** Nobody listens where the leader did. A hint that makes us ask earlier, and gets us no vote. */
   isLeaderGone = false
+  /** Since we last campaigned or heard a leader, somebody whose log is behind ours has asked for our vote. */
+  isInTheWay = false
   /**
    * What we may once have acknowledged and no longer have (decision 14). Until our log is as up-to-date as this again we
    * vote and campaign as if it still were in it: what was committed with our help must not depend on our memory.
@@ -275,6 +277,7 @@ export class Core {
     }
     this.electionElapsedTicks = 0
     this.ticksSinceLeader = 0
+    this.isInTheWay = false
   }
 
   // -------------------------------------------------------------------------------------------------- term and vote
@@ -431,10 +434,13 @@ export class Core {
    * May this server ask for votes? A voter may. So may one that an uncommitted change demotes or removes: it may be the
    * only one that can bring the change to those that have to commit it (dissertation §4.2.2). Any configuration above
    * what is known to be committed may be the one in force: after a restart the others know more of that than we do.
+   * So may one that only a candidate takes for a voter, by a change that a later leader has dropped, and whose newer log stands
+   * in that one's way: no other voter may get past the candidate either.
    * Not one whose log is behind what it has forgotten: it could not vote for itself.
    */
   get canCampaign(): boolean {
     if (this.forgotten !== undefined) return false
+    if (this.isInTheWay) return true
     return isVoter(this.configuration, this.id) || this.configurations.isVoterSince(this.commitIndex, this.id)
   }
 

@@ -8,7 +8,7 @@
  */
 import assert from 'node:assert/strict'
 import { advancePromotion, tickPromotion } from './configuration-change.js'
-import { configurationByteLength, isOnlyVoter, isVoter, majorityOf, voterCount } from './configuration.js'
+import { configurationByteLength, isOnlyVoter, majorityOf, voterCount } from './configuration.js'
 import type { Core, Peer } from './core.js'
 import { becomeFollower } from './follower.js'
 import { abdicate, continueTransfer, isLeaving, tickTransfer } from './handover.js'
@@ -226,14 +226,12 @@ function commitTo(core: Core, index: Index): void {
     refreshLease(core, leadership)
   }
 
-  const newest = core.configurations.at(index)
-  if (newest.index <= before) return
   if (leadership.change !== undefined && leadership.change.index <= index) {
     core.outcomes.push({ request: leadership.change.request, result: 'done' })
     leadership.change = undefined
   }
   // raft-wire §6.7, dissertation §4.2.2: who is no voter any more leads until that is committed, and no longer.
-  if (!isVoter(newest.configuration, core.id)) abdicate(core, leadership)
+  if (!leadership.hasVote && core.configurations.newest.index <= index) abdicate(core, leadership)
 }
 
 // ------------------------------------------------------------------------------------------------ replication
