@@ -206,7 +206,7 @@ export const nodeOptions = {
     'Uncommitted bytes of a leader; at it, new writers wait.',
   ),
   committedBytesMax: number(
-    4 * MiB,
+    1 * MiB,
     'bytes',
     4 * KiB,
     1 * GiB,

@@ -4,8 +4,8 @@
  */
 import type { Crc32 } from './codec/bytes.js'
 
-/** Summed in one turn: about a millisecond. */
-export const turnBytesMax = 4 * 1024 * 1024
+/** Summed in one turn, by each of those who sum: under a millisecond, also of memory that no cache has. */
+export const turnBytesMax = 1024 * 1024
 
 export class TurnwiseCrc {
   readonly #crc32: Crc32
