@@ -129,4 +129,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
         'a bit in the length of CONNECT switched the checksums of its connection off, and a damaged entry was stored',
       pinnedBy: 'listener.test.ts',
     },
+    {
+      run: { seed: 710462, damage: true, brief: true },
+      found: 'an error of the disk while an unwanted snapshot was deleted came out as an internal error',
+      pinnedBy: 'snapshot-keeper.test.ts',
+    },
   ]
