@@ -360,7 +360,9 @@ function remarksOf(found: {
     const ofDisk = figures && diskRemarks[figures.disk]
     if (ofDisk !== undefined) remarks.push(`${address} ${ofDisk}`)
     if (figures?.isCatchingUp === true)
-      remarks.push(`${address} lost entries, and does not vote for who lacks them; a leader sends them to it`)
+      remarks.push(
+        `${address} lost entries, and does not vote for who lacks them; a leader sends them to it; if this stays so, transfer leadership`,
+      )
   }
   if (leaders.length === 1)
     for (const server of voters) {

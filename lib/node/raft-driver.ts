@@ -243,7 +243,7 @@ export class RaftDriver implements Replicator {
       // Members of ours say so by this bit; C's leave it 0.
       takesLargeSnapshots: (to) => this.#raft.progress().some(({ id, features }) => id === to && (features & 1) !== 0),
       onUnreachable: (to) => this.onUnreachable(to),
-      onUnread: (to) => this.#succession.forMember(to),
+      onUnread: (to) => this.#succession.ifUnread(to),
       onWarning: this.#options.onWarning,
       onFailure: (error) => this.#leaveOffice(error),
     })
@@ -743,6 +743,7 @@ export class RaftDriver implements Replicator {
     const news = this.#disk.look(now, this.#leading === undefined ? undefined : raft)
     if (news !== undefined) this.#step({ type: 'disk', ...news })
     this.#succession.ifDiskIsBad(now)
+    this.#succession.ifTermIsNeeded()
     // With no more to apply nobody else would ask. Not while something is half applied.
     if (this.#snapshots.isOwed && !this.#applier.isDraining && raft.installingSnapshot === undefined)
       this.#snapshots.takeIfDue(raft.lastApplied)

@@ -1,12 +1,12 @@
 /**
- * Leadership on its way to another member: when this node gives it away (before it stops, or because of its disk), to whom,
+ * Leadership on its way to another member: when this node gives it away (before it stops, because of its disk, or for a new term), to whom,
  * and how long requests wait for the next leader. Asks for a transfer as any client would; does not know how Raft carries it
  * out, nor the loop.
  */
 import { findServer, isVoter } from '../raft/configuration.js'
 import { featureDiskFull, featureForgetful } from '../raft/core.js'
 import type { Raft } from '../raft/raft.js'
-import type { ServerId } from '../raft/types.js'
+import type { Index, ServerId, Term } from '../raft/types.js'
 import type { DiskHealth } from './disk-health.js'
 import type { Replicator } from './replicator.js'
 
@@ -15,7 +15,10 @@ const successorLookMs = 500
 
 export interface SuccessionOptions {
   readonly replicator: Pick<Replicator, 'id' | 'isLeader' | 'isTransferring' | 'transfer'>
-  readonly raft: Pick<Raft, 'configuration' | 'commitIndex' | 'heir' | 'isSuccessorAway' | 'leaseUntil' | 'progress'>
+  readonly raft: Pick<
+    Raft,
+    'configuration' | 'commitIndex' | 'lastIndex' | 'term' | 'heir' | 'isSuccessorAway' | 'leaseUntil' | 'progress'
+  >
   readonly disk: DiskHealth
   readonly electionTimeoutMs: number
   /** This node leads, or knows who does. */
@@ -29,6 +32,8 @@ export class Succession {
   /** Set from the start of a transfer until somebody leads again. */
   #endsAtMs: number | undefined
   #waiting: (() => void)[] = []
+  /** A voter that has lost entries, and where our log ended when we first heard of it: it cannot have lost more. */
+  #forgetful: { readonly id: ServerId; readonly term: Term; readonly lastIndex: Index } | undefined
 
   constructor(options: SuccessionOptions) {
     this.#options = options
@@ -98,30 +103,55 @@ export class Succession {
   /** A leader's disk is full or slow. */
   ifDiskIsBad(nowMs: number): void {
     const { replicator, raft, disk } = this.#options
-    if (replicator.isLeader && disk.shouldNotLead(nowMs)) this.#forDisk(raft.heir, disk.state, nowMs)
+    if (replicator.isLeader && disk.shouldNotLead(nowMs))
+      this.#handOver(raft.heir, `the disk of this one is ${disk.state}`, nowMs)
   }
 
-  /** Another disk may give `behind` what ours does not. Not Raft's `heir`, who must do without us: we go on storing entries. */
-  forMember(behind: ServerId): void {
+  /**
+   * Decision 14: a voter that does not know how much it has lost gives no vote before it has an entry of a later term. Left to
+   * the next failure, that term may never come: the election would need its vote.
+   */
+  ifTermIsNeeded(): void {
+    const { raft } = this.#options
+    const voter = raft
+      .progress()
+      .find(
+        ({ id, features, isHeard }) =>
+          (features & featureForgetful) !== 0 && isHeard && isVoter(raft.configuration, id),
+      )
+    if (voter === undefined) this.#forgetful = undefined
+    else if (this.#forgetful?.id !== voter.id || this.#forgetful.term !== raft.term)
+      this.#forgetful = { id: voter.id, term: raft.term, lastIndex: raft.lastIndex }
+    else if (voter.matchIndex >= this.#forgetful.lastIndex)
+      this.#forMember(voter.id, `server ${voter.id} has lost entries, and votes again in a new term`)
+  }
+
+  /** Another disk may give `behind` what ours does not. */
+  ifUnread(behind: ServerId): void {
+    this.#forMember(behind, 'the disk of this one is not readable')
+  }
+
+  /** Not to Raft's `heir`, who must do without us: we go on storing entries. */
+  #forMember(member: ServerId, why: string): void {
     const { replicator, raft, disk, clock } = this.#options
     const nowMs = clock()
     if (!replicator.isLeader || !disk.handoverPause.isOver(nowMs)) return
     const { configuration, commitIndex } = raft
     const heir = raft
       .progress()
-      .filter(({ id }) => id !== behind && isVoter(configuration, id))
+      .filter(({ id }) => id !== member && isVoter(configuration, id))
       .find(
         ({ isHeard, matchIndex, features }) =>
           isHeard && matchIndex >= commitIndex && (features & (featureDiskFull | featureForgetful)) === 0,
       )
-    this.#forDisk(heir?.id, 'not readable', nowMs)
+    this.#handOver(heir?.id, why, nowMs)
   }
 
-  #forDisk(heir: ServerId | undefined, state: string, nowMs: number): void {
+  #handOver(heir: ServerId | undefined, why: string, nowMs: number): void {
     if (heir === undefined) return
     const { replicator, disk, onWarning } = this.#options
     disk.handoverPause.begin(nowMs)
-    onWarning(`leadership is handed over to server ${heir}: the disk of this one is ${state}`)
+    onWarning(`leadership is handed over to server ${heir}: ${why}`)
     replicator.transfer(heir).catch((error: unknown) => this.#onFailed(error))
   }
 

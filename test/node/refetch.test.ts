@@ -1,15 +1,21 @@
 // Whole nodes: a member whose log is damaged comes back by itself.
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import os from 'node:os'
 import path from 'node:path'
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/client/client.js'
 import { Node } from '../../lib/node/node.js'
 import { until } from '../support/wire.js'
 
-test('a member with a damaged segment fetches its log from the others, and votes again when it has it', async (t) => {
+const closedSegments = (dir: string): string[] =>
+  readdirSync(dir)
+    .filter((name) => /^\d{16}-\d{16}$/.test(name))
+    .sort()
+
+/** Three voters, of which the first leads. `dir` is that of the third. */
+async function threeVoters(t: ExecutionContext) {
   const root = await mkdtemp(path.join(os.tmpdir(), 'dqlite-refetch-'))
   t.teardown(() => rm(root, { recursive: true, force: true }))
   const ports = await freePorts(3)
@@ -31,12 +37,16 @@ test('a member with a damaged segment fetches its log from the others, and votes
   t.teardown(() => db.close())
   for (const id of [2, 3]) await db.add({ id: BigInt(id), address: addressOf(id) })
   await db.exec('CREATE TABLE t (a INTEGER PRIMARY KEY)')
+  return { nodes, db, start, warnings, dir: path.join(root, '3') }
+}
+
+test('a member with a damaged segment fetches its log from the others, and votes again when it has it', async (t) => {
+  const { nodes, db, start, warnings, dir } = await threeVoters(t)
   for (let a = 0; a < 20; a++) await db.exec('INSERT INTO t VALUES (?)', [a])
   await until(() => nodes[2]!.status.lastIndex === nodes[0]!.status.lastIndex)
   await nodes[2]!.close()
 
-  const dir = path.join(root, '3')
-  const segment = readdirSync(dir).find((name) => /^\d{16}-\d{16}$/.test(name))!
+  const segment = closedSegments(dir)[0]!
   const bytes = readFileSync(path.join(dir, segment))
   bytes[bytes.byteLength >> 1]! ^= 1
   writeFileSync(path.join(dir, segment), bytes)
@@ -46,6 +56,7 @@ test('a member with a damaged segment fetches its log from the others, and votes
   await db.exec('INSERT INTO t VALUES (20)')
   await until(() => !status().isCatchingUp && status().lastApplied === nodes[0]!.status.lastApplied)
   t.regex(warnings.join('\n'), /set aside/)
+  t.notRegex(warnings.join('\n'), /handed over/)
   await until(() => !readdirSync(dir).includes('catch-up'))
   t.true(readdirSync(dir).some((name) => name.startsWith('corrupt-') && name.endsWith(segment)))
 
@@ -53,4 +64,27 @@ test('a member with a damaged segment fetches its log from the others, and votes
   await nodes[1]!.close()
   await db.exec('INSERT INTO t VALUES (21)')
   t.is((await db.query('SELECT a FROM t')).length, 22)
+})
+
+test('a member that does not know how much it has lost gets the new term that it needs to vote again', async (t) => {
+  const { nodes, db, start, warnings, dir } = await threeVoters(t)
+  let third = nodes[2]!
+  // Each stop closes a segment.
+  for (let a = 0; a < 3; a++) {
+    if (a > 0) third = await start(3)
+    await db.exec('INSERT INTO t VALUES (?)', [a])
+    await until(() => third.status.lastPersisted === nodes[0]!.status.lastIndex)
+    await third.close()
+  }
+  rmSync(path.join(dir, closedSegments(dir)[1]!))
+
+  third = await start(3)
+  await until(() => !third.status.isCatchingUp)
+  t.regex(warnings.join('\n'), /an entry of a term after \d/)
+  t.regex(warnings.join('\n'), /handed over to server 2: server 3 has lost entries/)
+
+  // It counts again: its vote elects the next leader.
+  await nodes[1]!.close()
+  await db.exec('INSERT INTO t VALUES (3)')
+  t.is((await db.query('SELECT a FROM t')).length, 4)
 })
