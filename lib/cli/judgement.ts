@@ -361,7 +361,7 @@ function remarksOf(found: {
     if (ofDisk !== undefined) remarks.push(`${address} ${ofDisk}`)
     if (figures?.isCatchingUp === true)
       remarks.push(
-        `${address} lost entries, and does not vote for who lacks them; a leader sends them to it; if this stays so, transfer leadership`,
+        `${address} lost entries, and does not vote for who lacks them; a leader sends them to it; if this stays so with all voters up, transfer leadership`,
       )
   }
   if (leaders.length === 1)

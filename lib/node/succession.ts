@@ -17,7 +17,15 @@ export interface SuccessionOptions {
   readonly replicator: Pick<Replicator, 'id' | 'isLeader' | 'isTransferring' | 'transfer'>
   readonly raft: Pick<
     Raft,
-    'configuration' | 'commitIndex' | 'lastIndex' | 'term' | 'heir' | 'isSuccessorAway' | 'leaseUntil' | 'progress'
+    | 'configuration'
+    | 'commitIndex'
+    | 'lastIndex'
+    | 'term'
+    | 'heir'
+    | 'isShortOfVotes'
+    | 'isSuccessorAway'
+    | 'leaseUntil'
+    | 'progress'
   >
   readonly disk: DiskHealth
   readonly electionTimeoutMs: number
@@ -135,7 +143,7 @@ export class Succession {
   #forMember(member: ServerId, why: string): void {
     const { replicator, raft, disk, clock } = this.#options
     const nowMs = clock()
-    if (!replicator.isLeader || !disk.handoverPause.isOver(nowMs)) return
+    if (!replicator.isLeader || !disk.handoverPause.isOver(nowMs) || raft.isShortOfVotes) return
     const { configuration, commitIndex } = raft
     const heir = raft
       .progress()

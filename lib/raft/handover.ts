@@ -54,8 +54,21 @@ export function continueTransfer(core: Core, leadership: Leadership): void {
   if (target === undefined || target.matchIndex !== core.log.lastIndex) return
   // What is under way is committed, and so answered, by us: its clients notice nothing.
   if (core.commitIndex !== core.log.lastIndex) return
+  if (isShortOfVotes(core)) return
   transfer.isAsked = true
   askToTakeOver(core, target)
+}
+
+/**
+ * Decision 14: our majority needs a voter that has lost entries, which stores them and gives no vote. A successor would end
+ * our term and win none of its own; nor would we.
+ */
+export function isShortOfVotes({ leadership, configuration }: Core): boolean {
+  if (leadership === undefined) return false
+  const voters = [...leadership.others.values()].filter(({ id }) => isVoter(configuration, id))
+  if (!voters.some(({ isForgetful }) => isForgetful)) return false
+  const votes = voters.filter(({ isReached, isForgetful }) => isReached && !isForgetful).length
+  return votes + Number(leadership.hasVote) < majorityOf(voterCount(configuration))
 }
 
 /** Prefers one that may campaign, then one that is reached, whose disk is good, that has most, that was heard last. */

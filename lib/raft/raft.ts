@@ -35,7 +35,7 @@ import {
   tickFollower,
 } from './follower.js'
 import { change, promotedGone } from './configuration-change.js'
-import { heir, isLeaving, transfer } from './handover.js'
+import { heir, isLeaving, isShortOfVotes, transfer } from './handover.js'
 import {
   becomeLeader,
   handleAppendEntriesResult,
@@ -333,6 +333,10 @@ export class Raft {
   /** Leader: who should lead instead if our disk is not good; `undefined`: nobody is better. */
   get heir(): ServerId | undefined {
     return heir(this.#core)
+  }
+  /** Leader: no successor would be elected now, for want of the votes of those who have lost entries. */
+  get isShortOfVotes(): boolean {
+    return isShortOfVotes(this.#core)
   }
   /** Leader: somebody who takes entries has not said that it is one of ours. */
   get leadsC(): boolean {

@@ -18,7 +18,7 @@ const closedSegments = (dir: string): string[] =>
 async function threeVoters(t: ExecutionContext) {
   const root = await mkdtemp(path.join(os.tmpdir(), 'dqlite-refetch-'))
   t.teardown(() => rm(root, { recursive: true, force: true }))
-  const ports = await freePorts(3)
+  const ports = await freePorts(4)
   const addressOf = (id: number): string => `127.0.0.1:${ports[id - 1]}`
   const warnings: string[] = []
   const start = async (id: number): Promise<Node> => {
@@ -66,8 +66,8 @@ test('a member with a damaged segment fetches its log from the others, and votes
   t.is((await db.query('SELECT a FROM t')).length, 22)
 })
 
-test('a member that does not know how much it has lost gets the new term that it needs to vote again', async (t) => {
-  const { nodes, db, start, warnings, dir } = await threeVoters(t)
+/** Ends the third, and leaves it a log of which nobody knows where it ended. */
+async function loseSegment({ nodes, db, start, dir }: Awaited<ReturnType<typeof threeVoters>>): Promise<void> {
   let third = nodes[2]!
   // Each stop closes a segment.
   for (let a = 0; a < 3; a++) {
@@ -77,8 +77,14 @@ test('a member that does not know how much it has lost gets the new term that it
     await third.close()
   }
   rmSync(path.join(dir, closedSegments(dir)[1]!))
+}
 
-  third = await start(3)
+test('a member that does not know how much it has lost gets the new term that it needs to vote again', async (t) => {
+  const cluster = await threeVoters(t)
+  const { nodes, db, start, warnings } = cluster
+  await loseSegment(cluster)
+
+  const third = await start(3)
   await until(() => !third.status.isCatchingUp)
   t.regex(warnings.join('\n'), /an entry of a term after \d/)
   t.regex(warnings.join('\n'), /handed over to server 2: server 3 has lost entries/)
@@ -87,4 +93,24 @@ test('a member that does not know how much it has lost gets the new term that it
   await nodes[1]!.close()
   await db.exec('INSERT INTO t VALUES (3)')
   t.is((await db.query('SELECT a FROM t')).length, 4)
+})
+
+test('that term waits while a voter is away without whom nobody would be elected', async (t) => {
+  const cluster = await threeVoters(t)
+  const { nodes, db, start, warnings } = cluster
+  const fourth = await start(4)
+  await db.add({ id: 4n, address: fourth.address })
+  await db.assign(3n, 'standby')
+  await loseSegment(cluster)
+  const third = await start(3)
+  await fourth.close()
+
+  // As an App replaces a voter that has failed.
+  await db.assign(3n, 'voter')
+  // Each needs the third, and the leader ticks among them.
+  for (let a = 3; a < 40; a++) await db.exec('INSERT INTO t VALUES (?)', [a])
+  t.is(nodes[0]!.status.state, 'leader')
+  t.notRegex(warnings.join('\n'), /handed over/)
+  await db.remove(4n)
+  await until(() => !third.status.isCatchingUp)
 })

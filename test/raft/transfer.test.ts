@@ -237,3 +237,20 @@ test('who has lost entries is not chosen as successor: it would not campaign (de
   cluster.step(old.id, { type: 'transfer', request: 1, to: undefined })
   t.is(cluster.leader.id, 3n)
 })
+
+test('nobody is asked to take over whose election needs the vote of one who has lost entries (decision 14)', (t) => {
+  const cluster = new Cluster(members('1', '2', '3', '4'))
+  const old = cluster.elect()
+  cluster.loseLog(2n)
+  cluster.cut.add(4n)
+  cluster.tick(2 * electionTimeoutTicks)
+  cluster.step(old.id, { type: 'transfer', request: 1, to: 3n })
+  cluster.tick(4 * electionTimeoutTicks)
+  t.is(cluster.leader, old)
+  t.deepEqual(cluster.get(old.id).outcomes, [{ request: 1, result: 'timedOut' }])
+
+  cluster.cut.clear()
+  cluster.tick(testOptions.heartbeatTicks)
+  cluster.step(old.id, { type: 'transfer', request: 2, to: 3n })
+  t.is(cluster.leader.id, 3n)
+})
