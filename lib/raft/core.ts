@@ -264,9 +264,10 @@ export class Core {
     return this.ticksSinceLeader < this.silenceTicks || this.ticksSinceStart < this.quietTicks
   }
 
-  get features(): number {
+  /** Of an answer that leaves when our disk holds the log up to `persisted`. */
+  featuresAt(persisted: Index): number {
     const disk = (this.isDiskFull ? featureDiskFull : 0) + (this.isDiskSlow ? featureDiskSlow : 0)
-    return this.#features + disk + (this.forgotten === undefined ? 0 : featureForgetful)
+    return this.#features + disk + (this.#isForgetfulAt(persisted) ? featureForgetful : 0)
   }
 
   heardLeader(): void {
@@ -375,10 +376,13 @@ export class Core {
    * committed.
    */
   #remember(): void {
-    const { forgotten, lastPersisted } = this
-    if (forgotten === undefined) return
-    const term = this.log.termAt(lastPersisted)
-    if (term !== undefined && isUpToDate({ index: lastPersisted, term }, forgotten)) this.forgotten = undefined
+    if (!this.#isForgetfulAt(this.lastPersisted)) this.forgotten = undefined
+  }
+
+  #isForgetfulAt(index: Index): boolean {
+    if (this.forgotten === undefined) return false
+    const term = this.log.termAt(index)
+    return term === undefined || !isUpToDate({ index, term }, this.forgotten)
   }
 
   /**

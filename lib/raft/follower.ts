@@ -197,9 +197,14 @@ export function followerPersisted(core: Core): void {
   handleTimeoutNow(core, early.from, early.message)
 }
 
-/** `rejected`: 0 if nothing is. */
-export function appendResult(core: Core, rejected: Index, lastLogIndex: Index): AppendEntriesResult {
-  return { type: 'appendEntriesResult', term: core.term, rejected, lastLogIndex, features: core.features }
+/** `rejected`: 0 if nothing is. `persisted`: what our disk holds when it leaves. */
+export function appendResult(
+  core: Core,
+  rejected: Index,
+  lastLogIndex: Index,
+  persisted = core.lastPersisted,
+): AppendEntriesResult {
+  return { type: 'appendEntriesResult', term: core.term, rejected, lastLogIndex, features: core.featuresAt(persisted) }
 }
 
 export function acceptAppend(core: Core, to: Peer, lastLogIndex: Index): void {

@@ -494,5 +494,5 @@ function snapshotTaken(core: Core, snapshot: SnapshotDescription, trailing: numb
 }
 
 function acknowledgement(core: Core, to: Peer, lastLogIndex: Index): Envelope {
-  return { to: to.id, address: to.address, message: appendResult(core, 0, lastLogIndex) }
+  return { to: to.id, address: to.address, message: appendResult(core, 0, lastLogIndex, lastLogIndex) }
 }

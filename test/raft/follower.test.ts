@@ -24,6 +24,7 @@ import {
   three,
   tick,
 } from './support.js'
+import { featureForgetful } from '../../lib/raft/core.js'
 import type { Raft } from '../../lib/raft/raft.js'
 import type { Envelope } from '../../lib/raft/types.js'
 
@@ -592,4 +593,14 @@ test('who fetches a lost log back reads of a time when it was alone, and goes on
   receive(raft, 3n, append(4, [3, 1], [command(4, 1)], 4))
   settle(raft)
   t.deepEqual([raft.lastIndex, raft.conflictIndex, raft.leader?.id], [4, undefined, 3n])
+})
+
+test('the acknowledgement of the last entry that was lost does not say that entries are lost (decision 14)', (t) => {
+  const raft = server({ term: 2, forgotten: { index: 3, term: 2 } })
+  const featuresAfter = (index: number, prevTerm: number): number[] => {
+    receive(raft, 2n, append(2, [index - 1, prevTerm], [command(index, 2)]))
+    return ofType(settle(raft).messagesAfterPersist, 'appendEntriesResult').map(({ features }) => features)
+  }
+  t.deepEqual(featuresAfter(2, 1), [featureForgetful])
+  t.deepEqual(featuresAfter(3, 2), [0])
 })

@@ -262,7 +262,7 @@ export const brokenCores: Readonly<Record<string, BrokenCore>> = {
   'promises silence and forgets it at restart': {
     createRaft: (options, restored) => {
       // What it says comes from one that keeps its word.
-      const features = new Core(options, restored).features
+      const features = new Core(options, restored).featuresAt(0)
       return bendReady((ready) => {
         const promising = ({ message, ...envelope }: Envelope): Envelope => ({
           ...envelope,
