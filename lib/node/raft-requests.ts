@@ -44,6 +44,8 @@ export class RaftRequests {
         return request.reject(new DqliteError('SQLITE_ERROR', 'no connection to remote server available'))
       case 'timedOut':
         return request.reject(new DqliteError('SQLITE_ERROR', 'leadership transfer failed'))
+      case 'tooFewVotes':
+        return request.reject(tooFewVotes())
     }
   }
 
@@ -84,6 +86,13 @@ export class RaftRequests {
 
 export const notLeader = (): DqliteError => new DqliteError('NOT_LEADER', 'not leader')
 
+const tooFewVotes = (): DqliteError =>
+  new DqliteError(
+    'SQLITE_ERROR',
+    'no leader could be elected after this change, for a member has lost entries: ' +
+      'let it catch up and transfer leadership, or add another voter first',
+  )
+
 /** Client-protocol §8.2: codes and texts of refused membership requests and transfers. */
 function refusalError(refusal: Refusal, event: RaftEvent): DqliteError {
   switch (refusal) {
@@ -106,11 +115,7 @@ function refusalError(refusal: Refusal, event: RaftEvent): DqliteError {
     case 'badTarget':
       return new DqliteError('SQLITE_ERROR', 'server ID is not valid')
     case 'tooFewVotes':
-      return new DqliteError(
-        'SQLITE_ERROR',
-        'no leader could be elected after this change, for a member has lost entries: ' +
-          'let it catch up and transfer leadership, or add another voter first',
-      )
+      return tooFewVotes()
     case 'pipelineFull':
       return new DqliteError('BUSY', "operation can't be performed at this time")
   }

@@ -28,7 +28,7 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
   const refusal = whyImpossible(configuration, wish)
   if (refusal !== undefined) return refusal
   const next = changed(configuration, wish)
-  if (canElect(leadership, configuration) && !canElect(leadership, next)) return 'tooFewVotes'
+  if (endsElections(core, leadership, next)) return 'tooFewVotes'
   if (promotion !== undefined) giveUp(core, leadership, promotion)
   if (wish.type === 'assign') assign(core, leadership, request, wish.id, wish.role)
   else appendConfiguration(core, leadership, request, next)
@@ -63,6 +63,10 @@ function changed(configuration: Configuration, wish: ConfigurationChange): Confi
 }
 
 /** Decision 14: who has lost entries may give no vote until there is a later term, which then would never come. */
+function endsElections({ configuration }: Core, leadership: Leadership, next: Configuration): boolean {
+  return canElect(leadership, configuration) && !canElect(leadership, next)
+}
+
 function canElect({ others }: Leadership, { servers }: Configuration): boolean {
   const voters = servers.filter(({ role }) => role === 'voter')
   return voters.filter(({ id }) => others.get(id)?.isForgetful !== true).length >= majorityOf(voters.length)
@@ -105,7 +109,11 @@ export function advancePromotion(core: Core, leadership: Leadership, promotion: 
   // A transfer hands over the log as it is: the change waits.
   if ((progress.matchIndex === lastIndex || isFast) && leadership.transfer === undefined) {
     leadership.promotion = undefined
-    appendConfiguration(core, leadership, promotion.request, withRole(core.configuration, promotion.id, 'voter'))
+    const { request, id } = promotion
+    const next = withRole(core.configuration, id, 'voter')
+    // A spare had not said anything when this was asked for.
+    if (endsElections(core, leadership, next)) core.outcomes.push({ request, result: 'tooFewVotes' })
+    else appendConfiguration(core, leadership, request, next)
     return
   }
   promotion.round++

@@ -186,7 +186,7 @@ export type Refusal =
 /** How an accepted change or transfer ended. */
 export interface Outcome {
   readonly request: number
-  readonly result: 'done' | 'leadershipLost' | 'noConnection' | 'timedOut'
+  readonly result: 'done' | 'leadershipLost' | 'noConnection' | 'timedOut' | 'tooFewVotes'
 }
 
 export interface Ready {

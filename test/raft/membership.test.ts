@@ -364,6 +364,16 @@ test('who has lost entries can be removed, and does not become the second voter 
   t.is(ask(leader, { type: 'remove', id: 2n }), undefined)
 })
 
+test('nor does a spare, of which the leader learns that only while it catches up (decision 14)', (t) => {
+  const cluster = new Cluster(members('1', '2x'))
+  const { leader } = cluster
+  cluster.loseLog(2n)
+  t.is(assign(leader, 2n, 'voter'), undefined)
+  cluster.tick(electionTimeoutTicks)
+  t.deepEqual(rolesOf(leader), ['1 voter', '2 spare'])
+  t.deepEqual(cluster.get(1n).outcomes, [{ request: nextRequest - 1, result: 'tooFewVotes' }])
+})
+
 // ------------------------------------------------------------------------------------------------ a life
 
 test('a cluster grows from one to three voters and shrinks again', (t) => {
