@@ -73,6 +73,9 @@ class Wrapper implements RaftCore {
   get hasCommittedInTerm() {
     return this.inner.hasCommittedInTerm
   }
+  get isPromoting() {
+    return this.inner.isPromoting
+  }
   get leaseUntil() {
     return this.inner.leaseUntil
   }

@@ -709,6 +709,8 @@ class Cluster implements World {
   #chooseDown(): Set<ServerId> {
     const down = new Set<ServerId>()
     if (!this.#random.chance(0.4)) return down
+    // An answer that is on its way may yet make a voter of one that is down.
+    if ([...this.#servers.values()].some(({ raft }) => raft?.isPromoting === true)) return down
     const configurations = this.#configurations()
     for (const id of this.#servers.keys()) {
       if (!this.#random.chance(0.4)) continue

@@ -40,6 +40,7 @@ export type RaftCore = Pick<
   | 'configuration'
   | 'committedConfiguration'
   | 'isTransferring'
+  | 'isPromoting'
   | 'hasCommittedInTerm'
   | 'leaseUntil'
   | 'forgotten'
