@@ -373,7 +373,9 @@ export class RaftDriver implements Replicator {
   }
 
   get status(): RaftStatus {
-    const { state, term, commitIndex, lastIndex, lastApplied, lastPersisted, forgotten } = this.#raft
+    const { term, commitIndex, lastIndex, lastApplied, lastPersisted, forgotten } = this.#raft
+    // The core of a node that has failed is told nothing any more: it stays what it was.
+    const state = this.#failure === undefined ? this.#raft.state : 'follower'
     const isCatchingUp = forgotten !== undefined
     const lastTerm = this.#raft.termAt(lastIndex) ?? 0
     const disk = this.#diskState
@@ -392,6 +394,7 @@ export class RaftDriver implements Replicator {
 
   /** The other members, as a leader knows them; else none. */
   followers(): (Omit<FollowerMetrics, 'id'> & { readonly id: ServerId })[] {
+    if (this.#failure !== undefined) return []
     const { lastIndex, configuration } = this.#raft
     const progress = new Map(this.#raft.progress().map((each) => [each.id, each]))
     return configuration.servers.flatMap(({ id, address, role }) => {

@@ -274,6 +274,19 @@ test('a leader whose log fails hands over before it goes: who waits for an answe
   t.true(first.warnings.some((text) => text.includes('leadership is handed over')))
 })
 
+test('a leader that has failed with nobody to hand over to says no more that it leads, nor that it hears anybody', async (t) => {
+  const { all, client } = await cluster(t, 2, { snapshotThreshold: 8, snapshotTrailing: 8 })
+  const { node, disk, failures } = all.find((member) => member.node.status.state === 'leader')!
+  disk.fault = ({ kind, path: file }) => (kind === 'write' && file.includes('snapshot') ? 'EIO' : undefined)
+  const write = async (): Promise<void> => {
+    for (let a = 0; failures.length === 0; a++) await insert(client, a)
+  }
+  write().catch(() => undefined) // the last one finds no leader
+  await until(() => failures.length > 0)
+  t.like(node.metrics(), { disk: 'failed', state: 'follower', leader: undefined })
+  t.deepEqual(node.metrics().followers, [])
+})
+
 test('a follower whose log fails stops acknowledging at once, and says so', async (t) => {
   const { all, client } = await cluster(t, 3)
   const last = all[2]!
