@@ -159,7 +159,8 @@ export class DiskHealth {
   }
 
   get state(): DiskState {
-    if (this.#options.room.isFull) return 'full'
+    // Also without room for a snapshot that it needs: it stores nothing then, and the others are told so.
+    if (this.#options.room.isFull || this.#saysFull) return 'full'
     return this.#saysSlow ? 'slow' : 'good'
   }
 

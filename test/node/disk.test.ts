@@ -384,7 +384,7 @@ test('a snapshot that finds no room is removed, the node goes on, and it is take
   t.is(node.status.state, 'leader')
 })
 
-test('a member that has no room for a snapshot refuses it, and gets it when there is room', async (t) => {
+test('a member that has no room for a snapshot refuses it, says so, and gets it when there is room', async (t) => {
   const { all, client } = await cluster(t, 1, { snapshotThreshold: 8, snapshotTrailing: 8 })
   for (let a = 0; a < 50; a++) await insert(client, a)
   const [first] = all as [Member]
@@ -405,9 +405,11 @@ test('a member that has no room for a snapshot refuses it, and gets it when ther
   t.teardown(() => late.close())
   const added = client.add({ id: 2n, address }, { timeoutMs: 60_000 })
   await until(() => warnings.some((text) => /was not stored.*ENOSPC/.test(text)))
+  await until(() => late.status.disk === 'full')
   disk.fault = undefined
   await added
   await until(() => late.status.lastApplied >= first.node.status.commitIndex)
+  t.is(late.status.disk, 'good')
   t.deepEqual(failures, [])
 })
 
