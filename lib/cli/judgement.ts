@@ -2,14 +2,14 @@
  * What the answers of a cluster's members mean: one verdict, one paragraph that says why and what to do. Pure. Knows what
  * Raft needs to have a leader and to store a write; does not know how members are asked, nor how it is printed.
  */
-import type { NodeMetrics } from '../codec/node-metrics.js'
+import type { FollowerMetrics, NodeMetrics } from '../codec/node-metrics.js'
 import { majorityOf } from '../raft/configuration.js'
 import type { Index, Server, ServerId, Term } from '../raft/types.js'
 
 /** What a member says of itself, as far as it is needed here. */
 export type Figures = Pick<
   NodeMetrics,
-  'state' | 'term' | 'lastIndex' | 'lastTerm' | 'isCatchingUp' | 'disk' | 'diskWaitMs' | 'unreached'
+  'state' | 'term' | 'lastIndex' | 'lastTerm' | 'isCatchingUp' | 'disk' | 'diskWaitMs' | 'unreached' | 'followers'
 >
 
 export interface Answer {
@@ -177,7 +177,12 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
         `${address} leads, and no write can be stored: ${full.length === 1 ? 'the disk' : 'the disks'} of ${names(serversOf(full))} ` +
           `${full.length === 1 ? 'is' : 'are'} full. Reads go on and nothing is lost. Make room there: the nodes notice by themselves and take writes again.`,
       )
-    if (missing.length + unable.length + deaf.length === 0)
+    const { unheard, lost, behind, isProbed } = noHelp(
+      here.filter((voter) => !unable.includes(voter) && !deaf.includes(voter)),
+      leaders[0]!,
+    )
+    const useless = unheard.length + lost.length + behind.length
+    if (missing.length + unable.length + deaf.length + useless === 0)
       return judged('healthy', `${address} leads and all ${count}. Nothing to do.`)
     const lacking = [
       ...(missing.length > 0 ? [`missing: ${names(missing)}`] : []),
@@ -185,13 +190,16 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
       ...(failed.length > 0 ? [`with a disk that has failed: ${names(serversOf(failed))}`] : []),
       ...(still.length > 0 ? [`with a disk that stands still: ${names(serversOf(still))}`] : []),
       ...(deaf.length > 0 ? [`without a word from the leader: ${names(serversOf(deaf))}`] : []),
+      ...(unheard.length > 0 ? [`not heard by the leader: ${names(serversOf(unheard))}`] : []),
+      ...(lost.length > 0 ? [`with lost entries: ${names(serversOf(lost))}`] : []),
+      ...(behind.length > 0 ? [`not yet taking new entries: ${names(serversOf(behind))}`] : []),
     ]
     return judged(
       'degraded',
       `${address} leads; ${count}, ${lacking.join('; ')}. ` +
-        (left > 0
-          ? `${left} more may fail before writes stop. `
-          : left === 0
+        (left > useless
+          ? `${left - useless} more may fail before writes stop. `
+          : left >= 0
             ? `One more that fails stops all writes. `
             : still.length > 0 && missing.length === 0
               ? `No write can be stored now. `
@@ -212,8 +220,17 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
                 `Who hears nothing has just started, so ask again; or the leader does not reach it under the address of this table, or it was started with another id.`,
               ]
             : []),
+          ...(unheard.length > 0
+            ? [`Who is not heard does not reach the leader: look at names, firewalls and certificates on that way.`]
+            : []),
+          ...(lost.length > 0
+            ? [`Who lost entries fetches them; if it has them all and stays so, run dqlite cluster transfer.`]
+            : []),
+          ...(behind.length > 0
+            ? [`Who takes no new entries is being brought up; if it stays so, its warnings or the leader's say why.`]
+            : []),
         ].join(' '),
-      missing.length + unable.length === 0,
+      missing.length + unable.length === 0 && (deaf.length + unheard.length > 0 || isProbed),
     )
   }
   const named = [...new Set(speaking.flatMap(({ leader }) => (leader === undefined ? [] : [leader.address])))]
@@ -241,6 +258,23 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
 }
 
 const serversOf = (voters: readonly Voter[]): Server[] => voters.map(({ server }) => server)
+
+/**
+ * Of voters that name the leader and have a good disk, those that could not stand in for one that fails. Only the leader knows
+ * whose answers arrive and who gets its entries; one of C dqlite does not say. `isProbed`: as for a moment after each election.
+ */
+function noHelp(
+  voters: readonly Voter[],
+  leader: Answer,
+): Record<'unheard' | 'lost' | 'behind', Voter[]> & { isProbed: boolean } {
+  const known = ({ server }: Voter): FollowerMetrics | undefined =>
+    leader.figures?.followers.find(({ id }) => id === String(server.id))
+  const unheard = voters.filter((voter) => known(voter)?.isHeard === false)
+  const heard = voters.filter((voter) => !unheard.includes(voter))
+  const lost = heard.filter(({ figures }) => figures?.isCatchingUp === true)
+  const behind = heard.filter((voter) => !lost.includes(voter) && (known(voter)?.state ?? 'replicate') !== 'replicate')
+  return { unheard, lost, behind, isProbed: behind.some((voter) => known(voter)?.state === 'probe') }
+}
 
 type Known = Voter & { readonly figures: Figures }
 

@@ -25,6 +25,7 @@ const good: Figures = {
   isCatchingUp: false,
   disk: 'good',
   unreached: [],
+  followers: [],
 }
 
 /** Members of ours, each with what is different about it. `undefined`: one of C dqlite's. */
@@ -33,6 +34,10 @@ const withFigures = (given: readonly Answer[], each: readonly (Partial<Figures> 
     one.problem !== undefined || each[i] === undefined ? one : { ...one, figures: { ...good, ...each[i] } },
   )
 const nobody = answers(three, [undefined, undefined, undefined])
+/** What the leader knows of the third. */
+const third = (known: Partial<Figures['followers'][number]>): Partial<Figures> => ({
+  followers: [{ id: '3', address: 'h3:1', role: 'voter', state: 'replicate', isHeard: true, lagEntries: 0, ...known }],
+})
 
 const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
   ['a leader and everybody', answers(three, [1, 1, 1]), 'healthy', /h1:1 leads and all 3 of 3/],
@@ -167,6 +172,30 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     withFigures(answers(three, [1, 1, 1]), [{}, { disk: 'full' }, {}]),
     'degraded',
     /with a full disk: 2 \(h2:1\)\. One more that fails stops all writes\. Make room/,
+  ],
+  [
+    'a voter that is some entries behind',
+    withFigures(answers(three, [1, 1, 1]), [third({ lagEntries: 50 }), {}, {}]),
+    'healthy',
+    /Nothing to do/,
+  ],
+  [
+    'a voter that hears the leader, and is not heard',
+    withFigures(answers(three, [1, 1, 1]), [third({ isHeard: false }), {}, {}]),
+    'degraded',
+    /not heard by the leader: 3 \(h3:1\)\. One more that fails stops all writes\. Who is not heard/,
+  ],
+  [
+    'a voter of C that does not get the snapshot that it needs',
+    withFigures(answers(three, [1, 1, 1]), [third({ state: 'probe', lagEntries: 90 }), {}, undefined]),
+    'degraded',
+    /not yet taking new entries: 3 \(h3:1\)\. One more that fails stops all writes\. Who takes no new/,
+  ],
+  [
+    'a voter that lost entries, under a leader of C',
+    withFigures(answers(three, [1, 1, 1]), [undefined, {}, { isCatchingUp: true }]),
+    'degraded',
+    /with lost entries: 3 \(h3:1\)\. One more that fails stops all writes\..*dqlite cluster transfer/,
   ],
   ['a node that was never added', [{ address: 'h1:1', servers: [] }], 'noMember', /belongs to no cluster/],
 ]

@@ -7,7 +7,7 @@ import { surveyCluster } from '../../lib/cli/survey.js'
 import { connect } from '../../lib/client/client.js'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
 import { DqliteError } from '../../lib/errors.js'
-import { dial } from '../../lib/network/dial.js'
+import { dial, type Dial } from '../../lib/network/dial.js'
 import { until } from '../app/support.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
@@ -65,6 +65,29 @@ test('a cluster is not healthy while the disk of a follower stands still', async
   t.regex(members[2]!.says, /its disk has stored nothing for \d+ s/)
   disk.goOn()
   await until(async () => (await diagnosis()).verdict === 'healthy', 'healthy')
+})
+
+test('a cluster is not healthy while the answers of a voter do not reach the leader', async (t) => {
+  let isCut = false
+  const sockets = new Set<net.Socket>()
+  const cuttable: Dial = async (address, options) => {
+    if (isCut) throw new DqliteError('NO_CONNECTION', 'a firewall lets nothing out')
+    const socket = await dial(address, options)
+    sockets.add(socket)
+    return socket
+  }
+  const limits = { heartbeatMs: 40, electionTimeoutMs: 200 }
+  const nodes = await startNodes(t, 3, (id) => (id === 3 ? { limits, dial: cuttable } : { limits }))
+  const ask = { addresses: [nodes[0]!.address], answerTimeoutMs: 10_000 }
+  isCut = true
+  for (const socket of sockets) socket.destroy()
+  await until(async () => {
+    const { verdict, advice } = (await surveyCluster({ ...ask, electionMs: 0 })).diagnosis
+    return verdict === 'degraded' && /not heard by the leader: 3 \(.*\)\. One more that fails/.test(advice)
+  }, 'degraded')
+  isCut = false
+  const { diagnosis } = await surveyCluster({ ...ask, electionMs: 60_000 })
+  t.is(diagnosis.verdict, 'healthy', diagnosis.advice)
 })
 
 test('an address that is none is refused before anybody is asked', async (t) => {
