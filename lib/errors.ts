@@ -28,7 +28,7 @@ export const errorKinds = {
     meaning: 'a writer, a query that needs a thread or a configuration change did not get its turn in time',
   },
   BUSY_SNAPSHOT: { wire: 517, retry: 'safe', meaning: 'a read transaction tried to write after somebody else had' },
-  IO_ERROR: { wire: 10, retry: 'no', meaning: 'the node could not execute the request' },
+  IO_ERROR: { wire: 10, retry: 'unknown', meaning: 'the node could not see the request through' },
   NOT_FOUND: { wire: 12, retry: 'no', meaning: 'no database opened, or no statement with that id' },
   DATABASE_FULL: { wire: 13, retry: 'no', meaning: 'the disk is full; nothing was written, reads go on' },
   CANNOT_OPEN: { wire: 14, retry: 'no', meaning: 'not a name a database can have' },
@@ -140,7 +140,9 @@ export function errorFromWire(wire: number, message: string): DqliteError {
     return new DqliteError('NOT_LEADER', message, { wire })
   if (wire === 8458) return new DqliteError('LEADERSHIP_LOST', message, { wire })
   const code = byWire.get(wire) ?? byPrimaryCode.get(wire & 0xff) ?? 'SQLITE'
-  return new DqliteError(code, message, { wire })
+  // A leader of C dqlite whose disk fails says so of a write that it has sent to the others, who may commit it.
+  const isDiskError = code === 'SQLITE' && (wire & 0xff) === errorKinds.IO_ERROR.wire
+  return new DqliteError(code, message, isDiskError ? { wire, retry: 'unknown' } : { wire })
 }
 
 /** Between who asked and who noticed: the client, and a query builder. */

@@ -139,6 +139,21 @@ test('several statements are not sent again for BUSY, nor when only the ROLLBACK
   t.is(server.asked('INSERT'), 2)
 })
 
+test("a write may be committed though its leader's disk has failed: the others may have it", async (t) => {
+  for (const [wire, code] of [
+    [10, 'IO_ERROR'],
+    [778, 'SQLITE'], // SQLITE_IOERR_WRITE
+  ] as const) {
+    const failed = refused(wire)
+    const db = clientOf(t, [await answering(t, { INSERT: [failed, failed], SELECT: [failed], COMMIT: [failed] })])
+    t.is(await told(t, db.exec('INSERT')), `${code} unknown`)
+    t.is(await told(t, db.query('SELECT 1')), `${code} none`)
+    const insert = (): Promise<unknown> => db.transaction((tx) => tx.exec('INSERT'))
+    t.is(await told(t, insert()), `${code} none`, 'before its COMMIT')
+    t.is(await told(t, insert()), `${code} unknown`)
+  }
+})
+
 test('OR FAIL keeps no rows in a batch, nor after another error than a constraint', async (t) => {
   const server = await answering(t, { batch: [refused(2067)], execSql: [diskFull] })
   server.isOurs = true
