@@ -154,6 +154,12 @@ test("a write may be committed though its leader's disk has failed: the others m
   }
 })
 
+test('a batch that runs out of memory is not taken for one that was sent to no leader', async (t) => {
+  const server = await answering(t, { batch: [refused(7, 'statement 1 of 1: out of memory'), diskFull] })
+  server.isOurs = true
+  t.is(await told(t, clientOf(t, [server]).batch(['INSERT'])), 'SQLITE none')
+})
+
 test('OR FAIL keeps no rows in a batch, nor after another error than a constraint', async (t) => {
   const server = await answering(t, { batch: [refused(2067)], execSql: [diskFull] })
   server.isOurs = true
