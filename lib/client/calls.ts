@@ -586,7 +586,7 @@ export abstract class Calls {
     checkText('prepare', sql, [])
     refuseUnknown('prepare', options, callOptionNames)
     this.#check(sql)
-    const text: PreparedText = { sql }
+    const text: PreparedText = { sql, isClosed: false }
     const call = { what: 'prepare', isRead: true, isRepeatable: true, ...callOptions(options) }
     const { parameterCount } = await run(this.executor, call, (session, deadline) => session.prepare(text, deadline))
     this.executor.remember(text)
@@ -626,7 +626,6 @@ export class Statement {
   readonly parameterCount: number
   readonly #executor: Executor
   readonly #text: PreparedText
-  #isClosed = false
 
   constructor(executor: Executor, text: PreparedText, parameterCount: number) {
     this.#executor = executor
@@ -675,8 +674,8 @@ export class Statement {
 
   /** Twice is fine. */
   close(): Promise<void> {
-    if (!this.#isClosed) {
-      this.#isClosed = true
+    if (!this.#text.isClosed) {
+      this.#text.isClosed = true
       this.#executor.forget(this.#text)
     }
     return Promise.resolve()
@@ -687,7 +686,7 @@ export class Statement {
   }
 
   #check(): void {
-    if (this.#isClosed) throw new DqliteError('CLOSED', 'the statement is closed')
+    if (this.#text.isClosed) throw new DqliteError('CLOSED', 'the statement is closed')
   }
 }
 

@@ -50,6 +50,8 @@ export type ResponseOf<Type extends ResponseType> = Extract<Response, { readonly
 /** A text that sessions prepare when they first need it: ids belong to a session, texts to everybody. */
 export interface PreparedText {
   readonly sql: string
+  /** Calls that were made before still run, and no session keeps it for more. */
+  isClosed: boolean
 }
 
 /** What it is on one session. */
@@ -79,6 +81,8 @@ export class Session {
   readonly #statements = new Map<PreparedText, Prepared>()
   /** Statements that nobody wants any more; they travel with the next request. */
   #finalizable: number[] = []
+  /** A statement that was prepared for the next request only. */
+  #passing: number | undefined
   #databaseId: number | undefined
   #receiver: Receiver | undefined
   #deadline: Deadline | undefined
@@ -235,7 +239,8 @@ export class Session {
     const request = { type: 'prepare', schema: 0, databaseId: BigInt(this.databaseId), sql: text.sql } as const
     const stmt = await this.request(request, 'stmt', deadline)
     const prepared = { id: stmt.statementId, parameterCount: Number(stmt.parameterCount) }
-    this.#statements.set(text, prepared)
+    if (text.isClosed) this.#passing = prepared.id
+    else this.#statements.set(text, prepared)
     return prepared
   }
 
@@ -379,6 +384,8 @@ export class Session {
       )
       this.#finalizable = []
     }
+    if (this.#passing !== undefined) this.#finalizable.push(this.#passing)
+    this.#passing = undefined
     this.#write(messages)
   }
 

@@ -389,6 +389,16 @@ test('a statement is finalised once: the server may give its id to the next one'
   t.is(server.asked('finalize'), 1)
 })
 
+test('a statement that is closed while its call waits is not left on the session that prepares it then', async (t) => {
+  const server = await fakeServer(t)
+  const db = clientOf(t, [server])
+  const statement = await db.prepare('INSERT')
+  await Promise.all([statement.exec([1]), statement.close()])
+  await db.exec('NEXT')
+  t.is(server.asked('finalize'), server.asked('prepare'))
+  t.deepEqual(server.log.slice(-3), ['exec', 'finalize', 'execSql NEXT'])
+})
+
 test('calls that have ended, in whichever way, listen to their signal no more', async (t) => {
   const server = await answering(t, { FAILS: [diskFull, diskFull], dqlite_keys: [diskFull] })
   const db = clientOf(t, [server])
