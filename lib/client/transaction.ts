@@ -80,7 +80,8 @@ export class Pinned {
     let leave: (() => void) | undefined
     try {
       leave = await this.#turn(deadline)
-      this.check(tx)
+      // A nested one that was asked for meanwhile has its turn later.
+      this.#checkOpen(tx)
       if (this.#suspicion) await this.#verify(deadline)
       if (call.holdsSession) this.#isStreaming = true
       const value = await act(this.session, deadline)
@@ -181,8 +182,7 @@ export class Pinned {
   }
 
   check(tx: Transaction): void {
-    if (this.failure) throw this.failure
-    if (!this.open.includes(tx)) throw new DqliteError('CLOSED', 'the transaction has ended')
+    this.#checkOpen(tx)
     if (tx !== this.open.at(-1))
       throw new DqliteError('CLOSED', 'use the innermost transaction: one that is nested in this one is still open')
     if (this.#isStreaming)
@@ -190,6 +190,11 @@ export class Pinned {
         'SQLITE_ERROR',
         'a stream of this transaction is open: read it to its end, or leave its loop',
       )
+  }
+
+  #checkOpen(tx: Transaction): void {
+    if (this.failure) throw this.failure
+    if (!this.open.includes(tx)) throw new DqliteError('CLOSED', 'the transaction has ended')
   }
 
   /** First come, first served. */

@@ -319,6 +319,12 @@ test('calls of a transaction that are started together run one after the other',
   t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'a', 'b', 'c', 'not awaited', 'COMMIT'])
 })
 
+test('a call that was started before a nested transaction runs before it, and is not undone with it', async (t) => {
+  const server = await fakeServer(t)
+  await clientOf(t, [server]).transaction((tx) => Promise.all([tx.exec('a'), tx.batch(['b'])]))
+  t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'a', 'SAVEPOINT dqlite_1', 'b', 'RELEASE dqlite_1', 'COMMIT'])
+})
+
 test('while a stream of a transaction is open other calls are refused, and leaving it frees them', async (t) => {
   const server = await fakeServer(t, (request, connection) =>
     request.type === 'querySql' ? connection.send(rowsMessage(['n'], [[1]], { done: false })) : undefined,
