@@ -249,14 +249,12 @@ export class DiskSnapshotStore implements SnapshotStore {
 
   async #writeAtPace(contentBytes: number, content: AsyncIterable<Uint8Array>, pace: Pace): Promise<string> {
     const yields = this.#yields
+    const temporary = path.join(this.#dir, `${temporaryPrefix}snapshot-content-${++this.#written}`)
     const used = this.#usedContent.take()
-    const temporary = used ?? path.join(this.#dir, `${temporaryPrefix}snapshot-content-${++this.#written}`)
-    const file = await this.#disk.open(temporary, used === undefined ? 'create' : 'write').catch((cause: unknown) => {
-      // Somebody has made room with it.
-      if (used !== undefined && isMissing(cause)) return undefined
+    const isUsed = used !== undefined && (await this.#claim(used, temporary))
+    const file = await this.#disk.open(temporary, isUsed ? 'write' : 'create').catch((cause: unknown) => {
       throw diskFailed('create a snapshot', cause)
     })
-    if (file === undefined) return this.#writeAtPace(contentBytes, content, pace)
     try {
       const frame = new storageAddon.SnapshotFrameWriter(contentBytes)
       const target = Buffer.allocUnsafe(storageAddon.SnapshotFrameWriter.bound(pieceBytes))
@@ -295,7 +293,7 @@ export class DiskSnapshotStore implements SnapshotStore {
       structure.finish()
       await write(frame.end(target))
       try {
-        if (used !== undefined) await file.truncate(position)
+        if (isUsed) await file.truncate(position)
         await file.sync()
         await file.close()
       } catch (cause) {
@@ -306,6 +304,18 @@ export class DiskSnapshotStore implements SnapshotStore {
       throw error
     }
     return temporary
+  }
+
+  /** Under its old name, whoever needs room may delete it at any time. False: somebody has. */
+  async #claim(used: string, name: string): Promise<boolean> {
+    try {
+      await this.#disk.rename(used, name)
+      return true
+    } catch (cause) {
+      if (isMissing(cause)) return false
+      await Promise.allSettled([this.#disk.unlink(used)])
+      throw diskFailed('create a snapshot', cause)
+    }
   }
 
   /**

@@ -298,6 +298,20 @@ test('an old snapshot that somebody has deleted to make room is not missed', asy
   t.deepEqual([again.restored.snapshot, again.warnings], [at(5), []])
 })
 
+test('who deletes the old snapshots does not hit the one that is being written over one of them', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  for (const index of [2, 3, 4]) await take(opened, index)
+  const content = snapshotContent(1, 5)
+  async function* afterTidying(): AsyncGenerator<Uint8Array> {
+    for (const file of disk.paths()) if (file.includes('/tmp-old-')) await disk.unlink(file)
+    yield content
+  }
+  await opened.snapshots.take(at(5), content.byteLength, afterTidying(), noLog)
+  await opened.close()
+  const again = await open(disk)
+  t.deepEqual([again.restored.snapshot, again.warnings], [at(5), []])
+})
+
 test('of snapshots of one entry the last is the newest, whatever the clock says', async (t) => {
   const { disk, opened } = await withEntries(10)
   let nowMs = 100
