@@ -120,7 +120,7 @@ export class UsedFiles {
       try {
         await this.#shrink(file)
       } catch (cause) {
-        this.#warn(file, cause)
+        if (!isMissing(cause)) this.#warn(file, cause)
       }
       if (this.#isClosed) return
       this.#surplus.shift()

@@ -18,3 +18,18 @@ test('what is not kept is freed, again and again, and what a reader has open kee
   t.is(await reader.size(), '/data/read'.length)
   await used.close()
 })
+
+test('a file that somebody has deleted before it is freed is no cause for a warning', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  const files = ['/data/one', '/data/two']
+  for (const file of files) disk.poke(file, Buffer.from(file))
+  const warnings: string[] = []
+  const used = new UsedFiles({ disk, dir: '/data', kind: 'old', filesMax: 0, onWarning: (text) => warnings.push(text) })
+  await used.put(files, () => {
+    disk.poke('/data/tmp-old-1', undefined)
+    return true
+  })
+  await until(() => disk.paths().length === 0)
+  await used.close()
+  t.deepEqual(warnings, [])
+})
