@@ -21,12 +21,27 @@ const wordsLength = 'x vacuum replace into '.length
 /** The tables of a statement are among these. */
 const afterTableWord = /\b(?:from|into|join|update|table|on) (?:["`[]([^"`\]]+)|(\w+))/gi
 
+/** Where a comment, a text or a name in quotes begins, and what ends it. */
+const opening = /--|\/\*|['"`[]/g
+const ends: Readonly<Record<string, string>> = { '--': '\n', '/*': '*/', '[': ']' }
+
 /**
- * The statements of a batch as one text. A comment at the end of one must not go on into the next: it could end in the middle
- * of a value, and from there on values would be taken for words.
+ * The statements of a batch as one text. What one leaves open must not go on into the next: it could end in the middle of a
+ * value, and from there on values would be taken for words.
  */
 export const asOneText = (statements: readonly string[]): string =>
-  statements.map((sql, i) => (i < statements.length - 1 && sql.includes('--') ? `${sql}\n` : sql)).join('; ')
+  statements.map((sql, i) => (i < statements.length - 1 ? closed(sql) : sql)).join('; ')
+
+function closed(sql: string): string {
+  opening.lastIndex = 0
+  for (let found; (found = opening.exec(sql)) !== null;) {
+    const end = ends[found[0]] ?? found[0]
+    const at = sql.indexOf(end, opening.lastIndex)
+    if (at < 0) return sql + end
+    opening.lastIndex = at + end.length
+  }
+  return sql
+}
 
 /** `hasName`: for who knows the schema. It has this table, or this column of it. */
 export function withoutValues(sql: string, hasName: (table: string, column?: string) => boolean = () => false): string {

@@ -1,7 +1,7 @@
 /** SQL as logs show it: nothing that is a value is left, everything else is. */
 import test from 'ava'
 import fc from 'fast-check'
-import { withoutValues } from '../lib/redact.js'
+import { asOneText, withoutValues } from '../lib/redact.js'
 
 const cases: readonly (readonly [sql: string, shown: string])[] = [
   ["SELECT * FROM user WHERE name = 'O''Brien' AND age > 30", 'SELECT * FROM user WHERE name = ? AND age > ?'],
@@ -84,4 +84,12 @@ test('whatever a text contains does not show', (t) => {
       t.is(withoutValues(inDoubleQuotes), 'SELECT a FROM b WHERE c = ? AND d = ?')
     }),
   )
+})
+
+test('what a statement of a batch leaves open does not turn the values of the next one into words', (t) => {
+  const next = `SELECT 'a\n*/ secret', 'a" secret', 'a\` secret', 'a] secret', "secret"`
+  for (const open of ['-- a', '/* a', '/*', '/* a *', "'a", "x'a", "'a''", '"a', '`a', '[a', "'--' /* '", '/* a */'])
+    t.regex(withoutValues(asOneText([`SELECT 1 ${open}`, next])), /; SELECT \?, \?, \?, \?, \?$/, open)
+  const whole = ["SELECT '--', '/*', 'a''b'", 'SELECT "a" /* b */', 'SELECT [a] -- b\n', 'SELECT 1 -- last']
+  t.is(asOneText(whole), whole.join('; '))
 })
