@@ -36,17 +36,18 @@ export const doubtAbout = (error: unknown): string =>
     : ''
 
 /** For a command that runs once: Ctrl-C ends its calls, a second one the process; what is not known of them is said. */
-export async function runOnce<T>(client: Client, act: () => Promise<T>): Promise<T> {
-  let isInterrupted = false
+export async function runOnce<T>(client: Client, act: (interrupted: AbortSignal) => Promise<T>): Promise<T> {
+  const interruption = new AbortController()
   const onSigint = (): void => {
-    isInterrupted = true
+    interruption.abort()
     process.exitCode = 130 // as shells say it
     void client.close({ timeoutMs: 0 })
   }
   process.once('SIGINT', onSigint)
   try {
-    return await act()
+    return await act(interruption.signal)
   } catch (error) {
+    const isInterrupted = interruption.signal.aborted
     if (!(error instanceof DqliteError) || !(isInterrupted || error.outcome === 'unknown')) throw error
     const text = `${isInterrupted ? 'ended by Ctrl-C' : error.message}${doubtAbout(error)}`
     throw new DqliteError(error.code, text, isInterrupted ? {} : { cause: error.cause })

@@ -389,7 +389,7 @@ try {
     process.exitCode ??= 1
   }
 }
-// An output that could not be written is heard of in a later turn.
-await new Promise((resolve) => process.stdout.write('', resolve))
+// An output that could not be written is heard of in a later turn. After Ctrl-C nobody waits for a reader that rests.
+if (process.exitCode !== 130) await new Promise((resolve) => process.stdout.write('', resolve))
 // A node that has stopped leaves nothing behind that could keep the process; what a dependency leaves must not either.
 process.exit()

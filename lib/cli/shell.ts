@@ -29,14 +29,17 @@ export async function shell(database: string, command: string | undefined, flags
   const isJson = mode === 'json' || flags.format === 'json'
   const client = await clientFromFlags(flags, { database })
   const { stdout } = process
+  let interrupted: AbortSignal | undefined
   const session = new ShellSession({
     client,
     database,
     mode,
     isJson,
     write: (text) => void stdout.write(stdout.isTTY ? printable(text) : text),
-    // A pipe takes all that it is given into the memory of this process. If it fails, main.ts ends the process.
-    drained: () => (stdout.writableNeedDrain ? once(stdout, 'drain') : undefined),
+    // A pipe takes all that it is given into the memory of this process. If it fails, main.ts ends the process. After
+    // Ctrl-C the client is closed, which ends the script at its next question.
+    drained: () =>
+      stdout.writableNeedDrain ? once(stdout, 'drain', { signal: interrupted }).catch(() => undefined) : undefined,
     columns: () => (stdout.isTTY ? stdout.columns : undefined),
   })
   try {
@@ -45,7 +48,10 @@ export async function shell(database: string, command: string | undefined, flags
       await converse(session)
     } else {
       const script = command === undefined ? await piecesOf(process.stdin, 'standard input') : [Buffer.from(command)]
-      await runOnce(client, () => runScript(session, script))
+      await runOnce(client, (signal) => {
+        interrupted = signal
+        return runScript(session, script)
+      })
     }
   } finally {
     await session.close()

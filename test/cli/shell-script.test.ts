@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { text } from 'node:stream/consumers'
 import { clientFromFlags } from '../../lib/cli/cluster-client.js'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { hasCNode, startCCluster, startOwnCluster, type TestCluster } from '../support/cluster.js'
@@ -318,6 +319,19 @@ test.serial('a script is not far ahead of whoever reads its output, which would 
     if ((await client.query('SELECT 1 FROM sqlite_master')).length > 0) bytesBehind += chunk.length
   t.deepEqual(await closed, [0, null])
   t.true(bytesBehind < 1_000_000, `${bytesBehind} bytes`)
+})
+
+test.serial('Ctrl-C ends a script whose output nobody takes', async (t) => {
+  const script = 'SELECT zeroblob(4000000); SELECT 2'
+  const child = spawn(process.execPath, [cliPath, 'shell', '-s', cluster.addresses[0]!, '--mode=csv', 'unread', script])
+  t.teardown(() => child.kill('SIGKILL'))
+  const said = text(child.stderr)
+  // The row is written at once, and is more than a pipe takes.
+  for (let bytes = 0; bytes < 100; bytes += (child.stdout.read() as Buffer | null)?.length ?? 0)
+    await once(child.stdout, 'readable')
+  child.kill('SIGINT')
+  t.deepEqual(await once(child, 'exit'), [130, null])
+  t.is(await said, 'dqlite: ended by Ctrl-C\n')
 })
 
 test.serial('booleans that are written as CSV and imported again are no texts', async (t) => {
