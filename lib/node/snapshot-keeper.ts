@@ -9,7 +9,7 @@ import type { Raft } from '../raft/raft.js'
 import type { Index, SnapshotDescription } from '../raft/types.js'
 import { isNoRoom } from '../storage/disk.js'
 import type { OpenedDirectory } from '../storage/open.js'
-import type { ReceivedSnapshot } from '../storage/snapshot-store.js'
+import { SnapshotGivenUp, type ReceivedSnapshot } from '../storage/snapshot-store.js'
 import type { DiskHealth } from './disk-health.js'
 import type { StateMachine } from './state-machine.js'
 
@@ -22,6 +22,9 @@ const growthMax = 12
 
 /** Few large entries fill a disk as many small ones do: so much log counts as `snapshotThreshold` entries. */
 const manyEntriesBytes = 128 * 1024 * 1024
+
+/** All is as before the snapshot; any other error ends the node. */
+const isHarmless = (error: unknown): error is Error => isNoRoom(error) || error instanceof SnapshotGivenUp
 
 export interface TakenSnapshot {
   readonly snapshot: SnapshotDescription
@@ -59,7 +62,7 @@ export class SnapshotKeeper {
   #bytesSince = 0
   #contentBytes = 0
   #growth: number
-  /** One found no room. */
+  /** One found no room, or was given up. */
   #isOwed = false
   #taking: Promise<void> | undefined
   #received: ReceivedSnapshot | undefined
@@ -81,7 +84,7 @@ export class SnapshotKeeper {
     this.#bytesSince += bytes
   }
 
-  /** The last one found no room: it is to be tried again although nothing is applied. */
+  /** Nothing came of the last one: it is to be tried again although nothing is applied. */
   get isOwed(): boolean {
     return this.#isOwed
   }
@@ -152,18 +155,19 @@ export class SnapshotKeeper {
       this.#options.onTaken({ snapshot, trailing: used, contentBytes, durationMs: performance.now() - beganMs })
       if (applied > trailing) await directory.log.compact(applied - trailing + 1)
     } catch (error) {
-      if (!isNoRoom(error)) return this.#options.onFailure(error)
+      if (!isHarmless(error)) return this.#options.onFailure(error)
       // It is removed, the log stays as it is.
       this.#bytesSince += logBytes
       this.#isOwed = true
-      if (isRunning()) this.#postpone(error as Error)
+      if (isRunning()) this.#postpone(error)
     }
   }
 
   #postpone(error: Error): void {
     const { disk, directory, clock, onWarning } = this.#options
+    const fate = isNoRoom(error) ? 'found no room' : 'was given up'
     onWarning(
-      `a snapshot of ${this.#contentBytes} bytes found no room in ${directory.dir}, so the log is not cut: ` +
+      `a snapshot of ${this.#contentBytes} bytes ${fate} in ${directory.dir}, so the log is not cut: ` +
         `${error.message}; the next attempt comes in ${disk.takePause.nextMs} ms`,
     )
     disk.takePause.begin(clock())
@@ -247,7 +251,7 @@ export class SnapshotKeeper {
     return received
   }
 
-  /** Log and databases become the snapshot's. False: there was no room, and nothing has changed. */
+  /** Log and databases become the snapshot's. False: it found no room or was given up, and nothing has changed. */
   async install(received: ReceivedSnapshot): Promise<boolean> {
     const { directory, stateMachine, disk, clock, isRunning, onWarning } = this.#options
     const { index } = received.description.last
@@ -255,8 +259,8 @@ export class SnapshotKeeper {
     try {
       await received.install()
     } catch (error) {
-      if (!isNoRoom(error) || !isRunning()) throw error
-      onWarning(`snapshot ${index} was not installed: ${(error as Error).message}`)
+      if (!isHarmless(error) || !isRunning()) throw error
+      onWarning(`snapshot ${index} was not installed: ${error.message}`)
       disk.receivePause.begin(clock())
       return false
     }

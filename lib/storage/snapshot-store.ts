@@ -43,6 +43,9 @@ const snapshotsKept = 2
 const metaBytesMax = 1024 * 1024 + 32
 const headBytes = 19
 
+/** Nothing has come of a snapshot, and nothing is wrong with the disk: another one may be tried. */
+export class SnapshotGivenUp extends DqliteError {}
+
 export interface ReceivedSnapshot {
   readonly description: SnapshotDescription
   /** Makes it the newest one. The caller then resets the log to the entry after it. */
@@ -353,7 +356,9 @@ export class DiskSnapshotStore implements SnapshotStore {
           () => this.#disk.unlink(temporary),
         ])
           await Promise.allSettled([undo()])
-        throw diskFailed(`write ${snapshotFileName(name)}`, cause)
+        const error = diskFailed(`write ${snapshotFileName(name)}`, cause)
+        // Somebody has made room with a temporary file. Should it be the whole directory, the next one cannot be created.
+        throw isMissing(cause) ? new SnapshotGivenUp(error.code, error.message, { cause }) : error
       }
       this.#names.push(name)
       this.#newest = { name, description, contentBytes }

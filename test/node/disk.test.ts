@@ -413,6 +413,28 @@ test('a member that has no room for a snapshot refuses it, says so, and gets it 
   t.deepEqual(failures, [])
 })
 
+/** The first snapshot that is written there loses its temporary file just before that gets its name. */
+function deleteFirstSnapshot(disk: TestDisk): void {
+  const rename = disk.rename.bind(disk)
+  disk.rename = async (from, to) => {
+    if (to.includes('tmp-snapshot-')) {
+      disk.rename = rename
+      await disk.unlink(from)
+    }
+    return rename(from, to)
+  }
+}
+
+test('a snapshot whose temporary file somebody deletes is given up, and the node goes on', async (t) => {
+  const { all, client } = await cluster(t, 1, { snapshotThreshold: 8, snapshotTrailing: 8 })
+  const [{ disk, warnings, failures }] = all as [Member]
+  deleteFirstSnapshot(disk)
+  for (let a = 0; warnings.length + failures.length === 0; a++) await insert(client, a, 5000)
+  t.deepEqual(failures, [])
+  t.regex(warnings.join(), /was given up in \/memory, so the log is not cut: .*ENOENT.*the next attempt comes in/)
+  await insert(client, -1)
+})
+
 test('a leader whose disk has become slow hands over to one whose disk is not, and does not come back at once', async (t) => {
   const { all, client } = await cluster(t, 3, { slowDiskMs: 50 })
   const [first] = all as [Member]

@@ -2,6 +2,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { DqliteError } from '../../lib/errors.js'
 import type { NodeLimits } from '../../lib/options.js'
+import { SnapshotGivenUp } from '../../lib/storage/snapshot-store.js'
 import { driven, fate, snapshotAt, tickMs } from '../support/driven.js'
 import { commandEntry } from '../support/entries.js'
 
@@ -132,7 +133,7 @@ test.serial("a leader's is installed when old connections are closed and our own
 })
 
 test.serial(
-  'one that cannot be installed is not acknowledged: without room the node goes on, else it ends',
+  'one that cannot be installed is not acknowledged: without room or its file the node goes on, else it ends',
   async (t) => {
     const { arrive, hand, hold, did, steps, seen, pass } = keeping(t)
     const install = async (error: Error): Promise<void> => {
@@ -151,6 +152,9 @@ test.serial(
     await arrive(snapshotAt(30))
     t.deepEqual([await did(), seen.failures], [['give up 30'], []])
     pass(pauseMs)
+    await install(new SnapshotGivenUp('DISK_FAILED', 'its file is gone'))
+    t.deepEqual([steps.at(-1)?.type, seen.failures], ['snapshotFailed', []])
+    pass(2 * pauseMs)
     await install(new Error('EIO'))
     t.is(seen.failures.length, 1)
   },

@@ -5,6 +5,7 @@ import test from 'ava'
 import type { SnapshotDescription } from '../../lib/raft/types.js'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
 import { type OpenedDirectory, openDataDirectory } from '../../lib/storage/open.js'
+import { SnapshotGivenUp } from '../../lib/storage/snapshot-store.js'
 import { configuration, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 import { until } from '../support/wire.js'
@@ -387,4 +388,17 @@ test('a directory is closed when the snapshot that is being installed is', async
   void received.install()
   await opened.close()
   t.deepEqual(opened.snapshots.newest, at(100))
+})
+
+test('a received one whose temporary file somebody has deleted changes nothing, and the next is installed', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  const content = snapshotContent(1)
+  const receive = () => opened.snapshots.receive(at(100), content.byteLength, inChunks(content, 4096))
+  const received = await receive()
+  await disk.unlink(disk.paths().find((file) => file.includes('tmp-snapshot-'))!)
+  await t.throwsAsync(received.install(), { instanceOf: SnapshotGivenUp })
+  t.deepEqual(snapshots(disk), [])
+  await (await receive()).install()
+  t.deepEqual(opened.snapshots.newest, at(100))
+  await opened.close()
 })
