@@ -188,12 +188,21 @@ export class DiskSnapshotStore implements SnapshotStore {
     const temporary = await this.#writeContent(contentBytes, content, () => 0)
     return {
       description,
-      install: () => this.#publish(description, contentBytes, temporary),
+      install: () => this.#install(description, contentBytes, temporary),
       discard: () =>
         this.#disk.unlink(temporary).catch((cause: unknown) => {
           throw diskFailed(`delete ${path.basename(temporary)}`, cause)
         }),
     }
+  }
+
+  async #install(description: SnapshotDescription, contentBytes: number, temporary: string): Promise<void> {
+    const { term } = description.last
+    const newestTerm = this.#names.at(-1)?.term ?? 0
+    if (term >= newestTerm) return this.#publish(description, contentBytes, temporary)
+    // The entry of a recovery has term 1 (disk-format §5). A start would take a snapshot that ends with it for an old one.
+    await Promise.allSettled([this.#disk.unlink(temporary)])
+    throw new SnapshotGivenUp('MALFORMED', `it ends in term ${term}, and an earlier one here in term ${newestTerm}`)
   }
 
   async openNewest(): Promise<OpenedSnapshot | undefined> {

@@ -402,3 +402,18 @@ test('a received one whose temporary file somebody has deleted changes nothing, 
   t.deepEqual(opened.snapshots.newest, at(100))
   await opened.close()
 })
+
+test('a received one of an older term than the newest is given up: a start would take it for the older one', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  const content = snapshotContent(1)
+  const receive = (term: number, index: number) =>
+    opened.snapshots.receive(at(index, term), content.byteLength, inChunks(content, 4096))
+  await (await receive(3, 50)).install()
+  const received = await receive(1, 100)
+  await t.throwsAsync(received.install(), {
+    instanceOf: SnapshotGivenUp,
+    message: /ends in term 1, and an earlier one here in term 3/,
+  })
+  t.deepEqual([opened.snapshots.newest, names(disk).filter((name) => name.includes('tmp-snapshot'))], [at(50, 3), []])
+  await opened.close()
+})
