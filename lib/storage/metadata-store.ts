@@ -73,6 +73,7 @@ export class DiskMetadataStore implements MetadataStore {
   async close(): Promise<void> {
     await this.#turn
     this.#failed ??= new DqliteError('CLOSED', 'the data directory is closed')
-    for (const file of Object.values(this.#files)) await file?.close()
+    // What they hold is durable, and a descriptor is given back even by a close that fails.
+    await Promise.allSettled(Object.values(this.#files).map(async (file) => file?.close()))
   }
 }

@@ -183,7 +183,7 @@ function openStores(parts: {
           await log.close()
           await metadata.close()
         } finally {
-          await lock.release()
+          await Promise.allSettled([lock.release()])
         }
       })()),
   }

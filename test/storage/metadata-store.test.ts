@@ -122,3 +122,20 @@ test('what a start has read counts as promised: it is made durable first', async
     await again.close()
   }
 })
+
+test('files that cannot be closed keep no other open, and are no failure: what they hold is durable', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  const closed: string[] = []
+  const failing = (name: string) => (): Promise<void> => {
+    closed.push(name)
+    return Promise.reject(new Error('EIO'))
+  }
+  const [openFile, lock] = [disk.open.bind(disk), disk.lock.bind(disk)]
+  disk.lock = async (file) => ({ ...(await lock(file))!, release: failing('lock') })
+  const opened = await open(disk)
+  disk.open = async (file, mode) =>
+    Object.assign(await openFile(file, mode), file.includes('metadata') ? { close: failing(file) } : {})
+  for (const term of [1, 2]) await opened.metadata.save({ term, votedFor: undefined })
+  await t.notThrowsAsync(opened.close())
+  t.deepEqual(closed, [`${dir}/metadata1`, `${dir}/metadata2`, 'lock'])
+})
