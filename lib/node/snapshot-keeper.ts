@@ -23,6 +23,9 @@ const growthMax = 12
 /** Few large entries fill a disk as many small ones do: so much log counts as `snapshotThreshold` entries. */
 const manyEntriesBytes = 128 * 1024 * 1024
 
+/** A peer may send what cannot be stored as fast as it likes. */
+const warningPauseMs = 60_000
+
 /** All is as before the snapshot; any other error ends the node. */
 const isHarmless = (error: unknown): error is Error => isNoRoom(error) || error instanceof SnapshotGivenUp
 
@@ -66,6 +69,7 @@ export class SnapshotKeeper {
   #isOwed = false
   #taking: Promise<void> | undefined
   #received: ReceivedSnapshot | undefined
+  #warnedAtMs = -Infinity
 
   constructor(options: SnapshotKeeperOptions) {
     this.#options = options
@@ -217,6 +221,8 @@ export class SnapshotKeeper {
       // It may not have been begun to read: then nothing else of this leader would be.
       await content[Symbol.asyncIterator]().return?.()
       // The connection broke or the disk is full: the leader sends it again.
+      if (!isNoRoom(error) && clock() - this.#warnedAtMs < warningPauseMs) return
+      this.#warnedAtMs = clock()
       const why = error instanceof Error ? error.message : String(error)
       const again = isNoRoom(error) ? `; the next one is taken in ${disk.receivePause.nextMs} ms` : ''
       onWarning(`snapshot ${snapshot.last.index} from ${from} was not stored: ${why}${again}`)

@@ -17,6 +17,9 @@ import { keepVoteSilence } from './vote-silence.js'
 
 export const defaultSegmentBytes = 8 * 1024 * 1024
 
+/** Of `OpenedDirectory.warnings`; later ones are only passed on. */
+const warningsKeptMax = 100
+
 export interface OpenOptions {
   readonly dir: string
   readonly disk?: Disk
@@ -52,7 +55,7 @@ export interface OpenedDirectory {
   readonly snapshots: SnapshotStore
   /** Whether there is any; whoever stops closes it first, so that nothing waits for it any more. */
   readonly room: Pick<Room, 'isFull' | 'isClosed' | 'onChange' | 'close'>
-  /** What was found and repaired, and what went wrong in the background since. */
+  /** What was found and repaired, and what went wrong in the background since: the first ones. */
   readonly warnings: readonly string[]
   /** What was forgotten is here again. */
   remembered(): Promise<void>
@@ -68,7 +71,7 @@ export async function openDataDirectory(options: OpenOptions): Promise<OpenedDir
   const trace = options.trace ?? (() => undefined)
   const warnings: string[] = []
   const onWarning = (text: string): void => {
-    warnings.push(text)
+    if (warnings.length < warningsKeptMax) warnings.push(text)
     trace(`warning: ${text}`)
     options.onWarning?.(text)
   }

@@ -192,3 +192,15 @@ test.serial('one that is not wanted and cannot be deleted is a warning, and no i
   await t.notThrowsAsync(arrived)
   t.deepEqual([seen.warnings, seen.failures], [['cannot delete it: EIO'], []])
 })
+
+test.serial('those that are not stored are told of once a minute, however many a peer sends', async (t) => {
+  const { arrive, hold, seen } = keeping(t)
+  for (const afterMs of [0, 1, 1, 60_000]) {
+    seen.nowMs += afterMs
+    const end = hold('receive 20')
+    const arrived = arrive(snapshotAt(20))
+    end(new DqliteError('MALFORMED', 'no snapshot'))
+    await arrived
+  }
+  t.deepEqual(seen.warnings, Array(2).fill('snapshot 20 from there was not stored: no snapshot'))
+})

@@ -417,3 +417,21 @@ test('a received one of an older term than the newest is given up: a start would
   t.deepEqual([opened.snapshots.newest, names(disk).filter((name) => name.includes('tmp-snapshot'))], [at(50, 3), []])
   await opened.close()
 })
+
+test('warnings that come again and again are all passed on, and not all kept', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  let told = 0
+  const onWarning = (): void => void told++
+  const opened = await openDataDirectory({
+    dir,
+    disk,
+    autoRecovery: true,
+    logCacheBytesMax: 0,
+    segmentBytes: 16384,
+    onWarning,
+  })
+  disk.fault = ({ kind, path: file }) => (kind === 'unlink' && file.endsWith('.meta') ? 'EIO' : undefined)
+  for (let index = 1; index <= 112; index++) await take(opened, index)
+  t.deepEqual([told, opened.warnings.length], [110, 100])
+  await opened.close()
+})
