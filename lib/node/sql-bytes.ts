@@ -10,12 +10,18 @@ const [semicolon, bracket, closingBracket, backtick] = [0x3b, 0x5b, 0x5d, 0x60]
 /** Tab, newline, form feed, carriage return, space, semicolon. */
 const blanks: ReadonlySet<number> = new Set([0x09, newline, 0x0c, 0x0d, 0x20, semicolon])
 
+/** Blanks and comments behind a statement; more count as another statement. A request may have millions: seconds of the loop. */
+const tailPiecesMax = 32 * 1024
+
 /** Behind the comment that begins here; `at`: none does. One without an end goes to the end of the text. */
 function skipComment(sql: Uint8Array, at: number): number {
   if (sql[at] === dash && sql[at + 1] === dash) return behind(sql, '\n', at)
   if (sql[at] === slash && sql[at + 1] === asterisk) return behind(sql, '*/', at + 2)
   return at
 }
+
+/** Behind the blank, semicolon or comment that is here; `at`: none is. */
+const skipGap = (sql: Uint8Array, at: number): number => (blanks.has(sql[at]!) ? at + 1 : skipComment(sql, at))
 
 function behind(sql: Uint8Array, end: string, from: number): number {
   const at = asBuffer(sql).indexOf(end, from, 'latin1')
@@ -27,9 +33,9 @@ function behind(sql: Uint8Array, end: string, from: number): number {
  * A tail that does not even compile is one, too (client-protocol §7.4).
  */
 export function hasStatementAfter(sql: Uint8Array, tail: number): boolean {
-  for (let at = tail; at < sql.length;) {
-    const next = blanks.has(sql[at]!) ? at + 1 : skipComment(sql, at)
-    if (next === at) return true
+  for (let at = tail, pieces = 0; at < sql.length; pieces++) {
+    const next = skipGap(sql, at)
+    if (next === at || pieces === tailPiecesMax) return true
     at = next
   }
   return false
@@ -42,7 +48,10 @@ export function hasStatementAfter(sql: Uint8Array, tail: number): boolean {
 export function isLongStatement(sql: Uint8Array, from: number, bytesMax: number): boolean {
   const limit = from + bytesMax
   if (sql.length <= limit) return false
-  for (let at = from; at < limit;) {
+  let at = from
+  // SQLite goes through empty statements, and compiles the first that is not.
+  for (let next; at < limit && (next = skipGap(sql, at)) > at;) at = next
+  while (at < limit) {
     switch (sql[at]!) {
       case semicolon:
         return false

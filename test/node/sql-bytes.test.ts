@@ -24,3 +24,17 @@ test('a statement is as long as it is to its first semicolon outside of quotes a
   t.true(isLong(`SELECT 1;${rest}`, 9))
   t.false(isLong(`SELECT 1;SELECT 2;${rest}`, 9))
 })
+
+test('blanks and comments without number are not gone through, which would hold the loop; one comment may be long', (t) => {
+  for (const piece of [' ', ';', '/**/', '--\n']) {
+    t.false(hasStatementAfter(Buffer.from(piece.repeat(32_768)), 0), piece)
+    t.true(hasStatementAfter(Buffer.from(piece.repeat(32_769)), 0), piece)
+  }
+  t.false(hasStatementAfter(Buffer.from(`/*${' '.repeat(100_000)}*/`), 0))
+})
+
+test('semicolons before a statement do not end it: SQLite goes through them, and compiles what follows', (t) => {
+  const isLong = (text: string): boolean => isLongStatement(Buffer.from(text), 0, 20)
+  for (const text of [';'.repeat(30), `; /**/; SELECT ${'1'.repeat(30)}`]) t.true(isLong(text), text)
+  t.false(isLong(`;; SELECT 1;${' '.repeat(30)}`))
+})
