@@ -3,6 +3,7 @@
  * done with a statement is shell-session.ts's.
  */
 import { once } from 'node:events'
+import { fstatSync } from 'node:fs'
 import { DqliteError } from '../errors.js'
 import { clientFromFlags, runOnce } from './cluster-client.js'
 import type { ClusterFlags, GoTlsFlags } from './cluster-flags.js'
@@ -23,6 +24,9 @@ export async function shell(database: string, command: string | undefined, flags
     throw new DqliteError('BAD_OPTION', `unknown format ${flags.format}; it must be tabular or json`)
   if (flags.mode !== undefined && !isMode(flags.mode))
     throw new DqliteError('BAD_OPTION', `option --mode is ${flags.mode}; it must be one of ${modes.join(', ')}`)
+  // Node reads it as an empty file.
+  if (command === undefined && fstatSync(0).isDirectory())
+    throw new DqliteError('BAD_PARAMETER', 'standard input is a directory')
   const isInteractive = command === undefined && process.stdin.isTTY && process.stdout.isTTY
   // A script gets what go-dqlite's shell gives it.
   const mode: Mode = flags.json === true ? 'json' : (flags.mode ?? (isInteractive ? 'table' : 'tabular'))

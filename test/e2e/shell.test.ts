@@ -217,6 +217,17 @@ test('an output that cannot be written is a failure', async (t) => {
   t.regex(stderr, /^dqlite: the output cannot be written: ENOSPC.*\n$/)
 })
 
+test('a directory as standard input is no empty script', async (t) => {
+  const [address] = t.context.cluster.addresses as [string]
+  const dir = openSync(t.context.dir, 'r')
+  const child = spawn(process.execPath, [cliPath, 'shell', '-s', address, 'app'], { stdio: [dir, 'ignore', 'pipe'] })
+  closeSync(dir)
+  let stderr = ''
+  child.stderr!.setEncoding('utf8').on('data', (text: string) => (stderr += text))
+  t.deepEqual(await once(child, 'close'), [1, null])
+  t.is(stderr, 'dqlite: standard input is a directory\n')
+})
+
 test('what cannot be is refused in one line, a dead cluster too', async (t) => {
   const [address] = t.context.cluster.addresses as [string]
   const [port] = await freePorts(1)
