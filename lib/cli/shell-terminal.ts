@@ -14,7 +14,7 @@ import { completionsFor } from './shell-completion.js'
 import { History, historyLinesMax } from './shell-history.js'
 import type { ShellSession } from './shell-session.js'
 
-/** Lines pasted while a statement runs. */
+/** Lines pasted while a statement runs. At it the terminal is not read until one has been taken, not even for Ctrl-C. */
 const waitingLinesMax = 100_000
 
 export async function converse(session: ShellSession): Promise<void> {
@@ -73,7 +73,7 @@ class Conversation {
     this.#terminal = terminal
     this.#history = history
     terminal.on('line', (line) => {
-      if (this.#lines.length < waitingLinesMax) this.#lines.push(line)
+      if (this.#lines.push(line) >= waitingLinesMax) terminal.pause()
       this.#wake()
     })
     terminal.on('SIGINT', () => {
@@ -93,6 +93,7 @@ class Conversation {
     while (!this.#session.isOver) {
       const line = this.#lines.shift()
       if (line !== undefined) {
+        if (this.#lines.length < waitingLinesMax && !this.#isOver) this.#terminal.resume()
         await this.#take(line)
       } else if (this.#isOver) {
         break
