@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { mock } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
 import test from 'ava'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
@@ -267,23 +268,29 @@ test('a slow consumer stops the server: what is not read stays in the kernel', a
   await stream.return()
 })
 
-test("a stream's time limit is for the server, not for the consumer", async (t) => {
+test.serial("a stream's time limit is for the server, not for the consumer", async (t) => {
   const server = await fakeServer(t, (request, connection, sql) => {
     if (!isQuery(request.type)) return undefined
     return connection.send(batch(0, 2), ...(sql.includes('stuck') ? [] : [batch(2, 2, true)]))
   })
   const db = clientOf(t, [server])
+  mock.timers.enable({ apis: ['setTimeout'] })
+  t.teardown(() => mock.timers.reset())
   let count = 0
   for await (const row of db.stream('SELECT n', [], { timeoutMs: 2000 })) {
     t.truthy(row)
-    if (++count === 1) await pause(2100)
+    if (++count === 1) mock.timers.tick(2100)
   }
   t.is(count, 4)
   const stuck = db.stream('SELECT stuck', [], { timeoutMs: 2000 })
   const error = await failure(
     t,
     (async () => {
-      for await (const row of stuck) t.truthy(row)
+      for await (const row of stuck) {
+        t.truthy(row)
+        // By the next turn it has asked for more than has come.
+        if (++count === 6) setImmediate(() => mock.timers.tick(2000))
+      }
     })(),
   )
   t.deepEqual([error.code, error.outcome], ['TIMEOUT', 'none'])
