@@ -55,6 +55,8 @@ interface Choice {
 export class CrashModel implements DiskRecorder {
   /** Called after each change: the moment to look at `states`. */
   onStep: (() => void) | undefined
+  /** Called just before changes become durable: the last moment in which they can be lost. */
+  onSync: (() => void) | undefined
   steps = 0
   readonly #files = new Map<Content, ModelFile>()
   #durableNames = new Map<string, ModelFile>()
@@ -88,6 +90,7 @@ export class CrashModel implements DiskRecorder {
   }
 
   onDurable(content: Content, changes: readonly ContentChange[]): void {
+    this.onSync?.()
     const file = this.#file(content)
     for (const pending of file.changes) if (changes.includes(pending.change)) pending.isDurable = true
     while (file.changes[0]?.isDurable === true) apply(file.base, file.changes.shift()!.change)
@@ -95,6 +98,7 @@ export class CrashModel implements DiskRecorder {
   }
 
   onDirectorySync(dir: string): void {
+    this.onSync?.()
     for (const { change, file } of this.#names)
       if (path.dirname(change.path) === dir) applyName(this.#durableNames, change, file)
     this.#names = this.#names.filter(({ change }) => path.dirname(change.path) !== dir)

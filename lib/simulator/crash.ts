@@ -95,12 +95,10 @@ export async function enumerateCrashes(seed: number, states: number, counts: Cra
     const model = new CrashModel()
     machine.disk.recorder = model
     let promise: { readonly key: string; readonly copy: Promised } | undefined
-    model.onStep = () => {
-      counts.steps++
+    const look = (): void => {
       // Spread over the run: what changes late (truncations, installations) is as interesting as the first entries.
       const due = states * Math.min(1, (cluster.world.now + 1000) / (cluster.plan.safetyMs + 1000))
-      const { term, votedFor, snapshot, last: index, entries } = machine.promised
-      const key = `${machine.name} t${term} v${votedFor} s${snapshot} l${index}/${entries.get(index)} `
+      const key = keyOf(machine)
       if (promise?.key !== key) promise = { key, copy: machine.promised.copy() }
       const { copy } = promise
       const isNew = (digest: string): boolean => {
@@ -125,6 +123,14 @@ export async function enumerateCrashes(seed: number, states: number, counts: Cra
         if (++found >= last) break
       }
     }
+    model.onStep = () => {
+      counts.steps++
+      look()
+    }
+    // What was promised since the last change may rest on what only this sync makes durable.
+    model.onSync = () => {
+      if (promise?.key !== keyOf(machine)) look()
+    }
   }
   const cluster = new Cluster(crashPlan(seed), { onMachine })
   const drain = async (): Promise<void> => {
@@ -133,6 +139,11 @@ export async function enumerateCrashes(seed: number, states: number, counts: Cra
   cluster.world.interlude = () => (cases.length >= casesMax ? drain() : undefined)
   await cluster.run()
   await drain()
+}
+
+/** Differs when it has promised something else. */
+function keyOf({ name, promised: { term, votedFor, snapshot, last, entries } }: Machine): string {
+  return `${name} t${term} v${votedFor} s${snapshot} l${last}/${entries.get(last)} `
 }
 
 function diskOf(state: DiskState): FaultyDisk {

@@ -29,3 +29,19 @@ test('beginnings are all that a disk leaves which keeps the order of changes; th
     [],
   )
 })
+
+test('the last moment before something becomes durable can be looked at', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  const model = new CrashModel()
+  disk.recorder = model
+  const moments: string[][] = []
+  model.onSync = () => moments.push([...new Set([...model.beginnings(() => true)].map(shown))].sort())
+  const file = await disk.open('/a', 'create')
+  await disk.syncDirectory('/')
+  await file.write(Buffer.from('1'), 0)
+  await file.sync()
+  t.deepEqual(moments, [
+    ['a=', 'nothing'],
+    ['a=', 'a=1'],
+  ])
+})
