@@ -298,6 +298,7 @@ export class Watch {
           ({ last }) => last.index === event.last.index && last.term === event.last.term,
         )
         if (at < 0) return
+        this.#checkTermStored(member, event.last)
         // What was cut again before it was known to be durable does not count, even if it came back.
         const { keptTo } = member.writes.splice(0, at + 1).at(-1)!
         for (let index = promised.last + 1; index <= keptTo; index++) {
@@ -346,6 +347,16 @@ export class Watch {
       case 'transfer':
         return
     }
+  }
+
+  /** The stored term bounds what a member may have lost (decision 14). */
+  #checkTermStored(member: Watched, { index, term }: EntryId): void {
+    if (member.isVoteDamaged) return
+    const stored = durableVote(member).term
+    check(
+      stored >= term,
+      () => `${member.name} has stored ${index}/t${term} before its term; its disk says term ${stored}`,
+    )
   }
 
   /** What a message promises must be on its sender's disk by now. */

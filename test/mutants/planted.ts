@@ -213,6 +213,14 @@ const planted: readonly PlantedFault[] = [
     notices: /its disk says|promised|both lead/,
   },
   {
+    name: 'stores entries while their term is being written',
+    file: 'node/raft-driver.ts',
+    replace: 'if (vote !== undefined) await metadata.save(vote)',
+    by: 'if (vote?.votedFor !== undefined) await metadata.save(vote); else if (vote) metadata.save(vote).catch(() => undefined)',
+    tool: 'sim',
+    notices: /before its term/,
+  },
+  {
     name: 'forgets to truncate its disk',
     file: 'node/raft-driver.ts',
     replace: 'if (truncateAfter !== undefined) await log.truncateAfter(truncateAfter)',

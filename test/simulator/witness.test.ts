@@ -63,6 +63,7 @@ test('two configurations in one place of the log are noticed', (t) => {
     const entry: Entry = { type: 'configuration', index: 2, term: 1, byteLength: 40, configuration }
     const raft = { termAt: () => 1, state: 'follower', commitIndex: 0, configuration, lastIndex: 2 } as unknown
     member.raft = raft as NonNullable<Watched['raft']>
+    member.disk.poke(`${member.dir}/metadata1`, encodeMetadata({ version: 1, term: 1, votedFor: undefined }))
     watch.onReady(member, member.raft, { entries: [entry], committed: [], messages: [] } as unknown as Ready)
     watch.onStep(member, { type: 'persisted', last: { index: 2, term: 1 } })
   }
