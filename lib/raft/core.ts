@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import type { Campaign } from './candidate.js'
-import { ConfigurationHistory, isOnlyVoter, isVoter } from './configuration.js'
+import { ConfigurationHistory, isOnlyVoter, isVoter, voterCount } from './configuration.js'
 import type { Leadership } from './leadership.js'
 import { Log } from './log.js'
 import type {
@@ -439,12 +439,13 @@ export class Core {
    * only one that can bring the change to those that have to commit it (dissertation §4.2.2). Any configuration above
    * what is known to be committed may be the one in force: after a restart the others know more of that than we do.
    * So may one that only a candidate takes for a voter, by a change that a later leader has dropped, and whose newer log stands
-   * in that one's way: no other voter may get past the candidate either.
+   * in that one's way: no other voter may get past the candidate either. Not beside an only voter: that one needs nobody, and
+   * if it is C dqlite it would lead in our term, too.
    * Not one whose log is behind what it has forgotten: it could not vote for itself.
    */
   get canCampaign(): boolean {
     if (this.forgotten !== undefined) return false
-    if (this.isInTheWay) return true
+    if (this.isInTheWay && voterCount(this.configuration) > 1) return true
     return isVoter(this.configuration, this.id) || this.configurations.isVoterSince(this.commitIndex, this.id)
   }
 

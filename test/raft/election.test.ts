@@ -221,6 +221,17 @@ test('standbys, spares and servers without configuration never campaign (raft-wi
   }
 })
 
+test("a standby in a candidate's way campaigns, but not beside an only voter, which may lead in any term", (t) => {
+  const asks = [members('1s', '2', '3'), members('1s', '2')].map((configuration) => {
+    const raft = server({ configuration, log: [2] })
+    tick(raft, electionTimeoutTicks)
+    receive(raft, 4n, requestVote(3, [1, 1], { preVote: true }))
+    tick(raft, 2 * electionTimeoutTicks)
+    return all(take(raft)).some(({ type }) => type === 'requestVote')
+  })
+  t.deepEqual(asks, [true, false])
+})
+
 test('a standby stops naming a leader that has gone silent (raft-wire §6.3)', (t) => {
   const raft = server({ configuration: members('1s', '2') })
   receive(raft, 2n, append(2, [1, 1]))
