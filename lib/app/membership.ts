@@ -55,6 +55,8 @@ const changesMax = 100
 export class Membership {
   readonly #options: MembershipOptions
   readonly #stop = new AbortController()
+  /** Ends with the leadership in which roles are given: the client would take a change to the next leader, a minute late. */
+  #office: AbortController | undefined
   #isReady = false
   #running: Promise<void> | undefined
   #wake: (() => void) | undefined
@@ -93,6 +95,7 @@ export class Membership {
   /** The node has heard of another leader, or of none any more. */
   onLeader(leader: LeaderInfo | undefined): void {
     this.#leader = leader
+    if (!this.#options.isLeading()) this.#office?.abort()
   }
 
   /** `onReady` is called once: this member belongs to the cluster and has its role. */
@@ -108,6 +111,7 @@ export class Membership {
 
   async stop(): Promise<void> {
     this.#stop.abort(new AbortReason('CLOSED', 'the app is closing'))
+    this.#office?.abort()
     this.#wake?.()
     await this.#running
     // Or the leader gives back the role that is handed over next, and others that leave choose us for theirs.
@@ -282,6 +286,7 @@ export class Membership {
     await this.#assignFirst(
       'voter',
       others.map((each) => each.id),
+      { signal },
     )
   }
 
@@ -289,18 +294,23 @@ export class Membership {
    * True if one of them has the role now. Who cannot take it says why in a warning. With an end (`performance.now()`) it is
    * the handover: who has that role already was given it for another member that leaves.
    */
-  async #assignFirst(role: Server['role'], candidates: readonly ServerId[], endMs?: number): Promise<boolean> {
+  async #assignFirst(
+    role: Server['role'],
+    candidates: readonly ServerId[],
+    limit: { readonly signal: AbortSignal } | { readonly endMs: number },
+  ): Promise<boolean> {
+    const isAborted = (): boolean => 'signal' in limit && limit.signal.aborted
     for (const id of candidates) {
-      const leftMs = endMs === undefined ? undefined : endMs - performance.now()
-      if (leftMs === undefined ? this.#isStopping() : leftMs <= 0) return false
+      const call = 'signal' in limit ? limit : { timeoutMs: limit.endMs - performance.now() }
+      if ('timeoutMs' in call ? call.timeoutMs <= 0 : isAborted()) return false
       try {
-        const call = leftMs === undefined ? { signal: this.#stop.signal } : { timeoutMs: leftMs }
         await this.#options.client.assign(id, role, call)
         return true
       } catch (error) {
         if (!(error instanceof DqliteError)) throw error
+        if (isAborted()) return false
         if (error.message === hasRoleText) {
-          if (endMs === undefined) return true
+          if ('signal' in limit) return true
           continue
         }
         this.#warn(new DqliteError(error.code, `member ${id} did not become ${role}: ${error.message}`))
@@ -311,6 +321,7 @@ export class Membership {
 
   async #adjust(): Promise<number> {
     const { identity, targets, rolesAdjustmentMs, isLeading } = this.#options
+    const { signal } = (this.#office = new AbortController())
     for (let changes = 0; changes < changesMax && isLeading() && !this.#isStopping(); changes++) {
       const members = await this.#askMembers()
       await this.#write(members)
@@ -322,7 +333,7 @@ export class Membership {
       // Who is promoted has answered just now. A role is taken first from one that has not: the others may be the bare majority.
       // And from one alone: what has failed may have happened.
       const candidates = change?.role === 'spare' ? [all.find(isAbsent) ?? all[0]!] : all.filter((id) => !isAbsent(id))
-      if (change === undefined || !(await this.#assignFirst(change.role, candidates)))
+      if (change === undefined || !(await this.#assignFirst(change.role, candidates, { signal })))
         return isWanting(states) || candidates.length > 0 ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
     }
     return rolesAdjustmentMs
@@ -385,7 +396,8 @@ export class Membership {
       const states = await this.#states(members, Math.min(left(), probeTimeoutMs))
       const plan = successors(states, identity.id)
       const assignEndMs = endMs - timeoutMs * leadershipPart
-      const isReplaced = plan !== undefined && (await this.#assignFirst(plan.role, plan.candidates, assignEndMs))
+      const isReplaced =
+        plan !== undefined && (await this.#assignFirst(plan.role, plan.candidates, { endMs: assignEndMs }))
       const isVoter = (each: MemberState): boolean => each.role === 'voter' && each.id !== identity.id
       if (isLeading() && (isReplaced || states.some((each) => isVoter(each) && each.metadata !== undefined)))
         await client.transfer(undefined, { timeoutMs: left() })

@@ -1,5 +1,6 @@
 /** What a member does about roles when the cluster answers other than it should: a client of the test's making. */
 import test, { type ExecutionContext } from 'ava'
+import { once } from 'node:events'
 import { mkdirSync } from 'node:fs'
 import path from 'node:path'
 import { mock } from 'node:test'
@@ -128,6 +129,38 @@ test('a vote that may have been taken is counted before the next one is', async 
 
 test('a spare that does not answer is not waited for, whatever its failure domain', async (t) => {
   t.deepEqual(await adjust(t, 1, { members, silent: [4n] }), ['5 standby'])
+})
+
+test('who no longer leads does not go on asking for a role: the next leader would grant what is out of date', async (t) => {
+  let isLeading = true
+  const asked: AbortSignal[] = []
+  const warnings: string[] = []
+  const client: Partial<Client> = {
+    members: () => Promise.resolve(members),
+    leader: () => Promise.resolve(members[0]!),
+    describe: () => Promise.resolve({ failureDomain: 0n, weight: 0n }),
+    assign: async (_id, _role, { signal } = {}) => {
+      asked.push(signal!)
+      await once(signal!, 'abort')
+      throw new DqliteError('ABORTED', 'assign was ended')
+    },
+  }
+  const membership = membershipOf(client, {
+    dir: temporaryRoot(t),
+    targets: { voters: 3, standbys: 1 },
+    isLeading: () => isLeading,
+    onWarning: (text) => warnings.push(text),
+  })
+  t.teardown(() => membership.stop())
+  membership.start(() => undefined)
+  await until(() => asked.length > 0, 'a change')
+  membership.onLeader(members[0])
+  t.false(asked[0]!.aborted)
+  isLeading = false
+  membership.onLeader(members[1])
+  t.true(asked[0]!.aborted)
+  await membership.stop()
+  t.deepEqual([asked.length, warnings], [1, []])
 })
 
 test.serial('who leads again does not count a silence from the time before', async (t) => {
