@@ -195,7 +195,7 @@ export class App extends EventEmitter<AppEvents> {
       targets: limits,
       rolesAdjustmentMs: limits.rolesAdjustmentMs,
       offlineAfterMs: limits.offlineAfterMs,
-      isLeading: () => node.status.state === 'leader',
+      isLeading: () => !node.isClosed && node.status.state === 'leader',
       isSomebodySilent: () => node.isSomebodySilent,
       hears: (id) => node.hears(id),
       declineRoles: (why) => node.declineRoles(this.#failure ?? why),
