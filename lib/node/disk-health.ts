@@ -147,6 +147,8 @@ export class DiskHealth {
   #waiting: { readonly lastPersisted: Index; readonly sinceMs: number } | undefined
   readonly #options: DiskHealthOptions
   readonly #slowDisk: SlowDiskDetector
+  /** Why the last received snapshot was not stored. */
+  #lackedRoom = false
   #saysFull = false
   #saysSlow = false
 
@@ -160,14 +162,21 @@ export class DiskHealth {
 
   get state(): DiskState {
     // Also without room for a snapshot that it needs: it stores nothing then, and the others are told so.
-    if (this.#options.room.isFull || this.#saysFull) return 'full'
+    if (this.#options.room.isFull || (this.#saysFull && this.#lackedRoom)) return 'full'
     return this.#saysSlow ? 'slow' : 'good'
   }
 
   /** Room again: whatever has to be tried again may be, at once. */
   onRoomChange(): void {
     if (this.#options.room.isFull) return
+    this.#lackedRoom = false
     for (const pause of [this.takePause, this.receivePause, this.handoverPause]) pause.reset()
+  }
+
+  /** A received snapshot was not stored. The leader is told "full" in any case: it has no other word for "not now". */
+  pauseReceiving(nowMs: number, { lackedRoom }: { lackedRoom: boolean }): void {
+    this.receivePause.begin(nowMs)
+    this.#lackedRoom = lackedRoom
   }
 
   refusesSnapshots(nowMs: number): boolean {

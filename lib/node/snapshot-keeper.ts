@@ -226,7 +226,7 @@ export class SnapshotKeeper {
       const why = error instanceof Error ? error.message : String(error)
       const again = isNoRoom(error) ? `; the next one is taken in ${disk.receivePause.nextMs} ms` : ''
       onWarning(`snapshot ${snapshot.last.index} from ${from} was not stored: ${why}${again}`)
-      if (isNoRoom(error)) disk.receivePause.begin(clock())
+      if (isNoRoom(error)) disk.pauseReceiving(clock(), { lackedRoom: true })
       return
     }
     if (!isRunning() || this.#hasReceived()) {
@@ -267,7 +267,7 @@ export class SnapshotKeeper {
     } catch (error) {
       if (!isHarmless(error) || !isRunning()) throw error
       onWarning(`snapshot ${index} was not installed: ${error.message}`)
-      disk.receivePause.begin(clock())
+      disk.pauseReceiving(clock(), { lackedRoom: isNoRoom(error) })
       return false
     }
     disk.receivePause.reset()

@@ -135,7 +135,7 @@ test.serial("a leader's is installed when old connections are closed and our own
 test.serial(
   'one that cannot be installed is not acknowledged: without room or its file the node goes on, else it ends',
   async (t) => {
-    const { arrive, hand, hold, did, steps, seen, pass } = keeping(t)
+    const { arrive, hand, hold, did, steps, seen, pass, driver } = keeping(t)
     const install = async (error: Error): Promise<void> => {
       const end = hold('install 30')
       await arrive(snapshotAt(30))
@@ -151,9 +151,12 @@ test.serial(
     ])
     await arrive(snapshotAt(30))
     t.deepEqual([await did(), seen.failures], [['give up 30'], []])
+    t.is(driver.status.disk, 'full')
     pass(pauseMs)
     await install(new SnapshotGivenUp('DISK_FAILED', 'its file is gone'))
     t.deepEqual([steps.at(-1)?.type, seen.failures], ['snapshotFailed', []])
+    t.deepEqual(steps.at(-2), { type: 'disk', isFull: true, isSlow: false }, 'the leader waits with the next one')
+    t.is(driver.status.disk, 'good', 'to make room would not help')
     pass(2 * pauseMs)
     await install(new Error('EIO'))
     t.is(seen.failures.length, 1)
