@@ -90,6 +90,7 @@ export const status = (flags: MembershipFlags): Promise<void> =>
       addresses: await addressesFrom(flags),
       answerTimeoutMs: answerMs,
       electionMs: millisecondsFrom(flags.timeout),
+      isLeaderEnough: true,
       ...tlsFromFlags(flags),
     })
     const members = await Promise.all(diagnosis.members.map((member) => statusOf(client, member)))

@@ -25,6 +25,8 @@ export interface SurveyOptions {
   readonly answerTimeoutMs: number
   /** An election may be under way: a majority of which some know no leader is asked again for so long. */
   readonly electionMs: number
+  /** For who shows no verdict: once somebody leads, nothing else that may pass is waited for. */
+  readonly isLeaderEnough?: boolean
   readonly tls?: TlsOptions
 }
 
@@ -48,7 +50,8 @@ export async function surveyCluster(
         `no member answers: ${answers.map(({ address, problem }) => `${address}: ${problem}`).join('; ')}`,
       )
     const diagnosis = judgeSurvey(answers)
-    if (!diagnosis.mayPass || performance.now() > endsAt) return { answers, diagnosis }
+    const isEnough = options.isLeaderEnough === true && diagnosis.leader !== undefined
+    if (!diagnosis.mayPass || isEnough || performance.now() > endsAt) return { answers, diagnosis }
     await new Promise((resolve) => setTimeout(resolve, againMs))
   }
 }

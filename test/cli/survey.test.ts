@@ -9,6 +9,7 @@ import { encodeResponse } from '../../lib/codec/client-protocol.js'
 import { DqliteError } from '../../lib/errors.js'
 import { dial, type Dial } from '../../lib/network/dial.js'
 import { until } from '../app/support.js'
+import { dqlite } from '../support/command.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
 
@@ -85,6 +86,8 @@ test('a cluster is not healthy while the answers of a voter do not reach the lea
     const { verdict, advice } = (await surveyCluster({ ...ask, electionMs: 0 })).diagnosis
     return verdict === 'degraded' && /not heard by the leader: 3 \(.*\)\. One more that fails/.test(advice)
   }, 'degraded')
+  // It shows nothing of this, so it does not wait for its end.
+  t.regex((await dqlite('cluster', 'status', '-s', nodes[0]!.address, '--timeout', '3600000')).stdout, /leads/)
   isCut = false
   const { diagnosis } = await surveyCluster({ ...ask, electionMs: 60_000 })
   t.is(diagnosis.verdict, 'healthy', diagnosis.advice)
