@@ -199,9 +199,9 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
       `${address} leads; ${count}, ${lacking.join('; ')}. ` +
         (left > useless
           ? `${left - useless} more may fail before writes stop. `
-          : left >= 0
+          : left >= unheard.length + behind.length // who lost entries stores new ones
             ? `One more that fails stops all writes. `
-            : still.length > 0 && missing.length === 0
+            : left >= 0 || (still.length > 0 && missing.length === 0)
               ? `No write can be stored now. `
               : `The leader cannot have a majority for long, unless it reaches members that this machine does not. `) +
         [

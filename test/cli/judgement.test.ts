@@ -192,6 +192,12 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     /not yet taking new entries: 3 \(h3:1\)\. One more that fails stops all writes\. Who takes no new/,
   ],
   [
+    'a voter that gets a snapshot while another one is missing',
+    withFigures(answers(three, [1, '-', 1]), [third({ state: 'snapshot' }), {}, {}]),
+    'degraded',
+    /not yet taking new entries: 3 \(h3:1\)\. No write can be stored now\./,
+  ],
+  [
     'a voter that lost entries, under a leader of C',
     withFigures(answers(three, [1, 1, 1]), [undefined, {}, { isCatchingUp: true }]),
     'degraded',
