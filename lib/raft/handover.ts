@@ -63,12 +63,12 @@ export function continueTransfer(core: Core, leadership: Leadership): void {
  * Decision 14: our majority needs a voter that has lost entries, which stores them and gives no vote. A successor would end
  * our term and win none of its own; nor would we.
  */
-export function isShortOfVotes({ leadership, configuration }: Core): boolean {
+export function isShortOfVotes({ leadership, configuration }: Core, { withOurs = true } = {}): boolean {
   if (leadership === undefined) return false
   const voters = [...leadership.others.values()].filter(({ id }) => isVoter(configuration, id))
   if (!voters.some(({ isForgetful }) => isForgetful)) return false
   const votes = voters.filter(({ isReached, isForgetful }) => isReached && !isForgetful).length
-  return votes + Number(leadership.hasVote) < majorityOf(voterCount(configuration))
+  return votes + Number(withOurs && leadership.hasVote) < majorityOf(voterCount(configuration))
 }
 
 /** Prefers one that may campaign, then one that is reached, whose disk is good, that has most, that was heard last. */
@@ -98,6 +98,8 @@ function isBetterHeir(one: Progress, other: Progress): boolean {
 export function heir(core: Core): ServerId | undefined {
   const { leadership } = core
   if (leadership === undefined || leadership.transfer !== undefined) return undefined
+  // A slow disk may stand still, and then stores no vote.
+  if (isShortOfVotes(core, { withOurs: !core.isDiskSlow })) return undefined
   let able = 0
   let best: Progress | undefined
   for (const { id, role } of core.configuration.servers) {

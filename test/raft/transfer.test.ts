@@ -254,3 +254,21 @@ test('nobody is asked to take over whose election needs the vote of one who has 
   cluster.step(old.id, { type: 'transfer', request: 2, to: 3n })
   t.is(cluster.leader.id, 3n)
 })
+
+test('a leader with a slow disk has no heir who needs its vote in place of one who has lost entries (decision 14)', (t) => {
+  const cluster = new Cluster(three)
+  const old = cluster.elect()
+  cluster.loseLog(2n)
+  cluster.tick(electionTimeoutTicks)
+  cluster.step(old.id, { type: 'disk', isFull: false, isSlow: true })
+  t.is(old.heir, undefined)
+})
+
+test('there is no heir who would not be asked to take over: requests would wait for nothing (decision 14)', (t) => {
+  const cluster = new Cluster(members('1', '2', '3', '4', '5'))
+  const old = cluster.elect()
+  for (const id of [2n, 3n]) cluster.loseLog(id)
+  cluster.cut.add(5n)
+  cluster.tick(2 * electionTimeoutTicks)
+  t.is(old.heir, undefined)
+})
