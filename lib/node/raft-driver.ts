@@ -201,6 +201,10 @@ export class RaftDriver implements Replicator {
       raft: this.#raft,
       disk: this.#disk,
       electionTimeoutMs: limits.electionTimeoutMs,
+      appendBarrier: () => {
+        this.#appendGathered(true)
+        this.#step({ type: 'propose', entries: [{ type: 'barrier' }] })
+      },
       isLed: () => this.#leading !== undefined || this.leader() !== undefined,
       clock: options.clock,
       onWarning: options.onWarning,

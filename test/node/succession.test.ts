@@ -1,0 +1,80 @@
+// When a leader gives its office away for a voter that has lost entries (decision 14), among cores over an instant network.
+import test from 'ava'
+import { DiskHealth } from '../../lib/node/disk-health.js'
+import { Succession } from '../../lib/node/succession.js'
+import type { ServerId } from '../../lib/raft/types.js'
+import { Cluster, electionTimeoutTicks, members } from '../raft/support.js'
+
+/** The first of these voters leads, and the second has lost its log and fetched it again. A tick is a millisecond. */
+function afterLoss(...voters: readonly string[]) {
+  const cluster = new Cluster(members(...voters))
+  const raft = cluster.elect()
+  cluster.loseLog(2n)
+  cluster.tick(electionTimeoutTicks)
+  let nowMs = 0
+  const limits = { slowDiskMs: 1000, electionTimeoutMs: electionTimeoutTicks }
+  const succession = new Succession({
+    replicator: {
+      id: raft.id,
+      get isLeader() {
+        return raft.state === 'leader' && !raft.isTransferring
+      },
+      get isTransferring() {
+        return raft.isTransferring
+      },
+      transfer: (to) => Promise.resolve(void raft.step({ type: 'transfer', request: 1, to })),
+    },
+    raft,
+    disk: new DiskHealth({ dir: '/data', room: { isFull: false }, limits, tickMs: 1, onWarning: () => {} }),
+    electionTimeoutMs: electionTimeoutTicks,
+    appendBarrier: () => void raft.step({ type: 'propose', entries: [{ type: 'barrier' }] }),
+    isLed: () => raft.leader !== undefined,
+    clock: () => nowMs,
+    onWarning: () => {},
+  })
+  const run = (): void => {
+    for (let ticks = 0; ticks < 6 * electionTimeoutTicks; ticks++, nowMs++) {
+      succession.ifTermIsNeeded()
+      cluster.tick()
+    }
+  }
+  return { cluster, raft, run }
+}
+
+const stick = (id: ServerId) => (cluster: Cluster) => void (cluster.get(id).isDiskStuck = true)
+
+const obstacles: Record<string, [begin: (cluster: Cluster) => unknown, end: (cluster: Cluster) => unknown]> = {
+  'a voter has just fallen silent': [(cluster) => cluster.cut.add(4n), (cluster) => cluster.cut.clear()],
+  'the disk of a voter stands still': [stick(4n), (cluster) => cluster.resumeDisk(4n)],
+  'the disk of the leader stands still': [stick(1n), (cluster) => cluster.resumeDisk(1n)],
+  'a voter has no log yet': [
+    (cluster) => {
+      cluster.start(4n)
+      cluster.filter = (_, { to, message }) =>
+        to !== 4n || message.type !== 'appendEntries' || message.entries.length === 0
+    },
+    (cluster) => (cluster.filter = () => true),
+  ],
+}
+
+for (const [name, [begin, end]] of Object.entries(obstacles))
+  test(`the new term waits while ${name}, whose vote it needs`, (t) => {
+    const { cluster, raft, run } = afterLoss('1', '2', '3', '4')
+    const { term, lastIndex } = raft
+    begin(cluster)
+    run()
+    t.deepEqual([raft.state, raft.term], ['leader', term])
+    t.true(raft.lastIndex <= lastIndex + 1)
+    end(cluster)
+    run()
+    t.is(cluster.leader.id, 3n)
+    t.is(cluster.raft(2n).forgotten, undefined)
+  })
+
+test('that term is not offered to a voter that has just fallen silent: requests would wait for nothing', (t) => {
+  const { cluster, raft, run } = afterLoss('1', '2', '3', '4', '5')
+  cluster.cut.add(3n)
+  run()
+  t.deepEqual(cluster.get(raft.id).outcomes, [{ request: 1, result: 'done' }])
+  t.is(cluster.leader.id, 4n)
+})
