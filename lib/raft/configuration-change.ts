@@ -2,8 +2,9 @@
  * Changes of the configuration, one server at a time: added, removed, or given another role, a voter's not before it has
  * caught up. That a change is in force as soon as it is in the log, and ends when it is committed, is leader.ts.
  */
-import { findServer, isOnlyVoter, majorityOf, withRole, withServer, withoutServer } from './configuration.js'
+import { findServer, isOnlyVoter, isVoter, majorityOf, withRole, withServer, withoutServer } from './configuration.js'
 import type { Core } from './core.js'
+import { isShortOfVotes } from './handover.js'
 import { advanceCommit, appendEntry } from './leader.js'
 import { hasCommittedInTerm, type Leadership, type Promotion } from './leadership.js'
 import type { Progress } from './progress.js'
@@ -63,8 +64,10 @@ function changed(configuration: Configuration, wish: ConfigurationChange): Confi
 }
 
 /** Decision 14: who has lost entries may give no vote until there is a later term, which then would never come. */
-function endsElections({ configuration }: Core, leadership: Leadership, next: Configuration): boolean {
-  return canElect(leadership, configuration) && !canElect(leadership, next)
+function endsElections(core: Core, leadership: Leadership, next: Configuration): boolean {
+  // Without our vote the next election is now, and who is away is of no use in it.
+  if (!isVoter(next, core.id) && isShortOfVotes(core, { withOurs: false, configuration: next })) return true
+  return canElect(leadership, core.configuration) && !canElect(leadership, next)
 }
 
 function canElect({ others }: Leadership, { servers }: Configuration): boolean {

@@ -63,7 +63,8 @@ export function continueTransfer(core: Core, leadership: Leadership): void {
  * Decision 14: our majority needs a voter that has lost entries, which stores them and gives no vote. A successor would end
  * our term and win none of its own; nor would we.
  */
-export function isShortOfVotes({ leadership, configuration }: Core, { withOurs = true } = {}): boolean {
+export function isShortOfVotes(core: Core, { withOurs = true, configuration = core.configuration } = {}): boolean {
+  const { leadership } = core
   if (leadership === undefined) return false
   const voters = [...leadership.others.values()].filter(({ id }) => isVoter(configuration, id))
   if (!voters.some(({ isForgetful }) => isForgetful)) return false

@@ -453,3 +453,14 @@ test('a promoted voter counts from the moment that the leader has appended it (d
   settle(raft)
   t.is(raft.commitIndex, 2)
 })
+
+test('a leader keeps its vote while those who answer could elect nobody after it (decision 14)', (t) => {
+  for (const voters of [members('1', '2', '3', '4'), members('1', '2')]) {
+    const cluster = new Cluster(voters)
+    const { id } = cluster.elect()
+    cluster.loseLog(2n)
+    cluster.cut.add(4n)
+    cluster.tick(2 * electionTimeoutTicks)
+    t.is(cluster.step(id, { type: 'change', request: 1, change: { type: 'remove', id } }), 'tooFewVotes')
+  }
+})
