@@ -175,7 +175,7 @@ export class Cluster {
     if (text.startsWith('the disk is full')) this.watch.counts.disksFull++
     if (text.startsWith('there is room again')) this.watch.counts.disksWithRoomAgain++
     if (text.includes('is slow:')) this.watch.counts.disksSlow++
-    if (text.startsWith('leadership is handed over')) this.watch.counts.handoversForDisks++
+    if (/^leadership is handed over.*the disk/.test(text)) this.watch.counts.handoversForDisks++
     if (text.startsWith('internal error: ')) this.world.fail(new Violation(`${machine.name} has an ${text}`))
   }
 
