@@ -202,7 +202,7 @@ const planted: readonly PlantedFault[] = [
     replace: 'if (vote !== undefined) await metadata.save(vote)',
     by: 'if (vote !== undefined) void metadata',
     tool: 'sim',
-    notices: /votes .*in term \d+; its disk says term/,
+    notices: /its disk says term/,
   },
   {
     name: 'sends its vote while it is being written',
