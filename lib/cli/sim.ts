@@ -164,7 +164,7 @@ async function runMany(plan: Exclude<Plan, { kind: 'one' }>): Promise<boolean> {
   let isAsked = false
   void whenAskedToEnd({ stdin: false }).then(() => (isAsked = true))
   let saidMs = startedMs
-  /** Asked between seeds, with how far it is. */
+  /** Asked between seeds and between the states of a power loss, with how far it is. */
   const isOver = (done: number, all: number): boolean => {
     const nowMs = realNowMs()
     if (nowMs - saidMs > sayEveryMs) {
@@ -237,7 +237,10 @@ async function runCrashes({ from, count }: Many, isOver: IsOver, startedMs: numb
     const states = Math.min(statesPerSeedMax, count - counts.states)
     const before = counts.beginnings
     try {
-      await enumerateCrashes(seed, states, counts)
+      if (!(await enumerateCrashes(seed, states, counts, () => isOver(counts.states, count)))) {
+        counts.beginnings = before
+        say(`seed ${seed} was ended early: its beginnings were not all tried, and are not counted`)
+      }
     } catch (error) {
       say(`FAILED seed ${seed}: ${messageOf(error)}`)
       say(`       dqlite sim --crash --from=${seed} --states=${states}`)

@@ -82,9 +82,16 @@ export function crashPlan(seed: number): Plan {
 
 /**
  * Enumerates one run: every beginning of what was written, however many there are, and others until there are about `states`.
- * Throws with the first state that does not open as it must.
+ * Throws with the first state that does not open as it must. `isOver` is asked before each state, for one run may take
+ * minutes; false: it has said so, and not all were tried.
  */
-export async function enumerateCrashes(seed: number, states: number, counts: CrashCounts): Promise<void> {
+export async function enumerateCrashes(
+  seed: number,
+  states: number,
+  counts: CrashCounts,
+  isOver = (): boolean => false,
+): Promise<boolean> {
+  let isWhole = true
   const cases: Case[] = []
   const seen = new Set<string>()
   /** Some of them were tried as something else before. */
@@ -96,6 +103,7 @@ export async function enumerateCrashes(seed: number, states: number, counts: Cra
     machine.disk.recorder = model
     let promise: { readonly key: string; readonly copy: Promised } | undefined
     const look = (): void => {
+      if (!isWhole) return
       // Spread over the run: what changes late (truncations, installations) is as interesting as the first entries.
       const due = states * Math.min(1, (cluster.world.now + 1000) / (cluster.plan.safetyMs + 1000))
       const key = keyOf(machine)
@@ -134,11 +142,15 @@ export async function enumerateCrashes(seed: number, states: number, counts: Cra
   }
   const cluster = new Cluster(crashPlan(seed), { onMachine })
   const drain = async (): Promise<void> => {
-    for (const one of cases.splice(0)) await checkCase(one, ++checked, cluster.watch, counts)
+    for (const one of cases.splice(0)) {
+      isWhole &&= !isOver()
+      if (isWhole) await checkCase(one, ++checked, cluster.watch, counts)
+    }
   }
   cluster.world.interlude = () => (cases.length >= casesMax ? drain() : undefined)
   await cluster.run()
   await drain()
+  return isWhole
 }
 
 /** Differs when it has promised something else. */

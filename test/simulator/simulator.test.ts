@@ -147,6 +147,12 @@ test.serial(`a directory opens on each of ${crashStates} states that a power los
   for (const [name, count] of Object.entries(counts)) t.true(count > 0, `never any: ${name}`)
 })
 
+test.serial('an enumeration of power losses ends within a run when its time is over', async (t) => {
+  const counts = noCrashCounts()
+  t.false(await enumerateCrashes(2, 4000, counts, () => counts.states >= 3))
+  t.is(counts.states, 3)
+})
+
 test.serial(
   'every beginning of what was written is tried, however few states are wanted, and a run repeats',
   async (t) => {
