@@ -183,6 +183,18 @@ export async function writeNew(disk: Disk, dir: string, name: string, pieces: re
   await disk.syncDirectory(dir)
 }
 
+/**
+ * A step of a stop on which nothing depends: what the files hold is durable, a descriptor is given back even by a close that
+ * fails, and the next start removes what is left. So a failure is a warning. Not so that a file is gone already.
+ */
+export async function tidy(what: string, step: Promise<void>, onWarning: (text: string) => void): Promise<void> {
+  try {
+    await step
+  } catch (cause) {
+    if (!isMissing(cause)) onWarning(diskFailed(what, cause).message)
+  }
+}
+
 /** Removes a temporary file after a failure. What fails here too is left for the next start to clean. */
 export async function abandon(disk: Disk, file: DiskFile, temporary: string): Promise<void> {
   await Promise.allSettled([file.close()])

@@ -70,10 +70,12 @@ export class DiskMetadataStore implements MetadataStore {
     }
   }
 
+  /** Rejects with DISK_FAILED if a file cannot be closed; it keeps no other open, and what it holds is durable. */
   async close(): Promise<void> {
     await this.#turn
     this.#failed ??= new DqliteError('CLOSED', 'the data directory is closed')
-    // What they hold is durable, and a descriptor is given back even by a close that fails.
-    await Promise.allSettled(Object.values(this.#files).map(async (file) => file?.close()))
+    const ends = await Promise.allSettled(Object.values(this.#files).map((file) => file.close()))
+    for (const end of ends)
+      if (end.status === 'rejected') throw diskFailed(`close the metadata of ${this.#dir}`, end.reason)
   }
 }

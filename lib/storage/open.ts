@@ -6,7 +6,7 @@ import path from 'node:path'
 import { lockFileName } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
 import type { Entry, EntryId, ServerId, SnapshotDescription, Term } from '../raft/types.js'
-import { type AppendWriter, type Disk, type DiskLock, NodeDisk, diskFailed } from './disk.js'
+import { type AppendWriter, type Disk, type DiskLock, NodeDisk, diskFailed, tidy } from './disk.js'
 import { DiskLogStore, type LogStore } from './log-store.js'
 import { DiskMetadataStore, type MetadataStore } from './metadata-store.js'
 import { type Findings, readDirectory } from './recovery.js'
@@ -117,7 +117,7 @@ export async function takeLock(disk: Disk, dir: string): Promise<DiskLock> {
   return lock
 }
 
-/** A directory that is refused is left as it was found. */
+/** A directory that is refused is left as it was found. Why it is refused is what its owner is told, not what fails here too. */
 export async function giveBack(disk: Disk, dir: string, lock: DiskLock): Promise<void> {
   if (lock.isNew) await Promise.allSettled([disk.unlink(path.join(dir, lockFileName))])
   await Promise.allSettled([lock.release()])
@@ -184,9 +184,9 @@ function openStores(parts: {
           await room.close()
           await snapshots.close()
           await log.close()
-          await metadata.close()
+          await tidy(`close the metadata of ${dir}`, metadata.close(), onWarning)
         } finally {
-          await Promise.allSettled([lock.release()])
+          await tidy(`release the lock of ${dir}`, lock.release(), onWarning)
         }
       })()),
   }

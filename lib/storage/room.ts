@@ -12,7 +12,7 @@
  */
 import path from 'node:path'
 import { temporaryPrefix } from '../codec/data-directory.js'
-import { type Disk, createAnew, diskFailed, isNoRoom } from './disk.js'
+import { type Disk, createAnew, diskFailed, isNoRoom, tidy } from './disk.js'
 
 /** A temporary name: the next start deletes it, C dqlite's too, and has that much room to start with (disk-format §5). */
 export const reserveFileName = `${temporaryPrefix}reserve`
@@ -135,7 +135,9 @@ export class Room {
     // Who waits for them learns that there is none.
     if (this.#isFull) for (const prepare of this.#preparers) await prepare()
     await this.#inTurn(async () => {
-      if (this.#isReserved && !this.#isFull) await Promise.allSettled([this.#options.disk.unlink(this.#reservePath)])
+      const { disk, onWarning } = this.#options
+      if (this.#isReserved && !this.#isFull)
+        await tidy(`remove ${this.#reservePath}`, disk.unlink(this.#reservePath), onWarning)
     })
   }
 

@@ -36,7 +36,7 @@ import type { DqliteError } from '../errors.js'
 import type { Entry, Index } from '../raft/types.js'
 import { TurnwiseCrc } from '../turnwise-crc.js'
 import { crc32 } from './addon-storage.js'
-import { type DiskFile, blockBytes, diskFailed, isNoRoom, systemError } from './disk.js'
+import { type DiskFile, blockBytes, diskFailed, isNoRoom, systemError, tidy } from './disk.js'
 import { Segment } from './segment.js'
 import { SparePool, type SparePoolOptions } from './spare-pool.js'
 
@@ -209,8 +209,10 @@ export class SegmentWriter {
     await this.#closing
     // First: one that is being prepared may still become the file of an open segment.
     await this.#spares.close()
-    await Promise.allSettled([...this.#openSegments].map(async (open) => open.file?.close()))
-    await this.#options.device.close()
+    const { dir, device, onWarning } = this.#options
+    for (const { file } of this.#openSegments)
+      if (file !== undefined) await tidy(`close a segment in ${dir}`, file.close(), onWarning)
+    await device.close()
   }
 
   // ------------------------------------------------------------------------------------------------- encoding

@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict'
 import path from 'node:path'
 import { openSegmentName } from '../codec/data-directory.js'
-import { type Disk, type DiskFile, type AppendWriter, createAnew, isMissing, isNoRoom, writeAll } from './disk.js'
+import { type Disk, type DiskFile, type AppendWriter, createAnew, isMissing, isNoRoom, tidy, writeAll } from './disk.js'
 import type { Room } from './room.js'
 import type { UsedFiles } from './used-files.js'
 
@@ -29,6 +29,7 @@ export interface SparePoolOptions {
   /** Old segments, which become new ones. */
   readonly usedSegments: UsedFiles
   readonly room: Room
+  readonly onWarning: (text: string) => void
 }
 
 export class SparePool {
@@ -38,6 +39,7 @@ export class SparePool {
   readonly #segmentBytes: number
   readonly #usedSegments: UsedFiles
   readonly #room: Room
+  readonly #onWarning: (text: string) => void
   readonly #spares: Spare[] = []
   /** Those who need a segment now, in the order of their counters. */
   readonly #waiting: { resolve: (spare: Spare) => void; reject: (cause: unknown) => void }[] = []
@@ -55,6 +57,7 @@ export class SparePool {
     this.#segmentBytes = options.segmentBytes
     this.#usedSegments = options.usedSegments
     this.#room = options.room
+    this.#onWarning = options.onWarning
     this.#room.addPreparer(() => this.#prepare())
   }
 
@@ -178,9 +181,10 @@ export class SparePool {
     this.#isClosed = true
     await this.#working
     for (const { counter, file } of this.#spares.splice(0)) {
-      await Promise.allSettled([file.close()])
-      await Promise.allSettled([this.#disk.unlink(path.join(this.#dir, openSegmentName(counter)))])
+      const name = path.join(this.#dir, openSegmentName(counter))
+      await tidy(`close ${name}`, file.close(), this.#onWarning)
+      await tidy(`remove ${name}`, this.#disk.unlink(name), this.#onWarning)
     }
-    await Promise.allSettled([this.#disk.syncDirectory(this.#dir)])
+    await tidy(`sync ${this.#dir}`, this.#disk.syncDirectory(this.#dir), this.#onWarning)
   }
 }

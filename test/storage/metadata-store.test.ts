@@ -4,8 +4,8 @@ import { openDataDirectory } from '../../lib/storage/open.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 
 const dir = '/data'
-const open = (disk: FaultyDisk) =>
-  openDataDirectory({ dir, disk, autoRecovery: true, logCacheBytesMax: 0, segmentBytes: 8192 })
+const open = (disk: FaultyDisk, onWarning: (text: string) => void = () => undefined) =>
+  openDataDirectory({ dir, disk, autoRecovery: true, logCacheBytesMax: 0, segmentBytes: 8192, onWarning })
 const state = (disk: FaultyDisk, slot: 1 | 2) => {
   const bytes = disk.peek(`${dir}/metadata${slot}`)
   return bytes === undefined ? undefined : decodeMetadata(bytes)
@@ -123,7 +123,7 @@ test('what a start has read counts as promised: it is made durable first', async
   }
 })
 
-test('files that cannot be closed keep no other open, and are no failure: what they hold is durable', async (t) => {
+test('files that cannot be closed keep no other open, and are a warning: what they hold is durable', async (t) => {
   const disk = new FaultyDisk({ seed: 1 })
   const closed: string[] = []
   const failing = (name: string) => (): Promise<void> => {
@@ -132,10 +132,12 @@ test('files that cannot be closed keep no other open, and are no failure: what t
   }
   const [openFile, lock] = [disk.open.bind(disk), disk.lock.bind(disk)]
   disk.lock = async (file) => ({ ...(await lock(file))!, release: failing('lock') })
-  const opened = await open(disk)
+  const warnings: string[] = []
+  const opened = await open(disk, (text) => warnings.push(text))
   disk.open = async (file, mode) =>
     Object.assign(await openFile(file, mode), file.includes('metadata') ? { close: failing(file) } : {})
   for (const term of [1, 2]) await opened.metadata.save({ term, votedFor: undefined })
   await t.notThrowsAsync(opened.close())
   t.deepEqual(closed, [`${dir}/metadata1`, `${dir}/metadata2`, 'lock'])
+  t.deepEqual(warnings, [`cannot close the metadata of ${dir}: EIO`, `cannot release the lock of ${dir}: EIO`])
 })
