@@ -195,7 +195,7 @@ export class App extends EventEmitter<AppEvents> {
       targets: limits,
       rolesAdjustmentMs: limits.rolesAdjustmentMs,
       offlineAfterMs: limits.offlineAfterMs,
-      isLeading: () => !node.isClosed && node.status.state === 'leader',
+      isLeading: () => node.status.state === 'leader',
       isSomebodySilent: () => node.isSomebodySilent,
       hears: (id) => node.hears(id),
       declineRoles: (why) => node.declineRoles(this.#failure ?? why),
@@ -490,9 +490,7 @@ export class App extends EventEmitter<AppEvents> {
   }
 
   async #handOver(): Promise<void> {
-    const { leader } = this.node.status
-    // A node that led until somebody closed it has found no successor: there is no leader to ask.
-    if (leader === undefined || (leader.id === this.id && this.node.isClosed)) return
+    if (this.node.status.leader === undefined) return
     await this.#membership.handOver(this.#limits.handoverMs)
   }
 

@@ -430,7 +430,7 @@ export class Node {
     this.#credentials.reload()
   }
 
-  /** Anew with each look. */
+  /** Anew with each look. A node that has failed or is closed is a follower. */
   get status(): NodeStatus {
     return {
       ...this.#driver.status,
@@ -438,14 +438,6 @@ export class Node {
       leader: this.#driver.leader(),
       servers: this.#driver.configuration().servers,
     }
-  }
-
-  /**
-   * Whether `close` was called. Its `status` stays that of its last moment.
-   * @internal
-   */
-  get isClosed(): boolean {
-    return this.#closing !== undefined
   }
 
   /**

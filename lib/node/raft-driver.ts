@@ -209,7 +209,7 @@ export class RaftDriver implements Replicator {
       clock: options.clock,
       onWarning: options.onWarning,
     })
-    const isRunning = (): boolean => !this.#stopped && this.#failure === undefined
+    const isRunning = (): boolean => this.#isRunning()
     this.#applier = new Applier({
       stateMachine: options.stateMachine,
       committedBytesMax: limits.committedBytesMax,
@@ -322,8 +322,9 @@ export class RaftDriver implements Replicator {
     this.onMessage(from, address, heartbeat)
   }
 
-  #isStopped(): boolean {
-    return this.#stopped
+  /** Afterwards the core is told nothing any more: it stays what it was, a leader too. */
+  #isRunning(): boolean {
+    return !this.#stopped && this.#failure === undefined
   }
 
   // -------------------------------------------------------------------------------------------- Replicator
@@ -360,8 +361,10 @@ export class RaftDriver implements Replicator {
 
   /** Itself by the address that it has, as its followers name it: at one that it had, which the configuration may list, is nobody. */
   leader(): { readonly id: ServerId; readonly address: string } | undefined {
-    const leader = this.#failure === undefined ? this.#raft.leader : undefined
-    return leader?.id === this.id && leader.address !== this.address ? { id: this.id, address: this.address } : leader
+    if (this.#failure !== undefined) return undefined
+    const { leader } = this.#raft
+    if (leader?.id !== this.id) return leader
+    return this.#stopped ? undefined : { id: this.id, address: this.address }
   }
 
   configuration(): Configuration {
@@ -378,8 +381,7 @@ export class RaftDriver implements Replicator {
 
   get status(): RaftStatus {
     const { term, commitIndex, lastIndex, lastApplied, lastPersisted, forgotten } = this.#raft
-    // The core of a node that has failed is told nothing any more: it stays what it was.
-    const state = this.#failure === undefined ? this.#raft.state : 'follower'
+    const state = this.#isRunning() ? this.#raft.state : 'follower'
     const isCatchingUp = forgotten !== undefined
     const lastTerm = this.#raft.termAt(lastIndex) ?? 0
     const disk = this.#diskState
@@ -398,7 +400,7 @@ export class RaftDriver implements Replicator {
 
   /** The other members, as a leader knows them; else none. */
   followers(): (Omit<FollowerMetrics, 'id'> & { readonly id: ServerId })[] {
-    if (this.#failure !== undefined) return []
+    if (!this.#isRunning()) return []
     const { lastIndex, configuration } = this.#raft
     const progress = new Map(this.#raft.progress().map((each) => [each.id, each]))
     return configuration.servers.flatMap(({ id, address, role }) => {
@@ -555,7 +557,7 @@ export class RaftDriver implements Replicator {
   // -------------------------------------------------------------------------------------------- the loop
 
   #step(event: RaftEvent): Refusal | undefined {
-    if (this.#stopped || this.#failure !== undefined) return 'notLeader'
+    if (!this.#isRunning()) return 'notLeader'
     this.#time.catchUp()
     this.#appendGathered(event.type === 'change' || event.type === 'transfer')
     const refusal = this.#raft.step(event)
@@ -569,7 +571,7 @@ export class RaftDriver implements Replicator {
 
   /** Alone in its turn as a rule: then it needs no other one for its Ready, which is mostly none. */
   #tick(ticks: number, now: number): void {
-    if (this.#stopped || this.#failure !== undefined) return
+    if (!this.#isRunning()) return
     this.#appendGathered()
     this.#count(ticks, now)
     this.#isLoopBusy = this.#options.isLoopBusy()
@@ -627,7 +629,7 @@ export class RaftDriver implements Replicator {
     this.#time.catchUp()
     this.#applier.beginTurn()
     this.#appendGathered()
-    if (this.#failure !== undefined || this.#isStopped()) return
+    if (!this.#isRunning()) return
     this.#requests.askForConfirmation((event) => this.#raft.step(event))
     for (let ready = this.#raft.ready(); ready !== undefined; ready = this.#raft.ready()) {
       this.#handle(ready)
@@ -729,7 +731,7 @@ export class RaftDriver implements Replicator {
           })
         this.#step({ type: 'persisted', last: { index: last.index, term: last.term } })
         // A node that has failed meanwhile acknowledges nothing, not even what its disk has got.
-        if (!this.#isStopped() && !this.#hasFailed()) this.#send(messages)
+        if (this.#isRunning()) this.#send(messages)
       },
       (error: unknown) => {
         if (this.#isLeavingOffice(error)) return
@@ -744,7 +746,7 @@ export class RaftDriver implements Replicator {
 
   /** At every tick, and when there is no room any more, or some again. */
   #watchDisk(now: number): void {
-    if (this.#stopped || this.#failure !== undefined || this.#dying !== undefined) return
+    if (!this.#isRunning() || this.#dying !== undefined) return
     const raft = this.#raft
     this.#disk.measureWait(now, raft)
     const news = this.#disk.look(now, this.#leading === undefined ? undefined : raft)
@@ -762,7 +764,7 @@ export class RaftDriver implements Replicator {
    */
   #isLeavingOffice(error: unknown): boolean {
     if (this.#dying !== undefined) return true
-    if (this.#stopped || this.#failure !== undefined || !this.isLeader) return false
+    if (!this.#isRunning() || !this.isLeader) return false
     const { heir } = this.#raft
     if (heir === undefined) return false
     this.#dying = diskFailure(error, this.#options.directory.dir)
@@ -777,7 +779,7 @@ export class RaftDriver implements Replicator {
   }
 
   #fail(error: unknown): void {
-    if (this.#failure !== undefined || this.#stopped) return
+    if (!this.#isRunning()) return
     const failure = error === this.#dying ? this.#dying! : diskFailure(error, this.#options.directory.dir)
     this.#failure = failure
     this.#time.stop()

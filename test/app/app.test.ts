@@ -496,6 +496,7 @@ test('an app whose node was closed before it does not look for a leader to hand 
   const warnings: string[] = []
   app.on('warning', (text) => warnings.push(text))
   await app.node.close()
+  t.like(app.node.status, { state: 'follower', leader: undefined }, 'so its app gives no roles either')
   await app.close()
   t.deepEqual(warnings, [])
 })
