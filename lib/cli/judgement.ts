@@ -9,7 +9,16 @@ import type { Index, Server, ServerId, Term } from '../raft/types.js'
 /** What a member says of itself, as far as it is needed here. */
 export type Figures = Pick<
   NodeMetrics,
-  'state' | 'term' | 'lastIndex' | 'lastTerm' | 'isCatchingUp' | 'disk' | 'diskWaitMs' | 'unreached' | 'followers'
+  | 'state'
+  | 'term'
+  | 'lastIndex'
+  | 'lastTerm'
+  | 'isCatchingUp'
+  | 'disk'
+  | 'diskWaitMs'
+  | 'certificate'
+  | 'unreached'
+  | 'followers'
 >
 
 export interface Answer {
@@ -393,6 +402,13 @@ function remarksOf(found: {
       remarks.push(`${address} is no member any more, or has another address`)
     const ofDisk = figures && diskRemarks[figures.disk]
     if (ofDisk !== undefined) remarks.push(`${address} ${ofDisk}`)
+    if (figures?.certificate?.isEnding === true) {
+      const hours = Math.floor(figures.certificate.leftMs / 3_600_000)
+      const when = hours < 0 ? 'has expired' : `expires within ${hours + 1} h`
+      remarks.push(
+        `${address} has a certificate, or an authority, that ${when}: renew it, or nobody can connect any more`,
+      )
+    }
     if (figures?.isCatchingUp === true)
       remarks.push(
         `${address} lost entries, and does not vote for who lacks them; a leader sends them to it; if this stays so with all voters up, transfer leadership`,

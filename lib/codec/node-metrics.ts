@@ -102,6 +102,11 @@ export interface NodeMetrics extends RaftStatus {
   readonly writersQueued: number
   /** For how long entries have waited for its disk, which has stored none meanwhile. Older versions do not say. */
   readonly diskWaitMs?: number
+  /**
+   * With TLS: for how long its certificate, and the authorities that it needs, are valid. Ending: in the last tenth of its life, 30
+   * days at most, or over.
+   */
+  readonly certificate?: { readonly leftMs: number; readonly isEnding: boolean }
   /** Captured and not yet committed. */
   readonly uncommitted: { readonly entries: number; readonly bytes: number }
   /** Waiting for the connections to other members. */
@@ -157,6 +162,7 @@ const kinds: Readonly<Record<keyof NodeMetrics, Kind>> = {
   connections: 'number',
   writersQueued: 'number',
   diskWaitMs: optional('number'),
+  certificate: optional({ leftMs: 'number', isEnding: 'boolean' }),
   uncommitted: { entries: 'number', bytes: 'number' },
   sendQueueBytes: 'number',
   requestBytesMax: 'number',

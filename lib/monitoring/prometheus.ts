@@ -90,6 +90,10 @@ const series: Readonly<Record<string, Series>> = {
   dqlite_disk_state: gauges('What the disk is like (1).', ['state'], ({ disk }) =>
     oneOf('state', ['good', 'slow', 'full', 'failed'], disk),
   ),
+  dqlite_certificate_left_seconds: gauge(
+    'For how long the certificate of this member, and the authorities that it needs, are valid; +Inf without TLS.',
+    ({ certificate }) => (certificate?.leftMs ?? Infinity) / 1000,
+  ),
   dqlite_log_entries: gauge('Entries of the log on disk.', ({ log }) => log.entries),
   dqlite_log_size_bytes: gauge('Size of the log on disk.', ({ log }) => log.bytes),
   dqlite_snapshot_index: gauge(

@@ -20,7 +20,7 @@ export interface Pem {
 export interface CredentialsOptions {
   /** Of a member: what others know it by. Its certificate must be valid for that. */
   readonly address?: string
-  /** Files have changed and cannot be used; what was read before goes on being used. */
+  /** Files have changed and cannot be used, and what was read before goes on being used; or its time is nearly over. */
   readonly onWarning?: (text: string) => void
 }
 
@@ -33,6 +33,10 @@ const clientUsage = '1.3.6.1.5.5.7.3.2'
 /** Files are looked at when a connection needs them, and at most this often. */
 const lookPauseMs = 1000
 const pemBytesMax = 1024 * 1024
+/** A certificate is ending in the last tenth of its life, by when whoever renews it should have; a long one in its last 30 days. */
+const endingFraction = 0.1
+const endingMsMax = 30 * 86_400_000
+const watchPauseMs = 60_000
 
 const bad = (text: string): DqliteError => new DqliteError('BAD_OPTION', text)
 
@@ -41,6 +45,8 @@ interface Loaded {
   readonly context: tls.SecureContext
   /** Of what was read. */
   readonly digest: string
+  /** Ours, or that of an authority which it cannot do without: the one that expires first. */
+  readonly firstToEnd: X509Certificate
 }
 
 export class Credentials {
@@ -68,8 +74,42 @@ export class Credentials {
 
   /** For the next connection. The same objects as before while nothing has changed. */
   get current(): { readonly pem: Pem; readonly context: tls.SecureContext } {
+    return this.#current
+  }
+
+  get #current(): Loaded {
     if (this.#hasFiles && performance.now() - this.#lookedAtMs >= lookPauseMs) this.#look()
     return this.#loaded
+  }
+
+  /** For how long others will accept the certificate; less than 0: they do not any more. */
+  get time(): { readonly leftMs: number; readonly isEnding: boolean } {
+    const { validFrom, validTo } = this.#current.firstToEnd
+    const leftMs = Date.parse(validTo) - Date.now()
+    const lifeMs = Date.parse(validTo) - Date.parse(validFrom)
+    return { leftMs, isEnding: leftMs < Math.min(lifeMs * endingFraction, endingMsMax) }
+  }
+
+  /**
+   * Warns when the certificate is ending, again whenever half of what was left has passed, and when it is over: connections
+   * that exist go on, so nothing else shows it before the next restart. Until the function that it returns is called.
+   */
+  watch(): () => void {
+    let warnBelowMs = Infinity
+    const look = (): void => {
+      const { leftMs, isEnding } = this.time
+      if (!isEnding) warnBelowMs = Infinity
+      if (!isEnding || leftMs >= warnBelowMs) return
+      warnBelowMs = leftMs < 0 ? -Infinity : leftMs / 2
+      const { subject, validTo } = this.#loaded.firstToEnd
+      this.#warn(
+        `the certificate "${oneLine(subject)}" ${leftMs < 0 ? 'expired' : 'expires'} on ${validTo}; ` +
+          'after that no new connection of this member is accepted: renew it',
+      )
+    }
+    look()
+    const timer = setInterval(look, watchPauseMs).unref()
+    return () => clearInterval(timer)
   }
 
   #look(): void {
@@ -127,7 +167,12 @@ export class Credentials {
     }
     const hash = createHash('sha256')
     for (const name of materials) hash.update(`${pem[name].byteLength} `).update(pem[name])
-    return { pem, context: createContext(pem), digest: hash.digest('hex') }
+    const endOf = ({ validTo }: X509Certificate): number => Date.parse(validTo)
+    const sooner = [...chain.slice(1), ...authorities]
+      .filter((each) => endOf(each) < endOf(certificate))
+      .sort((a, b) => endOf(a) - endOf(b))
+    const firstToEnd = firstMissed(sooner, authorities, chain, pem.ca) ?? certificate
+    return { pem, context: createContext(pem), digest: hash.digest('hex'), firstToEnd }
   }
 
   #marksOfFiles(): string {
@@ -196,17 +241,27 @@ function whyOutOfTime({ validFrom, validTo }: X509Certificate): string | undefin
 
 /** Files keep authorities whose time is over, beside their successors: only one that the chain cannot do without counts. */
 function whyLapsed(authorities: X509Certificate[], chain: X509Certificate[], ca: Buffer): string | undefined {
-  const gone = new Set<X509Certificate>()
-  const left = (all: X509Certificate[]): X509Certificate[] => all.filter((each) => !gone.has(each))
-  for (const each of [...chain.slice(1), ...authorities]) {
-    const why = whyOutOfTime(each)
-    if (why === undefined) continue
-    gone.add(each)
-    if (whyNotFrom(left(authorities), left(chain), ca) !== undefined)
-      return `its authority ${each.subject.replaceAll('\n', ', ')} ${why}`
-  }
-  return undefined
+  const lapsed = [...chain.slice(1), ...authorities].filter((each) => whyOutOfTime(each) !== undefined)
+  const missed = firstMissed(lapsed, authorities, chain, ca)
+  return missed && `its authority ${oneLine(missed.subject)} ${whyOutOfTime(missed)}`
 }
+
+/** If these go one after the other: with which of them the chain stops leading to a root. */
+function firstMissed(
+  going: X509Certificate[],
+  authorities: X509Certificate[],
+  chain: X509Certificate[],
+  ca: Buffer,
+): X509Certificate | undefined {
+  return going.find((_, i) => {
+    const left = (all: X509Certificate[]): X509Certificate[] =>
+      all.filter((each) => !going.slice(0, i + 1).includes(each))
+    return whyNotFrom(left(authorities), left(chain), ca) !== undefined
+  })
+}
+
+/** Node has no subject for a certificate that has only alternative names. */
+const oneLine = (subject: string | undefined): string => subject?.replaceAll('\n', ', ') ?? 'no subject'
 
 /** One of the authorities has issued the first certificate of the chain, or an authority that follows in the chain. */
 function isFrom(trusted: readonly X509Certificate[], [first, ...others]: readonly X509Certificate[]): boolean {

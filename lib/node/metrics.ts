@@ -4,6 +4,7 @@
  */
 import type { Durations, NodeMetrics } from '../codec/node-metrics.js'
 import { type Engine, pageBytes } from '../engine/database.js'
+import type { Credentials } from '../network/credentials.js'
 import type { Transport } from '../network/transport.js'
 import type { NodeLimits } from '../options.js'
 import type { OpenedDirectory } from '../storage/open.js'
@@ -57,6 +58,7 @@ export interface MeasuredParts {
   readonly executor: Executor
   readonly transport: Transport
   readonly gateways: Gateways
+  readonly credentials: Credentials | undefined
 }
 
 /** The system is asked through a file, which a process without a free descriptor cannot open. */
@@ -93,6 +95,7 @@ export function readMetrics(parts: MeasuredParts): NodeMetrics {
     connections: gateways.connections,
     writersQueued: executor.writersQueued,
     diskWaitMs: driver.diskWaitMs,
+    ...(parts.credentials && { certificate: parts.credentials.time }),
     uncommitted: driver.uncommitted,
     sendQueueBytes: transport.queuedBytes,
     requestBytesMax: parts.limits.requestBytesMax,

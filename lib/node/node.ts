@@ -188,6 +188,7 @@ export class Node {
   readonly #gateways: Gateways
   readonly #limits: NodeLimits
   readonly #credentials: Credentials | undefined
+  readonly #stopWatchingCertificate: (() => void) | undefined
   readonly #reporter: Reporter
   readonly #metadata: NodeMetadata
   readonly #metrics: () => NodeMetrics
@@ -217,6 +218,7 @@ export class Node {
     this.#gateways = parts.gateways
     this.#limits = parts.checked.limits
     this.#credentials = parts.checked.credentials
+    this.#stopWatchingCertificate = this.#credentials?.watch()
     this.#reporter = parts.reporter
     this.#metadata = parts.metadata
     this.#metrics = parts.metrics
@@ -354,7 +356,7 @@ export class Node {
         onWarning: warn,
       })
       const metadata = { failureDomain: checked.failureDomain, weight: checked.weight }
-      const measured = { reporter, startedMs, limits, directory, engine, driver, executor, transport }
+      const measured = { reporter, startedMs, limits, directory, engine, driver, executor, transport, credentials }
       const metrics = (): NodeMetrics => readMetrics({ ...measured, gateways })
       const handlers = new Handlers({ engine, replicator: driver, executor, metadata, metrics })
       const gateways: Gateways = new Gateways({
@@ -480,6 +482,7 @@ export class Node {
   }
 
   async #close(): Promise<void> {
+    this.#stopWatchingCertificate?.()
     await this.#handOver()
     await this.#listener.close()
     await this.#driver.stop()

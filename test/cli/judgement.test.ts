@@ -246,6 +246,15 @@ test('a survivor is a directory, or what last-entry printed, with or without a n
   await t.throwsAsync(survivorFrom('/nowhere/at/all'), { code: 'DISK_FAILED', message: /nowhere/ })
 })
 
+test('a certificate that is ending is remarked on', (t) => {
+  const given = withFigures(answers(three, [1, 1, 1]), [
+    { state: 'leader', certificate: { leftMs: 5_000_000, isEnding: false } },
+    { certificate: { leftMs: 5_000_000, isEnding: true } },
+    { certificate: { leftMs: -1, isEnding: true } },
+  ])
+  t.regex(judgeSurvey(given).remarks.join('\n'), /^h2:1 .* expires within 2 h: .*\nh3:1 .* has expired: .*$/)
+})
+
 test('terms, last entries and disks are those of each member; of C members and absent ones they are unknown', (t) => {
   const given = withFigures(answers(three, [1, 1, '-']), [{ state: 'leader', disk: 'slow' }, undefined])
   const { members, remarks } = judgeSurvey(given)

@@ -3,6 +3,7 @@ import { X509Certificate } from 'node:crypto'
 import { mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { mock } from 'node:test'
 import { DqliteError } from '../../lib/errors.js'
 import { Credentials } from '../../lib/network/credentials.js'
 import type { TlsOptions } from '../../lib/options.js'
@@ -111,6 +112,37 @@ test("the authorities that a member's certificate comes from must be valid now; 
   t.throws(() => of(early, early.cert), { message: /early is not valid before/ })
   t.notThrows(() => of(authority, oldRoot.cert + authority.cert, oldBetween.cert))
 })
+
+test('the time of a certificate is that of the first authority to end which it cannot do without', (t) => {
+  const days = (count: number): { notAfter: Date } => ({ notAfter: new Date(Date.now() + count * dayMs) })
+  const root = new Authority('tests only: root', undefined, days(9))
+  const between = new Authority('tests only: between', root, days(5))
+  const unused = new Authority('tests only: unused', undefined, days(1))
+  const daysLeft = (issuer: Authority, own: number): number => {
+    const { cert, key } = issuer.issue(days(own))
+    const { time } = new Credentials({ cert: cert + between.cert, key, ca: unused.cert + root.cert })
+    return Math.round(time.leftMs / dayMs)
+  }
+  t.deepEqual([daysLeft(between, 3), daysLeft(between, 20), daysLeft(root, 20)], [3, 5, 9])
+})
+
+test.serial(
+  'an ending certificate is warned of whenever half of its rest has passed, and once when it is over',
+  (t) => {
+    const hourMs = dayMs / 24
+    const endMs = Math.floor(Date.now() / 1000) * 1000 + 10 * hourMs
+    const ending = authority.issue({ notBefore: new Date(endMs - 80 * hourMs), notAfter: new Date(endMs) })
+    mock.timers.enable({ apis: ['setInterval', 'Date'], now: endMs - 10 * hourMs + 1 })
+    t.teardown(() => mock.timers.reset())
+    const told: string[] = []
+    const onWarning = (text: string): void =>
+      void told.push(`${Math.round((endMs - Date.now()) / 60_000)} ${/expire./.exec(text)![0]}`)
+    const stop = new Credentials(ending, { onWarning }).watch()
+    for (let minute = 0; minute < 12 * 60; minute++) mock.timers.tick(60_000)
+    stop()
+    t.deepEqual(told, [...[480, 240, 120, 60, 30, 15, 7, 3, 1].map((minutes) => `${minutes} expires`), '0 expired'])
+  },
+)
 
 test('certificates are read as editors leave them: with a mark, CRLF, and one taken out by #', (t) => {
   const ca = `\ufeff${good.ca}${good.ca.replace(/^/gm, '# ')}\n${good.ca}`.replaceAll('\n', '\r\n')

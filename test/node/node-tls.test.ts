@@ -57,6 +57,15 @@ async function start(
   return { nodes, addresses, warnings, dir }
 }
 
+test('a member whose certificate is ending warns, and tells whoever asks for its metrics', async (t) => {
+  const notAfter = new Date(Date.now() + 3_600_000)
+  const { addresses, warnings } = await start(t, 1, { tls: authority.issue({ names: ['127.0.0.1'], notAfter }) })
+  await using db = await connect({ addresses, database: 'app', tls: clientTls })
+  const { certificate } = (await db.metrics())!
+  t.true(certificate!.isEnding && certificate!.leftMs > 0 && certificate!.leftMs <= 3_600_000)
+  t.regex(warnings.join('\n'), /^the certificate ".*" expires on .*: renew it$/)
+})
+
 test('three nodes with TLS replicate, send a snapshot and fail over', async (t) => {
   const limits = { snapshotThreshold: 16, snapshotTrailing: 16 }
   const { nodes, addresses, warnings } = await start(t, 3, { limits })
