@@ -43,7 +43,25 @@ const valuesMax = 8192
 export async function restore(file: string, database: string, flags: RestoreFlags): Promise<void> {
   const stop = new AbortController()
   const forgetSignals = abortOnSignals(stop, 'nothing was restored')
-  const { signal } = stop
+  const { plan, sha256 } = await restoreFile(file, database, flags, stop.signal).finally(forgetSignals)
+  process.exitCode = undefined // a signal may have come when all was there
+  const { tables, rows, autoVacuum } = plan
+  if (autoVacuum !== 0)
+    tell(
+      `warning: auto_vacuum of ${file} is not restored; unless a member is C dqlite before 1.18.2, set it in the shell: "PRAGMA auto_vacuum = ${autoVacuum}; VACUUM"`,
+    )
+  const result = { file, database, tables: tables.length, rows, sha256 }
+  const sentence = `${database} has what ${file} has: ${tables.length} tables, ${rows} rows, checked`
+  say(flags.json === true ? JSON.stringify(result) : sentence)
+}
+
+/** The work, without the signals and the last words of a process. */
+export async function restoreFile(
+  file: string,
+  database: string,
+  flags: RestoreFlags,
+  signal: AbortSignal,
+): Promise<Pick<Source, 'plan' | 'sha256'>> {
   const { source, byteLength, sha256, plan } = await orAborted(readSource(file, flags.sha256), signal)
   try {
     const asked = await clientFromFlags(flags)
@@ -53,20 +71,11 @@ export async function restore(file: string, database: string, flags: RestoreFlag
     const client = await clientFromFlags(flags, { database, timeoutMs: callMs, sessionsMax: 1, requestBytesMax })
     try {
       await copy(source, plan, client, { database, isLarge: byteLength > wholeBytesMax, signal })
-      process.exitCode = undefined // a signal may have come when all was there
-      const { tables, rows, autoVacuum } = plan
-      if (autoVacuum !== 0)
-        tell(
-          `warning: auto_vacuum of ${file} is not restored; unless a member is C dqlite before 1.18.2, set it in the shell: "PRAGMA auto_vacuum = ${autoVacuum}; VACUUM"`,
-        )
-      const result = { file, database, tables: tables.length, rows, sha256 }
-      const sentence = `${database} has what ${file} has: ${tables.length} tables, ${rows} rows, checked`
-      say(flags.json === true ? JSON.stringify(result) : sentence)
+      return { plan, sha256 }
     } finally {
       await client.close({ timeoutMs: 1000 })
     }
   } finally {
-    forgetSignals()
     await source.close()
   }
 }
