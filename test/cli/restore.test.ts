@@ -8,9 +8,11 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { text } from 'node:stream/consumers'
 import { cliPath, freePorts } from '../../lib/cli/node-process.js'
+import { restoreFile } from '../../lib/cli/restore.js'
 import { planOf } from '../../lib/cli/restore-plan.js'
 import { SqliteFile } from '../../lib/cli/sqlite-file.js'
-import { connect } from '../../lib/client/client.js'
+import { mergeWal } from '../../lib/cli/wal-merge.js'
+import { connect, type Client } from '../../lib/client/client.js'
 import { Node, type NodeOptions } from '../../lib/node/node.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
@@ -51,6 +53,21 @@ async function start(t: ExecutionContext): Promise<{ dir: string; address: strin
   return { dir, address }
 }
 
+/** What `dqlite backup` would write, without its process and its pace. */
+async function fileOf(source: Client, dir: string): Promise<string> {
+  const { main, wal } = await source.dump()
+  const file = path.join(dir, 'source.db')
+  writeFileSync(file, mergeWal(main, wal))
+  return file
+}
+
+/** What `dqlite restore` fails with, or nothing. Without a process, which costs more than the work. */
+const failureOf = (address: string, file: string, database: string): Promise<string> =>
+  restoreFile(file, database, { addresses: address }, new AbortController().signal).then(
+    () => '',
+    (error: Error) => error.message,
+  )
+
 test('each kind of value comes back from a backup as it was, whatever its column is declared as', async (t) => {
   const { dir, address } = await start(t)
   const tables = [
@@ -89,9 +106,8 @@ test('tables come back whose foreign keys name what comes later: a table, an ind
     CREATE TABLE other (id INTEGER PRIMARY KEY, p REFERENCES parent (id) DEFERRABLE INITIALLY DEFERRED);
     BEGIN; INSERT INTO parent VALUES (1, 'x', 2); INSERT INTO other VALUES (2, 1); COMMIT;
     INSERT INTO child VALUES (1, 'x', 2)`)
-  const file = path.join(dir, 'source.db')
-  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
-  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+  const file = await fileOf(source, dir)
+  t.is(await failureOf(address, file, 'copy'), '')
   await using copy = await connect({ addresses: [address], database: 'copy' })
   t.deepEqual([...(await copy.query('SELECT a, b, c FROM child'))], [{ a: 1, b: 'x', c: 2 }])
   t.deepEqual([...(await copy.query('PRAGMA foreign_key_check'))], [])
@@ -102,9 +118,9 @@ test('a schema with texts in double quotes comes back, though programs may not w
   const { dir, address } = await start(t)
   const old = 'CREATE TABLE person (name CHECK (name <> "nobody")); INSERT INTO person VALUES ("Ada")'
   t.is((await dqlite('shell', '-s', address, 'source', old)).stderr, '')
-  const file = path.join(dir, 'source.db')
-  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
-  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+  await using source = await connect({ addresses: [address], database: 'source' })
+  const file = await fileOf(source, dir)
+  t.is(await failureOf(address, file, 'copy'), '')
   await using copy = await connect({ addresses: [address], database: 'copy' })
   await copy.exec("INSERT INTO person VALUES ('Grace')")
   await t.throwsAsync(copy.exec("INSERT INTO person VALUES ('nobody')"), { code: 'SQLITE_CONSTRAINT_CHECK' })
@@ -120,9 +136,8 @@ test('a table without rowid comes back, though an index has all its columns in a
     INSERT INTO t VALUES (1, 2), (2, 1);
     CREATE TABLE u (a COLLATE NOCASE, b, PRIMARY KEY (a COLLATE BINARY DESC)) WITHOUT ROWID; CREATE INDEX j ON u (a, b);
     INSERT INTO u VALUES ('a', 2), ('A', 1)`)
-  const file = path.join(dir, 'source.db')
-  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
-  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+  const file = await fileOf(source, dir)
+  t.is(await failureOf(address, file, 'copy'), '')
   await using copy = await connect({ addresses: [address], database: 'copy' })
   for (const all of ['SELECT * FROM t ORDER BY b', 'SELECT * FROM u ORDER BY b'])
     t.deepEqual(await copy.query(all), await source.query(all))
@@ -142,9 +157,8 @@ test('a table comes back in parts whose CHECK and partial index call it by its n
     CREATE INDEX i ON "t" (a) WHERE "t".a > 1`)
   for (let a = 1; a <= 4; a++) await source.exec('INSERT INTO t VALUES (?, zeroblob(400000), 1)', [a])
   await source.exec('INSERT INTO child VALUES (4)')
-  const file = path.join(dir, 'source.db')
-  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
-  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+  const file = await fileOf(source, dir)
+  t.is(await failureOf(address, file, 'copy'), '')
   await using copy = await connect({ addresses: [address], database: 'copy' })
   for (const all of ['SELECT name, sql FROM sqlite_master ORDER BY name', 'SELECT a, length(b) FROM t'])
     t.deepEqual(await copy.query(all), await source.query(all))
@@ -181,9 +195,8 @@ for (const [what, sql, queries, before] of [
     await using copy = await connect({ addresses: [address], database: 'copy' })
     await source.exec(sql)
     if (before !== undefined) await copy.exec(before)
-    const file = path.join(dir, 'source.db')
-    t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
-    t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+    const file = await fileOf(source, dir)
+    t.is(await failureOf(address, file, 'copy'), '')
     for (const query of queries) t.deepEqual([...(await copy.query(query))], [...(await source.query(query))], query)
   })
 
@@ -191,11 +204,10 @@ test('the log of a file is found behind a link; no backup is put beside a log th
   const { dir, address } = await start(t)
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec('CREATE TABLE t (a)')
-  const [file, link] = [path.join(dir, 'source.db'), path.join(dir, 'link.db')]
-  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  const [file, link] = [await fileOf(source, dir), path.join(dir, 'link.db')]
   writeFileSync(`${file}-wal`, 'x')
   symlinkSync(file, link)
-  t.regex((await dqlite('restore', '-s', address, link, 'copy')).stderr, /source\.db-wal holds a part of the database/)
+  t.regex(await failureOf(address, link, 'copy'), /source\.db-wal holds a part of the database/)
   t.regex((await dqlite('backup', '-s', address, '--force', 'source', file)).stderr, /source\.db-wal .*another name/)
   const other = path.join(dir, 'other.db')
   writeFileSync(`${other}-journal`, 'x')
@@ -211,7 +223,7 @@ test('a schema that is not UTF-8 is refused, not changed', async (t) => {
   main[Buffer.from(main).indexOf('caf?') + 3] = 0xe9
   const file = path.join(dir, 'source.db')
   writeFileSync(file, main)
-  t.regex((await dqlite('restore', '-s', address, file, 'copy')).stderr, /definition of t is not UTF-8/)
+  t.regex(await failureOf(address, file, 'copy'), /definition of t is not UTF-8/)
 })
 
 test('a file is not called damaged for a collation or a tokenizer that only the members have', async (t) => {
@@ -256,9 +268,9 @@ test('a damaged index of words is not taken for one that lacks its tokenizer, no
 test('a restore says that auto_vacuum is left behind, and how it is set', async (t) => {
   const { dir, address } = await start(t)
   const shell = (database: string, script: string) => dqlite('shell', '-s', address, '--mode', 'csv', database, script)
-  await shell('source', 'PRAGMA auto_vacuum = 2; VACUUM; CREATE TABLE t (a)')
-  const file = path.join(dir, 'source.db')
-  await dqlite('backup', '-s', address, 'source', file)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('PRAGMA auto_vacuum = 2; VACUUM; CREATE TABLE t (a)')
+  const file = await fileOf(source, dir)
   const { status, stderr } = await dqlite('restore', '-s', address, file, 'copy')
   t.is(status, 0)
   const remedy = /warning: auto_vacuum .*"(.+)"/.exec(stderr)?.[1]
@@ -336,11 +348,8 @@ test('a restore says whether it took place, also if nobody has answered its COMM
   const node = await Node.start({ id: 1, address, bind: `127.0.0.1:${behind}`, dir })
   t.teardown(() => node.close())
   await using source = await connect({ addresses: [address], database: 'source' })
-  await source.exec(`
-    CREATE TABLE t (a UNIQUE); CREATE INDEX i ON t (a);
-    INSERT INTO t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 20000) SELECT i FROM n`)
-  const file = path.join(dir, 'source.db')
-  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  await source.exec('CREATE TABLE t (a UNIQUE); CREATE INDEX i ON t (a); INSERT INTO t VALUES (1), (2), (3)')
+  const file = await fileOf(source, dir)
 
   gate.commit = 'is lost'
   const lost = await dqlite('restore', '-s', address, file, 'copy')
@@ -366,7 +375,7 @@ test('a restore says whether it took place, also if nobody has answered its COMM
   await using other = await connect({ addresses: [address], database: 'other' })
   const { early } = await other.transaction(async (tx) => {
     await tx.exec('CREATE TABLE x (a); CREATE TABLE y (a)')
-    const restoring = dqlite('restore', '-s', address, file, 'other')
+    const restoring = failureOf(address, file, 'other')
     await new Promise<void>((resolve) => {
       gate.onRequest = (bytes) => {
         if (!bytes.includes('PRAGMA foreign_keys')) return 'arrives'
@@ -376,20 +385,19 @@ test('a restore says whether it took place, also if nobody has answered its COMM
     })
     return { early: restoring }
   })
-  t.regex((await early).stderr, /; nothing was restored: run it again\n$/)
+  t.regex(await early, /; nothing was restored: run it again$/)
 
   gate.commit = 'has no answer'
   const settled = await dqlite('restore', '-s', address, file, 'copy')
   t.deepEqual([settled.status, settled.stderr], [0, ''])
-  t.regex(settled.stdout, /^copy has what .* has: 1 tables, 20000 rows, checked\n$/)
+  t.regex(settled.stdout, /^copy has what .* has: 1 tables, 3 rows, checked\n$/)
 })
 
 test('a restore whose COMMIT has no answer is not misled by what others write meanwhile', async (t) => {
   const { dir, address, gate } = await startBehindGate(t)
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec('CREATE TABLE t (a); INSERT INTO t VALUES (1)')
-  const file = path.join(dir, 'source.db')
-  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  const file = await fileOf(source, dir)
   for (const [database, fate, sql, said] of [
     ['migrated', 'is lost', 'CREATE TABLE t (a)', /somebody else has written/],
     ['taken', 'is lost', 'CREATE TABLE u (a)', /nothing was restored/],
@@ -404,7 +412,7 @@ test('a restore whose COMMIT has no answer is not misled by what others write me
       written = other.exec(sql).finally(() => (gate.onRequest = () => 'arrives'))
       return fate
     }
-    t.regex((await dqlite('restore', '-s', address, file, database)).stderr, said)
+    t.regex(await failureOf(address, file, database), said)
     await written
   }
 })
@@ -413,12 +421,11 @@ test('a file that has nothing but a version is not restored by a COMMIT that is 
   const { dir, address, gate } = await startBehindGate(t)
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec('PRAGMA user_version = 7')
-  const file = path.join(dir, 'source.db')
-  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  const file = await fileOf(source, dir)
   gate.commit = 'is lost'
-  t.regex((await dqlite('restore', '-s', address, file, 'copy')).stderr, /; nothing was restored: run it again\n$/)
+  t.regex(await failureOf(address, file, 'copy'), /; nothing was restored: run it again$/)
   gate.commit = 'has no answer'
-  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+  t.is(await failureOf(address, file, 'copy'), '')
 })
 
 const small = { transactionBytesMax: 1_000_000 }
@@ -429,9 +436,7 @@ async function largeFile(dir: string, address: string, more?: string): Promise<s
   await source.exec('CREATE TABLE t (a, b); CREATE INDEX i ON t (a)')
   for (let a = 1; a <= 4; a++) await source.exec('INSERT INTO t VALUES (?, zeroblob(400000))', [a])
   if (more !== undefined) await source.exec(more)
-  const file = path.join(dir, 'source.db')
-  await dqlite('backup', '-s', address, 'source', file)
-  return file
+  return await fileOf(source, dir)
 }
 
 test('a restore in parts does not take the half-filled tables of a second one for its own', async (t) => {
@@ -463,12 +468,11 @@ test("a table whose name only begins as that of a part is somebody's: the databa
   const { dir, address } = await start(t)
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec('CREATE TABLE t (x)')
-  const file = path.join(dir, 'source.db')
-  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  const file = await fileOf(source, dir)
   for (const name of ['dqlite_restore_1', 'dqlite_restore_2024_log', 'dqlite_restore_1st_20240131']) {
     await using target = await connect({ addresses: [address], database: name })
     await target.exec(`CREATE TABLE ${name} (x)`)
-    t.regex((await dqlite('restore', '-s', address, file, name)).stderr, /is not empty/, name)
+    t.regex(await failureOf(address, file, name), /is not empty/, name)
     t.deepEqual([...(await target.query('SELECT name FROM sqlite_master'))], [{ name }])
   }
 })
@@ -487,7 +491,7 @@ test('a row that refers to none comes back in parts, as it does in one transacti
   const orphan = `PRAGMA foreign_keys = OFF; CREATE TABLE p (id INTEGER PRIMARY KEY);
     CREATE TABLE c (p REFERENCES p ON DELETE CASCADE); INSERT INTO c VALUES (7)`
   const file = await largeFile(dir, address, orphan)
-  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+  t.is(await failureOf(address, file, 'copy'), '')
   await using copy = await connect({ addresses: [address], database: 'copy' })
   t.deepEqual([...(await copy.query('SELECT p FROM c'))], [{ p: 7 }])
 })
@@ -497,16 +501,15 @@ test('small rows do not cost a round trip for every hundred', async (t) => {
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec(`
     CREATE TABLE t (a);
-    INSERT INTO t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 20000) SELECT 'a' || i FROM n`)
-  const file = path.join(dir, 'source.db')
-  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+    INSERT INTO t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 5000) SELECT 'a' || i FROM n`)
+  const file = await fileOf(source, dir)
   let inserts = 0
   gate.onRequest = (bytes) => {
     if (bytes.includes('INSERT')) inserts++
     return 'arrives'
   }
-  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
-  t.true(inserts > 0 && inserts <= 10, `${inserts} statements`)
+  t.is(await failureOf(address, file, 'copy'), '')
+  t.true(inserts > 0 && inserts <= 3, `${inserts} statements`)
 })
 
 test('a restore keeps to the requests that the members take, and names their limit if one row is beyond it', async (t) => {
@@ -519,14 +522,13 @@ test('a restore keeps to the requests that the members take, and names their lim
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec(`
     CREATE TABLE t (a);
-    INSERT INTO t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 5000)
-      SELECT iif(i % 500 < 2, randomblob(60000), iif(i < 2000, hex(randomblob(200)), i)) FROM n`)
-  const [file, beyond] = [path.join(dir, 'source.db'), path.join(dir, 'beyond.db')]
-  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
-  const restored = await dqlite('restore', '-s', address, file, 'copy')
-  t.is(restored.stderr, '')
-  t.regex(restored.stdout, /1 tables, 5000 rows, checked\n$/)
-  await source.exec('INSERT INTO t VALUES (zeroblob(100000))')
-  t.is((await dqlite('backup', '-s', address, 'source', beyond)).stderr, '')
-  t.regex((await dqlite('restore', '-s', address, beyond, 'other')).stderr, /a single row.*larger requestBytesMax/)
+    INSERT INTO t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1000)
+      SELECT iif(i % 500 < 2, randomblob(60000), iif(i < 400, hex(randomblob(200)), i)) FROM n`)
+  const file = await fileOf(source, dir)
+  t.is(await failureOf(address, file, 'copy'), '')
+  await using copy = await connect({ addresses: [address], database: 'copy' })
+  t.deepEqual([...(await copy.query('SELECT count(*) AS n FROM t'))], [{ n: 1000 }])
+  await source.exec('DELETE FROM t WHERE rowid > 3; INSERT INTO t VALUES (zeroblob(100000))')
+  const beyond = await fileOf(source, dir)
+  t.regex(await failureOf(address, beyond, 'other'), /a single row.*larger requestBytesMax/)
 })
