@@ -25,7 +25,7 @@ export async function restoreInParts(
   source: SqliteFile,
   plan: RestorePlan,
   client: Client,
-  { signal, onRow, onFinished }: RestoreWork,
+  { signal, checkTarget, onRow, onFinished }: RestoreWork,
 ): Promise<void> {
   // A second restore drops these tables as leftovers: its own, which may be half filled, must not pass for them.
   const run = randomBytes(4).toString('hex')
@@ -43,6 +43,7 @@ export async function restoreInParts(
       await client.batch([rename(part, table), sql, rename(table, part)], { timeoutMs: indexMs, signal }).catch(tooBig)
     }
     await client.transaction(async (tx) => {
+      await checkTarget(tx)
       for (const [table, part] of parts) await tx.exec(rename(part, table))
       await finish(plan, tx)
       onFinished()

@@ -123,6 +123,8 @@ async function orderOfKey(source: SqliteFile, tableText: string): Promise<string
 /** Who waits is told of each row, and may end every call but a COMMIT. */
 export interface RestoreWork {
   readonly signal: AbortSignal
+  /** First in the transaction that gives tables their names: until it has the lock, others may fill the database. */
+  readonly checkTarget: (tx: Transaction) => Promise<void>
   readonly onRow: () => void
   /** Only the last COMMIT is left to do. */
   readonly onFinished: () => void

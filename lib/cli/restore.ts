@@ -128,17 +128,18 @@ interface Target {
 }
 
 async function copy(source: SqliteFile, plan: RestorePlan, client: Client, target: Target): Promise<void> {
-  if ((await namesIn(client)).length > 0)
-    throw new DqliteError(
-      'BAD_PARAMETER',
-      `database ${target.database} is not empty: restore fills an empty one. Restore under another name, or drop its tables first`,
-    )
+  await checkTarget(client, target.database)
   await dropParts(client) // of a restore that was cut short
   let handled = 0
   let isFinished = false
   // Each row is written and read again.
   const progress = new Progress('restore', () => handled / Math.max(1, 2 * plan.rows))
-  const work = { signal: target.signal, onRow: () => void handled++, onFinished: () => void (isFinished = true) }
+  const work: RestoreWork = {
+    signal: target.signal,
+    checkTarget: (tx) => checkTarget(tx, target.database),
+    onRow: () => void handled++,
+    onFinished: () => void (isFinished = true),
+  }
   try {
     if (!target.isLarge) {
       try {
@@ -160,6 +161,14 @@ async function copy(source: SqliteFile, plan: RestorePlan, client: Client, targe
   } finally {
     progress.end()
   }
+}
+
+async function checkTarget(target: Calls, database: string): Promise<void> {
+  if ((await namesIn(target)).length > 0)
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      `database ${database} is not empty: restore fills an empty one. Restore under another name, or drop its tables first`,
+    )
 }
 
 /** Tables, indexes, views and triggers, without what a restore that was cut short has left. */
@@ -199,15 +208,12 @@ async function settle(source: SqliteFile, plan: RestorePlan, client: Client, err
 }
 
 /** In one transaction: the cluster has all of it or nothing, and nobody sees a part. */
-async function copyWhole(
-  source: SqliteFile,
-  plan: RestorePlan,
-  client: Client,
-  { signal, onRow, onFinished }: RestoreWork,
-): Promise<void> {
+async function copyWhole(source: SqliteFile, plan: RestorePlan, client: Client, work: RestoreWork): Promise<void> {
+  const { signal, onRow, onFinished } = work
   // A table may refer to one that comes later, or to an index, which do.
   await withoutForeignKeys(client)
   return client.transaction(async (tx) => {
+    await work.checkTarget(tx)
     const target: RowTarget = {
       statementBytesMax: 1024 * 1024,
       ...(tx.isWithOurs && { valuesMax }),

@@ -282,7 +282,8 @@ type Fate = 'arrives' | 'is kept' | 'is lost' | 'has no answer'
 /** Stands before a member, and decides what becomes of a request and its connection. */
 class Gate {
   readonly #server: net.Server
-  onRequest: (bytes: Buffer) => Fate = () => 'arrives'
+  /** With a promise the request arrives after it. */
+  onRequest: (bytes: Buffer) => Fate | Promise<unknown> = () => 'arrives'
 
   constructor(port: number, to: number) {
     this.#server = net.createServer((socket) => {
@@ -290,7 +291,13 @@ class Gate {
       let fate: Fate = 'arrives'
       socket.on('data', (bytes) => {
         if (fate === 'is kept') return // the rest of a large request
-        fate = this.onRequest(bytes)
+        const decision = this.onRequest(bytes)
+        if (decision instanceof Promise) {
+          socket.pause()
+          void decision.then(() => member.write(bytes, () => socket.resume()))
+          return
+        }
+        fate = decision
         if (fate === 'is lost') socket.destroy()
         else if (fate !== 'is kept') member.write(bytes)
       })
@@ -476,6 +483,28 @@ test("a table whose name only begins as that of a part is somebody's: the databa
     t.deepEqual([...(await target.query('SELECT name FROM sqlite_master'))], [{ name }])
   }
 })
+
+for (const [how, limits, request] of [
+  ['in one transaction', {}, 'PRAGMA foreign_keys'],
+  ['in parts', small, 'FROM "dqlite_restore'],
+] as const)
+  test(`a restore ${how} leaves a database alone that somebody has filled since it was found empty`, async (t) => {
+    const { dir, address, gate } = await startBehindGate(t, limits)
+    const file = await largeFile(dir, address)
+    await using other = await connect({ addresses: [address], database: 'copy' })
+    gate.onRequest = (bytes) => {
+      if (!bytes.includes(request)) return 'arrives'
+      gate.onRequest = () => 'arrives'
+      return other.exec(`CREATE TABLE theirs (id INTEGER PRIMARY KEY AUTOINCREMENT);
+        INSERT INTO theirs VALUES (9); PRAGMA user_version = 3`)
+    }
+    const failure = await failureOf(address, file, 'copy')
+    const state = 'SELECT seq, user_version FROM sqlite_sequence, pragma_user_version'
+    t.deepEqual([...(await other.query(state))], [{ seq: 9, user_version: 3 }])
+    t.regex(failure, /copy is not empty/)
+    const names = "SELECT name FROM sqlite_master WHERE name NOT GLOB 'sqlite_*'"
+    t.deepEqual([...(await other.query(names))], [{ name: 'theirs' }])
+  })
 
 test('a restore in parts that cannot drop them says so', async (t) => {
   const { dir, address, gate } = await startBehindGate(t, small)
