@@ -169,6 +169,13 @@ async function checkTarget(target: Calls, database: string): Promise<void> {
       'BAD_PARAMETER',
       `database ${database} is not empty: restore fills an empty one. Restore under another name, or drop its tables first`,
     )
+  // Texts travel, and are compared, as their bytes.
+  const [letter] = await target.query<{ bytes: string }>("SELECT hex('a') AS bytes")
+  if (letter?.bytes !== '61')
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      `database ${database} is in UTF-16, and stays so without tables: restore under another name`,
+    )
 }
 
 /** Tables, indexes, views and triggers, without what a restore that was cut short has left. */

@@ -226,6 +226,15 @@ test('a schema that is not UTF-8 is refused, not changed', async (t) => {
   t.regex(await failureOf(address, file, 'copy'), /definition of t is not UTF-8/)
 })
 
+test('a database that has stayed in UTF-16 is not filled with the bytes of UTF-8', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec("CREATE TABLE t (a); INSERT INTO t VALUES ('abcd')")
+  await using copy = await connect({ addresses: [address], database: 'copy' })
+  await copy.exec("PRAGMA encoding = 'UTF-16le'; CREATE TABLE old (a); DROP TABLE old")
+  t.regex(await failureOf(address, await fileOf(source, dir), 'copy'), /database copy is in UTF-16/)
+})
+
 test('a file is not called damaged for a collation or a tokenizer that only the members have', async (t) => {
   const { address } = await start(t)
   for (const [i, [sql, rows]] of (
