@@ -50,6 +50,12 @@ async function listOf(source: SqliteFile, sql: string): Promise<SqlValue[][]> {
 }
 
 export async function planOf(source: SqliteFile, file: string): Promise<RestorePlan> {
+  const [[encoding] = []] = await listOf(source, 'PRAGMA encoding')
+  if (encoding !== 'UTF-8')
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      `${file} is not in UTF-8; copy it into a database that is, with sqlite3's .dump`,
+    )
   const tables: TablePlan[] = []
   const indexes: { sql: string; table: string }[] = []
   const afterwards: string[] = []

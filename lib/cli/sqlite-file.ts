@@ -12,7 +12,6 @@ import { Engine, pageBytes as enginePageBytes } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import { pageBytesOf } from './wal-merge.js'
 
-const utf8 = 1
 /** The last is what SQLite says of a key whose collation it lacks. */
 const needsMore = /^(?:unknown|no such) function: |^no such (?:module|collation sequence): |^no query solution$/
 /** All that it says of an index of words without its tokenizer, or without what its content needs; of a damaged one, too. */
@@ -160,10 +159,5 @@ function checkHeader(file: string, header: Buffer): void {
     throw new DqliteError(
       'BAD_PARAMETER',
       `${file} has pages of ${pageBytesOf(header)} bytes, dqlite's have ${enginePageBytes}: run PRAGMA journal_mode=DELETE; PRAGMA page_size=${enginePageBytes}; VACUUM on a copy`,
-    )
-  if (header.readUInt32BE(56) !== utf8 && header.readUInt32BE(56) !== 0)
-    throw new DqliteError(
-      'BAD_PARAMETER',
-      `${file} is not in UTF-8; copy it into a database that is, with sqlite3's .dump`,
     )
 }

@@ -274,6 +274,15 @@ test('a damaged index of words is not taken for one that lacks its tokenizer, no
   }
 })
 
+test('a database in UTF-16 has a backup, which only a restore refuses', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec("PRAGMA encoding = 'UTF-16be'; CREATE TABLE t (a UNIQUE); INSERT INTO t VALUES ('é')")
+  const file = path.join(dir, 'source.db')
+  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  t.regex(await failureOf(address, file, 'copy'), /source\.db is not in UTF-8/)
+})
+
 test('a restore says that auto_vacuum is left behind, and how it is set', async (t) => {
   const { dir, address } = await start(t)
   const shell = (database: string, script: string) => dqlite('shell', '-s', address, '--mode', 'csv', database, script)
