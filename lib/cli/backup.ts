@@ -56,7 +56,7 @@ interface Work {
   readonly onDone: (bytes: number) => void
 }
 
-export async function backup(database: string, file: string, flags: BackupFlags): Promise<void> {
+async function checkName(file: string, flags: BackupFlags): Promise<void> {
   // What is there is replaced, not written to: a link or a device would be lost.
   const known = lstatSync(file, { throwIfNoEntry: false })
   if (known !== undefined && !known.isFile())
@@ -69,6 +69,10 @@ export async function backup(database: string, file: string, flags: BackupFlags)
       'BAD_PARAMETER',
       `${log} is of another database, and SQLite would apply it to the backup: move it away, or take another name`,
     )
+}
+
+export async function backup(database: string, file: string, flags: BackupFlags): Promise<void> {
+  await checkName(file, flags)
   try {
     accessSync(path.dirname(path.resolve(file)), constants.W_OK)
   } catch (cause) {
@@ -113,7 +117,7 @@ export async function backup(database: string, file: string, flags: BackupFlags)
     if (bytes.length === 0)
       throw new DqliteError('UNKNOWN_DATABASE', `there is no database ${database} on ${address}, or nothing is in it`)
     totalBytes = bytes.length
-    saved = { database, file, bytes: bytes.length, sha256: await writeWhole(file, bytes, work), from: address }
+    saved = { database, file, bytes: bytes.length, sha256: await writeWhole(file, bytes, flags, work), from: address }
   } catch (error) {
     throw stop.signal.aborted ? stop.signal.reason : error
   } finally {
@@ -192,7 +196,7 @@ async function sizeOf(database: string, flags: BackupFlags): Promise<number | un
 }
 
 /** The file appears when it is whole, on the disk, and has been read again. Gives its SHA-256. */
-async function writeWhole(file: string, bytes: Buffer, work: Work): Promise<string> {
+async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work: Work): Promise<string> {
   const partial = `${file}.${process.pid}.partial`
   const partialSum = checksumFile(partial)
   try {
@@ -207,6 +211,7 @@ async function writeWhole(file: string, bytes: Buffer, work: Work): Promise<stri
     }
     // All that needs room comes before anything has its name.
     await writeFile(partialSum, `${sha256}  ${path.basename(file)}\n`, { mode: 0o600, flush: true })
+    await checkName(file, flags) // minutes may have passed
     work.signal.throwIfAborted()
     // At no moment a sum stands beside a file that is not its own.
     await rm(checksumFile(file), { force: true })

@@ -2,7 +2,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import net from 'node:net'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
@@ -451,6 +451,20 @@ test('a file that has nothing but a version is not restored by a COMMIT that is 
   t.regex(await failureOf(address, file, 'copy'), /; nothing was restored: run it again$/)
   gate.commit = 'has no answer'
   t.is(await failureOf(address, file, 'copy'), '')
+})
+
+test('a backup does not replace a file that has appeared while it ran', async (t) => {
+  const { dir, address, gate } = await startBehindGate(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('CREATE TABLE t (a)')
+  const file = path.join(dir, 'source.db')
+  gate.onRequest = (bytes) => {
+    if (bytes.includes('source')) writeFileSync(file, 'theirs')
+    return 'arrives'
+  }
+  t.regex((await dqlite('backup', '-s', address, 'source', file)).stderr, /source\.db exists; --force/)
+  t.is(readFileSync(file, 'utf8'), 'theirs')
+  t.false(readdirSync(dir).some((name) => name.startsWith('source.db.')))
 })
 
 const small = { transactionBytesMax: 1_000_000 }
