@@ -107,7 +107,7 @@ async function readSource(file: string, givenSha256: string | undefined): Promis
 async function checkSum(file: string, actual: string, given: string | undefined): Promise<void> {
   if (given !== undefined && !/^[0-9a-f]{64}$/i.test(given))
     throw new DqliteError('BAD_OPTION', 'option --sha256 must be 64 hexadecimal digits')
-  const beside = given === undefined ? await readFile(checksumFile(file), 'utf8').catch(() => undefined) : undefined
+  const beside = given === undefined ? await sumBeside(file) : undefined
   if (beside !== undefined && !/^[0-9a-f]{64}/i.test(beside))
     throw new DqliteError(
       'DATA_CORRUPT',
@@ -120,6 +120,13 @@ async function checkSum(file: string, actual: string, given: string | undefined)
       `${file} is not what it was: its SHA-256 is ${actual}, ${given === undefined ? checksumFile(file) : '--sha256'} says ${expected}`,
     )
 }
+
+/** Undefined: there is none. */
+const sumBeside = (file: string): Promise<string | undefined> =>
+  readFile(checksumFile(file), 'utf8').catch((cause: NodeJS.ErrnoException) => {
+    if (cause.code === 'ENOENT' || cause.code === 'ENAMETOOLONG') return undefined
+    throw new DqliteError('BAD_PARAMETER', `cannot read ${checksumFile(file)}`, { cause })
+  })
 
 interface Target {
   readonly database: string

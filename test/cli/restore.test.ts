@@ -2,7 +2,16 @@
 import test, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import net from 'node:net'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
@@ -213,6 +222,15 @@ test('the log of a file is found behind a link; no backup is put beside a log th
   writeFileSync(`${other}-journal`, 'x')
   t.regex((await dqlite('backup', '-s', address, 'source', other)).stderr, /other\.db-journal .*another name/)
   t.false(existsSync(other))
+})
+
+test('a checksum that cannot be read is not taken for none', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('CREATE TABLE t (a)')
+  const file = await fileOf(source, dir)
+  mkdirSync(`${file}.sha256`) // root may read what has no permissions
+  t.regex(await failureOf(address, file, 'copy'), /cannot read .*source\.db\.sha256/)
 })
 
 test('a schema that is not UTF-8 is refused, not changed', async (t) => {
