@@ -41,6 +41,8 @@ export interface RestorePlan {
   readonly rows: number
 }
 
+/** Of a result, in SQLite. */
+const columnsMax = 2000
 const sequencesQuery = "SELECT 1 FROM sqlite_master WHERE name = 'sqlite_sequence'"
 
 async function listOf(source: SqliteFile, sql: string): Promise<SqlValue[][]> {
@@ -91,7 +93,14 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     const [[rows] = []] = await listOf(source, `SELECT count(*) FROM ${quoted(name)} NOT INDEXED`)
     const names = columns.filter(([, hidden]) => hidden === 0n).map(([column]) => quoted(String(column)))
     const order = isWithoutRowid === 0n ? 'NOT INDEXED' : await orderOfKey(source, text)
-    tables.push({ name, sql, columns: rowid === undefined ? names : [rowid, ...names], order, rows: Number(rows) })
+    if (rowid !== undefined) names.unshift(rowid)
+    // One is for the kinds of the values.
+    if (names.length >= columnsMax)
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        `table ${name} of ${file} has too many columns, and comes only as SQL: sqlite3 ${file} .dump | dqlite shell … NAME`,
+      )
+    tables.push({ name, sql, columns: names, order, rows: Number(rows) })
   }
   const hasSequences = (await listOf(source, sequencesQuery)).length > 0
   const pragmas: { name: string; value: number }[] = []

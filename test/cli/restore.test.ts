@@ -209,6 +209,13 @@ for (const [what, sql, queries, before] of [
     for (const query of queries) t.deepEqual([...(await copy.query(query))], [...(await source.query(query))], query)
   })
 
+test('a table of 1999 columns is refused by its name, with what to do', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec(`CREATE TABLE t (${wide.join()}, last)`)
+  t.regex(await failureOf(address, await fileOf(source, dir), 'copy'), /table t .*too many columns.*\.dump/)
+})
+
 test('the log of a file is found behind a link; no backup is put beside a log that SQLite would apply to it', async (t) => {
   const { dir, address } = await start(t)
   await using source = await connect({ addresses: [address], database: 'source' })
