@@ -38,7 +38,7 @@ export class SqliteFile {
     if (log !== undefined)
       throw new DqliteError(
         'BAD_PARAMETER',
-        `${log} holds a part of the database: open ${file} with sqlite3 and close it, then there is one file`,
+        `${log} holds a part of the database: end what uses it, and make them one file: sqlite3 ${file} 'PRAGMA journal_mode=PERSIST; PRAGMA journal_mode=DELETE'`,
       )
     try {
       const parts: Buffer[] = []
