@@ -15,6 +15,8 @@ extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" void dqlite_roll_back(sqlite3* db);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema);
+extern "C" void dqlite_journal_call(sqlite3* db);
+extern "C" void dqlite_journal_if_keys_are_computed(sqlite3* db, const char* name, const char* schema);
 extern "C" int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
@@ -180,7 +182,8 @@ void Connection::Close() {
 
 // client-protocol §10: what a replicated database refuses (23 "not authorized").
 int Connection::Authorize(void* self, int action, const char* a, const char* b, const char* schema, const char*) {
-  uint32_t& kind = static_cast<Connection*>(self)->prepared_kind_;
+  Connection* const connection = static_cast<Connection*>(self);
+  uint32_t& kind = connection->prepared_kind_;
   if (schema != nullptr && std::strcmp(schema, "temp") == 0) kind |= kTemporary;
   switch (action) {
     case SQLITE_PRAGMA:
@@ -211,10 +214,12 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
     case SQLITE_INSERT:
     case SQLITE_UPDATE:
       kind |= OneOf(a, {"sqlite_master", "sqlite_temp_master"}) ? kSchema : kRows;
-      dqlite_journal_if_strict(static_cast<Connection*>(self)->db_, a, schema);
+      dqlite_journal_if_strict(connection->db_, a, schema);
+      if (connection->extends_sql_) dqlite_journal_if_keys_are_computed(connection->db_, a, schema);
       break;
     case SQLITE_FUNCTION:
       if (OneOf(b, {"count"})) kind |= kCounts;
+      if (connection->extends_sql_) dqlite_journal_call(connection->db_);
       break;
     case SQLITE_TRANSACTION:
       kind |= kBoundary;

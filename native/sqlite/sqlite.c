@@ -41,6 +41,19 @@ void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema)
   if (table != 0 && (table->tabFlags & TF_Strict) != 0) sqlite3MayAbort(db->pParse);
 }
 
+// Two more such notes, for functions that may fail at any call. From the authorizer, for a function that is called: SQLite
+// notes that a scalar one may fail, but not an aggregate.
+void dqlite_journal_call(sqlite3* db) { sqlite3MayAbort(db->pParse); }
+
+// For a table that is written. SQLite takes the change of one row for one write, which needs no undoing; but it computes the key
+// for an index when it has taken the row out of others, or deleted one that is replaced.
+void dqlite_journal_if_keys_are_computed(sqlite3* db, const char* name, const char* schema) {
+  const Table* const table = sqlite3FindTable(db, name, schema);
+  for (const Index* index = table == 0 ? 0 : table->pIndex; index != 0; index = index->pNext) {
+    if (index->aColExpr != 0 || index->pPartIdxWhere != 0 || index->bHasVCol) sqlite3MultiWrite(db->pParse);
+  }
+}
+
 // The statement, of another connection, has looked at a schema that `db` does not know.
 int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement) {
   const Vdbe* const program = (const Vdbe*)statement;

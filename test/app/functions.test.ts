@@ -154,6 +154,40 @@ test('what goes wrong in a function is the error of its statement, which changes
     await t.throwsAsync(db.query(`SELECT ${call}`), { code: 'SQLITE_ERROR', message }, call)
 })
 
+test('in a transaction, too: if it is an aggregate that fails, or the key of one row for an index', async (t) => {
+  let refused: unknown
+  const same = (value: unknown): unknown => {
+    if (value === refused) throw new Error('refused')
+    return value
+  }
+  const db = await databaseWith(t, {
+    same: { call: same, deterministic: true },
+    last: { step: (_: unknown, value: unknown) => same(value) },
+  })
+  for (const [index, sql] of [
+    ['(b)', 'INSERT INTO plain SELECT last(a) FROM k GROUP BY a'],
+    ['(b)', 'UPDATE plain SET a = (SELECT last(a) + 10 FROM k WHERE a = plain.a)'],
+    ['(same(a))', 'DELETE FROM k WHERE rowid = 3'],
+    ['(same(a))', 'UPDATE k SET a = 9, b = 9 WHERE rowid = 3'],
+    ['(same(a))', 'UPDATE OR REPLACE k SET a = 3, b = 1 WHERE rowid = 2'],
+    ['(a) WHERE same(a)', 'DELETE FROM k WHERE rowid = 3'],
+    ['(c)', 'DELETE FROM k WHERE rowid = 3'],
+  ] as const)
+    await db.transaction(async (tx) => {
+      await tx.exec(`CREATE TABLE plain (a); INSERT INTO plain VALUES (1), (2), (3);
+        CREATE TABLE k (a, b${index === '(c)' ? ', c AS (same(a))' : ''}); INSERT INTO k SELECT a, a FROM plain;
+        CREATE UNIQUE INDEX i ON k ${index}; CREATE UNIQUE INDEX j ON k (b)`)
+      const all = 'SELECT * FROM k, (SELECT group_concat(a) FROM plain)'
+      const before = await tx.query(all)
+      refused = 3
+      await t.throwsAsync(tx.exec(sql), { message: /failed: refused/ })
+      refused = undefined
+      t.deepEqual(await tx.query(all), before, sql)
+      t.deepEqual([...(await tx.query('PRAGMA integrity_check'))], [{ integrity_check: 'ok' }], `${index}: ${sql}`)
+      await tx.exec('DROP TABLE plain; DROP TABLE k')
+    })
+})
+
 test('a statement over its budget goes on beside the loop, which calls its functions', async (t) => {
   let calls = 0
   const twice = (n: number): number => {
