@@ -12,6 +12,7 @@ import type net from 'node:net'
 import path from 'node:path'
 import type { Client } from '../client/client.js'
 import type { DumpedDatabase } from '../client/client-options.js'
+import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { dial } from '../network/dial.js'
 import { clientFromFlags, millisecondsFrom } from './cluster-client.js'
@@ -20,7 +21,7 @@ import { abortOnSignals } from './interruption.js'
 import { say } from './output.js'
 import { comeLast, BackupPace } from './backup-pace.js'
 import { Progress } from './progress-bar.js'
-import { logBeside, SqliteFile } from './sqlite-file.js'
+import { functionsQuery, logBeside, type MembersFunctions, SqliteFile } from './sqlite-file.js'
 import { mergeWal } from './wal-merge.js'
 
 export interface BackupFlags extends ClusterFlags {
@@ -54,6 +55,7 @@ const partBytes = 2 * 1024 * 1024
 interface Work {
   readonly signal: AbortSignal
   readonly onDone: (bytes: number) => void
+  readonly functions: MembersFunctions
 }
 
 async function checkName(file: string, flags: BackupFlags): Promise<void> {
@@ -97,7 +99,7 @@ export async function backup(database: string, file: string, flags: BackupFlags)
     doneBytes += bytes
     if (isFirst && process.stderr.isTTY) void sizeOf(database, flags).then((size) => (totalBytes ??= size))
   }
-  const work = { signal: stop.signal, onDone }
+  const work = { signal: stop.signal, onDone, functions: () => functionsOfLeader(database, flags, stop.signal) }
   let saved: { database: string; file: string; bytes: number; sha256: string; from: string }
   try {
     const { signal } = stop
@@ -195,6 +197,22 @@ async function sizeOf(database: string, flags: BackupFlags): Promise<number | un
   }
 }
 
+/** None if it does not say: what was found without them then stands. */
+export async function functionsOfLeader(
+  database: string,
+  flags: ClusterFlags,
+  signal: AbortSignal,
+): ReturnType<MembersFunctions> {
+  const client = await clientFromFlags(flags, { database })
+  try {
+    return await client.query<SqlValue[]>(functionsQuery, [], { rowMode: 'array', signal })
+  } catch {
+    return []
+  } finally {
+    await client.close({ timeoutMs: 1000 })
+  }
+}
+
 /** The file appears when it is whole, on the disk, and has been read again. Gives its SHA-256. */
 async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work: Work): Promise<string> {
   const partial = `${file}.${process.pid}.partial`
@@ -261,7 +279,7 @@ async function check(handle: FileHandle, { partial, byteLength, sha256, work }: 
   try {
     if (hash.digest('hex') !== sha256)
       throw new DqliteError('DATA_CORRUPT', `${partial} does not hold what was written to it: the disk is bad`)
-    const problem = await opened.problem()
+    const problem = await opened.problem(work.functions)
     if (problem !== undefined)
       throw new DqliteError('DATA_CORRUPT', `the database is damaged at the member, no backup was written: ${problem}`)
   } finally {

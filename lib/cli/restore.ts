@@ -8,7 +8,7 @@ import type { Calls } from '../client/calls.js'
 import type { Client } from '../client/client.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
-import { checksumFile, sha256Of } from './backup.js'
+import { checksumFile, functionsOfLeader, sha256Of } from './backup.js'
 import { clientFromFlags } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { abortOnSignals, orAborted } from './interruption.js'
@@ -26,7 +26,7 @@ import {
   type RestoreWork,
   type RowTarget,
 } from './restore-plan.js'
-import { SqliteFile } from './sqlite-file.js'
+import { type MembersFunctions, SqliteFile } from './sqlite-file.js'
 
 export interface RestoreFlags extends ClusterFlags {
   readonly sha256?: string
@@ -62,7 +62,8 @@ export async function restoreFile(
   flags: RestoreFlags,
   signal: AbortSignal,
 ): Promise<Pick<Source, 'plan' | 'sha256'>> {
-  const { source, byteLength, sha256, plan } = await orAborted(readSource(file, flags.sha256), signal)
+  const functions: MembersFunctions = () => functionsOfLeader(database, flags, signal)
+  const { source, byteLength, sha256, plan } = await orAborted(readSource(file, flags.sha256, functions), signal)
   try {
     const asked = await clientFromFlags(flags)
     const leader = await asked.metrics({ signal }).finally(() => asked.close()) // a dead cluster is noticed within --timeout
@@ -88,14 +89,14 @@ interface Source {
 }
 
 /** The file, checked. */
-async function readSource(file: string, givenSha256: string | undefined): Promise<Source> {
+async function readSource(file: string, givenSha256: string | undefined, functions: MembersFunctions): Promise<Source> {
   const parts = await SqliteFile.read(file)
   const byteLength = parts.reduce((sum, part) => sum + part.length, 0)
   const sha256 = sha256Of(parts)
   await checkSum(file, sha256, givenSha256)
   const source = await SqliteFile.open(file, byteLength, parts)
   try {
-    const problem = await source.problem()
+    const problem = await source.problem(functions)
     if (problem !== undefined) throw new DqliteError('BAD_PARAMETER', `${file} is damaged: ${problem}`)
     return { source, byteLength, sha256, plan: await planOf(source, file) }
   } catch (error) {

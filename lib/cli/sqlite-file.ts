@@ -13,19 +13,25 @@ import { DqliteError } from '../errors.js'
 import { pageBytesOf } from './wal-merge.js'
 
 /** The last is what SQLite says of a key whose collation it lacks. */
-const needsMore = /^(?:unknown|no such) function: |^no such (?:module|collation sequence): |^no query solution$/
+const needsMore =
+  /^(?:unknown|no such) function: |\(\) failed: only the members have it$|^no such (?:module|collation sequence): |^no query solution$/
 /** All that it says of an index of words without its tokenizer, or without what its content needs; of a damaged one, too. */
 const vague = 'SQL logic error'
 const mayNeedMore = /\b(?:tokenize|content)\s*=/i
 /** One row at least; a value may have a gigabyte. */
 const rowsBytesMax = 0x7fff_ffff
 
+/** Its rows: name, whether it is built in, `s` for a scalar one, encoding, number of values, flags. It needs no schema. */
+export const functionsQuery = 'PRAGMA function_list'
+export type MembersFunctions = () => Promise<readonly (readonly SqlValue[])[]>
+const deterministic = 1
+
 /** Of a file, which may be larger than readFile takes. */
 const partBytes = 16 * 1024 * 1024
 
 export class SqliteFile {
   readonly #engine: Engine
-  readonly #connection: Connection
+  #connection: Connection
 
   private constructor(engine: Engine, connection: Connection) {
     this.#engine = engine
@@ -88,8 +94,42 @@ export class SqliteFile {
   /**
    * What SQLite finds wrong with it; undefined: nothing. A table whose schema needs what only the members have is walked
    * through, and not compared with its indexes; one that is stored in the order of their collation cannot even be that.
+   *
+   * A function of theirs that has the name of one of SQLite's is not missed here: SQLite takes its own, and finds an index
+   * damaged, or the schema. So if anything is found, `membersFunctions` is asked for their rows of `functionsQuery`.
    */
-  async problem(): Promise<string | undefined> {
+  async problem(membersFunctions?: MembersFunctions): Promise<string | undefined> {
+    const found = await this.#problem()
+    if (found === undefined || membersFunctions === undefined) return found
+    const ours: SqlValue[][] = []
+    try {
+      for await (const row of this.rows(functionsQuery)) ours.push(row)
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error
+      return found // too damaged to be looked at
+    }
+    const names = new Set(ours.map(([name]) => name))
+    const same = new Set(ours.map(String))
+    const replaced = (await membersFunctions()).filter(
+      (row) => names.has(row[0]) && Number(row[1]) === 0 && row[2] === 's' && !same.has(String(row)),
+    )
+    if (replaced.length === 0) return found
+    const call = (): never => {
+      throw new Error('only the members have it')
+    }
+    this.#engine.addFunctions(
+      replaced.map(([name, , , , count]) => ({
+        name: String(name),
+        arguments: Math.max(-1, Number(count)),
+        flags: deterministic,
+        call,
+      })),
+    )
+    this.#connection = this.#engine.database('file').connect()
+    return this.#problem()
+  }
+
+  async #problem(): Promise<string | undefined> {
     const found = await this.#check('PRAGMA integrity_check(3)')
     if (found === undefined || !(needsMore.test(found) || found === vague)) return found
     const tables: SqlValue[][] = []

@@ -84,31 +84,40 @@ function whyNotLoaded(path: string, problem: string): string {
 
 export class Engine {
   readonly #native: NativeEngine
-  readonly #hasFunctions: boolean
+  #hasFunctions = false
   readonly #databases = new Map<string, Database>()
   readonly #reclaimer: Reclaimer
   #closing: Promise<void> | undefined
 
-  private constructor(native: NativeEngine, hasFunctions: boolean) {
+  private constructor(native: NativeEngine) {
     this.#native = native
-    this.#hasFunctions = hasFunctions
     this.#reclaimer = new Reclaimer(() => native.trim())
   }
 
   /** Throws BAD_OPTION that names an extension which cannot be loaded. */
   static create(options: EngineOptions = {}): Engine {
     const { workerThreadsMax = 64, statementBudgetMs = 4, transactionBytesMax = 256 * 1024 * 1024 } = options
-    const { functions = [], functionMsMax = 1000, extensions = [], sqlMemoryBytesMax = 2 ** 31 } = options
-    assert(workerThreadsMax >= 1 && statementBudgetMs >= 1 && transactionBytesMax >= 1 && functionMsMax >= 1)
+    const { functions = [], functionMsMax, extensions = [], sqlMemoryBytesMax = 2 ** 31 } = options
+    assert(workerThreadsMax >= 1 && statementBudgetMs >= 1 && transactionBytesMax >= 1)
     const native = new engineAddon.Engine(workerThreadsMax, statementBudgetMs, transactionBytesMax, sqlMemoryBytesMax)
     for (const { path, entryPoint = '' } of extensions) {
       const problem = native.addExtension(path, entryPoint)
       if (problem !== undefined)
         throw new DqliteError('BAD_OPTION', `option extensions: cannot load ${path}: ${whyNotLoaded(path, problem)}`)
     }
+    const engine = new Engine(native)
+    if (functions.length > 0) engine.addFunctions(functions, functionMsMax)
+    return engine
+  }
+
+  /** Once; for the connections that are made from now on. */
+  addFunctions(functions: readonly SqlFunction[], functionMsMax = 1000): void {
+    assert(!this.#hasFunctions)
+    assert(functionMsMax >= 1)
+    this.#hasFunctions = true
+    const native = this.#native
     const serve = (): void => native.serveCalls()
-    if (functions.length > 0) native.addFunctions(functions, () => void setImmediate(serve), functionMsMax)
-    return new Engine(native, functions.length > 0)
+    native.addFunctions(functions, () => void setImmediate(serve), functionMsMax)
   }
 
   /** A function of the application is being called: whoever says anything now stands inside a statement. */

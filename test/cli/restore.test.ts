@@ -19,9 +19,10 @@ import { text } from 'node:stream/consumers'
 import { cliPath, freePorts } from '../../lib/cli/node-process.js'
 import { restoreFile } from '../../lib/cli/restore.js'
 import { planOf } from '../../lib/cli/restore-plan.js'
-import { SqliteFile } from '../../lib/cli/sqlite-file.js'
+import { functionsQuery, type MembersFunctions, SqliteFile } from '../../lib/cli/sqlite-file.js'
 import { mergeWal } from '../../lib/cli/wal-merge.js'
 import { connect, type Client } from '../../lib/client/client.js'
+import type { SqlValue } from '../../lib/codec/tuple.js'
 import { Node, type NodeOptions } from '../../lib/node/node.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
@@ -278,6 +279,33 @@ test('a file is not called damaged for a collation or a tokenizer that only the 
     t.is(await file.problem(), undefined, sql)
     if (rows !== undefined) t.like(await planOf(file, 'file'), { rows })
   }
+})
+
+test("nor for a function of theirs that has the name of one of SQLite's", async (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const [port] = await freePorts(1)
+  const address = `127.0.0.1:${port}`
+  const functions = {
+    lower: { call: (text: string) => text.toLowerCase(), deterministic: true },
+    upper: { call: (text: string, locale: string) => text.toLocaleUpperCase(locale), deterministic: true },
+  }
+  const node = await Node.start({ id: 1, address, dir, functions })
+  t.teardown(() => node.close())
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec(`
+    CREATE TABLE t (a CHECK (lower(a) <> a)); CREATE INDEX i ON t (lower(a)); INSERT INTO t VALUES ('Ä');
+    CREATE TABLE u (a); CREATE INDEX j ON u (upper(a, 'tr')); INSERT INTO u VALUES ('i');
+    CREATE TABLE v (a); CREATE INDEX k ON v (trim(a)); INSERT INTO v VALUES ('intact')`)
+  const file = path.join(dir, 'source.db')
+  t.is((await dqlite('backup', '-s', address, 'source', file)).stderr, '')
+  t.is((await dqlite('restore', '-s', address, file, 'copy')).stderr, '')
+  // What SQLite's own functions find still counts.
+  const damaged = Buffer.from(readFileSync(file).toString('latin1').replace('intact', 'broken'), 'latin1')
+  const opened = await SqliteFile.open('file', damaged.length, [damaged])
+  t.teardown(() => opened.close())
+  const theirs: MembersFunctions = () => source.query<SqlValue[]>(functionsQuery, [], { rowMode: 'array' })
+  t.is(await opened.problem(theirs), 'row 1 missing from index k')
 })
 
 test('a damaged index of words is not taken for one that lacks its tokenizer, nor hidden by such a one', async (t) => {
