@@ -89,7 +89,7 @@ export const notLeader = (): DqliteError => new DqliteError('NOT_LEADER', 'not l
 const tooFewVotes = (): DqliteError =>
   new DqliteError(
     'SQLITE_ERROR',
-    'no leader could be elected after this change, for a member has lost entries: ' +
+    'perhaps no leader could be elected after this change, for a member has lost entries: ' +
       'let it catch up and transfer leadership, or add another voter first',
   )
 

@@ -104,7 +104,7 @@ export interface Replicator {
    *   SQLITE_ERROR    "Resource not found" | "server role is not valid"                    assign: unknown id | same role
    *   SQLITE_ERROR    "no connection to remote server available"                           assign: never caught up
    *   SQLITE_ERROR    "server ID is not valid"                                             remove: unknown id
-   *   SQLITE_ERROR    "no leader could be elected after this change, …"                    decision 14
+   *   SQLITE_ERROR    "perhaps no leader could be elected after this change, …"            decision 14
    */
   change(change: ConfigurationChange): Promise<void>
 

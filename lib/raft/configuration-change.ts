@@ -4,7 +4,7 @@
  */
 import { findServer, isOnlyVoter, isVoter, majorityOf, withRole, withServer, withoutServer } from './configuration.js'
 import type { Core } from './core.js'
-import { isShortOfVotes } from './handover.js'
+import { hasForgetfulVoter } from './handover.js'
 import { advanceCommit, appendEntry } from './leader.js'
 import { hasCommittedInTerm, type Leadership, type Promotion } from './leadership.js'
 import type { Progress } from './progress.js'
@@ -65,8 +65,8 @@ function changed(configuration: Configuration, wish: ConfigurationChange): Confi
 
 /** Decision 14: who has lost entries may give no vote until there is a later term, which then would never come. */
 function endsElections(core: Core, leadership: Leadership, next: Configuration): boolean {
-  // Without our vote the next election is now, and who is away is of no use in it.
-  if (!isVoter(next, core.id) && isShortOfVotes(core, { withOurs: false, configuration: next })) return true
+  // Without our vote the next election is now, and a commit by such a voter says nothing of those who would have to vote.
+  if (!isVoter(next, core.id) && hasForgetfulVoter(leadership, next)) return true
   return canElect(leadership, core.configuration) && !canElect(leadership, next)
 }
 

@@ -9,7 +9,7 @@ import { becomeFollower } from './follower.js'
 import { leadershipOf, type Leadership } from './leadership.js'
 import type { Progress } from './progress.js'
 import { refreshLease } from './questions.js'
-import type { EntryId, Refusal, ServerId } from './types.js'
+import type { Configuration, EntryId, Refusal, ServerId } from './types.js'
 
 /** raft-wire §6.8, dissertation §3.10. While it runs nothing is appended, so that the target can have it all. */
 export function transfer(core: Core, request: number, to: ServerId | undefined): Refusal | undefined {
@@ -63,13 +63,16 @@ export function continueTransfer(core: Core, leadership: Leadership): void {
  * Decision 14: our majority needs a voter that has lost entries, which stores them and gives no vote. A successor would end
  * our term and win none of its own; nor would we.
  */
-export function isShortOfVotes(core: Core, { withOurs = true, configuration = core.configuration } = {}): boolean {
-  const { leadership } = core
-  if (leadership === undefined) return false
+export function isShortOfVotes(core: Core, { withOurs = true } = {}): boolean {
+  const { leadership, configuration } = core
+  if (leadership === undefined || !hasForgetfulVoter(leadership, configuration)) return false
   const voters = [...leadership.others.values()].filter(({ id }) => isVoter(configuration, id))
-  if (!voters.some(({ isForgetful }) => isForgetful)) return false
   const votes = voters.filter(({ isReached, isForgetful }) => isReached && !isForgetful).length
   return votes + Number(withOurs && leadership.hasVote) < majorityOf(voterCount(configuration))
+}
+
+export function hasForgetfulVoter({ others }: Leadership, { servers }: Configuration): boolean {
+  return servers.some(({ id, role }) => role === 'voter' && others.get(id)?.isForgetful === true)
 }
 
 /** Prefers one that may campaign, then one that is reached, whose disk is good, that has most, that was heard last. */

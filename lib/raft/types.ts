@@ -178,7 +178,7 @@ export type Refusal =
   | 'badRole'
   | 'badTarget'
   | 'noTarget'
-  /** After this change no leader could be elected without the vote of a server that has lost entries. */
+  /** After this change the election of a leader may need the vote of a server that has lost entries. */
   | 'tooFewVotes'
   /** A bounded number of entries or bytes waits to be committed; try again when the commit index has moved. */
   | 'pipelineFull'

@@ -464,3 +464,15 @@ test('a leader keeps its vote while those who answer could elect nobody after it
     t.is(cluster.step(id, { type: 'change', request: 1, change: { type: 'remove', id } }), 'tooFewVotes')
   }
 })
+
+test('and while a voter has lost entries that could commit the change in place of one who does not vote (decision 14)', (t) => {
+  const cluster = new Cluster(members('1', '2', '3', '4'))
+  const old = cluster.elect()
+  cluster.loseLog(2n)
+  cluster.tick(electionTimeoutTicks)
+  cluster.get(4n).isDiskStuck = true
+  const refusal = cluster.step(old.id, { type: 'change', request: 1, change: { type: 'remove', id: old.id } })
+  cluster.tick(4 * electionTimeoutTicks)
+  t.is(cluster.leaders.length, 1)
+  t.is(refusal, 'tooFewVotes')
+})
