@@ -6,6 +6,7 @@ import { advancePromotion } from './configuration-change.js'
 import { isVoter, majorityOf, voterCount } from './configuration.js'
 import type { Core } from './core.js'
 import { becomeFollower } from './follower.js'
+import { appendEntry } from './leader.js'
 import { leadershipOf, type Leadership } from './leadership.js'
 import type { Progress } from './progress.js'
 import { refreshLease } from './questions.js'
@@ -18,6 +19,11 @@ export function transfer(core: Core, request: number, to: ServerId | undefined):
   const target = to ?? furthestVoter(core, leadership)?.id
   if (target === undefined) return 'noTarget'
   if (target === core.id || !isVoter(core.configuration, target)) return 'badTarget'
+  if (leadership.hasVote && hasForgetfulVoter(leadership, core.configuration)) {
+    // See isShortOfVotes: who was heard may have died since, or have a disk that stands still.
+    appendEntry(core, { type: 'barrier' })
+    leadership.proofIndex = core.log.lastIndex
+  }
   leadership.transfer = { request, to: target, isAsked: false, ticks: 0 }
   leadership.share()
   leadership.isSendDue = true
@@ -67,8 +73,9 @@ export function isShortOfVotes(core: Core, { withOurs = true } = {}): boolean {
   const { leadership, configuration } = core
   if (leadership === undefined || !hasForgetfulVoter(leadership, configuration)) return false
   const voters = [...leadership.others.values()].filter(({ id }) => isVoter(configuration, id))
-  const votes = voters.filter(({ isReached, isForgetful }) => isReached && !isForgetful).length
-  return votes + Number(withOurs && leadership.hasVote) < majorityOf(voterCount(configuration))
+  const { proofIndex, hasVote } = leadership
+  const votes = voters.filter((one) => one.isReached && !one.isForgetful && one.matchIndex >= proofIndex).length
+  return votes + Number(withOurs && hasVote && core.lastPersisted >= proofIndex) < majorityOf(voterCount(configuration))
 }
 
 export function hasForgetfulVoter({ others }: Leadership, { servers }: Configuration): boolean {

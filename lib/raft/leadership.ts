@@ -62,6 +62,8 @@ export class Leadership {
   change: { readonly request: number; readonly index: Index } | undefined
   promotion: Promotion | undefined
   transfer: Transfer | undefined
+  /** Decision 14: the end of our log when a transfer last began beside a voter that has lost entries. */
+  proofIndex: Index = 0
   /** By the newest configuration. */
   hasVote = true
   readonly reads: Reads = { waiting: [], confirming: [], index: 0, question: 0, ticksInRound: 0, isSendDue: false }

@@ -2,8 +2,7 @@
 import test from 'ava'
 import { DiskHealth } from '../../lib/node/disk-health.js'
 import { Succession } from '../../lib/node/succession.js'
-import type { ServerId } from '../../lib/raft/types.js'
-import { Cluster, electionTimeoutTicks, members } from '../raft/support.js'
+import { Cluster, electionTimeoutTicks, members, obstacles } from '../raft/support.js'
 
 /** The first of these voters leads, and the second has lost its log and fetched it again. A tick is a millisecond. */
 function afterLoss(...voters: readonly string[]) {
@@ -39,22 +38,6 @@ function afterLoss(...voters: readonly string[]) {
     }
   }
   return { cluster, raft, run }
-}
-
-const stick = (id: ServerId) => (cluster: Cluster) => void (cluster.get(id).isDiskStuck = true)
-
-const obstacles: Record<string, [begin: (cluster: Cluster) => unknown, end: (cluster: Cluster) => unknown]> = {
-  'a voter has just fallen silent': [(cluster) => cluster.cut.add(4n), (cluster) => cluster.cut.clear()],
-  'the disk of a voter stands still': [stick(4n), (cluster) => cluster.resumeDisk(4n)],
-  'the disk of the leader stands still': [stick(1n), (cluster) => cluster.resumeDisk(1n)],
-  'a voter has no log yet': [
-    (cluster) => {
-      cluster.start(4n)
-      cluster.filter = (_, { to, message }) =>
-        to !== 4n || message.type !== 'appendEntries' || message.entries.length === 0
-    },
-    (cluster) => (cluster.filter = () => true),
-  ],
 }
 
 for (const [name, [begin, end]] of Object.entries(obstacles))

@@ -451,3 +451,22 @@ export class Cluster {
     for (const envelope of envelopes) this.#queue.push({ from: member.id, envelope })
   }
 }
+
+const stick = (id: ServerId) => (cluster: Cluster) => void (cluster.get(id).isDiskStuck = true)
+
+type Obstacle = [begin: (cluster: Cluster) => unknown, end: (cluster: Cluster) => unknown]
+
+/** Server 1 leads four voters. By each of these one that counts as heard would give no vote. */
+export const obstacles: Record<string, Obstacle> = {
+  'a voter has just fallen silent': [(cluster) => cluster.cut.add(4n), (cluster) => cluster.cut.clear()],
+  'the disk of a voter stands still': [stick(4n), (cluster) => cluster.resumeDisk(4n)],
+  'the disk of the leader stands still': [stick(1n), (cluster) => cluster.resumeDisk(1n)],
+  'a voter has no log yet': [
+    (cluster) => {
+      cluster.start(4n)
+      cluster.filter = (_, { to, message }) =>
+        to !== 4n || message.type !== 'appendEntries' || message.entries.length === 0
+    },
+    (cluster) => (cluster.filter = () => true),
+  ],
+}

@@ -8,6 +8,7 @@ import {
   installSnapshot,
   leader,
   members,
+  obstacles,
   ofType,
   propose,
   receive,
@@ -254,6 +255,23 @@ test('nobody is asked to take over whose election needs the vote of one who has 
   cluster.step(old.id, { type: 'transfer', request: 2, to: 3n })
   t.is(cluster.leader.id, 3n)
 })
+
+for (const [name, [begin, end]] of Object.entries(obstacles))
+  test(`nor while ${name}, and its vote is needed in place of that one (decision 14)`, (t) => {
+    const cluster = new Cluster(members('1', '2', '3', '4'))
+    const old = cluster.elect()
+    cluster.loseLog(2n)
+    cluster.tick(electionTimeoutTicks)
+    begin(cluster)
+    cluster.step(old.id, { type: 'transfer', request: 1, to: 3n })
+    cluster.tick(4 * electionTimeoutTicks)
+    t.is(cluster.leader, old)
+
+    end(cluster)
+    cluster.tick(electionTimeoutTicks)
+    cluster.step(old.id, { type: 'transfer', request: 2, to: 3n })
+    t.is(cluster.leader.id, 3n)
+  })
 
 test('a leader with a slow disk has no heir who needs its vote in place of one who has lost entries (decision 14)', (t) => {
   const cluster = new Cluster(three)
