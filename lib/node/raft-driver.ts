@@ -201,10 +201,6 @@ export class RaftDriver implements Replicator {
       raft: this.#raft,
       disk: this.#disk,
       electionTimeoutMs: limits.electionTimeoutMs,
-      appendBarrier: () => {
-        this.#appendGathered(true)
-        this.#step({ type: 'propose', entries: [{ type: 'barrier' }] })
-      },
       isLed: () => this.#leading !== undefined || this.leader() !== undefined,
       clock: options.clock,
       onWarning: options.onWarning,
@@ -752,7 +748,7 @@ export class RaftDriver implements Replicator {
     const news = this.#disk.look(now, this.#leading === undefined ? undefined : raft)
     if (news !== undefined) this.#step({ type: 'disk', ...news })
     this.#succession.ifDiskIsBad(now)
-    this.#succession.ifTermIsNeeded()
+    this.#succession.ifTermIsNeeded(now)
     // With no more to apply nobody else would ask. Not while something is half applied.
     if (this.#snapshots.isOwed && !this.#applier.isDraining && raft.installingSnapshot === undefined)
       this.#snapshots.takeIfDue(raft.lastApplied)

@@ -3,10 +3,10 @@
  * and how long requests wait for the next leader. Asks for a transfer as any client would; does not know how Raft carries it
  * out, nor the loop.
  */
-import { findServer, isVoter, majorityOf, voterCount } from '../raft/configuration.js'
+import { findServer, isVoter } from '../raft/configuration.js'
 import { featureDiskFull, featureForgetful } from '../raft/core.js'
 import type { Raft } from '../raft/raft.js'
-import type { Index, ServerId, Term } from '../raft/types.js'
+import type { ServerId } from '../raft/types.js'
 import type { DiskHealth } from './disk-health.js'
 import type { Replicator } from './replicator.js'
 
@@ -19,10 +19,8 @@ export interface SuccessionOptions {
     Raft,
     | 'configuration'
     | 'commitIndex'
-    | 'lastIndex'
-    | 'lastPersisted'
-    | 'term'
     | 'heir'
+    | 'needOfTerm'
     | 'isShortOfVotes'
     | 'isSuccessorAway'
     | 'leaseUntil'
@@ -30,8 +28,6 @@ export interface SuccessionOptions {
   >
   readonly disk: DiskHealth
   readonly electionTimeoutMs: number
-  /** An entry that changes nothing, behind all that was proposed. */
-  readonly appendBarrier: () => void
   /** This node leads, or knows who does. */
   readonly isLed: () => boolean
   readonly clock: () => number
@@ -43,11 +39,6 @@ export class Succession {
   /** Set from the start of a transfer until somebody leads again. */
   #endsAtMs: number | undefined
   #waiting: (() => void)[] = []
-  /**
-   * A voter that has lost entries, and what it and its electors are to store: our log as it was when we first heard of it, for it
-   * cannot have lost more; then a barrier, which says something about them until `provesUntilMs`.
-   */
-  #forgetful: { readonly id: ServerId; readonly term: Term; index: Index; provesUntilMs: number } | undefined
 
   constructor(options: SuccessionOptions) {
     this.#options = options
@@ -121,58 +112,29 @@ export class Succession {
       this.#handOver(raft.heir, `the disk of this one is ${disk.state}`, nowMs)
   }
 
-  /**
-   * Decision 14: a voter that does not know how much it has lost gives no vote before it has an entry of a later term. Left to
-   * the next failure, that term may never come: the election would need its vote. Nor may it come if this election is lost, so
-   * a majority without such voters first stores a new entry: who is heard may have died since, or have a disk that stores no vote.
-   */
-  ifTermIsNeeded(): void {
-    const { replicator, raft, disk, clock, electionTimeoutMs, appendBarrier } = this.#options
-    const { configuration, term } = raft
-    const voter = raft
-      .progress()
-      .find(({ id, features, isHeard }) => (features & featureForgetful) !== 0 && isHeard && isVoter(configuration, id))
-    if (voter === undefined) {
-      this.#forgetful = undefined
-      return
-    }
-    if (this.#forgetful?.id !== voter.id || this.#forgetful.term !== term)
-      this.#forgetful = { id: voter.id, term, index: raft.lastIndex, provesUntilMs: -Infinity }
-    const { index, provesUntilMs } = this.#forgetful
-    const nowMs = clock()
-    if (voter.matchIndex < index || !this.#mayHandOver(nowMs)) return
-    const heirs = this.#heirsWith(index)
-    const isElector = isVoter(configuration, replicator.id) && raft.lastPersisted >= index && disk.state !== 'full'
-    if (heirs.length + Number(isElector) < majorityOf(voterCount(configuration))) return
-    if (nowMs <= provesUntilMs)
-      return this.#handOver(heirs[0], `server ${voter.id} has lost entries, and votes again in a new term`, nowMs)
-    this.#forgetful.index = raft.lastIndex + 1
-    this.#forgetful.provesUntilMs = nowMs + electionTimeoutMs
-    appendBarrier()
+  /** Decision 14. */
+  ifTermIsNeeded(nowMs: number): void {
+    const need = this.#options.raft.needOfTerm
+    if (need !== undefined && this.#mayHandOver(nowMs))
+      this.#handOver(need.heir, `server ${need.voter} has lost entries, and votes again in a new term`, nowMs)
   }
 
-  /** Another disk may give `behind` what ours does not. */
+  /** Another disk may give `behind` what ours does not. Not Raft's `heir`, who must do without us: we go on storing entries. */
   ifUnread(behind: ServerId): void {
     const { raft, clock } = this.#options
     const nowMs = clock()
-    if (!this.#mayHandOver(nowMs)) return
-    const heir = this.#heirsWith(raft.commitIndex).find((id) => id !== behind)
-    this.#handOver(heir, 'the disk of this one is not readable', nowMs)
+    if (!this.#mayHandOver(nowMs) || raft.isShortOfVotes) return
+    const heir = raft
+      .progress()
+      .filter(({ id, isHeard }) => id !== behind && isVoter(raft.configuration, id) && isHeard)
+      .filter(({ features }) => (features & (featureDiskFull | featureForgetful)) === 0)
+      .find(({ matchIndex }) => matchIndex >= raft.commitIndex)
+    this.#handOver(heir?.id, 'the disk of this one is not readable', nowMs)
   }
 
   #mayHandOver(nowMs: number): boolean {
-    const { replicator, raft, disk } = this.#options
-    return replicator.isLeader && disk.handoverPause.isOver(nowMs) && !raft.isShortOfVotes
-  }
-
-  /** Not Raft's `heir`, who must do without us: we go on storing entries. */
-  #heirsWith(index: Index): ServerId[] {
-    const { raft } = this.#options
-    return raft
-      .progress()
-      .filter(({ id, isHeard, matchIndex }) => isVoter(raft.configuration, id) && isHeard && matchIndex >= index)
-      .filter(({ features }) => (features & (featureDiskFull | featureForgetful)) === 0)
-      .map(({ id }) => id)
+    const { replicator, disk } = this.#options
+    return replicator.isLeader && disk.handoverPause.isOver(nowMs)
   }
 
   #handOver(heir: ServerId | undefined, why: string, nowMs: number): void {

@@ -72,10 +72,29 @@ export function continueTransfer(core: Core, leadership: Leadership): void {
 export function isShortOfVotes(core: Core, { withOurs = true } = {}): boolean {
   const { leadership, configuration } = core
   if (leadership === undefined || !hasForgetfulVoter(leadership, configuration)) return false
-  const voters = [...leadership.others.values()].filter(({ id }) => isVoter(configuration, id))
-  const { proofIndex, hasVote } = leadership
-  const votes = voters.filter((one) => one.isReached && !one.isForgetful && one.matchIndex >= proofIndex).length
-  return votes + Number(withOurs && hasVote && core.lastPersisted >= proofIndex) < majorityOf(voterCount(configuration))
+  const votes = votersWithProof(core, leadership).filter(({ isForgetful }) => !isForgetful).length
+  const hasOurs = withOurs && leadership.hasVote && core.lastPersisted >= leadership.proofIndex
+  return votes + Number(hasOurs) < majorityOf(voterCount(configuration))
+}
+
+/** A full disk is sent no barrier. */
+function votersWithProof({ configuration }: Core, { others, proofIndex }: Leadership): Progress[] {
+  return [...others.values()].filter(
+    (one) => isVoter(configuration, one.id) && one.isReached && !one.hasFullDisk && one.matchIndex >= proofIndex,
+  )
+}
+
+/**
+ * Decision 14: a voter that has all that it can have lost, and still says so, gives no vote before it has an entry of a later
+ * term. Left to the next failure, that term may never come: the election would need its vote.
+ */
+export function needOfTerm(core: Core): { readonly voter: ServerId; readonly heir: ServerId } | undefined {
+  const { leadership } = core
+  if (leadership === undefined || !hasForgetfulVoter(leadership, core.configuration)) return undefined
+  const voters = votersWithProof(core, leadership)
+  const voter = voters.find(({ isForgetful }) => isForgetful)
+  if (voter === undefined || isShortOfVotes(core)) return undefined
+  return { voter: voter.id, heir: voters.reduce((best, one) => (isBetterHeir(one, best) ? one : best)).id }
 }
 
 export function hasForgetfulVoter({ others }: Leadership, { servers }: Configuration): boolean {

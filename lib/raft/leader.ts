@@ -418,7 +418,13 @@ export function handleAppendEntriesResult(core: Core, from: Peer, message: Appen
   if (progress.features !== message.features) {
     // A disk that has room again is owed what it could not take.
     if (progress.hasFullDisk) leadership.isSendDue = true
+    const wasForgetful = progress.isForgetful
     progress.features = message.features
+    if (progress.isForgetful && !wasForgetful) {
+      leadership.proofIndex = core.log.lastIndex
+      // Or what it once had would pass for what it has fetched again.
+      progress.matchIndex = Math.min(progress.matchIndex, message.lastLogIndex)
+    }
     // Nor does it store the snapshot that is on its way.
     if (progress.hasFullDisk && progress.state === 'snapshot') progress.becomeProbe()
   }

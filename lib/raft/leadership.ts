@@ -62,7 +62,10 @@ export class Leadership {
   change: { readonly request: number; readonly index: Index } | undefined
   promotion: Promotion | undefined
   transfer: Transfer | undefined
-  /** Decision 14: the end of our log when a transfer last began beside a voter that has lost entries. */
+  /**
+   * Decision 14: the end of our log when a member last began to say that it has lost entries, for it cannot have lost more; or the
+   * barrier of a transfer since. Who has not stored it is not counted on for a vote.
+   */
   proofIndex: Index = 0
   /** By the newest configuration. */
   hasVote = true

@@ -35,7 +35,7 @@ import {
   tickFollower,
 } from './follower.js'
 import { change, promotedGone } from './configuration-change.js'
-import { heir, isLeaving, isShortOfVotes, transfer } from './handover.js'
+import { heir, isLeaving, isShortOfVotes, needOfTerm, transfer } from './handover.js'
 import {
   becomeLeader,
   handleAppendEntriesResult,
@@ -337,6 +337,10 @@ export class Raft {
   /** Leader: no successor would be elected now, for want of the votes of those who have lost entries. */
   get isShortOfVotes(): boolean {
     return isShortOfVotes(this.#core)
+  }
+  /** Leader: this voter has lost entries and votes again only in a later term, which that heir would win. */
+  get needOfTerm(): ReturnType<typeof needOfTerm> {
+    return needOfTerm(this.#core)
   }
   /** Leader: somebody who takes entries has not said that it is one of ours. */
   get leadsC(): boolean {

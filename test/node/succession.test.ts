@@ -2,7 +2,18 @@
 import test from 'ava'
 import { DiskHealth } from '../../lib/node/disk-health.js'
 import { Succession } from '../../lib/node/succession.js'
-import { Cluster, electionTimeoutTicks, members, obstacles } from '../raft/support.js'
+import { featureForgetful, featureVoteSilence } from '../../lib/raft/core.js'
+import { questionBase } from '../../lib/raft/questions.js'
+import {
+  appended,
+  Cluster,
+  electionTimeoutTicks,
+  leader,
+  members,
+  obstacles,
+  receive,
+  refused,
+} from '../raft/support.js'
 
 /** The first of these voters leads, and the second has lost its log and fetched it again. A tick is a millisecond. */
 function afterLoss(...voters: readonly string[]) {
@@ -26,14 +37,13 @@ function afterLoss(...voters: readonly string[]) {
     raft,
     disk: new DiskHealth({ dir: '/data', room: { isFull: false }, limits, tickMs: 1, onWarning: () => {} }),
     electionTimeoutMs: electionTimeoutTicks,
-    appendBarrier: () => void raft.step({ type: 'propose', entries: [{ type: 'barrier' }] }),
     isLed: () => raft.leader !== undefined,
     clock: () => nowMs,
     onWarning: () => {},
   })
   const run = (): void => {
     for (let ticks = 0; ticks < 6 * electionTimeoutTicks; ticks++, nowMs++) {
-      succession.ifTermIsNeeded()
+      succession.ifTermIsNeeded(nowMs)
       cluster.tick()
     }
   }
@@ -50,14 +60,33 @@ for (const [name, [begin, end]] of Object.entries(obstacles))
     t.true(raft.lastIndex <= lastIndex + 1)
     end(cluster)
     run()
-    t.is(cluster.leader.id, 3n)
+    t.not(cluster.leader, raft)
     t.is(cluster.raft(2n).forgotten, undefined)
   })
 
-test('that term is not offered to a voter that has just fallen silent: requests would wait for nothing', (t) => {
+test('a voter that has just fallen silent is offered that term only once', (t) => {
   const { cluster, raft, run } = afterLoss('1', '2', '3', '4', '5')
-  cluster.cut.add(3n)
+  cluster.cut.add(raft.needOfTerm!.heir)
   run()
-  t.deepEqual(cluster.get(raft.id).outcomes, [{ request: 1, result: 'done' }])
-  t.is(cluster.leader.id, 4n)
+  t.deepEqual(
+    cluster.get(raft.id).outcomes.map(({ result }) => result),
+    ['timedOut', 'done'],
+  )
+  t.is(cluster.raft(2n).forgotten, undefined)
+})
+
+test('a voter that has lost entries and does not get them back keeps no other from that term', (t) => {
+  const { cluster, run } = afterLoss('1', '2', '3', '4', '5')
+  cluster.loseLog(2n).isDiskStuck = true
+  cluster.loseLog(3n)
+  run()
+  t.is(cluster.raft(3n).forgotten, undefined)
+})
+
+test('no term is needed for what a voter had before its loss, whatever it answers first', (t) => {
+  const raft = leader()
+  receive(raft, 2n, refused(raft.term, questionBase + 1, 0, featureVoteSilence | featureForgetful))
+  t.is(raft.needOfTerm, undefined)
+  receive(raft, 2n, appended(raft.term, raft.lastIndex, featureVoteSilence | featureForgetful))
+  t.deepEqual(raft.needOfTerm, { voter: 2n, heir: 3n })
 })
