@@ -2,9 +2,9 @@
  * Changes of the configuration, one server at a time: added, removed, or given another role, a voter's not before it has
  * caught up. That a change is in force as soon as it is in the log, and ends when it is committed, is leader.ts.
  */
-import { findServer, isOnlyVoter, isVoter, majorityOf, withRole, withServer, withoutServer } from './configuration.js'
+import { findServer, isOnlyVoter, isVoter, withRole, withServer, withoutServer } from './configuration.js'
 import type { Core } from './core.js'
-import { hasForgetfulVoter } from './handover.js'
+import { canElect, hasForgetfulVoter } from './electors.js'
 import { advanceCommit, appendEntry } from './leader.js'
 import { hasCommittedInTerm, type Leadership, type Promotion } from './leadership.js'
 import type { Progress } from './progress.js'
@@ -68,11 +68,6 @@ function endsElections(core: Core, leadership: Leadership, next: Configuration):
   // Without our vote the next election is now, and a commit by such a voter says nothing of those who would have to vote.
   if (!isVoter(next, core.id) && hasForgetfulVoter(leadership, next)) return true
   return canElect(leadership, core.configuration) && !canElect(leadership, next)
-}
-
-function canElect({ others }: Leadership, { servers }: Configuration): boolean {
-  const voters = servers.filter(({ role }) => role === 'voter')
-  return voters.filter(({ id }) => others.get(id)?.isForgetful !== true).length >= majorityOf(voters.length)
 }
 
 /** The part of a round's time for which other changes wait for a server that says nothing. */

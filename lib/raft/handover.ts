@@ -5,12 +5,13 @@
 import { advancePromotion } from './configuration-change.js'
 import { isVoter, majorityOf, voterCount } from './configuration.js'
 import type { Core } from './core.js'
+import { hasForgetfulVoter, hasProof, isShortOfVotes } from './electors.js'
 import { becomeFollower } from './follower.js'
 import { appendEntry } from './leader.js'
 import { leadershipOf, type Leadership } from './leadership.js'
 import type { Progress } from './progress.js'
 import { refreshLease } from './questions.js'
-import type { Configuration, EntryId, Refusal, ServerId } from './types.js'
+import type { EntryId, Refusal, ServerId } from './types.js'
 
 /** raft-wire §6.8, dissertation §3.10. While it runs nothing is appended, so that the target can have it all. */
 export function transfer(core: Core, request: number, to: ServerId | undefined): Refusal | undefined {
@@ -20,7 +21,7 @@ export function transfer(core: Core, request: number, to: ServerId | undefined):
   if (target === undefined) return 'noTarget'
   if (target === core.id || !isVoter(core.configuration, target)) return 'badTarget'
   if (leadership.hasVote && hasForgetfulVoter(leadership, core.configuration)) {
-    // See isShortOfVotes: who was heard may have died since, or have a disk that stands still.
+    // Who was heard may have died since, or have a disk that stands still.
     appendEntry(core, { type: 'barrier' })
     leadership.proofIndex = core.log.lastIndex
   }
@@ -66,39 +67,18 @@ export function continueTransfer(core: Core, leadership: Leadership): void {
 }
 
 /**
- * Decision 14: our majority needs a voter that has lost entries, which stores them and gives no vote. A successor would end
- * our term and win none of its own; nor would we.
- */
-export function isShortOfVotes(core: Core, { withOurs = true } = {}): boolean {
-  const { leadership, configuration } = core
-  if (leadership === undefined || !hasForgetfulVoter(leadership, configuration)) return false
-  const votes = votersWithProof(core, leadership).filter(({ isForgetful }) => !isForgetful).length
-  const hasOurs = withOurs && leadership.hasVote && core.lastPersisted >= leadership.proofIndex
-  return votes + Number(hasOurs) < majorityOf(voterCount(configuration))
-}
-
-/** A full disk is sent no barrier. */
-function votersWithProof({ configuration }: Core, { others, proofIndex }: Leadership): Progress[] {
-  return [...others.values()].filter(
-    (one) => isVoter(configuration, one.id) && one.isReached && !one.hasFullDisk && one.matchIndex >= proofIndex,
-  )
-}
-
-/**
  * Decision 14: a voter that has all that it can have lost, and still says so, gives no vote before it has an entry of a later
  * term. Left to the next failure, that term may never come: the election would need its vote.
  */
 export function needOfTerm(core: Core): { readonly voter: ServerId; readonly heir: ServerId } | undefined {
   const { leadership } = core
   if (leadership === undefined || !hasForgetfulVoter(leadership, core.configuration)) return undefined
-  const voters = votersWithProof(core, leadership)
+  const voters = [...leadership.others.values()].filter(
+    (one) => isVoter(core.configuration, one.id) && hasProof(leadership, one),
+  )
   const voter = voters.find(({ isForgetful }) => isForgetful)
   if (voter === undefined || isShortOfVotes(core)) return undefined
   return { voter: voter.id, heir: voters.reduce((best, one) => (isBetterHeir(one, best) ? one : best)).id }
-}
-
-export function hasForgetfulVoter({ others }: Leadership, { servers }: Configuration): boolean {
-  return servers.some(({ id, role }) => role === 'voter' && others.get(id)?.isForgetful === true)
 }
 
 /** Prefers one that may campaign, then one that is reached, whose disk is good, that has most, that was heard last. */

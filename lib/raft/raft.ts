@@ -35,7 +35,8 @@ import {
   tickFollower,
 } from './follower.js'
 import { change, promotedGone } from './configuration-change.js'
-import { heir, isLeaving, isShortOfVotes, needOfTerm, transfer } from './handover.js'
+import { isShortOfVotes } from './electors.js'
+import { heir, isLeaving, needOfTerm, transfer } from './handover.js'
 import {
   becomeLeader,
   handleAppendEntriesResult,
