@@ -2,7 +2,7 @@
  * Cores that break one rule each, to prove that the checkers see it. Each is the real core behind a wrapper that bends its
  * input or its output; none is ever used outside these tests.
  */
-import { Core, promisedSilence } from '../../lib/raft/core.js'
+import { Core, featureForgetful, promisedSilence } from '../../lib/raft/core.js'
 import { Raft, type RaftOptions, type RestoredState } from '../../lib/raft/raft.js'
 import type { Envelope, Index, RaftEvent, Ready, Refusal, Term } from '../../lib/raft/types.js'
 import type { RaftCore, RaftFactory } from '../support/model-server.js'
@@ -325,6 +325,17 @@ export const brokenCores: Readonly<Record<string, BrokenCore>> = {
     },
     notices: /leader completeness|durable only on|forgets the committed/,
     swarm: profiles['lost logs'],
+  },
+  'leaves although its successor needs the vote of one who has lost entries': {
+    createRaft: bendEvent((event) => {
+      const message = receiving(event)
+      if (event.type !== 'receive' || message?.type !== 'appendEntriesResult') return event
+      const features = message.features - (message.features & featureForgetful)
+      return { ...event, message: { ...message, features } }
+    }),
+    notices: /liveness: .* nobody leads/,
+    // No loss but the last one.
+    swarm: { roles: ['voter', 'voter', 'voter', 'voter'], isBootstrapped: false, safetyTicks: 0, damage: 1 },
   },
   'counts old entries by their replicas': {
     createRaft: (options, restored) =>

@@ -2,7 +2,8 @@
  * A whole cluster of Raft cores in one thread, on a virtual clock, driven by one number. First the safety phase: messages are
  * lost, doubled, delayed and cut off, servers crash with half-written disks, stall, join, leave and change roles, while
  * the checkers look at everything after every event. Then the liveness phase: all faults stop, a minority may stay down,
- * and the rest must elect a leader, commit, converge and keep that leader.
+ * and the rest must elect a leader, commit, converge and keep that leader. Where disks lose logs one more does so at last, and
+ * nothing that the leader is asked for may end a cluster that still commits.
  *
  * Not simulated: wrong bytes (codec and storage tests do that), Byzantine members, two servers with one disk.
  */
@@ -167,7 +168,10 @@ class Cluster implements World {
     this.#planFaults()
     this.#runUntil(this.#swarm.safetyTicks * stepsPerTick)
     this.#calmDown()
-    if (this.#isHealthy()) this.#converge()
+    if (!this.#isHealthy()) return
+    this.#converge()
+    this.#staysStable()
+    if (this.#swarmDrawn.damage > 0) this.#keepsWorking()
   }
 
   #runUntil(end: number): void {
@@ -358,10 +362,10 @@ class Cluster implements World {
   }
 
   /** Its disk keeps term and vote, and a prefix of the log at most. */
-  #damage({ server, random }: Host): void {
+  #damage({ server, random }: Host, boundKnown = 0.7): void {
     const { disk } = server
     const keptTo = random.chance(0.5) ? 0 : random.between(disk.firstIndex - 1, disk.lastIndex)
-    const options = { keptTo, keepsSnapshots: random.chance(0.3), isBoundKnown: random.chance(0.7) }
+    const options = { keptTo, keepsSnapshots: random.chance(0.3), isBoundKnown: random.chance(boundKnown) }
     const before = disk.lastIndex
     disk.damage(options)
     this.checker.counts.damages++
@@ -773,7 +777,6 @@ class Cluster implements World {
       if (this.#now >= end) throw new Violation(`liveness: after ${boundTicks} calm ticks ${why}`)
       this.#runUntil(this.#now + stepsPerTick)
     }
-    this.#staysStable()
   }
 
   /** Without faults nobody campaigns, and a read is answered. */
@@ -797,6 +800,40 @@ class Cluster implements World {
         throw new Violation(`liveness: server ${server.address} has not applied everything`)
       }
     }
+  }
+
+  /**
+   * Decision 14: a voter loses its log, and up to a minority of others is down, so that the majority which commits may be none
+   * that elects. Then the leader is asked to leave. Whether it does or not, somebody must go on committing.
+   */
+  #keepsWorking(): void {
+    const random = this.#random
+    const leader = this.#leader!
+    const { id, configuration } = leader.raft!
+    const voters = configuration.servers.filter(({ role }) => role === 'voter').map(({ id }) => id)
+    const isFollower = ({ server }: Host) => server.isUp && server !== leader && voters.includes(server.id)
+    // One like C does not say what it has lost.
+    const loser = this.#pickHost((host) => isFollower(host) && !host.isCLike)
+    if (loser === undefined) return
+    this.#say(undefined, () => '---------------------------------------- a last loss')
+    this.#crash(loser, false)
+    this.#damage(loser, 0)
+    this.#start(loser)
+    this.#converge()
+    const spare = [...this.#hosts.values()].filter(isFollower).length - Math.floor(voters.length / 2)
+    for (let down = spare - Number(random.chance(0.3)); down > 0; down--) {
+      const host = this.#pickHost((each) => isFollower(each) && each !== loser)
+      if (host !== undefined) this.#crash(host, false)
+    }
+    // The leader may have noticed by then, or not.
+    this.#runUntil(this.#now + random.below(2 * this.#swarm.raft.electionTimeoutTicks * stepsPerTick))
+    const wish = random.pick<(request: number) => RaftEvent>([
+      (request) => ({ type: 'transfer', request, to: undefined }),
+      (request) => ({ type: 'transfer', request, to: random.pick(voters) }),
+      (request) => ({ type: 'change', request, change: { type: 'remove', id } }),
+    ])
+    this.#request(leader, wish)
+    this.#converge()
   }
 }
 
