@@ -20,10 +20,8 @@ napi_value BootTime(napi_env env, napi_callback_info) {
 }  // namespace
 
 void InitClock(Napi::Env env, Napi::Object exports) {
-  napi_value function;
-  const napi_status status =
-      napi_create_function(env, "bootTimeMs", NAPI_AUTO_LENGTH, BootTime, nullptr, &function);
-  assert(status == napi_ok);
-  (void)status;
+  // Refused in a thread that is being ended; then Set throws, which ends the loading and not the process.
+  napi_value function = nullptr;
+  napi_create_function(env, "bootTimeMs", NAPI_AUTO_LENGTH, BootTime, nullptr, &function);
   exports.Set("bootTimeMs", Napi::Value(env, function));
 }

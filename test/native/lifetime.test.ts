@@ -229,6 +229,31 @@ test('a thread that is ended while a function is over its time ends all the same
   t.is(stdout, 'ended\n')
 })
 
+test('a thread is ended while it loads the addon, and the process goes on', async (t) => {
+  const source = `
+    import { createRequire } from 'node:module'
+    import { parentPort } from 'node:worker_threads'
+    import ${JSON.stringify(new URL('../../lib/addon.js', import.meta.url).href)}
+    const file = Object.keys(createRequire(process.execPath).cache).find((name) => name.endsWith('.node'))
+    for (let loaded = 0; ; loaded++) {
+      process.dlopen({ exports: {} }, file)
+      if (loaded === 10) parentPort.postMessage(0) // its end comes anywhere in the loop
+    }
+  `
+  const { stdout } = await node(`
+    import { once } from 'node:events'
+    import { Worker } from 'node:worker_threads'
+    async function startAndEnd() {
+      const worker = new Worker(new URL(${JSON.stringify(moduleOf(source))}))
+      await once(worker, 'message')
+      await worker.terminate()
+    }
+    for (let i = 0; i < 6; i++) await Promise.all([startAndEnd(), startAndEnd()])
+    console.log('goes on')
+  `)
+  t.is(stdout, 'goes on\n')
+})
+
 test('a thread that is ended while the addon makes an object leaves nothing behind', async (t) => {
   // An object that nobody owns would keep the engine: its databases, and the thread that limits functions.
   const source = `
