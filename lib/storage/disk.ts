@@ -270,6 +270,12 @@ class NodeFile implements DiskFile {
     this.#closed = true
     await call<void>((done) => fs.close(this.fd, done))
   }
+  /** Closes it, and not on libuv's threads: a worker thread that ends drops what waits for those, and the process would keep the lock. */
+  async unlock(): Promise<void> {
+    if (this.#closed) return
+    this.#closed = true
+    fs.closeSync(this.fd)
+  }
 }
 
 export const logWriterMethods = ['io_uring', 'aio', 'thread'] as const
@@ -427,7 +433,7 @@ export class NodeDisk implements Disk {
     } finally {
       if (!isOurs) await handle.close()
     }
-    return isOurs ? { isNew, release: () => handle.close() } : this.lock(file)
+    return isOurs ? { isNew, release: () => handle.unlock() } : this.lock(file)
   }
 
   async isLocked(file: string): Promise<boolean> {
@@ -441,7 +447,7 @@ export class NodeDisk implements Disk {
     try {
       return !(await tryFlock(handle))
     } finally {
-      await handle.close()
+      await handle.unlock()
     }
   }
 

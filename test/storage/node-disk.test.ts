@@ -187,6 +187,25 @@ test('a write in flight does not outlive its worker thread', async (t) => {
   }
 })
 
+test('a worker thread that ends while it gives a lock up does not keep it', async (t) => {
+  const file = path.join(scratch(t), 'lock')
+  // What waits for a thread of libuv's when a worker ends is never done.
+  const script = `
+    const { workerData } = require('node:worker_threads')
+    import(workerData.diskModule).then(async ({ NodeDisk }) => {
+      const lock = await new NodeDisk().lock(workerData.file)
+      for (let i = 0; i < 8; i++) require('node:crypto').pbkdf2('', '', 50000, 32, 'sha256', () => {})
+      void lock.release()
+      process.exit(0)
+    })`
+  const worker = new Worker(script, {
+    eval: true,
+    workerData: { file, diskModule: path.resolve(openModule, '../disk.js') },
+  })
+  await new Promise((resolve, reject) => worker.once('exit', resolve).once('error', reject))
+  t.false(await new NodeDisk().isLocked(file))
+})
+
 test('a process may exit with a write in flight', (t) => {
   const dir = scratch(t)
   const entriesModule = path.resolve(fileURLToPath(import.meta.url), '../../support/entries.js')
