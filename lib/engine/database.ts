@@ -191,7 +191,7 @@ export class Engine {
     if (database.isLocal || database.isDeleted) this.drop(name)
   }
 
-  /** Closes every connection, interrupts and waits for workers. */
+  /** Closes every connection, interrupts and waits for workers. The databases are empty afterwards. */
   close(): Promise<void> {
     this.#closing ??= this.#close()
     return this.#closing
@@ -200,6 +200,8 @@ export class Engine {
   async #close(): Promise<void> {
     this.#reclaimer.stop()
     await Promise.all(this.databases().map((database) => database.closeConnections()))
+    // Not left to the collector: it does not know how large they are, and the application may keep its closed node.
+    for (const { name, isHalfApplied } of this.databases()) if (!isHalfApplied) this.#native.drop(encodeKey(name))
     this.#native.stop()
   }
 }
@@ -404,6 +406,11 @@ export class Database {
   get isDeleted(): boolean {
     // Dropped between two parts of the next one, it would take that one with it.
     return !this.#isHalfApplied && this.#native.isDeleted()
+  }
+
+  /** `applyInParts` is between two parts. */
+  get isHalfApplied(): boolean {
+    return this.#isHalfApplied
   }
 
   /** It was only opened: nothing of it is committed, and no other member knows of it. */

@@ -237,6 +237,17 @@ test('a database that others have replicated may have any name, and nobody conne
   await engine.close()
 })
 
+test('a closed engine has given its pages back, and what was being applied ends well', async (t) => {
+  const { leader, follower, close } = nodes()
+  exec(leader.connect(), `CREATE TABLE t AS ${rows(1000)}`)
+  const applied = follower.applyInParts(leader.takeCaptured()!)
+  leader.publish()
+  t.true(leader.livePages > 200)
+  await close()
+  t.true(leader.livePages <= 1)
+  await applied
+})
+
 test('an image stays whole when its database is dropped or replaced', async (t) => {
   const engine = Engine.create()
   const database = engine.database('test.db')
