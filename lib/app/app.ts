@@ -7,6 +7,7 @@
  */
 import { EventEmitter } from 'node:events'
 import os from 'node:os'
+import path from 'node:path'
 import type { Duplex } from 'node:stream'
 import { callOptionNames, type CallOptions } from '../client/call-options.js'
 import { Client, type ClientOptions, type SlowCall } from '../client/client.js'
@@ -141,7 +142,7 @@ export class App extends EventEmitter<AppEvents> {
   readonly id: ServerId
   /** What the others and all clients call this member. */
   readonly address: string
-  /** Where everything of this member is kept. */
+  /** Where everything of this member is kept, as an absolute path. */
   readonly dir: string
   /** The member itself, for what the app has no word for. */
   readonly node: Node
@@ -172,16 +173,17 @@ export class App extends EventEmitter<AppEvents> {
 
   private constructor(parts: {
     readonly options: AppOptions
+    readonly dir: string
     readonly limits: AppLimits
     readonly identity: files.Identity
     readonly addresses: readonly string[]
     readonly node: Node
   }) {
     super()
-    const { options, limits, identity, node, addresses } = parts
+    const { options, dir, limits, identity, node, addresses } = parts
     this.id = identity.id
     this.address = identity.address
-    this.dir = options.dir
+    this.dir = dir
     this.node = node
     this.#options = options
     this.#limits = limits
@@ -190,7 +192,7 @@ export class App extends EventEmitter<AppEvents> {
     this.cluster = this.#client({ timeoutMs: adminTimeoutMs })
     this.#membership = new Membership({
       identity,
-      dir: options.dir,
+      dir,
       client: this.cluster,
       targets: limits,
       rolesAdjustmentMs: limits.rolesAdjustmentMs,
@@ -222,7 +224,9 @@ export class App extends EventEmitter<AppEvents> {
    */
   static async open(options: AppOptions): Promise<App> {
     const limits = check(options)
-    const { dir, cluster = [] } = options
+    // Files are named anew all the time, and the application may change its working directory.
+    const dir = path.resolve(options.dir)
+    const { cluster = [] } = options
     const known = await files.readIdentity(dir)
     const address = options.address ?? known?.address ?? defaultAddress()
     // A member that has such an address already works somehow, as those of go-dqlite do in clusters of one.
@@ -252,6 +256,7 @@ export class App extends EventEmitter<AppEvents> {
       Node.start({
         ...nodeOptions(options),
         ...identity,
+        dir,
         onEmpty: (founds) => {
           checkWasNotAlone(dir, identity, seen)
           if (founds) checkHasNoCluster(dir, identity, seen)
@@ -302,7 +307,7 @@ export class App extends EventEmitter<AppEvents> {
               'was interrupted; otherwise stop it and bring its files back, or restore a backup',
           ),
         )
-      app = new App({ options, limits, identity, addresses, node })
+      app = new App({ options, dir, limits, identity, addresses, node })
     } catch (error) {
       await node.close()
       throw error
@@ -557,11 +562,10 @@ function checkAddress(name: string, address: unknown, { dial }: AppOptions): voi
     throw new DqliteError('BAD_OPTION', `option ${name} is ${address}; others need its port to reach it`)
 }
 
-function nodeOptions(options: AppOptions): Omit<NodeOptions, 'id' | 'address'> {
-  const { dir, bind, dial, networkLatencyNs, failureDomain, weight, snapshotStrategy, readConsistency } = options
+function nodeOptions(options: AppOptions): Omit<NodeOptions, 'id' | 'address' | 'dir'> {
+  const { bind, dial, networkLatencyNs, failureDomain, weight, snapshotStrategy, readConsistency } = options
   const { autoRecovery, functions, extensions, limits, tls, logger } = options
   return {
-    dir,
     ...(bind !== undefined && { bind }),
     ...(dial !== undefined && { dial }),
     ...(tls !== undefined && { tls }),

@@ -3,6 +3,7 @@
  * Decides nothing while it runs.
  */
 import { Socket } from 'node:net'
+import path from 'node:path'
 import type { Duplex } from 'node:stream'
 
 import { encodeConfiguration, entryFromParts, entryTypeCode } from '../codec/log-entry.js'
@@ -231,6 +232,8 @@ export class Node {
   static async start(options: NodeOptions): Promise<Node> {
     const checked = check(options, (text) => reporter.warning(text))
     const { limits, credentials } = checked
+    // Files are named anew all the time, and the application may change its working directory.
+    const dir = path.resolve(options.dir)
     const startedMs = performance.now()
     const { id, address } = checked
     const { logger, onWarning, onFailure, onEvent } = options
@@ -279,7 +282,7 @@ export class Node {
     const waitsForDescriptors = (): boolean => rooms !== undefined && directory?.room.isClosed === false
     try {
       directory = await openDataDirectory({
-        dir: options.dir,
+        dir,
         disk: options.disk ?? new NodeDisk({ waitsForDescriptors, onWarning: warn }),
         autoRecovery: options.autoRecovery ?? true,
         logCacheBytesMax: limits.logCacheBytesMax,

@@ -51,6 +51,28 @@ test('a program with one member, in plain JavaScript, runs and ends by itself', 
   t.deepEqual([status, output()], [0, '[{"v":42}]\n'])
 })
 
+test('a member stays in its directory when the program goes to another', async (t) => {
+  const [address] = await freeAddresses(1)
+  const { child, output } = start(
+    t,
+    `import { mkdirSync, readdirSync } from 'node:fs'
+     import { App, Node } from 'dqlite'
+     const [root, address] = process.argv.slice(2)
+     mkdirSync(root + '/elsewhere/data', { recursive: true })
+     for (const open of [() => App.open({ dir: 'data', address }), () => Node.start({ id: 3297041220608546238n, dir: 'data', address })]) {
+       process.chdir(root)
+       const opening = open()
+       process.chdir('elsewhere')
+       await (await opening).close()
+     }
+     console.log(readdirSync('data'))`,
+    temporaryRoot(t),
+    address!,
+  )
+  const [status] = (await once(child, 'close')) as [number | null]
+  t.deepEqual([status, output()], [0, '[]\n'])
+})
+
 const member = `import { App } from 'dqlite'
   const [dir, address, cluster, listens] = process.argv.slice(2)
   const app = await App.open({ dir, address, cluster: [cluster], networkLatencyNs: 20_000_000 })
