@@ -2,8 +2,9 @@
  * How a leader makes another one: to whom, when, and what holds meanwhile. That nothing is proposed until it is over is
  * leader.ts.
  */
+import { campaign } from './candidate.js'
 import { advancePromotion } from './configuration-change.js'
-import { isVoter, majorityOf, voterCount } from './configuration.js'
+import { isOnlyVoter, isVoter, majorityOf, voterCount } from './configuration.js'
 import type { Core } from './core.js'
 import { hasForgetfulVoter, hasProof, isShortOfVotes } from './electors.js'
 import { becomeFollower } from './follower.js'
@@ -79,6 +80,18 @@ export function needOfTerm(core: Core): { readonly voter: ServerId; readonly hei
   const voter = voters.find(({ isForgetful }) => isForgetful)
   if (voter === undefined || isShortOfVotes(core)) return undefined
   return { voter: voter.id, heir: voters.reduce((best, one) => (isBetterHeir(one, best) ? one : best)).id }
+}
+
+/**
+ * The same need of one who has no vote. The only voter has no heir, and keeps its term even when it starts again: that one could
+ * never become the second voter, nor be recovered from. So it succeeds itself, at a moment when no answer is owed.
+ */
+export function succeedItself(core: Core, leadership: Leadership): void {
+  if (!isOnlyVoter(core.configuration, core.id) || core.isDiskFull) return
+  if (core.lastApplied !== core.log.lastIndex || leadership.promotion !== undefined) return
+  if (![...leadership.others.values()].some((one) => one.isForgetful && hasProof(leadership, one))) return
+  becomeFollower(core, core.term)
+  campaign(core)
 }
 
 /** Prefers one that may campaign, then one that is reached, whose disk is good, that has most, that was heard last. */

@@ -11,7 +11,7 @@ import { advancePromotion, tickPromotion } from './configuration-change.js'
 import { configurationByteLength, isOnlyVoter, majorityOf, voterCount } from './configuration.js'
 import type { Core, Peer } from './core.js'
 import { becomeFollower } from './follower.js'
-import { abdicate, continueTransfer, isLeaving, tickTransfer } from './handover.js'
+import { abdicate, continueTransfer, isLeaving, succeedItself, tickTransfer } from './handover.js'
 import { Leadership, leadershipOf } from './leadership.js'
 import type { Progress } from './progress.js'
 import {
@@ -77,6 +77,8 @@ export function tickLeader(core: Core): void {
       becomeFollower(core, core.term)
       return
     }
+    succeedItself(core, leadership)
+    if (core.leadership !== leadership) return
   }
 
   for (const server of core.configuration.servers) {

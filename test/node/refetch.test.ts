@@ -114,3 +114,17 @@ test('that term waits while a voter is away without whom nobody would be elected
   await db.remove(4n)
   await until(() => !third.status.isCatchingUp)
 })
+
+test('a standby beside the only voter gets that term too, and can be promoted', async (t) => {
+  const cluster = await threeVoters(t)
+  const { nodes, db, start } = cluster
+  await db.remove(2n)
+  await db.assign(3n, 'standby')
+  await loseSegment(cluster)
+
+  const third = await start(3)
+  await until(() => !third.status.isCatchingUp && nodes[0]!.metrics().followers[0]?.lagEntries === 0)
+  await db.assign(3n, 'voter')
+  await db.exec('INSERT INTO t VALUES (3)')
+  t.is((await db.query('SELECT a FROM t')).length, 4)
+})

@@ -290,3 +290,34 @@ test('there is no heir who would not be asked to take over: requests would wait 
   cluster.tick(2 * electionTimeoutTicks)
   t.is(old.heir, undefined)
 })
+
+test('the only voter begins the term that a standby which has lost entries waits for, once (decision 14)', (t) => {
+  const cluster = new Cluster(members('1', '2s'))
+  const only = cluster.elect()
+  const { term } = only
+  cluster.loseLog(2n)
+  cluster.tick(4 * electionTimeoutTicks)
+  t.is(cluster.raft(2n).forgotten, undefined)
+  t.is(cluster.leader.term, term + 1)
+  t.is(
+    cluster.step(only.id, { type: 'change', request: 1, change: { type: 'assign', id: 2n, role: 'voter' } }),
+    undefined,
+  )
+})
+
+test('but not while a write is under way, whose fate would be unknown, nor on a full disk', (t) => {
+  const cluster = new Cluster(members('1', '2s'))
+  const only = cluster.elect()
+  const { term } = only
+  cluster.loseLog(2n)
+  cluster.step(only.id, { type: 'disk', isFull: true, isSlow: false })
+  cluster.tick(2 * electionTimeoutTicks)
+  cluster.get(only.id).isDiskStuck = true
+  cluster.propose()
+  cluster.step(only.id, { type: 'disk', isFull: false, isSlow: false })
+  cluster.tick(2 * electionTimeoutTicks)
+  t.is(only.term, term)
+  cluster.resumeDisk(only.id)
+  cluster.tick(electionTimeoutTicks)
+  t.is(only.term, term + 1)
+})
