@@ -95,13 +95,12 @@ export class Credentials {
    * that exist go on, so nothing else shows it before the next restart. Until the function that it returns is called.
    */
   watch(): () => void {
-    let warnBelowMs = Infinity
+    let warned: { readonly validTo: string; readonly againBelowMs: number } | undefined
     const look = (): void => {
       const { leftMs, isEnding } = this.time
-      if (!isEnding) warnBelowMs = Infinity
-      if (!isEnding || leftMs >= warnBelowMs) return
-      warnBelowMs = leftMs < 0 ? -Infinity : leftMs / 2
       const { subject, validTo } = this.#loaded.firstToEnd
+      if (!isEnding || (warned?.validTo === validTo && leftMs >= warned.againBelowMs)) return
+      warned = { validTo, againBelowMs: leftMs < 0 ? -Infinity : leftMs / 2 }
       this.#warn(
         `the certificate "${oneLine(subject)}" ${leftMs < 0 ? 'expired' : 'expires'} on ${validTo}; ` +
           'after that no new connection of this member is accepted: renew it',
