@@ -1,11 +1,16 @@
 /**
  * Makes a directory with its parents, so that a power loss takes none of their names. Node's own recursive mkdir (20.20)
  * never ends, at full speed, where a file system refuses a new name without a reason, as /proc does: it takes ENOENT for a
- * missing parent. Knows nothing of what goes in.
+ * missing parent. Syncs open files and directories. Knows nothing of what goes in.
  */
-import { existsSync } from 'node:fs'
-import { mkdir, open } from 'node:fs/promises'
+import { existsSync, fdatasync, fsync } from 'node:fs'
+import { mkdir, open, type FileHandle } from 'node:fs/promises'
 import path from 'node:path'
+import { promisify } from 'node:util'
+
+// Not the handle's own methods: Yarn's Plug'n'Play puts its handles in the place of Node's, and theirs throw.
+export const sync = (handle: FileHandle): Promise<void> => promisify(fsync)(handle.fd)
+export const dataSync = (handle: FileHandle): Promise<void> => promisify(fdatasync)(handle.fd)
 
 export interface DirectoryCalls {
   readonly exists: (dir: string) => boolean
@@ -28,7 +33,7 @@ const operatingSystem: DirectoryCalls = {
       throw error
     })
     try {
-      await parent?.sync()
+      if (parent !== undefined) await sync(parent)
     } catch (error) {
       // A file system that is only read, or has no disk, does not know the call.
       if (codeOf(error) !== 'EINVAL') throw error

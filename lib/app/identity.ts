@@ -14,7 +14,7 @@ import { createHash } from 'node:crypto'
 import { open, readdir, readFile, rename, rm, unlink } from 'node:fs/promises'
 import path from 'node:path'
 import { appFiles, clusterFile, infoFile, joinFile } from '../codec/app-files.js'
-import { makeDirectories } from '../directories.js'
+import { makeDirectories, sync } from '../directories.js'
 import { DqliteError } from '../errors.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 
@@ -166,7 +166,7 @@ async function replace(file: string, text: string): Promise<void> {
     const handle = await open(temporary, 'w', 0o600)
     try {
       await handle.writeFile(text)
-      await handle.sync()
+      await sync(handle)
     } finally {
       await handle.close()
     }
@@ -184,7 +184,7 @@ async function syncDirectory(dir: string): Promise<void> {
   try {
     const handle = await open(dir, 'r')
     try {
-      await handle.sync()
+      await sync(handle)
     } finally {
       await handle.close()
     }

@@ -13,6 +13,7 @@ import path from 'node:path'
 import type { Client } from '../client/client.js'
 import type { DumpedDatabase } from '../client/client-options.js'
 import type { SqlValue } from '../codec/tuple.js'
+import { dataSync, sync } from '../directories.js'
 import { DqliteError } from '../errors.js'
 import { dial } from '../network/dial.js'
 import { clientFromFlags, millisecondsFrom } from './cluster-client.js'
@@ -236,7 +237,7 @@ async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work:
     await rename(partial, file)
     await rename(partialSum, checksumFile(file))
     const directory = await open(path.dirname(path.resolve(file)), 'r')
-    await directory.sync().finally(() => directory.close())
+    await sync(directory).finally(() => directory.close())
     return sha256
   } catch (cause) {
     for (const each of [partial, partialSum]) await rm(each, { force: true })
@@ -256,12 +257,12 @@ async function write(handle: FileHandle, bytes: Buffer, { signal, onDone }: Work
     const part = bytes.subarray(at, at + partBytes)
     hash.update(part)
     await handle.writeFile(part)
-    await handle.datasync()
+    await dataSync(handle)
     at += part.length
     onDone(part.length)
     await pace.rest(part.length)
   }
-  await handle.sync()
+  await sync(handle)
   return hash.digest('hex')
 }
 

@@ -1,6 +1,7 @@
 /** The files that say who a member is: byte for byte those of go-dqlite, and read whatever it may have written. */
 import test from 'ava'
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { open, type FileHandle } from 'node:fs/promises'
 import path from 'node:path'
 import {
   generateId,
@@ -103,4 +104,16 @@ test('what a crash has left of these files is removed by the next app, and nothi
   await (await openApp(t, { dir, address: address! })).close()
   const left = readdirSync(dir).filter((name) => name.endsWith('.tmp'))
   t.deepEqual(left.sort(), others)
+})
+
+test.serial('a member starts where file handles cannot sync, as under Yarn’s Plug’n’Play', async (t) => {
+  const dir = temporaryRoot(t)
+  const handle = await open(dir)
+  await handle.close()
+  const prototype = Object.getPrototypeOf(handle) as FileHandle
+  const methods = Object.getOwnPropertyDescriptors(prototype)
+  t.teardown(() => void Object.defineProperties(prototype, methods))
+  prototype.sync = prototype.datasync = () => Promise.reject(new Error('Method not implemented.'))
+  const [address] = await freeAddresses(1)
+  await t.notThrowsAsync(openApp(t, { dir: path.join(dir, 'new'), address: address! }))
 })
