@@ -2,7 +2,16 @@
 // The tarball's integrity is npm's own sha512; a mismatch stops the build. Does nothing when everything is there.
 import { createHash } from 'node:crypto'
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -21,14 +30,15 @@ export function fetchSources() {
     console.log(`dqlite: fetching ${tarball.package} for its C sources`)
     const tmp = mkdtempSync(path.join(tmpdir(), 'dqlite-sources-'))
     try {
-      const [{ filename }] = JSON.parse(
-        execFileSync('npm', ['pack', tarball.package, '--json', '--pack-destination', tmp, '--ignore-scripts'], {
-          encoding: 'utf8',
-          cwd: tmp,
-          stdio: ['ignore', 'pipe', 'pipe'],
-        }),
+      execFileSync('npm', ['pack', tarball.package, '--pack-destination', tmp, '--ignore-scripts'], {
+        cwd: tmp,
+        stdio: ['ignore', 'pipe', 'pipe'],
+      })
+      // Not by what npm says: the form of that changes with its version.
+      const file = path.join(
+        tmp,
+        readdirSync(tmp).find((name) => name.endsWith('.tgz')),
       )
-      const file = path.join(tmp, filename.replaceAll('/', '-').replace(/^@/, ''))
       const integrity = `sha512-${createHash('sha512').update(readFileSync(file)).digest('base64')}`
       if (integrity !== tarball.integrity)
         throw new Error(

@@ -82,9 +82,10 @@ function* files(dir) {
 
 function pack() {
   const packed = run('npm', ['pack', '--json', '--pack-destination', tmp], { cwd: root })
-  const json = packed.ok ? packed.stdout.slice(packed.stdout.search(/^\[$/m)) : ''
+  const json = packed.ok ? packed.stdout.slice(packed.stdout.search(/^[[{]$/m)) : ''
   if (!check(packed.ok && json !== '', 'npm pack', packed.all)) return undefined
-  const [{ filename, files, size, unpackedSize }] = JSON.parse(json)
+  // A list until npm 11, by names since 12.
+  const [{ filename, files, size, unpackedSize }] = Object.values(JSON.parse(json))
   const names = files.map((f) => f.path)
   const foreign = names.filter((n) =>
     /^(dist\/(test|bench)|test|bench|build|native\/(native_test|test_|fuzz))|sqlite3\.c$|\.map$/.test(n),

@@ -1,0 +1,56 @@
+/** What builds, installs and loads the package, each in a small project of its own, with programs that stand for npm and the compilers. */
+import test, { type ExecutionContext } from 'ava'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import path from 'node:path'
+
+const ours = path.resolve(import.meta.dirname, '../..')
+
+class Project {
+  readonly root = realpathSync(mkdtempSync(path.join(tmpdir(), 'dqlite-scripts-')))
+
+  constructor(t: ExecutionContext, ...copied: string[]) {
+    t.teardown(() => rmSync(this.root, { recursive: true }))
+    for (const name of copied) cpSync(path.join(ours, name), this.at(name), { recursive: true })
+  }
+
+  at(name: string): string {
+    return path.join(this.root, name)
+  }
+
+  write(name: string, text = ''): void {
+    mkdirSync(path.dirname(this.at(name)), { recursive: true })
+    writeFileSync(this.at(name), text, { mode: 0o755 })
+  }
+
+  /** In the place of the program of that name. */
+  program(name: string, script: string): void {
+    this.write(`bin/${name}`, `#!/bin/sh\n${script}\n`)
+  }
+
+  node(args: string[], more: Record<string, string> = {}): { status: number | null; said: string } {
+    const env = { PATH: `${this.at('bin')}:${process.env.PATH}`, ...more }
+    const { status, stdout, stderr } = spawnSync(process.execPath, args, { cwd: this.root, env, encoding: 'utf8' })
+    return { status, said: stdout + stderr }
+  }
+}
+
+for (const [npm, answer] of [
+  ['11', '[{"filename":"c-1.0.0.tgz"}]'],
+  ['12', '{"c":{"filename":"c-1.0.0.tgz"}}'],
+])
+  test(`the C sources are fetched with npm ${npm}`, (t) => {
+    const project = new Project(t, 'scripts')
+    project.write('package/c.c', 'int c;')
+    const tarball = project.at('c-1.0.0.tgz')
+    execFileSync('tar', ['czf', tarball, '-C', project.root, 'package'])
+    const integrity = `sha512-${createHash('sha512').update(readFileSync(tarball)).digest('base64')}`
+    const tarballs = [{ package: 'c@1.0.0', integrity, files: { 'package/c.c': 'c.c' } }]
+    project.write('native/sqlite/sources.json', JSON.stringify({ tarballs }))
+    project.program('npm', `cp '${tarball}' . && echo '${answer}'`)
+    const { status, said } = project.node(['scripts/fetch-sources.mjs'])
+    t.is(status, 0, said)
+    t.is(readFileSync(project.at('native/vendor/c.c'), 'utf8'), 'int c;')
+  })
