@@ -44,9 +44,9 @@ function newest(entry) {
 }
 const stale = (output, inputs) =>
   !existsSync(at(output)) || Math.max(...inputs.map((i) => newest(at(i)))) > statSync(at(output)).mtimeMs
-function touch(output) {
-  const now = new Date()
-  utimesSync(at(output), now, now)
+/** With the time when its making began: what was saved since then may not be in it. */
+function touch(output, began) {
+  utimesSync(at(output), began, began)
 }
 
 function install() {
@@ -58,8 +58,9 @@ function install() {
 async function buildAddon() {
   if (!stale('build/Release/dqlite.node', ['native', 'CMakeLists.txt', 'scripts/build-native.mjs'])) return
   console.log('dqlite: compiling the native addon with SQLite (about a minute, once)')
+  const began = new Date()
   const end = await beside(process.execPath, [at('scripts/build-native.mjs')])
-  if (end.status === 0) touch('build/Release/dqlite.node')
+  if (end.status === 0) touch('build/Release/dqlite.node', began)
   return end
 }
 const compiled = ['lib', 'test', 'bench']
@@ -77,10 +78,13 @@ async function buildTypeScript() {
   // Who imported what is gone must hear of it.
   if (!removeOrphans() && !stale('dist/.built', [...compiled, 'tsconfig.json'])) return
   console.log('dqlite: compiling TypeScript')
+  const began = new Date()
   const end = await beside(process.execPath, [at('node_modules/typescript-7/bin/tsc'), '-p', at('tsconfig.json')])
   // Not a file of the compiler's: it writes those after errors, too.
-  if (end.status === 0) writeFileSync(at('dist/.built'), '')
-  else rmSync(at('dist/.built'), { force: true })
+  if (end.status === 0) {
+    writeFileSync(at('dist/.built'), '')
+    touch('dist/.built', began)
+  } else rmSync(at('dist/.built'), { force: true })
   return end
 }
 async function build() {

@@ -54,3 +54,24 @@ for (const [npm, answer] of [
     t.is(status, 0, said)
     t.is(readFileSync(project.at('native/vendor/c.c'), 'utf8'), 'int c;')
   })
+
+for (const [what, source] of [
+  ['TypeScript', 'lib/a.ts'],
+  ['the native addon', 'native/a.cc'],
+] as const)
+  test(`${what} is compiled again if a file was saved while the compiler ran`, (t) => {
+    const project = new Project(t, 'scripts/run.mjs')
+    for (const name of [source, 'node_modules/.dqlite-installed', 'dist/.built', 'build/Release/dqlite.node'])
+      project.write(name)
+    const isNative = source.startsWith('native')
+    project.write(
+      isNative ? 'scripts/build-native.mjs' : 'node_modules/typescript-7/bin/tsc',
+      `import('node:fs').then((fs) => {
+        fs.writeFileSync('${source}', 'saved')
+        fs.writeFileSync('build/Release/dqlite.node', '')
+      })`,
+    )
+    rmSync(project.at(isNative ? 'build/Release/dqlite.node' : 'dist/.built'))
+    for (const time of ['first', 'second'])
+      t.regex(project.node(['scripts/run.mjs', 'build']).said, new RegExp(`compiling ${what}`), time)
+  })
