@@ -2,7 +2,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { execFileSync, spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 
@@ -75,3 +75,21 @@ for (const [what, source] of [
     for (const time of ['first', 'second'])
       t.regex(project.node(['scripts/run.mjs', 'build']).said, new RegExp(`compiling ${what}`), time)
   })
+
+test('npm run prebuilds does not take a binary of earlier sources for this machine’s', (t) => {
+  const project = new Project(t, 'scripts', 'CMakeLists.txt')
+  project.write('native/sqlite/sqlite.c')
+  project.write('native/sqlite/sources.json', '{"tarballs":[]}')
+  project.write('native/vendor/.sources')
+  project.write('build/Release/dqlite.node', 'earlier')
+  project.write('scripts/run.mjs', "(await import('node:fs')).writeFileSync('build/Release/dqlite.node', 'present')")
+  const { scripts } = JSON.parse(readFileSync(path.join(ours, 'package.json'), 'utf8')) as {
+    scripts: { prebuilds: string }
+  }
+  spawnSync('sh', ['-c', `${scripts.prebuilds} another-machine`], { cwd: project.root })
+  const folder = project.at(`prebuilds/linux-${process.arch}`)
+  t.deepEqual(
+    readdirSync(folder).map((name) => readFileSync(path.join(folder, name), 'utf8')),
+    ['present'],
+  )
+})
