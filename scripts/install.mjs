@@ -1,5 +1,6 @@
 // What npm runs when the package is installed: nothing, if a binary in it loads here; otherwise the addon is compiled.
 // `npm install dqlite --build-from-source` compiles it in any case.
+import { rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -22,6 +23,9 @@ if (reason !== undefined) {
   console.log(`dqlite: compiling the native addon, about a minute (${reason})`)
   try {
     const { buildNative } = await import('./build-native.mjs')
+    // node_modules may have been copied here: CMake refuses what it made in another place, and keeps what it made for another machine.
+    for (const name of ['CMakeCache.txt', 'CMakeFiles'])
+      rmSync(path.join(root, 'build', name), { recursive: true, force: true })
     buildNative()
     const still = whyNot()
     if (still !== undefined) throw new Error(`dqlite: the addon was compiled and does not load: ${still}`)

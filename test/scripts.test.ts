@@ -2,7 +2,17 @@
 import test, { type ExecutionContext } from 'ava'
 import { execFileSync, spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 
@@ -92,4 +102,20 @@ test('npm run prebuilds does not take a binary of earlier sources for this machi
     readdirSync(folder).map((name) => readFileSync(path.join(folder, name), 'utf8')),
     ['present'],
   )
+})
+
+test('an installation compiles anew where it finds what CMake left in another place', (t) => {
+  const project = new Project(t, 'scripts', 'node_modules/node-gyp-build')
+  const addon = path.join(ours, 'build/Release/dqlite.node')
+  project.write(
+    'CMakeLists.txt',
+    `cmake_minimum_required(VERSION 3.18)\nproject(small NONE)\nfile(COPY "${addon}" DESTINATION Release)\n`,
+  )
+  project.write('native/sqlite/sources.json', '{"tarballs":[]}')
+  project.write('native/vendor/.sources')
+  execFileSync('cmake', ['-S', project.root, '-B', project.at('elsewhere')])
+  renameSync(project.at('elsewhere'), project.at('build'))
+  project.write('build/Release/dqlite.node', 'for another machine')
+  const { status, said } = project.node(['scripts/install.mjs'])
+  t.is(status, 0, said)
 })
