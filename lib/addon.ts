@@ -15,9 +15,10 @@ function load(): unknown {
     return (require('node-gyp-build') as (dir: string) => unknown)(root)
   } catch (cause) {
     const why = cause instanceof Error ? (cause.message.split('\n')[0] ?? '') : String(cause)
+    // Not "npm rebuild": npm 12 runs no script that was not approved, and reports success.
     throw new Error(
       `dqlite has no native addon for this ${process.platform}-${process.arch} (${why}). With CMake and a C++20 compiler ` +
-        'at hand, "npm rebuild dqlite" compiles it.',
+        `at hand, this compiles it: node "${path.join(root, 'scripts', 'install.mjs')}"`,
       { cause },
     )
   }

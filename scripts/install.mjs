@@ -1,5 +1,5 @@
 // What npm runs when the package is installed: nothing, if a binary in it loads here; otherwise the addon is compiled.
-// `npm install dqlite --build-from-source` compiles it in any case.
+// npm_config_build_from_source=true compiles it in any case; until npm 11, `--build-from-source` sets that.
 import { rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import path from 'node:path'

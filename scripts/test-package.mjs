@@ -275,15 +275,17 @@ function fromSource(tarball, bare) {
   })
   if (!check(fetched.ok, 'npm install --ignore-scripts', fetched.all)) return
   rmSync(path.join(modules(app), 'prebuilds'), { recursive: true })
-  const refused = run('npm', ['rebuild', 'dqlite'], { cwd: app, env: bare })
+  // As the error of a missing binary says: npm 12 would not run it unasked.
+  const script = [path.join(modules(app), 'scripts', 'install.mjs')]
+  const refused = run(process.execPath, script, { cwd: app, env: bare })
   check(
     !refused.ok && /CMake/.test(refused.all),
-    'without binary and without compiler npm says what is missing',
+    'without binary and without compiler the script says what is missing',
     refused.all,
   )
   if (which('cmake') === undefined) return without('compilation from source: there is no cmake')
   const env = { ...bare, PATH: process.env.PATH }
-  const built = run('npm', ['rebuild', 'dqlite', '--foreground-scripts'], { cwd: app, env })
+  const built = run(process.execPath, script, { cwd: app, env })
   if (check(built.ok, 'compiled from source where no binary fits', built.all))
     smoke(app, [process.execPath], 'a compiled addon', bare)
 }

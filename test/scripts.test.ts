@@ -119,3 +119,9 @@ test('an installation compiles anew where it finds what CMake left in another pl
   const { status, said } = project.node(['scripts/install.mjs'])
   t.is(status, 0, said)
 })
+
+test('without a binary the error names a command that compiles it, also where npm runs no install scripts', (t) => {
+  const project = new Project(t, 'package.json', 'dist/lib/addon.js', 'node_modules/node-gyp-build')
+  const { said } = project.node(['dist/lib/addon.js'])
+  t.true(said.includes(`node "${project.at('scripts/install.mjs')}"`), said)
+})
