@@ -6,6 +6,12 @@ import { createRequire } from 'node:module'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
 
+// A bundler moves this code away from the binaries; one that writes CommonJS leaves it no address at all.
+if ((import.meta.url as string | undefined)?.includes('/lib/addon.js') !== true)
+  throw new Error(
+    'dqlite cannot be bundled: it has a native addon. Mark it as external (esbuild: --external:dqlite), and install it beside the bundle.',
+  )
+
 const require = createRequire(import.meta.url)
 // dist/lib/addon.js → the package's root, where node-gyp-build looks for build/Release/ and prebuilds/.
 const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..', '..')

@@ -125,3 +125,12 @@ test('without a binary the error names a command that compiles it, also where np
   const { said } = project.node(['dist/lib/addon.js'])
   t.true(said.includes(`node "${project.at('scripts/install.mjs')}"`), said)
 })
+
+test('in a bundle the error says to leave the package out of it', (t) => {
+  const project = new Project(t)
+  const text = readFileSync(path.join(ours, 'dist/lib/addon.js'), 'utf8')
+  project.write('module.mjs', text)
+  project.write('commonjs.mjs', text.replaceAll('import.meta', '({})')) // as esbuild does for that format
+  for (const bundle of ['module.mjs', 'commonjs.mjs'])
+    t.regex(project.node([bundle]).said, /^Error: dqlite cannot be bundled/m)
+})
