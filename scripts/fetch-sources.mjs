@@ -30,7 +30,7 @@ export function fetchSources() {
     console.log(`dqlite: fetching ${tarball.package} for its C sources`)
     const tmp = mkdtempSync(path.join(tmpdir(), 'dqlite-sources-'))
     try {
-      execFileSync('npm', ['pack', tarball.package, '--pack-destination', tmp, '--ignore-scripts'], {
+      execFileSync('npm', ['pack', tarball.package, '--pack-destination', tmp, '--ignore-scripts', '--no-dry-run'], {
         cwd: tmp,
         stdio: ['ignore', 'pipe', 'pipe'],
       })

@@ -52,7 +52,9 @@ function touch(output, began) {
 function install() {
   if (!stale('node_modules/.dqlite-installed', ['package-lock.json'])) return
   console.log('dqlite: installing the development tools (npm ci)')
-  run('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund', '--loglevel', 'error'])
+  // npm would obey a NODE_ENV=production, or the --dry-run of an `npm pack` that runs us, and install nothing.
+  const inAnyCase = ['--include=dev', '--no-dry-run']
+  run('npm', ['ci', ...inAnyCase, '--ignore-scripts', '--no-audit', '--no-fund', '--loglevel', 'error'])
   writeFileSync(at('node_modules/.dqlite-installed'), '')
 }
 async function buildAddon() {

@@ -134,3 +134,12 @@ test('in a bundle the error says to leave the package out of it', (t) => {
   for (const bundle of ['module.mjs', 'commonjs.mjs'])
     t.regex(project.node([bundle]).said, /^Error: dqlite cannot be bundled/m)
 })
+
+test('the development tools are installed also under NODE_ENV=production and npm pack --dry-run', (t) => {
+  const project = new Project(t, 'scripts/run.mjs')
+  project.program('npm', 'echo "$@"; exit 1')
+  const { said } = project.node(['scripts/run.mjs', 'build'])
+  // Only flags count for more than the environment.
+  t.regex(said, /^ci .*--include=dev/m)
+  t.regex(said, /^ci .*--no-dry-run/m)
+})
