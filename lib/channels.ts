@@ -35,8 +35,9 @@ export interface TransactionTrace {
   error?: unknown
 }
 
-export const queryChannel = tracingChannel<unknown, QueryTrace>('dqlite:query')
-export const transactionChannel = tracingChannel<unknown, TransactionTrace>('dqlite:transaction')
+// The same type twice: versions of @types/node differ in which of the two is the context, and users compile with theirs.
+export const queryChannel = tracingChannel<QueryTrace, QueryTrace>('dqlite:query')
+export const transactionChannel = tracingChannel<TransactionTrace, TransactionTrace>('dqlite:transaction')
 
 /** What nodes of this process tell, by the name of the channel. */
 export interface NodeMessages {

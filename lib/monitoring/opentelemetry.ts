@@ -7,6 +7,7 @@
  */
 import { context, type Span, SpanKind, SpanStatusCode, trace, type Tracer } from '@opentelemetry/api'
 import { AsyncLocalStorage } from 'node:async_hooks'
+import type { Channel } from 'node:diagnostics_channel'
 import { queryChannel, transactionChannel, type QueryTrace, type TransactionTrace } from '../channels.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
@@ -118,16 +119,17 @@ export function instrument(options: InstrumentOptions = {}): () => void {
     asyncEnd: (message: unknown): void => end(message as TransactionTrace),
   }
 
+  const transactionStart: Channel<unknown, TransactionTrace> = transactionChannel.start
   queryChannel.subscribe(query)
   transactionChannel.subscribe(transaction)
-  transactionChannel.start.bindStore(enclosing, (told) => {
+  transactionStart.bindStore(enclosing, (told) => {
     const outer = trace.getSpan(context.active())
     return { outer, span: begin(told, 'TRANSACTION', SpanKind.INTERNAL, {}) }
   })
   return () => {
     queryChannel.unsubscribe(query)
     transactionChannel.unsubscribe(transaction)
-    transactionChannel.start.unbindStore(enclosing)
+    transactionStart.unbindStore(enclosing)
     for (const told of spans.keys()) end(told)
   }
 }
