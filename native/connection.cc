@@ -16,6 +16,7 @@ extern "C" void dqlite_roll_back(sqlite3* db);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema);
 extern "C" void dqlite_journal_call(sqlite3* db);
+extern "C" void dqlite_journal_if_virtual(sqlite3* db, const char* name, const char* schema);
 extern "C" void dqlite_journal_if_keys_are_computed(sqlite3* db, const char* name, const char* schema);
 extern "C" int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
@@ -215,11 +216,14 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
     case SQLITE_UPDATE:
       kind |= OneOf(a, {"sqlite_master", "sqlite_temp_master"}) ? kSchema : kRows;
       dqlite_journal_if_strict(connection->db_, a, schema);
-      if (connection->extends_sql_) dqlite_journal_if_keys_are_computed(connection->db_, a, schema);
+      dqlite_journal_if_keys_are_computed(connection->db_, a, schema);
+      break;
+    case SQLITE_READ:
+      dqlite_journal_if_virtual(connection->db_, a, schema);
       break;
     case SQLITE_FUNCTION:
       if (OneOf(b, {"count"})) kind |= kCounts;
-      if (connection->extends_sql_) dqlite_journal_call(connection->db_);
+      dqlite_journal_call(connection->db_);
       break;
     case SQLITE_TRANSACTION:
       kind |= kBoundary;

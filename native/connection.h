@@ -231,8 +231,6 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void HideStatements();
   // Some extensions take the limit of a value's length for an error of their own: it is not lowered on the loop then.
   void set_has_extensions() { has_extensions_ = true; }
-  // It has functions of the application, which may fail at any call: a statement that calls any can always be undone.
-  void set_extends_sql() { extends_sql_ = true; }
   // Has the schema, as this connection knows it, a table with this column? Without a column: such a table? Not while busy.
   bool HasName(const std::string& table, const std::string& column) const;
   // Settings, temporary tables and the like, which only its own statements see.
@@ -269,7 +267,6 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool plain_nulls_ = false;
   bool has_own_state_ = false;
   bool has_extensions_ = false;
-  bool extends_sql_ = false;
   bool reads_only_ = false;  // what runs is no write: nobody would capture what it did
   bool holds_committed_ = false;
   wal::IndexHeader committed_{};  // the view that was opened last

@@ -124,7 +124,6 @@ void EngineCore::AddFunctions(napi_value definitions, napi_value later, int call
 }
 
 std::string EngineCore::Install(sqlite3* db, engine::Connection* connection) const {
-  if (extends_sql()) connection->set_extends_sql();
   if (!extensions.empty()) connection->set_has_extensions();
   const std::string problem = extensions.Load(db);
   if (!problem.empty() || functions == nullptr) return problem;

@@ -41,9 +41,15 @@ void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema)
   if (table != 0 && (table->tabFlags & TF_Strict) != 0) sqlite3MayAbort(db->pParse);
 }
 
-// Two more such notes, for functions that may fail at any call. From the authorizer, for a function that is called: SQLite
-// notes that a scalar one may fail, but not an aggregate.
+// More such notes, from the authorizer. For a function that is called: SQLite notes that a scalar one may fail, but not an
+// aggregate, be it the application's or sum().
 void dqlite_journal_call(sqlite3* db) { sqlite3MayAbort(db->pParse); }
+
+// For a table that is read: json_each fails at a text that is no JSON, FTS5 at a malformed query. The first is in no schema.
+void dqlite_journal_if_virtual(sqlite3* db, const char* name, const char* schema) {
+  const Table* const table = sqlite3FindTable(db, name, schema);
+  if (table == 0 || IsVirtual(table)) sqlite3MayAbort(db->pParse);
+}
 
 // For a table that is written. SQLite takes the change of one row for one write, which needs no undoing; but it computes the key
 // for an index when it has taken the row out of others, or deleted one that is replaced.

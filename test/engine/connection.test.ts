@@ -455,6 +455,35 @@ for (const schema of ['main', 'temp'])
       ])
     })
 
+test('a failure of an aggregate, a virtual table or the key of an index undoes its statement within a transaction', (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  exec(
+    connection,
+    `BEGIN; CREATE TABLE source(id INTEGER PRIMARY KEY, n, text);
+     INSERT INTO source VALUES (1, 1, '1'), (2, 9223372036854775807, '"');
+     CREATE VIRTUAL TABLE words USING fts5(text); INSERT INTO words VALUES ('1');
+     CREATE TABLE t(id, doc); INSERT INTO t VALUES (1, '{}'), (2, '{}');
+     CREATE TABLE keyed(id, doc); CREATE INDEX name ON keyed(doc ->> 'name'); CREATE UNIQUE INDEX id ON keyed(id);
+     INSERT INTO keyed SELECT * FROM t`,
+  )
+  const all = 'SELECT * FROM t UNION ALL SELECT * FROM keyed'
+  const before = query(connection, all)
+  for (const [write, message] of [
+    ['UPDATE t SET doc = (SELECT sum(n) FROM source WHERE id <= t.id)', /integer overflow/],
+    ['INSERT INTO t SELECT 3, value FROM source, json_each(text)', /malformed JSON/],
+    ['INSERT INTO t SELECT 3, 3 FROM source, json_each(text)', /malformed JSON/],
+    ['INSERT INTO t SELECT 3, words.text FROM source CROSS JOIN words(source.text)', /unterminated string/],
+    ["REPLACE INTO keyed VALUES (1, 'no JSON')", /malformed JSON/],
+    ["UPDATE OR REPLACE keyed SET id = 1, doc = 'no JSON' WHERE rowid = 2", /malformed JSON/],
+  ] as const) {
+    exec(connection, 'SAVEPOINT each_write')
+    t.throws(() => exec(connection, write), { message })
+    t.deepEqual(query(connection, all), before, write)
+    exec(connection, 'ROLLBACK TO each_write')
+  }
+})
+
 test('when OR FAIL cannot commit the rows before the conflict, the error says that', async (t) => {
   const { engine, connection } = open()
   t.teardown(() => engine.close())
