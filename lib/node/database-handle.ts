@@ -420,8 +420,10 @@ export class DatabaseHandle {
 
   readonly #onCompiled = (): void => {
     this.#isCompiled = true
-    if (this.#interrupted) this.#finish(noBytes)
-    else this.#start()
+    if (!this.#interrupted) return this.#start()
+    // A failure counts all the same: if memory was refused, the transaction is rolled back.
+    this.connection.takePrepared(this.#offset).statement?.finalize()
+    this.#finish(noBytes)
   }
 
   readonly #onPauseOver = (): void => {

@@ -81,6 +81,17 @@ for (const [name, [sql, error]] of Object.entries(greedy)) {
   })
 }
 
+test.serial('who interrupts a long text that is refused goes on in no transaction that is gone', async (t) => {
+  const client = await WireClient.open(await start(t, { sqlMemoryBytesMax: MiB }))
+  await client.exec('CREATE TABLE a(x); BEGIN; INSERT INTO a VALUES (1)')
+  client.requestExec(`SELECT '${'x'.repeat(3 * MiB)}'`)
+  client.request({ type: 'interrupt' })
+  while ((await client.next()).type !== 'empty');
+  await client.exec('INSERT INTO a VALUES (2)')
+  await client.exec('ROLLBACK')
+  t.is(await client.value('SELECT count(*) FROM a'), 0)
+})
+
 test.serial('parameters count, and a row that has one of them many times', async (t) => {
   const server = await start(t)
   const [client, other] = [await WireClient.open(server), await WireClient.open(server)]
