@@ -9,7 +9,8 @@ import { Engine } from '../../lib/engine/database.js'
 import { decodeRows, imageOf, replicate } from '../support/engine.js'
 
 const digest = (bytes: Uint8Array | string): string => createHash('sha1').update(bytes).digest('hex')
-const short = (sql: string): string => sql.replace(/(.{1,8}?)\1{40,}/g, '$1…').slice(0, 200)
+const short = (sql: string): string =>
+  sql.length > 200 ? `${sql.slice(0, 100)}… (${sql.length} in all) …${sql.slice(-100)}` : sql
 
 class Twin {
   /** Statements that the loop has given up. */
@@ -40,7 +41,7 @@ class Twin {
       let outcome = this.#triesLoop ? statement.rows(target) : await statement.rowsOnWorker(target)
       if (outcome.kind === 'overBudget') this.moved++
       for (; ; outcome = await statement.rowsOnWorker(target)) {
-        if (outcome.kind === 'error') return `${outcome.code} ${short(outcome.message)} ${outcome.message.length}`
+        if (outcome.kind === 'error') return `${outcome.code} ${short(outcome.message)} ${digest(outcome.message)}`
         if (outcome.kind !== 'overBudget') rows.push(...decodeRows(target.take()).map((row) => row.map(brief)))
         if (outcome.kind === 'done') return rows
       }
@@ -134,7 +135,8 @@ const stories = (value: string): Record<string, string[]> => ({
   FTS5: [
     'CREATE VIRTUAL TABLE f USING fts5(a, b)',
     `INSERT INTO f VALUES ('word', ${value})`,
-    `INSERT INTO f SELECT 'word', group_concat('word ' || i, ' ') FROM ${rows(6000)}`,
+    // Within the limit, and beyond it once highlighted. A snippet takes the square of the matches.
+    `INSERT INTO f SELECT 'word', group_concat(iif(i % 4, 'else ', 'word ') || i, ' ') FROM ${rows(6000)}`,
     "SELECT highlight(f, 1, '<b>', '</b>'), snippet(f, 1, '[', ']', '…', 64) FROM f('word') ORDER BY rank",
     `SELECT rowid FROM f(${value})`,
     'CREATE VIRTUAL TABLE words USING fts5vocab(f, row)',
