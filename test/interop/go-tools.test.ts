@@ -19,8 +19,8 @@ type Tool = 'demo' | 'benchmark'
 /** The program and its first words. */
 type Command = readonly [string, ...string[]]
 
-/** Whatever nobody holds is collected at once. */
-const collecting = ['--expose-gc', '--import', 'data:text/javascript,setInterval(gc, 50).unref()']
+/** Whatever nobody holds is collected, several times during a benchmark. */
+const collecting = ['--expose-gc', '--import', 'data:text/javascript,setInterval(gc, 500).unref()']
 const ours = (tool: Tool): Command => [process.execPath, ...collecting, cliPath, tool]
 
 const built = mkdtempSync(path.join(tmpdir(), 'dqlite-go-tools-'))
@@ -33,7 +33,8 @@ function whyNot(): string | undefined {
   if (go === undefined) return 'Go is not installed'
   if (!existsSync('/usr/include/dqlite.h')) return 'libdqlite-dev is not installed'
   const packages = ['demo', 'benchmark'].map((tool) => `github.com/canonical/go-dqlite/v3/cmd/dqlite-${tool}`)
-  const { status, stderr, error } = spawnSync(go, ['build', '-tags', 'libsqlite3', '-o', `${built}/`, ...packages], {
+  const flags = ['-tags', 'libsqlite3', '-ldflags', '-s -w'] // symbols are half of the linker's work
+  const { status, stderr, error } = spawnSync(go, ['build', ...flags, '-o', `${built}/`, ...packages], {
     cwd: modules,
     encoding: 'utf8',
     timeout: buildMs,
