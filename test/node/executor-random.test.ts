@@ -4,7 +4,7 @@
  * `DQLITE_SEED` is the first seed, `DQLITE_SEEDS` how many.
  */
 import assert from 'node:assert/strict'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { encodeParameters } from '../../lib/codec/tuple.js'
 import type { Database } from '../../lib/engine/database.js'
@@ -52,6 +52,8 @@ class Ledger {
   /** With the answer. */
   readonly refused = new Map<number, string>()
   lastId = 0
+  /** Clients that have acts left and do not dawdle. */
+  active = 0
 
   constructor(
     readonly database: Database,
@@ -143,7 +145,10 @@ class Visitor {
   async dawdle(id: number): Promise<boolean> {
     this.client.socket.pause()
     this.client.requestQuery('SELECT one.b FROM ballast one, ballast')
-    for (let turns = 0; turns < 20_000 && this.ledger.lastId < id + 20; turns++) await nextTurn()
+    const { ledger } = this
+    ledger.active--
+    for (let naps = 0; naps < 500 && ledger.lastId < id + 20 && (naps < 20 || ledger.active > 0); naps++) await sleep(1)
+    ledger.active++
     return false
   }
 
@@ -183,6 +188,7 @@ const otherActs: readonly Act[] = [
 ]
 
 async function visit(server: TestServer, ledger: Ledger, random: Random, acts: readonly Act[]): Promise<void> {
+  ledger.active++
   for (let left = actsPerClient; left > 0;) {
     const client = await WireClient.connect(server)
     const visitor = new Visitor(client, ledger, random)
@@ -190,6 +196,7 @@ async function visit(server: TestServer, ledger: Ledger, random: Random, acts: r
     while (stays && left-- > 0) stays = await random.pick(acts)(visitor, ++ledger.lastId)
     await client.end()
   }
+  ledger.active--
 }
 
 /** Raft's moods, until `signal`. Faults come with requests, not with time: a slow machine has as many. */
@@ -202,7 +209,12 @@ async function replicate(
   const handoverHaste = random.pick([0.05, 0.001])
   const [haste, unrest] = [random.pick([0.01, 0.1, 1]), random.pick([0, 0.05, 0.2])]
   const { pipelineEntriesMax } = replicator
-  for (let seenId = 0; !signal.aborted || !replicator.isLeader; await nextTurn()) {
+  let seenId = 0
+  let idleTurns = 0
+  // With nothing to decide for so long it is a worker's turn, or a timer's: they get the processor.
+  for (; !signal.aborted || !replicator.isLeader; await (idleTurns < 100 ? nextTurn() : sleep(1))) {
+    const hasWaiting = replicator.lastApplied < replicator.lastIndex || replicator.confirmations > 0
+    idleTurns = hasWaiting || replicator.isTransferring || seenId < ledger.lastId ? 0 : idleTurns + 1
     if (random.chance(haste)) replicator.commit(random.between(replicator.lastApplied, replicator.lastIndex))
     if (random.chance(haste)) replicator.confirmed()
     if (replicator.isTransferring && random.chance(handoverHaste)) {
