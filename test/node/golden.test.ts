@@ -1,6 +1,5 @@
 // Directories written by C dqlite 1.11.1 and 1.18 are opened in place by all of our rooms together: storage, snapshot
 // content in both forms, the log applied by the engine. Then they are closed, and an independent reader has a look.
-import { execFileSync } from 'node:child_process'
 import { mkdtemp, rm } from 'node:fs/promises'
 import os from 'node:os'
 import path from 'node:path'
@@ -12,7 +11,7 @@ import { RowsBuffer } from '../../lib/engine/connection.js'
 import { Engine } from '../../lib/engine/database.js'
 import { StateMachine } from '../../lib/node/state-machine.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
-import { goldenMissing, parserProgram, unpackGolden } from '../support/golden.js'
+import { goldenMissing, independentReport, unpackGolden } from '../support/golden.js'
 
 const test = anyTest as TestFn<{ dir: string }>
 const missing = goldenMissing()
@@ -83,7 +82,7 @@ for (const { dir, rows, written } of content) {
     await other.close()
     await engine.close()
     await directory.close()
-    const report = execFileSync('python3', [parserProgram, at], { encoding: 'utf8' })
+    const report = independentReport(at)
     t.notRegex(report, /!!|open segment open-/, 'the independent reader finds closed segments only, without gaps')
   })
 }

@@ -2,7 +2,6 @@
  * Whole directories that C dqlite left behind, killed or stopped: opened, read, changed, closed, and judged by an
  * independent reader. The archive is too large for the repository; without it the tests say so and pass.
  */
-import { execFileSync } from 'node:child_process'
 import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
@@ -12,14 +11,9 @@ import { decodeCommand } from '../../lib/codec/log-entry.js'
 import type { Entry } from '../../lib/raft/types.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { diagnoseDirectory, repairDirectory } from '../../lib/storage/diagnosis.js'
-import { goldenMissing, unpackGolden } from '../support/golden.js'
+import { goldenMissing, independentReport, parserProgram, unpackGolden } from '../support/golden.js'
 import { noLog } from '../support/snapshot-content.js'
 import { commandEntry, described } from '../support/entries.js'
-
-const root = path.resolve(import.meta.dirname, '../../..')
-const shared = process.env['DQLITE_SHARED'] ?? path.resolve(root, '../shared')
-const archive = path.join(shared, 'golden', 'c-data-dirs.tar.xz')
-const reader = path.join(shared, 'peers', 'parse_dqlite_dir.py')
 
 interface Golden {
   readonly name: string
@@ -39,24 +33,33 @@ const goldens: readonly Golden[] = [
   { name: 's1', first: 81, last: 126, term: 1, snapshot: 120, rows: ["{'t': 120}"] },
 ]
 
-function unpack(t: ExecutionContext, name: string): string | undefined {
-  if (!fs.existsSync(archive)) {
-    t.log(`skipped: ${archive} is not here`)
+const missing = goldenMissing()
+/** Nobody changes these. */
+const originals = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-golden-'))
+test.before(() => {
+  if (missing === undefined) unpackGolden(originals)
+})
+test.after.always(() => fs.rmSync(originals, { recursive: true, force: true }))
+
+/** Of one directory, or of the folder with all. */
+function copyOf(t: ExecutionContext, name = '.'): string | undefined {
+  if (missing !== undefined) {
+    t.log(`skipped: ${missing}`)
     t.pass()
     return undefined
   }
-  const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-golden-'))
-  t.teardown(() => fs.rmSync(dir, { recursive: true, force: true }))
-  execFileSync('tar', ['xJf', archive, '-C', dir, name])
-  return path.join(dir, name)
+  const home = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-golden-'))
+  t.teardown(() => fs.rmSync(home, { recursive: true, force: true }))
+  const dir = path.join(home, 'copy')
+  fs.cpSync(path.join(originals, name), dir, { recursive: true })
+  return dir
 }
 
-const judged = (dir: string): string =>
-  execFileSync('python3', [reader, dir, '--replay', `${dir}-replayed`], { encoding: 'utf8' })
+const judged = (dir: string): string => independentReport(dir, '--replay', `${dir}-replayed`)
 
 for (const golden of goldens) {
   test(`${golden.name}, as C dqlite left it, is taken over and given back`, async (t) => {
-    const dir = unpack(t, golden.name)
+    const dir = copyOf(t, golden.name)
     if (dir === undefined) return
     const options = { dir, autoRecovery: true, logCacheBytesMax: 100_000 }
     const opened = await openDataDirectory(options)
@@ -88,7 +91,7 @@ for (const golden of goldens) {
 }
 
 test('what we write into a directory of C dqlite is read by an independent reader', async (t) => {
-  const dir = unpack(t, 'q1')
+  const dir = copyOf(t, 'q1')
   if (dir === undefined) return
   const opened = await openDataDirectory({ dir, autoRecovery: true, logCacheBytesMax: 0 })
   const { log, metadata, snapshots } = opened
@@ -118,8 +121,8 @@ test('what we write into a directory of C dqlite is read by an independent reade
 })
 
 test('a directory of ours that was killed in the middle is read by an independent reader', async (t) => {
-  if (!fs.existsSync(reader)) {
-    t.log(`skipped: ${reader} is not here`)
+  if (!fs.existsSync(parserProgram)) {
+    t.log(`skipped: ${parserProgram} is not here`)
     t.pass()
     return
   }
@@ -148,15 +151,8 @@ function checkpoint(index: number) {
 }
 
 test('the doctor finds nothing wrong with what C dqlite wrote', async (t) => {
-  const missing = goldenMissing()
-  if (missing !== undefined) {
-    t.log(`skipped: ${missing}`)
-    t.pass()
-    return
-  }
-  const root = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-golden-doctor-'))
-  t.teardown(() => fs.rmSync(root, { recursive: true, force: true }))
-  unpackGolden(root)
+  const root = copyOf(t)
+  if (root === undefined) return
   for (const name of fs.readdirSync(root)) {
     const { verdict, files, summary } = await diagnoseDirectory(path.join(root, name))
     t.true(verdict === 'healthy' || verdict === 'startRepairs', `${name}: ${verdict}`)
