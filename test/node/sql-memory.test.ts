@@ -10,9 +10,10 @@ const sqlMemoryBytesMax = 16 * MiB
 const noMemory = /^18 statement too big: .* more memory than sqlMemoryBytesMax, rolled back with its transaction$/
 const noFiles = /^18 statement too big: .* more temporary files than 8 times sqlMemoryBytesMax, rolled back/
 
-/** Rows of 32 KiB in `b`. */
+/** Rows of 32 KiB in `b`. SQLite pads byte by byte; what is constant it makes once. */
 const rows = (mebibytes: number): string =>
-  `(WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${mebibytes * 32}) SELECT i, printf('%32768d', i) b FROM n)`
+  `(WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${mebibytes * 32})
+    SELECT i, printf('%32760s', '') || printf('%8d', i) b FROM n)`
 const concatenated = (mebibytes: number): string => `SELECT length(group_concat(b, '')) FROM ${rows(mebibytes)}`
 const sorted = (mebibytes: number): string => `SELECT count(*) FROM (SELECT 1 FROM ${rows(mebibytes)} GROUP BY b)`
 
