@@ -19,7 +19,7 @@ class Expected {
   /** By index, as they were acknowledged last. */
   readonly acknowledged = new Map<Index, string>()
   /** Everything ever given to append, per index. */
-  readonly written = new Map<Index, Set<string>>()
+  readonly written = new Map<Index, string[]>()
   terms: [Term, ServerId | undefined][] = [[0, undefined]]
   acknowledgedTerm = 0
   /** Snapshots that may exist, and the newest one that must. */
@@ -39,12 +39,11 @@ class Runner {
   }
 
   async append(entries: readonly Entry[]): Promise<void> {
-    for (const entry of entries) {
-      const all = this.expected.written.get(entry.index) ?? new Set()
-      this.expected.written.set(entry.index, all.add(described(entry)))
-    }
+    const { written, acknowledged } = this.expected
+    const texts = new Map(entries.map((entry) => [entry.index, described(entry)]))
+    for (const [index, text] of texts) written.set(index, [...(written.get(index) ?? []), text])
     await this.opened.log.append(entries)
-    for (const entry of entries) this.expected.acknowledged.set(entry.index, described(entry))
+    for (const [index, text] of texts) acknowledged.set(index, text)
   }
 
   async save(term: Term, votedFor: ServerId | undefined): Promise<void> {
@@ -113,7 +112,7 @@ async function check(t: ExecutionContext, opened: OpenedDirectory, expected: Exp
     if (found.get(index) !== text && index > newest) t.fail(`${where}: acknowledged entry ${index} is gone`)
   for (const [i, entry] of entries.entries()) {
     if (entry.index !== entries[0]!.index + i) t.fail(`${where}: a gap at ${entry.index}`)
-    if (expected.written.get(entry.index)?.has(described(entry)) !== true)
+    if (expected.written.get(entry.index)?.includes(found.get(entry.index)!) !== true)
       t.fail(`${where}: entry ${entry.index}/${entry.term} was never written`)
   }
   const there = entries.find((entry) => entry.index === newest)
