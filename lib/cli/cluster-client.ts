@@ -4,7 +4,6 @@
  */
 import { X509Certificate } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
-import { readMembersFile } from '../app/identity.js'
 import { Client, type ClientOptions } from '../client/client.js'
 import { DqliteError } from '../errors.js'
 import { timeoutMsDefault, type ClusterFlags, type GoTlsFlags } from './cluster-flags.js'
@@ -73,6 +72,7 @@ export async function addressesFrom({ servers, addresses }: ClusterFlags): Promi
   if (!list.startsWith(storePrefix) || list.includes(','))
     throw new DqliteError('BAD_OPTION', 'option --addresses is a list of addresses, or one file://FILE, not both')
   const file = list.slice(storePrefix.length)
+  const { readMembersFile } = await import('../app/identity.js')
   const members = await readMembersFile(file).catch((cause: unknown) => {
     if (!(cause instanceof DqliteError) || cause.code !== 'DATA_CORRUPT') throw cause
     throw new DqliteError('BAD_OPTION', `${file} is no list of members, as a cluster.yaml is`)

@@ -2,8 +2,11 @@
  * How commands speak: lines, tables and JSON, the same at a terminal and in a file. Knows that text may come from a
  * database or the network. Does not know what is said.
  */
-import Table from 'cli-table3'
+import type CliTable from 'cli-table3'
+import { createRequire } from 'node:module'
 import { asLine, printable } from '../logger.js'
+
+const require = createRequire(import.meta.url)
 
 export const say = (text = ''): void => void process.stdout.write(`${text}\n`)
 
@@ -18,6 +21,8 @@ export function tableOf(
   rows: readonly (readonly Cell[])[],
   colWidths: readonly number[] = [],
 ): string {
+  // Only now: most runs show no table, and would start a fifteenth later.
+  const Table = require('cli-table3') as typeof CliTable
   const table = new Table({
     ...(head.length > 0 && { head: head.map(printable) }),
     colWidths: [...colWidths],

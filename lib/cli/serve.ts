@@ -18,7 +18,7 @@ import { asLine } from '../logger.js'
 import type { MetricsServer } from '../monitoring/metrics-server.js'
 import { parseAddress } from '../network/dial.js'
 import { dialThroughProxy } from '../network/dial-proxy.js'
-import { Node, type NodeOptions } from '../node/node.js'
+import type { Node, NodeOptions } from '../node/node.js'
 import {
   nodeLimitNames,
   type NodeLimits,
@@ -214,6 +214,8 @@ export async function serve(flags: ServeFlags): Promise<void> {
   let fail: (error: DqliteError) => void
   const failed = new Promise<DqliteError>((resolve) => (fail = resolve))
 
+  // Half of the start of a process, for which neither a wrong flag waits nor a command that needs only `whenAskedToEnd`.
+  const { Node } = await import('../node/node.js')
   const metrics = flags.metrics === undefined ? undefined : await listenForMetrics(flags.metrics)
   const created = await makeDirectory(options.dir)
   let node: Node

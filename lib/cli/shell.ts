@@ -11,7 +11,6 @@ import { printable } from '../logger.js'
 import { isMode, modes, type Mode } from './render.js'
 import { itemsOf, piecesOf } from './script.js'
 import { ShellSession } from './shell-session.js'
-import { converse } from './shell-terminal.js'
 
 export interface ShellFlags extends ClusterFlags, GoTlsFlags {
   readonly format?: string
@@ -49,7 +48,7 @@ export async function shell(database: string, command: string | undefined, flags
   try {
     if (isInteractive) {
       await client.connect() // a person learns at once that nobody leads, not after a long statement
-      await converse(session)
+      await (await import('./shell-terminal.js')).converse(session)
     } else {
       const script = command === undefined ? await piecesOf(process.stdin, 'standard input') : [Buffer.from(command)]
       await runOnce(client, (signal) => {
