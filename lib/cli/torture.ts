@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
-import { Campaign, findCapabilities, inWords, type CampaignOptions, type Report } from '../torture/campaign.js'
+import type { CampaignOptions, Report } from '../torture/campaign.js'
 import { isInNamespaces, runInNamespaces, whyNoNamespaces } from '../torture/kernel-network.js'
 import { isPossibleOn, nemesisNames, type NemesisName } from '../torture/nemeses.js'
 import { networkNames, type NetworkName } from '../torture/network.js'
@@ -138,7 +138,9 @@ export async function torture(flags: TortureFlags): Promise<void> {
       ? new Map([['own', await loadWorkload(plan.workloads.file)]])
       : new Map(plan.workloads.map((name) => [name, workloads[name]]))
   const dir = await emptyDirectory(flags.dir)
-  const capabilities = await findCapabilities(dir)
+  // Only now: the process that waits outside of the namespaces needs no client.
+  const { Campaign, findCapabilities, inWords } = await import('../torture/campaign.js')
+  const capabilities = await findCapabilities(dir, plan.nemeses)
   const missing = new Map(capabilities.missing)
   if (whyNot !== undefined) missing.set('vanish', whyNot)
   const wanted = plan.nemeses?.find((name) => missing.has(name))
@@ -178,7 +180,7 @@ export async function torture(flags: TortureFlags): Promise<void> {
     await rm(dir, { recursive: true, force: true })
     throw new DqliteError('ABORTED', 'asked to end before anything was tested')
   }
-  summarize(report)
+  summarize(report, inWords(report.tally))
   if (report.anomalies.length > 0) {
     const again = [
       `--seed ${seed} ${'seconds' in length ? `--seconds ${length.seconds}` : `--faults ${length.faults}`} --nodes ${nodes}`,
@@ -194,14 +196,14 @@ export async function torture(flags: TortureFlags): Promise<void> {
   await rm(dir, { recursive: true, force: true })
 }
 
-function summarize({ tally, errors, faults, networks, anomalies, files }: Report): void {
+function summarize({ errors, faults, networks, anomalies, files }: Report, operations: string): void {
   const list = (counts: ReadonlyMap<string, number>) =>
     [...counts].sort(([, a], [, b]) => b - a).map(([name, count]) => `${name} ${count}`)
   const sum = (counts: ReadonlyMap<string, number>) => [...counts.values()].reduce((a, b) => a + b, 0)
   const byName = new Map<string, number>()
   for (const { name } of anomalies) byName.set(name, (byName.get(name) ?? 0) + 1)
   say()
-  say(`operations  ${inWords(tally)}${errors.size === 0 ? '' : ` (${list(errors).join(', ')})`}`)
+  say(`operations  ${operations}${errors.size === 0 ? '' : ` (${list(errors).join(', ')})`}`)
   say(`faults      ${sum(faults)}${faults.size === 0 ? '' : `: ${list(faults).join(', ')}`}`)
   for (const [name, summary] of networks) say(`${name.padEnd(11)} ${summary}`)
   say(`anomalies   ${anomalies.length === 0 ? 'none' : `${anomalies.length}: ${list(byName).join(', ')}`}`)

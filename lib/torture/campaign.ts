@@ -12,7 +12,7 @@ import { Chance } from './chance.js'
 import { FaultyNetwork } from './faulty-network.js'
 import { KernelNetwork } from './kernel-network.js'
 import type { Anomaly } from './list-append.js'
-import { isPossibleOn, nemeses, type Fault, type NemesisName } from './nemeses.js'
+import { isPossibleOn, nemeses, nemesisNames, type Fault, type NemesisName } from './nemeses.js'
 import { clientPlaces, type NetworkName } from './network.js'
 import { SmallDisk, WrongClocks } from './surroundings.js'
 import { TortureCluster } from './torture-cluster.js'
@@ -76,10 +76,14 @@ export interface Capabilities {
   readonly missing: ReadonlyMap<NemesisName, string>
 }
 
-/** Tries everything that may not be allowed here, in `dir`. */
-export async function findCapabilities(dir: string): Promise<Capabilities> {
+/** Tries, in `dir`, what these nemeses need and may not be allowed here. */
+export async function findCapabilities(
+  dir: string,
+  wanted: readonly NemesisName[] = nemesisNames,
+): Promise<Capabilities> {
   const missing = new Map<NemesisName, string>()
   const attempt = async <T>(name: NemesisName, act: () => Promise<T>): Promise<T | undefined> => {
+    if (!wanted.includes(name)) return undefined
     try {
       return await act()
     } catch (error) {
