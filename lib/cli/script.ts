@@ -17,11 +17,10 @@ export interface Script {
 }
 
 // Whole tokens. A text or comment that is not closed matches to the end of the script, and is then not complete.
-// A text with a doubled quote is two of them. A repeated group, or the flag u, would need stack for each character of a value.
+// A text with a doubled quote is two of them, and one match takes a thousand. A group that is repeated without a limit, or the
+// flag u, would need stack for each character of a value.
 const space = /\s+|--[^\n]*(?:\n|$)|\/\*[^]*?\*\//y
-const token = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[\w$\x80-\uffff]+|\S/y
-// Not trim(): to SQLite a space beyond ASCII is a letter of the name before it.
-const spaceAtEnd = /(?<![\t-\r ])[\t-\r ]+$/
+const token = /(?:'[^']*'){1,1000}|"[^"]*"|`[^`]*`|\[[^\]]*\]|[\w$\x80-\uffff]+|\S/y
 const opener = /^(?:['"`[]|\/\*)/
 const command = /\.[^\n;]*/y
 
@@ -44,10 +43,17 @@ export function cutScript(text: string): Script {
     } else {
       const end = at === text.length ? undefined : endOfStatement(text, at)
       if (end === undefined) return { items, rest: text.slice(at) }
-      items.push({ kind: 'sql', text: text.slice(at, end - 1).replace(spaceAtEnd, '') })
+      items.push({ kind: 'sql', text: withoutSpaceAtEnd(text.slice(at, end - 1)) })
       at = end
     }
   }
+}
+
+/** Not trim(): to SQLite a space beyond ASCII is a letter of the name before it. A pattern would go through all of the text. */
+function withoutSpaceAtEnd(text: string): string {
+  let end = text.length
+  while (/[\t-\r ]/.test(text.charAt(end - 1))) end--
+  return text.slice(0, end)
 }
 
 function skipSpace(text: string, from: number): number {
@@ -60,6 +66,7 @@ function skipSpace(text: string, from: number): number {
 function endOfStatement(text: string, from: number): number | undefined {
   const head: string[] = []
   const headWords = 6
+  const keywordLettersMax = 12 // more than those below have: a value may have millions
   let isTrigger = false
   let previous = ''
   let beforePrevious = ''
@@ -71,7 +78,7 @@ function endOfStatement(text: string, from: number): number | undefined {
     at += found.length
     if (found === ';' && (!isTrigger || (previous === 'end' && beforePrevious === ';'))) return at
     beforePrevious = previous
-    previous = found.toLowerCase()
+    previous = found.slice(0, keywordLettersMax).toLowerCase()
     if (head.length < headWords) {
       head.push(previous)
       isTrigger = /^(?:explain (?:query plan )?)?create (?:temp |temporary )?trigger\b/.test(head.join(' '))
