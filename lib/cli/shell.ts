@@ -62,7 +62,7 @@ export async function shell(database: string, command: string | undefined, flags
 }
 
 /** Ends at the first failure: what follows may rest on it. */
-async function runScript(session: ShellSession, script: readonly Buffer[]): Promise<void> {
+export async function runScript(session: ShellSession, script: readonly Buffer[]): Promise<void> {
   for (const item of itemsOf(script, 'the last statement is not complete: a text or comment is open')) {
     await session.run(item)
     if (session.isOver) break

@@ -5,9 +5,14 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { clientFromFlags } from '../../lib/cli/cluster-client.js'
 import { cliPath } from '../../lib/cli/node-process.js'
+import { piecesOf } from '../../lib/cli/script.js'
+import { runScript } from '../../lib/cli/shell.js'
+import { ShellSession } from '../../lib/cli/shell-session.js'
+import { DqliteError } from '../../lib/errors.js'
 import { hasCNode, startCCluster, startOwnCluster, type TestCluster } from '../support/cluster.js'
 import { dqlite, dqliteWith } from '../support/command.js'
 import { startNodes } from '../support/nodes.js'
@@ -108,12 +113,36 @@ test('a dump keeps the bytes of a text that is not UTF-8', async (t) => {
   t.regex(stdout, /text4DFC27üX'FF'/)
 })
 
+/** What a script gives as CSV, and the words of its failure. Without a process, whose start costs far more than a script. */
+async function runHere(database: string, script: string): Promise<{ output: string; failure: string }> {
+  const client = await clientFromFlags({ servers: cluster.addresses[0]!, timeout: '120000' }, { database })
+  let output = ''
+  const session = new ShellSession({
+    client,
+    database,
+    mode: 'csv',
+    isJson: false,
+    write: (part) => void (output += part),
+    drained: () => undefined,
+    columns: () => undefined,
+  })
+  try {
+    await runScript(session, await piecesOf(Readable.from([Buffer.from(script)]), 'the script'))
+    return { output, failure: '' }
+  } catch (error) {
+    if (!(error instanceof DqliteError)) throw error
+    return { output, failure: error.message }
+  } finally {
+    await session.close()
+  }
+}
+
 /** What the questions give, as CSV, in a database that was made from the dump of the one that the script makes. */
 async function afterDump(t: ExecutionContext, database: string, script: string, questions: string): Promise<string> {
   const run = async (name: string, text: string): Promise<string> => {
-    const { stdout, stderr } = await dqliteWith(text, 'shell', '-s', cluster.addresses[0]!, '--mode', 'csv', name)
-    t.is(stderr, '')
-    return stdout
+    const { output, failure } = await runHere(name, text)
+    t.is(failure, '')
+    return output
   }
   return run(`${database}-again`, `${await run(database, `${script}; .dump`)}${questions}`)
 }
@@ -224,16 +253,8 @@ async function withFile(
   t.teardown(() => rmSync(dir, { recursive: true, force: true }))
   const file = path.join(dir, 'a')
   writeFileSync(file, content)
-  const { stdout, stderr } = await dqlite(
-    'shell',
-    '-s',
-    cluster.addresses[0]!,
-    '--mode',
-    'csv',
-    database,
-    script.replace('FILE', file),
-  )
-  return stdout + stderr
+  const { output, failure } = await runHere(database, script.replace('FILE', file))
+  return output + failure
 }
 
 test.serial('a CSV file with semicolons or tabs between its cells is refused, not taken for one column', async (t) => {
@@ -289,7 +310,7 @@ test.serial('rows of a CSV file may refer to later ones of their table, however 
     'n\n300\n',
   )
   const other = 'CREATE TABLE u (id, next REFERENCES t); .import FILE u'
-  t.is(await withFile(t, 'ring', 'id,next\n1,1\n2,888\n', other), 'dqlite: line 3: FOREIGN KEY constraint failed\n')
+  t.is(await withFile(t, 'ring', 'id,next\n1,1\n2,888\n', other), 'line 3: FOREIGN KEY constraint failed')
   const keyless = 'PRAGMA foreign_keys = OFF; CREATE TABLE t (id, next REFERENCES t (id)); .import FILE t'
   t.is(await withFile(t, 'unchecked', ring, keyless), '')
 })
@@ -304,7 +325,7 @@ test.serial('a refused row names its own line, whatever its table does on a conf
   const said = cases.map(([action, begin], i) =>
     withFile(t, `conflict-${i}`, csv, `CREATE TABLE t (a UNIQUE ON CONFLICT ${action}, b); ${begin} .import FILE t`),
   )
-  for (const each of await Promise.all(said)) t.is(each, 'dqlite: line 202: UNIQUE constraint failed: t.a\n')
+  for (const each of await Promise.all(said)) t.is(each, 'line 202: UNIQUE constraint failed: t.a')
 })
 
 test.serial('a script is not far ahead of whoever reads its output, which would pile up in its memory', async (t) => {
