@@ -38,6 +38,9 @@ function start(t: ExecutionContext, ...flags: string[]) {
   return { child, ended, playing, pids, dir }
 }
 
+/** Where the story is not what is looked at. */
+const brief = ['--seconds', '1', '--clients', '1']
+
 async function allGone(pids: readonly number[]): Promise<boolean> {
   for (let tries = 0; tries < 200; tries++) {
     if (!pids.some((pid) => existsSync(`/proc/${pid}`))) return true
@@ -57,7 +60,7 @@ test.serial('with --once it ends with status 0 and says that everything held', a
 })
 
 test.serial('told to end it ends its nodes, with status 0', async (t) => {
-  const { child, ended, playing, pids, dir } = start(t)
+  const { child, ended, playing, pids, dir } = start(t, ...brief)
   await playing
   t.is(pids().length, 3)
   child.kill('SIGTERM')
@@ -76,7 +79,7 @@ test.serial('Ctrl-C while its nodes are starting is no failure of theirs', async
 })
 
 test.serial('when it is killed its nodes end by themselves', async (t) => {
-  const { child, ended, playing, pids } = start(t)
+  const { child, ended, playing, pids } = start(t, ...brief)
   await playing
   t.is(pids().length, 3)
   child.kill('SIGKILL')

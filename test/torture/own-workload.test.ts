@@ -1,9 +1,9 @@
 /** `dqlite torture --workload FILE`: a user's invariants decide the run, and what is no workload is refused. */
 import test, { type ExecutionContext } from 'ava'
+import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-import ts from 'typescript'
 import { dqliteIn } from '../support/command.js'
 import { blocksOf } from '../support/document-program.js'
 import { projectRoot } from '../support/readme-tables.js'
@@ -17,9 +17,19 @@ async function torture(t: ExecutionContext, source: string | undefined, name = '
   return dqliteIn({}, 'torture', '--workload', path.relative('.', file), '--dir', path.join(dir, 'run'), ...brief)
 }
 
+/** By the compiler of the build: the one that has an API takes seconds to load. */
+function withoutTypes(t: ExecutionContext, source: string): string {
+  const cwd = mkdtempSync(path.join(tmpdir(), 'dqlite-own-'))
+  t.teardown(() => rmSync(cwd, { recursive: true }))
+  writeFileSync(path.join(cwd, 'shown.mts'), source)
+  const compiler = path.join(projectRoot, 'node_modules', 'typescript-7', 'bin', 'tsc')
+  execFileSync(process.execPath, [compiler, '--noCheck', '--lib', 'ES5', '--target', 'ES2022', 'shown.mts'], { cwd })
+  return readFileSync(path.join(cwd, 'shown.mjs'), 'utf8')
+}
+
 test('the workload that the documentation shows holds', async (t) => {
   const [shown] = blocksOf(readFileSync(path.join(projectRoot, 'docs/testing.md'), 'utf8'), 'ts')
-  const { status, stdout, stderr } = await torture(t, ts.transpile(shown!, { target: ts.ScriptTarget.ES2022 }))
+  const { status, stdout, stderr } = await torture(t, withoutTypes(t, shown!))
   t.is(stderr, '')
   t.regex(stdout, /^ +1 own .*; holds$/m)
   t.is(status, 0)

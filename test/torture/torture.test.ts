@@ -6,13 +6,14 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { planFromFlags } from '../../lib/cli/torture.js'
 import { whyNoNamespaces } from '../../lib/torture/kernel-network.js'
 import { nemesisNames } from '../../lib/torture/nemeses.js'
 import { workloadNames } from '../../lib/torture/workloads.js'
+import { until } from '../app/support.js'
 import { dqliteIn } from '../support/command.js'
-import { until } from '../support/wire.js'
 
 const torture = (...args: readonly string[]) =>
   spawnSync(process.execPath, [cliPath, 'torture', ...args], { encoding: 'utf8', timeout: 100_000 })
@@ -55,7 +56,7 @@ function start(t: ExecutionContext, ...args: readonly string[]) {
 
 test.serial('Ctrl-C ends a run early, and nothing is wrong', async (t) => {
   const { pid, said, ended } = start(t, ...'--seconds 2 --workload ids,set --nemesis none --network proxy'.split(' '))
-  await until(() => / 1 ids .*; holds\n/.test(said.stdout))
+  await until(() => / 1 ids .*; holds\n/.test(said.stdout), 'the first phase')
   process.kill(-pid, 'SIGINT')
   const [status] = await ended
   t.log(said.stdout)
@@ -66,7 +67,7 @@ test.serial('Ctrl-C ends a run early, and nothing is wrong', async (t) => {
 
 test.serial('a run that has tested nothing says so', async (t) => {
   const { pid, said, ended } = start(t)
-  await until(() => said.stdout.startsWith('torture with seed'))
+  await until(() => said.stdout.startsWith('torture with seed'), 'its first line')
   process.kill(pid, 'SIGTERM')
   t.is((await ended)[0], 1)
   t.is(said.stderr, 'dqlite: asked to end before anything was tested\n')
@@ -112,9 +113,12 @@ test.serial('a tool that is killed while a member is paused takes all processes 
   const dir = await mkdtemp(path.join(tmpdir(), 'dqlite-killed-'))
   t.teardown(() => rm(dir, { recursive: true, force: true }))
   const { pid } = start(t, ...'--workload ids --nemesis pause --network proxy --dir'.split(' '), dir)
-  await until(() => statesIn(dir).includes('T'))
+  // A look at all processes is dear, and a pause lasts half a second at least.
+  const seen = (isSo: (states: string[]) => boolean, what: string) =>
+    until(() => sleep(100).then(() => isSo(statesIn(dir))), what)
+  await seen((states) => states.includes('T'), 'a paused member')
   process.kill(pid, 'SIGKILL')
-  await until(() => statesIn(dir).length === 0)
+  await seen((states) => states.length === 0, 'no process')
 })
 
 test('the help names every nemesis and every workload', (t) => {
