@@ -7,13 +7,15 @@
  *         ─► a role of our own (once) ─► ready
  *         ─► while we lead: one change, look again, until there is none; then sleep until something changes
  */
+import type { CallOptions } from '../client/call-options.js'
 import type { Client } from '../client/client.js'
 import type { LeaderInfo } from '../client/client-options.js'
 import { AbortReason } from '../client/deadline.js'
 import { DqliteError } from '../errors.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { isJoining, markJoining, unmarkJoining, writeMembers, type Identity } from './identity.js'
-import { adjustment, isWanting, roleAtStart, successors, type MemberState, type RoleTargets } from './roles.js'
+import { adjustment, isWanting, roleAtStart, successors } from './roles.js'
+import type { MemberState, RoleChange, RoleTargets } from './roles.js'
 
 export interface MembershipOptions {
   readonly identity: Identity
@@ -286,37 +288,29 @@ export class Membership {
     await this.#assignFirst(
       'voter',
       others.map((each) => each.id),
-      { signal },
+      signal,
     )
   }
 
-  /**
-   * True if one of them has the role now. Who cannot take it says why in a warning. With an end (`performance.now()`) it is
-   * the handover: who has that role already was given it for another member that leaves.
-   */
-  async #assignFirst(
-    role: Server['role'],
-    candidates: readonly ServerId[],
-    limit: { readonly signal: AbortSignal } | { readonly endMs: number },
-  ): Promise<boolean> {
-    const isAborted = (): boolean => 'signal' in limit && limit.signal.aborted
-    for (const id of candidates) {
-      const call = 'signal' in limit ? limit : { timeoutMs: limit.endMs - performance.now() }
-      if ('timeoutMs' in call ? call.timeoutMs <= 0 : isAborted()) return false
-      try {
-        await this.#options.client.assign(id, role, call)
-        return true
-      } catch (error) {
-        if (!(error instanceof DqliteError)) throw error
-        if (isAborted()) return false
-        if (error.message === hasRoleText) {
-          if ('signal' in limit) return true
-          continue
-        }
-        this.#warn(new DqliteError(error.code, `member ${id} did not become ${role}: ${error.message}`))
-      }
-    }
+  /** True if one of them has the role now. */
+  async #assignFirst(role: Role, candidates: readonly ServerId[], signal: AbortSignal): Promise<boolean> {
+    for (const id of candidates)
+      if (!signal.aborted && (await this.#assign(id, role, { signal })) !== 'failed') return true
     return false
+  }
+
+  /** Who cannot take the role says why in a warning. */
+  async #assign(id: ServerId, role: Role, call: CallOptions): Promise<'given' | 'hadIt' | 'failed'> {
+    try {
+      await this.#options.client.assign(id, role, call)
+      return 'given'
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error
+      if (call.signal?.aborted === true) return 'failed'
+      if (error.message === hasRoleText) return 'hadIt'
+      this.#warn(new DqliteError(error.code, `member ${id} did not become ${role}: ${error.message}`))
+      return 'failed'
+    }
   }
 
   async #adjust(): Promise<number> {
@@ -333,7 +327,7 @@ export class Membership {
       // Who is promoted has answered just now. A role is taken first from one that has not: the others may be the bare majority.
       // And from one alone: what has failed may have happened.
       const candidates = change?.role === 'spare' ? [all.find(isAbsent) ?? all[0]!] : all.filter((id) => !isAbsent(id))
-      if (change === undefined || !(await this.#assignFirst(change.role, candidates, { signal })))
+      if (change === undefined || !(await this.#assignFirst(change.role, candidates, signal)))
         return isWanting(states) || candidates.length > 0 ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
     }
     return rolesAdjustmentMs
@@ -395,9 +389,7 @@ export class Membership {
       if (members.length < 2) return
       const states = await this.#states(members, Math.min(left(), probeTimeoutMs))
       const plan = successors(states, identity.id)
-      const assignEndMs = endMs - timeoutMs * leadershipPart
-      const isReplaced =
-        plan !== undefined && (await this.#assignFirst(plan.role, plan.candidates, { endMs: assignEndMs }))
+      const isReplaced = plan !== undefined && (await this.#passRole(plan, endMs - timeoutMs * leadershipPart))
       const isVoter = (each: MemberState): boolean => each.role === 'voter' && each.id !== identity.id
       if (isLeading() && (isReplaced || states.some((each) => isVoter(each) && each.metadata !== undefined)))
         await client.transfer(undefined, { timeoutMs: left() })
@@ -407,5 +399,14 @@ export class Membership {
       if ((error as Error).message === hasRoleText) return
       this.#warn(new Error(`not everything was handed over: ${(error as Error).message}`))
     }
+  }
+
+  /** True if one of them was given it by `endMs`. Who has it already was given it for another member that leaves. */
+  async #passRole({ role, candidates }: RoleChange, endMs: number): Promise<boolean> {
+    for (const id of candidates) {
+      const timeoutMs = endMs - performance.now()
+      if (timeoutMs > 0 && (await this.#assign(id, role, { timeoutMs })) === 'given') return true
+    }
+    return false
   }
 }
