@@ -29,7 +29,7 @@ const mayImport: Readonly<Record<string, readonly string[]>> = {
   codec: ['raft/types', 'errors'],
   storage: ['codec/', 'raft/types', 'directories', 'errors', 'options', 'addon', 'turnwise-crc'],
   network: ['codec/', 'raft/types', 'errors', 'options', 'addon', 'turnwise-crc'],
-  engine: ['codec/bytes', 'codec/log-entry', 'errors', 'addon'],
+  engine: ['codec/bytes', 'codec/log-entry', 'errors', 'options', 'addon'],
   node: [
     'raft/',
     'codec/',

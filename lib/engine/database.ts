@@ -9,6 +9,7 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { encodeKey } from '../codec/log-entry.js'
 import { DqliteError, errorFromWire } from '../errors.js'
+import { type NodeLimits, nodeLimits, nodeOptions } from '../options.js'
 import { engineAddon, nativeProgress } from './addon-engine.js'
 import { Connection } from './connection.js'
 import { Reclaimer } from './reclaimer.js'
@@ -21,19 +22,12 @@ import type {
   SqlFunction,
 } from './addon-engine.js'
 
-export interface EngineOptions {
-  /** Heavy statements at once; more wait for a thread. */
-  readonly workerThreadsMax?: number
-  /** An inline statement that takes longer is undone and reported as `overBudget`. */
-  readonly statementBudgetMs?: number
-  /** A transaction whose command would be larger fails at its commit, with SQLITE_TOOBIG, and is rolled back. */
-  readonly transactionBytesMax?: number
-  /** A statement that would take the memory of all connections beyond it fails with SQLITE_TOOBIG, and ends its transaction. */
-  readonly sqlMemoryBytesMax?: number
+type Limit = 'workerThreadsMax' | 'statementBudgetMs' | 'transactionBytesMax' | 'sqlMemoryBytesMax' | 'functionMsMax'
+
+/** What the limits mean, and their defaults: options.ts. */
+export interface EngineOptions extends Partial<Pick<NodeLimits, Limit>> {
   /** On every connection. */
   readonly functions?: readonly SqlFunction[]
-  /** A function that takes longer is ended, and its statement fails. */
-  readonly functionMsMax?: number
   /** Shared libraries, on every connection, in order. */
   readonly extensions?: readonly Extension[]
 }
@@ -96,8 +90,9 @@ export class Engine {
 
   /** Throws BAD_OPTION that names an extension which cannot be loaded. */
   static create(options: EngineOptions = {}): Engine {
-    const { workerThreadsMax = 64, statementBudgetMs = 4, transactionBytesMax = 256 * 1024 * 1024 } = options
-    const { functions = [], functionMsMax, extensions = [], sqlMemoryBytesMax = 2 ** 31 } = options
+    const { functions = [], extensions = [], ...given } = options
+    const limits = { ...nodeLimits(), ...given }
+    const { workerThreadsMax, statementBudgetMs, transactionBytesMax, sqlMemoryBytesMax, functionMsMax } = limits
     assert(workerThreadsMax >= 1 && statementBudgetMs >= 1 && transactionBytesMax >= 1)
     const native = new engineAddon.Engine(workerThreadsMax, statementBudgetMs, transactionBytesMax, sqlMemoryBytesMax)
     for (const { path, entryPoint = '' } of extensions) {
@@ -111,7 +106,7 @@ export class Engine {
   }
 
   /** Once; for the connections that are made from now on. */
-  addFunctions(functions: readonly SqlFunction[], functionMsMax = 1000): void {
+  addFunctions(functions: readonly SqlFunction[], functionMsMax = nodeOptions.functionMsMax.default): void {
     assert(!this.#hasFunctions)
     assert(functionMsMax >= 1)
     this.#hasFunctions = true

@@ -242,12 +242,8 @@ export class Node {
     const warn = reporter.warning
     const seams = options.seams ?? {}
     const engine = Engine.create({
-      workerThreadsMax: limits.workerThreadsMax,
-      statementBudgetMs: limits.statementBudgetMs,
-      transactionBytesMax: limits.transactionBytesMax,
-      sqlMemoryBytesMax: limits.sqlMemoryBytesMax,
+      ...limits,
       functions: functionsFromOptions(options.functions),
-      functionMsMax: limits.functionMsMax,
       extensions: extensionsFromOptions(options.extensions),
     })
     // Everything that can be refused is tried before anything is written: the port first, then the directory.
