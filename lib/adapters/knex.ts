@@ -35,15 +35,17 @@ interface KnexQuery {
   context?: { readonly lastID: unknown; readonly changes: unknown }
 }
 
-/** Taken from a pool, and not named by anybody since: the next query of whoever uses one may get another. */
-const anonymous = new WeakSet<Connection>()
-/** What is said of foreign keys on such a one holds for its pool, which with Knex's own clients is one connection. */
-const poolsWithoutForeignKeys = new WeakSet<object>()
+class KnexConnection extends Connection {
+  /** Taken from a pool, and not named by anybody since: the next query of whoever uses one may get another. */
+  isAnonymous = false
+  /** What stands for it in its pool, until it is given back. */
+  place: Connection | undefined
+  /** It is a stream that gives it back in this moment, not who has taken it: he may have a transaction on it. */
+  isOfClosingStream = false
+}
 
-/** The place in its pool that a connection has, until it is given back. */
-const places = new WeakMap<Connection, Connection>()
-/** It is a stream that gives it back in this moment, not who has taken it: he may have a transaction on it. */
-const ofClosingStream = new WeakSet<Connection>()
+/** What is said of foreign keys on an anonymous connection holds for its pool, which with Knex's own clients is one connection. */
+const poolsWithoutForeignKeys = new WeakSet<object>()
 
 const SqliteBase = createRequire(import.meta.url)('knex/lib/dialects/sqlite3/index.js') as new (
   config: Knex.Config,
@@ -112,7 +114,7 @@ export function dqlite(database: Client): typeof Knex.Client {
     }
 
     override acquireRawConnection(): Promise<Connection> {
-      return Promise.resolve(new Connection(database))
+      return Promise.resolve(new KnexConnection(database))
     }
 
     override async destroyRawConnection(connection: Connection): Promise<void> {
@@ -125,23 +127,22 @@ export function dqlite(database: Client): typeof Knex.Client {
      */
     override async acquireConnection(): Promise<Connection> {
       const place = (await super.acquireConnection()) as Connection & { readonly __knexUid: string }
-      const connection = Object.assign(new Connection(database), { __knexUid: place.__knexUid })
-      places.set(connection, place)
+      const connection = new KnexConnection(database)
       connection.setForeignKeys(!poolsWithoutForeignKeys.has(this.pool!))
-      anonymous.add(connection)
-      return connection
+      return Object.assign(connection, { __knexUid: place.__knexUid, place, isAnonymous: true })
     }
 
-    override async releaseConnection(connection: Connection): Promise<void> {
-      const place = places.get(connection)
-      places.delete(connection)
-      if (!ofClosingStream.delete(connection)) await connection.end()
+    override async releaseConnection(connection: KnexConnection): Promise<void> {
+      const { place, isOfClosingStream } = connection
+      connection.place = undefined
+      connection.isOfClosingStream = false
+      if (!isOfClosingStream) await connection.end()
       if (place !== undefined) await super.releaseConnection(place)
     }
 
     /** Knex calls it for `.connection(connection)`. */
-    processPassedConnection(connection: Connection): void {
-      anonymous.delete(connection)
+    processPassedConnection(connection: KnexConnection): void {
+      connection.isAnonymous = false
     }
 
     /** What only reads need not wait for writers; isolation is always the highest. */
@@ -156,7 +157,7 @@ export function dqlite(database: Client): typeof Knex.Client {
       return transaction
     }
 
-    async _query(connection: Connection, query: KnexQuery): Promise<KnexQuery> {
+    async _query(connection: KnexConnection, query: KnexQuery): Promise<KnexQuery> {
       if (!query.sql) throw new Error('The query is empty')
       const { rows, changes, lastInsertRowid } = await connection
         .execute(query.sql, query.bindings)
@@ -165,7 +166,7 @@ export function dqlite(database: Client): typeof Knex.Client {
           if (query.sql === 'COMMIT;') await connection.rollback()
           throw ownCopy(error)
         })
-      if (this.transacting !== true && anonymous.has(connection)) await this.settle(connection, query.sql)
+      if (this.transacting !== true && connection.isAnonymous) await this.settle(connection, query.sql)
       const isRaw = query.method === undefined || query.method === 'raw'
       query.response = isRaw && changes !== undefined ? { changes, lastInsertRowid } : rows
       query.context = { lastID: lastInsertRowid, changes }
@@ -183,10 +184,10 @@ export function dqlite(database: Client): typeof Knex.Client {
     }
 
     /** Outside of a transaction as the consumer reads; who leaves early ends the query. */
-    async _stream(connection: Connection, query: KnexQuery, stream: Writable): Promise<void> {
+    async _stream(connection: KnexConnection, query: KnexQuery, stream: Writable): Promise<void> {
       if (!query.sql) throw new Error('The query is empty')
       const { sql, bindings } = query
-      if (this.transacting !== true) stream.prependOnceListener('close', () => ofClosingStream.add(connection))
+      if (this.transacting !== true) stream.prependOnceListener('close', () => (connection.isOfClosingStream = true))
       // A query in the loop that reads a transaction's rows would find their stream open.
       const rows = connection.isInTransaction
         ? connection.streamAtOnce(sql, bindings)
