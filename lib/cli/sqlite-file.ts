@@ -5,11 +5,11 @@
 import { createReadStream } from 'node:fs'
 import { realpath, stat } from 'node:fs/promises'
 import { quoted } from '../client/sql-text.js'
-import { decodeRows, type SqlValue } from '../codec/tuple.js'
-import { MessageStream } from '../codec/message-stream.js'
-import { type Connection, RowsBuffer } from '../engine/connection.js'
+import type { SqlValue } from '../codec/tuple.js'
+import type { Connection } from '../engine/connection.js'
 import { Engine, pageBytes as enginePageBytes } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
+import { rowsOf } from '../node/local-rows.js'
 import { pageBytesOf } from './wal-merge.js'
 
 /** The last is what SQLite says of a key whose collation it lacks. */
@@ -18,8 +18,6 @@ const needsMore =
 /** All that it says of an index of words without its tokenizer, or without what its content needs; of a damaged one, too. */
 const vague = 'SQL logic error'
 const mayNeedMore = /\b(?:tokenize|content)\s*=/i
-/** One row at least; a value may have a gigabyte. */
-const rowsBytesMax = 0x7fff_ffff
 
 /** Its rows: name, whether it is built in, `s` for a scalar one, encoding, number of values, flags. It needs no schema. */
 export const functionsQuery = 'PRAGMA function_list'
@@ -159,22 +157,8 @@ export class SqliteFile {
     return found.length === 0 ? undefined : found.join('; ')
   }
 
-  async *rows(sql: string): AsyncGenerator<SqlValue[], undefined, undefined> {
-    const { statement } = this.#connection.prepare(Buffer.from(sql))
-    if (statement === undefined) return undefined
-    try {
-      const target = new RowsBuffer()
-      for (;;) {
-        const outcome = await statement.rowsOnWorker(target)
-        if (outcome.kind === 'error') throw new DqliteError('SQLITE', outcome.message, { wire: outcome.code })
-        const stream = new MessageStream({ bodyBytesMax: rowsBytesMax })
-        stream.push(target.take())
-        yield* decodeRows(stream.next()!.body, { integers: 'bigint', dates: 'raw' }).rows
-        if (outcome.kind !== 'part') return undefined
-      }
-    } finally {
-      statement.finalize()
-    }
+  rows(sql: string): AsyncGenerator<SqlValue[]> {
+    return rowsOf(this.#connection, sql, { integers: 'bigint', dates: 'raw' })
   }
 
   async close(): Promise<void> {

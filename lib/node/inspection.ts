@@ -2,11 +2,9 @@
  * What is in a data directory, down to the rows: the files as storage/ describes them, and the databases as a start
  * would rebuild them, if every entry of the log counted as committed. Changes nothing, starts nothing.
  */
-import { MessageStream } from '../codec/message-stream.js'
-import { decodeRows, type SqlValue } from '../codec/tuple.js'
-import { type Connection, RowsBuffer } from '../engine/connection.js'
+import type { SqlValue } from '../codec/tuple.js'
+import type { Connection } from '../engine/connection.js'
 import { type Database, Engine } from '../engine/database.js'
-import { DqliteError } from '../errors.js'
 import { nodeLimits } from '../options.js'
 import type { EntryId, Index, Server, ServerId, Term } from '../raft/types.js'
 import { refuseForeign } from '../storage/diagnosis.js'
@@ -18,6 +16,7 @@ import {
   type SegmentReport,
   type SnapshotReport,
 } from '../storage/examine.js'
+import { rowsOf } from './local-rows.js'
 import { StateMachine } from './state-machine.js'
 
 export type { MetadataReport, SegmentReport, SnapshotReport }
@@ -52,9 +51,8 @@ export interface Inspection {
   readonly irregularities: readonly string[]
 }
 
-/** Entries applied, and bytes of results read, before others get their turn. */
+/** Entries applied before others get their turn. */
 const entriesPerTurn = 256
-const rowsBytesMax = 16 * 1024 * 1024
 
 /**
  * What is in a data directory: its files, the last entry, the configuration, each database with the rows of its tables,
@@ -143,23 +141,8 @@ async function describe(database: Database): Promise<DatabaseReport> {
   return { name: database.name, bytes, pages, tables: Object.fromEntries(counts), problems }
 }
 
-/** All rows of a statement, on a worker if it takes long. */
 async function query(connection: Connection, sql: string): Promise<SqlValue[][]> {
-  const { statement } = connection.prepare(Buffer.from(sql))
-  if (statement === undefined) return []
-  try {
-    const rows: SqlValue[][] = []
-    const target = new RowsBuffer()
-    for (;;) {
-      const outcome = await statement.rowsOnWorker(target)
-      if (outcome.kind === 'error') throw new DqliteError('SQLITE', outcome.message, { wire: outcome.code })
-      const stream = new MessageStream({ bodyBytesMax: rowsBytesMax })
-      stream.push(target.take())
-      const batch = decodeRows(stream.next()!.body)
-      for (const row of batch.rows) rows.push([...row])
-      if (outcome.kind !== 'part') return rows
-    }
-  } finally {
-    statement.finalize()
-  }
+  const rows: SqlValue[][] = []
+  for await (const row of rowsOf(connection, sql)) rows.push(row)
+  return rows
 }
