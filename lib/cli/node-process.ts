@@ -152,7 +152,7 @@ export class NodeProcess {
 }
 
 /** True if nobody listens there now. */
-export async function isPortFree(port: number): Promise<boolean> {
+async function isPortFree(port: number): Promise<boolean> {
   const server = net.createServer()
   try {
     server.listen({ host: '127.0.0.1', port, exclusive: true })

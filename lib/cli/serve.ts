@@ -71,7 +71,7 @@ function extensionOf(flag: string): { path: string; entryPoint?: string } {
 }
 
 /** Checks every flag before anything is opened. Throws BAD_OPTION that names the flag. */
-export function nodeOptionsFromFlags(flags: ServeFlags): NodeOptions {
+function nodeOptionsFromFlags(flags: ServeFlags): NodeOptions {
   const id = memberId('--id', flags.id)
   for (const [flag, value] of [
     ['--address', flags.address],

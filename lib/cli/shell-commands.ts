@@ -201,7 +201,7 @@ const aliases: Readonly<Record<string, string>> = { '.quit': '.exit' }
 
 export const commandNames = (): string[] => [...Object.keys(commands), ...Object.keys(aliases)]
 
-export function helpText(): string {
+function helpText(): string {
   const list = Object.values(commands)
   const width = Math.max(...list.map(({ usage }) => usage.length))
   const lines = list.map(({ usage, help }) => `${usage.padEnd(width)}  ${help}\n`)

@@ -15,7 +15,7 @@ export const schemaQuery =
   "SELECT type, name, sql, tbl_name FROM sqlite_master WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY type = 'table' DESC, rowid"
 
 /** Columns that can be written: generated ones are not among them. */
-export const columnsQuery = "SELECT name FROM pragma_table_xinfo(?, 'main') WHERE hidden = 0 ORDER BY cid"
+const columnsQuery = "SELECT name FROM pragma_table_xinfo(?, 'main') WHERE hidden = 0 ORDER BY cid"
 
 /** Is the rowid a value of its own? Not where it is the key, which then has no index, nor WITHOUT ROWID. */
 const ownRowidQuery = `SELECT NOT EXISTS (SELECT 1 FROM pragma_table_info(?1, 'main') WHERE pk)

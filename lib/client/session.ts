@@ -135,10 +135,6 @@ export class Session {
     return this.#hasSettings
   }
 
-  get hasDatabase(): boolean {
-    return this.#databaseId !== undefined
-  }
-
   close(reason: DqliteError = new DqliteError('CLOSED', `the session with ${this.address} is closed`)): void {
     if (this.#failure) return
     this.#failure = reason

@@ -82,11 +82,8 @@ export interface Replicator {
    */
   confirm(release: (error: DqliteError | undefined) => void): void
 
-  /** Resolves once `index` is applied and published here, as the leader. Rejects LEADERSHIP_LOST "leadership lost". */
-  whenApplied(index: Index): Promise<void>
-
   /**
-   * The cheap form of `whenApplied`, for responses: `release(undefined)` when `index` is applied and published and this
+   * For responses: `release(undefined)` when `index` is applied and published and this
    * node leads in the term in which `hold` was called; `release(LEADERSHIP_LOST "leadership lost")` as soon as it does
    * not any more, even if the entry survives. Exactly once; in order of index. Already applied: called at once, inside
    * `hold`. A release may write to sockets, and may call `hold`, `confirm` and `propose`: a batch goes on there with its next

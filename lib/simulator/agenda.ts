@@ -14,10 +14,6 @@ export class Agenda {
   readonly #heap: Task[] = []
   #order = 0
 
-  get size(): number {
-    return this.#heap.length
-  }
-
   add(time: number, run: () => void): Task {
     const heap = this.#heap
     const task = { time, order: this.#order++, run, isCancelled: false }

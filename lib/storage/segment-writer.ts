@@ -58,7 +58,6 @@ interface Waiter {
 }
 
 interface OpenSegment {
-  readonly counter: number
   readonly segment: Segment
   file: DiskFile | undefined
   /** Bytes encoded so far, written or not. */
@@ -142,10 +141,6 @@ export class SegmentWriter {
     this.#next = options.next
     this.#durable = options.next - 1
     this.#spares = new SparePool(options)
-  }
-
-  get failed(): DqliteError | undefined {
-    return this.#failed
   }
 
   /** The last entry that the disk holds. */
@@ -385,7 +380,6 @@ export class SegmentWriter {
     const { promise: closed, waiter: onClosed } = deferred()
     const tail = Buffer.alloc(blockBytes)
     const open: OpenSegment = {
-      counter,
       segment,
       file: undefined,
       used: 0,

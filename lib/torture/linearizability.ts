@@ -30,7 +30,7 @@ interface Moment {
  * Calls that failed are left out, those of unknown outcome may take effect at any time after they began, or never. Their
  * `step` must be possible in every state.
  */
-export function checkLinearizable<Call extends Span, State>(
+function checkLinearizable<Call extends Span, State>(
   calls: readonly Call[],
   model: Model<Call, State>,
 ): Anomaly | undefined {

@@ -146,15 +146,6 @@ export class LoopbackReplicator implements Replicator {
     for (const release of this.#confirmations.splice(0)) release(error)
   }
 
-  whenApplied(index: Index): Promise<void> {
-    return new Promise((resolve, reject) => {
-      this.hold(index, (error) => {
-        if (error === undefined) resolve()
-        else reject(error)
-      })
-    })
-  }
-
   hold(index: Index, release: (error: DqliteError | undefined) => void): void {
     if (index <= this.lastApplied) release(undefined)
     else this.#holds.push({ index, release })
