@@ -116,6 +116,7 @@ export async function startServer(
       await gateways.closeAll()
       await executor.close()
       for (const socket of sockets) socket.destroy()
+      replicator.auto = false // as a node stops Raft first: a closed engine has nothing left to publish
       await engine.close()
     },
   }
