@@ -163,11 +163,6 @@ napi_value EngineDrop(const Call& call) {
   return call.FromBool(true);
 }
 
-napi_value EngineInterrupt(const Call& call) {
-  call.Self<EngineObject>()->core->InterruptAll();
-  return call.Undefined();
-}
-
 napi_value EngineTrim(const Call& call) {
   call.Self<EngineObject>()->core->Trim();
   return call.Undefined();
@@ -488,7 +483,6 @@ napi_value ConnectionValueBytes(const Call& call) {
   return call.FromNumber(static_cast<double>(ConnectionOf(call)->ValueBytes()));
 }
 napi_value ConnectionIsReading(const Call& call) { return call.FromBool(ConnectionOf(call)->is_reading()); }
-napi_value ConnectionIsBusy(const Call& call) { return call.FromBool(ConnectionOf(call)->is_busy()); }
 napi_value ConnectionErrorCode(const Call& call) { return call.FromInt(ConnectionOf(call)->error().code); }
 napi_value ConnectionErrorMessage(const Call& call) { return call.FromText(ConnectionOf(call)->error().message); }
 
@@ -699,7 +693,6 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("isWriting", Export<ConnectionIsWriting>),
           Method("valueBytes", Export<ConnectionValueBytes>),
           Method("isReading", Export<ConnectionIsReading>),
-          Method("isBusy", Export<ConnectionIsBusy>),
           Method("errorCode", Export<ConnectionErrorCode>),
           Method("errorMessage", Export<ConnectionErrorMessage>),
           Method("setPlainNulls", Export<ConnectionSetPlainNulls>),
@@ -747,7 +740,6 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("addFunctions", Export<EngineAddFunctions>),
           Method("serveCalls", Export<EngineServeCalls>),
           Method("isCalling", Export<EngineIsCalling>),
-          Method("interrupt", Export<EngineInterrupt>),
           Method("trim", Export<EngineTrim>),
           Method("permitReads", Export<EnginePermitReads>),
           Method("directRequests", Export<EngineDirectRequests>),

@@ -45,7 +45,6 @@ class SnapshotFrameReader {
   };
   // The file's first bytes, all of them if it has less than kSniffBytes. False: a frame whose header is damaged.
   bool Sniff(const uint8_t* head, size_t bytes);
-  bool is_frame() const { return is_frame_; }
   // Uncompressed size as the header says; 0: it does not say (or raw).
   uint64_t content_bytes() const { return content_bytes_; }
   // Takes from `source` what it can and fills `target`. False: damaged, error() says how. Bytes after the frame's end

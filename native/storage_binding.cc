@@ -457,7 +457,6 @@ class FrameReaderBinding final : public Napi::ObjectWrap<FrameReaderBinding> {
   static Napi::Function Define(Napi::Env env) {
     return DefineClass(env, "SnapshotFrameReader",
                        {InstanceMethod<&FrameReaderBinding::Update>("update"),
-                        InstanceAccessor<&FrameReaderBinding::IsFrame>("isFrame"),
                         InstanceAccessor<&FrameReaderBinding::ContentBytes>("contentBytes"),
                         InstanceAccessor<&FrameReaderBinding::IsComplete>("isComplete")});
   }
@@ -479,7 +478,6 @@ class FrameReaderBinding final : public Napi::ObjectWrap<FrameReaderBinding> {
     out[1] = static_cast<uint32_t>(step.produced);
     return info.Env().Undefined();
   }
-  Napi::Value IsFrame(const Napi::CallbackInfo& info) { return Napi::Boolean::New(info.Env(), reader_.is_frame()); }
   Napi::Value ContentBytes(const Napi::CallbackInfo& info) {
     return Napi::Number::New(info.Env(), static_cast<double>(reader_.content_bytes()));
   }

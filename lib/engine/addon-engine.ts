@@ -46,7 +46,6 @@ export interface NativeConnection {
   hasWrittenMuch(): boolean
   valueBytes(): number
   isReading(): boolean
-  isBusy(): boolean
   errorCode(): number
   errorMessage(): string
   setPlainNulls(): void
@@ -150,7 +149,6 @@ export interface NativeEngine {
   /** `undefined`: not a name that a database can have. A replicated one may have any name and no connections. */
   database(name: Uint8Array, isReplicated: boolean): NativeDatabase | undefined
   drop(name: Uint8Array): boolean
-  interrupt(): void
   /** Gives freed memory back to the system, on a worker. */
   trim(): void
   /** Until then, on the clock of leases, remembered reads may be answered without JavaScript. */

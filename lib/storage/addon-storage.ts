@@ -20,7 +20,6 @@ export interface NativeFrameWriter {
 }
 
 export interface NativeFrameReader {
-  readonly isFrame: boolean
   /** Uncompressed, as the header says; 0: it does not. */
   readonly contentBytes: number
   readonly isComplete: boolean
