@@ -87,7 +87,8 @@ test('no request fails while the leader closes', async (t) => {
   t.deepEqual([...(await db.query('SELECT count(*) AS n FROM k'))], [{ n: written }])
 })
 
-test('a leader that closes first ends the calls that its own program has made', async (t) => {
+// Alone: ten transactions are a hundred turns of the loop, and beside fifty other tests a writer would wait longer than it may.
+test.serial('a leader that closes first ends the calls that its own program has made', async (t) => {
   const { apps } = await openApps(t, 3)
   await allSee(apps, 'voter,voter,voter')
   const leader = apps.find((app) => app.node.status.state === 'leader')!
