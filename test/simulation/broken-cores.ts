@@ -129,6 +129,8 @@ export interface BrokenCore {
   readonly notices: RegExp
   /** Circumstances in which the fault matters soon. */
   readonly swarm?: Partial<Swarm>
+  /** Where few seeds show it: the one that did when this was written. After a change of the core the search goes on from there. */
+  readonly firstSeed?: number
 }
 
 const votingStorm: Partial<Swarm> = {
@@ -258,11 +260,13 @@ export const brokenCores: Readonly<Record<string, BrokenCore>> = {
     swarm: { ...leases, slowness: 0.02, clockDrift: 0, transferEveryTicks: 0 },
   },
   'leaves its lease no margin for clocks that run faster': {
+    firstSeed: 22,
     createRaft: (options, restored) => new Raft({ ...options, lease: { ...options.lease!, fraction: 1 } }, restored),
     notices: /stale read/,
     swarm: { ...leases, clockDrift: 6, slowness: 0, singleLink: 0, transferEveryTicks: 0, safetyTicks: 1500 },
   },
   'promises silence and forgets it at restart': {
+    firstSeed: 63,
     createRaft: (options, restored) => {
       // What it says comes from one that keeps its word.
       const features = new Core(options, restored).featuresAt(0)
@@ -313,11 +317,13 @@ export const brokenCores: Readonly<Record<string, BrokenCore>> = {
     swarm: { ...leases, clocksStop: true },
   },
   'forgets that it has forgotten': {
+    firstSeed: 18,
     createRaft: (options, restored) => new Raft(options, { ...restored, forgotten: undefined }),
     notices: /leader completeness|durable only on|forgets the committed/,
     swarm: profiles['lost logs'],
   },
   'takes what is left of its log for what it has forgotten': {
+    firstSeed: 21,
     createRaft: (options, restored) => {
       const { forgotten, entries } = restored
       const index = Math.min(forgotten?.index ?? 0, (entries.at(-1)?.index ?? 0) + 1)

@@ -135,7 +135,7 @@ test('a run that fails keeps only the faults and habits that it needs for that',
 })
 
 test.serial('a run that does not fail is not made smaller', async (t) => {
-  const run = await shrink({ seed: 5, keep: [0, 1] })
+  const run = await shrink({ seed: 5, brief: true, keep: [0, 1] })
   t.deepEqual(run.keep, [0, 1])
 })
 
