@@ -65,6 +65,7 @@ add_library(core OBJECT
   native/sql_memory.cc
   native/sqlite_vfs.cc
   native/tuple.cc
+  native/statement_costs.cc
   native/connection.cc
   native/extensions.cc
   native/direct_requests.cc
@@ -98,6 +99,7 @@ if(DQLITE_NATIVE_TEST)
     native/test_vfs.cc
     native/test_engine.cc
     native/test_memory.cc
+    native/test_statement_costs.cc
     native/test_worker_pool.cc
     native/test_storage.cc
     native/test_support.cc)

@@ -6,7 +6,13 @@
  */
 export { App, type AppDatabaseOptions, type AppEvents, type AppOptions, type MemberChange } from './app/app.js'
 export { Node, type NodeOptions, type NodeStatus } from './node/node.js'
-export type { DatabaseMetrics, Durations, FollowerMetrics, NodeMetrics } from './codec/node-metrics.js'
+export type {
+  DatabaseMetrics,
+  Durations,
+  FollowerMetrics,
+  NodeMetrics,
+  StatementMetrics,
+} from './codec/node-metrics.js'
 export type { Extension } from './engine/database.js'
 export type { AggregateFunction, ScalarFunction, SqlFunctions } from './node/sql-functions.js'
 export {

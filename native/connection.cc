@@ -654,9 +654,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   const bool may_be_undone = !rows_left_ && (kind_ & kTransaction) == 0 && (own_transaction || !MayWrite());
   connection->budget_armed_ = !on_worker && may_be_undone;
   const bool is_limited = connection->budget_armed_ && !connection->has_extensions_;
-  // What has no budget is measured instead: the next time it starts where it belonged this time.
-  const bool is_measured = !read_only_ && !own_transaction;
-  const auto begun = is_measured ? std::chrono::steady_clock::now() : std::chrono::steady_clock::time_point();
+  const auto begun = std::chrono::steady_clock::now();
   const size_t captured = read_only_ ? 0 : connection->database()->speculative();
   const sql_memory::Charge charge(connection->account_, !is_boundary());
   Outcome outcome = Outcome::kError;
@@ -677,7 +675,10 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
       keeps_changes_ = false;
     }
   }
-  if (is_measured) was_slow_ = std::chrono::steady_clock::now() - begun > connection->budget_;
+  part_.ended = std::chrono::steady_clock::now();
+  part_.time = part_.ended - begun;
+  // What has no budget starts the next time where it belonged this time.
+  if (!read_only_ && !own_transaction) was_slow_ = part_.time > connection->budget_;
   connection->budget_armed_ = false;
   return outcome;
 }
@@ -771,6 +772,7 @@ Outcome Statement::Finish(Outcome outcome) {
   assert(active_ && connection->active_ == this);
   if (outcome == Outcome::kPart) {
     rows_left_ = true;
+    CountCost(outcome);
     return outcome;
   }
   active_ = false;
@@ -787,7 +789,23 @@ Outcome Statement::Finish(Outcome outcome) {
   }
   if (outcome == Outcome::kOverBudget || outcome == Outcome::kRow) connection->set_past(past_);  // it was undone
   if (has_large_values_ && outcome != Outcome::kOverBudget) sqlite3_clear_bindings(handle_);
+  CountCost(outcome);
   return outcome;
+}
+
+// What was given up for its budget has taken time too, and is no run: that follows.
+void Statement::CountCost(Outcome outcome) {
+  StatementCosts* const costs = connection_->costs_.get();
+  if (costs == nullptr) return;
+  const std::string& database = connection_->slot_->name;
+  if (shape_ == 0) shape_ = StatementCosts::ShapeOf(database, sql());
+  part_.time_of_run += part_.time;
+  part_.scanned_rows = static_cast<uint32_t>(sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_FULLSCAN_STEP, 1));
+  part_.ends_run = outcome != Outcome::kPart && outcome != Outcome::kOverBudget;
+  part_.has_failed = outcome == Outcome::kError;
+  costs->Add(shape_, database, sql(), part_);
+  part_.time = {};
+  if (outcome != Outcome::kPart) part_.time_of_run = {};
 }
 
 void Statement::CloseAround(Outcome* result) {

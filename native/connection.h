@@ -35,6 +35,7 @@
 #include "sql_memory.h"
 #include "sqlite3.h"
 #include "sqlite_vfs.h"
+#include "statement_costs.h"
 #include "tuple.h"
 
 namespace engine {
@@ -142,6 +143,7 @@ class Statement {
   enum class Around { kNothing, kSnapshot, kWrite, kSavepoint };
 
   void CloseAround(Outcome* outcome);
+  void CountCost(Outcome outcome);
   Outcome RunExecute();
   Outcome RunRows(size_t batch_bytes);
   Outcome Fail();  // takes SQLite's error and resets
@@ -157,7 +159,9 @@ class Statement {
   int program_version_ = -1;
   bool has_large_values_ = false;  // are bound: they go when it has ended, for it may be kept for long
   bool was_slow_ = false;  // over the budget, the last time it ran without one
+  uint64_t shape_ = 0;     // 0: not asked for yet
   // Of the run in progress.
+  StatementCosts::Part part_;  // not counted yet
   bool active_ = false;
   bool rows_left_ = false;  // a batch has gone out: it cannot be undone any more
   bool keeps_changes_ = false;  // it has failed by OR FAIL
@@ -220,6 +224,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool ShallEnd();
   // Without one each statement has the whole budget.
   void set_loop_turn(std::shared_ptr<LoopTurn> turn) { loop_turn_ = std::move(turn); }
+  // Without them nothing is counted.
+  void set_costs(std::shared_ptr<StatementCosts> costs) { costs_ = std::move(costs); }
   // What runs now was not begun by JavaScript, and cannot call it: it ends as if it were over its budget.
   void set_without_javascript(bool without) { without_javascript_ = without; }
   // Rows say NULL also where a column is declared BOOLEAN or DATETIME. Before the first statement.
@@ -282,6 +288,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool over_budget_ = false;
   std::chrono::steady_clock::time_point deadline_, looked_at_;
   std::shared_ptr<LoopTurn> loop_turn_;
+  std::shared_ptr<StatementCosts> costs_;
   std::atomic<bool> cancelled_{false};
 };
 

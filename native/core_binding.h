@@ -66,6 +66,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   Environment* const environment;
   const std::shared_ptr<vfs::Vfs> vfs;
   const std::shared_ptr<engine::Permit> permit = std::make_shared<engine::Permit>();
+  const std::shared_ptr<engine::StatementCosts> costs = std::make_shared<engine::StatementCosts>();
   const int budget_ms;
   engine::Extensions extensions;
   std::shared_ptr<SqlFunctions> functions;  // nullptr: there are none

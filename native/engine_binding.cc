@@ -10,6 +10,7 @@
 #include <memory>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "bindings.h"
 #include "call.h"
@@ -140,10 +141,12 @@ napi_value EngineDatabase(const Call& call) {
   // What the application brings to SQL may remember its connection.
   if (!core->extends_sql()) {
     shared = std::make_shared<engine::SharedConnections>(
-        [vfs = core->vfs, slot, budget_ms = core->budget_ms, turn = core->SharedLoopTurn()] {
+        [vfs = core->vfs, slot, budget_ms = core->budget_ms, turn = core->SharedLoopTurn(), costs = core->costs] {
           engine::Error error;
           auto connection = engine::Connection::Open(vfs, slot, budget_ms, &error);
-          if (connection != nullptr) connection->set_loop_turn(turn);
+          if (connection == nullptr) return connection;
+          connection->set_loop_turn(turn);
+          connection->set_costs(costs);
           return connection;
         });
   }
@@ -199,6 +202,24 @@ napi_value EngineDirectRequests(const Call& call) {
   return call.FromNumber(static_cast<double>(call.Self<EngineObject>()->core->permit->answered));
 }
 
+// heaviestStatements(count) → for each [shape, database, sql, runs, failures, scannedRows, totalMs, longestMs]
+napi_value EngineHeaviestStatements(const Call& call) {
+  const auto array = [&call](const std::vector<napi_value>& values) {
+    napi_value result = nullptr;
+    napi_create_array_with_length(call.env, values.size(), &result);
+    for (uint32_t i = 0; i < values.size(); i++) napi_set_element(call.env, result, i, values[i]);
+    return result;
+  };
+  const auto count = [&call](uint64_t value) { return call.FromNumber(static_cast<double>(value)); };
+  const auto ms = [&call](std::chrono::duration<double, std::milli> time) { return call.FromNumber(time.count()); };
+  std::vector<napi_value> all;
+  for (const auto* cost : call.Self<EngineObject>()->core->costs->Heaviest(call.Size(0))) {
+    all.push_back(array({call.FromText(std::to_string(cost->shape)), call.FromText(cost->database), call.FromText(cost->sql),
+                         count(cost->runs), count(cost->failures), count(cost->scanned_rows), ms(cost->total), ms(cost->longest)}));
+  }
+  return array(all);
+}
+
 // stop(): joins the workers; nothing may be running any more
 napi_value EngineStop(const Call& call) {
   call.Self<EngineObject>()->core->Stop();
@@ -224,6 +245,7 @@ napi_value DatabaseConnect(const Call& call) {
     return pair;
   }
   connection->set_loop_turn(database.core->SharedLoopTurn());
+  connection->set_costs(core->costs);
   auto requests =
       std::make_shared<engine::DirectRequests>(connection, database.shared, database.writes, database.core->permit);
   auto object = std::make_unique<ConnectionObject>(
@@ -743,6 +765,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("trim", Export<EngineTrim>),
           Method("permitReads", Export<EnginePermitReads>),
           Method("directRequests", Export<EngineDirectRequests>),
+          Method("heaviestStatements", Export<EngineHeaviestStatements>),
           Method("stop", Export<EngineStop>),
       })));
 }

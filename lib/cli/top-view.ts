@@ -33,6 +33,16 @@ export interface MemberReport {
   readonly metrics: NodeMetrics | undefined
 }
 
+/** What the leader has done of it between two looks. */
+export interface StatementReport {
+  readonly database: string
+  readonly sql: string
+  /** 1: a thread all the time. */
+  readonly threads: number
+  readonly runsPerSecond: number
+  readonly scannedRowsPerSecond: number
+}
+
 export interface ClusterReport {
   readonly verdict: ClusterVerdict
   readonly leader: string | undefined
@@ -42,6 +52,8 @@ export interface ClusterReport {
   readonly commitMs: Quantiles | undefined
   readonly appendMs: Quantiles | undefined
   readonly members: readonly MemberReport[]
+  /** The heaviest first. */
+  readonly statements: readonly StatementReport[]
 }
 
 /** What was counted between two looks; `undefined`: the node has started anew, or was not seen before. */
@@ -70,6 +82,23 @@ export function quantilesBetween(before: Durations, now: Durations): Quantiles |
   return { p50: quantile(0.5), p99: quantile(0.99) }
 }
 
+/** Of one that was not listed before nobody knows since when it is counted, unless the list had room for it. */
+function statementsBetween(before: NodeMetrics, now: NodeMetrics, seconds: number): StatementReport[] {
+  const [earlier = [], later = []] = [before.statements, now.statements]
+  const ofNewcomer = earlier.length < later.length ? { runs: 0, totalMs: 0, scannedRows: 0 } : undefined
+  return later
+    .flatMap(({ id, database, sql, runs, totalMs, scannedRows }) => {
+      const was = earlier.find((each) => each.id === id) ?? ofNewcomer
+      if (was === undefined || totalMs <= was.totalMs || runs < was.runs) return []
+      const threads = (totalMs - was.totalMs) / 1000 / seconds
+      const runsPerSecond = (runs - was.runs) / seconds
+      return [
+        { database, sql, threads, runsPerSecond, scannedRowsPerSecond: (scannedRows - was.scannedRows) / seconds },
+      ]
+    })
+    .sort((one, other) => other.threads - one.threads)
+}
+
 export function reportOf(before: Look | undefined, now: Look): ClusterReport {
   const { verdict, leader, voters, votersAnswering, members } = now.diagnosis
   const seconds = before === undefined ? 0 : (now.atMs - before.atMs) / 1000
@@ -87,6 +116,7 @@ export function reportOf(before: Look | undefined, now: Look): ClusterReport {
     transactionsPerSecond: rate(counted(was, leading, ({ transactions }) => transactions)),
     commitMs: isSame ? quantilesBetween(was!.commitDurations, leading!.commitDurations) : undefined,
     appendMs: isSame ? quantilesBetween(was!.appendDurations, leading!.appendDurations) : undefined,
+    statements: isSame && seconds > 0 ? statementsBetween(was!, leading!, seconds) : [],
     members: members.map(({ id, address, role, answers, says }) => {
       const metrics = metricsOf(now, address)
       return {
@@ -167,6 +197,14 @@ const databaseColumns: readonly Column<DatabaseReport>[] = [
   { head: 'WAL FRAMES', cell: ({ walFrames }) => countText(walFrames) },
 ]
 
+const statementColumns: readonly Column<StatementReport>[] = [
+  { head: 'TIME', cell: ({ threads }) => `${(100 * threads).toFixed(1)}%` },
+  { head: 'RUNS/S', cell: ({ runsPerSecond }) => countText(runsPerSecond) },
+  { head: 'SCANNED/S', cell: ({ scannedRowsPerSecond }) => countText(scannedRowsPerSecond) },
+  { head: 'DATABASE', isText: true, cell: ({ database }) => database },
+]
+const statementsShownMax = 5
+
 const gap = '  '
 
 /** In one line: the screen is counted in lines. */
@@ -187,6 +225,12 @@ function tableOf<Row>(all: readonly Column<Row>[], rows: readonly Row[], width: 
     cells.forEach((cell, i) => (lines[i] = lines[i] === '' ? cell : lines[i] + gap + cell))
   }
   return lines.map((line) => line.trimEnd())
+}
+
+/** A text is cut with its line, not left out like a column. */
+function statementLines(statements: readonly StatementReport[]): string[] {
+  const sql: Column<StatementReport> = { head: 'STATEMENT', isText: true, cell: (each) => each.sql }
+  return tableOf([...statementColumns, sql], statements, Infinity)
 }
 
 const askDoctor = 'dqlite doctor says what to do'
@@ -218,6 +262,7 @@ export function textOf(report: ClusterReport, { columns = Infinity, rows = Infin
     ...tableOf(memberColumns, members, columns),
   ]
   for (const { address, answers, says } of members) if (!answers) lines.push(`! ${plain(address)}: ${plain(says)}`)
+  if (report.statements.length > 0) lines.push('', ...statementLines(report.statements.slice(0, statementsShownMax)))
   const databases = [...(leading?.databases ?? [])].sort((one, other) => other.bytes - one.bytes)
   if (databases.length > 0) lines.push('', ...tableOf(databaseColumns, databases, columns))
   const shown = lines.length <= rows ? lines : [...lines.slice(0, rows - 1), `… ${lines.length - rows + 1} more lines`]

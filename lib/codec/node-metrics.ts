@@ -35,6 +35,22 @@ export interface DatabaseMetrics {
   readonly connections: number
 }
 
+/** All statements of one database that differ only in their values. Counts begin again when others have displaced it for a while. */
+export interface StatementMetrics {
+  /** The same at each look. */
+  readonly id: string
+  readonly database: string
+  /** Without values. */
+  readonly sql: string
+  readonly runs: number
+  readonly failures: number
+  /** Gone through in scans of whole tables: many for each run ask for an index. */
+  readonly scannedRows: number
+  /** In SQLite, on any thread; not the wait for a turn to write, for a majority, or for the client. */
+  readonly totalMs: number
+  readonly longestMs: number
+}
+
 /** Where a member stands. */
 export interface RaftStatus {
   /** `good`, `full`, `slow` or `failed` (docs/operations.md). */
@@ -115,6 +131,8 @@ export interface NodeMetrics extends RaftStatus {
   readonly requestBytesMax: number
 
   readonly databases: readonly DatabaseMetrics[]
+  /** The 20 that have taken most of its time in the last minutes of work, the heaviest first. Older versions do not say. */
+  readonly statements?: readonly StatementMetrics[]
   /** Only the leader knows them; else empty. */
   readonly followers: readonly FollowerMetrics[]
 }
@@ -167,6 +185,18 @@ const kinds: Readonly<Record<keyof NodeMetrics, Kind>> = {
   sendQueueBytes: 'number',
   requestBytesMax: 'number',
   databases: listOf({ name: 'string', bytes: 'number', walFrames: 'number', connections: 'number' }),
+  statements: optional(
+    listOf({
+      id: 'string',
+      database: 'string',
+      sql: 'string',
+      runs: 'number',
+      failures: 'number',
+      scannedRows: 'number',
+      totalMs: 'number',
+      longestMs: 'number',
+    }),
+  ),
   followers: listOf({
     id: 'string',
     address: 'string',

@@ -137,6 +137,17 @@ export interface SqlFunction {
   readonly result?: (group: never) => unknown
 }
 
+type NativeCost = [
+  shape: string,
+  database: string,
+  sql: string,
+  runs: number,
+  failures: number,
+  scannedRows: number,
+  totalMs: number,
+  longestMs: number,
+]
+
 export interface NativeEngine {
   /** Of every connection from then on. A text: what is wrong. An empty entry point: SQLite finds it. */
   addExtension(path: string, entryPoint: string): string | undefined
@@ -155,6 +166,8 @@ export interface NativeEngine {
   permitReads(untilMs: number): void
   /** How many were. */
   directRequests(): number
+  /** Those that have taken most time lately, the heaviest first. */
+  heaviestStatements(count: number): NativeCost[]
   stop(): void
 }
 

@@ -168,6 +168,22 @@ export class Engine {
     return this.#native.directRequests()
   }
 
+  /** Those that have taken most time lately, the heaviest first (native/statement_costs.h). `sql` still has its values. */
+  heaviestStatements(count: number) {
+    return this.#native
+      .heaviestStatements(count)
+      .map(([id, database, sql, runs, failures, scannedRows, totalMs, longestMs]) => ({
+        id,
+        database,
+        sql,
+        runs,
+        failures,
+        scannedRows,
+        totalMs,
+        longestMs,
+      }))
+  }
+
   /** In order of creation. */
   databases(): readonly Database[] {
     return [...this.#databases.values()]

@@ -7,6 +7,7 @@ import { type Engine, pageBytes } from '../engine/database.js'
 import type { Credentials } from '../network/credentials.js'
 import type { Transport } from '../network/transport.js'
 import type { NodeLimits } from '../options.js'
+import { withoutValues } from '../redact.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import type { Executor } from './executor.js'
 import type { Gateways } from './gateway.js'
@@ -47,6 +48,8 @@ export class RaftCounters {
   readonly commitDurations = new DurationCounter()
   readonly appendDurations = new DurationCounter()
 }
+
+const statementsMax = 20
 
 export interface MeasuredParts {
   readonly reporter: Reporter
@@ -104,6 +107,10 @@ export function readMetrics(parts: MeasuredParts): NodeMetrics {
       bytes: database.livePages * pageBytes,
       walFrames: database.walFrames,
       connections: database.connections,
+    })),
+    statements: engine.heaviestStatements(statementsMax).map((statement) => ({
+      ...statement,
+      sql: withoutValues(statement.sql, (...name) => engine.find(statement.database)?.hasName(...name) ?? false),
     })),
     followers: driver.followers().map((follower) => ({ ...follower, id: String(follower.id) })),
   }

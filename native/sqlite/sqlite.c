@@ -270,3 +270,14 @@ int dqlite_look_at_program(sqlite3_stmt* statement) {
     found |= LookAtSteps(program->db, sub->aOp, sub->nOp);
   return found;
 }
+
+// Bytes of the token at `sql`, which is not at its end. Not of a statement's shape: values, what lists of them are made of, and
+// what SQLite skips. A value that was cut off is illegal.
+int dqlite_next_token(const char* sql, int* is_of_shape) {
+  static const unsigned char others[] = {TK_STRING, TK_INTEGER, TK_FLOAT, TK_QNUMBER, TK_BLOB,  TK_NULL,  TK_VARIABLE, TK_ILLEGAL,
+                                         TK_MINUS,  TK_COMMA,   TK_LP,    TK_RP,      TK_SEMI,  TK_SPACE, TK_COMMENT};
+  int type = 0;
+  const int bytes = (int)sqlite3GetToken((const unsigned char*)sql, &type);
+  *is_of_shape = memchr(others, type, sizeof others) == 0;
+  return bytes;
+}

@@ -66,6 +66,24 @@ test('rates and durations are those between two looks', (t) => {
   ])
 })
 
+test('statements are those that have taken time between two looks, the heaviest first', (t) => {
+  const statement = (id: string, runs: number, totalMs: number, scannedRows = 0) => ({
+    ...{ id, database: 'app', sql: `SELECT ${id} FROM a_table_with_a_long_name` },
+    ...{ runs, totalMs, scannedRows, failures: 0, longestMs: 1 },
+  })
+  const before = look(1000, { statements: [statement('idle', 9, 9000), statement('a', 10, 10), statement('b', 1, 1)] })
+  const later = [statement('idle', 9, 9000), statement('a', 2010, 110), statement('b', 5, 1001, 8000)]
+  const lines = (statements: typeof later) => textOf(reportOf(before, look(3000, { statements })), { columns: 60 })
+  t.deepEqual(lines(later).slice(9, 13), [
+    ' TIME  RUNS/S  SCANNED/S  DATABASE  STATEMENT',
+    '50.0%       2      4,000  app       SELECT b FROM a_table_w…',
+    ' 5.0%   1,000          0  app       SELECT a FROM a_table_w…',
+    '',
+  ])
+  t.regex(lines([...later, statement('new', 2, 4000)])[10]!, /^200.0% .*SELECT new/)
+  t.notRegex(lines([statement('unseen', 2, 4000), ...later.slice(1)]).join(), /unseen/)
+})
+
 test('the first look, and one after a restart, have no rates', (t) => {
   const before = look(5000, { transactions: 1000 })
   t.is(reportOf(undefined, before).transactionsPerSecond, undefined)

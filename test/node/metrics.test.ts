@@ -55,6 +55,30 @@ test('a cluster says who leads, what was committed and how far the others are', 
   t.deepEqual(JSON.parse(JSON.stringify(follower)), follower, 'it is plain JSON')
 })
 
+test('statements are counted by their shape, wherever they run, and shown without their values', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1))
+  await client.exec('CREATE TABLE a (id INTEGER PRIMARY KEY, name)')
+  const costOf = async (sql: string) => (await client.metrics())!.statements!.find((each) => each.sql === sql)!
+
+  // From the second time on the addon answers these by itself, on connections that all clients share.
+  for (let id = 1; id <= 10; id++) await client.exec('INSERT INTO a VALUES (?, ?)', [id, 'secret'])
+  await client.exec("INSERT INTO a VALUES (11, 'secret'), (12, 'secret')")
+  await t.throwsAsync(client.exec("INSERT INTO a VALUES (1, 'secret')"))
+  t.like(await costOf('INSERT INTO a VALUES (?, ?)'), { database: 'app', runs: 12, failures: 1, scannedRows: 0 })
+
+  for (let i = 0; i < 3; i++) await client.query(`SELECT id FROM a WHERE "name" = 'secret ${i}'`)
+  t.like(await costOf('SELECT id FROM a WHERE "name" = ?'), { runs: 3, scannedRows: 3 * 11 })
+
+  // Given up on the loop, run again on a worker; and rows in many batches.
+  const numbers = 'WITH RECURSIVE n(i) AS (SELECT ? UNION ALL SELECT i + ? FROM n LIMIT ?)'
+  await client.query(`${numbers} SELECT sum(i) FROM n`, [1, 1, 500_000])
+  await client.query(`${numbers} SELECT i FROM n`, [1, 1, 20_000])
+  const [sum, rows] = [await costOf(`${numbers} SELECT sum(i) FROM n`), await costOf(`${numbers} SELECT i FROM n`)]
+  t.deepEqual([sum.runs, rows.runs], [1, 1])
+  t.true(sum.longestMs > 0 && sum.totalMs >= sum.longestMs)
+  t.false(JSON.stringify(await client.metrics()).includes('secret'))
+})
+
 test('without a file descriptor to ask the system with there are figures all the same', async (t) => {
   const [node] = await startNodes(t, 1)
   const rss = process.memoryUsage.rss.bind(process.memoryUsage)
