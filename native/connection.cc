@@ -581,6 +581,7 @@ bool Statement::Begin(Use use, bool on_worker) {
     Reset();
   }
   if (connection->active_ != nullptr) connection->active_->Reset();
+  part_.ends_run = false;  // if it cannot begin there is none to take back
   connection->error_.message.clear();  // EndRolledBack would take an old one for this statement's
   if ((kind_ & kDeletesDatabase) != 0 && !connection->RequestDeletion()) return false;
   past_ = connection->past();
@@ -806,6 +807,10 @@ void Statement::CountCost(Outcome outcome) {
   costs->Add(shape_, database, sql(), part_);
   part_.time = {};
   if (outcome != Outcome::kPart) part_.time_of_run = {};
+}
+
+void Statement::TakeBackRun() {
+  if (part_.ends_run) connection_->costs_->TakeBackRun(shape_, part_);
 }
 
 void Statement::CloseAround(Outcome* result) {

@@ -134,6 +134,8 @@ class Statement {
 
   // Ends it early: a read stops; a write that has begun to yield rows is complete and commits.
   Outcome Reset();
+  // Right after a run of which nobody is told, because it is made once more: only that one counts.
+  void TakeBackRun();
   void Finalize();
   bool is_finalized() const { return handle_ == nullptr; }
   Connection* connection() const { return connection_.get(); }

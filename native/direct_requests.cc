@@ -92,11 +92,15 @@ Answerer::Reply DirectRequests::Read(Statement* statement) {
   tuple::Buffer& rows = connection->rows();
   if (outcome != Outcome::kDone || rows.size() > kAnswerBytesMax) {
     rows.Shrink(kAnswerBytesMax);  // one row may have any size, and nobody takes it from a shared connection
+    statement->TakeBackRun();
     return Leave(outcome);
   }
   if (connection != connection_.get()) connection_->LearnSchemaOf(*statement);
   // Last of all, when the statement has looked: until now nobody else has acknowledged anything.
-  if (!(BootTimeMs() < permit_->until_ms)) return {};
+  if (!(BootTimeMs() < permit_->until_ms)) {
+    statement->TakeBackRun();
+    return {};
+  }
   permit_->answered++;
   return {When::kNow, {rows.data(), rows.size()}};
 }

@@ -34,6 +34,7 @@ int64_t DirectWrites::Run() {
   const int64_t captured = client_->database()->AnnounceCaptured();
   // Without a trace it is JavaScript's, and runs again.
   client_->set_past(captured == 0 ? before : connection->past());
+  if (captured == 0) statement_->TakeBackRun();
   return captured;
 }
 

@@ -46,6 +46,12 @@ void StatementCosts::Add(uint64_t shape, std::string_view database, const char* 
   cost.longest = std::max(cost.longest, part.time_of_run);
 }
 
+void StatementCosts::TakeBackRun(uint64_t shape, const Part& part) {
+  Cost& cost = costs_[places_.at(shape)];
+  cost.runs -= part.ends_run;
+  cost.failures -= part.has_failed;
+}
+
 StatementCosts::Cost& StatementCosts::TakeIn(uint64_t shape, std::string_view database, const char* sql) {
   Cost fresh{.shape = shape, .database = std::string(database), .sql = std::string(BeginningOf(sql))};
   if (costs_.size() < kShapesMax) {

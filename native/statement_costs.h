@@ -50,6 +50,8 @@ class StatementCosts {
   static uint64_t ShapeOf(std::string_view database, const char* sql);
 
   void Add(uint64_t shape, std::string_view database, const char* sql, const Part& part);
+  // Of the part that was added last: its time stays.
+  void TakeBackRun(uint64_t shape, const Part& part);
   // The heaviest first; valid until the next Add.
   std::vector<const Cost*> Heaviest(size_t count) const;
 

@@ -79,6 +79,26 @@ test('statements are counted by their shape, wherever they run, and shown withou
   t.false(JSON.stringify(await client.metrics()).includes('secret'))
 })
 
+test('what the addon has tried by itself, and then left to JavaScript, is one run', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1))
+  await client.exec('CREATE TABLE a (id INTEGER PRIMARY KEY)')
+  const [insert, remove] = ['INSERT INTO a VALUES (?)', 'DELETE FROM a WHERE id = ?']
+  const [json, blobs] = ['SELECT json(?)', 'SELECT zeroblob(?) FROM a']
+  for (const id of [1, 2, 3]) await client.exec(insert, [id])
+  await t.throwsAsync(client.exec(insert, [1]))
+  for (const id of [3, 3, 3, 3]) await client.exec(remove, [id])
+  for (const text of ['1', '2', '3']) await client.query(json, [text])
+  await t.throwsAsync(client.query(json, ['no JSON']))
+  for (const bytes of [1, 1, 1, 5000]) await client.query(blobs, [bytes])
+
+  const { statements } = (await client.metrics())!
+  const costOf = (sql: string) => statements!.find((each) => each.sql === sql)
+  t.like(costOf(insert), { runs: 4, failures: 1 })
+  t.like(costOf(remove), { runs: 4, failures: 0 })
+  t.like(costOf(json), { runs: 4, failures: 1 })
+  t.like(costOf(blobs), { runs: 4, failures: 0 })
+})
+
 test('without a file descriptor to ask the system with there are figures all the same', async (t) => {
   const [node] = await startNodes(t, 1)
   const rss = process.memoryUsage.rss.bind(process.memoryUsage)
