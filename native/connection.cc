@@ -803,7 +803,9 @@ void Statement::CountCost(Outcome outcome) {
   part_.time_of_run += part_.time;
   part_.scanned_rows = static_cast<uint32_t>(sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_FULLSCAN_STEP, 1));
   part_.ends_run = outcome != Outcome::kPart && outcome != Outcome::kOverBudget;
-  part_.has_failed = outcome == Outcome::kError;
+  // Who has had enough rows interrupts a worker that may be making the next ones. To EXEC a row is an error.
+  const bool was_left = rows_left_ && connection_->error_.code == SQLITE_INTERRUPT;
+  part_.has_failed = (outcome == Outcome::kError && !was_left) || outcome == Outcome::kRow;
   costs->Add(shape_, database, sql(), part_);
   part_.time = {};
   if (outcome != Outcome::kPart) part_.time_of_run = {};

@@ -99,6 +99,20 @@ test('what the addon has tried by itself, and then left to JavaScript, is one ru
   t.like(costOf(blobs), { runs: 4, failures: 0 })
 })
 
+test('a stream that is left has not failed, an exec that gives rows has', async (t) => {
+  const [node] = await startNodes(t, 1)
+  const client = clientOf(t, [node!])
+  // Rows for the first message, then a search without an end.
+  const numbers = 'WITH RECURSIVE n(i) AS (SELECT ? UNION ALL SELECT i + ? FROM n) SELECT i FROM n WHERE i < ?'
+  for await (const _ of client.stream(numbers, [1, 1, 400])) break
+  await t.throwsAsync(client.exec('SELECT 1'))
+
+  const costOf = (sql: string) => node!.metrics().statements!.find((each) => each.sql === sql)
+  await until(() => costOf(numbers)?.runs === 1)
+  t.like(costOf(numbers), { failures: 0 })
+  t.like(costOf('SELECT ?'), { runs: 1, failures: 1 })
+})
+
 test('without a file descriptor to ask the system with there are figures all the same', async (t) => {
   const [node] = await startNodes(t, 1)
   const rss = process.memoryUsage.rss.bind(process.memoryUsage)
