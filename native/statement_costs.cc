@@ -53,7 +53,7 @@ void StatementCosts::TakeBackRun(uint64_t shape, const Part& part) {
 }
 
 StatementCosts::Cost& StatementCosts::TakeIn(uint64_t shape, std::string_view database, const char* sql) {
-  Cost fresh{.shape = shape, .database = std::string(database), .sql = std::string(BeginningOf(sql))};
+  Cost fresh{.shape = shape, .database = std::string(database), .sql = std::string(sql, strnlen(sql, kKeptBytesMax))};
   if (costs_.size() < kShapesMax) {
     costs_.push_back(std::move(fresh));
     places_[shape] = costs_.size() - 1;

@@ -20,7 +20,9 @@ class StatementCosts {
  public:
   using Clock = std::chrono::steady_clock;
   static constexpr size_t kShapesMax = 256;
-  static constexpr size_t kSqlBytesMax = 2048;  // of a longer text the rest is neither kept nor looked at
+  static constexpr size_t kSqlBytesMax = 2048;  // of a longer text the rest is not looked at
+  // Also in characters of three bytes more than lib/redact.ts shows, which so knows that it has to mark the text as cut.
+  static constexpr size_t kKeptBytesMax = 3 * kSqlBytesMax;
   static constexpr std::chrono::minutes kHalfLife{1};
 
   // A run, or one batch of its rows.

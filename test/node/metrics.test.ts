@@ -113,6 +113,12 @@ test('a stream that is left has not failed, an exec that gives rows has', async 
   t.like(costOf('SELECT ?'), { runs: 1, failures: 1 })
 })
 
+test('a statement that is cut says so, whatever its letters', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1))
+  await client.query(`SELECT '${'密'.repeat(3000)}' WHERE false`)
+  t.is((await client.metrics())!.statements![0]!.sql, 'SELECT ? …')
+})
+
 test('without a file descriptor to ask the system with there are figures all the same', async (t) => {
   const [node] = await startNodes(t, 1)
   const rss = process.memoryUsage.rss.bind(process.memoryUsage)
