@@ -257,7 +257,10 @@ export class DatabaseHandle {
     const replicator = this.lane.replicator
     const rolledBack = this.#rolledBack
     this.#rolledBack = undefined
-    if (rolledBack?.isTold === false) return this.#end()?.failure(sqliteInterrupt, rolledBack.text)
+    if (rolledBack?.isTold === false) {
+      this.#rolledBack = { text: rolledBack.text, isTold: true } // this answer may be skipped, too
+      return this.#end()?.failure(sqliteInterrupt, rolledBack.text)
+    }
     if (replicator.needsBarrier && !this.#inTransaction) {
       // §9.4: a fresh leader's state machine may lag behind what the previous leader acknowledged.
       this.#life.move('barrier')

@@ -48,6 +48,20 @@ test('who skips a failure on the way to EMPTY is refused once, and only if the t
   t.deepEqual(server.internalErrors, [])
 })
 
+test('so is one who skips that refusal, too', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a(x UNIQUE); BEGIN')
+  for (const sql of ['INSERT OR ROLLBACK INTO a VALUES (1), (1) RETURNING x', 'SELECT x FROM a']) {
+    client.requestQuery(sql)
+    t.is((await client.next()).type, 'failure')
+    t.is((await client.ask({ type: 'interrupt' })).type, 'empty')
+  }
+  t.regex(await client.exec('INSERT INTO a VALUES (2)'), /^9 interrupted: .* rolled back/)
+  t.is(await client.value('SELECT count(*) FROM a'), 0)
+})
+
 test('so is one whose INTERRUPT meets that failure on a worker', async (t) => {
   const server = await startServer({}, { transactionBytesMax })
   t.teardown(() => server.close())
