@@ -1002,9 +1002,10 @@ export class DatabaseHandle {
   }
 
   readonly #failEnded = (): void => {
+    const wasInTransaction = this.#inTransaction // the query may have failed by itself, and ended it
     this.#statement!.reset()
     if (!this.#afterStatement()) return
-    if (this.#inTransaction) this.#rolledBack = { text: endedReading, isTold: !this.#interrupted }
+    if (wasInTransaction) this.#rolledBack = { text: endedReading, isTold: !this.#interrupted }
     this.#rollBack()
     this.#failure(sqliteInterrupt, endedReading)
   }

@@ -1,5 +1,6 @@
 /** A query whose failure takes its transaction with it, and a client that has stopped listening to that query. */
 import test from 'ava'
+import type { Responder } from '../../lib/node/database-handle.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { startServer, WireClient } from '../support/wire.js'
 
@@ -75,6 +76,34 @@ test('so is one whose INTERRUPT meets that failure on a worker', async (t) => {
   await client.exec('INSERT INTO a VALUES (1)')
   await client.exec('ROLLBACK')
   t.is(await client.value('SELECT count(*) FROM a'), 0)
+  t.deepEqual(server.internalErrors, [])
+})
+
+test('and one whose query has failed by itself when it is ended for the write-ahead log', async (t) => {
+  const server = await startServer({}, { sqlMemoryBytesMax: 16 * 1024 * 1024 })
+  t.teardown(() => server.close())
+  await (await WireClient.open(server)).exec('CREATE TABLE a(x)')
+  const handle = server.executor.open('test')
+  const ask = (verb: 'execSql' | 'querySql', sql: string, onPart?: (resume: () => void) => void): Promise<string> =>
+    new Promise((resolve, fail) => {
+      const responder: Responder = {
+        answer: () => resolve('answered'),
+        failure: (code, text) => resolve(`${code} ${text}`),
+        fail,
+        part: (_, resume) => (setImmediate(onPart!, resume), false),
+        later: setImmediate,
+      }
+      handle[verb](responder, Buffer.from(sql), Buffer.alloc(0), 0, 0)
+    })
+  await ask('execSql', 'BEGIN; SELECT x FROM a')
+  await ask('querySql', 'SELECT zeroblob(5000) UNION ALL SELECT length(randomblob(30000000))', (resume) => {
+    resume()
+    // The worker is to end before the loop hears of it: no event can tell that.
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50)
+    handle.endReading()
+    t.true(handle.interrupt())
+  })
+  t.regex(await ask('execSql', 'INSERT INTO a VALUES (1)'), /^9 interrupted/)
   t.deepEqual(server.internalErrors, [])
 })
 
