@@ -259,6 +259,7 @@ export class Connection {
 
   /** For Statement: the outcome behind a native number. */
   outcome(code: number): StepOutcome {
+    const wasInTransaction = this.#inTransaction
     this.#inTransaction = code >= nativeInTransaction
     switch (code % nativeInTransaction) {
       case nativeOutcome.done:
@@ -268,10 +269,11 @@ export class Connection {
       case nativeOutcome.part:
         return part
       case nativeOutcome.overBudget:
+        // It has also failed, and taken its transaction with it: run again it would succeed, and nobody would know.
+        if (wasInTransaction && !this.#inTransaction) break
         return overBudget
-      default:
-        return { kind: 'error', code: this.#native.errorCode(), message: this.#native.errorMessage() }
     }
+    return { kind: 'error', code: this.#native.errorCode(), message: this.#native.errorMessage() }
   }
 
   /** For Statement: a worker has the connection until `running` resolves. */

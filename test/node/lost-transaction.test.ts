@@ -29,6 +29,21 @@ test('what follows a stream that was left is not committed by itself when its qu
   t.regex(error.message, /transactionBytesMax/)
 })
 
+test('a query that has ended its transaction is not run again because it is too much for the loop', async (t) => {
+  // A value that is too long for the loop is noticed at the end; the budget would end the query before it has failed.
+  const db = clientOf(t, await startNodes(t, 1, { limits: { transactionBytesMax, statementBudgetMs: 1000 } }))
+  await db.exec(schema)
+  const done = db.transaction(async (tx) => {
+    await tx.exec(fillCache)
+    await tx.query(`SELECT max(x = x'${'00'.repeat(70_000)}') FROM b`)
+    await tx.exec('INSERT INTO a VALUES (1)')
+  })
+  const error = await t.throwsAsync(done)
+  t.deepEqual([...(await db.query('SELECT x FROM a'))], [])
+  t.like(error, { outcome: 'none' })
+  t.regex(error.message, /transactionBytesMax/)
+})
+
 test('who skips a failure on the way to EMPTY is refused once, and only if the transaction is gone', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
