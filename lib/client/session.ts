@@ -87,6 +87,7 @@ export class Session {
   #receiver: Receiver | undefined
   #deadline: Deadline | undefined
   #isBusy = false
+  #discardedFailure: DqliteError | undefined
   #exchanges = 0
   /** Answers that nobody waits for. */
   #skippable = 0
@@ -133,6 +134,11 @@ export class Session {
   /** A PRAGMA has, or may have, changed how the server treats this connection. */
   get hasSettings(): boolean {
     return this.#hasSettings
+  }
+
+  /** The last request was a query that was cancelled, and it had failed behind the rows that were read. */
+  get discardedFailure(): DqliteError | undefined {
+    return this.#discardedFailure
   }
 
   close(reason: DqliteError = new DqliteError('CLOSED', `the session with ${this.address} is closed`)): void {
@@ -344,6 +350,8 @@ export class Session {
       for (let discarded = 0; ; discarded++) {
         const message = await this.#receive()
         if (message.type === responseCodes.rows || message.type === responseCodes.failure) {
+          if (message.type === responseCodes.failure)
+            this.#discardedFailure = this.#unexpected(this.#decode(message), 'rows')
           if (discarded < drainMessagesMax) continue
           throw this.#fail(new DqliteError('TOO_BIG', `more than ${drainMessagesMax} messages after INTERRUPT`))
         }
@@ -367,6 +375,7 @@ export class Session {
     // A session that has failed while nobody received stays busy.
     assert(!this.#isBusy)
     this.#isBusy = true
+    this.#discardedFailure = undefined
     this.#deadline = deadline
     deadline.listen((error) => {
       // The answer may be on its way: only a new connection tells it from the answer to a later request.

@@ -82,6 +82,7 @@ export class Pinned {
       leave = await this.#turn(deadline)
       // A nested one that was asked for meanwhile has its turn later.
       this.#checkOpen(tx)
+      this.#suspicion ??= this.session.discardedFailure
       if (this.#suspicion) await this.#verify(deadline)
       if (call.holdsSession) this.#isStreaming = true
       const value = await act(this.session, deadline)

@@ -378,6 +378,24 @@ test('a statement whose failure rolled everything back is noticed before the nex
   t.is(server.asked('COMMIT'), 0)
 })
 
+test('so is a query that has failed behind the rows that were read, of which a C leader says nothing more', async (t) => {
+  const server = await fakeServer(t, (request, connection) => {
+    if (request.type !== 'querySql') return undefined
+    connection.send(rowsMessage(['n'], [[1]], { done: false }))
+    connection.inTransaction = false
+    return connection.fail(13, 'database or disk is full')
+  })
+  const error = await failure(
+    t,
+    clientOf(t, [server]).transaction(async (tx) => {
+      for await (const _ of tx.stream('SELECT n')) break
+      await tx.exec('INSERT b')
+    }),
+  )
+  t.regex(error.message, /rolled the whole transaction back: database or disk is full/)
+  t.is(server.asked('INSERT b'), 0)
+})
+
 test('a statement that merely failed leaves the transaction usable', async (t) => {
   const server = await fakeServer(t)
   failing(server, 'INSERT a', 1, (connection) => connection.fail(2067, 'UNIQUE constraint failed: t.a'))
