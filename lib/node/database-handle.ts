@@ -752,8 +752,9 @@ export class DatabaseHandle {
    * keeps them (§9.7).
    */
   #stop(): void {
-    this.#statement!.reset()
-    if (this.#afterStatement()) this.#finish(noBytes)
+    const outcome = this.#statement!.reset()
+    if (outcome.kind === 'error') this.#onFailed(outcome.code, outcome.message) // it may have ended the transaction
+    else if (this.#afterStatement()) this.#finish(noBytes)
   }
 
   // ------------------------------------------------------------------------------------------ the end of a request
