@@ -589,7 +589,8 @@ bool Statement::Begin(Use use, bool on_worker) {
   rows_left_ = false;
   keeps_changes_ = false;
   around_ = Around::kNothing;
-  // PRAGMA count_changes gives a column to each write, also to one that was prepared before.
+  // PRAGMA count_changes gives a column to each write, also to one that was prepared before. And what OR FAIL has kept in a
+  // temporary table is captured by nobody: only the transaction around it lets it be run again after its budget.
   const bool writes_with_rows = !read_only_ && (kind_ & (kPragma | kVacuum)) == 0 &&
                                 (sqlite3_column_count(handle_) > 0 || (connection->has_own_state_ && changes_rows()));
   int rc = SQLITE_OK;
