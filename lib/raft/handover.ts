@@ -22,8 +22,11 @@ export function transfer(core: Core, request: number, to: ServerId | undefined):
   if (target === undefined) return 'noTarget'
   if (target === core.id || !isVoter(core.configuration, target)) return 'badTarget'
   if (leadership.hasVote && hasForgetfulVoter(leadership, core.configuration)) {
-    // Who was heard may have died since, or have a disk that stands still.
-    appendEntry(core, { type: 'barrier' })
+    // Who was heard may have died since, or have a disk that stands still. Attempts must not fill a log that commits nothing.
+    if (leadership.barrierIndex <= core.commitIndex) {
+      appendEntry(core, { type: 'barrier' })
+      leadership.barrierIndex = core.log.lastIndex
+    }
     leadership.proofIndex = core.log.lastIndex
   }
   leadership.transfer = { request, to: target, isAsked: false, ticks: 0 }

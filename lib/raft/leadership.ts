@@ -64,9 +64,11 @@ export class Leadership {
   transfer: Transfer | undefined
   /**
    * Decision 14: the end of our log when a member last began to say that it has lost entries, for it cannot have lost more; or the
-   * barrier of a transfer since. Who has not stored it is not counted on for a vote.
+   * end when a transfer began since. Who has not stored it is not counted on for a vote.
    */
   proofIndex: Index = 0
+  /** Of the last barrier that a transfer has appended. */
+  barrierIndex: Index = 0
   /** By the newest configuration. */
   hasVote = true
   readonly reads: Reads = { waiting: [], confirming: [], index: 0, question: 0, ticksInRound: 0, isSendDue: false }

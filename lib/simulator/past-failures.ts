@@ -134,4 +134,10 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'an error of the disk while an unwanted snapshot was deleted came out as an internal error',
       pinnedBy: 'snapshot-keeper.test.ts',
     },
+    {
+      run: { seed: 99900369, damage: true },
+      found:
+        'beside a voter that had lost entries each transfer that failed left a barrier in a log that committed nothing',
+      pinnedBy: 'transfer.test.ts',
+    },
   ]

@@ -518,9 +518,9 @@ export class Watch {
       raft.cachedBytes <= raft.cacheLimitBytes,
       () => `${name} keeps ${raft.cachedBytes} bytes of log in memory; the limit is ${raft.cacheLimitBytes}`,
     )
-    // One change of the members beside the transactions; what former leaders left is over with the first commit of the term.
+    // One change of the members and the barrier of a transfer beside the transactions; what former leaders left is over with the first commit of the term.
     check(
-      !raft.hasCommittedInTerm || raft.lastIndex - raft.commitIndex <= member.limits.pipelineEntriesMax + 1,
+      !raft.hasCommittedInTerm || raft.lastIndex - raft.commitIndex <= member.limits.pipelineEntriesMax + 2,
       () => `${name} leads with ${raft.lastIndex - raft.commitIndex} uncommitted entries`,
     )
     check(

@@ -273,6 +273,23 @@ for (const [name, [begin, end]] of Object.entries(obstacles))
     t.is(cluster.leader.id, 3n)
   })
 
+test('transfers that fail while nothing is committed share one barrier (decision 14)', (t) => {
+  const cluster = new Cluster(members('1', '2', '3', '4'))
+  const old = cluster.elect()
+  cluster.loseLog(2n)
+  cluster.tick(electionTimeoutTicks)
+  for (const id of [3n, 4n]) cluster.get(id).isDiskStuck = true
+  for (const request of [1, 2, 3]) {
+    t.is(cluster.step(old.id, { type: 'transfer', request, to: 3n }), undefined)
+    cluster.tick(2 * electionTimeoutTicks)
+  }
+  t.is(old.lastIndex - old.commitIndex, 1)
+
+  for (const id of [3n, 4n]) cluster.resumeDisk(id)
+  cluster.step(old.id, { type: 'transfer', request: 4, to: 3n })
+  t.is(cluster.leader.id, 3n)
+})
+
 test('a leader with a slow disk has no heir who needs its vote in place of one who has lost entries (decision 14)', (t) => {
   const cluster = new Cluster(three)
   const old = cluster.elect()
