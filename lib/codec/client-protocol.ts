@@ -24,8 +24,12 @@ export function encodeHandshake(protocol: bigint = protocolVersion): Buffer {
 export const asksForFeatures = 1n << 32n
 /** There too: a name in double quotes that nothing has is an error, and no text. */
 export const refusesQuotedTexts = 1n << 33n
+/** There too, for a member that does not lead: the connection is only for queries (docs/decisions/0029). */
+export const readsAtFollower = 1n << 34n
 /** In the second half of the answer, which is 0 where nobody asked: BATCH is known. */
 export const knowsBatch = 1
+/** There too: POSITION, REACH and WATCH are. */
+export const knowsPositions = 2
 
 /**
  * The format of CLUSTER that asks a member for its metrics instead. C dqlite refuses a format that it does not know, 1.11
@@ -45,6 +49,14 @@ export interface ServerEntry {
   readonly address: string
   /** `undefined`: the request did not ask for roles (format 0). */
   readonly role: Role | undefined
+}
+
+/** A place in the log: who has applied it has all that was acknowledged, or shown to anybody, before the leader was asked. */
+export interface Position {
+  readonly term: number
+  readonly index: number
+  /** Addresses of the members that answer queries, and will be there soon. */
+  readonly followers: readonly string[]
 }
 
 export interface DumpedFile {
@@ -83,6 +95,11 @@ export type Request =
   | { readonly type: 'describe'; readonly format: bigint }
   | { readonly type: 'weight'; readonly weight: bigint }
   | { readonly type: 'batch'; readonly databaseId: bigint; readonly statements: readonly BatchStatement[] }
+  | { readonly type: 'position' }
+  /** Answered when the member, in this term, has applied this index. */
+  | { readonly type: 'reach'; readonly term: number; readonly index: number }
+  /** Answered when the open database has another version than this one, or after `waitMs`. */
+  | { readonly type: 'watch'; readonly version: number; readonly waitMs: number }
 
 /** One statement of a BATCH; its parameters are a tuple of schema 1, also when there are none. */
 export interface BatchStatement {
@@ -154,6 +171,9 @@ export type Response =
   | { readonly type: 'metadata'; readonly failureDomain: bigint; readonly weight: bigint }
   /** For `decodeNodeMetrics`. Ours alone. */
   | { readonly type: 'metrics'; readonly json: string }
+  | ({ readonly type: 'position' } & Position)
+  /** Says something only beside another one of the same connection. */
+  | { readonly type: 'version'; readonly version: number }
 
 export type ResponseType = Response['type']
 type ResponseOf<T extends ResponseType> = Extract<Response, { readonly type: T }>
@@ -169,6 +189,8 @@ interface Field<T, Out = T> {
 const u32: Field<number> = { read: (r) => r.u32(), write: (w, v) => w.u32(v) }
 const u64: Field<bigint> = { read: (r) => r.u64(), write: (w, v) => w.u64(v) }
 const i64: Field<bigint> = { read: (r) => r.i64(), write: (w, v) => w.i64(v) }
+/** A word that a number holds exactly. */
+const index: Field<number> = { read: (r) => r.index(), write: (w, v) => w.u64(v) }
 const text: Field<string> = { read: (r) => r.text(), write: (w, v) => w.text(v) }
 /** What is compared byte by byte: names of databases and addresses. */
 const name: Field<string> = { read: (r) => r.name(), write: (w, v) => w.text(v) }
@@ -238,6 +260,19 @@ const serverList = (format: 0 | 1): Field<readonly ServerEntry[]> => ({
     }
   },
 })
+/** u64 count, then as many texts. */
+const nameList: Field<readonly string[]> = {
+  read(r) {
+    const names: string[] = []
+    // Ends with the bytes: a name takes at least 8 of them.
+    for (let left = r.index(); left > 0; left--) names.push(r.name())
+    return names
+  },
+  write(w, names) {
+    w.u64(names.length)
+    for (const each of names) w.text(each)
+  },
+}
 /** u64 count, then per file text name, u64 length, the bytes. Lengths are whole words: Go does not align (§6.2). */
 const fileList: Field<readonly DumpedFile[]> = {
   read(r) {
@@ -404,6 +439,9 @@ const requests = {
   weight: request<'weight'>(19, { weight: u64 }),
   // Ours alone, and sent only to who has said that it knows it: 1.11 does not answer what it does not know.
   batch: request<'batch'>(200, { databaseId: u64, statements: batchStatements }),
+  position: request<'position'>(201, { _unused: unusedWord }),
+  reach: request<'reach'>(202, { term: index, index }),
+  watch: request<'watch'>(203, { version: index, waitMs: index }),
 } as const satisfies Record<RequestType, RequestLayout>
 
 const requestByCode: readonly ([RequestType, RequestLayout] | undefined)[] = byCode(requests)
@@ -473,6 +511,8 @@ const responses = {
   files: response<'files'>(9, { files: fileList }),
   metadata: response<'metadata'>(10, { failureDomain: u64, weight: u64 }),
   metrics: response<'metrics'>(200, { json: text }),
+  position: response<'position'>(201, { term: index, index, followers: nameList }),
+  version: response<'version'>(203, { version: index }),
 } as const satisfies Record<ResponseType, Layout>
 
 // The same codes with the bodies that the request or the protocol word asks for.
@@ -527,6 +567,8 @@ export const encodeResponse = {
   metadata: (failureDomain: number | bigint, weight: number | bigint): Buffer =>
     writeMessage(responses.metadata, { failureDomain, weight }, 0),
   metrics: (json: string): Buffer => writeMessage(responses.metrics, { json }, 0),
+  position: (position: Position): Buffer => writeMessage(responses.position, position, 0),
+  version: (version: number): Buffer => writeMessage(responses.version, { version }, 0),
 }
 
 /**

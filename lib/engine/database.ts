@@ -63,6 +63,11 @@ const applyPartPages = 128
 const freePartImages = 1024
 /** Frames of a checkpoint in one turn of the loop: about a millisecond. */
 export const checkpointPartFrames = 4096
+/**
+ * A part of a checkpoint makes up for so many frames written. It looks at four times as many: to find those that no reader
+ * sees it goes through those that it has kept, too.
+ */
+export const framesPerCheckpointPart = checkpointPartFrames / 4
 /** A database that has lost so many pages does not wait for `checkpointFrames`: after a VACUUM they may never come. */
 const shrunkPagesMin = 1024
 
@@ -390,7 +395,7 @@ export class Database {
 
   /**
    * The same for a large one, a part in a turn of the loop. Nothing may be done to the database until it resolves, except
-   * opening an image of what was committed before.
+   * reading what was committed before.
    */
   async applyInParts(command: Uint8Array): Promise<void> {
     this.#reclaimer.moved(command.byteLength)

@@ -23,6 +23,7 @@ export class AnswerGate {
 
   readonly #chain: Chain
   readonly #replicator: Replicator
+  readonly #isAtFollower: boolean
   /** Highest index whose effects the answer may show (C2.5); 0: the committed view. */
   #dependsOn: Index = 0
   /** It may show more, which has no index so far. */
@@ -33,7 +34,9 @@ export class AnswerGate {
   #neededProofBefore = false
   #release: Release | undefined
 
-  constructor(chain: Chain) {
+  /** `isAtFollower`: the client has the proof from the leader. */
+  constructor(chain: Chain, isAtFollower: boolean) {
+    this.#isAtFollower = isAtFollower
     this.#chain = chain
     this.#replicator = chain.replicator
   }
@@ -113,7 +116,7 @@ export class AnswerGate {
    * one snapshot: what proves the first proves the rest.
    */
   #isProven(): boolean {
-    if (!this.needsProof || this.#hasAppended) return true
+    if (!this.needsProof || this.#hasAppended || this.#isAtFollower) return true
     if (!this.#replicator.mayAnswerRead) return false
     this.needsProof = false
     return true

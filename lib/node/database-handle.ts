@@ -90,6 +90,7 @@ export const sqliteFull = 13
 const sqliteInterrupt = 9
 const sqliteAbort = 4
 const sqliteCannotOpen = 14
+const sqliteReadOnly = 8
 
 /**
  * Refusals that mean "nothing has happened" to clients, who then send the whole request again; and what to say instead once
@@ -110,6 +111,9 @@ const failedBefore = 'interrupted: the statement before had failed, and its tran
 const endedReading =
   'interrupted: the query, or its transaction, held back the write-ahead log, which has reached walFramesMax'
 
+const dismissed =
+  'this member has stopped answering queries: it leads now, gets a snapshot or stops, or the database is deleted'
+
 const noThread = {
   kind: 'error',
   code: 5,
@@ -119,6 +123,8 @@ const noThread = {
 export class DatabaseHandle {
   readonly lane: Lane
   readonly connection: Connection
+  /** It is only for queries of the committed view, and is closed when this member comes to lead (decision 29). */
+  readonly isAtFollower: boolean
 
   /** What PREPARE has left here; gone with the connection. */
   readonly statements: StatementTable
@@ -168,11 +174,12 @@ export class DatabaseHandle {
    */
   #rolledBack: { readonly text: string; isTold: boolean } | undefined
 
-  constructor(lane: Lane, connection: Connection, statementsMax: number) {
+  constructor(lane: Lane, connection: Connection, statementsMax: number, isAtFollower: boolean) {
+    this.isAtFollower = isAtFollower
     this.lane = lane
     this.connection = connection
     this.statements = new StatementTable(statementsMax)
-    this.#gate = new AnswerGate(lane)
+    this.#gate = new AnswerGate(lane, isAtFollower)
   }
 
   get isClosed(): boolean {
@@ -465,6 +472,11 @@ export class DatabaseHandle {
   #enter(): boolean {
     const statement = this.#statement!
     const lane = this.lane
+    // A write lock would stop the member at the next entry, and a transaction its checkpoints.
+    if (this.isAtFollower && (!statement.isReadOnly || !statement.isCacheable || statement.isTransaction)) {
+      this.#failure(sqliteReadOnly, 'a member that does not lead answers only queries')
+      return false
+    }
     if (statement.isBoundary && this.#responder?.keepsTransaction === true) {
       this.#failure(sqliteError, 'a batch is one transaction: it takes no BEGIN, COMMIT or ROLLBACK')
       return false
@@ -697,7 +709,7 @@ export class DatabaseHandle {
    * writes with a result, so it is nothing for a read by EXEC, nor for a write by QUERY.
    */
   #remember(): void {
-    if (this.#responder?.sendsMessages !== true || this.#kind === 'prepare') return
+    if (this.#responder?.sendsMessages !== true || this.#kind === 'prepare' || this.isAtFollower) return
     const wantsRows = this.#kind === 'query' || this.#kind === 'querySql'
     if (wantsRows !== this.#statement!.isReadOnly) return
     this.connection.remember(statementCodes[this.#kind], this.#message, this.#params, this.#statement!)
@@ -1028,7 +1040,8 @@ export class DatabaseHandle {
       const wasHeld = this.#isHeldForLog
       const responder = this.#end()
       const closing = this.close()
-      if (this.#gate.hasAppended || ((state === 'worker' || state === 'sending') && wasReading) || wasHeld)
+      if (this.isAtFollower) responder?.failure(10250, dismissed)
+      else if (this.#gate.hasAppended || ((state === 'worker' || state === 'sending') && wasReading) || wasHeld)
         responder?.failure(10506, 'leadership lost')
       else responder?.failure(10250, 'not leader')
       return closing

@@ -10,13 +10,14 @@ import assert from 'node:assert/strict'
 import type { SlowStatement } from '../channels.js'
 import { encodeResponse } from '../codec/client-protocol.js'
 import { type Connection, RowsBuffer } from '../engine/connection.js'
-import { checkpointPartFrames, type Database, type Engine, pageBytes } from '../engine/database.js'
+import { type Database, type Engine, framesPerCheckpointPart, pageBytes } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
 import { ClientLine } from './client-line.js'
 import { DatabaseHandle, sqliteFull } from './database-handle.js'
 import type { Replicator } from './replicator.js'
+import type { Readers } from './state-machine.js'
 
 export interface ExecutorOptions {
   readonly engine: Engine
@@ -56,12 +57,6 @@ const pauseMsMax = 1000
  */
 const drainFactor = 16
 
-/**
- * A part of a checkpoint makes up for so many frames written. It looks at four times as many: to find those that no reader
- * sees it goes through those that it has kept, too.
- */
-const framesPerPart = checkpointPartFrames / 4
-
 /** Row buffers kept for workers; more are made when more work at once. */
 const workerRowsKept = 4
 
@@ -86,6 +81,8 @@ export class Lane {
   wantedAtMs = -Infinity
   /** The newest entry of this database; what the speculative view stands on. */
   tip: Index = 0
+  /** Each is called once, in the middle of somebody's work: when `tip` has moved, or when the handles are abandoned. */
+  readonly watchers = new Set<() => void>()
 
   /** Insertion order is the order of service. */
   readonly #queue = new Set<DatabaseHandle>()
@@ -327,6 +324,13 @@ export class Lane {
     assert(index >= this.tip)
     this.tip = index
     this.#framesEstimate += Math.ceil(commandBytes / pageBytes)
+    if (this.watchers.size > 0) this.#wakeWatchers()
+  }
+
+  #wakeWatchers(): void {
+    const watchers = [...this.watchers]
+    this.watchers.clear()
+    for (const wake of watchers) wake()
   }
 
   /**
@@ -343,7 +347,7 @@ export class Lane {
     // The WAL of a database that has shrunk begins again without us.
     this.#checkpointAt = Math.min(this.#checkpointAt, frames + this.#limits.checkpointFrames)
     if (frames < this.#checkpointAt) return true
-    const isBehind = frames > this.#checkpointAt + framesPerPart
+    const isBehind = frames > this.#checkpointAt + framesPerCheckpointPart
     switch (this.database.checkpoint()) {
       case 'done':
         this.#framesEstimate = 0
@@ -355,7 +359,7 @@ export class Lane {
         return true
       case 'readers':
         if (isBehind && frames < this.#limits.walFramesMax) return this.#waitForPart()
-        this.#checkpointAt = frames + Math.min(this.#limits.checkpointFrames, framesPerPart)
+        this.#checkpointAt = frames + Math.min(this.#limits.checkpointFrames, framesPerCheckpointPart)
         if (frames < this.#limits.walFramesMax) return true
         for (const handle of this.handles) handle.endReading()
         return this.#admits() // a request that ends hands the turn on
@@ -374,7 +378,7 @@ export class Lane {
 
   /** Only until what was written is made up for: the whole of a long WAL takes hundreds of turns. */
   #waitForPart(): false {
-    this.#checkpointAt += framesPerPart
+    this.#checkpointAt += framesPerCheckpointPart
     this.#advanceLater()
     return false
   }
@@ -390,6 +394,7 @@ export class Lane {
       return
     this.#isVoid = true
     this.refuseQueued()
+    this.#wakeWatchers()
     const tip = this.tip
     void Promise.all([...this.handles].map((handle) => handle.abandonVoid())).then(() => {
       this.replicator.hold(tip, (error) => {
@@ -410,6 +415,7 @@ export class Lane {
   }
 
   async abandonHandles(): Promise<void> {
+    this.#wakeWatchers()
     await Promise.all([...this.handles].map((handle) => handle.abandon()))
   }
 
@@ -462,7 +468,7 @@ export class Lane {
   }
 }
 
-export class Executor {
+export class Executor implements Readers {
   readonly #options: ExecutorOptions
   readonly #lanes = new Map<string, Lane>()
   readonly #rows: RowsBuffer
@@ -483,8 +489,11 @@ export class Executor {
     return this.#isStopping || this.#isClosed
   }
 
-  /** A connection to the database of that name, which is created if unknown. Throws CANNOT_OPEN, NOT_LEADER. */
-  open(name: string): DatabaseHandle {
+  /**
+   * A connection to the database of that name, which is created if unknown. `isAtFollower`: for queries, while another member
+   * leads. Throws CANNOT_OPEN, NOT_LEADER.
+   */
+  open(name: string, isAtFollower = false): DatabaseHandle {
     if (this.isStopping) throw new DqliteError('NOT_LEADER', 'not leader')
     const database = this.#options.engine.database(name)
     let lane = this.#lanes.get(name)
@@ -494,10 +503,21 @@ export class Executor {
       this.#lanes.set(name, lane)
     }
     if (lane.isVoid) throw new DqliteError('NOT_LEADER', 'not leader')
-    const handle = new DatabaseHandle(lane, database.connect(), this.#options.limits.statementsMax)
+    const handle = new DatabaseHandle(lane, database.connect(), this.#options.limits.statementsMax, isAtFollower)
     database.serveWrites(lane.takeWrite)
     lane.handles.add(handle)
     return handle
+  }
+
+  async dismiss(database?: Database): Promise<void> {
+    const lanes = [...this.#lanes.values()].filter((lane) => database === undefined || lane.database === database)
+    const readers = lanes.flatMap((lane) => [...lane.handles]).filter(({ isAtFollower }) => isAtFollower)
+    await Promise.all(readers.map((handle) => handle.abandon()))
+  }
+
+  onInTheWay(database: Database): void {
+    if (database.walFrames < this.#options.limits.walFramesMax) return
+    for (const handle of this.#lanes.get(database.name)?.handles ?? []) handle.endReading()
   }
 
   /** Statements that wait for their turn, of all databases. */

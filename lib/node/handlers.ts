@@ -7,7 +7,9 @@ import {
   asksForFeatures,
   encodeResponse,
   knowsBatch,
+  knowsPositions,
   metricsFormat,
+  readsAtFollower,
   refusesQuotedTexts,
   type Request,
 } from '../codec/client-protocol.js'
@@ -59,7 +61,11 @@ const heartbeatTimeoutMs = 15_000
 /** Pieces of a dump: one is in memory per client that dumps. */
 const dumpPieceBytes = 256 * 1024
 
+/** WATCH is answered after so long, whatever it asks for. */
+const watchMsMax = 60_000
+
 const notLeader = 10250
+const notFollowing = 'this member answers no queries now: it leads, gets a snapshot, or has another term'
 
 type Served = Exclude<Request, { type: 'connect' }>
 
@@ -72,6 +78,8 @@ const waitsForHandover: ReadonlySet<Request['type']> = new Set([
   'prepare',
   'batch',
   'open',
+  'position',
+  'watch',
   'leader',
 ])
 
@@ -127,6 +135,18 @@ export class Handlers {
         if (handle !== undefined) new Batch(client, handle, request.statements, body).start()
         return
       }
+      case 'position':
+        if (!this.#replicator.isLeader) client.failure(notLeader, 'not leader')
+        else this.#whenCurrent(client, () => client.answer(encodeResponse.position(this.#replicator.position())))
+        return
+      case 'reach':
+        client.onGone = this.#replicator.following.reach(request, (isReached) =>
+          isReached ? client.answer(encodeResponse.empty()) : client.failure(notLeader, notFollowing),
+        )
+        return
+      case 'watch':
+        this.#watch(client, request.version, request.waitMs)
+        return
       case 'finalize':
         this.#finalize(client, request.databaseId, request.statementId)
         return
@@ -164,7 +184,7 @@ export class Handlers {
         this.#cluster(client, request.format)
         return
       case 'dump':
-        if (this.#replicator.isLeader) this.#dumpWhenCurrent(client, request.name)
+        if (this.#replicator.isLeader) this.#whenCurrent(client, () => this.#dump(client, request.name))
         else if (request.isForLeader !== true) this.#dump(client, request.name)
         else if (this.#replicator.isHandingOver) this.#park(client, request, body)
         else client.failure(notLeader, 'not leader')
@@ -193,7 +213,7 @@ export class Handlers {
 
   /** Checks of §7.5 in their order: leader, database. `undefined`: answered. */
   #leaderHandle(client: Client, isDatabase0: boolean): DatabaseHandle | undefined {
-    if (!this.#replicator.isLeader) {
+    if (!this.#replicator.isLeader && client.handle?.isAtFollower !== true) {
       client.failure(notLeader, 'not leader')
       return undefined
     }
@@ -235,14 +255,36 @@ export class Handlers {
   }
 
   #open(client: Client, name: string, flags: bigint): void {
-    if (!this.#replicator.isLeader) return client.failure(notLeader, 'not leader')
+    const isAtFollower = (flags & readsAtFollower) !== 0n
+    if (isAtFollower && !this.#replicator.following.admit()) return client.failure(notLeader, notFollowing)
+    if (!isAtFollower && !this.#replicator.isLeader) return client.failure(notLeader, 'not leader')
     if (client.handle !== undefined && !client.handle.isClosed)
       return client.failure(5, 'a database for this connection is already open')
-    client.handle = this.#executor.open(name)
+    client.handle = this.#executor.open(name, isAtFollower)
     const asks = (flags & asksForFeatures) !== 0n
     if (asks) client.handle.connection.setPlainNulls()
     if ((flags & refusesQuotedTexts) !== 0n) client.handle.connection.refuseQuotedTexts()
-    client.answer(encodeResponse.db(0, asks ? knowsBatch : 0))
+    client.answer(encodeResponse.db(0, asks ? knowsBatch | knowsPositions : 0))
+  }
+
+  /** The version of a database is the index of its newest entry; it is told when a query would see that. */
+  #watch(client: Client, version: number, waitMs: number): void {
+    if (!this.#replicator.isLeader) return client.failure(notLeader, 'not leader')
+    const lane = this.#openHandle(client, true)?.lane
+    if (lane === undefined) return
+    const stopWaiting = (): void => {
+      clearTimeout(timer)
+      lane.watchers.delete(answer)
+    }
+    const answer = (): void => {
+      stopWaiting()
+      const { tip } = lane
+      this.#replicator.hold(tip, (error) => (error ? client.fail(error) : client.answer(encodeResponse.version(tip))))
+    }
+    const timer = setTimeout(answer, Math.min(waitMs, watchMsMax))
+    if (lane.tip !== version || waitMs === 0) return answer()
+    lane.watchers.add(answer)
+    client.onGone = stopWaiting
   }
 
   // ---------------------------------------------------------------------------------------------- cluster
@@ -297,15 +339,13 @@ export class Handlers {
     )
   }
 
-  // ---------------------------------------------------------------------------------------------- dump
+  // ---------------------------------------------------------------------------------------------- reads without SQL
 
-  /** A backup from the leader is a read: it must have all that was acknowledged, also right after an election. */
-  #dumpWhenCurrent(client: Client, name: string): void {
+  /** A backup from the leader, or a position, is a read: it must have all that was acknowledged, also right after an election. */
+  #whenCurrent(client: Client, read: () => void): void {
     const replicator = this.#replicator
-    if (!replicator.needsBarrier && replicator.mayAnswerRead) return this.#dump(client, name)
-    const goOn = later(client, (isCurrent: boolean) =>
-      isCurrent ? this.#dump(client, name) : client.failure(notLeader, 'not leader'),
-    )
+    if (!replicator.needsBarrier && replicator.mayAnswerRead) return read()
+    const goOn = later(client, (isCurrent: boolean) => (isCurrent ? read() : client.failure(notLeader, 'not leader')))
     const confirm = (): void => replicator.confirm((error) => setImmediate(goOn, error === undefined))
     if (replicator.needsBarrier) replicator.barrier().then(confirm, () => goOn(false))
     else confirm()

@@ -329,6 +329,7 @@ export class Node {
         onInternalError,
         onSlow: reporter.slow,
       })
+      stateMachine.readers = executor
       const dialPlain = options.dial === undefined ? dial : guarded(options.dial)
       const transport = new Transport({
         id: checked.id,

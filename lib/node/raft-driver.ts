@@ -7,6 +7,7 @@
 import { strict as assert } from 'node:assert'
 
 import { nodeChannels, type NodeName } from '../channels.js'
+import type { Position } from '../codec/client-protocol.js'
 import type { DiskState, FollowerMetrics, RaftStatus } from '../codec/node-metrics.js'
 import type { Database } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
@@ -32,6 +33,7 @@ import type { OpenedDirectory } from '../storage/open.js'
 import type { ReceivedSnapshot } from '../storage/snapshot-store.js'
 import { Applier } from './applier.js'
 import { DiskHealth, diskFailure } from './disk-health.js'
+import { Following } from './following.js'
 import { RaftCounters } from './metrics.js'
 import type { Replicator } from './replicator.js'
 import { Pipeline, type CapturedEntry, type Release } from './pipeline.js'
@@ -97,6 +99,7 @@ export class RaftDriver implements Replicator {
   readonly id: ServerId
   readonly address: string
   readonly counters = new RaftCounters()
+  readonly following: Following
   readonly #options: RaftDriverOptions
   readonly #raft: Raft
   readonly #tickMs: number
@@ -114,8 +117,11 @@ export class RaftDriver implements Replicator {
   readonly #snapshots: SnapshotKeeper
   readonly #arrivingSnapshots = new Set<Promise<void>>()
 
-  /** The term in which we lead and last index at the election: reads and writes wait until it is applied. */
-  #leading: { readonly term: Term; readonly electionIndex: Index } | undefined
+  /**
+   * The term in which we lead, and what somebody else may have shown to a client: the last index at the election, later what
+   * followers may have been told is committed. Reads and writes wait until it is applied.
+   */
+  #leading: { readonly term: Term; shownIndex: Index } | undefined
   #leadershipLostListeners: (() => void | Promise<void>)[] = []
   /** Set while the executor lets go of connections after a lost leadership; nothing is applied meanwhile. */
   #abandoning: Promise<void> | undefined
@@ -206,6 +212,11 @@ export class RaftDriver implements Replicator {
       onWarning: options.onWarning,
     })
     const isRunning = (): boolean => this.#isRunning()
+    this.following = new Following({
+      raft: this.#raft,
+      isSound: () => isRunning() && this.#abandoning === undefined,
+      dismissReaders: () => options.stateMachine.readers.dismiss(),
+    })
     this.#applier = new Applier({
       stateMachine: options.stateMachine,
       committedBytesMax: limits.committedBytesMax,
@@ -264,6 +275,7 @@ export class RaftDriver implements Replicator {
     this.#thrift.stop()
     clearImmediate(this.#flushDue)
     this.#succession.end()
+    this.following.notice()
     this.#loseLeadership()
     await this.#abandoning
     this.#requests.fail(() => new DqliteError('CLOSED', 'server is shutting down', { wire: 1 }))
@@ -471,12 +483,12 @@ export class RaftDriver implements Replicator {
   }
 
   get needsBarrier(): boolean {
-    return this.#leading !== undefined && this.#raft.lastApplied < this.#leading.electionIndex
+    return this.#leading !== undefined && this.#raft.lastApplied < this.#leading.shownIndex
   }
 
   barrier(): Promise<void> {
     if (this.#leading === undefined || !this.isLeader) return Promise.reject(notLeader())
-    return this.whenApplied(this.#leading.electionIndex)
+    return this.whenApplied(this.#leading.shownIndex)
   }
 
   get mayAnswerRead(): boolean {
@@ -509,6 +521,12 @@ export class RaftDriver implements Replicator {
     if (this.#leading === undefined) return release(notLeader())
     this.#requests.addRead(release)
     this.#afterStep()
+  }
+
+  position(): Position {
+    this.#step({ type: 'tellCommit' })
+    const { term, lastApplied, keepingUp } = this.#raft
+    return { term, index: lastApplied, followers: keepingUp }
   }
 
   whenApplied(index: Index): Promise<void> {
@@ -599,9 +617,10 @@ export class RaftDriver implements Replicator {
       if (this.#dying !== undefined) return this.#fail(this.#dying)
     }
     if (this.#leading === undefined && state === 'leader') {
-      this.#leading = { term, electionIndex: this.#raft.lastIndex }
+      this.#leading = { term, shownIndex: this.#raft.lastIndex }
     }
     this.#succession.notice()
+    this.following.notice()
     this.#permitReads()
   }
 
@@ -632,6 +651,9 @@ export class RaftDriver implements Replicator {
       if (this.#hasFailed()) return
     }
     this.#time.review()
+    // As a rule it is applied by now, but not what has to be read from the disk first.
+    if (this.#leading !== undefined)
+      this.#leading.shownIndex = Math.max(this.#leading.shownIndex, this.#raft.commitIndex)
     this.#permitReads()
     this.#tellChanges()
   }
@@ -780,6 +802,7 @@ export class RaftDriver implements Replicator {
     this.#failure = failure
     this.#time.stop()
     this.#succession.end()
+    this.following.notice()
     this.#loseLeadership()
     this.#requests.fail(leadershipLost)
     this.#options.onFailure(failure)

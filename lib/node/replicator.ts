@@ -5,9 +5,11 @@
  * Everything here is called on the loop thread. Calls are synchronous where they return a value; a call never runs a
  * callback that was given to it by an *earlier* call, with one exception that is named below (`hold`).
  */
+import type { Position } from '../codec/client-protocol.js'
 import type { Database } from '../engine/database.js'
 import type { DqliteError } from '../errors.js'
 import type { Configuration, ConfigurationChange, Index, Refusal, ServerId } from '../raft/types.js'
+import type { Following } from './following.js'
 
 export interface Replicator {
   /**
@@ -65,7 +67,10 @@ export interface Replicator {
    */
   barrier(): Promise<void>
 
-  /** Leader whose first entry of the own term is not applied yet: statements outside a transaction wait (§9.4). */
+  /**
+   * Leader that has not applied its first entry of the own term yet, or what a follower may have: statements outside a
+   * transaction wait (§9.4).
+   */
   readonly needsBarrier: boolean
 
   /**
@@ -81,6 +86,12 @@ export interface Replicator {
    * has happened. Rules as for `hold`, except for the order.
    */
   confirm(release: (error: DqliteError | undefined) => void): void
+
+  /** What a read would see now, for who wants to read it at a follower; these are told how far the log is committed. */
+  position(): Position
+
+  /** Reads while another member leads. */
+  readonly following: Pick<Following, 'admit' | 'reach'>
 
   /**
    * For responses: `release(undefined)` when `index` is applied and published and this

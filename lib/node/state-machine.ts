@@ -6,7 +6,14 @@ import { strict as assert } from 'node:assert'
 
 import { ContentDecoder, encodeContentHeader, encodeDatabaseHeader } from '../codec/data-directory.js'
 import { CommandDatabases } from '../codec/log-entry.js'
-import type { Database, DatabaseImage, Engine } from '../engine/database.js'
+import {
+  framesPerCheckpointPart,
+  pageBytes,
+  type CheckpointProgress,
+  type Database,
+  type DatabaseImage,
+  type Engine,
+} from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { Entry, Index } from '../raft/types.js'
 import { WalImageReader } from './wal-image.js'
@@ -21,6 +28,14 @@ export interface StateImage {
   close(): void
 }
 
+/** The clients that read here while entries of another leader are applied (decision 29). */
+export interface Readers {
+  /** Ends their requests and closes their connections: to this database, or to all. Never rejects. */
+  dismiss(database?: Database): Promise<void>
+  /** They keep its WAL from beginning again. */
+  onInTheWay(database: Database): void
+}
+
 /** Bytes of a piece of snapshot content: small enough not to hold the loop, large enough for LZ4. */
 const pieceBytes = 256 * 1024
 
@@ -28,6 +43,8 @@ const pieceBytes = 256 * 1024
 const largeEntryBytes = 1024 * 1024
 
 export class StateMachine {
+  /** Set by who lets them in. */
+  readers: Readers = { dismiss: () => Promise.resolve(), onInTheWay: () => undefined }
   readonly #engine: Engine
   readonly #checkpointFrames: number
   /** Transactions captured on this leader and not yet committed, in log order. */
@@ -66,8 +83,19 @@ export class StateMachine {
     database.isArriving = database.isLocal
     await database.applyInParts(entry.data)
     database.isArriving = false
-    while (database.walFrames >= this.#checkpointFrames && database.checkpoint() === 'more')
+    let frames = entry.byteLength / pageBytes
+    for (; database.walFrames >= this.#checkpointFrames; frames -= framesPerCheckpointPart) {
+      const progress = this.#checkpoint(database)
+      // Beside readers it only frees what they do not see, and must keep up with what comes.
+      if (progress !== 'more' && (progress !== 'readers' || frames <= 0)) return
       await new Promise(setImmediate)
+    }
+  }
+
+  #checkpoint(database: Database): CheckpointProgress {
+    const progress = database.checkpoint()
+    if (progress === 'readers') this.readers.onInTheWay(database)
+    return progress
   }
 
   /** As `apply`, for entries in order. */
@@ -118,12 +146,14 @@ export class StateMachine {
     if (name === undefined) return
     const database = this.#engine.replicated(name)
     const { walFrames, isDeleted } = database.apply(entry.data)
+    // The next database of this name may have another schema under the same number.
+    if (isDeleted) void this.readers.dismiss(database)
     // A deleted database is forgotten with its last connection (raft-wire §5.2); here there is none.
     if (isDeleted && database.connections === 0) {
       this.#engine.drop(name)
       return
     }
-    if (walFrames >= this.#checkpointFrames) database.checkpoint()
+    if (walFrames >= this.#checkpointFrames) this.#checkpoint(database)
   }
 
   /** Forgets what was captured and not committed. Every connection that saw it must be closed. */
@@ -159,6 +189,7 @@ export class StateMachine {
 
   /** Replaces everything by the content of a snapshot. Databases that it does not name are dropped. */
   async restore(content: AsyncIterable<Uint8Array>): Promise<void> {
+    await this.readers.dismiss()
     const decoder = new ContentDecoder()
     const restored = new Set<string>()
     let target: RestoreTarget | undefined

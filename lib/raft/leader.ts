@@ -4,7 +4,7 @@
  * asks to be sure that it leads is questions.ts; changes of the members and of the leader have files of their own, too.
  *
  * The commit index has no message of its own: it rides on the next entries or heartbeat, at most `heartbeatTicks`
- * later, as with C leaders (raft-wire §6.4).
+ * later, as with C leaders (raft-wire §6.4). Only for reads at followers that heartbeat comes at once.
  */
 import assert from 'node:assert/strict'
 import { advancePromotion, tickPromotion } from './configuration-change.js'
@@ -260,6 +260,26 @@ function getsEntries(core: Core, { promotion }: Leadership, { id, role }: Server
   return id !== core.id && (role !== 'spare' || promotion?.id === id)
 }
 
+/** The followers that may be asked for reads. */
+export function keepingUp(core: Core): Progress[] {
+  const { leadership } = core
+  if (leadership === undefined) return []
+  return core.configuration.servers
+    .filter(({ id, role }) => id !== core.id && role !== 'spare')
+    .map(({ id }) => leadership.others.get(id)!)
+    .filter(({ keepsUp }) => keepsUp)
+}
+
+export function tellCommit(core: Core): void {
+  for (const progress of keepingUp(core)) {
+    if (progress.toldCommitIndex >= core.commitIndex) continue
+    const leadership = leadershipOf(core)
+    if (progress.nextIndex <= core.commitIndex) leadership.share()
+    progress.isHeartbeatDue = true
+    leadership.isSendDue = true
+  }
+}
+
 /** Every other server that gets entries has them up to here. */
 export function heldByAll(core: Core): Index {
   const leadership = leadershipOf(core)
@@ -337,12 +357,13 @@ function sendAppend(core: Core, progress: Progress, prevIndex: Index, limit: Ind
           bytesMax: core.options.appendBytesMax,
         })
   const covered = prevIndex + entries.length
+  // A C member applies whatever it has stored up to this, a stale tail behind `covered` included (raft-wire §6.5).
+  progress.toldCommitIndex = Math.min(core.commitIndex, covered)
   core.send(progress, {
     type: 'appendEntries',
     term: core.term,
     prev: { index: prevIndex, term: prevTerm },
-    // A C member applies whatever it has stored up to this, a stale tail behind `covered` included (raft-wire §6.5).
-    commitIndex: Math.min(core.commitIndex, covered),
+    commitIndex: progress.toldCommitIndex,
     entries,
   })
   progress.ticksSinceSend = 0

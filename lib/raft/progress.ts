@@ -22,6 +22,8 @@ export class Progress {
   nextIndex: Index
   /** Highest index that any message of this leadership covered. No honest answer can exceed it. */
   sentIndex: Index = 0
+  /** The commit index of the last message. */
+  toldCommitIndex: Index = 0
   /** One of the majority that committed last, and so of the quickest: the next commit is likely to wait for it, too. */
   isNeeded = true
 
@@ -66,6 +68,11 @@ export class Progress {
   /** Heard lately, and since then neither called unreachable nor probed. */
   get isReached(): boolean {
     return this.isHeard && this.unansweredProbes === 0
+  }
+
+  /** A member of ours that gets entries and can store them: soon it has applied what is committed now. */
+  get keepsUp(): boolean {
+    return this.state === 'replicate' && this.isReached && !this.mayBeC && this.hasGoodDisk && !this.isForgetful
   }
 
   /** Of a C member, whose answers may speak of a stale tail until then (raft-wire §6.4, safety remark): see leader.ts. */

@@ -42,12 +42,14 @@ import {
   handleAppendEntriesResult,
   hasMajorityWithRoom,
   heldByAll,
+  keepingUp,
   leaderPersistFailed,
   leaderPersisted,
   leaderUnreachable,
   nextTickOfLeader,
   propose,
   replicate,
+  tellCommit,
   tickLeader,
 } from './leader.js'
 import { hasCommittedInTerm } from './leadership.js'
@@ -99,6 +101,9 @@ export class Raft {
         return propose(core, event.entries, event.isThrifty === true)
       case 'share':
         core.leadership?.share()
+        return undefined
+      case 'tellCommit':
+        tellCommit(core)
         return undefined
       case 'persisted':
         if (core.persisted(event.last)) {
@@ -310,6 +315,10 @@ export class Raft {
   get isSuccessorAway(): boolean {
     const { leadership } = this.#core
     return leadership?.transfer !== undefined && leadership.others.get(leadership.transfer.to)?.isReached !== true
+  }
+  /** Leader: addresses of the followers that will soon have applied what is committed now. Those of C are left out. */
+  get keepingUp(): string[] {
+    return keepingUp(this.#core).map(({ address }) => address)
   }
   /** Leader: a member is being caught up, and gets its vote by an entry that may be appended at any step. */
   get isPromoting(): boolean {

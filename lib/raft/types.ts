@@ -146,6 +146,8 @@ export type RaftEvent =
   | { readonly type: 'propose'; readonly entries: readonly Proposal[]; readonly isThrifty?: boolean }
   /** What was proposed thriftily goes to everybody. So it does at the next tick. */
   | { readonly type: 'share' }
+  /** Somebody is about to read at a follower: those that do not know how far the log is committed are told now. */
+  | { readonly type: 'tellCommit' }
   /** Our disk holds the log up to here; the term says which log (a truncated tail must not count). */
   | { readonly type: 'persisted'; readonly last: EntryId }
   /** Our disk failed to store entries from `first` on: they are not ours any more, a leader steps down. */

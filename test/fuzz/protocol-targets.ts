@@ -70,6 +70,9 @@ const requestsToSend: readonly ClientRequest[] = [
   { type: 'transfer', id: 3n },
   { type: 'describe', format: 0n },
   { type: 'weight', weight: 5n },
+  { type: 'position' },
+  { type: 'reach', term: 2, index: 7 },
+  { type: 'watch', version: 7, waitMs: 1000 },
   {
     type: 'batch',
     databaseId: 0n,
@@ -161,6 +164,10 @@ function encodeAgain(response: Response, options: { format: 0 | 1; legacy: boole
       return encodeResponse.metadata(response.failureDomain, response.weight)
     case 'metrics':
       return encodeResponse.metrics(response.json)
+    case 'position':
+      return encodeResponse.position(response)
+    case 'version':
+      return encodeResponse.version(response.version)
   }
 }
 
@@ -173,6 +180,8 @@ export const responseTarget: Target = {
       encodeResponse.serverLegacy('127.0.0.1:9001'),
       encodeResponse.welcome(15000),
       encodeResponse.metrics('{"id":"1"}'),
+      encodeResponse.position({ term: 2, index: 7, followers: ['a:1', 'b:2'] }),
+      encodeResponse.version(7),
       encodeResponse.servers(members, 0),
       encodeResponse.servers(members, 1),
       encodeResponse.db(0),

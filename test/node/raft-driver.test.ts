@@ -275,6 +275,25 @@ test.serial(
   },
 )
 
+test.serial(
+  'a leader answers no read while it has not applied what followers may have been told is committed',
+  async (t) => {
+    const { driver, become, hand, hold, seen } = driven(t)
+    become({ state: 'leader', leaseUntil: 5000 })
+    await settled()
+    t.deepEqual([driver.needsBarrier, seen.readsUntil], [false, 5000])
+    const applied = hold('apply in parts')
+    become({ lastIndex: 1, commitIndex: 1 })
+    t.false(driver.needsBarrier, 'nobody is told before the turn ends')
+    hand({ committed: [{ ...commandEntry(1), byteLength: 2048 }] })
+    await settled()
+    const barrier = driver.barrier()
+    t.deepEqual([driver.needsBarrier, seen.readsUntil, await fate(barrier)], [true, -Infinity, 'waits'])
+    applied()
+    t.deepEqual([await fate(barrier), driver.needsBarrier, seen.readsUntil], ['done', false, 5000])
+  },
+)
+
 test.serial('a read is answered when its round is, and refused if the core begins none', async (t) => {
   const { driver, become, hand, refusals, steps } = driven(t)
   become({ state: 'leader' })

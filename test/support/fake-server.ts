@@ -148,7 +148,10 @@ export class FakeConnection {
       case 'client':
         this.send(encodeResponse.welcome(15_000))
         return
-      case 'batch': // of which it has said that it does not know it
+      case 'batch': // of these four it has said that it does not know them
+      case 'position':
+      case 'reach':
+      case 'watch':
       case 'connect':
       case 'dump':
         this.close()

@@ -55,6 +55,19 @@ export class LoopbackReplicator implements Replicator {
     return { servers: this.servers }
   }
 
+  position(): ReturnType<Replicator['position']> {
+    return { term: 1, index: this.lastApplied, followers: [] }
+  }
+
+  /** Nobody else leads. */
+  readonly following: Replicator['following'] = {
+    admit: () => false,
+    reach: (_, release) => {
+      release(false)
+      return () => undefined
+    },
+  }
+
   get lastIndex(): Index {
     return this.#lastIndex
   }
