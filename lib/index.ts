@@ -51,6 +51,8 @@ export type {
   RowStream,
   Statement,
 } from './client/calls.js'
+export type { ReadFrom } from './client/followers.js'
+export type { WatchOptions } from './client/changes.js'
 export type { Sql } from './client/template.js'
 export type { BatchItem, BatchOptions, BatchResult } from './client/batch-call.js'
 export type { Member } from './client/discovery.js'

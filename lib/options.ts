@@ -347,7 +347,14 @@ export const clientOptions = {
     'sessions',
     1,
     10_000,
-    'Connections to the leader; beyond, calls wait. Transactions and streams leave two for others.',
+    'Connections to the leader, and as many to a follower; beyond, calls wait. Transactions and streams leave two for others.',
+  ),
+  staleMsMax: number(
+    0,
+    'ms',
+    0,
+    3_600_000,
+    "With `readFrom: 'follower'`: rows may lack what others have committed in this time, and need no word with the leader meanwhile.",
   ),
   waitersMax: number(10_000, 'calls', 0, 10_000_000, 'Calls waiting for a session; beyond, they fail with BUSY.'),
   transactionRunsMax: number(

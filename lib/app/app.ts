@@ -118,6 +118,8 @@ const databaseOptionNames: Readonly<Record<keyof AppDatabaseOptions, true>> = {
   integers: true,
   dates: true,
   retryBusy: true,
+  readFrom: true,
+  staleMsMax: true,
   timeoutMs: true,
   probeTimeoutMs: true,
   sessionsMax: true,

@@ -56,7 +56,7 @@ export function checkText(verb: string, sql: unknown, parameters: unknown): void
     throw new DqliteError(
       'BAD_PARAMETER',
       sql instanceof Sql
-        ? `${verb} takes a text; a statement in place is awaited itself, or has .${verb}()`
+        ? `${verb} takes a text; a statement in place ${verb === 'watch' ? 'has .sql and .parameters' : `is awaited itself, or has .${verb}()`}`
         : `${verb} takes the text of a statement, not ${sql === null ? 'null' : typeof sql}`,
     )
   if (!Array.isArray(parameters))

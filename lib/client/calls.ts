@@ -72,6 +72,8 @@ export interface Call {
   readonly isRepeatable: boolean
   /** It changes nothing: however it ends, nothing has happened. */
   readonly isRead: boolean
+  /** One query that only reads, and so nothing for the leader alone. */
+  readonly mayAskFollower?: boolean
   /** It keeps the session beyond the first answer, while the program works. */
   readonly holdsSession?: boolean
   /** An error of the server may come after a part of it was committed. */
@@ -486,6 +488,7 @@ function queryCall(command: Command, options: QueryOptions): Call & { readonly s
     what: 'the query',
     sql: textOf(command),
     isRead,
+    mayAskFollower: isRead,
     isRepeatable: checkedFlag('idempotent', options.idempotent) === true || isRead,
     retryBusy: checkedFlag('retryBusy', options.retryBusy),
     timeoutMs: options.timeoutMs,

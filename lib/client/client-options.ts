@@ -8,6 +8,7 @@ import { checkedFlag, refuseUnknown, type ClientLimits, type TlsOptions } from '
 import type { ServerId } from '../raft/types.js'
 import { checkRowOptions, type CallOptions } from './calls.js'
 import type { Neighbour } from './discovery.js'
+import type { ReadFrom } from './followers.js'
 import type { Dial } from './session.js'
 import type { TransactionMode } from './transaction.js'
 
@@ -26,6 +27,12 @@ export interface ClientOptions extends Partial<ClientLimits> {
    * the writer wait for its turn for its `busyTimeoutMs`.
    */
   readonly retryBusy?: boolean
+  /**
+   * Who runs `query` and `stream` of what only reads, outside of transactions. `follower`: a member that does not lead, in an
+   * App its own member; the leader is only asked how far its log is, so the rows are as new as with `leader` (default) unless
+   * `staleMsMax` allows older ones. Where no follower can, the leader does.
+   */
+  readonly readFrom?: ReadFrom
   /** Opens connections, for tunnels and proxies. TCP and Unix sockets without it. */
   readonly dial?: Dial
   /** Mutual TLS, on what `dial` opens: members must be who their certificates say, and demand ours. */
@@ -131,6 +138,8 @@ const optionNames: Readonly<Record<keyof (ClientOptions & { signal: never }), tr
   integers: true,
   dates: true,
   retryBusy: true,
+  readFrom: true,
+  staleMsMax: true,
   dial: true,
   tls: true,
   onSlow: true,
@@ -161,4 +170,9 @@ export function checkOptions(options: ClientOptions): void {
   if (database !== undefined && (typeof database !== 'string' || database === ''))
     throw new DqliteError('BAD_OPTION', 'option database must be the name of a database')
   checkRowOptions(options)
+  const { readFrom = 'leader', staleMsMax = 0 } = options
+  if (readFrom !== 'leader' && readFrom !== 'follower')
+    throw new DqliteError('BAD_OPTION', `option readFrom is ${String(readFrom)}; it must be leader or follower`)
+  if (readFrom === 'leader' && staleMsMax !== 0)
+    throw new DqliteError('BAD_OPTION', "option staleMsMax is only for readFrom: 'follower'")
 }

@@ -2,6 +2,7 @@
  * The client of a cluster, as programs see it: SQL on its leader, transactions, members. Decides when a transaction runs
  * again. Does not know when a single request is sent again (leases.ts), nor bytes or sockets.
  */
+import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError, toldToCaller } from '../errors.js'
 import type { NodeMetrics } from '../codec/node-metrics.js'
 import { queryChannel, transactionChannel } from '../channels.js'
@@ -34,6 +35,7 @@ import {
   type Lease,
   type Parameters,
   type Row,
+  type RowList,
 } from './calls.js'
 import {
   checkMode,
@@ -56,6 +58,7 @@ import { checkedDial, lockHint, type Session } from './session.js'
 import { aboutForeignKeys, onlyReads } from './sql-text.js'
 import { tracedTransaction, tracedWhole } from './tracing.js'
 import { checkCallback, Pinned, Transaction, type TransactionMode } from './transaction.js'
+import { Changes, type WatchOptions } from './changes.js'
 
 export type { ClientOptions, SlowCall, TransactionOptions } from './client-options.js'
 
@@ -85,6 +88,7 @@ export class Client extends Calls {
   readonly #discovery: Discovery
   readonly #pool: Pool
   readonly #leases: Leases
+  readonly #changes: Changes
   /** Only where somebody wants to hear of slow calls. */
   readonly #onEnded: OnEnded | undefined
   readonly #keepsSettings: boolean
@@ -134,7 +138,12 @@ export class Client extends Calls {
     this.#log = logger && new Log({ database }, logger)
     if (onSlow !== undefined || logger !== undefined) this.#onEnded = this.#tellIfSlow.bind(this)
     this.#keepsSettings = keepsSettings
-    this.#leases = new Leases(this.#pool, { timeoutMs: this.#limits.timeoutMs, retryBusy: options.retryBusy ?? false })
+    const { timeoutMs, staleMsMax } = this.#limits
+    const reads = { staleMsMax, probeTimeoutMs, neighbour: neighbour?.address, isLedHere: () => discovery.isLedHere }
+    const defaults = { timeoutMs, retryBusy: options.retryBusy ?? false }
+    this.#leases = new Leases(this.#pool, defaults, options.readFrom === 'follower' ? reads : undefined)
+    const onChange = (): void => this.#leases.onChange()
+    this.#changes = new Changes({ discovery, prepare, silenceMs: probeTimeoutMs, timeoutMs, onChange })
     this.executor = {
       database,
       rowDefaults: { integers, dates },
@@ -148,6 +157,23 @@ export class Client extends Calls {
         })
       },
     }
+  }
+
+  /**
+   * The rows of a query, for `for await`: now, and again whenever they are others, whoever has written and whoever leads.
+   * States in between may be left out, the last one never is. It goes on until the loop is left or the client is closed; it
+   * throws ABORTED at its `signal`, and what `query` throws, also NO_LEADER when there is none for the client's `timeoutMs`.
+   */
+  watch<R extends readonly SqlValue[] = SqlValue[]>(
+    sql: string,
+    parameters: Parameters | undefined,
+    options: WatchOptions & { readonly rowMode: 'array' },
+  ): AsyncGenerator<RowList<R>, void>
+  watch<R = Row>(sql: string, parameters?: Parameters, options?: WatchOptions): AsyncGenerator<RowList<R>, void>
+  watch<R>(sql: string, parameters: Parameters = [], options: WatchOptions = {}): AsyncGenerator<RowList<R>, void> {
+    this.#checkDatabase()
+    if (this.isClosed) throw new DqliteError('CLOSED', 'the client is closed')
+    return this.#changes.watch(this, sql, parameters, options)
   }
 
   // ------------------------------------------------------------------------------------------------ transactions
@@ -239,6 +265,7 @@ export class Client extends Calls {
         } finally {
           if (!begun.session.isUsable) this.#pool.dropServer(begun.session.address)
           begun.release()
+          this.#leases.onChange()
         }
         await whole.sleep(backoffMs(runs, rerunBackoff))
       }
@@ -492,6 +519,7 @@ export class Client extends Calls {
   }
 
   async #close(grace: Deadline): Promise<void> {
+    this.#changes.close()
     this.#discovery.closeAfterSearchOf(lastSearchMs)
     try {
       await grace.race(this.#pool.close())

@@ -106,6 +106,18 @@ export class Deadline {
     })
   }
 
+  /** For a step that has an alternative: it gets `msMax`, or half of what is left. */
+  async part<T>(msMax: number, act: (part: Deadline) => Promise<T>): Promise<T> {
+    this.check()
+    const timeoutMs = Math.min(msMax, this.remainingMs / 2)
+    const part = new Deadline({ timeoutMs, signals: this.#signals, what: this.what })
+    try {
+      return await act(part)
+    } finally {
+      part.dispose()
+    }
+  }
+
   sleep(ms: number): Promise<void> {
     if (this.#error) return Promise.reject(this.#error)
     return new Promise((resolve, reject) => {

@@ -111,6 +111,11 @@ export class Discovery {
     return leader === this.#former ? undefined : leader
   }
 
+  /** The member in this process leads. */
+  get isLedHere(): boolean {
+    return this.own !== undefined && this.own === this.#options.neighbour?.address
+  }
+
   /** Replaces what CLUSTER said before; the addresses that the caller gave stay known. */
   learn(members: readonly Member[]): void {
     if (members.length > 0) this.#members = members.slice(0, membersMax)
@@ -146,22 +151,8 @@ export class Discovery {
    */
   async successorOf(address: string): Promise<string | undefined> {
     const asking = new AbortController()
-    const leads = async (server: string): Promise<boolean> => {
-      const deadline = new Deadline({
-        timeoutMs: this.#options.probeTimeoutMs,
-        signals: [asking.signal, this.#closed.signal],
-        what: `asking ${server} who leads`,
-      })
-      try {
-        const { session, leader } = await this.#ask(server, deadline)
-        session.close()
-        return leader === server
-      } catch {
-        return false // whatever it said, or did not say
-      } finally {
-        deadline.dispose()
-      }
-    }
+    const leads = async (server: string): Promise<boolean> =>
+      (await this.#probe(server, asking.signal))?.leader === server
     const others = this.addresses.filter((server) => server !== address).slice(0, probesMax)
     const isAlive = leads(address)
     try {
@@ -171,6 +162,29 @@ export class Discovery {
       return isOnlySlow === true ? undefined : successor
     } finally {
       asking.abort(unwanted)
+    }
+  }
+
+  /** It answers a new connection. */
+  async isThere(address: string): Promise<boolean> {
+    return (await this.#probe(address)) !== undefined
+  }
+
+  /** Undefined: it has not answered. */
+  async #probe(server: string, signal?: AbortSignal): Promise<Pick<Asked, 'leader'> | undefined> {
+    const deadline = new Deadline({
+      timeoutMs: this.#options.probeTimeoutMs,
+      signals: [signal, this.#closed.signal],
+      what: `asking ${server} who leads`,
+    })
+    try {
+      const asked = await this.#ask(server, deadline)
+      asked.session.close()
+      return asked
+    } catch {
+      return undefined // whatever it said, or did not say
+    } finally {
+      deadline.dispose()
     }
   }
 

@@ -7,10 +7,14 @@
  *              │        ├─ NOT_LEADER, or lost before it was sent ─► forget the leader, again until the deadline
  *              │        ├─ lost on the way ─► reads and idempotent calls: again; others: outcome unknown, thrown
  *              └────────┴─ anything else ─► thrown
+ *
+ * A client that reads from followers asks one of them first, once. Whatever goes wrong there, the leader is asked next.
  */
+import type { Position } from '../codec/client-protocol.js'
 import { DqliteError } from '../errors.js'
 import { isPartial, withOutcome, type Call, type Lease, type Progress } from './calls.js'
 import { Deadline, Doubt, backoffMs, knownNotSent } from './deadline.js'
+import { Followers, nobodyFollows, type FollowersOptions } from './followers.js'
 import type { Use } from './places.js'
 import { leaderLost, type Pool } from './pool.js'
 import type { Session } from './session.js'
@@ -41,13 +45,30 @@ interface Defaults {
   readonly retryBusy: boolean
 }
 
+/** Of a client that reads from followers. */
+export interface FollowerReads extends Omit<FollowersOptions, 'ask'> {
+  /** For each step before the query itself. */
+  readonly probeTimeoutMs: number
+  /** The member in this process leads: nobody is nearer. */
+  readonly isLedHere: () => boolean
+}
+
+const positionCall: Call = { what: 'asking how far the log is', isRead: true, isRepeatable: true }
+
 export class Leases {
   readonly #pool: Pool
   readonly #defaults: Defaults
+  readonly #reads: (FollowerReads & { readonly followers: Followers }) | undefined
 
-  constructor(pool: Pool, defaults: Defaults) {
+  constructor(pool: Pool, defaults: Defaults, reads?: FollowerReads) {
     this.#pool = pool
     this.#defaults = defaults
+    this.#reads = reads && { ...reads, followers: new Followers({ ...reads, ask: () => this.#askPosition() }) }
+  }
+
+  /** The database may have changed, and the program may know: no later read shows less. */
+  onChange(): void {
+    this.#reads?.followers.outdate()
   }
 
   /** For a call of one step. */
@@ -94,6 +115,13 @@ export class Leases {
     let previous: DqliteError | undefined
     const doubt = new Doubt()
     try {
+      if (this.#reads?.isLedHere() === false && call.mayAskFollower === true) {
+        const read = await this.#readAtFollower(call, act, use, deadline)
+        if (read !== undefined) {
+          onEnded?.(call, startMs, undefined)
+          return new HeldSession(read.value, read.session, deadline, call, use, isWhole, this.#pool)
+        }
+      }
       for (let tries = 0; ; tries++) {
         let session: Session
         try {
@@ -118,6 +146,8 @@ export class Leases {
           if (!(error instanceof DqliteError) || verdict === 'no' || (verdict === 'busy' && !retryBusy)) throw error
           previous = error
           doubt.note(error)
+        } finally {
+          if (!call.isRead) this.onChange()
         }
       }
     } catch (error) {
@@ -128,6 +158,46 @@ export class Leases {
       onEnded?.(call, startMs, shown)
       throw shown
     }
+  }
+
+  /** Undefined: it is for the leader, which also words what is wrong with the query or the cluster. */
+  async #readAtFollower<T>(
+    call: Call,
+    act: (session: Session, deadline: Deadline) => Promise<T>,
+    use: Use,
+    deadline: Deadline,
+  ): Promise<{ value: T; session: Session } | undefined> {
+    const { followers, probeTimeoutMs } = this.#reads!
+    let address: string | undefined
+    let session: Session | undefined
+    try {
+      const asked = followers.position()
+      const position =
+        asked instanceof Promise ? await deadline.part(probeTimeoutMs, (part) => part.race(asked)) : asked
+      address = followers.choose(position)
+      if (address === undefined) return undefined
+      const acquired = (session = await this.#pool.acquire(use, deadline, address))
+      if (!session.hasReached(position)) await deadline.part(probeTimeoutMs, (part) => acquired.reach(position, part))
+      const value = await act(session, deadline)
+      followers.onAnswered(address)
+      return { value, session }
+    } catch (cause) {
+      const error = session === undefined ? knownNotSent(cause) : judge(cause, session, call, this.#pool).error
+      // Without a session BUSY is of this client's own.
+      const isToBlame = session === undefined ? (error as Partial<DqliteError>).code !== 'BUSY' : !session.isUsable
+      if (session !== undefined) this.#pool.release(session, use)
+      if (!(error instanceof DqliteError)) throw error
+      if (deadline.error !== undefined) throw error
+      if (address !== undefined && isToBlame) followers.onFailed(address)
+      return undefined
+    }
+  }
+
+  /** It is a step of the calls that wait for it, and let in with them. */
+  async #askPosition(): Promise<Position> {
+    const lease = await this.#lease(positionCall, (session, end) => session.position(end), undefined, new Doubt())
+    lease.release()
+    return lease.value ?? nobodyFollows
   }
 }
 
@@ -145,7 +215,7 @@ function judge(cause: unknown, session: Session, call: Call, pool: Pool): Judgem
   const isHandleLost = cause.code === 'NOT_FOUND' // leadership was lost and regained (client-protocol §9.5)
   const isNotLeader = cause.code === 'NOT_LEADER' || isHandleLost
   if (isNotLeader || cause.code === 'LEADERSHIP_LOST') session.close()
-  if (!session.isUsable) pool.dropServer(session.address)
+  if (!session.isUsable) pool.dropLike(session)
   const judged = session.hasRefusedWhole(cause) ? { ...call, isSeveral: false } : call
   const error = withOutcome(cause, judged)
   const mayRepeat = call.isRepeatable || (!isPartial(cause, judged) && (cause.retryable || isHandleLost))

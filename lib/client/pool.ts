@@ -1,5 +1,5 @@
 /**
- * Sessions with the leader: opened when there is a place and none is idle, kept for the next call. A session that
+ * Sessions with the leader, and with one follower: opened when there is a place and none is idle, kept for the next call. A session that
  * failed is not taken back, and all idle ones with a server go when that server turns out not to lead. Does not know
  * who gets a place first, what is done with a session, nor whether to do it again.
  */
@@ -33,6 +33,7 @@ export interface PoolOptions {
 export class Pool {
   readonly #options: PoolOptions
   readonly #idle: Session[] = []
+  readonly #idleAtFollower: Session[] = []
   readonly #opening = new Set<Session>()
   readonly #busy = new Set<Session>()
   /** Busy ones that wait for the program, not it for them, and how far it is. */
@@ -52,7 +53,7 @@ export class Pool {
     this.#silence = new Silence({
       sessions: this.#busy,
       silenceMs: options.silenceMs,
-      onSilence: (address) => this.#onSilence(address),
+      onSilence: async (address) => void (await Promise.all([this.#ifReplaced(address), this.#ifGone(address)])),
     })
   }
 
@@ -72,14 +73,18 @@ export class Pool {
     this.#settleClose()
   }
 
-  /** Every acquired session is released, whatever happened to it. */
-  async acquire(use: Use, deadline: Deadline): Promise<Session> {
+  /** With the leader, or with this follower. Every acquired session is released, whatever happened to it. */
+  async acquire(use: Use, deadline: Deadline, follower?: string): Promise<Session> {
     deadline.check()
     if (this.#isDestroyed) throw closed()
     if (!this.#places.take(use)) await this.#places.wait(use, deadline)
     try {
       // Somebody may have learned meanwhile that this is not the leader; the first request will say so.
-      const session = this.#takeIdle() ?? (await this.#open(deadline))
+      const session =
+        follower === undefined
+          ? (takeIdle(this.#idle, this.#options.discovery.own) ?? (await this.#open(deadline)))
+          : (takeIdle(this.#idleAtFollower, follower) ??
+            (await deadline.part(this.#options.silenceMs, (part) => this.#open(part, follower))))
       if (this.#isDestroyed) {
         session.close()
         throw closed()
@@ -116,20 +121,36 @@ export class Pool {
     for (const session of this.#idle.filter((idle) => idle.address === address)) session.close()
   }
 
+  /** This session has failed: so would the others with its server. */
+  dropLike({ address, isAtFollower }: Session): void {
+    if (!isAtFollower) return this.dropServer(address)
+    for (const session of this.#idleAtFollower.filter((idle) => idle.address === address)) session.close()
+  }
+
+  #busyAt(address: string, isAtFollower: boolean): Session[] {
+    return [...this.#busy].filter((session) => session.address === address && session.isAtFollower === isAtFollower)
+  }
+
   /** Whoever leads now, the answers that `address` owes can no longer tell what has happened. */
-  async #onSilence(address: string): Promise<void> {
+  async #ifReplaced(address: string): Promise<void> {
+    if (this.#busyAt(address, false).length === 0) return
     const successor = await this.#options.discovery.successorOf(address)
     if (successor === undefined) return
     this.dropServer(address)
     const reason = `${address} does not answer any more, and ${successor} leads now`
-    for (const session of [...this.#busy])
-      if (session.address === address) session.close(new DqliteError('CONNECTION_LOST', reason))
+    for (const session of this.#busyAt(address, false)) session.close(new DqliteError('CONNECTION_LOST', reason))
+  }
+
+  /** A follower is replaced by nobody: it only has to be there. */
+  async #ifGone(address: string): Promise<void> {
+    if (this.#busyAt(address, true).length === 0 || (await this.#options.discovery.isThere(address))) return
+    const reason = `${address} does not answer any more`
+    for (const session of this.#busyAt(address, true)) session.close(new DqliteError('CONNECTION_LOST', reason))
   }
 
   /** For every session there is: a statement is forgotten. */
   forEach(act: (session: Session) => void): void {
-    for (const session of this.#idle) act(session)
-    for (const session of this.#busy) act(session)
+    for (const session of [...this.#idle, ...this.#idleAtFollower, ...this.#busy]) act(session)
   }
 
   /** Further calls wait until `close` refuses them, or the process ends. Resolves when the others have ended. */
@@ -180,7 +201,7 @@ export class Pool {
     this.#isDestroyed = true
     this.#onDrained?.()
     this.#places.refuseWaiters(closed())
-    for (const session of [...this.#idle]) session.close()
+    for (const session of [...this.#idle, ...this.#idleAtFollower]) session.close()
     for (const session of this.#opening) session.close(closed())
     for (const session of [...this.#busy]) session.close(reason)
   }
@@ -189,18 +210,12 @@ export class Pool {
     if (this.#calls === forgotten) this.#onDrained?.()
   }
 
-  #takeIdle(): Session | undefined {
-    const { own } = this.#options.discovery
-    for (;;) {
-      const session = this.#idle.pop() // the last one used: it has the statements, and the others may time out
-      if (session) session.onClosed = () => undefined
-      if (session === undefined || own === undefined || session.address === own) return session
-      session.close()
-    }
-  }
-
-  async #open(deadline: Deadline): Promise<Session> {
-    const session = await this.#options.discovery.connect(deadline)
+  async #open(deadline: Deadline, follower?: string): Promise<Session> {
+    const { discovery } = this.#options
+    const session = await (follower === undefined
+      ? discovery.connect(deadline)
+      : discovery.connectTo(follower, deadline))
+    session.isAtFollower = follower !== undefined
     this.#opening.add(session)
     try {
       if (this.#isDestroyed) throw closed()
@@ -208,7 +223,7 @@ export class Pool {
       return session
     } catch (error) {
       session.close()
-      if (error instanceof DqliteError && leaderLost.has(error.code)) this.dropServer(session.address)
+      if (error instanceof DqliteError && leaderLost.has(error.code)) this.dropLike(session)
       throw error
     } finally {
       this.#opening.delete(session)
@@ -216,11 +231,22 @@ export class Pool {
   }
 
   #keep(session: Session): void {
-    this.#idle.push(session)
+    const idle = session.isAtFollower ? this.#idleAtFollower : this.#idle
+    idle.push(session)
     session.onClosed = () => {
-      const at = this.#idle.indexOf(session)
-      if (at >= 0) this.#idle.splice(at, 1)
+      const at = idle.indexOf(session)
+      if (at >= 0) idle.splice(at, 1)
     }
+  }
+}
+
+/** With this server, if it is known with which; others are closed on the way. */
+function takeIdle(idle: Session[], address: string | undefined): Session | undefined {
+  for (;;) {
+    const session = idle.pop() // the last one used: it has the statements, and the others may time out
+    if (session) session.onClosed = () => undefined
+    if (session === undefined || address === undefined || session.address === address) return session
+    session.close()
   }
 }
 

@@ -12,12 +12,15 @@ import {
   encodeHandshake,
   encodeRequest,
   knowsBatch,
+  knowsPositions,
   metricsFormat,
+  readsAtFollower,
   refusesQuotedTexts,
   responseCodes,
   unrecognizedRequestText,
   type ClientBatchStatement,
   type ClientRequest,
+  type Position,
   type Response,
   type ResponseType,
   type ServerEntry,
@@ -75,6 +78,8 @@ export class Session {
   readonly address: string
   /** A larger request is not sent. */
   requestBytesMax: number
+  /** To be set before `open`: it is for queries at a member that does not lead. */
+  isAtFollower = false
   readonly #socket: Wire
   readonly #messages: MessageStream
   readonly #messageBytesMax: number
@@ -93,6 +98,9 @@ export class Session {
   #skippable = 0
   #hasGreeted: boolean
   #hasBatch = false
+  #hasPositions = false
+  /** The server has applied its log up to here. */
+  #reachedIndex = 0
   #failure: DqliteError | undefined
   #hasSettings = false
   #isMute = false
@@ -210,7 +218,8 @@ export class Session {
   /** Opens the database, and asks for the members in the same write; a server that does not say them is no worse. */
   async open(name: string, allowsQuotedTexts: boolean, deadline: Deadline): Promise<readonly ServerEntry[]> {
     assert(this.#databaseId === undefined)
-    const flags = allowsQuotedTexts ? asksForFeatures : asksForFeatures | refusesQuotedTexts
+    let flags = allowsQuotedTexts ? asksForFeatures : asksForFeatures | refusesQuotedTexts
+    if (this.isAtFollower) flags |= readsAtFollower
     const [db, servers] = await this.requests(
       // "volatile" is what every Go client sends; servers ignore both fields (client-protocol §5), but for ours.
       [
@@ -223,7 +232,43 @@ export class Session {
     if (db instanceof DqliteError) throw db
     this.#databaseId = db.id
     this.#hasBatch = (db.features & knowsBatch) !== 0
+    this.#hasPositions = (db.features & knowsPositions) !== 0
     return servers instanceof DqliteError ? [] : servers.servers
+  }
+
+  /** Of the leader. Undefined: it is one of C dqlite's. */
+  async position(deadline: Deadline): Promise<Position | undefined> {
+    return this.#hasPositions ? this.request({ type: 'position' }, 'position', deadline) : undefined
+  }
+
+  hasReached({ index }: Position): boolean {
+    return this.#reachedIndex >= index
+  }
+
+  /** Of a follower: resolves when its queries show all up to there. */
+  async reach({ term, index }: Position, deadline: Deadline): Promise<void> {
+    if (!this.#hasPositions) throw this.#fail(new DqliteError('PARSE', unrecognizedRequestText))
+    await this.request({ type: 'reach', term, index }, 'empty', deadline)
+    this.#reachedIndex = index
+  }
+
+  /** A number that is another one when the database has changed. While it is the `known` one the answer takes `waitMs`. */
+  async version(known: number | undefined, waitMs: number, deadline: Deadline): Promise<number> {
+    if (this.#hasPositions) {
+      const request = { type: 'watch', version: known ?? 0, waitMs: known === undefined ? 0 : waitMs } as const
+      return (await this.request(request, 'version', deadline)).version
+    }
+    // C dqlite cannot be made to wait, but its SQLite counts the commits of other connections.
+    if (known !== undefined) await deadline.sleep(waitMs)
+    const [databaseId, sql, params] = [BigInt(this.databaseId), 'PRAGMA data_version', new Uint8Array()]
+    const { rows, done } = await this.query(
+      { type: 'querySql', schema: 0, databaseId, sql, params },
+      {},
+      deadline,
+    ).next()
+    const version = rows[0]?.[0]
+    if (!done || typeof version !== 'number') throw this.#fail(this.#badResponse(`no number for ${sql}`))
+    return version
   }
 
   get databaseId(): number {

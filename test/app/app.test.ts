@@ -67,6 +67,20 @@ test('three members that are opened at once become three voters, and say so in e
   await until(() => events.some(({ id, after }) => id === apps[2]!.id && after?.role === 'spare'), 'an event')
 })
 
+test("with readFrom follower each program's own member answers its queries, whether it leads or not", async (t) => {
+  const { apps } = await openApps(t, 3)
+  await allSee(apps, 'voter,voter,voter')
+  await apps[1]!.db('t').exec('CREATE TABLE k (v); INSERT INTO k VALUES (1)')
+  for (const [i, app] of apps.entries()) {
+    const db = app.db('t', { readFrom: 'follower' })
+    const sql = `SELECT v AS v${i} FROM k`
+    await until(async () => {
+      t.deepEqual([...(await db.query(sql))], [{ [`v${i}`]: 1 }])
+      return app.node.metrics().statements!.some((statement) => statement.sql === sql)
+    }, `member ${i} has run its query`)
+  }
+})
+
 test('no request fails while the leader closes', async (t) => {
   const { apps } = await openApps(t, 3)
   await allSee(apps, 'voter,voter,voter')

@@ -18,6 +18,7 @@ import {
   type Kind,
   type MemberProcess,
 } from '../support/members.js'
+import { WireClient } from '../support/wire.js'
 
 const test = cMissing === undefined ? anyTest.serial : anyTest.serial.skip
 
@@ -286,6 +287,34 @@ test('no database is begun whose pages a C member would write into one with a lo
   await create('db100')
   await cluster.with((db) => db.exec('INSERT INTO db1 VALUES (1)'), { database: 'db1' })
   for (const name of ['db1', 'db10', 'db100']) await cluster.identical(name)
+})
+
+test('reads from followers and watches go on whichever kind leads, and no C member is read from', async (t) => {
+  const cluster = await MixedCluster.start(t, ['ours', 'C', 'ours'])
+  const [ours, c, third] = cluster.members
+  const writer = cluster.client({ database: 'app' })
+  const reader = cluster.client({ database: 'app', readFrom: 'follower', probeTimeoutMs: 400 })
+  await writer.exec(createTable)
+  const counts = reader.watch('SELECT count(*) AS n FROM t')
+  t.like((await counts.next()).value, [{ n: 0 }])
+  let rows = 0
+  for (const leader of [c!, ours!]) {
+    await cluster.leadBy(leader)
+    for (let i = 0; i < 2; i++) {
+      const coming = counts.next()
+      await writer.exec('INSERT OR REPLACE INTO t VALUES (?, 0)', [++rows], { idempotent: true })
+      t.is(await rowCount(reader), rows)
+      t.like((await coming).value, [{ n: rows }])
+    }
+  }
+  const wire = await WireClient.open({ port: Number(ours!.address.split(':')[1]) }, 'app')
+  t.teardown(() => wire.end())
+  await eventually('the other one of ours is named', async () => {
+    const position = await wire.ask({ type: 'position' })
+    const followers = position.type === 'position' ? position.followers : []
+    t.false(followers.includes(c!.address))
+    return followers.includes(third!.address)
+  })
 })
 
 test('doctor asks members of both kinds: those of C answer, and how far they are is unknown', async (t) => {

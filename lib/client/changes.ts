@@ -1,0 +1,135 @@
+/**
+ * Queries whose rows come again when they have changed (decision 30). One session asks the leader for all of them whether the
+ * database has changed, and only while somebody waits. Does not know what has changed: the query is run again to find out.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import { DqliteError, toldToCaller } from '../errors.js'
+import { refuseUnknown } from '../options.js'
+import { callOptionNames, checkCount, checkText, copyOf, type QueryOptions } from './call-options.js'
+import { checkRowOptions, run, type Calls, type Parameters, type RowList } from './calls.js'
+import { AbortReason, Deadline } from './deadline.js'
+import { Leases } from './leases.js'
+import { Pool, type PoolOptions } from './pool.js'
+import type { Session } from './session.js'
+import { onlyReads } from './sql-text.js'
+
+/** `timeoutMs` is for each run of the query. */
+export interface WatchOptions extends Omit<QueryOptions, 'idempotent' | 'retryBusy'> {
+  /** So many ms pass at least between two runs of the query, however often the database changes. Default 20. */
+  readonly pauseMs?: number | undefined
+}
+
+const watchOptionNames: Readonly<Record<keyof WatchOptions, true>> = {
+  ...callOptionNames,
+  rowMode: true,
+  integers: true,
+  dates: true,
+  pauseMs: true,
+}
+
+const pauseMsDefault = 20
+const forever = 2 ** 31 - 1
+/** An idle leader is not asked more often, however short `probeTimeoutMs` is. */
+const waitMsMin = 50
+
+export interface ChangesOptions extends Pick<PoolOptions, 'discovery' | 'prepare' | 'silenceMs'> {
+  /** For so long there may be no leader. */
+  readonly timeoutMs: number
+  readonly onChange: () => void
+}
+
+export class Changes {
+  readonly #options: ChangesOptions
+  readonly #pool: Pool
+  readonly #leases: Leases
+  /** The leader says that nothing has changed before it would be suspected of being gone. */
+  readonly #waitMs: number
+  readonly #closed = new AbortController()
+  /** Grows when the database has changed, and with each new session: nobody has looked in between. */
+  #count = 0
+  #seen: { readonly session: Session; readonly version: number } | undefined
+  #asking: Promise<void> | undefined
+
+  constructor(options: ChangesOptions) {
+    this.#options = options
+    this.#waitMs = Math.max(waitMsMin, Math.floor(options.silenceMs / 2))
+    this.#pool = new Pool({ ...options, sessionsMax: 1, waitersMax: 0, keepsSettings: true })
+    this.#leases = new Leases(this.#pool, { timeoutMs: options.timeoutMs + this.#waitMs, retryBusy: false })
+  }
+
+  /** Throws BAD_PARAMETER and BAD_OPTION. */
+  watch<R>(calls: Calls, sql: string, parameters: Parameters, options: WatchOptions): AsyncGenerator<RowList<R>, void> {
+    checkText('watch', sql, parameters)
+    checkCount('the statement', sql, parameters)
+    if (!onlyReads(sql)) throw new DqliteError('BAD_PARAMETER', 'watch takes a query that only reads')
+    refuseUnknown('watch', options, watchOptionNames)
+    checkRowOptions(options)
+    const { pauseMs = pauseMsDefault, ...queryOptions } = options
+    if (!(typeof pauseMs === 'number' && pauseMs >= 0 && pauseMs <= forever))
+      throw new DqliteError('BAD_OPTION', `option pauseMs is ${String(pauseMs)}; it must be a number of ms from 0 on`)
+    const values = copyOf(parameters)
+    return this.#results(() => calls.query<R>(sql, values, queryOptions), pauseMs, options.signal)
+  }
+
+  /** Whoever watches comes to an end. */
+  close(): void {
+    const reason = new AbortReason('CLOSED', 'the client is closed')
+    this.#closed.abort(reason)
+    this.#pool.destroy(reason)
+  }
+
+  async *#results<T>(
+    query: () => Promise<T>,
+    pauseMs: number,
+    signal: AbortSignal | undefined,
+  ): AsyncGenerator<T, void> {
+    let seen = 0
+    let notBeforeMs = -Infinity
+    let before: T | undefined
+    try {
+      for (;;) {
+        seen = await this.#countAbove(seen, notBeforeMs, signal)
+        const rows = await query()
+        notBeforeMs = performance.now() + pauseMs
+        const copy = structuredClone(rows) // the program may change what it gets
+        if (isDeepStrictEqual(copy, before)) continue
+        before = copy
+        yield rows
+      }
+    } catch (error) {
+      if (!this.#closed.signal.aborted) throw toldToCaller(error)
+    }
+  }
+
+  /** A query that begins afterwards shows all that has been counted. */
+  async #countAbove(seen: number, notBeforeMs: number, signal: AbortSignal | undefined): Promise<number> {
+    const end = new Deadline({ timeoutMs: forever, signals: [signal, this.#closed.signal], what: 'watching' })
+    end.pause()
+    try {
+      const pauseMs = notBeforeMs - performance.now()
+      if (pauseMs > 0) await end.sleep(pauseMs)
+      end.check()
+      while (this.#count === seen) await end.race(this.#ask())
+      return this.#count
+    } finally {
+      end.dispose()
+    }
+  }
+
+  /** One question serves all who wait; it ends within `#waitMs` where there is a leader. */
+  #ask(): Promise<void> {
+    const call = { what: 'watching', isRead: true, isRepeatable: true, signal: this.#closed.signal }
+    return (this.#asking ??= run(
+      { database: undefined, lease: this.#leases.whole },
+      call,
+      async (session, deadline) => {
+        const known = this.#seen?.session === session ? this.#seen.version : undefined
+        const version = await session.version(known, this.#waitMs, deadline)
+        if (version === known) return
+        this.#seen = { session, version }
+        this.#count++
+        this.#options.onChange()
+      },
+    ).finally(() => (this.#asking = undefined)))
+  }
+}

@@ -1,0 +1,127 @@
+/**
+ * What a client needs to read at a member that does not lead (dissertation §6.4, decision 29): the leader's position, of which one
+ * serves many reads, and whom to ask. Does not know sessions, nor what is read.
+ *
+ *   reads       a   b c        d
+ *   questions   ├─ a ─┤├─ b c ─┤├─ d ─┤      an answer serves who came before it was asked for, or within `staleMsMax` after
+ */
+import type { Position } from '../codec/client-protocol.js'
+import { backoffMs } from './deadline.js'
+
+/** Where queries outside of transactions are run. */
+export type ReadFrom = 'leader' | 'follower'
+
+export interface FollowersOptions {
+  /** Asks the leader. */
+  readonly ask: () => Promise<Position>
+  readonly staleMsMax: number
+  /** Address of the member in this process. */
+  readonly neighbour: string | undefined
+}
+
+/** Of a leader that has no such thing. */
+export const nobodyFollows: Position = { term: 0, index: 0, followers: [] }
+
+/** For so long a leader that has named nobody is not asked again: it answers the reads itself, which is never wrong. */
+const nobodyMs = 1000
+/** How long a follower that has failed is left alone; longer each time. */
+const shunBackoff = { firstMs: 500, maxMs: 30_000 }
+
+interface Question {
+  readonly askedMs: number
+  /** The steady clock stands still while the machine sleeps. */
+  readonly askedDateMs: number
+  readonly answer: Promise<Position>
+  position?: Position
+  /** Something has been written since it was asked. */
+  isOutdated: boolean
+}
+
+const ageMsOf = ({ askedMs, askedDateMs }: Question): number =>
+  Math.max(performance.now() - askedMs, Date.now() - askedDateMs)
+
+export class Followers {
+  readonly #options: FollowersOptions
+  #answered: Question | undefined
+  #open: Question | undefined
+  /** Is asked when the open one has ended. */
+  #next: Promise<Position> | undefined
+  /** Kept as long as it answers: then no read shows less than the one before. */
+  #chosen: string | undefined
+  /** Only of those that the leader names. */
+  readonly #shunned = new Map<string, { readonly failures: number; readonly untilMs: number }>()
+
+  constructor(options: FollowersOptions) {
+    this.#options = options
+  }
+
+  /** For a read that begins now. */
+  position(): Position | Promise<Position> {
+    const { staleMsMax } = this.#options
+    const answered = this.#answered
+    if (answered?.position !== undefined) {
+      const ageMs = ageMsOf(answered)
+      if (answered.position.followers.length === 0 && ageMs < nobodyMs) return answered.position
+      if (!answered.isOutdated && ageMs < staleMsMax) {
+        // Ahead of time, so that reads which keep coming never wait for the leader.
+        if (ageMs >= staleMsMax / 2 && this.#open === undefined && this.#next === undefined) void this.#ask()
+        return answered.position
+      }
+    }
+    const open = this.#open
+    if (open !== undefined && !open.isOutdated && ageMsOf(open) < staleMsMax) return open.answer
+    if (this.#next !== undefined) return this.#next
+    if (open === undefined) return this.#ask()
+    const askNext = (): Promise<Position> => {
+      this.#next = undefined
+      return this.#ask()
+    }
+    return (this.#next = open.answer.then(askNext, askNext))
+  }
+
+  #ask(): Promise<Position> {
+    const times = { askedMs: performance.now(), askedDateMs: Date.now() }
+    const question: Question = { ...times, answer: this.#options.ask(), isOutdated: false }
+    this.#open = question
+    question.answer.then(
+      (position) => {
+        question.position = position
+        this.#answered = question
+        this.#open = undefined
+        for (const address of this.#shunned.keys())
+          if (!position.followers.includes(address)) this.#shunned.delete(address)
+      },
+      () => (this.#open = undefined), // told to those who wait for it
+    )
+    return question.answer
+  }
+
+  /** The client has written, or has heard of a change: its next read must show that. */
+  outdate(): void {
+    if (this.#answered !== undefined) this.#answered.isOutdated = true
+    if (this.#open !== undefined) this.#open.isOutdated = true
+  }
+
+  /** Undefined: nobody, the leader has to answer. */
+  choose({ followers }: Position): string | undefined {
+    const nowMs = performance.now()
+    const able = followers.filter((address) => (this.#shunned.get(address)?.untilMs ?? nowMs) <= nowMs)
+    this.#chosen =
+      [this.#options.neighbour, this.#chosen].find((address) => address !== undefined && able.includes(address)) ??
+      able[Math.floor(Math.random() * able.length)]
+    return this.#chosen
+  }
+
+  onAnswered(address: string): void {
+    this.#shunned.delete(address)
+  }
+
+  onFailed(address: string): void {
+    this.outdate() // it may be of a term that is over
+    const nowMs = performance.now()
+    const { failures, untilMs } = this.#shunned.get(address) ?? { failures: 0, untilMs: nowMs }
+    // Those that fail together count once.
+    if (untilMs <= nowMs)
+      this.#shunned.set(address, { failures: failures + 1, untilMs: nowMs + backoffMs(failures, shunBackoff) })
+  }
+}

@@ -1,0 +1,147 @@
+/** Queries whose rows come again when they have changed (decision 30), with whole nodes. */
+import test, { type ExecutionContext } from 'ava'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { queryChannel, type QueryTrace } from '../../lib/channels.js'
+import type { Client, ClientOptions } from '../../lib/client/client.js'
+import { asksForFeatures } from '../../lib/codec/client-protocol.js'
+import type { MeasuredParts } from '../../lib/node/metrics.js'
+import { clientOf, startNodes } from '../support/nodes.js'
+import { startServer, until, WireClient } from '../support/wire.js'
+
+/** The leader would not say by itself that nothing has changed, before the test has failed. */
+const neverAsksAgain = { probeTimeoutMs: 3_600_000 }
+
+async function start(t: ExecutionContext, size = 1, options: Partial<ClientOptions> = {}) {
+  const parts: MeasuredParts[] = []
+  const nodes = await startNodes(t, size, { seams: { onStarted: (each) => parts.push(each) } })
+  const writer = clientOf(t, nodes)
+  await writer.exec('CREATE TABLE t (n); CREATE TABLE other (n); INSERT INTO t VALUES (0)')
+  return { nodes, parts, writer, db: clientOf(t, nodes, { ...neverAsksAgain, ...options }) }
+}
+
+function watched(db: Client, options: { signal?: AbortSignal; pauseMs?: number } = {}): () => Promise<unknown> {
+  const results = db.watch('SELECT n FROM t', [], { rowMode: 'array', ...options })
+  return async () => (await results.next()).value?.[0]?.[0]
+}
+
+test('rows come at once, and again when they are others: by a statement, a repeated one, a transaction', async (t) => {
+  const { writer, db } = await start(t)
+  const next = watched(db)
+  t.is(await next(), 0)
+  for (let n = 1; n <= 4; n++) {
+    const coming = next()
+    await writer.exec('INSERT INTO other VALUES (1)')
+    await writer.exec('UPDATE t SET n = ?', [n])
+    t.is(await coming, n)
+  }
+  const coming = next()
+  await t.throwsAsync(writer.batch(['UPDATE t SET n = 5', 'no SQL']))
+  await writer.transaction((tx) => tx.exec('UPDATE t SET n = 6'))
+  t.is(await coming, 6)
+})
+
+test('what has changed while the program was busy is not missed, and what it does to its rows says nothing', async (t) => {
+  const { writer, db } = await start(t)
+  const results = db.watch<{ n: number }>('SELECT n FROM t')
+  const { value } = await results.next()
+  value![0]!.n = 2
+  await writer.exec('UPDATE t SET n = 1; UPDATE t SET n = 2')
+  t.like((await results.next()).value, [{ n: 2 }])
+})
+
+test('a watch goes on with the next leader, also through a follower that may be stale', async (t) => {
+  const { nodes, writer, db } = await start(t, 3, { readFrom: 'follower', staleMsMax: 3_600_000 })
+  const next = watched(db)
+  t.is(await next(), 0)
+  await writer.exec('UPDATE t SET n = 1')
+  t.is(await next(), 1)
+  let coming = next()
+  await writer.transfer(2)
+  await writer.exec('UPDATE t SET n = 2')
+  t.is(await coming, 2)
+  coming = next()
+  await nodes[1]!.close()
+  await writer.exec('UPDATE t SET n = 3', [], { idempotent: true })
+  t.is(await coming, 3)
+})
+
+test('all watches of a client share one connection, which is none of its sessions', async (t) => {
+  const { parts, writer, db } = await start(t, 1, { sessionsMax: 1 })
+  const all = Array.from({ length: 50 }, () => watched(db))
+  await Promise.all(all.map((next) => next()))
+  const coming = all.map((next) => next())
+  await db.exec('UPDATE t SET n = 1')
+  t.deepEqual(new Set(await Promise.all(coming)), new Set([1]))
+  await writer.close()
+  await until(() => parts[0]!.gateways.connections === 2)
+})
+
+test('a query is not run again before its pause is over, nor while nothing changes', async (t) => {
+  const { writer, db } = await start(t, 1, { database: 'paused', probeTimeoutMs: 100 })
+  let runs = 0
+  const count = (trace: unknown): void => {
+    const { database, sql } = trace as QueryTrace
+    if (database === 'paused' && sql === 'SELECT n FROM t') runs++
+  }
+  subscribe(queryChannel.start.name, count)
+  t.teardown(() => void unsubscribe(queryChannel.start.name, count))
+  await db.exec('CREATE TABLE t (n); INSERT INTO t VALUES (0)')
+  const [paused, eager] = [watched(db, { pauseMs: 3_600_000 }), watched(db)]
+  await Promise.all([paused(), eager()])
+  void paused()
+  const coming = eager()
+  await writer.exec('UPDATE t SET n = 1')
+  await db.exec('UPDATE t SET n = 1')
+  t.deepEqual([await coming, runs], [1, 3])
+})
+
+test('it ends quietly with its client, by ABORTED at its signal, and with the error of its query', async (t) => {
+  const { writer, db } = await start(t)
+  const controller = new AbortController()
+  const [aborted, failing, closed] = [watched(db, { signal: controller.signal }), watched(db), watched(writer)]
+  await Promise.all([aborted(), failing(), closed()])
+  const waits = [aborted(), closed()] as const
+  controller.abort()
+  await t.throwsAsync(waits[0], { code: 'ABORTED' })
+  await writer.close()
+  t.is(await waits[1], undefined)
+  t.throws(() => watched(writer), { code: 'CLOSED' })
+  await db.exec('DROP TABLE t')
+  await t.throwsAsync(failing(), { message: /no such table/ })
+})
+
+test('without a leader it says so, instead of letting old rows pass for new ones', async (t) => {
+  const { nodes, db } = await start(t, 1, { probeTimeoutMs: 100, timeoutMs: 1000 })
+  const next = watched(db)
+  await next()
+  await nodes[0]!.close()
+  await t.throwsAsync(next(), { code: 'NO_LEADER' })
+})
+
+test('what cannot be watched is refused at once', (t) => {
+  const db = clientOf(t, [], { addresses: ['127.0.0.1:1'] })
+  t.throws(() => db.watch('DELETE FROM t RETURNING n'), { code: 'BAD_PARAMETER', message: /only reads/ })
+  t.throws(() => db.watch('SELECT ?'), { code: 'BAD_PARAMETER' })
+  t.throws(() => db.watch('SELECT 1', [], { pauseMs: -1 }), { code: 'BAD_OPTION', message: /pauseMs/ })
+  t.throws(() => db.watch('SELECT 1', [], { every: 1 } as object), { code: 'BAD_OPTION', message: /every/ })
+})
+
+test('the leader tells of a change when it is committed, and forgets who has left', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const [writer, watcher] = [await WireClient.open(server), await WireClient.connect(server)]
+  await watcher.ask({ type: 'open', name: 'test', flags: asksForFeatures, vfs: '' })
+  t.like(await watcher.ask({ type: 'watch', version: 0, waitMs: 1 }), { version: 0 })
+  server.replicator.auto = false
+  watcher.request({ type: 'watch', version: 0, waitMs: 60_000 })
+  writer.requestExec('CREATE TABLE t (n)')
+  await until(() => server.replicator.holds === 2)
+  t.is(watcher.peek(), undefined)
+  server.replicator.commit()
+  t.like(await watcher.next(), { version: 1 })
+  const { lane } = server.executor.open('test')
+  watcher.request({ type: 'watch', version: 1, waitMs: 60_000 })
+  await until(() => lane.watchers.size === 1)
+  await watcher.end()
+  await until(() => lane.watchers.size === 0)
+})
