@@ -17,6 +17,8 @@ export class Operations {
   readonly #world: World
   readonly #watch: Watch
   #nextValue = 1
+  /** The first list, as the watcher has seen it last. */
+  #watched: readonly number[] = []
 
   constructor(plan: Plan, world: World, watch: Watch) {
     this.#plan = plan
@@ -41,6 +43,32 @@ export class Operations {
       else if (draw < 0.6 + transactions * 0.4) await this.append(client, name, key())
       else await this.read(client, name, key())
     }
+  }
+
+  /** To the end of the world, and anew after each error. */
+  async watch(client: Client): Promise<void> {
+    for (;;) {
+      try {
+        for await (const rows of client.watch<[string]>(readSql, [0], { rowMode: 'array' })) {
+          const values = listOf(rows)
+          const isLater = this.#watched.every((value, at) => values[at] === value)
+          if (!isLater) throw new Violation(`the watcher sees [${values.join()}] after [${this.#watched.join()}]`)
+          this.#watched = values
+          this.#watch.counts.changesWatched++
+        }
+      } catch (error) {
+        this.#judge(error)
+      }
+      await new Promise((resolve) => setTimeout(resolve, 200))
+    }
+  }
+
+  /** When nothing has been written for long. */
+  checkWatcher(): void {
+    for (const { outcome, accesses } of this.history)
+      for (const access of outcome === 'done' ? accesses : [])
+        if (access.type === 'append' && access.key === 0 && !this.#watched.includes(access.value))
+          throw new Violation(`liveness: the watcher has not heard of ${access.value}`)
   }
 
   async #operate(name: string, accesses: Access[], act: () => Promise<void>): Promise<boolean> {
@@ -141,13 +169,17 @@ export class Operations {
 export const schemaSql =
   'CREATE TABLE IF NOT EXISTS lists (k INTEGER PRIMARY KEY, v TEXT NOT NULL); ' +
   'CREATE TABLE IF NOT EXISTS pads (k INTEGER PRIMARY KEY, v BLOB NOT NULL)'
+const readSql = 'SELECT v FROM lists WHERE k = ?'
 const appendSql = 'INSERT INTO lists VALUES (?1, ?2) ON CONFLICT (k) DO UPDATE SET v = v || excluded.v'
 
 const isOwn = (accesses: readonly Access[], value: number): boolean =>
   accesses.some((access) => access.type === 'append' && access.value === value)
 
 async function readList(from: Pick<Client, 'query'>, key: number): Promise<number[]> {
-  const rows = await from.query<[string]>('SELECT v FROM lists WHERE k = ?', [key], { rowMode: 'array' })
+  return listOf(await from.query<[string]>(readSql, [key], { rowMode: 'array' }))
+}
+
+function listOf(rows: readonly (readonly [string])[]): number[] {
   const text = rows[0]?.[0] ?? ''
   return text === '' ? [] : text.slice(1, -1).split('><').map(Number)
 }

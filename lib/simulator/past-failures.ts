@@ -6,9 +6,17 @@
 import type { Habit } from './plan.js'
 import type { RunOptions } from './simulate.js'
 
-const disorder = ['duplication', 'reordering'] as const satisfies readonly Habit[]
+const readers = ['followers', 'watcher'] as const satisfies readonly Habit[]
+const sinceDisorder = ['duplication', 'reordering', ...readers] as const satisfies readonly Habit[]
 /** Habits that runs did not have yet when these failed: with them others would happen. */
-const later = ['rivals', 'absence', 'ageing', 'narrow', 'compaction', ...disorder] as const satisfies readonly Habit[]
+const later = [
+  'rivals',
+  'absence',
+  'ageing',
+  'narrow',
+  'compaction',
+  ...sinceDisorder,
+] as const satisfies readonly Habit[]
 
 export const pastFailures: readonly { readonly run: RunOptions; readonly found: string; readonly pinnedBy: string }[] =
   [
@@ -114,28 +122,28 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'foreign-id.test.ts',
     },
     {
-      run: { seed: 10009, without: ['narrow', 'compaction', ...disorder] },
+      run: { seed: 10009, without: ['narrow', 'compaction', ...sinceDisorder] },
       found: 'a truncation took a segment away from which committed entries were being read, and the node stopped',
       pinnedBy: 'log-store.test.ts',
     },
     {
-      run: { seed: 78000206, damage: true, without: disorder },
+      run: { seed: 78000206, damage: true, without: sinceDisorder },
       found: 'the simulator looked for a late vote of a removed member on the disk of the one that had replaced it',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 92000080, damage: true },
+      run: { seed: 92000080, damage: true, without: readers },
       found:
         'a bit in the length of CONNECT switched the checksums of its connection off, and a damaged entry was stored',
       pinnedBy: 'listener.test.ts',
     },
     {
-      run: { seed: 710462, damage: true, brief: true },
+      run: { seed: 710462, damage: true, brief: true, without: readers },
       found: 'an error of the disk while an unwanted snapshot was deleted came out as an internal error',
       pinnedBy: 'snapshot-keeper.test.ts',
     },
     {
-      run: { seed: 99900369, damage: true },
+      run: { seed: 99900369, damage: true, without: readers },
       found:
         'beside a voter that had lost entries each transfer that failed left a barrier in a log that committed nothing',
       pinnedBy: 'transfer.test.ts',

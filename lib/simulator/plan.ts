@@ -63,6 +63,10 @@ export interface Plan {
   /** While two members lead, somebody asks both. */
   readonly comparesRivals: boolean
   readonly readConsistency: ReadConsistency
+  /** Every other client reads from followers. */
+  readonly readsFollowers: boolean
+  /** One more client watches a list. */
+  readonly hasWatcher: boolean
   readonly absence: Absence | undefined
   readonly faults: readonly Fault[]
 }
@@ -85,6 +89,8 @@ export const habits = [
   'compaction',
   'duplication',
   'reordering',
+  'followers',
+  'watcher',
 ] as const
 export type Habit = (typeof habits)[number]
 
@@ -229,6 +235,7 @@ export function drawPlan(
   const disorder = random.fork()
   const duplication = sometimes(disorder, 0.25, () => disorder.pick([0.01, 0.1, 0.3]))
   const reordering = sometimes(disorder, 0.25, () => disorder.pick([0.01, 0.1, 0.3]))
+  const readers = random.fork()
   // Narrow links are a habit, with a stream of their own.
   const kinds = faultKinds
     .filter((kind) => kind !== 'narrow link')
@@ -272,6 +279,8 @@ export function drawPlan(
     padBytes: without.has('padding') ? 0 : load.pick([0, 0, 2000, 60_000]),
     comparesRivals,
     readConsistency: comparesRivals && rivals.chance(0.3) ? 'readIndex' : 'lease',
+    readsFollowers: readers.chance(0.4) && !without.has('followers'),
+    hasWatcher: readers.chance(0.15) && !without.has('watcher'),
     absence: calm.chance(0.5) && !without.has('absence') ? drawAbsence(calm) : undefined,
     faults: [
       ...list

@@ -4,6 +4,7 @@
  * Does not know how a fault is done, nor what clients do.
  */
 import { Client, type ClientOptions } from '../client/client.js'
+import type { ReadFrom } from '../client/followers.js'
 import { DqliteError } from '../errors.js'
 import { nodeLimits } from '../options.js'
 import { Node } from '../node/node.js'
@@ -133,6 +134,11 @@ export class Cluster {
             machine.parts = parts
             const onMessage = parts.driver.onMessage.bind(parts.driver)
             parts.driver.onMessage = (...whose) => this.network.disorder(process, () => onMessage(...whose))
+            const reach = parts.driver.following.reach.bind(parts.driver.following)
+            parts.driver.following.reach = (...what) => {
+              this.watch.counts.readsAtFollowers++
+              return reach(...what)
+            }
             // Only where bits turn: it sums every message twice more.
             if (this.plan.network.corruption > 0) this.#sent.attach(machine, parts)
           },
@@ -331,20 +337,24 @@ export class Cluster {
 
   // ---------------------------------------------------------------------------------------------------- clients
 
-  #client(name: string): { client: Client; process: Process } {
+  #client(name: string, readFrom: ReadFrom = 'leader'): { client: Client; process: Process } {
     const process = this.#process(name)
     const addresses = this.machines.map(({ station }) => station.address)
-    const client = this.#clientOf(addresses, (address, signal) => this.network.dial(process, name, address, signal))
+    const client = this.#clientOf(addresses, readFrom, (address, signal) =>
+      this.network.dial(process, name, address, signal),
+    )
     return { client, process }
   }
 
   #clientOf(
     addresses: readonly string[],
+    readFrom: ReadFrom,
     dial: (address: string, signal: AbortSignal | undefined) => Promise<SimSocket>,
   ): Client {
     const options: ClientOptions = {
       addresses,
       database: 'test',
+      readFrom,
       timeoutMs: 4000,
       probeTimeoutMs: 1000,
       sessionsMax: 2,
@@ -362,7 +372,7 @@ export class Cluster {
     let client = clients.get(machine)
     if (client === undefined) {
       const here = machine.station.address
-      client = this.#clientOf([here], async (address, signal) => {
+      client = this.#clientOf([here], 'leader', async (address, signal) => {
         if (address !== here) throw Object.assign(new Error(`no way to ${address}`), { code: 'EHOSTUNREACH' })
         return this.network.dial(process, `neighbour of ${machine.name}`, address, signal)
       })
@@ -410,10 +420,14 @@ export class Cluster {
         })
       for (let i = 0; i < plan.clients; i++) {
         const name = `c${i + 1}`
-        const one = this.#client(name)
+        const one = this.#client(name, plan.readsFollowers && i % 2 === 0 ? 'follower' : 'leader')
         this.#clients.push(one)
         const random = world.random.fork()
         world.after(one.process, 0, () => void this.operations.work(one.client, name, random, () => this.#isCalm))
+      }
+      if (plan.hasWatcher) {
+        const { client, process } = this.#client('watcher', plan.readsFollowers ? 'follower' : 'leader')
+        world.after(process, 0, () => void this.operations.watch(client))
       }
       await world.run(plan.safetyMs)
       await this.#calm()
@@ -496,6 +510,7 @@ export class Cluster {
       if (node !== undefined) checkIdle(name, node.metrics(), limits)
     }
     checkHistory(this.operations.history)
+    if (this.plan.hasWatcher && !this.#hasLostMajority()) this.operations.checkWatcher()
   }
 
   /** As many voters as the others can do without, with those among them whose disks have lost something. */

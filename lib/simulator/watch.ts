@@ -129,6 +129,9 @@ export type Counts = {
   rivalries: number
   /** Calms in which a majority served clients while all others were away. */
   absences: number
+  /** Times that a client has asked a follower to reach a position. */
+  readsAtFollowers: number
+  changesWatched: number
 }
 
 interface Known {
@@ -157,6 +160,8 @@ export class Watch {
     handoversForDisks: 0,
     rivalries: 0,
     absences: 0,
+    readsAtFollowers: 0,
+    changesWatched: 0,
   }
   readonly #world: World
   readonly #members = new Map<ServerId, Watched>()
@@ -337,6 +342,7 @@ export class Watch {
       case 'tick':
       case 'propose':
       case 'share':
+      case 'tellCommit':
       case 'disk':
       case 'persistFailed':
       case 'snapshotFailed':

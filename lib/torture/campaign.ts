@@ -276,7 +276,8 @@ export class Campaign {
     const chance = this.#chance.fork()
     const timeoutMs = callTimeoutsMs[number % callTimeoutsMs.length]!
     const place = chance.one(clientPlaces)
-    const client = await cluster.client({ database, timeoutMs, probeTimeoutMs: 200, sessionsMax: 1 }, place)
+    const readFrom = number < workersCount / 2 ? 'leader' : 'follower'
+    const client = await cluster.client({ database, timeoutMs, probeTimeoutMs: 200, sessionsMax: 1, readFrom }, place)
     try {
       while (!signal.aborted) {
         await workload.step({ name: `w${number + 1}`, client, chance })

@@ -256,7 +256,7 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'serves reads before it has applied what was acknowledged',
     file: 'node/raft-driver.ts',
-    replace: 'return this.#leading !== undefined && this.#raft.lastApplied < this.#leading.electionIndex',
+    replace: 'return this.#leading !== undefined && this.#raft.lastApplied < this.#leading.shownIndex',
     by: 'return false',
     tool: 'sim',
     notices: /is being written here|shows \d+ too early|no serial order|was seen with/,
@@ -293,6 +293,22 @@ const planted: readonly PlantedFault[] = [
     by: 'return true',
     tool: 'reads',
     notices: /no stale read: lease: a stale read/,
+  },
+  {
+    name: "answers a read as a follower before it has reached the leader's position",
+    file: 'node/following.ts',
+    replace: 'if (isOnItsWay && lastApplied < waiter.index) return',
+    by: 'if (isOnItsWay && lastApplied < 0) return',
+    tool: 'sim',
+    notices: /no serial order|is lost|the watcher/,
+  },
+  {
+    name: 'tells a watcher of a change before it is committed',
+    file: 'node/handlers.ts',
+    replace: 'this.#replicator.hold(tip, (error)',
+    by: 'this.#replicator.hold(0, (error)',
+    tool: 'sim',
+    notices: /the watcher has not heard/,
   },
   {
     name: 'permits reads for longer than its lease',
