@@ -45,8 +45,10 @@ interface Loaded {
   readonly context: tls.SecureContext
   /** Of what was read. */
   readonly digest: string
-  /** Ours, or that of an authority which it cannot do without: the one that expires first. */
-  readonly firstToEnd: X509Certificate
+  readonly chain: X509Certificate[]
+  readonly authorities: X509Certificate[]
+  /** Once somebody has asked: among many authorities it is dear to find, and clients never do. */
+  firstToEnd?: X509Certificate
 }
 
 export class Credentials {
@@ -74,17 +76,14 @@ export class Credentials {
 
   /** For the next connection. The same objects as before while nothing has changed. */
   get current(): { readonly pem: Pem; readonly context: tls.SecureContext } {
-    return this.#current
-  }
-
-  get #current(): Loaded {
-    if (this.#hasFiles && performance.now() - this.#lookedAtMs >= lookPauseMs) this.#look()
+    this.#lookIfDue()
     return this.#loaded
   }
 
   /** For how long others will accept the certificate; less than 0: they do not any more. */
   get time(): { readonly leftMs: number; readonly isEnding: boolean } {
-    const { validFrom, validTo } = this.#current.firstToEnd
+    this.#lookIfDue()
+    const { validFrom, validTo } = firstToEnd(this.#loaded)
     const leftMs = Date.parse(validTo) - Date.now()
     const lifeMs = Date.parse(validTo) - Date.parse(validFrom)
     return { leftMs, isEnding: leftMs < Math.min(lifeMs * endingFraction, endingMsMax) }
@@ -98,7 +97,7 @@ export class Credentials {
     let warned: { readonly validTo: string; readonly againBelowMs: number } | undefined
     const look = (): void => {
       const { leftMs, isEnding } = this.time
-      const { subject, validTo } = this.#loaded.firstToEnd
+      const { subject, validTo } = firstToEnd(this.#loaded)
       if (!isEnding || (warned?.validTo === validTo && leftMs >= warned.againBelowMs)) return
       warned = { validTo, againBelowMs: leftMs < 0 ? -Infinity : leftMs / 2 }
       this.#warn(
@@ -111,7 +110,8 @@ export class Credentials {
     return () => clearInterval(timer)
   }
 
-  #look(): void {
+  #lookIfDue(): void {
+    if (!this.#hasFiles || performance.now() - this.#lookedAtMs < lookPauseMs) return
     this.#lookedAtMs = performance.now()
     if (this.#marksOfFiles() === this.#marks) return
     try {
@@ -166,12 +166,7 @@ export class Credentials {
     }
     const hash = createHash('sha256')
     for (const name of materials) hash.update(`${pem[name].byteLength} `).update(pem[name])
-    const endOf = ({ validTo }: X509Certificate): number => Date.parse(validTo)
-    const sooner = [...chain.slice(1), ...authorities]
-      .filter((each) => endOf(each) < endOf(certificate))
-      .sort((a, b) => endOf(a) - endOf(b))
-    const firstToEnd = firstMissed(sooner, authorities, chain, pem.ca) ?? certificate
-    return { pem, context: createContext(pem), digest: hash.digest('hex'), firstToEnd }
+    return { pem, context: createContext(pem), digest: hash.digest('hex'), chain, authorities }
   }
 
   #marksOfFiles(): string {
@@ -243,6 +238,18 @@ function whyLapsed(authorities: X509Certificate[], chain: X509Certificate[], ca:
   const lapsed = [...chain.slice(1), ...authorities].filter((each) => whyOutOfTime(each) !== undefined)
   const missed = firstMissed(lapsed, authorities, chain, ca)
   return missed && `its authority ${oneLine(missed.subject)} ${whyOutOfTime(missed)}`
+}
+
+/** Ours, or that of an authority which it cannot do without: the one that expires first. */
+function firstToEnd(loaded: Loaded): X509Certificate {
+  if (loaded.firstToEnd !== undefined) return loaded.firstToEnd
+  const { chain, authorities, pem } = loaded
+  const endOf = ({ validTo }: X509Certificate): number => Date.parse(validTo)
+  const sooner = [...chain.slice(1), ...authorities]
+    .filter((each) => endOf(each) < endOf(chain[0]!))
+    .sort((a, b) => endOf(a) - endOf(b))
+  loaded.firstToEnd = firstMissed(sooner, authorities, chain, pem.ca) ?? chain[0]!
+  return loaded.firstToEnd
 }
 
 /** If these go one after the other: with which of them the chain stops leading to a root. */
