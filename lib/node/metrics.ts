@@ -7,7 +7,6 @@ import { type Engine, pageBytes } from '../engine/database.js'
 import type { Credentials } from '../network/credentials.js'
 import type { Transport } from '../network/transport.js'
 import type { NodeLimits } from '../options.js'
-import { withoutValues } from '../redact.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import type { Executor } from './executor.js'
 import type { Gateways } from './gateway.js'
@@ -110,7 +109,7 @@ export function readMetrics(parts: MeasuredParts): NodeMetrics {
     })),
     statements: engine.heaviestStatements(statementsMax).map((statement) => ({
       ...statement,
-      sql: withoutValues(statement.sql, (...name) => engine.find(statement.database)?.hasName(...name) ?? false),
+      sql: reporter.withoutValues(statement.sql, statement.database),
     })),
     followers: driver.followers().map((follower) => ({ ...follower, id: String(follower.id) })),
   }

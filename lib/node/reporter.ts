@@ -98,10 +98,14 @@ export class Reporter {
   readonly slow = (statement: SlowStatement): void => {
     this.slowStatements += 1
     const { database, sql } = statement
-    const { hasName } = this.#options
-    const sqlWithoutValues = withoutValues(sql, (...name) => database !== undefined && hasName(database, ...name))
+    const sqlWithoutValues = this.withoutValues(sql, database)
     this.#log.write('warn', { ...statement, sql: sqlWithoutValues }, 'slow statement')
     if (nodeChannels.slow.hasSubscribers) nodeChannels.slow.publish({ node: this.node, ...statement, sqlWithoutValues })
+  }
+
+  /** As it may be shown: of what is in double quotes only names stay, those of this database too. */
+  withoutValues(sql: string, database: string | undefined): string {
+    return withoutValues(sql, (...name) => database !== undefined && this.#options.hasName(database, ...name))
   }
 
   readonly #onDetail = (message: unknown, name: string | symbol): void => {
