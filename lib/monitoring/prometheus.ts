@@ -10,7 +10,7 @@ import { DqliteError } from '../errors.js'
 
 /** A `Node`; of an `App` it is `app.node`. */
 export interface Measured {
-  metrics(): NodeMetrics
+  metrics(options?: { readonly statements?: boolean }): NodeMetrics
 }
 
 interface Sample {
@@ -149,7 +149,7 @@ export function collectMetrics(node: Measured, registry: Registry = defaultRegis
   let current: NodeMetrics | undefined
   const read = (): NodeMetrics => {
     if (current === undefined) {
-      current = node.metrics()
+      current = node.metrics({ statements: false })
       queueMicrotask(() => (current = undefined))
     }
     return current

@@ -72,7 +72,7 @@ function processBytes(): number {
   }
 }
 
-export function readMetrics(parts: MeasuredParts): NodeMetrics {
+export function readMetrics(parts: MeasuredParts, withStatements: boolean): NodeMetrics {
   const { reporter, directory, engine, driver, executor, transport, gateways } = parts
   const { counters } = driver
   const { servers } = driver.configuration()
@@ -107,10 +107,12 @@ export function readMetrics(parts: MeasuredParts): NodeMetrics {
       walFrames: database.walFrames,
       connections: database.connections,
     })),
-    statements: engine.heaviestStatements(statementsMax).map((statement) => ({
-      ...statement,
-      sql: reporter.withoutValues(statement.sql, statement.database),
-    })),
+    ...(withStatements && {
+      statements: engine.heaviestStatements(statementsMax).map((statement) => ({
+        ...statement,
+        sql: reporter.withoutValues(statement.sql, statement.database),
+      })),
+    }),
     followers: driver.followers().map((follower) => ({ ...follower, id: String(follower.id) })),
   }
 }

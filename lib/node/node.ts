@@ -192,7 +192,7 @@ export class Node {
   readonly #stopWatchingCertificate: (() => void) | undefined
   readonly #reporter: Reporter
   readonly #metadata: NodeMetadata
-  readonly #metrics: () => NodeMetrics
+  readonly #metrics: (withStatements: boolean) => NodeMetrics
   #closing: Promise<void> | undefined
 
   private constructor(parts: {
@@ -206,7 +206,7 @@ export class Node {
     readonly gateways: Gateways
     readonly reporter: Reporter
     readonly metadata: NodeMetadata
-    readonly metrics: () => NodeMetrics
+    readonly metrics: (withStatements: boolean) => NodeMetrics
   }) {
     this.id = parts.checked.id
     this.address = parts.checked.address
@@ -357,7 +357,7 @@ export class Node {
       })
       const metadata = { failureDomain: checked.failureDomain, weight: checked.weight }
       const measured = { reporter, startedMs, limits, directory, engine, driver, executor, transport, credentials }
-      const metrics = (): NodeMetrics => readMetrics({ ...measured, gateways })
+      const metrics = (withStatements = true): NodeMetrics => readMetrics({ ...measured, gateways }, withStatements)
       const handlers = new Handlers({ engine, replicator: driver, executor, metadata, metrics })
       const gateways: Gateways = new Gateways({
         handlers,
@@ -470,9 +470,13 @@ export class Node {
     this.#metadata.refusal = why
   }
 
-  /** This node in figures: what it is, what it has done since it started, what waits. An object of its own each time. */
-  metrics(): NodeMetrics {
-    return this.#metrics()
+  /**
+   * This node in figures: what it is, what it has done since it started, what waits. An object of its own each time.
+   * `statements: false` leaves those out, which take most of the time.
+   */
+  metrics(options: { readonly statements?: boolean } = {}): NodeMetrics {
+    refuseUnknown('metrics', options, { statements: true })
+    return this.#metrics(checkedFlag('statements', options.statements) ?? true)
   }
 
   /** Hands leadership over, ends connections, waits for work in flight, releases the directory. Twice is fine. */

@@ -1,6 +1,7 @@
 /** The text that Prometheus scrapes, read back and compared with what the node says itself. */
 import test from 'ava'
 import { Registry } from 'prom-client'
+import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
 import { collectMetrics } from '../../lib/monitoring/prometheus.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 
@@ -39,6 +40,21 @@ test('a scrape says what the node says, in base units', async (t) => {
   t.is(samplesOf(await registry.metrics()).get('dqlite_transactions_total'), 2, 'it is counted once')
   const json = await registry.getMetricsAsJSON()
   t.true(json.every(({ help }) => help.length > 0))
+})
+
+test('a scrape does not ask for statements, which it does not show', async (t) => {
+  const [node] = await startNodes(t, 1)
+  const told: NodeMetrics[] = []
+  const registry = new Registry()
+  collectMetrics({ metrics: (options) => told[told.push(node!.metrics(options)) - 1]! }, registry)
+  await registry.metrics()
+  t.deepEqual(
+    told.map((metrics) => 'statements' in metrics),
+    [false],
+  )
+  t.deepEqual(node!.metrics().statements, [])
+  t.throws(() => node!.metrics({ statement: false } as never), { code: 'BAD_OPTION', message: /statements/ })
+  t.throws(() => node!.metrics({ statements: 0 } as never), { code: 'BAD_OPTION', message: /statements/ })
 })
 
 test('names follow the conventions of Prometheus', async (t) => {
