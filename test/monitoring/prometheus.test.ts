@@ -2,7 +2,7 @@
 import test from 'ava'
 import { Registry } from 'prom-client'
 import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
-import { collectMetrics } from '../../lib/monitoring/prometheus.js'
+import { collectMetrics, type Measured } from '../../lib/monitoring/prometheus.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 
 /** Values by name and labels, as text. */
@@ -55,6 +55,21 @@ test('a scrape does not ask for statements, which it does not show', async (t) =
   t.deepEqual(node!.metrics().statements, [])
   t.throws(() => node!.metrics({ statement: false } as never), { code: 'BAD_OPTION', message: /statements/ })
   t.throws(() => node!.metrics({ statements: 0 } as never), { code: 'BAD_OPTION', message: /statements/ })
+})
+
+test('what is left of the certificate is told in seconds, and has no end without TLS', async (t) => {
+  const [node] = await startNodes(t, 1)
+  const leftOf = async (measured: Measured): Promise<string | undefined> => {
+    const registry = new Registry()
+    collectMetrics(measured, registry)
+    return /^dqlite_certificate_left_seconds (.*)$/m.exec(await registry.metrics())?.[1]
+  }
+  t.is(await leftOf(node!), '+Inf')
+  for (const [leftMs, shown] of [
+    [90_500, '90.5'],
+    [-2000, '-2'],
+  ] as const)
+    t.is(await leftOf({ metrics: () => ({ ...node!.metrics(), certificate: { leftMs, isEnding: true } }) }), shown)
 })
 
 test('names follow the conventions of Prometheus', async (t) => {

@@ -144,6 +144,32 @@ test.serial(
   },
 )
 
+test.serial('a certificate that is replaced by one that is ending as well is warned of at once', (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-tls-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const files = { cert: path.join(dir, 'crt'), key: path.join(dir, 'key'), ca: good.ca }
+  const write = (commonName: string, minutes: number): void => {
+    const { cert, key } = authority.issue({ commonName, notAfter: new Date(Date.now() + minutes * 60_000) })
+    writeFileSync(files.cert, cert)
+    writeFileSync(files.key, key)
+  }
+  mock.timers.enable({ apis: ['setInterval', 'Date'], now: Date.now() })
+  t.teardown(() => mock.timers.reset())
+  const told: string[] = []
+  write('first', 60)
+  const credentials = new Credentials(files, { onWarning: (text) => told.push(/CN=(\w+)/.exec(text)![1]!) })
+  t.teardown(credentials.watch())
+  for (const [commonName, minutes] of [
+    ['second', 90],
+    ['lasting', 600],
+  ] as const) {
+    write(commonName, minutes)
+    credentials.reload()
+    mock.timers.tick(2 * 60_000)
+  }
+  t.deepEqual(told, ['first', 'second'])
+})
+
 test('certificates are read as editors leave them: with a mark, CRLF, and one taken out by #', (t) => {
   const ca = `\ufeff${good.ca}${good.ca.replace(/^/gm, '# ')}\n${good.ca}`.replaceAll('\n', '\r\n')
   t.notThrows(() => new Credentials({ ...good, ca }))
