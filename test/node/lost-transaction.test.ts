@@ -1,6 +1,7 @@
 /** A query whose failure takes its transaction with it, and a client that has stopped listening to that query. */
 import test from 'ava'
-import type { Responder } from '../../lib/node/database-handle.js'
+import type { DatabaseHandle, Responder } from '../../lib/node/database-handle.js'
+import { functionsFromOptions } from '../../lib/node/sql-functions.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { startServer, WireClient } from '../support/wire.js'
 
@@ -11,6 +12,19 @@ const schema = `CREATE TABLE a(x); CREATE TABLE pages(x); CREATE TABLE b(x); ${`
 /** More than a transaction may have, all of it in SQLite's cache, which then has no room for what is read. */
 const fillCache = `INSERT INTO pages SELECT zeroblob(3900) FROM ${numbers(100)}; PRAGMA cache_size = 10`
 const failsBehindRows = `SELECT zeroblob(3000) FROM ${numbers(3)} UNION ALL SELECT count(*) FROM b`
+
+/** Without a socket: `onPart` is called behind each batch of rows but the last, in place of asking for the next. */
+const ask = (handle: DatabaseHandle, verb: 'execSql' | 'querySql', sql: string, onPart?: () => void): Promise<string> =>
+  new Promise((resolve, fail) => {
+    const responder: Responder = {
+      answer: () => resolve('answered'),
+      failure: (code, text) => resolve(`${code} ${text}`),
+      fail,
+      part: (_, resume) => (setImmediate(onPart ?? resume), false),
+      later: setImmediate,
+    }
+    handle[verb](responder, Buffer.from(sql), Buffer.alloc(0), 0, 0)
+  })
 
 test('what follows a stream that was left is not committed by itself when its query has ended the transaction', async (t) => {
   const db = clientOf(t, await startNodes(t, 1, { limits: { transactionBytesMax } }))
@@ -95,30 +109,20 @@ test('so is one whose INTERRUPT meets that failure on a worker', async (t) => {
 })
 
 test('and one whose query has failed by itself when it is ended for the write-ahead log', async (t) => {
-  const server = await startServer({}, { sqlMemoryBytesMax: 16 * 1024 * 1024 })
+  // Called while the query is on its worker, which fails with the next thing it does: before SQLite looks for an interrupt.
+  const tooMuch = (): number => {
+    handle.endReading()
+    t.true(handle.interrupt())
+    return 30_000_000
+  }
+  const functions = functionsFromOptions({ tooMuch })
+  const server = await startServer({}, { sqlMemoryBytesMax: 16 * 1024 * 1024, functions })
   t.teardown(() => server.close())
   await (await WireClient.open(server)).exec('CREATE TABLE a(x)')
   const handle = server.executor.open('test')
-  const ask = (verb: 'execSql' | 'querySql', sql: string, onPart?: (resume: () => void) => void): Promise<string> =>
-    new Promise((resolve, fail) => {
-      const responder: Responder = {
-        answer: () => resolve('answered'),
-        failure: (code, text) => resolve(`${code} ${text}`),
-        fail,
-        part: (_, resume) => (setImmediate(onPart!, resume), false),
-        later: setImmediate,
-      }
-      handle[verb](responder, Buffer.from(sql), Buffer.alloc(0), 0, 0)
-    })
-  await ask('execSql', 'BEGIN; SELECT x FROM a')
-  await ask('querySql', 'SELECT zeroblob(5000) UNION ALL SELECT length(randomblob(30000000))', (resume) => {
-    resume()
-    // The worker is to end before the loop hears of it: no event can tell that.
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50)
-    handle.endReading()
-    t.true(handle.interrupt())
-  })
-  t.regex(await ask('execSql', 'INSERT INTO a VALUES (1)'), /^9 interrupted/)
+  await ask(handle, 'execSql', 'BEGIN; SELECT x FROM a')
+  await ask(handle, 'querySql', 'SELECT zeroblob(5000) UNION ALL SELECT length(randomblob(tooMuch()))')
+  t.regex(await ask(handle, 'execSql', 'INSERT INTO a VALUES (1)'), /^9 interrupted/)
   t.deepEqual(server.internalErrors, [])
 })
 
