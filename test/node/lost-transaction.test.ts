@@ -139,3 +139,18 @@ test('who has heard of the failure is not refused for the INTERRUPT of a later q
   t.is((await client.ask({ type: 'interrupt' })).type, 'empty')
   t.is(await client.exec('INSERT INTO a VALUES (2)'), '1/1')
 })
+
+test('a write whose commit fails as it is stopped between its rows leaves nothing, and nobody is refused for it', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a(x PRIMARY KEY); CREATE TABLE b(x REFERENCES a DEFERRABLE INITIALLY DEFERRED)')
+  const handle = server.executor.open('test')
+  await ask(handle, 'execSql', 'PRAGMA foreign_keys = ON; INSERT INTO a VALUES (1)')
+  for (const values of ['(1), (2)', '(1), (1)']) {
+    const write = `INSERT INTO b VALUES ${values} RETURNING zeroblob(5000)`
+    t.is(await ask(handle, 'querySql', write, () => t.true(handle.interrupt())), 'answered')
+  }
+  t.is(await client.value('SELECT group_concat(x) FROM b'), '1,1')
+  t.deepEqual(server.internalErrors, [])
+})
