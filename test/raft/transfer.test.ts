@@ -290,6 +290,23 @@ test('transfers that fail while nothing is committed share one barrier (decision
   t.is(cluster.leader.id, 3n)
 })
 
+test('that barrier and a change of the members find room behind a full pipeline, and nothing else does', (t) => {
+  const pipelineEntriesMax = 3
+  const cluster = new Cluster(members('1', '2', '3', '4'), { pipelineEntriesMax })
+  const old = cluster.elect()
+  cluster.loseLog(2n)
+  cluster.tick(electionTimeoutTicks)
+  for (const id of [3n, 4n]) cluster.get(id).isDiskStuck = true
+  cluster.propose(pipelineEntriesMax)
+  for (const id of [5n, 6n]) {
+    cluster.step(old.id, { type: 'transfer', request: 1, to: 3n })
+    cluster.tick(2 * electionTimeoutTicks)
+    cluster.step(old.id, { type: 'change', request: 2, change: { type: 'add', id, address: `new:${id}` } })
+    t.throws(() => cluster.propose(), { message: 'pipelineFull' })
+    t.is(old.lastIndex - old.commitIndex, pipelineEntriesMax + 2)
+  }
+})
+
 test('a leader with a slow disk has no heir who needs its vote in place of one who has lost entries (decision 14)', (t) => {
   const cluster = new Cluster(three)
   const old = cluster.elect()
