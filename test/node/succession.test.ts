@@ -60,7 +60,7 @@ for (const [name, [begin, end]] of Object.entries(obstacles))
     t.true(raft.lastIndex <= lastIndex + 1)
     end(cluster)
     run()
-    t.not(cluster.leader, raft)
+    t.deepEqual([cluster.leader.id, cluster.leader.term], [4n, term + 1])
     t.is(cluster.raft(2n).forgotten, undefined)
   })
 
