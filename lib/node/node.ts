@@ -318,6 +318,7 @@ export class Node {
         onEvent: reporter.event,
         onReadsPermitted: (untilMs) => engine.permitReads(untilMs),
       })
+      directory.releaseEntries()
       await directory.keepVoteSilence(driver.voteSilenceMs)
       const onInternalError = (error: unknown): void =>
         warn(`internal error: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`)

@@ -34,7 +34,7 @@ const filesNamedMax = 16
 export interface Log {
   readonly snapshot: StoredSnapshot | undefined
   /** Contiguous; older commands without data. */
-  readonly entries: readonly Entry[]
+  readonly entries: Entry[]
 }
 
 export interface FoundLog extends Log {
@@ -303,7 +303,7 @@ class EntryCache {
     this.#bytesMax = bytesMax
   }
 
-  get entries(): readonly Entry[] {
+  get entries(): Entry[] {
     return this.#entries
   }
 

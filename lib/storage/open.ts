@@ -57,6 +57,8 @@ export interface OpenedDirectory {
   readonly room: Pick<Room, 'isFull' | 'isClosed' | 'onChange' | 'close'>
   /** What was found and repaired, and what went wrong in the background since: the first ones. */
   readonly warnings: readonly string[]
+  /** Raft has its own list: empties `restored.entries`, whose data keep whole segments in memory. */
+  releaseEntries(): void
   /** What was forgotten is here again. */
   remembered(): Promise<void>
   /** Before this member takes part; see vote-silence.ts. */
@@ -176,6 +178,8 @@ function openStores(parts: {
     metadata,
     snapshots,
     warnings,
+    // In place: who was given `restored` keeps it as long as the node lives.
+    releaseEntries: () => void (findings.entries.length = 0),
     remembered: () => endRefetch(disk, dir),
     keepVoteSilence: (silenceMs) => keepVoteSilence({ disk, dir, silenceMs, onWarning }),
     close: () =>

@@ -3,6 +3,8 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import os from 'node:os'
 import path from 'node:path'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { Worker } from 'node:worker_threads'
 import test, { type ExecutionContext } from 'ava'
 
@@ -10,7 +12,7 @@ import { freePorts } from '../../lib/cli/node-process.js'
 import { connect, type Client } from '../../lib/client/client.js'
 import { bootTimeMs } from '../../lib/clock.js'
 import type { DqliteError, ErrorCode } from '../../lib/errors.js'
-import { Node, type NodeOptions } from '../../lib/node/node.js'
+import { Node, type NodeOptions, type NodeSeams } from '../../lib/node/node.js'
 import { FaultyDisk, type Fault } from '../../lib/simulator/faulty-disk.js'
 import { recover } from '../../lib/storage/offline.js'
 import { until } from '../support/wire.js'
@@ -203,6 +205,23 @@ test('a node that is restarted has what was acknowledged, from its log alone and
     t.deepEqual(await (await client(t, [again])).query('SELECT a, hex(b) AS b FROM t'), before)
     await again.close()
   }
+})
+
+test('what a start has read of the log does not stay in memory when nobody needs it any more', async (t) => {
+  const own = { dir: await directory(t), address: await freeAddress() }
+  const first = await start(t, 1, own)
+  await (await client(t, [first])).exec('CREATE TABLE t AS SELECT zeroblob(20000)')
+  await first.close()
+
+  let segment: WeakRef<object> | undefined
+  const onOpened: NodeSeams['onOpened'] = ({ directory }) => {
+    segment = new WeakRef(directory.restored.entries.find((entry) => entry.type === 'command')!.data!.buffer)
+  }
+  const node = await start(t, 1, { ...own, seams: { onOpened } })
+  await (await client(t, [node])).exec('DELETE FROM t')
+  setFlagsFromString('--expose-gc')
+  runInNewContext('gc()')
+  t.true(segment!.deref() === undefined)
 })
 
 test('a member that joins late is brought up by a snapshot, and reads old entries come from disk', async (t) => {
