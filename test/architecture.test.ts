@@ -62,6 +62,7 @@ const mayImport: Readonly<Record<string, readonly string[]>> = {
     'node/',
     'codec/app-files',
     'storage/offline',
+    'network/credentials',
     'network/dial',
     'raft/types',
     'errors',

@@ -15,6 +15,7 @@ import { Deadline } from '../client/deadline.js'
 import { wasOnlyMember } from '../codec/app-files.js'
 import { DqliteError } from '../errors.js'
 import { checkLogger, Log } from '../logger.js'
+import { withAbsolutePaths } from '../network/credentials.js'
 import { parseAddress, refuseWildcard } from '../network/dial.js'
 import { Node, type NodeOptions } from '../node/node.js'
 import type { NodeEvent } from '../node/raft-driver.js'
@@ -228,6 +229,7 @@ export class App extends EventEmitter<AppEvents> {
     const limits = check(options)
     // Files are named anew all the time, and the application may change its working directory.
     const dir = path.resolve(options.dir)
+    if (options.tls !== undefined) options = { ...options, tls: withAbsolutePaths(options.tls) }
     const { cluster = [] } = options
     const known = await files.readIdentity(dir)
     const address = options.address ?? known?.address ?? defaultAddress()

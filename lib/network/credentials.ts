@@ -5,6 +5,7 @@
 import { createHash, createPrivateKey, X509Certificate, type KeyObject } from 'node:crypto'
 import { readFileSync, statSync } from 'node:fs'
 import net from 'node:net'
+import { isAbsolute, resolve } from 'node:path'
 import tls from 'node:tls'
 import { DqliteError } from '../errors.js'
 import { tlsOptions, type TlsOptions } from '../options.js'
@@ -63,8 +64,7 @@ export class Credentials {
 
   /** Throws BAD_OPTION that names the option of `tls` and why it cannot be used. */
   constructor(options: TlsOptions, { address, onWarning = () => undefined }: CredentialsOptions = {}) {
-    checkShape(options)
-    this.#options = options
+    this.#options = withAbsolutePaths(options)
     this.#address = address
     this.#warn = onWarning
     this.#hasFiles = materials.some((name) => pathOf(options[name]) !== undefined)
@@ -313,6 +313,16 @@ function checkUsage(certificate: X509Certificate, usage: string, role: string): 
 }
 
 // ----------------------------------------------------------------------------------------------------- options
+
+/** Files are read again, and the application may change its working directory. Throws BAD_OPTION for what is no option `tls`. */
+export function withAbsolutePaths(options: TlsOptions): TlsOptions {
+  checkShape(options)
+  const absolute = (name: Material): string | Uint8Array => {
+    const path = pathOf(options[name])
+    return path === undefined || isAbsolute(path) ? options[name] : resolve(path)
+  }
+  return { ...options, cert: absolute('cert'), key: absolute('key'), ca: absolute('ca') }
+}
 
 function checkShape(options: unknown): asserts options is TlsOptions {
   if (typeof options !== 'object' || options === null || Array.isArray(options))

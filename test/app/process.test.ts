@@ -5,6 +5,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
+import { Authority } from '../support/certificates.js'
 import { projectRoot } from '../support/readme-tables.js'
 import { freeAddresses, openApps, temporaryRoot, until } from './support.js'
 
@@ -71,6 +72,32 @@ test('a member stays in its directory when the program goes to another', async (
   )
   const [status] = (await once(child, 'close')) as [number | null]
   t.deepEqual([status, output()], [0, '[]\n'])
+})
+
+test('it finds the files of tls there too, for a reload and for a database that it opens later', async (t) => {
+  const [address] = await freeAddresses(1)
+  const root = temporaryRoot(t)
+  for (const [name, pem] of Object.entries(new Authority().issue({ names: ['127.0.0.1'] })))
+    writeFileSync(path.join(root, name), pem)
+  const { child, output } = start(
+    t,
+    `import { App, Client } from 'dqlite'
+     const [root, address] = process.argv.slice(2)
+     const tls = { cert: 'cert', key: 'key', ca: 'ca' }
+     process.chdir(root)
+     const client = new Client({ addresses: [address], tls })
+     const opening = App.open({ dir: 'data', address, tls })
+     process.chdir('/')
+     const app = await opening
+     for (const each of [client, app.node, app.db('late')]) each.reloadTls()
+     await client.close()
+     await app.close()
+     console.log('reloaded')`,
+    root,
+    address!,
+  )
+  const [status] = (await once(child, 'close')) as [number | null]
+  t.deepEqual([status, output()], [0, 'reloaded\n'])
 })
 
 const member = `import { App } from 'dqlite'

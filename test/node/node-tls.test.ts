@@ -344,7 +344,7 @@ test('bad options are refused before anything is written', async (t) => {
   t.throws(() => statSync(dir), { code: 'ENOENT' })
   await t.throwsAsync(connect({ addresses: ['@x'], tls: clientTls }), { message: /tls\.serverName is missing/ })
   await t.throwsAsync(connect({ addresses: ['127.0.0.1:1'], tls: { ...clientTls, ca: 'x' } }), {
-    message: /tls\.ca: x/,
+    message: /tls\.ca: \/.*x cannot be read/,
   })
   const node = await Node.start({ id: 1, address: '@none', bind: false, dir })
   t.throws(() => node.reloadTls(), { code: 'BAD_OPTION', message: /option tls is missing/ })
