@@ -47,23 +47,19 @@ class Project {
   }
 }
 
-for (const [npm, answer] of [
-  ['11', '[{"filename":"c-1.0.0.tgz"}]'],
-  ['12', '{"c":{"filename":"c-1.0.0.tgz"}}'],
-])
-  test(`the C sources are fetched with npm ${npm}`, (t) => {
-    const project = new Project(t, 'scripts')
-    project.write('package/c.c', 'int c;')
-    const tarball = project.at('c-1.0.0.tgz')
-    execFileSync('tar', ['czf', tarball, '-C', project.root, 'package'])
-    const integrity = `sha512-${createHash('sha512').update(readFileSync(tarball)).digest('base64')}`
-    const tarballs = [{ package: 'c@1.0.0', integrity, files: { 'package/c.c': 'c.c' } }]
-    project.write('native/sqlite/sources.json', JSON.stringify({ tarballs }))
-    project.program('npm', `cp '${tarball}' . && echo '${answer}'`)
-    const { status, said } = project.node(['scripts/fetch-sources.mjs'])
-    t.is(status, 0, said)
-    t.is(readFileSync(project.at('native/vendor/c.c'), 'utf8'), 'int c;')
-  })
+test('the C sources are fetched whatever npm prints, which changes with its version', (t) => {
+  const project = new Project(t, 'scripts')
+  project.write('package/c.c', 'int c;')
+  const tarball = project.at('c-1.0.0.tgz')
+  execFileSync('tar', ['czf', tarball, '-C', project.root, 'package'])
+  const integrity = `sha512-${createHash('sha512').update(readFileSync(tarball)).digest('base64')}`
+  const tarballs = [{ package: 'c@1.0.0', integrity, files: { 'package/c.c': 'c.c' } }]
+  project.write('native/sqlite/sources.json', JSON.stringify({ tarballs }))
+  project.program('npm', `cp '${tarball}' . && echo 'neither a name nor JSON'`)
+  const { status, said } = project.node(['scripts/fetch-sources.mjs'])
+  t.is(status, 0, said)
+  t.is(readFileSync(project.at('native/vendor/c.c'), 'utf8'), 'int c;')
+})
 
 for (const [what, source] of [
   ['TypeScript', 'lib/a.ts'],
