@@ -44,7 +44,7 @@ export interface StatementMetrics {
   readonly sql: string
   readonly runs: number
   readonly failures: number
-  /** Gone through in scans of whole tables: many for each run ask for an index. */
+  /** Gone through in scans of whole tables, less one for each scan: many for each run ask for an index. */
   readonly scannedRows: number
   /** In SQLite, on any thread; not the wait for a turn to write, for a majority, or for the client. */
   readonly totalMs: number
