@@ -218,7 +218,11 @@ export class DiskHealth {
     if (leader === undefined) return undefined
     if (room.isFull) return `database or disk is full: no room in ${dir} of the leader; nothing was written`
     if (leader.hasMajorityWithRoom) return undefined
-    return 'database or disk is full: the disks of so many members that nothing can be committed; nothing was written'
+    // Which of the two it is the others do not say (`pauseReceiving`).
+    return (
+      'database or disk is full: nothing can be committed, for too many members have no room, or pause after a snapshot ' +
+      'that they could not install (their logs say which); nothing was written'
+    )
   }
 }
 
