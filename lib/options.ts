@@ -451,7 +451,13 @@ export const appOptions = {
   voters: number(3, 'members', 3, 99, 'How many members vote; odd. With fewer than 3 members only the first one does.'),
   standbys: number(3, 'members', 0, 99, 'How many more have all the data, ready to become voters.'),
   rolesAdjustmentMs: number(30_000, 'ms', 10, 86_400_000, 'Pause between two looks at roles while nothing changes.'),
-  offlineAfterMs: number(10_000, 'ms', 0, 86_400_000, 'A member that does not answer for this long loses its role.'),
+  offlineAfterMs: number(
+    10_000,
+    'ms',
+    0,
+    86_400_000,
+    'A member that does not answer for this long loses its role; a voter whose disk is full for this long is replaced.',
+  ),
   handoverMs: number(10_000, 'ms', 1, 600_000, 'Time for handing over when the app closes; then it stops without.'),
   slowMs: number(
     500,

@@ -201,7 +201,7 @@ export class App extends EventEmitter<AppEvents> {
       rolesAdjustmentMs: limits.rolesAdjustmentMs,
       offlineAfterMs: limits.offlineAfterMs,
       isLeading: () => node.status.state === 'leader',
-      isSomebodySilent: () => node.isSomebodySilent,
+      isSomebodyAiling: () => node.isSomebodySilent || node.isVoterFull,
       hears: (id) => node.hears(id),
       declineRoles: (why) => node.declineRoles(this.#failure ?? why),
       onRole: () => this.#tellRole(),

@@ -14,7 +14,7 @@ import { AbortReason } from '../client/deadline.js'
 import { DqliteError } from '../errors.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { isJoining, markJoining, unmarkJoining, writeMembers, type Identity } from './identity.js'
-import { adjustment, isWanting, roleAtStart, successors } from './roles.js'
+import { adjustment, isFull, isWanting, roleAtStart, successors } from './roles.js'
 import type { MemberState, RoleChange, RoleTargets } from './roles.js'
 
 export interface MembershipOptions {
@@ -25,11 +25,11 @@ export interface MembershipOptions {
   readonly targets: RoleTargets
   /** Pause between two looks at a cluster in which all is well. */
   readonly rolesAdjustmentMs: number
-  /** A member that does not answer loses its role after this. */
+  /** A member that does not answer loses its role after this, and a voter whose disk is full is replaced. */
   readonly offlineAfterMs: number
   readonly isLeading: () => boolean
-  /** While we lead: a member with a role does not answer the node. */
-  readonly isSomebodySilent: () => boolean
+  /** While we lead: a member with a role does not answer the node, or a voter tells it that its disk is full. */
+  readonly isSomebodyAiling: () => boolean
   /** While we lead: this member has a role, and answers the node. */
   readonly hears: (id: ServerId) => boolean
   /** Others are to take the member at our address for offline, and why; undefined: not any more. */
@@ -54,6 +54,15 @@ const leadershipPart = 0.25
 /** Changes in a row; then others have their turn, too. */
 const changesMax = 100
 
+async function ifAnswered<T>(answer: Promise<T>): Promise<T | undefined> {
+  try {
+    return await answer
+  } catch (error) {
+    if (!(error instanceof DqliteError)) throw error
+    return undefined
+  }
+}
+
 export class Membership {
   readonly #options: MembershipOptions
   readonly #stop = new AbortController()
@@ -67,6 +76,8 @@ export class Membership {
   /** Since when members do not answer, and what they said before. */
   readonly #silentSinceMs = new Map<ServerId, number>()
   readonly #metadata = new Map<ServerId, NonNullable<MemberState['metadata']>>()
+  /** Since when disks have been full at every look. */
+  #fullSinceMs = new Map<ServerId, number>()
   #written = ''
   #told: { readonly role: Role | undefined } | undefined
   #members: readonly Server[] = []
@@ -146,13 +157,13 @@ export class Membership {
     return this.#stop.signal.aborted
   }
 
-  /** Who falls silent meanwhile is looked at soon: only then does the time begin after which its role goes. */
+  /** Who falls silent or runs out of room meanwhile is looked at soon: only then does the time begin after which its role goes. */
   #sleep(ms: number): Promise<void> {
     if (this.#isDue || this.#isStopping()) return Promise.resolve()
     return new Promise((resolve) => {
       const timer = setTimeout(() => this.#wake?.(), ms)
       const watch = setInterval(() => {
-        if (this.#options.isSomebodySilent()) this.#wake?.()
+        if (this.#options.isSomebodyAiling()) this.#wake?.()
       }, watchMs)
       this.#wake = () => {
         clearTimeout(timer)
@@ -196,6 +207,7 @@ export class Membership {
     }
     if (isLeading()) return this.#adjust()
     this.#silentSinceMs.clear() // who comes and goes from now on, we do not see
+    this.#fullSinceMs.clear()
     return rolesAdjustmentMs
   }
 
@@ -284,7 +296,9 @@ export class Membership {
     await client.assign(identity.id, role, { signal })
     const isOnlineVoter = (each: MemberState): boolean => each.role === 'voter' && each.metadata !== undefined
     if (role !== 'voter' || states.filter(isOnlineVoter).length !== 1) return
-    const others = states.filter((each) => each.role !== 'voter' && each.id !== identity.id && each.metadata)
+    const others = states.filter(
+      (each) => each.role !== 'voter' && each.id !== identity.id && each.metadata && !isFull(each),
+    )
     await this.#assignFirst(
       'voter',
       others.map((each) => each.id),
@@ -320,7 +334,7 @@ export class Membership {
       const members = await this.#askMembers()
       await this.#write(members)
       const states = await this.#states(members)
-      const lenient = this.#lenient(states)
+      const lenient = this.#lenient(this.#withFullness(states))
       const change = adjustment(targets, lenient, identity.id)
       const isAbsent = (id: ServerId): boolean => states.find((each) => each.id === id)?.metadata === undefined
       const all = change?.candidates ?? []
@@ -337,17 +351,29 @@ export class Membership {
 
   /** Without a time of its own it is part of the loop, and ends with it. */
   async #states(members: readonly Server[], timeoutMs?: number): Promise<MemberState[]> {
+    const { client } = this.#options
     const call = timeoutMs === undefined ? { timeoutMs: probeTimeoutMs, signal: this.#stop.signal } : { timeoutMs }
     return Promise.all(
       members.map(async ({ id, address, role }): Promise<MemberState> => {
-        try {
-          return { id, role, metadata: await this.#options.client.describe({ address, ...call }) }
-        } catch (error) {
-          if (!(error instanceof DqliteError)) throw error
-          return { id, role }
-        }
+        // Metrics, because a spare tells the node nothing, and its disk may have room again.
+        const [metadata, health] = await Promise.all([
+          ifAnswered(client.describe({ address, ...call })),
+          ifAnswered(client.metrics({ address, ...call })),
+        ])
+        return metadata === undefined ? { id, role } : { id, role, metadata, health }
       }),
     )
+  }
+
+  /** A disk that is full for a moment, until a snapshot has been given up or a log rotated, costs no vote. */
+  #withFullness(states: readonly MemberState[]): MemberState[] {
+    const nowMs = performance.now()
+    const before = this.#fullSinceMs
+    this.#fullSinceMs = new Map(states.filter(isFull).map(({ id }) => [id, before.get(id) ?? nowMs]))
+    return states.map((state) => {
+      const sinceMs = this.#fullSinceMs.get(state.id) ?? Infinity
+      return { ...state, staysFull: nowMs - sinceMs >= this.#options.offlineAfterMs }
+    })
   }
 
   /**

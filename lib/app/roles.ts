@@ -1,9 +1,9 @@
 /**
  * Who should have which role: pure functions of the members, who of them answers, and what is aimed at. The rules are
  * those of go-dqlite (client-protocol §13.2), so that its programs and ours may lead one after the other without
- * undoing each other's work, and three more: ties are decided by id, the second of two members has a copy of the data,
- * and voters that are gone are given up without a replacement where the cluster then survives more. Does not know how a
- * member is asked, nor how a role is given.
+ * undoing each other's work, and some more: ties are decided by id, the second of two members has a copy of the data,
+ * voters that are gone are given up without a replacement where the cluster then survives more, and votes go from full
+ * disks to those with room. Does not know how a member is asked, nor how a role is given.
  */
 import type { Role, ServerId } from '../raft/types.js'
 
@@ -18,6 +18,15 @@ export interface MemberState {
   readonly role: Role
   /** What the member says of itself; absent: it does not answer. */
   readonly metadata?: { readonly failureDomain: bigint; readonly weight: bigint } | undefined
+  /** Absent: it does not say, as no member of C does. */
+  readonly health?: Health | undefined
+  /** Its disk has been full for so long that it is not waited for. */
+  readonly staysFull?: boolean
+}
+
+/** Of a member's metrics. */
+export interface Health {
+  readonly disk: 'good' | 'full' | 'slow' | 'failed'
 }
 
 /** Give this role to the first of the candidates that can take it, then look again. */
@@ -34,6 +43,9 @@ interface Online extends MemberState {
 }
 
 const isOnline = (member: MemberState): member is Online => member.metadata !== undefined
+export const isFull = (member: MemberState): boolean => member.health?.disk === 'full'
+/** Only these get a vote: another would not catch up, and no member can be added while it is waited for. */
+const withRoom = (members: readonly Online[]): Online[] => members.filter((each) => !isFull(each))
 const domainsOf = (members: readonly Online[]): Set<bigint> =>
   new Set(members.map((each) => each.metadata.failureDomain))
 const idsOf = (members: readonly MemberState[]): ServerId[] => members.map(({ id }) => id)
@@ -44,24 +56,39 @@ function compare(a: bigint, b: bigint): number {
 
 const byId = (a: MemberState, b: MemberState): number => compare(a.id, b.id)
 
-/** Those that would bring a new failure domain first, then the lighter ones, then those that have the data already. */
+/** Full disks last. Those that would bring a new failure domain first, then the lighter ones, then those that have the data already. */
 function bestFirst(members: readonly Online[], domains: ReadonlySet<bigint>): Online[] {
   const isKnown = (each: Online): number => Number(domains.has(each.metadata.failureDomain))
   const isSpare = (each: Online): number => Number(each.role === 'spare')
   return [...members].sort(
     (a, b) =>
-      isKnown(a) - isKnown(b) || compare(a.metadata.weight, b.metadata.weight) || isSpare(a) - isSpare(b) || byId(a, b),
+      Number(isFull(a)) - Number(isFull(b)) ||
+      isKnown(a) - isKnown(b) ||
+      compare(a.metadata.weight, b.metadata.weight) ||
+      isSpare(a) - isSpare(b) ||
+      byId(a, b),
   )
 }
 
-/** Those whose failure domain has the most others of their role first, then the heavier ones. Never the leader. */
+/**
+ * Full disks first, unless a failure domain would go with one and need not; then those whose failure domain has the most
+ * others of their role, then the heavier ones. Never the leader.
+ */
 function worstFirst(members: readonly Online[], leader: ServerId): Online[] {
   const sizes = new Map<bigint, number>()
   for (const { metadata } of members) sizes.set(metadata.failureDomain, (sizes.get(metadata.failureDomain) ?? 0) + 1)
   const size = (each: Online): number => sizes.get(each.metadata.failureDomain)!
+  const isAlone = (each: Online): number => Number(size(each) === 1)
   return members
     .filter(({ id }) => id !== leader)
-    .sort((a, b) => size(b) - size(a) || compare(b.metadata.weight, a.metadata.weight) || byId(a, b))
+    .sort(
+      (a, b) =>
+        isAlone(a) - isAlone(b) ||
+        Number(isFull(b)) - Number(isFull(a)) ||
+        size(b) - size(a) ||
+        compare(b.metadata.weight, a.metadata.weight) ||
+        byId(a, b),
+    )
 }
 
 const change = (role: Role, members: readonly MemberState[]): RoleChange | undefined =>
@@ -97,14 +124,14 @@ export function adjustment(
   if (domains.size < allDomains.size && domains.size < voters.length && voters.length === targets.voters) {
     const isElsewhere = (each: Online): boolean => !domains.has(each.metadata.failureDomain)
     const others = [
-      ...bestFirst(standbys.filter(isElsewhere), domains),
-      ...bestFirst(spares.filter(isElsewhere), domains),
+      ...bestFirst(withRoom(standbys).filter(isElsewhere), domains),
+      ...bestFirst(withRoom(spares).filter(isElsewhere), domains),
     ]
     if (others.length > 0) return change('voter', others)
   }
 
   if (voters.length < targets.voters) {
-    const candidates = bestFirst([...standbys, ...spares], domains)
+    const candidates = bestFirst(withRoom([...standbys, ...spares]), domains)
     if (candidates.length > 0) return change('voter', candidates)
     // Nobody can replace them. Given up, they no longer count for the majority; back, they are candidates.
     const all = voters.length + offlineVoters.length
@@ -120,7 +147,21 @@ export function adjustment(
   if (standbys.length < targets.standbys && spares.length > 0)
     return change('standby', bestFirst(spares, domainsOf(standbys)))
   if (standbys.length > targets.standbys) return change('spare', worstFirst(standbys, leader))
-  return change('spare', offlineStandbys)
+  return change('spare', offlineStandbys) ?? relief(voters, [...standbys, ...spares], leader)
+}
+
+/**
+ * A voter more, so that one whose disk stays full is the surplus next. Not at the price of a failure domain: a full disk still
+ * votes, and a majority that is lost with one domain is worse than writes that wait for room. A full leader hands over by itself.
+ */
+function relief(voters: readonly Online[], others: readonly Online[], leader: ServerId): RoleChange | undefined {
+  const domains = domainsOf(voters)
+  for (const full of voters.filter(({ id, staysFull }) => staysFull === true && id !== leader)) {
+    const rest = voters.filter((each) => each !== full)
+    const candidates = withRoom(others).filter((each) => domainsOf([...rest, each]).size >= domains.size)
+    if (candidates.length > 0) return change('voter', bestFirst(candidates, domainsOf(rest)))
+  }
+  return undefined
 }
 
 /** The role that a member takes when it starts; undefined: it keeps what it has. */
@@ -130,7 +171,7 @@ export function roleAtStart(targets: RoleTargets, members: readonly MemberState[
   if (members.length < membersMin) return 'standby'
   const online = members.filter(isOnline)
   const count = (role: Role): number => online.filter((each) => each.role === role).length
-  if (count('voter') < targets.voters) return 'voter'
+  if (count('voter') < targets.voters && !isFull(member)) return 'voter'
   return count('standby') < targets.standbys ? 'standby' : undefined
 }
 
@@ -142,7 +183,7 @@ export function successors(members: readonly MemberState[], self: ServerId): Rol
   const withRole = (role: Role): Online[] => others.filter((each) => each.role === role)
   const domains = domainsOf(withRole(member.role))
   const standbys = member.role === 'voter' ? bestFirst(withRole('standby'), domains) : []
-  return change(member.role, [...standbys, ...bestFirst(withRole('spare'), domains)])
+  return change(member.role, withRoom([...standbys, ...bestFirst(withRole('spare'), domains)]))
 }
 
 /** What `adjustment` may leave to be desired, though it has nothing to suggest: worth another look soon. */

@@ -455,6 +455,14 @@ export class Node {
   }
 
   /**
+   * Whether another voter says that its disk is full. Only a leader knows.
+   * @internal
+   */
+  get isVoterFull(): boolean {
+    return this.#driver.isVoterFull
+  }
+
+  /**
    * Whether this member has a role, and answers. Only a leader knows.
    * @internal
    */

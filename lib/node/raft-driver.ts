@@ -13,6 +13,8 @@ import type { Database } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { NodeLimits, ReadConsistency, SnapshotStrategy } from '../options.js'
 import type { Transport } from '../network/transport.js'
+import { isVoter } from '../raft/configuration.js'
+import { featureDiskFull } from '../raft/core.js'
 import { Raft, type RaftOptions, type RestoredState } from '../raft/raft.js'
 import type {
   Configuration,
@@ -418,6 +420,13 @@ export class RaftDriver implements Replicator {
       const lag = matchIndex === 0 ? {} : { lagEntries: lastIndex - matchIndex }
       return [{ id, address, role, ...lag, state, isHeard }]
     })
+  }
+
+  /** Another one, as a leader was told. */
+  get isVoterFull(): boolean {
+    if (!this.#isRunning()) return false
+    const { configuration } = this.#raft
+    return this.#raft.progress().some(({ id, features }) => isVoter(configuration, id) && features & featureDiskFull)
   }
 
   get #diskState(): DiskState {

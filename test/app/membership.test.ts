@@ -7,6 +7,7 @@ import { mock } from 'node:test'
 import { readMembers } from '../../lib/app/identity.js'
 import { Membership, type MembershipOptions } from '../../lib/app/membership.js'
 import type { Client } from '../../lib/client/client.js'
+import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
 import { DqliteError } from '../../lib/errors.js'
 import type { Role, Server, ServerId } from '../../lib/raft/types.js'
 import { temporaryRoot, until } from './support.js'
@@ -23,12 +24,12 @@ const offlineAfterMs = 600_000
 const membershipOf = (client: Partial<Client>, options: Partial<MembershipOptions> & { dir: string }): Membership =>
   new Membership({
     identity: members[0]!,
-    client: client as Client,
+    client: { metrics: () => Promise.resolve(undefined), ...client } as Client,
     targets: { voters: 3, standbys: 0 },
     rolesAdjustmentMs: 10,
     offlineAfterMs,
     isLeading: () => true,
-    isSomebodySilent: () => false,
+    isSomebodyAiling: () => false,
     hears: () => false,
     declineRoles: () => undefined,
     onRole: () => undefined,
@@ -191,6 +192,40 @@ test.serial('who leads again does not count a silence from the time before', asy
   nowMs += offlineAfterMs
   await someLooks()
   t.is(asked[0], '4 voter')
+})
+
+test.serial('a voter is replaced when its disk has been full at every look for offlineAfterMs', async (t) => {
+  let [nowMs, looks, disk] = [0, 0, 'full']
+  const now = mock.method(performance, 'now', () => nowMs)
+  t.teardown(() => now.mock.restore())
+  let known: Server[] = members
+  const asked: string[] = []
+  const client: Partial<Client> = {
+    members: () => Promise.resolve(known).finally(() => looks++),
+    leader: () => Promise.resolve(members[0]!),
+    describe: () => Promise.resolve({ failureDomain: 0n, weight: 0n }),
+    metrics: ({ address } = {}) =>
+      Promise.resolve({ disk: address === members[2]!.address ? disk : 'good' } as NodeMetrics),
+    assign: async (id: ServerId | number, role: Role) => {
+      asked.push(`${id} ${role}`)
+      known = known.map((each) => (each.id === id ? { ...each, role } : each))
+    },
+  }
+  const membership = membershipOf(client, { dir: temporaryRoot(t) })
+  t.teardown(() => membership.stop())
+  const someLooks = (before = looks): Promise<void> => until(() => looks > before + 4, 'some looks')
+  membership.start(() => undefined)
+  for (disk of ['full', 'good', 'full']) {
+    await someLooks()
+    nowMs += offlineAfterMs - 1
+    await someLooks()
+  }
+  t.deepEqual(asked, [])
+  nowMs++
+  await someLooks()
+  disk = 'good'
+  await someLooks()
+  t.deepEqual(asked, ['4 voter', '3 spare'])
 })
 
 test('a leader that cannot write cluster.yaml is ready, gives roles, says so once, and writes it later', async (t) => {

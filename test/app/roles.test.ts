@@ -3,6 +3,7 @@ import test from 'ava'
 import fc from 'fast-check'
 import {
   adjustment,
+  isFull,
   isWanting,
   roleAtStart,
   successors,
@@ -13,13 +14,18 @@ import type { Role } from '../../lib/raft/types.js'
 
 const targets: RoleTargets = { voters: 3, standbys: 3 }
 
-/** `v`, `s`, `p` for voter, stand-by, spare; `-` behind it: offline; then the failure domain and the weight. */
+const diskOf = (how: string): Pick<MemberState, 'health' | 'staysFull'> => ({
+  health: { disk: how === '' ? 'good' : 'full' },
+  staysFull: how === 'F',
+})
+
+/** `v`, `s`, `p` for voter, stand-by, spare; `-` behind it: offline, `f`: full, `F`: for long; then the failure domain and the weight. */
 function members(...words: string[]): MemberState[] {
   return words.map((word, i) => {
-    const [, letter, offline, domain, weight] = /^([vsp])(-?)(\d*)(?:\/(\d+))?$/.exec(word)!
+    const [, letter, how, domain, weight] = /^([vsp])([-fF]?)(\d*)(?:\/(\d+))?$/.exec(word)!
     const role = ({ v: 'voter', s: 'standby', p: 'spare' } as const)[letter as 'v']
     const metadata = { failureDomain: BigInt(domain || 0), weight: BigInt(weight ?? 0) }
-    return { id: BigInt(i + 1), role, ...(offline === '' && { metadata }) }
+    return { id: BigInt(i + 1), role, ...(how !== '-' && { metadata, ...diskOf(how!) }) }
   })
 }
 
@@ -49,6 +55,14 @@ const examples: [title: string, state: string[], expected: [Role, ...bigint[]] |
   ['a failure domain without a voter gets one', ['v1', 'v1', 'v2', 's2', 'p3'], ['voter', 5n]],
   ['surplus stand-bys go', ['v', 'v', 'v', 's', 's', 's', 's0/3'], ['spare', 7n, 4n, 5n, 6n]],
   ['an offline stand-by loses its role', ['v', 'v', 'v', 's-'], ['spare', 4n]],
+  ['a voter whose disk has just become full is waited for', ['v', 'v', 'vf', 's'], undefined],
+  ['one whose disk stays full is replaced by who has room', ['v', 'v', 'vF', 'sf', 's'], ['voter', 5n]],
+  ['and is then the surplus, however light', ['v', 'v0/9', 'vf', 'v'], ['spare', 3n, 2n, 4n]],
+  ['it keeps its vote when all disks are full', ['vF', 'vF', 'vF', 'sF'], undefined],
+  ['or when its failure domain would have none', ['v1', 'v2', 'vF3', 's1'], undefined],
+  ['a full disk gets no vote, not for its failure domain', ['v1', 'v1', 'v2', 'sf3'], undefined],
+  ['nor for a voter that is offline', ['v', 'v', 'v-', 'sf'], undefined],
+  ['and stands by after the others', ['v', 'v', 'v', 'pf', 'p0/9'], ['standby', 5n, 4n]],
 ]
 for (const [title, state, expected] of examples)
   test(`the leader's next change: ${title}`, (t) => {
@@ -67,6 +81,7 @@ test('a member that starts becomes a voter, else a stand-by, else nothing', (t) 
   t.is(roleAtStart(targets, members('v', 'p', 'p'), 3n), 'voter')
   t.is(roleAtStart(targets, members('v', 'v', 'v-', 'p'), 4n), 'voter')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 'p'), 4n), 'standby')
+  t.is(roleAtStart(targets, members('v', 'v', 'pf'), 3n), 'standby', 'its disk is full')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 's', 's', 's', 'p'), 7n), undefined)
   t.is(roleAtStart(targets, members('v', 'v', 's'), 3n), undefined, 'the leader promotes it')
   t.is(roleAtStart(targets, members('v', 'v', 'v'), 9n), undefined, 'it is no member')
@@ -77,6 +92,7 @@ test('a voter that leaves is replaced by a stand-by, else by a spare; a spare by
   t.deepEqual(successors(members('v', 'v', 'v', 'p', 's'), 5n), { role: 'standby', candidates: [4n] })
   t.is(successors(members('v', 'v', 'v', 'p'), 4n), undefined)
   t.is(successors(members('v', 'v', 'v'), 1n), undefined)
+  t.is(successors(members('v', 'v', 'v', 'sf'), 1n), undefined, 'its disk is full')
   t.deepEqual(successors(members('v1', 'v2', 'v3', 'p2', 'p1'), 1n)?.candidates, [5n, 4n], 'its own domain is free')
 })
 
@@ -166,6 +182,33 @@ test('in the end the voters are in as many failure domains as can be', (t) => {
       if (end.length < 3) return true
       const voters = end.filter((each) => each.role === 'voter' && each.metadata)
       return domains(voters) === Math.min(domains(end), voters.length)
+    }),
+    { numRuns: 2000 },
+  )
+  t.pass()
+})
+
+test('whichever disks are full, changes come to an end, and none lowers what the cluster survives', (t) => {
+  const disks = fc.array(fc.constantFrom('', 'f', 'F'), { minLength: 9, maxLength: 9 })
+  const votersOf = (state: readonly MemberState[]): MemberState[] => state.filter(({ role }) => role === 'voter')
+  const domains = (state: readonly MemberState[]): number =>
+    new Set(votersOf(state).map(({ metadata }) => metadata?.failureDomain)).size
+  const withRoom = (state: readonly MemberState[]): number => votersOf(state).filter((each) => !isFull(each)).length
+  fc.assert(
+    fc.property(allTargets, clusters, disks, (wanted, before, hows) => {
+      const start = settle(wanted, before)
+        .at(-1)!
+        .map((each, i) => (each.metadata === undefined ? each : { ...each, ...diskOf(hows[i]!) }))
+      const states = settle(wanted, start)
+      const isNoWorse = (state: MemberState[]): boolean =>
+        [domains, withRoom, (each: MemberState[]) => votersOf(each).length].every((of) => of(state) >= of(start))
+      // With room again nothing is undone.
+      const end = states.at(-1)!
+      const relieved = settle(
+        wanted,
+        end.map(({ id, role, metadata }) => ({ id, role, metadata })),
+      )
+      return states.every(isNoWorse) && votersOf(end).length === votersOf(start).length && relieved.length === 1
     }),
     { numRuns: 2000 },
   )

@@ -22,7 +22,7 @@ import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { surveyCluster } from '../../lib/cli/survey.js'
 import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
-import { quick } from '../app/support.js'
+import { allSee, freeAddresses, openApp, quick, temporaryRoot } from '../app/support.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
 import { until } from '../support/wire.js'
@@ -256,6 +256,30 @@ mounted('an app becomes ready where no block is free', async (t) => {
   await using app = await App.open(options)
   await app.ready()
   t.deepEqual(await app.db('app').query('SELECT a FROM t'), [{ a: 7 }])
+})
+
+mounted('an app whose disk stays full loses its vote to a stand-by, and stands by itself', async (t) => {
+  const root = temporaryRoot(t)
+  const disk = new Disk(path.join(root, 'disk'))
+  t.teardown(mountDisk(disk.dir))
+  const addresses = await freeAddresses(4)
+  const open = async (i: number, dir = path.join(root, String(i))): Promise<App> => {
+    const cluster = i === 0 ? [] : [addresses[0]!]
+    // No look at roles is due: the leader has to notice.
+    const app = await openApp(t, { dir, address: addresses[i]!, cluster, rolesAdjustmentMs: 86_400_000, handoverMs: 1 })
+    await app.ready()
+    return app
+  }
+  const apps = [await open(0), await open(1, path.join(disk.dir, 'data')), await open(2), await open(3)]
+  await allSee(apps, 'standby,voter,voter,voter')
+  const [first, full, , standby] = apps as [App, App, App, App]
+  await until(() => disk.freeBytes <= (diskMiB - 40) * MiB)
+  disk.fill()
+  const db = first.db('app')
+  await db.exec('CREATE TABLE t (b)')
+  while (full.node.status.disk !== 'full') await db.exec('INSERT INTO t VALUES (randomblob(1000000))')
+  await until(() => standby.members.find(({ id }) => id === full.id)?.role === 'standby')
+  t.is(standby.role, 'voter')
 })
 
 mounted('a backup that has room for the file, but not for its checksum, fails and leaves nothing', async (t) => {
