@@ -50,6 +50,11 @@ export interface AppOptions
   readonly cluster?: readonly string[]
   /** What is preferred in roles is the lighter member. Default 0. */
   readonly weight?: bigint | number
+  /**
+   * The `failureDomain` in which the leader should be; the same for all members. A leader elsewhere hands over to a member there
+   * that has been well for `offlineAfterMs`. Default: none, leadership stays where it is.
+   */
+  readonly leaderDomain?: bigint | number
   /** On these the app closes, and the process ends as it would have. Default SIGTERM; an empty list: none. */
   readonly signals?: readonly NodeJS.Signals[]
 }
@@ -101,6 +106,7 @@ const optionNames: Readonly<Record<keyof AppOptions, true>> = {
   standbys: true,
   failureDomain: true,
   weight: true,
+  leaderDomain: true,
   rolesAdjustmentMs: true,
   offlineAfterMs: true,
   handoverMs: true,
@@ -197,7 +203,10 @@ export class App extends EventEmitter<AppEvents> {
       identity,
       dir,
       client: this.cluster,
-      targets: limits,
+      targets: {
+        ...limits,
+        leaderDomain: options.leaderDomain === undefined ? undefined : BigInt(options.leaderDomain),
+      },
       rolesAdjustmentMs: limits.rolesAdjustmentMs,
       offlineAfterMs: limits.offlineAfterMs,
       isLeading: () => node.status.state === 'leader',
@@ -538,7 +547,7 @@ async function ownCalls(ended: Promise<unknown>): Promise<void> {
 function check(options: AppOptions): AppLimits {
   refuseUnknown('an app', options, optionNames)
   if (options.limits !== undefined) refuseUnknown('limits', options.limits, nodeLimitNames)
-  const { dir, address, cluster, signals, weight } = options
+  const { dir, address, cluster, signals, weight, leaderDomain } = options
   const bad = (text: string): DqliteError => new DqliteError('BAD_OPTION', text)
   if (typeof dir !== 'string' || dir === '')
     throw bad(`option dir is ${JSON.stringify(dir) ?? 'missing'}; it must name a directory`)
@@ -551,8 +560,9 @@ function check(options: AppOptions): AppLimits {
   const unseen = (['SIGKILL', 'SIGSTOP'] as const).find((each) => signals?.includes(each))
   if (unseen !== undefined) throw bad(`option signals has ${unseen}, which no program is told of`)
   checkLogger(options.logger)
-  if (weight !== undefined && !isUint64(weight))
-    throw bad(`option weight is ${String(weight)}; it must be a whole number from 0 to 2^64 - 1`)
+  for (const [name, value] of Object.entries({ weight, leaderDomain }))
+    if (value !== undefined && !isUint64(value))
+      throw bad(`option ${name} is ${String(value)}; it must be a whole number from 0 to 2^64 - 1`)
   return appLimits(options)
 }
 

@@ -5,7 +5,7 @@
  *
  *   start ─► join, if `join` is there or the cluster has another address for us
  *         ─► a role of our own (once) ─► ready
- *         ─► while we lead: one change, look again, until there is none; then sleep until something changes
+ *         ─► while we lead: one change, look again, until there is none; then leadership to its domain, or sleep until something changes
  */
 import type { CallOptions } from '../client/call-options.js'
 import type { Client } from '../client/client.js'
@@ -14,7 +14,8 @@ import { AbortReason } from '../client/deadline.js'
 import { DqliteError } from '../errors.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { isJoining, markJoining, unmarkJoining, writeMembers, type Identity } from './identity.js'
-import { adjustment, isFull, isWanting, roleAtStart, successors } from './roles.js'
+import { Placement } from './placement.js'
+import { adjustment, isFull, isNowhere, isWanting, placedLeaders, roleAtStart, successors } from './roles.js'
 import type { MemberState, RoleChange, RoleTargets } from './roles.js'
 
 export interface MembershipOptions {
@@ -78,6 +79,7 @@ export class Membership {
   readonly #metadata = new Map<ServerId, NonNullable<MemberState['metadata']>>()
   /** Since when disks have been full at every look. */
   #fullSinceMs = new Map<ServerId, number>()
+  readonly #placement: Placement
   #written = ''
   #told: { readonly role: Role | undefined } | undefined
   #members: readonly Server[] = []
@@ -88,6 +90,7 @@ export class Membership {
 
   constructor(options: MembershipOptions) {
     this.#options = options
+    this.#placement = new Placement(options.offlineAfterMs)
   }
 
   /** This member's own role, as the leader said last; none if it is no member. Undefined: it has not been asked yet. */
@@ -108,7 +111,9 @@ export class Membership {
   /** The node has heard of another leader, or of none any more. */
   onLeader(leader: LeaderInfo | undefined): void {
     this.#leader = leader
-    if (!this.#options.isLeading()) this.#office?.abort()
+    if (this.#options.isLeading()) return
+    this.#office?.abort()
+    this.#placement.lookAway()
   }
 
   /** `onReady` is called once: this member belongs to the cluster and has its role. */
@@ -145,6 +150,7 @@ export class Membership {
       } catch (error) {
         if (this.#isStopping()) return
         this.#warn(error)
+        this.#placement.lookAway()
         pauseMs = Math.min(retryMs.max, retryMs.first * 2 ** Math.min(failures++, 10))
         // A failure is not undone by looking again at once.
         this.#isDue = false
@@ -336,15 +342,39 @@ export class Membership {
       const states = await this.#states(members)
       const lenient = this.#lenient(this.#withFullness(states))
       const change = adjustment(targets, lenient, identity.id)
+      if (change === undefined)
+        return Math.min(await this.#place(states, signal), isWanting(states) ? watchMs : Infinity, rolesAdjustmentMs)
+      this.#placement.lookAway()
       const isAbsent = (id: ServerId): boolean => states.find((each) => each.id === id)?.metadata === undefined
-      const all = change?.candidates ?? []
+      const all = change.candidates
       // Who is promoted has answered just now. A role is taken first from one that has not: the others may be the bare majority.
       // And from one alone: what has failed may have happened.
-      const candidates = change?.role === 'spare' ? [all.find(isAbsent) ?? all[0]!] : all.filter((id) => !isAbsent(id))
-      if (change === undefined || !(await this.#assignFirst(change.role, candidates, signal)))
+      const candidates = change.role === 'spare' ? [all.find(isAbsent) ?? all[0]!] : all.filter((id) => !isAbsent(id))
+      if (!(await this.#assignFirst(change.role, candidates, signal)))
         return isWanting(states) || candidates.length > 0 ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
     }
     return rolesAdjustmentMs
+  }
+
+  /** One step of leadership towards its domain, if one is due. Gives the time after which to look again, at the latest. */
+  async #place(states: readonly MemberState[], signal: AbortSignal): Promise<number> {
+    const { client, identity, targets, hears, onWarning } = this.#options
+    if (signal.aborted) return Infinity
+    if (isNowhere(targets, states))
+      this.#warn(`leaderDomain is ${targets.leaderDomain}, but no member is in that failure domain`)
+    const fit = placedLeaders(targets, states, identity.id)
+    const candidates = fit.filter(({ id, role }) => role === 'spare' || hears(id))
+    const commitIndex = states.find(({ id }) => id === identity.id)?.health?.commitIndex ?? Infinity
+    const chosen = this.#placement.choose(performance.now(), candidates, commitIndex)
+    if (chosen?.role === 'voter') {
+      onWarning(`leadership is handed over to member ${chosen.id}: leaderDomain is ${targets.leaderDomain}`)
+      await client.transfer(chosen.id, { signal }).catch((error: unknown) => {
+        // The end of our leadership is what was asked for.
+        if (!signal.aborted) this.#warn(`leadership was not handed over: ${(error as Error).message}`)
+      })
+    } else if (chosen !== undefined) await this.#assign(chosen.id, 'voter', { signal })
+    // Also for one that the node does not hear: just back, it answers us first.
+    return fit.length > 0 ? Math.max(watchMs, this.#placement.restMs(performance.now())) : Infinity
   }
 
   // ------------------------------------------------------------------------------------------------ how they are

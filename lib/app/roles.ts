@@ -1,5 +1,5 @@
 /**
- * Who should have which role: pure functions of the members, who of them answers, and what is aimed at. The rules are
+ * Who should have which role, and who should lead: pure functions of the members, who of them answers, and what is aimed at. The rules are
  * those of go-dqlite (client-protocol §13.2), so that its programs and ours may lead one after the other without
  * undoing each other's work, and some more: ties are decided by id, the second of two members has a copy of the data,
  * voters that are gone are given up without a replacement where the cluster then survives more, and votes go from full
@@ -11,6 +11,8 @@ export interface RoleTargets {
   /** Odd, at least 3. */
   readonly voters: number
   readonly standbys: number
+  /** The failure domain in which the leader should be; absent: any. */
+  readonly leaderDomain?: bigint | undefined
 }
 
 export interface MemberState {
@@ -27,6 +29,11 @@ export interface MemberState {
 /** Of a member's metrics. */
 export interface Health {
   readonly disk: 'good' | 'full' | 'slow' | 'failed'
+  readonly isCatchingUp: boolean
+  readonly uptimeMs: number
+  readonly commitIndex: number
+  readonly lastPersisted: number
+  readonly lastApplied: number
 }
 
 /** Give this role to the first of the candidates that can take it, then look again. */
@@ -72,12 +79,13 @@ function bestFirst(members: readonly Online[], domains: ReadonlySet<bigint>): On
 
 /**
  * Full disks first, unless a failure domain would go with one and need not; then those whose failure domain has the most
- * others of their role, then the heavier ones. Never the leader.
+ * others of their role, then those outside `leaderDomain`, then the heavier ones. Never the leader.
  */
-function worstFirst(members: readonly Online[], leader: ServerId): Online[] {
+function worstFirst(members: readonly Online[], leader: ServerId, leaderDomain?: bigint): Online[] {
   const sizes = new Map<bigint, number>()
   for (const { metadata } of members) sizes.set(metadata.failureDomain, (sizes.get(metadata.failureDomain) ?? 0) + 1)
   const size = (each: Online): number => sizes.get(each.metadata.failureDomain)!
+  const isPlaced = (each: Online): number => Number(each.metadata.failureDomain === leaderDomain)
   const isAlone = (each: Online): number => Number(size(each) === 1)
   return members
     .filter(({ id }) => id !== leader)
@@ -86,6 +94,7 @@ function worstFirst(members: readonly Online[], leader: ServerId): Online[] {
         isAlone(a) - isAlone(b) ||
         Number(isFull(b)) - Number(isFull(a)) ||
         size(b) - size(a) ||
+        isPlaced(a) - isPlaced(b) ||
         compare(b.metadata.weight, a.metadata.weight) ||
         byId(a, b),
     )
@@ -140,7 +149,8 @@ export function adjustment(
   } else {
     // Before surplus voters that are there: without those the ones that are not could be the majority.
     if (offlineVoters.length > 0) return change('spare', offlineVoters)
-    const surplus = voters.length > targets.voters ? change('spare', worstFirst(voters, leader)) : undefined
+    const surplus =
+      voters.length > targets.voters ? change('spare', worstFirst(voters, leader, targets.leaderDomain)) : undefined
     if (surplus !== undefined) return surplus
   }
 
@@ -162,6 +172,34 @@ function relief(voters: readonly Online[], others: readonly Online[], leader: Se
     if (candidates.length > 0) return change('voter', bestFirst(candidates, domainsOf(rest)))
   }
   return undefined
+}
+
+/**
+ * Who should lead in the place of a leader outside `leaderDomain`, the best first, once `adjustment` has nothing left to do: voters
+ * there, or, if none is, members that have to get a vote first. Only who says that it is well: so no member of C.
+ */
+export function placedLeaders(
+  { leaderDomain }: RoleTargets,
+  members: readonly MemberState[],
+  leader: ServerId,
+): MemberState[] {
+  const placed = members.filter(isOnline).filter(({ metadata }) => metadata.failureDomain === leaderDomain)
+  if (members.length < membersMin || placed.some(({ id }) => id === leader)) return []
+  const voters = members.filter(({ role }) => role === 'voter')
+  // A leader is given up for an election that is sure, and for a successor that can commit (decisions 13 and 14).
+  if (voters.some(({ health }) => health?.isCatchingUp === true)) return []
+  if (spareVoters(withRoom(voters.filter(isOnline)).length, voters.length) < 0) return []
+  const placedVoters = placed.filter(({ role }) => role === 'voter')
+  // One that is away for a moment may be of that domain.
+  if (placedVoters.length === 0 && !voters.every(isOnline)) return []
+  const isWell = ({ health }: Online): boolean => health?.disk === 'good' && !health.isCatchingUp
+  return bestFirst((placedVoters.length > 0 ? placedVoters : placed).filter(isWell), new Set())
+}
+
+/** Whether `leaderDomain` is known to be that of no member, of enough of them for it to matter. */
+export function isNowhere({ leaderDomain }: RoleTargets, members: readonly MemberState[]): boolean {
+  if (leaderDomain === undefined || members.length < membersMin) return false
+  return members.every((each) => isOnline(each) && each.metadata.failureDomain !== leaderDomain)
 }
 
 /** The role that a member takes when it starts; undefined: it keeps what it has. */

@@ -9,6 +9,8 @@ export interface MemberFlags {
   readonly db: string
   readonly join?: readonly string[]
   readonly dir: string
+  readonly failureDomain?: string
+  readonly leaderDomain?: string
   readonly disk?: boolean
 }
 
@@ -21,5 +23,7 @@ export function addMemberFlags(command: Command, dir: string): Command {
       collectList,
     )
     .option('-D, --dir <dir>', 'data directory; this member keeps its data in DIR/ADDRESS', dir)
+    .option('--failure-domain <n>', 'a number that members sharing a fate have in common (default: 0)')
+    .option('--leader-domain <n>', 'the failure domain in which the leader should be; the same for all members')
     .addOption(new Option('--disk').hideHelp())
 }

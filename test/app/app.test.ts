@@ -215,6 +215,22 @@ test('a voter that closes gives its vote to another member', async (t) => {
   t.pass()
 })
 
+test('leadership goes to leaderDomain, whose only member has to get a vote first', async (t) => {
+  const root = temporaryRoot(t)
+  const addresses = await freeAddresses(4)
+  const apps: App[] = []
+  for (const [i, address] of addresses.entries()) {
+    const cluster = addresses.slice(0, i)
+    // The heaviest: of four voters it would be the surplus.
+    const place = { failureDomain: i, weight: i, leaderDomain: 3, rolesAdjustmentMs: 20, offlineAfterMs: 100 }
+    apps.push(await openApp(t, { dir: path.join(root, String(i)), address, cluster, ...place, handoverMs: 1 }))
+    await apps[i]!.ready()
+  }
+  await until(() => apps[3]!.node.status.state === 'leader', 'the fourth leads')
+  await allSee([apps[3]!], 'standby,voter,voter,voter')
+  t.pass()
+})
+
 test('a voter that closes does not get its vote back, though nobody else is in its failure domain', async (t) => {
   const looks = new Map<string, number>()
   const options: Partial<AppOptions> = {
@@ -543,6 +559,7 @@ const refusals: [options: Record<string, unknown>, text: string][] = [
     'Where to listen is option bind',
   ]),
   [{ dir: 'd', weight: -1 }, 'option weight is -1'],
+  [{ dir: 'd', leaderDomain: 'west' }, 'option leaderDomain is west'],
   [{ dir: 'd', busyTimeoutMs: 1 }, 'busyTimeoutMs of an app belongs into limits'],
   [{ dir: 'd', limits: { busyTimeout: 1 } }, 'limits has no option busyTimeout; did you mean busyTimeoutMs?'],
   [{ dir: 'd', totallyDifferent: 1 }, 'has no option totallyDifferent; there are dir,'],

@@ -228,6 +228,49 @@ test.serial('a voter is replaced when its disk has been full at every look for o
   t.deepEqual(asked, ['4 voter', '3 spare'])
 })
 
+test.serial(
+  'for leaderDomain nobody is handed leadership whom the node does not hear, and a failure is not repeated at once',
+  async (t) => {
+    let [nowMs, looks, isHeard] = [0, 0, false]
+    const now = mock.method(performance, 'now', () => nowMs)
+    t.teardown(() => now.mock.restore())
+    const told: string[] = []
+    const health = { disk: 'good', uptimeMs: Infinity, commitIndex: 5, lastPersisted: 5, lastApplied: 5 } as NodeMetrics
+    const client: Partial<Client> = {
+      members: () => Promise.resolve(members).finally(() => looks++),
+      leader: () => Promise.resolve(members[0]!),
+      describe: ({ address } = {}) =>
+        Promise.resolve({ failureDomain: address === members[2]!.address ? 7n : 0n, weight: 0n }),
+      metrics: () => Promise.resolve(health),
+      transfer: (id) => Promise.reject(new DqliteError('TIMEOUT', `${id} did not take over`)),
+    }
+    const membership = membershipOf(client, {
+      dir: temporaryRoot(t),
+      targets: { voters: 3, standbys: 0, leaderDomain: 7n },
+      hears: () => isHeard,
+      onWarning: (text) => told.push(text),
+    })
+    t.teardown(() => membership.stop())
+    const someLooks = (before = looks): Promise<void> => until(() => looks > before + 4, 'some looks')
+    const aWhile = async (): Promise<void> => {
+      await someLooks()
+      nowMs += offlineAfterMs
+      await someLooks()
+    }
+    membership.start(() => undefined)
+    await aWhile()
+    isHeard = true
+    await someLooks()
+    t.deepEqual(told, [])
+    await aWhile()
+    await aWhile()
+    t.deepEqual(told, [
+      'leadership is handed over to member 3: leaderDomain is 7',
+      'leadership was not handed over: 3 did not take over',
+    ])
+  },
+)
+
 test('a leader that cannot write cluster.yaml is ready, gives roles, says so once, and writes it later', async (t) => {
   const dir = path.join(temporaryRoot(t), 'not yet')
   let known: { id: ServerId; address: string; role: Role }[] = members.map((each) =>

@@ -4,7 +4,9 @@ import fc from 'fast-check'
 import {
   adjustment,
   isFull,
+  isNowhere,
   isWanting,
+  placedLeaders,
   roleAtStart,
   successors,
   type MemberState,
@@ -15,14 +17,25 @@ import type { Role } from '../../lib/raft/types.js'
 const targets: RoleTargets = { voters: 3, standbys: 3 }
 
 const diskOf = (how: string): Pick<MemberState, 'health' | 'staysFull'> => ({
-  health: { disk: how === '' ? 'good' : 'full' },
+  health:
+    how === 'c'
+      ? undefined
+      : {
+          disk: how === 'w' ? 'slow' : /f/i.test(how) ? 'full' : 'good',
+          isCatchingUp: how === 'l',
+          uptimeMs: 0,
+          commitIndex: 0,
+          lastPersisted: 0,
+          lastApplied: 0,
+        },
   staysFull: how === 'F',
 })
 
-/** `v`, `s`, `p` for voter, stand-by, spare; `-` behind it: offline, `f`: full, `F`: for long; then the failure domain and the weight. */
+/** `v`, `s`, `p` for voter, stand-by, spare; `-` behind it: offline, `f`: full, `F`: for long, `w`: slow, `l`: it has lost entries, `c`: of C;
+ * then the failure domain and the weight. */
 function members(...words: string[]): MemberState[] {
   return words.map((word, i) => {
-    const [, letter, how, domain, weight] = /^([vsp])([-fF]?)(\d*)(?:\/(\d+))?$/.exec(word)!
+    const [, letter, how, domain, weight] = /^([vsp])([-fFwlc]?)(\d*)(?:\/(\d+))?$/.exec(word)!
     const role = ({ v: 'voter', s: 'standby', p: 'spare' } as const)[letter as 'v']
     const metadata = { failureDomain: BigInt(domain || 0), weight: BigInt(weight ?? 0) }
     return { id: BigInt(i + 1), role, ...(how !== '-' && { metadata, ...diskOf(how!) }) }
@@ -96,6 +109,36 @@ test('a voter that leaves is replaced by a stand-by, else by a spare; a spare by
   t.deepEqual(successors(members('v1', 'v2', 'v3', 'p2', 'p1'), 1n)?.candidates, [5n, 4n], 'its own domain is free')
 })
 
+const placements: [title: string, state: string[], expected: bigint[]][] = [
+  ['a leader in that domain stays, however heavy', ['v7/9', 'v7', 'v2'], []],
+  ['voters there, the lightest first, and no stand-by beside them', ['v1', 'v7/5', 'v7/2', 's7'], [3n, 2n]],
+  ['also while another voter is away', ['v1', 'v7', 'v-'], [2n]],
+  ['none whose disk is full or slow, and none of C', ['v1', 'vf7', 'vw7', 'vc7', 'v2', 's7'], []],
+  ['a voter of C elsewhere is no obstacle', ['v1', 'v7', 'vc2'], [2n]],
+  ['one that has lost entries is', ['v1', 'v7', 'vl2'], []],
+  ['nobody who could not commit', ['vf1', 'v7', 'vf2'], []],
+  ['without a voter there, who is well and can become one', ['v1', 'v2', 'v3', 'p7', 's7', 'sl7'], [5n, 4n]],
+  ['unless a voter is away, or closes, which may be of that domain', ['v1', 'v2', 'v-', 's7'], []],
+  ['or there are only two members', ['v1', 's7'], []],
+]
+for (const [title, state, expected] of placements)
+  test(`who should lead for leaderDomain: ${title}`, (t) => {
+    const ids = placedLeaders({ ...targets, leaderDomain: 7n }, members(...state), 1n).map(({ id }) => id)
+    t.deepEqual(ids, expected)
+    t.deepEqual(placedLeaders(targets, members(...state), 1n), [], 'without the option')
+  })
+
+test('a leaderDomain is nowhere only if all of three members or more say so', (t) => {
+  const states = [['v1', 'v2', 'v3'], ['v1', 'v2', 'v3', 'p7'], ['v1', 'v2', 'v-'], ['v1']].map((each) =>
+    members(...each),
+  )
+  t.deepEqual(
+    states.map((each) => isNowhere({ ...targets, leaderDomain: 7n }, each)),
+    [true, false, false, false],
+  )
+  t.false(isNowhere(targets, states[0]!))
+})
+
 // ---------------------------------------------------------------------------------------------------- properties
 
 const clusters = fc
@@ -123,6 +166,10 @@ const count = (state: readonly MemberState[], role: Role, isOnline?: boolean): n
   state.filter((each) => each.role === role && (isOnline === undefined || (each.metadata !== undefined) === isOnline))
     .length
 const hasMajority = (state: readonly MemberState[]): boolean => count(state, 'voter', true) > count(state, 'voter') / 2
+
+const votersOf = (state: readonly MemberState[]): MemberState[] => state.filter(({ role }) => role === 'voter')
+const voterDomains = (state: readonly MemberState[]): number =>
+  new Set(votersOf(state).map(({ metadata }) => metadata?.failureDomain)).size
 
 /** As the leader does it, until there is nothing to do; every state on the way. */
 function settle(wanted: RoleTargets, start: MemberState[]): MemberState[][] {
@@ -190,9 +237,6 @@ test('in the end the voters are in as many failure domains as can be', (t) => {
 
 test('whichever disks are full, changes come to an end, and none lowers what the cluster survives', (t) => {
   const disks = fc.array(fc.constantFrom('', 'f', 'F'), { minLength: 9, maxLength: 9 })
-  const votersOf = (state: readonly MemberState[]): MemberState[] => state.filter(({ role }) => role === 'voter')
-  const domains = (state: readonly MemberState[]): number =>
-    new Set(votersOf(state).map(({ metadata }) => metadata?.failureDomain)).size
   const withRoom = (state: readonly MemberState[]): number => votersOf(state).filter((each) => !isFull(each)).length
   fc.assert(
     fc.property(allTargets, clusters, disks, (wanted, before, hows) => {
@@ -201,7 +245,7 @@ test('whichever disks are full, changes come to an end, and none lowers what the
         .map((each, i) => (each.metadata === undefined ? each : { ...each, ...diskOf(hows[i]!) }))
       const states = settle(wanted, start)
       const isNoWorse = (state: MemberState[]): boolean =>
-        [domains, withRoom, (each: MemberState[]) => votersOf(each).length].every((of) => of(state) >= of(start))
+        [voterDomains, withRoom, (each: MemberState[]) => votersOf(each).length].every((of) => of(state) >= of(start))
       // With room again nothing is undone.
       const end = states.at(-1)!
       const relieved = settle(
@@ -209,6 +253,26 @@ test('whichever disks are full, changes come to an end, and none lowers what the
         end.map(({ id, role, metadata }) => ({ id, role, metadata })),
       )
       return states.every(isNoWorse) && votersOf(end).length === votersOf(start).length && relieved.length === 1
+    }),
+    { numRuns: 2000 },
+  )
+  t.pass()
+})
+
+test('a vote that is given for leaderDomain stays, and costs no failure domain', (t) => {
+  fc.assert(
+    fc.property(clusters, fc.bigInt(0n, 3n), (before, leaderDomain) => {
+      const wanted = { ...targets, leaderDomain }
+      const start = settle(wanted, before)
+        .at(-1)!
+        .map((each) => ({ ...each, ...diskOf('') }))
+      const [chosen] = placedLeaders(wanted, start, 1n)
+      if (chosen === undefined) return true
+      const end = settle(
+        wanted,
+        start.map((each) => (each === chosen ? { ...each, role: 'voter' } : each)),
+      ).at(-1)!
+      return placedLeaders(wanted, end, 1n)[0]?.role === 'voter' && voterDomains(end) === voterDomains(start)
     }),
     { numRuns: 2000 },
   )
