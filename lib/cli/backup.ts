@@ -19,7 +19,9 @@ import { dial } from '../network/dial.js'
 import { clientFromFlags, millisecondsFrom } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { abortOnSignals } from './interruption.js'
-import { say } from './output.js'
+import { wholeNumber } from './flag-values.js'
+import { say, tell } from './output.js'
+import { BackupSeries } from './backup-series.js'
 import { comeLast, BackupPace } from './backup-pace.js'
 import { Progress } from './progress-bar.js'
 import { functionsQuery, logBeside, type MembersFunctions, SqliteFile } from './sqlite-file.js'
@@ -28,6 +30,7 @@ import { mergeWal } from './wal-merge.js'
 export interface BackupFlags extends ClusterFlags {
   readonly from?: string
   readonly force?: boolean
+  readonly keep?: string
   readonly json?: boolean
 }
 
@@ -74,7 +77,53 @@ async function checkName(file: string, flags: BackupFlags): Promise<void> {
     )
 }
 
-export async function backup(database: string, file: string, flags: BackupFlags): Promise<void> {
+interface Saved {
+  readonly database: string
+  readonly file: string
+  readonly bytes: number
+  readonly sha256: string
+  readonly from: string
+}
+
+/** `target` is the file, or with `--keep` its directory. */
+export async function backup(database: string, target: string, flags: BackupFlags): Promise<void> {
+  const saved: Saved & { readonly removed?: readonly string[] } =
+    flags.keep === undefined
+      ? await save(database, target, flags)
+      : await saveInSeries(database, target, wholeNumber('--keep', flags.keep, 1), flags)
+  const { file, bytes, sha256, from, removed = [] } = saved
+  const sentence = `${database} of ${from} is in ${file}: ${bytes} bytes, checked, SHA-256 ${sha256}`
+  say(flags.json === true ? JSON.stringify(saved) : [sentence, ...removed.map((each) => `removed ${each}`)].join('\n'))
+}
+
+async function saveInSeries(
+  database: string,
+  dir: string,
+  keep: number,
+  flags: BackupFlags,
+): Promise<Saved & { readonly removed: readonly string[] }> {
+  const series = new BackupSeries(dir, database)
+  // The directory is not made: it may be that of a disk which is not mounted.
+  await series.removeAbandoned(Date.now()).catch((cause: unknown) => {
+    throw cannotWrite(`into the directory ${dir}`, cause)
+  })
+  const saved = await save(database, series.fileAt(new Date()), flags)
+  const { removed, later } = await series.prune(saved.file, keep).catch((cause: Error) => {
+    throw new DqliteError(
+      'DISK_FAILED',
+      `${saved.file} is whole, but older backups were not removed: ${cause.message}`,
+      { cause },
+    )
+  })
+  const future = later.find((file) => file > series.fileAt(new Date()))
+  if (future !== undefined)
+    tell(
+      `warning: ${future} is named after a time to come, and is neither counted nor removed until then: is the clock right?`,
+    )
+  return { ...saved, removed }
+}
+
+async function save(database: string, file: string, flags: BackupFlags): Promise<Saved> {
   await checkName(file, flags)
   try {
     accessSync(path.dirname(path.resolve(file)), constants.W_OK)
@@ -101,7 +150,6 @@ export async function backup(database: string, file: string, flags: BackupFlags)
     if (isFirst && process.stderr.isTTY) void sizeOf(database, flags).then((size) => (totalBytes ??= size))
   }
   const work = { signal: stop.signal, onDone, functions: () => functionsOfLeader(database, flags, stop.signal) }
-  let saved: { database: string; file: string; bytes: number; sha256: string; from: string }
   try {
     const { signal } = stop
     // A dump has all the time it wants: whether there is somebody to give it is asked before.
@@ -120,7 +168,7 @@ export async function backup(database: string, file: string, flags: BackupFlags)
     if (bytes.length === 0)
       throw new DqliteError('UNKNOWN_DATABASE', `there is no database ${database} on ${address}, or nothing is in it`)
     totalBytes = bytes.length
-    saved = { database, file, bytes: bytes.length, sha256: await writeWhole(file, bytes, flags, work), from: address }
+    return { database, file, bytes: bytes.length, sha256: await writeWhole(file, bytes, flags, work), from: address }
   } catch (error) {
     throw stop.signal.aborted ? stop.signal.reason : error
   } finally {
@@ -128,9 +176,6 @@ export async function backup(database: string, file: string, flags: BackupFlags)
     progress.end()
     await client.close({ timeoutMs: 1000 })
   }
-  const { bytes, sha256, from } = saved
-  const sentence = `${database} of ${from} is in ${file}: ${bytes} bytes, checked, SHA-256 ${sha256}`
-  say(flags.json === true ? JSON.stringify(saved) : sentence)
 }
 
 interface Source {
@@ -216,7 +261,9 @@ export async function functionsOfLeader(
 
 /** The file appears when it is whole, on the disk, and has been read again. Gives its SHA-256. */
 async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work: Work): Promise<string> {
-  const partial = `${file}.${process.pid}.partial`
+  // In a series the name is new, unless two runs have begun in the same millisecond: then one of them gives way.
+  const isInSeries = flags.keep !== undefined
+  const partial = isInSeries ? `${file}.partial` : `${file}.${process.pid}.partial`
   const partialSum = checksumFile(partial)
   try {
     // Rows are for those who may read them in the cluster.
@@ -240,7 +287,8 @@ async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work:
     await sync(directory).finally(() => directory.close())
     return sha256
   } catch (cause) {
-    for (const each of [partial, partialSum]) await rm(each, { force: true })
+    const isOfAnother = isInSeries && (cause as NodeJS.ErrnoException).code === 'EEXIST'
+    if (!isOfAnother) for (const each of [partial, partialSum]) await rm(each, { force: true })
     if (cause instanceof DqliteError || work.signal.aborted) throw cause
     throw cannotWrite(file, cause)
   }

@@ -140,6 +140,12 @@ addClusterFlags(program.command('backup <database> <file>'))
   .description('copy a database of a running cluster into a plain SQLite file, with its checksum beside it')
   .option('--from <address>', 'that member instead of the leader; it may lag')
   .option('--force', 'replace the file if there is one')
+  .addOption(
+    new Option(
+      '--keep <n>',
+      'FILE is a directory: write DATABASE-TIME.db there, then remove the oldest beyond so many',
+    ).conflicts('force'),
+  )
   .option('--json', 'as JSON')
   .action(async (database: string, file: string, flags: BackupFlags) =>
     (await import('./backup.js')).backup(database, file, flags),

@@ -3,11 +3,22 @@ import test from 'ava'
 import { spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, readFileSync, readdirSync, rmSync, symlinkSync, watch, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdtempSync,
+  readFileSync,
+  readdirSync,
+  rmSync,
+  symlinkSync,
+  utimesSync,
+  watch,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
+import { BackupSeries } from '../../lib/cli/backup-series.js'
 import { cliPath, freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/index.js'
 import { SqliteFile } from '../../lib/cli/sqlite-file.js'
@@ -281,4 +292,49 @@ test('a backup whose leader ceases to lead does not wait for another one beyond 
   t.teardown(() => server.stop())
   const file = path.join(temporaryDirectory(t), 'app.db')
   await oneLine(t, /no leader|sent nothing/, 'backup', '-s', server.address, '--timeout', '2000', 'app', file)
+})
+
+test('backup --keep removes the oldest of its own names once it has a new one, and what killed runs have left', async (t) => {
+  const dir = temporaryDirectory(t)
+  const cluster = await startOwnCluster(1)
+  t.teardown(() => cluster.stop())
+  const of = (year: number, end = ''): string => `app-${year}0101T000000.000Z.db${end}`
+  const oldest = [of(2001), of(2001, '.sha256'), of(2002)]
+  const abandoned = [of(2004, '.partial'), of(2004, '.partial.sha256'), of(2005, '.sha256')]
+  const foreign = ['app.db', of(2000, '.gz'), `my${of(2000)}`, `app-${of(2000)}`, of(2000).replace('app', 'abc')]
+  const staying = [...foreign, of(2003), of(2003, '.sha256'), of(2999)]
+  for (const name of [...oldest, ...abandoned, ...staying]) {
+    writeFileSync(path.join(dir, name), '')
+    utimesSync(path.join(dir, name), 0, 0)
+  }
+  symlinkSync('app.db', path.join(dir, of(1999)))
+  writeFileSync(path.join(dir, of(2006, '.partial')), 'of a run beside this one')
+  staying.push(of(1999), of(2006, '.partial'))
+  const args = ['backup', '-s', cluster.addresses[0]!, '--json', '--keep', '2', 'app', dir]
+
+  await oneLine(t, /no database app/, ...args)
+  t.deepEqual(readdirSync(dir).sort(), [...oldest, ...staying].sort())
+
+  await using db = await connect({ addresses: cluster.addresses, database: 'app' })
+  await db.exec('CREATE TABLE t (x)')
+  const { stdout, stderr } = await dqlite(...args)
+  const { file, removed } = JSON.parse(stdout) as { file: string; removed: string[] }
+  const name = path.basename(file)
+  t.regex(name, /^app-\d{8}T\d{6}\.\d{3}Z\.db$/)
+  t.deepEqual(
+    removed,
+    [of(2001), of(2002)].map((each) => path.join(dir, each)),
+  )
+  t.deepEqual(readdirSync(dir).sort(), [...staying, name, `${name}.sha256`].sort())
+  t.regex(stderr, /app-2999.* is the clock right/)
+})
+
+test('two backups that end at once do not remove each other', async (t) => {
+  const dir = temporaryDirectory(t)
+  const series = new BackupSeries(dir, 'app')
+  const files = [1, 2].map((ms) => series.fileAt(new Date(ms)))
+  for (const file of files) writeFileSync(file, '')
+  await Promise.all(files.map((file) => series.prune(file, 1)))
+  t.deepEqual(readdirSync(dir), ['app-19700101T000000.002Z.db'])
+  t.throws(() => new BackupSeries(dir, '../app'), { code: 'BAD_PARAMETER' })
 })

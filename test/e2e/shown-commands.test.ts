@@ -86,7 +86,7 @@ class Machine {
 async function machine(t: ExecutionContext, names: readonly string[]): Promise<Machine> {
   const ports = await freePorts(names.length)
   const addresses = names.map((name, i) => [name, `127.0.0.1:${ports[i]}`] as const)
-  const here = new Machine([...addresses, ['/var/lib/dqlite/', './data/']])
+  const here = new Machine([...addresses, ['/var/lib/dqlite/', './data/'], ['/var/backups/dqlite', '.']])
   t.teardown(async () => {
     await here.stop()
     rmSync(here.folder, { recursive: true, force: true })

@@ -1,0 +1,72 @@
+/**
+ * `dqlite backup --keep`: the backups of one database in one directory. Knows their names, and which of them may go. Does not know
+ * how one is made, nor when: that is for cron or a timer.
+ *
+ *   DATABASE-20260131T235959.123Z.db   and .db.sha256; while it is written .db.partial and .db.partial.sha256
+ *
+ * A run removes only what is named before its own backup. So runs that overlap need no lock, and the newest stays whatever they do.
+ */
+import { lstat, readdir, rm } from 'node:fs/promises'
+import path from 'node:path'
+import { DqliteError } from '../errors.js'
+
+const afterDatabase = /^-\d{8}T\d{6}\.\d{3}Z\.db(|\.sha256|\.partial|\.partial\.sha256)$/
+/** What is unfinished and was not written to for so long is of a run that was killed. One that lives after all fails, and harms nothing. */
+const abandonedAfterMs = 3_600_000
+
+export class BackupSeries {
+  readonly #dir: string
+  readonly #database: string
+
+  constructor(dir: string, database: string) {
+    if (database.includes('/'))
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        `--keep names files after the database, and ${database} cannot be part of a name`,
+      )
+    if (dir === '') throw new DqliteError('BAD_PARAMETER', '--keep needs the name of a directory')
+    this.#dir = dir
+    this.#database = database
+  }
+
+  /** Names are in the order of their times. */
+  fileAt(time: Date): string {
+    return path.join(this.#dir, `${this.#database}-${time.toISOString().replaceAll(/[-:]/g, '')}.db`)
+  }
+
+  /** Before a backup, which may need the room. */
+  async removeAbandoned(nowMs: number): Promise<void> {
+    const files = await this.#files()
+    const all = new Set(files)
+    for (const file of files) {
+      if (file.endsWith('.db') || (file.endsWith('.db.sha256') && all.has(file.slice(0, -'.sha256'.length)))) continue
+      const found = await lstat(file).catch((error: NodeJS.ErrnoException) => {
+        if (error.code !== 'ENOENT') throw error // or another run was quicker
+      })
+      // The clock may have gone back since.
+      if (found !== undefined && Math.abs(nowMs - found.mtimeMs) > abandonedAfterMs) await rm(file, { force: true })
+    }
+  }
+
+  /** Leaves `keep` backups up to `made`, which is on the disk. Gives those that went, and those that stay for being later. */
+  async prune(made: string, keep: number): Promise<{ readonly removed: string[]; readonly later: string[] }> {
+    const backups = (await this.#files()).filter((file) => file.endsWith('.db'))
+    const earlier = backups.filter((file) => file < made)
+    const removed = earlier.slice(0, Math.max(0, earlier.length - (keep - 1)))
+    for (const file of removed) for (const each of [`${file}.sha256`, file]) await rm(each, { force: true })
+    return { removed, later: backups.filter((file) => file > made) }
+  }
+
+  /** Plain files of exactly these names, the oldest first. */
+  async #files(): Promise<string[]> {
+    const database = this.#database
+    const entries = await readdir(this.#dir, { withFileTypes: true })
+    return entries
+      .filter(
+        (each) =>
+          each.isFile() && each.name.startsWith(database) && afterDatabase.test(each.name.slice(database.length)),
+      )
+      .map(({ name }) => path.join(this.#dir, name))
+      .sort()
+  }
+}
