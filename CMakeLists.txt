@@ -60,6 +60,7 @@ set(SQLITE_API_OPTIONS SQLITE_ENABLE_SNAPSHOT)
 # Everything that does not know N-API. Files are listed by room; a new file is a new line here.
 add_library(core OBJECT
   native/page_store.cc
+  native/page_file.cc
   native/vfs.cc
   native/image.cc
   native/sql_memory.cc
@@ -81,7 +82,7 @@ target_compile_definitions(core PUBLIC ${SQLITE_API_OPTIONS})
 target_compile_options(core PRIVATE "$<$<COMPILE_LANGUAGE:CXX>:${WARNINGS}>")
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
   # gcc would copy a page with `rep movs`, which is slow on AMD's processors unless both ends are aligned alike.
-  set_source_files_properties(native/page_store.cc native/vfs.cc native/image.cc
+  set_source_files_properties(native/page_store.cc native/page_file.cc native/vfs.cc native/image.cc
     PROPERTIES COMPILE_OPTIONS -mstringop-strategy=libcall)
 endif()
 
@@ -97,6 +98,7 @@ if(DQLITE_NATIVE_TEST)
   add_executable(native_test
     native/native_test.cc
     native/test_vfs.cc
+    native/test_page_file.cc
     native/test_engine.cc
     native/test_memory.cc
     native/test_statement_costs.cc

@@ -298,6 +298,13 @@ export const nodeOptions = {
     86_400_000,
     'A statement that takes longer, with waiting for its turn and its commit, is logged, counted, and told on the channel `dqlite:slow`.',
   ),
+  databaseMemoryBytesMax: number(
+    1024 * GiB,
+    'bytes',
+    0,
+    1024 * GiB,
+    'Pages in memory, of all databases together; more go to a file without a name on the disk of the data directory. The default stands for no limit, and no such file.',
+  ),
   checkpointFrames: number(
     1000,
     'frames',

@@ -7,6 +7,8 @@
 #include <cassert>
 #include <utility>
 
+#include "page_file.h"
+
 #if defined(__GLIBC__)
 #include <malloc.h>
 #endif
@@ -106,6 +108,7 @@ void EngineCore::Stop() {
   InterruptAll();
   if (functions != nullptr) functions->Stop();  // workers may wait for us
   pool_.Stop();
+  if (vfs->options().page_file != nullptr) vfs->options().page_file->Close();
   doorbell_ = nullptr;
   for (const std::unique_ptr<Job>& job : running_) job->connection->set_busy(false);
   functions = nullptr;  // gone with the last connection

@@ -19,6 +19,7 @@
 #include "direct_requests.h"
 #include "direct_writes.h"
 #include "image.h"
+#include "page_file.h"
 #include "shared_connections.h"
 #include "sqlite_vfs.h"
 #include "tuple.h"
@@ -170,6 +171,31 @@ napi_value EngineTrim(const Call& call) {
   call.Self<EngineObject>()->core->Trim();
   return call.Undefined();
 }
+
+// openPageFile(dir, memoryBytesMax) → 0, or -errno. Once, before the first database; the four below come after it.
+napi_value EngineOpenPageFile(const Call& call) {
+  const int descriptor = vfs::PageFile::CreateIn(call.Text(0));
+  if (descriptor < 0) return call.FromInt(descriptor);
+  call.Self<EngineObject>()->core->vfs->set_page_file(
+      std::make_shared<vfs::PageFile>(descriptor, static_cast<uint64_t>(call.Number(1))));
+  return call.FromInt(0);
+}
+vfs::PageFile& PageFileOf(const Call& call) {
+  vfs::PageFile* file = call.Self<EngineObject>()->core->vfs->options().page_file.get();
+  assert(file != nullptr);
+  return *file;
+}
+napi_value EnginePausePageFile(const Call& call) {
+  PageFileOf(call).set_paused(call.Bool(0));
+  return call.Undefined();
+}
+// pageFileState() → a text: how it has failed; else whether it lacks room
+napi_value EnginePageFileState(const Call& call) {
+  const std::string failure = PageFileOf(call).failure();
+  return failure.empty() ? call.FromBool(PageFileOf(call).lacks_room()) : call.FromText(failure);
+}
+napi_value EngineFindPageRoom(const Call& call) { return call.FromBool(PageFileOf(call).FindRoom()); }
+napi_value EngineExcessBytes(const Call& call) { return call.FromNumber(static_cast<double>(PageFileOf(call).ExcessBytes())); }
 
 // addExtension(path, entryPoint) → undefined, or what is wrong
 napi_value EngineAddExtension(const Call& call) {
@@ -341,6 +367,9 @@ napi_value DatabaseFreeUnused(const Call& call) {
 napi_value DatabaseLivePages(const Call& call) {
   return call.FromNumber(static_cast<double>(DatabaseOf(call)->LivePages()));
 }
+napi_value DatabasePagesOnDisk(const Call& call) {
+  return call.FromNumber(static_cast<double>(DatabaseOf(call)->PagesOnDisk()));
+}
 
 // publish(count): the oldest `count` captured transactions → false: there are not so many
 napi_value DatabasePublish(const Call& call) {
@@ -438,9 +467,11 @@ napi_value RestoreWrite(const Call& call) {
 napi_value ImageBytes(const Call& call) {
   return call.FromNumber(static_cast<double>(call.Self<ImageObject>()->image.bytes()));
 }
+// read(target) → bytes; -1: the page file has failed
 napi_value ImageRead(const Call& call) {
   const Bytes target = call.GetBytes(0);
-  return call.FromNumber(static_cast<double>(call.Self<ImageObject>()->image.Read(target.data, target.size)));
+  const size_t bytes = call.Self<ImageObject>()->image.Read(target.data, target.size);
+  return call.FromNumber(bytes == vfs::Image::kFailed ? -1 : static_cast<double>(bytes));
 }
 napi_value ImageClose(const Call& call) {
   call.Self<ImageObject>()->image.Close();
@@ -700,6 +731,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("checkpoint", Export<DatabaseCheckpoint>),
           Method("freeUnused", Export<DatabaseFreeUnused>),
           Method("livePages", Export<DatabaseLivePages>),
+          Method("pagesOnDisk", Export<DatabasePagesOnDisk>),
           Method("openImage", Export<DatabaseImage>),
           Method("restore", Export<DatabaseRestore>),
           Method("finishRestore", Export<DatabaseFinishRestore>),
@@ -758,6 +790,11 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
       {
           Method("database", Export<EngineDatabase>),
           Method("drop", Export<EngineDrop>),
+          Method("openPageFile", Export<EngineOpenPageFile>),
+          Method("pausePageFile", Export<EnginePausePageFile>),
+          Method("pageFileState", Export<EnginePageFileState>),
+          Method("findPageRoom", Export<EngineFindPageRoom>),
+          Method("excessBytes", Export<EngineExcessBytes>),
           Method("addExtension", Export<EngineAddExtension>),
           Method("addFunctions", Export<EngineAddFunctions>),
           Method("serveCalls", Export<EngineServeCalls>),

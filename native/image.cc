@@ -31,6 +31,7 @@ void Image::Close() {
 }
 
 size_t Image::Read(uint8_t* out, size_t bytes) {
+  if (has_failed_) return kFailed;
   size_t done = 0;
   while (database_ != nullptr && done < bytes && offset_ < this->bytes()) {
     const uint32_t page = static_cast<uint32_t>(offset_ / kPageBytes) + 1;
@@ -51,8 +52,9 @@ size_t Image::Read(uint8_t* out, size_t bytes) {
       database_->store_->Read(ref, 0, kPageBytes, first);
       PutBigEndian32(first + 28, pages_);
       std::memcpy(out + done, first + within, part);
-    } else {
-      database_->store_->Read(ref, within, part, out + done);
+    } else if (!database_->ReadImage(ref, within, part, out + done)) {
+      has_failed_ = true;
+      return kFailed;
     }
     done += part;
     offset_ += part;
@@ -88,8 +90,9 @@ const char* Restore::Add(const uint8_t* chunk, size_t bytes) {
     if (page_.empty() || page_.size() == kPageBytes) {
       const uint64_t page = written_ / kPageBytes + 1;
       if (page > INT32_MAX) return "more pages than a database can have";
-      const PageRef ref = database_->store_->Add(image);
+      PageRef ref = database_->store_->Add(image);
       if (ref == kNoPage) return "no memory";
+      if (page != 1) ref = database_->store_->PageOut(ref);
       const PageRef before = database_->main_.Set(static_cast<uint32_t>(page), ref);
       if (before != kNoPage) database_->store_->Free(before);
       page_.clear();

@@ -39,7 +39,9 @@ class Image {
   Image& operator=(const Image&) = delete;
 
   uint64_t bytes() const { return static_cast<uint64_t>(pages_) * wal::kPageBytes; }
-  size_t Read(uint8_t* out, size_t bytes);  // the next bytes; 0: the end
+  static constexpr size_t kFailed = SIZE_MAX;
+  // The next bytes; 0: the end; kFailed, then and from then on: the disk has failed. Loop thread.
+  size_t Read(uint8_t* out, size_t bytes);
   void Close();
 
  private:
@@ -51,6 +53,7 @@ class Image {
   std::unordered_map<uint32_t, std::shared_ptr<KeptPage>> kept_;  // by page number
   uint32_t pages_;
   uint64_t offset_ = 0;
+  bool has_failed_ = false;
 };
 
 // New content for a database, collected in chunks of any size.

@@ -11,9 +11,10 @@ namespace vfs {
 // Names one page image in a PageStore. Not an address.
 using PageRef = uint64_t;
 inline constexpr PageRef kNoPage = 0;
+inline constexpr bool IsOnDisk(PageRef ref) { return (ref & 1) != 0; }
 
-// Where page images live. Calls that change the set of images come one at a time; Read may run beside them for images
-// that stay.
+// Where page images live. Calls that change the set of images come one at a time; Read and ReadFromDisk may run beside them
+// for images that stay. Every image begins in memory, and only there can it be overwritten, and read without fail.
 class PageStore {
  public:
   virtual ~PageStore() = default;
@@ -22,6 +23,12 @@ class PageStore {
   virtual void Read(PageRef ref, uint32_t offset, uint32_t bytes, uint8_t* out) const = 0;
   virtual void Free(PageRef ref) = 0;
   virtual uint64_t Pages() const = 0;
+
+  // --- of a store that has a disk (page_file.h)
+  // The image leaves memory if that is short and the disk takes it. Returns its name from now on. Loop thread.
+  virtual PageRef PageOut(PageRef ref) { return ref; }
+  [[nodiscard]] virtual bool ReadFromDisk(PageRef, uint32_t /*offset*/, uint32_t /*bytes*/, uint8_t*) const { return false; }
+  virtual uint64_t PagesOnDisk() const { return 0; }
 };
 
 std::unique_ptr<PageStore> MakeMemoryPageStore();

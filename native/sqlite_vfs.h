@@ -37,6 +37,8 @@ class Vfs {
   const std::vector<std::shared_ptr<Slot>>& slots() const { return slots_; }  // in order of creation
   bool Drop(const std::string& name);                  // false: connections are open
   const Options& options() const { return options_; }
+  // For the databases that are made from now on.
+  void set_page_file(std::shared_ptr<PageFile> file) { options_.page_file = std::move(file); }
   const std::shared_ptr<sql_memory::Limit>& memory() const { return memory_; }
 
   // Opens SQLite on the slot's database; the caller owns the handle and has counted the connection.
@@ -55,7 +57,7 @@ class Vfs {
   friend struct VfsMethods;
   std::shared_ptr<Database> FindDatabase(std::string_view name) const;
 
-  const Options options_;
+  Options options_;
   const std::shared_ptr<sql_memory::Limit> memory_;
   std::string registered_name_;
   sqlite3_vfs methods_{};

@@ -1,11 +1,40 @@
 // See test_support.h.
 #include "test_support.h"
 
+#include <fcntl.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
 #include <cstring>
+#include <filesystem>
 
 #include "tuple.h"
 
 using engine::Outcome;
+
+TestPageFile::TestPageFile(uint64_t memory_pages_max)
+    : given_(vfs::PageFile::CreateIn(std::filesystem::temp_directory_path())), real_(dup(given_)) {
+  CHECK(given_ >= 0 && real_ >= 0);
+  file = std::make_shared<vfs::PageFile>(given_, memory_pages_max * wal::kPageBytes);
+}
+
+TestPageFile::~TestPageFile() { close(real_); }
+
+void TestPageFile::Replace(const char* path, int flags) const {
+  const int other = open(path, flags);
+  CHECK(dup2(other, given_) == given_);
+  close(other);
+}
+
+void TestPageFile::Mend() const { CHECK(dup2(real_, given_) == given_); }
+
+uint64_t TestPageFile::UsedBytes() const {
+  struct stat status;
+  CHECK(fstat(real_, &status) == 0);
+  return static_cast<uint64_t>(status.st_blocks) * 512;
+}
+
+uint64_t TestPageFile::Length() const { return static_cast<uint64_t>(lseek(real_, 0, SEEK_END)); }
 
 void FormatRows(const tuple::Buffer& message, std::string* out) {
   const uint8_t* p = message.data() + 8;

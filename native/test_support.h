@@ -2,13 +2,51 @@
 #pragma once
 
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
 #include "connection.h"
 #include "native_test.h"
 #include "image.h"
+#include "page_file.h"
 #include "sqlite_vfs.h"
+
+// A page file in the temporary directory, and its disk.
+class TestPageFile {
+ public:
+  explicit TestPageFile(uint64_t memory_pages_max);
+  ~TestPageFile();
+  TestPageFile(const TestPageFile&) = delete;
+  TestPageFile& operator=(const TestPageFile&) = delete;
+
+  // What is done to the file meets this one instead, opened so; until Mend.
+  void Replace(const char* path, int flags) const;
+  void Mend() const;
+  int descriptor() const { return real_; }
+  uint64_t UsedBytes() const;
+  uint64_t Length() const;
+  vfs::PageFile* operator->() const { return file.get(); }
+
+  std::shared_ptr<vfs::PageFile> file;
+
+ private:
+  int given_, real_;
+};
+
+// While it is set, each TestNode has a page file, and so few pages in memory.
+inline std::optional<uint64_t> test_memory_pages_max;
+
+// A test that runs twice: as it is, and with most pages on disk.
+#define TEST_ON_BOTH_STORES(name) \
+  static void Both##name();       \
+  TEST(name) { Both##name(); }    \
+  TEST(name##OnDisk) {            \
+    test_memory_pages_max = 8;    \
+    Both##name();                 \
+    test_memory_pages_max = {};   \
+  }                               \
+  static void Both##name()
 
 // One engine with one database.
 class TestNode {
@@ -16,8 +54,13 @@ class TestNode {
   explicit TestNode(uint64_t command_bytes_max = 256u << 20, int budget_ms = 100000) : budget_ms_(budget_ms) {
     vfs::Options options;
     options.command_bytes_max = command_bytes_max;
-    vfs_ = std::make_shared<vfs::Vfs>(options);
-    slot_ = vfs_->Open("test.db");
+    if (test_memory_pages_max) options.page_file = TestPageFile(*test_memory_pages_max).file;
+    Open(options);
+  }
+  explicit TestNode(const TestPageFile& pages) : budget_ms_(100000) {
+    vfs::Options options;
+    options.page_file = pages.file;
+    Open(options);
   }
 
   std::shared_ptr<engine::Connection> Connect(const engine::Install& install = {}) const {
@@ -60,6 +103,11 @@ class TestNode {
   }
 
  private:
+  void Open(const vfs::Options& options) {
+    vfs_ = std::make_shared<vfs::Vfs>(options);
+    slot_ = vfs_->Open("test.db");
+  }
+
   int budget_ms_;
   std::shared_ptr<vfs::Vfs> vfs_;
   std::shared_ptr<vfs::Slot> slot_;

@@ -216,7 +216,7 @@ TEST(ATransactionThatMakesTheDatabaseSmallerSharesItsCommandWithNone) {
   CHECK(node->pages() < before);
 }
 
-TEST(GeneratedStatementsBehaveAsInPlainSqlite) {
+TEST_ON_BOTH_STORES(GeneratedStatementsBehaveAsInPlainSqlite) {
   for (uint64_t seed = 1; seed <= 6; seed++) {
     TestRandom random(seed);
     TestNode leader, follower;
@@ -363,7 +363,7 @@ TEST(ASpilledTransactionIsCapturedOnceWithTheLastImages) {
   CHECK(Query(*follower.Connect(), "SELECT count(*), max(id) FROM t") == "2900|2900\n");
 }
 
-TEST(VacuumShrinksLeaderAndFollower) {
+TEST_ON_BOTH_STORES(VacuumShrinksLeaderAndFollower) {
   TestNode leader, follower;
   auto connection = leader.Connect();
   CHECK(Exec(*connection, "CREATE TABLE t(id INTEGER PRIMARY KEY, v); INSERT INTO t SELECT * FROM (" + Big(4000) + ")").empty());
@@ -397,7 +397,7 @@ TEST(AutoVacuumTransactionsKeepTheSizesEqual) {
   CheckImage(leader.Image());
 }
 
-TEST(TheSpeculativeTailIsDropped) {
+TEST_ON_BOTH_STORES(TheSpeculativeTailIsDropped) {
   TestNode leader, other;
   std::string image;
   {
@@ -454,7 +454,7 @@ TEST(TheTailIsDroppedAlsoWhenNothingWasPublished) {
   CHECK(Query(*connection, "SELECT b FROM t") == "2\n");
 }
 
-TEST(ManyReadersOfDifferentAges) {
+TEST_ON_BOTH_STORES(ManyReadersOfDifferentAges) {
   TestNode node;
   auto writer = node.Connect();
   CHECK(Exec(*writer, "CREATE TABLE t(a, b)").empty());
@@ -650,7 +650,7 @@ TEST(ATransactionBeyondTheLimitIsRefused) {
   CheckImage(leader.Image());
 }
 
-TEST(TheDeletePragmaLeavesOnePage) {
+TEST_ON_BOTH_STORES(TheDeletePragmaLeavesOnePage) {
   TestNode leader, follower;
   auto connection = leader.Connect();
   CHECK(Exec(*connection, "CREATE TABLE t(a); INSERT INTO t SELECT i FROM (" + Big(2000) + "); PRAGMA user_version=3").empty());
@@ -690,7 +690,7 @@ TEST(TheDeletePragmaLeavesOnePage) {
 }
 
 // The rollback takes back the size that SQLite had mended in page 1, and without one a page 1 is a deletion.
-TEST(AWriteToADeletedDatabaseIsNoDeletion) {
+TEST_ON_BOTH_STORES(AWriteToADeletedDatabaseIsNoDeletion) {
   TestNode leader, follower;
   auto connection = leader.Connect();
   CHECK(Exec(*connection, "CREATE TABLE t(a); BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT").empty());
@@ -705,7 +705,7 @@ TEST(AWriteToADeletedDatabaseIsNoDeletion) {
 }
 
 // Open images at any moment, and the log moved, begun again and written under them.
-TEST(ImagesKeepWhatTheySawWhateverHappensToTheLog) {
+TEST_ON_BOTH_STORES(ImagesKeepWhatTheySawWhateverHappensToTheLog) {
   struct Open {
     std::unique_ptr<vfs::Image> image;
     std::string expected, content;

@@ -13,6 +13,7 @@
 #include <utility>
 
 #include "image.h"
+#include "page_file.h"
 
 namespace vfs {
 
@@ -57,7 +58,9 @@ T GetLittleEndian(const uint8_t* p) {
 }  // namespace
 
 Database::Database(std::string name, const Options& options)
-    : name_(std::move(name)), options_(options), store_(MakeMemoryPageStore()) {
+    : name_(std::move(name)),
+      options_(options),
+      store_(options.page_file == nullptr ? MakeMemoryPageStore() : options.page_file->MakeStore()) {
   uint8_t page[kPageBytes];
   MakeFirstPage(page);
   const PageRef ref = store_->Add(page);
@@ -273,6 +276,11 @@ uint32_t Database::OpenFrames() const {
 uint64_t Database::LivePages() const {
   const WorkerGuard guard(mutex_);
   return store_->Pages();
+}
+
+uint64_t Database::PagesOnDisk() const {
+  const WorkerGuard guard(mutex_);
+  return store_->PagesOnDisk();
 }
 
 void Database::EncodeCaptured(size_t bytes_min) {
@@ -558,6 +566,20 @@ bool Database::KeepForImages(uint32_t page_number, PageRef before, uint32_t fram
   return kept != nullptr;
 }
 
+// Ahead of Backfill, after which an image has two names; and not held up by readers, beside which the log may grow beyond
+// any memory. Not an image that a later one replaces: that is freed soon.
+void Database::PageOut(uint32_t frames_max) {
+  assert(paged_out_ >= backfilled_);
+  // One more: the last frame is moved beyond the checkpoint's part.
+  const uint64_t until = std::min<uint64_t>(pub_.max_frame, uint64_t{paged_out_} + frames_max + 1);
+  for (; paged_out_ < until; paged_out_++) {
+    Frame& frame = frames_[paged_out_];
+    const uint32_t number = GetBigEndian32(frame.header);
+    if (frame.page == kNoPage || number == 1 || FindFrame(number, pub_.max_frame) != paged_out_ + 1) continue;
+    frame.page = store_->PageOut(frame.page);
+  }
+}
+
 // Costs no copy: the image changes its owner.
 void Database::Backfill(uint32_t max_frame) {
   for (; backfilled_ < max_frame; backfilled_++) {
@@ -626,6 +648,7 @@ Progress Database::CheckpointPart(uint32_t frames_max) {
   const WorkerGuard guard(mutex_);
   if (spec_.max_frame == 0) return Progress::kDone;
   if (applying_) return Progress::kSpeculative;
+  if (options_.page_file != nullptr) PageOut(frames_max);
   const uint32_t limit = Backfillable();
   const bool reaches = limit - backfilled_ <= frames_max;
   const uint32_t until = reaches ? limit : backfilled_ + frames_max;
@@ -645,6 +668,7 @@ Progress Database::CheckpointPart(uint32_t frames_max) {
   Backfill(spec_.max_frame);
   for (Image* image : open_images_) image->max_frame_ = 0;
   backfilled_ = 0;
+  paged_out_ = 0;
   sweep_ = {};
   frames_.clear();
   if (frames_.capacity() > 16 * wal::kRegionFrames) frames_.shrink_to_fit();
@@ -680,8 +704,7 @@ int Database::ReadMain(uint64_t offset, int bytes, uint8_t* out) {
     std::memset(out, 0, static_cast<size_t>(bytes));
     return exists ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
   }
-  store_->Read(ref, within, static_cast<uint32_t>(bytes), out);
-  return SQLITE_OK;
+  return ReadImage(ref, within, static_cast<uint32_t>(bytes), out) ? SQLITE_OK : SQLITE_IOERR_READ;
 }
 
 // SQLite reads a page, or, after a spill, a whole frame or a frame's checksum.
@@ -696,24 +719,29 @@ int Database::ReadWal(uint64_t offset, int bytes, uint8_t* out) {
   const uint64_t index = (offset - wal::kHeaderBytes) / wal::kFrameBytes;
   uint32_t within = static_cast<uint32_t>((offset - wal::kHeaderBytes) % wal::kFrameBytes);
   if (within + left > wal::kFrameBytes) return SQLITE_IOERR_READ;
-  Frame frame;
+  PageRef ref;
   {
     const WorkerGuard guard(mutex_);
     if (index >= frames_.size() || frames_[index].page == kNoPage) {
       std::memset(out, 0, left);
       return SQLITE_IOERR_SHORT_READ;
     }
-    frame = frames_[index];
+    if (within < wal::kFrameHeaderBytes) {
+      const uint32_t part = std::min(left, wal::kFrameHeaderBytes - within);
+      std::memcpy(out, frames_[index].header + within, part);
+      out += part;
+      within += part;
+      left -= part;
+    }
+    if (left == 0) return SQLITE_OK;
+    ref = frames_[index].page;
+    // PageOut may free it as soon as the mutex is.
+    if (options_.page_file != nullptr && !IsOnDisk(ref)) {
+      store_->Read(ref, within - wal::kFrameHeaderBytes, left, out);
+      return SQLITE_OK;
+    }
   }
-  if (within < wal::kFrameHeaderBytes) {
-    const uint32_t part = std::min(left, wal::kFrameHeaderBytes - within);
-    std::memcpy(out, frame.header + within, part);
-    out += part;
-    within += part;
-    left -= part;
-  }
-  if (left > 0) store_->Read(frame.page, within - wal::kFrameHeaderBytes, left, out);
-  return SQLITE_OK;
+  return ReadImage(ref, within - wal::kFrameHeaderBytes, left, out) ? SQLITE_OK : SQLITE_IOERR_READ;
 }
 
 int Database::WriteWal(uint64_t offset, int bytes, const uint8_t* data) {

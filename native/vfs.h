@@ -1,4 +1,4 @@
-// The VFS: holds databases in memory, captures each transaction at SQLite's commit, publishes or drops it later.
+// The VFS: holds databases, captures each transaction at SQLite's commit, publishes or drops it later.
 //
 // Knows pages, frames, the wal-index and its locks. Does not know Raft, SQL, N-API or clients.
 // Beside it: page_store.h keeps the images, sqlite_vfs.h is what SQLite calls, image.h reads and restores a whole database.
@@ -15,6 +15,10 @@
 // would lock it some fifty times for nobody. Page images are read outside of it: an image is never changed or freed while
 // somebody may read it, because
 // frames are only written by the holder of the write lock, above SPEC, and only freed when no view in use has them.
+//
+// With a PageFile, the checkpoint moves images of published frames to the disk, also under readers. So there a frame
+// that is in memory is read inside the mutex. Main pages stay where they are. What is not published, and page 1, is always
+// in memory: writing frames, capturing and applying never meet the disk.
 #pragma once
 
 #include <atomic>
@@ -35,6 +39,7 @@ namespace vfs {
 
 class Database;
 class Image;
+class PageFile;
 
 // An open main or WAL file.
 struct File {
@@ -101,6 +106,7 @@ struct Options {
   uint64_t command_bytes_max = 256u << 20;
   // A statement that would take the memory of all connections beyond it fails: sql_memory.h.
   int64_t sql_memory_bytes_max = int64_t{2} << 30;
+  std::shared_ptr<PageFile> page_file;  // nullptr: all images are in memory
 };
 
 // One database. Unless a member says otherwise it belongs to the loop thread.
@@ -150,6 +156,7 @@ class Database {
   uint32_t frames() const;            // committed ones, either view
   uint32_t pages() const;             // of the committed view
   uint64_t LivePages() const;         // images held, of any age
+  uint64_t PagesOnDisk() const;       // of those
   // Moves the log into the main pages, at most so many frames of it at a time, as far as the oldest reader allows; above
   // that it frees the images that no reader can see any more. So memory is that of the database and of what readers
   // look at, however long they take; only headers and the index grow with the log until it begins again. That needs calls
@@ -195,6 +202,12 @@ class Database {
   int Lock(File* file, int first, int count, int flags);
   void UnlockAll(File* file);
   int CommitDeletion(File* file);
+  // Wherever it is. False: the disk has failed.
+  [[nodiscard]] bool ReadImage(PageRef ref, uint32_t offset, uint32_t bytes, uint8_t* out) const {
+    if (IsOnDisk(ref)) return store_->ReadFromDisk(ref, offset, bytes, out);
+    store_->Read(ref, offset, bytes, out);
+    return true;
+  }
 
   // --- with the mutex held
   uint8_t* RegionBase(uint32_t number);  // creates it; nullptr: no memory
@@ -214,6 +227,7 @@ class Database {
   // Frame `frame` is about to replace `before` as the image of a main page. True: an open image has it now.
   bool KeepForImages(uint32_t page_number, PageRef before, uint32_t frame);
   uint32_t Backfillable() const;         // the log up to here is older than what any reader may look for in the main pages
+  void PageOut(uint32_t frames_max);
   void Backfill(uint32_t max_frame);
   void FreeUnseen(uint32_t frames_max);
   void ResetMarks();
@@ -241,6 +255,7 @@ class Database {
   std::vector<const File*> readers_;   // files with a shared lock on a READ slot
   std::vector<Image*> open_images_;
   uint32_t backfilled_ = 0;            // frames up to here have been moved into main_, which owns their images
+  uint32_t paged_out_ = 0;             // PageOut has seen the frames up to here
   Sweep sweep_;
   std::vector<PageRef> unused_;        // FreeUnused
   bool applying_ = false;              // ApplyPart is under way

@@ -30,6 +30,8 @@ export interface DatabaseMetrics {
   readonly name: string
   /** In memory: its pages, and older and newer images of them that somebody still needs. */
   readonly bytes: number
+  /** Those that are on disk instead, because of `databaseMemoryBytesMax`. Missing: none. */
+  readonly diskBytes?: number
   readonly walFrames: number
   /** Clients that have it open here. */
   readonly connections: number
@@ -184,7 +186,13 @@ const kinds: Readonly<Record<keyof NodeMetrics, Kind>> = {
   uncommitted: { entries: 'number', bytes: 'number' },
   sendQueueBytes: 'number',
   requestBytesMax: 'number',
-  databases: listOf({ name: 'string', bytes: 'number', walFrames: 'number', connections: 'number' }),
+  databases: listOf({
+    name: 'string',
+    bytes: 'number',
+    diskBytes: optional('number'),
+    walFrames: 'number',
+    connections: 'number',
+  }),
   statements: optional(
     listOf({
       id: 'string',

@@ -110,6 +110,7 @@ export interface NativeDatabase {
   pages(): number
   isDeleted(): boolean
   livePages(): number
+  pagesOnDisk(): number
   /** One of `nativeProgress`. */
   checkpoint(framesMax: number): number
   /** How many images are left that nobody looks at. */
@@ -160,6 +161,13 @@ export interface NativeEngine {
   /** `undefined`: not a name that a database can have. A replicated one may have any name and no connections. */
   database(name: Uint8Array, isReplicated: boolean): NativeDatabase | undefined
   drop(name: Uint8Array): boolean
+  /** Once, before the first database; the four below come after it. 0, or -errno. */
+  openPageFile(dir: string, memoryBytesMax: number): number
+  pausePageFile(isPaused: boolean): void
+  /** A text: how it has failed; else whether it lacks room. */
+  pageFileState(): string | boolean
+  findPageRoom(): boolean
+  excessBytes(): number
   /** Gives freed memory back to the system, on a worker. */
   trim(): void
   /** Until then, on the clock of leases, remembered reads may be answered without JavaScript. */

@@ -1,5 +1,5 @@
 /**
- * The databases of a node: their content in memory, the transactions captured from SQLite, and the two views of them.
+ * The databases of a node: their content, the transactions captured from SQLite, and the two views of them.
  *
  * Knows databases by name and what may be done to one when. Does not know Raft: the caller says when a transaction is
  * committed (`publish`), lost (`dropSpeculative`) or comes from another leader (`apply`). The rules are constraints C1
@@ -7,6 +7,7 @@
  */
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
+import { getSystemErrorName } from 'node:util'
 import { encodeKey } from '../codec/log-entry.js'
 import { DqliteError, errorFromWire } from '../errors.js'
 import { type NodeLimits, nodeLimits, nodeOptions } from '../options.js'
@@ -120,6 +121,17 @@ export class Engine {
     native.addFunctions(functions, () => void setImmediate(serve), functionMsMax)
   }
 
+  /**
+   * Pages beyond `memoryBytesMax` go to a file without a name on the file system of `dir`. Once, before the first database.
+   * Throws DISK_FAILED, and then all stay in memory.
+   */
+  openPageFile(dir: string, memoryBytesMax: number): PageFile {
+    assert(this.#databases.size === 0)
+    const result = this.#native.openPageFile(dir, memoryBytesMax)
+    if (result === 0) return new PageFile(this.#native)
+    throw new DqliteError('DISK_FAILED', `cannot create a file for pages in ${dir}: ${getSystemErrorName(result)}`)
+  }
+
   /** A function of the application is being called: whoever says anything now stands inside a statement. */
   get isCalling(): boolean {
     return this.#hasFunctions && this.#native.isCalling()
@@ -219,6 +231,35 @@ export class Engine {
     // Not left to the collector: it does not know how large they are, and the application may keep its closed node.
     for (const { name, isHalfApplied } of this.databases()) if (!isHalfApplied) this.#native.drop(encodeKey(name))
     this.#native.stop()
+  }
+}
+
+/** native/page_file.h. What it does not take stays in memory; a statement that it cannot give a page fails with an I/O error. */
+export class PageFile {
+  readonly #native: NativeEngine
+
+  /** Made by `Engine.openPageFile`. */
+  constructor(native: NativeEngine) {
+    this.#native = native
+  }
+
+  /** It takes no pages after a failure, nor after it has found no room, until `findRoom` has. */
+  get state(): { readonly failure: string | undefined; readonly lacksRoom: boolean } {
+    const state = this.#native.pageFileState()
+    return { failure: typeof state === 'string' ? state : undefined, lacksRoom: state === true }
+  }
+
+  findRoom(): boolean {
+    return this.#native.findPageRoom()
+  }
+
+  pause(isPaused: boolean): void {
+    this.#native.pausePageFile(isPaused)
+  }
+
+  /** Pages in memory beyond the limit. */
+  get excessBytes(): number {
+    return this.#native.excessBytes()
   }
 }
 
@@ -434,9 +475,14 @@ export class Database {
     return this.#isLocal
   }
 
-  /** Page images in memory: those of the database, and older and newer ones of the WAL. */
+  /** Page images: those of the database, and older and newer ones of the WAL. */
   get livePages(): number {
     return this.#native.livePages()
+  }
+
+  /** Those of `livePages` that are in the page file. */
+  get pagesOnDisk(): number {
+    return this.#native.pagesOnDisk()
   }
 
   /**
@@ -494,9 +540,11 @@ export class DatabaseImage {
     this.byteLength = native.byteLength()
   }
 
-  /** The next bytes; fewer than asked for at the end, then 0. */
+  /** The next bytes; fewer than asked for at the end, then 0. Throws DISK_FAILED if the page file has. */
   read(target: Uint8Array): number {
-    return this.#native.read(target)
+    const bytes = this.#native.read(target)
+    if (bytes < 0) throw new DqliteError('DISK_FAILED', 'the file of database pages has failed: a page cannot be read')
+    return bytes
   }
 
   close(): void {

@@ -115,6 +115,11 @@ const series: Readonly<Record<string, Series>> = {
     ['database'],
     ofDatabases(({ bytes }) => bytes),
   ),
+  dqlite_database_disk_bytes: gauges(
+    'Pages of a database that are on disk instead of in memory.',
+    ['database'],
+    ofDatabases(({ diskBytes = 0 }) => diskBytes),
+  ),
   dqlite_database_wal_frames: gauges(
     'Frames in the write-ahead log of a database.',
     ['database'],

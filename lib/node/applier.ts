@@ -3,6 +3,7 @@
  * parts, those that are no longer in memory from the log. Does not know why an entry is committed, nor who waits for it.
  */
 import type { Entry, Index } from '../raft/types.js'
+import type { PageKeeper } from './page-keeper.js'
 import { hasData } from './sender.js'
 import type { StateMachine } from './state-machine.js'
 
@@ -13,6 +14,8 @@ export interface ApplierOptions {
   readonly readLog: (first: Index, last: Index, bytesMax: number) => Promise<readonly Entry[]>
   /** Nothing is applied until it has resolved. */
   readonly pause: () => Promise<void> | undefined
+  /** Undefined: all pages are in memory. */
+  readonly pages?: Pick<PageKeeper, 'isOverflowing' | 'whenRoom'> | undefined
   readonly isRunning: () => boolean
   /** Everything up to `index` is applied; `bytes` since the last call. */
   readonly onApplied: (index: Index, bytes: number) => void
@@ -60,7 +63,15 @@ export class Applier {
     return before === 0 || this.#bytesInTurn <= committedBytesMax
   }
 
-  readonly #isQuick = (entry: Entry): boolean => hasData(entry) && !this.#options.stateMachine.isLarge(entry)
+  readonly #isQuick = (entry: Entry): boolean =>
+    hasData(entry) && !this.#options.stateMachine.isLarge(entry) && !this.#lacksRoom(entry)
+
+  /** What was captured here has its pages already, and a barrier has none: a leader goes on answering. */
+  #lacksRoom(entry: Entry): boolean {
+    const { pages, stateMachine } = this.#options
+    if (pages === undefined) return false
+    return entry.type === 'command' && stateMachine.bytesToApply(entry) > 0 && pages.isOverflowing
+  }
 
   #applyNow(): void {
     const queue = this.#queue
@@ -77,7 +88,7 @@ export class Applier {
     if (last !== undefined) this.#options.onApplied(last.index, bytes)
   }
 
-  /** The rare way: entries are large, many, come back from disk, or connections of a lost leadership are being closed. */
+  /** The rare way: entries are large, many, come back from disk, find no room, or connections of a lost leadership are being closed. */
   #drain(): void {
     const { isRunning, onFailure } = this.#options
     this.#isDraining = true
@@ -98,6 +109,9 @@ export class Applier {
         const last = this.#queue.at(-1)!.index
         const read = await readLog(head.index, last, committedBytesMax)
         for (const [at, entry] of read.entries()) this.#queue[at] = entry
+        await pause()
+      } else if (this.#lacksRoom(head)) {
+        await this.#options.pages!.whenRoom()
         await pause()
       } else if (this.#fitsInTurn([head])) {
         this.#queue.shift()

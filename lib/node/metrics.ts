@@ -101,11 +101,12 @@ export function readMetrics(parts: MeasuredParts, withStatements: boolean): Node
     uncommitted: driver.uncommitted,
     sendQueueBytes: transport.queuedBytes,
     requestBytesMax: parts.limits.requestBytesMax,
-    databases: engine.databases().map((database) => ({
-      name: database.name,
-      bytes: database.livePages * pageBytes,
-      walFrames: database.walFrames,
-      connections: database.connections,
+    databases: engine.databases().map(({ name, livePages, pagesOnDisk, walFrames, connections }) => ({
+      name,
+      bytes: (livePages - pagesOnDisk) * pageBytes,
+      ...(pagesOnDisk > 0 && { diskBytes: pagesOnDisk * pageBytes }),
+      walFrames,
+      connections,
     })),
     ...(withStatements && {
       statements: engine.heaviestStatements(statementsMax).map((statement) => ({

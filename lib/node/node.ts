@@ -23,6 +23,7 @@ import { checkLogger, type Logger } from '../logger.js'
 import {
   checkedFlag,
   nodeLimits,
+  nodeOptions,
   readConsistencies,
   isUint64,
   refuseUnknown,
@@ -42,6 +43,7 @@ import { Gateways } from './gateway.js'
 import { Handlers, type NodeMetadata } from './handlers.js'
 import { watchLoop } from './loop-load.js'
 import { type MeasuredParts, readMetrics } from './metrics.js'
+import { PageKeeper } from './page-keeper.js'
 import { RaftDriver, type NodeEvent, type RaftDriverOptions } from './raft-driver.js'
 import { Reporter, type ReporterOptions } from './reporter.js'
 import { extensionsFromOptions, functionsFromOptions, type SqlFunctions } from './sql-functions.js'
@@ -290,6 +292,7 @@ export class Node {
         onWarning: warn,
       })
       const stateMachine = new StateMachine(engine, limits)
+      const pages = keepPages(engine, directory, limits)
       const restored = await bootstrap(directory, checked, options)
       checkWhose(restored, checked, { dir: options.dir, warn })
       if (isWithoutEntries(restored) && restored.term > 0)
@@ -297,7 +300,7 @@ export class Node {
           `${options.dir} holds no entries, though this member took part in term ${restored.term}: that is right only for one that never got any. ` +
             `It can neither lead nor vote until a leader has sent it the log; if none does: dqlite doctor ${options.dir}`,
         )
-      if (restored.snapshot !== undefined) await restore(directory, stateMachine)
+      if (restored.snapshot !== undefined) await restore(directory, stateMachine, pages)
       seams.onOpened?.({ directory, engine })
       const driver = new RaftDriver({
         id,
@@ -306,6 +309,7 @@ export class Node {
         directory,
         restored,
         stateMachine,
+        pages,
         limits,
         snapshotStrategy: checked.snapshotStrategy,
         readConsistency: checked.readConsistency,
@@ -685,11 +689,17 @@ function checkWhose(
   )
 }
 
-async function restore(directory: OpenedDirectory, stateMachine: StateMachine): Promise<void> {
+/** Undefined: all stay in memory. */
+function keepPages(engine: Engine, directory: OpenedDirectory, limits: NodeLimits): PageKeeper | undefined {
+  if (limits.databaseMemoryBytesMax === nodeOptions.databaseMemoryBytesMax.default) return undefined
+  return new PageKeeper(engine.openPageFile(directory.dir, limits.databaseMemoryBytesMax), directory)
+}
+
+async function restore(directory: OpenedDirectory, stateMachine: StateMachine, pages?: PageKeeper): Promise<void> {
   const newest = await directory.snapshots.openNewest()
   if (newest === undefined) return
   try {
-    await stateMachine.restore(newest.content)
+    await stateMachine.restore(pages?.paced(newest.content, { waits: false }) ?? newest.content)
   } finally {
     await newest.close()
   }

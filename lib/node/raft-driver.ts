@@ -38,6 +38,7 @@ import { DiskHealth, diskFailure } from './disk-health.js'
 import { Following } from './following.js'
 import { RaftCounters } from './metrics.js'
 import type { Replicator } from './replicator.js'
+import type { PageKeeper } from './page-keeper.js'
 import { Pipeline, type CapturedEntry, type Release } from './pipeline.js'
 import { RaftClock } from './raft-clock.js'
 import { notLeader, RaftRequests } from './raft-requests.js'
@@ -55,6 +56,8 @@ export interface RaftDriverOptions {
   readonly directory: OpenedDirectory
   readonly restored: OpenedDirectory['restored']
   readonly stateMachine: StateMachine
+  /** Undefined: all pages are in memory. */
+  readonly pages?: PageKeeper | undefined
   readonly limits: NodeLimits
   readonly snapshotStrategy: SnapshotStrategy
   readonly readConsistency: ReadConsistency
@@ -224,6 +227,7 @@ export class RaftDriver implements Replicator {
       committedBytesMax: limits.committedBytesMax,
       readLog: (first, last, bytesMax) => options.directory.log.read(first, last, bytesMax),
       pause: () => this.#abandoning,
+      pages: options.pages,
       isRunning,
       onApplied: (index, bytes) => this.#onApplied(index, bytes),
       onFailure: (error) => this.#fail(error),
@@ -232,6 +236,7 @@ export class RaftDriver implements Replicator {
       directory: options.directory,
       newest: restored.snapshot,
       stateMachine: options.stateMachine,
+      pages: options.pages,
       disk: this.#disk,
       limits,
       strategy: options.snapshotStrategy,
@@ -774,6 +779,8 @@ export class RaftDriver implements Replicator {
   /** At every tick, and when there is no room any more, or some again. */
   #watchDisk(now: number): void {
     if (!this.#isRunning() || this.#dying !== undefined) return
+    const failure = this.#options.pages?.look()
+    if (failure !== undefined) return this.#leaveOffice(failure)
     const raft = this.#raft
     this.#disk.measureWait(now, raft)
     const news = this.#disk.look(now, this.#leading === undefined ? undefined : raft)

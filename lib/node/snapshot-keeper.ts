@@ -11,6 +11,7 @@ import { isNoRoom } from '../storage/disk.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import { SnapshotGivenUp, type ReceivedSnapshot } from '../storage/snapshot-store.js'
 import type { DiskHealth } from './disk-health.js'
+import type { PageKeeper } from './page-keeper.js'
 import type { StateMachine } from './state-machine.js'
 
 /**
@@ -42,6 +43,8 @@ export interface SnapshotKeeperOptions {
   /** Where the databases come from; undefined: from the log alone. */
   readonly newest: SnapshotDescription | undefined
   readonly stateMachine: StateMachine
+  /** Undefined: all pages are in memory. */
+  readonly pages?: PageKeeper | undefined
   readonly disk: DiskHealth
   readonly limits: NodeLimits
   readonly strategy: SnapshotStrategy
@@ -275,7 +278,7 @@ export class SnapshotKeeper {
     const stored = await directory.snapshots.openNewest()
     assert(stored?.description.last.index === index)
     try {
-      await stateMachine.restore(stored.content)
+      await stateMachine.restore(this.#options.pages?.paced(stored.content, { waits: true }) ?? stored.content)
     } finally {
       await stored.close()
     }

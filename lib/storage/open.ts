@@ -54,7 +54,10 @@ export interface OpenedDirectory {
   readonly metadata: MetadataStore
   readonly snapshots: SnapshotStore
   /** Whether there is any; whoever stops closes it first, so that nothing waits for it any more. */
-  readonly room: Pick<Room, 'isFull' | 'isClosed' | 'onChange' | 'close'>
+  readonly room: Pick<
+    Room,
+    'isFull' | 'isClosed' | 'onChange' | 'close' | 'declareFull' | 'relieve' | 'addPreparer' | 'whenNotFull'
+  >
   /** What was found and repaired, and what went wrong in the background since: the first ones. */
   readonly warnings: readonly string[]
   /** Raft has its own list: empties `restored.entries`, whose data keep whole segments in memory. */

@@ -40,6 +40,8 @@ export class Room {
   /** The reserve and the relief, one after the other. */
   #turn: Promise<unknown> = Promise.resolve()
   #waiting: (() => void)[] = []
+  /** Unlike those who wait to write, these come after the reserve. */
+  #untilNotFull: (() => void)[] = []
   /** Told when `isFull` changes. */
   onChange: (() => void) | undefined
 
@@ -90,6 +92,11 @@ export class Room {
     this.declareFull(what)
     if (isRelieved) return
     if (!this.#isClosed) await new Promise<void>((resolve) => this.#waiting.push(resolve))
+  }
+
+  /** Or the directory is closed. */
+  async whenNotFull(): Promise<void> {
+    if (this.#isFull && !this.#isClosed) await new Promise<void>((resolve) => this.#untilNotFull.push(resolve))
   }
 
   /** Gives back whatever is not needed now. True: try again at once. */
@@ -163,6 +170,7 @@ export class Room {
 
   #wake(): void {
     for (const resolve of this.#waiting.splice(0)) resolve()
+    if (!this.#isFull || this.#isClosed) for (const resolve of this.#untilNotFull.splice(0)) resolve()
   }
 
   /** True if it is set aside, or if this file system cannot do that. */

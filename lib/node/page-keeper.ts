@@ -1,0 +1,74 @@
+/**
+ * What the file of the pages beyond `databaseMemoryBytesMax` means for a node (decision 28). No room for it is a full disk like
+ * any other; pages stay in memory meanwhile, but only so many. Its failure is that of the disk. Does not know which pages are
+ * there, nor Raft.
+ */
+import type { PageFile } from '../engine/database.js'
+import { DqliteError } from '../errors.js'
+import type { OpenedDirectory } from '../storage/open.js'
+
+/** Stay in memory while the disk is full, beyond the limit; then nothing is applied or restored until there is room. */
+const excessBytesMax = 64 * 1024 * 1024
+
+export class PageKeeper {
+  readonly #file: PageFile
+  readonly #room: OpenedDirectory['room']
+  readonly #dir: string
+
+  constructor(file: PageFile, { room, dir }: Pick<OpenedDirectory, 'room' | 'dir'>) {
+    this.#file = file
+    this.#room = room
+    this.#dir = dir
+    room.addPreparer(() => Promise.resolve(file.findRoom()))
+  }
+
+  /** Often, and at once when the disk has become full: its reserve is not for pages. Gives the failure, if there is one. */
+  look(): DqliteError | undefined {
+    const { failure, lacksRoom } = this.#file.state
+    if (failure !== undefined)
+      return new DqliteError('DISK_FAILED', `the file of database pages in ${this.#dir} has failed: ${failure}`)
+    if (lacksRoom && !this.#room.isFull) {
+      this.#room.declareFull('write pages of databases')
+      void this.#room.relieve({ withReserve: false })
+    }
+    this.#file.pause(this.#room.isFull)
+    return undefined
+  }
+
+  /** No more pages may come until `whenRoom`. */
+  get isOverflowing(): boolean {
+    return (this.#room.isFull || this.#file.state.lacksRoom) && this.#file.excessBytes > excessBytesMax
+  }
+
+  /** Or the directory is closed. Rejects with the file's failure. */
+  async whenRoom(): Promise<void> {
+    this.#check()
+    await this.#room.whenNotFull()
+    this.#check()
+  }
+
+  /** The content of a snapshot, as fast as its pages find room. A start does not wait for that: it is refused. */
+  async *paced(content: AsyncIterable<Uint8Array>, { waits }: { waits: boolean }): AsyncGenerator<Uint8Array> {
+    for await (const piece of content) {
+      this.#check()
+      while (this.isOverflowing) {
+        if (!waits || this.#room.isClosed) throw this.#noRoom()
+        await this.whenRoom()
+      }
+      yield piece
+    }
+  }
+
+  #check(): void {
+    const failure = this.look()
+    if (failure !== undefined) throw failure
+  }
+
+  #noRoom(): DqliteError {
+    return new DqliteError(
+      'DISK_FAILED',
+      `the disk is full: there is no room in ${this.#dir} for the pages of the databases; ` +
+        'free as much as they are large, or raise databaseMemoryBytesMax',
+    )
+  }
+}

@@ -1,0 +1,205 @@
+// Tests of pages on disk: what stays in memory, what room is used, and disks that are full, refuse or lie. What a database
+// does is the same on both stores: test_vfs.cc.
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <atomic>
+#include <iterator>
+#include <string>
+#include <thread>
+
+#include "test_support.h"
+
+namespace {
+
+constexpr uint64_t kMiB = 1 << 20;
+
+// A page each.
+void Insert(const TestNode& node, engine::Connection& connection, int rows) {
+  CHECK(Exec(connection, "CREATE TABLE IF NOT EXISTS t(n, b); WITH RECURSIVE r(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM r LIMIT " +
+                             std::to_string(rows) + ") INSERT INTO t SELECT 1, randomblob(3500) FROM r")
+            .empty());
+  node.Commit();
+}
+
+uint64_t InMemory(const TestNode& node) { return node->LivePages() - node->PagesOnDisk(); }
+
+// What cannot be read is an error, however it is asked for, and nothing is written on top of it.
+void CheckUnreadable(const TestNode& node) {
+  auto connection = node.Connect();
+  CHECK(Query(*connection, "SELECT sum(n) FROM t") == "error: disk I/O error");
+  CHECK(Exec(*connection, "UPDATE t SET n = 2") == "disk I/O error");
+  CHECK(node->speculative() == 0 && !connection->in_transaction());
+  vfs::Image image(node.slot()->database);
+  std::string bytes(image.bytes(), '\0');
+  for (int i = 0; i < 2; i++) CHECK(image.Read(reinterpret_cast<uint8_t*>(bytes.data()), bytes.size()) == vfs::Image::kFailed);
+}
+
+}  // namespace
+
+TEST(DatabasesShareTheLimitOfMemoryAndARestoreKeepsIt) {
+  const TestPageFile pages(100);
+  const TestNode one(pages), other(pages);
+  Insert(one, *one.Connect(), 50);
+  CHECK(one->Checkpoint() && one->PagesOnDisk() == 0);
+  Insert(other, *other.Connect(), 500);
+  CHECK(other->Checkpoint());
+  CHECK(InMemory(one) + InMemory(other) <= 100 && InMemory(other) > 40);
+  const std::string image = other.Image();
+  vfs::Restore restore("test.db", image.size(), one.vfs()->options());
+  CHECK(restore.Write(reinterpret_cast<const uint8_t*>(image.data()), image.size()) == nullptr);
+  CHECK(pages->ExcessBytes() <= wal::kPageBytes);  // page 1
+  const char* problem = nullptr;
+  one.slot()->database = restore.Finish(&problem);
+  CHECK(problem == nullptr && one.Image() == image);
+}
+
+TEST(BesideAReaderTheLogGoesToTheDisk) {
+  const TestPageFile pages(0);
+  const TestNode node(pages);
+  auto writer = node.Connect(), reader = node.Connect();
+  Insert(node, *writer, 100);
+  CHECK(Exec(*reader, "BEGIN").empty() && Query(*reader, "SELECT sum(n) FROM t") == "100\n");
+  Insert(node, *writer, 500);
+  CHECK(node->CheckpointPart(4096) == vfs::Progress::kReaders);
+  CHECK(InMemory(node) < 10);
+  CHECK(Query(*reader, "SELECT sum(n) FROM t") == "100\n");
+  CHECK(Query(*writer, "SELECT sum(n) FROM t") == "600\n");
+}
+
+TEST(AWorkerReadsTheLogWhileItGoesToTheDisk) {
+  const TestPageFile pages(0);
+  const TestNode node(pages);
+  auto writer = node.Connect();
+  Insert(node, *writer, 50);
+  sqlite3* db = nullptr;
+  const auto reader = node.Connect([&db](sqlite3* its, engine::Connection*) {
+    db = its;
+    return std::string();
+  });
+  std::atomic<int> reads{0};
+  std::atomic<bool> ends{false};
+  node->AddWorker();
+  std::thread worker([&] {
+    const auto is_whole = [](void*, int, char** values, char**) { return std::string(values[0]) == "50" ? 0 : 1; };
+    for (; !ends; reads++) CHECK(sqlite3_exec(db, "SELECT count(n) FROM t", is_whole, nullptr, nullptr) == SQLITE_OK);
+  });
+  for (int round = 0; round < 100 || reads < 100; round++) {
+    CHECK(Exec(*writer, "UPDATE t SET n = n + 1").empty());
+    node.Commit();
+    node->CheckpointPart(4096);
+  }
+  ends = true;
+  worker.join();
+  node->RemoveWorker();
+  CHECK(node->PagesOnDisk() >= 50 && pages->failure().empty());
+}
+
+TEST(RoomInThePageFileIsUsedAgainAndGivenBack) {
+  const TestPageFile pages(0);
+  {
+    const TestNode node(pages);
+    auto connection = node.Connect();
+    Insert(node, *connection, 1000);
+    for (int round = 0; round < 20; round++) {
+      CHECK(node->Checkpoint());
+      CHECK(Exec(*connection, "UPDATE t SET n = n + 1 WHERE rowid % 5 = " + std::to_string(round % 5)).empty());
+      node.Commit();
+    }
+    CHECK(pages.Length() > 3 * kMiB && pages.Length() <= 5 * kMiB);
+    CHECK(Exec(*connection, "DELETE FROM t WHERE rowid > 10; VACUUM").empty());
+    node.Commit();
+    CHECK(node->Checkpoint());
+    CHECK(pages.UsedBytes() < 2 * kMiB);
+    Insert(node, *connection, 1000);
+    CHECK(node->Checkpoint());
+    CHECK(pages.Length() <= 5 * kMiB);
+  }
+  CHECK(pages.UsedBytes() < kMiB / 8 && pages->ExcessBytes() == 0);
+}
+
+TEST(WhatTheDiskDoesNotTakeStaysInMemory) {
+  enum { kPaused, kFull, kBroken };
+  for (const int how : {kPaused, kFull, kBroken}) {
+    const TestPageFile pages(0);
+    const TestNode node(pages);
+    auto connection = node.Connect();
+    if (how == kPaused) pages->set_paused(true);
+    else pages.Replace("/dev/full", how == kFull ? O_RDWR : O_RDONLY);
+    Insert(node, *connection, 100);
+    const std::string image = node.Image();
+    CHECK(node->Checkpoint() && node->PagesOnDisk() == 0 && node.Image() == image);
+    CHECK(pages->ExcessBytes() == image.size());
+    CHECK(pages->lacks_room() == (how == kFull));
+    CHECK(pages->failure().starts_with("cannot write a page") == (how == kBroken));
+    // Not tried again unasked: the room that there is may be the reserve.
+    pages.Mend();
+    Insert(node, *connection, 100);
+    CHECK(node->Checkpoint() && node->PagesOnDisk() == 0);
+    pages->set_paused(false);
+    CHECK(pages->FindRoom() && pages.UsedBytes() < kMiB / 8);
+    Insert(node, *connection, 100);
+    CHECK(node->Checkpoint() && (node->PagesOnDisk() == 0) == (how == kBroken));
+    CHECK(Query(*node.Connect(), "SELECT sum(n) FROM t") == "300\n");
+  }
+}
+
+TEST(APageThatTheDiskRefusesOrHasChangedIsNeverGivenOut) {
+  enum { kRefused, kChanged, kCut };
+  for (const int how : {kRefused, kChanged, kCut}) {
+    for (const bool in_log : {false, true}) {
+      const TestPageFile pages(0);
+      const TestNode node(pages);
+      auto holder = node.Connect();
+      CHECK(Exec(*holder, "CREATE TABLE t(n, b)").empty());
+      node.Commit();
+      if (in_log) CHECK(Exec(*holder, "BEGIN").empty() && Query(*holder, "SELECT count(*) FROM t") == "0\n");
+      Insert(node, *node.Connect(), 100);
+      CHECK(node->Checkpoint() == !in_log);
+      const off_t middle = 50 * wal::kPageBytes + 1000;
+      if (how == kRefused) pages.Replace("/dev/null", O_WRONLY);
+      if (how == kChanged) CHECK(pwrite(pages.descriptor(), "turned", 6, middle) == 6);
+      if (how == kCut) CHECK(ftruncate(pages.descriptor(), middle) == 0);
+      CheckUnreadable(node);
+      CHECK(pages->failure().starts_with(how == kRefused ? "cannot read a page" : "a page is not what was written"));
+    }
+  }
+}
+
+// SQLite reads also while it rolls back, and while it commits.
+TEST(WheneverAReadFailsWhatIsCommittedIsWhole) {
+  const char* const statements[] = {
+      "BEGIN", "COMMIT", "ROLLBACK", "SAVEPOINT s", "ROLLBACK TO s", "UPDATE t SET n = n + 1", "VACUUM",
+      "INSERT INTO t SELECT n, randomblob(3500) FROM t LIMIT 9", "DELETE FROM t WHERE rowid IN (SELECT rowid FROM t LIMIT 5 OFFSET 30)",
+  };
+  int refused = 0, committed = 0;
+  for (uint64_t seed = 1; seed <= 30; seed++) {
+    TestRandom random(seed);
+    const TestPageFile pages(0);
+    const TestNode leader(pages), follower;
+    auto connection = leader.Connect();
+    const auto replicate = [&] {
+      for (std::string command = leader.Take(); !command.empty(); command = leader.Take(), committed++) {
+        follower.Apply(command);
+        CHECK(leader->Publish());
+      }
+    };
+    CHECK(Exec(*connection, "PRAGMA cache_size = 10; PRAGMA auto_vacuum = 1; CREATE TABLE t(n, b); CREATE INDEX i ON t(n); VACUUM;"
+                            "WITH RECURSIVE r(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM r LIMIT 40) "
+                            "INSERT INTO t SELECT 1, randomblob(3500) FROM r").empty());
+    replicate();
+    CHECK(leader->Checkpoint());
+    for (int step = 0; step < 30; step++) {
+      if (random.Below(3) == 0) pages.Replace("/dev/null", O_WRONLY);
+      const bool is_refused = Exec(*connection, statements[random.Below(std::size(statements))]) == "disk I/O error";
+      CHECK(!is_refused || leader->speculative() == 0);
+      refused += is_refused;
+      pages.Mend();
+      replicate();
+    }
+    CHECK(leader.Image() == follower.Image());
+    CHECK(Query(*follower.Connect(), "PRAGMA integrity_check") == "ok\n");
+    CHECK(Query(*follower.Connect(), "SELECT count(DISTINCT n) FROM t") == "1\n");
+  }
+  CHECK(refused > 30 && committed > 200);
+}

@@ -1,0 +1,158 @@
+/** Databases with their pages on disk: whole nodes, and what waits while there is no room. The file itself: native/test_page_file.cc. */
+import test, { type ExecutionContext } from 'ava'
+import { mkdtempSync, readdirSync, readlinkSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import path from 'node:path'
+import { freePorts } from '../../lib/cli/node-process.js'
+import type { Client } from '../../lib/client/client.js'
+import { entryFromParts, entryTypeCode } from '../../lib/codec/log-entry.js'
+import { Engine } from '../../lib/engine/database.js'
+import type { DqliteError } from '../../lib/errors.js'
+import { Applier } from '../../lib/node/applier.js'
+import { Node } from '../../lib/node/node.js'
+import { PageKeeper } from '../../lib/node/page-keeper.js'
+import { StateMachine } from '../../lib/node/state-machine.js'
+import { NodeDisk } from '../../lib/storage/disk.js'
+import { Room } from '../../lib/storage/room.js'
+import { clientOf } from '../support/nodes.js'
+import { settled, until } from '../support/wire.js'
+
+const onDisk = { databaseMemoryBytesMax: 0, checkpointFrames: 10 }
+
+function directory(t: ExecutionContext): string {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-pages-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  return dir
+}
+
+/** The only way to a file without a name. */
+function pageFileOf(dir: string): string | undefined {
+  const isIt = (link: string): boolean => {
+    try {
+      return readlinkSync(link).startsWith(path.join(dir, 'tmp-pages-'))
+    } catch {
+      return false // closed meanwhile
+    }
+  }
+  return readdirSync('/proc/self/fd')
+    .map((name) => `/proc/self/fd/${name}`)
+    .find(isIt)
+}
+
+/** 4 MB: twice what a connection keeps in its cache. */
+async function fill(client: Client): Promise<void> {
+  await client.exec('CREATE TABLE t (b)')
+  const rows = 'WITH RECURSIVE r(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM r LIMIT 100)'
+  for (let i = 0; i < 10; i++) await client.exec(`${rows} INSERT INTO t SELECT randomblob(3500) FROM r`)
+}
+
+test('members with pages on disk have the bytes of one in memory: by entries, by a snapshot, after a restart', async (t) => {
+  const addresses = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
+  const dirs = addresses.map(() => directory(t))
+  const start = async (i: number): Promise<Node> => {
+    const limits = { snapshotThreshold: 4, snapshotTrailing: 4, snapshotLogBytesMax: 1 << 20, ...(i !== 1 && onDisk) }
+    const node = await Node.start({ id: i + 1, address: addresses[i]!, dir: dirs[i]!, limits })
+    t.teardown(() => node.close())
+    return node
+  }
+  const nodes = await Promise.all([0, 1, 2].map(start))
+  const client = clientOf(t, nodes.slice(0, 1))
+  await client.add({ id: 2, address: addresses[1]!, role: 'standby' })
+  await fill(client)
+  const change = () => client.exec('UPDATE t SET b = randomblob(3500) WHERE rowid % 7 = 0')
+  for (const { lastIndex } = nodes[0]!.status; nodes[0]!.metrics().snapshot.index < lastIndex;) await change()
+  await client.add({ id: 3, address: addresses[2]!, role: 'standby' })
+  await until(() => nodes[2]!.metrics().snapshotsInstalled > 0)
+  await change()
+  await nodes[0]!.close()
+  t.is(pageFileOf(dirs[0]!), undefined)
+  nodes[0] = await start(0)
+  t.deepEqual(await client.query('PRAGMA integrity_check'), [{ integrity_check: 'ok' }])
+  await until(() => nodes.every(({ status }) => status.lastApplied === nodes[0]!.status.lastIndex))
+  const dumps = await Promise.all(addresses.map((address) => client.dump('app', { address })))
+  for (const i of [0, 2]) {
+    t.is(Buffer.compare(dumps[i]!.main, dumps[1]!.main), 0)
+    const { bytes, diskBytes = 0 } = nodes[i]!.metrics().databases[0]!
+    t.true(bytes < 1e6 && diskBytes > 3e6, `${bytes} bytes in memory, ${diskBytes} on disk`)
+    t.like(statSync(pageFileOf(dirs[i]!)!), { nlink: 0, mode: 0o100600 })
+  }
+  t.is(pageFileOf(dirs[1]!), undefined)
+})
+
+test('a page that comes back changed reaches nobody: the node fails, and a restart has everything', async (t) => {
+  const [port] = await freePorts(1)
+  const failures: DqliteError[] = []
+  const dir = directory(t)
+  const options = { id: 1, address: `127.0.0.1:${port}`, dir, limits: onDisk }
+  const node = await Node.start({ ...options, onFailure: (error) => failures.push(error) })
+  t.teardown(() => node.close())
+  const client = clientOf(t, [node])
+  await fill(client)
+  writeFileSync(pageFileOf(dir)!, Buffer.alloc(1e6), { flag: 'r+' })
+  await t.throwsAsync(client.query('SELECT sum(length(b)) FROM t'), { message: /disk I\/O error/ })
+  await t.throwsAsync(client.dump('app', { address: node.address }))
+  await until(() => failures.length > 0)
+  t.is(failures[0]!.code, 'DISK_FAILED')
+  t.regex(failures[0]!.message, /pages in .*dqlite-pages-.* not what was written.*start the node again/)
+  t.is(node.status.disk, 'failed')
+  await node.close()
+  const again = await Node.start(options)
+  t.teardown(() => again.close())
+  t.deepEqual(await client.query('SELECT sum(length(b)) AS n FROM t'), [{ n: 3_500_000 }])
+})
+
+test('on a full disk only so many pages stay in memory: then entries and snapshots wait, and a start is refused', async (t) => {
+  const dir = directory(t)
+  const engine = Engine.create()
+  t.teardown(() => engine.close())
+  const room = new Room({ disk: new NodeDisk(), dir, reserveBytes: 0, retryMs: 1, onWarning: () => undefined })
+  t.teardown(() => room.close())
+  let hasRoom = false
+  room.addPreparer(() => Promise.resolve(hasRoom))
+  const pages = new PageKeeper(engine.openPageFile(dir, 0), { room, dir })
+  room.declareFull('write')
+
+  const piece = Buffer.alloc(1024 * 1024)
+  async function* content(): AsyncGenerator<Uint8Array> {
+    for (let i = 0; i < 70; i++) yield piece
+  }
+  const restore = engine.database('large').restore(70 * piece.length)
+  let written = 0
+  const restoring = (async () => {
+    for await (const each of pages.paced(content(), { waits: true })) {
+      restore.write(each)
+      written++
+    }
+  })()
+  await settled()
+  t.is(written, 64)
+  await t.throwsAsync(pages.paced(content(), { waits: false }).next(), {
+    code: 'DISK_FAILED',
+    message: /no room .* raise databaseMemoryBytesMax/,
+  })
+
+  const source = Engine.create()
+  t.teardown(() => source.close())
+  source.database('app').connect().prepare(Buffer.from('CREATE TABLE t (a)')).statement!.execute()
+  const applied: number[] = []
+  const applier = new Applier({
+    stateMachine: new StateMachine(engine, { checkpointFrames: 1 }),
+    committedBytesMax: 1e6,
+    readLog: () => Promise.reject(new Error('all are in memory')),
+    pause: () => undefined,
+    pages,
+    isRunning: () => true,
+    onApplied: (index) => applied.push(index),
+    onFailure: (error) => t.fail(String(error)),
+  })
+  applier.apply([entryFromParts(1, 1, entryTypeCode('barrier'), new Uint8Array(8))])
+  applier.apply([entryFromParts(2, 1, entryTypeCode('command'), source.database('app').takeCaptured()!)])
+  await settled()
+  t.deepEqual(applied, [1])
+
+  hasRoom = true
+  await restoring
+  await until(() => applied.length === 2)
+  t.is(engine.database('app').pagesOnDisk, 1)
+  restore.abort()
+})
