@@ -2,6 +2,7 @@
  * What is in a data directory, down to the rows: the files as storage/ describes them, and the databases as a start
  * would rebuild them, if every entry of the log counted as committed. Changes nothing, starts nothing.
  */
+import { tmpdir } from 'node:os'
 import type { SqlValue } from '../codec/tuple.js'
 import type { Connection } from '../engine/connection.js'
 import { type Database, Engine } from '../engine/database.js'
@@ -53,6 +54,8 @@ export interface Inspection {
 
 /** Entries applied before others get their turn. */
 const entriesPerTurn = 256
+/** Of pages; more go to a temporary file. The databases may be larger than memory, and their node may run beside us. */
+const memoryBytesMax = 64 * 1024 * 1024
 
 /**
  * What is in a data directory: its files, the last entry, the configuration, each database with the rows of its tables,
@@ -88,6 +91,11 @@ export async function inspect(dir: string, options: { readonly disk?: Disk } = {
 
 async function rebuild(content: DirectoryContent): Promise<DatabaseReport[]> {
   const engine = Engine.create()
+  try {
+    engine.openPageFile(tmpdir(), memoryBytesMax)
+  } catch {
+    // Nowhere to write, as in a read-only container: what fits into memory can be looked at all the same.
+  }
   try {
     const stateMachine = new StateMachine(engine, nodeLimits())
     const snapshot = content.snapshot()
