@@ -1,10 +1,13 @@
 // Tests of pages on disk: what stays in memory, what room is used, and disks that are full, refuse or lie. What a database
 // does is the same on both stores: test_vfs.cc.
 #include <fcntl.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
-#include <atomic>
+#include <chrono>
+#include <csignal>
 #include <iterator>
+#include <semaphore>
 #include <string>
 #include <thread>
 
@@ -67,32 +70,44 @@ TEST(BesideAReaderTheLogGoesToTheDisk) {
   CHECK(Query(*writer, "SELECT sum(n) FROM t") == "600\n");
 }
 
-TEST(AWorkerReadsTheLogWhileItGoesToTheDisk) {
+// The reader is held in the middle of its copy, by a target that it may not write yet.
+TEST(AFrameStaysInMemoryWhileItIsRead) {
   const TestPageFile pages(0);
   const TestNode node(pages);
-  auto writer = node.Connect();
-  Insert(node, *writer, 50);
   sqlite3* db = nullptr;
-  const auto reader = node.Connect([&db](sqlite3* its, engine::Connection*) {
+  auto writer = node.Connect(), reader = node.Connect([&db](sqlite3* its, engine::Connection*) {
     db = its;
     return std::string();
   });
-  std::atomic<int> reads{0};
-  std::atomic<bool> ends{false};
+  Insert(node, *writer, 10);
+  CHECK(Exec(*reader, "BEGIN").empty() && Query(*reader, "SELECT sum(n) FROM t") == "10\n");
+  sqlite3_file* log = nullptr;
+  sqlite3_file_control(db, "main", SQLITE_FCNTL_JOURNAL_POINTER, &log);
+  const int64_t last = wal::kHeaderBytes + int64_t{node->frames()} * wal::kFrameBytes - wal::kPageBytes;
+  std::string expected(wal::kPageBytes, '\0');
+  CHECK(log->pMethods->xRead(log, expected.data(), wal::kPageBytes, last) == SQLITE_OK);
+
+  static void* target;
+  static std::binary_semaphore held(0), replaced(0);
+  target = mmap(nullptr, wal::kPageBytes, PROT_READ, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+  struct sigaction hold = {}, before = {};
+  hold.sa_handler = [](int) {
+    held.release();
+    (void)replaced.try_acquire_for(std::chrono::milliseconds(200));  // in vain, if all is well
+    mprotect(target, wal::kPageBytes, PROT_READ | PROT_WRITE);
+  };
+  sigaction(SIGSEGV, &hold, &before);
   node->AddWorker();
-  std::thread worker([&] {
-    const auto is_whole = [](void*, int, char** values, char**) { return std::string(values[0]) == "50" ? 0 : 1; };
-    for (; !ends; reads++) CHECK(sqlite3_exec(db, "SELECT count(n) FROM t", is_whole, nullptr, nullptr) == SQLITE_OK);
-  });
-  for (int round = 0; round < 100 || reads < 100; round++) {
-    CHECK(Exec(*writer, "UPDATE t SET n = n + 1").empty());
-    node.Commit();
-    node->CheckpointPart(4096);
-  }
-  ends = true;
+  std::thread worker([&] { CHECK(log->pMethods->xRead(log, target, wal::kPageBytes, last) == SQLITE_OK); });
+  held.acquire();
+  node->CheckpointPart(4096);
+  Insert(node, *writer, 20);
+  replaced.release();
   worker.join();
   node->RemoveWorker();
-  CHECK(node->PagesOnDisk() >= 50 && pages->failure().empty());
+  sigaction(SIGSEGV, &before, nullptr);
+  CHECK(node->PagesOnDisk() >= 10 && expected == std::string_view(static_cast<char*>(target), wal::kPageBytes));
+  munmap(target, wal::kPageBytes);
 }
 
 TEST(RoomInThePageFileIsUsedAgainAndGivenBack) {

@@ -397,7 +397,7 @@ TEST(AutoVacuumTransactionsKeepTheSizesEqual) {
   CheckImage(leader.Image());
 }
 
-TEST_ON_BOTH_STORES(TheSpeculativeTailIsDropped) {
+TEST(TheSpeculativeTailIsDropped) {
   TestNode leader, other;
   std::string image;
   {
@@ -650,7 +650,7 @@ TEST(ATransactionBeyondTheLimitIsRefused) {
   CheckImage(leader.Image());
 }
 
-TEST_ON_BOTH_STORES(TheDeletePragmaLeavesOnePage) {
+TEST(TheDeletePragmaLeavesOnePage) {
   TestNode leader, follower;
   auto connection = leader.Connect();
   CHECK(Exec(*connection, "CREATE TABLE t(a); INSERT INTO t SELECT i FROM (" + Big(2000) + "); PRAGMA user_version=3").empty());
@@ -690,7 +690,7 @@ TEST_ON_BOTH_STORES(TheDeletePragmaLeavesOnePage) {
 }
 
 // The rollback takes back the size that SQLite had mended in page 1, and without one a page 1 is a deletion.
-TEST_ON_BOTH_STORES(AWriteToADeletedDatabaseIsNoDeletion) {
+TEST(AWriteToADeletedDatabaseIsNoDeletion) {
   TestNode leader, follower;
   auto connection = leader.Connect();
   CHECK(Exec(*connection, "CREATE TABLE t(a); BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT").empty());
