@@ -106,6 +106,11 @@ const change = (role: Role, members: readonly MemberState[]): RoleChange | undef
 /** How many more voters may fail; below 0: nothing can be committed. */
 const spareVoters = (online: number, all: number): number => online - (Math.floor(all / 2) + 1)
 
+function survivesAnyDomain(voters: readonly Online[]): boolean {
+  const outside = (domain: bigint): number => voters.filter(({ metadata }) => metadata.failureDomain !== domain).length
+  return [...domainsOf(voters)].every((domain) => spareVoters(outside(domain), voters.length) >= 0)
+}
+
 /** The next change that the leader should make; undefined: all is well, or as well as it can be. */
 export function adjustment(
   targets: RoleTargets,
@@ -165,10 +170,11 @@ export function adjustment(
  * votes, and a majority that is lost with one domain is worse than writes that wait for room. A full leader hands over by itself.
  */
 function relief(voters: readonly Online[], others: readonly Online[], leader: ServerId): RoleChange | undefined {
-  const domains = domainsOf(voters)
+  const isNoWorse = (next: readonly Online[]): boolean =>
+    domainsOf(next).size >= domainsOf(voters).size && (survivesAnyDomain(next) || !survivesAnyDomain(voters))
   for (const full of voters.filter(({ id, staysFull }) => staysFull === true && id !== leader)) {
     const rest = voters.filter((each) => each !== full)
-    const candidates = withRoom(others).filter((each) => domainsOf([...rest, each]).size >= domains.size)
+    const candidates = withRoom(others).filter((each) => isNoWorse([...rest, each]))
     if (candidates.length > 0) return change('voter', bestFirst(candidates, domainsOf(rest)))
   }
   return undefined

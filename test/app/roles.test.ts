@@ -89,6 +89,13 @@ test('with five voters wanted, the two that are offline are given up for want of
   t.true(isWanting(state))
 })
 
+test('a full disk is not replaced so that one failure domain has the majority of five voters', (t) => {
+  const next = (...others: string[]): unknown =>
+    adjustment({ voters: 5, standbys: others.length }, members('v1', 'v1', 'v2', 'vF2', 'v3', ...others), 1n)
+  t.deepEqual(next('s1', 's2', 's3'), { role: 'voter', candidates: [7n, 8n] })
+  t.is(next('s1'), undefined)
+})
+
 test('a member that starts becomes a voter, else a stand-by, else nothing', (t) => {
   t.is(roleAtStart(targets, members('v', 'p'), 2n), 'standby')
   t.is(roleAtStart(targets, members('v', 'p', 'p'), 3n), 'voter')
