@@ -29,8 +29,10 @@ export interface MembershipOptions {
   /** A member that does not answer loses its role after this, and a voter whose disk is full is replaced. */
   readonly offlineAfterMs: number
   readonly isLeading: () => boolean
-  /** While we lead: a member with a role does not answer the node, or a voter tells it that its disk is full. */
-  readonly isSomebodyAiling: () => boolean
+  /** While we lead: a member with a role does not answer the node. */
+  readonly isSomebodySilent: () => boolean
+  /** While we lead: another voter tells the node that its disk is full. */
+  readonly isVoterFull: () => boolean
   /** While we lead: this member has a role, and answers the node. */
   readonly hears: (id: ServerId) => boolean
   /** Others are to take the member at our address for offline, and why; undefined: not any more. */
@@ -169,7 +171,7 @@ export class Membership {
     return new Promise((resolve) => {
       const timer = setTimeout(() => this.#wake?.(), ms)
       const watch = setInterval(() => {
-        if (this.#options.isSomebodyAiling()) this.#wake?.()
+        if (this.#options.isSomebodySilent() || this.#options.isVoterFull()) this.#wake?.()
       }, watchMs)
       this.#wake = () => {
         clearTimeout(timer)
@@ -296,7 +298,7 @@ export class Membership {
   async #takeRole(members: readonly Server[]): Promise<void> {
     const { client, identity, targets } = this.#options
     const { signal } = this.#stop
-    const states = await this.#states(members)
+    const states = await this.#withHealth(members, await this.#states(members))
     const role = roleAtStart(targets, states, identity.id)
     if (role === undefined) return
     await client.assign(identity.id, role, { signal })
@@ -339,11 +341,16 @@ export class Membership {
     for (let changes = 0; changes < changesMax && isLeading() && !this.#isStopping(); changes++) {
       const members = await this.#askMembers()
       await this.#write(members)
-      const states = await this.#states(members)
+      const described = await this.#states(members)
+      const pauseMs = isWanting(described) ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
+      if (this.#isSettled(described)) {
+        this.#fullSinceMs.clear()
+        return pauseMs
+      }
+      const states = await this.#withHealth(members, described)
       const lenient = this.#lenient(this.#withFullness(states))
       const change = adjustment(targets, lenient, identity.id)
-      if (change === undefined)
-        return Math.min(await this.#place(states, signal), isWanting(states) ? watchMs : Infinity, rolesAdjustmentMs)
+      if (change === undefined) return Math.min(await this.#place(states, signal), pauseMs)
       this.#placement.lookAway()
       const isAbsent = (id: ServerId): boolean => states.find((each) => each.id === id)?.metadata === undefined
       const all = change.candidates
@@ -351,9 +358,17 @@ export class Membership {
       // And from one alone: what has failed may have happened.
       const candidates = change.role === 'spare' ? [all.find(isAbsent) ?? all[0]!] : all.filter((id) => !isAbsent(id))
       if (!(await this.#assignFirst(change.role, candidates, signal)))
-        return isWanting(states) || candidates.length > 0 ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
+        return candidates.length > 0 ? Math.min(watchMs, pauseMs) : pauseMs
     }
     return rolesAdjustmentMs
+  }
+
+  /** Whether there is nothing to do, whatever the members' metrics say: those only rule candidates out, unless a voter is full. */
+  #isSettled(states: readonly MemberState[]): boolean {
+    const { identity, targets, isVoterFull } = this.#options
+    const domain = states.find(({ id }) => id === identity.id)?.metadata?.failureDomain
+    if (isVoterFull() || (targets.leaderDomain !== undefined && targets.leaderDomain !== domain)) return false
+    return adjustment(targets, this.#lenient(states), identity.id) === undefined
   }
 
   /** One step of leadership towards its domain, if one is due. Gives the time after which to look again, at the latest. */
@@ -380,17 +395,29 @@ export class Membership {
   // ------------------------------------------------------------------------------------------------ how they are
 
   /** Without a time of its own it is part of the loop, and ends with it. */
-  async #states(members: readonly Server[], timeoutMs?: number): Promise<MemberState[]> {
-    const { client } = this.#options
-    const call = timeoutMs === undefined ? { timeoutMs: probeTimeoutMs, signal: this.#stop.signal } : { timeoutMs }
+  #probe(timeoutMs: number | undefined): CallOptions {
+    return timeoutMs === undefined ? { timeoutMs: probeTimeoutMs, signal: this.#stop.signal } : { timeoutMs }
+  }
+
+  #states(members: readonly Server[], timeoutMs?: number): Promise<MemberState[]> {
     return Promise.all(
-      members.map(async ({ id, address, role }): Promise<MemberState> => {
-        // Metrics, because a spare tells the node nothing, and its disk may have room again.
-        const [metadata, health] = await Promise.all([
-          ifAnswered(client.describe({ address, ...call })),
-          ifAnswered(client.metrics({ address, ...call })),
-        ])
-        return metadata === undefined ? { id, role } : { id, role, metadata, health }
+      members.map(async ({ id, address, role }) => {
+        const metadata = await ifAnswered(this.#options.client.describe({ address, ...this.#probe(timeoutMs) }))
+        return { id, role, metadata }
+      }),
+    )
+  }
+
+  /**
+   * Metrics, because a spare tells the node nothing, and its disk may have room again. Not at every look: they cost each member
+   * another connection, and milliseconds of its event loop.
+   */
+  #withHealth(members: readonly Server[], states: readonly MemberState[], timeoutMs?: number): Promise<MemberState[]> {
+    return Promise.all(
+      states.map(async (state, i) => {
+        if (state.metadata === undefined) return state
+        const call = { address: members[i]!.address, ...this.#probe(timeoutMs) }
+        return { ...state, health: await ifAnswered(this.#options.client.metrics(call)) }
       }),
     )
   }
@@ -443,7 +470,8 @@ export class Membership {
     try {
       const members = await client.members({ timeoutMs: left() })
       if (members.length < 2) return
-      const states = await this.#states(members, Math.min(left(), probeTimeoutMs))
+      const probeMs = (): number => Math.min(left(), probeTimeoutMs)
+      const states = await this.#withHealth(members, await this.#states(members, probeMs()), probeMs())
       const plan = successors(states, identity.id)
       const isReplaced = plan !== undefined && (await this.#passRole(plan, endMs - timeoutMs * leadershipPart))
       const isVoter = (each: MemberState): boolean => each.role === 'voter' && each.id !== identity.id

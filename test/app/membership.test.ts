@@ -29,7 +29,8 @@ const membershipOf = (client: Partial<Client>, options: Partial<MembershipOption
     rolesAdjustmentMs: 10,
     offlineAfterMs,
     isLeading: () => true,
-    isSomebodyAiling: () => false,
+    isSomebodySilent: () => false,
+    isVoterFull: () => false,
     hears: () => false,
     declineRoles: () => undefined,
     onRole: () => undefined,
@@ -194,6 +195,24 @@ test.serial('who leads again does not count a silence from the time before', asy
   t.is(asked[0], '4 voter')
 })
 
+test('nobody is asked for metrics at looks that have nothing to decide, as while one of three voters is away', async (t) => {
+  let [looks, asked] = [0, 0]
+  const client: Partial<Client> = {
+    members: () => Promise.resolve(members.slice(0, 3)).finally(() => looks++),
+    leader: () => Promise.resolve(members[0]!),
+    describe: ({ address } = {}) =>
+      address === members[2]!.address
+        ? Promise.reject(new DqliteError('NO_CONNECTION', 'nobody listens there'))
+        : Promise.resolve({ failureDomain: 0n, weight: 0n }),
+    metrics: () => Promise.resolve(void asked++),
+  }
+  const membership = membershipOf(client, { dir: temporaryRoot(t), offlineAfterMs: 0 })
+  t.teardown(() => membership.stop())
+  await new Promise<void>((resolve) => membership.start(() => resolve(void (asked = 0))))
+  await until(() => looks > 6, 'some looks')
+  t.is(asked, 0)
+})
+
 test.serial('a voter is replaced when its disk has been full at every look for offlineAfterMs', async (t) => {
   let [nowMs, looks, disk] = [0, 0, 'full']
   const now = mock.method(performance, 'now', () => nowMs)
@@ -211,7 +230,7 @@ test.serial('a voter is replaced when its disk has been full at every look for o
       known = known.map((each) => (each.id === id ? { ...each, role } : each))
     },
   }
-  const membership = membershipOf(client, { dir: temporaryRoot(t) })
+  const membership = membershipOf(client, { dir: temporaryRoot(t), isVoterFull: () => disk === 'full' })
   t.teardown(() => membership.stop())
   const someLooks = (before = looks): Promise<void> => until(() => looks > before + 4, 'some looks')
   membership.start(() => undefined)
