@@ -266,7 +266,8 @@ mounted('an app whose disk stays full loses its vote to a stand-by, and stands b
   const open = async (i: number, dir = path.join(root, String(i))): Promise<App> => {
     const cluster = i === 0 ? [] : [addresses[0]!]
     // No look at roles is due: the leader has to notice.
-    const app = await openApp(t, { dir, address: addresses[i]!, cluster, rolesAdjustmentMs: 86_400_000, handoverMs: 1 })
+    const times = { rolesAdjustmentMs: 86_400_000, offlineAfterMs: 0, handoverMs: 1 }
+    const app = await openApp(t, { dir, address: addresses[i]!, cluster, ...times })
     await app.ready()
     return app
   }
@@ -276,8 +277,14 @@ mounted('an app whose disk stays full loses its vote to a stand-by, and stands b
   await until(() => disk.freeBytes <= (diskMiB - 40) * MiB)
   disk.fill()
   const db = first.db('app')
-  await db.exec('CREATE TABLE t (b)')
-  while (full.node.status.disk !== 'full') await db.exec('INSERT INTO t VALUES (randomblob(1000000))')
+  // A busy machine may cost the leader its office in the middle of a write, and make the full one lead for a moment.
+  const write = (): Promise<unknown> =>
+    db
+      .exec('CREATE TABLE IF NOT EXISTS t (b); INSERT INTO t VALUES (randomblob(1000000))')
+      .catch((error: DqliteError) => {
+        if (error.outcome !== 'unknown' && error.code !== 'DATABASE_FULL') throw error
+      })
+  while (full.node.status.disk !== 'full') await write()
   await until(() => standby.members.find(({ id }) => id === full.id)?.role === 'standby')
   t.is(standby.role, 'voter')
 })
