@@ -2,8 +2,12 @@
 import test, { type ExecutionContext } from 'ava'
 import { mock } from 'node:test'
 import { setImmediate as turn } from 'node:timers/promises'
+import type { ClientOptions } from '../../lib/client/client.js'
 import { Followers } from '../../lib/client/followers.js'
-import type { Position } from '../../lib/codec/client-protocol.js'
+import { encodeResponse, knowsPositions, type Position, type Request } from '../../lib/codec/client-protocol.js'
+import { clientOf, failure, twoServers } from '../support/client-setup.js'
+import { rowsMessage } from '../support/fake-server.js'
+import { until } from '../support/wire.js'
 
 const at = (index: number, followers = ['b', 'c']): Position => ({ term: 1, index, followers })
 
@@ -112,4 +116,65 @@ test.serial('one follower is kept; one that has failed is left alone, for longer
 test.serial('the member in this process comes first, whenever the leader names it', (t) => {
   const { followers } = start(t, 0, 'c')
   t.deepEqual([followers.choose(at(1, ['b'])), followers.choose(at(1))], ['b', 'c'])
+})
+
+// ------------------------------------------------------------------------------------------------ in a client
+
+/** A leader that names a follower. Each gives its name for rows, and leaves the requests in `unanswered` so. */
+async function startClient(t: ExecutionContext, options: Partial<ClientOptions> = {}) {
+  const [leader, follower] = await twoServers(t)
+  const unanswered = { leader: new Set<Request['type']>(), follower: new Set<Request['type']>() }
+  const position = { term: 1, index: 1, followers: [follower.address] }
+  for (const [name, server] of [['leader', leader] as const, ['follower', follower] as const])
+    server.script = ({ type }, connection) => {
+      if (unanswered[name].has(type)) return 'answered'
+      if (type === 'open') return connection.send(encodeResponse.db(0, knowsPositions))
+      if (type === 'position') return connection.send(encodeResponse.position(position))
+      if (type === 'reach') return connection.send(encodeResponse.empty())
+      return type === 'querySql' ? connection.send(rowsMessage(['who'], [[name]])) : undefined
+    }
+  const db = clientOf(t, [leader], { readFrom: 'follower', timeoutMs: 30_000, probeTimeoutMs: 20_000, ...options })
+  const who = async (limits = {}): Promise<unknown> => (await db.query('SELECT who', [], limits))[0]!.who
+  return { leader, follower, unanswered, position, db, who }
+}
+
+test('a follower that falls silent in the middle of a query is given up, one that is only slow is not', async (t) => {
+  const { follower, unanswered, who } = await startClient(t, { probeTimeoutMs: 100 })
+  while ((await who()) !== 'follower');
+  unanswered.follower.add('querySql')
+  const answer = who()
+  // On a slow machine a step may take longer than it is given: then it is the leader's turn sooner.
+  let isAnswered = false
+  void answer.then(() => (isAnswered = true))
+  await until(() => isAnswered || follower.asked('leader') >= 2)
+  unanswered.follower.add('leader')
+  t.is(await answer, 'leader')
+})
+
+for (const [name, type] of [
+  ['leader', 'position'] as const,
+  ['follower', 'open'] as const,
+  ['follower', 'reach'] as const,
+])
+  test(`a ${name} that does not answer ${type} leaves the query a part of a timeoutMs below probeTimeoutMs`, async (t) => {
+    const { unanswered, db, who } = await startClient(t, { probeTimeoutMs: 3_600_000 })
+    await db.connect()
+    unanswered[name].add(type)
+    t.is(await who({ timeoutMs: 1500 }), 'leader')
+  })
+
+test('a query that a silent follower has cost its time has changed nothing, and the next is for the leader', async (t) => {
+  const { unanswered, who } = await startClient(t)
+  t.is(await who(), 'follower')
+  unanswered.follower.add('querySql').add('open')
+  t.like(await failure(t, who({ timeoutMs: 100 })), { code: 'TIMEOUT', outcome: 'none' })
+  t.is(await who({ timeoutMs: 1500 }), 'leader')
+})
+
+test('followers whose addresses cannot be cost no read', async (t) => {
+  const { position, who } = await startClient(t)
+  for (const address of ['', ' ', '127.0.0.1:99999', '127.0.0.1:0', '[', `/${'a'.repeat(5000)}`]) {
+    position.followers = [address]
+    t.is(await who(), 'leader', address)
+  }
 })
