@@ -76,7 +76,9 @@ export class Followers {
       this.#next = undefined
       return this.#ask()
     }
-    return (this.#next = open.answer.then(askNext, askNext))
+    this.#next = open.answer.then(askNext, askNext)
+    this.#next.catch(() => undefined) // perhaps nobody waits
+    return this.#next
   }
 
   #ask(): Promise<Position> {

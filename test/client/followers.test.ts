@@ -51,6 +51,16 @@ test.serial('a question that fails is the failure of its own reads only', async 
   t.is(await second, 1)
 })
 
+test.serial('a question may fail for which nobody has waited, as its read had been aborted', async (t) => {
+  const { followers, questions, answer } = start(t)
+  void followers.position()
+  void followers.position()
+  await answer(at(1))
+  questions[1]!.reject(new Error('the client is closed'))
+  await turn() // a rejection that nobody handles fails the run
+  t.is(questions.length, 2)
+})
+
 test.serial('staleMsMax counts from the question, which is asked again before the time is over', async (t) => {
   const { questions, clocks, read, answer } = start(t, 100)
   const first = read()
