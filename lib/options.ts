@@ -354,7 +354,7 @@ export const clientOptions = {
     'sessions',
     1,
     10_000,
-    'Connections to the leader, and as many to a follower; beyond, calls wait. Transactions and streams leave two for others.',
+    'Connections in use by calls, to the leader or to a follower; beyond, calls wait. Transactions and streams leave two for others.',
   ),
   staleMsMax: number(
     0,

@@ -55,6 +55,12 @@ export interface FollowerReads extends Omit<FollowersOptions, 'ask'> {
 
 const positionCall: Call = { what: 'asking how far the log is', isRead: true, isRepeatable: true }
 
+function useOf(call: Call): Use {
+  // In a place it would wait behind the queries at the follower, or be in the way of calls that do not need it.
+  if (call === positionCall) return 'beside'
+  return call.holdsSession === true ? 'hold' : call.isRead ? 'read' : 'write'
+}
+
 export class Leases {
   readonly #pool: Pool
   readonly #defaults: Defaults
@@ -110,7 +116,7 @@ export class Leases {
     // Not before: a deadline may refuse its options.
     if (isWhole) this.#pool.enter()
     const retryBusy = call.retryBusy ?? this.#defaults.retryBusy
-    const use = call.holdsSession === true ? 'hold' : call.isRead ? 'read' : 'write'
+    const use = useOf(call)
     /** The error of the last try that was followed by another one. */
     let previous: DqliteError | undefined
     const doubt = new Doubt()

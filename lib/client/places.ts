@@ -8,11 +8,13 @@
  *                        and single writes ├──────── 7
  *                                and reads ├───────── 8
  */
+import assert from 'node:assert/strict'
 import { DqliteError } from '../errors.js'
 import type { Deadline } from './deadline.js'
 
-/** What a session is wanted for. */
-export type Use = 'hold' | 'write' | 'read'
+/** What a session is wanted for. `beside`: a question of the client's own, one at a time; it needs no place, and takes none. */
+export type Use = Placed | 'beside'
+type Placed = 'hold' | 'write' | 'read'
 
 interface Waiter {
   /** Grows with every one who comes. */
@@ -28,8 +30,8 @@ export class Places {
   readonly #waitersMax: number
   readonly #heldMax: number
   readonly #heldOrWritingMax: number
-  readonly #taken: Record<Use, number> = { hold: 0, write: 0, read: 0 }
-  readonly #waiters: Readonly<Record<Use, Set<Waiter>>> = { hold: new Set(), write: new Set(), read: new Set() }
+  readonly #taken: Record<Placed, number> = { hold: 0, write: 0, read: 0 }
+  readonly #waiters: Readonly<Record<Placed, Set<Waiter>>> = { hold: new Set(), write: new Set(), read: new Set() }
   #waiting = 0
   #came = 0
 
@@ -46,6 +48,7 @@ export class Places {
 
   /** True: the place is the caller's until he leaves it. False: he may wait for one. */
   take(use: Use): boolean {
+    if (use === 'beside') return true
     // Where there is room nobody waits for it: whoever leaves calls the next one.
     if (!this.#hasRoom(use)) return false
     this.#taken[use]++
@@ -54,6 +57,7 @@ export class Places {
 
   /** Resolves with a place, in the order of those who want one for the same use. */
   wait(use: Use, deadline: Deadline): Promise<void> {
+    assert(use !== 'beside')
     if (this.#waiting >= this.#waitersMax)
       throw new DqliteError('BUSY', `${this.#waitersMax} calls wait for one of ${this.#sessionsMax} sessions already`)
     return new Promise((resolve, reject) => {
@@ -81,6 +85,7 @@ export class Places {
   }
 
   leave(use: Use): void {
+    if (use === 'beside') return
     this.#taken[use]--
     if (this.#waiting > 0) this.#next()?.enter()
   }
@@ -89,7 +94,7 @@ export class Places {
     for (const use of uses) for (const waiter of this.#waiters[use]) waiter.refuse(error)
   }
 
-  #hasRoom(use: Use): boolean {
+  #hasRoom(use: Placed): boolean {
     const { hold, write } = this.#taken
     if (this.taken >= this.#sessionsMax) return false
     if (use === 'read') return true

@@ -188,3 +188,23 @@ test('followers whose addresses cannot be cost no read', async (t) => {
     t.is(await who(), 'leader', address)
   }
 })
+
+test('asking ahead of time takes no session from the calls', async (t) => {
+  const options = { sessionsMax: 1, waitersMax: 0, staleMsMax: 400, probeTimeoutMs: 1000 }
+  const { leader, unanswered, db, who } = await startClient(t, options)
+  await who()
+  unanswered.leader.add('position')
+  const asked = leader.asked('position')
+  while (leader.asked('position') === asked) await who()
+  await t.notThrowsAsync(db.exec('UPDATE t SET n = 1'))
+})
+
+test('queries that take all sessions at the follower do not send the next one to the leader', async (t) => {
+  const { leader, db, who } = await startClient(t, { sessionsMax: 1 })
+  const stream = db.stream('SELECT who')
+  await stream.next()
+  const next = who()
+  await until(() => leader.asked('position') === 2)
+  await stream.return()
+  t.is(await next, 'follower')
+})
