@@ -106,11 +106,11 @@ export class Deadline {
     })
   }
 
-  /** For a step that has an alternative: it gets `msMax`, or half of what is left. */
-  async part<T>(msMax: number, act: (part: Deadline) => Promise<T>): Promise<T> {
+  /** For a step that has an alternative: it gets `msMax`, or half of what is left, and ends at `signal`, too. */
+  async part<T>(msMax: number, act: (part: Deadline) => Promise<T>, signal?: AbortSignal): Promise<T> {
     this.check()
     const timeoutMs = Math.min(msMax, this.remainingMs / 2)
-    const part = new Deadline({ timeoutMs, signals: this.#signals, what: this.what })
+    const part = new Deadline({ timeoutMs, signals: [...this.#signals, signal], what: this.what })
     try {
       return await act(part)
     } finally {

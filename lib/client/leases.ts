@@ -193,7 +193,7 @@ export class Leases {
       const isToBlame = session === undefined ? (error as Partial<DqliteError>).code !== 'BUSY' : !session.isUsable
       if (session !== undefined) this.#pool.release(session, use)
       if (!(error instanceof DqliteError)) throw error
-      if (deadline.error !== undefined) throw error
+      if (deadline.error !== undefined || error.code === 'ABORTED') throw error // also by a client that closes
       if (address !== undefined && isToBlame) followers.onFailed(address)
       return undefined
     }

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { DqliteError } from '../errors.js'
 import type { Progress } from './calls.js'
-import type { Deadline } from './deadline.js'
+import { AbortReason, type Deadline } from './deadline.js'
 import type { Discovery } from './discovery.js'
 import { Places, type Use } from './places.js'
 import type { Session } from './session.js'
@@ -40,6 +40,8 @@ export class Pool {
   readonly #resting = new Map<Session, Progress>()
   readonly #places: Places
   readonly #silence: Silence
+  /** Of followers: the search for the leader is ended by who owns `discovery`. */
+  readonly #dialling = new AbortController()
   #calls = 0
   #isClosed = false
   #isDestroyed = false
@@ -79,12 +81,13 @@ export class Pool {
     if (this.#isDestroyed) throw closed()
     if (!this.#places.take(use)) await this.#places.wait(use, deadline)
     try {
+      const { discovery, silenceMs } = this.#options
       // Somebody may have learned meanwhile that this is not the leader; the first request will say so.
       const session =
         follower === undefined
-          ? (takeIdle(this.#idle, this.#options.discovery.own) ?? (await this.#open(deadline)))
+          ? (takeIdle(this.#idle, discovery.own) ?? (await this.#open(deadline)))
           : (takeIdle(this.#idleAtFollower, follower) ??
-            (await deadline.part(this.#options.silenceMs, (part) => this.#open(part, follower))))
+            (await deadline.part(silenceMs, (part) => this.#open(part, follower), this.#dialling.signal)))
       if (this.#isDestroyed) {
         session.close()
         throw closed()
@@ -201,6 +204,7 @@ export class Pool {
     this.#isDestroyed = true
     this.#onDrained?.()
     this.#places.refuseWaiters(closed())
+    this.#dialling.abort(new AbortReason('CLOSED', 'the client is closed'))
     for (const session of [...this.#idle, ...this.#idleAtFollower]) session.close()
     for (const session of this.#opening) session.close(closed())
     for (const session of [...this.#busy]) session.close(reason)

@@ -5,6 +5,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import type { ClientOptions } from '../../lib/client/client.js'
 import { Followers } from '../../lib/client/followers.js'
 import { encodeResponse, knowsPositions, type Position, type Request } from '../../lib/codec/client-protocol.js'
+import { dial } from '../../lib/network/dial.js'
 import { clientOf, failure, twoServers } from '../support/client-setup.js'
 import { rowsMessage } from '../support/fake-server.js'
 import { until } from '../support/wire.js'
@@ -207,4 +208,31 @@ test('queries that take all sessions at the follower do not send the next one to
   await until(() => leader.asked('position') === 2)
   await stream.return()
   t.is(await next, 'follower')
+})
+
+test('a client that closes does not go on dialling a follower', async (t) => {
+  let dialling: AbortSignal | undefined
+  const { leader, db, who } = await startClient(t, {
+    timeoutMs: 3_600_000,
+    probeTimeoutMs: 3_600_000,
+    dial: (address, options) => {
+      if (address === leader.address) return dial(address, options)
+      dialling = options.signal
+      return new Promise(() => undefined)
+    },
+  })
+  const refused = t.throwsAsync(who(), { code: 'CLOSED' })
+  await until(() => dialling !== undefined)
+  await db.close({ timeoutMs: 0 })
+  await until(() => dialling!.aborted)
+  await refused
+})
+
+test('a query that runs at a follower is cut as one at the leader is when the client closes', async (t) => {
+  const { follower, unanswered, db, who } = await startClient(t)
+  unanswered.follower.add('querySql')
+  const cut = t.throwsAsync(who(), { code: 'ABORTED' })
+  await until(() => follower.asked('querySql') === 1)
+  await db.close({ timeoutMs: 0 })
+  await cut
 })
