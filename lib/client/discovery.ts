@@ -111,9 +111,10 @@ export class Discovery {
     return leader === this.#former ? undefined : leader
   }
 
-  /** The member in this process leads. */
+  /** The member in this process leads, by its own word: a session that has failed there, long ago perhaps, says nothing of that. */
   get isLedHere(): boolean {
-    return this.own !== undefined && this.own === this.#options.neighbour?.address
+    const { neighbour } = this.#options
+    return neighbour !== undefined && neighbour.leader() === neighbour.address
   }
 
   /** Replaces what CLUSTER said before; the addresses that the caller gave stay known. */

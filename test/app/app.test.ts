@@ -81,6 +81,18 @@ test("with readFrom follower each program's own member answers its queries, whet
   }
 })
 
+test('with readFrom follower a member that leads goes on answering after a query was cut', async (t) => {
+  const { apps } = await openApps(t, 3)
+  await allSee(apps, 'voter,voter,voter')
+  const leader = apps.find((app) => app.node.status.state === 'leader')!
+  const db = leader.db('t', { readFrom: 'follower' })
+  await db.query('SELECT 1')
+  const endless = 'WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n'
+  await t.throwsAsync(db.query(endless, [], { timeoutMs: 20 }), { code: 'TIMEOUT' })
+  await db.query('SELECT 1 AS here')
+  t.true(leader.node.metrics().statements!.some(({ sql }) => sql.includes('here')))
+})
+
 test('no request fails while the leader closes', async (t) => {
   const { apps } = await openApps(t, 3)
   await allSee(apps, 'voter,voter,voter')
