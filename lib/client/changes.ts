@@ -68,7 +68,9 @@ export class Changes {
     if (!(typeof pauseMs === 'number' && pauseMs >= 0 && pauseMs <= forever))
       throw new DqliteError('BAD_OPTION', `option pauseMs is ${String(pauseMs)}; it must be a number of ms from 0 on`)
     const values = copyOf(parameters)
-    return this.#results(() => calls.query<R>(sql, values, queryOptions), pauseMs, options.signal)
+    const left = new AbortController()
+    const results = this.#results(() => calls.query<R>(sql, values, queryOptions), pauseMs, options.signal, left.signal)
+    return leavable(results, left)
   }
 
   /** Whoever watches comes to an end. */
@@ -82,13 +84,14 @@ export class Changes {
     query: () => Promise<T>,
     pauseMs: number,
     signal: AbortSignal | undefined,
+    left: AbortSignal,
   ): AsyncGenerator<T, void> {
     let seen = 0
     let notBeforeMs = -Infinity
     let before: T | undefined
     try {
       for (;;) {
-        seen = await this.#countAbove(seen, notBeforeMs, signal)
+        seen = await this.#countAbove(seen, notBeforeMs, [signal, left, this.#closed.signal])
         const rows = await query()
         notBeforeMs = performance.now() + pauseMs
         const copy = structuredClone(rows) // the program may change what it gets
@@ -97,13 +100,13 @@ export class Changes {
         yield rows
       }
     } catch (error) {
-      if (!this.#closed.signal.aborted) throw toldToCaller(error)
+      if (!this.#closed.signal.aborted && !left.aborted) throw toldToCaller(error)
     }
   }
 
   /** A query that begins afterwards shows all that has been counted. */
-  async #countAbove(seen: number, notBeforeMs: number, signal: AbortSignal | undefined): Promise<number> {
-    const end = new Deadline({ timeoutMs: forever, signals: [signal, this.#closed.signal], what: 'watching' })
+  async #countAbove(seen: number, notBeforeMs: number, signals: readonly (AbortSignal | undefined)[]): Promise<number> {
+    const end = new Deadline({ timeoutMs: forever, signals, what: 'watching' })
     end.pause()
     try {
       const pauseMs = notBeforeMs - performance.now()
@@ -132,4 +135,17 @@ export class Changes {
       },
     ).finally(() => (this.#asking = undefined)))
   }
+}
+
+/** A generator puts `return` and `throw` behind a `next` that waits, and the next change may never come: they end that wait. */
+function leavable<T>(results: AsyncGenerator<T, void>, left: AbortController): AsyncGenerator<T, void> {
+  const leaving =
+    <A, B>(end: (argument: A) => B) =>
+    (argument: A): B => {
+      left.abort()
+      return end(argument)
+    }
+  results.return = leaving(results.return.bind(results))
+  results.throw = leaving(results.throw.bind(results))
+  return results
 }

@@ -1,6 +1,9 @@
 /** Queries whose rows come again when they have changed (decision 30), with whole nodes. */
 import test, { type ExecutionContext } from 'ava'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { once } from 'node:events'
+import { Readable } from 'node:stream'
+import { setImmediate as turn } from 'node:timers/promises'
 import { queryChannel, type QueryTrace } from '../../lib/channels.js'
 import type { Client, ClientOptions } from '../../lib/client/client.js'
 import { asksForFeatures } from '../../lib/codec/client-protocol.js'
@@ -108,6 +111,22 @@ test('it ends quietly with its client, by ABORTED at its signal, and with the er
   t.throws(() => watched(writer), { code: 'CLOSED' })
   await db.exec('DROP TABLE t')
   await t.throwsAsync(failing(), { message: /no such table/ })
+})
+
+test('it can be left while its next rows are waited for, as a stream of Node does that is destroyed', async (t) => {
+  const { db } = await start(t)
+  const results = db.watch('SELECT n FROM t')
+  await results.next()
+  const coming = results.next()
+  let isLeft = false
+  void results.return().then(() => (isLeft = true))
+  await until(() => isLeft)
+  t.like(await coming, { done: true })
+  const stream = Readable.from(db.watch('SELECT n FROM t'))
+  await once(stream, 'data')
+  await turn()
+  stream.destroy(new Error('the browser has left')).on('error', () => undefined)
+  await until(() => stream.closed)
 })
 
 test('without a leader it says so, instead of letting old rows pass for new ones', async (t) => {
