@@ -36,6 +36,8 @@ export interface ChangesOptions extends Pick<PoolOptions, 'discovery' | 'prepare
   /** For so long there may be no leader. */
   readonly timeoutMs: number
   readonly onChange: () => void
+  /** Another server leads than this one, which did. */
+  readonly onReplaced: (address: string) => void
 }
 
 export class Changes {
@@ -129,6 +131,8 @@ export class Changes {
         const known = this.#seen?.session === session ? this.#seen.version : undefined
         const version = await session.version(known, this.#waitMs, deadline)
         if (version === known) return
+        const former = this.#seen?.session.address
+        if (former !== undefined && former !== session.address) this.#options.onReplaced(former)
         this.#seen = { session, version }
         this.#count++
         this.#options.onChange()

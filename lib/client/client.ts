@@ -143,7 +143,8 @@ export class Client extends Calls {
     const defaults = { timeoutMs, retryBusy: options.retryBusy ?? false }
     this.#leases = new Leases(this.#pool, defaults, options.readFrom === 'follower' ? reads : undefined)
     const onChange = (): void => this.#leases.onChange()
-    this.#changes = new Changes({ discovery, prepare, silenceMs: probeTimeoutMs, timeoutMs, onChange })
+    const onReplaced = (address: string): void => this.#pool.dropServer(address)
+    this.#changes = new Changes({ discovery, prepare, silenceMs: probeTimeoutMs, timeoutMs, onChange, onReplaced })
     this.executor = {
       database,
       rowDefaults: { integers, dates },

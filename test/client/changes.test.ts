@@ -8,6 +8,8 @@ import { queryChannel, type QueryTrace } from '../../lib/channels.js'
 import type { Client, ClientOptions } from '../../lib/client/client.js'
 import { asksForFeatures } from '../../lib/codec/client-protocol.js'
 import type { MeasuredParts } from '../../lib/node/metrics.js'
+import { twoServers } from '../support/client-setup.js'
+import { rowsMessage } from '../support/fake-server.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { startServer, until, WireClient } from '../support/wire.js'
 
@@ -135,6 +137,19 @@ test('without a leader it says so, instead of letting old rows pass for new ones
   await next()
   await nodes[0]!.close()
   await t.throwsAsync(next(), { code: 'NO_LEADER' })
+})
+
+test('a leader that it has found to be gone without a word is not sent the query again', async (t) => {
+  const [gone, next] = await twoServers(t)
+  next.script = (_request, connection, sql) =>
+    sql === 'SELECT n FROM t' ? connection.send(rowsMessage(['n'], [[2]])) : undefined
+  const addresses = [gone.address, next.address]
+  const value = watched(clientOf(t, [], { addresses, probeTimeoutMs: 100 }))
+  t.is(await value(), 1)
+  gone.script = () => 'answered'
+  next.leader = next.address
+  t.is(await value(), 2)
+  t.is(gone.asked('SELECT n FROM t'), 1)
 })
 
 test('what cannot be watched is refused at once', (t) => {
