@@ -79,11 +79,7 @@ test("with readFrom follower each program's own member answers its queries, whet
       return app.node.metrics().statements!.some((statement) => statement.sql === sql)
     }, `member ${i} has run its query`)
   }
-})
-
-test('with readFrom follower a member that leads goes on answering after a query was cut', async (t) => {
-  const { apps } = await openApps(t, 3)
-  await allSee(apps, 'voter,voter,voter')
+  // Also after a query was cut there, which makes a client doubt its leader.
   const leader = apps.find((app) => app.node.status.state === 'leader')!
   const db = leader.db('t', { readFrom: 'follower' })
   await db.query('SELECT 1')

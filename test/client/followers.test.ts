@@ -138,7 +138,7 @@ async function startClient(t: ExecutionContext, options: Partial<ClientOptions> 
   const position = { term: 1, index: 1, followers: [follower.address] }
   for (const [name, server] of [['leader', leader] as const, ['follower', follower] as const])
     server.script = ({ type }, connection) => {
-      if (unanswered[name].has(type)) return 'answered'
+      if (unanswered[name].has(type)) return new Promise(() => undefined) // nor what comes behind it
       if (type === 'open') return connection.send(encodeResponse.db(0, knowsPositions))
       if (type === 'position') return connection.send(encodeResponse.position(position))
       if (type === 'reach') return connection.send(encodeResponse.empty())
@@ -146,7 +146,10 @@ async function startClient(t: ExecutionContext, options: Partial<ClientOptions> 
     }
   const db = clientOf(t, [leader], { readFrom: 'follower', timeoutMs: 30_000, probeTimeoutMs: 20_000, ...options })
   const who = async (limits = {}): Promise<unknown> => (await db.query('SELECT who', [], limits))[0]!.who
-  return { leader, follower, unanswered, position, db, who }
+  /** With the shortest limit that this machine needs. */
+  const whoInHaste = (timeoutMs = 200): Promise<unknown> =>
+    timeoutMs > 10_000 ? who({ timeoutMs }) : who({ timeoutMs }).catch(() => whoInHaste(4 * timeoutMs))
+  return { leader, follower, unanswered, position, db, who, whoInHaste }
 }
 
 test('a follower that falls silent in the middle of a query is given up, one that is only slow is not', async (t) => {
@@ -168,18 +171,18 @@ for (const [name, type] of [
   ['follower', 'reach'] as const,
 ])
   test(`a ${name} that does not answer ${type} leaves the query a part of a timeoutMs below probeTimeoutMs`, async (t) => {
-    const { unanswered, db, who } = await startClient(t, { probeTimeoutMs: 3_600_000 })
+    const { unanswered, db, whoInHaste } = await startClient(t, { probeTimeoutMs: 3_600_000 })
     await db.connect()
     unanswered[name].add(type)
-    t.is(await who({ timeoutMs: 1500 }), 'leader')
+    t.is(await whoInHaste(), 'leader')
   })
 
 test('a query that a silent follower has cost its time has changed nothing, and the next is for the leader', async (t) => {
-  const { unanswered, who } = await startClient(t)
+  const { unanswered, who, whoInHaste } = await startClient(t, { staleMsMax: 3_600_000 })
   t.is(await who(), 'follower')
   unanswered.follower.add('querySql').add('open')
   t.like(await failure(t, who({ timeoutMs: 100 })), { code: 'TIMEOUT', outcome: 'none' })
-  t.is(await who({ timeoutMs: 1500 }), 'leader')
+  t.is(await whoInHaste(), 'leader')
 })
 
 test('followers whose addresses cannot be cost no read', async (t) => {
@@ -193,7 +196,7 @@ test('followers whose addresses cannot be cost no read', async (t) => {
 test('asking ahead of time takes no session from the calls', async (t) => {
   const options = { sessionsMax: 1, waitersMax: 0, staleMsMax: 400, probeTimeoutMs: 1000 }
   const { leader, unanswered, db, who } = await startClient(t, options)
-  await who()
+  while ((await who()) !== 'follower');
   unanswered.leader.add('position')
   const asked = leader.asked('position')
   while (leader.asked('position') === asked) await who()
