@@ -430,8 +430,15 @@ export class Database {
    * versions of its schema from 0 again: SQLite would take one with the same number for the one that it knows.
    */
   #forgetSchema(): void {
-    for (const connection of this.#connections)
-      if (!connection.isBusy && !connection.isClosed) connection.prepare(forgetSchemaSql).statement?.finalize()
+    for (const connection of this.#connections) {
+      if (connection.isBusy || connection.isClosed) continue
+      try {
+        connection.prepare(forgetSchemaSql).statement?.finalize()
+      } catch {
+        // Clients may have taken all memory of SQL. That costs a connection, not the node. Idle, it closes at once.
+        void connection.close()
+      }
+    }
   }
 
   /**

@@ -175,6 +175,18 @@ test('readers of a deleted database do not take the next one for it', async (t) 
   await until(() => parts[1]!.engine.find('app') === undefined)
 })
 
+test('a follower applies a deletion while its readers have all the memory of SQL', async (t) => {
+  const { nodes, writer, readerOf } = await start(t, { sqlMemoryBytesMax: 16 * 1024 * 1024 })
+  const { wire } = await openAt(t, nodes[1]!)
+  const prepare = async (sql: string): Promise<boolean> =>
+    (await wire.ask({ type: 'prepare', schema: 0, databaseId: 0n, sql })).type === 'stmt'
+  for (const bytes of [400_000, 20_000, 1000, 0]) while (await prepare(`SELECT '${'x'.repeat(bytes)}'`));
+  while (await prepare('COMMIT')); // a few of these are never refused
+  await writer.transaction((tx) => tx.exec('PRAGMA delete_database'))
+  await writer.exec('CREATE TABLE t (n); INSERT INTO t VALUES (1)')
+  t.deepEqual(await read(readerOf()), [1, 2])
+})
+
 test('a reader at a follower holds its WAL back only up to walFramesMax, and sees one state until then', async (t) => {
   const { nodes, writer, readerOf } = await start(t, { walFramesMax: 1000, checkpointFrames: 100 })
   const reader = readerOf()
