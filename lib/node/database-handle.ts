@@ -145,6 +145,7 @@ export class DatabaseHandle {
   // The running request. Fields rather than closures: one request at a time, thousands per second.
   #kind: Kind = 'exec'
   #responder: Responder | undefined
+  #barrier: Promise<void> | undefined
   #statement: Statement | undefined
   /** How `#statement` is given back: it belongs to the client, to the cache, or to this request only. */
   #ownership: 'client' | 'cached' | 'transient' = 'client'
@@ -271,14 +272,16 @@ export class DatabaseHandle {
     if (replicator.needsBarrier && !this.#inTransaction) {
       // §9.4: a fresh leader's state machine may lag behind what the previous leader acknowledged.
       this.#life.move('barrier')
-      replicator.barrier().then(this.#onBarrier, this.#onBarrierFailed)
+      const barrier = (this.#barrier = replicator.barrier())
+      barrier.then(() => this.#onBarrier(barrier), this.#onBarrierFailed)
       return
     }
     this.#goOn(this.#start)
   }
 
-  readonly #onBarrier = (): void => {
-    if (this.#life.is('barrier')) this.#goOn(this.#start)
+  /** That of a request which was interrupted may be an earlier one than this request needs. */
+  #onBarrier(barrier: Promise<void>): void {
+    if (this.#life.is('barrier') && barrier === this.#barrier) this.#goOn(this.#start)
   }
 
   readonly #onBarrierFailed = (error: unknown): void => {

@@ -355,6 +355,21 @@ test('the barrier starts nothing that was interrupted, and its failure is an ans
   t.deepEqual(server.internalErrors, [])
 })
 
+test('a request waits for its own barrier, not for the earlier one of a request that was interrupted', async (t) => {
+  const { replicator, one } = await start(t)
+  const barriers: (() => void)[] = []
+  replicator.needsBarrier = true
+  replicator.barrier = () => new Promise((resolve) => barriers.push(resolve))
+  send(one, 'SELECT 1')
+  t.true(one.interrupt())
+  const next = send(one, 'SELECT 2 WHERE 0')
+  barriers[0]!()
+  await new Promise(setImmediate)
+  t.false(one.isIdle, 'a follower may have shown more since')
+  barriers[1]!()
+  t.is(await next.ended(), 'ok')
+})
+
 // ------------------------------------------------------------------------------------------ INTERRUPT
 
 test('INTERRUPT leaves a write and a COMMIT on a worker alone: SQLite would end their transaction', async (t) => {
