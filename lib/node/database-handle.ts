@@ -480,6 +480,10 @@ export class DatabaseHandle {
       this.#failure(sqliteReadOnly, 'a member that does not lead answers only queries')
       return false
     }
+    if (this.isAtFollower && !lane.admitsReader()) {
+      this.#failure(5, 'the write-ahead log of this member has reached walFramesMax, and has to begin again first')
+      return false
+    }
     if (statement.isBoundary && this.#responder?.keepsTransaction === true) {
       this.#failure(sqliteError, 'a batch is one transaction: it takes no BEGIN, COMMIT or ROLLBACK')
       return false

@@ -376,6 +376,18 @@ export class Lane {
     }
   }
 
+  /**
+   * Of a follower, which cannot make entries wait: at its limit the WAL has to begin again before the next query does. Else each
+   * reader that is ended might be followed by another before the next entry comes, for ever.
+   */
+  admitsReader(): boolean {
+    const { database } = this
+    if (database.walFrames < this.#limits.walFramesMax) return true
+    const progress = database.checkpoint()
+    if (progress === 'readers') this.#executor.onInTheWay(database)
+    return progress === 'done'
+  }
+
   /** Only until what was written is made up for: the whole of a long WAL takes hundreds of turns. */
   #waitForPart(): false {
     this.#checkpointAt += framesPerCheckpointPart

@@ -208,6 +208,25 @@ test('a reader at a follower holds its WAL back only up to walFramesMax, and see
   await until(() => nodes[1]!.metrics().databases[0]!.walFrames < 1000)
 })
 
+test('the WAL of a follower begins again although each query that is ended for it is followed by the next', async (t) => {
+  const { nodes, writer, readerOf } = await start(t, { walFramesMax: 1000, checkpointFrames: 100 })
+  const reader = readerOf()
+  await read(reader)
+  const { wire } = await openAt(t, nodes[1]!)
+  const endless = 'WITH c(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c) SELECT count(*) FROM t CROSS JOIN c'
+  for (let i = 0; i < 20; i++) wire.requestQuery(endless)
+  // Each is applied in one turn of the loop, and has some 200 frames.
+  const write = async (): Promise<void> => {
+    await writer.exec('UPDATE t SET n = randomblob(800000)')
+    await reader.query('SELECT 1')
+  }
+  const frames = (): number => nodes[1]!.metrics().databases[0]!.walFrames
+  for (let i = 0; i < 8; i++) await write()
+  t.regex((await wire.rows()) as string, /walFramesMax/)
+  await write()
+  t.true(frames() < 1000, `${frames()} frames`)
+})
+
 test('readers on workers see whole transactions while these are applied and checkpointed', async (t) => {
   const { writer, readerOf } = await start(t, { checkpointFrames: 10 })
   await writer.exec(`CREATE TABLE a (v, pad);
