@@ -1098,7 +1098,7 @@ export class DatabaseHandle {
     try {
       // Closing frees the statements and undoes what is half done, a statement that yields rows included.
       this.#statement = undefined
-      await this.lane.closeConnection(this.connection)
+      await this.lane.closeConnection(this.connection, this.isAtFollower)
     } catch (error) {
       this.lane.onInternalError(error)
     } finally {

@@ -439,8 +439,8 @@ export class Lane {
 
   // -------------------------------------------------------------------------------------------------- handles
 
-  closeConnection(connection: Connection): Promise<void> {
-    return this.#executor.closeConnection(connection)
+  closeConnection(connection: Connection, isAtFollower: boolean): Promise<void> {
+    return this.#executor.closeConnection(connection, isAtFollower)
   }
 
   onClosed(handle: DatabaseHandle): void {
@@ -564,9 +564,12 @@ export class Executor implements Readers {
     await Promise.all(lanes.map((lane) => lane.abandonHandles()))
   }
 
-  /** Of a handle that is closed. Where all are, the election that follows does not wait for SQLite to free them. */
-  closeConnection(connection: Connection): Promise<void> {
-    if (!this.#isStopping) return connection.close()
+  /**
+   * Of a handle that is closed. Where all are, the election that follows does not wait for SQLite to free them; nor do the first
+   * heartbeats of a follower that has come to lead.
+   */
+  closeConnection(connection: Connection, isAtFollower: boolean): Promise<void> {
+    if (!this.#isStopping && !isAtFollower) return connection.close()
     return new Promise((resolve) => {
       const close = (): void => resolve(connection.close())
       if (!this.#closingLine.tryNow(close)) this.#closingLine.join(close)

@@ -317,26 +317,30 @@ test('what is refused after a part of it was committed is not told to come again
   t.is(await deposed.text.answer(), `${begun}another member leads`)
 })
 
-test('the connections of a lost leadership are not all closed in one turn of the loop', async (t) => {
-  const server = await startServer()
-  t.teardown(() => server.close())
-  const handles = [1, 2, 3].map(() => server.executor.open('test'))
-  for (const { connection } of handles) {
-    const close = connection.close.bind(connection)
-    // As slow as some dozens of them.
-    connection.close = () => {
-      for (const endMs = performance.now() + 5; performance.now() < endMs;);
-      return close()
+for (const [whose, isAtFollower] of [
+  ['a lost leadership', false],
+  ['a follower that comes to lead', true],
+] as const)
+  test(`the connections of ${whose} are not all closed in one turn of the loop`, async (t) => {
+    const server = await startServer()
+    t.teardown(() => server.close())
+    const handles = [1, 2, 3].map(() => server.executor.open('test', isAtFollower))
+    for (const { connection } of handles) {
+      const close = connection.close.bind(connection)
+      // As slow as some dozens of them.
+      connection.close = () => {
+        for (const endMs = performance.now() + 5; performance.now() < endMs;);
+        return close()
+      }
     }
-  }
-  const open = (): number => handles.filter(({ connection }) => !connection.isClosed).length
-  const inNextTurn = new Promise(setImmediate).then(open)
-  const losing = server.replicator.loseLeadership()
-  t.true(handles.every(({ isClosed }) => isClosed))
-  await losing
-  t.is(open(), 0)
-  t.is(await inNextTurn, 2)
-})
+    const open = (): number => handles.filter(({ connection }) => !connection.isClosed).length
+    const inNextTurn = new Promise(setImmediate).then(open)
+    const losing = isAtFollower ? server.executor.dismiss() : server.replicator.loseLeadership()
+    t.true(handles.every(({ isClosed }) => isClosed))
+    await losing
+    t.is(open(), 0)
+    t.is(await inNextTurn, 2)
+  })
 
 test('a text that has begun goes on before others begin', async (t) => {
   const server = await startServer()
