@@ -269,14 +269,13 @@ export class DatabaseHandle {
       this.#rolledBack = { text: rolledBack.text, isTold: true } // this answer may be skipped, too
       return this.#end()?.failure(sqliteInterrupt, rolledBack.text)
     }
-    if (replicator.needsBarrier && !this.#inTransaction) {
-      // §9.4: a fresh leader's state machine may lag behind what the previous leader acknowledged.
-      this.#life.move('barrier')
-      const barrier = (this.#barrier = replicator.barrier())
-      barrier.then(() => this.#onBarrier(barrier), this.#onBarrierFailed)
-      return
-    }
-    this.#goOn(this.#start)
+    if (this.#inTransaction) return this.#goOn(this.#start)
+    // §9.4: a fresh leader's state machine may lag behind what the previous leader acknowledged.
+    const barrier = replicator.needsBarrier ? replicator.barrier() : this.lane.restarting
+    if (barrier === undefined) return this.#goOn(this.#start)
+    this.#life.move('barrier')
+    this.#barrier = barrier
+    barrier.then(() => this.#onBarrier(barrier), this.#onBarrierFailed)
   }
 
   /** That of a request which was interrupted may be an earlier one than this request needs. */
@@ -478,10 +477,6 @@ export class DatabaseHandle {
     // A write lock would stop the member at the next entry, and a transaction its checkpoints.
     if (this.isAtFollower && (!statement.isReadOnly || !statement.isCacheable || statement.isTransaction)) {
       this.#failure(sqliteReadOnly, 'a member that does not lead answers only queries')
-      return false
-    }
-    if (this.isAtFollower && !lane.admitsReader()) {
-      this.#failure(5, 'the write-ahead log of this member has reached walFramesMax, and has to begin again first')
       return false
     }
     if (statement.isBoundary && this.#responder?.keepsTransaction === true) {

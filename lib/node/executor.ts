@@ -57,6 +57,13 @@ const pauseMsMax = 1000
  */
 const drainFactor = 16
 
+/**
+ * At `walFramesMax` everybody waits for so long, or so many parts of a checkpoint. Then they go on, and it is tried again: a
+ * reader may be in a step that cannot be interrupted, and one of an hour leaves hundreds of parts.
+ */
+const restartMsMax = 250
+const restartPartsMax = 16
+
 /** Row buffers kept for workers; more are made when more work at once. */
 const workerRowsKept = 4
 
@@ -83,6 +90,8 @@ export class Lane {
   tip: Index = 0
   /** Each is called once, in the middle of somebody's work: when `tip` has moved, or when the handles are abandoned. */
   readonly watchers = new Set<() => void>()
+  /** See `restartLog`. Never rejects. */
+  restarting: Promise<void> | undefined
 
   /** Insertion order is the order of service. */
   readonly #queue = new Set<DatabaseHandle>()
@@ -211,10 +220,9 @@ export class Lane {
           return
         }
         const [next] = this.#queue
-        if (next === undefined) return // it was a reader in the way of the checkpoint
-        this.#queue.delete(next)
+        this.#queue.delete(next!)
         this.holder = next
-        next.takeTurn()
+        next!.takeTurn()
       }
     } finally {
       this.#isAdvancing = false
@@ -234,7 +242,7 @@ export class Lane {
 
   /** May a new writer start now? If not for a reason of our own, `advance` is called when it is gone. */
   #admits(): boolean {
-    if (this.holder !== undefined || this.#isVoid) return false
+    if (this.holder !== undefined || this.#isVoid || this.restarting !== undefined) return false
     if (!this.replicator.isLeader) {
       if (this.#mayLead()) this.#waitForHandover()
       else this.refuseQueued()
@@ -350,8 +358,7 @@ export class Lane {
     const isBehind = frames > this.#checkpointAt + framesPerCheckpointPart
     switch (this.database.checkpoint()) {
       case 'done':
-        this.#framesEstimate = 0
-        this.#checkpointAt = this.#limits.checkpointFrames
+        this.#onLogEmpty()
         return true
       case 'more':
         if (isBehind) return this.#waitForPart()
@@ -361,8 +368,8 @@ export class Lane {
         if (isBehind && frames < this.#limits.walFramesMax) return this.#waitForPart()
         this.#checkpointAt = frames + Math.min(this.#limits.checkpointFrames, framesPerCheckpointPart)
         if (frames < this.#limits.walFramesMax) return true
-        for (const handle of this.handles) handle.endReading()
-        return this.#admits() // a request that ends hands the turn on
+        this.restartLog()
+        return false
       case 'speculative':
         if (frames < this.#limits.checkpointFrames * drainFactor) {
           this.#checkpointAt = frames + this.#limits.checkpointFrames
@@ -377,15 +384,34 @@ export class Lane {
   }
 
   /**
-   * Of a follower, which cannot make entries wait: at its limit the WAL has to begin again before the next query does. Else each
-   * reader that is ended might be followed by another before the next entry comes, for ever.
+   * The WAL has reached its limit, and readers are in its way: they are ended. Until it has begun again neither writers nor
+   * requests begin, or each query that is ended might be followed by another before the next checkpoint, for ever.
    */
-  admitsReader(): boolean {
-    const { database } = this
-    if (database.walFrames < this.#limits.walFramesMax) return true
-    const progress = database.checkpoint()
-    if (progress === 'readers') this.#executor.onInTheWay(database)
-    return progress === 'done'
+  restartLog(): void {
+    this.restarting ??= this.#restartLog()
+      .catch(this.onInternalError)
+      .finally(() => {
+        this.restarting = undefined
+        this.advance()
+      })
+  }
+
+  async #restartLog(): Promise<void> {
+    const endMs = performance.now() + restartMsMax
+    // In a turn of its own: a request that ends hands the turn on.
+    await new Promise(setImmediate)
+    for (let parts = 0; parts < restartPartsMax && performance.now() < endMs && this.handles.size > 0;) {
+      const progress = this.database.checkpoint()
+      if (progress === 'done') return this.#onLogEmpty()
+      if (progress === 'readers') for (const handle of this.handles) handle.endReading()
+      if (progress === 'more') parts++
+      await new Promise((resolve) => (progress === 'more' ? setImmediate(resolve) : setTimeout(resolve, 1)))
+    }
+  }
+
+  #onLogEmpty(): void {
+    this.#framesEstimate = 0
+    this.#checkpointAt = this.#limits.checkpointFrames
   }
 
   /** Only until what was written is made up for: the whole of a long WAL takes hundreds of turns. */
@@ -528,8 +554,7 @@ export class Executor implements Readers {
   }
 
   onInTheWay(database: Database): void {
-    if (database.walFrames < this.#options.limits.walFramesMax) return
-    for (const handle of this.#lanes.get(database.name)?.handles ?? []) handle.endReading()
+    if (database.walFrames >= this.#options.limits.walFramesMax) this.#lanes.get(database.name)?.restartLog()
   }
 
   /** Statements that wait for their turn, of all databases. */

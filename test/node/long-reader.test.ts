@@ -138,6 +138,21 @@ test('a query on a worker is ended when the log has reached its limit', async (t
   t.deepEqual(server.internalErrors, [])
 })
 
+test('the log begins again although each reader that is ended for it is followed by the next', async (t) => {
+  const { server, writer, reader } = await startWithShortLog(t)
+  let interruptions = 0
+  for (let generation = 0; generation < 30; generation++) {
+    if (ended.test(await reader.exec('BEGIN'))) {
+      interruptions++
+      await reader.exec('BEGIN')
+    }
+    await reader.value('SELECT max(generation) FROM a')
+    await write(writer, 1)
+  }
+  t.deepEqual([interruptions, database(server).walFrames < 2000], [1, true])
+  t.deepEqual(server.internalErrors, [])
+})
+
 test('a client that does not read its rows does not hold the log back for ever', async (t) => {
   const { server, writer, reader } = await startWithShortLog(t)
   await leaveRowsUnread(server, reader)
