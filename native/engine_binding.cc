@@ -370,6 +370,7 @@ napi_value DatabaseLivePages(const Call& call) {
 napi_value DatabasePagesOnDisk(const Call& call) {
   return call.FromNumber(static_cast<double>(DatabaseOf(call)->PagesOnDisk()));
 }
+napi_value DatabaseFramesToPageOut(const Call& call) { return call.FromNumber(DatabaseOf(call)->FramesToPageOut()); }
 
 // publish(count): the oldest `count` captured transactions → false: there are not so many
 napi_value DatabasePublish(const Call& call) {
@@ -732,6 +733,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("freeUnused", Export<DatabaseFreeUnused>),
           Method("livePages", Export<DatabaseLivePages>),
           Method("pagesOnDisk", Export<DatabasePagesOnDisk>),
+          Method("framesToPageOut", Export<DatabaseFramesToPageOut>),
           Method("openImage", Export<DatabaseImage>),
           Method("restore", Export<DatabaseRestore>),
           Method("finishRestore", Export<DatabaseFinishRestore>),

@@ -283,6 +283,12 @@ uint64_t Database::PagesOnDisk() const {
   return store_->PagesOnDisk();
 }
 
+uint32_t Database::FramesToPageOut() const {
+  if (options_.page_file == nullptr) return 0;
+  const WorkerGuard guard(mutex_);
+  return pub_.max_frame - paged_out_;
+}
+
 void Database::EncodeCaptured(size_t bytes_min) {
   std::vector<uint32_t> numbers;
   std::vector<PageRef> pages;

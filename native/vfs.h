@@ -157,6 +157,7 @@ class Database {
   uint32_t pages() const;             // of the committed view
   uint64_t LivePages() const;         // images held, of any age
   uint64_t PagesOnDisk() const;       // of those
+  uint32_t FramesToPageOut() const;   // published ones that no checkpoint has offered to the page file yet; 0 without one
   // Moves the log into the main pages, at most so many frames of it at a time, as far as the oldest reader allows; above
   // that it frees the images that no reader can see any more. So memory is that of the database and of what readers
   // look at, however long they take; only headers and the index grow with the log until it begins again. That needs calls

@@ -111,6 +111,7 @@ export interface NativeDatabase {
   isDeleted(): boolean
   livePages(): number
   pagesOnDisk(): number
+  framesToPageOut(): number
   /** One of `nativeProgress`. */
   checkpoint(framesMax: number): number
   /** How many images are left that nobody looks at. */

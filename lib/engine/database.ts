@@ -276,6 +276,7 @@ export class Database {
   /** The most that it has had since the WAL was empty, all of which are in memory until it is again. */
   #pagesKept = 0
   #isCheckpointDue = false
+  #isPagingOut = false
   #isHalfApplied = false
   #isLocal = true
 
@@ -502,6 +503,17 @@ export class Database {
     this.#pagesKept = this.#native.pages()
     if (!this.#isFreeing) this.#freeUnused()
     return progress
+  }
+
+  /** With a page file: checkpoints, a part in a turn of the loop, while so many published frames or more wait in memory for one. */
+  pageOut(framesMin: number): void {
+    if (this.#isPagingOut || this.#isHalfApplied || this.#native.framesToPageOut() < framesMin) return
+    this.#isPagingOut = true
+    setImmediate(() => {
+      this.#isPagingOut = false
+      this.checkpoint()
+      this.pageOut(framesMin)
+    })
   }
 
   /** A part in a turn of the loop. With somebody in the way, again after the next transaction. */

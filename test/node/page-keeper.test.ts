@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
 import type { Client } from '../../lib/client/client.js'
+import type { Transaction } from '../../lib/client/transaction.js'
 import { entryFromParts, entryTypeCode } from '../../lib/codec/log-entry.js'
 import { Engine } from '../../lib/engine/database.js'
 import type { DqliteError } from '../../lib/errors.js'
@@ -77,6 +78,23 @@ test('members with pages on disk have the bytes of one in memory: by entries, by
     t.like(statSync(pageFileOf(dirs[i]!)!), { nlink: 0, mode: 0o100600 })
   }
   t.is(pageFileOf(dirs[1]!), undefined)
+})
+
+test('a large transaction leaves the memory of its leader though no other follows, also beside a reader', async (t) => {
+  const [port] = await freePorts(1)
+  const limits = { databaseMemoryBytesMax: 0 }
+  const node = await Node.start({ id: 1, address: `127.0.0.1:${port}`, dir: directory(t), limits })
+  t.teardown(() => node.close())
+  const client = clientOf(t, [node])
+  await client.exec('CREATE TABLE t (b)')
+  const read = async (tx: Transaction): Promise<void> => {
+    await tx.query('SELECT * FROM t')
+    // More than one part of a checkpoint.
+    await client.exec('INSERT INTO t VALUES (zeroblob(22e6))')
+    await until(() => node.metrics().databases[0]!.bytes < 4e6)
+    t.deepEqual(await tx.query('SELECT * FROM t'), [])
+  }
+  await client.transaction(read, { mode: 'deferred' })
 })
 
 test('a page that comes back changed reaches nobody: the node fails, and a restart has everything', async (t) => {
