@@ -9,6 +9,8 @@
 #include <string_view>
 #include <utility>
 
+#include "page_file.h"
+
 // sqlite/sqlite.c
 extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes);
 extern "C" void dqlite_clear_interrupt(sqlite3* db);
@@ -67,6 +69,7 @@ constexpr uint64_t kInlineStepPages = 8192;
 constexpr int kOwedBoundariesMax = 16;
 constexpr const char* kTouch = "SELECT 1 FROM sqlite_schema LIMIT 1";
 constexpr const char* kFailedTooBig = "transaction too big: its pages need more than transactionBytesMax, rolled back";
+constexpr const char* kFailedRead = "disk I/O error";
 constexpr const char* kFailedMemory =
     "statement too big: with the others of this node it needs more memory than sqlMemoryBytesMax, rolled back with its transaction";
 constexpr const char* kFailedFiles =
@@ -137,7 +140,7 @@ std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std:
   }
   if (rc != SQLITE_OK) {
     *error = {rc, db == nullptr ? sqlite3_errstr(rc) : sqlite3_errmsg(db)};
-    if (connection->FailIfRefused(charge)) *error = connection->error_;
+    if (connection->FailIfRefused(charge) || connection->FailIfUnreadable(rc)) *error = connection->error_;
     return nullptr;
   }
   sqlite3_set_authorizer(db, Authorize, connection.get());
@@ -277,9 +280,17 @@ void Connection::SetError(int code) {
     SetError(SQLITE_TOOBIG, kFailedTooBig);
   } else if (vfs::Vfs::TakeDeleteRefused(db_)) {
     SetError(code, "PRAGMA delete_database must be the only change of its transaction, rolled back");
-  } else {
+  } else if (!FailIfUnreadable(code)) {
     SetError(code, sqlite3_errmsg(db_));
   }
+}
+
+// SQLite was told that it is memory which lacks: kUnreadable in vfs.cc.
+bool Connection::FailIfUnreadable(int code) {
+  const std::shared_ptr<vfs::PageFile>& file = vfs_->options().page_file;
+  if ((code != SQLITE_NOMEM && code != SQLITE_IOERR_NOMEM) || file == nullptr || file->failure().empty()) return false;
+  SetError(SQLITE_IOERR_READ, kFailedRead);
+  return true;
 }
 
 // What ends a transaction is prepared whatever others have taken.
@@ -343,7 +354,8 @@ void Connection::LetGo() {
 // statement would read the past; or, after a RELEASE that could not commit, an empty transaction that nobody knows of.
 void Connection::EndRolledBack() {
   const bool is_open = !sqlite3_get_autocommit(db_);
-  if (is_open ? error_.message != kFailedTooBig : sqlite3_txn_state(db_, "main") == SQLITE_TXN_NONE) return;
+  const bool ends_all = error_.message == kFailedTooBig || error_.message == kFailedRead;
+  if (is_open ? !ends_all : sqlite3_txn_state(db_, "main") == SQLITE_TXN_NONE) return;
   dqlite_roll_back(db_);
 }
 
@@ -666,7 +678,8 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
     run();
   } else if (dqlite_with_short_values(connection->db_, kInlineValueBytesMax, call, &run) != 0) {
     sqlite3_reset(handle_);
-    outcome = Outcome::kOverBudget;
+    // A read that has failed looks the same there, and has taken the transaction with it.
+    outcome = connection->error_.message == kFailedRead ? Outcome::kError : Outcome::kOverBudget;
   }
   // What has committed is not run again. OR FAIL does, also if a function finds the budget used up as the statement halts.
   if (outcome == Outcome::kOverBudget || outcome == Outcome::kError) {

@@ -254,6 +254,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool RequestDeletion();  // false: refused, see error()
   bool IsOwedMemory(std::string_view sql) const;
   bool FailIfRefused(const sql_memory::Charge& charge);
+  bool FailIfUnreadable(int code);
   void SetError(int code);
   void SetError(int code, std::string message) { error_ = {code, std::move(message)}; }
   static int Authorize(void* self, int action, const char* a, const char* b, const char* c, const char* d);

@@ -181,6 +181,23 @@ TEST(APageThatTheDiskRefusesOrHasChangedIsNeverGivenOut) {
   }
 }
 
+// With the schema SQLite reads its statistics. The failure of that read rolls the transaction back.
+TEST(AReadOfStatisticsThatFailsIsNotOverlooked) {
+  const TestPageFile pages(0);
+  const TestNode node(pages);
+  auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE TABLE t(a UNIQUE); INSERT INTO t VALUES(1); ANALYZE").empty());
+  node.Commit();
+  CHECK(node->Checkpoint());
+  pages.Replace("/dev/null", O_WRONLY);
+  for (const char* sql : {"ALTER TABLE t ADD COLUMN b", "BEGIN; ALTER TABLE t RENAME TO u; CREATE TABLE v(a)"}) {
+    CHECK(Exec(*connection, sql) == "disk I/O error" && connection->error().code == SQLITE_IOERR_READ);
+    CHECK(node->speculative() == 0 && !connection->in_transaction());
+  }
+  engine::Error error;
+  CHECK(engine::Connection::Open(node.vfs(), node.slot(), 1000, &error) == nullptr && error.code == SQLITE_IOERR_READ);
+}
+
 // SQLite reads also while it rolls back, and while it commits.
 TEST(WheneverAReadFailsWhatIsCommittedIsWhole) {
   const char* const statements[] = {

@@ -46,6 +46,10 @@ void MakeFirstPage(uint8_t* page) {
   page[105] = kPageBytes >> 8;
 }
 
+// Any other error SQLite overlooks while it reads its statistics, with the schema, though it has rolled the transaction back: the
+// statement would go on, and say that it is done. This one ends it, as lack of memory does. The client is told the truth.
+constexpr int kUnreadable = SQLITE_IOERR_NOMEM;
+
 constexpr uint64_t Pad8(uint64_t n) { return (n + 7) & ~static_cast<uint64_t>(7); }
 
 template <typename T>
@@ -710,7 +714,7 @@ int Database::ReadMain(uint64_t offset, int bytes, uint8_t* out) {
     std::memset(out, 0, static_cast<size_t>(bytes));
     return exists ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
   }
-  return ReadImage(ref, within, static_cast<uint32_t>(bytes), out) ? SQLITE_OK : SQLITE_IOERR_READ;
+  return ReadImage(ref, within, static_cast<uint32_t>(bytes), out) ? SQLITE_OK : kUnreadable;
 }
 
 // SQLite reads a page, or, after a spill, a whole frame or a frame's checksum.
@@ -747,7 +751,7 @@ int Database::ReadWal(uint64_t offset, int bytes, uint8_t* out) {
       return SQLITE_OK;
     }
   }
-  return ReadImage(ref, within - wal::kFrameHeaderBytes, left, out) ? SQLITE_OK : SQLITE_IOERR_READ;
+  return ReadImage(ref, within - wal::kFrameHeaderBytes, left, out) ? SQLITE_OK : kUnreadable;
 }
 
 int Database::WriteWal(uint64_t offset, int bytes, const uint8_t* data) {
