@@ -102,7 +102,9 @@ async function rebuild(content: DirectoryContent): Promise<DatabaseReport[]> {
     if (snapshot !== undefined) await stateMachine.restore(snapshot)
     let applied = 0
     for await (const entry of content.entries()) {
-      stateMachine.apply(entry)
+      // `apply` makes one part of a checkpoint, and what that does not reach stays in memory.
+      if (stateMachine.isLarge(entry)) await stateMachine.applyInParts(entry)
+      else stateMachine.apply(entry)
       if (++applied % entriesPerTurn === 0) await new Promise(setImmediate)
     }
     const reports: DatabaseReport[] = []
