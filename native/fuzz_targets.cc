@@ -456,9 +456,11 @@ void CompareContent(const char* who, engine::Connection& ours, PlainConnection& 
 // SQLite that began with the same content. Whenever they look, both must see what was there when they began.
 class Reader {
  public:
-  Reader(const TestNode& node, const PlainDatabase& plain) : ours_(node.Connect()), plain_(plain.Connect()) {}
+  Reader(const TestNode& leader, const TestNode& follower, const PlainDatabase& plain)
+      : ours_(leader.Connect()), there_(follower.Connect()), plain_(plain.Connect()) {}
 
   bool is_reading() const { return state_ != State::kIdle; }
+  bool is_reading_there() const { return state_ == State::kWaiting || state_ == State::kPublished; }
 
   // What SQLite has committed, published or not: a client's transaction.
   void BeginNewest() {
@@ -468,8 +470,9 @@ class Reader {
     plain_->Query(kTouch);
     state_ = State::kNewest;
   }
-  // What is published, which is all that there is at the moment; ours begins later, when there may be more.
+  // What is published, which is all that there is at the moment; ours begins later, when there may be more. And on the follower.
   void BeginPublished() {
+    CHECK(there_->HoldCommitted());
     CHECK(plain_->Exec("BEGIN").empty());
     plain_->Query(kTouch);
     state_ = State::kWaiting;
@@ -482,6 +485,7 @@ class Reader {
   }
   void Look() {
     if (state_ == State::kNewest || state_ == State::kPublished) CompareContent("a reader", *ours_, *plain_);
+    if (is_reading_there()) CompareContent("a reader on the follower", *there_, *plain_);
   }
   // Refused if plain SQLite refuses it: somebody else is writing, or has written since.
   void TryToWrite() {
@@ -498,6 +502,7 @@ class Reader {
   }
   void End() {
     if (state_ == State::kPublished) ours_->LetGo();
+    there_->LetGo();
     if (state_ == State::kNewest) CHECK(Exec(*ours_, "ROLLBACK").empty());
     if (state_ != State::kIdle) CHECK(plain_->Exec("ROLLBACK").empty());
     state_ = State::kIdle;
@@ -508,6 +513,7 @@ class Reader {
   static constexpr const char* kTouch = "SELECT 1 FROM sqlite_schema LIMIT 1";
 
   std::shared_ptr<engine::Connection> ours_;
+  std::shared_ptr<engine::Connection> there_;
   std::unique_ptr<PlainConnection> plain_;
   State state_ = State::kIdle;
 };
@@ -564,11 +570,18 @@ std::vector<std::string> SqlSeeds() {
 // byte by byte; dropped transactions leave what was published, which is what a dump gives and plain SQLite opens.
 void RunSql(const uint8_t* bytes, size_t size) {
   Program program(bytes, size);
-  const uint64_t command_bytes_max = program.Next(2) == 0 ? 256 << 20 : 256 << 10;
-  TestNode leader(command_bytes_max), follower(command_bytes_max);
+  // Bit 0: large transactions are refused · 1: the first leader has pages on disk · 2: the other one · 3: 16 stay in memory
+  const uint32_t how = program.Next(16);
+  const auto make_node = [how](bool is_on_disk) {
+    if (is_on_disk) test_memory_pages_max = how & 8 ? 16 : 0;
+    TestNode node(how & 1 ? 256 << 10 : 256 << 20);
+    test_memory_pages_max = {};
+    return node;
+  };
+  TestNode leader = make_node(how & 2), follower = make_node(how & 4);
   PlainDatabase plain;
   auto connection = leader.Connect();
-  auto reader = std::make_unique<Reader>(leader, plain);
+  auto reader = std::make_unique<Reader>(leader, follower, plain);
   while (!program.done()) {
     RunBoth(&program, *connection, plain.writer());
     reader->Follow();
@@ -579,7 +592,7 @@ void RunSql(const uint8_t* bytes, size_t size) {
         // Whoever reads keeps the log from beginning again, if there is one.
         const bool is_unread = !reader->is_reading() || leader->frames() == 0;
         if (!open) CHECK(leader->Checkpoint() == is_unread);
-        CHECK(follower->Checkpoint());
+        CHECK(follower->Checkpoint() == (!reader->is_reading_there() || follower->frames() == 0));
         break;
       }
       case 1:
@@ -597,7 +610,7 @@ void RunSql(const uint8_t* bytes, size_t size) {
         const std::string image = leader.Image();
         CHECK(image == follower.Image());
         plain.Load(image);
-        reader = std::make_unique<Reader>(leader, plain);
+        reader = std::make_unique<Reader>(leader, follower, plain);
         CompareContent("the writer", *connection, plain.writer());
         break;
       }
@@ -621,10 +634,13 @@ void RunSql(const uint8_t* bytes, size_t size) {
         break;
       case 8:
       case 9:
-      case 10:
+      case 10: {
         Replicate(leader, follower);
-        leader->CheckpointPart(1 + program.Next(64));
+        const uint32_t frames_max = 1 + program.Next(64);
+        leader->CheckpointPart(frames_max);
+        follower->CheckpointPart(frames_max);
         break;
+      }
       default:
         if (program.Next(3) == 0) Replicate(leader, follower);
     }
