@@ -14,7 +14,8 @@ const evidence = [...text.matchAll(/^- `([^`]+)`: (.+)$/gm)].map(([, file, title
 
 /** A title as a source writes it: whole, between its quotes; a native test by its name; of a scenario, words of it. */
 function isIn(source: string, file: string, title: string): boolean {
-  if (file.endsWith('.cc')) return source.includes(`\nTEST(${title})`)
+  if (file.endsWith('.cc'))
+    return ['TEST', 'TEST_ON_BOTH_STORES'].some((macro) => source.includes(`\n${macro}(${title})`))
   if (file.endsWith('.txt')) return source.includes(title)
   return ["'", '"', '`'].some((quote) => {
     const written = quote === "'" ? title.replaceAll("'", "\\'") : title
