@@ -108,6 +108,11 @@ test('every command of the pages for operators succeeds on a cluster', async (t)
   await client.exec('CREATE TABLE a (b); INSERT INTO a VALUES (1)')
   for (const command of shown) {
     if (command.startsWith('dqlite restore')) await client.exec('DROP TABLE a')
+    if (command.startsWith('dqlite serve')) {
+      await stopFirst()
+      stopFirst = await here.start(command)
+      continue
+    }
     const isForStopped = command.startsWith('dqlite last-entry')
     if (isForStopped) await stopFirst()
     const { status, output } = await here.run(command)
