@@ -163,6 +163,9 @@ const figure =
     return value === undefined ? undefined : text(value)
   }
 
+type DatabaseReport = NodeMetrics['databases'][number]
+const dataBytes = ({ bytes, diskBytes = 0 }: DatabaseReport): number => bytes + diskBytes
+
 /** The most wanted first: what has no room is left out from the end. */
 const memberColumns: readonly Column<MemberReport>[] = [
   { head: 'MEMBER', isText: true, cell: ({ address }) => address },
@@ -177,7 +180,7 @@ const memberColumns: readonly Column<MemberReport>[] = [
       (ms) => `${msText(ms)} ms`,
     ),
   },
-  { head: 'DATA', cell: figure((m) => m.metrics?.databases.reduce((sum, { bytes }) => sum + bytes, 0), sizeText) },
+  { head: 'DATA', cell: figure((m) => m.metrics?.databases.reduce((sum, each) => sum + dataBytes(each), 0), sizeText) },
   { head: 'LOG', cell: figure((m) => m.metrics?.log.bytes, sizeText) },
   { head: 'SNAPSHOT', cell: figure((m) => m.metrics?.snapshot.bytes, sizeText) },
   { head: 'CLIENTS', cell: figure((m) => m.metrics?.connections, countText) },
@@ -189,9 +192,9 @@ const memberColumns: readonly Column<MemberReport>[] = [
   { head: 'ID', cell: ({ id }) => id },
 ]
 
-type DatabaseReport = NodeMetrics['databases'][number]
 const databaseColumns: readonly Column<DatabaseReport>[] = [
   { head: 'DATABASE', isText: true, cell: ({ name }) => name },
+  { head: 'DATA', cell: (database) => sizeText(dataBytes(database)) },
   { head: 'MEMORY', cell: ({ bytes }) => sizeText(bytes) },
   { head: 'CLIENTS', cell: ({ connections }) => countText(connections) },
   { head: 'WAL FRAMES', cell: ({ walFrames }) => countText(walFrames) },
@@ -263,7 +266,7 @@ export function textOf(report: ClusterReport, { columns = Infinity, rows = Infin
   ]
   for (const { address, answers, says } of members) if (!answers) lines.push(`! ${plain(address)}: ${plain(says)}`)
   if (report.statements.length > 0) lines.push('', ...statementLines(report.statements.slice(0, statementsShownMax)))
-  const databases = [...(leading?.databases ?? [])].sort((one, other) => other.bytes - one.bytes)
+  const databases = [...(leading?.databases ?? [])].sort((one, other) => dataBytes(other) - dataBytes(one))
   if (databases.length > 0) lines.push('', ...tableOf(databaseColumns, databases, columns))
   const shown = lines.length <= rows ? lines : [...lines.slice(0, rows - 1), `… ${lines.length - rows + 1} more lines`]
   return shown.map((line) => cut(line, columns))

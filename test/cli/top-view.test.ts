@@ -101,6 +101,18 @@ test('sizes have at most three digits', (t) => {
   t.deepEqual([0, 999, 1000, 4096, 12_582_912, 3e12].map(sizeText), ['0B', '999B', '1.0K', '4.0K', '12M', '2.7T'])
 })
 
+test('pages on disk are data too', (t) => {
+  const small = { name: 'small', bytes: 8192, walFrames: 0, connections: 0 }
+  const large = { ...small, name: 'large', bytes: 4096, diskBytes: 2 ** 30 }
+  const lines = textOf(reportOf(undefined, look(0, { databases: [small, large] })))
+  t.regex(lines.join('\n'), /^127\.0\.0\.1:9001 .* ms +1\.0G /m)
+  t.deepEqual(lines.slice(-3), [
+    'DATABASE  DATA  MEMORY  CLIENTS  WAL FRAMES',
+    'large     1.0G    4.0K        0           0',
+    'small     8.0K    8.0K        0           0',
+  ])
+})
+
 test('it fits any terminal, and no name steers it', (t) => {
   const names = Array.from({ length: 30 }, (_, i) => ({
     name: `\u001b[2J\n${i}`,
