@@ -11,7 +11,7 @@ import { AbortReason, Deadline } from './deadline.js'
 import { Leases } from './leases.js'
 import { Pool, type PoolOptions } from './pool.js'
 import type { Session } from './session.js'
-import { onlyReads } from './sql-text.js'
+import { certainlyWritesRows, firstWord, onlyReads } from './sql-text.js'
 
 /** `timeoutMs` is for each run of the query. */
 export interface WatchOptions extends Omit<QueryOptions, 'idempotent' | 'retryBusy'> {
@@ -63,7 +63,9 @@ export class Changes {
   watch<R>(calls: Calls, sql: string, parameters: Parameters, options: WatchOptions): AsyncGenerator<RowList<R>, void> {
     checkText('watch', sql, parameters)
     checkCount('the statement', sql, parameters)
-    if (!onlyReads(sql)) throw new DqliteError('BAD_PARAMETER', 'watch takes a query that only reads')
+    // Behind WITH `onlyReads` takes `replace()`, or the text 'delete', for a write.
+    const isRead = firstWord(sql) === 'with' ? !certainlyWritesRows(sql) : onlyReads(sql)
+    if (!isRead) throw new DqliteError('BAD_PARAMETER', 'watch takes a query that only reads')
     refuseUnknown('watch', options, watchOptionNames)
     checkRowOptions(options)
     const { pauseMs = pauseMsDefault, ...queryOptions } = options
@@ -71,7 +73,8 @@ export class Changes {
       throw new DqliteError('BAD_OPTION', `option pauseMs is ${String(pauseMs)}; it must be a number of ms from 0 on`)
     const values = copyOf(parameters)
     const left = new AbortController()
-    const results = this.#results(() => calls.query<R>(sql, values, queryOptions), pauseMs, options.signal, left.signal)
+    const query = (): Promise<RowList<R>> => calls.query<R>(sql, values, { ...queryOptions, idempotent: true })
+    const results = this.#results(query, pauseMs, options.signal, left.signal)
     return leavable(results, left)
   }
 

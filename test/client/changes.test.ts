@@ -152,6 +152,13 @@ test('a leader that it has found to be gone without a word is not sent the query
   t.is(gone.asked('SELECT n FROM t'), 1)
 })
 
+test('a query with WITH is watched though the word of a write stands in it', async (t) => {
+  const { db } = await start(t)
+  const results = db.watch("WITH a AS (SELECT replace(n, '0', 'delete') AS kind FROM t) SELECT * FROM a")
+  t.like((await results.next()).value, [{ kind: 'delete' }])
+  t.throws(() => db.watch('WITH a AS (SELECT 1) DELETE FROM t RETURNING n'), { message: /only reads/ })
+})
+
 test('what cannot be watched is refused at once', (t) => {
   const db = clientOf(t, [], { addresses: ['127.0.0.1:1'] })
   t.throws(() => db.watch('DELETE FROM t RETURNING n'), { code: 'BAD_PARAMETER', message: /only reads/ })
