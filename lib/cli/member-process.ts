@@ -28,7 +28,8 @@ export interface Program {
 /** Resolves when the program is over, its member has handed over, and the node has stopped. */
 export async function runAsMember({ flags, tls, readyMs, run }: Program): Promise<void> {
   for (const address of [flags.db, ...(flags.join ?? [])]) parseAddress(address)
-  if (flags.disk === true) tell('--disk changes nothing: the log is on the disk, databases are in memory')
+  if (flags.disk === true)
+    tell('--disk changes nothing: databases are in memory here; dqlite serve and an App have databaseMemoryBytesMax')
   const ending = new AbortController()
   void whenAskedToEnd({ stdin: false }).then(() => ending.abort(new AbortReason('ABORTED', 'asked to end')))
   const app = await App.open({

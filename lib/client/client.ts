@@ -1,5 +1,5 @@
 /**
- * The client of a cluster, as programs see it: SQL on its leader, transactions, members. Decides when a transaction runs
+ * The client of a cluster, as programs see it: SQL, watches, transactions, members. Decides when a transaction runs
  * again. Does not know when a single request is sent again (leases.ts), nor bytes or sockets.
  */
 import type { SqlValue } from '../codec/tuple.js'

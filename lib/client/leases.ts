@@ -1,5 +1,5 @@
 /**
- * Lends a call a session with the leader, and decides what is sent again after a failure: only what certainly did not
+ * Lends a call a session with the leader or a follower, and decides what is sent again after a failure: only what certainly did not
  * happen, or what the caller vouches for. Does not know what a call sends.
  *
  *   call ─► session from the pool ─► answer
