@@ -264,7 +264,8 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'installs a snapshot without its content',
     file: 'node/snapshot-keeper.ts',
-    replace: 'await stateMachine.restore(stored.content)',
+    replace:
+      'await stateMachine.restore(this.#options.pages?.paced(stored.content, { waits: true }) ?? stored.content)',
     by: 'void stored.content',
     tool: 'sim',
     notices: /the databases of .* differ/,
@@ -378,8 +379,8 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'lets two transactions write at once',
     file: 'node/executor.ts',
-    replace: 'if (this.holder !== undefined || this.#isVoid) return false',
-    by: 'if (this.#isVoid) return false',
+    replace: 'if (this.holder !== undefined || this.#isVoid || this.restarting !== undefined) return false',
+    by: 'if (this.#isVoid || this.restarting !== undefined) return false',
     tool: 'sim',
     notices: /released early: \d+ is in no entry/,
   },
