@@ -10,7 +10,13 @@ import assert from 'node:assert/strict'
 import type { SlowStatement } from '../channels.js'
 import { encodeResponse } from '../codec/client-protocol.js'
 import { type Connection, RowsBuffer } from '../engine/connection.js'
-import { type Database, type Engine, framesPerCheckpointPart, pageBytes } from '../engine/database.js'
+import {
+  type CheckpointProgress,
+  type Database,
+  type Engine,
+  framesPerCheckpointPart,
+  pageBytes,
+} from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
@@ -63,6 +69,8 @@ const drainFactor = 16
  */
 const restartMsMax = 250
 const restartPartsMax = 16
+/** However long a turn of the loop takes: one to end the readers, one for their workers to come back, one to find them gone. */
+const restartTurnsMin = 3
 
 /** Row buffers kept for workers; more are made when more work at once. */
 const workerRowsKept = 4
@@ -400,13 +408,17 @@ export class Lane {
     const endMs = performance.now() + restartMsMax
     // In a turn of its own: a request that ends hands the turn on.
     await new Promise(setImmediate)
-    for (let parts = 0; parts < restartPartsMax && performance.now() < endMs && this.handles.size > 0;) {
-      const progress = this.database.checkpoint()
+    let progress: CheckpointProgress | undefined
+    for (let turns = 1, parts = 0; parts < restartPartsMax && this.handles.size > 0; turns++) {
+      progress = this.database.checkpoint()
       if (progress === 'done') return this.#onLogEmpty()
       if (progress === 'readers') for (const handle of this.handles) handle.endReading()
       if (progress === 'more') parts++
+      if (turns >= restartTurnsMin && performance.now() > endMs) break
       await new Promise((resolve) => (progress === 'more' ? setImmediate(resolve) : setTimeout(resolve, 1)))
     }
+    // Only a slow commit is in the way. Writers wait for it, or the next readers would be ended in vain, too.
+    if (progress === 'speculative') this.#checkpointAt = Math.min(this.#checkpointAt, this.#framesEstimate)
   }
 
   #onLogEmpty(): void {

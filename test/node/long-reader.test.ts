@@ -153,6 +153,54 @@ test('the log begins again although each reader that is ended for it is followed
   t.deepEqual(server.internalErrors, [])
 })
 
+/** One transaction takes the log beyond its limit. */
+const beyondLimit = 'INSERT INTO a VALUES(zeroblob(1100 * 4096))'
+
+async function startWithReader(t: ExecutionContext) {
+  const server = await startServer({ checkpointFrames: 50, walFramesMax: 1000 })
+  t.teardown(() => server.close())
+  const [writer, reader] = [await WireClient.open(server), await WireClient.open(server)]
+  await writer.exec('CREATE TABLE a(x)')
+  await reader.exec('BEGIN; SELECT x FROM a')
+  return { server, writer, reader }
+}
+
+test.serial('so it does where each turn of the loop takes longer than anybody is to wait for that', async (t) => {
+  const { server, writer, reader } = await startWithReader(t)
+  await writer.exec(beyondLimit)
+  const now = performance.now.bind(performance)
+  let lateMs = 0
+  performance.now = () => now() + lateMs
+  t.teardown(() => void Reflect.deleteProperty(performance, 'now'))
+  writer.requestExec('INSERT INTO a VALUES(1)')
+  const { lane } = server.executor.open('test')
+  const checkpoint = lane.database.checkpoint.bind(lane.database)
+  lane.database.checkpoint = () => {
+    process.nextTick(() => (lateMs += 300))
+    return checkpoint()
+  }
+  t.is(await writer.answer(), '2/1')
+  t.regex(await reader.exec('COMMIT'), ended)
+  t.true(lane.database.walFrames < 1000)
+})
+
+test('so it does where a commit takes longer: queries go on meanwhile, writers do not', async (t) => {
+  const { server, writer, reader } = await startWithReader(t)
+  const next = await WireClient.open(server)
+  server.replicator.auto = false
+  writer.requestExec(beyondLimit)
+  await until(() => server.replicator.holds === 1)
+  const { lane } = server.executor.open('test')
+  next.requestExec('INSERT INTO a VALUES(1)')
+  await until(() => lane.wantedAtMs > 0 && lane.restarting === undefined)
+  t.regex(await reader.exec('COMMIT'), ended)
+  t.is(await reader.value('SELECT 1'), 1)
+  server.replicator.auto = true
+  server.replicator.commit()
+  t.is(await next.answer(), '2/1')
+  t.true(lane.database.walFrames < 1000)
+})
+
 test('a client that does not read its rows does not hold the log back for ever', async (t) => {
   const { server, writer, reader } = await startWithShortLog(t)
   await leaveRowsUnread(server, reader)
