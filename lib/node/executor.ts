@@ -561,7 +561,10 @@ export class Executor implements Readers {
 
   async dismiss(database?: Database): Promise<void> {
     const lanes = [...this.#lanes.values()].filter((lane) => database === undefined || lane.database === database)
-    const readers = lanes.flatMap((lane) => [...lane.handles]).filter(({ isAtFollower }) => isAtFollower)
+    // Also who has lost its connection to a deletion (`Database.apply`): its lane may not outlive the database.
+    const readers = lanes
+      .flatMap((lane) => [...lane.handles])
+      .filter(({ isAtFollower, connection }) => isAtFollower || connection.isClosed)
     await Promise.all(readers.map((handle) => handle.abandon()))
   }
 
@@ -606,7 +609,7 @@ export class Executor implements Readers {
    * heartbeats of a follower that has come to lead.
    */
   closeConnection(connection: Connection, isAtFollower: boolean): Promise<void> {
-    if (!this.#isStopping && !isAtFollower) return connection.close()
+    if (connection.isClosed || (!this.#isStopping && !isAtFollower)) return connection.close()
     return new Promise((resolve) => {
       const close = (): void => resolve(connection.close())
       if (!this.#closingLine.tryNow(close)) this.#closingLine.join(close)

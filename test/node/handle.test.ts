@@ -5,10 +5,12 @@
 import test, { type ExecutionContext } from 'ava'
 import { setImmediate as turn } from 'node:timers/promises'
 import { responseCodes } from '../../lib/codec/client-protocol.js'
+import { entryFromParts, entryTypeCode } from '../../lib/codec/log-entry.js'
 import { DqliteError } from '../../lib/errors.js'
 import { Batch } from '../../lib/node/batch.js'
 import type { DatabaseHandle, Responder } from '../../lib/node/database-handle.js'
 import type { Client } from '../../lib/node/handlers.js'
+import { StateMachine } from '../../lib/node/state-machine.js'
 import { startServer, until, WireClient } from '../support/wire.js'
 
 const none = new Uint8Array()
@@ -450,4 +452,28 @@ test('a query that it ends takes its transaction along; after one without, nothi
   }
   one.onAnswerSkipped()
   t.is(await exec(one, 'DELETE FROM a'), 'ok')
+})
+
+test("a connection of a new leader that is refused the memory to forget a deleted schema is in nobody's way", async (t) => {
+  const former = await start(t)
+  let deletion: Uint8Array | undefined
+  former.replicator.onCommand = (data) => (deletion = data)
+  await exec(former.one, 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT')
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const { engine, executor, replicator } = server
+  const stateMachine = new StateMachine(engine, { checkpointFrames: 1000 })
+  stateMachine.readers = executor
+  replicator.needsBarrier = true
+  const early = executor.open('test')
+  const request = send(early, 'SELECT 1', 'querySql')
+  early.connection.prepare = () => {
+    throw new Error('out of memory')
+  }
+  stateMachine.apply(entryFromParts(1, 1, entryTypeCode('command'), deletion!))
+  replicator.barrierApplied()
+  t.is(await request.ended(), notLeader)
+  await turn()
+  t.is(await exec(executor.open('test'), 'CREATE TABLE b(x)'), 'ok')
+  t.deepEqual(server.internalErrors, [])
 })
