@@ -133,8 +133,9 @@ test('it can be left while its next rows are waited for, as a stream of Node doe
 
 test('without a leader it says so, instead of letting old rows pass for new ones', async (t) => {
   const { nodes, db } = await start(t, 1, { probeTimeoutMs: 100, timeoutMs: 1000 })
-  const next = watched(db)
-  await next()
+  let next = watched(db)
+  // A slow machine may need more than that time to begin.
+  while ((await next().catch(() => undefined)) === undefined) next = watched(db)
   await nodes[0]!.close()
   await t.throwsAsync(next(), { code: 'NO_LEADER' })
 })

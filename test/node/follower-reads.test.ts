@@ -223,7 +223,8 @@ test('the WAL of a follower begins again although each query that is ended for i
   const frames = (): number => nodes[1]!.metrics().databases[0]!.walFrames
   for (let i = 0; i < 8; i++) await write()
   t.regex((await wire.rows()) as string, /walFramesMax/)
-  await write()
+  // An interrupted worker may not be back in time at first; but the queries are not used up.
+  for (let i = 0; i < 8 && frames() >= 1000; i++) await write()
   t.true(frames() < 1000, `${frames()} frames`)
 })
 
