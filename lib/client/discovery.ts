@@ -51,6 +51,8 @@ const backoff = { firstMs: 50, maxMs: 500 }
 const unwanted = new AbortReason('ABORTED', 'the answer is not needed any more')
 /** A round does not wait longer than this for servers that do not answer: they may still win in the next one. */
 const roundMs = 500
+/** Of a search; until then it is taken for a change of leader among those that we know. */
+const listsAfterMs = 1000
 
 interface Asked {
   readonly session: Session
@@ -258,16 +260,20 @@ export class Discovery {
     }
   }
 
-  /** A stand-by names no leader (client-protocol §7.1), but lists the members: while we know of none, those are asked, too. */
+  /**
+   * A stand-by names no leader (client-protocol §7.1), but lists the members: those are asked, too, while we know of none, and when
+   * a search takes long. All voters may have been replaced since we have learned of them.
+   */
   #newSearch(): Search {
     const listed = new Set<string>()
     const isPatient = this.#members.length > 0
+    const listsFromMs = performance.now() + (isPatient ? listsAfterMs : 0)
     return new Search({
       addresses: () => [...new Set([...this.addresses, ...listed])],
       isPatient,
       ask: async (address, probe, known) => {
         const asked = await this.#ask(address, probe, known)
-        if (asked.leader !== undefined || isPatient) return asked
+        if (asked.leader !== undefined || performance.now() < listsFromMs) return asked
         try {
           const { servers } = await asked.session.request({ type: 'cluster', format: 1n }, 'servers', probe)
           for (const each of servers) if (listed.size < membersMax) listed.add(each.address)

@@ -148,4 +148,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
         'beside a voter that had lost entries each transfer that failed left a barrier in a log that committed nothing',
       pinnedBy: 'transfer.test.ts',
     },
+    {
+      run: { seed: 99950172, damage: true, keep: [5, 8, 9] },
+      found: 'a client never found the leader again once all members that it had learned of had become stand-bys',
+      pinnedBy: 'discovery.test.ts',
+    },
   ]

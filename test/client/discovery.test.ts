@@ -123,6 +123,20 @@ test('a stand-by, which names no leader, leads to it by its list of members', as
   t.is((await clientOf(t, [standby], { timeoutMs: 10_000 }).leader()).address, leader.address)
 })
 
+test('so it does when all members that the client has learned of have become stand-bys since', async (t) => {
+  const [former, newcomer] = await twoServers(t)
+  former.members = [{ id: 1n, address: former.address, role: 'voter' }]
+  const db = clientOf(t, [former], { timeoutMs: 10_000 })
+  await db.query('SELECT 1')
+  former.leader = undefined
+  newcomer.leader = newcomer.address
+  former.members = [
+    { id: 1n, address: former.address, role: 'standby' },
+    { id: 2n, address: newcomer.address, role: 'voter' },
+  ]
+  t.is((await db.leader()).address, newcomer.address)
+})
+
 test('at most ten servers are asked at once', async (t) => {
   let dialling = 0
   let most = 0
