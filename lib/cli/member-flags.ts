@@ -9,8 +9,6 @@ export interface MemberFlags {
   readonly db: string
   readonly join?: readonly string[]
   readonly dir: string
-  readonly failureDomain?: string
-  readonly leaderDomain?: string
   readonly disk?: boolean
 }
 
@@ -23,7 +21,5 @@ export function addMemberFlags(command: Command, dir: string): Command {
       collectList,
     )
     .option('-D, --dir <dir>', 'data directory; this member keeps its data in DIR/ADDRESS', dir)
-    .option('--failure-domain <n>', 'a number that members sharing a fate have in common (default: 0)')
-    .option('--leader-domain <n>', 'the failure domain in which the leader should be; the same for all members')
     .addOption(new Option('--disk').hideHelp())
 }

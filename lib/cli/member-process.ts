@@ -8,7 +8,6 @@ import { AbortReason } from '../client/deadline.js'
 import { DqliteError } from '../errors.js'
 import { parseAddress } from '../network/dial.js'
 import type { TlsOptions } from '../options.js'
-import { uint64 } from './flag-values.js'
 import type { MemberFlags } from './member-flags.js'
 import { tell } from './output.js'
 import { whenAskedToEnd } from './serve.js'
@@ -37,14 +36,10 @@ export async function runAsMember({ flags, tls, readyMs, run }: Program): Promis
     address: flags.db,
     cluster: flags.join ?? [],
     signals: [],
-    ...(flags.failureDomain !== undefined && { failureDomain: uint64('--failure-domain', flags.failureDomain) }),
-    ...(flags.leaderDomain !== undefined && { leaderDomain: uint64('--leader-domain', flags.leaderDomain) }),
     ...(tls !== undefined && { tls }),
   })
   // What is an option of an App is a flag here.
-  app.on('warning', (text) =>
-    tell(`warning: ${text.replaceAll('`cluster`', '--join').replaceAll('leaderDomain', '--leader-domain')}`),
-  )
+  app.on('warning', (text) => tell(`warning: ${text.replaceAll('`cluster`', '--join')}`))
   const failed = new Promise<never>((_, reject) => app.on('failure', reject))
   try {
     await Promise.race([
