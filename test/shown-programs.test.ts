@@ -147,6 +147,12 @@ const shown: readonly Shown[] = [
   },
   {
     page: 'members.md',
+    with: 'leaderDomain: 1',
+    instead: ({ address }) => [["cluster: ['10.0.0.1:9001']", `address: '${address}'`]],
+    after: `\nawait app.ready(); const { failureDomain } = await app.cluster.describe(); await app.close()${hold('failureDomain === 2n')}`,
+  },
+  {
+    page: 'members.md',
     with: '/etc/dqlite/node.crt',
     before: (place) => (certificates(place), ''),
     instead: ({ cwd, address }) => [
