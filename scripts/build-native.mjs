@@ -69,6 +69,8 @@ const addonTests = [
   'native/*',
   'network/direct-socket',
   'node/direct-*',
+  'node/follower-reads',
+  'node/page-keeper',
   'storage/node-disk',
   'storage/snapshot-*',
   'app/functions',
