@@ -24,7 +24,6 @@ import { afterSending, knownNotSent, nothingHappened, outcomeUnknown, type Deadl
 import type { Prepared, PreparedText, Result, Session } from './session.js'
 import {
   anyOpensTransaction,
-  certainlyWritesRows,
   keepsRowsOnConflict,
   mayBeSeveralStatements,
   mayLeaveTransactionOpen,
@@ -256,7 +255,7 @@ async function startQuery(
   const result = session.query(requestFor('query', session, ready, parameters), rowOptions, deadline)
   try {
     // A write is committed behind its last row: who left before would not hear that this has failed.
-    return { result, first: await (certainlyWritesRows(textOf(command)) ? allRows(result) : result.next()) }
+    return { result, first: await (writesRows(textOf(command)) ? allRows(result) : result.next()) }
   } catch (error) {
     await endQuietly(result)
     throw error

@@ -11,7 +11,7 @@ import { AbortReason, Deadline } from './deadline.js'
 import { Leases } from './leases.js'
 import { Pool, type PoolOptions } from './pool.js'
 import type { Session } from './session.js'
-import { certainlyWritesRows, firstWord, onlyReads } from './sql-text.js'
+import { onlyReads } from './sql-text.js'
 
 /** `timeoutMs` is for each run of the query. */
 export interface WatchOptions extends Omit<QueryOptions, 'idempotent' | 'retryBusy'> {
@@ -63,9 +63,7 @@ export class Changes {
   watch<R>(calls: Calls, sql: string, parameters: Parameters, options: WatchOptions): AsyncGenerator<RowList<R>, void> {
     checkText('watch', sql, parameters)
     checkCount('the statement', sql, parameters)
-    // Behind WITH `onlyReads` takes `replace()`, or the text 'delete', for a write.
-    const isRead = firstWord(sql) === 'with' ? !certainlyWritesRows(sql) : onlyReads(sql)
-    if (!isRead) throw new DqliteError('BAD_PARAMETER', 'watch takes a query that only reads')
+    if (!onlyReads(sql)) throw new DqliteError('BAD_PARAMETER', 'watch takes a query that only reads')
     refuseUnknown('watch', options, watchOptionNames)
     checkRowOptions(options)
     const { pauseMs = pauseMsDefault, ...queryOptions } = options

@@ -21,7 +21,8 @@ const opaque = new RegExp(
 )
 const isSpace = (token: string): boolean => /^[-/\ufeff]/.test(token)
 const writingWords = new Set(['insert', 'replace', 'update', 'delete', 'with'])
-const writingWord = /\b(?:insert|update|delete|replace)\b/i
+/** Every write has one of them, and SQLite lets no name be one; `replace` can be a name, and is a function. */
+const writingWord = /\b(?:into|update|delete)\b/i
 
 /** A name as it stands in SQL. */
 export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
@@ -39,27 +40,17 @@ export const withoutComments = (sql: string): string => sql.replace(opaque, (tok
 /** For a single statement, as QUERY takes it. */
 export function onlyReads(sql: string): boolean {
   const word = firstWord(sql)
-  if (word === 'with') return !writingWord.test(sql)
+  if (word === 'with') return !(writingWord.test(sql) && writingWord.test(outline(sql)))
   return word === 'select' || word === 'values' || word === 'explain'
 }
 
 /** Does this single statement change rows? */
 export const writesRows = (sql: string): boolean => writingWords.has(firstWord(sql)) && !onlyReads(sql)
 
-const rowWords = new Set(['select', 'values', 'explain', 'pragma'])
-// After WITH; `replace` alone is a function.
-const writingClause = /\b(?:insert\s+(?:or|into)|replace\s+into|delete\s+from|update)\b/i
-
-/** As `writesRows`, for where it does harm to take a read for a write. */
-export const certainlyWritesRows = (sql: string): boolean => writesRows(sql) && writingClause.test(outline(sql))
-
 /** Does this single statement answer with rows, be they none? What does not answers with the number of changes. */
 export function yieldsRows(sql: string): boolean {
   const word = firstWord(sql)
-  if (rowWords.has(word)) return true
-  const text = outline(sql)
-  if (word === 'with' && !writingClause.test(text)) return true
-  return writingWords.has(word) && /\breturning\b/i.test(text)
+  return word === 'pragma' || onlyReads(sql) || (writingWords.has(word) && /\breturning\b/i.test(outline(sql)))
 }
 
 /** Does this single statement say how many rows it changed? */

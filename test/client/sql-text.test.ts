@@ -20,6 +20,7 @@ test('a text that only reads is known as such, in doubt it writes', (t) => {
     '/* about; */ ; SELECT 1',
     'VALUES (1), (2)',
     'WITH a AS (SELECT 1) SELECT * FROM a',
+    `WITH "into" AS (SELECT 'update') /* delete */ SELECT replace(a, 1, 2) AS replace FROM "into"`,
     'EXPLAIN QUERY PLAN DELETE FROM t',
   ])
     t.true(onlyReads(sql), sql)
@@ -29,7 +30,8 @@ test('a text that only reads is known as such, in doubt it writes', (t) => {
     'INSERT INTO t SELECT 1',
     'WITH a AS (SELECT 1) INSERT INTO t SELECT * FROM a',
     'WITH a AS (SELECT 1) REPLACE INTO t SELECT * FROM a',
-    "WITH a AS (SELECT 'update') SELECT * FROM a",
+    'WITH a AS (SELECT 1)UPDATE"t"SET a = 1',
+    "WITH a AS (SELECT '''')DELETE/**/FROM t",
     'PRAGMA user_version = 3',
     '/* SELECT',
     'SELECTED',

@@ -46,6 +46,7 @@ const forms = [
   'VALUES ( V )',
   'WITH N AS ( SELECT V AS N ) SELECT V',
   'WITH N AS ( SELECT V ) REPLACE INTO t SELECT V',
+  'WITH N AS ( SELECT V ) INSERT OR FAIL INTO t SELECT V',
   'WITH N AS ( SELECT V ) DELETE FROM t AS N',
   'WITH N AS ( SELECT V ) UPDATE t SET a = V RETURNING V',
   'INSERT INTO t AS N VALUES ( V )',
@@ -101,7 +102,7 @@ test('what is taken for a read writes nothing, and rows are expected where there
     fc.property(statement, (sql) => {
       const { isReadOnly, columnCount } = statementsIn(sql)[0]!
       const writes = !isReadOnly && text.firstWord(sql) !== 'explain'
-      if (writes ? text.onlyReads(sql) : text.certainlyWritesRows(sql)) return false
+      if (writes ? text.onlyReads(sql) : text.writesRows(sql)) return false
       return text.yieldsRows(sql) === columnCount > 0
     }),
     runs,
