@@ -115,7 +115,7 @@ export const add = (address: string, flags: AddFlags): Promise<void> =>
 
 export const remove = (member: string, flags: MembershipFlags): Promise<void> =>
   changing(flags, async (client) => {
-    const { id, address } = await find(client, member, { keepsVote: false })
+    const { id, address } = await find(client, member)
     await client.remove(id)
     done(flags, { id, address }, `${address} is no member any more`)
   })
@@ -123,7 +123,7 @@ export const remove = (member: string, flags: MembershipFlags): Promise<void> =>
 export const assign = (member: string, word: string, flags: MembershipFlags): Promise<void> =>
   changing(flags, async (client) => {
     const role = roleFrom(word)
-    const { id, address, role: before } = await find(client, member, { keepsVote: role === 'voter' })
+    const { id, address, role: before } = await find(client, member)
     if (role !== before) await client.assign(id, role, limitOf(flags))
     done(flags, { id, address, role }, `${address} is ${role} now`)
   })
@@ -160,8 +160,8 @@ function done(flags: MembershipFlags, outcome: object, sentence: string): void {
   say(flags.json === true ? plainJson(outcome) : asLine(sentence))
 }
 
-/** By id or by address. Who is to keep no vote must not be the last who has one. */
-async function find(client: Client, word: string, { keepsVote = true } = {}): Promise<Member> {
+/** By id or by address. */
+async function find(client: Client, word: string): Promise<Member> {
   const members = await client.members()
   const member = members.find(({ id, address }) => String(id) === word || address === word)
   if (member === undefined) {
@@ -171,11 +171,6 @@ async function find(client: Client, word: string, { keepsVote = true } = {}): Pr
       `no member has the id or address ${JSON.stringify(word)}; the members are ${known}`,
     )
   }
-  if (!keepsVote && members.every(({ id, role }) => (role === 'voter') === (id === member.id)))
-    throw new DqliteError(
-      'BAD_PARAMETER',
-      `${member.address} is the only voter, and a cluster needs one: make another member a voter first`,
-    )
   return member
 }
 

@@ -419,12 +419,15 @@ export class Client extends Calls {
     return this.#askCluster((cluster) => cluster.add(server, options))
   }
 
-  /** Changes a member's role. To become a voter it must be reachable and catch up: up to 60 s unless told otherwise. */
+  /**
+   * Changes a member's role. To become a voter it must be reachable and catch up: up to 60 s unless told otherwise. BAD_PARAMETER
+   * for the only voter.
+   */
   assign(id: ServerId | number, role: Role, options: CallOptions = {}): Promise<void> {
     return this.#askCluster((cluster) => cluster.assign(id, role, options))
   }
 
-  /** Takes a member out of the cluster. It may be gone for good; if it runs, stop it afterwards. */
+  /** Takes a member out of the cluster. It may be gone for good; if it runs, stop it afterwards. BAD_PARAMETER for the only voter. */
   remove(id: ServerId | number, options: CallOptions = {}): Promise<void> {
     return this.#askCluster((cluster) => cluster.remove(id, options))
   }

@@ -140,7 +140,11 @@ export class ClusterCalls {
     refuseUnknown(what, options, callOptionNames)
     const call = { ...adminCall(what, options, { isRead: false }), retryBusy: true }
     try {
-      await run(this.#admin, call, (session, deadline) => session.request(request, 'empty', deadline))
+      await run(this.#admin, call, async (session, deadline) => {
+        if (request.type === 'remove' || (request.type === 'assign' && request.role !== 'voter'))
+          await refuseOnlyVoter(request.id, session, deadline)
+        await session.request(request, 'empty', deadline)
+      })
     } catch (error) {
       throw inWords(error, request)
     }
@@ -230,6 +234,16 @@ async function stillLeads(session: Session, deadline: Deadline): Promise<LeaderI
   const { id, address } = await session.request({ type: 'leader' }, 'server', deadline)
   if (address !== session.address) throw new DqliteError('NOT_LEADER', `${session.address} does not lead any more`)
   return { id, address }
+}
+
+/** A leader of C dqlite would do it, and nobody would lead any more; ours refuses in words that mean something else, too. */
+async function refuseOnlyVoter(id: ServerId, session: Session, deadline: Deadline): Promise<void> {
+  const { servers } = await session.request({ type: 'cluster', format: 1n }, 'servers', deadline)
+  const [voter, ...others] = servers.filter(({ role }) => role === 'voter')
+  if (voter?.id !== id || others.length > 0) return
+  await stillLeads(session, deadline) // the list of who does not may be old
+  const text = `${voter.address} is the only voter, and a cluster needs one: make another member a voter first`
+  throw new DqliteError('BAD_PARAMETER', text)
 }
 
 function adminCall(what: string, options: CallOptions, { isRead }: { isRead: boolean }): Call {

@@ -289,6 +289,27 @@ test('BUSY is thrown, or waited out where the caller asks for it', async (t) => 
   t.regex((await failure(t, db.exec('INSERT', [], { retryBusy: true, timeoutMs: 1500 }))).code, /^(BUSY|TIMEOUT)$/)
 })
 
+test('a leader that would let its only voter go is not asked to', async (t) => {
+  const server = await fakeServer(t)
+  const { address } = server
+  server.members = [
+    { id: 1n, address, role: 'voter' },
+    { id: 2n, address: 'x:1', role: 'standby' },
+  ]
+  const db = clientOf(t, [server])
+  for (const call of [() => db.remove(1), () => db.assign(1, 'standby')])
+    t.like(await failure(t, call()), {
+      code: 'BAD_PARAMETER',
+      outcome: 'none',
+      message: `${address} is the only voter, and a cluster needs one: make another member a voter first`,
+    })
+  t.is(server.asked('remove') + server.asked('assign'), 0)
+  await db.remove(2)
+  server.members[1] = { id: 2n, address: 'x:1', role: 'voter' }
+  await db.remove(1)
+  t.is(server.asked('remove'), 2)
+})
+
 test('a change of the members waits for the one that is under way', async (t) => {
   let times = 3
   const server = await fakeServer(t, (request, connection) =>
