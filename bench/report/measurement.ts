@@ -31,6 +31,8 @@ export interface Group {
   /** The first is the one that systems are compared by. */
   readonly columns: readonly Column[]
   readonly questions: readonly Question[]
+  /** Of a later run: in what its machine and conditions differed from those of the report. */
+  readonly differences?: Report['conditions']
 }
 
 export interface Report {
@@ -46,10 +48,18 @@ export interface Report {
 
 const inParts = 'in parts, one after the other: a quotient between systems of different parts is not of the same round'
 
-/** The later answers replace those to the same question; what only one of the two knows stays. */
+/**
+ * The later answers replace those to the same question; what only one of the two knows stays. So do machine and conditions:
+ * they are those of every table that was not measured again.
+ */
 export function mergeReports(earlier: Report, later: Report): Report {
+  const facts = { ...earlier.machine, ...earlier.conditions }
+  const differences = Object.fromEntries(
+    Object.entries({ ...later.machine, ...later.conditions }).filter(([name, value]) => facts[name] !== value),
+  )
+  const laterGroups = later.groups.map((group) => ({ ...group, differences }))
   const groups = earlier.groups.map((group) => {
-    const again = later.groups.find(({ name }) => name === group.name)
+    const again = laterGroups.find(({ name }) => name === group.name)
     if (again === undefined) return group
     const replaced = group.questions.map((question) => {
       const other = again.questions.find(({ title }) => title === question.title)
@@ -62,14 +72,18 @@ export function mergeReports(earlier: Report, later: Report): Report {
     const fresh = again.questions.filter(({ title }) => !group.questions.some((known) => known.title === title))
     return { ...again, questions: [...replaced, ...fresh] }
   })
-  const added = later.groups.filter(({ name }) => !earlier.groups.some((group) => group.name === name))
-  const systems = { ...earlier.systems, ...later.systems }
+  const added = laterGroups.filter(({ name }) => !earlier.groups.some((group) => group.name === name))
+  // Settings of ours have names of their own. A run of nothing else says nothing new of the systems, nor of who is missing.
+  const hasSystems = later.groups.some(({ questions }) =>
+    questions.some(({ answers }) => Object.keys(answers).some((name) => name in later.systems)),
+  )
   return {
     ...later,
-    conditions: { ...later.conditions, measured: inParts },
+    machine: earlier.machine,
+    conditions: { ...earlier.conditions, measured: inParts },
     tookSeconds: earlier.tookSeconds + later.tookSeconds,
-    systems,
-    missing: later.missing.filter((line) => earlier.missing.includes(line)),
+    systems: { ...earlier.systems, ...(hasSystems && later.systems) },
+    missing: earlier.missing.filter((line) => !hasSystems || later.missing.includes(line)),
     groups: [...groups, ...added],
   }
 }

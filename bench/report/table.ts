@@ -49,7 +49,9 @@ export function markdown(report: Report): string {
   const tables = report.groups.flatMap((group) => {
     const { head, rows } = rowsOf(group)
     const rule = head.map((_, i) => (i < 2 ? '---' : '--:'))
-    return ['', `### ${group.title}`, '', line(head), line(rule), ...rows.map(line)]
+    const differences = Object.entries(group.differences ?? {}).map(([name, value]) => `${name}: ${value}`)
+    const note = differences.length === 0 ? [] : [`Last measured with ${differences.join('; ')}.`, '']
+    return ['', `### ${group.title}`, '', ...note, line(head), line(rule), ...rows.map(line)]
   })
   return [
     ...[line(['machine', '']), line(['---', '---']), ...facts(report.machine), ...facts(report.conditions)],

@@ -157,6 +157,20 @@ test('a later run adds questions and groups', (t) => {
   t.is(merged.groups[1]!.name, 'fill')
 })
 
+test('a part from another machine says so above its own table, and all else stays as it was', (t) => {
+  const earlier = mergeReports(report(group({ 'dqlite for Node': rounds(1) })), report())
+  const merged = mergeReports(earlier, {
+    ...report({ ...group({ 'a setting': rounds(2) }), name: 'settings', title: 'other settings' }),
+    machine: { processor: 'another' },
+    conditions: { rounds: 2, date: '2026-02-02' },
+    systems: { 'dqlite for Node': 'under another load' },
+    missing: [],
+  })
+  const [before, after] = markdown(merged).split('\n\n### other settings\n\n')
+  t.is(before, markdown(earlier))
+  t.regex(after!, /^Last measured with processor: another; date: 2026-02-02\.\n\n\|/)
+})
+
 test('only what is between the marks of a page is replaced', (t) => {
   const page = 'before\n<!-- figures -->\nold\n<!-- end -->\nafter\n'
   t.is(replaceFigures(page, 'new'), 'before\n<!-- figures -->\n\nnew\n\n<!-- end -->\nafter\n')
