@@ -44,7 +44,10 @@ export type CheckpointProgress = (typeof nativeProgress)[number]
 /** What a follower looks at after each entry. */
 export interface Applied {
   readonly walFrames: number
-  /** As `Database.isDeleted`. */
+  /**
+   * As `Database.isDeleted`. No connection that is open may be used again: the next database of this name counts the versions of
+   * its schema from 0, and SQLite would take one with the same number for the one that it knows.
+   */
   readonly isDeleted: boolean
 }
 
@@ -52,9 +55,6 @@ export interface Applied {
 export const pageBytes = 4096
 
 const nameBytesMax = 504
-
-/** Acts when it is prepared. */
-const forgetSchemaSql = Buffer.from('PRAGMA writable_schema = RESET')
 
 /** All pages of any command. */
 const pagesMax = 0xffffffff
@@ -422,24 +422,7 @@ export class Database {
     this.#reclaimer.moved(command.byteLength)
     const applied = this.#applyPart(command, 0, pagesMax)
     const isDeleted = applied % 2 === 1
-    if (isDeleted) this.#forgetSchema()
     return { walFrames: (applied - Number(isDeleted)) / 2, isDeleted }
-  }
-
-  /**
-   * Of connections that a new leader has opened before it has applied its log. The next database of this name may count the
-   * versions of its schema from 0 again: SQLite would take one with the same number for the one that it knows.
-   */
-  #forgetSchema(): void {
-    for (const connection of this.#connections) {
-      if (connection.isBusy || connection.isClosed) continue
-      try {
-        connection.prepare(forgetSchemaSql).statement?.finalize()
-      } catch {
-        // Clients may have taken all memory of SQL. That costs a connection, not the node. Idle, it closes at once.
-        void connection.close()
-      }
-    }
   }
 
   /**

@@ -1031,7 +1031,7 @@ export class DatabaseHandle {
   }
 
   /**
-   * Leadership was lost, or see `abandonVoid`: ends the running request with what is known of its outcome (§9.5), closes
+   * Leadership was lost, or see `abandonVoid` and `Readers.dismiss`: ends the running request with what is known of its outcome (§9.5), closes
    * the connection, and appends nothing any more.
    */
   abandon(): Promise<void> {

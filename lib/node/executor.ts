@@ -560,12 +560,10 @@ export class Executor implements Readers {
   }
 
   async dismiss(database?: Database): Promise<void> {
-    const lanes = [...this.#lanes.values()].filter((lane) => database === undefined || lane.database === database)
-    // Also who has lost its connection to a deletion (`Database.apply`): its lane may not outlive the database.
-    const readers = lanes
+    const handles = [...this.#lanes.values()]
       .flatMap((lane) => [...lane.handles])
-      .filter(({ isAtFollower, connection }) => isAtFollower || connection.isClosed)
-    await Promise.all(readers.map((handle) => handle.abandon()))
+      .filter(({ lane, isAtFollower }) => (database === undefined ? isAtFollower : lane.database === database))
+    await Promise.all(handles.map((handle) => handle.abandon()))
   }
 
   onInTheWay(database: Database): void {
@@ -609,7 +607,7 @@ export class Executor implements Readers {
    * heartbeats of a follower that has come to lead.
    */
   closeConnection(connection: Connection, isAtFollower: boolean): Promise<void> {
-    if (connection.isClosed || (!this.#isStopping && !isAtFollower)) return connection.close()
+    if (!this.#isStopping && !isAtFollower) return connection.close()
     return new Promise((resolve) => {
       const close = (): void => resolve(connection.close())
       if (!this.#closingLine.tryNow(close)) this.#closingLine.join(close)

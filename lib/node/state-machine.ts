@@ -30,7 +30,10 @@ export interface StateImage {
 
 /** The clients that read here while entries of another leader are applied (decision 29). */
 export interface Readers {
-  /** Ends their requests and closes their connections: to this database, or to all. Never rejects. */
+  /**
+   * Ends their requests and closes their connections. With a database: all that it has, also those that a new leader has opened
+   * before it has applied its log. Never rejects.
+   */
   dismiss(database?: Database): Promise<void>
   /** They keep its WAL from beginning again. */
   onInTheWay(database: Database): void
@@ -148,7 +151,6 @@ export class StateMachine {
     if (name === undefined) return
     const database = this.#engine.replicated(name)
     const { walFrames, isDeleted } = database.apply(entry.data)
-    // The next database of this name may have another schema under the same number.
     if (isDeleted) void this.readers.dismiss(database)
     // A deleted database is forgotten with its last connection (raft-wire §5.2); here there is none.
     if (isDeleted && database.connections === 0) {

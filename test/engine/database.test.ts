@@ -296,22 +296,6 @@ test('PRAGMA delete_database empties the database everywhere', async (t) => {
   await close()
 })
 
-test('a connection that is open while a deletion is applied does not keep the old schema for the next database', async (t) => {
-  const [old, next] = [nodes(), nodes()]
-  const { follower } = old
-  const connection = old.leader.connect()
-  exec(connection, 'CREATE TABLE t(a, b)')
-  replicate(old.leader, follower)
-  // As on a new leader that has not applied its log yet.
-  const early = follower.connect()
-  exec(connection, 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT')
-  replicate(old.leader, follower)
-  exec(next.leader.connect(), "CREATE TABLE t(b, a); INSERT INTO t(a, b) VALUES('a', 'b')")
-  replicate(next.leader, follower)
-  t.deepEqual(query(early, 'SELECT a, b FROM t'), [['a', 'b']])
-  await Promise.all([old.close(), next.close()])
-})
-
 test('a deleted database that is being filled again in parts is not to be dropped', async (t) => {
   const { leader, follower, close } = nodes()
   const connection = leader.connect()

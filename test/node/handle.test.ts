@@ -454,26 +454,21 @@ test('a query that it ends takes its transaction along; after one without, nothi
   t.is(await exec(one, 'DELETE FROM a'), 'ok')
 })
 
-test("a connection of a new leader that is refused the memory to forget a deleted schema is in nobody's way", async (t) => {
-  const former = await start(t)
+test('the connections that a new leader has opened before it applies a deletion are ended with it', async (t) => {
+  const [former, next] = [await start(t), await start(t)]
   let deletion: Uint8Array | undefined
   former.replicator.onCommand = (data) => (deletion = data)
   await exec(former.one, 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT')
-  const server = await startServer()
-  t.teardown(() => server.close())
-  const { engine, executor, replicator } = server
+  const { engine, executor, replicator } = next.server
   const stateMachine = new StateMachine(engine, { checkpointFrames: 1000 })
   stateMachine.readers = executor
   replicator.needsBarrier = true
-  const early = executor.open('test')
-  const request = send(early, 'SELECT 1', 'querySql')
-  early.connection.prepare = () => {
-    throw new Error('out of memory')
-  }
+  const request = send(next.one, 'SELECT x FROM a', 'querySql')
   stateMachine.apply(entryFromParts(1, 1, entryTypeCode('command'), deletion!))
   replicator.barrierApplied()
   t.is(await request.ended(), notLeader)
+  t.true(next.two.isClosed, 'also one that is idle')
   await turn()
-  t.is(await exec(executor.open('test'), 'CREATE TABLE b(x)'), 'ok')
-  t.deepEqual(server.internalErrors, [])
+  t.is(await exec(executor.open('test'), 'CREATE TABLE a(y)'), 'ok')
+  t.deepEqual(next.server.internalErrors, [])
 })
