@@ -87,6 +87,7 @@ export class Engine {
   #hasFunctions = false
   readonly #databases = new Map<string, Database>()
   readonly #reclaimer: Reclaimer
+  #pageOutFramesMin = Infinity
   #closing: Promise<void> | undefined
 
   private constructor(native: NativeEngine) {
@@ -122,14 +123,16 @@ export class Engine {
   }
 
   /**
-   * Pages beyond `memoryBytesMax` go to a file without a name on the file system of `dir`. Once, before the first database.
-   * Throws DISK_FAILED, and then all stay in memory.
+   * Pages beyond `memoryBytesMax` go to a file without a name on the file system of `dir`, when `framesMin` of a database wait
+   * for that. Once, before the first database. Throws DISK_FAILED, and then all stay in memory.
    */
-  openPageFile(dir: string, memoryBytesMax: number): PageFile {
+  openPageFile(dir: string, memoryBytesMax: number, framesMin = nodeOptions.checkpointFrames.default): PageFile {
     assert(this.#databases.size === 0)
     const result = this.#native.openPageFile(dir, memoryBytesMax)
-    if (result === 0) return new PageFile(this.#native)
-    throw new DqliteError('DISK_FAILED', `cannot create a file for pages in ${dir}: ${getSystemErrorName(result)}`)
+    if (result !== 0)
+      throw new DqliteError('DISK_FAILED', `cannot create a file for pages in ${dir}: ${getSystemErrorName(result)}`)
+    this.#pageOutFramesMin = framesMin
+    return new PageFile(this.#native)
   }
 
   /** A function of the application is being called: whoever says anything now stands inside a statement. */
@@ -163,7 +166,7 @@ export class Engine {
     if (!isReplicated && (isTooLong || name.includes('\0'))) return undefined
     const native = this.#native.database(encodeKey(name), isReplicated)
     if (native === undefined) return undefined
-    const database = new Database(name, native, !isReplicated, this.#reclaimer)
+    const database = new Database(name, native, !isReplicated, this.#reclaimer, this.#pageOutFramesMin)
     this.#databases.set(name, database)
     return database
   }
@@ -272,11 +275,11 @@ export class Database {
   #slab: Buffer | undefined
   #slabUsed = 0
   readonly #reclaimer: Reclaimer
+  readonly #pageOutFramesMin: number
   #isFreeing = false
   /** The most that it has had since the WAL was empty, all of which are in memory until it is again. */
   #pagesKept = 0
   #isCheckpointDue = false
-  #isPagingOut = false
   #isHalfApplied = false
   #isLocal = true
 
@@ -286,9 +289,11 @@ export class Database {
     native: NativeDatabase,
     readonly isOpenable: boolean,
     reclaimer: Reclaimer,
+    pageOutFramesMin: number,
   ) {
     this.name = name
     this.#reclaimer = reclaimer
+    this.#pageOutFramesMin = pageOutFramesMin
     this.#native = native
   }
 
@@ -407,7 +412,7 @@ export class Database {
   publish(count = 1): void {
     assert(this.#native.publish(count), 'so many are not captured')
     this.#isLocal = false
-    this.#checkpointIfShrunk()
+    this.#checkpointIfDue()
   }
 
   /** Forgets what is captured and not published. Every connection that saw it must be closed before (C4.15). */
@@ -440,7 +445,7 @@ export class Database {
     this.#isHalfApplied = typeof applied === 'number' && applied < 0
     if (typeof applied !== 'number')
       throw new DqliteError('DATA_CORRUPT', `cannot apply a command to database ${this.name}: ${applied}`)
-    if (!this.#isHalfApplied) this.#checkpointIfShrunk()
+    this.#checkpointIfDue()
     return applied
   }
 
@@ -488,29 +493,24 @@ export class Database {
     return progress
   }
 
-  /** With a page file: checkpoints, a part in a turn of the loop, while so many published frames or more wait in memory for one. */
-  pageOut(framesMin: number): void {
-    if (this.#isPagingOut || this.#isHalfApplied || this.#native.framesToPageOut() < framesMin) return
-    this.#isPagingOut = true
-    setImmediate(() => {
-      this.#isPagingOut = false
-      this.checkpoint()
-      this.pageOut(framesMin)
-    })
-  }
-
-  /** A part in a turn of the loop. With somebody in the way, again after the next transaction. */
-  #checkpointIfShrunk(): void {
+  /**
+   * A part in a turn of the loop, while the database has shrunk or frames wait for the page file: a leader's usual checkpoint comes
+   * with the next writer, who may never come. With somebody in the way of the former, again after the next transaction.
+   */
+  #checkpointIfDue(before: CheckpointProgress = 'more'): void {
+    if (this.#isHalfApplied) return
     const pages = this.#native.pages()
     this.#pagesKept = Math.max(this.#pagesKept, pages)
-    if (this.#pagesKept - pages < shrunkPagesMin || this.#isCheckpointDue) return
+    const hasShrunk = before === 'more' && this.#pagesKept - pages >= shrunkPagesMin
+    const hasFramesWaiting = this.#native.framesToPageOut() >= this.#pageOutFramesMin
+    if (this.#isCheckpointDue || !(hasShrunk || hasFramesWaiting)) return
     this.#isCheckpointDue = true
     setImmediate(this.#onCheckpointDue)
   }
 
   readonly #onCheckpointDue = (): void => {
     this.#isCheckpointDue = false
-    if (this.checkpoint() === 'more') this.#checkpointIfShrunk()
+    this.#checkpointIfDue(this.checkpoint())
   }
 
   /** What a database that has shrunk leaves, a part in a turn of the loop. */

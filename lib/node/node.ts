@@ -692,7 +692,8 @@ function checkWhose(
 /** Undefined: all stay in memory. */
 function keepPages(engine: Engine, directory: OpenedDirectory, limits: NodeLimits): PageKeeper | undefined {
   if (limits.databaseMemoryBytesMax === nodeOptions.databaseMemoryBytesMax.default) return undefined
-  return new PageKeeper(engine.openPageFile(directory.dir, limits.databaseMemoryBytesMax), directory)
+  const file = engine.openPageFile(directory.dir, limits.databaseMemoryBytesMax, limits.checkpointFrames)
+  return new PageKeeper(file, directory)
 }
 
 async function restore(directory: OpenedDirectory, stateMachine: StateMachine, pages?: PageKeeper): Promise<void> {

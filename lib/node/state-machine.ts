@@ -126,8 +126,6 @@ export class StateMachine {
 
   #publish(database: Database, count: number, transactions: number): void {
     database.publish(transactions)
-    // A leader's checkpoint comes with the next writer of this database, who may never come.
-    database.pageOut(this.#checkpointFrames)
     this.#capturedHead += count
     // Amortised: the queue moves only when half of it is history.
     if (this.#capturedHead >= 1024 && this.#capturedHead * 2 >= this.#captured.length) {

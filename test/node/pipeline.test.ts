@@ -67,8 +67,7 @@ test('what was captured is published in its own database, however long the leade
   const { machine } = machineOf(t)
   const published = [0, 0]
   const databases = published.map(
-    (_, i) =>
-      ({ publish: (count: number) => (published[i]! += count), pageOut: () => undefined }) as unknown as Database,
+    (_, i) => ({ publish: (count: number) => (published[i]! += count) }) as unknown as Database,
   )
   const entries = Array.from({ length: 3000 }, (_, i) => entry(i + 1, undefined))
   for (const { index } of entries) machine.captured(index, databases[index % 3 === 0 ? 1 : 0]!, 2)
