@@ -14,6 +14,7 @@ import {
   type Handover,
 } from './workloads/failover.js'
 import { fillColumns, measureFill } from './workloads/fill.js'
+import { followerCases, followersColumns, followersRows, measureReads, readers } from './workloads/followers.js'
 import {
   growDatabase,
   growLog,
@@ -26,6 +27,7 @@ import {
 import { heavyColumns, measureHeavyQuery } from './workloads/heavy-query.js'
 import { loadCases, loadColumns, measureLoad, titleOf } from './workloads/load.js'
 import { loopCases, loopColumns, loopSettings, loopSizeMB, measureLoop } from './workloads/loop.js'
+import { measurePaging, pagingCases, pagingColumns, pagingRows, pagingSystems } from './workloads/paging.js'
 import { settingCases } from './workloads/settings.js'
 import { scanColumns, scanWithGo, scanWithOurs, setUpScan } from './workloads/scan.js'
 import type { Column, Figures, Group, Question } from './report/measurement.js'
@@ -34,6 +36,7 @@ import { Alone } from './systems/alone.js'
 import { DqliteCluster, type DqliteSystem } from './systems/dqlite-cluster.js'
 import { RunningDqlite } from './systems/dqlite.js'
 import { OtherCluster, type OtherPrograms } from './systems/other-cluster.js'
+import { setUpTable } from './systems/own-load.js'
 import type { LoadOptions, RunningSystem } from './systems/system.js'
 import { TimeLimit } from './time-limit.js'
 
@@ -42,7 +45,7 @@ export const parts = [
   ...(['scan', 'fill', 'failover', 'handover', 'heavy'] as const),
 ] as const
 /** Only when they are asked for by name: they take minutes, and C dqlite takes no part. */
-export const furtherParts = ['growth', 'loop', 'settings'] as const
+export const furtherParts = ['growth', 'loop', 'settings', 'followers', 'paging'] as const
 export type Part = (typeof parts)[number] | (typeof furtherParts)[number]
 
 export const fastLatencyMs = 20
@@ -111,6 +114,8 @@ export class Suite {
     if (this.#isWanted('loop')) await this.#loop(ours)
     if (this.#isWanted('settings')) await this.#settings()
     if (this.#isWanted('growth')) await this.#growth(ours)
+    if (this.#isWanted('followers')) await this.#followers(ours)
+    if (this.#isWanted('paging')) await this.#paging()
     return this.#groups
   }
 
@@ -332,6 +337,30 @@ export class Suite {
         }
       })
     this.#add('settings', 'other settings', loadColumns, questions)
+  }
+
+  async #followers(ours: DqliteSystem): Promise<void> {
+    const questions: Question[] = []
+    const times = { warmupSeconds: 1, seconds: Math.max(1, this.#options.seconds / 2) }
+    await this.#withClusters([ours], async (system) => {
+      await setUpTable(system.cluster.addresses, 'bench', followersRows)
+      for (const { title, load } of followerCases)
+        questions.push(
+          await this.#inTurn(title, readers, ({ oneClient }) => measureReads(system, { ...load, ...times, oneClient })),
+        )
+    })
+    this.#add('followers', 'reads at followers', followersColumns, questions)
+  }
+
+  async #paging(): Promise<void> {
+    const questions: Question[] = []
+    const times = { warmupSeconds: 0.5, seconds: this.#options.seconds }
+    await this.#withClusters(pagingSystems, async (...running) => {
+      for (const { cluster } of running) await setUpTable(cluster.addresses, 'bench', pagingRows)
+      for (const one of pagingCases)
+        questions.push(await this.#inTurn(titleOf(one), running, (each) => measurePaging(each, { ...one, ...times })))
+    })
+    this.#add('paging', 'pages on disk', pagingColumns, questions)
   }
 
   /** With default timing, and with that for a network of 20 ms: clusters of their own, which lose their leaders. */

@@ -4,7 +4,7 @@
  */
 
 /** How a figure is shown. */
-export type Unit = 'count' | 'ms' | 'seconds' | 'MB' | 'KiB' | 'cpus'
+export type Unit = 'count' | 'µs' | 'ms' | 'seconds' | 'MB' | 'KiB' | 'cpus'
 
 export interface Column {
   readonly key: string

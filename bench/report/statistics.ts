@@ -32,6 +32,8 @@ export function formatFigure(value: number, unit: Unit): string {
   switch (unit) {
     case 'count':
       return Math.round(value).toLocaleString('en-US')
+    case 'µs':
+      return value >= 10 ? formatFigure(value, 'count') : value.toFixed(1)
     case 'ms':
       return value >= 100 ? Math.round(value).toLocaleString('en-US') : value >= 1 ? value.toFixed(1) : value.toFixed(3)
     case 'seconds':

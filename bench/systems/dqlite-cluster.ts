@@ -7,6 +7,7 @@ import path from 'node:path'
 import { joinAll } from '../../lib/cli/local-cluster.js'
 import { cliPath, freePorts, NodeProcess, type NodeProcessOptions } from '../../lib/cli/node-process.js'
 import { Client } from '../../lib/client/client.js'
+import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
 import { cleanUp } from '../clean-up.js'
 
 export interface DqliteSystem {
@@ -83,6 +84,16 @@ export class DqliteCluster {
     try {
       const { address } = await client.leader()
       return this.#nodes.find((node) => node.options.address === address)!
+    } finally {
+      await client.close()
+    }
+  }
+
+  /** What each of our nodes says of itself. */
+  async metrics(): Promise<NodeMetrics[]> {
+    const client = this.connect()
+    try {
+      return await Promise.all(this.addresses.map(async (address) => (await client.metrics({ address }))!))
     } finally {
       await client.close()
     }

@@ -1,7 +1,7 @@
 /** Ours and C dqlite's under load, by the Go generator, the light one, or our own client. */
 import { DqliteCluster, type DqliteSystem } from './dqlite-cluster.js'
 import { goLoad, lightLoad } from './generator.js'
-import { ownLoad, setUpTable } from './own-load.js'
+import { ownLoad, setUpTable, type OwnLoad } from './own-load.js'
 import type { LoadOptions, LoadResult, RunningSystem } from './system.js'
 
 export class RunningDqlite implements RunningSystem {
@@ -36,7 +36,7 @@ export class RunningDqlite implements RunningSystem {
     return goLoad(this.#loadgen, ['--addr', addresses.join()], options)
   }
 
-  runOwn(options: LoadOptions, databases: readonly string[]): Promise<LoadResult> {
+  runOwn(options: OwnLoad, databases: readonly string[]): Promise<LoadResult> {
     return ownLoad({ ...options, addresses: this.cluster.addresses, databases })
   }
 

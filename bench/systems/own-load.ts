@@ -1,12 +1,14 @@
 /**
  * The load generator on our own client, in a process of its own so that it shares no loop with anybody. The statements
- * of the Go generator, and what that one does not offer: transactions of ten statements, and several databases.
+ * of the Go generator, and what that one does not offer: transactions of ten statements, several databases, and reads
+ * whose answers are checked, also at followers.
  */
 import { fork } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import type { ClientOptions } from '../../lib/client/client-options.js'
 import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { cleanUp } from '../clean-up.js'
@@ -20,7 +22,20 @@ import {
   type LoadResult,
 } from './system.js'
 
-export interface OwnLoadOptions extends LoadOptions {
+/** Of a table that was set up with so many rows: any one of them by its key, or a sum over all. */
+export interface CheckedRead {
+  readonly of: 'key' | 'sum'
+  readonly rows: number
+}
+
+export interface OwnLoad extends LoadOptions {
+  /** What a select is; a wrong answer ends the run. */
+  readonly read?: CheckedRead
+  /** All share one client with these options, as the calls of one program do. */
+  readonly oneClient?: Pick<ClientOptions, 'readFrom' | 'staleMsMax'>
+}
+
+export interface OwnLoadOptions extends OwnLoad {
   readonly addresses: readonly string[]
   /** Clients take them in turn. */
   readonly databases: readonly string[]
@@ -28,28 +43,40 @@ export interface OwnLoadOptions extends LoadOptions {
 
 export const insertRow = 'INSERT INTO kv (key, value) VALUES (?, ?)'
 export const selectRow = 'SELECT value FROM kv WHERE key = ?'
+const sumRows = 'SELECT sum(rowid) AS value FROM kv'
 export const keyOf = (row: number) => `k${String(row).padStart(8, '0')}`
 export const createTable = 'CREATE TABLE kv (key TEXT PRIMARY KEY, value BLOB)'
 /** Rows from the first parameter to below the second. */
 export const fillTable = `WITH RECURSIVE c(i) AS (SELECT ? UNION ALL SELECT i + 1 FROM c WHERE i + 1 < ?)
   INSERT INTO kv SELECT printf('k%08d', i), CAST(printf('%0${valueBytes}d', i) AS BLOB) FROM c`
 
-export async function setUpTable(addresses: readonly string[], database: string): Promise<void> {
+export async function setUpTable(addresses: readonly string[], database: string, rows = preloadedRows): Promise<void> {
   const client = new Client({ addresses, database })
   try {
     await client.exec('DROP TABLE IF EXISTS kv')
     await client.exec(createTable)
-    for (let row = 0; row < preloadedRows; row += 1000) await client.exec(fillTable, [row, row + 1000])
+    for (let row = 0; row < rows; row += 1000) await client.exec(fillTable, [row, row + 1000])
   } finally {
     await client.close()
   }
 }
 
+const decoder = new TextDecoder()
 const randomKey = () => keyOf(Math.floor(Math.random() * preloadedRows))
 
+export async function readChecked(client: Pick<Client, 'query'>, { of, rows }: CheckedRead): Promise<void> {
+  const row = Math.floor(Math.random() * rows)
+  const [answer] = await (of === 'key' ? client.query(selectRow, [keyOf(row)]) : client.query(sumRows))
+  const value = answer?.['value']
+  const found = value instanceof Uint8Array ? Number(decoder.decode(value)) : value
+  const expected = of === 'key' ? row : (rows * (rows + 1)) / 2
+  if (found !== expected) throw new Error(`a read has given ${String(found)} instead of ${expected}`)
+}
+
 /** One request of a client; `n` has not been used before. */
-async function request(client: Client, { kind }: LoadOptions, name: string, n: number, value: Uint8Array) {
-  if (kind === 'select' || (kind === 'mixed' && Math.random() * 100 < readPercent))
+async function request(client: Client, { kind, read }: OwnLoad, name: string, n: number, value: Uint8Array) {
+  if (kind === 'select' && read !== undefined) await readChecked(client, read)
+  else if (kind === 'select' || (kind === 'mixed' && Math.random() * 100 < readPercent))
     await client.query(selectRow, [randomKey()])
   else if (kind === 'transaction')
     await client.transaction(async (tx) => {
@@ -58,8 +85,8 @@ async function request(client: Client, { kind }: LoadOptions, name: string, n: n
   else await client.exec(insertRow, [`${name}-${n}`, value])
 }
 
-async function worker(name: string, database: string, options: OwnLoadOptions) {
-  const client = new Client({ addresses: options.addresses, database, sessionsMax: 1 })
+async function worker(name: string, database: string, options: OwnLoadOptions, shared: Client | undefined) {
+  const client = shared ?? new Client({ addresses: options.addresses, database, sessionsMax: 1 })
   const latenciesMs: number[] = []
   let busy = 0
   let errors = 0
@@ -89,7 +116,7 @@ async function worker(name: string, database: string, options: OwnLoadOptions) {
       if (endedMs >= fromMs && endedMs <= toMs) latenciesMs.push(endedMs - beganMs)
     }
   } finally {
-    await client.close()
+    if (client !== shared) await client.close()
   }
   return { latenciesMs, busy, errors }
 }
@@ -97,10 +124,12 @@ async function worker(name: string, database: string, options: OwnLoadOptions) {
 /** In the child: every client, then one message with the figures. */
 async function loadHere(options: OwnLoadOptions): Promise<LoadResult> {
   const run = randomBytes(6).toString('hex')
-  const { clients, databases } = options
+  const { addresses, clients, databases, oneClient } = options
+  const shared = oneClient && new Client({ addresses, database: databases[0]!, sessionsMax: clients, ...oneClient })
   const results = await Promise.all(
-    Array.from({ length: clients }, (_, i) => worker(`${run}-${i}`, databases[i % databases.length]!, options)),
+    Array.from({ length: clients }, (_, i) => worker(`${run}-${i}`, databases[i % databases.length]!, options, shared)),
   )
+  await shared?.close()
   const latenciesMs = results.flatMap((result) => result.latenciesMs).sort((a, b) => a - b)
   return {
     opsPerSecond: latenciesMs.length / options.seconds,

@@ -3,7 +3,7 @@ import { limitsOf } from '../../lib/simulator/window.js'
 import type { DqliteSystem } from '../systems/dqlite-cluster.js'
 import type { LoadCase } from './load.js'
 
-const withLimits = (name: string, limits: Readonly<Record<string, number>>): DqliteSystem => ({
+export const withLimits = (name: string, limits: Readonly<Record<string, number>>): DqliteSystem => ({
   name,
   flags: Object.entries(limits).map(([limit, value]) => `--set=${limit}=${value}`),
 })
