@@ -22,7 +22,7 @@ export interface Script {
 const space = /\s+|--[^\n]*(?:\n|$)|\/\*[^]*?\*\//y
 const token = /(?:'[^']*'){1,1000}|"[^"]*"|`[^`]*`|\[[^\]]*\]|[\w$\x80-\uffff]+|\S/y
 const opener = /^(?:['"`[]|\/\*)/
-const command = /\.[^\n;]*/y
+const command = /\.[^\r\n;]*/y
 
 function matchAt(pattern: RegExp, text: string, at: number): string | undefined {
   pattern.lastIndex = at
@@ -122,8 +122,26 @@ export async function piecesOf(chunks: AsyncIterable<Buffer>, source: string): P
   return pieces
 }
 
+/**
+ * To SQLite only LF ends a comment: of a script whose lines end with CR, all behind the first `--` would be passed over, be it
+ * the WHERE of a DELETE. Such a script is one line. Later ones are left alone: in a dump any text may have CR.
+ */
+function checkLineEnds(first: Buffer): void {
+  const lineFeed = first.indexOf('\n')
+  const line = first.subarray(0, lineFeed < 0 ? first.length : lineFeed)
+  const comment = line.indexOf('--')
+  const end = comment < 0 ? -1 : line.indexOf('\r', comment)
+  if (end < 0 || line.subarray(end).toString().trim() === '') return
+  const number = line.subarray(0, end).toString().split('\r').length
+  throw new DqliteError(
+    'BAD_PARAMETER',
+    `line ${number} ends with CR alone, which ends no comment (--): save the script with LF or CRLF`,
+  )
+}
+
 /** The last statement needs no semicolon. Throws `ifIncomplete`, behind all the others, if it is not complete even so. */
 export function* itemsOf(pieces: readonly Buffer[], ifIncomplete: string): Generator<ScriptItem> {
+  if (pieces[0] !== undefined) checkLineEnds(pieces[0])
   let text = ''
   let restLength = 0
   for (const piece of pieces) {

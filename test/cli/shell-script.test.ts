@@ -265,6 +265,15 @@ test.serial('a CSV file with semicolons or tabs between its cells is refused, no
   t.is(await said('"a;b",c;d\n1;2,3\t4\n'), 'a;b,c;d\n1;2,3\t4\n')
 })
 
+test.serial('a script whose lines end with CR alone is refused where a comment would swallow them', async (t) => {
+  const script = 'CREATE TABLE t (a);\r\r-- all but one\rDELETE FROM t\rWHERE a > 1;\r'
+  for (const whole of [script, `${script}\n`])
+    t.regex((await runHere('cr', whole)).failure, /^line 3 ends with CR alone.*LF or CRLF/)
+  t.regex(await withFile(t, 'cr', script, '.read FILE'), /line 3 ends with CR alone/)
+  t.deepEqual(await runHere('cr', '.tables\rSELECT 1 AS a;\r-- the end\r'), { output: 'a\n1\n', failure: '' })
+  t.is((await runHere('cr', "-- one\r\r\nSELECT hex('--\r.') AS a")).output, 'a\n2D2D0D2E\n')
+})
+
 test.serial('a blank line of a CSV file is no row, unless there is only one column', async (t) => {
   const script = '.import FILE t; SELECT count(*) AS n FROM t'
   t.is(await withFile(t, 'blank', '\ufeffa,b\r\n1,2\r\n\r\n \t\r\n,\r\n\r\n', script), 'n\n2\n')
