@@ -23,6 +23,8 @@ const space = /\s+|--[^\n]*(?:\n|$)|\/\*[^]*?\*\//y
 const token = /(?:'[^']*'){1,1000}|"[^"]*"|`[^`]*`|\[[^\]]*\]|[\w$\x80-\uffff]+|\S/y
 const opener = /^(?:['"`[]|\/\*)/
 const command = /\.[^\r\n;]*/y
+/** Between statements, as in SQLite's own shell. */
+const remark = /#[^\r\n]*/y
 
 function matchAt(pattern: RegExp, text: string, at: number): string | undefined {
   pattern.lastIndex = at
@@ -36,6 +38,8 @@ export function cutScript(text: string): Script {
     at = skipSpace(text, at)
     if (text[at] === ';') {
       at++
+    } else if (text[at] === '#') {
+      at += matchAt(remark, text, at)!.length
     } else if (text[at] === '.') {
       const line = matchAt(command, text, at)!
       items.push({ kind: 'command', text: line.trim() })

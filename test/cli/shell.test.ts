@@ -48,6 +48,11 @@ test('a command is a line, or up to a semicolon', (t) => {
   ])
 })
 
+test('between statements # begins a comment', (t) => {
+  t.deepEqual(texts("#!/bin/x\n# it's; .one\r\nSELECT '\n#'; # two\r.tables\n#"), ["SELECT '\n#'", '.tables'])
+  t.is(cutScript('# the end').rest, '')
+})
+
 test('a script is the same, whatever chunks it comes in', async (t) => {
   const script =
     "\ufeff.tables\nSELECT 'é;\n\ufeff日' -- ;\n;/*\n;*/CREATE TRIGGER x BEGIN\nSELECT 1;\nEND;\nSELECT\n.5"
