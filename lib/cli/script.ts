@@ -2,6 +2,7 @@
  * Cuts a script into statements and commands: SQL ends at a semicolon outside of texts, comments and trigger bodies, a
  * command of the shell begins with a dot and ends with its line. Does not know what they mean, nor who types them.
  */
+import assert from 'node:assert/strict'
 import { isUtf8 } from 'node:buffer'
 import { DqliteError } from '../errors.js'
 
@@ -121,9 +122,27 @@ export async function piecesOf(chunks: AsyncIterable<Buffer>, source: string): P
   pieces.push(Buffer.concat(begun))
   // Without its mark, UTF-16 of plain letters is valid UTF-8.
   if (pieces.some((piece) => piece.includes(0)))
-    throw new DqliteError('BAD_PARAMETER', `${source} has NUL bytes: it is no text, or UTF-16, which iconv converts`)
-  if (!pieces.every(isUtf8)) throw new DqliteError('BAD_PARAMETER', `${source} is not UTF-8; iconv converts it`)
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      `${source} has NUL bytes: it is no text, or UTF-16, which iconv -f UTF-16 -t UTF-8 converts`,
+    )
+  if (!pieces.every(isUtf8))
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      `${source} is not UTF-8 in line ${firstLineNotUtf8(pieces)}; save it as UTF-8, or convert it, for example by iconv -f WINDOWS-1252 -t UTF-8`,
+    )
   return pieces
+}
+
+function firstLineNotUtf8(pieces: readonly Buffer[]): number {
+  let before = 0
+  for (const piece of pieces) {
+    const lines = piece.toString('latin1').split(/\r\n?|\n/)
+    const at = isUtf8(piece) ? -1 : lines.findIndex((line) => !isUtf8(Buffer.from(line, 'latin1')))
+    if (at >= 0) return before + at + 1
+    before += lines.length - 1
+  }
+  assert.fail('one of them is not')
 }
 
 /**

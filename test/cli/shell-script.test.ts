@@ -291,6 +291,11 @@ test.serial('a first line of a CSV file that does not fit says where', async (t)
   t.regex(await withFile(t, 'heads', 'a ,b\n1,2\n', script), /the column "a ", which table t does not have/)
 })
 
+test('a file that is not UTF-8 is refused with its line, whatever chunks it comes in', async (t) => {
+  const chunks = [Buffer.from('é\n\nb'), Buffer.from('\r\nc\rd\nMüller\nü', 'latin1')]
+  await t.throwsAsync(piecesOf(Readable.from(chunks), 'it'), { message: /not UTF-8 in line 6.*iconv -f/ })
+})
+
 test.serial('a file in UTF-16 is refused as that, with or without its mark', async (t) => {
   for (const mark of ['', '\ufeff'])
     for (const [text, script] of [
