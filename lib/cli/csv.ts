@@ -5,7 +5,8 @@ import { DqliteError } from '../errors.js'
 
 // What a cell has outside of quotes; then what ends it.
 const rest = /([^",\r\n]*)(,|\r\n|\n|\r|$)/y
-const otherSeparator = /[^",\r\n;\t]*([;\t])/y
+const otherSeparator = /[^",\r\n;\t|]*([;\t|])/y
+const separatorNames: Readonly<Record<string, string>> = { ';': 'semicolons', '\t': 'tabs' }
 const lineEnd = /\r\n?|\n/
 
 /** Behind the quotes that open here, with "" for a quote in them; else here. A pattern would need stack for each "". */
@@ -29,7 +30,7 @@ function checkSeparator(text: string): void {
   if (found !== undefined)
     throw new DqliteError(
       'BAD_PARAMETER',
-      `CSV line 1: cells are separated by ${found === ';' ? 'semicolons' : 'tabs'}; save the file with commas, or put the first name in quotes if it has one in it`,
+      `CSV line 1: cells are separated by ${separatorNames[found] ?? found}; save the file with commas, or put the first name in quotes if it has one in it`,
     )
 }
 
@@ -50,7 +51,7 @@ export function parseCsv(text: string): CsvRow[] {
       const line = text.slice(0, at).split(lineEnd).length
       throw new DqliteError(
         'BAD_PARAMETER',
-        `CSV line ${line}: a quote that is not closed, or not at the edge of a cell`,
+        `CSV line ${line}: a quote that is not closed, or not at the edge of a cell; a cell with a quote in it stands in quotes, with that one doubled and no space around them`,
       )
     }
     const [whole, bare, end] = found

@@ -12,6 +12,8 @@ import { lineOf, type CsvRow } from './csv.js'
 /** What servers before 1.12 take in one statement (client-protocol §4.2). */
 export const valuesMax = 255
 
+const withoutTitle = 'remove what stands above the names'
+
 /**
  * The first row names the columns; a table that does not exist is made, of texts. Gives the number of other rows. An error
  * names the line of the file.
@@ -30,7 +32,10 @@ export async function importRows(
   const named = new Set<string>()
   const columns = head.map((name, i) => {
     if (name === null)
-      throw new DqliteError('BAD_PARAMETER', `the first line must name the columns; column ${i + 1} has no name`)
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        `the first line must name the columns; column ${i + 1} has no name: give it one, or ${withoutTitle}`,
+      )
     // SQLite would take the first and drop the other without a word. It knows no case beyond ASCII.
     const folded = name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
     if (named.has(folded)) throw new DqliteError('BAD_PARAMETER', `the first line names the column ${name} twice`)
@@ -43,7 +48,7 @@ export async function importRows(
     else if (!isBlank(row))
       throw new DqliteError(
         'BAD_PARAMETER',
-        `line ${lineOf(all, row)} has ${row.length} cells, the first line names ${head.length}`,
+        `line ${lineOf(all, row)} has ${row.length} cells, the first line names ${head.length}${head.length === 1 ? `: put a cell with commas in quotes, or ${withoutTitle}` : ''}`,
       )
   }
   const marks = `(${columns.map(() => '?').join(', ')})`

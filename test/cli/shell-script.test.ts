@@ -296,6 +296,17 @@ test('a file that is not UTF-8 is refused with its line, whatever chunks it come
   await t.throwsAsync(piecesOf(Readable.from(chunks), 'it'), { message: /not UTF-8 in line 6.*iconv -f/ })
 })
 
+test.serial('a CSV file as sqlite3 lists rows, with | between them, is not taken for one column', async (t) => {
+  const said = (csv: string) => withFile(t, 'bars', csv, '.import FILE t; SELECT * FROM t')
+  t.regex(await said('id|name\n1|Ada\n'), /line 1: cells are separated by \|/)
+  t.is(await said('"a|b",c|d\n1|2,3\n'), 'a|b,c|d\n1|2,3\n')
+})
+
+test.serial('what stands above the names of a CSV file is to be removed, and its refusal says so', async (t) => {
+  for (const above of ['Sales\n', 'Sales,\n', '\n', 'sep=,\n'])
+    t.regex(await withFile(t, 'titles', `${above}a,b\n1,2\n`, '.import FILE t'), /remove what stands above the names/)
+})
+
 test.serial('a file in UTF-16 is refused as that, with or without its mark', async (t) => {
   for (const mark of ['', '\ufeff'])
     for (const [text, script] of [
