@@ -10,6 +10,7 @@
  *
  * Files are replaced as a whole. Does not know when a member joins, nor the engine's own files.
  */
+import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { open, readdir, readFile, rename, rm, unlink } from 'node:fs/promises'
 import path from 'node:path'
@@ -55,7 +56,7 @@ export async function readIdentity(dir: string): Promise<Identity | undefined> {
   if (typeof id !== 'bigint' || id < 1n || id > idMax || typeof address !== 'string' || address === '')
     throw new DqliteError(
       'DATA_CORRUPT',
-      `${file} does not say ID and Address; put back a copy, or write these two lines`,
+      `${file} does not say ID and Address; put back a copy, or write these two lines, the ID without quotes`,
     )
   return { id, address }
 }
@@ -77,22 +78,26 @@ export async function renewIdentity(dir: string): Promise<void> {
 }
 
 /** The members as they were last seen; empty if that is not known. An ID of 0 is a member whose id is not known. */
-export const readMembers = (dir: string): Promise<Server[]> => readMembersFile(path.join(dir, clusterFile))
+export const readMembers = (dir: string): Promise<Server[]> =>
+  readMembersFile(path.join(dir, clusterFile)).catch((error: unknown) => {
+    if (!(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') throw error
+    throw new DqliteError('DATA_CORRUPT', `${error.message}; the file may be deleted: it is written again`)
+  })
 
 /** The same from a file of any name: what go-dqlite calls a store. */
 export async function readMembersFile(file: string): Promise<Server[]> {
   const content = await readYaml(file)
   if (content === undefined || content === null) return []
   if (!Array.isArray(content))
-    throw new DqliteError('DATA_CORRUPT', `${file} is not a list of members; it may be deleted: it is written again`)
-  return content.map((each: unknown) => {
+    throw new DqliteError('DATA_CORRUPT', `${file} is not a list, whose members each begin with "- ID:"`)
+  return content.map((each: unknown, i) => {
+    const needs = (what: string): DqliteError =>
+      new DqliteError('DATA_CORRUPT', `${file}: member ${i + 1} needs ${what}`)
     const { ID: id, Address: address, Role: code = 0n } = (each ?? {}) as Record<string, unknown>
     const role = typeof code === 'bigint' ? roles[Number(code)] : undefined
-    if (typeof id !== 'bigint' || id < 0n || id > idMax || typeof address !== 'string' || role === undefined)
-      throw new DqliteError(
-        'DATA_CORRUPT',
-        `${file} has a member without ID, Address and Role; the file may be deleted: it is written again`,
-      )
+    if (typeof id !== 'bigint' || id < 0n || id > idMax) throw needs('ID, a number without quotes (0: not known)')
+    if (typeof address !== 'string') throw needs('Address, as HOST:PORT')
+    if (role === undefined) throw needs('Role 0, 1 or 2, without quotes')
     return { id, address, role }
   })
 }
@@ -136,9 +141,9 @@ export async function removeTemporaryFiles(dir: string): Promise<void> {
 
 // ------------------------------------------------------------------------------------------------------ files
 
-async function readIfThere(file: string): Promise<string | undefined> {
+async function readIfThere(file: string): Promise<Buffer | undefined> {
   try {
-    return await readFile(file, 'utf8')
+    return await readFile(file)
   } catch (cause) {
     if ((cause as NodeJS.ErrnoException).code === 'ENOENT') return undefined
     throw failed('read', file, cause)
@@ -146,16 +151,26 @@ async function readIfThere(file: string): Promise<string | undefined> {
 }
 
 async function readYaml(file: string): Promise<unknown> {
-  const text = await readIfThere(file)
-  if (text === undefined) return undefined
+  const bytes = await readIfThere(file)
+  if (bytes === undefined) return undefined
+  // Without its mark, UTF-16 of plain letters is valid UTF-8.
+  if (!isUtf8(bytes) || bytes.includes(0))
+    throw new DqliteError(
+      'DATA_CORRUPT',
+      `${file} is not YAML: it is damaged, or in another encoding (save it as UTF-8)`,
+    )
+  // The parser does not take a list behind a mark of the byte order, nor CR alone for a line's end (YAML 1.2 §5.4).
+  const text = bytes
+    .toString()
+    .replace(/^\ufeff/, '')
+    .replaceAll(/\r\n?/g, '\n')
   const { parse } = await yaml()
   try {
-    // The parser does not take a list behind a mark of the byte order.
-    return parse(text.replace(/^\ufeff/, ''), { intAsBigInt: true, logLevel: 'error' }) as unknown
+    return parse(text, { intAsBigInt: true, logLevel: 'error' }) as unknown
   } catch (cause) {
-    throw new DqliteError('DATA_CORRUPT', `${file} is not YAML: ${(cause as Error).message.split('\n', 1)[0]}`, {
-      cause,
-    })
+    // Without the lines of the file that follow, and so without a cause: it may be another one, with secrets.
+    const [why] = (cause as Error).message.split(/:?\n/, 1)
+    throw new DqliteError('DATA_CORRUPT', `${file} is not YAML: ${why}`)
   }
 }
 

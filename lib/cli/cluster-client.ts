@@ -75,7 +75,7 @@ export async function addressesFrom({ servers, addresses }: ClusterFlags): Promi
   const { readMembersFile } = await import('../app/identity.js')
   const members = await readMembersFile(file).catch((cause: unknown) => {
     if (!(cause instanceof DqliteError) || cause.code !== 'DATA_CORRUPT') throw cause
-    throw new DqliteError('BAD_OPTION', `${file} is no list of members, as a cluster.yaml is`)
+    throw new DqliteError('BAD_OPTION', `${file} is no list of members, as a cluster.yaml is`, { cause })
   })
   if (members.length === 0)
     throw new DqliteError('BAD_OPTION', `${file} is missing or names no members; it should be a cluster.yaml`)

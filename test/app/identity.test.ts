@@ -13,6 +13,7 @@ import {
   writeIdentity,
   writeMembers,
 } from '../../lib/app/identity.js'
+import { addressesFrom } from '../../lib/cli/cluster-client.js'
 import { freeAddresses, openApp, temporaryRoot } from './support.js'
 
 test('an identity is three lines, its id 64 bits, its file nobody else’s business', async (t) => {
@@ -37,6 +38,35 @@ test('members are read as an editor of Windows saves them', async (t) => {
   const dir = temporaryRoot(t)
   writeFileSync(path.join(dir, 'cluster.yaml'), '\ufeff- ID: 7\r\n  Address: a:1\r\n  Role: 1\r\n')
   t.deepEqual(await readMembers(dir), [{ id: 7n, address: 'a:1', role: 'standby' }])
+})
+
+test('a CR alone ends a line of YAML, and a comment', async (t) => {
+  const dir = temporaryRoot(t)
+  writeFileSync(path.join(dir, 'cluster.yaml'), '- ID: 7\n  Address: a:1 # first\r- ID: 8\r  Address: b:1\r')
+  t.deepEqual(
+    (await readMembers(dir)).map(({ address }) => address),
+    ['a:1', 'b:1'],
+  )
+})
+
+test('a list of members that cannot be read says why, and only that of a directory that it may be deleted', async (t) => {
+  const dir = temporaryRoot(t)
+  const file = path.join(dir, 'cluster.yaml')
+  const first = '- ID: 1\n  Address: a:1\n'
+  for (const [content, why] of [
+    [Buffer.from('- ID: 1\n  Address: /run/müller\n', 'latin1'), /save it as UTF-8/],
+    [Buffer.from(first, 'utf16le'), /save it as UTF-8/],
+    [`${first}- ID: "2"\n  Address: b:1\n`, /member 2 needs ID/],
+    [`${first}- ID: 2\n  address: b:1\n`, /member 2 needs Address/],
+    [`${first}  Role: voter\n`, /member 1 needs Role/],
+    [`${first}\tRole: 0\n`, /not YAML.* line 3, column 1$/],
+  ] as const) {
+    writeFileSync(file, content)
+    const { cause } = await t.throwsAsync(addressesFrom({ servers: `file://${file}` }), { code: 'BAD_OPTION' })
+    t.regex(String(cause), why)
+    t.notRegex(String(cause), /deleted/)
+    await t.throwsAsync(readMembers(dir), { code: 'DATA_CORRUPT', message: /may be deleted/ })
+  }
 })
 
 test('members are a list with the numbers of go-dqlite for roles', async (t) => {
