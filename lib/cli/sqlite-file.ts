@@ -178,7 +178,10 @@ export async function logBeside(file: string): Promise<string | undefined> {
 
 function checkHeader(file: string, header: Buffer): void {
   if (header.length < 512 || header.toString('latin1', 0, 15) !== 'SQLite format 3')
-    throw new DqliteError('BAD_PARAMETER', `${file} is no SQLite database`)
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      `${file} is no SQLite database; unpack it if it is compressed, and read SQL with dqlite shell … DATABASE < ${file}`,
+    )
   if (pageBytesOf(header) !== enginePageBytes)
     throw new DqliteError(
       'BAD_PARAMETER',

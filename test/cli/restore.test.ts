@@ -241,6 +241,11 @@ test('a checksum that cannot be read is not taken for none', async (t) => {
   t.regex(await failureOf(address, file, 'copy'), /cannot read .*source\.db\.sha256/)
 })
 
+test('who restores a dump in SQL is told what reads it', async (t) => {
+  const dump = Buffer.from('BEGIN;\nCREATE TABLE t (a);\nCOMMIT;\n')
+  await t.throwsAsync(SqliteFile.open('a.sql', dump.length, [dump]), { message: /dqlite shell .* < a\.sql/ })
+})
+
 test('a schema that is not UTF-8 is refused, not changed', async (t) => {
   const { dir, address } = await start(t)
   await using source = await connect({ addresses: [address], database: 'source' })
