@@ -66,7 +66,10 @@ async function checkName(file: string, flags: BackupFlags): Promise<void> {
   // What is there is replaced, not written to: a link or a device would be lost.
   const known = lstatSync(file, { throwIfNoEntry: false })
   if (known !== undefined && !known.isFile())
-    throw new DqliteError('BAD_PARAMETER', `${file} is no plain file; a backup needs a name of its own`)
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      `${file} is no plain file; a backup needs a name of its own, or --keep N to be one of N in a directory`,
+    )
   if (known !== undefined && flags.force !== true)
     throw new DqliteError('BAD_PARAMETER', `${file} exists; --force replaces it`)
   const log = await logBeside(file)

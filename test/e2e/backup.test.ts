@@ -18,6 +18,7 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
+import { backup } from '../../lib/cli/backup.js'
 import { BackupSeries } from '../../lib/cli/backup-series.js'
 import { cliPath, freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/index.js'
@@ -327,6 +328,10 @@ test('backup --keep removes the oldest of its own names once it has a new one, a
   )
   t.deepEqual(readdirSync(dir).sort(), [...staying, name, `${name}.sha256`].sort())
   t.regex(stderr, /app-2999.* is the clock right/)
+})
+
+test('a backup into a directory is told of --keep', async (t) => {
+  await t.throwsAsync(backup('app', temporaryDirectory(t), {}), { code: 'BAD_PARAMETER', message: /--keep N/ })
 })
 
 test('two backups that end at once do not remove each other', async (t) => {
