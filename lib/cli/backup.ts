@@ -24,6 +24,7 @@ import { say, tell } from './output.js'
 import { BackupSeries } from './backup-series.js'
 import { comeLast, BackupPace } from './backup-pace.js'
 import { Progress } from './progress-bar.js'
+import { isPart } from './restore-parts.js'
 import { functionsQuery, logBeside, type MembersFunctions, SqliteFile } from './sqlite-file.js'
 import { mergeWal } from './wal-merge.js'
 
@@ -274,7 +275,7 @@ async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work:
     let sha256: string
     try {
       sha256 = await write(handle, bytes, work)
-      await check(handle, { partial, byteLength: bytes.length, sha256, work })
+      await check(handle, { partial, byteLength: bytes.length, sha256, isInSeries, work })
     } finally {
       await handle.close()
     }
@@ -321,11 +322,12 @@ interface Written {
   readonly partial: string
   readonly byteLength: number
   readonly sha256: string
+  readonly isInSeries: boolean
   readonly work: Work
 }
 
 /** That the file has what was written to it, and SQLite nothing to say against it. */
-async function check(handle: FileHandle, { partial, byteLength, sha256, work }: Written): Promise<void> {
+async function check(handle: FileHandle, { partial, byteLength, sha256, isInSeries, work }: Written): Promise<void> {
   const hash = createHash('sha256')
   const opened = await SqliteFile.open(partial, byteLength, readAgain(handle, hash, work))
   try {
@@ -334,9 +336,23 @@ async function check(handle: FileHandle, { partial, byteLength, sha256, work }: 
     const problem = await opened.problem(work.functions)
     if (problem !== undefined)
       throw new DqliteError('DATA_CORRUPT', `the database is damaged at the member, no backup was written: ${problem}`)
+    // Not written at all: it would count as one of those that are kept, if not now then in the next run.
+    if (isInSeries && !(await hasTable(opened)))
+      throw new DqliteError(
+        'UNKNOWN_DATABASE',
+        'the database has no table: was it emptied, or is this another cluster? No backup was written, and none was removed; without --keep it is copied as it is',
+      )
   } finally {
     await opened.close()
   }
+}
+
+/** Of the application's: not what SQLite, writes with a key, or a restore that was cut short have left. */
+async function hasTable(file: SqliteFile): Promise<boolean> {
+  const query =
+    "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name <> 'dqlite_keys'"
+  for await (const [name] of file.rows(query)) if (!isPart(String(name))) return true
+  return false
 }
 
 /** One part after the other, each in the memory of the last. */

@@ -317,6 +317,13 @@ test('backup --keep removes the oldest of its own names once it has a new one, a
   t.deepEqual(readdirSync(dir).sort(), [...oldest, ...staying].sort())
 
   await using db = await connect({ addresses: cluster.addresses, database: 'app' })
+  // What SQLite and the client keep for themselves stays when all is dropped.
+  await db.exec('CREATE TABLE gone (id INTEGER PRIMARY KEY AUTOINCREMENT)')
+  await db.exec('INSERT INTO gone VALUES (1)', [], { key: 'one' })
+  await db.exec('DROP TABLE gone')
+  await oneLine(t, /has no table.*none was removed/, ...args)
+  t.deepEqual(readdirSync(dir).sort(), [...oldest, ...staying].sort())
+
   await db.exec('CREATE TABLE t (x)')
   const { stdout, stderr } = await dqlite(...args)
   const { file, removed } = JSON.parse(stdout) as { file: string; removed: string[] }
