@@ -382,7 +382,10 @@ export class Membership {
     const commitIndex = states.find(({ id }) => id === identity.id)?.health?.commitIndex ?? Infinity
     const chosen = this.#placement.choose(performance.now(), candidates, commitIndex)
     if (chosen?.role === 'voter') {
-      onWarning(`leadership is handed over to member ${chosen.id}: leaderDomain is ${targets.leaderDomain}`)
+      onWarning(
+        `leadership is handed over to member ${chosen.id}: leaderDomain is ${targets.leaderDomain} here; ` +
+          'if this repeats, give all members the same leaderDomain, or see in the log of that member why it does not stay the leader',
+      )
       await client.transfer(chosen.id, { signal }).catch((error: unknown) => {
         // The end of our leadership is what was asked for.
         if (!signal.aborted) this.#warn(`leadership was not handed over: ${(error as Error).message}`)

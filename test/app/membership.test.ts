@@ -284,7 +284,7 @@ test.serial(
     await aWhile()
     await aWhile()
     t.deepEqual(told, [
-      'leadership is handed over to member 3: leaderDomain is 7',
+      'leadership is handed over to member 3: leaderDomain is 7 here; if this repeats, give all members the same leaderDomain, or see in the log of that member why it does not stay the leader',
       'leadership was not handed over: 3 did not take over',
     ])
   },
