@@ -6,7 +6,7 @@ import { mock } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
 import { App, type AppOptions, type MemberChange } from '../../lib/app/app.js'
 import { founderId, readMembers, writeIdentity, writeMembers } from '../../lib/app/identity.js'
-import type { DqliteError } from '../../lib/errors.js'
+import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
 import { allSee, freeAddresses, openApp, openApps, quick, temporaryRoot, until } from './support.js'
 
@@ -86,7 +86,12 @@ test("with readFrom follower each program's own member answers its queries, whet
   const db = leader!.db('t', { readFrom: 'follower' })
   await db.query('SELECT 1')
   const endless = 'WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n'
-  await t.throwsAsync(db.query(endless, [], { timeoutMs: 20 }))
+  await until(async () => {
+    const { code } = await t.throwsAsync(db.query(endless, [], { timeoutMs: 20 }), { instanceOf: DqliteError })
+    // If leadership moves meanwhile, a call whose time is over says what it was waiting for.
+    t.regex(code, /^(?:TIMEOUT|NO_LEADER|NOT_LEADER|LEADERSHIP_LOST)$/)
+    return code === 'TIMEOUT'
+  }, 'a query was cut')
   await until(async () => {
     await db.query('SELECT 1 AS here')
     return leader!.node.metrics().statements!.some(({ sql }) => sql.includes('here'))
