@@ -148,8 +148,16 @@ const shown: readonly Shown[] = [
   {
     page: 'members.md',
     with: 'leaderDomain: 1',
-    instead: ({ address }) => [["cluster: ['10.0.0.1:9001']", `address: '${address}'`]],
-    after: `\nawait app.ready(); const { failureDomain } = await app.cluster.describe(); await app.close()${hold('failureDomain === 2n')}`,
+    // It founds the cluster, and so leads until two more have come, of which one is in that domain.
+    instead: ({ address }) => [["cluster: ['10.0.0.1:9001']", `address: '${address}', ...quick`]],
+    before: () => `import { freeAddresses, until } from '../test/app/support.js'
+      const quick = { rolesAdjustmentMs: 20, offlineAfterMs: 100, handoverMs: 1 }\n`,
+    after: `\nconst join = (address, i) =>
+        App.open({ ...quick, dir: 'data' + i, address, cluster: [app.address], failureDomain: i, leaderDomain: 1 })
+      const [far, near] = await Promise.all((await freeAddresses(2)).map(join))
+      await until(() => near.node.status.state === 'leader', 'the member in that domain leads')
+      const { failureDomain } = await app.cluster.describe()
+      for (const each of [app, far, near]) await each.close()${hold('failureDomain === 1n')}`,
   },
   {
     page: 'members.md',
