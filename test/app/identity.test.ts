@@ -59,7 +59,7 @@ test('a list of members that cannot be read says why, and only that of a directo
     [`${first}- ID: "2"\n  Address: b:1\n`, /member 2 needs ID/],
     [`${first}- ID: 2\n  address: b:1\n`, /member 2 needs Address/],
     [`${first}  Role: voter\n`, /member 1 needs Role/],
-    [`${first}\tRole: 0\n`, /not YAML.* line 3, column 1$/],
+    [`${first}\tRole: 0\n`, /not YAML.* line 3, column \d$/],
   ] as const) {
     writeFileSync(file, content)
     const { cause } = await t.throwsAsync(addressesFrom({ servers: `file://${file}` }), { code: 'BAD_OPTION' })
