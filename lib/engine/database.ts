@@ -502,7 +502,8 @@ export class Database {
     const pages = this.#native.pages()
     this.#pagesKept = Math.max(this.#pagesKept, pages)
     const hasShrunk = before === 'more' && this.#pagesKept - pages >= shrunkPagesMin
-    const hasFramesWaiting = this.#native.framesToPageOut() >= this.#pageOutFramesMin
+    const framesMin = this.#pageOutFramesMin
+    const hasFramesWaiting = framesMin < Infinity && this.#native.framesToPageOut() >= framesMin
     if (this.#isCheckpointDue || !(hasShrunk || hasFramesWaiting)) return
     this.#isCheckpointDue = true
     setImmediate(this.#onCheckpointDue)
