@@ -14,7 +14,6 @@ import { DqliteError } from '../errors.js'
 import type { NodeLimits, ReadConsistency, SnapshotStrategy } from '../options.js'
 import type { Transport } from '../network/transport.js'
 import { isVoter } from '../raft/configuration.js'
-import { featureDiskFull } from '../raft/core.js'
 import { Raft, type RaftOptions, type RestoredState } from '../raft/raft.js'
 import type {
   Configuration,
@@ -258,8 +257,7 @@ export class RaftDriver implements Replicator {
       transport,
       directory,
       readBytesMax: limits.appendBytesMax,
-      // Members of ours say so by this bit; C's leave it 0.
-      takesLargeSnapshots: (to) => this.#raft.progress().some(({ id, features }) => id === to && (features & 1) !== 0),
+      takesLargeSnapshots: (to) => this.#raft.progress().some(({ id, mayBeC }) => id === to && !mayBeC),
       onUnreachable: (to) => this.onUnreachable(to),
       onUnread: (to) => this.#succession.ifUnread(to),
       onWarning: this.#options.onWarning,
@@ -431,7 +429,7 @@ export class RaftDriver implements Replicator {
   get isVoterFull(): boolean {
     if (!this.#isRunning()) return false
     const { configuration } = this.#raft
-    return this.#raft.progress().some(({ id, features }) => isVoter(configuration, id) && features & featureDiskFull)
+    return this.#raft.progress().some(({ id, hasFullDisk }) => isVoter(configuration, id) && hasFullDisk)
   }
 
   get #diskState(): DiskState {

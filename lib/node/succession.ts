@@ -4,7 +4,6 @@
  * out, nor the loop.
  */
 import { findServer, isVoter } from '../raft/configuration.js'
-import { featureDiskFull, featureForgetful } from '../raft/core.js'
 import type { Raft } from '../raft/raft.js'
 import type { ServerId } from '../raft/types.js'
 import type { DiskHealth } from './disk-health.js'
@@ -127,7 +126,7 @@ export class Succession {
     const heir = raft
       .progress()
       .filter(({ id, isHeard }) => id !== behind && isVoter(raft.configuration, id) && isHeard)
-      .filter(({ features }) => (features & (featureDiskFull | featureForgetful)) === 0)
+      .filter(({ hasFullDisk, isForgetful }) => !hasFullDisk && !isForgetful)
       .find(({ matchIndex }) => matchIndex >= raft.commitIndex)
     this.#handOver(heir?.id, 'the disk of this one is not readable', nowMs)
   }

@@ -53,6 +53,7 @@ import {
   tickLeader,
 } from './leader.js'
 import { hasCommittedInTerm } from './leadership.js'
+import type { Progress } from './progress.js'
 import { readIndex } from './questions.js'
 import type {
   Configuration,
@@ -74,6 +75,10 @@ import { indexMax, termMax } from './types.js'
 export type { RaftOptions, RestoredState } from './core.js'
 
 const nothing: readonly never[] = []
+
+type FollowerView = Readonly<
+  Pick<Progress, 'id' | 'matchIndex' | 'nextIndex' | 'state' | 'isHeard' | 'mayBeC' | 'hasFullDisk' | 'isForgetful'>
+>
 
 export class Raft {
   readonly id: ServerId
@@ -392,22 +397,17 @@ export class Raft {
   }
 
   /** Leader: what is known of every other server; else empty. */
-  progress(): readonly {
-    readonly id: ServerId
-    readonly matchIndex: Index
-    readonly nextIndex: Index
-    readonly state: 'probe' | 'replicate' | 'snapshot'
-    readonly features: number
-    readonly isHeard: boolean
-  }[] {
+  progress(): readonly FollowerView[] {
     return [...(this.#core.leadership?.others.values() ?? [])].map(
-      ({ id, matchIndex, nextIndex, state, features, isHeard }) => ({
+      ({ id, matchIndex, nextIndex, state, isHeard, mayBeC, hasFullDisk, isForgetful }) => ({
         id,
         matchIndex,
         nextIndex,
         state,
-        features,
         isHeard,
+        mayBeC,
+        hasFullDisk,
+        isForgetful,
       }),
     )
   }

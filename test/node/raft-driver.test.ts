@@ -2,7 +2,6 @@
 import test from 'ava'
 import { DqliteError } from '../../lib/errors.js'
 import type { RaftDriver } from '../../lib/node/raft-driver.js'
-import { featureDiskFull } from '../../lib/raft/core.js'
 import type { Envelope } from '../../lib/raft/types.js'
 import { driven, fate, settled, snapshotAt, tickMs } from '../support/driven.js'
 import { commandEntry } from '../support/entries.js'
@@ -229,14 +228,13 @@ test.serial(
   async (t) => {
     const { become, hand, steps, directory } = driven(t)
     directory.snapshots.openNewest = () => Promise.reject(broken)
-    const able = { matchIndex: 5, nextIndex: 6, state: 'replicate', features: 0, isHeard: true } as const
-    const others = [{}, {}, { matchIndex: 4 }, { isHeard: false }, { features: featureDiskFull }, {}].map(
-      (lack, i) => ({
-        ...able,
-        ...lack,
-        id: BigInt(2 + i),
-      }),
-    )
+    const well = { mayBeC: true, hasFullDisk: false, isForgetful: false }
+    const able = { matchIndex: 5, nextIndex: 6, state: 'replicate', isHeard: true, ...well } as const
+    const others = [{}, {}, { matchIndex: 4 }, { isHeard: false }, { hasFullDisk: true }, {}].map((lack, i) => ({
+      ...able,
+      ...lack,
+      id: BigInt(2 + i),
+    }))
     const servers = others.map(({ id }) => ({ id, address: `${id}`, role: id === 3n ? 'standby' : 'voter' }) as const)
     become({ state: 'leader', commitIndex: 5, configuration: { servers }, progress: () => others })
     const envelope = {
