@@ -5,7 +5,8 @@
 import { tmpdir } from 'node:os'
 import type { SqlValue } from '../codec/tuple.js'
 import type { Connection } from '../engine/connection.js'
-import { type Database, Engine } from '../engine/database.js'
+import { type Database, Engine, type PageFile } from '../engine/database.js'
+import { DqliteError } from '../errors.js'
 import { nodeLimits } from '../options.js'
 import type { EntryId, Index, Server, ServerId, Term } from '../raft/types.js'
 import { refuseForeign } from '../storage/diagnosis.js'
@@ -92,27 +93,47 @@ export async function inspect(dir: string, options: { readonly disk?: Disk } = {
 async function rebuild(content: DirectoryContent): Promise<DatabaseReport[]> {
   const engine = Engine.create()
   try {
-    engine.openPageFile(tmpdir(), memoryBytesMax)
-  } catch {
-    // Nowhere to write, as in a read-only container: what fits into memory can be looked at all the same.
-  }
-  try {
-    const stateMachine = new StateMachine(engine, nodeLimits())
-    const snapshot = content.snapshot()
-    if (snapshot !== undefined) await stateMachine.restore(snapshot)
-    let applied = 0
-    for await (const entry of content.entries()) {
-      // `apply` makes one part of a checkpoint, and what that does not reach stays in memory.
-      if (stateMachine.isLarge(entry)) await stateMachine.applyInParts(entry)
-      else stateMachine.apply(entry)
-      if (++applied % entriesPerTurn === 0) await new Promise(setImmediate)
-    }
-    const reports: DatabaseReport[] = []
-    for (const database of engine.databases()) if (!database.isDeleted) reports.push(await describe(database))
-    return reports
+    const file = temporaryPageFile(engine)
+    // Also behind another error: that, or what is said of the tables, would blame the directory.
+    return await replay(engine, content).finally(() => checkPageFile(file))
   } finally {
     await engine.close()
   }
+}
+
+/** Where there is none, as in a read-only container, or it has no room, pages stay in memory: the report is the same. */
+function temporaryPageFile(engine: Engine): PageFile | undefined {
+  try {
+    return engine.openPageFile(tmpdir(), memoryBytesMax)
+  } catch (error) {
+    if (error instanceof DqliteError && error.code === 'DISK_FAILED') return undefined
+    throw error
+  }
+}
+
+function checkPageFile(file: PageFile | undefined): void {
+  const failure = file?.state.failure
+  if (failure === undefined) return
+  throw new DqliteError(
+    'DISK_FAILED',
+    `a temporary file in ${tmpdir()} has failed: ${failure}; that says nothing about this directory: try another TMPDIR`,
+  )
+}
+
+async function replay(engine: Engine, content: DirectoryContent): Promise<DatabaseReport[]> {
+  const stateMachine = new StateMachine(engine, nodeLimits())
+  const snapshot = content.snapshot()
+  if (snapshot !== undefined) await stateMachine.restore(snapshot)
+  let applied = 0
+  for await (const entry of content.entries()) {
+    // `apply` makes one part of a checkpoint, and what that does not reach stays in memory.
+    if (stateMachine.isLarge(entry)) await stateMachine.applyInParts(entry)
+    else stateMachine.apply(entry)
+    if (++applied % entriesPerTurn === 0) await new Promise(setImmediate)
+  }
+  const reports: DatabaseReport[] = []
+  for (const database of engine.databases()) if (!database.isDeleted) reports.push(await describe(database))
+  return reports
 }
 
 async function describe(database: Database): Promise<DatabaseReport> {

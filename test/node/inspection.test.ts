@@ -1,12 +1,23 @@
 // `inspect`: what is said about directories of ours and of C dqlite, and that nothing in them changes.
 import { createHash } from 'node:crypto'
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 
 import { connect, inspect, Node } from '../../lib/index.js'
 import { goldenMissing, unpackGolden } from '../support/golden.js'
+import { pageFileOf } from '../support/page-file.js'
 
 function temporaryDirectory(t: ExecutionContext): string {
   const dir = mkdtempSync(path.join(os.tmpdir(), 'dqlite-inspect-'))
@@ -49,6 +60,24 @@ async function withNode(t: ExecutionContext, options: { snapshots?: boolean } = 
   await other.exec('CREATE TABLE b (x)')
   return { dir, node, bind }
 }
+
+test.serial('a temporary file that fails is not taken for damage of the databases', async (t) => {
+  const { dir, node, bind } = await withNode(t)
+  const db = await connect({ addresses: [bind], database: 'app' })
+  for (let i = 0; i < 10; i++) await db.exec('INSERT INTO a VALUES (zeroblob(8000000))')
+  await db.close()
+  await node.close()
+  const spoil = (): void => {
+    const file = pageFileOf(os.tmpdir())
+    if (file !== undefined) truncateSync(file)
+    spoiling = setImmediate(spoil)
+  }
+  let spoiling = setImmediate(spoil)
+  const { irregularities, databases } = await inspect(dir).finally(() => clearImmediate(spoiling))
+  t.is(databases, undefined)
+  t.is(irregularities.length, 1)
+  t.regex(irregularities[0]!, /a temporary file in \S+ has failed: .*TMPDIR/)
+})
 
 test('a directory after a clean stop is described down to its rows, and nothing is irregular', async (t) => {
   const { dir, node } = await withNode(t)

@@ -1,6 +1,6 @@
 /** Databases with their pages on disk: whole nodes, and what waits while there is no room. The file itself: native/test_page_file.cc. */
 import test, { type ExecutionContext } from 'ava'
-import { mkdtempSync, readdirSync, readlinkSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
@@ -17,6 +17,7 @@ import { NodeDisk } from '../../lib/storage/disk.js'
 import { Room } from '../../lib/storage/room.js'
 import { clientOf } from '../support/nodes.js'
 import { settled, until } from '../support/wire.js'
+import { pageFileOf } from '../support/page-file.js'
 
 const onDisk = { databaseMemoryBytesMax: 0, checkpointFrames: 10 }
 
@@ -24,20 +25,6 @@ function directory(t: ExecutionContext): string {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-pages-'))
   t.teardown(() => rmSync(dir, { recursive: true, force: true }))
   return dir
-}
-
-/** The only way to a file without a name. */
-function pageFileOf(dir: string): string | undefined {
-  const isIt = (link: string): boolean => {
-    try {
-      return readlinkSync(link).startsWith(path.join(dir, 'tmp-pages-'))
-    } catch {
-      return false // closed meanwhile
-    }
-  }
-  return readdirSync('/proc/self/fd')
-    .map((name) => `/proc/self/fd/${name}`)
-    .find(isIt)
 }
 
 /** 4 MB: twice what a connection keeps in its cache. */
