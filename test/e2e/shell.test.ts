@@ -251,7 +251,11 @@ test('what cannot be is refused in one line, a dead cluster too', async (t) => {
     [['-s', address, 'app', 'BEGIN; SELECT 1'], /left a transaction open/],
     [['-s', address, 'app', 'SAVEPOINT a'], /begin it with BEGIN/],
     [['-s', address, '--timeout', '300', 'app', `SELECT count(*) FROM (${endless})`], /300 ms.*; --timeout gives/],
-    [['-s', address, '--timeout', '300', 'app', `CREATE TABLE e AS ${endless}`], /--timeout gives.* may have happened/],
+    // Longer: on a busy machine it could be over while the statement is only prepared.
+    [
+      ['-s', address, '--timeout', '1500', 'app', `CREATE TABLE e AS ${endless}`],
+      /--timeout gives.* may have happened/,
+    ],
     [['-s', address, 'app', "SELECT 'a"], /not complete/],
     [['-s', `127.0.0.1:${port}`, '--timeout', '300', 'app', '.leader'], /no leader found within 300 ms/],
   ] as const) {
