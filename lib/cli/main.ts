@@ -300,7 +300,7 @@ program
   .option('--keep <numbers>', 'with --seed: of its faults only these, separated by commas')
   .option(
     '--without <habits>',
-    'with --seed: leave out some of loss, splitting, refusal, corruption, drift, transactions, padding, tiny, timing, rivals, absence, ageing, narrow, compaction, duplication, reordering, followers, watcher, separated by commas',
+    'with --seed: leave out some of loss, splitting, refusal, corruption, drift, transactions, padding, tiny, timing, rivals, absence, ageing, narrow, compaction, duplication, reordering, followers, watcher, paging, separated by commas',
   )
   .option('--damage', 'disks lose logs and snapshots all the time')
   .option('--brief', 'each seed a sixth as long, with faults three times as often')

@@ -7,10 +7,11 @@ import v8 from 'node:v8'
 import { DqliteError } from '../errors.js'
 import { enumerateCrashes, noCrashCounts } from '../simulator/crash.js'
 import { pastFailures } from '../simulator/past-failures.js'
-import { habits } from '../simulator/plan.js'
+import { habits, type Habit } from '../simulator/plan.js'
 import { shrink } from '../simulator/shrink.js'
 import { commandOf, planOf, simulateNodes, type RunOptions } from '../simulator/simulate.js'
 import type { Result } from '../simulator/simulated-cluster.js'
+import { whyNoPageFile } from '../simulator/simulated-page-file.js'
 import { windows } from '../simulator/window.js'
 import { realNowMs } from '../simulator/world.js'
 import { badFlag, chosen, wholeNumber } from './flag-values.js'
@@ -137,9 +138,22 @@ export async function sim(flags: SimFlags): Promise<void> {
 
 // ------------------------------------------------------------------------------------------------------- seeds
 
+/** Habits that this machine cannot have. */
+async function impossibleHabits(): Promise<readonly Habit[]> {
+  const why = await whyNoPageFile()
+  if (why === undefined) return []
+  say(`as with --without=paging: ${why}`)
+  return ['paging']
+}
+
+const leavingOut = (run: RunOptions, more: readonly Habit[]): RunOptions => ({
+  ...run,
+  without: [...new Set([...(run.without ?? []), ...more])],
+})
+
 async function runAlone(run: RunOptions): Promise<boolean> {
   const startedMs = realNowMs()
-  const result = await runOne({ ...run, onTrace: say }, false)
+  const result = await runOne({ ...leavingOut(run, await impossibleHabits()), onTrace: say }, false)
   if (result === undefined) return false
   summarize([result], 0, startedMs)
   say(`passed, trace ${result.hash.toString(16)}`)
@@ -180,11 +194,13 @@ type IsOver = (done: number, all: number) => boolean
 
 async function runSeeds({ from, count, manner, past }: Seeds, isOver: IsOver, startedMs: number): Promise<boolean> {
   say(`seeds ${from} to ${from + count - 1}, after ${past.length} that failed in the past`)
+  const impossible = await impossibleHabits()
   const results: Result[] = []
   let failed = 0
   const all = past.length + count
   for (let i = 0; i < all && !isOver(i, all); i++) {
-    const result = await runOne(past[i]?.run ?? { seed: from + i - past.length, ...manner }, true)
+    const run = past[i]?.run ?? { seed: from + i - past.length, ...manner }
+    const result = await runOne(leavingOut(run, impossible), true)
     if (result === undefined) failed++
     else results.push(result)
   }

@@ -43,7 +43,7 @@ import { Gateways } from './gateway.js'
 import { Handlers, type NodeMetadata } from './handlers.js'
 import { watchLoop } from './loop-load.js'
 import { type MeasuredParts, readMetrics } from './metrics.js'
-import { PageKeeper } from './page-keeper.js'
+import { type KeptFile, PageKeeper } from './page-keeper.js'
 import { RaftDriver, type NodeEvent, type RaftDriverOptions } from './raft-driver.js'
 import { Reporter, type ReporterOptions } from './reporter.js'
 import { extensionsFromOptions, functionsFromOptions, type SqlFunctions } from './sql-functions.js'
@@ -139,6 +139,8 @@ export interface NodeSeams {
   readonly clock?: RaftDriverOptions['clock']
   readonly isLoopBusy?: RaftDriverOptions['isLoopBusy']
   readonly createRaft?: RaftDriverOptions['createRaft']
+  /** With `databaseMemoryBytesMax`, where the data directory is none of the operating system. */
+  readonly openPageFile?: (engine: Engine, framesMin: number) => KeptFile
   /** The directory is open and the databases are restored; Raft begins next. */
   readonly onOpened?: (parts: { readonly directory: OpenedDirectory; readonly engine: Engine }) => void
   /** Everything runs. */
@@ -292,7 +294,7 @@ export class Node {
         onWarning: warn,
       })
       const stateMachine = new StateMachine(engine, limits)
-      const pages = keepPages(engine, directory, limits)
+      const pages = keepPages(engine, directory, limits, seams)
       const restored = await bootstrap(directory, checked, options)
       checkWhose(restored, checked, { dir: options.dir, warn })
       if (isWithoutEntries(restored) && restored.term > 0)
@@ -690,9 +692,17 @@ function checkWhose(
 }
 
 /** Undefined: all stay in memory. */
-function keepPages(engine: Engine, directory: OpenedDirectory, limits: NodeLimits): PageKeeper | undefined {
+function keepPages(
+  engine: Engine,
+  directory: OpenedDirectory,
+  limits: NodeLimits,
+  seams: NodeSeams,
+): PageKeeper | undefined {
   if (limits.databaseMemoryBytesMax === nodeOptions.databaseMemoryBytesMax.default) return undefined
-  const file = engine.openPageFile(directory.dir, limits.databaseMemoryBytesMax, limits.checkpointFrames)
+  const { databaseMemoryBytesMax, checkpointFrames } = limits
+  const file =
+    seams.openPageFile?.(engine, checkpointFrames) ??
+    engine.openPageFile(directory.dir, databaseMemoryBytesMax, checkpointFrames)
   return new PageKeeper(file, directory)
 }
 

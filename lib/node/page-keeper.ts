@@ -10,12 +10,14 @@ import type { OpenedDirectory } from '../storage/open.js'
 /** Stay in memory while the disk is full, beyond the limit; then nothing is applied or restored until there is room. */
 const excessBytesMax = 64 * 1024 * 1024
 
+export type KeptFile = Pick<PageFile, keyof PageFile>
+
 export class PageKeeper {
-  readonly #file: PageFile
+  readonly #file: KeptFile
   readonly #room: OpenedDirectory['room']
   readonly #dir: string
 
-  constructor(file: PageFile, { room, dir }: Pick<OpenedDirectory, 'room' | 'dir'>) {
+  constructor(file: KeptFile, { room, dir }: Pick<OpenedDirectory, 'room' | 'dir'>) {
     this.#file = file
     this.#room = room
     this.#dir = dir

@@ -15,6 +15,7 @@ const later = [
   'ageing',
   'narrow',
   'compaction',
+  'paging',
   ...sinceDisorder,
 ] as const satisfies readonly Habit[]
 
@@ -105,6 +106,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
           'timing',
           'rivals',
           'absence',
+          'paging',
         ],
       },
       found: 'after the damage of both voters the simulator waited for a third one, which had been replaced',

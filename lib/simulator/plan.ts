@@ -67,6 +67,8 @@ export interface Plan {
   readonly readsFollowers: boolean
   /** One more client watches a list. */
   readonly hasWatcher: boolean
+  /** For members with pages on disk: one in memory counts as so many. Else no database here would ever have too many. */
+  readonly pageWeight: number
   readonly absence: Absence | undefined
   readonly faults: readonly Fault[]
 }
@@ -91,8 +93,12 @@ export const habits = [
   'reordering',
   'followers',
   'watcher',
+  'paging',
 ] as const
 export type Habit = (typeof habits)[number]
+
+/** No lower seed has pages on disk: tests and planted faults count on what happens in those. Fresh seeds are far higher. */
+export const pagingSeedMin = 100_000_000
 
 const target = (random: Random): Target =>
   random.pick<Target>(['leader', 'leader', 'follower', 'follower', random.below(7)])
@@ -236,6 +242,14 @@ export function drawPlan(
   const duplication = sometimes(disorder, 0.25, () => disorder.pick([0.01, 0.1, 0.3]))
   const reordering = sometimes(disorder, 0.25, () => disorder.pick([0.01, 0.1, 0.3]))
   const readers = random.fork()
+  const paging = random.fork()
+  const isPaging = paging.chance(0.25) && seed >= pagingSeedMin && !without.has('paging')
+  // Beside members that have all in memory. Pages go out at checkpoints.
+  for (const own of isPaging ? limits : [])
+    if (paging.chance(0.7)) Object.assign(own, { databaseMemoryBytesMax: 0, checkpointFrames: paging.pick([1, 10]) })
+  // And when a snapshot is restored.
+  if (isPaging && paging.chance(0.5))
+    for (const own of limits) Object.assign(own, { snapshotThreshold: 4, snapshotTrailing: 4 })
   // Narrow links are a habit, with a stream of their own.
   const kinds = faultKinds
     .filter((kind) => kind !== 'narrow link')
@@ -281,6 +295,7 @@ export function drawPlan(
     readConsistency: comparesRivals && rivals.chance(0.3) ? 'readIndex' : 'lease',
     readsFollowers: readers.chance(0.4) && !without.has('followers'),
     hasWatcher: readers.chance(0.15) && !without.has('watcher'),
+    pageWeight: isPaging ? paging.pick([1, 2 ** 12, 2 ** 15]) : 1,
     absence: calm.chance(0.5) && !without.has('absence') ? drawAbsence(calm) : undefined,
     faults: [
       ...list
@@ -290,6 +305,7 @@ export function drawPlan(
       // Behind the others, whose places do not move.
       ...(comparesRivals ? drawRivalries(rivals, safetyMs) : []),
       ...Array.from({ length: isNarrow ? 4 : 0 }, () => drawFault(links, 'narrow link', links.below(safetyMs))),
+      ...Array.from({ length: isPaging ? 3 : 0 }, () => drawFault(paging, 'full disk', paging.below(safetyMs))),
     ],
   }
 }

@@ -18,6 +18,7 @@ import { Operations, schemaSql } from './operations.js'
 import type { Absence, FaultKind, Plan } from './plan.js'
 import { SentMessages } from './sent-messages.js'
 import { faultless, Network, type SimSocket } from './simulated-network.js'
+import { SimulatedPageFile } from './simulated-page-file.js'
 import { SlowDisk } from './slow-disk.js'
 import { check, Promised, Violation, Watch } from './watch.js'
 import { Process, World } from './world.js'
@@ -43,6 +44,8 @@ export class Cluster {
   readonly #faults = new Faults(this)
   readonly #sent: SentMessages
   readonly #byProcess = new Map<Process, Machine>()
+  /** Of the dead, too, until the run ends: to close an engine sooner would wake what waits for it. */
+  readonly #pageFiles = new Map<Process, SimulatedPageFile>()
   readonly #control: Process
   readonly #clients: { client: Client; process: Process }[] = []
   readonly #seams: { readonly onMachine?: (machine: Machine, cluster: Cluster) => void }
@@ -64,6 +67,7 @@ export class Cluster {
       const machine = this.#byProcess.get(ran)
       if (machine === undefined || machine.process !== ran) return
       if (machine.parts !== undefined) checkBounds(machine.name, machine.parts, this.network.socketsOf(ran))
+      this.#pageFiles.get(ran)?.look()
       const { elections } = this.watch.counts
       this.watch.look(machine)
       if (plan.comparesRivals && this.watch.counts.elections > elections) this.#onElected(machine)
@@ -122,8 +126,20 @@ export class Cluster {
           isLoopBusy: () => process.clockMs % 4000 < 2000,
           segmentBytes: this.plan.segmentBytes,
           createRaft: this.watch.createRaft(machine),
-          onOpened: ({ engine }) => {
+          openPageFile: (engine, framesMin) => {
+            const { pageWeight } = this.plan
+            const { counts } = this.watch
+            const file = new SimulatedPageFile({ engine, framesMin, disk: machine.disk, pageWeight, counts })
+            this.#pageFiles.set(process, file)
+            return file
+          },
+          onOpened: ({ engine, directory: { room } }) => {
             machine.engine = engine
+            const whenNotFull = room.whenNotFull.bind(room)
+            room.whenNotFull = () => {
+              this.watch.counts.pageOverflows++
+              return whenNotFull()
+            }
             const permitReads = engine.permitReads.bind(engine)
             engine.permitReads = (untilMs) => {
               machine.readsPermittedUntilMs = untilMs
@@ -165,7 +181,9 @@ export class Cluster {
       machine.life = 'refused'
       return
     }
-    if (isOurs && error.code === 'DISK_FAILED' && (isOfDiskError(machine, error) || isNoRoom(error))) {
+    const isOverflow = isOurs && error.message.includes('for the pages of the databases')
+    if (isOverflow) this.watch.counts.pageOverflows++
+    if (isOurs && error.code === 'DISK_FAILED' && (isOfDiskError(machine, error) || isNoRoom(error) || isOverflow)) {
       this.#end(machine)
       machine.life = 'down'
       this.later(1000, () => {
@@ -444,6 +462,7 @@ export class Cluster {
       process.off('uncaughtException', onUncaught)
       process.off('unhandledRejection', onUncaught)
       for (const { engine } of this.machines) void engine?.close()
+      for (const file of this.#pageFiles.values()) void file.close()
     }
   }
 

@@ -132,6 +132,10 @@ export type Counts = {
   /** Times that a client has asked a follower to reach a position. */
   readsAtFollowers: number
   changesWatched: number
+  /** By so many the files of pages have grown. */
+  pagesOut: number
+  /** Entries and snapshots that waited for room for their pages, and starts that were refused for want of it. */
+  pageOverflows: number
 }
 
 interface Known {
@@ -162,6 +166,8 @@ export class Watch {
     absences: 0,
     readsAtFollowers: 0,
     changesWatched: 0,
+    pagesOut: 0,
+    pageOverflows: 0,
   }
   readonly #world: World
   readonly #members = new Map<ServerId, Watched>()

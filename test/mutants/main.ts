@@ -18,6 +18,7 @@ const page = path.join(root, 'docs/mutants.md')
 /** Seeds, beside those with which a tool begins. */
 const triesMax: Readonly<Record<Tool, number>> = {
   sim: 600,
+  paging: 600,
   core: 1500,
   crash: 8,
   torture: 10,

@@ -6,7 +6,7 @@
 import type { Profile } from '../simulation/swarm.js'
 
 /** What each does: probe.ts. */
-export const tools = ['sim', 'core', 'crash', 'torture', 'reads', 'fuzz', 'direct'] as const
+export const tools = ['sim', 'paging', 'core', 'crash', 'torture', 'reads', 'fuzz', 'direct'] as const
 export type Tool = (typeof tools)[number]
 
 export interface PlantedFault {
@@ -628,6 +628,22 @@ const planted: readonly PlantedFault[] = [
     by: 'file.truncate(Math.max(8, open.used - 8))',
     tool: 'sim',
     notices: /acknowledged|damaged|starts/,
+  },
+  {
+    name: 'skips the entry that has waited for room for pages',
+    file: 'node/applier.ts',
+    replace: 'await this.#options.pages!.whenRoom()',
+    by: 'await this.#options.pages!.whenRoom(); onApplied(this.#queue.shift()!.index, 0)',
+    tool: 'paging',
+    notices: /the databases of .* differ/,
+  },
+  {
+    name: 'never looks again for room for pages',
+    file: 'node/page-keeper.ts',
+    replace: 'room.addPreparer(() => Promise.resolve(file.findRoom()))',
+    by: '',
+    tool: 'paging',
+    notices: /liveness/,
   },
 
   // ---------------------------------------------------------------------------------------------------- network

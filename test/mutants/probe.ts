@@ -7,6 +7,7 @@ import { spawnSync } from 'node:child_process'
 import path from 'node:path'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
+import { pagingSeedMin } from '../../lib/simulator/plan.js'
 import { simulateNodes } from '../../lib/simulator/simulate.js'
 import { simulate } from '../simulation/simulate.js'
 import { profiles, type Profile } from '../simulation/swarm.js'
@@ -28,6 +29,8 @@ interface Probe {
 const probes: Readonly<Record<Tool, Probe>> = {
   /** Whole nodes. The last one has large entries, small segments and full disks. */
   sim: { from: [174, 136, 22, 84, 228, 504439], run: (seed) => simulateNodes({ seed }) },
+  /** The same, among the seeds of which some have pages on disk. */
+  paging: { run: (seed) => simulateNodes({ seed: pagingSeedMin + seed }) },
   /** The Raft core alone. */
   core: { run: (seed) => simulate({ seed, swarm: (drawn) => ({ ...drawn, ...profiles[profile as Profile] }) }) },
   /** Enumeration of power losses. */
@@ -84,7 +87,7 @@ for (const seed of [...from, ...Array.from({ length: Number(tries) }, (_, i) => 
   } catch (error) {
     const words = error instanceof Error ? error.message : String(error)
     // The simulators name it themselves.
-    const said = words.startsWith(`seed ${seed}`) ? words : `seed ${seed}: ${words}`
+    const said = /^seed \d/.test(words) ? words : `seed ${seed}: ${words}`
     // A fault does harm in several ways, and which comes first changes with every change of the product.
     const isItsOwn = new RegExp(pattern!).test(said)
     if (isItsOwn || noticed === undefined) noticed = said

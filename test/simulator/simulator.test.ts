@@ -42,6 +42,9 @@ test.serial(`no schedule among ${seedCount} seeds breaks a promise of whole node
   if (seedCount < 60) return
   // Damage that costs entries is rare here; the next test is about it.
   delete totals['refetches']
+  // Only seeds from `pagingSeedMin` on have these.
+  delete totals['pagesOut']
+  delete totals['pageOverflows']
   for (const [name, count] of Object.entries(totals)) t.true(count > 0, `the seeds never saw any of: ${name}`)
 })
 
