@@ -5,11 +5,13 @@
 import test from 'ava'
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { pathOf, plantedFaults } from '../mutants/planted.js'
+import { pageFileOf } from '../support/page-file.js'
 import { crashPlan, enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
-import { drawPlan, faultKinds, habits } from '../../lib/simulator/plan.js'
+import { drawPlan, faultKinds, habits, pagingSeedMin } from '../../lib/simulator/plan.js'
 import { pastFailures } from '../../lib/simulator/past-failures.js'
 import { commandOf, planOf, simulateNodes, type RunOptions } from '../../lib/simulator/simulate.js'
 import { Cluster } from '../../lib/simulator/simulated-cluster.js'
@@ -59,6 +61,20 @@ test.serial('disks that lose logs all the time cost progress at most', async (t)
     }
   }
   t.true(refetches > 0)
+})
+
+test.serial('in some seeds pages go to the disk; those replay exactly, too, and leave no file open', async (t) => {
+  const runs = Array.from({ length: 100 }, (_, i) => ({ seed: pagingSeedMin + i, brief: true }))
+    .filter((run) => planOf(run).limits.some(({ databaseMemoryBytesMax }) => databaseMemoryBytesMax === 0))
+    .slice(0, 3)
+  let pagesOut = 0
+  for (const run of runs) {
+    const { hash, counts } = await simulateNodes(run)
+    t.like(await simulateNodes(run), { hash, counts })
+    pagesOut += counts.pagesOut
+  }
+  t.true(pagesOut > 0)
+  t.is(pageFileOf(tmpdir()), undefined)
 })
 
 test('a brief run has a sixth of the time for more than a quarter of the faults, and says how it is repeated', (t) => {
