@@ -10,7 +10,7 @@ import type { Role, ServerId } from '../raft/types.js'
 import { callOptionNames, memberCallOptionNames } from './call-options.js'
 import { run, type Call, type CallOptions, type Executor } from './calls.js'
 import type { DumpedDatabase, LeaderInfo, MemberCallOptions } from './client-options.js'
-import { Deadline, nothingHappened, outcomeUnknown } from './deadline.js'
+import { Deadline, knownNotSent, nothingHappened, outcomeUnknown } from './deadline.js'
 import type { Discovery, Member } from './discovery.js'
 import type { Lend } from './leases.js'
 import { leaderLost, type Pool } from './pool.js'
@@ -142,7 +142,9 @@ export class ClusterCalls {
     try {
       await run(this.#admin, call, async (session, deadline) => {
         if (request.type === 'remove' || (request.type === 'assign' && request.role !== 'voter'))
-          await refuseOnlyVoter(request.id, session, deadline)
+          await refuseOnlyVoter(request.id, session, deadline).catch((error: unknown) => {
+            throw knownNotSent(error)
+          })
         await session.request(request, 'empty', deadline)
       })
     } catch (error) {

@@ -185,6 +185,17 @@ test('the rowid of a write is a bigint where a number would lie, and where bigin
   t.is((await clientOf(t, [server], { integers: 'bigint' }).exec('INSERT')).lastInsertRowid, 1n)
 })
 
+test('a removal is tried again when only the question before it is lost', async (t) => {
+  const server = await fakeServer(t)
+  const db = await clientOf(t, [server]).connect()
+  let questions = 0
+  server.script = (request, connection) =>
+    request.type === 'cluster' && questions++ === 0 ? lost(connection) : undefined
+  await db.remove(2)
+  t.true(questions > 1)
+  t.is(server.asked('remove'), 1)
+})
+
 test('a change of the cluster whose answer is lost has an unknown outcome; only a weight is sent again', async (t) => {
   const server = await answering(t, { remove: [lost], weight: [lost, lost], describe: [lost] })
   const db = clientOf(t, [server])
