@@ -560,10 +560,9 @@ export class Executor implements Readers {
   }
 
   async dismiss(database?: Database): Promise<void> {
-    const handles = [...this.#lanes.values()]
-      .flatMap((lane) => [...lane.handles])
-      .filter(({ lane, isAtFollower }) => (database === undefined ? isAtFollower : lane.database === database))
-    await Promise.all(handles.map((handle) => handle.abandon()))
+    if (database !== undefined) return this.#lanes.get(database.name)?.abandonHandles()
+    const handles = [...this.#lanes.values()].flatMap((lane) => [...lane.handles])
+    await Promise.all(handles.filter(({ isAtFollower }) => isAtFollower).map((handle) => handle.abandon()))
   }
 
   onInTheWay(database: Database): void {

@@ -464,7 +464,10 @@ test('the connections that a new leader has opened before it applies a deletion 
   stateMachine.readers = executor
   replicator.needsBarrier = true
   const request = send(next.one, 'SELECT x FROM a', 'querySql')
+  let wakes = 0
+  next.two.lane.watchers.add(() => wakes++)
   stateMachine.apply(entryFromParts(1, 1, entryTypeCode('command'), deletion!))
+  t.is(wakes, 1, 'who watches would hear nothing of the next database of this name')
   replicator.barrierApplied()
   t.is(await request.ended(), notLeader)
   t.true(next.two.isClosed, 'also one that is idle')
