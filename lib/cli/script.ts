@@ -151,11 +151,15 @@ function firstLineNotUtf8(pieces: readonly Buffer[]): number {
  */
 function checkLineEnds(first: Buffer): void {
   const lineFeed = first.indexOf('\n')
-  const line = first.subarray(0, lineFeed < 0 ? first.length : lineFeed)
-  const comment = line.indexOf('--')
-  const end = comment < 0 ? -1 : line.indexOf('\r', comment)
-  if (end < 0 || line.subarray(end).toString().trim() === '') return
-  const number = line.subarray(0, end).toString().split('\r').length
+  const bytes = first.subarray(0, lineFeed < 0 ? first.length : lineFeed)
+  if (!bytes.includes('--') || !bytes.includes('\r')) return
+  const line = bytes.toString()
+  let comment = 0
+  while (comment < line.length && !line.startsWith('--', comment))
+    comment += (matchAt(space, line, comment) ?? matchAt(token, line, comment)!).length
+  const end = line.indexOf('\r', comment)
+  if (end < 0 || line.slice(end).trim() === '') return
+  const number = line.slice(0, end).split('\r').length
   throw new DqliteError(
     'BAD_PARAMETER',
     `line ${number} ends with CR alone, which ends no comment (--): save the script with LF or CRLF`,

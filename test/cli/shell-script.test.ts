@@ -272,6 +272,7 @@ test.serial('a script whose lines end with CR alone is refused where a comment w
   t.regex(await withFile(t, 'cr', script, '.read FILE'), /line 3 ends with CR alone/)
   t.deepEqual(await runHere('cr', '.tables\rSELECT 1 AS a;\r-- the end\r'), { output: 'a\n1\n', failure: '' })
   t.is((await runHere('cr', "-- one\r\r\nSELECT hex('--\r.') AS a")).output, 'a\n2D2D0D2E\n')
+  t.is((await runHere('cr', "SELECT /* --\r */ hex('--\r.') AS a")).output, 'a\n2D2D0D2E\n')
 })
 
 test.serial('a blank line of a CSV file is no row, unless there is only one column', async (t) => {
