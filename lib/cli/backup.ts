@@ -3,7 +3,7 @@
  * The member gives one instant of it while writes go on; what is on disk in the end was read again and checked. Does not
  * know how a dump is made.
  *
- *   DUMP ─► merge the log ─► FILE.PID.partial ─► fsync, read again: same checksum, integrity ─► rename ─► FILE.sha256
+ *   DUMP ─► merge the log ─► FILE[.PID].partial ─► fsync, read again: same checksum, integrity ─► rename ─► FILE.sha256
  */
 import { createHash, type Hash } from 'node:crypto'
 import { accessSync, constants, lstatSync } from 'node:fs'
