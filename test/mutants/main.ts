@@ -60,7 +60,8 @@ function copyProduct(): string {
   cpSync(path.join(root, 'dist'), path.join(copy, 'dist'), { recursive: true })
   for (const name of ['node_modules', 'build', 'prebuilds', 'native', 'test'])
     symlinkSync(path.join(root, name), path.join(copy, name))
-  writeFileSync(path.join(copy, 'package.json'), readFileSync(path.join(root, 'package.json')))
+  for (const name of ['package.json', 'ava.config.js'])
+    writeFileSync(path.join(copy, name), readFileSync(path.join(root, name)))
   return copy
 }
 
