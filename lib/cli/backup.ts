@@ -12,6 +12,7 @@ import type net from 'node:net'
 import path from 'node:path'
 import type { Client } from '../client/client.js'
 import type { DumpedDatabase } from '../client/client-options.js'
+import { keysTable } from '../client/once.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { dataSync, sync } from '../directories.js'
 import { DqliteError } from '../errors.js'
@@ -349,8 +350,7 @@ async function check(handle: FileHandle, { partial, byteLength, sha256, isInSeri
 
 /** Of the application's: not what SQLite, writes with a key, or a restore that was cut short have left. */
 async function hasTable(file: SqliteFile): Promise<boolean> {
-  const query =
-    "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name <> 'dqlite_keys'"
+  const query = `SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name <> '${keysTable}'`
   for await (const [name] of file.rows(query)) if (!isPart(String(name))) return true
   return false
 }

@@ -24,17 +24,19 @@ const keyLengthMax = 255
 /** The table of keys was missing, the key was known and has expired meanwhile: each happens once. */
 const keyTriesMax = 5
 
+export const keysTable = 'dqlite_keys'
+
 const createKeys = [
-  'CREATE TABLE IF NOT EXISTS dqlite_keys (key TEXT PRIMARY KEY, at INTEGER NOT NULL, write TEXT NOT NULL, changes INTEGER, ' +
+  `CREATE TABLE IF NOT EXISTS ${keysTable} (key TEXT PRIMARY KEY, at INTEGER NOT NULL, write TEXT NOT NULL, changes INTEGER, ` +
     'last_rowid INTEGER, value TEXT) WITHOUT ROWID',
-  'CREATE INDEX IF NOT EXISTS dqlite_keys_at ON dqlite_keys (at)',
+  `CREATE INDEX IF NOT EXISTS ${keysTable}_at ON ${keysTable} (at)`,
 ]
-const expireKeys = `DELETE FROM dqlite_keys WHERE key IN (SELECT key FROM dqlite_keys WHERE at < ? ORDER BY at LIMIT ${expiredMax})`
-const insertKey = 'INSERT INTO dqlite_keys (key, at, write, value) VALUES (?, ?, ?, ?)'
-const startWrite = 'INSERT INTO dqlite_keys (key, at, write) VALUES (?, ?, ?)'
-const storeResult = 'UPDATE dqlite_keys SET changes = changes(), last_rowid = last_insert_rowid() WHERE key = ?'
-const findResult = 'SELECT write, changes, last_rowid FROM dqlite_keys WHERE key = ?'
-const findValue = 'SELECT write, value FROM dqlite_keys WHERE key = ?'
+const expireKeys = `DELETE FROM ${keysTable} WHERE key IN (SELECT key FROM ${keysTable} WHERE at < ? ORDER BY at LIMIT ${expiredMax})`
+const insertKey = `INSERT INTO ${keysTable} (key, at, write, value) VALUES (?, ?, ?, ?)`
+const startWrite = `INSERT INTO ${keysTable} (key, at, write) VALUES (?, ?, ?)`
+const storeResult = `UPDATE ${keysTable} SET changes = changes(), last_rowid = last_insert_rowid() WHERE key = ?`
+const findResult = `SELECT write, changes, last_rowid FROM ${keysTable} WHERE key = ?`
+const findValue = `SELECT write, value FROM ${keysTable} WHERE key = ?`
 
 export function checkKey(key: unknown): asserts key is string {
   if (typeof key !== 'string' || key === '' || key.length > keyLengthMax || key.includes('\0'))
@@ -68,10 +70,10 @@ function keyedWrite(key: string, sql: string, parameters: Parameters): [string, 
 }
 const keyedWriteIndex = 2
 
-const isKeysMissing = (error: unknown): boolean =>
-  error instanceof DqliteError && /no such table: (?:main\.)?dqlite_keys\b/.test(error.message)
+const noKeysTable = new RegExp(String.raw`no such table: (?:main\.)?${keysTable}\b`)
+const isKeysMissing = (error: unknown): boolean => error instanceof DqliteError && noKeysTable.test(error.message)
 const isKeyKnown = (error: unknown): boolean =>
-  error instanceof DqliteError && error.message.includes('UNIQUE constraint failed: dqlite_keys.key')
+  error instanceof DqliteError && error.message.includes(`UNIQUE constraint failed: ${keysTable}.key`)
 
 /** Read with `integers: 'bigint'`. */
 type KeyedResult = { write: string; changes: bigint | null; last_rowid: bigint | null }
