@@ -411,7 +411,11 @@ function checked(
 }
 
 /** The value. Throws BAD_OPTION that names the option and its range. */
-export function checkedNumber(name: string, { unit, min, max }: NumberOption, value: unknown): number {
+export function checkedNumber(
+  name: string,
+  { unit, min, max }: Pick<NumberOption, 'unit' | 'min' | 'max'>,
+  value: unknown,
+): number {
   if (typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max) return value
   throw new DqliteError(
     'BAD_OPTION',

@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { DqliteError, toldToCaller } from '../errors.js'
-import { refuseUnknown } from '../options.js'
+import { checkedNumber, refuseUnknown } from '../options.js'
 import { callOptionNames, checkCount, checkText, copyOf, type QueryOptions } from './call-options.js'
 import { checkRowOptions, run, type Calls, type Parameters, type RowList } from './calls.js'
 import { AbortReason, Deadline } from './deadline.js'
@@ -28,6 +28,7 @@ const watchOptionNames: Readonly<Record<keyof WatchOptions, true>> = {
 }
 
 const pauseMsDefault = 20
+const pauseMsRange = { unit: 'ms', min: 0, max: 86_400_000 }
 const forever = 2 ** 31 - 1
 /** An idle leader is not asked more often, however short `probeTimeoutMs` is. */
 const waitMsMin = 50
@@ -67,8 +68,7 @@ export class Changes {
     refuseUnknown('watch', options, watchOptionNames)
     checkRowOptions(options)
     const { pauseMs = pauseMsDefault, ...queryOptions } = options
-    if (!(typeof pauseMs === 'number' && pauseMs >= 0 && pauseMs <= forever))
-      throw new DqliteError('BAD_OPTION', `option pauseMs is ${String(pauseMs)}; it must be a number of ms from 0 on`)
+    checkedNumber('pauseMs', pauseMsRange, pauseMs)
     const values = copyOf(parameters)
     const left = new AbortController()
     const query = (): Promise<RowList<R>> => calls.query<R>(sql, values, { ...queryOptions, idempotent: true })

@@ -164,7 +164,8 @@ test('what cannot be watched is refused at once', (t) => {
   const db = clientOf(t, [], { addresses: ['127.0.0.1:1'] })
   t.throws(() => db.watch('DELETE FROM t RETURNING n'), { code: 'BAD_PARAMETER', message: /only reads/ })
   t.throws(() => db.watch('SELECT ?'), { code: 'BAD_PARAMETER' })
-  t.throws(() => db.watch('SELECT 1', [], { pauseMs: -1 }), { code: 'BAD_OPTION', message: /pauseMs/ })
+  for (const pauseMs of [-1, 0.5, Infinity])
+    t.throws(() => db.watch('SELECT 1', [], { pauseMs }), { code: 'BAD_OPTION', message: /pauseMs .* 0 to 86400000/ })
   t.throws(() => db.watch('SELECT 1', [], { every: 1 } as object), { code: 'BAD_OPTION', message: /every/ })
 })
 
