@@ -140,7 +140,6 @@ const defaultPort = 9000
 const adminTimeoutMs = 10_000
 /** Longer transactions of this program lose their leader when it closes. */
 const ownCallsMs = 2000
-const never = 2 ** 31 - 1
 
 /**
  * A member of a cluster for life: it founds or joins one, gets a role, looks after the roles of others while it leads,
@@ -342,7 +341,7 @@ export class App extends EventEmitter<AppEvents> {
    */
   async ready(options: CallOptions = {}): Promise<void> {
     refuseUnknown('ready', options, callOptionNames)
-    const { timeoutMs = never, signal } = options
+    const { timeoutMs = Infinity, signal } = options
     const deadline = new Deadline({ timeoutMs, signals: [signal], what: 'joining the cluster' })
     try {
       await deadline.race(this.#ready)

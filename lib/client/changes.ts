@@ -29,7 +29,6 @@ const watchOptionNames: Readonly<Record<keyof WatchOptions, true>> = {
 
 const pauseMsDefault = 20
 const pauseMsRange = { unit: 'ms', min: 0, max: 86_400_000 }
-const forever = 2 ** 31 - 1
 /** An idle leader is not asked more often, however short `probeTimeoutMs` is. */
 const waitMsMin = 50
 
@@ -109,7 +108,7 @@ export class Changes {
 
   /** A query that begins afterwards shows all that has been counted. */
   async #countAbove(seen: number, notBeforeMs: number, signals: readonly (AbortSignal | undefined)[]): Promise<number> {
-    const end = new Deadline({ timeoutMs: forever, signals, what: 'watching' })
+    const end = new Deadline({ timeoutMs: Infinity, signals, what: 'watching' })
     end.pause()
     try {
       const pauseMs = notBeforeMs - performance.now()

@@ -66,7 +66,6 @@ const rerunBackoff = { firstMs: 5, maxMs: 250 }
 const slowMsDefault = 500
 /** A client that closes gives up when it has looked for a leader for so long in vain: calls that need one fail with CLOSED. */
 const lastSearchMs = 5000
-const forever = 2 ** 31 - 1
 
 const limitsOf = ({ timeoutMs, signal }: CallOptions): Pick<TransactionOptions, 'timeoutMs' | 'signal'> => ({
   ...(timeoutMs !== undefined && { timeoutMs }),
@@ -247,7 +246,7 @@ export class Client extends Calls {
       options.runsMax ?? this.#limits.transactionRunsMax,
     )
     const whole = new Deadline({
-      timeoutMs: options.timeoutMs ?? forever,
+      timeoutMs: options.timeoutMs ?? Infinity,
       signals: [options.signal, this.#cut.signal],
       what: 'the transaction',
     })
