@@ -205,16 +205,19 @@ export function whyNot(certificate: X509Certificate, name: string): string | und
 
 /** Not behind a `#`, by which people take one out of a file. */
 const certificateStart = /-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----(?<!#.*)/g
+const lineFeed = 0x0a
 
 /** All of them, one at least. Of authorities TLS would take those before a damaged one, or none of DER, and say nothing. */
 function parseCertificates(name: Material, pem: Buffer): X509Certificate[] {
   const starts = [...pem.toString('latin1').matchAll(certificateStart)]
   if (starts.length === 0) throw bad(`option tls.${name} holds no certificate in PEM form`)
   return starts.map(({ index }, i) => {
+    const damaged = `option tls.${name}: certificate ${i + 1} is damaged: cut off, indented, or not on lines of its own`
+    if (index > 0 && pem[index - 1] !== lineFeed) throw bad(damaged) // TLS would pass over it
     try {
       return new X509Certificate(pem.subarray(index))
     } catch {
-      throw bad(`option tls.${name}: certificate ${i + 1} is damaged: cut off, indented, or not on lines of its own`)
+      throw bad(damaged)
     }
   })
 }
@@ -345,7 +348,20 @@ function pathOf(value: string | Uint8Array): string | undefined {
   return typeof value === 'string' && !value.includes('-----BEGIN') ? value : undefined
 }
 
+/** In either order of bytes: a blank follows. */
+const beginInUtf16 = Buffer.from('-----BEGIN', 'utf16le')
+
+/** Without byte order marks: where files were joined TLS may not see the certificate behind one, and says nothing. */
 function read(name: Material, value: string | Uint8Array): Buffer {
+  const bytes = bytesOf(name, value)
+  if (bytes.includes(beginInUtf16))
+    throw bad(
+      `option tls.${name}: ${pathOf(value) ?? 'its text'} is in UTF-16, which iconv -f UTF-16 -t UTF-8 converts`,
+    )
+  return Buffer.from(bytes.toString('latin1').replaceAll('\xef\xbb\xbf', ''), 'latin1')
+}
+
+function bytesOf(name: Material, value: string | Uint8Array): Buffer {
   const path = pathOf(value)
   if (path === undefined) return typeof value === 'string' ? Buffer.from(value, 'utf8') : Buffer.from(value)
   try {

@@ -34,6 +34,11 @@ const refused: readonly (readonly [string, object | string, RegExp])[] = [
     /tls\.ca: certificate 2 is damaged/,
   ],
   [
+    'an authority whose first line alone is indented',
+    { ...good, ca: ` ${good.ca}` },
+    /tls\.ca: certificate 1 is damaged/,
+  ],
+  [
     'two authorities on one line',
     { ...good, ca: good.ca + good.ca.trim() + good.ca },
     /tls\.ca: certificate 2 is damaged/,
@@ -173,6 +178,21 @@ test.serial('a certificate that is replaced by one that is ending as well is war
 test('certificates are read as editors leave them: with a mark, CRLF, and one taken out by #', (t) => {
   const ca = `\ufeff${good.ca}${good.ca.replace(/^/gm, '# ')}\n${good.ca}`.replaceAll('\n', '\r\n')
   t.notThrows(() => new Credentials({ ...good, ca }))
+})
+
+test('a file in UTF-16 is refused with its name and its encoding', (t) => {
+  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-tls-'))
+  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  for (const name of ['cert', 'key', 'ca'] as const) {
+    const file = path.join(dir, name)
+    const littleEndian = Buffer.from(`\ufeff${good[name]}`, 'utf16le')
+    writeFileSync(file, littleEndian)
+    t.throws(() => new Credentials({ ...good, [name]: file }), {
+      code: 'BAD_OPTION',
+      message: `option tls.${name}: ${file} is in UTF-16, which iconv -f UTF-16 -t UTF-8 converts`,
+    })
+    t.throws(() => new Credentials({ ...good, [name]: littleEndian.swap16() }), { message: /its text is in UTF-16/ })
+  }
 })
 
 test('no key is ever part of a message, whatever was passed for its path', (t) => {

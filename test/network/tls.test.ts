@@ -89,6 +89,16 @@ test('a certificate of our authority opens the door, with every byte behind the 
   t.deepEqual(heard.warnings, [])
 })
 
+test('authorities from two files that each begin with a byte order mark are both trusted', async (t) => {
+  const ca = [stranger, authority].map(({ cert }) => `\ufeff${cert}\n`).join('')
+  const both = new Credentials({ ...member, ca })
+  const { listener } = await listen(t, { credentials: both })
+  const socket = await tlsDial(dial, both)(listener.address, { timeoutMs: hourMs })
+  t.teardown(() => void socket.destroy())
+  socket.write(hello)
+  t.is(String((await once(socket, 'data'))[0]), 'served')
+})
+
 test('TLS from version 1.2 on', async (t) => {
   const { listener } = await listen(t)
   const now = connectTls(t, listener.address, { ...member, minVersion: 'TLSv1.2', maxVersion: 'TLSv1.2' })
