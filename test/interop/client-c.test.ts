@@ -2,7 +2,7 @@
 import test from 'ava'
 import { exerciseClient } from '../support/client-suite.js'
 import { connect } from '../../lib/index.js'
-import { cNodeProgram, hasCNode, startCCluster } from '../support/cluster.js'
+import { cNodeProgram, freeAddress, hasCNode, startCCluster } from '../support/cluster.js'
 
 test('the client works with a cluster of C dqlite nodes, through two changes of leader', async (t) => {
   if (!hasCNode()) {
@@ -24,4 +24,22 @@ test('the client works with a cluster of C dqlite nodes, through two changes of 
   await t.throwsAsync(db.stream(insert, [3]).next(), { message: /^C dqlite does not replicate/ })
   await db.exec('INSERT INTO t VALUES (4)')
   t.deepEqual([...(await db.query('SELECT a FROM t', [], { rowMode: 'array' }))], [[1], [2], [4]])
+})
+
+test('a C dqlite node is not asked to let its only voter go, and goes on leading', async (t) => {
+  if (!hasCNode()) {
+    t.log(`skipped: there is no C dqlite node at ${cNodeProgram} (PEERS_BIN says where)`)
+    t.pass()
+    return
+  }
+  t.timeout(120_000)
+  const cluster = await startCCluster(1)
+  t.teardown(() => cluster.stop())
+  await using db = await connect({ addresses: cluster.addresses, database: 'app' })
+  await db.add({ id: 2, address: await freeAddress(), role: 'spare' })
+  for (const call of [() => db.remove(1), () => db.assign(1, 'standby'), () => db.assign(1, 'spare')])
+    await t.throwsAsync(call, { code: 'BAD_PARAMETER', message: /is the only voter/ })
+  await db.remove(2)
+  await db.exec('CREATE TABLE t (a)')
+  t.deepEqual(await db.members(), [{ id: 1n, address: cluster.addresses[0], role: 'voter' }])
 })
