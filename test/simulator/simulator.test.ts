@@ -77,6 +77,14 @@ test.serial('in some seeds pages go to the disk; those replay exactly, too, and 
   t.is(pageFileOf(tmpdir()), undefined)
 })
 
+test.serial('in some of those the disk is full for so long that a member waits for room for its pages', async (t) => {
+  // Each of them does; more than one, because a change of the node may give a seed another course.
+  let overflows = 0
+  for (const seed of [450, 162, 572, 503].map((n) => pagingSeedMin + n))
+    overflows ||= (await simulateNodes({ seed, brief: true })).counts.pageOverflows
+  t.true(overflows > 0, 'none of these seeds overflows any more')
+})
+
 test('a brief run has a sixth of the time for more than a quarter of the faults, and says how it is repeated', (t) => {
   const seeds = Array.from({ length: 100 }, (_, seed) => seed)
   const sum = (brief: boolean) => {
