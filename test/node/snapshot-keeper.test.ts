@@ -1,7 +1,10 @@
 /** When a node takes a snapshot and of what, and what becomes of those that arrive at a bad time. */
 import test, { type ExecutionContext } from 'ava'
 import { DqliteError } from '../../lib/errors.js'
+import { PageKeeper } from '../../lib/node/page-keeper.js'
 import type { NodeLimits } from '../../lib/options.js'
+import { NodeDisk } from '../../lib/storage/disk.js'
+import { Room } from '../../lib/storage/room.js'
 import { SnapshotGivenUp } from '../../lib/storage/snapshot-store.js'
 import { driven, fate, snapshotAt, tickMs } from '../support/driven.js'
 import { commandEntry } from '../support/entries.js'
@@ -131,6 +134,27 @@ test.serial("a leader's is installed when old connections are closed and our own
   letGo()
   t.deepEqual((await did()).slice(0, 2), ['drop speculative', 'install 40'])
 })
+
+test.serial(
+  "a leader's whose pages find no room is neither restored nor acknowledged until there is some",
+  async (t) => {
+    const dir = '/data'
+    const room = new Room({ disk: new NodeDisk(), dir, reserveBytes: 0, retryMs: tickMs, onWarning: () => undefined })
+    t.teardown(() => room.close())
+    const state = { failure: undefined, lacksRoom: true }
+    const file = { state, excessBytes: Infinity, pause: () => undefined, findRoom: () => !state.lacksRoom }
+    const { arrive, hand, did, pass, steps, seen } = driven(t, {}, 'lease', new PageKeeper(file, { room, dir }))
+    const isAcknowledged = (): boolean => steps.some(({ type }) => type === 'snapshotInstalled')
+    await arrive(snapshotAt(30))
+    hand({ snapshot: snapshotAt(30) })
+    t.deepEqual(await did(), ['receive 30', 'install 30', 'reset 31'])
+    pass(tickMs)
+    t.deepEqual([await did(), isAcknowledged()], [[], false])
+    state.lacksRoom = false
+    pass(tickMs)
+    t.deepEqual([await did(), isAcknowledged(), seen.failures], [['restore', 'close snapshot'], true, []])
+  },
+)
 
 test.serial(
   'one that cannot be installed is not acknowledged: without room or its file the node goes on, else it ends',

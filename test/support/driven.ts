@@ -32,6 +32,7 @@ export function driven(
   t: ExecutionContext,
   limits: Partial<NodeLimits> = {},
   readConsistency: ReadConsistency = 'lease',
+  pages?: RaftDriverOptions['pages'],
 ) {
   mock.timers.reset()
   mock.timers.enable({ apis: ['setTimeout', 'setInterval'] })
@@ -94,7 +95,11 @@ export function driven(
         }
         return { description, install, discard: () => work(`discard ${index}`) }
       },
-      openNewest: async () => ({ description: directory.snapshots.newest, close: () => work('close snapshot') }),
+      openNewest: async () => ({
+        description: directory.snapshots.newest,
+        content: [new Uint8Array(8)],
+        close: () => work('close snapshot'),
+      }),
     },
   }
   const stateMachine = {
@@ -106,7 +111,9 @@ export function driven(
     applyInParts: () => work('apply in parts'),
     dropSpeculative: () => note('drop speculative'),
     openImage: () => ({ contentBytes: 1, content: () => undefined, close: () => note('close image') }),
-    restore: () => work('restore'),
+    restore: async (content: AsyncIterable<Uint8Array>) => {
+      for await (const _ of content) await work('restore')
+    },
   }
   const seen = { nowMs: 0, readsUntil: -Infinity, failures: [] as DqliteError[], warnings: [] as string[] }
   const driver = new RaftDriver({
@@ -115,6 +122,7 @@ export function driven(
     directory,
     restored: {},
     stateMachine,
+    pages,
     limits: nodeLimits({ heartbeatMs: 5 * tickMs, ...limits }),
     snapshotStrategy: 'static',
     readConsistency,
