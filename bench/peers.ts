@@ -9,13 +9,6 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { projectRoot } from './machine.js'
 
-export interface Peers {
-  /** `dqlite-node ID ADDRESS DIR [NETWORK_LATENCY_MS]`; prints `ready`, ends on SIGTERM. */
-  readonly node: string
-  /** `loadgen --addr LIST --workload W …`; one JSON object on standard output. Without it the load is our client's. */
-  readonly loadgen?: string
-}
-
 const buildMs = 600_000
 
 function isExecutable(file: string): boolean {
@@ -90,18 +83,27 @@ function compiled(name: string, ...libraries: string[]): string | undefined {
 export const findLightLoad = (): Found<string> =>
   compiled('light-load') ?? { missing: 'the light client: cc does not compile bench/c/light-load.c' }
 
-/** The peers, or why there are none. */
-export function findPeers(say: (text: string) => void): Found<Peers> {
+/** `loadgen --addr LIST --workload W …`; one JSON object on standard output. Undefined: the load is our client's. */
+export function findLoadgen(): string | undefined {
+  const loadgen = path.join(binFolder(), 'loadgen')
+  return isExecutable(loadgen) ? loadgen : undefined
+}
+
+/** `dqlite-node ID ADDRESS DIR [NETWORK_LATENCY_MS]`; prints `ready`, ends on SIGTERM. What builds it builds `loadgen`, too. */
+export function findCNode(say: (text: string) => void): Found<string> {
   const out = binFolder()
-  const peers = { node: path.join(out, 'dqlite-node'), loadgen: path.join(out, 'loadgen') }
-  const areThere = () => isExecutable(peers.node) && isExecutable(peers.loadgen)
+  const node = path.join(out, 'dqlite-node')
+  const areThere = () => isExecutable(node) && findLoadgen() !== undefined
   const shared = sharedFolder()
   const build = shared === undefined ? undefined : path.join(shared, 'peers', 'build.sh')
   if (!areThere() && build !== undefined && isExecutable(build)) {
     say(`running ${build}, which may install Debian's packages of C dqlite and go-dqlite`)
     spawnSync(build, [out], { timeout: buildMs, stdio: ['ignore', 'ignore', 'inherit'] })
   }
-  if (areThere()) return peers
-  const node = compiled('dqlite-node', '-ldqlite')
-  return node === undefined ? { missing: 'C dqlite: its library is missing (apt-get install libdqlite-dev)' } : { node }
+  if (areThere()) return node
+  return (
+    compiled('dqlite-node', '-ldqlite') ?? {
+      missing: 'C dqlite: its library is missing (apt-get install libdqlite-dev)',
+    }
+  )
 }

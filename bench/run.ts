@@ -9,7 +9,7 @@ import path from 'node:path'
 import { check, checkable, type Checkable } from './check/check.js'
 import { cleanUp } from './clean-up.js'
 import { describeMachine, packageVersion, projectRoot } from './machine.js'
-import { findLightLoad, findOther, findPeers, findSqlite, type Found } from './peers.js'
+import { findCNode, findLightLoad, findLoadgen, findOther, findSqlite, type Found } from './peers.js'
 import { chart } from './report/chart.js'
 import { mergeReports, type Report } from './report/measurement.js'
 import { readReport, recordReport } from './report/record.js'
@@ -120,17 +120,19 @@ function findSystems(wanted: readonly SystemName[]) {
     missing.push(found.missing)
     return undefined
   }
-  const peers = take('c', () => findPeers(say))
+  const cNode = take('c', () => findCNode(say))
   const etcd = take('etcd', () => findOther('etcd'))
   const rqlite = take('rqlite', () => findOther('rqlited'))
   const sqlite = take('sqlite', findSqlite)
   const ours = { name: 'dqlite for Node' }
+  const dqlite = [
+    ...(wanted.includes('ours') ? [ours] : []),
+    ...(cNode === undefined ? [] : [{ name: yardstick, program: cNode }]),
+  ]
   const systems: Systems = {
-    dqlite: [
-      ...(wanted.includes('ours') ? [ours] : []),
-      ...(peers === undefined ? [] : [{ name: yardstick, program: peers.node }]),
-    ],
-    loadgen: peers?.loadgen,
+    dqlite,
+    // Also for ours alone: a row has the same load whoever is measured beside it.
+    loadgen: dqlite.length > 0 ? findLoadgen() : undefined,
     lightLoad: take('ours', findLightLoad),
     etcd,
     rqlite,
@@ -139,7 +141,7 @@ function findSystems(wanted: readonly SystemName[]) {
   }
   const loadBy = `load by ${systems.loadgen === undefined ? 'our client' : 'go-dqlite'}`
   if (wanted.includes('ours')) versions[ours.name] = `three nodes; ${loadBy}`
-  if (peers) versions[yardstick] = `three nodes, dialling with TCP_NODELAY; ${loadBy}`
+  if (cNode !== undefined) versions[yardstick] = `three nodes, dialling with TCP_NODELAY; ${loadBy}`
   if (etcd) versions['etcd'] = 'three nodes; put, linearizable get, Txn of ten puts, by its Go client over gRPC'
   if (rqlite)
     versions['rqlite'] =
