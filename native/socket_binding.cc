@@ -39,10 +39,21 @@ napi_value SilenceMs(const Call& call) {
   return call.FromNumber(std::min(info.tcpi_last_ack_recv, info.tcpi_last_data_recv));
 }
 
-void ExportSilence(Napi::Env env, Napi::Object exports) {
-  napi_value function = nullptr;
-  napi_create_function(env, "silenceMs", NAPI_AUTO_LENGTH, Export<SilenceMs>, nullptr, &function);
-  exports.Set("silenceMs", Napi::Value(env, function));
+// accept(fd) → the next connection that waits at this listening socket, which does not block; the caller closes it. -1: there is
+// none, or it has failed, which libuv finds out and tells when it tries itself.
+napi_value Accept(const Call& call) {
+  return call.FromNumber(accept4(static_cast<int>(call.Number(0)), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
+}
+
+// What needs no libuv.
+void ExportDescriptorCalls(Napi::Env env, Napi::Object exports) {
+  const auto add = [&](const char* name, napi_callback callback) {
+    napi_value function = nullptr;
+    napi_create_function(env, name, NAPI_AUTO_LENGTH, callback, nullptr, &function);
+    exports.Set(name, Napi::Value(env, function));
+  };
+  add("silenceMs", Export<SilenceMs>);
+  add("accept", Export<Accept>);
 }
 
 }  // namespace
@@ -507,12 +518,12 @@ void InitSocket(Napi::Env napi, Napi::Object exports) {
           Method("end", Export<SocketEnd>),
           Method("close", Export<SocketClose>),
       })));
-  ExportSilence(napi, exports);
+  ExportDescriptorCalls(napi, exports);
 }
 
 #else
 
 // Without libuv's header clients have Node's own sockets.
-void InitSocket(Napi::Env env, Napi::Object exports) { ExportSilence(env, exports); }
+void InitSocket(Napi::Env env, Napi::Object exports) { ExportDescriptorCalls(env, exports); }
 
 #endif

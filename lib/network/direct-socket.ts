@@ -7,7 +7,7 @@
  * closes with this one.
  */
 import { EventEmitter } from 'node:events'
-import type { Socket } from 'node:net'
+import { Socket, type Server } from 'node:net'
 import { TLSSocket } from 'node:tls'
 import { getSystemErrorName } from 'node:util'
 import { addon } from '../addon.js'
@@ -31,7 +31,7 @@ type NativeSocketClass = new (fd: number, onEvent: (event: number, value: number
 
 /** Absent where the addon was compiled without libuv's header. */
 const { DirectSocket: NativeSocket } = addon as { readonly DirectSocket?: NativeSocketClass }
-const { silenceMs } = addon as { readonly silenceMs: (fd: number) => number }
+const { silenceMs, accept } = addon as Readonly<Record<'silenceMs' | 'accept', (fd: number) => number>>
 
 /** In the order of native/socket_binding.cc. */
 const socketEvents = { data: 0, unsent: 1, writable: 2, end: 3, error: 4 } as const
@@ -48,6 +48,13 @@ interface Handle {
   reading?: boolean
   readStop?(): number
   readStart?(): number
+}
+
+/** The next connection that waits at this server, which Node would take in a later turn of the loop. Undefined: none does. */
+export function acceptNext(server: Server): Socket | undefined {
+  const listening = (server as { readonly _handle?: Handle | null })._handle?.fd
+  const fd = listening !== undefined && listening >= 0 ? accept(listening) : -1
+  return fd < 0 ? undefined : new Socket({ fd, readable: true, writable: true })
 }
 
 type Done = (error?: Error | null) => void

@@ -26,6 +26,7 @@ import { DqliteError, errorKinds } from '../errors.js'
 import type { ServerId } from '../raft/types.js'
 import type { Credentials } from './credentials.js'
 import { parseAddress, type ParsedAddress } from './dial.js'
+import { acceptNext } from './direct-socket.js'
 import { TlsAcceptor, whyUnauthorized } from './tls.js'
 
 /** A client after its protocol word. `rest` is what has been read behind it; the socket is not read until somebody does. */
@@ -73,6 +74,15 @@ const peersMaxDefault = 1024
 const arrivalsMaxDefault = 1024
 const handshakeTimeoutMsDefault = 10_000
 const firstRequestTimeoutMsDefault = 300_000
+/**
+ * The others wait for the next turn of the loop. libuv takes one since 1.45: where turns are 10 ms long, those who come to a new
+ * leader together would wait for longer than they wait for an answer, and come again behind each other. Members too.
+ */
+const acceptsPerTurnMax = 16
+/** The same with TLS, whose handshakes follow together: one signature with RSA of 4,096 bits takes 8 ms on a slow processor. */
+const tlsAcceptsPerTurnMax = 4
+/** Connections that the system keeps until they are accepted, if it allows as many. One more is unanswered, and tries after a second. */
+const backlogConnectionsMax = 4096
 const warningPauseMs = 60_000
 /**
  * How long an address that somebody has is asked for again. One that was given up just now may still seem taken: a child
@@ -116,11 +126,7 @@ export class Listener {
         options.onWarning?.(`a connection from ${from ?? 'a Unix socket'} was refused: ${why}`)
       },
     }
-    if (options.bind !== false)
-      this.#server = net.createServer(
-        { noDelay: true, keepAlive: true, keepAliveInitialDelay: keepAliveDelayMs },
-        (socket) => this.#accept(socket),
-      )
+    if (options.bind !== false) this.#server = net.createServer((socket) => this.#acceptWaiting(socket))
   }
 
   /** Rejects with ADDRESS_IN_USE or BAD_OPTION, both naming the address. */
@@ -151,8 +157,6 @@ export class Listener {
   accept(socket: net.Socket, head: Uint8Array): void {
     // Its 'close' may be over, and with it our only way to hear of it.
     if (socket.destroyed) return
-    socket.setNoDelay(true)
-    socket.setKeepAlive(true, keepAliveDelayMs)
     socket.setTimeout(0)
     // HTTP servers let a connection live when the other end has said good-bye; a stream of ours is over then.
     socket.allowHalfOpen = false
@@ -173,7 +177,19 @@ export class Listener {
     await Promise.all(arriving.map((arrival) => arrival.gone))
   }
 
+  #acceptWaiting(first: net.Socket): void {
+    this.#accept(first)
+    const countMax = this.#door.acceptor === undefined ? acceptsPerTurnMax : tlsAcceptsPerTurnMax
+    for (let count = 1; count < countMax; count++) {
+      const socket = acceptNext(this.#server!)
+      if (socket === undefined) return
+      this.#accept(socket)
+    }
+  }
+
   #accept(socket: net.Socket): void {
+    socket.setNoDelay(true)
+    socket.setKeepAlive(true, keepAliveDelayMs)
     // Stays with the socket: a reset between our hands and the next owner's must not end the process.
     socket.on('error', () => socket.destroy())
     if (this.#closing !== undefined) {
@@ -415,7 +431,8 @@ async function listen(server: net.Server, target: ParsedAddress): Promise<void> 
   for (let waitedMs = 0; ; waitedMs += bindRetryMs) {
     try {
       // exclusive: in a cluster of processes every node still has its own socket.
-      server.listen({ ...(target.kind === 'unix' ? { path: target.path } : target), exclusive: true })
+      const where = target.kind === 'unix' ? { path: target.path } : target
+      server.listen({ ...where, exclusive: true, backlog: backlogConnectionsMax })
       await once(server, 'listening')
       return
     } catch (cause) {
