@@ -139,10 +139,10 @@ void EngineCore::ConnectWithLoop() {
   napi_value name = nullptr;
   napi_create_string_utf8(env, "dqlite worker", NAPI_AUTO_LENGTH, &name);
   auto* context = new std::weak_ptr<EngineCore>(shared_from_this());
+  if (!stopped_) doorbell_ = std::make_unique<Doorbell>(env, &tell_loop_);
   napi_create_threadsafe_function(env, nullptr, nullptr, name, 0, 1, context, DeleteContext, context, OnTold,
                                   &tell_loop_);
   napi_unref_threadsafe_function(env, tell_loop_);
-  if (!stopped_) doorbell_ = std::make_unique<Doorbell>(env, tell_loop_);
   // Hooks run last in, first out: ours comes before the thread-safe function's, when it can still be called.
   napi_add_env_cleanup_hook(env, OnEnvironmentEnds, this);
 }

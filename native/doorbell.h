@@ -10,14 +10,16 @@
 #if defined(DQLITE_HAVE_UV)
 #include <uv.h>
 
-// Made and destroyed on the loop, before `function` is released and when nobody rings any more. Keeps no loop alive.
+// Made on the loop before `*function`: libuv looks at its handles in the order of their making, so the function is called in the
+// turn that hears the bell, not in the next one. Destroyed there before the function is released, when nobody rings any more.
+// Keeps no loop alive.
 class Doorbell {
  public:
-  Doorbell(napi_env env, napi_threadsafe_function function) {
+  Doorbell(napi_env env, napi_threadsafe_function* function) {
     uv_loop_t* loop = nullptr;
     napi_get_uv_event_loop(env, &loop);
     const int failed = uv_async_init(loop, async_, [](uv_async_t* rung) {
-      napi_call_threadsafe_function(static_cast<napi_threadsafe_function>(rung->data), nullptr, napi_tsfn_nonblocking);
+      napi_call_threadsafe_function(*static_cast<napi_threadsafe_function*>(rung->data), nullptr, napi_tsfn_nonblocking);
     });
     assert(failed == 0);  // only the first of a loop needs a descriptor
     async_->data = function;
@@ -42,11 +44,11 @@ class Doorbell {
 
 class Doorbell {
  public:
-  Doorbell(napi_env, napi_threadsafe_function function) : function_(function) {}
-  void Ring() { napi_call_threadsafe_function(function_, nullptr, napi_tsfn_nonblocking); }
+  Doorbell(napi_env, napi_threadsafe_function* function) : function_(function) {}
+  void Ring() { napi_call_threadsafe_function(*function_, nullptr, napi_tsfn_nonblocking); }
 
  private:
-  const napi_threadsafe_function function_;
+  const napi_threadsafe_function* const function_;
 };
 
 #endif

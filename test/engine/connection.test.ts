@@ -1,4 +1,4 @@
-import { setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { encodeParameters } from '../../lib/codec/tuple.js'
 import { RowsBuffer } from '../../lib/engine/connection.js'
@@ -19,6 +19,24 @@ function open(options: EngineOptions = {}): { engine: Engine; database: Database
 const hex = (text: string): Buffer => Buffer.from(text.replaceAll(' ', ''), 'hex')
 const count = (limit: number): string =>
   `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${limit}) SELECT i FROM n`
+
+// Serial: it holds the process. Where turns are long, each one more is felt in every batch of a scan.
+test.serial('what a worker has done is heard of in the next turn of the loop, not in the one after it', async (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  const statement = connection.prepare(Buffer.from('SELECT 1')).statement!
+  const never = new Int32Array(new SharedArrayBuffer(4))
+  let isHeard = false
+  // The worker may have had no processor meanwhile.
+  for (let heldMs = 1; !isHeard && heldMs < 2000; heldMs *= 2) {
+    await new Promise(setImmediate)
+    const done = statement.rowsOnWorker(new RowsBuffer())
+    Atomics.wait(never, 0, 0, heldMs)
+    isHeard = await Promise.race([done.then(() => true), nextTurn(false)])
+    await done
+  }
+  t.true(isHeard)
+})
 
 test('a statement keeps a large value for its second beginning on a worker, and no longer', async (t) => {
   const { engine, database, connection } = open()
