@@ -7,17 +7,13 @@
 #include <poll.h>
 #include <sys/eventfd.h>
 #include <sys/file.h>
-#include <sys/mman.h>
 #include <unistd.h>
 
 #include <atomic>
 #include <cassert>
-#include <cstdlib>
 #include <cstring>
 #include <functional>
-#include <map>
 #include <memory>
-#include <mutex>
 #include <string>
 #include <thread>
 
@@ -25,6 +21,7 @@
 #include <uv.h>
 #endif
 
+#include "aligned_blocks.h"
 #include "bindings.h"
 #include "crc32.h"
 #include "log_writer.h"
@@ -64,63 +61,6 @@ Napi::Value Crc32Binding(const Napi::CallbackInfo& info) {
   assert(start <= end && end <= view.bytes);
   return Napi::Number::New(info.Env(), Crc32(seed, view.data + start, end - start));
 }
-
-constexpr size_t kBlockBytes = 4096;
-constexpr size_t kHugePageBytes = 2 * 1024 * 1024;
-
-// nullptr: no memory. What is as large as a huge page becomes one, where the system has one to give.
-uint8_t* NewZeros(size_t bytes) {
-  const bool is_huge = bytes == kHugePageBytes;
-  void* data = std::aligned_alloc(is_huge ? kHugePageBytes : kBlockBytes, bytes);
-  if (data == nullptr) return nullptr;
-  if (is_huge) madvise(data, bytes, MADV_HUGEPAGE);  // refused: small pages serve, too
-  return static_cast<uint8_t*>(memset(data, 0, bytes));
-}
-
-// Memory that a log write may use. A block is freed when neither a JavaScript Buffer nor a write needs it any more: when
-// an environment ends, its Buffers are finalized before the cleanup hook of the log writer could wait for the write in
-// flight, and the disk would be given whatever the allocator puts there next. Any thread.
-class AlignedBlocks {
- public:
-  uint8_t* Allocate(size_t bytes) {
-    uint8_t* data = NewZeros(bytes);
-    if (data == nullptr) return nullptr;
-    std::lock_guard lock(mutex_);
-    blocks_[data] = {bytes, 1};
-    return data;
-  }
-  // The block that holds `data`, with one more holder; nullptr if it is none of these.
-  uint8_t* Hold(uint8_t* data) {
-    std::lock_guard lock(mutex_);
-    auto next = blocks_.upper_bound(data);
-    if (next == blocks_.begin()) return nullptr;
-    auto& [start, block] = *--next;
-    if (data >= start + block.bytes) return nullptr;
-    block.holders++;
-    return start;
-  }
-  void Release(uint8_t* block) {
-    std::lock_guard lock(mutex_);
-    auto found = blocks_.find(block);
-    assert(found != blocks_.end());
-    if (--found->second.holders > 0) return;
-    blocks_.erase(found);
-    std::free(block);
-  }
-  // For every environment of the process, and never destroyed: environments may end after static objects.
-  static AlignedBlocks& Instance() {
-    static AlignedBlocks* blocks = new AlignedBlocks;
-    return *blocks;
-  }
-
- private:
-  struct Block {
-    size_t bytes;
-    int holders;
-  };
-  std::mutex mutex_;
-  std::map<uint8_t*, Block> blocks_;
-};
 
 // alignedBuffer(bytes): Buffer of zeros that begins on a block. JavaScript owns it, and a write while it is in flight.
 Napi::Value AlignedBuffer(const Napi::CallbackInfo& info) {
