@@ -125,6 +125,7 @@ else()
     native/clock_binding.cc
     native/core_binding.cc
     native/engine_binding.cc
+    native/file_binding.cc
     native/function_binding.cc
     native/call_limit.cc
     native/socket_binding.cc

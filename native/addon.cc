@@ -7,6 +7,7 @@
 static Napi::Object Init(Napi::Env env, Napi::Object exports) {
   InitClock(env, exports);
   InitEngine(env, exports);
+  InitFiles(env, exports);
   InitSocket(env, exports);
   InitStorage(env, exports);
   return exports;

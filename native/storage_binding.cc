@@ -1,8 +1,6 @@
-// What storage/ sees of the native side: crc32, aligned memory, calls on files that Node lacks, LogWriter and the snapshot frames.
+// What storage/ sees of the native side: crc32, aligned memory, flock, LogWriter and the snapshot frames.
 // Options are checked in TypeScript; here they are asserted. Errors cross as negative errno values or as text.
 #include <errno.h>
-#include <fcntl.h>
-#include <linux/falloc.h>
 #include <napi.h>
 #include <poll.h>
 #include <sys/eventfd.h>
@@ -12,7 +10,6 @@
 #include <atomic>
 #include <cassert>
 #include <cstring>
-#include <functional>
 #include <memory>
 #include <string>
 #include <thread>
@@ -82,56 +79,6 @@ Napi::Value Flock(const Napi::CallbackInfo& info) {
     error = 0;
   }
   return Napi::Number::New(info.Env(), error);
-}
-
-// One call of the system on libuv's thread pool, as it may take as long as the file system likes. Created and freed on the
-// loop; in between the pool's thread has it alone.
-struct FileJob {
-  std::function<int()> call;  // 0 or the errno
-  napi_async_work work = nullptr;
-  napi_deferred deferred = nullptr;
-  int error = 0;
-};
-
-// A promise of what `call` gives. The caller keeps the descriptor open until then.
-Napi::Value OnThreadPool(Napi::Env env, const char* name, std::function<int()> call) {
-  auto* job = new FileJob{std::move(call)};
-  napi_value promise;
-  napi_create_promise(env, &job->deferred, &promise);
-  napi_create_async_work(
-      env, nullptr, Napi::String::New(env, name),
-      [](napi_env, void* data) {
-        auto* running = static_cast<FileJob*>(data);
-        do {
-          running->error = running->call();
-        } while (running->error == EINTR);
-      },
-      [](napi_env done_env, napi_status, void* data) {
-        auto* done = static_cast<FileJob*>(data);
-        // Fails while a worker thread is being ended, as in DeliverResult.
-        napi_value error;
-        if (napi_create_int32(done_env, done->error, &error) == napi_ok)
-          napi_resolve_deferred(done_env, done->deferred, error);
-        napi_delete_async_work(done_env, done->work);
-        delete done;
-      },
-      job, &job->work);
-  napi_queue_async_work(env, job->work);
-  return Napi::Value(env, promise);
-}
-
-// fallocate(fd, bytes, zeroes): Promise of 0 or the errno. With `zeroes`, what the file holds there becomes zero.
-Napi::Value Fallocate(const Napi::CallbackInfo& info) {
-  const int fd = static_cast<int>(NumberOf(info.Env(), info[0]));
-  const off_t bytes = static_cast<off_t>(NumberOf(info.Env(), info[1]));
-  const int mode = info[2].ToBoolean() ? FALLOC_FL_ZERO_RANGE : 0;
-  return OnThreadPool(info.Env(), "dqlite:fallocate", [=] { return fallocate(fd, mode, 0, bytes) == 0 ? 0 : errno; });
-}
-
-// uncache(fd): Promise of 0 or the errno. What of the file is on the disk leaves the system's page cache.
-Napi::Value Uncache(const Napi::CallbackInfo& info) {
-  const int fd = static_cast<int>(NumberOf(info.Env(), info[0]));
-  return OnThreadPool(info.Env(), "dqlite:uncache", [=] { return posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED); });
 }
 
 // ----------------------------------------------------------------------------------------------------- LogWriter
@@ -434,8 +381,6 @@ void InitStorage(Napi::Env env, Napi::Object exports) {
   exports.Set("crc32", Napi::Function::New<Crc32Binding>(env, "crc32"));
   exports.Set("alignedBuffer", Napi::Function::New<AlignedBuffer>(env, "alignedBuffer"));
   exports.Set("flock", Napi::Function::New<Flock>(env, "flock"));
-  exports.Set("fallocate", Napi::Function::New<Fallocate>(env, "fallocate"));
-  exports.Set("uncache", Napi::Function::New<Uncache>(env, "uncache"));
   exports.Set("LogWriter", LogWriterBinding::Define(env));
   exports.Set("SnapshotFrameWriter", FrameWriterBinding::Define(env));
   exports.Set("SnapshotFrameReader", FrameReaderBinding::Define(env));

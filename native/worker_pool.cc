@@ -34,8 +34,8 @@ static bool Start(pthread_t* thread, std::function<void()> work) {
   return is_started;
 }
 
-WorkerPool::WorkerPool(size_t threads_max, size_t young_max, Clock::duration youth)
-    : threads_max_(threads_max), young_max_(std::max<size_t>(young_max, 1)), youth_(youth) {
+WorkerPool::WorkerPool(size_t threads_max, size_t young_max, Clock::duration youth, Priority priority)
+    : threads_max_(threads_max), young_max_(std::max<size_t>(young_max, 1)), youth_(youth), priority_(priority) {
   sem_init(&wakes_, 0, 0);
 }
 
@@ -85,7 +85,8 @@ bool WorkerPool::Summon(std::unique_lock<std::mutex>* lock, bool urgent) {
 }
 
 void WorkerPool::Work(std::list<pthread_t>::iterator self) {
-  setpriority(PRIO_PROCESS, static_cast<id_t>(gettid()), kNice);  // of this thread only, on Linux; refused: no matter
+  // Of this thread only, on Linux; refused: no matter.
+  if (priority_ == Priority::kBelowLoop) setpriority(PRIO_PROCESS, static_cast<id_t>(gettid()), kNice);
   std::unique_lock lock(mutex_);
   for (bool is_wanted = true; !stopping_;) {
     const bool is_needed = !HasExtra() && NeedsThread();

@@ -1,7 +1,7 @@
-// Threads for statements that would hold the loop. Elastic: a thread starts when a job waits and none is idle, up to a
+// Threads for what would hold the loop: statements, calls on files. Elastic: a thread starts when a job waits and none is idle, up to a
 // limit; beyond it jobs queue, first come first served. An urgent job goes first, and has a thread whatever the limit:
 // a writer must not wait for queries, because everybody else who writes waits for it. Knows nothing of what a job does. An idle thread ends after a
-// while. Not libuv's pool: a long query there would stop file and DNS work of the whole process.
+// while. Not libuv's pool: a long query there would stop file and DNS work of the whole process, and its work would stop ours.
 //
 // No more young jobs run at once than there are processors. Short ones would end no sooner, and one of sixty that is pushed
 // aside with a lock (malloc's, a database's) keeps the loop waiting until it has its next turn. Long ones soon cease to count.
@@ -22,9 +22,10 @@
 class WorkerPool {
  public:
   using Clock = std::chrono::steady_clock;
+  enum class Priority { kBelowLoop, kAsLoop };
 
   explicit WorkerPool(size_t threads_max, size_t young_max = std::thread::hardware_concurrency(),
-                      Clock::duration youth = std::chrono::milliseconds(10));
+                      Clock::duration youth = std::chrono::milliseconds(10), Priority priority = Priority::kBelowLoop);
   ~WorkerPool() {
     Stop();
     sem_destroy(&wakes_);
@@ -59,6 +60,7 @@ class WorkerPool {
   const size_t threads_max_;
   const size_t young_max_;
   const Clock::duration youth_;
+  const Priority priority_;
   std::mutex mutex_;
   // No condition variable: who signals one of glibc may have to wait until those who were woken before have run.
   sem_t wakes_;

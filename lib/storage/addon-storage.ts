@@ -1,5 +1,5 @@
 /**
- * The types of what storage/ uses of the addon (native/storage_binding.cc). Does not load it: lib/addon.ts does.
+ * The types of what storage/ uses of the addon (native/storage_binding.cc, native/file_binding.cc). Does not load it: lib/addon.ts does.
  */
 import { addon } from '../addon.js'
 import type { Crc32 } from '../codec/bytes.js'
@@ -27,16 +27,32 @@ export interface NativeFrameReader {
   update(source: Uint8Array, target: Uint8Array, step: Uint32Array): void
 }
 
+/** System calls, on threads that the application cannot keep busy. Each gives its result, or -errno. */
+export interface NativeFiles {
+  /** What is still open when this thread ends is closed then. */
+  open(path: string, flags: number, mode: number): Promise<number>
+  close(fd: number): Promise<number>
+  read(fd: number, target: Uint8Array, position: number): Promise<number>
+  write(fd: number, source: Uint8Array, position: number): Promise<number>
+  fsync(fd: number): Promise<number>
+  fdatasync(fd: number): Promise<number>
+  size(fd: number): Promise<number>
+  ftruncate(fd: number, bytes: number): Promise<number>
+  /** `zeroes`: what the file holds there becomes zero. */
+  fallocate(fd: number, bytes: number, zeroes: boolean): Promise<number>
+  /** What of the file is on the disk leaves the page cache. */
+  uncache(fd: number): Promise<number>
+  rename(from: string, to: string): Promise<number>
+  unlink(path: string): Promise<number>
+}
+
 export interface StorageAddon {
   crc32(bytes: Uint8Array, start: number, end: number, seed: number): number
   /** Zeros that begin on a 4096-byte block. */
   alignedBuffer(bytes: number): Buffer
   /** 0 or errno; exclusive, without waiting. */
   flock(fd: number): number
-  /** 0 or errno. `zeroes`: what the file holds there becomes zero. */
-  fallocate(fd: number, bytes: number, zeroes: boolean): Promise<number>
-  /** 0 or errno. What of the file is on the disk leaves the page cache. */
-  uncache(fd: number): Promise<number>
+  readonly files: NativeFiles
   readonly LogWriter: new (
     probeFd: number,
     isDirect: boolean,

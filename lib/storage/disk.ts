@@ -1,12 +1,13 @@
 /**
  * The one seam between storage/ and an operating system: everything that touches a file goes through `Disk`. NodeDisk
- * is node:fs plus the native log writer. Knows system calls; does not know what a file holds.
+ * is the addon's calls on files and its log writer. Knows system calls; does not know what a file holds.
  *
  * Errors are the operating system's (`code`, `errno`); the callers give them context.
  */
 import fs from 'node:fs'
 import { constants as osConstants, devNull } from 'node:os'
 import path from 'node:path'
+import { getSystemErrorMap, promisify } from 'node:util'
 import { temporaryPrefix } from '../codec/data-directory.js'
 import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
@@ -101,11 +102,13 @@ export function isNoRoom(error: unknown): boolean {
 
 const errorNames = new Map(Object.entries(osConstants.errno).map(([name, number]) => [number, name]))
 
-/** The error that -errno stands for. */
-export function systemError(result: number, call: string): NodeJS.ErrnoException {
+/** The error that -errno stands for, worded as by node:fs. */
+export function systemError(result: number, call: string, ...paths: string[]): NodeJS.ErrnoException {
   const errno = Math.abs(result)
   const code = errorNames.get(errno) ?? `E${errno}`
-  return Object.assign(new Error(`${code}, ${call}`), { code, errno: -errno, syscall: call })
+  const reason = getSystemErrorMap().get(-errno)?.join(': ') ?? code
+  const message = `${reason}, ${call} ${paths.map((each) => `'${each}'`).join(' -> ')}`.trimEnd()
+  return Object.assign(new Error(message), { code, errno: -errno, syscall: call })
 }
 
 /** Writes everything, however often the system writes less. */
@@ -216,33 +219,37 @@ const lockRetryMs = 10
 const descriptorRetryMs = 20
 const descriptorWarningPauseMs = 60_000
 
-type Callback<T> = (error: NodeJS.ErrnoException | null, value: T) => void
-const call = <T>(start: (done: Callback<T>) => void): Promise<T> =>
-  new Promise((resolve, reject) => {
-    start((error, value) => {
-      if (error) reject(error)
-      else resolve(value)
-    })
-  })
+const { files } = storageAddon
+const { O_RDONLY, O_WRONLY, O_RDWR, O_CREAT, O_EXCL, O_DIRECT } = fs.constants
+const openFlags = { read: O_RDONLY, write: O_RDWR, create: O_WRONLY | O_CREAT | O_EXCL }
+
+/** The result of a system call; throws what its -errno stands for. */
+function checked(result: number, call: string, ...paths: string[]): number {
+  if (result < 0) throw systemError(result, call, ...paths)
+  return result
+}
 
 class NodeFile implements DiskFile {
   readonly fd: number
   #closed = false
 
-  constructor(fd: number) {
+  private constructor(fd: number) {
     this.fd = fd
   }
-  read(target: Uint8Array, position: number): Promise<number> {
-    return call((done) => fs.read(this.fd, target, 0, target.byteLength, position, done))
+  static async open(file: string, flags: number): Promise<NodeFile> {
+    return new NodeFile(checked(await files.open(file, flags, fileMode), 'open', file))
   }
-  write(source: Uint8Array, position: number): Promise<number> {
-    return call((done) => fs.write(this.fd, source, 0, source.byteLength, position, done))
+  async read(target: Uint8Array, position: number): Promise<number> {
+    return checked(await files.read(this.fd, target, position), 'read')
+  }
+  async write(source: Uint8Array, position: number): Promise<number> {
+    return checked(await files.write(this.fd, source, position), 'write')
   }
   async size(): Promise<number> {
-    return (await call<fs.Stats>((done) => fs.fstat(this.fd, done))).size
+    return checked(await files.size(this.fd), 'fstat')
   }
-  truncate(bytes: number): Promise<void> {
-    return call<void>((done) => fs.ftruncate(this.fd, bytes, done))
+  async truncate(bytes: number): Promise<void> {
+    checked(await files.ftruncate(this.fd, bytes), 'ftruncate')
   }
   allocate(bytes: number): Promise<boolean> {
     return this.#allocate(bytes, false)
@@ -251,30 +258,24 @@ class NodeFile implements DiskFile {
     return this.#allocate(bytes, true)
   }
   async #allocate(bytes: number, zeroes: boolean): Promise<boolean> {
-    const error = await storageAddon.fallocate(this.fd, bytes, zeroes)
-    if (error === osConstants.errno.EOPNOTSUPP || error === osConstants.errno.ENOSYS) return false
-    if (error !== 0) throw systemError(error, 'fallocate')
+    const result = await files.fallocate(this.fd, bytes, zeroes)
+    if (result === -osConstants.errno.EOPNOTSUPP || result === -osConstants.errno.ENOSYS) return false
+    checked(result, 'fallocate')
     return true
   }
-  dataSync(): Promise<void> {
-    return call<void>((done) => fs.fdatasync(this.fd, done))
+  async dataSync(): Promise<void> {
+    checked(await files.fdatasync(this.fd), 'fdatasync')
   }
-  sync(): Promise<void> {
-    return call<void>((done) => fs.fsync(this.fd, done))
+  async sync(): Promise<void> {
+    checked(await files.fsync(this.fd), 'fsync')
   }
   async uncache(): Promise<void> {
-    await storageAddon.uncache(this.fd) // refused: the system frees those pages when it needs them
+    await files.uncache(this.fd) // refused: the system frees those pages when it needs them
   }
   async close(): Promise<void> {
     if (this.#closed) return
     this.#closed = true
-    await call<void>((done) => fs.close(this.fd, done))
-  }
-  /** Closes it, and not on libuv's threads: a worker thread that ends drops what waits for those, and the process would keep the lock. */
-  async unlock(): Promise<void> {
-    if (this.#closed) return
-    this.#closed = true
-    fs.closeSync(this.fd)
+    checked(await files.close(this.fd), 'close')
   }
 }
 
@@ -289,7 +290,7 @@ export interface NodeDiskOptions {
   readonly onWarning?: (text: string) => void
 }
 
-type OpenFile = (file: string, flags: string | number) => Promise<NodeFile>
+type OpenFile = (file: string, flags: number) => Promise<NodeFile>
 
 class NodeAppendWriter implements AppendWriter {
   readonly #native: NativeLogWriter
@@ -308,7 +309,6 @@ class NodeAppendWriter implements AppendWriter {
   }
 
   create(file: string): Promise<DiskFile> {
-    const { O_CREAT, O_EXCL } = fs.constants
     return this.#open(file, this.#flags | O_CREAT | O_EXCL)
   }
 
@@ -366,7 +366,7 @@ export class NodeDisk implements Disk {
 
   /** A directory that is named like a temporary file is somebody else's: it would be taken for one, and cannot be deleted. */
   async list(dir: string): Promise<string[]> {
-    const found = await call<fs.Dirent[]>((done) => fs.readdir(dir, { withFileTypes: true }, done))
+    const found = await fs.promises.readdir(dir, { withFileTypes: true })
     return found
       .filter((each) => !(each.isDirectory() && each.name.startsWith(temporaryPrefix)))
       .map(({ name }) => name)
@@ -382,8 +382,7 @@ export class NodeDisk implements Disk {
   }
 
   async open(file: string, mode: 'read' | 'write' | 'create'): Promise<NodeFile> {
-    const flags = { read: 'r', write: 'r+', create: 'wx' }[mode]
-    return this.#openFile(file, flags)
+    return this.#openFile(file, openFlags[mode])
   }
 
   /** Clients may have used the descriptors up. Nothing has happened then, and the disk is well: to Raft it is a slow one. */
@@ -391,7 +390,7 @@ export class NodeDisk implements Disk {
     const { waitsForDescriptors, onWarning } = this.#options
     for (;;) {
       try {
-        return new NodeFile(await call((done) => fs.open(file, flags, fileMode, done)))
+        return await NodeFile.open(file, flags)
       } catch (error) {
         const { code } = error as NodeJS.ErrnoException
         if ((code !== 'EMFILE' && code !== 'ENFILE') || waitsForDescriptors?.() !== true) throw error
@@ -406,34 +405,33 @@ export class NodeDisk implements Disk {
     }
   }
 
-  rename(from: string, to: string): Promise<void> {
-    return call<void>((done) => fs.rename(from, to, done))
+  async rename(from: string, to: string): Promise<void> {
+    checked(await files.rename(from, to), 'rename', from, to)
   }
 
-  unlink(file: string): Promise<void> {
-    return call<void>((done) => fs.unlink(file, done))
+  async unlink(file: string): Promise<void> {
+    checked(await files.unlink(file), 'unlink', file)
   }
 
   async lock(file: string): Promise<DiskLock | undefined> {
-    const { O_RDWR, O_CREAT, O_EXCL } = fs.constants
     let isNew = true
     let handle: NodeFile
     try {
-      handle = new NodeFile(await call((done) => fs.open(file, O_RDWR | O_CREAT | O_EXCL, fileMode, done)))
+      handle = await NodeFile.open(file, O_RDWR | O_CREAT | O_EXCL)
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
       isNew = false
-      handle = new NodeFile(await call((done) => fs.open(file, O_RDWR | O_CREAT, fileMode, done)))
+      handle = await NodeFile.open(file, O_RDWR | O_CREAT)
     }
     let isOurs = false
     try {
       if (!(await tryFlock(handle))) return undefined
       // Who held it may have removed it meanwhile, and the lock of a file without a name keeps nobody out.
-      isOurs = (await call<fs.Stats>((done) => fs.fstat(handle.fd, done))).nlink > 0
+      isOurs = (await promisify(fs.fstat)(handle.fd)).nlink > 0
     } finally {
       if (!isOurs) await handle.close()
     }
-    return isOurs ? { isNew, release: () => handle.unlock() } : this.lock(file)
+    return isOurs ? { isNew, release: () => handle.close() } : this.lock(file)
   }
 
   async isLocked(file: string): Promise<boolean> {
@@ -447,12 +445,11 @@ export class NodeDisk implements Disk {
     try {
       return !(await tryFlock(handle))
     } finally {
-      await handle.unlock()
+      await handle.close()
     }
   }
 
   async appendWriter(dir: string): Promise<AppendWriter> {
-    const { O_WRONLY, O_CREAT, O_EXCL, O_DIRECT } = fs.constants
     const probe = path.join(dir, 'tmp-probe')
     const block = this.alignedBuffer(blockBytes)
     // Direct writes keep the log out of the page cache, and the asynchronous methods need them to be asynchronous.
@@ -462,16 +459,16 @@ export class NodeDisk implements Disk {
       const flags = O_WRONLY | direct
       let writer: AppendWriter | undefined
       try {
-        const fd = await call<number>((done) => fs.open(probe, flags | O_CREAT | O_EXCL, fileMode, done))
+        const file = await NodeFile.open(probe, flags | O_CREAT | O_EXCL)
         try {
           const isDirect = direct !== 0
           writer = new NodeAppendWriter(
-            (onDone) => new storageAddon.LogWriter(fd, isDirect, this.#forced, block, onDone),
+            (onDone) => new storageAddon.LogWriter(file.fd, isDirect, this.#forced, block, onDone),
             flags,
             this.#openFile,
           )
         } finally {
-          await call<void>((done) => fs.close(fd, done))
+          await file.close()
         }
       } catch (error) {
         failure = error

@@ -375,7 +375,8 @@ test('a failed write fails all that wait, and everything after it; its segment i
   ])
   for (const result of results) {
     t.is(result.status, 'rejected')
-    if (result.status === 'rejected') t.is(String(result.reason), 'DqliteError: cannot write to open-1: EIO, write')
+    if (result.status === 'rejected')
+      t.is(String(result.reason), 'DqliteError: cannot write to open-1: EIO: i/o error, write')
   }
   await t.throwsAsync(log.append([commandEntry(5)]), { code: 'DISK_FAILED' })
   await t.throwsAsync(log.truncateAfter(1), { code: 'DISK_FAILED' })

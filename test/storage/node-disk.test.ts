@@ -9,6 +9,7 @@ import test, { type ExecutionContext } from 'ava'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
 import { NodeDisk, blockBytes, isNoRoom, logWriterMethods } from '../../lib/storage/disk.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
+import { isAllZero } from '../../lib/storage/segment.js'
 import { configuration, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { inChunks, noLog, snapshotContent } from '../support/snapshot-content.js'
 
@@ -16,6 +17,15 @@ function scratch(t: ExecutionContext): string {
   const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-storage-'))
   t.teardown(() => fs.rmSync(dir, { recursive: true, force: true }))
   return dir
+}
+/** How often this process has it open. */
+function descriptorsOf(file: string): number {
+  const { ino, dev } = fs.statSync(file)
+  const isOfFile = (fd: string): boolean => {
+    const stats = fs.statSync(`/proc/self/fd/${fd}`, { throwIfNoEntry: false })
+    return stats?.ino === ino && stats.dev === dev
+  }
+  return fs.readdirSync('/proc/self/fd').filter(isOfFile).length
 }
 const options = { autoRecovery: true, logCacheBytesMax: 1 << 20 }
 const openModule = path.resolve(fileURLToPath(import.meta.url), '../../../lib/storage/open.js')
@@ -179,7 +189,7 @@ test('a write in flight does not outlive its worker thread', async (t) => {
     const worker = new Worker(script, { eval: true, workerData: data })
     const code = await new Promise((resolve, reject) => worker.once('exit', resolve).once('error', reject))
     t.is(code, 0)
-    // Node closes the descriptors of a worker that ended, the lock's among them; the files are sound.
+    // The descriptors of a worker that ended are closed, the lock's among them; the files are sound.
     const opened = await openDataDirectory({ ...options, dir: data.dir })
     t.true(opened.log.lastIndex >= 1)
     t.deepEqual(opened.warnings, [])
@@ -187,23 +197,67 @@ test('a write in flight does not outlive its worker thread', async (t) => {
   }
 })
 
-test('a worker thread that ends while it gives a lock up does not keep it', async (t) => {
-  const file = path.join(scratch(t), 'lock')
-  // What waits for a thread of libuv's when a worker ends is never done.
+test('a worker thread that ends in the middle of its calls leaves no file open, and no lock', async (t) => {
+  const dir = scratch(t)
+  // More calls than threads: some run, some wait, and nobody hears of the others.
   const script = `
-    const { workerData } = require('node:worker_threads')
-    import(workerData.diskModule).then(async ({ NodeDisk }) => {
-      const lock = await new NodeDisk().lock(workerData.file)
-      for (let i = 0; i < 8; i++) require('node:crypto').pbkdf2('', '', 50000, 32, 'sha256', () => {})
+    const { workerData: { dir, diskModule } } = require('node:worker_threads')
+    import(diskModule).then(async ({ NodeDisk }) => {
+      const disk = new NodeDisk()
+      const lock = await disk.lock(dir + '/lock')
+      const file = await disk.open(dir + '/zeros', 'create')
+      for (let i = 0; i < 20; i++) void disk.open(dir + '/' + i, 'create')
+      for (let i = 0; i < 20; i++) void file.write(disk.alignedBuffer(1 << 20), i << 20)
       void lock.release()
       process.exit(0)
     })`
   const worker = new Worker(script, {
     eval: true,
-    workerData: { file, diskModule: path.resolve(openModule, '../disk.js') },
+    workerData: { dir, diskModule: path.resolve(openModule, '../disk.js') },
   })
   await new Promise((resolve, reject) => worker.once('exit', resolve).once('error', reject))
-  t.false(await new NodeDisk().isLocked(file))
+  t.deepEqual(
+    fs.readdirSync(dir).filter((name) => descriptorsOf(path.join(dir, name)) > 0),
+    [],
+  )
+  t.true(isAllZero(fs.readFileSync(path.join(dir, 'zeros')), 0))
+  t.false(await new NodeDisk().isLocked(path.join(dir, 'lock')))
+})
+
+test('what the system refuses is said as node:fs says it', async (t) => {
+  const dir = scratch(t)
+  const [missing, other] = [path.join(dir, 'missing'), path.join(dir, 'other')]
+  const disk = new NodeDisk()
+  const [ours, theirs] = [await disk.open(dir, 'read'), await fs.promises.open(dir)]
+  t.teardown(() => Promise.all([ours.close(), theirs.close()]))
+  const bytes = Buffer.alloc(1)
+  const refusal = (call: Promise<unknown>): Promise<unknown> =>
+    call.then(
+      () => t.fail(),
+      ({ message, code, errno, syscall }: NodeJS.ErrnoException) => ({ message, code, errno, syscall }),
+    )
+  const same = async (one: Promise<unknown>, another: Promise<unknown>): Promise<void> =>
+    void t.deepEqual(...(await Promise.all([refusal(one), refusal(another)])))
+  await same(disk.open(missing, 'write'), fs.promises.open(missing, 'r+'))
+  await same(disk.open(dir, 'create'), fs.promises.open(dir, 'wx'))
+  await same(disk.rename(missing, other), fs.promises.rename(missing, other))
+  await same(disk.unlink(missing), fs.promises.unlink(missing))
+  await same(ours.read(bytes, 0), theirs.read(bytes, 0, 1, 0))
+  await same(ours.write(bytes, 0), theirs.write(bytes, 0, 1, 0))
+  await same(ours.truncate(0), theirs.truncate(0))
+  await t.throwsAsync(disk.open(`${dir}\0more`, 'read'), { code: 'ENOENT' })
+})
+
+test('places beyond 4 GiB are written and read', async (t) => {
+  const name = path.join(scratch(t), 'sparse')
+  fs.writeFileSync(name, '')
+  const file = await new NodeDisk().open(name, 'write')
+  t.teardown(() => file.close())
+  const [far, back] = [2 ** 32 + 5, Buffer.alloc(6, '-')]
+  t.is(await file.write(Buffer.from('..far').subarray(2), far), 3)
+  t.is(await file.size(), far + 3)
+  t.is(await file.read(back.subarray(1), far), 3)
+  t.is(back.toString(), '-far--')
 })
 
 test('a process may exit with a write in flight', (t) => {
@@ -279,12 +333,7 @@ test('a lock whose file its holder takes away is taken on a new file', async (t)
   const disk = new NodeDisk()
   const first = await disk.lock(file)
   const second = disk.lock(file)
-  const { ino, dev } = fs.statSync(file)
-  const isOfFile = (fd: string): boolean => {
-    const stats = fs.statSync(`/proc/self/fd/${fd}`, { throwIfNoEntry: false })
-    return stats?.ino === ino && stats.dev === dev
-  }
-  while (fs.readdirSync('/proc/self/fd').filter(isOfFile).length < 2) await new Promise(setImmediate)
+  while (descriptorsOf(file) < 2) await new Promise(setImmediate)
   fs.unlinkSync(file)
   await first!.release()
   const lock = await second
