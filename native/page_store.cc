@@ -63,6 +63,8 @@ void* Allocate() {
   uint8_t* const slab = static_cast<uint8_t*>(mapped) + below;
   if (below > 0) munmap(mapped, below);
   if (below < more) munmap(slab + kBytes, more - below);
+  // Node forks for each child process, on the loop: copying the tables of these pages held it for 50 ms a gigabyte. Refused: so it does.
+  madvise(slab, kBytes, MADV_DONTFORK);
   return slab;
 }
 

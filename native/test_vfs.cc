@@ -7,6 +7,8 @@
 #include <memory>
 #include <string>
 #include <vector>
+#include <sys/mman.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include "test_support.h"
@@ -908,4 +910,17 @@ TEST(PagesAreGivenBack) {
       tags.pop_back();
     }
   }
+}
+
+TEST(AChildProcessGetsNoCopyOfThePages) {
+  auto store = vfs::MakeMemoryPageStore();
+  const uint8_t page[4096] = {};
+  const vfs::PageRef address = store->Add(page);  // as it is in this store
+  void* const begin = reinterpret_cast<void*>(address - address % static_cast<vfs::PageRef>(getpagesize()));
+  const auto is_mapped = [begin] { return msync(begin, 1, MS_ASYNC) == 0; };
+  const pid_t child = fork();
+  if (child == 0) _exit(is_mapped() ? 1 : 0);
+  int status = -1;
+  CHECK(waitpid(child, &status, 0) == child && status == 0);
+  CHECK(is_mapped());
 }
