@@ -55,7 +55,7 @@ napi_value EngineCore::RunOnWorker(Job described, bool urgent) {
     }
     if (tell) doorbell_->Ring();
   };
-  if (!pool_.Submit(run, urgent, raw->connection.get())) {
+  if (!(urgent ? urgent_pool_ : pool_).Submit(run, raw->connection.get())) {
     const std::lock_guard guard(mutex_);
     raw->connection->Interrupt();  // what runs, here, then only says so
     raw->run();
@@ -93,7 +93,7 @@ std::shared_ptr<engine::LoopTurn> EngineCore::SharedLoopTurn() {
 
 void EngineCore::Discard(std::shared_ptr<void> unused) {
   auto held = std::make_shared<std::shared_ptr<void>>(std::move(unused));
-  if (!pool_.Submit([held] { held->reset(); }, true)) held->reset();
+  if (!urgent_pool_.Submit([held] { held->reset(); })) held->reset();
 }
 
 void EngineCore::Trim() {
@@ -108,6 +108,7 @@ void EngineCore::Stop() {
   InterruptAll();
   if (functions != nullptr) functions->Stop();  // workers may wait for us
   pool_.Stop();
+  urgent_pool_.Stop();
   if (vfs->options().page_file != nullptr) vfs->options().page_file->Close();
   doorbell_ = nullptr;
   for (const std::unique_ptr<Job>& job : running_) job->connection->set_busy(false);

@@ -7,6 +7,7 @@
 
 #include <node_api.h>
 
+#include <cstdint>
 #include <functional>
 #include <list>
 #include <memory>
@@ -38,7 +39,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   EngineCore(napi_env env, Environment* environment, const vfs::Options& options, size_t threads_max, int budget_ms);
   ~EngineCore();
 
-  // Returns the promise. An urgent job waits for no others.
+  // Returns the promise. An urgent job waits for no others, neither for a thread nor for a processor.
   napi_value RunOnWorker(Job described, bool urgent);
   // A job that waits for a thread ends here, as interrupted. False: there is none, or it has one.
   bool Withdraw(engine::Connection* connection);
@@ -78,6 +79,8 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   void FinishCompleted();
 
   WorkerPool pool_;
+  // Everybody who writes waits for a writer's job. There is one for a database at most, so it needs no limit.
+  WorkerPool urgent_pool_{WorkerPool::Urgent{}, SIZE_MAX};
   std::shared_ptr<engine::LoopTurn> loop_turn_;
   napi_threadsafe_function tell_loop_ = nullptr;
   std::unique_ptr<Doorbell> doorbell_;  // for workers, as long as there are any

@@ -134,8 +134,7 @@ class FileThreads {
   const napi_env env_;
   napi_threadsafe_function tell_loop_ = nullptr;
   std::optional<Doorbell> doorbell_;  // any thread rings it
-  // As quick to get a processor as the loop: a vote waits for them.
-  WorkerPool pool_{kThreadsMax, kThreadsMax, {}, WorkerPool::Priority::kAsLoop};
+  WorkerPool pool_{WorkerPool::Urgent{}, kThreadsMax};
   std::list<Job> jobs_;
   std::mutex mutex_;  // for these two, which any thread changes
   std::vector<JobPlace> completed_;

@@ -736,6 +736,7 @@ TEST(WorkersRunBesideTheLoop) {
   node->Publish();
   node->Publish();
   WorkerPool pool(4);
+  WorkerPool urgent_pool(WorkerPool::Urgent{}, 1);
   struct Running {
     std::shared_ptr<engine::Connection> connection;
     std::unique_ptr<engine::Statement> statement;
@@ -753,8 +754,8 @@ TEST(WorkersRunBesideTheLoop) {
     CHECK(job->statement->Begin(use, true));
     job->connection->set_busy(true);
     Running* raw = job.get();
-    CHECK(pool.Submit([raw] { raw->outcome = static_cast<int>(raw->statement->End(raw->statement->Run(true, 4096))); },
-                      use == Use::kExecute));
+    WorkerPool& threads = use == Use::kExecute ? urgent_pool : pool;
+    CHECK(threads.Submit([raw] { raw->outcome = static_cast<int>(raw->statement->End(raw->statement->Run(true, 4096))); }));
     running.push_back(std::move(job));
   };
   int inserted = 0, published = 0, finished = 0, checkpoints = 0;

@@ -4,7 +4,9 @@
 
 #include <atomic>
 #include <chrono>
+#include <filesystem>
 #include <fstream>
+#include <set>
 #include <string>
 #include <thread>
 
@@ -17,6 +19,12 @@ static bool IsAsleep(pid_t thread) {
   std::string stat;
   std::getline(std::ifstream("/proc/self/task/" + std::to_string(thread) + "/stat"), stat);
   return stat.find(") S ") != std::string::npos;
+}
+
+static std::set<pid_t> Threads() {
+  std::set<pid_t> threads;
+  for (const auto& each : std::filesystem::directory_iterator("/proc/self/task")) threads.insert(std::stoi(each.path().filename()));
+  return threads;
 }
 
 TEST(NoMoreYoungJobsRunThanAreAllowed) {
@@ -43,16 +51,13 @@ TEST(StopDoesNotWaitForTheStartOfAJobThatItForgets) {
     while (!may_end) std::this_thread::yield();
   }));
   while (!is_running) std::this_thread::yield();
-  // The thread of an urgent job finds the other job waiting behind the young one, and waits for its start.
-  std::atomic<pid_t> watcher{0};
-  std::atomic<bool> is_queued{false};
-  CHECK(pool.Submit([&] {
-    while (!is_queued) std::this_thread::yield();
-    watcher = gettid();
-  }, true));
+  // A second thread finds the other job behind the young one, and waits for its start.
+  const std::set<pid_t> before = Threads();
   CHECK(pool.Submit([] {}));
-  is_queued = true;
-  while (watcher == 0 || !IsAsleep(watcher)) std::this_thread::yield();
+  std::set<pid_t> added = Threads();
+  for (const pid_t thread : before) added.erase(thread);
+  CHECK(added.size() == 1);
+  while (!IsAsleep(*added.begin())) std::this_thread::yield();
   may_end = true;
   pool.Stop();
 }

@@ -34,21 +34,21 @@ static bool Start(pthread_t* thread, std::function<void()> work) {
   return is_started;
 }
 
-WorkerPool::WorkerPool(size_t threads_max, size_t young_max, Clock::duration youth, Priority priority)
-    : threads_max_(threads_max), young_max_(std::max<size_t>(young_max, 1)), youth_(youth), priority_(priority) {
+WorkerPool::WorkerPool(size_t threads_max, size_t young_max, Clock::duration youth)
+    : threads_max_(threads_max), young_max_(std::max<size_t>(young_max, 1)), youth_(youth) {
   sem_init(&wakes_, 0, 0);
 }
 
-bool WorkerPool::Submit(std::function<void()> job, bool urgent, const void* owner) {
+WorkerPool::WorkerPool(Urgent, size_t threads_max) : WorkerPool(threads_max, threads_max, {}) { is_urgent_ = true; }
+
+bool WorkerPool::Submit(std::function<void()> job, const void* owner) {
   std::unique_lock lock(mutex_);
   if (stopping_) return false;
   JoinEnded(&lock);
-  std::deque<Queued>& jobs = urgent ? urgent_ : jobs_;
-  jobs.push_back({std::move(job), owner});
+  jobs_.push_back({std::move(job), owner});
   // Who takes a job summons a thread for the one behind it.
-  if (!urgent && (jobs.size() > 1 || !NeedsThread())) return true;
-  if (Summon(&lock, urgent)) return true;
-  jobs.pop_back();
+  if (jobs_.size() > 1 || !NeedsThread() || Summon(&lock)) return true;
+  jobs_.pop_back();
   return false;
 }
 
@@ -69,14 +69,14 @@ WorkerPool::Clock::time_point WorkerPool::NextStart() const {
 bool WorkerPool::NeedsThread() const { return !jobs_.empty() && (!is_watched_ || NextStart() <= Clock::now()); }
 
 // May unlock.
-bool WorkerPool::Summon(std::unique_lock<std::mutex>* lock, bool urgent) {
+bool WorkerPool::Summon(std::unique_lock<std::mutex>* lock) {
   if (idle_ > 0) {
     idle_--;
     lock->unlock();
     sem_post(&wakes_);
     return true;
   }
-  if (!urgent && threads_.size() >= threads_max_) return true;
+  if (threads_.size() >= threads_max_) return true;
   threads_.emplace_back();
   const auto self = std::prev(threads_.end());
   // Under the lock: the thread waits for it before it looks at its own place in the list.
@@ -86,18 +86,18 @@ bool WorkerPool::Summon(std::unique_lock<std::mutex>* lock, bool urgent) {
 
 void WorkerPool::Work(std::list<pthread_t>::iterator self) {
   // Of this thread only, on Linux; refused: no matter.
-  if (priority_ == Priority::kBelowLoop) setpriority(PRIO_PROCESS, static_cast<id_t>(gettid()), kNice);
+  if (!is_urgent_) setpriority(PRIO_PROCESS, static_cast<id_t>(gettid()), kNice);
   std::unique_lock lock(mutex_);
   for (bool is_wanted = true; !stopping_;) {
-    const bool is_needed = !HasExtra() && NeedsThread();
+    const bool is_needed = NeedsThread();
     const Clock::time_point next_start = NextStart();
-    if (!urgent_.empty() || (is_needed && next_start <= Clock::now())) {
+    if (is_needed && next_start <= Clock::now()) {
       RunNext(&lock);
     } else if (is_needed) {
       is_watched_ = true;
       stops_.wait_until(lock, next_start, [this] { return stopping_; });
       is_watched_ = false;
-    } else if (is_wanted && !HasExtra()) {
+    } else if (is_wanted) {
       is_wanted = Sleep(&lock);
     } else {
       ended_.splice(ended_.end(), threads_, self);
@@ -107,11 +107,10 @@ void WorkerPool::Work(std::list<pthread_t>::iterator self) {
 }
 
 void WorkerPool::RunNext(std::unique_lock<std::mutex>* lock) {
-  std::deque<Queued>& jobs = urgent_.empty() ? jobs_ : urgent_;
-  std::function<void()> job = std::move(jobs.front().job);
-  jobs.pop_front();
+  std::function<void()> job = std::move(jobs_.front().job);
+  jobs_.pop_front();
   const auto start = starts_.insert(starts_.end(), Clock::now());
-  if (NeedsThread()) Summon(lock, false);
+  if (NeedsThread()) Summon(lock);
   if (lock->owns_lock()) lock->unlock();
   job();
   job = nullptr;
@@ -146,7 +145,6 @@ void WorkerPool::Stop() {
   std::unique_lock lock(mutex_);
   stopping_ = true;
   stops_.notify_all();
-  urgent_.clear();
   jobs_.clear();
   for (; idle_ > 0; idle_--) sem_post(&wakes_);
   std::list<pthread_t> threads;

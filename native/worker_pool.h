@@ -1,7 +1,6 @@
 // Threads for what would hold the loop: statements, calls on files. Elastic: a thread starts when a job waits and none is idle, up to a
-// limit; beyond it jobs queue, first come first served. An urgent job goes first, and has a thread whatever the limit:
-// a writer must not wait for queries, because everybody else who writes waits for it. Knows nothing of what a job does. An idle thread ends after a
-// while. Not libuv's pool: a long query there would stop file and DNS work of the whole process, and its work would stop ours.
+// limit; beyond it jobs queue, first come first served. An idle thread ends after a while. Knows nothing of what a job does.
+// Not libuv's pool: a long query there would stop file and DNS work of the whole process, and its work would stop ours.
 //
 // No more young jobs run at once than there are processors. Short ones would end no sooner, and one of sixty that is pushed
 // aside with a lock (malloc's, a database's) keeps the loop waiting until it has its next turn. Long ones soon cease to count.
@@ -22,10 +21,13 @@
 class WorkerPool {
  public:
   using Clock = std::chrono::steady_clock;
-  enum class Priority { kBelowLoop, kAsLoop };
 
+  // For what nobody else waits for: its threads have a processor when the loop needs none.
   explicit WorkerPool(size_t threads_max, size_t young_max = std::thread::hardware_concurrency(),
-                      Clock::duration youth = std::chrono::milliseconds(10), Priority priority = Priority::kBelowLoop);
+                      Clock::duration youth = std::chrono::milliseconds(10));
+  // For what others wait for: every job starts at once, and has as much right to a processor as the loop.
+  struct Urgent {};
+  WorkerPool(Urgent, size_t threads_max);
   ~WorkerPool() {
     Stop();
     sem_destroy(&wakes_);
@@ -35,8 +37,8 @@ class WorkerPool {
 
   // Loop thread. The queue holds at most one job per connection, and connections are limited.
   // False: no thread can be had, the job is forgotten.
-  bool Submit(std::function<void()> job, bool urgent = false, const void* owner = nullptr);
-  // Takes back the job of `owner` if it is not urgent and has not started. Else the function is empty.
+  bool Submit(std::function<void()> job, const void* owner = nullptr);
+  // Takes back the job of `owner` if it has not started. Else the function is empty.
   std::function<void()> Withdraw(const void* owner);
   // Waits for running jobs, forgets queued ones, joins every thread. The owner interrupts what runs before. Final.
   void Stop();
@@ -47,11 +49,9 @@ class WorkerPool {
     const void* owner;
   };
 
-  // One more than the limit is for an urgent job: queries that wait are not its business.
-  bool HasExtra() const { return threads_.size() > threads_max_; }
-  Clock::time_point NextStart() const;  // of a job that is not urgent
-  bool NeedsThread() const;             // to start one of those, or to wait until it may
-  bool Summon(std::unique_lock<std::mutex>* lock, bool urgent);  // false: there is no thread, and none can be had
+  Clock::time_point NextStart() const;  // of a job
+  bool NeedsThread() const;             // to start one, or to wait until it may
+  bool Summon(std::unique_lock<std::mutex>* lock);  // false: there is no thread, and none can be had
   void RunNext(std::unique_lock<std::mutex>* lock);
   void Work(std::list<pthread_t>::iterator self);
   bool Sleep(std::unique_lock<std::mutex>* lock);  // false: nobody has asked for a long time
@@ -60,12 +60,11 @@ class WorkerPool {
   const size_t threads_max_;
   const size_t young_max_;
   const Clock::duration youth_;
-  const Priority priority_;
+  bool is_urgent_ = false;
   std::mutex mutex_;
   // No condition variable: who signals one of glibc may have to wait until those who were woken before have run.
   sem_t wakes_;
   std::condition_variable stops_;  // for the thread that waits for NextStart; only Stop signals it, which waits anyway
-  std::deque<Queued> urgent_;
   std::deque<Queued> jobs_;
   std::list<Clock::time_point> starts_;  // of the jobs that run, the oldest first
   bool is_watched_ = false;              // a thread waits for NextStart

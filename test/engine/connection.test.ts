@@ -1,3 +1,5 @@
+import { readdirSync } from 'node:fs'
+import { getPriority } from 'node:os'
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { encodeParameters } from '../../lib/codec/tuple.js'
@@ -36,6 +38,21 @@ test.serial('what a worker has done is heard of in the next turn of the loop, no
     await done
   }
   t.true(isHeard)
+})
+
+// Serial: no other test starts threads meanwhile.
+test.serial("a writer's thread has the priority of the loop, and a query's a lower one", async (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  const prioritiesOfNewThreads = async (run: () => Promise<unknown>): Promise<number[]> => {
+    const before = new Set(readdirSync('/proc/self/task'))
+    await run()
+    return readdirSync('/proc/self/task').flatMap((thread) => (before.has(thread) ? [] : getPriority(Number(thread))))
+  }
+  const loop = getPriority()
+  const [query] = await prioritiesOfNewThreads(() => queryOnWorker(connection, 'SELECT 1'))
+  t.true(query! > loop || loop >= 10)
+  t.deepEqual(await prioritiesOfNewThreads(() => execOnWorker(connection, 'CREATE TABLE t(x)')), [loop])
 })
 
 test('a statement keeps a large value for its second beginning on a worker, and no longer', async (t) => {
