@@ -23,8 +23,8 @@ const tornWritesMax = 2
 const tearsMax = 8
 const mixtures = 4
 
-/** Files by path. */
-export type DiskState = ReadonlyMap<string, Buffer>
+/** Files by path. States share them: who wants to change one makes a copy. */
+export type DiskState = ReadonlyMap<string, FileImage>
 
 interface PendingChange {
   readonly sequence: number
@@ -37,7 +37,7 @@ interface ModelFile {
   base: FileImage
   changes: PendingChange[]
   /** Digests of what it may hold, by choice. */
-  readonly made: Map<string, { readonly bytes: Buffer; readonly digest: string }>
+  readonly made: Map<string, { readonly image: FileImage; readonly digest: string }>
 }
 
 interface PendingName {
@@ -154,7 +154,7 @@ export class CrashModel implements DiskRecorder {
         .map(([name, file]) => ({ name, ...this.#contentOf(file, choice) }))
       const key = chosen.map(({ name, digest }) => `${name}=${digest}`).sort()
       const digest = createHash('md5').update(key.join('\n')).digest('base64')
-      if (isNew(digest)) yield new Map(chosen.map(({ name, bytes }) => [name, bytes]))
+      if (isNew(digest)) yield new Map(chosen.map(({ name, image }) => [name, image]))
     }
   }
 
@@ -192,7 +192,7 @@ export class CrashModel implements DiskRecorder {
     }
   }
 
-  #contentOf(file: ModelFile, choice: Choice): { bytes: Buffer; digest: string } {
+  #contentOf(file: ModelFile, choice: Choice): { image: FileImage; digest: string } {
     let key = ''
     for (const { sequence, isDurable } of file.changes) {
       const survives = isDurable || choice.survives(sequence)
@@ -206,8 +206,7 @@ export class CrashModel implements DiskRecorder {
       if (choice.torn?.sequence === sequence) tear(image, change, choice.torn.sectors)
       else apply(image, change)
     }
-    const bytes = image.toBuffer()
-    const made = { bytes, digest: createHash('md5').update(bytes).digest('base64') }
+    const made = { image, digest: image.digest() }
     file.made.set(key, made)
     return made
   }

@@ -160,7 +160,7 @@ function keyOf({ name, promised: { term, votedFor, snapshot, last, entries } }: 
 
 function diskOf(state: DiskState): FaultyDisk {
   const disk = new FaultyDisk({ seed: 1, defer: queueMicrotask, monotonicMs: () => 1 })
-  for (const [file, bytes] of state) disk.poke(file, bytes)
+  for (const [file, image] of state) disk.poke(file, image)
   return disk
 }
 

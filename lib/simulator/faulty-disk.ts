@@ -237,7 +237,7 @@ export class FaultyDisk implements Disk {
   }
 
   /** Replaces a file, durably, without counting. Its directories are made. */
-  poke(file: string, bytes: Uint8Array | undefined): void {
+  poke(file: string, bytes: Uint8Array | FileImage | undefined): void {
     for (let dir = path.dirname(file); dir !== '/'; dir = path.dirname(dir)) {
       const content = this.#names.get(dir) ?? new Content(true)
       this.#names.set(dir, content)
@@ -253,7 +253,7 @@ export class FaultyDisk implements Disk {
       return
     }
     const content = new Content()
-    content.current = FileImage.of(bytes)
+    content.current = bytes instanceof FileImage ? bytes.copy() : FileImage.of(bytes)
     content.durable = content.current.copy()
     this.#names.set(file, content)
     this.#durableNames.set(file, content)

@@ -2,8 +2,22 @@
  * What a file holds, in pages that copies share: a copy costs a list, not the bytes, and room that nobody wrote to costs
  * nothing. Knows bytes and their places; does not know what is durable.
  */
+import { createHash } from 'node:crypto'
 
 const pageBytes = 4096
+const zeros = Buffer.alloc(pageBytes)
+
+/** Copies share pages, and no page changes: each is hashed once. */
+const pageDigests = new WeakMap<Buffer, string>()
+
+function digestOf(page: Buffer): string {
+  let digest = pageDigests.get(page)
+  if (digest === undefined) {
+    digest = createHash('md5').update(page).update(zeros.subarray(page.length)).digest('base64')
+    pageDigests.set(page, digest)
+  }
+  return digest
+}
 
 export class FileImage {
   #byteLength = 0
@@ -69,6 +83,13 @@ export class FileImage {
       at = end
     }
     return length
+  }
+
+  /** The same for the same bytes, however they came about. */
+  digest(): string {
+    let pages = `${this.#byteLength} `
+    for (let page = 0; page * pageBytes < this.#byteLength; page++) pages += digestOf(this.#pages[page] ?? zeros)
+    return createHash('md5').update(pages).digest('base64')
   }
 
   toBuffer(): Buffer {

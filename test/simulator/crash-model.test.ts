@@ -4,7 +4,7 @@ import { CrashModel, type DiskState } from '../../lib/simulator/crash-model.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 
 const shown = (state: DiskState): string =>
-  [...state].map(([name, bytes]) => `${name.slice(1)}=${bytes.toString()}`).join(' ') || 'nothing'
+  [...state].map(([name, image]) => `${name.slice(1)}=${image.toBuffer().toString()}`).join(' ') || 'nothing'
 
 test('beginnings are all that a disk leaves which keeps the order of changes; the others are left apart from them', async (t) => {
   const disk = new FaultyDisk({ seed: 1 })
