@@ -48,6 +48,13 @@ test.serial('a decoder that reads correctly is left alone', async (t) => {
   t.is(await finding(broken((input) => void accepted(['MALFORMED'], () => new ByteReader(input).text()))), undefined)
 })
 
+test.serial('inputs that reach nothing new are not run a second time', async (t) => {
+  const inputs: Uint8Array[] = []
+  const idle = broken((input) => void inputs.push(input))
+  await fuzz(idle, { seed: 1, runsMax: 2000, isOver: () => false, corpus: [] })
+  t.true(new Set(inputs).size > 0.75 * inputs.length)
+})
+
 test.serial('what is no option, target, seed or input is refused in one line', (t) => {
   const main = path.join(import.meta.dirname, 'main.js')
   for (const [args, words] of [

@@ -77,13 +77,16 @@ export async function fuzz(target: Target, options: LoopOptions): Promise<LoopRe
       if (process.memoryUsage.rss() - residentBefore > residentGrowthBytesMax / 2) await collectGarbage()
       const grown = process.memoryUsage.rss() - residentBefore
       if (grown > residentGrowthBytesMax) throw new Finding(batch[0]!, `memory grew by ${grown} bytes in ${runs} runs`)
-      if (!coverage.hasNew(coverage.take())) continue
+      const reached = coverage.take()
+      if (!coverage.hasNew(reached)) continue
       for (const input of batch) {
         await run(input)
         if (!coverage.learn(coverage.take())) continue
         found.push(input)
         pool.push(input)
       }
+      // What no input reaches alone, as the chance that changes them, would have every batch run again, with a look at each.
+      coverage.learn(reached)
     }
     return { runs, steps: coverage.steps, found }
   } finally {
