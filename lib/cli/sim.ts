@@ -2,9 +2,8 @@
  * `dqlite sim`, which is `npm run sim`: flags, what came of many seeds or one, the exit status. Does not know what is
  * simulated.
  */
-import v8 from 'node:v8'
-
 import { DqliteError } from '../errors.js'
+import { tuneCollector } from '../simulator/collector.js'
 import { enumerateCrashes, noCrashCounts } from '../simulator/crash.js'
 import { pastFailures } from '../simulator/past-failures.js'
 import { habits, type Habit } from '../simulator/plan.js'
@@ -119,14 +118,6 @@ function planFromFlags(flags: SimFlags): Plan {
 function cpuMs(): number {
   const { user, system } = process.cpuUsage()
   return (user + system) / 1000
-}
-
-/**
- * Each seed leaves a small heap and much that has passed through it. At every full collection V8 forgets the machine code of
- * functions that nobody holds then, and compiles them anew: a third of the time of a run went there.
- */
-function tuneCollector(): void {
-  for (const flag of ['--heap-growing-percent=1500', '--no-flush-bytecode']) v8.setFlagsFromString(flag)
 }
 
 export async function sim(flags: SimFlags): Promise<void> {

@@ -3,14 +3,18 @@
  * statement here runs as a node runs it and, on a twin database, on a worker from the start. Answers and databases are the same.
  */
 import { createHash } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
 import { RowsBuffer } from '../../lib/engine/connection.js'
 import { Engine } from '../../lib/engine/database.js'
-import { decodeRows, imageOf, replicate } from '../support/engine.js'
+import { decodeRows, imageOf, replicate, type Cell } from '../support/engine.js'
 
 const digest = (bytes: Uint8Array | string): string => createHash('sha1').update(bytes).digest('hex')
 const short = (sql: string): string =>
   sql.length > 200 ? `${sql.slice(0, 100)}… (${sql.length} in all) …${sql.slice(-100)}` : sql
+
+/** Rows, or an error. */
+type Answer = Cell[][] | string
 
 class Twin {
   /** Statements that the loop has given up. */
@@ -32,17 +36,16 @@ class Twin {
     return digest(imageOf(this.#database).fill(0, 24, 28).fill(0, 92, 96))
   }
 
-  /** Its rows, long values as digests, or its error. */
-  async answer(sql: string): Promise<unknown> {
-    const statement = this.#connection.prepare(Buffer.from(sql)).statement!
+  async answer(sql: Buffer): Promise<Answer> {
+    const statement = this.#connection.prepare(sql).statement!
     const target = new RowsBuffer()
-    const rows: unknown[] = []
+    const rows: Cell[][] = []
     try {
       let outcome = this.#triesLoop ? statement.rows(target) : await statement.rowsOnWorker(target)
       if (outcome.kind === 'overBudget') this.moved++
       for (; ; outcome = await statement.rowsOnWorker(target)) {
-        if (outcome.kind === 'error') return `${outcome.code} ${short(outcome.message)} ${digest(outcome.message)}`
-        if (outcome.kind !== 'overBudget') rows.push(...decodeRows(target.take()).map((row) => row.map(brief)))
+        if (outcome.kind === 'error') return `${outcome.code} ${outcome.message}`
+        if (outcome.kind !== 'overBudget') rows.push(...decodeRows(target.take()))
         if (outcome.kind === 'done') return rows
       }
     } finally {
@@ -52,14 +55,19 @@ class Twin {
   }
 }
 
-const brief = (cell: unknown): unknown =>
+const brief = (cell: Cell): Cell =>
   Buffer.isBuffer(cell) || (typeof cell === 'string' && cell.length > 200) ? `${typeof cell} ${digest(cell)}` : cell
+const readable = (answer: Answer): Answer =>
+  typeof answer === 'string' ? `${short(answer)} ${digest(answer)}` : answer.map((row) => row.map(brief))
 
 function twins(t: ExecutionContext): { loop: Twin; compare: (sql: string) => Promise<unknown> } {
   const [loop, worker] = [new Twin(t, true), new Twin(t, false)]
   const compare = async (sql: string): Promise<unknown> => {
-    const expected = await worker.answer(sql)
-    t.deepEqual(await loop.answer(sql), expected, short(sql))
+    const bytes = Buffer.from(sql)
+    const expected = await worker.answer(bytes)
+    const answer = await loop.answer(bytes)
+    // Digests only of what has to be shown: there are thousands of long answers.
+    if (!isDeepStrictEqual(answer, expected)) t.deepEqual(readable(answer), readable(expected), short(sql))
     if (!sql.startsWith('SELECT')) t.is(loop.image, worker.image, short(sql))
     return expected
   }
@@ -88,7 +96,8 @@ test('no function of SQLite answers otherwise on the loop', async (t) => {
           const others = Array.from({ length: count - 1 }, () => other)
           for (const list of new Set([[value, ...others].join(), [...others, value].join()])) {
             const over = /^(?:lag|lead|ntile|\w+_value)$/.test(name) ? 'OVER ()' : ''
-            await compare(`SELECT "${name}"(${list}) ${over} FROM (VALUES (1), (2))`)
+            // Without a name of its own the column would have the whole text for one.
+            await compare(`SELECT "${name}"(${list}) ${over} AS answer FROM (VALUES (1), (2))`)
           }
         }
   t.true(loop.moved > 500)

@@ -13,7 +13,7 @@ import { createInterface } from 'node:readline'
 import { projectRoot } from '../../bench/machine.js'
 import { App } from '../../lib/app/app.js'
 import { freeAddresses, quick, until } from '../app/support.js'
-import { go, goEnvironment } from '../support/go-program.js'
+import { cgoEnvironment, go } from '../support/go-program.js'
 
 const goPath = '/usr/share/gocode'
 const program = path.join(mkdtempSync(path.join(tmpdir(), 'dqlite-go-app-')), 'go-app')
@@ -35,7 +35,7 @@ function build(t: ExecutionContext): void {
   const { status, stderr } = spawnSync(go!, ['build', '-tags', 'libsqlite3', '-o', program, 'main.go'], {
     cwd: path.join(projectRoot, 'test/interop/go-app'),
     encoding: 'utf8',
-    env: { ...goEnvironment(), CGO_ENABLED: '1', CGO_LDFLAGS_ALLOW: '-Wl,-z,now', GO111MODULE: 'off', GOPATH: goPath },
+    env: { ...cgoEnvironment(), GO111MODULE: 'off', GOPATH: goPath },
   })
   t.is(status, 0, stderr)
 }

@@ -13,7 +13,7 @@ import path from 'node:path'
 import { projectRoot } from '../../bench/machine.js'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { freeAddresses, until } from '../app/support.js'
-import { go, goEnvironment } from '../support/go-program.js'
+import { cgoEnvironment, go } from '../support/go-program.js'
 
 type Tool = 'demo' | 'benchmark'
 /** The program and its first words. */
@@ -38,13 +38,7 @@ function whyNot(): string | undefined {
     cwd: modules,
     encoding: 'utf8',
     timeout: buildMs,
-    env: {
-      ...goEnvironment(),
-      GO111MODULE: 'on',
-      CGO_ENABLED: '1',
-      CGO_CFLAGS: `-I${path.join(modules, 'include')}`,
-      CGO_LDFLAGS_ALLOW: '-Wl,-z,now',
-    },
+    env: { ...cgoEnvironment(), GO111MODULE: 'on', CPATH: path.join(modules, 'include') },
   })
   return status === 0 ? undefined : (error?.message ?? stderr.trim().split('\n').pop())
 }

@@ -62,7 +62,7 @@ test('one of ours and two C nodes: each leads, each is killed as leader, nothing
 test('two of ours and one C node: each leads, each is killed as leader, nothing is lost', (t) =>
   exercise(t, ['C', 'ours', 'ours']))
 
-/** So many transactions, each an entry of the log, a hundred in one request. */
+/** So many transactions, a hundred in one request. C makes an entry of the log of each, ours one of a request. */
 async function fill(cluster: MixedCluster, count: number): Promise<void> {
   const insert = 'INSERT INTO t (b) VALUES (hex(randomblob(100)));'
   // A client of its own: one that is surprised by a change of leader may not repeat several statements.
@@ -106,9 +106,9 @@ test('one of ours as leader sends its snapshot to a C node, to a new one and to 
   await db.exec('CREATE INDEX tb ON t (b)')
   let rows = 0
   const newest = (member: MemberProcess): number => snapshotsIn(member.options.dir)[0] ?? 0
-  /** Snapshots are taken beside the writes. */
+  /** Snapshots are taken beside the writes. Of these rows the last has some MiB: many pieces, more than a socket takes. */
   const fillUntilSnapshotBeyond = async (index: number): Promise<void> => {
-    for (; newest(leader!) <= index; rows += 100) await fill(cluster, 100)
+    for (; newest(leader!) <= index; rows += 20) await fill(cluster, 20)
   }
   await fillUntilSnapshotBeyond(200)
   for (const follower of followers) await cluster.add(follower)

@@ -721,7 +721,7 @@ test('INTERRUPT is heard behind more requests than are read ahead', async (t) =>
 })
 
 /** So many rows as values in the text, which SQLite takes `bytesMin` bytes to read. */
-const inText = (bytesMin: number): string => Array.from({ length: bytesMin / 8 }, (_, i) => `(${100_000 + i})`).join()
+const inText = (bytesMin: number): string => ',(100000)'.repeat(bytesMin / 8).slice(1)
 
 test('a long text is compiled by a worker, with the answers of a short one', async (t) => {
   const server = await startServer()

@@ -3,6 +3,7 @@
  * checkers can fail and that the runs are not idle.
  */
 import test from 'ava'
+import { tuneCollector } from '../../lib/simulator/collector.js'
 import { brokenCores } from './broken-cores.js'
 import { addCounts, noCounts } from './checkers.js'
 import { regressions } from './regressions.js'
@@ -12,6 +13,8 @@ import { profiles, type Swarm } from './swarm.js'
 const seedCount = Number(process.env['SIM_SEEDS'] ?? 400)
 const firstSeed = Number(process.env['SIM_FROM'] ?? 1)
 const brokenSeedsMax = 300
+
+tuneCollector()
 
 function failureOf(run: () => void): string | undefined {
   try {

@@ -10,6 +10,7 @@ import path from 'node:path'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { pathOf, plantedFaults } from '../mutants/planted.js'
 import { pageFileOf } from '../support/page-file.js'
+import { tuneCollector } from '../../lib/simulator/collector.js'
 import { crashPlan, enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
 import { drawPlan, faultKinds, habits, pagingSeedMin } from '../../lib/simulator/plan.js'
 import { pastFailures } from '../../lib/simulator/past-failures.js'
@@ -21,6 +22,8 @@ import { limitsOf } from '../../lib/simulator/window.js'
 const seedCount = Number(process.env['SIM_SEEDS'] ?? 60)
 const firstSeed = Number(process.env['SIM_FROM'] ?? 1)
 const crashStates = 4000
+
+tuneCollector()
 
 // Serial: a simulation has the timers of the whole process for itself.
 test.serial('runs that failed in the past pass', async (t) => {
@@ -115,13 +118,18 @@ test('a window is set for every member, whatever the seed says, and stands in th
 })
 
 test.serial('a seed replays exactly', async (t) => {
-  const record = async (run: RunOptions): Promise<{ hash: number; lines: string[] }> => {
+  const record = async (run: RunOptions): Promise<{ hash: number; trace: string }> => {
     const lines: string[] = []
     const { hash } = await simulateNodes({ ...run, onTrace: (line) => lines.push(line) })
-    return { hash, lines }
+    return { hash, trace: lines.join('\n') }
   }
-  for (const seed of [3, 11, 12]) t.deepEqual(await record({ seed }), await record({ seed }))
-  t.not((await record({ seed: 3 })).hash, (await record({ seed: 4 })).hash)
+  const hashes = new Set<number>()
+  for (const seed of [3, 11, 12]) {
+    const first = await record({ seed })
+    t.deepEqual(await record({ seed }), first)
+    hashes.add(first.hash)
+  }
+  t.is(hashes.size, 3)
 })
 
 test('a seed replays exactly elsewhere: in another time zone and language, with other hashes and buffers, without threads', (t) => {
@@ -162,8 +170,9 @@ test('a run that fails keeps only the faults and habits that it needs for that',
 })
 
 test.serial('a run that does not fail is not made smaller', async (t) => {
-  const run = await shrink({ seed: 5, brief: true, keep: [0, 1] })
-  t.deepEqual(run.keep, [0, 1])
+  // Each fault and each habit that it has costs a run.
+  const run = { seed: 5, brief: true, keep: [0, 1], without: habits.slice(1) }
+  t.deepEqual(await shrink(run), run)
 })
 
 test.serial(`a directory opens on each of ${crashStates} states that a power loss may leave`, async (t) => {

@@ -135,9 +135,8 @@ function addChapters(things: readonly DeclarationReflection[]): void {
 /** Writes the pages into this folder, and deletes what else is in it. */
 export async function writeApiReference(folder: string): Promise<void> {
   const app = await Application.bootstrapWithPlugins({ ...options, out: folder })
-  // Of all that tsconfig.json names, the compiler need not read tests and benchmarks.
-  const library = app.options.getFileNames().filter((file) => file.startsWith(path.join(projectRoot, 'lib/')))
-  app.options.setCompilerOptions(library, app.options.getCompilerOptions(app.logger), undefined)
+  // Of all that tsconfig.json names, the compiler need only read what the entry points lead to.
+  app.options.setCompilerOptions(options.entryPoints!, app.options.getCompilerOptions(app.logger), undefined)
   app.renderer.defineTheme('compact', CompactTheme)
   app.options.setValue('theme', 'compact')
   app.converter.on(Converter.EVENT_RESOLVE_BEGIN, ({ project }) => {

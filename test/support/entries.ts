@@ -21,9 +21,10 @@ export const configurationEntry = (index: Index, term: Term = 1): ConfigurationE
 /** A command whose bytes say which entry it is. `bytes`: a multiple of 8. */
 export function commandEntry(index: Index, bytes = 64, term: Term = 1): CommandEntry {
   const data = Buffer.alloc(bytes)
+  const view = new DataView(data.buffer, data.byteOffset, bytes)
   for (let at = 0; at + 8 <= bytes; at += 8) {
-    data.writeUInt32LE(index, at)
-    data.writeUInt32LE(at ^ term, at + 4)
+    view.setUint32(at, index, true)
+    view.setUint32(at + 4, at ^ term, true)
   }
   return { type: 'command', index, term, byteLength: bytes, data }
 }
@@ -39,6 +40,6 @@ export function entriesBetween(first: Index, last: Index, bytes = 64, term: Term
 /** Everything that an entry says, comparable; evicted data is `undefined`. */
 export function described(entry: Entry): string {
   const data =
-    entry.type === 'command' && entry.data === undefined ? 'evicted' : Buffer.from(entryData(entry)).toString('hex')
+    entry.type === 'command' && entry.data === undefined ? 'evicted' : Buffer.from(entryData(entry)).toString('base64')
   return `${entry.index}/${entry.term} ${entryTypeCode(entry.type)} ${entry.byteLength} ${data}`
 }

@@ -20,7 +20,13 @@ export const goSources = path.join(projectRoot, 'test/interop/go')
 export function goEnvironment(): NodeJS.ProcessEnv {
   const cache = process.env['GOCACHE'] ?? path.join(tmpdir(), 'dqlite-go-cache')
   mkdirSync(cache, { recursive: true })
-  return { ...process.env, CGO_ENABLED: '0', GOTOOLCHAIN: 'local', GOFLAGS: '', GOCACHE: cache }
+  // The compiler is short-lived, and would spend a fifth of its time collecting garbage.
+  return { ...process.env, CGO_ENABLED: '0', GOTOOLCHAIN: 'local', GOFLAGS: '', GOCACHE: cache, GOGC: '400' }
+}
+
+/** Builds with C. For other CGO_CFLAGS Go would compile `net` once more, and all that imports it. */
+export function cgoEnvironment(): NodeJS.ProcessEnv {
+  return { ...goEnvironment(), CGO_ENABLED: '1', CGO_CFLAGS: '-O0', CGO_LDFLAGS_ALLOW: '-Wl,-z,now' }
 }
 
 /** Runs a built program against three fresh nodes, logs its lines and believes its status. */

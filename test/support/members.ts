@@ -271,7 +271,8 @@ export class MixedCluster {
         const differing = compared.flatMap((image, i) => (image.equals(compared[0]!) ? [] : [i + 1]))
         throw new Error(`members ${differing.join()} differ from the first; pages: ${sizes.join()}`)
       }
-      await pause(20)
+      // Dumps are dear, and hold up who is behind.
+      await pause(100)
     }
   }
 
