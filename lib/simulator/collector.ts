@@ -1,4 +1,7 @@
-/** How V8 collects garbage in a process that simulates one seed after the other. Changes no result. */
+/**
+ * How V8 collects garbage in a process that simulates one seed after the other. Changes no result, and does not know what
+ * is simulated.
+ */
 import v8 from 'node:v8'
 
 /**
