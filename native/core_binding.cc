@@ -93,7 +93,7 @@ std::shared_ptr<engine::LoopTurn> EngineCore::SharedLoopTurn() {
 
 void EngineCore::Discard(std::shared_ptr<void> unused) {
   auto held = std::make_shared<std::shared_ptr<void>>(std::move(unused));
-  if (!urgent_pool_.Submit([held] { held->reset(); })) held->reset();
+  if (!discard_pool_.Submit([held] { held->reset(); })) held->reset();
 }
 
 void EngineCore::Trim() {
@@ -109,6 +109,7 @@ void EngineCore::Stop() {
   if (functions != nullptr) functions->Stop();  // workers may wait for us
   pool_.Stop();
   urgent_pool_.Stop();
+  discard_pool_.Stop();
   if (vfs->options().page_file != nullptr) vfs->options().page_file->Close();
   doorbell_ = nullptr;
   for (const std::unique_ptr<Job>& job : running_) job->connection->set_busy(false);

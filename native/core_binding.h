@@ -81,6 +81,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   WorkerPool pool_;
   // Everybody who writes waits for a writer's job. There is one for a database at most, so it needs no limit.
   WorkerPool urgent_pool_{WorkerPool::Urgent{}, SIZE_MAX};
+  WorkerPool discard_pool_{WorkerPool::Urgent{}, 1};
   std::shared_ptr<engine::LoopTurn> loop_turn_;
   napi_threadsafe_function tell_loop_ = nullptr;
   std::unique_ptr<Doorbell> doorbell_;  // for workers, as long as there are any

@@ -224,8 +224,9 @@ const { O_RDONLY, O_WRONLY, O_RDWR, O_CREAT, O_EXCL, O_DIRECT } = fs.constants
 const openFlags = { read: O_RDONLY, write: O_RDWR, create: O_WRONLY | O_CREAT | O_EXCL }
 
 /** The result of a system call; throws what its -errno stands for. */
-function checked(result: number, call: string, ...paths: string[]): number {
-  if (result < 0) throw systemError(result, call, ...paths)
+function checked(result: number | undefined, call: string, ...paths: string[]): number {
+  // In a worker thread that is being ended the call is not made, and there is no number.
+  if (result === undefined || result < 0) throw systemError(result ?? osConstants.errno.ECANCELED, call, ...paths)
   return result
 }
 
