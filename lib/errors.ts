@@ -155,8 +155,9 @@ const framesBetween = 10
 export function toldToCaller(error: unknown): unknown {
   if (!(error instanceof DqliteError)) return error
   const { stackTraceLimit } = Error
-  Error.stackTraceLimit = stackTraceLimit + framesBetween
+  // With `node --frozen-intrinsics` an assignment would throw.
+  Reflect.set(Error, 'stackTraceLimit', stackTraceLimit + framesBetween)
   Error.captureStackTrace(error, toldToCaller)
-  Error.stackTraceLimit = stackTraceLimit
+  Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
   return error
 }
