@@ -61,6 +61,7 @@ const mayImport: Readonly<Record<string, readonly string[]>> = {
     'client/',
     'node/',
     'codec/app-files',
+    'storage/disk',
     'storage/offline',
     'network/credentials',
     'network/dial',

@@ -12,12 +12,13 @@
  */
 import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
-import { open, readdir, readFile, rename, rm, unlink } from 'node:fs/promises'
+import { readdir, readFile } from 'node:fs/promises'
 import path from 'node:path'
 import { appFiles, clusterFile, infoFile, joinFile } from '../codec/app-files.js'
-import { makeDirectories, sync } from '../directories.js'
+import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
+import { createAnew, isMissing, NodeDisk, readWhole, writeAll } from '../storage/disk.js'
 
 export { clusterFile, infoFile }
 
@@ -109,7 +110,11 @@ export async function writeMembers(dir: string, members: readonly Server[]): Pro
 }
 
 export async function isJoining(dir: string): Promise<boolean> {
-  return (await readIfThere(path.join(dir, joinFile))) !== undefined
+  const file = path.join(dir, joinFile)
+  const flag = await readWhole(disk, file, 0).catch((cause: unknown) => {
+    throw failed('read', file, cause)
+  })
+  return flag !== undefined
 }
 
 export async function markJoining(dir: string): Promise<void> {
@@ -117,9 +122,7 @@ export async function markJoining(dir: string): Promise<void> {
 }
 
 export async function unmarkJoining(dir: string): Promise<void> {
-  await rm(path.join(dir, joinFile), { force: true }).catch((cause: unknown) => {
-    throw failed('remove', path.join(dir, joinFile), cause)
-  })
+  await removeIfThere(path.join(dir, joinFile))
   await syncDirectory(dir)
 }
 
@@ -133,7 +136,7 @@ export async function makeDirectory(dir: string): Promise<void> {
 export async function removeTemporaryFiles(dir: string): Promise<void> {
   try {
     for (const name of await readdir(dir))
-      if (appFiles.includes(/^(.*)\.\d+\.tmp$/.exec(name)?.[1] ?? '')) await unlink(path.join(dir, name))
+      if (appFiles.includes(/^(.*)\.\d+\.tmp$/.exec(name)?.[1] ?? '')) await disk.unlink(path.join(dir, name))
   } catch (cause) {
     throw failed('remove temporary files of', dir, cause)
   }
@@ -141,11 +144,20 @@ export async function removeTemporaryFiles(dir: string): Promise<void> {
 
 // ------------------------------------------------------------------------------------------------------ files
 
+/** For what a running App does: node:fs would have its roles and its handover wait for the application (decision 31). */
+const disk = new NodeDisk({ logWriter: 'thread' }) // it writes no log, and a wrong one in the environment is the node's to refuse
+
+async function removeIfThere(file: string): Promise<void> {
+  await disk.unlink(file).catch((cause: unknown) => {
+    if (!isMissing(cause)) throw failed('remove', file, cause)
+  })
+}
+
 async function readIfThere(file: string): Promise<Buffer | undefined> {
   try {
     return await readFile(file)
   } catch (cause) {
-    if ((cause as NodeJS.ErrnoException).code === 'ENOENT') return undefined
+    if (isMissing(cause)) return undefined
     throw failed('read', file, cause)
   }
 }
@@ -178,34 +190,25 @@ async function readYaml(file: string): Promise<unknown> {
 async function replace(file: string, text: string): Promise<void> {
   const temporary = `${file}.${process.pid}.tmp`
   try {
-    const handle = await open(temporary, 'w', 0o600)
+    const handle = await createAnew(disk, temporary)
     try {
-      await handle.writeFile(text)
-      await sync(handle)
+      await writeAll(handle, Buffer.from(text), 0)
+      await handle.sync()
     } finally {
       await handle.close()
     }
-    await rename(temporary, file)
+    await disk.rename(temporary, file)
   } catch (cause) {
-    await unlink(temporary).catch((error: NodeJS.ErrnoException) => {
-      if (error.code !== 'ENOENT') throw failed('remove', temporary, error)
-    })
+    await removeIfThere(temporary)
     throw failed('write', file, cause)
   }
   await syncDirectory(path.dirname(file))
 }
 
 async function syncDirectory(dir: string): Promise<void> {
-  try {
-    const handle = await open(dir, 'r')
-    try {
-      await sync(handle)
-    } finally {
-      await handle.close()
-    }
-  } catch (cause) {
+  await disk.syncDirectory(dir).catch((cause: unknown) => {
     throw failed('sync', dir, cause)
-  }
+  })
 }
 
 const failed = (what: string, file: string, cause: unknown): DqliteError =>

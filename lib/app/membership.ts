@@ -231,7 +231,7 @@ export class Membership {
     return members
   }
 
-  /** The file only helps a later start to find the others: nothing waits for it, and the next look tries again. */
+  /** The file only helps a later start to find the others: a failure stops nothing, and the next look tries again. */
   async #write(members: readonly Server[]): Promise<void> {
     const text = members.map(({ id, address, role }) => `${id} ${address} ${role}`).join('\n')
     if (members.length === 0 || text === this.#written) return

@@ -1,4 +1,4 @@
-/** Nodes in a process that has used up what they share with it: its file descriptors, as many clients make it, or libuv's threads. */
+/** Nodes and what they share with their process: its file descriptors, libuv's threads, the objects of the language. */
 import test from 'ava'
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
@@ -40,31 +40,51 @@ for (const [title, onWarning, printed] of [
     t.is(stdout, printed)
   })
 
-test("while the application keeps all of libuv's threads, members write, take and fetch snapshots, elect, and stop", async (t) => {
+test("while the application keeps all of libuv's threads, members write, elect, promote a spare, and stop", async (t) => {
+  const options = { ...quick, limits: { snapshotThreshold: 4, snapshotTrailing: 4 } }
   const busy = `
     import { execFileSync } from 'node:child_process'
     import fs from 'node:fs'
-    import { Node, connect } from ${library}
+    import { App } from ${library}
     const [root, ...addresses] = process.argv.slice(1)
-    const options = { networkLatencyNs: ${quick.networkLatencyNs}, limits: { snapshotThreshold: 4, snapshotTrailing: 4 }, seams: { segmentBytes: 65536 } }
-    const nodes = await Promise.all(addresses.map((address, i) => Node.start({ ...options, id: i + 1, address, dir: root + '/' + i })))
-    const db = await connect({ addresses, database: 'app', timeoutMs: 60_000 })
+    const options = { ...${JSON.stringify(options)}, voters: 3, standbys: 0 }
+    const apps = []
+    for (const [i, address] of addresses.entries()) {
+      apps.push(await App.open({ ...options, address, dir: root + '/' + i, ...(i > 0 && { cluster: [addresses[0]] }) }))
+      await apps[i].ready()
+    }
     execFileSync('mkfifo', [root + '/pipe'])
     const pipe = fs.openSync(root + '/pipe', 'r+')
     fs.read(pipe, () => undefined)
 
-    await db.exec('CREATE TABLE t (a)')
-    while (nodes[0].metrics().snapshotsTaken < 2) await db.exec('INSERT INTO t VALUES (zeroblob(30000))')
-    for (const id of [2, 3]) await db.add({ id, address: addresses[id - 1] })
-    console.log('fetched', nodes[1].metrics().snapshotsInstalled > 0)
-    await nodes[0].close()
-    await db.exec('DELETE FROM t', [], { idempotent: true })
-    await db.close()
-    await Promise.all(nodes.map((node) => node.close()))
+    const spare = apps[3]
+    const write = (sql) => spare.db('app').exec(sql, [], { idempotent: true, timeoutMs: 60_000 })
+    await write('CREATE TABLE IF NOT EXISTS t (a)')
+    while (apps[0].node.metrics().snapshotsTaken < 2) await write('INSERT INTO t VALUES (zeroblob(30000))')
+    await apps[0].node.close()
+    while (spare.node.metrics().role !== 'voter') await write('DELETE FROM t')
+    console.log('fetched', spare.node.metrics().snapshotsInstalled > 0)
+    for (const app of apps) await app.close()
     console.log('stopped')
     fs.writeSync(pipe, 'x')`
-  const parameters = ['--input-type=module', '-e', busy, temporaryRoot(t), ...(await freeAddresses(3))]
+  const parameters = ['--input-type=module', '-e', busy, temporaryRoot(t), ...(await freeAddresses(4))]
   const env = { ...process.env, UV_THREADPOOL_SIZE: '1' }
   const { stdout } = await promisify(execFile)(process.execPath, parameters, { env, timeout: 120_000 })
   t.is(stdout, 'fetched true\nstopped\n')
+})
+
+test('where the application has frozen what JavaScript brings along, errors are still ours', async (t) => {
+  const frozen = `
+    import { App } from ${library}
+    const [dir, address] = process.argv.slice(1)
+    const app = await App.open({ dir, address })
+    console.log(await app.db('app').exec('nonsense').catch((error) => error.code))
+    await app.close()`
+  const node = ['--frozen-intrinsics', '--input-type=module', '-e', frozen]
+  const { stdout } = await promisify(execFile)(process.execPath, [
+    ...node,
+    temporaryRoot(t),
+    ...(await freeAddresses(1)),
+  ])
+  t.is(stdout, 'SQLITE_ERROR\n')
 })
