@@ -10,7 +10,7 @@ import { cMissing, interopSeconds, MixedCluster, type Kind, type MemberProcess }
 const test = cMissing === undefined ? anyTest.serial : anyTest.serial.skip
 
 /** Between two steps. */
-const writeMs = interopSeconds > 0 ? 3000 : 400
+const writeMs = interopSeconds > 10 ? 3000 : 400
 
 /** An operator hands leadership over before a member goes down. */
 async function leadElsewhere(cluster: MixedCluster, member: MemberProcess): Promise<void> {
