@@ -77,10 +77,9 @@ const firstRequestTimeoutMsDefault = 300_000
 /**
  * The others wait for the next turn of the loop. libuv takes one since 1.45: where turns are 10 ms long, those who come to a new
  * leader together would wait for longer than they wait for an answer, and come again behind each other. Members too.
+ * More would hold the loop: sixteen for 4 ms longer on a slow processor, and with TLS for as many signatures.
  */
-const acceptsPerTurnMax = 16
-/** The same with TLS, whose handshakes follow together: one signature with RSA of 4,096 bits takes 8 ms on a slow processor. */
-const tlsAcceptsPerTurnMax = 4
+const acceptsPerTurnMax = 4
 /** Connections that the system keeps until they are accepted, if it allows as many. One more is unanswered, and tries after a second. */
 const backlogConnectionsMax = 4096
 const warningPauseMs = 60_000
@@ -179,8 +178,7 @@ export class Listener {
 
   #acceptWaiting(first: net.Socket): void {
     this.#accept(first)
-    const countMax = this.#door.acceptor === undefined ? acceptsPerTurnMax : tlsAcceptsPerTurnMax
-    for (let count = 1; count < countMax; count++) {
+    for (let count = 1; count < acceptsPerTurnMax; count++) {
       const socket = acceptNext(this.#server!)
       if (socket === undefined) return
       this.#accept(socket)

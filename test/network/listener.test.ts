@@ -13,7 +13,7 @@ import {
   type ListenerOptions,
   type PeerConnection,
 } from '../../lib/network/listener.js'
-import { closed, connectTo, growthByTurn, until } from './sockets.js'
+import { closed, connectTo, until } from './sockets.js'
 
 interface Heard {
   listener: Listener
@@ -276,16 +276,21 @@ test('a connection that is reset before or after it is handed over harms nobody'
 })
 
 // Serial: while this process is held, others' time would run out.
-test.serial('connections that have come together are taken sixteen in each turn of the loop, not one', async (t) => {
+test.serial('connections that have come together are taken four in each turn of the loop, not one', async (t) => {
   for (const bind of ['127.0.0.1:0', '@']) {
     const { listener, clients } = await listen(t, { bind })
     const { address } = listener
     const to = bind === '@' ? { path: `\0${address.slice(1)}` } : { host: '127.0.0.1', port: address.split(':')[1] }
     const program = `
       const request = Buffer.from('${Buffer.concat([word, leader]).toString('hex')}', 'hex')
-      for (let i = 0; i < 40; i++) net.connect(${JSON.stringify(to)}).unref().end(request)`
+      for (let i = 0; i < 10; i++) net.connect(${JSON.stringify(to)}).unref().end(request)`
     t.is(spawnSync(process.execPath, ['-e', program]).status, 0)
-    t.deepEqual(await growthByTurn(() => clients.length, 40), [16, 16, 8], bind)
+    const byTurn: number[] = []
+    for (let taken = 0; taken < 10; taken = clients.length) {
+      await new Promise(setImmediate)
+      if (clients.length > taken) byTurn.push(clients.length - taken)
+    }
+    t.deepEqual(byTurn, [4, 4, 2], bind)
   }
 })
 

@@ -53,13 +53,3 @@ export const closed = (socket: net.Socket): Promise<unknown> => {
   socket.resume()
   return socket.closed ? Promise.resolve() : once(socket, 'close')
 }
-
-/** By how much `count` grows in each turn of the loop in which it does, until it is `total`. */
-export async function growthByTurn(count: () => number, total: number): Promise<number[]> {
-  const growth: number[] = []
-  for (let before = 0; before < total; before = count()) {
-    await new Promise(setImmediate)
-    if (count() > before) growth.push(count() - before)
-  }
-  return growth
-}

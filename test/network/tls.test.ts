@@ -1,6 +1,5 @@
 // TLS at the door: who is let in, who is told why not, and what a handshake that never ends costs.
 import test, { type ExecutionContext } from 'ava'
-import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import net from 'node:net'
 import { mock } from 'node:test'
@@ -13,7 +12,7 @@ import { dial } from '../../lib/network/dial.js'
 import { Listener, type ListenerOptions, type PeerConnection } from '../../lib/network/listener.js'
 import { TlsAcceptor, tlsDial, whyNotMember, whyUnauthorized } from '../../lib/network/tls.js'
 import { Authority } from '../support/certificates.js'
-import { closed, connectTo, growthByTurn, rawServer, until } from './sockets.js'
+import { closed, connectTo, rawServer, until } from './sockets.js'
 
 const hourMs = 3_600_000
 const authority = new Authority()
@@ -327,16 +326,6 @@ test('more slow handshakes than may run at once do not keep a quick one out', as
   await once(socket, 'data')
   t.regex(heard.warnings[0]!, /its TLS handshake failed/)
   for (const each of [...slow, socket]) each.destroy()
-})
-
-// Serial: while this process is held, others' time would run out.
-test.serial('handshakes that have come together are taken up four in each turn of the loop', async (t) => {
-  const { listener } = await listen(t)
-  const taken = mock.method(TlsAcceptor.prototype, 'accept')
-  t.teardown(() => taken.mock.restore())
-  const program = `for (let i = 0; i < 10; i++) net.connect(${listener.address.split(':')[1]}, '127.0.0.1').unref().end('\\x16')`
-  t.is(spawnSync(process.execPath, ['-e', program]).status, 0)
-  t.deepEqual(await growthByTurn(() => taken.mock.callCount(), 10), [4, 4, 2])
 })
 
 test.serial('for each of those who come in one turn another slow handshake gives way', async (t) => {
