@@ -138,6 +138,13 @@ napi_value Export(napi_env env, napi_callback_info info) {
   }
 }
 
+// `data` is that of its calls.
+inline void AddFunction(Napi::Object object, const char* name, napi_callback callback, void* data = nullptr) {
+  napi_value function = nullptr;
+  napi_create_function(object.Env(), name, NAPI_AUTO_LENGTH, callback, data, &function);
+  object.Set(name, Napi::Value(object.Env(), function));
+}
+
 inline napi_property_descriptor Method(const char* name, napi_callback function) {
   return {name, nullptr, function, nullptr, nullptr, nullptr, napi_default, nullptr};
 }

@@ -224,22 +224,17 @@ napi_value Unlink(const Call& call) {
 void InitFiles(Napi::Env env, Napi::Object exports) {
   auto* threads = new FileThreads(env);
   const Napi::Object files = Napi::Object::New(env);
-  const auto add = [&](const char* name, napi_callback callback) {
-    napi_value function = nullptr;
-    napi_create_function(env, name, NAPI_AUTO_LENGTH, callback, threads, &function);
-    files.Set(name, Napi::Value(env, function));
-  };
-  add("open", Export<Open>);
-  add("close", Export<Close>);
-  add("read", Export<Transfer<pread>>);
-  add("write", Export<Transfer<pwrite>>);
-  add("fsync", Export<Sync<fsync>>);
-  add("fdatasync", Export<Sync<fdatasync>>);
-  add("size", Export<Size>);
-  add("ftruncate", Export<Truncate>);
-  add("fallocate", Export<Allocate>);
-  add("uncache", Export<Uncache>);
-  add("rename", Export<Rename>);
-  add("unlink", Export<Unlink>);
+  AddFunction(files, "open", Export<Open>, threads);
+  AddFunction(files, "close", Export<Close>, threads);
+  AddFunction(files, "read", Export<Transfer<pread>>, threads);
+  AddFunction(files, "write", Export<Transfer<pwrite>>, threads);
+  AddFunction(files, "fsync", Export<Sync<fsync>>, threads);
+  AddFunction(files, "fdatasync", Export<Sync<fdatasync>>, threads);
+  AddFunction(files, "size", Export<Size>, threads);
+  AddFunction(files, "ftruncate", Export<Truncate>, threads);
+  AddFunction(files, "fallocate", Export<Allocate>, threads);
+  AddFunction(files, "uncache", Export<Uncache>, threads);
+  AddFunction(files, "rename", Export<Rename>, threads);
+  AddFunction(files, "unlink", Export<Unlink>, threads);
   exports.Set("files", files);
 }

@@ -46,14 +46,9 @@ napi_value Accept(const Call& call) {
 }
 
 // What needs no libuv.
-void ExportDescriptorCalls(Napi::Env env, Napi::Object exports) {
-  const auto add = [&](const char* name, napi_callback callback) {
-    napi_value function = nullptr;
-    napi_create_function(env, name, NAPI_AUTO_LENGTH, callback, nullptr, &function);
-    exports.Set(name, Napi::Value(env, function));
-  };
-  add("silenceMs", Export<SilenceMs>);
-  add("accept", Export<Accept>);
+void ExportDescriptorCalls(Napi::Object exports) {
+  AddFunction(exports, "silenceMs", Export<SilenceMs>);
+  AddFunction(exports, "accept", Export<Accept>);
 }
 
 }  // namespace
@@ -518,12 +513,12 @@ void InitSocket(Napi::Env napi, Napi::Object exports) {
           Method("end", Export<SocketEnd>),
           Method("close", Export<SocketClose>),
       })));
-  ExportDescriptorCalls(napi, exports);
+  ExportDescriptorCalls(exports);
 }
 
 #else
 
 // Without libuv's header clients have Node's own sockets.
-void InitSocket(Napi::Env env, Napi::Object exports) { ExportDescriptorCalls(env, exports); }
+void InitSocket(Napi::Env, Napi::Object exports) { ExportDescriptorCalls(exports); }
 
 #endif

@@ -101,12 +101,13 @@ export function isNoRoom(error: unknown): boolean {
 }
 
 const errorNames = new Map(Object.entries(osConstants.errno).map(([name, number]) => [number, name]))
+const errorWords = getSystemErrorMap()
 
 /** The error that -errno stands for, worded as by node:fs. */
 export function systemError(result: number, call: string, ...paths: string[]): NodeJS.ErrnoException {
   const errno = Math.abs(result)
   const code = errorNames.get(errno) ?? `E${errno}`
-  const reason = getSystemErrorMap().get(-errno)?.join(': ') ?? code
+  const reason = errorWords.get(-errno)?.join(': ') ?? code
   const message = `${reason}, ${call} ${paths.map((each) => `'${each}'`).join(' -> ')}`.trimEnd()
   return Object.assign(new Error(message), { code, errno: -errno, syscall: call })
 }
