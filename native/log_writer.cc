@@ -4,11 +4,13 @@
 #include <fcntl.h>
 #include <linux/aio_abi.h>
 #include <linux/io_uring.h>
+#include <linux/magic.h>
 #include <poll.h>
 #include <pthread.h>
 #include <signal.h>
 #include <sys/eventfd.h>
 #include <sys/mman.h>
+#include <sys/statfs.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
 #include <time.h>
@@ -235,8 +237,8 @@ class AioLogWriter final : public LogWriter {
 
 // --------------------------------------------------------------------------------------------------------- thread
 
-// One thread that blocks in pwritev2. The destructor joins it: a thread asleep on a condition variable would hang the
-// exit of the process.
+// One thread that blocks in pwrite and fdatasync. The destructor joins it: a thread asleep on a condition variable would
+// hang the exit of the process.
 class ThreadLogWriter final : public LogWriter {
  public:
   static std::unique_ptr<LogWriter> Open(int event_fd, int* error) {
@@ -312,28 +314,17 @@ class ThreadLogWriter final : public LogWriter {
     }
   }
 
-  int64_t Write(const LogWrite& write) {
+  static int64_t Write(const LogWrite& write) {
     size_t done = 0;
     while (done < write.bytes) {
-      iovec vector{const_cast<char*>(static_cast<const char*>(write.data)) + done, write.bytes - done};
-      const off_t offset = static_cast<off_t>(write.offset + done);
-      ssize_t n;
-      if (has_dsync_) {
-        n = pwritev2(write.fd, &vector, 1, offset, RWF_DSYNC);
-        if (n < 0 && (errno == EOPNOTSUPP || errno == ENOSYS)) {  // kernels before 4.7
-          has_dsync_ = false;
-          continue;
-        }
-      } else {
-        n = pwritev(write.fd, &vector, 1, offset);
-      }
+      const ssize_t n = pwrite(write.fd, static_cast<const char*>(write.data) + done, write.bytes - done,
+                               static_cast<off_t>(write.offset + done));
       if (n < 0 && errno == EINTR) continue;
-      if (n < 0) return done > 0 ? static_cast<int64_t>(done) : -errno;
+      if (n < 0) return -errno;  // of all of it: what was written is not durable
       if (n == 0) break;
       done += static_cast<size_t>(n);
     }
-    if (!has_dsync_ && fdatasync(write.fd) != 0) return -errno;
-    return static_cast<int64_t>(done);
+    return fdatasync(write.fd) == 0 ? static_cast<int64_t>(done) : -errno;
   }
 
   const int event_fd_;
@@ -345,12 +336,20 @@ class ThreadLogWriter final : public LogWriter {
   bool stop_ = false;
   bool has_result_ = false;
   int64_t result_ = 0;
-  bool has_dsync_ = true;    // the thread's
   bool in_flight_ = false;   // the owner's
 };
 
 constexpr size_t kBlockBytes = 4096;
 constexpr int kProbeTimeoutMs = 5000;
+
+// The kernel only passes RWF_DSYNC on, and a file system may drop it without a word: fuse-overlayfs and mergerfs do, and a power
+// loss then takes what was acknowledged. So only these are believed. Not overlayfs, which does not say what is below it.
+bool HonoursDsync(int fd) {
+  struct statfs file_system;
+  if (fstatfs(fd, &file_system) != 0) return false;
+  const auto type = static_cast<uint32_t>(file_system.f_type);
+  return type == EXT4_SUPER_MAGIC || type == XFS_SUPER_MAGIC || type == BTRFS_SUPER_MAGIC || type == TMPFS_MAGIC;
+}
 
 bool IsTransient(int64_t result) {
   // An asynchronous method gives up where it would have to block or its helper was interrupted.
@@ -428,13 +427,14 @@ std::unique_ptr<AdaptiveLogWriter> AdaptiveLogWriter::Probe(int event_fd, int pr
                                                             const LogWriteMethod* forced, int* error) {
   for (const LogWriteMethod method : {LogWriteMethod::kIoUring, LogWriteMethod::kAio, LogWriteMethod::kThread}) {
     if (forced != nullptr ? *forced != method : method == LogWriteMethod::kAio && !direct) continue;
-    int refused = 0;
-    std::unique_ptr<LogWriter> writer = OpenLogWriter(method, event_fd, &refused);
-    if (writer == nullptr) {
-      *error = refused;
+    if (method != LogWriteMethod::kThread && !HonoursDsync(probe_fd)) {
+      *error = EOPNOTSUPP;
       continue;
     }
-    const int64_t result = WriteAndWait(*writer, event_fd, {probe_fd, block, kBlockBytes, 0}, kProbeTimeoutMs);
+    std::unique_ptr<LogWriter> writer = OpenLogWriter(method, event_fd, error);
+    if (writer == nullptr) continue;
+    const int64_t result =
+        probe_fd == kNoRoom ? -ENOSPC : WriteAndWait(*writer, event_fd, {probe_fd, block, kBlockBytes, 0}, kProbeTimeoutMs);
     // "No room" is the file system's answer, so the method has reached it: a node starts on a full disk (decision 13).
     if (result == static_cast<int64_t>(kBlockBytes) || result == -ENOSPC || result == -EDQUOT)
       return std::unique_ptr<AdaptiveLogWriter>(new AdaptiveLogWriter(event_fd, std::move(writer), forced != nullptr));

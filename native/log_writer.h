@@ -1,8 +1,8 @@
 // Durable writes of the log that do not block the caller: io_uring, else Linux AIO, else a thread that blocks.
 // Knows descriptors, offsets and bytes; does not know segments, Node-API or libuv.
 //
-// A write is durable when its result is there: every method writes with RWF_DSYNC (disk-format §10: an append is
-// acknowledged after an O_DSYNC block write). One write is in flight per writer, because two or four gain nothing on a
+// A write is durable when its result is there (disk-format §10): the thread calls fdatasync, the others write with RWF_DSYNC,
+// where the file system is known to honour that. One write is in flight per writer, because two or four gain nothing on a
 // disk and would allow a later write to survive a crash that an earlier one did not.
 //
 // Threads: all functions are called from one thread, the owner's (the event loop). The kernel, or the writer's own
@@ -73,6 +73,7 @@ class LogWriteChooser {
 // block in the submission and is left out. `forced`: only this method, and no switching.
 class AdaptiveLogWriter final : public LogWriter {
  public:
+  static constexpr int kNoRoom = -1;  // as `probe_fd`: not even an empty file could be made. The thread, without a trial.
   // nullptr with *error when no method works (or the forced one does not). `block` are 4096 aligned bytes to write.
   static std::unique_ptr<AdaptiveLogWriter> Probe(int event_fd, int probe_fd, bool direct, const void* block,
                                                   const LogWriteMethod* forced, int* error);

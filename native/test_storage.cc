@@ -178,6 +178,8 @@ TEST(TheProbeFindsAMethodAndHonoursAForcedOne) {
   CHECK(AdaptiveLogWriter::Probe(scratch.event_fd, read_only, false, block.get(), nullptr, &error) == nullptr);
   CHECK(error == EBADF);
   close(read_only);
+  auto untried = AdaptiveLogWriter::Probe(scratch.event_fd, AdaptiveLogWriter::kNoRoom, false, block.get(), nullptr, &error);
+  CHECK(untried != nullptr && untried->method() == LogWriteMethod::kThread);
 }
 
 TEST(ARefusedSubmissionGoesToTheThread) {

@@ -54,6 +54,7 @@ export interface StorageAddon {
   flock(fd: number): number
   readonly files: NativeFiles
   readonly LogWriter: new (
+    /** -1: there is no room for one, and nothing is tried. */
     probeFd: number,
     isDirect: boolean,
     forced: '' | 'io_uring' | 'aio' | 'thread',

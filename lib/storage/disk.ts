@@ -5,7 +5,7 @@
  * Errors are the operating system's (`code`, `errno`); the callers give them context.
  */
 import fs from 'node:fs'
-import { constants as osConstants, devNull } from 'node:os'
+import { constants as osConstants } from 'node:os'
 import path from 'node:path'
 import { getSystemErrorMap, promisify } from 'node:util'
 import { temporaryPrefix } from '../codec/data-directory.js'
@@ -485,16 +485,11 @@ export class NodeDisk implements Disk {
     }
     if (!isNoRoom(failure)) throw failure
     // No room even for an empty file, so nothing can be tried here: what every file system takes, until the next start.
-    const nowhere = await this.open(devNull, 'write')
-    try {
-      return new NodeAppendWriter(
-        (onDone) => new storageAddon.LogWriter(nowhere.fd, false, 'thread', block, onDone),
-        O_WRONLY,
-        this.#openFile,
-      )
-    } finally {
-      await nowhere.close()
-    }
+    return new NodeAppendWriter(
+      (onDone) => new storageAddon.LogWriter(-1, false, 'thread', block, onDone),
+      O_WRONLY,
+      this.#openFile,
+    )
   }
 
   alignedBuffer(bytes: number): Buffer {

@@ -57,24 +57,50 @@ for (const logWriter of logWriterMethods)
   if (await isOffered(logWriter, async () => (await new NodeDisk({ logWriter }).appendWriter(root)).close()))
     methods.add(logWriter)
 
+async function writeLog(t: ExecutionContext, disk: NodeDisk, dir: string): Promise<void> {
+  const device = await disk.appendWriter(dir)
+  t.teardown(() => device.close())
+  const file = await device.create(path.join(dir, 'file'))
+  t.teardown(() => file.close())
+  // As a segment is. Such blocks read as zeros, also after a direct write, until the journal says that they are written.
+  await file.allocate(blockBytes)
+  await file.sync()
+  const block = disk.alignedBuffer(blockBytes).fill(content)
+  t.is(await new Promise((resolve) => device.write(file, block, blockBytes, 0, resolve)), blockBytes)
+}
+
 for (const logWriter of logWriterMethods) {
-  const disk = new NodeDisk({ logWriter })
   const offered = methods.has(logWriter) ? mounted : test.serial.skip
   offered(`a write of the log by ${logWriter} survives a power loss as soon as it is done`, (t) =>
     onCopy(blank, async (dir, image) => {
-      const device = await disk.appendWriter(dir)
-      t.teardown(() => device.close())
-      const file = await device.create(path.join(dir, 'file'))
-      t.teardown(() => file.close())
-      // As a segment is. Such blocks read as zeros, also after a direct write, until the journal says that they are written.
-      await file.allocate(blockBytes)
-      await file.sync()
-      const block = disk.alignedBuffer(blockBytes).fill(content)
-      t.is(await new Promise((resolve) => device.write(file, block, blockBytes, 0, resolve)), blockBytes)
+      await writeLog(t, new NodeDisk({ logWriter }), dir)
       await survives(t, image)
     }),
   )
 }
+
+/** The directory as a file system in user space shows it, past the page cache: it ignores what a write says about syncing. */
+async function throughFuse(below: string, act: (dir: string) => Promise<void>): Promise<void> {
+  const dir = fs.mkdtempSync(path.join(root, 'fuse-'))
+  run('mergerfs', '-o', 'cache.files=off,minfreespace=0', below, dir)
+  try {
+    await act(dir)
+  } finally {
+    run('umount', '-l', dir)
+  }
+}
+const hasFuse = await isOffered('mergerfs', () => throughFuse(fs.mkdtempSync(path.join(root, 'below-')), async () => {}))
+const withFuse = hasFuse ? mounted : test.serial.skip
+
+withFuse('a write of the log survives a power loss also on a file system in user space', (t) =>
+  onCopy(blank, (below, image) =>
+    throughFuse(below, async (dir) => {
+      await writeLog(t, new NodeDisk(), dir)
+      await survives(t, image)
+      await t.throwsAsync(new NodeDisk({ logWriter: 'io_uring' }).appendWriter(dir), { message: /not supported/ })
+    }),
+  ),
+)
 
 for (const sync of ['sync', 'dataSync'] as const)
   mounted(`a file survives a power loss after ${sync}`, (t) =>
