@@ -173,6 +173,8 @@ class IoUringLogWriter final : public LogWriter {
 
 // ------------------------------------------------------------------------------------------------------- Linux AIO
 
+// Only for who asks for it: io_submit waits for the file system in the caller's thread. For its journal, and while it is frozen
+// for a backup, even with RWF_NOWAIT.
 class AioLogWriter final : public LogWriter {
  public:
   static std::unique_ptr<LogWriter> Open(int event_fd, int* error) {
@@ -423,10 +425,10 @@ void LogWriteChooser::Observe(double latency_us) {
 
 // ------------------------------------------------------------------------------------------------------- adaptive
 
-std::unique_ptr<AdaptiveLogWriter> AdaptiveLogWriter::Probe(int event_fd, int probe_fd, bool direct, const void* block,
+std::unique_ptr<AdaptiveLogWriter> AdaptiveLogWriter::Probe(int event_fd, int probe_fd, const void* block,
                                                             const LogWriteMethod* forced, int* error) {
   for (const LogWriteMethod method : {LogWriteMethod::kIoUring, LogWriteMethod::kAio, LogWriteMethod::kThread}) {
-    if (forced != nullptr ? *forced != method : method == LogWriteMethod::kAio && !direct) continue;
+    if (forced != nullptr ? *forced != method : method == LogWriteMethod::kAio) continue;
     if (method != LogWriteMethod::kThread && !HonoursDsync(probe_fd)) {
       *error = EOPNOTSUPP;
       continue;

@@ -1,4 +1,4 @@
-// Durable writes of the log that do not block the caller: io_uring, else Linux AIO, else a thread that blocks.
+// Durable writes of the log that do not block the caller: io_uring, else a thread that blocks; Linux AIO on request.
 // Knows descriptors, offsets and bytes; does not know segments, Node-API or libuv.
 //
 // A write is durable when its result is there (disk-format §10): the thread calls fdatasync, the others write with RWF_DSYNC,
@@ -69,13 +69,12 @@ class LogWriteChooser {
 };
 
 // What the addon uses: the best method that a trial write to `probe_fd` proved, with the thread beside it as the way out
-// when a submission is refused or the latency calls for it. `direct`: the descriptors are O_DIRECT; without it AIO would
-// block in the submission and is left out. `forced`: only this method, and no switching.
+// when a submission is refused or the latency calls for it. `forced`: only this method, and no switching.
 class AdaptiveLogWriter final : public LogWriter {
  public:
   static constexpr int kNoRoom = -1;  // as `probe_fd`: not even an empty file could be made. The thread, without a trial.
   // nullptr with *error when no method works (or the forced one does not). `block` are 4096 aligned bytes to write.
-  static std::unique_ptr<AdaptiveLogWriter> Probe(int event_fd, int probe_fd, bool direct, const void* block,
+  static std::unique_ptr<AdaptiveLogWriter> Probe(int event_fd, int probe_fd, const void* block,
                                                   const LogWriteMethod* forced, int* error);
   ~AdaptiveLogWriter() override;
   int Submit(const LogWrite& write) override;

@@ -172,7 +172,7 @@ void CloseState(LogWriterState* state) {
 #endif
 }
 
-// new LogWriter(probeFd, direct, forced: '' | 'io_uring' | 'aio' | 'thread', block: aligned Buffer, onDone(result))
+// new LogWriter(probeFd, forced: '' | 'io_uring' | 'aio' | 'thread', block: aligned Buffer, onDone(result))
 //   .method: string
 //   .write(fd, bytes: Buffer, length, position): 0 or -errno; onDone comes once for each 0
 //   .close(): waits for the write in flight, whose onDone does not come any more
@@ -189,9 +189,8 @@ class LogWriterBinding final : public Napi::ObjectWrap<LogWriterBinding> {
   explicit LogWriterBinding(const Napi::CallbackInfo& info) : ObjectWrap(info) {
     const Napi::Env env = info.Env();
     const int probe_fd = static_cast<int>(NumberOf(env, info[0]));
-    const bool direct = info[1].As<Napi::Boolean>();
-    const std::string forced_name = info[2].As<Napi::String>();
-    const View block = ViewOf(env, info[3]);
+    const std::string forced_name = info[1].As<Napi::String>();
+    const View block = ViewOf(env, info[2]);
     assert(block.bytes >= kBlockBytes);
     LogWriteMethod forced = LogWriteMethod::kThread;
     if (forced_name == "io_uring") forced = LogWriteMethod::kIoUring;
@@ -200,8 +199,7 @@ class LogWriterBinding final : public Napi::ObjectWrap<LogWriterBinding> {
     int error = event_fd < 0 ? errno : 0;
     std::unique_ptr<AdaptiveLogWriter> writer;
     if (event_fd >= 0)
-      writer = AdaptiveLogWriter::Probe(event_fd, probe_fd, direct, block.data,
-                                        forced_name.empty() ? nullptr : &forced, &error);
+      writer = AdaptiveLogWriter::Probe(event_fd, probe_fd, block.data, forced_name.empty() ? nullptr : &forced, &error);
     if (writer == nullptr) {
       if (event_fd >= 0) close(event_fd);
       Napi::Error failure = Napi::Error::New(env, std::string("no way to write the log: ") + strerror(error));
@@ -212,7 +210,7 @@ class LogWriterBinding final : public Napi::ObjectWrap<LogWriterBinding> {
     state_ = new LogWriterState(env);
     state_->writer = std::move(writer);
     state_->event_fd = event_fd;
-    napi_create_reference(env, info[4], 1, &state_->on_done);
+    napi_create_reference(env, info[3], 1, &state_->on_done);
     napi_async_init(env, nullptr, Napi::String::New(env, "dqlite:log"), &state_->context);
     Listen(env);
     // The environment waits for the hook's handle to be removed, so nothing of ours outlives it.

@@ -1,15 +1,21 @@
 // crc32, log_writer and snapshot_frame without Node.
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/filter.h>
+#include <linux/seccomp.h>
 #include <poll.h>
 #include <sys/eventfd.h>
+#include <sys/prctl.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
+#include <algorithm>
+#include <cstddef>
 #include <cstdlib>
 #include <cstring>
 #include <memory>
 #include <string>
-#include <algorithm>
+#include <thread>
 #include <vector>
 
 #include "crc32.h"
@@ -88,8 +94,7 @@ class Scratch {
     buffered_fd = mkstemp(path.data());
     CHECK(buffered_fd >= 0);
     fd = open(path.c_str(), O_RDWR | O_DIRECT | O_CLOEXEC);
-    direct = fd >= 0;
-    if (!direct) fd = dup(buffered_fd);
+    if (fd < 0) fd = dup(buffered_fd);
     unlink(path.c_str());
   }
   ~Scratch() {
@@ -106,7 +111,6 @@ class Scratch {
   const int event_fd;
   int fd;
   int buffered_fd;
-  bool direct;
 };
 
 constexpr LogWriteMethod kMethods[] = {LogWriteMethod::kIoUring, LogWriteMethod::kAio, LogWriteMethod::kThread};
@@ -165,21 +169,45 @@ TEST(TheProbeFindsAMethodAndHonoursAForcedOne) {
   Scratch scratch;
   AlignedBytes block = Aligned(4096, 9);
   int error = 0;
-  auto best =
-      AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, scratch.direct, block.get(), nullptr, &error);
+  auto best = AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, block.get(), nullptr, &error);
   CHECK(best != nullptr);
   CHECK(scratch.ByteAt(4095) == 9);
   const LogWriteMethod thread = LogWriteMethod::kThread;
-  auto forced = AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, scratch.direct, block.get(), &thread, &error);
+  auto forced = AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, block.get(), &thread, &error);
   CHECK(forced != nullptr);
   CHECK(forced->method() == LogWriteMethod::kThread);
   // A file that cannot be written: no method works, and the reason is told.
   const int read_only = open("/dev/null", O_RDONLY);
-  CHECK(AdaptiveLogWriter::Probe(scratch.event_fd, read_only, false, block.get(), nullptr, &error) == nullptr);
+  CHECK(AdaptiveLogWriter::Probe(scratch.event_fd, read_only, block.get(), nullptr, &error) == nullptr);
   CHECK(error == EBADF);
   close(read_only);
-  auto untried = AdaptiveLogWriter::Probe(scratch.event_fd, AdaptiveLogWriter::kNoRoom, false, block.get(), nullptr, &error);
+  auto untried = AdaptiveLogWriter::Probe(scratch.event_fd, AdaptiveLogWriter::kNoRoom, block.get(), nullptr, &error);
   CHECK(untried != nullptr && untried->method() == LogWriteMethod::kThread);
+}
+
+// As Docker does. For the calling thread, and those that it starts.
+void ForbidIoUring() {
+  sock_filter steps[] = {
+      BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(seccomp_data, nr)),
+      BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, __NR_io_uring_setup, 0, 1),
+      BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | EPERM),
+      BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
+  };
+  const sock_fprog program{std::size(steps), steps};
+  CHECK(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0);
+  CHECK(prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) == 0);
+}
+
+TEST(WhereIoUringIsForbiddenTheThreadWrites) {
+  std::thread([] {
+    ForbidIoUring();
+    Scratch scratch;
+    AlignedBytes block = Aligned(4096, 9);
+    int error = 0;
+    auto writer = AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, block.get(), nullptr, &error);
+    CHECK(writer != nullptr && writer->method() == LogWriteMethod::kThread);
+    CHECK(scratch.ByteAt(4095) == 9);
+  }).join();
 }
 
 TEST(ARefusedSubmissionGoesToTheThread) {
@@ -188,8 +216,7 @@ TEST(ARefusedSubmissionGoesToTheThread) {
   Scratch scratch;
   AlignedBytes block = Aligned(4096, 9);
   int error = 0;
-  auto writer =
-      AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, scratch.direct, block.get(), nullptr, &error);
+  auto writer = AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, block.get(), nullptr, &error);
   CHECK(writer != nullptr);
   CHECK(WriteAndWait(*writer, scratch.event_fd, {-1, block.get(), 4096, 0}, 10000) == -EBADF);
   CHECK(writer->Submit({scratch.fd, block.get(), 4096, 4096}) == 0);

@@ -56,7 +56,6 @@ export interface StorageAddon {
   readonly LogWriter: new (
     /** -1: there is no room for one, and nothing is tried. */
     probeFd: number,
-    isDirect: boolean,
     forced: '' | 'io_uring' | 'aio' | 'thread',
     block: Uint8Array,
     onDone: (result: number) => void,

@@ -463,9 +463,8 @@ export class NodeDisk implements Disk {
       try {
         const file = await NodeFile.open(probe, flags | O_CREAT | O_EXCL)
         try {
-          const isDirect = direct !== 0
           writer = new NodeAppendWriter(
-            (onDone) => new storageAddon.LogWriter(file.fd, isDirect, this.#forced, block, onDone),
+            (onDone) => new storageAddon.LogWriter(file.fd, this.#forced, block, onDone),
             flags,
             this.#openFile,
           )
@@ -486,7 +485,7 @@ export class NodeDisk implements Disk {
     if (!isNoRoom(failure)) throw failure
     // No room even for an empty file, so nothing can be tried here: what every file system takes, until the next start.
     return new NodeAppendWriter(
-      (onDone) => new storageAddon.LogWriter(-1, false, 'thread', block, onDone),
+      (onDone) => new storageAddon.LogWriter(-1, 'thread', block, onDone),
       O_WRONLY,
       this.#openFile,
     )
