@@ -138,7 +138,7 @@ napi_value Export(napi_env env, napi_callback_info info) {
   }
 }
 
-// `data` is that of its calls.
+// `data` is that of its calls. Refused in a thread that is being ended; then Set throws, which ends the loading and not the process.
 inline void AddFunction(Napi::Object object, const char* name, napi_callback callback, void* data = nullptr) {
   napi_value function = nullptr;
   napi_create_function(object.Env(), name, NAPI_AUTO_LENGTH, callback, data, &function);

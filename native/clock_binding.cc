@@ -5,6 +5,7 @@
 
 #include "bindings.h"
 #include "boot_time.h"
+#include "call.h"
 
 namespace {
 
@@ -19,9 +20,4 @@ napi_value BootTime(napi_env env, napi_callback_info) {
 
 }  // namespace
 
-void InitClock(Napi::Env env, Napi::Object exports) {
-  // Refused in a thread that is being ended; then Set throws, which ends the loading and not the process.
-  napi_value function = nullptr;
-  napi_create_function(env, "bootTimeMs", NAPI_AUTO_LENGTH, BootTime, nullptr, &function);
-  exports.Set("bootTimeMs", Napi::Value(env, function));
-}
+void InitClock(Napi::Env, Napi::Object exports) { AddFunction(exports, "bootTimeMs", BootTime); }

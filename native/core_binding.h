@@ -39,7 +39,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   EngineCore(napi_env env, Environment* environment, const vfs::Options& options, size_t threads_max, int budget_ms);
   ~EngineCore();
 
-  // Returns the promise. An urgent job waits for no others, neither for a thread nor for a processor.
+  // Returns the promise. An urgent job waits for no other job, and has the priority of the loop.
   napi_value RunOnWorker(Job described, bool urgent);
   // A job that waits for a thread ends here, as interrupted. False: there is none, or it has one.
   bool Withdraw(engine::Connection* connection);

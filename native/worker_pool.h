@@ -25,7 +25,7 @@ class WorkerPool {
   // For what nobody else waits for: its threads have a processor when the loop needs none.
   explicit WorkerPool(size_t threads_max, size_t young_max = std::thread::hardware_concurrency(),
                       Clock::duration youth = std::chrono::milliseconds(10));
-  // For what others wait for: every job starts at once, and has as much right to a processor as the loop.
+  // For what others wait for: no job waits for another below `threads_max`, and each has as much right to a processor as the loop.
   struct Urgent {};
   WorkerPool(Urgent, size_t threads_max);
   ~WorkerPool() {
