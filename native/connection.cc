@@ -480,6 +480,13 @@ void Connection::Interrupt() {
   sqlite3_interrupt(db_);
 }
 
+void Connection::BlameLackOfThreads() {
+  if (error_.code != SQLITE_INTERRUPT) return;
+  SetError(SQLITE_BUSY,
+           "no thread could be started for the statement: the node's process is at its limit of tasks (TasksMax, "
+           "--pids-limit, ulimit -u) or of memory");
+}
+
 void Connection::set_busy(bool busy) {
   assert(busy_ != busy);
   busy_ = busy;

@@ -217,6 +217,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void set_busy(bool busy);
   void Interrupt();  // what runs ends with SQLITE_INTERRUPT
   void Close();      // rolls back. Not while busy
+  void BlameLackOfThreads();  // for the interrupt that has ended a statement before it began
   // For a connection that only reads: what follows sees the committed view as it is now, and the next call leaves it at
   // that as long as it is the same. So SQLite keeps its pages, which it would forget with each view that it opens.
   // Holds up the checkpoint until LetGo. False: failed, see error().

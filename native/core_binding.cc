@@ -59,6 +59,7 @@ napi_value EngineCore::RunOnWorker(Job described, bool urgent) {
     const std::lock_guard guard(mutex_);
     raw->connection->Interrupt();  // what runs, here, then only says so
     raw->run();
+    raw->connection->BlameLackOfThreads();
     completed_.push_back(raw);
     napi_call_threadsafe_function(tell_loop_, nullptr, napi_tsfn_nonblocking);
   }

@@ -1,6 +1,6 @@
-/** Nodes and what they share with their process: its file descriptors, libuv's threads, the objects of the language. */
+/** Nodes and what they share with their process: its file descriptors, its threads and libuv's, the objects of the language. */
 import test from 'ava'
-import { execFile } from 'node:child_process'
+import { execFile, spawnSync } from 'node:child_process'
 import { promisify } from 'node:util'
 import { freeAddresses, quick, temporaryRoot } from '../app/support.js'
 
@@ -39,6 +39,37 @@ for (const [title, onWarning, printed] of [
     const { stdout } = await promisify(execFile)('sh', ['-c', 'ulimit -n 256; exec "$@"', 'sh', ...node, ...parameters])
     t.is(stdout, printed)
   })
+
+const withLimits = spawnSync('prlimit', ['--version']).status === 0 ? test : test.skip
+
+withLimits(
+  'where no further thread can be started, who needs one is told so and nothing is lost (needs prlimit)',
+  async (t) => {
+    const limited = `
+    import { execFileSync } from 'node:child_process'
+    import fs from 'node:fs'
+    import { Node, connect } from ${library}
+    const [dir, address] = process.argv.slice(1)
+    const node = await Node.start({ id: 1, address, dir, limits: { statementBudgetMs: 1000 } })
+    const db = await connect({ addresses: [address], database: 'app' })
+    await db.exec('CREATE TABLE t (a)')
+    execFileSync('prlimit', ['--nproc=0', '--pid=' + process.pid])
+    // The limit is not for root.
+    if (process.getuid() === 0) { fs.chownSync(dir, 65534, 65534); process.setuid(65534) }
+    const tell = (call) => call.catch((error) => console.log(error.code, error.outcome, error.message))
+    await db.transaction(async (tx) => {
+      await tx.exec('INSERT INTO t VALUES (1)')
+      await tell(tx.exec('UPDATE t SET a = a + 10'))
+      await tx.exec('INSERT INTO t VALUES (2)')
+    })
+    await tell(db.query('SELECT zeroblob(200000)'))
+    console.log((await db.query('SELECT a FROM t')).map(({ a }) => a).join())
+    process.exit()`
+    const parameters = ['--input-type=module', '-e', limited, temporaryRoot(t), ...(await freeAddresses(1))]
+    const { stdout } = await promisify(execFile)(process.execPath, parameters)
+    t.regex(stdout, /^(BUSY none .*no thread could be started.*\n){2}1,2\n$/)
+  },
+)
 
 test("while the application keeps all of libuv's threads, members write, elect, promote a spare, and stop", async (t) => {
   const options = { ...quick, limits: { snapshotThreshold: 4, snapshotTrailing: 4 } }

@@ -89,7 +89,9 @@ async function throughFuse(below: string, act: (dir: string) => Promise<void>): 
     run('umount', '-l', dir)
   }
 }
-const hasFuse = await isOffered('mergerfs', () => throughFuse(fs.mkdtempSync(path.join(root, 'below-')), async () => {}))
+const hasFuse = await isOffered('mergerfs', () =>
+  throughFuse(fs.mkdtempSync(path.join(root, 'below-')), async () => {}),
+)
 const withFuse = hasFuse ? mounted : test.serial.skip
 
 withFuse('a write of the log survives a power loss also on a file system in user space', (t) =>
