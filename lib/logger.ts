@@ -2,6 +2,7 @@
  * Lines for people who run a node: to a logger with pino's methods, and to standard error as LIBDQLITE_TRACE asks for. Knows
  * levels and what becomes of a logger that fails. Does not know what is said.
  */
+import { types } from 'node:util'
 import { DqliteError } from './errors.js'
 
 /** As pino's; `console` will do. Fields first, then the sentence. */
@@ -76,7 +77,7 @@ export class Log {
     const method = level === 'fatal' && logger.fatal === undefined ? 'error' : level
     const written = this.#guarded<unknown>(() => logger[method]!(all, line))
     // A rejection that nobody handles ends the process.
-    if (written instanceof Promise) written.catch((error: unknown) => this.#onFailure(error))
+    if (types.isPromise(written)) written.catch((error: unknown) => this.#onFailure(error))
   }
 
   /** The first words are those of C dqlite's traces: who has filtered them goes on. */

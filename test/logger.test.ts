@@ -9,6 +9,7 @@ import os from 'node:os'
 import path from 'node:path'
 import { Writable } from 'node:stream'
 import { pino } from 'pino'
+import { runInNewContext } from 'node:vm'
 import { drizzle } from '../lib/adapters/drizzle.js'
 import { dqlite } from '../lib/adapters/knex.js'
 import { DqliteDialect } from '../lib/adapters/kysely.js'
@@ -183,7 +184,8 @@ test('a logger whose promise is rejected is one that throws', async (t) => {
   const onWarning = (warning: Error): void => void warned.push(warning.message)
   process.on('warning', onWarning)
   t.teardown(() => process.off('warning', onWarning))
-  const info = (): unknown => Promise.reject(new Error('nobody takes it'))
+  // Of another realm, as under Jest those of node:fs/promises are.
+  const info = (): unknown => runInNewContext("Promise.reject(new Error('nobody takes it'))")
   new Log({}, { ...throwing, isLevelEnabled: () => false, info }).write('info', {}, 'a')
   await new Promise(setImmediate)
   t.true(warned.includes('the logger of dqlite throws, and lines are lost: Error: nobody takes it'))

@@ -1,7 +1,7 @@
 /**
  * What a single call can be told, and what is refused of it before anything is sent.
  */
-import type { RowOptions, SqlValue } from '../codec/tuple.js'
+import { isBytes, isDate, type RowOptions, type SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { otherCountOfValues } from './sql-text.js'
 import { Sql } from './template.js'
@@ -69,8 +69,8 @@ export function checkText(verb: string, sql: unknown, parameters: unknown): void
 /** Values are encoded when a session is free, and again for each try: by then the caller may use array and buffers for others. */
 export const copyOf = (parameters: readonly SqlValue[]): SqlValue[] =>
   parameters.map((value) => {
-    if (value instanceof Uint8Array) return Buffer.from(value)
-    return value instanceof Date ? new Date(value) : value
+    if (isBytes(value)) return Buffer.from(value)
+    return isDate(value) ? new Date(value) : value
   })
 
 /** A server would take NULL for what is missing, and drop what is too much. */

@@ -16,6 +16,11 @@ const DateValue = Date
  */
 export type SqlValue = null | number | bigint | string | Uint8Array | boolean | Date
 
+// Not `instanceof`: a test runner gives each file a realm with a Date of its own, and what Node makes is of another.
+const tagOf = (value: unknown): string => (typeof value === 'object' ? Object.prototype.toString.call(value) : '')
+export const isDate = (value: unknown): value is Date => tagOf(value) === '[object Date]'
+export const isBytes = (value: unknown): value is Uint8Array => tagOf(value) === '[object Uint8Array]'
+
 // ---------------------------------------------------------------------------------------------------- parameters
 
 /** How many values the count field of a tuple can say. */
@@ -76,11 +81,11 @@ function writeValue(writer: ByteWriter, value: SqlValue, position: number): numb
     writer.u64(value ? 1 : 0)
     return valueTypes.boolean
   }
-  if (value instanceof Uint8Array) {
+  if (isBytes(value)) {
     writer.blob(value)
     return valueTypes.blob
   }
-  if (value instanceof DateValue) {
+  if (isDate(value)) {
     const text = dateText(value)
     if (text === undefined) throw badParameter(position, 'is a Date without a time, or beyond the year 9999')
     writer.text(text)

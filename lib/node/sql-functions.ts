@@ -3,7 +3,8 @@
  * calls. Knows what a definition may say and what a function may give; does not know when it is called, nor SQL.
  */
 import path from 'node:path'
-import { dateText } from '../codec/tuple.js'
+import { types } from 'node:util'
+import { dateText, isBytes, isDate } from '../codec/tuple.js'
 import type { SqlFunction } from '../engine/addon-engine.js'
 import type { Extension } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
@@ -147,15 +148,15 @@ function aggregate(name: string, definition: AggregateFunction): Parts {
 
 /** What the engine has no type for becomes one, or an error. */
 function valueOf(value: unknown): unknown {
-  if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return value
+  if (typeof value !== 'object' || value === null || isBytes(value)) return value
   refusePromise(value)
-  const text = value instanceof Date ? dateText(value) : undefined
+  const text = isDate(value) ? dateText(value) : undefined
   if (text === undefined) throw new Error('it gave an object, which SQL has no type for')
   return text
 }
 
 function refusePromise(value: unknown): void {
-  if (!(value instanceof Promise)) return
+  if (!types.isPromise(value)) return
   value.catch(() => undefined) // nobody will wait for it
   throw new Error('it gave a promise; SQL needs the answer at once')
 }

@@ -1,6 +1,7 @@
 /** Functions and aggregates in JavaScript, and what they may do to their node: whole members, in this process. */
 import test from 'ava'
 import path from 'node:path'
+import { runInNewContext } from 'node:vm'
 import type { AppOptions } from '../../lib/app/app.js'
 import { SqliteFile } from '../../lib/cli/sqlite-file.js'
 import type { Client } from '../../lib/client/client.js'
@@ -62,6 +63,13 @@ test('values go in and out as those of a client', async (t) => {
     message: /^see\(\) failed: argument 1 is 9007199254740992, .*integers: 'bigint'/,
   })
   await t.throwsAsync(db.query('SELECT give()'), { message: /wrong number of arguments/ })
+})
+
+test('what a function gives may be of another realm', async (t) => {
+  const db = await databaseWith(t, { give: (code: string): unknown => runInNewContext(code) })
+  t.is(await valueOf(db, "SELECT give('new Date(0)')"), '1970-01-01 00:00:00+00:00')
+  t.deepEqual(await valueOf(db, "SELECT give('Uint8Array.of(1)')"), Buffer.from([1]))
+  await t.throwsAsync(db.query("SELECT give('Promise.reject(new Error())')"), { message: /it gave a promise/ })
 })
 
 test('aggregates keep a group each, and with inverse they are window functions', async (t) => {

@@ -1,6 +1,7 @@
 /** Values on their way to one of our nodes and back. */
 import test from 'ava'
 import { mock } from 'node:test'
+import { runInNewContext } from 'node:vm'
 import type { Calls } from '../../lib/client/calls.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
 import type { DqliteError } from '../../lib/errors.js'
@@ -34,6 +35,19 @@ test('a call writes the values that it was given, whatever becomes of them while
   await check(db, (values) => returning.query(values))
   await check(db, (values) => first(returning.stream(values)))
   await db.transaction((tx) => check(tx, (values) => tx.exec(sql, values)))
+})
+
+test('a Date and bytes of another realm are values, too: under Jest those that Node itself makes', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec('CREATE TABLE t (bytes, at)')
+  for (const options of [{}, { key: 'one' }]) {
+    const [bytes, at] = runInNewContext('[Uint8Array.of(1), new Date(1000)]') as [Uint8Array, Date]
+    const call = db.exec('INSERT INTO t VALUES (?, ?)', [bytes, at], options)
+    bytes[0] = at.setTime(2)
+    await call
+    const rows = await db.query('DELETE FROM t RETURNING bytes, unixepoch(at)', [], { rowMode: 'array' })
+    t.deepEqual([...rows], [[Buffer.from([1]), 1]])
+  }
 })
 
 test('a write before a space that is none to SQLite is not said to have failed', async (t) => {
