@@ -4,7 +4,7 @@
  * arrive at once would otherwise let a loop of awaits keep timers and sockets waiting for ever. Knows back-pressure and
  * ends; does not know what is said.
  */
-import { EventEmitter } from 'node:events'
+import { EventEmitterAsyncResource } from 'node:events'
 import type { ServerWire, Wire } from './dial.js'
 
 /** Bytes that the other end has not taken; beyond, the writer is asked to wait for 'drain'. */
@@ -45,7 +45,8 @@ type Done = (error?: Error | null) => void
 
 const closed = (): Error => new Error('the link is closed')
 
-class End extends EventEmitter implements ServerWire {
+/** As a socket's, its listeners run in the asynchronous context in which it was made, not in that of who writes. */
+class End extends EventEmitterAsyncResource implements ServerWire {
   other!: End
   /** False: what this end says waits for the loop's next turn. */
   readonly #mayDeliver: () => boolean
@@ -64,7 +65,7 @@ class End extends EventEmitter implements ServerWire {
   #untold: Done[] = []
 
   constructor(mayDeliver: () => boolean) {
-    super()
+    super({ name: 'dqlite:link' })
     this.#mayDeliver = mayDeliver
   }
 
@@ -98,7 +99,7 @@ class End extends EventEmitter implements ServerWire {
     const untold = this.#untold
     this.#untold = []
     setImmediate(() => {
-      for (const done of untold) done(error)
+      for (const done of untold) this.asyncResource.runInAsyncScope(done, undefined, error)
     })
   }
 

@@ -2,6 +2,7 @@
  * One running member of a cluster: opens the rooms in order, wires them, closes them in reverse.
  * Decides nothing while it runs.
  */
+import { AsyncResource } from 'node:async_hooks'
 import { Socket } from 'node:net'
 import path from 'node:path'
 import type { Duplex } from 'node:stream'
@@ -197,6 +198,7 @@ export class Node {
   readonly #reporter: Reporter
   readonly #metadata: NodeMetadata
   readonly #metrics: (withStatements: boolean) => NodeMetrics
+  readonly #context = new AsyncResource('dqlite:node')
   #closing: Promise<void> | undefined
 
   private constructor(parts: {
@@ -425,9 +427,12 @@ export class Node {
    */
   connectLocally(): Wire | undefined {
     if (this.#closing !== undefined) return undefined
-    const [near, far] = createLink(() => !this.#engine.isCalling)
-    this.#gateways.accept({ socket: far, protocol: protocolVersion, rest: new Uint8Array() })
-    return near
+    // One request sets the work of others going: their functions and lines of the log must not see its AsyncLocalStorage.
+    return this.#context.runInAsyncScope(() => {
+      const [near, far] = createLink(() => !this.#engine.isCalling)
+      this.#gateways.accept({ socket: far, protocol: protocolVersion, rest: new Uint8Array() })
+      return near
+    })
   }
 
   /**

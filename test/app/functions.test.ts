@@ -1,5 +1,6 @@
 /** Functions and aggregates in JavaScript, and what they may do to their node: whole members, in this process. */
 import test from 'ava'
+import { AsyncLocalStorage } from 'node:async_hooks'
 import path from 'node:path'
 import { runInNewContext } from 'node:vm'
 import type { AppOptions } from '../../lib/app/app.js'
@@ -257,6 +258,24 @@ test('a function that uses its own database is answered afterwards', async (t) =
   )
   await Promise.all(begun)
   t.is(await valueOf(db, 'SELECT count(*) FROM log'), 10)
+})
+
+test('a function sees the AsyncLocalStorage of no request: it could be that of another', async (t) => {
+  const requests = new AsyncLocalStorage<string>()
+  const db = await databaseWith(t, { who: () => requests.getStore() ?? 'nobody' }, oneRun)
+  await db.exec('CREATE TABLE t (who)')
+  const insert = 'INSERT INTO t VALUES (who())'
+  let waiting: Promise<unknown> | undefined
+  await requests.run('ann', () =>
+    db.transaction(async (tx) => {
+      await tx.exec(insert)
+      waiting = requests.run('bob', () => db.exec(insert)) // its turn comes when hers ends
+      await db.query('SELECT 1')
+      t.is(requests.getStore(), 'ann')
+    }),
+  )
+  await waiting
+  t.deepEqual([...(await db.query('SELECT who FROM t'))], [{ who: 'nobody' }, { who: 'nobody' }])
 })
 
 test('an app closes while its functions are called', async (t) => {
