@@ -21,6 +21,13 @@ function load(): unknown {
     return (require('node-gyp-build') as (dir: string) => unknown)(root)
   } catch (cause) {
     const why = cause instanceof Error ? (cause.message.split('\n')[0] ?? '') : String(cause)
+    const { code } = cause as NodeJS.ErrnoException
+    if (code === 'ERR_DLOPEN_DISABLED' || code === 'ERR_ACCESS_DENIED')
+      throw new Error(
+        `dqlite may not load its native addon (${why}). Node's permission model has to allow it: --allow-addons, and ` +
+          `--allow-fs-read for ${root} and for /etc/alpine-release, which tells musl from glibc.`,
+        { cause },
+      )
     // Not "npm rebuild": npm 12 runs no script that was not approved, and reports success.
     throw new Error(
       `dqlite has no native addon for this ${process.platform}-${process.arch} (${why}). With CMake and a C++20 compiler ` +

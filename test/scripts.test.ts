@@ -122,6 +122,15 @@ test('without a binary the error names a command that compiles it, also where np
   t.true(said.includes(`node "${project.at('scripts/install.mjs')}"`), said)
 })
 
+test("under Node's permission model the error says what to allow, and not to compile", (t) => {
+  const flag = process.allowedNodeEnvironmentFlags.has('--permission') ? '--permission' : '--experimental-permission'
+  const project = new Project(t)
+  for (const readable of ['*', path.join(ours, '*')]) {
+    const { said } = project.node([flag, `--allow-fs-read=${readable}`, path.join(ours, 'dist/lib/addon.js')])
+    t.regex(said, /^Error: dqlite may not load its native addon .*--allow-addons/m)
+  }
+})
+
 test('in a bundle the error says to leave the package out of it', (t) => {
   const project = new Project(t)
   const text = readFileSync(path.join(ours, 'dist/lib/addon.js'), 'utf8')
