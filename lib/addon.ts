@@ -12,6 +12,9 @@ if ((import.meta.url as string | undefined)?.includes('/lib/addon.js') !== true)
     'dqlite cannot be bundled: it has a native addon. Mark it as external (esbuild: --external:dqlite), and install it beside the bundle.',
   )
 
+// It loads the addon, and aborts without a word of why: when a node starts, or else at the end of the program (2.9).
+if ('deno' in process.versions) throw new Error('dqlite does not run on Deno: its native addon needs Node.js.')
+
 const require = createRequire(import.meta.url)
 // dist/lib/addon.js → the package's root, where node-gyp-build looks for build/Release/ and prebuilds/.
 const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..', '..')

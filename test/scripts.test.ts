@@ -131,6 +131,11 @@ test("under Node's permission model the error says what to allow, and not to com
   }
 })
 
+test('Deno is told that it will not do, before the addon can crash it', (t) => {
+  const program = `process.versions.deno = '2.9.6'; import(${JSON.stringify(path.join(ours, 'dist/lib/addon.js'))})`
+  t.regex(new Project(t).node(['-e', program]).said, /^Error: dqlite does not run on Deno/m)
+})
+
 test('in a bundle the error says to leave the package out of it', (t) => {
   const project = new Project(t)
   const text = readFileSync(path.join(ours, 'dist/lib/addon.js'), 'utf8')
