@@ -75,6 +75,12 @@ const shrunkPagesMin = 1024
 /** Commands are encoded into slabs of this size; a larger one gets its own memory. */
 const commandSlabBytes = 256 * 1024
 
+/** The one that is being filled, for all databases: one each would stay for ever, and a few bytes in the log's cache keep a whole one. */
+interface CommandSlab {
+  bytes: Buffer | undefined
+  used: number
+}
+
 /** What the system refuses SQLite tries again with `.so` behind it, and tells only what came of that. */
 function whyNotLoaded(path: string, problem: string): string {
   const again = `${path}.so`
@@ -86,6 +92,7 @@ export class Engine {
   readonly #native: NativeEngine
   #hasFunctions = false
   readonly #databases = new Map<string, Database>()
+  readonly #slab: CommandSlab = { bytes: undefined, used: 0 }
   readonly #reclaimer: Reclaimer
   #pageOutFramesMin = Infinity
   #closing: Promise<void> | undefined
@@ -166,7 +173,7 @@ export class Engine {
     if (!isReplicated && (isTooLong || name.includes('\0'))) return undefined
     const native = this.#native.database(encodeKey(name), isReplicated)
     if (native === undefined) return undefined
-    const database = new Database(name, native, !isReplicated, this.#reclaimer, this.#pageOutFramesMin)
+    const database = new Database(name, native, !isReplicated, this.#slab, this.#reclaimer, this.#pageOutFramesMin)
     this.#databases.set(name, database)
     return database
   }
@@ -272,8 +279,7 @@ export class Database {
   isArriving = false
   readonly #native: NativeDatabase
   readonly #connections = new Set<Connection>()
-  #slab: Buffer | undefined
-  #slabUsed = 0
+  readonly #slab: CommandSlab
   readonly #reclaimer: Reclaimer
   readonly #pageOutFramesMin: number
   #isFreeing = false
@@ -288,10 +294,12 @@ export class Database {
     name: string,
     native: NativeDatabase,
     readonly isOpenable: boolean,
+    slab: CommandSlab,
     reclaimer: Reclaimer,
     pageOutFramesMin: number,
   ) {
     this.name = name
+    this.#slab = slab
     this.#reclaimer = reclaimer
     this.#pageOutFramesMin = pageOutFramesMin
     this.#native = native
@@ -381,8 +389,9 @@ export class Database {
    * are not so many. Of several it has the last image of each page only: whoever applies it makes all of them, or none.
    */
   takeCaptured(count = 1): Uint8Array | undefined {
-    this.#slab ??= Buffer.allocUnsafeSlow(commandSlabBytes)
-    const taken = this.#native.takeCaptured(this.#slab, this.#slabUsed, count)
+    const slab = this.#slab
+    slab.bytes ??= Buffer.allocUnsafeSlow(commandSlabBytes)
+    const taken = this.#native.takeCaptured(slab.bytes, slab.used, count)
     if (typeof taken !== 'number') {
       this.#reclaimer.moved(taken.byteLength)
       return taken
@@ -397,14 +406,14 @@ export class Database {
         assert(this.#native.takeCaptured(own, 0, count) === needed)
         return own
       }
-      this.#slab = Buffer.allocUnsafeSlow(commandSlabBytes)
-      this.#slabUsed = 0
+      slab.bytes = Buffer.allocUnsafeSlow(commandSlabBytes)
+      slab.used = 0
       this.#reclaimer.moved(commandSlabBytes)
-      assert(this.#native.takeCaptured(this.#slab, 0, count) === needed)
+      assert(this.#native.takeCaptured(slab.bytes, 0, count) === needed)
       bytes = needed
     }
-    const command = this.#slab.subarray(this.#slabUsed, this.#slabUsed + bytes)
-    this.#slabUsed += bytes
+    const command = slab.bytes.subarray(slab.used, slab.used + bytes)
+    slab.used += bytes
     return command
   }
 

@@ -138,6 +138,24 @@ test('reads see what is published, writes see everything, and the tail can be dr
   await close()
 })
 
+test('the small commands of many databases take the memory that they need, not a slab for each database', async (t) => {
+  const [leader, follower] = [Engine.create({ statementBudgetMs: 10_000 }), Engine.create()]
+  const names = Array.from({ length: 40 }, (_, i) => `tenant-${i}`)
+  const commands = names.map((name, i) => {
+    const database = leader.database(name)
+    exec(database.connect(), `CREATE TABLE t${i}(v)`)
+    return database.takeCaptured()!
+  })
+  const sum = (all: Iterable<{ byteLength: number }>): number => [...all].reduce((n, each) => n + each.byteLength, 0)
+  t.true(sum(new Set(commands.map(({ buffer }) => buffer))) < 2 * sum(commands))
+  for (const [i, name] of names.entries()) {
+    leader.database(name).publish()
+    follower.database(name).apply(commands[i]!)
+    t.true(Buffer.from(imageOf(leader.database(name))).equals(imageOf(follower.database(name))))
+  }
+  await Promise.all([leader.close(), follower.close()])
+})
+
 test('a large command gets its own memory, small ones share a slab', async (t) => {
   const { leader, follower, close } = nodes()
   const connection = leader.connect()
