@@ -180,10 +180,12 @@ export class StateMachine {
     for (const { name, image } of images)
       contentBytes += encodeDatabaseHeader(name, image.byteLength, 0).byteLength + image.byteLength
     async function* content(): AsyncGenerator<Uint8Array> {
+      // One for all: with one each, thousands of small databases cost several collections of the whole heap.
+      const buffer = Buffer.allocUnsafeSlow(pieceBytes)
       yield encodeContentHeader(images.length)
       for (const { name, image } of images) {
         yield encodeDatabaseHeader(name, image.byteLength, 0)
-        yield* pieces(image)
+        yield* pieces(image, buffer)
       }
     }
     return { contentBytes, content, close: () => images.forEach(({ image }) => image.close()) }
@@ -264,8 +266,7 @@ class RestoreTarget {
   }
 }
 
-async function* pieces(image: DatabaseImage): AsyncGenerator<Uint8Array> {
-  const buffer = Buffer.allocUnsafeSlow(pieceBytes)
+async function* pieces(image: DatabaseImage, buffer: Buffer): AsyncGenerator<Uint8Array> {
   for (;;) {
     const bytes = image.read(buffer)
     if (bytes === 0) return

@@ -115,6 +115,16 @@ test('every database of a snapshot arrives, and one that is cut short is refused
   )
 })
 
+test('the databases of a snapshot are read through one buffer, however many they are', async (t) => {
+  const { machine, server } = await followerOf(t)
+  for (const name of ['a', 'b', 'c']) await (await WireClient.open(server, name)).exec('CREATE TABLE a(x)')
+  const image = machine.openImage()
+  const buffers: ArrayBufferLike[] = []
+  for await (const piece of image.content()) if (piece.byteLength >= 4096) buffers.push(piece.buffer)
+  image.close()
+  t.deepEqual([buffers.length, new Set(buffers).size], [3, 1])
+})
+
 /** An applier that notes the indexes that it applies; an entry of no bytes cannot be applied. */
 function applierOf(readFrom = (first: number) => [entry(first, new Uint8Array(8))]) {
   const applied: number[] = []
