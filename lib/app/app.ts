@@ -12,6 +12,7 @@ import type { Duplex } from 'node:stream'
 import { callOptionNames, type CallOptions } from '../client/call-options.js'
 import { Client, type ClientOptions, type SlowCall } from '../client/client.js'
 import { Deadline } from '../client/deadline.js'
+import { SearchLine } from '../client/discovery.js'
 import { wasOnlyMember } from '../codec/app-files.js'
 import { DqliteError } from '../errors.js'
 import { checkLogger, Log } from '../logger.js'
@@ -163,6 +164,8 @@ export class App extends EventEmitter<AppEvents> {
   readonly #addresses: readonly string[]
   readonly #databases = new Map<string, Client>()
   readonly #custom = new Set<Client>()
+  /** Not for `cluster`, which looks after the members meanwhile. */
+  readonly #searches = new SearchLine()
   readonly #ready: Promise<void>
   /** What last stood in the way of being a member. */
   #hindrance: string | undefined
@@ -419,6 +422,7 @@ export class App extends EventEmitter<AppEvents> {
           leader: () => this.#followed,
           members: () => this.#membership.members.map(({ address }) => address),
         },
+        ...(options.database !== undefined && { searches: this.#searches }),
       },
     )
     if (this.#isHeld) void client.hold()

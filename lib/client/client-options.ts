@@ -7,7 +7,7 @@ import { parseAddress } from '../network/dial.js'
 import { checkedFlag, refuseUnknown, type ClientLimits, type TlsOptions } from '../options.js'
 import type { ServerId } from '../raft/types.js'
 import { checkRowOptions, type CallOptions } from './calls.js'
-import type { Neighbour } from './discovery.js'
+import type { Neighbour, SearchLine } from './discovery.js'
 import type { ReadFrom } from './followers.js'
 import type { Dial } from './session.js'
 import type { TransactionMode } from './transaction.js'
@@ -60,6 +60,8 @@ export interface SlowCall {
 /** What an app and the command line give their clients, and nobody else can. */
 export interface InternalOptions {
   readonly neighbour?: Neighbour
+  /** Shared with the other databases of an app. */
+  readonly searches?: SearchLine
   /**
    * What a PRAGMA sets stays for later calls, as at a connection of one's own. Default false: its session is closed after
    * the call, or after the transaction.

@@ -102,12 +102,10 @@ export class Client extends Calls {
   /** @internal */
   constructor(options: ClientOptions, internal: InternalOptions)
   constructor(options: ClientOptions)
-  constructor(
-    options: ClientOptions,
-    { neighbour, keepsSettings = false, allowsQuotedTexts = false, requestBytesMax = Infinity }: InternalOptions = {},
-  ) {
+  constructor(options: ClientOptions, internal: InternalOptions = {}) {
     super()
     checkOptions(options)
+    const { neighbour, keepsSettings = false, allowsQuotedTexts = false, requestBytesMax = Infinity } = internal
     this.#options = options
     this.#limits = clientLimits(options)
     const { probeTimeoutMs, messageBytesMax, sessionsMax, waitersMax } = this.#limits
@@ -125,6 +123,7 @@ export class Client extends Calls {
       probeTimeoutMs,
       messageBytesMax,
       neighbour,
+      searches: internal.searches,
     })
     this.#discovery = discovery
     const prepare = async (session: Session, deadline: Deadline): Promise<void> => {

@@ -30,6 +30,8 @@ export interface DiscoveryOptions {
   readonly messageBytesMax: number
   /** The member in this process: reached without a socket. */
   readonly neighbour?: Neighbour | undefined
+  /** Default: a search begins at once. */
+  readonly searches?: SearchLine | undefined
 }
 
 /** A member in the same process, by the name that the cluster has for it. */
@@ -44,6 +46,8 @@ export interface Neighbour {
 }
 
 const probesMax = 10
+/** Of one `SearchLine`; more wait, first come first served. */
+const searchesMax = 64
 /** Members that are remembered beside the addresses the caller gave. */
 const membersMax = 1000
 const backoff = { firstMs: 50, maxMs: 500 }
@@ -271,6 +275,8 @@ export class Discovery {
     return new Search({
       addresses: () => [...new Set([...this.addresses, ...listed])],
       isPatient,
+      line: this.#options.searches,
+      likely: () => this.#options.neighbour?.leader(),
       ask: async (address, probe, known) => {
         const asked = await this.#ask(address, probe, known)
         if (asked.leader !== undefined || performance.now() < listsFromMs) return asked
@@ -301,7 +307,7 @@ export class Discovery {
       await deadline.race(search.found)
       return search.claim()
     } catch (error) {
-      if (deadline.error?.code === 'TIMEOUT') throw noLeader(search.findings, deadline.error, deadline.timeoutMs)
+      if (deadline.error?.code === 'TIMEOUT') throw noLeader(search.said, deadline.error, deadline.timeoutMs)
       throw error
     } finally {
       if (search.leave() === 0 && this.#search === search) this.#search = undefined
@@ -309,10 +315,41 @@ export class Discovery {
   }
 }
 
+/**
+ * The searches of clients of one cluster that lose their leader together. Thousands at once keep this process so busy that no answer
+ * is read within `probeTimeoutMs`, so each begins again, and none ever ends.
+ */
+export class SearchLine {
+  #running = 0
+  /** One at most for each client. */
+  readonly #waiting = new Set<() => void>()
+
+  /** `begin` is called when there is a place, perhaps at once. `end` gives it up, or the wait for it. */
+  join(begin: () => void, end: AbortSignal): void {
+    this.#waiting.add(begin)
+    end.addEventListener('abort', () => {
+      if (!this.#waiting.delete(begin)) this.#running--
+      this.#advance()
+    })
+    this.#advance()
+  }
+
+  #advance(): void {
+    const [next] = this.#waiting
+    if (next === undefined || this.#running === searchesMax) return
+    this.#waiting.delete(next)
+    this.#running++
+    next()
+  }
+}
+
 interface SearchOptions {
   readonly addresses: () => readonly string[]
   /** A cluster that was there once is waited for, whatever its members say: certificates may be being replaced. */
   readonly isPatient: boolean
+  readonly line: SearchLine | undefined
+  /** Who may have been elected while it stood in line. */
+  readonly likely: () => string | undefined
   readonly ask: Ask
   readonly probeTimeoutMs: number
   readonly onFound: (leader: string) => void
@@ -320,7 +357,7 @@ interface SearchOptions {
 
 /** One search serves everybody who needs a leader. It ends when one is found, or when nobody waits any more. */
 class Search {
-  readonly findings = new Map<string, string>()
+  readonly #findings = new Map<string, string>()
   /** Servers that will say the same next time: they refuse us, or we them. */
   readonly #refusals = new Set<string>()
   readonly found: Promise<void>
@@ -333,6 +370,7 @@ class Search {
   readonly #known = new Map<string, Session>()
   #places = probesMax
   #waiters = 0
+  #hasBegun = false
   #limit: NodeJS.Timeout | undefined
   #session: Session | undefined
   #win: () => void = () => undefined
@@ -343,9 +381,19 @@ class Search {
     this.found = new Promise((resolve, reject) => {
       this.#win = resolve
       this.#lose = reject
-      this.#run().catch(reject)
     })
     this.found.catch(() => undefined) // those who wait hear of it
+    let hasWaited = false
+    const begin = (): void => void this.#run(hasWaited ? options.likely() : undefined).catch(this.#lose)
+    if (options.line === undefined) begin()
+    else options.line.join(begin, this.#controller.signal)
+    hasWaited = true
+  }
+
+  /** What each server has said. */
+  get said(): string {
+    if (!this.#hasBegun) return 'other databases of this app were looking for it all that time'
+    return [...this.#findings].map(([address, finding]) => `${address}: ${finding}`).join('; ') || 'nobody answered'
   }
 
   enter(): void {
@@ -385,13 +433,16 @@ class Search {
     return session
   }
 
-  async #run(): Promise<void> {
+  /** `likely` is asked alone first: a connection to every member would cost each of a long line several times as much. */
+  async #run(likely: string | undefined): Promise<void> {
+    this.#hasBegun = true
+    if (likely !== undefined) await this.#probe(likely)
     const { signal } = this.#controller
     for (let round = 0; !signal.aborted; round++) {
       const probes = this.#options.addresses().map((address) => this.#probe(address))
       await Promise.race([Promise.all(probes), pause(roundMs, signal)])
       if (!this.#options.isPatient && this.#options.addresses().every((address) => this.#refusals.has(address)))
-        return this.fail(noLeader(this.findings))
+        return this.fail(noLeader(this.said))
       await pause(backoffMs(round, backoff), signal)
     }
   }
@@ -448,11 +499,11 @@ class Search {
       }
       if (signal.aborted || this.#known.has(address)) session.close()
       else this.#known.set(address, session)
-      this.findings.set(address, leader === undefined ? 'knows no leader' : `says ${leader} leads`)
+      this.#findings.set(address, leader === undefined ? 'knows no leader' : `says ${leader} leads`)
       return leader === address ? undefined : leader
     } catch (error) {
       if (signal.aborted) return undefined
-      this.findings.set(address, findingOf(error, this.#options.probeTimeoutMs))
+      this.#findings.set(address, findingOf(error, this.#options.probeTimeoutMs))
       const isRefused = error instanceof DqliteError && error.outcome === 'none' && !error.retryable
       if (isRefused) this.#refusals.add(address)
       else this.#refusals.delete(address)
@@ -495,10 +546,9 @@ function findingOf(error: unknown, probeTimeoutMs: number): string {
 const closed = (): DqliteError => new DqliteError('CLOSED', 'the client is closed')
 
 /** `timeoutMs`: it was the time that ended the search. */
-function noLeader(findings: ReadonlyMap<string, string>, cause?: DqliteError, timeoutMs?: number): DqliteError {
-  const said = [...findings].map(([address, finding]) => `${address}: ${finding}`).join('; ')
+function noLeader(said: string, cause?: DqliteError, timeoutMs?: number): DqliteError {
   const within = timeoutMs === undefined ? '' : ` within ${timeoutMs} ms`
-  return new DqliteError('NO_LEADER', `no leader found${within} (${said || 'nobody answered'})`, { cause })
+  return new DqliteError('NO_LEADER', `no leader found${within} (${said})`, { cause })
 }
 
 const textOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))

@@ -539,6 +539,40 @@ test('closing does not wait for a cluster that is not there', async (t) => {
   await refused
 })
 
+test('only so many databases of an app look for the leader at once; the others follow', async (t) => {
+  const [address, silent] = await freeAddresses(2)
+  const dialled: AbortSignal[] = []
+  const app = await openApp(t, {
+    dir: temporaryRoot(t),
+    address: address!,
+    cluster: [silent!],
+    dial: (_address, { signal }) => new Promise(() => dialled.push(signal!)),
+  })
+  await until(() => dialled.length > 0, 'the app tries to join')
+  const begin = async (count: number, timeoutMs = 60_000) => {
+    const end = new AbortController()
+    const calls = Array.from({ length: count }, (_, i) =>
+      t.throwsAsync(
+        app.db(`t${i}`, { probeTimeoutMs: 60_000 }).query('SELECT 1', [], { signal: end.signal, timeoutMs }),
+      ),
+    )
+    await new Promise(setImmediate)
+    return { calls: Promise.all(calls), end: () => end.abort() }
+  }
+  const dialling = (): number => dialled.filter(({ aborted }) => !aborted).length
+  const first = await begin(64)
+  const second = await begin(10)
+  t.true(dialling() >= 64 && dialling() <= 65, 'beside that of the app itself')
+  const [late] = await (await begin(1, 1)).calls
+  t.regex(late!.message, /^no leader found within 1 ms \(other databases of this app were looking/)
+  first.end()
+  await first.calls
+  await until(() => dialling() >= 10, 'the others look')
+  t.true(dialling() <= 11)
+  second.end()
+  await second.calls
+})
+
 test('an app whose node was closed before it does not look for a leader to hand over to', async (t) => {
   const app = (await openApps(t, 1)).apps[0]!
   const warnings: string[] = []

@@ -3,7 +3,7 @@ import test, { type ExecutionContext } from 'ava'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { Client, connect, type ClientOptions } from '../../lib/client/client.js'
 import { Deadline } from '../../lib/client/deadline.js'
-import { Discovery } from '../../lib/client/discovery.js'
+import { Discovery, SearchLine } from '../../lib/client/discovery.js'
 import type { Session } from '../../lib/client/session.js'
 import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
@@ -250,6 +250,24 @@ test('the member in the same process is believed who leads, until that one disap
   await ours.stop()
   await db.exec('INSERT 3', [], { idempotent: true })
   t.is(foreign.asked('INSERT 3'), 1)
+})
+
+test('a search that has waited in line first asks only whom the member in the same process follows by then', async (t) => {
+  const [leader, follower] = await twoServers(t)
+  const searches = new SearchLine()
+  const others = Array.from({ length: 64 }, () => new AbortController())
+  for (const { signal } of others) searches.join(() => undefined, signal)
+  const told: { leader?: string } = {}
+  const neighbour = { address: 'here', connect: () => undefined, leader: () => told.leader, members: () => [] }
+  const options = { addresses: [follower.address, leader.address], database: 'app', probeTimeoutMs: 60_000 }
+  const db = new Client(options, { neighbour, searches })
+  t.teardown(() => db.close({ timeoutMs: 1 }))
+  const written = db.exec('INSERT 1')
+  await new Promise(setImmediate)
+  told.leader = leader.address
+  others[0]!.abort()
+  await written
+  t.deepEqual([follower.asked('leader'), leader.asked('leader')], [0, 1])
 })
 
 test('options are checked by name', (t) => {
