@@ -391,7 +391,6 @@ export class App extends EventEmitter<AppEvents> {
     if (options !== undefined) {
       refuseUnknown('db', options, databaseOptionNames)
       const client = this.#client({ ...options, database: name })
-      for (const each of this.#custom) if (each.isClosed) this.#custom.delete(each)
       this.#custom.add(client)
       return client
     }
@@ -405,7 +404,7 @@ export class App extends EventEmitter<AppEvents> {
   #client(options: Omit<ClientOptions, 'addresses'>): Client {
     const { dial, tls, logger } = this.#options
     const onSlow = options.database === undefined ? undefined : (call: SlowCall) => this.#announce('slow', call)
-    const client = new Client(
+    const client: Client = new Client(
       {
         ...options,
         addresses: this.#addresses,
@@ -423,10 +422,16 @@ export class App extends EventEmitter<AppEvents> {
           members: () => this.#membership.members.map(({ address }) => address),
         },
         ...(options.database !== undefined && { searches: this.#searches }),
+        onClosed: () => this.#forget(client, options.database),
       },
     )
     if (this.#isHeld) void client.hold()
     return client
+  }
+
+  #forget(client: Client, name: string | undefined): void {
+    this.#custom.delete(client)
+    if (name !== undefined && this.#databases.get(name) === client) this.#databases.delete(name)
   }
 
   // ------------------------------------------------------------------------------------------------ events

@@ -71,6 +71,8 @@ export interface InternalOptions {
   readonly allowsQuotedTexts?: boolean
   /** What the members are known to take: larger statements and batches fail with TOO_BIG, unsent. Answers may be larger. */
   readonly requestBytesMax?: number | undefined
+  /** Called once, when `close` has come to its end. */
+  readonly onClosed?: () => void
 }
 
 export interface TransactionOptions {

@@ -90,6 +90,7 @@ export class Client extends Calls {
   readonly #changes: Changes
   /** Only where somebody wants to hear of slow calls. */
   readonly #onEnded: OnEnded | undefined
+  readonly #onClosed: InternalOptions['onClosed']
   readonly #keepsSettings: boolean
   /** Ends transactions whose callbacks do not end. */
   readonly #cut = new AbortController()
@@ -106,6 +107,7 @@ export class Client extends Calls {
     super()
     checkOptions(options)
     const { neighbour, keepsSettings = false, allowsQuotedTexts = false, requestBytesMax = Infinity } = internal
+    this.#onClosed = internal.onClosed
     this.#options = options
     this.#limits = clientLimits(options)
     const { probeTimeoutMs, messageBytesMax, sessionsMax, waitersMax } = this.#limits
@@ -536,6 +538,7 @@ export class Client extends Calls {
     const reason = new AbortReason('ABORTED', 'the client was closed while the call was running')
     this.#cutApart.abort(reason)
     this.#pool.destroy(reason)
+    this.#onClosed?.()
   }
 
   // ------------------------------------------------------------------------------------------------ sessions

@@ -4,8 +4,11 @@ import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'no
 import path from 'node:path'
 import { mock } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { App, type AppOptions, type MemberChange } from '../../lib/app/app.js'
 import { founderId, readMembers, writeIdentity, writeMembers } from '../../lib/app/identity.js'
+import type { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
 import { allSee, freeAddresses, openApp, openApps, quick, temporaryRoot, until } from './support.js'
@@ -537,6 +540,26 @@ test('closing does not wait for a cluster that is not there', async (t) => {
   const refused = t.throwsAsync(app.ready(), { code: 'CLOSED' })
   await app.close()
   await refused
+})
+
+test('an app does not keep the databases that were closed, however many names there have been', async (t) => {
+  const app = (await openApps(t, 1)).apps[0]!
+  const closed = async (db: Client): Promise<WeakRef<Client>> => {
+    await db.close()
+    return new WeakRef(db)
+  }
+  const gone = [await closed(app.db('one')), await closed(app.db('two', { integers: 'bigint' }))]
+  const closing = app.db('again').close()
+  const again = app.db('again')
+  await closing
+  t.is(app.db('again'), again)
+  await new Promise(setImmediate) // a WeakRef keeps what it has until the end of the turn
+  setFlagsFromString('--expose-gc')
+  ;(runInNewContext('gc') as () => void)()
+  t.deepEqual(
+    gone.map((each) => each.deref() === undefined),
+    [true, true],
+  )
 })
 
 test('only so many databases of an app look for the leader at once; the others follow', async (t) => {
