@@ -247,7 +247,7 @@ export class Pool {
 /** With this server, if it is known with which; others are closed on the way. */
 function takeIdle(idle: Session[], address: string | undefined): Session | undefined {
   for (;;) {
-    const session = idle.pop() // the last one used: it has the statements, and the others may time out
+    const session = idle.pop() // the last one used: it has the statements
     if (session) session.onClosed = () => undefined
     if (session === undefined || address === undefined || session.address === address) return session
     session.close()

@@ -235,6 +235,13 @@ class Census {
     return true
   }
 
+  /** After `move` has refused one. */
+  get whyNoClient(): string {
+    return this.#counts.client >= this.#max.client
+      ? `${this.#counts.client} clients are connected; close some, or raise connectionsMax`
+      : `it has ${this.#clientsPerAddressMax} already; close some, or raise connectionsPerAddressMax`
+  }
+
   leave(stage: Stage, address: string | undefined): void {
     this.#counts[stage]--
     assert(this.#counts[stage] >= 0)
@@ -394,7 +401,11 @@ class Arrival {
     this.#bytes.take(handshakeBytes)
     const rest = this.#bytes.take(this.#bytes.length)
     if (head[typeOffset] !== connectCode) {
-      if (!this.#become('client')) throw new DqliteError('BUSY', 'no room for another client')
+      if (!this.#become('client')) {
+        // The client only sees its connection closed: this is the one place where it can be read why.
+        this.#door.refused(this.from, this.#door.census.whyNoClient)
+        throw new DqliteError('BUSY', 'no room for another client')
+      }
       this.#release()
       return () => this.#door.options.onClient({ socket: this.#socket, protocol, rest })
     }

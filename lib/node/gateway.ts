@@ -59,7 +59,7 @@ export interface GatewaysOptions {
   >
   /** Told of failures that no client can be blamed for; the client gets "leader exec failed". */
   readonly onInternalError: (error: unknown) => void
-  /** A transaction was ended for the sake of other writers. */
+  /** A transaction was ended for the sake of other writers, or a client was refused. */
   readonly onWarning?: (text: string) => void
   /** A statement has taken `slowStatementMs` or longer. */
   readonly onSlow?: (statement: SlowStatement) => void
@@ -69,7 +69,9 @@ export interface GatewaysOptions {
   readonly silenceMs?: (socket: ServerWire) => number | undefined
 }
 
-/** All client connections of a node. */
+const warningPauseMs = 60_000
+
+/** All client connections of a node, those from its own process too. */
 export class Gateways {
   readonly #options: GatewaysOptions
   readonly #gateways = new Set<Gateway>()
@@ -78,6 +80,7 @@ export class Gateways {
   readonly #unsent: UnsentAnswers
   readonly #timer: NodeJS.Timeout
   #isClosed = false
+  #warnedAtMs = -Infinity
 
   constructor(options: GatewaysOptions) {
     this.#options = options
@@ -102,6 +105,7 @@ export class Gateways {
     if (this.#isClosed || this.#gateways.size >= this.#options.limits.connectionsMax) {
       client.socket.on('error', () => client.socket.destroy())
       client.socket.destroy()
+      if (!this.#isClosed) this.#warnOfLimit()
       return
     }
     const gateway = new Gateway(client, this.#options, this.#incoming, this.#line, this.#unsent, () =>
@@ -109,6 +113,15 @@ export class Gateways {
     )
     this.#gateways.add(gateway)
     gateway.start(client.rest)
+  }
+
+  #warnOfLimit(): void {
+    const nowMs = performance.now()
+    if (nowMs - this.#warnedAtMs < warningPauseMs) return
+    this.#warnedAtMs = nowMs
+    this.#options.onWarning?.(
+      `a client was refused: ${this.connections} are connected; close some, or raise connectionsMax`,
+    )
   }
 
   /** Ends every connection; resolves when what they had open is closed. Twice is fine. */

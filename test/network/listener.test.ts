@@ -169,7 +169,8 @@ test('who says nothing is closed in time, who has said the word may be silent', 
 })
 
 test('with all places of clients taken one more is closed, and a peer still gets in', async (t) => {
-  const heard = await listen(t, { connectionsMax: 2 })
+  const warnings: string[] = []
+  const heard = await listen(t, { connectionsMax: 2, onWarning: (text) => warnings.push(text) })
   const idle = await heard.connect()
   idle.write(word)
   const busy = await heard.connect()
@@ -189,7 +190,7 @@ test('with all places of clients taken one more is closed, and a peer still gets
   next.write(Buffer.concat([word, leader]))
   await until(() => heard.clients.length === 2, 'the place is free again')
   for (const socket of [idle, peer, next]) socket.destroy()
-  t.pass()
+  t.regex(warnings.join('\n'), /^a connection from 127.0.0.1 was refused: 2 clients are connected.* connectionsMax.*$/)
   await heard.close()
 })
 
@@ -230,7 +231,8 @@ test('of strangers it is the address with the most of them that makes room', asy
 })
 
 test('clients of one IP address have a limit of their own, and a place is free again when one leaves', async (t) => {
-  const heard = await listen(t, { connectionsPerAddressMax: 1 })
+  const warnings: string[] = []
+  const heard = await listen(t, { connectionsPerAddressMax: 1, onWarning: (text) => warnings.push(text) })
   const first = await heard.connect()
   first.write(Buffer.concat([word, leader]))
   await until(() => heard.clients.length === 1, 'client')
@@ -246,7 +248,7 @@ test('clients of one IP address have a limit of their own, and a place is free a
   next.write(Buffer.concat([word, leader]))
   await until(() => heard.clients.length === 3, 'the place is free again')
   for (const socket of [other, next]) socket.destroy()
-  t.pass()
+  t.regex(warnings.join('\n'), /^a connection from 127.0.0.1 was refused: .*connectionsPerAddressMax.*$/)
   await heard.close()
 })
 

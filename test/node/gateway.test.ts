@@ -622,10 +622,11 @@ test('a connection above the limit is closed at once', async (t) => {
   await WireClient.open(server)
   const third = await WireClient.connect(server)
   t.true(await third.closed())
+  t.true(await (await WireClient.connect(server)).closed())
   await first.end()
   await until(() => server.gateways.connections === 1)
   await WireClient.open(server)
-  t.pass()
+  t.deepEqual(server.warnings, ['a client was refused: 2 are connected; close some, or raise connectionsMax'])
 })
 
 const many = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c WHERE n < ?) SELECT n FROM c'
