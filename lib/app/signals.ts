@@ -2,6 +2,7 @@
  * A process that is asked to end has its apps leave first, and then ends as it would have: by the signal, unless somebody
  * else listens to it and decides; then the apps are closed. Does not know what leaving and closing are.
  */
+import os from 'node:os'
 
 export interface Leaver {
   /** Everything but what the program would notice. */
@@ -63,7 +64,13 @@ function onSignal(signal: NodeJS.Signals): void {
     process.off(signal, onSignal)
     // An app that has opened meanwhile decides nothing: it gets the signal in its turn.
     const others = process.listeners(signal).filter((each) => each !== onSignal)
-    if (others.length <= bystanders() && wasHeardOnce.get(signal) !== true) process.kill(process.pid, signal)
+    if (others.length <= bystanders() && wasHeardOnce.get(signal) !== true) endBy(signal)
     else for (const { close } of known) void close()
   })
+}
+
+function endBy(signal: NodeJS.Signals): void {
+  // The first process of a container is not ended by a signal that nobody listens to: it would go on without its apps.
+  if (process.pid === 1 && !leavers.has(signal)) process.exit(128 + os.constants.signals[signal])
+  process.kill(process.pid, signal)
 }
