@@ -280,6 +280,10 @@ void Connection::SetError(int code) {
     SetError(SQLITE_TOOBIG, kFailedTooBig);
   } else if (vfs::Vfs::TakeDeleteRefused(db_)) {
     SetError(code, "PRAGMA delete_database must be the only change of its transaction, rolled back");
+  } else if (code == SQLITE_IOERR_GETTEMPPATH) {
+    // A container whose root is read-only. Not as an error of the disk: after one of those clients doubt what has happened.
+    SetError(SQLITE_ERROR, "the statement needs a temporary file, and the node can write neither /var/tmp nor /tmp: give it "
+                           "a directory in SQLITE_TMPDIR");
   } else if (!FailIfUnreadable(code)) {
     SetError(code, sqlite3_errmsg(db_));
   }

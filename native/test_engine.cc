@@ -693,6 +693,21 @@ TEST(ATransactionMayWriteSeveralTemporaryDatabases) {
   CHECK(Exec(*connection, "ATTACH '' AS p; ATTACH '' AS q; BEGIN; CREATE TABLE p.t(x); CREATE TABLE q.t(x); CREATE TABLE t(x); COMMIT").empty());
 }
 
+TEST(WithoutADirectoryForTemporaryFilesAStatementSaysSo) {
+  TestNode node;
+  auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE TABLE t AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) "
+                          "SELECT zeroblob(9000) AS a FROM c") == "");
+  node.Commit();
+  sqlite3_vfs* const host = sqlite3_vfs_find("unix");
+  int (*const refuse)(const char*, int) = [](const char*, int) { return -1; };
+  CHECK(host->xSetSystemCall(host, "access", reinterpret_cast<sqlite3_syscall_ptr>(refuse)) == SQLITE_OK);
+  const std::string said = Exec(*connection, "CREATE TEMP TABLE copy AS SELECT a FROM t");
+  host->xSetSystemCall(host, "access", nullptr);
+  CHECK(said.ends_with("SQLITE_TMPDIR") && connection->error().code == SQLITE_ERROR);
+  CHECK(Exec(*connection, "CREATE TEMP TABLE copy AS SELECT a FROM t") == "");
+}
+
 TEST(NamesAreThoseOfTheSchema) {
   TestNode node;
   auto connection = node.Connect();
