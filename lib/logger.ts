@@ -48,6 +48,8 @@ function tracedFrom(value: string | undefined): number {
   return /^[1-5]$/.test(value) ? Number(value) - 1 : 0
 }
 
+const ignore = (): void => undefined
+
 export class Log {
   readonly #fields: object
   readonly #logger: Logger | undefined
@@ -85,6 +87,8 @@ export class Log {
     const details = JSON.stringify({ ...this.#fields, ...fields }, (_, value: unknown) =>
       value instanceof Error ? value.message : value,
     )
+    // When nobody reads them any more, traces are lost and the process is not.
+    if (!process.stderr.listeners('error').includes(ignore)) process.stderr.on('error', ignore)
     process.stderr.write(`LIBDQLITE ${Date.now()}000000 ${level.toUpperCase()} ${asLine(text)} ${details}\n`)
   }
 
