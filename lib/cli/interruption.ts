@@ -22,6 +22,15 @@ export function abortOnSignals(controller: AbortController, outcome: string): ()
   return forget
 }
 
+/** The first process of a container is not ended by a signal that nobody listens to. A command ends there as anywhere. */
+export function endOnSignalsAsFirstProcess(): void {
+  if (process.pid !== 1) return
+  for (const name of Object.keys(names) as Name[])
+    process.prependListener(name, () => {
+      if (process.listenerCount(name) === 1) process.exit(128 + os.constants.signals[name])
+    })
+}
+
 /** For work that leaves nothing behind: its result, unless the signal is aborted first. */
 export async function orAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<T> {
   const aborted = new Promise<never>((_, reject) => {

@@ -15,6 +15,7 @@ import type { DirectoryFlags, InspectFlags, RecoverFlags } from './directory.js'
 import type { DoctorFlags } from './doctor.js'
 import type { ServeFlags } from './serve.js'
 import { collectList } from './flag-values.js'
+import { endOnSignalsAsFirstProcess } from './interruption.js'
 import { addMemberFlags } from './member-flags.js'
 import type { RestoreFlags } from './restore.js'
 import type { ShellFlags } from './shell.js'
@@ -370,6 +371,7 @@ function usageLine({ code, message }: CommanderError): string {
   return `${text.replaceAll(/\s*\n\s*/g, ' ')}; see ${name} --help`
 }
 
+endOnSignalsAsFirstProcess()
 process.stderr.on('error', () => undefined) // nobody is left to be told
 let hasOutputFailed = false
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {

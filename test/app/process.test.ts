@@ -1,10 +1,11 @@
 /** Apps as processes: a program ends by itself when its app is closed, and a process that is asked to end hands over. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import { spawn, type ChildProcess } from 'node:child_process'
+import { spawn, spawnSync, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
+import { cliPath } from '../../lib/cli/node-process.js'
 import { Authority } from '../support/certificates.js'
 import { projectRoot } from '../support/readme-tables.js'
 import { freeAddresses, openApps, temporaryRoot, until } from './support.js'
@@ -99,6 +100,56 @@ test('it finds the files of tls there too, for a reload and for a database that 
   const [status] = (await once(child, 'close')) as [number | null]
   t.deepEqual([status, output()], [0, 'reloaded\n'])
 })
+
+test('a program goes on when nobody reads its traces any more', async (t) => {
+  const [address] = await freeAddresses(1)
+  const { child, output } = start(
+    t,
+    `import { App } from 'dqlite'
+     const [dir, address] = process.argv.slice(2)
+     process.env.LIBDQLITE_TRACE = '1'
+     const app = await App.open({ dir, address })
+     await app.db('t').exec('CREATE TABLE k(v)')
+     await app.close()
+     console.log('closed')`,
+    temporaryRoot(t),
+    address!,
+  )
+  child.stderr!.destroy()
+  const [status] = (await once(child, 'close')) as [number | null]
+  t.deepEqual([status, output()], [0, 'closed\n'])
+})
+
+const asFirstProcess = ['--map-root-user', '--pid', '--fork', '--kill-child']
+const inContainer = spawnSync('unshare', [...asFirstProcess, 'true']).status === 0 ? test : test.skip
+
+inContainer(
+  'as the first process of a container, a program and a command end at SIGTERM (needs unshare)',
+  async (t) => {
+    const [address] = await freeAddresses(1)
+    const begin = async (...words: string[]): Promise<() => Promise<unknown>> => {
+      const tellingPid = ['sh', '-c', 'read pid rest </proc/self/stat; echo $pid >&2; exec "$@"', 'sh'] // as we know it
+      const child = spawn('unshare', [...asFirstProcess, ...tellingPid, process.execPath, ...words], {
+        cwd: projectRoot,
+      })
+      t.teardown(() => child.kill('SIGKILL'))
+      const pid = Number.parseInt(String(await once(child.stderr, 'data')))
+      await once(child.stdout, 'data')
+      return async () => {
+        process.kill(pid, 'SIGTERM')
+        return (await once(child, 'close'))[0] as unknown
+      }
+    }
+    const program = `import { App } from 'dqlite'
+    await App.open({ dir: process.argv[1], address: process.argv[2] })
+    console.log('open')
+    setInterval(() => undefined, 1000)`
+    const endProgram = await begin('--input-type=module', '-e', program, temporaryRoot(t), address!)
+    const endless = 'SELECT 1; WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c) SELECT count(*) FROM c'
+    const endShell = await begin(cliPath, 'shell', '-s', address!, '--timeout', '3600000', 'app', endless)
+    t.deepEqual([await endShell(), await endProgram()], [143, 143])
+  },
+)
 
 const member = `import { App } from 'dqlite'
   const [dir, address, cluster, listens] = process.argv.slice(2)
