@@ -205,7 +205,10 @@ export class Discovery {
     const link = neighbour?.address === address ? neighbour.connect() : undefined
     if (link !== undefined) return new Session(address, link, { messageBytesMax, isGreeted: true })
     const controller = new AbortController()
-    const dialled = dial(address, { timeoutMs: Math.max(1, deadline.remainingMs), signal: controller.signal })
+    const dialled = dial(address, {
+      timeoutMs: Math.max(1, Math.ceil(deadline.remainingMs)),
+      signal: controller.signal,
+    })
     try {
       return new Session(address, await deadline.race(dialled), { messageBytesMax })
     } catch (error) {
