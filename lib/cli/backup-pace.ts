@@ -2,7 +2,7 @@
  * Leaves a machine to those who work for others on it: a process comes last, and its large work takes its time. Does not know
  * what the work is.
  */
-import { readdirSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import os from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 
@@ -10,8 +10,8 @@ const restMsMin = 2
 
 /** Each thread by itself: the priority of a process is that of its first one only, and files are read and written by others. */
 export function comeLast(): void {
-  for (const thread of readdirSync('/proc/self/task'))
-    os.setPriority(Number(thread), os.constants.priority.PRIORITY_LOW)
+  const threads = existsSync('/proc/self/task') ? readdirSync('/proc/self/task') : [process.pid] // a chroot has no /proc
+  for (const thread of threads) os.setPriority(Number(thread), os.constants.priority.PRIORITY_LOW)
 }
 
 export interface BackupPaceOptions {

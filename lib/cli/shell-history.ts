@@ -3,14 +3,14 @@
  * Does not know what a terminal is.
  */
 import { readFileSync, writeFileSync } from 'node:fs'
-import { homedir } from 'node:os'
+import os from 'node:os'
 import path from 'node:path'
 import { inOneLine } from './script.js'
 
 export const historyLinesMax = 1000
 
 /** Empty: none is kept. */
-const historyFile = (): string => process.env.DQLITE_HISTORY ?? path.join(homedir(), '.dqlite_history')
+const historyFile = (): string => process.env.DQLITE_HISTORY ?? path.join(os.homedir(), '.dqlite_history')
 
 /** Newest first, each once. */
 const latest = (lines: readonly string[]): string[] => [...new Set(lines)].slice(0, historyLinesMax)
@@ -33,9 +33,9 @@ export class History {
 
   /** Says why it cannot. */
   save(): string | undefined {
-    const file = historyFile()
-    if (file === '') return undefined
     try {
+      const file = historyFile() // throws for a user who has no home, as in containers
+      if (file === '') return undefined
       const lines = latest([...this.#own, ...read()]).reverse()
       // Statements may contain what is nobody else's business.
       writeFileSync(file, lines.map((line) => `${line}\n`).join(''), { mode: 0o600 })

@@ -1,8 +1,9 @@
 /** `dqlite shell` at a terminal: what a person types, and how the shell comes back from whatever happens meanwhile. */
 import test, { type ExecutionContext } from 'ava'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import os, { tmpdir } from 'node:os'
 import path from 'node:path'
+import { mock } from 'node:test'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { History } from '../../lib/cli/shell-history.js'
 import { connect } from '../../lib/client/client.js'
@@ -179,6 +180,16 @@ test.serial('no file for the history: it ends with the shell, without a word', (
   history.add('SELECT 1;')
   t.deepEqual(history.lines, ['SELECT 1;'])
   t.is(history.save(), undefined)
+})
+
+test.serial('a user without a home has no history, and is told so', (t) => {
+  keepHistoryIn(t, '')
+  delete process.env.DQLITE_HISTORY
+  const homedir = mock.method(os, 'homedir', () => {
+    throw new Error('no such user')
+  })
+  t.teardown(() => homedir.mock.restore())
+  t.is(new History().save(), 'the history was not kept: no such user')
 })
 
 test.serial('two shells that are open at once keep the lines of both', (t) => {
