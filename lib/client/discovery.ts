@@ -279,7 +279,7 @@ export class Discovery {
       addresses: () => [...new Set([...this.addresses, ...listed])],
       isPatient,
       line: this.#options.searches,
-      likely: () => this.#options.neighbour?.leader(),
+      likely: () => this.own,
       ask: async (address, probe, known) => {
         const asked = await this.#ask(address, probe, known)
         if (asked.leader !== undefined || performance.now() < listsFromMs) return asked
@@ -439,8 +439,8 @@ class Search {
   /** `likely` is asked alone first: a connection to every member would cost each of a long line several times as much. */
   async #run(likely: string | undefined): Promise<void> {
     this.#hasBegun = true
-    if (likely !== undefined) await this.#probe(likely)
     const { signal } = this.#controller
+    if (likely !== undefined) await Promise.race([this.#probe(likely), pause(roundMs, signal)])
     for (let round = 0; !signal.aborted; round++) {
       const probes = this.#options.addresses().map((address) => this.#probe(address))
       await Promise.race([Promise.all(probes), pause(roundMs, signal)])

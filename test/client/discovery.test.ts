@@ -252,7 +252,7 @@ test('the member in the same process is believed who leads, until that one disap
   t.is(foreign.asked('INSERT 3'), 1)
 })
 
-test('a search that has waited in line first asks only whom the member in the same process follows by then', async (t) => {
+test('a search that has waited in line first asks whom the member in the same process follows by then', async (t) => {
   const [leader, follower] = await twoServers(t)
   const searches = new SearchLine()
   const others = Array.from({ length: 64 }, () => new AbortController())
@@ -260,14 +260,43 @@ test('a search that has waited in line first asks only whom the member in the sa
   const told: { leader?: string } = {}
   const neighbour = { address: 'here', connect: () => undefined, leader: () => told.leader, members: () => [] }
   const options = { addresses: [follower.address, leader.address], database: 'app', probeTimeoutMs: 60_000 }
-  const db = new Client(options, { neighbour, searches })
+  const dialled: string[] = []
+  const noting: typeof dial = (address, limits) => {
+    dialled.push(address)
+    return dial(address, limits)
+  }
+  const db = new Client({ ...options, dial: noting }, { neighbour, searches })
   t.teardown(() => db.close({ timeoutMs: 1 }))
   const written = db.exec('INSERT 1')
   await new Promise(setImmediate)
   told.leader = leader.address
   others[0]!.abort()
   await written
-  t.deepEqual([follower.asked('leader'), leader.asked('leader')], [0, 1])
+  t.is(dialled[0], leader.address)
+})
+
+test('a search that has waited in line asks the others, too, when that one is silent', async (t) => {
+  const [leader] = await twoServers(t)
+  const searches = new SearchLine()
+  const others = Array.from({ length: 64 }, () => new AbortController())
+  for (const { signal } of others) searches.join(() => undefined, signal)
+  const told: { leader?: string } = {}
+  const neighbour = { address: 'here', connect: () => undefined, leader: () => told.leader, members: () => [] }
+  const db = new Client(
+    {
+      addresses: [leader.address],
+      database: 'app',
+      probeTimeoutMs: 60_000,
+      dial: (address, options) => (address === told.leader ? new Promise(() => undefined) : dial(address, options)),
+    },
+    { neighbour, searches },
+  )
+  t.teardown(() => db.close({ timeoutMs: 1 }))
+  const written = db.exec('INSERT 1')
+  await new Promise(setImmediate)
+  told.leader = 'silent:1'
+  others[0]!.abort()
+  await t.notThrowsAsync(written)
 })
 
 test('options are checked by name', (t) => {
