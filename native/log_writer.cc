@@ -322,10 +322,12 @@ class ThreadLogWriter final : public LogWriter {
       const ssize_t n = pwrite(write.fd, static_cast<const char*>(write.data) + done, write.bytes - done,
                                static_cast<off_t>(write.offset + done));
       if (n < 0 && errno == EINTR) continue;
-      if (n < 0) return -errno;  // of all of it: what was written is not durable
-      if (n == 0) break;
+      if (n < 0 && done == 0) return -errno;
+      if (n <= 0) break;  // the caller goes on from a whole block, and meets the error there
       done += static_cast<size_t>(n);
     }
+    // As with RWF_DSYNC, "no room" may come from the sync. Unlike other syncs this one may be tried again, with its write: nothing
+    // but those bytes can have been lost.
     return fdatasync(write.fd) == 0 ? static_cast<int64_t>(done) : -errno;
   }
 

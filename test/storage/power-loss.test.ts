@@ -53,9 +53,12 @@ const survives = (t: ExecutionContext, image: string): Promise<void> =>
 
 // Containers may forbid the others; the thread is always there.
 const methods = new Set(['thread'])
-for (const logWriter of logWriterMethods)
-  if (await isOffered(logWriter, async () => (await new NodeDisk({ logWriter }).appendWriter(root)).close()))
-    methods.add(logWriter)
+if (canMount)
+  await onCopy(blank, async (dir) => {
+    for (const logWriter of logWriterMethods)
+      if (await isOffered(logWriter, async () => (await new NodeDisk({ logWriter }).appendWriter(dir)).close()))
+        methods.add(logWriter)
+  })
 
 async function writeLog(t: ExecutionContext, disk: NodeDisk, dir: string): Promise<void> {
   const device = await disk.appendWriter(dir)
@@ -99,7 +102,7 @@ withFuse('a write of the log survives a power loss also on a file system in user
     throughFuse(below, async (dir) => {
       await writeLog(t, new NodeDisk(), dir)
       await survives(t, image)
-      await t.throwsAsync(new NodeDisk({ logWriter: 'io_uring' }).appendWriter(dir), { message: /not supported/ })
+      await t.throwsAsync(new NodeDisk({ logWriter: 'io_uring' }).appendWriter(dir), { message: /not supported/i })
     }),
   ),
 )
