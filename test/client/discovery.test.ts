@@ -252,7 +252,7 @@ test('the member in the same process is believed who leads, until that one disap
   t.is(foreign.asked('INSERT 3'), 1)
 })
 
-test('a search that has waited in line first asks whom the member in the same process follows by then', async (t) => {
+test('a search that has waited in line first asks only whom the member in the same process follows by then', async (t) => {
   const [leader, follower] = await twoServers(t)
   const searches = new SearchLine()
   const others = Array.from({ length: 64 }, () => new AbortController())
@@ -271,8 +271,9 @@ test('a search that has waited in line first asks whom the member in the same pr
   await new Promise(setImmediate)
   told.leader = leader.address
   others[0]!.abort()
+  await new Promise((resolve) => process.nextTick(resolve)) // before any timer: after a round the others are asked, too
+  t.deepEqual(dialled, [leader.address])
   await written
-  t.is(dialled[0], leader.address)
 })
 
 test('a search that has waited in line asks the others, too, when that one is silent', async (t) => {
