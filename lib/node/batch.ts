@@ -4,7 +4,7 @@
  * order; how one of them runs is the handle's business.
  */
 import { responseCodes, type BatchStatement } from '../codec/client-protocol.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, errorKinds } from '../errors.js'
 import type { DatabaseHandle, Responder } from './database-handle.js'
 import type { Client } from './handlers.js'
 
@@ -56,7 +56,7 @@ export class Batch implements Responder {
 
   start(): void {
     if (this.#statements.length === 0) {
-      this.#client.failure(1, 'a batch needs a statement')
+      this.#client.failure(errorKinds.SQLITE_ERROR.wire, 'a batch needs a statement')
       return
     }
     this.#step()
@@ -90,7 +90,8 @@ export class Batch implements Responder {
     // Leadership is lost, or the connection: whoever closed the handle has rolled back.
     if (handle.isClosed) {
       if (this.#stage === 'rollback') this.#conclude(this.#refusal)
-      else if (this.#stage !== 'over') this.#conclude(() => this.#client.failure(10250, 'not leader'))
+      else if (this.#stage !== 'over')
+        this.#conclude(() => this.#client.failure(errorKinds.NOT_LEADER.wire, 'not leader'))
       return
     }
     switch (this.#stage) {
@@ -130,7 +131,7 @@ export class Batch implements Responder {
         this.#keep(message)
         if (this.#answerBytes > answerBytesMax) {
           const text = `the answers of the batch take more than ${answerBytesMax} bytes`
-          return this.#refuse(() => this.#client.failure(18, text))
+          return this.#refuse(() => this.#client.failure(errorKinds.TOO_BIG.wire, text))
         }
         this.#next++
         if (this.#next === this.#statements.length) this.#stage = 'commit'

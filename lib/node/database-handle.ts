@@ -8,7 +8,7 @@ import assert from 'node:assert/strict'
 import { encodeResponse, messageHeader, responseCodes, statementCodes } from '../codec/client-protocol.js'
 import type { Connection, Prepared, RowsBuffer, Statement, StepOutcome } from '../engine/connection.js'
 
-import { DqliteError } from '../errors.js'
+import { DqliteError, errorKinds } from '../errors.js'
 import { Lifecycle, type Moves } from '../lifecycle.js'
 import { AnswerGate } from './answer-gate.js'
 import type { Lane } from './executor.js'
@@ -85,21 +85,19 @@ const resultMessageBytes = resultHeader.length + resultBodyBytes
 const sliceMs = 4
 const notStarted = Infinity
 
-const sqliteError = 1
-export const sqliteFull = 13
-const sqliteInterrupt = 9
-const sqliteAbort = 4
-const sqliteCannotOpen = 14
+// SQLite's own codes, which have no line in `errorKinds`. That of success is on the FAILURE for an empty text, as in C dqlite.
+const sqliteOk = 0
 const sqliteReadOnly = 8
+const sqliteInterrupt = 9
 
 /**
  * Refusals that mean "nothing has happened" to clients, who then send the whole request again; and what to say instead once
  * the first statements of a text are committed.
  */
 const refusals: ReadonlyMap<number, string> = new Map([
-  [5, 'another client held the database for too long'],
-  [517, 'another client had written meanwhile'],
-  [10250, 'another member leads'],
+  [errorKinds.BUSY.wire, 'another client held the database for too long'],
+  [errorKinds.BUSY_SNAPSHOT.wire, 'another client had written meanwhile'],
+  [errorKinds.NOT_LEADER.wire, 'another member leads'],
 ])
 
 /** SQLite compiles a longer statement on a worker, which takes milliseconds for some hundred KiB. */
@@ -116,7 +114,7 @@ const dismissed =
 
 const noThread = {
   kind: 'error',
-  code: 5,
+  code: errorKinds.BUSY.wire,
   message: 'no thread was free for the query: as many others run as workerThreadsMax allows',
 } as const
 
@@ -345,7 +343,7 @@ export class DatabaseHandle {
     if (error instanceof DqliteError && error.wire !== undefined) this.#failure(error.wire, error.message)
     else {
       this.lane.onInternalError(error)
-      this.#failure(10, 'leader exec failed')
+      this.#failure(errorKinds.IO_ERROR.wire, 'leader exec failed')
     }
   }
 
@@ -368,16 +366,17 @@ export class DatabaseHandle {
   }
 
   #prepareForClient(): void {
-    if (this.statements.isFull) return this.#failure(18, 'too many prepared statements on this connection')
+    if (this.statements.isFull)
+      return this.#failure(errorKinds.TOO_BIG.wire, 'too many prepared statements on this connection')
     const sql = this.#sql
     const prepared = this.#prepareNext(false)
     if (prepared === undefined) return
     this.#gate.needsProof = false // only "no such table" and its like say what there is now
     const { statement, tail } = prepared
-    if (statement === undefined) return this.#failure(0, 'empty statement')
+    if (statement === undefined) return this.#failure(sqliteOk, 'empty statement')
     if (this.#schema === 0 && hasStatementAfter(this.#sql, tail)) {
       statement.finalize()
-      return this.#failure(sqliteError, 'nonempty statement tail')
+      return this.#failure(errorKinds.SQLITE_ERROR.wire, 'nonempty statement tail')
     }
     const id = this.statements.add(statement, sql.subarray(0, tail))
     const message = encodeResponse.stmt({
@@ -455,10 +454,11 @@ export class DatabaseHandle {
     const prepared = this.#prepareNext(true)
     if (prepared === undefined) return
     const { statement, tail } = prepared
-    if (statement === undefined) return this.#failure(0, 'empty statement')
+    if (statement === undefined) return this.#failure(sqliteOk, 'empty statement')
     this.#statement = statement
     this.#ownership = 'cached'
-    if (hasStatementAfter(this.#sql, tail)) return this.#failure(sqliteError, 'nonempty statement tail')
+    if (hasStatementAfter(this.#sql, tail))
+      return this.#failure(errorKinds.SQLITE_ERROR.wire, 'nonempty statement tail')
     this.#gate.forgetLook()
     this.#enter()
   }
@@ -480,7 +480,7 @@ export class DatabaseHandle {
       return false
     }
     if (statement.isBoundary && this.#responder?.keepsTransaction === true) {
-      this.#failure(sqliteError, 'a batch is one transaction: it takes no BEGIN, COMMIT or ROLLBACK')
+      this.#failure(errorKinds.SQLITE_ERROR.wire, 'a batch is one transaction: it takes no BEGIN, COMMIT or ROLLBACK')
       return false
     }
     if (lane.holder === this) {
@@ -495,7 +495,7 @@ export class DatabaseHandle {
     }
     const { nameClash } = lane
     if (nameClash !== undefined) {
-      this.#failure(sqliteCannotOpen, nameClash)
+      this.#failure(errorKinds.CANNOT_OPEN.wire, nameClash)
       return false
     }
     switch (lane.acquire(this)) {
@@ -505,13 +505,13 @@ export class DatabaseHandle {
         this.#life.move('queued')
         return false
       case 'refused':
-        this.#failure(5, 'database is locked')
+        this.#failure(errorKinds.BUSY.wire, 'database is locked')
         return false
       case 'notLeader':
-        this.#failure(10250, 'not leader')
+        this.#failure(errorKinds.NOT_LEADER.wire, 'not leader')
         return false
       case 'full':
-        this.#failure(sqliteFull, lane.replicator.outOfRoom ?? 'database or disk is full')
+        this.#failure(errorKinds.DATABASE_FULL.wire, lane.replicator.outOfRoom ?? 'database or disk is full')
         return false
     }
   }
@@ -554,7 +554,7 @@ export class DatabaseHandle {
     this.#goOn(() => {
       if (!this.lane.replicator.isLeader) {
         this.#refreshTransaction() // VACUUM has taken the turn without one
-        this.#failure(10250, 'not leader')
+        this.#failure(errorKinds.NOT_LEADER.wire, 'not leader')
       } else if (this.lane.replicator.pipelineFull) this.#waitForRoom()
       else this.#onTurn()
     })
@@ -620,7 +620,7 @@ export class DatabaseHandle {
     const left = values - this.#valuesConsumed
     if (left > statement.parameterCount && this.#kind !== 'exec' && this.#kind !== 'execSql') {
       this.#afterStatement()
-      this.#failure(sqliteError, 'bind parameters')
+      this.#failure(errorKinds.SQLITE_ERROR.wire, 'bind parameters')
       return false
     }
     this.#valuesConsumed += Math.min(left, statement.parameterCount)
@@ -649,7 +649,7 @@ export class DatabaseHandle {
       }
       case 'row':
         if (!this.#afterStatement()) return false
-        this.#failure(sqliteError, 'rows yielded when none expected for EXEC request')
+        this.#failure(errorKinds.SQLITE_ERROR.wire, 'rows yielded when none expected for EXEC request')
         return false
       case 'error':
         this.#onFailed(outcome.code, outcome.message)
@@ -796,8 +796,8 @@ export class DatabaseHandle {
       this.#giveBack()
       const responder = this.#end()
       this.lane.voidTail()
-      if (appended) responder?.failure(10506, 'leadership lost')
-      else responder?.failure(10250, 'not leader')
+      if (appended) responder?.failure(errorKinds.LEADERSHIP_LOST.wire, 'leadership lost')
+      else responder?.failure(errorKinds.NOT_LEADER.wire, 'not leader')
       return false
     }
     this.#refreshTransaction()
@@ -853,7 +853,7 @@ export class DatabaseHandle {
   #failure(code: number, text: string): void {
     const reason = this.#gate.hasAppended ? refusals.get(code) : undefined
     if (reason !== undefined) {
-      code = sqliteAbort
+      code = errorKinds.INCOMPLETE.wire
       text = `the first statements of the text are committed, the rest is not: ${text === noThread.message ? text : reason}`
     }
     this.#giveBack()
@@ -1042,10 +1042,10 @@ export class DatabaseHandle {
       const wasHeld = this.#isHeldForLog
       const responder = this.#end()
       const closing = this.close()
-      if (this.isAtFollower) responder?.failure(10250, dismissed)
+      if (this.isAtFollower) responder?.failure(errorKinds.NOT_LEADER.wire, dismissed)
       else if (this.#gate.hasAppended || ((state === 'worker' || state === 'sending') && wasReading) || wasHeld)
-        responder?.failure(10506, 'leadership lost')
-      else responder?.failure(10250, 'not leader')
+        responder?.failure(errorKinds.LEADERSHIP_LOST.wire, 'leadership lost')
+      else responder?.failure(errorKinds.NOT_LEADER.wire, 'not leader')
       return closing
     }
     this.#abandoned = true

@@ -17,11 +17,11 @@ import {
   framesPerCheckpointPart,
   pageBytes,
 } from '../engine/database.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, errorKinds } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
 import { ClientLine } from './client-line.js'
-import { DatabaseHandle, sqliteFull } from './database-handle.js'
+import { DatabaseHandle } from './database-handle.js'
 import type { Replicator } from './replicator.js'
 import type { Readers } from './state-machine.js'
 
@@ -291,7 +291,7 @@ export class Lane {
     // Not over a copy: a refusal may come back here and refuse the rest.
     for (const handle of this.#queue) {
       this.#queue.delete(handle)
-      handle.refuseTurn(10250, 'not leader')
+      handle.refuseTurn(errorKinds.NOT_LEADER.wire, 'not leader')
     }
   }
 
@@ -304,7 +304,7 @@ export class Lane {
     for (const handle of this.#queue) {
       if (handle.hasAppended) continue
       this.#queue.delete(handle)
-      handle.refuseTurn(sqliteFull, text)
+      handle.refuseTurn(errorKinds.DATABASE_FULL.wire, text)
     }
   }
 
@@ -323,7 +323,7 @@ export class Lane {
     for (const handle of this.#queue) {
       if (handle.queuedUntilMs > now) break
       this.#queue.delete(handle)
-      handle.refuseTurn(5, 'database is locked')
+      handle.refuseTurn(errorKinds.BUSY.wire, 'database is locked')
     }
     this.#armTimer()
   }

@@ -16,7 +16,7 @@ import {
   type Request,
 } from '../codec/client-protocol.js'
 import { messageHeaderBytes, MessageStream } from '../codec/message-stream.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, errorKinds } from '../errors.js'
 import type { SlowStatement } from '../channels.js'
 import type { ServerWire } from '../network/dial.js'
 import { DirectSocket } from '../network/direct-socket.js'
@@ -466,7 +466,7 @@ class Gateway implements Client {
   fail(error: unknown): void {
     if (error instanceof DqliteError && error.wire !== undefined) return this.failure(error.wire, error.message)
     this.#options.onInternalError(error)
-    this.failure(10, 'leader exec failed')
+    this.failure(errorKinds.IO_ERROR.wire, 'leader exec failed')
   }
 
   part(message: Uint8Array, resume: () => void): boolean {

@@ -17,7 +17,7 @@ import { configurationBytesMax } from '../codec/data-directory.js'
 import { configurationBytes } from '../codec/log-entry.js'
 import type { NodeMetrics } from '../codec/node-metrics.js'
 import type { Engine } from '../engine/database.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, errorKinds } from '../errors.js'
 import type { ConfigurationChange } from '../raft/types.js'
 import { Batch } from './batch.js'
 import type { DatabaseHandle, Responder } from './database-handle.js'
@@ -64,8 +64,8 @@ const dumpPieceBytes = 256 * 1024
 /** WATCH is answered after so long, whatever it asks for. */
 const watchMsMax = 60_000
 
-const notLeader = 10250
 const notFollowing = 'this member answers no queries now: it leads, gets a snapshot, or has another term'
+const sayNotLeader = (client: Client, text = 'not leader'): void => client.failure(errorKinds.NOT_LEADER.wire, text)
 
 type Served = Exclude<Request, { type: 'connect' }>
 
@@ -136,12 +136,12 @@ export class Handlers {
         return
       }
       case 'position':
-        if (!this.#replicator.isLeader) client.failure(notLeader, 'not leader')
+        if (!this.#replicator.isLeader) sayNotLeader(client)
         else this.#whenCurrent(client, () => client.answer(encodeResponse.position(this.#replicator.position())))
         return
       case 'reach':
         client.onGone = this.#replicator.following.reach(request, (isReached) =>
-          isReached ? client.answer(encodeResponse.empty()) : client.failure(notLeader, notFollowing),
+          isReached ? client.answer(encodeResponse.empty()) : sayNotLeader(client, notFollowing),
         )
         return
       case 'watch':
@@ -170,7 +170,7 @@ export class Handlers {
         return
       case 'assign':
         // Above 2 there is no role; C makes it stand-by by a slip (§5, §19.10).
-        if (request.role === undefined) client.failure(1, 'server role is not valid')
+        if (request.role === undefined) client.failure(errorKinds.SQLITE_ERROR.wire, 'server role is not valid')
         else this.#change(client, { type: 'assign', id: request.id, role: request.role })
         return
       case 'remove':
@@ -187,11 +187,12 @@ export class Handlers {
         if (this.#replicator.isLeader) this.#whenCurrent(client, () => this.#dump(client, request.name))
         else if (request.isForLeader !== true) this.#dump(client, request.name)
         else if (this.#replicator.isHandingOver) this.#park(client, request, body)
-        else client.failure(notLeader, 'not leader')
+        else sayNotLeader(client)
         return
       case 'describe':
-        if (request.format !== 0n) client.failure(15, 'bad format version')
-        else if (this.#metadata.refusal !== undefined) client.failure(1, this.#metadata.refusal)
+        if (request.format !== 0n) client.failure(errorKinds.PROTOCOL.wire, 'bad format version')
+        else if (this.#metadata.refusal !== undefined)
+          client.failure(errorKinds.SQLITE_ERROR.wire, this.#metadata.refusal)
         else client.answer(encodeResponse.metadata(this.#metadata.failureDomain, this.#metadata.weight))
         return
       case 'weight':
@@ -214,7 +215,7 @@ export class Handlers {
   /** Checks of §7.5 in their order: leader, database. `undefined`: answered. */
   #leaderHandle(client: Client, isDatabase0: boolean): DatabaseHandle | undefined {
     if (!this.#replicator.isLeader && client.handle?.isAtFollower !== true) {
-      client.failure(notLeader, 'not leader')
+      sayNotLeader(client)
       return undefined
     }
     return this.#openHandle(client, isDatabase0)
@@ -223,7 +224,7 @@ export class Handlers {
   #openHandle(client: Client, isDatabase0: boolean): DatabaseHandle | undefined {
     const handle = client.handle
     if (handle === undefined || handle.isClosed || !isDatabase0) {
-      client.failure(12, 'no database opened')
+      client.failure(errorKinds.NOT_FOUND.wire, 'no database opened')
       return undefined
     }
     return handle
@@ -233,7 +234,7 @@ export class Handlers {
     const handle = this.#leaderHandle(client, request.databaseId === 0)
     if (handle === undefined) return
     const statement = handle.statements.get(request.statementId)
-    if (statement === undefined) client.failure(12, 'no statement with the given id')
+    if (statement === undefined) client.failure(errorKinds.NOT_FOUND.wire, 'no statement with the given id')
     else if (request.type === 'exec') handle.exec(client, statement, body, request.params, request.schema)
     else handle.query(client, statement, body, request.params, request.schema)
   }
@@ -249,17 +250,17 @@ export class Handlers {
     const handle = this.#openHandle(client, databaseId === 0)
     if (handle === undefined) return
     const statement = handle.statements.remove(statementId)
-    if (statement === undefined) return client.failure(12, 'no statement with the given id')
+    if (statement === undefined) return client.failure(errorKinds.NOT_FOUND.wire, 'no statement with the given id')
     statement.finalize()
     client.answer(encodeResponse.empty())
   }
 
   #open(client: Client, name: string, flags: bigint): void {
     const isAtFollower = (flags & readsAtFollower) !== 0n
-    if (isAtFollower && !this.#replicator.following.admit()) return client.failure(notLeader, notFollowing)
-    if (!isAtFollower && !this.#replicator.isLeader) return client.failure(notLeader, 'not leader')
+    if (isAtFollower && !this.#replicator.following.admit()) return sayNotLeader(client, notFollowing)
+    if (!isAtFollower && !this.#replicator.isLeader) return sayNotLeader(client)
     if (client.handle !== undefined && !client.handle.isClosed)
-      return client.failure(5, 'a database for this connection is already open')
+      return client.failure(errorKinds.BUSY.wire, 'a database for this connection is already open')
     client.handle = this.#executor.open(name, isAtFollower)
     const asks = (flags & asksForFeatures) !== 0n
     if (asks) client.handle.connection.setPlainNulls()
@@ -269,7 +270,7 @@ export class Handlers {
 
   /** The version of a database is the index of its newest entry; it is told when a query would see that. */
   #watch(client: Client, version: number, waitMs: number): void {
-    if (!this.#replicator.isLeader) return client.failure(notLeader, 'not leader')
+    if (!this.#replicator.isLeader) return sayNotLeader(client)
     const lane = this.#openHandle(client, true)?.lane
     if (lane === undefined) return
     const stopWaiting = (): void => {
@@ -302,24 +303,27 @@ export class Handlers {
 
   #cluster(client: Client, format: bigint): void {
     if (format === metricsFormat) return client.answer(encodeResponse.metrics(JSON.stringify(this.#metrics())))
-    if (format !== 0n && format !== 1n) return client.failure(1005, 'unrecognized cluster format')
+    if (format !== 0n && format !== 1n) return client.failure(errorKinds.PARSE.wire, 'unrecognized cluster format')
     client.answer(encodeResponse.servers(this.#replicator.configuration().servers, format === 0n ? 0 : 1))
   }
 
   /** While leadership is handed over the replicator refuses in Raft's own words (§7.9). */
   #refuseMembership(client: Client): boolean {
     if (this.#replicator.isLeader || this.#replicator.isTransferring) return false
-    client.failure(notLeader, 'not leader')
+    sayNotLeader(client)
     return true
   }
 
   /** Raft would commit what no log is read with again, and what no snapshot holds: every member would stop for good. */
   #add(client: Client, id: bigint, address: string): void {
     if (this.#refuseMembership(client)) return
-    if (id === 0n) return client.failure(1, 'server ID is not valid')
+    if (id === 0n) return client.failure(errorKinds.SQLITE_ERROR.wire, 'server ID is not valid')
     const { servers } = this.#replicator.configuration()
     if (configurationBytes({ servers: [...servers, { id, address, role: 'spare' }] }) > configurationBytesMax)
-      return client.failure(1, `the configuration would take more than ${configurationBytesMax} bytes`)
+      return client.failure(
+        errorKinds.SQLITE_ERROR.wire,
+        `the configuration would take more than ${configurationBytesMax} bytes`,
+      )
     this.#change(client, { type: 'add', id, address })
   }
 
@@ -345,7 +349,7 @@ export class Handlers {
   #whenCurrent(client: Client, read: () => void): void {
     const replicator = this.#replicator
     if (!replicator.needsBarrier && replicator.mayAnswerRead) return read()
-    const goOn = later(client, (isCurrent: boolean) => (isCurrent ? read() : client.failure(notLeader, 'not leader')))
+    const goOn = later(client, (isCurrent: boolean) => (isCurrent ? read() : sayNotLeader(client)))
     const confirm = (): void => replicator.confirm((error) => setImmediate(goOn, error === undefined))
     if (replicator.needsBarrier) replicator.barrier().then(confirm, () => goOn(false))
     else confirm()

@@ -10,7 +10,7 @@ import { nodeChannels, type NodeName } from '../channels.js'
 import type { Position } from '../codec/client-protocol.js'
 import type { DiskState, FollowerMetrics, RaftStatus } from '../codec/node-metrics.js'
 import type { Database } from '../engine/database.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, errorKinds } from '../errors.js'
 import type { NodeLimits, ReadConsistency, SnapshotStrategy } from '../options.js'
 import type { Transport } from '../network/transport.js'
 import { isVoter } from '../raft/configuration.js'
@@ -283,7 +283,7 @@ export class RaftDriver implements Replicator {
     this.following.notice()
     this.#loseLeadership()
     await this.#abandoning
-    this.#requests.fail(() => new DqliteError('CLOSED', 'server is shutting down', { wire: 1 }))
+    this.#requests.fail(shuttingDown)
     // What waits for room would wait for ever.
     this.#options.directory.room.onChange = undefined
     await this.#options.directory.room.close()
@@ -575,7 +575,7 @@ export class RaftDriver implements Replicator {
   }
 
   #request(event: (request: number) => RaftEvent): Promise<void> {
-    if (this.#stopped) return Promise.reject(new DqliteError('CLOSED', 'server is shutting down', { wire: 1 }))
+    if (this.#stopped) return Promise.reject(shuttingDown())
     if (!this.isLeader) return Promise.reject(new DqliteError('NOT_LEADER', 'server is not the leader'))
     return this.#requests.ask(event, (asked) => this.#step(asked))
   }
@@ -900,3 +900,5 @@ const otherCluster = (dir: string): DqliteError =>
   )
 
 const leadershipLost = (): DqliteError => new DqliteError('LEADERSHIP_LOST', 'leadership lost')
+const shuttingDown = (): DqliteError =>
+  new DqliteError('CLOSED', 'server is shutting down', { wire: errorKinds.SQLITE_ERROR.wire })
