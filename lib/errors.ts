@@ -145,6 +145,9 @@ export function errorFromWire(wire: number, message: string): DqliteError {
   return new DqliteError(code, message, isDiskError ? { wire, retry: 'unknown' } : { wire })
 }
 
+/** Of whatever was thrown. */
+export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
+
 /** Between who asked and who noticed: the client, and a query builder. */
 const framesBetween = 10
 

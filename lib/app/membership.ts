@@ -11,7 +11,7 @@ import type { CallOptions } from '../client/call-options.js'
 import type { Client } from '../client/client.js'
 import type { LeaderInfo } from '../client/client-options.js'
 import { AbortReason } from '../client/deadline.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { isJoining, markJoining, unmarkJoining, writeMembers, type Identity } from './identity.js'
 import { Placement } from './placement.js'
@@ -186,7 +186,7 @@ export class Membership {
   #warn(error: unknown): void {
     const code = error instanceof DqliteError ? error.code : undefined
     if (code === 'BUSY' || (error as Error).message === hasRoleText) return
-    let text = error instanceof Error ? error.message : String(error)
+    let text = messageOf(error)
     if (code === 'NO_LEADER' && !this.#isReady)
       text +=
         '. A cluster begins with one member that is started without `cluster` the first time; the others name a voter or a standby there'

@@ -9,7 +9,7 @@ import { once } from 'node:events'
 import http from 'node:http'
 import type { App } from '../app/app.js'
 import type { Client } from '../client/client.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import { parseAddress } from '../network/dial.js'
 import { tlsOfGo } from './cluster-client.js'
 import type { GoTlsFlags } from './cluster-flags.js'
@@ -106,7 +106,7 @@ async function answer(db: Client, request: http.IncomingMessage, response: http.
     return respond(200, 'done')
   } catch (error) {
     // Who has gone hears nothing.
-    if (!response.destroyed) respond(500, `${error instanceof Error ? error.message : String(error)}\n`)
+    if (!response.destroyed) respond(500, `${messageOf(error)}\n`)
   }
 }
 

@@ -2,7 +2,7 @@
  * `dqlite sim`, which is `npm run sim`: flags, what came of many seeds or one, the exit status. Does not know what is
  * simulated.
  */
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import { tuneCollector } from '../simulator/collector.js'
 import { enumerateCrashes, noCrashCounts } from '../simulator/crash.js'
 import { pastFailures } from '../simulator/past-failures.js'
@@ -201,8 +201,6 @@ async function runSeeds({ from, count, manner, past }: Seeds, isOver: IsOver, st
   say(`${failed === 0 ? 'none' : failed} of ${done} seeds failed`)
   return failed === 0
 }
-
-const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
 
 type Totals = Record<string, number>
 

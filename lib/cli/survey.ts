@@ -6,7 +6,7 @@
 import { Deadline } from '../client/deadline.js'
 import { Discovery } from '../client/discovery.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import { dial, parseAddress, type Dial } from '../network/dial.js'
 import { Credentials } from '../network/credentials.js'
 import { tlsDial } from '../network/tls.js'
@@ -99,7 +99,7 @@ async function ask(discovery: Discovery, address: string, timeoutMs: number): Pr
       session.close()
     }
   } catch (error) {
-    return { address, servers: [], problem: error instanceof Error ? error.message : String(error) }
+    return { address, servers: [], problem: messageOf(error) }
   } finally {
     deadline.dispose()
   }

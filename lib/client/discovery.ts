@@ -10,7 +10,7 @@
  *          ▲                                  │ nobody
  *          └────────── back off ◄─────────────┘      until the caller's deadline: NO_LEADER, with what each one said
  */
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import type { Wire } from '../network/dial.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { AbortReason, Deadline, backoffMs } from './deadline.js'
@@ -222,7 +222,7 @@ export class Discovery {
         () => undefined,
       )
       if (error instanceof DqliteError) throw error
-      throw new DqliteError('NO_CONNECTION', `cannot connect to ${address}: ${textOf(error)}`, { cause: error })
+      throw new DqliteError('NO_CONNECTION', `cannot connect to ${address}: ${messageOf(error)}`, { cause: error })
     }
   }
 
@@ -543,7 +543,7 @@ async function pause(ms: number, signal: AbortSignal): Promise<void> {
 function findingOf(error: unknown, probeTimeoutMs: number): string {
   if (error instanceof DqliteError && error.code === 'TIMEOUT') return `did not answer within ${probeTimeoutMs} ms`
   // The address stands before it already.
-  return textOf(error).replace(/^(?:cannot connect|no TLS connection) to \S+: /, '')
+  return messageOf(error).replace(/^(?:cannot connect|no TLS connection) to \S+: /, '')
 }
 
 const closed = (): DqliteError => new DqliteError('CLOSED', 'the client is closed')
@@ -553,5 +553,3 @@ function noLeader(said: string, cause?: DqliteError, timeoutMs?: number): Dqlite
   const within = timeoutMs === undefined ? '' : ` within ${timeoutMs} ms`
   return new DqliteError('NO_LEADER', `no leader found${within} (${said})`, { cause })
 }
-
-const textOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))

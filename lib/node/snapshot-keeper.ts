@@ -4,6 +4,7 @@
  * by who owns this.
  */
 import assert from 'node:assert/strict'
+import { messageOf } from '../errors.js'
 import { nodeOptions, type NodeLimits, type SnapshotStrategy } from '../options.js'
 import type { Raft } from '../raft/raft.js'
 import type { Index, SnapshotDescription } from '../raft/types.js'
@@ -226,7 +227,7 @@ export class SnapshotKeeper {
       // The connection broke or the disk is full: the leader sends it again.
       if (!isNoRoom(error) && clock() - this.#warnedAtMs < warningPauseMs) return
       this.#warnedAtMs = clock()
-      const why = error instanceof Error ? error.message : String(error)
+      const why = messageOf(error)
       const again = isNoRoom(error) ? `; the next one is taken in ${disk.receivePause.nextMs} ms` : ''
       onWarning(`snapshot ${snapshot.last.index} from ${from} was not stored: ${why}${again}`)
       if (isNoRoom(error)) disk.pauseReceiving(clock(), { lackedRoom: true })

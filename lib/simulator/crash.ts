@@ -4,6 +4,7 @@
  * nothing that nobody wrote. What opening repairs is recorded too, and enumerated for some of the states.
  */
 import { Engine } from '../engine/database.js'
+import { messageOf } from '../errors.js'
 import { StateMachine } from '../node/state-machine.js'
 import { openDataDirectory, type OpenedDirectory } from '../storage/open.js'
 import { FaultyDisk } from './faulty-disk.js'
@@ -211,7 +212,7 @@ async function openState(disk: FaultyDisk, where: string, counts: CrashCounts): 
     counts.warnings += opened.warnings.length
     return opened
   } catch (cause) {
-    throw new Error(`${where}: ${cause instanceof Error ? cause.message : String(cause)}`, { cause })
+    throw new Error(`${where}: ${messageOf(cause)}`, { cause })
   }
 }
 

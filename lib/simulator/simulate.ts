@@ -1,6 +1,7 @@
 /**
  * One seed from its plan to its result; a failing one made smaller. Prints nothing.
  */
+import { messageOf } from '../errors.js'
 import { Cluster, type Result } from './simulated-cluster.js'
 import { drawPlan, type Habit } from './plan.js'
 import { limitsOf, type Window } from './window.js'
@@ -56,7 +57,7 @@ export async function simulateNodes(options: RunOptions): Promise<Result> {
   try {
     return await cluster.run()
   } catch (cause) {
-    const text = cause instanceof Error ? cause.message : String(cause)
+    const text = messageOf(cause)
     throw new SimulationFailure(`seed ${options.seed}, at ${(cluster.world.now / 1000).toFixed(3)} s: ${text}`, {
       cause,
     })

@@ -10,7 +10,7 @@ import path from 'node:path'
 import { getSystemErrorMap, promisify } from 'node:util'
 import { temporaryPrefix } from '../codec/data-directory.js'
 import { makeDirectories } from '../directories.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import { type NativeLogWriter, storageAddon } from './addon-storage.js'
 
 /** Direct writes begin and end on blocks, in the file and in memory (disk-format §4.4). */
@@ -82,7 +82,7 @@ export interface Disk {
 /** Gives an operating system's error its context, once. */
 export function diskFailed(what: string, cause: unknown): DqliteError {
   if (cause instanceof DqliteError) return cause
-  const reason = cause instanceof Error ? cause.message : String(cause)
+  const reason = messageOf(cause)
   return new DqliteError('DISK_FAILED', `cannot ${what}: ${reason}`, { cause })
 }
 

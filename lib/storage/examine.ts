@@ -22,7 +22,7 @@ import {
   whyMisplaced,
 } from '../codec/data-directory.js'
 import { entryTypeCodes } from '../codec/log-entry.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import type { Configuration, Entry, EntryId, Index, ServerId, SnapshotDescription, Term } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { type Disk, NodeDisk, diskFailed, readFully, readWhole } from './disk.js'
@@ -185,7 +185,7 @@ class Examiner {
       if (bytes === undefined) return { bytes: Buffer.alloc(0), problem: 'it vanished while the directory was read' }
       return bytes.byteLength > bytesMax ? { bytes, problem: `it is longer than ${bytesMax} bytes` } : { bytes }
     } catch (cause) {
-      return { bytes: Buffer.alloc(0), problem: reasonOf(cause) }
+      return { bytes: Buffer.alloc(0), problem: messageOf(cause) }
     }
   }
 
@@ -198,7 +198,7 @@ class Examiner {
         await file.close()
       }
     } catch (cause) {
-      this.#odd(`${name} cannot be read: ${reasonOf(cause)}`)
+      this.#odd(`${name} cannot be read: ${messageOf(cause)}`)
       return 0
     }
   }
@@ -219,7 +219,7 @@ class Examiner {
         found.set(slot, metadata)
         reports.push({ ...report, ...metadata })
       } catch (cause) {
-        reports.push({ ...report, problem: reasonOf(cause) })
+        reports.push({ ...report, problem: messageOf(cause) })
       }
     }
     for (const [slot, metadata] of found) {
@@ -251,7 +251,7 @@ class Examiner {
         try {
           this.#withoutContent.push(await readDescription(this.#disk, this.#dir, parsed.snapshot))
         } catch (cause) {
-          this.#odd(reasonOf(cause))
+          this.#odd(messageOf(cause))
         }
       }
     }
@@ -270,7 +270,7 @@ class Examiner {
       const { configuration, configurationIndex } = description
       return { ...report, contentBytes, configurationIndex, configuration, databases }
     } catch (cause) {
-      const problem = bytes === 0 ? 'it is empty: half a snapshot, which a start cannot use' : reasonOf(cause)
+      const problem = bytes === 0 ? 'it is empty: half a snapshot, which a start cannot use' : messageOf(cause)
       this.#odd(bytes === 0 ? `${file}: ${problem}` : problem)
       return { ...report, problem }
     }
@@ -367,7 +367,7 @@ class Examiner {
         ...(!isExpected && { problem: `${damage.problem}, at byte ${damage.offset}${isLaterWhole}` }),
       }
     } catch (cause) {
-      return { ...report, ...nothing, tail: 'torn', problem: reasonOf(cause) }
+      return { ...report, ...nothing, tail: 'torn', problem: messageOf(cause) }
     }
   }
 
@@ -398,7 +398,7 @@ class Examiner {
       )
       return forgotten
     } catch (cause) {
-      this.#odd(`${catchUpFileName} is damaged: ${reasonOf(cause)}`)
+      this.#odd(`${catchUpFileName} is damaged: ${messageOf(cause)}`)
       return undefined
     }
   }
@@ -416,7 +416,7 @@ class Examiner {
         onWarning: (text) => this.#odd(`a start warns: ${text}`),
       })
     } catch (cause) {
-      this.#odd(`a start is refused: ${reasonOf(cause)}`)
+      this.#odd(`a start is refused: ${messageOf(cause)}`)
       this.#refusal = cause instanceof DqliteError ? cause : diskFailed(`read ${this.#dir}`, cause)
       return undefined
     }
@@ -476,5 +476,3 @@ function summaryOf(segment: Segment, bytes: Buffer): Pick<SegmentReport, 'term' 
   }
   return { term, ...(configuration && { configuration }) }
 }
-
-const reasonOf = (cause: unknown): string => (cause instanceof Error ? cause.message : String(cause))

@@ -13,6 +13,7 @@ import {
   decodeCatchUp,
   metadataFileName,
 } from '../codec/data-directory.js'
+import { messageOf } from '../errors.js'
 import type { EntryId } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { corrupt, refused, rejoin } from './advice.js'
@@ -91,7 +92,7 @@ async function readCatchUp(reading: Reading): Promise<EntryId> {
     return decodeCatchUp(bytes, crc32)
   } catch (cause) {
     throw refused(
-      corrupt(catchUpFileName, cause instanceof Error ? cause.message : 'not readable', cause),
+      corrupt(catchUpFileName, messageOf(cause), cause),
       `It says what this member has lost, and without it it must not vote: ${rejoin}`,
     )
   }

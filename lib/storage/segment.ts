@@ -18,7 +18,7 @@ import {
   segmentHeaderBytes,
 } from '../codec/data-directory.js'
 import { decodeConfiguration, entryFromParts, entryTypeCodes } from '../codec/log-entry.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import type { Configuration, Entry, Index, Term } from '../raft/types.js'
 
 export interface EntryPlace {
@@ -171,7 +171,7 @@ function strangeness(
     decodeConfiguration(bytes.subarray(offset, offset + byteLength))
     return undefined
   } catch (cause) {
-    return `an entry that holds no configuration: ${cause instanceof Error ? cause.message : 'it does not decode'}`
+    return `an entry that holds no configuration: ${messageOf(cause)}`
   }
 }
 

@@ -18,7 +18,7 @@ import {
   snapshotMetaFileName,
   temporaryPrefix,
 } from '../codec/data-directory.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import type { SnapshotDescription } from '../raft/types.js'
 import { crc32, storageAddon } from './addon-storage.js'
 import {
@@ -420,7 +420,7 @@ export async function* decodeContent(file: DiskFile, name: string): AsyncGenerat
         reader ??= new storageAddon.SnapshotFrameReader(source.subarray(0, Math.min(n, headBytes)))
         reader.update(source.subarray(at, n), target, step)
       } catch (cause) {
-        throw damaged(name, cause instanceof Error ? cause.message : 'not readable', cause)
+        throw damaged(name, messageOf(cause), cause)
       }
       at += step[0]!
       if (step[1]! > 0) yield target.subarray(0, step[1])
@@ -436,7 +436,7 @@ export async function* decodeContent(file: DiskFile, name: string): AsyncGenerat
     try {
       reader.update(source.subarray(0, 0), target, step)
     } catch (cause) {
-      throw damaged(name, cause instanceof Error ? cause.message : 'not readable', cause)
+      throw damaged(name, messageOf(cause), cause)
     }
     if (step[1] === 0) throw damaged(name, 'the frame ends early')
     yield target.subarray(0, step[1])
@@ -457,7 +457,7 @@ export async function readDescription(disk: Disk, dir: string, name: SnapshotNam
   try {
     return { last: { index: name.index, term: name.term }, ...decodeSnapshotMeta(metaBytes, crc32) }
   } catch (cause) {
-    throw damaged(metaName, cause instanceof Error ? cause.message : 'not readable', cause)
+    throw damaged(metaName, messageOf(cause), cause)
   }
 }
 
@@ -484,13 +484,13 @@ export async function verifySnapshot(disk: Disk, dir: string, name: SnapshotName
           databases.push({ name: part.name, mainBytes: part.mainBytes, walBytes: part.walBytes })
         }
       } catch (cause) {
-        throw damaged(contentName, cause instanceof Error ? cause.message : 'not readable', cause)
+        throw damaged(contentName, messageOf(cause), cause)
       }
     }
     try {
       structure.finish()
     } catch (cause) {
-      throw damaged(contentName, cause instanceof Error ? cause.message : 'not readable', cause)
+      throw damaged(contentName, messageOf(cause), cause)
     }
     return { name, description, contentBytes, databases }
   } finally {
