@@ -27,8 +27,8 @@ const importsOf = (file: string) =>
 const mayImport: Readonly<Record<string, readonly string[]>> = {
   raft: [],
   codec: ['raft/types', 'errors'],
-  storage: ['codec/', 'raft/types', 'directories', 'errors', 'options', 'addon', 'turnwise-crc'],
-  network: ['codec/', 'raft/types', 'errors', 'options', 'addon', 'turnwise-crc'],
+  storage: ['codec/', 'raft/types', 'directories', 'errors', 'options', 'addon', 'seldom', 'turnwise-crc'],
+  network: ['codec/', 'raft/types', 'errors', 'options', 'addon', 'seldom', 'turnwise-crc'],
   engine: ['codec/bytes', 'codec/log-entry', 'errors', 'options', 'addon'],
   node: [
     'raft/',
@@ -43,6 +43,7 @@ const mayImport: Readonly<Record<string, readonly string[]>> = {
     'lifecycle',
     'redact',
     'clock',
+    'seldom',
   ],
   client: [
     'codec/',
@@ -82,6 +83,7 @@ const mayImport: Readonly<Record<string, readonly string[]>> = {
   channels: [],
   logger: ['errors'],
   redact: [],
+  seldom: [],
 }
 const freeRooms = new Set(['cli', 'torture', 'simulator', 'index'])
 

@@ -24,6 +24,7 @@ import {
 import { MessageStream } from '../codec/message-stream.js'
 import { DqliteError, errorKinds } from '../errors.js'
 import type { ServerId } from '../raft/types.js'
+import { Seldom } from '../seldom.js'
 import type { Credentials } from './credentials.js'
 import { parseAddress, type ParsedAddress } from './dial.js'
 import { acceptNext } from './direct-socket.js'
@@ -82,7 +83,6 @@ const firstRequestTimeoutMsDefault = 300_000
 const acceptsPerTurnMax = 4
 /** Connections that the system keeps until they are accepted, if it allows as many. One more is unanswered, and tries after a second. */
 const backlogConnectionsMax = 4096
-const warningPauseMs = 60_000
 /**
  * How long an address that somebody has is asked for again. One that was given up just now may still seem taken: a child
  * process that another thread is starting keeps copies of all descriptors until its own program runs.
@@ -113,15 +113,13 @@ export class Listener {
       options.connectionsPerAddressMax ?? Infinity,
     )
     const { credentials } = options
-    let warnedAtMs = -Infinity
+    const warning = new Seldom()
     this.#door = {
       options,
       census: this.#census,
       acceptor: credentials === undefined ? undefined : new TlsAcceptor(credentials),
       refused: (from, why) => {
-        const nowMs = performance.now()
-        if (nowMs - warnedAtMs < warningPauseMs) return
-        warnedAtMs = nowMs
+        if (!warning.isDue(performance.now())) return
         options.onWarning?.(`a connection from ${from ?? 'a Unix socket'} was refused: ${why}`)
       },
     }

@@ -8,6 +8,7 @@ import { entryData } from '../codec/log-entry.js'
 import { encodeInstallSnapshotHeader, encodeMessage } from '../codec/peer-protocol.js'
 import { DqliteError } from '../errors.js'
 import type { Entry, Envelope, InstallSnapshot, Message, ServerId } from '../raft/types.js'
+import { warningPauseMs } from '../seldom.js'
 import { TurnwiseCrc } from '../turnwise-crc.js'
 import { Inbound, type ReceivingOptions } from './inbound.js'
 import type { PeerConnection } from './listener.js'
@@ -26,7 +27,6 @@ export interface TransportOptions extends SendingOptions, ReceivingOptions {
   readonly onWarning?: (text: string) => void
 }
 
-const warningPauseMs = 60_000
 /** Peers at once in each direction, besides the members; beyond, the one that has been idle for longest loses its connection. */
 const peersMax = 256
 

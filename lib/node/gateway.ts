@@ -23,6 +23,7 @@ import { DirectSocket } from '../network/direct-socket.js'
 import type { NodeLimits } from '../options.js'
 import type { ServerId } from '../raft/types.js'
 import { asOneText } from '../redact.js'
+import { Seldom } from '../seldom.js'
 import { ClientLine } from './client-line.js'
 import type { DatabaseHandle } from './database-handle.js'
 import type { Client, Handlers } from './handlers.js'
@@ -69,8 +70,6 @@ export interface GatewaysOptions {
   readonly silenceMs?: (socket: ServerWire) => number | undefined
 }
 
-const warningPauseMs = 60_000
-
 /** All client connections of a node, those from its own process too. */
 export class Gateways {
   readonly #options: GatewaysOptions
@@ -80,7 +79,7 @@ export class Gateways {
   readonly #unsent: UnsentAnswers
   readonly #timer: NodeJS.Timeout
   #isClosed = false
-  #warnedAtMs = -Infinity
+  readonly #limitWarning = new Seldom()
 
   constructor(options: GatewaysOptions) {
     this.#options = options
@@ -101,6 +100,7 @@ export class Gateways {
     return this.#gateways.size
   }
 
+  /** The listener has counted sockets only: with the connections of this process they may be too many all the same. */
   accept(client: AcceptedClient): void {
     if (this.#isClosed || this.#gateways.size >= this.#options.limits.connectionsMax) {
       client.socket.on('error', () => client.socket.destroy())
@@ -116,9 +116,7 @@ export class Gateways {
   }
 
   #warnOfLimit(): void {
-    const nowMs = performance.now()
-    if (nowMs - this.#warnedAtMs < warningPauseMs) return
-    this.#warnedAtMs = nowMs
+    if (!this.#limitWarning.isDue(performance.now())) return
     this.#options.onWarning?.(
       `a client was refused: ${this.connections} are connected; close some, or raise connectionsMax`,
     )

@@ -8,6 +8,7 @@ import { messageOf } from '../errors.js'
 import { nodeOptions, type NodeLimits, type SnapshotStrategy } from '../options.js'
 import type { Raft } from '../raft/raft.js'
 import type { Index, SnapshotDescription } from '../raft/types.js'
+import { Seldom } from '../seldom.js'
 import { isNoRoom } from '../storage/disk.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import { SnapshotGivenUp, type ReceivedSnapshot } from '../storage/snapshot-store.js'
@@ -24,9 +25,6 @@ const growthMax = 12
 
 /** Few large entries fill a disk as many small ones do: so much log counts as `snapshotThreshold` entries. */
 const manyEntriesBytes = 128 * 1024 * 1024
-
-/** A peer may send what cannot be stored as fast as it likes. */
-const warningPauseMs = 60_000
 
 /** All is as before the snapshot; any other error ends the node. */
 const isHarmless = (error: unknown): error is Error => isNoRoom(error) || error instanceof SnapshotGivenUp
@@ -73,7 +71,8 @@ export class SnapshotKeeper {
   #isOwed = false
   #taking: Promise<void> | undefined
   #received: ReceivedSnapshot | undefined
-  #warnedAtMs = -Infinity
+  /** A peer may send what cannot be stored as fast as it likes. */
+  readonly #notStoredWarning = new Seldom()
 
   constructor(options: SnapshotKeeperOptions) {
     this.#options = options
@@ -225,8 +224,7 @@ export class SnapshotKeeper {
       // It may not have been begun to read: then nothing else of this leader would be.
       await content[Symbol.asyncIterator]().return?.()
       // The connection broke or the disk is full: the leader sends it again.
-      if (!isNoRoom(error) && clock() - this.#warnedAtMs < warningPauseMs) return
-      this.#warnedAtMs = clock()
+      if (!this.#notStoredWarning.isDue(clock()) && !isNoRoom(error)) return
       const why = messageOf(error)
       const again = isNoRoom(error) ? `; the next one is taken in ${disk.receivePause.nextMs} ms` : ''
       onWarning(`snapshot ${snapshot.last.index} from ${from} was not stored: ${why}${again}`)

@@ -11,6 +11,7 @@ import { getSystemErrorMap, promisify } from 'node:util'
 import { temporaryPrefix } from '../codec/data-directory.js'
 import { makeDirectories } from '../directories.js'
 import { DqliteError, messageOf } from '../errors.js'
+import { Seldom } from '../seldom.js'
 import { type NativeLogWriter, storageAddon } from './addon-storage.js'
 
 /** Direct writes begin and end on blocks, in the file and in memory (disk-format §4.4). */
@@ -218,7 +219,6 @@ const lockRetryMs = 10
 
 /** Nobody is told when a descriptor is free again. */
 const descriptorRetryMs = 20
-const descriptorWarningPauseMs = 60_000
 
 const { files } = storageAddon
 const { O_RDONLY, O_WRONLY, O_RDWR, O_CREAT, O_EXCL, O_DIRECT } = fs.constants
@@ -349,7 +349,7 @@ async function tryFlock(file: NodeFile): Promise<boolean> {
 export class NodeDisk implements Disk {
   readonly #forced: LogWriterMethod | ''
   readonly #options: NodeDiskOptions
-  #warnedAtMs = -Infinity
+  readonly #descriptorWarning = new Seldom()
 
   constructor(options: NodeDiskOptions = {}) {
     this.#options = options
@@ -397,8 +397,7 @@ export class NodeDisk implements Disk {
         const { code } = error as NodeJS.ErrnoException
         if ((code !== 'EMFILE' && code !== 'ENFILE') || waitsForDescriptors?.() !== true) throw error
       }
-      if (this.monotonicMs() - this.#warnedAtMs >= descriptorWarningPauseMs) {
-        this.#warnedAtMs = this.monotonicMs()
+      if (this.#descriptorWarning.isDue(this.monotonicMs())) {
         onWarning?.(
           `no file descriptor is free for ${file}: this node waits for one; raise the limit (ulimit -n), or lower connectionsMax`,
         )
