@@ -1,6 +1,7 @@
 import test from 'ava'
 import assert from 'node:assert/strict'
 import net from 'node:net'
+import { runInNewContext } from 'node:vm'
 import {
   encodeChecksumOf,
   encodeConnect,
@@ -330,6 +331,17 @@ test.serial('that the process of a peer has ended is known at once, however shor
   await until(() => gone.length === 1, 'the word that nobody listens')
   t.deepEqual(gone, [2n])
   await a.close()
+})
+
+test.serial('that nobody listens is also known from an error of another realm, as under Jest', async (t) => {
+  const refusal = runInNewContext('Object.assign(new Error("refused"), { code: "ECONNREFUSED" })') as Error
+  const gone: ServerId[] = []
+  const dial = (): Promise<never> => Promise.reject(new Error('no connection', { cause: refusal }))
+  const a = await member(1n, { reconnectMs: 600_000, dial, onGone: (id) => gone.push(id) })
+  t.teardown(() => a.close())
+  a.transport.send([to({ id: 2n, address: '127.0.0.1:1' }, vote(1))])
+  await until(() => a.unreachable.length === 1, 'the attempt has failed')
+  t.deepEqual(gone, [2n])
 })
 
 test.serial('a peer that takes everything and never answers gets a new connection', async (t) => {
