@@ -68,7 +68,10 @@ export const errorKinds = {
   // Node side.
   BAD_OPTION: { retry: 'no', meaning: 'an option has a value that cannot be; nothing was started' },
   ADDRESS_IN_USE: { retry: 'no', meaning: 'somebody else listens there' },
-  DIRECTORY_LOCKED: { retry: 'no', meaning: 'another process, or another node of this one, uses the data directory' },
+  DIRECTORY_LOCKED: {
+    retry: 'no',
+    meaning: 'another process, or another node of this one, uses the data directory, or that of which it is a copy',
+  },
   DIRECTORY_FOREIGN: { retry: 'no', meaning: 'not a data directory of ours, or of a newer format' },
   DATA_CORRUPT: { retry: 'no', meaning: 'a file fails its checks; the message names it and what resolves it' },
   OTHER_CLUSTER: {

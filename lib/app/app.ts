@@ -24,7 +24,7 @@ import { appLimits, isUint64, nodeLimitNames, refuseUnknown, type AppLimits } fr
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { recover } from '../storage/offline.js'
 import * as files from './identity.js'
-import { Membership } from './membership.js'
+import { ifAnswered, Membership, probeTimeoutMs } from './membership.js'
 import { leaveOnSignals } from './signals.js'
 
 type FromNode =
@@ -235,7 +235,8 @@ export class App extends EventEmitter<AppEvents> {
 
   /**
    * Resolves when connections are accepted; being taken into the cluster goes on behind it, see `ready`. Rejects as
-   * `Node.start` does, and with BAD_OPTION or DATA_CORRUPT about the identity.
+   * `Node.start` does, with BAD_OPTION or DATA_CORRUPT about the identity, and with DIRECTORY_LOCKED if `address` is new
+   * and this member still answers at its old one.
    */
   static async open(options: AppOptions): Promise<App> {
     const limits = check(options)
@@ -259,6 +260,8 @@ export class App extends EventEmitter<AppEvents> {
       address,
     }
     const seen = await files.readMembers(dir)
+    if (known !== undefined && known.address !== address && !wasOnlyMember(known.id, seen))
+      await checkHasLeft(dir, known, address, options)
     let app: App | undefined
     // What happens before there is an app is told when somebody can listen, and nothing before it.
     const early: (() => void)[] = []
@@ -632,6 +635,30 @@ function checkIsNobodys(dir: string, node: Node, { id, address }: files.Identity
     'BAD_OPTION',
     `${dir} is the directory of member ${owner.id}, but has no info.yaml that says so: write one with the lines ` +
       `"ID: ${owner.id}", "Address: ${address}" and "Role: 0"`,
+  )
+}
+
+/**
+ * A copy of a directory under another address looks like a member that has moved: it would have the original removed, and vote
+ * beside it under the same id. One that is out of reach, or of C dqlite, which does not tell its id, is not noticed.
+ */
+async function checkHasLeft(
+  dir: string,
+  was: files.Identity,
+  address: string,
+  { dial, tls }: AppOptions,
+): Promise<void> {
+  await using client = new Client({
+    addresses: [address], // the old one may be of another grammar: then it does not answer
+    ...(dial !== undefined && { dial }),
+    ...(tls !== undefined && { tls }),
+  })
+  const there = await ifAnswered(client.metrics({ address: was.address, timeoutMs: probeTimeoutMs }))
+  if (there?.id !== String(was.id)) return
+  throw new DqliteError(
+    'DIRECTORY_LOCKED',
+    `member ${was.id} still runs at ${was.address}: ${dir} is its directory, or a copy that would take its place. To move it, ` +
+      'stop it first; another member, or another cluster, begins with an empty directory',
   )
 }
 

@@ -45,7 +45,7 @@ export interface MembershipOptions {
 /** To find a leader in one look: longer than an election as a rule. */
 const findLeaderMs = 5000
 /** For one member to say how it is. */
-const probeTimeoutMs = 2000
+export const probeTimeoutMs = 2000
 /** Between two tries of something that failed. */
 const retryMs = { first: 50, max: 1000 }
 /** Between two looks while a member with a role is away. */
@@ -57,7 +57,7 @@ const leadershipPart = 0.25
 /** Changes in a row; then others have their turn, too. */
 const changesMax = 100
 
-async function ifAnswered<T>(answer: Promise<T>): Promise<T | undefined> {
+export async function ifAnswered<T>(answer: Promise<T>): Promise<T | undefined> {
   try {
     return await answer
   } catch (error) {

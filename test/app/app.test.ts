@@ -1,6 +1,6 @@
 /** A member for life: founding, joining, changing its address, handing over, leaving. Real nodes, in this process. */
 import test from 'ava'
-import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { mock } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
@@ -305,6 +305,29 @@ test('a member comes back under another address, as a name, and the cluster foll
   await until(() => moved.role === 'voter', 'it votes again')
   await moved.db('t').exec('INSERT INTO k VALUES (1)')
   t.true(readFileSync(path.join(root, '3', 'info.yaml'), 'utf8').includes(address))
+})
+
+test('a copy of a directory does not take the place of its member while that runs', async (t) => {
+  const { apps, root } = await openApps(t, 2)
+  const [first, second] = apps as [App, App]
+  const [address, elsewhere] = await freeAddresses(2)
+  const dir = path.join(root, 'copy')
+  await second.close()
+  cpSync(second.dir, dir, { recursive: true })
+  const original = await openApp(t, { dir: second.dir })
+
+  await t.throwsAsync(openApp(t, { dir, address: address! }), {
+    code: 'DIRECTORY_LOCKED',
+    message: new RegExp(`^member ${second.id} still runs at ${second.address}: `),
+  })
+  t.true(readFileSync(path.join(dir, 'info.yaml'), 'utf8').includes(second.address))
+
+  // Whoever else has got its address is no reason to refuse.
+  await original.close()
+  await openApp(t, { dir: path.join(root, 'stranger'), address: second.address })
+  const moved = await openApp(t, { dir, address: elsewhere! })
+  await moved.ready()
+  t.is((await first.cluster.members()).find(({ id }) => id === second.id)?.address, elsewhere!)
 })
 
 test('a voter that is elected under an address which the cluster does not have yet is found, and tells it', async (t) => {
