@@ -38,6 +38,7 @@ import { Following } from './following.js'
 import { RaftCounters } from './metrics.js'
 import type { Replicator } from './replicator.js'
 import type { PageKeeper } from './page-keeper.js'
+import { Persister } from './persister.js'
 import { Pipeline, type CapturedEntry, type Release } from './pipeline.js'
 import { RaftClock } from './raft-clock.js'
 import { notLeader, RaftRequests } from './raft-requests.js'
@@ -134,6 +135,7 @@ export class RaftDriver implements Replicator {
   readonly #thrift: Thrift
   /** At the last tick. */
   #isLoopBusy = false
+  readonly #persister: Persister
   readonly #applier: Applier
   readonly #requests = new RaftRequests()
   readonly #succession: Succession
@@ -141,10 +143,6 @@ export class RaftDriver implements Replicator {
   /** As told last. */
   #readsPermittedUntil = -Infinity
 
-  /** Persistence in order: votes, truncations and snapshots wait for what is before them and hold what is after. */
-  #persistTail: Promise<void> = Promise.resolve()
-  #persistBusy = 0
-  #isPersistenceBroken = false
   #hasConflict = false
   /** The disk says that entries are missing which may have been acknowledged. */
   #isForgetful: boolean
@@ -221,6 +219,17 @@ export class RaftDriver implements Replicator {
       isSound: () => isRunning() && this.#abandoning === undefined,
       dismissReaders: () => options.stateMachine.readers.dismiss(),
     })
+    this.#persister = new Persister({
+      directory: options.directory,
+      takeReceived: (snapshot) => this.#snapshots.takeReceived(snapshot),
+      install: (received) => this.#install(received),
+      send: (messages) => this.#send(messages),
+      isRunning,
+      hasFailed: () => this.#hasFailed(),
+      onAppended: (entries, durationMs) => this.#onAppended(entries, durationMs),
+      onAppendFailed: (entries, error) => this.#onAppendFailed(entries, error),
+      onFailure: (error) => this.#fail(error),
+    })
     this.#applier = new Applier({
       stateMachine: options.stateMachine,
       committedBytesMax: limits.committedBytesMax,
@@ -287,7 +296,7 @@ export class RaftDriver implements Replicator {
     // What waits for room would wait for ever.
     this.#options.directory.room.onChange = undefined
     await this.#options.directory.room.close()
-    await this.#persistTail
+    await this.#persister.settled
     await this.#sender?.close()
     await this.#snapshots.close()
   }
@@ -647,9 +656,8 @@ export class RaftDriver implements Replicator {
   #remember(): void {
     this.#isForgetful = false
     this.#options.onWarning(`all that was lost has come back (up to entry ${this.#raft.lastPersisted})`)
-    this.#persistTail = this.#persistTail
-      .then(() => this.#options.directory.remembered())
-      .catch((error: unknown) => this.#options.onWarning(String(error)))
+    const { directory, onWarning } = this.#options
+    this.#persister.after(() => directory.remembered().catch((error: unknown) => onWarning(String(error))))
   }
 
   #flush(): void {
@@ -703,73 +711,27 @@ export class RaftDriver implements Replicator {
   #handle(ready: Ready): void {
     // Beside the disk write: a follower's copy counts even if ours is late (dissertation §10.2.1).
     this.#send(ready.messages)
-    this.#persist(ready)
+    // What a failed disk was to hold is promised to nobody.
+    if (this.#dying === undefined) this.#persister.persist(ready)
     if (ready.committed.length > 0) this.#applier.apply(ready.committed)
     // Applied or not: these reads have seen what was acknowledged before they were asked, and now know it was by us.
     for (const { id } of ready.reads) this.#requests.confirmed(id, undefined)
     for (const outcome of ready.outcomes) this.#requests.answer(outcome)
   }
 
-  #persist(ready: Ready): void {
-    // What a failed disk was to hold is promised to nobody.
-    if (this.#dying !== undefined) return
-    const { vote, snapshot, truncateAfter, entries, messagesAfterPersist } = ready
-    if (vote === undefined && snapshot === undefined && truncateAfter === undefined && this.#persistBusy === 0) {
-      if (entries.length > 0) this.#append(entries, messagesAfterPersist)
-      else this.#send(messagesAfterPersist)
-      return
-    }
-    const received = snapshot === undefined ? undefined : this.#snapshots.takeReceived(snapshot)
-    this.#persistBusy += 1
-    this.#persistTail = this.#persistTail
-      .then(async () => {
-        const { metadata, log } = this.#options.directory
-        if (this.#failure !== undefined || this.#isPersistenceBroken) {
-          await received?.discard()
-          return
-        }
-        if (vote !== undefined) await metadata.save(vote)
-        if (received !== undefined) await this.#install(received)
-        if (truncateAfter !== undefined) await log.truncateAfter(truncateAfter)
-        if (entries.length > 0) this.#append(entries, messagesAfterPersist)
-        else this.#send(messagesAfterPersist)
-      })
-      .catch((error: unknown) => {
-        // Also while we stop (a full disk is not waited for then): entries must not overtake the term they belong to.
-        this.#isPersistenceBroken = true
-        this.#fail(error)
-      })
-      .finally(() => {
-        this.#persistBusy -= 1
-      })
+  #onAppended(entries: readonly Entry[], durationMs: number): void {
+    const { index, term } = entries.at(-1)!
+    this.counters.appendDurations.add(durationMs)
+    if (nodeChannels.append.hasSubscribers)
+      nodeChannels.append.publish({ node: this.#options.node, index, entries: entries.length, durationMs })
+    this.#step({ type: 'persisted', last: { index, term } })
   }
 
-  /** The store keeps the order of calls and merges those that arrive while a write runs. */
-  #append(entries: readonly Entry[], messages: readonly Envelope[]): void {
-    const last = entries.at(-1)!
-    const startMs = performance.now()
-    this.#options.directory.log.append(entries).then(
-      () => {
-        const durationMs = performance.now() - startMs
-        this.counters.appendDurations.add(durationMs)
-        if (nodeChannels.append.hasSubscribers)
-          nodeChannels.append.publish({
-            node: this.#options.node,
-            index: last.index,
-            entries: entries.length,
-            durationMs,
-          })
-        this.#step({ type: 'persisted', last: { index: last.index, term: last.term } })
-        // A node that has failed meanwhile acknowledges nothing, not even what its disk has got.
-        if (this.#isRunning()) this.#send(messages)
-      },
-      (error: unknown) => {
-        if (this.#isLeavingOffice(error)) return
-        this.#step({ type: 'persistFailed', first: entries[0]!.index })
-        this.#flush()
-        this.#fail(error)
-      },
-    )
+  #onAppendFailed(entries: readonly Entry[], error: unknown): void {
+    if (this.#isLeavingOffice(error)) return
+    this.#step({ type: 'persistFailed', first: entries[0]!.index })
+    this.#flush()
+    this.#fail(error)
   }
 
   // -------------------------------------------------------------------------------------------- the disk

@@ -190,7 +190,7 @@ const planted: readonly PlantedFault[] = [
   // ----------------------------------------------------------------------------------------------------- driver
   {
     name: 'says that entries are durable while they are written',
-    file: 'node/raft-driver.ts',
+    file: 'node/persister.ts',
     replace: 'this.#options.directory.log.append(entries).then(',
     by: 'void this.#options.directory.log.append(entries).catch(() => undefined); Promise.resolve().then(',
     tool: 'sim',
@@ -198,7 +198,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'does not store term and vote',
-    file: 'node/raft-driver.ts',
+    file: 'node/persister.ts',
     replace: 'if (vote !== undefined) await metadata.save(vote)',
     by: 'if (vote !== undefined) void metadata',
     tool: 'sim',
@@ -206,7 +206,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'sends its vote while it is being written',
-    file: 'node/raft-driver.ts',
+    file: 'node/persister.ts',
     replace: 'if (vote !== undefined) await metadata.save(vote)',
     by: 'if (vote !== undefined) void metadata.save(vote).catch(() => undefined)',
     tool: 'sim',
@@ -214,7 +214,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'stores entries while their term is being written',
-    file: 'node/raft-driver.ts',
+    file: 'node/persister.ts',
     replace: 'if (vote !== undefined) await metadata.save(vote)',
     by: 'if (vote?.votedFor !== undefined) await metadata.save(vote); else if (vote) metadata.save(vote).catch(() => undefined)',
     tool: 'sim',
@@ -222,7 +222,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'forgets to truncate its disk',
-    file: 'node/raft-driver.ts',
+    file: 'node/persister.ts',
     replace: 'if (truncateAfter !== undefined) await log.truncateAfter(truncateAfter)',
     by: '',
     tool: 'sim',

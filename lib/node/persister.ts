@@ -1,0 +1,85 @@
+/**
+ * Takes what a Ready wants stored to the disk, in the order that Raft's safety rests on (dissertation §3.8): term and vote, a
+ * snapshot, a truncation, entries, and only then the messages that promise them. Entries alone do not wait for those before them to
+ * be durable; everything else waits for what is before it and holds what is after. Does not know what a failure means for the node.
+ */
+import type { Entry, Envelope, Ready, SnapshotDescription } from '../raft/types.js'
+import type { OpenedDirectory } from '../storage/open.js'
+import type { ReceivedSnapshot } from '../storage/snapshot-store.js'
+
+export interface PersisterOptions {
+  readonly directory: OpenedDirectory
+  readonly takeReceived: (snapshot: SnapshotDescription) => ReceivedSnapshot
+  readonly install: (received: ReceivedSnapshot) => Promise<void>
+  readonly send: (messages: readonly Envelope[]) => void
+  readonly isRunning: () => boolean
+  readonly hasFailed: () => boolean
+  readonly onAppended: (entries: readonly Entry[], durationMs: number) => void
+  readonly onAppendFailed: (entries: readonly Entry[], error: unknown) => void
+  /** Of anything but entries. */
+  readonly onFailure: (error: unknown) => void
+}
+
+export class Persister {
+  readonly #options: PersisterOptions
+  #tail: Promise<void> = Promise.resolve()
+  #waiting = 0
+  #isBroken = false
+
+  constructor(options: PersisterOptions) {
+    this.#options = options
+  }
+
+  /** Everything that was asked for is done, but for entries: those are with the log, whose `close` waits. */
+  get settled(): Promise<void> {
+    return this.#tail
+  }
+
+  /** Behind what was asked for. `work` must not reject. */
+  after(work: () => Promise<void>): void {
+    this.#tail = this.#tail.then(work)
+  }
+
+  persist({ vote, snapshot, truncateAfter, entries, messagesAfterPersist }: Ready): void {
+    if (vote === undefined && snapshot === undefined && truncateAfter === undefined && this.#waiting === 0)
+      return this.#append(entries, messagesAfterPersist)
+    const { directory, takeReceived, install, hasFailed, onFailure } = this.#options
+    const received = snapshot === undefined ? undefined : takeReceived(snapshot)
+    this.#waiting += 1
+    this.#tail = this.#tail
+      .then(async () => {
+        const { metadata, log } = directory
+        if (hasFailed() || this.#isBroken) {
+          await received?.discard()
+          return
+        }
+        if (vote !== undefined) await metadata.save(vote)
+        if (received !== undefined) await install(received)
+        if (truncateAfter !== undefined) await log.truncateAfter(truncateAfter)
+        this.#append(entries, messagesAfterPersist)
+      })
+      .catch((error: unknown) => {
+        // Also while we stop (a full disk is not waited for then): entries must not overtake the term they belong to.
+        this.#isBroken = true
+        onFailure(error)
+      })
+      .finally(() => {
+        this.#waiting -= 1
+      })
+  }
+
+  /** The store keeps the order of calls and merges those that arrive while a write runs. */
+  #append(entries: readonly Entry[], messages: readonly Envelope[]): void {
+    const { send, isRunning, onAppended, onAppendFailed } = this.#options
+    if (entries.length === 0) return send(messages)
+    const startMs = performance.now()
+    this.#options.directory.log.append(entries).then(
+      () => {
+        onAppended(entries, performance.now() - startMs)
+        // A node that has failed meanwhile acknowledges nothing, not even what its disk has got.
+        if (isRunning()) send(messages)
+      },
+      (error: unknown) => onAppendFailed(entries, error),
+    )
+  }
+}
