@@ -97,9 +97,17 @@ if(DQLITE_NATIVE_TEST)
   # Each test file registers its tests with native_test.cc's main.
   add_executable(native_test
     native/native_test.cc
-    native/test_vfs.cc
+    native/test_vfs_replication.cc
+    native/test_vfs_commands.cc
+    native/test_vfs_readers.cc
+    native/test_image.cc
+    native/test_page_store.cc
     native/test_page_file.cc
-    native/test_engine.cc
+    native/test_tuple.cc
+    native/test_statement.cc
+    native/test_budget.cc
+    native/test_extensions.cc
+    native/test_direct_requests.cc
     native/test_memory.cc
     native/test_statement_costs.cc
     native/test_worker_pool.cc

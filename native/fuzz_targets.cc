@@ -11,7 +11,7 @@
 #include "direct_requests.h"
 #include "fuzz.h"
 #include "snapshot_frame.h"
-#include "test_support.h"
+#include "test_vfs_support.h"
 
 // sqlite/sqlite.c
 extern "C" void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema);
@@ -21,13 +21,6 @@ using engine::Outcome;
 namespace {
 
 constexpr uint32_t kImagePagesMax = 200;  // a page far away makes an image that is large to read, though not to hold
-
-void Replicate(const TestNode& leader, const TestNode& follower) {
-  for (std::string command = leader.Take(); !command.empty(); command = leader.Take()) {
-    follower.Apply(command);
-    CHECK(leader->Publish());
-  }
-}
 
 std::string Captured(const char* sql) {
   TestNode node;
@@ -274,49 +267,7 @@ void RunFrame(const uint8_t* bytes, size_t size) {
 
 // ------------------------------------------------------------------------------------------------- SQL
 
-// The same SQLite on its own files: what the VFS must be like.
-class PlainConnection {
- public:
-  explicit PlainConnection(const char* path) {
-    CHECK(sqlite3_open(path, &db_) == SQLITE_OK);
-    sqlite3_extended_result_codes(db_, 1);
-    CHECK(Exec("PRAGMA foreign_keys=1; PRAGMA synchronous=0") == "");
-    // The one defect of SQLite's that we have mended and that programs meet.
-    const auto authorize = [](void* db, int action, const char* table, const char*, const char* schema, const char*) {
-      if (action == SQLITE_INSERT || action == SQLITE_UPDATE) dqlite_journal_if_strict(static_cast<sqlite3*>(db), table, schema);
-      return SQLITE_OK;
-    };
-    sqlite3_set_authorizer(db_, authorize, db_);
-  }
-  ~PlainConnection() { sqlite3_close(db_); }
-  PlainConnection(const PlainConnection&) = delete;
-  PlainConnection& operator=(const PlainConnection&) = delete;
-
-  bool in_transaction() const { return !sqlite3_get_autocommit(db_); }
-  std::string Exec(const std::string& sql) {
-    char* message = nullptr;
-    const int rc = sqlite3_exec(db_, sql.c_str(), nullptr, nullptr, &message);
-    const std::string text = message == nullptr ? "" : message;
-    sqlite3_free(message);
-    return rc == SQLITE_OK ? "" : text;
-  }
-  std::string Query(const std::string& sql) {
-    std::string text;
-    auto add = [](void* out, int count, char** values, char**) {
-      std::string& text = *static_cast<std::string*>(out);
-      for (int i = 0; i < count; i++) text += std::string(i > 0 ? "|" : "") + (values[i] == nullptr ? "NULL" : values[i]);
-      text += '\n';
-      return 0;
-    };
-    if (sqlite3_exec(db_, sql.c_str(), add, &text, nullptr) != SQLITE_OK) return std::string("error: ") + sqlite3_errmsg(db_);
-    return text;
-  }
-
- private:
-  sqlite3* db_ = nullptr;
-};
-
-// In WAL mode, where readers keep their view while somebody writes.
+// On its own files, in WAL mode, where readers keep their view while somebody writes.
 class PlainDatabase {
  public:
   PlainDatabase() {
@@ -331,7 +282,17 @@ class PlainDatabase {
     writer_ = nullptr;
     unlink(path_);
   }
-  std::unique_ptr<PlainConnection> Connect() const { return std::make_unique<PlainConnection>(path_); }
+  std::unique_ptr<PlainConnection> Connect() const {
+    auto connection = std::make_unique<PlainConnection>(path_);
+    CHECK(connection->Exec("PRAGMA foreign_keys=1; PRAGMA synchronous=0") == "");
+    // The one defect of SQLite's that we have mended and that programs meet.
+    const auto authorize = [](void* db, int action, const char* table, const char*, const char* schema, const char*) {
+      if (action == SQLITE_INSERT || action == SQLITE_UPDATE) dqlite_journal_if_strict(static_cast<sqlite3*>(db), table, schema);
+      return SQLITE_OK;
+    };
+    sqlite3_set_authorizer(connection->db(), authorize, connection->db());
+    return connection;
+  }
   // Goes on from an image, as a client that has dumped it. Nobody else is connected.
   void Load(const std::string& image) {
     writer_ = nullptr;

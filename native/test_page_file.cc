@@ -1,5 +1,5 @@
 // Tests of pages on disk: what stays in memory, what room is used, and disks that are full, refuse or lie. What a database
-// does is the same on both stores: test_vfs.cc.
+// does is the same on both stores: TEST_ON_BOTH_STORES in the tests of the VFS and of images.
 #include <fcntl.h>
 #include <sys/mman.h>
 #include <unistd.h>

@@ -1,0 +1,55 @@
+// Tests of what applications add to SQL: extensions (test_extension.c is one) and functions.
+#include <chrono>
+#include <thread>
+
+#include "extensions.h"
+#include "test_engine_support.h"
+
+TEST(ExtensionsAreOnEveryConnectionAndNothingOfSqlLoadsOne) {
+  engine::Extensions extensions;
+  CHECK(extensions.Add("/nowhere/at/all.so", "").find("No such file") != std::string::npos);
+  CHECK(!extensions.Add(TEST_EXTENSION, "not_there").empty());
+  CHECK(extensions.Add(TEST_EXTENSION, "writing_init").find("readonly") != std::string::npos);
+  CHECK(extensions.Add(TEST_EXTENSION, "").empty());
+  CHECK(extensions.Add(TEST_EXTENSION, "quiet_init").empty());
+  const engine::Install install = [&](sqlite3* db, engine::Connection*) { return extensions.Load(db); };
+  TestNode node;
+  for (int round = 0; round < 2; round++) {
+    auto connection = node.Connect(install);
+    CHECK(node->speculative() == 0);
+    CHECK(Exec(*connection, "CREATE TABLE IF NOT EXISTS t(a)").empty());
+    CHECK(ExecOnThread(*connection, "INSERT INTO t VALUES (whisper(shout('Ab')))").empty());
+    while (node->speculative() > 0) node->Publish();
+    CHECK(Query(*connection, "SELECT shout(a) FROM t LIMIT 1") == "AB\n");
+    const std::string refused = Query(*connection, std::string("SELECT load_extension('") + TEST_EXTENSION + "')");
+    CHECK(refused.find("not authorized") != std::string::npos);
+  }
+  auto without = node.Connect();
+  CHECK(Query(*without, "SELECT shout('a')").find("no such function") != std::string::npos);
+}
+
+// As a function of the application: asks before each call whether there is any use in it.
+TEST(AFunctionLearnsThatItsStatementShallEnd) {
+  const auto slow = [](sqlite3_context* context, int, sqlite3_value** values) {
+    auto* connection = static_cast<engine::Connection*>(sqlite3_user_data(context));
+    if (connection->ShallEnd()) return sqlite3_result_error_code(context, SQLITE_INTERRUPT);
+    std::this_thread::sleep_for(std::chrono::milliseconds(2));
+    sqlite3_result_value(context, values[0]);
+  };
+  const engine::Install install = [slow](sqlite3* db, engine::Connection* self) -> std::string {
+    sqlite3_create_function(db, "slow", 1, SQLITE_UTF8, self, slow, nullptr, nullptr);
+    return {};
+  };
+  const TestNode node(256u << 20, 5);
+  auto connection = node.Connect(install);
+  CHECK(Exec(*connection, "CREATE TABLE t(a)").empty());
+  // Fewer than a thousand steps of SQLite's, at which it would look by itself.
+  const char kFifteen[] = "INSERT INTO t SELECT slow(value) FROM json_each('[1,2,3,4,5,6,7,8,9,10,11,12,13,14,15]')";
+  CHECK(Exec(*connection, kFifteen) == "over budget");
+  CHECK(ExecOnThread(*connection, kFifteen).empty());
+  const engine::Install refuse = [](sqlite3*, engine::Connection*) { return std::string("no"); };
+  engine::Error error;
+  CHECK(engine::Connection::Open(node.vfs(), node.slot(), 5, &error, refuse) == nullptr);
+  CHECK(error.message == "no");
+  CHECK(node.slot()->connections == 1);
+}

@@ -1,0 +1,48 @@
+// Tests of pages in memory. Those on disk: test_page_file.cc.
+#include <sys/mman.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <vector>
+
+#include "native_test.h"
+#include "page_store.h"
+
+TEST(PagesAreGivenBack) {
+  auto store = vfs::MakeMemoryPageStore();
+  std::vector<vfs::PageRef> refs;
+  std::vector<uint8_t> tags;
+  TestRandom random(6);
+  uint8_t page[4096] = {};
+  for (int round = 0; round < 20000; round++) {
+    if (refs.empty() || random.Below(100) < (round < 10000 ? 60u : 40u)) {
+      page[0] = page[4095] = static_cast<uint8_t>(random.Next());
+      refs.push_back(store->Add(page));
+      tags.push_back(page[0]);
+    } else {
+      const size_t i = random.Below(static_cast<uint32_t>(refs.size()));
+      uint8_t ends[2];
+      store->Read(refs[i], 0, 1, ends);
+      store->Read(refs[i], 4095, 1, ends + 1);
+      CHECK(ends[0] == tags[i] && ends[1] == tags[i]);
+      store->Free(refs[i]);
+      refs[i] = refs.back();
+      tags[i] = tags.back();
+      refs.pop_back();
+      tags.pop_back();
+    }
+  }
+}
+
+TEST(AChildProcessGetsNoCopyOfThePages) {
+  auto store = vfs::MakeMemoryPageStore();
+  const uint8_t page[4096] = {};
+  const vfs::PageRef address = store->Add(page);  // as it is in this store
+  void* const begin = reinterpret_cast<void*>(address - address % static_cast<vfs::PageRef>(getpagesize()));
+  const auto is_mapped = [begin] { return msync(begin, 1, MS_ASYNC) == 0; };
+  const pid_t child = fork();
+  if (child == 0) _exit(is_mapped() ? 1 : 0);
+  int status = -1;
+  CHECK(waitpid(child, &status, 0) == child && status == 0);
+  CHECK(is_mapped());
+}

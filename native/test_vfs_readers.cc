@@ -1,0 +1,201 @@
+// Tests of readers beside writers and checkpoints: each keeps its view, and what none of them sees is freed.
+#include <algorithm>
+#include <functional>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "test_vfs_support.h"
+
+using engine::Outcome;
+
+namespace {
+
+// A connection that is interrupted, as a thread may be, before each of its locks and barriers in the wal-index. One at a time.
+class Interrupted {
+ public:
+  explicit Interrupted(const TestNode& node) {
+    sqlite3_file* file = nullptr;
+    connection = node.Connect([&file](sqlite3* db, engine::Connection*) {
+      sqlite3_file_control(db, "main", SQLITE_FCNTL_FILE_POINTER, &file);
+      return std::string();
+    });
+    real_ = methods_ = *file->pMethods;
+    methods_.xShmBarrier = [](sqlite3_file* self) {
+      if (meanwhile) meanwhile(0, 0);
+      real_.xShmBarrier(self);
+    };
+    methods_.xShmLock = [](sqlite3_file* self, int slot, int count, int flags) {
+      if (meanwhile) meanwhile(slot, flags);
+      return real_.xShmLock(self, slot, count, flags);
+    };
+    file->pMethods = &methods_;
+  }
+  ~Interrupted() { meanwhile = nullptr; }
+
+  std::shared_ptr<engine::Connection> connection;
+  static inline std::function<void(int slot, int flags)> meanwhile;  // no flags: a barrier
+
+ private:
+  static inline sqlite3_io_methods real_, methods_;
+};
+
+}  // namespace
+
+TEST_ON_BOTH_STORES(ManyReadersOfDifferentAges) {
+  TestNode node;
+  auto writer = node.Connect();
+  CHECK(Exec(*writer, "CREATE TABLE t(a, b)").empty());
+  node->Publish();
+  struct Reader {
+    std::shared_ptr<engine::Connection> connection;
+    std::unique_ptr<engine::Statement> statement;
+    int expected;
+    std::string rows;
+  };
+  std::vector<Reader> readers;
+  int inserted = 0;
+  TestRandom random(5);
+  for (int round = 0; round < 40; round++) {
+    CHECK(Exec(*writer, "INSERT INTO t SELECT " + std::to_string(round) + ", s FROM (" + Big(50) + ")").empty());
+    inserted++;
+    if (round % 2 == 0) node->Publish();
+    const int published = inserted - static_cast<int>(node->speculative());
+    // A reader that stops after its first batch: its view stays open.
+    Reader reader{node.Connect(), nullptr, published, ""};
+    reader.statement = Prepare(*reader.connection, "SELECT a, b FROM t");
+    const Outcome outcome = reader.statement->Rows(4096);
+    CHECK(outcome == (published == 0 ? Outcome::kDone : Outcome::kPart));
+    if (outcome != Outcome::kPart) continue;
+    FormatRows(reader.connection->rows(), &reader.rows);
+    readers.push_back(std::move(reader));
+    CHECK(!node->Checkpoint());
+    // Now and then one goes on to the end, in any order.
+    if (random.Below(3) == 0) {
+      const size_t i = random.Below(static_cast<uint32_t>(readers.size()));
+      Reader& one = readers[i];
+      while (one.statement->Rows(4096) == Outcome::kPart) FormatRows(one.connection->rows(), &one.rows);
+      FormatRows(one.connection->rows(), &one.rows);
+      CHECK(std::count(one.rows.begin(), one.rows.end(), '\n') == one.expected * 50);
+      readers.erase(readers.begin() + static_cast<std::ptrdiff_t>(i));
+    }
+  }
+  CHECK(readers.size() > 20);
+  while (node->Publish()) {
+  }
+  for (Reader& reader : readers) {
+    CHECK(!node->Checkpoint());
+    Outcome outcome;
+    do {
+      outcome = reader.statement->Rows(4096);
+      FormatRows(reader.connection->rows(), &reader.rows);
+    } while (outcome == Outcome::kPart);
+    CHECK(std::count(reader.rows.begin(), reader.rows.end(), '\n') == reader.expected * 50);
+  }
+  CHECK(node->Checkpoint());
+  CHECK(node->frames() == 0);
+  CHECK(Query(*writer, "SELECT count(*) FROM t") == "2000\n");
+}
+
+TEST(WhatNoReaderSeesIsFreedHoweverLongTheLogIs) {
+  TestNode node;
+  auto writer = node.Connect();
+  auto reader = node.Connect();
+  CHECK(Exec(*writer, "CREATE TABLE t(a, b); INSERT INTO t SELECT 0, s FROM (" + Big(200) + ")").empty());
+  node.Commit();
+  CHECK(Exec(*reader, "BEGIN").empty());
+  CHECK(Query(*reader, "SELECT sum(a) FROM t") == "0\n");
+  uint64_t pages_max = 0;
+  while (node->frames() < 20 * wal::kRegionFrames) {
+    CHECK(Exec(*writer, "UPDATE t SET a = a + 1").empty());
+    CHECK(node->Publish());
+    node->CheckpointPart(200);  // four times what was written
+    pages_max = std::max(pages_max, node->LivePages());
+  }
+  CHECK(pages_max < 2 * wal::kRegionFrames);
+  CHECK(Query(*reader, "SELECT sum(a) FROM t") == "0\n");
+}
+
+// A worker that compiles reads the schema whenever it likes, also as the loop ends a commit.
+TEST(AReaderThatBeginsAsACommitEndsKeepsItsPages) {
+  TestNode node;
+  const Interrupted writer(node);
+  auto reader = node.Connect();
+  CHECK(Exec(*writer.connection, "CREATE TABLE t(a, b); INSERT INTO t SELECT 1, s FROM (" + Big(200) + ")").empty());
+  node.Commit();
+  CHECK(Exec(*reader, "BEGIN").empty());
+  auto select = Prepare(*reader, "SELECT a, b FROM t WHERE a = 2");
+  Interrupted::meanwhile = [&](int slot, int flags) {
+    if (slot == wal::kWriteLock && flags == (SQLITE_SHM_UNLOCK | SQLITE_SHM_EXCLUSIVE))
+      CHECK(select->Rows(1 << 20) == Outcome::kPart);
+  };
+  CHECK(Exec(*writer.connection, "UPDATE t SET a = 2").empty());
+  Interrupted::meanwhile = nullptr;
+  std::string rows;
+  FormatRows(reader->rows(), &rows);
+  CHECK(Exec(*writer.connection, "UPDATE t SET a = 3").empty());
+  node.Commit();
+  CHECK(!node->Checkpoint());
+  CHECK(select->Rows(1 << 20) == Outcome::kDone);
+  FormatRows(reader->rows(), &rows);
+  CHECK(std::count(rows.begin(), rows.end(), '\n') == 200);
+}
+
+TEST(AReaderThatMeetsAChangingHeaderKeepsNoWriterOut) {
+  TestNode node;
+  auto writer = node.Connect();
+  CHECK(Exec(*writer, "CREATE TABLE t(a)").empty());
+  const Interrupted compiler(node);
+  int writes = 0;
+  Interrupted::meanwhile = [&](int, int) {
+    if (++writes <= 4) CHECK(Exec(*writer, "INSERT INTO t VALUES(1)").empty());
+  };
+  // An unknown name makes SQLite look whether the schema has changed.
+  CHECK(Exec(*compiler.connection, "SELECT * FROM u") == "no such table: u");
+  CHECK(writes > 4);
+}
+
+TEST(ACheckpointNeedsQuiet) {
+  TestNode node;
+  auto a = node.Connect();
+  auto b = node.Connect();
+  CHECK(node->Checkpoint());
+  CHECK(Exec(*a, "CREATE TABLE t(a); INSERT INTO t VALUES(1)").empty());
+  CHECK(!node->Checkpoint());  // speculative
+  node->Publish();
+  node->Publish();
+  CHECK(Exec(*a, "BEGIN").empty());
+  CHECK(Query(*a, "SELECT a FROM t") == "1\n");
+  CHECK(!node->Checkpoint());  // a reader
+  CHECK(Exec(*a, "COMMIT").empty());
+  CHECK(Exec(*a, "BEGIN IMMEDIATE").empty());
+  CHECK(!node->Checkpoint());  // a writer
+  CHECK(Exec(*a, "ROLLBACK").empty());
+  CHECK(node->frames() > 0);
+  vfs::Image image(node.slot()->database);
+  CHECK(node->Checkpoint());  // an image keeps what it needs
+  CHECK(node->frames() == 0);
+  image.Close();
+  CHECK(Query(*b, "SELECT a FROM t") == "1\n");
+  for (int round = 0; round < 50; round++) {
+    CHECK(Exec(*(round % 2 == 0 ? a : b), "UPDATE t SET a = a + 1").empty());
+    node->Publish();
+    CHECK(Query(*(round % 3 == 0 ? a : b), "SELECT a FROM t") == std::to_string(round + 2) + "\n");
+    if (round % 4 == 0) CHECK(node->Checkpoint());
+  }
+  CheckImage(node.Image());
+}
+
+TEST(ReadersOnAFollowerSeeWhatIsApplied) {
+  TestNode leader, follower;
+  auto writer = leader.Connect();
+  auto reader = follower.Connect();
+  CHECK(Exec(*writer, "CREATE TABLE t(a)").empty());
+  Replicate(leader, follower);
+  for (int i = 1; i < 100; i++) {
+    CHECK(Exec(*writer, "INSERT INTO t VALUES(1)").empty());
+    Replicate(leader, follower);
+    CHECK(Query(*reader, "SELECT count(*) FROM t") == std::to_string(i) + "\n");
+    if (i % 30 == 0) CHECK(follower->Checkpoint());
+  }
+}
