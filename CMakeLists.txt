@@ -68,6 +68,7 @@ add_library(core OBJECT
   native/tuple.cc
   native/statement_costs.cc
   native/connection.cc
+  native/statement.cc
   native/extensions.cc
   native/direct_requests.cc
   native/direct_writes.cc

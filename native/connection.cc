@@ -10,12 +10,12 @@
 #include <utility>
 
 #include "page_file.h"
+#include "statement_kind.h"
 
 // sqlite/sqlite.c
 extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes);
 extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" void dqlite_roll_back(sqlite3* db);
-extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema);
 extern "C" void dqlite_journal_call(sqlite3* db);
 extern "C" void dqlite_journal_if_virtual(sqlite3* db, const char* name, const char* schema);
@@ -24,52 +24,20 @@ extern "C" int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
 extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
-extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, void (*run)(void*), void* argument);
 extern "C" int dqlite_replace_substr(sqlite3* db);
 extern "C" void dqlite_mend_fts5(sqlite3* db);
 extern "C" void dqlite_limit_searches();
-extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
 
 namespace engine {
 
 namespace {
 
-// What the authorizer saw while a statement was prepared, and what its text says.
-enum Kind : uint32_t {
-  kTransaction = 1,    // BEGIN, COMMIT, ROLLBACK, SAVEPOINT, RELEASE
-  kAttach = 2,         // ATTACH, DETACH
-  kPragma = 4,
-  kPragmaSets = 8,     // … that is not known to read only
-  kRebuilds = 16,      // CREATE INDEX, REINDEX, ANALYZE, ALTER TABLE
-  kVacuum = 32,
-  kDeletes = 64,       // DELETE, DROP TABLE, DROP INDEX
-  kTemporary = 128,    // anything in the schema `temp`
-  kRows = 256,         // INSERT, UPDATE, DELETE
-  kSchema = 512,       // CREATE, DROP, ALTER
-  kCounts = 1024,      // count()
-  kBoundary = 2048,    // BEGIN, COMMIT, ROLLBACK without TO
-  kDeletesDatabase = 4096,
-  kGoesStale = 8192,   // SQLite would not prepare it again after each change of the schema that concerns it
-};
-
-// client-protocol §8.1, §9.8, §10
-constexpr size_t kFirstBatchBytes = 4096;
-// A longer value is the work of one step of SQLite's, which no progress handler can stop, and a hundred rows of them fit
-// between two of its calls: such statements have a worker.
-constexpr int kInlineValueBytesMax = 64 * 1024;
-// A larger command is encoded by the worker that has committed it.
-constexpr size_t kInlineCommandBytes = 256 * 1024;
 // A transaction that has changed as many ends on a worker.
 constexpr int kInlineTransactionPages = 384;
 constexpr int kProgressOps = 1000;
-constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4;  // of what dqlite_look_at_program finds
-// Of a database with fewer pages the loop may give back all, in two milliseconds, or count their rows, in five.
-constexpr uint64_t kInlineStepPages = 8192;
 // A connection that keeps so many of BEGIN, COMMIT and ROLLBACK may be refused the memory for one more.
 constexpr int kOwedBoundariesMax = 16;
-constexpr const char* kTouch = "SELECT 1 FROM sqlite_schema LIMIT 1";
 constexpr const char* kFailedTooBig = "transaction too big: its pages need more than transactionBytesMax, rolled back";
-constexpr const char* kFailedRead = "disk I/O error";
 constexpr const char* kFailedMemory =
     "statement too big: with the others of this node it needs more memory than sqlMemoryBytesMax, rolled back with its transaction";
 constexpr const char* kFailedFiles =
@@ -104,8 +72,6 @@ bool IsVacuum(const char* sql) {
 }
 
 }  // namespace
-
-// ------------------------------------------------------------------------------------------------- connection
 
 std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std::shared_ptr<vfs::Slot> slot,
                                              int budget_ms, Error* error, const Install& install) {
@@ -461,10 +427,6 @@ void Connection::WriteResult(uint8_t* out) const {
   std::memcpy(out + 8, &changed, 8);
 }
 
-Past Connection::past() const {
-  return {sqlite3_last_insert_rowid(db_), sqlite3_changes64(db_), sqlite3_total_changes64(db_)};
-}
-
 void Connection::set_past(const Past& past) {
   assert(!busy_);
   sqlite3_set_last_insert_rowid(db_, past.last_insert_rowid);
@@ -503,398 +465,6 @@ void Connection::set_busy(bool busy) {
   if (active_ == nullptr) dqlite_clear_interrupt(db_);  // it has compiled; else Finish does this
   for (sqlite3_stmt* handle : to_finalize_) sqlite3_finalize(handle);
   to_finalize_.clear();
-}
-
-// ------------------------------------------------------------------------------------------------- statement
-
-Statement::Statement(std::shared_ptr<Connection> connection, sqlite3_stmt* handle, uint32_t kind)
-    : connection_(std::move(connection)), handle_(handle), kind_(kind) {
-  // SQLite calls some read-only that may write: PRAGMA optimize, whose ANALYZE is a statement of its own, and CREATE TRIGGER
-  // IF NOT EXISTS and DROP TRIGGER IF EXISTS, which it prepares again once they have something to do.
-  const bool may_come_to_write = (kind & kRebuilds) != 0 || (sqlite3_column_count(handle) == 0 &&
-                                                             (kind & (kTransaction | kAttach | kPragma)) == 0);
-  read_only_ = sqlite3_stmt_readonly(handle) != 0 && !may_come_to_write;
-  parameter_count_ = sqlite3_bind_parameter_count(handle);
-}
-
-Statement::~Statement() { Finalize(); }
-
-void Statement::Finalize() {
-  if (handle_ == nullptr) return;
-  if (connection_->busy_) {
-    // A worker runs another statement of this connection; SQLite wants one thread at a time.
-    assert(!active_);
-    connection_->to_finalize_.push_back(handle_);
-  } else {
-    Reset();
-    sqlite3_finalize(handle_);
-  }
-  handle_ = nullptr;
-  connection_->statements_.erase(this);
-}
-
-bool Statement::is_vacuum() const { return (kind_ & kVacuum) != 0; }
-bool Statement::is_cacheable() const { return (kind_ & (kPragma | kAttach | kVacuum | kGoesStale)) == 0; }
-bool Statement::changes_rows() const {
-  return (kind_ & kRows) != 0 && (kind_ & (kTransaction | kAttach | kPragma | kRebuilds | kVacuum | kSchema)) == 0;
-}
-bool Statement::depends_on_connection() const {
-  return !is_cacheable() || (kind_ & (kTransaction | kTemporary)) != 0;
-}
-bool Statement::is_transaction() const { return (kind_ & kTransaction) != 0; }
-bool Statement::is_boundary() const { return (kind_ & kBoundary) != 0; }
-
-bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransaction | kAttach | kPragmaSets)) == 0; }
-
-bool Statement::PrefersWorker() {
-  if ((kind_ & (kRebuilds | kVacuum)) != 0) return true;
-  if ((kind_ & (kTransaction | kAttach | kPragma)) != 0) return false;
-  return was_slow_ || (LookAtProgram() & (kLoops | kLongStep)) != 0;
-}
-
-bool Statement::MayWrite() {
-  if (!read_only_) return true;
-  // In any schema: the table may be a temporary one.
-  return sqlite3_txn_state(connection_->db_, nullptr) == SQLITE_TXN_WRITE && (LookAtProgram() & kVirtual) != 0;
-}
-
-bool Statement::may_have_long_step() const { return (kind_ & (kDeletes | kCounts)) != 0; }
-
-bool Statement::HasLongStep() {
-  return may_have_long_step() && (LookAtProgram() & kLongStep) != 0 &&
-         connection_->database()->LivePages() > kInlineStepPages;
-}
-
-// Once for each program: after a change of the schema SQLite makes another, which may have triggers.
-int Statement::LookAtProgram() {
-  const int version = sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_REPREPARE, 0);
-  if (version != program_version_) {
-    program_ = dqlite_look_at_program(handle_);
-    program_version_ = version;
-  }
-  return program_;
-}
-
-int Statement::Bind(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip, uint32_t* values) {
-  if (active_) Reset();
-  has_large_values_ = bytes > offset + kInlineValueBytesMax;
-  const sql_memory::Charge charge(connection_->account_);
-  const int rc = tuple::Bind(handle_, body, bytes, offset, schema, skip, values);
-  if (rc == SQLITE_OK || rc == tuple::kMalformed) return rc;
-  if (!connection_->FailIfRefused(charge)) connection_->SetError(rc);
-  sqlite3_clear_bindings(handle_);
-  return connection_->error_.code;
-}
-
-Outcome Statement::Execute() {
-  if (!Begin(Use::kExecute, false)) return Outcome::kError;
-  return Finish(Run(false, 0));
-}
-
-Outcome Statement::Rows(size_t batch_bytes) {
-  if (!Begin(Use::kRows, false)) return Outcome::kError;
-  return Finish(Run(false, batch_bytes));
-}
-
-bool Statement::Begin(Use use, bool on_worker) {
-  Connection* connection = connection_.get();
-  assert(!connection->busy_ && handle_ != nullptr);
-  if (active_) {
-    if (use == Use::kRows && use_ == Use::kRows) return true;  // the next batch
-    Reset();
-  }
-  if (connection->active_ != nullptr) connection->active_->Reset();
-  part_.ends_run = false;  // if it cannot begin there is none to take back
-  connection->error_.message.clear();  // EndRolledBack would take an old one for this statement's
-  if ((kind_ & kDeletesDatabase) != 0 && !connection->RequestDeletion()) return false;
-  past_ = connection->past();
-  use_ = use;
-  rows_left_ = false;
-  keeps_changes_ = false;
-  around_ = Around::kNothing;
-  // PRAGMA count_changes gives a column to each write, also to one that was prepared before. And what OR FAIL has kept in a
-  // temporary table is captured by nobody: only the transaction around it lets it be run again after its budget.
-  const bool writes_with_rows = !read_only_ && (kind_ & (kPragma | kVacuum)) == 0 &&
-                                (sqlite3_column_count(handle_) > 0 || (connection->has_own_state_ && changes_rows()));
-  int rc = SQLITE_OK;
-  if (sqlite3_get_autocommit(connection->db_)) {
-    if (ReadsCommitted()) {
-      if (on_worker || connection->database()->NeedsSnapshot()) {
-        around_ = Around::kSnapshot;
-        connection->around_ = true;
-        rc = connection->Control(&connection->begin_, "BEGIN");
-        if (rc == SQLITE_OK) rc = connection->OpenCommitted();
-      }
-    } else if (!read_only_ && (kind_ & (kVacuum | kPragma | kTransaction | kAttach)) == 0) {
-      if (on_worker || writes_with_rows) {
-        around_ = Around::kWrite;
-        connection->around_ = true;
-        rc = connection->Control(&connection->begin_write_, "BEGIN IMMEDIATE");
-        worker_commits_ = rc == SQLITE_OK && on_worker;
-      }
-    } else if (on_worker && !read_only_) {
-      worker_commits_ = true;
-    }
-  } else {
-    worker_commits_ = on_worker && is_transaction();
-    if (writes_with_rows && use == Use::kExecute) {
-      around_ = Around::kSavepoint;
-      rc = connection->Control(&connection->savepoint_, "SAVEPOINT dqlite_statement");
-    }
-    // What a worker has committed is in the speculative view before the loop has captured it and can wait for it.
-    if (rc == SQLITE_OK && ReadsCommitted() && connection->database()->MayHaveUnannounced() &&
-        sqlite3_txn_state(connection->db_, "main") == SQLITE_TXN_NONE)
-      rc = connection->OpenCommitted();
-    // The view of a deferred transaction is that of its first read, which has to be here.
-    if (rc == SQLITE_OK && on_worker && sqlite3_txn_state(connection->db_, "main") == SQLITE_TXN_NONE)
-      rc = connection->Control(&connection->touch_, kTouch);
-  }
-  if (rc != SQLITE_OK) {
-    if (connection->around_ && !sqlite3_get_autocommit(connection->db_)) dqlite_roll_back(connection->db_);
-    connection->around_ = false;
-    around_ = Around::kNothing;
-    worker_commits_ = false;
-    return false;
-  }
-  if (worker_commits_) connection->database()->BeginWorkerCommits();
-  connection->reads_only_ = read_only_;
-  active_ = true;
-  connection->active_ = this;
-  return true;
-}
-
-Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
-  Connection* connection = connection_.get();
-  assert(active_);
-  if (on_worker && connection->cancelled_.load(std::memory_order_relaxed)) {
-    sqlite3_reset(handle_);
-    connection->SetError(SQLITE_INTERRUPT, "interrupted");
-    return Outcome::kError;
-  }
-  // What may be undone without a trace: a read of which nothing has gone out, or a write that is a transaction of its
-  // own. An interrupted write rolls back the whole transaction it is in, so others have no budget.
-  const bool own_transaction = around_ == Around::kWrite || sqlite3_get_autocommit(connection->db_);
-  connection->over_budget_ = false;
-  connection->budget_started_ = false;
-  const bool may_be_undone = !rows_left_ && (kind_ & kTransaction) == 0 && (own_transaction || !MayWrite());
-  connection->budget_armed_ = !on_worker && may_be_undone;
-  const bool is_limited = connection->budget_armed_ && !connection->has_extensions_;
-  const auto begun = std::chrono::steady_clock::now();
-  const size_t captured = read_only_ ? 0 : connection->database()->speculative();
-  const sql_memory::Charge charge(connection->account_, !is_boundary());
-  Outcome outcome = Outcome::kError;
-  auto run = [&] { outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes); };
-  const auto call = [](void* function) { (*static_cast<decltype(run)*>(function))(); };
-  if (!is_limited) {
-    run();
-  } else if (dqlite_with_short_values(connection->db_, kInlineValueBytesMax, call, &run) != 0) {
-    sqlite3_reset(handle_);
-    // A read that has failed looks the same there, and has taken the transaction with it.
-    outcome = connection->error_.message == kFailedRead ? Outcome::kError : Outcome::kOverBudget;
-  }
-  // What has committed is not run again. OR FAIL does, also if a function finds the budget used up as the statement halts.
-  if (outcome == Outcome::kOverBudget || outcome == Outcome::kError) {
-    if (!read_only_ && connection->database()->speculative() > captured) {
-      outcome = Outcome::kError;
-    } else if (connection->FailIfRefused(charge)) {
-      outcome = Outcome::kError;
-      keeps_changes_ = false;
-    }
-  }
-  part_.ended = std::chrono::steady_clock::now();
-  part_.time = part_.ended - begun;
-  // What has no budget starts the next time where it belonged this time.
-  if (!read_only_ && !own_transaction) was_slow_ = part_.time > connection->budget_;
-  connection->budget_armed_ = false;
-  return outcome;
-}
-
-// The loop waits for Finish, and takes what was captured then.
-Outcome Statement::End(Outcome outcome) {
-  if (outcome == Outcome::kPart) return outcome;
-  if (around_ == Around::kWrite) CloseAround(&outcome);
-  if (worker_commits_) connection_->database()->EncodeCaptured(kInlineCommandBytes);
-  return outcome;
-}
-
-Outcome Statement::Fail() {
-  Connection* connection = connection_.get();
-  const int code = sqlite3_extended_errcode(connection->db_);
-  // Too long for us here, not for SQLite.
-  if (connection->budget_armed_ && code == SQLITE_TOOBIG && !vfs::Vfs::IsTooBig(connection->db_))
-    connection->over_budget_ = true;
-  connection->SetError(code);
-  keeps_changes_ = dqlite_keeps_changes(handle_) != 0;
-  sqlite3_reset(handle_);
-  return connection->over_budget_ ? Outcome::kOverBudget : Outcome::kError;
-}
-
-Outcome Statement::RunExecute() {
-  for (;;) {
-    const int rc = sqlite3_step(handle_);
-    if (rc == SQLITE_DONE) {
-      sqlite3_reset(handle_);
-      return Outcome::kDone;
-    }
-    if (rc != SQLITE_ROW) return Fail();
-    if (sqlite3_column_count(handle_) == 0) continue;  // PRAGMA incremental_vacuum steps so
-    sqlite3_reset(handle_);
-    return Outcome::kRow;
-  }
-}
-
-// client-protocol §9.8: a batch ends when header and body have reached the limit, before the next row is made; it has
-// at least one row, unless the result is complete.
-Outcome Statement::RunRows(size_t batch_bytes) {
-  tuple::Buffer* out = &connection_->rows_;
-  const size_t limit = rows_left_ ? batch_bytes : kFirstBatchBytes;
-  bool begun = false;
-  size_t prefix_bytes = 0;
-  tuple::BeginMessage(out);
-  // Also before the first step, in which a write without rows commits.
-  while (!out->failed()) {
-    if (begun && out->size() > prefix_bytes && out->size() >= limit) {
-      tuple::EndRows(out, tuple::kPartMarker);
-      if (out->failed()) break;
-      return Outcome::kPart;
-    }
-    const int rc = sqlite3_step(handle_);
-    if (rc != SQLITE_ROW && rc != SQLITE_DONE) {
-      out->Clear();
-      return Fail();
-    }
-    if (!begun) {
-      // The first step may have prepared the statement again, after a schema change.
-      begun = true;
-      const int version = sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_REPREPARE, 0);
-      if (version != columns_version_) {
-        columns_.Load(handle_);
-        columns_version_ = version;
-      }
-      columns_.AppendPrefix(out);
-      prefix_bytes = out->size();
-    }
-    if (rc == SQLITE_DONE) {
-      sqlite3_reset(handle_);
-      tuple::EndRows(out, tuple::kDoneMarker);
-      if (out->failed()) break;
-      return Outcome::kDone;
-    }
-    if (columns_.count() > 0 && !columns_.AppendRow(handle_, connection_->plain_nulls_, out)) break;
-  }
-  const bool too_big = out->failed();
-  out->Clear();
-  sqlite3_reset(handle_);
-  if (too_big) {
-    connection_->SetError(SQLITE_TOOBIG, "a row is too big");
-  } else {
-    connection_->SetError(SQLITE_NOMEM, "out of memory");
-  }
-  return Outcome::kError;
-}
-
-Outcome Statement::Finish(Outcome outcome) {
-  Connection* connection = connection_.get();
-  assert(active_ && connection->active_ == this);
-  if (outcome == Outcome::kPart) {
-    rows_left_ = true;
-    CountCost(outcome);
-    return outcome;
-  }
-  active_ = false;
-  connection->active_ = nullptr;
-  connection->reads_only_ = false;
-  dqlite_clear_interrupt(connection->db_);
-  CloseAround(&outcome);
-  if (outcome == Outcome::kError || outcome == Outcome::kOverBudget) connection->EndRolledBack();
-  if (worker_commits_) connection->database()->EndWorkerCommits();
-  worker_commits_ = false;
-  if (outcome == Outcome::kError) {
-    connection->rows_.Clear();
-    connection->rows_.Shrink(kFirstBatchBytes);
-  }
-  if (outcome == Outcome::kOverBudget || outcome == Outcome::kRow) connection->set_past(past_);  // it was undone
-  if (has_large_values_ && outcome != Outcome::kOverBudget) sqlite3_clear_bindings(handle_);
-  CountCost(outcome);
-  return outcome;
-}
-
-// What was given up for its budget has taken time too, and is no run: that follows.
-void Statement::CountCost(Outcome outcome) {
-  StatementCosts* const costs = connection_->costs_.get();
-  if (costs == nullptr) return;
-  const std::string& database = connection_->slot_->name;
-  if (shape_ == 0) shape_ = StatementCosts::ShapeOf(database, sql());
-  part_.time_of_run += part_.time;
-  part_.scanned_rows = static_cast<uint32_t>(sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_FULLSCAN_STEP, 1));
-  part_.ends_run = outcome != Outcome::kPart && outcome != Outcome::kOverBudget;
-  // Who has had enough rows interrupts a worker that may be making the next ones. To EXEC a row is an error.
-  const bool was_left = rows_left_ && connection_->error_.code == SQLITE_INTERRUPT;
-  part_.has_failed = (outcome == Outcome::kError && !was_left) || outcome == Outcome::kRow;
-  costs->Add(shape_, database, sql(), part_);
-  part_.time = {};
-  if (outcome != Outcome::kPart) part_.time_of_run = {};
-}
-
-void Statement::TakeBackRun() {
-  if (part_.ends_run) connection_->costs_->TakeBackRun(shape_, part_);
-}
-
-void Statement::CloseAround(Outcome* result) {
-  Connection* connection = connection_.get();
-  Outcome& outcome = *result;
-  const Around around = around_;
-  around_ = Around::kNothing;
-  switch (around) {
-    case Around::kNothing:
-      break;
-    case Around::kSnapshot:
-    case Around::kWrite: {
-      const Error error = connection->error_;
-      // As in autocommit. An error alone may have undone nothing: for a rowid of a wrong type SQLite has no journal.
-      const bool keep = around == Around::kSnapshot || outcome == Outcome::kDone ||
-                        (outcome == Outcome::kError && keeps_changes_);
-      const bool open = !sqlite3_get_autocommit(connection->db_);
-      int rc = SQLITE_OK;
-      if (open && keep) rc = connection->Control(&connection->commit_, "COMMIT");
-      const Error commit_error = connection->error_;
-      if (!sqlite3_get_autocommit(connection->db_)) dqlite_roll_back(connection->db_);
-      connection->around_ = false;
-      connection->error_ = error;
-      if (rc != SQLITE_OK && (outcome == Outcome::kDone || around == Around::kWrite)) {
-        connection->error_ = commit_error;  // a deferred foreign key, or too big
-        outcome = Outcome::kError;
-        // SQLite has counted its rows, which it does not for a statement whose own commit fails.
-        const Past now = connection->past();
-        if (changes_rows()) dqlite_set_changes(connection->db_, 0, now.total_changes - now.changes);
-      }
-      break;
-    }
-    case Around::kSavepoint: {
-      const Error error = connection->error_;
-      if (sqlite3_get_autocommit(connection->db_)) break;
-      int rc = SQLITE_OK;
-      if (outcome == Outcome::kRow) rc = connection->Control(&connection->rollback_to_, "ROLLBACK TO dqlite_statement");
-      if (rc == SQLITE_OK) rc = connection->Control(&connection->release_, "RELEASE dqlite_statement");
-      if (rc == SQLITE_OK) {
-        connection->error_ = error;
-        break;
-      }
-      // FTS5 writes what it has gathered then, which may be too much; or there is no memory. What has failed must not stay.
-      outcome = Outcome::kError;
-      dqlite_roll_back(connection->db_);
-      break;
-    }
-  }
-}
-
-Outcome Statement::Reset() {
-  if (!active_) return Outcome::kDone;
-  assert(!connection_->busy_);
-  // SQLite completes a half-way stepped write here, in autocommit with its commit.
-  const int rc = sqlite3_reset(handle_);
-  if (rc != SQLITE_OK) connection_->SetError(rc);
-  return Finish(rc == SQLITE_OK ? Outcome::kDone : Outcome::kError);
 }
 
 }  // namespace engine

@@ -1,25 +1,5 @@
-// A connection and its statements: which view a statement sees, what may interrupt it, and which part of it may run
-// on a worker. Knows SQLite, the VFS and wire bytes; does not know N-API, Raft or clients.
-//
-// A statement's life, inline or with Run on a worker:
-//
-//   Begin (loop) → Run (any thread) → Finish (loop)
-//
-// Begin chooses the view and, where needed, opens a transaction around the statement. So transactions begin on the loop
-// thread, except that of a statement which cannot be put into one (VACUUM). What has run on a worker is also committed
-// there, and its command encoded (End), because both take as long as the transaction is large; anything else ends in
-// Finish.
-//
-//   statement, in autocommit              seen    around it
-//   reads only                            PUB     BEGIN, snapshot of PUB … COMMIT   if PUB ≠ SPEC, or on a worker
-//   writes, no rows, inline               SPEC    nothing
-//   writes, on a worker or with rows      SPEC    BEGIN IMMEDIATE … COMMIT            on a worker: committed there
-//   BEGIN, COMMIT, PRAGMA x=, ATTACH, …   SPEC    nothing
-//   statement, in an explicit transaction
-//   writes with rows, as EXEC             SPEC    SAVEPOINT … RELEASE
-//   anything else                         SPEC    nothing
-//
-// A connection has at most one statement between Begin and Finish; beginning another resets it.
+// A connection: what it refuses to prepare, what SQLite's errors become, and what its statements share: the transaction, the
+// budget, a worker. How they run is in statement.h. Knows SQLite and the VFS; does not know N-API, Raft or clients.
 #pragma once
 
 #include <atomic>
@@ -35,29 +15,11 @@
 #include "sql_memory.h"
 #include "sqlite3.h"
 #include "sqlite_vfs.h"
+#include "statement.h"
 #include "statement_costs.h"
 #include "tuple.h"
 
 namespace engine {
-
-class Connection;
-
-enum class Outcome : int {
-  kDone = 0,
-  kRow = 1,         // EXEC: it yielded a row and was undone
-  kPart = 2,        // rows: there are more
-  kOverBudget = 3,  // it held the thread for too long and was undone; may be started again on a worker
-  kError = 4,       // see Connection::error()
-};
-
-enum class Use { kExecute, kRows };
-
-// What SQL can ask a connection about its writes.
-struct Past {
-  int64_t last_insert_rowid = 0;
-  int64_t changes = 0;
-  int64_t total_changes = 0;
-};
 
 struct Error {
   int code = 0;  // SQLite's extended code
@@ -83,96 +45,6 @@ class LoopTurn {
  private:
   const std::function<void()> ask_for_end_;
   Duration spent_ = Duration::zero();
-};
-
-// Loop thread, except Run.
-class Statement {
- public:
-  Statement(std::shared_ptr<Connection> connection, sqlite3_stmt* handle, uint32_t kind);
-  ~Statement();
-  Statement(const Statement&) = delete;
-  Statement& operator=(const Statement&) = delete;
-
-  bool is_read_only() const { return read_only_; }
-  bool is_vacuum() const;
-  // Running it again does what its text would: no EXPLAIN, and no PRAGMA, some of which act when they are prepared.
-  bool is_cacheable() const;
-  // Uses what only its connection has: another one would do something else.
-  bool depends_on_connection() const;
-  const char* sql() const { return sqlite3_sql(handle_); }
-  // INSERT, UPDATE and DELETE: what SQLite counts changes for.
-  bool changes_rows() const;
-  int parameter_count() const { return parameter_count_; }
-  int column_count() const { return sqlite3_column_count(handle_); }
-  // Of its text, its program and the values that are bound. Not while its connection is busy.
-  int MemoryBytes() const { return sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_MEMUSED, 0); }
-  // Likely to run long: goes through rows, also in a trigger, builds an index, or was slow the last time. For writes that may
-  // not be interrupted, and for everything when the loop has had enough.
-  bool PrefersWorker();
-  // A read, too, of a virtual table in a transaction that has written: FTS5 may first write what it has kept in memory.
-  bool MayWrite();
-  // Goes through all pages of a table or an index in one step, which looks at no budget, and the database is large: DROP,
-  // DELETE without a condition, SELECT count(*).
-  bool HasLongStep();
-  bool may_have_long_step() const;  // worth asking
-
-  // SQLITE_OK, tuple::kMalformed or SQLite's code. Resets the statement first.
-  int Bind(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip, uint32_t* values);
-
-  // Inline: Begin, Run and Finish in one.
-  Outcome Execute();
-  // The next batch, a whole ROWS message, is in connection->rows(). `batch_bytes` counts from the second batch on.
-  Outcome Rows(size_t batch_bytes);
-
-  bool Begin(Use use, bool on_worker);  // false: failed, see Connection::error()
-  Outcome Run(bool on_worker, size_t batch_bytes);
-  Outcome End(Outcome outcome);  // worker, after Run: commits or rolls back what is around it
-  Outcome Finish(Outcome outcome);
-  bool is_active() const { return active_; }
-  bool is_transaction() const;  // BEGIN, COMMIT and the like: go to a worker if the transaction is large
-  bool is_boundary() const;     // one of those, and not about a savepoint
-
-  // Ends it early: a read stops; a write that has begun to yield rows is complete and commits.
-  Outcome Reset();
-  // Right after a run of which nobody is told, because it is made once more: only that one counts.
-  void TakeBackRun();
-  void Finalize();
-  bool is_finalized() const { return handle_ == nullptr; }
-  Connection* connection() const { return connection_.get(); }
-
- private:
-  friend class Connection;
-  enum class Around { kNothing, kSnapshot, kWrite, kSavepoint };
-
-  void CloseAround(Outcome* outcome);
-  void CountCost(Outcome outcome);
-  Outcome RunExecute();
-  Outcome RunRows(size_t batch_bytes);
-  Outcome Fail();  // takes SQLite's error and resets
-  bool ReadsCommitted() const;
-  int LookAtProgram();
-
-  std::shared_ptr<Connection> connection_;
-  sqlite3_stmt* handle_;
-  const uint32_t kind_;
-  bool read_only_ = false;
-  int parameter_count_ = 0;
-  int program_ = 0;  // what LookAtProgram found
-  int program_version_ = -1;
-  bool has_large_values_ = false;  // are bound: they go when it has ended, for it may be kept for long
-  bool was_slow_ = false;  // over the budget, the last time it ran without one
-  uint64_t shape_ = 0;     // 0: not asked for yet
-  // Of the run in progress.
-  StatementCosts::Part part_;  // not counted yet
-  bool active_ = false;
-  bool rows_left_ = false;  // a batch has gone out: it cannot be undone any more
-  bool keeps_changes_ = false;  // it has failed by OR FAIL
-  Use use_ = Use::kExecute;
-  Around around_ = Around::kNothing;
-  bool worker_commits_ = false;
-  Past past_;  // before it began
-  tuple::Columns columns_;
-  int columns_version_ = -1;  // how often SQLite had prepared it again when columns_ was loaded
 };
 
 // Adds to a new connection what the application brings to SQL. Empty, or what is wrong.
@@ -201,7 +73,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   int64_t ValueBytes() const;
   static constexpr size_t kResultBytes = 16;
   void WriteResult(uint8_t* out) const;  // last_insert_rowid, int64 · changes, uint64 (RESULT, client-protocol §6)
-  Past past() const;
+  Past past() const { return {sqlite3_last_insert_rowid(db_), sqlite3_changes64(db_), sqlite3_total_changes64(db_)}; }
   // As if it had done these writes. Not while busy.
   void set_past(const Past& past);
   // As if it had run this statement of a shared connection. By an older schema CREATE … IF NOT EXISTS would take the write lock
@@ -247,6 +119,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
 
  private:
   friend class Statement;
+  static constexpr const char* kTouch = "SELECT 1 FROM sqlite_schema LIMIT 1";
+  static constexpr const char* kFailedRead = "disk I/O error";
+
   Connection() = default;
   int Step(sqlite3_stmt* handle);  // of BEGIN and the like: to the end
   int Control(sqlite3_stmt** cached, const char* sql);

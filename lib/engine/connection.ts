@@ -3,7 +3,7 @@
  * The one place where native error codes become exceptions or outcomes.
  *
  * Knows which calls exist and what they mean for the caller. Does not know Raft, turns of writers or sockets. The rules
- * of views and transactions are in native/connection.h. In short: a connection has one statement in progress at most;
+ * of views and transactions are in native/statement.h. In short: a connection has one statement in progress at most;
  * a read-only statement outside a transaction sees the committed view, everything else the speculative one; after any
  * outcome, an error too (`INSERT OR FAIL`), SQLite may have committed, so `Database.takeCaptured` is asked each time.
  */

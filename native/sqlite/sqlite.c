@@ -108,7 +108,7 @@ int dqlite_with_short_values(sqlite3* db, int bytes_max, void (*run)(void*), voi
 }
 
 // substr(x, y) takes the longest value that there may be for the length that it was not given. On our loop that is a small
-// number (connection.cc), and substr('abc', -100000) would be empty.
+// number (statement.cc), and substr('abc', -100000) would be empty.
 static void SubstrWithoutLength(sqlite3_context* context, int count, sqlite3_value** values) {
   int* const limit = &sqlite3_context_db_handle(context)->aLimit[SQLITE_LIMIT_LENGTH];
   const int limited = *limit;

@@ -476,7 +476,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'commits what came before a rowid of a wrong type',
-    file: 'connection.cc',
+    file: 'statement.cc',
     replace: 'dqlite_keeps_changes(handle_) != 0',
     by: 'dqlite_keeps_changes(handle_) != 0 || code == SQLITE_MISMATCH',
     tool: 'fuzz',
