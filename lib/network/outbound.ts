@@ -105,6 +105,8 @@ export class Outbound {
   #unansweredSince: number | undefined
   /** When we sent something that TCP may not have brought there. */
   #unacknowledgedSince: number | undefined
+  /** When the peer last made a connection to us. */
+  #peerCameAtMs = -Infinity
 
   constructor(address: string, options: OutboundOptions) {
     this.address = address
@@ -152,6 +154,21 @@ export class Outbound {
   /** The peer said something, so our connection to it is worth keeping. */
   heard(): void {
     this.#unansweredSince = undefined
+  }
+
+  /**
+   * The peer has made a new connection, as it does when we seem silent. That we hear it does not show that it hears us, and a proxy
+   * acknowledges also what it passes on to nobody. So ours is made anew, too, unless one of the two was young: or each new
+   * connection would cause the next.
+   */
+  onPeerConnected(): void {
+    const state = this.#state
+    const nowMs = performance.now()
+    const cameBeforeMs = this.#peerCameAtMs
+    this.#peerCameAtMs = nowMs
+    if (state.name !== 'connected' || this.#snapshot !== undefined || state.socket.writableNeedDrain) return
+    const youngMs = (this.#options.silenceTimeoutMs ?? silenceTimeoutMsDefault) / 2
+    if (nowMs - Math.max(state.since, cameBeforeMs) > youngMs) this.#replaceConnection(state.socket)
   }
 
   /** What waits here is given up; a message that has begun to leave takes its connection with it. */

@@ -175,6 +175,7 @@ export class Transport {
       socket.destroy()
       return
     }
+    this.#outbound.get(id)?.onPeerConnected()
     // A peer has one connection to us; an older one is what a lost connection left behind.
     this.#inbound.get(id)?.destroy()
     this.#inbound.delete(id)

@@ -368,6 +368,34 @@ test.serial('a peer that takes everything and never answers gets a new connectio
   await server.close()
 })
 
+test.serial('a peer that speaks, and gets nothing of what we say, gets a new connection', async (t) => {
+  // As a proxy that has lost its backend: it takes all, and passes nothing on.
+  const sink = await rawServer((socket) => socket.resume())
+  let dials = 0
+  const a = await member(1n, {
+    silenceTimeoutMs: 200,
+    dial: (address, options) => dial(dials++ === 0 ? sink.address : address, options),
+    onMessage: () => a.transport.send([to(b, vote(2))]),
+  })
+  const b = await member(2n, { silenceTimeoutMs: 200 })
+  t.teardown(() => Promise.all([a.close(), b.close(), sink.close()]).then(() => undefined))
+  const isAnswered = (): boolean => {
+    b.transport.send([to(a, vote(1))])
+    return b.received.length > 0
+  }
+  await t.notThrowsAsync(until(isAnswered, 'an answer'))
+})
+
+test.serial('a connection that is new itself stays when the peer makes a new one', async (t) => {
+  const [a, b] = [await member(1n, { silenceTimeoutMs: 600_000 }), await member(2n, { silenceTimeoutMs: 600_000 })]
+  a.transport.send([to(b, vote(1))])
+  await until(() => b.received.length === 1, 'the first')
+  b.transport.send([to(a, vote(1))])
+  await until(() => a.received.length === 1, 'the second')
+  t.deepEqual([a.dials, b.dials], [1, 1])
+  await Promise.all([a.close(), b.close()])
+})
+
 test.serial('a peer is not taken for silent while it has not got what it is to answer', async (t) => {
   const server = await rawServer((socket) => socket.pause())
   const a = await member(1n, { silenceTimeoutMs: 0 })
