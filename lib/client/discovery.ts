@@ -286,6 +286,8 @@ export class Discovery {
         try {
           const { servers } = await asked.session.request({ type: 'cluster', format: 1n }, 'servers', probe)
           for (const each of servers) if (listed.size < membersMax) listed.add(each.address)
+          // A spare knows nobody. If the address is a load balancer's, a new connection may lead to one who does.
+          if (servers.length === 0) asked.session.close()
           return asked
         } catch (error) {
           asked.session.close()

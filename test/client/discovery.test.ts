@@ -137,6 +137,19 @@ test('so it does when all members that the client has learned of have become sta
   t.is((await db.leader()).address, newcomer.address)
 })
 
+test('a load balancer that has led to a spare, which knows nobody, is dialled again', async (t) => {
+  const [leader, spare] = await twoServers(t)
+  spare.leader = undefined
+  spare.members = []
+  const backends = [spare.address]
+  const client = new Client({
+    addresses: ['balancer:1'],
+    dial: (_, options) => dial(backends.pop() ?? leader.address, options),
+  })
+  t.teardown(() => client.close())
+  t.is((await client.leader()).address, leader.address)
+})
+
 test('at most ten servers are asked at once', async (t) => {
   let dialling = 0
   let most = 0
