@@ -19,7 +19,8 @@ export type Figures = Pick<
   | 'certificate'
   | 'unreached'
   | 'followers'
->
+> &
+  Partial<Pick<NodeMetrics, 'id'>>
 
 export interface Answer {
   readonly address: string
@@ -76,6 +77,9 @@ const standsStill = (figures: Figures | undefined): figures is Figures & { reado
   (figures?.disk === 'good' || figures?.disk === 'slow') && (figures.diskWaitMs ?? 0) >= diskWaitMsMax
 
 const isLeaders = ({ leader, address }: Answer): boolean => leader?.address === address
+/** The name of a member that is gone may lead to another one, which has got its IP address. One of C dqlite does not say who it is. */
+const isFrom = ({ id, address }: Server, answer: Answer): boolean =>
+  answer.address === address && (answer.figures?.id ?? String(id)) === String(id)
 const nameOf = ({ id, address }: Pick<Server, 'id' | 'address'>): string => `${id} (${address})`
 const names = (servers: readonly Server[]): string => servers.map(nameOf).join(', ')
 const keyOf = (servers: readonly Server[]): string =>
@@ -96,7 +100,7 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
   const members = speaking.filter(({ servers }) => servers.length > 0)
   const leaders = speaking.filter(isLeaders)
   const view = chooseView(members, leaders)
-  const answering = (server: Server): Answer | undefined => speaking.find(({ address }) => address === server.address)
+  const answering = (server: Server): Answer | undefined => speaking.find((answer) => isFrom(server, answer))
   const voters = view.filter(({ role }) => role === 'voter')
   const here = voters.flatMap((server): Voter[] => {
     const answer = answering(server)
@@ -349,7 +353,7 @@ function orphansOf(leaders: readonly Answer[], members: readonly Answer[]): read
 function hasMajority({ address, servers }: Answer, speaking: readonly Answer[]): boolean {
   const voters = servers.filter(({ role }) => role === 'voter')
   const following = voters.filter((voter) =>
-    speaking.some((one) => one.address === voter.address && one.leader?.address === address),
+    speaking.some((one) => isFrom(voter, one) && one.leader?.address === address),
   )
   return following.length >= majorityOf(voters.length)
 }
@@ -370,6 +374,7 @@ function saying(server: Server, answers: readonly Answer[]): string {
   const answer = answers.find(({ address }) => address === server.address)
   if (answer === undefined) return 'was not asked'
   if (answer.problem !== undefined) return answer.problem
+  if (!isFrom(server, answer)) return `this address leads to another node, with id ${answer.figures?.id}`
   if (answer.figures?.disk === 'failed') return 'takes no part: its disk has failed'
   if (standsStill(answer.figures))
     return `${isLeaders(answer) ? 'leads, but ' : ''}its disk has stored nothing for ${Math.floor(answer.figures.diskWaitMs / 1000)} s`
@@ -416,7 +421,7 @@ function remarksOf(found: {
   }
   if (leaders.length === 1)
     for (const server of voters) {
-      const answer = speaking.find(({ address }) => address === server.address)
+      const answer = speaking.find((one) => isFrom(server, one))
       if (answer !== undefined && answer.leader?.address !== leaders[0]!.address)
         remarks.push(`${server.address} does not hear the leader: it is cut off from it, or has just started`)
     }

@@ -118,7 +118,7 @@ export function reportOf(before: Look | undefined, now: Look): ClusterReport {
     appendMs: isSame ? quantilesBetween(was!.appendDurations, leading!.appendDurations) : undefined,
     statements: isSame && seconds > 0 ? statementsBetween(was!, leading!, seconds) : [],
     members: members.map(({ id, address, role, answers, says }) => {
-      const metrics = metricsOf(now, address)
+      const metrics = answers ? metricsOf(now, address) : undefined
       return {
         id: String(id),
         address,

@@ -246,6 +246,16 @@ test('a survivor is a directory, or what last-entry printed, with or without a n
   await t.throwsAsync(survivorFrom('/nowhere/at/all'), { code: 'DISK_FAILED', message: /nowhere/ })
 })
 
+test('a member at whose address another one answers is missing', (t) => {
+  const given = withFigures(answers(three, [1, 1, 1]), [{ id: '1', state: 'leader' }, { id: '2' }, { id: '2' }])
+  const { verdict, advice, members } = judgeSurvey(given)
+  t.is(verdict, 'degraded')
+  t.regex(advice, /2 of 3 voters answer, missing: 3 \(h3:1\)/)
+  t.like(members[2], { answers: false, says: 'this address leads to another node, with id 2', term: undefined })
+  const alone = withFigures(answers(three, [undefined, '-', undefined]), [{ id: '1' }, {}, { id: '1' }])
+  t.is(judgeSurvey(alone).verdict, 'noMajority')
+})
+
 test('a certificate that is ending is remarked on', (t) => {
   const given = withFigures(answers(three, [1, 1, 1]), [
     { state: 'leader', certificate: { leftMs: 5_000_000, isEnding: false } },
