@@ -341,7 +341,7 @@ export class Membership {
     for (let changes = 0; changes < changesMax && isLeading() && !this.#isStopping(); changes++) {
       const members = await this.#askMembers()
       await this.#write(members)
-      const described = await this.#states(members)
+      const described = await this.#withoutMistaken(members, await this.#states(members))
       const pauseMs = isWanting(described) ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
       if (this.#isSettled(described)) {
         this.#fullSinceMs.clear()
@@ -420,9 +420,20 @@ export class Membership {
       states.map(async (state, i) => {
         if (state.metadata === undefined) return state
         const call = { address: members[i]!.address, ...this.#probe(timeoutMs) }
-        return { ...state, health: await ifAnswered(this.#options.client.metrics(call)) }
+        const health = await ifAnswered(this.#options.client.metrics(call))
+        // The name of a member that is gone may lead to another one, which has got its IP address.
+        const isAnother = health !== undefined && health.id !== String(state.id)
+        return isAnother ? { ...state, metadata: undefined } : { ...state, health }
       }),
     )
+  }
+
+  /** Only metrics say who has answered: they are asked of those who seem to answer us, and do not answer the node. */
+  async #withoutMistaken(members: readonly Server[], states: MemberState[]): Promise<MemberState[]> {
+    const { identity, isSomebodySilent, hears } = this.#options
+    const isDoubtful = ({ id, role, metadata }: MemberState): boolean =>
+      metadata !== undefined && role !== 'spare' && id !== identity.id && !hears(id)
+    return isSomebodySilent() && states.some(isDoubtful) ? this.#withHealth(members, states) : states
   }
 
   /** A disk that is full for a moment, until a snapshot has been given up or a log rotated, costs no vote. */

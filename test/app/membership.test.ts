@@ -18,6 +18,8 @@ const members = (['voter', 'voter', 'voter', 'spare', 'spare'] as const).map((ro
   role,
 }))
 
+const idAt = (address: string | undefined): string => String(members.find((each) => each.address === address)!.id)
+
 const offlineAfterMs = 600_000
 
 /** Of member 1, which leads and wants three voters. */
@@ -195,6 +197,34 @@ test.serial('who leads again does not count a silence from the time before', asy
   t.is(asked[0], '4 voter')
 })
 
+test('a voter at whose address another member answers is replaced, and gets no role again', async (t) => {
+  let known = members.slice(0, 4)
+  let looks = 0
+  const asked: string[] = []
+  const client: Partial<Client> = {
+    members: () => Promise.resolve(known).finally(() => looks++),
+    leader: () => Promise.resolve(members[0]!),
+    describe: () => Promise.resolve({ failureDomain: 0n, weight: 0n }),
+    metrics: ({ address } = {}) =>
+      Promise.resolve({ id: idAt(address).replace('3', '2'), disk: 'good' } as NodeMetrics),
+    assign: (id: ServerId | number, role: Role) => {
+      known = known.map((each) => (each.id === id ? { ...each, role: role as typeof each.role } : each))
+      return Promise.resolve(void asked.push(`${id} ${role}`))
+    },
+  }
+  const membership = membershipOf(client, {
+    dir: temporaryRoot(t),
+    targets: { voters: 3, standbys: 1 },
+    offlineAfterMs: 0,
+    isSomebodySilent: () => known[2]!.role !== 'spare',
+    hears: (id) => id !== 3n,
+  })
+  t.teardown(() => membership.stop())
+  membership.start(() => undefined)
+  await until(() => looks > 8, 'some looks')
+  t.deepEqual(asked, ['4 voter', '3 spare'])
+})
+
 test('nobody is asked for metrics at looks that have nothing to decide, as while one of three voters is away', async (t) => {
   let [looks, asked] = [0, 0]
   const client: Partial<Client> = {
@@ -224,7 +254,7 @@ test.serial('a voter is replaced when its disk has been full at every look for o
     leader: () => Promise.resolve(members[0]!),
     describe: () => Promise.resolve({ failureDomain: 0n, weight: 0n }),
     metrics: ({ address } = {}) =>
-      Promise.resolve({ disk: address === members[2]!.address ? disk : 'good' } as NodeMetrics),
+      Promise.resolve({ id: idAt(address), disk: address === members[2]!.address ? disk : 'good' } as NodeMetrics),
     assign: async (id: ServerId | number, role: Role) => {
       asked.push(`${id} ${role}`)
       known = known.map((each) => (each.id === id ? { ...each, role } : each))
@@ -260,7 +290,7 @@ test.serial(
       leader: () => Promise.resolve(members[0]!),
       describe: ({ address } = {}) =>
         Promise.resolve({ failureDomain: address === members[2]!.address ? 7n : 0n, weight: 0n }),
-      metrics: () => Promise.resolve(health),
+      metrics: ({ address } = {}) => Promise.resolve({ ...health, id: idAt(address) }),
       transfer: (id) => Promise.reject(new DqliteError('TIMEOUT', `${id} did not take over`)),
     }
     const membership = membershipOf(client, {
