@@ -41,10 +41,14 @@ export const headerBytesMax = 4 * 1024 * 1024
 /** Above it C members close the connection; for a snapshot's content too. */
 export const payloadBytesMax = 500 * 1024 * 1024
 
-/** What a peer's stream begins with: the protocol word and CONNECT. There is no answer; messages follow at once. */
-export function encodeConnect(id: ServerId, address: string, crc32?: Crc32): Buffer {
+/**
+ * What a peer's stream begins with: the protocol word and CONNECT. There is no answer; messages follow at once. With `crc32` it
+ * announces checksums, and for whom it is (`to`; 0: it does not say).
+ */
+export function encodeConnect(id: ServerId, address: string, crc32?: Crc32, to: ServerId = 0n): Buffer {
   const connect = Buffer.concat([encodeHandshake(), encodeRequest({ type: 'connect', id, address })])
-  return crc32 === undefined ? connect : Buffer.concat([connect, encodeChecksumOf(crcOf(connect, crc32), crc32)])
+  if (crc32 === undefined) return connect
+  return Buffer.concat([connect, encodeChecksumOf(crcOf(connect, crc32), crc32, addresseeOf(to))])
 }
 
 // ------------------------------------------------------------------------------------------------------ encoding
@@ -186,20 +190,26 @@ class Pieces {
 // CONNECT, TimeoutNow and the content of a snapshot have no such place. Behind them comes a *checksum message*: an
 // AppendEntriesResult of term 0, which everybody ignores, with the CRC-32 of what it follows as last index. The one
 // behind CONNECT says that all others will be there. Without it the sender is C's: its messages have none.
+//
+// Nor does the format say for whom a stream is, and the address of a member that is gone may have become that of another one,
+// of any cluster. So that first checksum message has the lower 52 bits of the receiver's id as its rejected index; or 0.
 const checksumBytes = 4
 const checksumMessageBytes = preambleBytes + 32
 
 const crcOf = (bytes: Uint8Array, crc32: Crc32, seed = 0): number => crc32(bytes, 0, bytes.length, seed)
 
+/** An index must be a safe integer. */
+const addresseeOf = (id: ServerId): number => Number(BigInt.asUintN(52, id))
+
 /** The checksum message for what had this CRC-32. */
-export function encodeChecksumOf(crc: number, crc32: Crc32): Buffer {
-  const message = { type: 'appendEntriesResult', term: 0, rejected: 0, lastLogIndex: crc, features: 0 } as const
+export function encodeChecksumOf(crc: number, crc32: Crc32, addressee = 0): Buffer {
+  const message = { type: 'appendEntriesResult', term: 0, rejected: addressee, lastLogIndex: crc, features: 0 } as const
   const bytes = encodeHeader('appendEntriesResult', 32, (w) => writeAppendEntriesResult(w, message))
   writeHeaderChecksum(bytes, crc32)
   return bytes
 }
 
-const isChecksumOf = (crc: number, { message }: ReceivedMessage): boolean =>
+const isChecksumOf = (crc: number, message: Message): message is AppendEntriesResult =>
   message.type === 'appendEntriesResult' && message.term === 0 && message.lastLogIndex === crc
 
 /** `bytes` begins with the preamble. */
@@ -430,6 +440,8 @@ export interface PeerStreamOptions {
   readonly contentBytesMax?: number
   /** What CONNECT said. With it checksums are looked at, and commands where the sender has none. */
   readonly sender?: { readonly id: ServerId; readonly address: string; readonly crc32: Crc32 }
+  /** Who reads: a stream that says it is for somebody else is refused. */
+  readonly receiver?: ServerId
 }
 
 interface Preamble {
@@ -517,12 +529,23 @@ export class PeerMessageStream {
     const unconfirmed = this.#unconfirmed
     this.#unconfirmed = undefined
     if (unconfirmed !== undefined) {
-      if (!isChecksumOf(unconfirmed.crc, received)) throw damaged(unconfirmed.received?.message.type ?? 'CONNECT')
+      const { message } = received
+      if (!isChecksumOf(unconfirmed.crc, message)) throw damaged(unconfirmed.received?.message.type ?? 'CONNECT')
+      this.#checkAddressee(message.rejected)
       return unconfirmed.received ?? this.#next()
     }
     if (received.message.type !== 'timeoutNow') return received
     this.#unconfirmed = { crc: this.#headerCrc, received }
     return this.#next()
+  }
+
+  #checkAddressee(addressee: number): void {
+    const { receiver } = this.#options
+    if (addressee === 0 || receiver === undefined || addressee === addresseeOf(receiver)) return
+    throw malformed(
+      `it is meant for another member, whose address leads to this one (${receiver}): in the cluster of that server correct the ` +
+        'address, or remove that member',
+    )
   }
 
   #read(): ReceivedMessage | undefined {
@@ -652,7 +675,8 @@ export class PeerMessageStream {
   #confirmContent(): undefined {
     if (this.#queue.length < checksumMessageBytes) return
     const received = this.#read()
-    if (received === undefined || !isChecksumOf(this.#contentCrc!, received)) throw damaged('the content of a snapshot')
+    if (received === undefined || !isChecksumOf(this.#contentCrc!, received.message))
+      throw damaged('the content of a snapshot')
     this.#contentCrc = undefined
   }
 }

@@ -44,6 +44,8 @@ export interface ReceivingOptions {
 }
 
 export interface InboundOptions extends ReceivingOptions {
+  /** Our own. */
+  readonly id: ServerId
   /** Asked before each chunk. False: the connection ends. */
   readonly isAdmitted: () => boolean
   readonly onBytes: () => void
@@ -72,6 +74,7 @@ export class Inbound {
       headerBytesMax,
       payloadBytesMax,
       sender: { id, address, crc32: options.crc32 },
+      receiver: options.id,
     })
     this.closed = whenClosed(peer.socket)
   }
@@ -86,6 +89,10 @@ export class Inbound {
     this.#receive(rest)
     socket.on('data', (chunk) => this.#receive(chunk))
     if (this.#content === undefined) socket.resume()
+  }
+
+  get isDestroyed(): boolean {
+    return this.#peer.socket.destroyed
   }
 
   destroy(): void {

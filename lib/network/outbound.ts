@@ -58,6 +58,8 @@ export interface SendingOptions {
 }
 
 export interface OutboundOptions extends SendingOptions {
+  /** Who is meant: whoever else has got the address refuses the stream. */
+  readonly to: ServerId
   /** A message was lost. May be called from within `queue` and `flush`. */
   readonly onLost: () => void
   /** Nobody listens at the peer's address any more. */
@@ -302,7 +304,7 @@ export class Outbound {
     socket.resume()
     if (socket.destroyed) return
     socket.cork()
-    socket.write(encodeConnect(this.#options.id, this.#options.address, this.#options.crc32))
+    socket.write(encodeConnect(this.#options.id, this.#options.address, this.#options.crc32, this.#options.to))
     this.#write(socket)
     socket.uncork()
     this.#snapshot?.start(socket)

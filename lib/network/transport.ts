@@ -175,11 +175,6 @@ export class Transport {
       socket.destroy()
       return
     }
-    this.#outbound.get(id)?.onPeerConnected()
-    // A peer has one connection to us; an older one is what a lost connection left behind.
-    this.#inbound.get(id)?.destroy()
-    this.#inbound.delete(id)
-    if (this.#inbound.size >= this.#streamsMax) evictOldest(this.#inbound)
     const inbound: Inbound = new Inbound(peer, {
       ...this.#options,
       onWarning: (text) => this.#warn(id, text),
@@ -192,11 +187,18 @@ export class Transport {
         this.#inbound.set(id, inbound)
       },
     })
-    this.#inbound.set(id, inbound)
     void this.#track(inbound.closed).then(() => {
       if (this.#inbound.get(id) === inbound) this.#inbound.delete(id)
     })
     inbound.start(peer.rest)
+    // One that is meant for another member says so in its first bytes, and must not take the place of the one that is for us.
+    if (inbound.isDestroyed) return
+    this.#outbound.get(id)?.onPeerConnected()
+    // A peer has one connection to us; an older one is what a lost connection left behind.
+    this.#inbound.get(id)?.destroy()
+    this.#inbound.delete(id)
+    if (this.#inbound.size >= this.#streamsMax) evictOldest(this.#inbound)
+    this.#inbound.set(id, inbound)
   }
 
   #admits(peer: PeerConnection): boolean {
@@ -227,6 +229,7 @@ export class Transport {
       if (outbound === undefined && this.#outbound.size >= this.#streamsMax) evictOldest(this.#outbound)
       outbound = new Outbound(address, {
         ...this.#options,
+        to,
         onLost: () => this.#reportUnreachable(to),
         onRefused: () => this.#options.onGone?.(to),
         track: (promise) => void this.#track(promise),

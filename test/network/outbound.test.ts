@@ -29,6 +29,7 @@ async function connected(t: ExecutionContext, options: Partial<OutboundOptions> 
   )
   const outbound = new Outbound(server.address, {
     id: 1n,
+    to: 2n,
     address: 'a',
     crc32,
     sendQueueBytesMax: MiB,

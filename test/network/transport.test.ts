@@ -333,6 +333,20 @@ test.serial('that the process of a peer has ended is known at once, however shor
   await a.close()
 })
 
+test.serial('a stream for a member whose address another one has got is refused, and cuts no other', async (t) => {
+  const [a, b, namesake] = [await member(1n), await member(2n ** 63n + 2n), await member(1n)]
+  t.teardown(() => Promise.all([a.close(), b.close(), namesake.close()]).then(() => undefined))
+  a.transport.send([to(b, vote(1))])
+  await until(() => b.received.length === 1, 'the first')
+  // Of another cluster, whose founder has the same id.
+  namesake.transport.send([to({ id: 2n ** 63n + 3n, address: b.address }, vote(2))])
+  await until(() => b.warnings.length + b.received.length === 2, 'what comes of it')
+  t.regex(b.warnings.join(), /^the connection from server 1 at .* was closed: it is meant for another member/)
+  a.transport.send([to(b, vote(3))])
+  await until(() => b.received.length === 2 || a.dials > 1, 'the second')
+  t.deepEqual([b.received.map(({ message }) => message.term), a.dials], [[1, 3], 1])
+})
+
 test.serial('that nobody listens is also known from an error of another realm, as under Jest', async (t) => {
   const refusal = runInNewContext('Object.assign(new Error("refused"), { code: "ECONNREFUSED" })') as Error
   const gone: ServerId[] = []
