@@ -190,6 +190,14 @@ napi_value Size(const Call& call) {
   });
 }
 
+// links(fd). How many names the file has.
+napi_value Links(const Call& call) {
+  return ThreadsOf(call)->Run([fd = IntOf(call, 0)] {
+    struct stat status;
+    return fstat(fd, &status) == 0 ? static_cast<int64_t>(status.st_nlink) : -1;
+  });
+}
+
 // ftruncate(fd, bytes)
 napi_value Truncate(const Call& call) {
   return ThreadsOf(call)->Run([fd = IntOf(call, 0), bytes = OffsetOf(call, 1)] { return ftruncate(fd, bytes); });
@@ -231,6 +239,7 @@ void InitFiles(Napi::Env env, Napi::Object exports) {
   AddFunction(files, "fsync", Export<Sync<fsync>>, threads);
   AddFunction(files, "fdatasync", Export<Sync<fdatasync>>, threads);
   AddFunction(files, "size", Export<Size>, threads);
+  AddFunction(files, "links", Export<Links>, threads);
   AddFunction(files, "ftruncate", Export<Truncate>, threads);
   AddFunction(files, "fallocate", Export<Allocate>, threads);
   AddFunction(files, "uncache", Export<Uncache>, threads);

@@ -11,6 +11,7 @@ import type { DiskState } from '../codec/node-metrics.js'
 import { DqliteError } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
+import { isMissing } from '../storage/disk.js'
 
 /** So many times in a row, or once for so many times as long. */
 const lateMax = 3
@@ -231,9 +232,11 @@ export function diskFailure(error: unknown, dir: string): DqliteError {
   if (!(error instanceof DqliteError))
     return new DqliteError('DISK_FAILED', `the node stops taking part: ${String(error)}`, { cause: error })
   if (error.code !== 'DISK_FAILED') return error
+  const remedy = isMissing(error.cause)
+    ? `: files of ${dir} were removed or moved while it ran. If it was only renamed, start the node on it`
+    : `; nothing is acknowledged that its disk does not hold. Look at the disk of ${dir} (dmesg, smartctl); when it works start the node again`
   const text =
-    `${error.message}. This node takes no part any more; nothing is acknowledged that its disk does not hold. ` +
-    `Look at the disk of ${dir} (dmesg, smartctl); when it works start the node again, otherwise ` +
+    `${error.message}. This node takes no part any more${remedy}, otherwise ` +
     'remove this member and add one with a new id and an empty directory'
   return new DqliteError('DISK_FAILED', text, { cause: error })
 }

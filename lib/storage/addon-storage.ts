@@ -37,6 +37,8 @@ export interface NativeFiles {
   fsync(fd: number): Promise<number>
   fdatasync(fd: number): Promise<number>
   size(fd: number): Promise<number>
+  /** How many names the file has. */
+  links(fd: number): Promise<number>
   ftruncate(fd: number, bytes: number): Promise<number>
   /** `zeroes`: what the file holds there becomes zero. */
   fallocate(fd: number, bytes: number, zeroes: boolean): Promise<number>

@@ -67,6 +67,8 @@ export interface Disk {
   open(path: string, mode: 'read' | 'write' | 'create'): Promise<DiskFile>
   rename(from: string, to: string): Promise<void>
   unlink(path: string): Promise<void>
+  /** Where there are hard links: whether the file has one, or may have. Never rejects. */
+  hasOtherNames?(path: string): Promise<boolean>
   /** Creates the file if it is missing. `undefined`: somebody else holds the lock. */
   lock(path: string): Promise<DiskLock | undefined>
   /** Whether somebody holds the lock now. Creates nothing; who asks for the lock in this very moment is refused. */
@@ -220,6 +222,12 @@ const lockRetryMs = 10
 /** Nobody is told when a descriptor is free again. */
 const descriptorRetryMs = 20
 
+/**
+ * A file that somebody has removed takes writes like any other, and no start finds them. The first write after this long asks
+ * whether its file still has a name: it costs a way to a thread and back.
+ */
+const nameLookPauseMs = 1000
+
 const { files } = storageAddon
 const { O_RDONLY, O_WRONLY, O_RDWR, O_CREAT, O_EXCL, O_DIRECT } = fs.constants
 const openFlags = { read: O_RDONLY, write: O_RDWR, create: O_WRONLY | O_CREAT | O_EXCL }
@@ -299,6 +307,7 @@ class NodeAppendWriter implements AppendWriter {
   readonly #flags: number
   readonly #open: OpenFile
   #done: ((result: number) => void) | undefined
+  #lookedAtMs = -Infinity
 
   constructor(open: (onDone: (result: number) => void) => NativeLogWriter, flags: number, openFile: OpenFile) {
     this.#native = open((result) => this.#onDone(result))
@@ -319,9 +328,17 @@ class NodeAppendWriter implements AppendWriter {
   }
 
   write(file: DiskFile, bytes: Buffer, length: number, position: number, done: (result: number) => void): void {
-    const refused = this.#native.write((file as NodeFile).fd, bytes, length, position)
-    if (refused === 0) this.#done = done
+    const { fd } = file as NodeFile
+    const refused = this.#native.write(fd, bytes, length, position)
+    if (refused === 0) this.#done = this.#withLookIfDue(fd, done)
     else setImmediate(done, refused)
+  }
+
+  #withLookIfDue(fd: number, done: (result: number) => void): (result: number) => void {
+    const nowMs = performance.now()
+    if (nowMs - this.#lookedAtMs < nameLookPauseMs) return done
+    this.#lookedAtMs = nowMs
+    return (result) => void files.links(fd).then((links) => done(links === 0 ? -osConstants.errno.ENOENT : result))
   }
 
   #onDone(result: number): void {
@@ -412,6 +429,14 @@ export class NodeDisk implements Disk {
 
   async unlink(file: string): Promise<void> {
     checked(await files.unlink(file), 'unlink', file)
+  }
+
+  async hasOtherNames(file: string): Promise<boolean> {
+    const handle = await this.open(file, 'read').catch(() => undefined)
+    if (handle === undefined) return true
+    const links = await files.links(handle.fd)
+    await Promise.allSettled([handle.close()])
+    return links !== 1
   }
 
   async lock(file: string): Promise<DiskLock | undefined> {

@@ -47,7 +47,8 @@ export class UsedFiles {
 
   /**
    * Takes files out of their names, in order. Durable when resolved; then `isFree` says which of them nobody reads any
-   * more: those may be written again. The others keep their content for who has them open, and only lose their name.
+   * more: those may be written again. The others keep their content for who has them open, and only lose their name. So does
+   * one that has another name: it is part of a copy by hard links.
    */
   async put(files: readonly string[], isFree: (file: string) => boolean): Promise<void> {
     if (files.length === 0) return
@@ -62,7 +63,8 @@ export class UsedFiles {
     } finally {
       if (renamed.length > 0) await disk.syncDirectory(dir)
       for (const { from, to } of renamed)
-        if (!isFree(from)) await this.#remove(to)
+        if (!isFree(from) || (disk.hasOtherNames !== undefined && (await disk.hasOtherNames(to))))
+          await this.#remove(to)
         else if (this.#kept.length < filesMax) this.#kept.push(to)
         else this.#surplus.push(to)
     }

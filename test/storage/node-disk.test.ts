@@ -6,12 +6,15 @@ import path from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { Worker } from 'node:worker_threads'
 import test, { type ExecutionContext } from 'ava'
+import { diskFailure } from '../../lib/node/disk-health.js'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
 import { NodeDisk, blockBytes, isNoRoom, logWriterMethods } from '../../lib/storage/disk.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { isAllZero } from '../../lib/storage/segment.js'
+import { UsedFiles } from '../../lib/storage/used-files.js'
 import { configuration, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { inChunks, noLog, snapshotContent } from '../support/snapshot-content.js'
+import { until } from '../support/wire.js'
 
 function scratch(t: ExecutionContext): string {
   const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-storage-'))
@@ -258,6 +261,30 @@ test('places beyond 4 GiB are written and read', async (t) => {
   t.is(await file.size(), far + 3)
   t.is(await file.read(back.subarray(1), far), 3)
   t.is(back.toString(), '-far--')
+})
+
+test('what is written to a log whose directory was removed is not durable', async (t) => {
+  const dir = scratch(t)
+  const opened = await openDataDirectory({ ...options, dir })
+  t.teardown(() => opened.close())
+  // The last of those that are prepared.
+  await until(() => fs.existsSync(path.join(dir, 'open-2')))
+  fs.rmSync(dir, { recursive: true })
+  const error = await t.throwsAsync(opened.log.append(entriesBetween(1, 1)), { code: 'DISK_FAILED' })
+  t.regex(diskFailure(error, dir).message, /^cannot write to open-1: ENOENT.*removed or moved/)
+})
+
+test('an old file that is also part of a copy by hard links is neither written again nor cut', async (t) => {
+  const dir = scratch(t)
+  const [linked, own, copy] = [path.join(dir, 'linked'), path.join(dir, 'own'), path.join(dir, 'copy')]
+  for (const file of [linked, own]) fs.writeFileSync(file, file)
+  fs.linkSync(linked, copy)
+  const used = new UsedFiles({ disk: new NodeDisk(), dir, kind: 'old', filesMax: 2, onWarning: (text) => t.fail(text) })
+  await used.put([linked, own], () => true)
+  t.is(fs.readFileSync(used.take()!, 'utf8'), own)
+  t.is(used.take(), undefined)
+  await used.close()
+  t.like(fs.statSync(copy), { nlink: 1, size: linked.length })
 })
 
 test('a process may exit with a write in flight', (t) => {
