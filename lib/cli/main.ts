@@ -373,10 +373,12 @@ function usageLine({ code, message }: CommanderError): string {
 
 endOnSignalsAsFirstProcess()
 process.stderr.on('error', () => undefined) // nobody is left to be told
+/** A member does not need to be heard: it serves, and stops, though its output has no reader or no room. */
+const isMember = (): boolean => /^dqlite (?:serve|demo)$/.test(asked().name)
 let hasOutputFailed = false
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
-  // Nobody reads on: `dqlite … | head`. A member does not need to be heard; others end as by SIGPIPE, with work undone.
-  if (error.code === 'EPIPE' && /^dqlite (?:serve|demo)$/.test(asked().name)) return
+  if (isMember()) return
+  // Nobody reads on: `dqlite … | head`. It ends as by SIGPIPE, with work undone.
   if (error.code === 'EPIPE') process.exitCode ??= 141
   else {
     if (!hasOutputFailed) process.stderr.write(`dqlite: the output cannot be written: ${error.message}\n`)
@@ -398,6 +400,6 @@ try {
   }
 }
 // An output that could not be written is heard of in a later turn. After Ctrl-C nobody waits for a reader that rests.
-if (process.exitCode !== 130) await new Promise((resolve) => process.stdout.write('', resolve))
+if (process.exitCode !== 130 && !isMember()) await new Promise((resolve) => process.stdout.write('', resolve))
 // A node that has stopped leaves nothing behind that could keep the process; what a dependency leaves must not either.
 process.exit()

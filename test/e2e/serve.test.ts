@@ -3,9 +3,20 @@
  * runs is tested elsewhere.
  */
 import test, { type ExecutionContext } from 'ava'
-import { type ChildProcess, spawn } from 'node:child_process'
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  constants,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  readdirSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
 import net from 'node:net'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
@@ -58,6 +69,14 @@ async function freeAddress(): Promise<string> {
   return `127.0.0.1:${port}`
 }
 
+/** As that to a collector of logs that stands still. */
+function fullPipe(name: string): number {
+  execFileSync('mkfifo', [name])
+  const pipe = openSync(name, constants.O_RDWR | constants.O_NONBLOCK)
+  writeSync(pipe, Buffer.alloc(4 * 1024 * 1024)) // takes what fits
+  return pipe
+}
+
 /** Ends with status 1 after one line on standard error that matches, and nothing on standard output. */
 async function refuses(t: ExecutionContext, run: Run, words: RegExp): Promise<void> {
   const { status, stdout, stderr } = await run.ended
@@ -80,6 +99,22 @@ test('a member lives on when nobody reads what it says any more', async (t) => {
   run.child.kill('SIGTERM')
   t.is((await run.ended).status, 0)
 })
+
+for (const [what, open] of Object.entries({ 'a full disk': () => openSync('/dev/full', 'w'), 'a full pipe': fullPipe }))
+  test(`a member whose output goes to ${what} serves, and ends on SIGTERM`, async (t) => {
+    const address = await freeAddress()
+    const dir = temporaryDirectory(t)
+    const output = open(path.join(dir, 'pipe'))
+    t.teardown(() => closeSync(output))
+    const args = ['serve', '--id', '1', '--address', address, '--dir', path.join(dir, 'data')]
+    const child = spawn(process.execPath, [cli, ...args], { stdio: ['pipe', output, 'ignore'] })
+    t.teardown(() => child.kill('SIGKILL'))
+    const ended = once(child, 'close')
+    await using client = await connect({ addresses: [address], database: 'app', timeoutMs: 30_000 })
+    await client.exec('CREATE TABLE t (a)')
+    child.kill('SIGTERM')
+    t.deepEqual(await ended, [0, null])
+  })
 
 test('it says where it listens, and ends with status 0 on SIGTERM', async (t) => {
   const address = await freeAddress()
