@@ -425,6 +425,7 @@ export class App extends EventEmitter<AppEvents> {
           members: () => this.#membership.members.map(({ address }) => address),
         },
         ...(options.database !== undefined && { searches: this.#searches }),
+        credentials: this.node.credentials,
         onClosed: () => this.#forget(client, options.database),
       },
     )

@@ -3,6 +3,7 @@
  */
 import { DqliteError } from '../errors.js'
 import { checkLogger, type Logger } from '../logger.js'
+import type { Credentials } from '../network/credentials.js'
 import { parseAddress } from '../network/dial.js'
 import { checkedFlag, refuseUnknown, type ClientLimits, type TlsOptions } from '../options.js'
 import type { ServerId } from '../raft/types.js'
@@ -62,6 +63,8 @@ export interface InternalOptions {
   readonly neighbour?: Neighbour
   /** Shared with the other databases of an app. */
   readonly searches?: SearchLine
+  /** Of the option `tls`, read already: its files may be half replaced just now. */
+  readonly credentials?: Credentials | undefined
   /**
    * What a PRAGMA sets stays for later calls, as at a connection of one's own. Default false: its session is closed after
    * the call, or after the transaction.

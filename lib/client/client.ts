@@ -115,7 +115,7 @@ export class Client extends Calls {
     const { tls } = options
     const dial = options.dial === undefined ? dialTcp : checkedDial(options.dial)
     const onWarning = (text: string): void => this.#log?.write('warn', {}, text)
-    const credentials = tls === undefined ? undefined : new Credentials(tls, { onWarning })
+    const credentials = tls === undefined ? undefined : (internal.credentials ?? new Credentials(tls, { onWarning }))
     // Said at once: whoever is there could not be told from others.
     if (credentials !== undefined) for (const address of addresses) credentials.nameOf(address)
     this.#credentials = credentials

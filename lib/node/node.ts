@@ -444,6 +444,14 @@ export class Node {
     this.#credentials.reload()
   }
 
+  /**
+   * For the clients of an app, which show the same certificate.
+   * @internal
+   */
+  get credentials(): Credentials | undefined {
+    return this.#credentials
+  }
+
   /** Anew with each look. A node that has failed or is closed is a follower. */
   get status(): NodeStatus {
     return {

@@ -1,6 +1,7 @@
 /** Apps over the application's own HTTPS server, and with TLS of their own. */
 import https from 'node:https'
 import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
 import type { AddressInfo, Socket } from 'node:net'
 import path from 'node:path'
 import test from 'ava'
@@ -81,4 +82,14 @@ test('members and their databases speak TLS with each other', async (t) => {
   t.is(apps[0]!.members.length, 2)
   await using stranger = new Client({ addresses, database: 't', timeoutMs: 500 })
   await t.throwsAsync(stranger.query('SELECT v FROM k'), { code: 'NO_LEADER' })
+})
+
+test('while the files of tls are half replaced a database is opened with what was read before', async (t) => {
+  const root = temporaryRoot(t)
+  const tls = { cert: path.join(root, 'cert'), key: path.join(root, 'key'), ca: cert }
+  writeFileSync(tls.cert, cert)
+  writeFileSync(tls.key, key)
+  const { apps } = await openApps(t, 2, { tls })
+  writeFileSync(tls.key, '')
+  t.deepEqual(await apps[1]!.db('late').query('SELECT 1 AS one'), [{ one: 1 }])
 })
