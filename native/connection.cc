@@ -242,6 +242,7 @@ bool Connection::ShallEnd() {
 }
 
 void Connection::SetError(int code) {
+  const sql_memory::Charge* const charge = sql_memory::CurrentCharge();
   if (vfs::Vfs::TakeTooBig(db_)) {
     SetError(SQLITE_TOOBIG, kFailedTooBig);
   } else if (vfs::Vfs::TakeDeleteRefused(db_)) {
@@ -250,6 +251,10 @@ void Connection::SetError(int code) {
     // A container whose root is read-only. Not as an error of the disk: after one of those clients doubt what has happened.
     SetError(SQLITE_ERROR, "the statement needs a temporary file, and the node can write neither /var/tmp nor /tmp: give it "
                            "a directory in SQLITE_TMPDIR");
+  } else if (code == SQLITE_FULL && charge != nullptr && charge->lacked_room()) {
+    // SQLite's words alone send the operator to the data directory, where there is room.
+    SetError(code, "database or disk is full: no room for a temporary file of the statement; free some in the temporary "
+                   "directory, or name another in SQLITE_TMPDIR");
   } else if (!FailIfUnreadable(code)) {
     SetError(code, sqlite3_errmsg(db_));
   }

@@ -55,6 +55,11 @@ struct Books {
     return true;
   }
 
+  static int Noted(int rc) {
+    if (rc == SQLITE_FULL && current != nullptr) current->lacked_room_ = true;
+    return rc;
+  }
+
   static bool Take(Account* account, int64_t bytes) {
     const int64_t now = account->bytes.fetch_add(bytes, kRelaxed) + bytes;
     if (now <= kOwnBytes) return true;
@@ -153,7 +158,7 @@ struct TemporaryFile {
   }
 
   static int Write(sqlite3_file* file, const void* data, int count, sqlite3_int64 offset) {
-    return Of(file)->Reach(offset + count) ? Of(file)->host->xWrite(file, data, count, offset) : kRefused;
+    return Of(file)->Reach(offset + count) ? Books::Noted(Of(file)->host->xWrite(file, data, count, offset)) : kRefused;
   }
   static int Truncate(sqlite3_file* file, sqlite3_int64 length) {
     const int rc = Of(file)->host->xTruncate(file, length);

@@ -48,6 +48,8 @@ class Charge {
 
   // SQLite does without some of what it is refused: then its call succeeds.
   Refusal refusal() const { return refusal_; }
+  // The system had none for a temporary file.
+  bool lacked_room() const { return lacked_room_; }
 
  private:
   friend struct Books;
@@ -56,6 +58,7 @@ class Charge {
   const int64_t bytes_before_;
   Charge* const outer_;
   Refusal refusal_ = Refusal::kNone;
+  bool lacked_room_ = false;
 };
 
 // For a thread that does a part of another's call, which waits meanwhile. nullptr: none.

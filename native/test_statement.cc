@@ -269,6 +269,26 @@ TEST(WithoutADirectoryForTemporaryFilesAStatementSaysSo) {
   CHECK(Exec(*connection, "CREATE TEMP TABLE copy AS SELECT a FROM t") == "");
 }
 
+TEST(WithoutRoomForATemporaryFileAStatementSaysWhichDiskIsFull) {
+  TestNode node;
+  auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE TABLE t AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) "
+                          "SELECT zeroblob(9000) AS a FROM c") == "");
+  node.Commit();
+  sqlite3_vfs* const host = sqlite3_vfs_find("unix");
+  ssize_t (*const refuse)(int, const void*, size_t, off_t) = [](int, const void*, size_t, off_t) -> ssize_t {
+    errno = ENOSPC;
+    return -1;
+  };
+  // SQLite is compiled with one of them.
+  const auto calls = {"pwrite", "pwrite64"};
+  for (const char* call : calls) host->xSetSystemCall(host, call, reinterpret_cast<sqlite3_syscall_ptr>(refuse));
+  const std::string said = Exec(*connection, "CREATE INDEX i ON t (a)");
+  for (const char* call : calls) host->xSetSystemCall(host, call, nullptr);
+  CHECK(said.ends_with("SQLITE_TMPDIR") && connection->error().code == SQLITE_FULL);
+  CHECK(Exec(*connection, "CREATE INDEX i ON t (a)") == "");
+}
+
 // ------------------------------------------------------------------------------------------------- views
 
 TEST(ReadsSeeWhatIsPublishedWritesSeeAll) {
