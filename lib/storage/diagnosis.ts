@@ -227,12 +227,17 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       advice: `${refusal?.message ?? 'It cannot be read'}. Start that version here.`,
       repair: undefined,
     }
-  if (refusal.code !== 'DATA_CORRUPT')
+  if (refusal.code !== 'DATA_CORRUPT') {
+    const remedy =
+      (refusal.cause as NodeJS.ErrnoException | undefined)?.code === 'EACCES'
+        ? 'This user may not, which says nothing of damage: all files must belong to the user of the node (chown -R). Ask again as that one.'
+        : 'Look at the disk first; then ask again.'
     return {
       verdict: 'unreadable',
-      advice: `A file cannot be read: ${asSentence(refusal.message)} Look at the disk first; then ask again.`,
+      advice: `A file cannot be read: ${asSentence(refusal.message)} ${remedy}`,
       repair: undefined,
     }
+  }
   const plan = planRefetch(found, names, owner.id, owner.members)
   if (!('because' in plan))
     return {

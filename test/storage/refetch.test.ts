@@ -1,4 +1,5 @@
 /** A directory with a hole: what is set aside, what is remembered of it, and when that is refused. */
+import { constants } from 'node:os'
 import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { closedSegmentName, decodeCatchUp, encodeCatchUp } from '../../lib/codec/data-directory.js'
@@ -6,6 +7,7 @@ import { configurationBytes, encodeConfiguration } from '../../lib/codec/log-ent
 import type { Configuration, ConfigurationEntry, Entry, EntryId, Role } from '../../lib/raft/types.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { diagnoseDirectory, repairDirectory, type DirectoryVerdict } from '../../lib/storage/diagnosis.js'
+import { systemError } from '../../lib/storage/disk.js'
 import { type Examination, examineDirectory } from '../../lib/storage/examine.js'
 import { lastEntry, recover } from '../../lib/storage/offline.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
@@ -115,6 +117,18 @@ test('a damaged segment: the log is set aside, and where it ended is remembered 
     t.is(last.restored.forgotten, undefined)
     await last.close()
   }
+})
+
+test('files of another user, as after a start by root, do not send the operator to the disk', async (t) => {
+  const { disk } = await written()
+  const openFile = disk.open.bind(disk)
+  disk.open = (name, mode) =>
+    name === file(closed(disk)[0]!)
+      ? Promise.reject(systemError(constants.errno.EACCES, 'open', name))
+      : openFile(name, mode)
+  const { verdict, advice } = await diagnoseDirectory(dir, { disk })
+  t.is(verdict, 'unreadable')
+  t.regex(advice, /chown -R/)
 })
 
 test('damage in an open segment, before its last write, is fetched from the others too', async (t) => {
