@@ -1,5 +1,6 @@
 // Tests of connections and statements: what is refused, what a statement leaves behind, and which view it sees.
 // client-protocol §7.4–7.6, §10.
+#include <cerrno>
 #include <cstdio>
 #include <cstring>
 #include <thread>
