@@ -307,9 +307,15 @@ class NodeAppendWriter implements AppendWriter {
   readonly #flags: number
   readonly #open: OpenFile
   #done: ((result: number) => void) | undefined
-  #lookedAtMs = -Infinity
+  #nextLookMs: number
 
-  constructor(open: (onDone: (result: number) => void) => NativeLogWriter, flags: number, openFile: OpenFile) {
+  constructor(
+    open: (onDone: (result: number) => void) => NativeLogWriter,
+    flags: number,
+    openFile: OpenFile,
+    countsNames: boolean,
+  ) {
+    this.#nextLookMs = countsNames ? -Infinity : Infinity
     this.#native = open((result) => this.#onDone(result))
     this.#flags = flags
     this.#open = openFile
@@ -336,8 +342,8 @@ class NodeAppendWriter implements AppendWriter {
 
   #withLookIfDue(fd: number, done: (result: number) => void): (result: number) => void {
     const nowMs = performance.now()
-    if (nowMs - this.#lookedAtMs < nameLookPauseMs) return done
-    this.#lookedAtMs = nowMs
+    if (nowMs < this.#nextLookMs) return done
+    this.#nextLookMs = nowMs + nameLookPauseMs
     return (result) => void files.links(fd).then((links) => done(links === 0 ? -osConstants.errno.ENOENT : result))
   }
 
@@ -487,10 +493,13 @@ export class NodeDisk implements Disk {
       try {
         const file = await NodeFile.open(probe, flags | O_CREAT | O_EXCL)
         try {
+          // A file system in user space may say of every file that it has no name.
+          const countsNames = (await files.links(file.fd)) > 0
           writer = new NodeAppendWriter(
             (onDone) => new storageAddon.LogWriter(file.fd, this.#forced, block, onDone),
             flags,
             this.#openFile,
+            countsNames,
           )
         } finally {
           await file.close()
@@ -512,6 +521,7 @@ export class NodeDisk implements Disk {
       (onDone) => new storageAddon.LogWriter(-1, 'thread', block, onDone),
       O_WRONLY,
       this.#openFile,
+      false,
     )
   }
 
