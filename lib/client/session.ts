@@ -445,13 +445,18 @@ export class Session {
     this.#deadline?.unlisten()
     this.#deadline = undefined
     if (this.#failure) return
-    try {
-      if (this.#messages.next()) throw unaskedFor
-    } catch (cause) {
-      this.#fail(this.#badResponse('bytes that nobody asked for', cause))
-      return
-    }
-    if (this.#socket.isPaused()) this.#socket.resume() // only a flowing socket notices its end
+    const unasked = this.#take()
+    if (unasked) this.#onUnasked(unasked)
+    else if (this.#socket.isPaused()) this.#socket.resume() // only a flowing socket notices its end
+  }
+
+  /** A member of ours that stops refuses the next request before it has come. */
+  #onUnasked(message: RawMessage | undefined): void {
+    this.close(
+      message?.type === responseCodes.failure
+        ? new DqliteError('CONNECTION_LOST', `${this.address} closed the connection`)
+        : this.#badResponse('bytes that nobody asked for'),
+    )
   }
 
   #encode(request: ClientRequest): Buffer {
@@ -491,7 +496,7 @@ export class Session {
     } else if (this.#isBusy) {
       this.#socket.pause() // the consumer is slower than the server: the rest waits in the kernel
     } else {
-      this.#fail(this.#badResponse('bytes that nobody asked for'))
+      this.#onUnasked(this.#take())
     }
   }
 
@@ -570,12 +575,10 @@ export class Session {
   }
 
   #badResponse(what: string, cause?: unknown): DqliteError {
-    const detail = cause instanceof Error && cause !== unaskedFor ? `: ${cause.message}` : ''
+    const detail = cause instanceof Error ? `: ${cause.message}` : ''
     return new DqliteError('BAD_RESPONSE', `${this.address} sent ${what}${detail}`, { cause })
   }
 }
-
-const unaskedFor = new Error('unasked for')
 
 /** The rows of one query, batch by batch; the session is busy until they are done or cancelled. */
 export class Result {

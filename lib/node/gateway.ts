@@ -122,7 +122,10 @@ export class Gateways {
     )
   }
 
-  /** Ends every connection; resolves when what they had open is closed. Twice is fine. */
+  /**
+   * Ends every connection; resolves when what they had open is closed. Twice is fine. After the driver's stop, which answers the
+   * writes that the addon has run by itself: no gateway knows of those.
+   */
   async closeAll(): Promise<void> {
     this.#isClosed = true
     clearInterval(this.#timer)
@@ -610,7 +613,15 @@ class Gateway implements Client {
     if (handle !== undefined) this.#closing = handle.close()
   }
 
+  /**
+   * A request may be on its way, and a mere end of the connection would leave its client in doubt whether it has run. So it is
+   * answered beforehand; who has asked nothing finds that before the end.
+   */
   close(): Promise<void> {
+    if (!this.#isClosed && !this.#isBusy && this.handle !== undefined) {
+      this.#out.push(encodeResponse.failure(errorKinds.NOT_LEADER.wire, 'server is shutting down'))
+      this.#flush()
+    }
     this.#onGone()
     this.#socket.destroy() // of one that was hung up
     return this.#closing

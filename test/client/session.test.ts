@@ -122,6 +122,20 @@ test('rows that do not decode: BAD_RESPONSE', async (t) => {
   t.is((await db.query('SELECT a')).length, 1)
 })
 
+test('the refusal by which a member that stops ends a connection is told as that end', async (t) => {
+  const farewell = encodeResponse.failure(10250, 'server is shutting down')
+  const server = await fakeServer(t, (_request, connection, sql) =>
+    sql === 'LAST' ? connection.send(Buffer.concat([encodeResponse.result(1n, 1), farewell])) : undefined,
+  )
+  const db = clientOf(t, [server], { transactionRunsMax: 1 })
+  const error = await failure(
+    t,
+    db.transaction((tx) => tx.exec('LAST')),
+  )
+  t.regex(error.message, /closed the connection; nothing was sent/)
+  t.true(error.retryable)
+})
+
 test('bytes that nobody asked for end the session, not a later call', async (t) => {
   const server = await fakeServer(t, (_request, connection, sql) => {
     if (sql === 'TWICE') return connection.send(encodeResponse.result(1n, 1), encodeResponse.result(2n, 2))

@@ -1154,6 +1154,8 @@ test('closing all gateways ends connections in every state', async (t) => {
   await server.gateways.closeAll()
   t.is(server.engine.find('test')!.connections, 0)
   t.is(server.gateways.connections, 0)
+  // Only who waits for no answer is told that what it may have sent has not run.
+  for (const client of [idle, transaction]) t.is(await client.answer(), '10250 server is shutting down')
   for (const client of [idle, transaction, queued, worker]) t.true(await client.closed())
   await streaming.end()
   await server.close()

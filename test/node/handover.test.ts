@@ -1,7 +1,10 @@
 /** How long a leader that closes, or gives up its vote, waits for its successor. */
+import type { Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import type { Client } from '../../lib/client/client.js'
+import type { DqliteError } from '../../lib/errors.js'
+import { dial } from '../../lib/network/dial.js'
 import type { Node } from '../../lib/node/node.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
@@ -72,4 +75,32 @@ test('a leader that closes while it removes itself sees that through, and has a 
   disk.goOn()
   await t.notThrowsAsync(Promise.all([changed, closed]))
   await until(() => others.some(({ status }) => status.state === 'leader'))
+})
+
+test('a write that is on its way while its leader closes goes on with the next one', async (t) => {
+  const nodes = await startNodes(t, 3, () => ({ limits }))
+  const sockets: Socket[] = []
+  const client = clientOf(t, [nodes[0]!], {
+    dial: async (...how) => sockets[sockets.push(await dial(...how)) - 1]!,
+  })
+  await client.exec('CREATE TABLE a (n)')
+  for (const socket of sockets) socket.cork()
+  await Promise.all([client.exec('INSERT INTO a VALUES (1)'), nodes[0]!.close()])
+  t.deepEqual([...(await client.query('SELECT n FROM a'))], [{ n: 1 }])
+})
+
+test('one that the addon has run by itself is not said to be undone when its leader closes', async (t) => {
+  const disk = new StoppingDisk()
+  const [node] = (await startNodes(t, 1, () => ({ disk }))) as [Node]
+  const client = clientOf(t, [node])
+  await client.exec('CREATE TABLE a (n)')
+  const write = (): Promise<unknown> => client.exec('INSERT INTO a VALUES (?)', [1])
+  for (let i = 0; i < 3; i++) await write()
+  disk.isStopped = true
+  const written = t.throwsAsync<DqliteError>(write())
+  await until(() => disk.waiting === 1)
+  const closed = node.close()
+  const error = await written.finally(() => disk.goOn())
+  await closed
+  t.like(error, { code: 'LEADERSHIP_LOST', outcome: 'unknown' })
 })
