@@ -349,6 +349,7 @@ export class App extends EventEmitter<AppEvents> {
     refuseUnknown('ready', options, callOptionNames)
     const { timeoutMs = Infinity, signal } = options
     const deadline = new Deadline({ timeoutMs, signals: [signal], what: 'joining the cluster' })
+    if (timeoutMs === Infinity) deadline.pause() // no timer is longer than 25 days
     try {
       await deadline.race(this.#ready)
     } catch (error) {

@@ -715,3 +715,13 @@ test.serial('what has happened while an app opened is told before what happens n
   await Promise.resolve().then(replay.arguments[0])
   t.deepEqual(changes, ['voter', 'spare'])
 })
+
+test.serial('without a limit the wait for being ready outlasts the longest timer', async (t) => {
+  const [address, nobody] = (await freeAddresses(2)) as [string, string]
+  const app = await openApp(t, { dir: temporaryRoot(t), address, cluster: [nobody] })
+  mock.timers.enable({ apis: ['setTimeout'] })
+  const ready = app.ready()
+  mock.timers.tick(2 ** 31)
+  mock.timers.reset()
+  await Promise.all([t.throwsAsync(ready, { code: 'CLOSED' }), app.close()])
+})
