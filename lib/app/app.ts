@@ -424,6 +424,10 @@ export class App extends EventEmitter<AppEvents> {
           connect: () => this.node.connectLocally(),
           leader: () => this.#followed,
           members: () => this.#membership.members.map(({ address }) => address),
+          known: () => {
+            const known = [...this.members, ...this.#membership.members]
+            return known.length === 0 ? [] : [...known, { id: this.id, address: this.address }]
+          },
         },
         ...(options.database !== undefined && { searches: this.#searches }),
         credentials: this.node.credentials,

@@ -43,6 +43,8 @@ export interface Neighbour {
   leader(): string | undefined
   /** Addresses of the members that it knows of: a spare follows nobody, and those of the start may be gone. */
   members(): readonly string[]
+  /** Itself and all whom it has known as members, lately or by its log; none while it is new. */
+  known?(): readonly Pick<Member, 'id' | 'address'>[]
 }
 
 const probesMax = 10
@@ -260,11 +262,26 @@ export class Discovery {
     const session = known?.isUsable === true ? known : await this.connectTo(address, deadline)
     try {
       const server = await session.request({ type: 'leader' }, 'server', deadline)
+      if (server.address === address) await this.#checkIsOurs(server, session, deadline)
       return { session, leader: server.address === '' ? undefined : server.address }
     } catch (error) {
       session.close()
       throw error
     }
+  }
+
+  /**
+   * The address of a member that is gone may lead to another cluster, and nothing on the wire says which one answers. But a leader
+   * of ours has some member that the neighbour knows of. Ids alone would not tell: all founders have the same.
+   */
+  async #checkIsOurs(leader: Pick<Member, 'id' | 'address'>, session: Session, deadline: Deadline): Promise<void> {
+    const known = this.#options.neighbour?.known?.() ?? []
+    const isKnown = (one: typeof leader): boolean =>
+      known.some(({ id, address }) => id === one.id && address === one.address)
+    if (known.length === 0 || isKnown(leader)) return
+    const { servers } = await session.request({ type: 'cluster', format: 1n }, 'servers', deadline)
+    if (!servers.some(isKnown))
+      throw new DqliteError('NO_LEADER', 'leads another cluster, of which this member knows nobody')
   }
 
   /**

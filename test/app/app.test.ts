@@ -330,6 +330,22 @@ test('a copy of a directory does not take the place of its member while that run
   t.is((await first.cluster.members()).find(({ id }) => id === second.id)?.address, elsewhere!)
 })
 
+test('without a leader of its own an app does not write to another cluster that has got an address of its', async (t) => {
+  const [{ apps }, other] = await Promise.all([openApps(t, 3, { handoverMs: 1 }), openApps(t, 1)])
+  await allSee(apps, 'voter,voter,voter')
+  const [first, alone, gone] = apps as [App, App, App]
+  await Promise.all([first, gone].map((app) => app.node.close()))
+  await until(() => alone.node.status.leader === undefined, 'nobody leads')
+  await other.apps[0]!.close()
+  const stranger = await openApp(t, { dir: other.apps[0]!.dir, address: gone.address })
+  await stranger.ready()
+
+  await t.throwsAsync(alone.db('t').exec('CREATE TABLE k (v)', [], { timeoutMs: 2000 }), {
+    code: 'NO_LEADER',
+    message: new RegExp(`${gone.address}: leads another cluster`),
+  })
+})
+
 test('a voter that is elected under an address which the cluster does not have yet is found, and tells it', async (t) => {
   const { apps } = await openApps(t, 3, { handoverMs: 1 })
   await allSee(apps, 'voter,voter,voter')
