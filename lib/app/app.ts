@@ -236,7 +236,7 @@ export class App extends EventEmitter<AppEvents> {
   /**
    * Resolves when connections are accepted; being taken into the cluster goes on behind it, see `ready`. Rejects as
    * `Node.start` does, with BAD_OPTION or DATA_CORRUPT about the identity, and with DIRECTORY_LOCKED if `address` is new
-   * and this member still answers at its old one.
+   * and this member, which is not the only one, still answers at its old one.
    */
   static async open(options: AppOptions): Promise<App> {
     const limits = check(options)
@@ -260,8 +260,7 @@ export class App extends EventEmitter<AppEvents> {
       address,
     }
     const seen = await files.readMembers(dir)
-    if (known !== undefined && known.address !== address && !wasOnlyMember(known.id, seen))
-      await checkHasLeft(dir, known, address, options)
+    if (known !== undefined && known.address !== address) await checkHasLeft(dir, known, seen, { ...options, address })
     let app: App | undefined
     // What happens before there is an app is told when somebody can listen, and nothing before it.
     const early: (() => void)[] = []
@@ -651,16 +650,22 @@ function checkIsNobodys(dir: string, node: Node, { id, address }: files.Identity
 async function checkHasLeft(
   dir: string,
   was: files.Identity,
-  address: string,
-  { dial, tls }: AppOptions,
+  seen: readonly Server[],
+  { address, dial, tls }: AppOptions & { readonly address: string },
 ): Promise<void> {
+  if (wasOnlyMember(was.id, seen)) return // it has nobody to mislead
   await using client = new Client({
     addresses: [address], // the old one may be of another grammar: then it does not answer
     ...(dial !== undefined && { dial }),
     ...(tls !== undefined && { tls }),
   })
-  const there = await ifAnswered(client.metrics({ address: was.address, timeoutMs: probeTimeoutMs }))
-  if (there?.id !== String(was.id)) return
+  const call = { address: was.address, timeoutMs: probeTimeoutMs }
+  if ((await ifAnswered(client.metrics(call)))?.id !== String(was.id)) return
+  // The founder of any cluster has this id.
+  if (was.id === files.founderId) {
+    const members = (await ifAnswered(client.members(call))) ?? []
+    if (!members.some(({ id }) => id !== was.id && seen.some((each) => each.id === id))) return
+  }
   throw new DqliteError(
     'DIRECTORY_LOCKED',
     `member ${was.id} still runs at ${was.address}: ${dir} is its directory, or a copy that would take its place. To move it, ` +

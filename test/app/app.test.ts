@@ -330,6 +330,17 @@ test('a copy of a directory does not take the place of its member while that run
   t.is((await first.cluster.members()).find(({ id }) => id === second.id)?.address, elsewhere!)
 })
 
+test('a founder is told from that of another cluster, who has the same id, by its members', async (t) => {
+  const { apps, root } = await openApps(t, 2)
+  const [founder] = apps as [App]
+  await until(() => readFileSync(path.join(founder.dir, 'cluster.yaml'), 'utf8').includes(apps[1]!.address), 'its list')
+  const [address] = (await freeAddresses(1)) as [string]
+  await t.throwsAsync(openApp(t, { dir: founder.dir, address }), { message: /^member \d+ still runs at / })
+  await founder.close()
+  await openApp(t, { dir: path.join(root, 'stranger'), address: founder.address })
+  await t.notThrowsAsync(openApp(t, { dir: founder.dir, address }))
+})
+
 test('without a leader of its own an app does not write to another cluster that has got an address of its', async (t) => {
   const [{ apps }, other] = await Promise.all([openApps(t, 3, { handoverMs: 1 }), openApps(t, 1)])
   await allSee(apps, 'voter,voter,voter')
