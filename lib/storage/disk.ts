@@ -344,7 +344,9 @@ class NodeAppendWriter implements AppendWriter {
     const nowMs = performance.now()
     if (nowMs < this.#nextLookMs) return done
     this.#nextLookMs = nowMs + nameLookPauseMs
-    return (result) => void files.links(fd).then((links) => done(links === 0 ? -osConstants.errno.ENOENT : result))
+    // No promise in a worker thread that is being ended.
+    return (result) =>
+      void Promise.resolve(files.links(fd)).then((links) => done(links === 0 ? -osConstants.errno.ENOENT : result))
   }
 
   #onDone(result: number): void {
