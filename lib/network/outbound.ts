@@ -161,7 +161,7 @@ export class Outbound {
   /**
    * The peer has made a new connection, as it does when we seem silent. That we hear it does not show that it hears us, and a proxy
    * acknowledges also what it passes on to nobody. So ours is made anew, too, unless one of the two was young: or each new
-   * connection would cause the next.
+   * connection would cause the next. The price: while we cannot dial, a stream that still worked is lost.
    */
   onPeerConnected(): void {
     const state = this.#state

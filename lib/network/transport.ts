@@ -180,9 +180,9 @@ export class Transport {
       onWarning: (text) => this.#warn(id, text),
       isAdmitted: () => this.#admits(peer),
       onBytes: () => {
+        if (this.#inbound.get(id) !== inbound) return
         this.#outbound.get(id)?.heard()
         // To the end of the map, as in `#reach`.
-        if (this.#inbound.get(id) !== inbound) return
         this.#inbound.delete(id)
         this.#inbound.set(id, inbound)
       },
@@ -193,6 +193,7 @@ export class Transport {
     inbound.start(peer.rest)
     // One that is meant for another member says so in its first bytes, and must not take the place of the one that is for us.
     if (inbound.isDestroyed) return
+    this.#outbound.get(id)?.heard()
     this.#outbound.get(id)?.onPeerConnected()
     // A peer has one connection to us; an older one is what a lost connection left behind.
     this.#inbound.get(id)?.destroy()

@@ -347,6 +347,19 @@ test.serial('a stream for a member whose address another one has got is refused,
   t.deepEqual([b.received.map(({ message }) => message.term), a.dials], [[1, 3], 1])
 })
 
+test.serial('who is refused so does not count as an answer of its namesake', async (t) => {
+  const sink = await rawServer((socket) => socket.resume())
+  const b = await member(2n, { silenceTimeoutMs: 200 })
+  t.teardown(() => Promise.all([b.close(), sink.close()]).then(() => undefined))
+  for (let round = 0; round < 100 && b.dials < 2; round++) {
+    b.transport.send([to({ id: 1n, address: sink.address }, vote(1))])
+    const namesake = await connectTo(b.address)
+    namesake.resume().write(encodeConnect(1n, 'x:1', crc32, 3n))
+    await Promise.all([closed(namesake), new Promise((resolve) => setTimeout(resolve, 20))])
+  }
+  t.is(b.dials, 2)
+})
+
 test.serial('that nobody listens is also known from an error of another realm, as under Jest', async (t) => {
   const refusal = runInNewContext('Object.assign(new Error("refused"), { code: "ECONNREFUSED" })') as Error
   const gone: ServerId[] = []
