@@ -197,7 +197,7 @@ export class Session {
     }
   }
 
-  /** Two requests in one write; their answers in order, a FAILURE as the error that it stands for. */
+  /** Two requests in one write; their answers in order, a FAILURE as the error that it stands for. Thrown: "not leader" for the first. */
   async requests<First extends ResponseType, Second extends ResponseType>(
     requests: readonly [ClientRequest, ClientRequest],
     expected: readonly [First, Second],
@@ -209,6 +209,8 @@ export class Session {
     )
     try {
       const first = this.#expectOrFailure(await this.#receive(), expected[0])
+      // A member that stops says this once for both: to wait for more would turn it into an unknown outcome.
+      if (first instanceof DqliteError && this.hasRefusedWhole(first)) throw this.#fail(first)
       return [first, this.#expectOrFailure(await this.#receive(), expected[1])]
     } finally {
       this.#end()
@@ -521,6 +523,12 @@ export class Session {
         const message = this.#messages.next()
         if (!message || this.#skippable === 0) return message
         this.#skippable--
+        // FINALIZE needs no leader: so says only a member that stops, and it runs nothing that came behind.
+        const refusal = message.type === responseCodes.failure ? decodeResponse(message) : undefined
+        if (this.#hasBatch && refusal?.type === 'failure' && refusal.code === errorKinds.NOT_LEADER.wire) {
+          this.#fail(errorFromWire(refusal.code, refusal.message))
+          return undefined
+        }
       }
     } catch (cause) {
       if (cause instanceof MessageTooLong && cause.bodyBytes <= announcedBytesMax)

@@ -618,7 +618,7 @@ class Gateway implements Client {
    * answered beforehand; who has asked nothing finds that before the end.
    */
   close(): Promise<void> {
-    if (!this.#isClosed && !this.#isBusy && this.handle !== undefined) {
+    if (!this.#isClosed && !this.#isBusy) {
       this.#out.push(encodeResponse.failure(errorKinds.NOT_LEADER.wire, 'server is shutting down'))
       this.#flush()
     }

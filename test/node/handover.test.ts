@@ -2,7 +2,7 @@
 import type { Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import type { Client } from '../../lib/client/client.js'
+import { Client } from '../../lib/client/client.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
 import type { Node } from '../../lib/node/node.js'
@@ -89,7 +89,62 @@ test('a write that is on its way while its leader closes goes on with the next o
   t.deepEqual([...(await client.query('SELECT n FROM a'))], [{ n: 1 }])
 })
 
-test('one that the addon has run by itself is not said to be undone when its leader closes', async (t) => {
+/** What `act` sends after `hold` does not arrive: it crosses the end of its connection. */
+async function crossing(
+  t: ExecutionContext,
+  act: (client: Client, hold: () => void) => Promise<unknown>,
+  hasDatabase = true,
+): Promise<Client> {
+  const nodes = await startNodes(t, 3, () => ({ limits }))
+  const other = clientOf(t, nodes)
+  await other.exec('CREATE TABLE a (n)')
+  const sockets: Socket[] = []
+  const client = new Client({
+    addresses: [nodes[0]!.address],
+    ...(hasDatabase && { database: 'app' }),
+    dial: async (...how) => sockets[sockets.push(await dial(...how)) - 1]!,
+  })
+  t.teardown(() => client.close())
+  await client.members()
+  let closed: Promise<void> | undefined
+  await act(client, () => {
+    if (closed === undefined) for (const socket of sockets) socket.cork()
+    closed ??= nodes[0]!.close()
+  })
+  await closed
+  return other
+}
+
+test('so does a COMMIT that travels with the FINALIZE of a closed statement', async (t) => {
+  const other = await crossing(t, (client, hold) =>
+    client.transaction(async (tx) => {
+      const statement = await tx.prepare('INSERT INTO a VALUES (1)')
+      await statement.exec()
+      await statement.close()
+      hold()
+    }),
+  )
+  t.deepEqual([...(await other.query('SELECT n FROM a'))], [{ n: 1 }])
+})
+
+test('so does a text with a transaction in it, which a ROLLBACK follows', async (t) => {
+  const other = await crossing(t, (client, hold) => {
+    hold()
+    return client.exec('BEGIN; INSERT INTO a VALUES (1); COMMIT')
+  })
+  t.deepEqual([...(await other.query('SELECT n FROM a'))], [{ n: 1 }])
+})
+
+test('so does a change of members, on a connection without a database', async (t) => {
+  const add = (client: Client, hold: () => void): Promise<void> => {
+    hold()
+    return client.add({ id: 9, address: '127.0.0.1:9', role: 'spare' })
+  }
+  const other = await crossing(t, add, false)
+  t.is((await other.members()).length, 4)
+})
+
+test('a write that the addon has run by itself is not said to be undone when its leader closes', async (t) => {
   const disk = new StoppingDisk()
   const [node] = (await startNodes(t, 1, () => ({ disk }))) as [Node]
   const client = clientOf(t, [node])
