@@ -517,6 +517,7 @@ export class Node {
     this.#stopWatchingCertificate?.()
     await this.#handOver()
     await this.#listener.close()
+    await this.#driver.finishAlone(this.#handoverMs)
     await this.#driver.stop()
     await this.#gateways.closeAll()
     await this.#executor.close()
@@ -527,10 +528,14 @@ export class Node {
     this.#reporter.stopped()
   }
 
+  get #handoverMs(): number {
+    return Math.min(this.#limits.electionTimeoutMs, handoverMsMax)
+  }
+
   /** Clients that are at work are told where to go before their connections end. */
   async #handOver(): Promise<void> {
     const wasLeader = this.#driver.isLeader || this.#driver.isTransferring
-    await this.#driver.handOver(Math.min(this.#limits.electionTimeoutMs, handoverMsMax))
+    await this.#driver.handOver(this.#handoverMs)
     if (wasLeader && !this.#driver.isLeader && this.#gateways.connections > 0)
       await new Promise((resolve) => setTimeout(resolve, farewellMs))
   }

@@ -50,6 +50,7 @@ export class Pipeline {
   /** By ascending index. */
   #held: { readonly index: Index; readonly release: Release }[] = []
   #roomWaiters: (() => void)[] = []
+  #isShut = false
 
   constructor(limits: PipelineLimits) {
     this.#limits = limits
@@ -65,8 +66,19 @@ export class Pipeline {
 
   /** New writers wait. */
   get isFull(): boolean {
+    if (this.#isShut) return true
     const { pipelineEntriesMax, pipelineBytesMax } = this.#limits
     return this.#uncommitted.length >= pipelineEntriesMax || this.#uncommittedBytes >= pipelineBytesMax
+  }
+
+  /** Of the newest entry that is not committed. */
+  get lastIndex(): Index | undefined {
+    return this.#uncommitted.at(-1)?.index
+  }
+
+  /** There is no room any more, for good: the node stops. */
+  shut(): void {
+    this.#isShut = true
   }
 
   /** What is gathered should not wait for the end of the turn. */

@@ -381,6 +381,28 @@ export class RaftDriver implements Replicator {
     return this.#succession.beforeStop(timeoutMs)
   }
 
+  /**
+   * Just before `stop`. The only voter has no successor for whom it would commit what is in its log: it does so here, for
+   * `timeoutMs` at most. New writers wait meanwhile, and `stop` refuses them.
+   */
+  async finishAlone(timeoutMs: number): Promise<void> {
+    if (!this.isLeader || this.#raft.leaseUntil !== Infinity) return
+    const pipeline = this.#pipeline
+    pipeline.shut()
+    let timer: NodeJS.Timeout | undefined
+    await new Promise<void>((resolve) => {
+      timer = setTimeout(resolve, timeoutMs)
+      // A transaction that had its turn already may be added.
+      const look: Release = (error) => {
+        const { lastIndex } = pipeline
+        if (error !== undefined || lastIndex === undefined) resolve()
+        else pipeline.hold(lastIndex, look)
+      }
+      look(undefined)
+    })
+    clearTimeout(timer)
+  }
+
   /** Itself by the address that it has, as its followers name it: at one that it had, which the configuration may list, is nobody. */
   leader(): { readonly id: ServerId; readonly address: string } | undefined {
     if (this.#failure !== undefined) return undefined

@@ -1,6 +1,6 @@
 /** How long a leader that closes, or gives up its vote, waits for its successor. */
 import type { Socket } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Client } from '../../lib/client/client.js'
 import type { DqliteError } from '../../lib/errors.js'
@@ -158,4 +158,25 @@ test('a write that the addon has run by itself is not said to be undone when its
   const error = await written.finally(() => disk.goOn())
   await closed
   t.like(error, { code: 'LEADERSHIP_LOST', outcome: 'unknown' })
+})
+
+test('the only voter commits what is in its log before it closes, and begins nothing more', async (t) => {
+  const disk = new StoppingDisk()
+  const [node] = (await startNodes(t, 1, () => ({ disk, limits }))) as [Node]
+  t.teardown(() => disk.goOn())
+  const client = clientOf(t, [node])
+  await client.exec('CREATE TABLE a (n)')
+  const other = await clientOf(t, [node]).connect()
+  disk.isStopped = true
+  const written = client.exec('INSERT INTO a VALUES (1)')
+  await until(() => disk.waiting === 1)
+  const { lastIndex } = node.status
+  const closed = node.close()
+  await nextTurn()
+  other.exec('INSERT INTO a VALUES (2)').catch(() => undefined) // it looks for a leader until the test ends
+  await Promise.race([written, until(() => node.metrics().writersQueued === 1)])
+  disk.goOn()
+  t.like(await written, { changes: 1 })
+  await closed
+  t.is(node.status.lastIndex, lastIndex)
 })
