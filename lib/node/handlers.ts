@@ -246,6 +246,7 @@ export class Handlers {
     else handle.querySql(client, request.sql, body, request.params, request.schema)
   }
 
+  /** Never "not leader": our client takes that for the last word of a member that stops (`Gateway.close`). */
   #finalize(client: Client, databaseId: number, statementId: number): void {
     const handle = this.#openHandle(client, databaseId === 0)
     if (handle === undefined) return

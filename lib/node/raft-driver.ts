@@ -386,7 +386,7 @@ export class RaftDriver implements Replicator {
    * `timeoutMs` at most. New writers wait meanwhile, and `stop` refuses them.
    */
   async finishAlone(timeoutMs: number): Promise<void> {
-    if (!this.isLeader || this.#raft.leaseUntil !== Infinity) return
+    if (!this.isLeader || !this.#raft.decidesAlone) return
     const pipeline = this.#pipeline
     pipeline.shut()
     let timer: NodeJS.Timeout | undefined
