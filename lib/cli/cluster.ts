@@ -9,7 +9,7 @@ import type { Member } from '../client/discovery.js'
 import { roles } from '../codec/client-protocol.js'
 import { DqliteError } from '../errors.js'
 import { asLine } from '../logger.js'
-import type { Role } from '../raft/types.js'
+import type { Role, ServerId } from '../raft/types.js'
 import { addressesFrom, clientFromFlags, millisecondsFrom, runOnce } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { memberId } from './flag-values.js'
@@ -109,6 +109,7 @@ export const add = (address: string, flags: AddFlags): Promise<void> =>
     const role = roleFrom(flags.role)
     // Who votes has to catch up first: the leader would try for a minute to reach one that is not there.
     if (role !== 'spare') await answering(client, address, millisecondsFrom(flags.timeout))
+    await withClient(flags, (other) => checkNewcomer(client, other, id, address))
     await client.add({ id, address, role }, limitOf(flags))
     done(flags, { id, address, role }, `${address} is a member now, with id ${id}, as ${role}`)
   })
@@ -152,6 +153,36 @@ async function answering(client: Client, address: string, timeoutMs: number): Pr
   }
 }
 
+/**
+ * A leader takes whom it is told, and nothing on the wire says of which cluster a log is: the entries of two that have the same
+ * index and term pass for the same. `other` asks the node, as a client keeps the members that it hears of. One that does not
+ * answer is not judged, and one of C dqlite does not tell its id.
+ */
+async function checkNewcomer(client: Client, other: Client, id: ServerId, address: string): Promise<void> {
+  const call = { address, timeoutMs: answerMs }
+  const unanswered = (error: unknown): undefined => {
+    if (!(error instanceof DqliteError)) throw error
+  }
+  const [figures, theirs = []] = await Promise.all([
+    other.metrics(call).catch(unanswered),
+    other.members(call).catch(unanswered),
+  ])
+  const ours = theirs.length === 0 ? [] : await client.members()
+  // Who was removed, and comes back, knows some of us.
+  const isOurs = (member: Member): boolean =>
+    ours.some((each) => each.id === member.id && each.address === member.address)
+  if (theirs.length > 0 && !theirs.some(isOurs))
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      `the node at ${address} belongs to another cluster, or is one of its own: of its members (${listOf(theirs)}) none is one here. ` +
+        'To join, it needs an empty directory, and another id than 1, which founds a cluster',
+    )
+  if (figures !== undefined && figures.id !== String(id))
+    throw new DqliteError('BAD_PARAMETER', `the node at ${address} has the id ${figures.id}, not ${id}`)
+}
+
+const listOf = (members: readonly Member[]): string => members.map(({ id, address }) => `${id} (${address})`).join(', ')
+
 /** A new voter may take a minute to catch up, unless somebody says otherwise. */
 const limitOf = ({ timeout }: MembershipFlags): CallOptions =>
   timeout === undefined ? {} : { timeoutMs: millisecondsFrom(timeout) }
@@ -165,7 +196,7 @@ async function find(client: Client, word: string): Promise<Member> {
   const members = await client.members()
   const member = members.find(({ id, address }) => String(id) === word || address === word)
   if (member === undefined) {
-    const known = members.map(({ id, address }) => `${id} (${address})`).join(', ')
+    const known = listOf(members)
     throw new DqliteError(
       'BAD_PARAMETER',
       `no member has the id or address ${JSON.stringify(word)}; the members are ${known}`,

@@ -410,7 +410,8 @@ export class Client extends Calls {
 
   /**
    * Adds a running node as a member, then gives it its role: `voter` by default, after it has caught up. If only the
-   * latter fails it stays a `spare`, the error's `outcome` is `'unknown'`, and `assign` may be tried again.
+   * latter fails it stays a `spare`, the error's `outcome` is `'unknown'`, and `assign` may be tried again. The node is not asked
+   * who it is: it must have this id, and no log of another cluster.
    */
   add(
     server: { readonly id: ServerId | number; readonly address: string; readonly role?: Role },
