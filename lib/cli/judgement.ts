@@ -285,8 +285,14 @@ function noHelp(
   const unheard = voters.filter((voter) => known(voter)?.isHeard === false)
   const heard = voters.filter((voter) => !unheard.includes(voter))
   const lost = heard.filter(({ figures }) => figures?.isCatchingUp === true)
-  const behind = heard.filter((voter) => !lost.includes(voter) && (known(voter)?.state ?? 'replicate') !== 'replicate')
-  return { unheard, lost, behind, isProbed: behind.some((voter) => known(voter)?.state === 'probe') }
+  // One whose committed entries the leader contradicts answers its heartbeats, and takes nothing.
+  const isOfOldTerm = ({ figures }: Voter): boolean => (figures?.lastTerm ?? Infinity) < (leader.figures?.lastTerm ?? 0)
+  const stateOf = (voter: Voter): FollowerMetrics['state'] => {
+    const state = known(voter)?.state ?? 'replicate'
+    return state === 'replicate' && isOfOldTerm(voter) ? 'probe' : state
+  }
+  const behind = heard.filter((voter) => !lost.includes(voter) && stateOf(voter) !== 'replicate')
+  return { unheard, lost, behind, isProbed: behind.some((voter) => stateOf(voter) === 'probe') }
 }
 
 type Known = Voter & { readonly figures: Figures }
@@ -349,11 +355,11 @@ function orphansOf(leaders: readonly Answer[], members: readonly Answer[]): read
   )
 }
 
-/** Of the voters that it knows, most name it. */
-function hasMajority({ address, servers }: Answer, speaking: readonly Answer[]): boolean {
+/** Of the voters that it knows, most name it. It counts itself by its id: a copy of a directory leads under another address. */
+function hasMajority({ address, servers, leader }: Answer, speaking: readonly Answer[]): boolean {
   const voters = servers.filter(({ role }) => role === 'voter')
-  const following = voters.filter((voter) =>
-    speaking.some((one) => isFrom(voter, one) && one.leader?.address === address),
+  const following = voters.filter(
+    (voter) => voter.id === leader?.id || speaking.some((one) => isFrom(voter, one) && one.leader?.address === address),
   )
   return following.length >= majorityOf(voters.length)
 }

@@ -110,6 +110,15 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     /^h1:1 and x:1 each lead a majority.*each acknowledges writes/,
   ],
   [
+    "a copy of the founder's directory that leads under another address",
+    [
+      ...answers(serversOf('voter'), [1]),
+      { address: 'x:1', servers: serversOf('voter'), leader: { id: 1n, address: 'x:1' } },
+    ],
+    'notOneCluster',
+    /^h1:1 and x:1 each lead a majority/,
+  ],
+  [
     'a member that was recovered alone, while the others go on',
     [...answers(serversOf('voter'), [1]), ...answers(three, ['-', 2, 2]).slice(1)],
     'notOneCluster',
@@ -190,6 +199,12 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     withFigures(answers(three, [1, 1, 1]), [third({ state: 'probe', lagEntries: 90 }), {}, undefined]),
     'degraded',
     /not yet taking new entries: 3 \(h3:1\)\. One more that fails stops all writes\. Who takes no new/,
+  ],
+  [
+    'a voter that answers the leader, and takes no entry of its term',
+    withFigures(answers(three, [1, 1, 1]), [{ ...third({}), lastTerm: 4 }, { lastTerm: 4 }, { lastIndex: 101 }]),
+    'degraded',
+    /not yet taking new entries: 3 \(h3:1\)/,
   ],
   [
     'a voter that gets a snapshot while another one is missing',
