@@ -168,7 +168,12 @@ export class Transport {
     // Nobody may speak for us, and 0 is nobody.
     if (this.#closing !== undefined || id === 0n || id === this.#options.id) {
       socket.destroy()
-      if (this.#closing === undefined) this.#warn(id, `a peer announced the impossible id ${id.toString()}`)
+      const why =
+        id === 0n
+          ? 'which nobody has'
+          : 'as this member does: one is a copy, of another cluster, or has a wrong id or address'
+      if (this.#closing === undefined)
+        this.#warn(id, `a peer at ${peer.address} announced the id ${id.toString()}, ${why}`)
       return
     }
     if (!this.#admits(peer)) {

@@ -122,6 +122,11 @@ export interface NodeOptions {
    * @internal
    */
   readonly onEmpty?: (isFounder: boolean) => void
+  /**
+   * The caller tells the cluster of a new address, so that is no cause for a warning.
+   * @internal
+   */
+  readonly mayHaveMoved?: boolean
   /** A sentence about something that went wrong and was dealt with. Default: nothing. */
   readonly onWarning?: (text: string) => void
   /** The node no longer takes part (its disk failed, or a database cannot be applied to). It still answers, until `close()`. */
@@ -298,7 +303,7 @@ export class Node {
       const stateMachine = new StateMachine(engine, limits)
       const pages = keepPages(engine, directory, limits, seams)
       const restored = await bootstrap(directory, checked, options)
-      checkWhose(restored, checked, { dir: options.dir, warn })
+      checkWhose(restored, checked, options, warn)
       if (isWithoutEntries(restored) && restored.term > 0)
         warn(
           `${options.dir} holds no entries, though this member took part in term ${restored.term}: that is right only for one that never got any. ` +
@@ -571,6 +576,7 @@ const optionNames: Readonly<Record<keyof NodeOptions, boolean>> = {
   disk: false,
   seams: false,
   onEmpty: false,
+  mayHaveMoved: false,
   onWarning: true,
   onFailure: true,
   onEvent: true,
@@ -690,11 +696,18 @@ async function bootstrap(
 function checkWhose(
   { entries, snapshot, votedFor, forgotten }: OpenedDirectory['restored'],
   { id, address }: Checked,
-  { dir, warn }: { readonly dir: string; readonly warn: (text: string) => void },
+  { dir, mayHaveMoved }: NodeOptions,
+  warn: (text: string) => void,
 ): void {
   const newest = entries.findLast((entry) => entry.type === 'configuration')
   const { servers } = newest?.configuration ?? snapshot?.configuration ?? { servers: [] }
   const owner = servers.find((server) => server.address === address)
+  const self = servers.find((server) => server.id === id)
+  if (owner === undefined && self !== undefined && mayHaveMoved !== true)
+    warn(
+      `${dir} belongs to a cluster that knows member ${id} as ${self.address}, and this one is started as ${address}: unless that member ` +
+        'has moved, stop it now, as a copy of a directory, or one of another cluster, loses data',
+    )
   if (owner === undefined || owner.id === id) return
   const known = `${dir} belongs to a cluster that knows ${address} as member ${owner.id}`
   // Members may have changed places. Who took the place of one that was removed may not have the log up to there: not yet, then it

@@ -651,7 +651,8 @@ export class RaftDriver implements Replicator {
       this.#hasConflict = true
       if (this.#raft.decidesAlone) return this.#fail(otherCluster(this.#options.directory.dir))
       this.#options.onWarning(
-        `a leader contradicts the committed entry ${conflictIndex}: it belongs to another cluster, or has lost its disk`,
+        `a leader contradicts the committed entry ${conflictIndex}: it belongs to another cluster, has lost its disk, or is an old ` +
+          `member of one that was recovered. Copy ${this.#options.directory.dir} before this member starts again: then that leader may overwrite it`,
       )
     }
     if (this.#isForgetful && this.#raft.forgotten === undefined) this.#remember()

@@ -463,6 +463,7 @@ test.serial('nobody may call himself nobody, or us', async (t) => {
   }
   t.is(a.warnings.length, 2)
   await a.close()
+  t.regex(a.warnings[1]!, /^a peer at x:1 announced the id 1, as this member does: one is a copy/)
 })
 
 test.serial('a stream that does not decode is closed with one warning, and what came before it counts', async (t) => {

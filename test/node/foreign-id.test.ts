@@ -62,6 +62,13 @@ test('the directory of one member is not started as another one, without a word 
   await mistaken.close()
   t.regex(warnings.join('\n'), /as member 2, and this one is started as member 1/)
 
+  // A copy beside its original, or the volume of another cluster's member 2.
+  const [port] = await freePorts(1)
+  const onWarning = (text: string): void => void warnings.push(text)
+  const copy = await Node.start({ id: 2, address: `127.0.0.1:${port}`, dir: path.join(root, '2'), onWarning })
+  await copy.close()
+  t.regex(warnings.join('\n'), new RegExp(`knows member 2 as ${addresses[1]}, and this one is started as .*:${port}`))
+
   const right = await start(2, 2)
   t.is(right.status.servers.length, 2)
   await right.close()
