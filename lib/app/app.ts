@@ -215,6 +215,7 @@ export class App extends EventEmitter<AppEvents> {
       isSomebodySilent: () => node.isSomebodySilent,
       isVoterFull: () => node.isVoterFull,
       hears: (id) => node.hears(id),
+      findStrangers: (signal) => this.#findStrangers(signal),
       declineRoles: (why) => node.declineRoles(this.#failure ?? why),
       onRole: () => this.#tellRole(),
       onWarning: (text) => {
@@ -436,6 +437,20 @@ export class App extends EventEmitter<AppEvents> {
     )
     if (this.#isHeld) void client.hold()
     return client
+  }
+
+  /** By a client of its own: one keeps the members that it hears of. */
+  async #findStrangers(signal: AbortSignal): Promise<string[]> {
+    const named = (this.#options.cluster ?? []).filter((address) => address !== this.address)
+    if (named.length === 0) return []
+    await using client = this.#client({})
+    const isSelf = ({ id, address }: Server): boolean => id === this.id && address === this.address
+    const views = await Promise.all(
+      named.map(
+        async (address) => (await ifAnswered(client.members({ address, signal, timeoutMs: probeTimeoutMs }))) ?? [],
+      ),
+    )
+    return named.filter((_, i) => views[i]!.length > 0 && !views[i]!.some(isSelf))
   }
 
   #forget(client: Client, name: string | undefined): void {

@@ -35,6 +35,8 @@ export interface MembershipOptions {
   readonly isVoterFull: () => boolean
   /** While we lead: this member has a role, and answers the node. */
   readonly hears: (id: ServerId) => boolean
+  /** The addresses of the option `cluster` at which a cluster answers that does not know this member. */
+  readonly findStrangers: (signal: AbortSignal) => Promise<readonly string[]>
   /** Others are to take the member at our address for offline, and why; undefined: not any more. */
   readonly declineRoles: (why: string | undefined) => void
   /** The leader has said which role this member has. */
@@ -213,10 +215,21 @@ export class Membership {
       await this.#write(await this.#askMembers())
       await this.#askLeader()
     }
+    if (isLeading() && this.#members.length === 1) await this.#checkIsMeantAlone()
     if (isLeading()) return this.#adjust()
     this.#silentSinceMs.clear() // who comes and goes from now on, we do not see
     this.#fullSinceMs.clear()
     return rolesAdjustmentMs
+  }
+
+  /** The option `cluster` makes nobody join who has founded a cluster before, or has a copy of a founder's directory. */
+  async #checkIsMeantAlone(): Promise<void> {
+    const { dir, findStrangers } = this.#options
+    for (const address of await findStrangers(this.#stop.signal))
+      this.#warn(
+        `this member is a cluster of its own, and ${address} of option cluster belongs to another one: neither gets what is written ` +
+          `to the other. ${dir} was first opened without that option, or is a copy of one that was. To join, it must be empty: take a backup first`,
+      )
   }
 
   async #askLeader(): Promise<void> {
@@ -269,7 +282,8 @@ export class Membership {
     if (other !== undefined)
       throw new DqliteError(
         'BAD_OPTION',
-        `${address} is the address of member ${other.id}, not of ${id}; remove that member if it is gone for good`,
+        `${address} is the address of member ${other.id}, not of ${id}; remove that member if it is gone for good. ` +
+          "If two members have got each other's directories, stop both and change them back",
       )
     // Another leader does not reach us at the old address, so it has its majority without us.
     if (self?.role === 'voter' && this.#options.isLeading()) await this.#checkOthersSuffice(members)

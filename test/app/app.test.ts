@@ -553,6 +553,19 @@ test('an option that no member can be reached by, or joined by, is refused', asy
   await t.throwsAsync(App.open({ ...quick, dir, address: '127.0.0.1:0' }), { code: 'BAD_OPTION' })
 })
 
+test('a member that has founded a cluster, and is opened with `cluster` later, says that it has not joined', async (t) => {
+  const root = temporaryRoot(t)
+  const [first, second] = (await freeAddresses(2)) as [string, string]
+  await openApp(t, { dir: path.join(root, '1'), address: first })
+  const options = { dir: path.join(root, '2'), address: second }
+  await (await openApp(t, options)).close()
+  const late = await openApp(t, { ...options, cluster: [first, second] })
+  const warnings: string[] = []
+  late.on('warning', (text) => warnings.push(text))
+  await until(() => warnings.length > 0, 'a warning')
+  t.regex(warnings[0]!, new RegExp(`^this member is a cluster of its own, and ${first} of option cluster belongs to`))
+})
+
 test('a member whose address belongs to another one is told so', async (t) => {
   const { apps, addresses, root } = await openApps(t, 2)
   await apps[1]!.close()

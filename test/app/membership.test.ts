@@ -34,6 +34,7 @@ const membershipOf = (client: Partial<Client>, options: Partial<MembershipOption
     isSomebodySilent: () => false,
     isVoterFull: () => false,
     hears: () => false,
+    findStrangers: () => Promise.resolve([]),
     declineRoles: () => undefined,
     onRole: () => undefined,
     onWarning: () => undefined,
