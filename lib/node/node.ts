@@ -703,7 +703,8 @@ function checkWhose(
   const { servers } = newest?.configuration ?? snapshot?.configuration ?? { servers: [] }
   const owner = servers.find((server) => server.address === address)
   const self = servers.find((server) => server.id === id)
-  if (owner === undefined && self !== undefined && mayHaveMoved !== true)
+  // An only member has nobody to mislead, and may take whichever port is free.
+  if (owner === undefined && self !== undefined && servers.length > 1 && mayHaveMoved !== true)
     warn(
       `${dir} belongs to a cluster that knows member ${id} as ${self.address}, and this one is started as ${address}: unless that member ` +
         'has moved, stop it now, as a copy of a directory, or one of another cluster, loses data',
