@@ -229,9 +229,11 @@ export class Discovery {
   }
 
   async #tryAgain(leader: string, deadline: Deadline): Promise<Session | undefined> {
+    // Not by a second timer for the caller's time: either might be first.
+    const givenUp = new AbortController()
     const probe = new Deadline({
-      timeoutMs: Math.min(this.#options.probeTimeoutMs, Math.max(1, deadline.remainingMs)),
-      signals: [this.#closed.signal],
+      timeoutMs: this.#options.probeTimeoutMs,
+      signals: [this.#closed.signal, givenUp.signal],
       what: `asking ${leader} who leads`,
     })
     const asking = this.#ask(leader, probe).finally(() => probe.dispose())
@@ -241,6 +243,7 @@ export class Discovery {
       session.close()
     } catch (error) {
       if (error === deadline.error) {
+        givenUp.abort(unwanted)
         asking.then(
           ({ session }) => {
             session.close()
