@@ -151,6 +151,16 @@ export function errorFromWire(wire: number, message: string): DqliteError {
 /** Of whatever was thrown. */
 export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
 
+/** For a question that may well go unanswered. Undefined: it has failed with an error of ours. */
+export async function ifAnswered<T>(answer: Promise<T>): Promise<T | undefined> {
+  try {
+    return await answer
+  } catch (error) {
+    if (!(error instanceof DqliteError)) throw error
+    return undefined
+  }
+}
+
 /** Between who asked and who noticed: the client, and a query builder. */
 const framesBetween = 10
 

@@ -12,9 +12,9 @@ import type { Duplex } from 'node:stream'
 import { callOptionNames, type CallOptions } from '../client/call-options.js'
 import { Client, type ClientOptions, type SlowCall } from '../client/client.js'
 import { Deadline } from '../client/deadline.js'
-import { SearchLine } from '../client/discovery.js'
+import { isAmong, SearchLine } from '../client/discovery.js'
 import { wasOnlyMember } from '../codec/app-files.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, ifAnswered } from '../errors.js'
 import { checkLogger, Log } from '../logger.js'
 import { withAbsolutePaths } from '../network/credentials.js'
 import { parseAddress, refuseWildcard } from '../network/dial.js'
@@ -24,7 +24,7 @@ import { appLimits, isUint64, nodeLimitNames, refuseUnknown, type AppLimits } fr
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { recover } from '../storage/offline.js'
 import * as files from './identity.js'
-import { ifAnswered, Membership, probeTimeoutMs } from './membership.js'
+import { Membership, probeTimeoutMs } from './membership.js'
 import { leaveOnSignals } from './signals.js'
 
 type FromNode =
@@ -444,13 +444,12 @@ export class App extends EventEmitter<AppEvents> {
     const named = (this.#options.cluster ?? []).filter((address) => address !== this.address)
     if (named.length === 0) return []
     await using client = this.#client({})
-    const isSelf = ({ id, address }: Server): boolean => id === this.id && address === this.address
     const views = await Promise.all(
       named.map(
         async (address) => (await ifAnswered(client.members({ address, signal, timeoutMs: probeTimeoutMs }))) ?? [],
       ),
     )
-    return named.filter((_, i) => views[i]!.length > 0 && !views[i]!.some(isSelf))
+    return named.filter((_, i) => views[i]!.length > 0 && !isAmong(views[i]!, this))
   }
 
   #forget(client: Client, name: string | undefined): void {

@@ -11,7 +11,7 @@ import type { CallOptions } from '../client/call-options.js'
 import type { Client } from '../client/client.js'
 import type { LeaderInfo } from '../client/client-options.js'
 import { AbortReason } from '../client/deadline.js'
-import { DqliteError, messageOf } from '../errors.js'
+import { DqliteError, ifAnswered, messageOf } from '../errors.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { isJoining, markJoining, unmarkJoining, writeMembers, type Identity } from './identity.js'
 import { Placement } from './placement.js'
@@ -58,15 +58,6 @@ const hasRoleText = 'server role is not valid'
 const leadershipPart = 0.25
 /** Changes in a row; then others have their turn, too. */
 const changesMax = 100
-
-export async function ifAnswered<T>(answer: Promise<T>): Promise<T | undefined> {
-  try {
-    return await answer
-  } catch (error) {
-    if (!(error instanceof DqliteError)) throw error
-    return undefined
-  }
-}
 
 export class Membership {
   readonly #options: MembershipOptions

@@ -5,9 +5,9 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { CallOptions } from '../client/calls.js'
 import type { Client } from '../client/client.js'
-import type { Member } from '../client/discovery.js'
+import { isAmong, type Member } from '../client/discovery.js'
 import { roles } from '../codec/client-protocol.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, ifAnswered } from '../errors.js'
 import { asLine } from '../logger.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { addressesFrom, clientFromFlags, millisecondsFrom, runOnce } from './cluster-client.js'
@@ -160,18 +160,10 @@ async function answering(client: Client, address: string, timeoutMs: number): Pr
  */
 async function checkNewcomer(client: Client, other: Client, id: ServerId, address: string): Promise<void> {
   const call = { address, timeoutMs: answerMs }
-  const unanswered = (error: unknown): undefined => {
-    if (!(error instanceof DqliteError)) throw error
-  }
-  const [figures, theirs = []] = await Promise.all([
-    other.metrics(call).catch(unanswered),
-    other.members(call).catch(unanswered),
-  ])
+  const [figures, theirs = []] = await Promise.all([ifAnswered(other.metrics(call)), ifAnswered(other.members(call))])
   const ours = theirs.length === 0 ? [] : await client.members()
   // Who was removed, and comes back, knows some of us.
-  const isOurs = (member: Member): boolean =>
-    ours.some((each) => each.id === member.id && each.address === member.address)
-  if (theirs.length > 0 && !theirs.some(isOurs))
+  if (theirs.length > 0 && !theirs.some((each) => isAmong(ours, each)))
     throw new DqliteError(
       'BAD_PARAMETER',
       `the node at ${address} belongs to another cluster, or is one of its own: of its members (${listOf(theirs)}) none is one here. ` +

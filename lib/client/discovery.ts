@@ -23,6 +23,12 @@ export interface Member {
   readonly role: Role
 }
 
+/** Ids alone would not tell members of two clusters apart: all founders have the same. */
+export const isAmong = (
+  members: readonly Pick<Member, 'id' | 'address'>[],
+  one: Pick<Member, 'id' | 'address'>,
+): boolean => members.some(({ id, address }) => id === one.id && address === one.address)
+
 export interface DiscoveryOptions {
   readonly addresses: readonly string[]
   readonly dial: Dial
@@ -275,15 +281,13 @@ export class Discovery {
 
   /**
    * The address of a member that is gone may lead to another cluster, and nothing on the wire says which one answers. But a leader
-   * of ours has some member that the neighbour knows of. Ids alone would not tell: all founders have the same.
+   * of ours has some member that the neighbour knows of.
    */
   async #checkIsOurs(leader: Pick<Member, 'id' | 'address'>, session: Session, deadline: Deadline): Promise<void> {
     const known = this.#options.neighbour?.known?.() ?? []
-    const isKnown = (one: typeof leader): boolean =>
-      known.some(({ id, address }) => id === one.id && address === one.address)
-    if (known.length === 0 || isKnown(leader)) return
+    if (known.length === 0 || isAmong(known, leader)) return
     const { servers } = await session.request({ type: 'cluster', format: 1n }, 'servers', deadline)
-    if (!servers.some(isKnown))
+    if (!servers.some((each) => isAmong(known, each)))
       throw new DqliteError('NO_LEADER', 'leads another cluster, of which this member knows nobody')
   }
 
