@@ -56,7 +56,8 @@ export class ClusterCalls {
   async members(options: MemberCallOptions): Promise<Member[]> {
     const { servers } = await this.#ask({ type: 'cluster', format: 1n }, 'servers', 'members', options)
     const members = membersOf(servers)
-    this.#reach.discovery.learn(members)
+    // Who is asked by its address may be behind, or of another cluster.
+    if (options.address === undefined) this.#reach.discovery.learn(members)
     return members
   }
 

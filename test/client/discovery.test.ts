@@ -137,6 +137,15 @@ test('so it does when all members that the client has learned of have become sta
   t.is((await db.leader()).address, newcomer.address)
 })
 
+test('the members that a node lists which was asked by its address are not asked who leads', async (t) => {
+  const [ours, foreign] = [await fakeServer(t), await fakeServer(t)]
+  ours.leader = undefined
+  foreign.members = [{ id: 1n, address: foreign.address, role: 'voter' }]
+  const db = clientOf(t, [ours])
+  t.is((await db.members({ address: foreign.address })).length, 1)
+  t.is((await failure(t, db.leader({ timeoutMs: 300 }))).code, 'NO_LEADER')
+})
+
 test('a load balancer that has led to a spare, which knows nobody, is dialled again', async (t) => {
   const [leader, spare] = await twoServers(t)
   spare.leader = undefined
