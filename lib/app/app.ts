@@ -439,14 +439,12 @@ export class App extends EventEmitter<AppEvents> {
     return client
   }
 
-  /** By a client of its own: one keeps the members that it hears of. */
   async #findStrangers(signal: AbortSignal): Promise<string[]> {
     const named = (this.#options.cluster ?? []).filter((address) => address !== this.address)
-    if (named.length === 0) return []
-    await using client = this.#client({})
     const views = await Promise.all(
       named.map(
-        async (address) => (await ifAnswered(client.members({ address, signal, timeoutMs: probeTimeoutMs }))) ?? [],
+        async (address) =>
+          (await ifAnswered(this.cluster.members({ address, signal, timeoutMs: probeTimeoutMs }))) ?? [],
       ),
     )
     return named.filter((_, i) => views[i]!.length > 0 && !isAmong(views[i]!, this))

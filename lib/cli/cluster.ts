@@ -109,7 +109,7 @@ export const add = (address: string, flags: AddFlags): Promise<void> =>
     const role = roleFrom(flags.role)
     // Who votes has to catch up first: the leader would try for a minute to reach one that is not there.
     if (role !== 'spare') await answering(client, address, millisecondsFrom(flags.timeout))
-    await withClient(flags, (other) => checkNewcomer(client, other, id, address))
+    await checkNewcomer(client, id, address)
     await client.add({ id, address, role }, limitOf(flags))
     done(flags, { id, address, role }, `${address} is a member now, with id ${id}, as ${role}`)
   })
@@ -155,12 +155,11 @@ async function answering(client: Client, address: string, timeoutMs: number): Pr
 
 /**
  * A leader takes whom it is told, and nothing on the wire says of which cluster a log is: the entries of two that have the same
- * index and term pass for the same. `other` asks the node, as a client keeps the members that it hears of. One that does not
- * answer is not judged, and one of C dqlite does not tell its id.
+ * index and term pass for the same. A node that does not answer is not judged, and one of C dqlite does not tell its id.
  */
-async function checkNewcomer(client: Client, other: Client, id: ServerId, address: string): Promise<void> {
+async function checkNewcomer(client: Client, id: ServerId, address: string): Promise<void> {
   const call = { address, timeoutMs: answerMs }
-  const [figures, theirs = []] = await Promise.all([ifAnswered(other.metrics(call)), ifAnswered(other.members(call))])
+  const [figures, theirs = []] = await Promise.all([ifAnswered(client.metrics(call)), ifAnswered(client.members(call))])
   const ours = theirs.length === 0 ? [] : await client.members()
   // Who was removed, and comes back, knows some of us.
   if (theirs.length > 0 && !theirs.some((each) => isAmong(ours, each)))
