@@ -77,18 +77,6 @@ test('a leader that closes while it removes itself sees that through, and has a 
   await until(() => others.some(({ status }) => status.state === 'leader'))
 })
 
-test('a write that is on its way while its leader closes goes on with the next one', async (t) => {
-  const nodes = await startNodes(t, 3, () => ({ limits }))
-  const sockets: Socket[] = []
-  const client = clientOf(t, [nodes[0]!], {
-    dial: async (...how) => sockets[sockets.push(await dial(...how)) - 1]!,
-  })
-  await client.exec('CREATE TABLE a (n)')
-  for (const socket of sockets) socket.cork()
-  await Promise.all([client.exec('INSERT INTO a VALUES (1)'), nodes[0]!.close()])
-  t.deepEqual([...(await client.query('SELECT n FROM a'))], [{ n: 1 }])
-})
-
 /** What `act` sends after `hold` does not arrive: it crosses the end of its connection. */
 async function crossing(
   t: ExecutionContext,
@@ -114,6 +102,14 @@ async function crossing(
   await closed
   return other
 }
+
+test('a write that is on its way while its leader closes goes on with the next one', async (t) => {
+  const other = await crossing(t, (client, hold) => {
+    hold()
+    return client.exec('INSERT INTO a VALUES (1)')
+  })
+  t.deepEqual([...(await other.query('SELECT n FROM a'))], [{ n: 1 }])
+})
 
 test('so does a COMMIT that travels with the FINALIZE of a closed statement', async (t) => {
   const other = await crossing(t, (client, hold) =>
