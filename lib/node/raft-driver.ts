@@ -207,6 +207,7 @@ export class RaftDriver implements Replicator {
     this.#succession = new Succession({
       replicator: this,
       raft: this.#raft,
+      pipeline: this.#pipeline,
       disk: this.#disk,
       electionTimeoutMs: limits.electionTimeoutMs,
       isLed: () => this.#leading !== undefined || this.leader() !== undefined,
@@ -381,26 +382,8 @@ export class RaftDriver implements Replicator {
     return this.#succession.beforeStop(timeoutMs)
   }
 
-  /**
-   * Just before `stop`. The only voter has no successor for whom it would commit what is in its log: it does so here, for
-   * `timeoutMs` at most. New writers wait meanwhile, and `stop` refuses them.
-   */
-  async finishAlone(timeoutMs: number): Promise<void> {
-    if (!this.isLeader || !this.#raft.decidesAlone) return
-    const pipeline = this.#pipeline
-    pipeline.shut()
-    let timer: NodeJS.Timeout | undefined
-    await new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, timeoutMs)
-      // A transaction that had its turn already may be added.
-      const look: Release = (error) => {
-        const { lastIndex } = pipeline
-        if (error !== undefined || lastIndex === undefined) resolve()
-        else pipeline.hold(lastIndex, look)
-      }
-      look(undefined)
-    })
-    clearTimeout(timer)
+  finishAlone(timeoutMs: number): Promise<void> {
+    return this.#succession.finishAlone(timeoutMs)
   }
 
   /** Itself by the address that it has, as its followers name it: at one that it had, which the configuration may list, is nobody. */

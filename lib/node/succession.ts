@@ -7,6 +7,7 @@ import { findServer, isVoter } from '../raft/configuration.js'
 import type { Raft } from '../raft/raft.js'
 import type { ServerId } from '../raft/types.js'
 import type { DiskHealth } from './disk-health.js'
+import type { Pipeline, Release } from './pipeline.js'
 import type { Replicator } from './replicator.js'
 
 /** So often a leader that stops looks whether its successor is there at all; a lost connection is back sooner. */
@@ -18,6 +19,7 @@ export interface SuccessionOptions {
     Raft,
     | 'configuration'
     | 'commitIndex'
+    | 'decidesAlone'
     | 'heir'
     | 'needOfTerm'
     | 'isShortOfVotes'
@@ -25,6 +27,7 @@ export interface SuccessionOptions {
     | 'leaseUntil'
     | 'progress'
   >
+  readonly pipeline: Pick<Pipeline, 'shut' | 'lastIndex' | 'hold'>
   readonly disk: DiskHealth
   readonly electionTimeoutMs: number
   /** This node leads, or knows who does. */
@@ -102,6 +105,28 @@ export class Succession {
     } finally {
       clearInterval(timer)
     }
+  }
+
+  /**
+   * Just before the stop. The only voter has no successor for whom it would commit what is in its log: it does so here, for
+   * `timeoutMs` at most. New writers wait meanwhile, and the stop refuses them.
+   */
+  async finishAlone(timeoutMs: number): Promise<void> {
+    const { replicator, raft, pipeline } = this.#options
+    if (!replicator.isLeader || !raft.decidesAlone) return
+    pipeline.shut()
+    let timer: NodeJS.Timeout | undefined
+    await new Promise<void>((resolve) => {
+      timer = setTimeout(resolve, timeoutMs)
+      // A transaction that had its turn already may be added.
+      const look: Release = (error) => {
+        const { lastIndex } = pipeline
+        if (error !== undefined || lastIndex === undefined) resolve()
+        else pipeline.hold(lastIndex, look)
+      }
+      look(undefined)
+    })
+    clearTimeout(timer)
   }
 
   /** A leader's disk is full or slow. */

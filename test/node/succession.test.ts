@@ -1,6 +1,7 @@
 // When a leader gives its office away for a voter that has lost entries (decision 14), among cores over an instant network.
 import test from 'ava'
 import { DiskHealth } from '../../lib/node/disk-health.js'
+import { Pipeline } from '../../lib/node/pipeline.js'
 import { Succession } from '../../lib/node/succession.js'
 import { featureForgetful, featureVoteSilence } from '../../lib/raft/core.js'
 import { questionBase } from '../../lib/raft/questions.js'
@@ -35,6 +36,7 @@ function afterLoss(...voters: readonly string[]) {
       transfer: (to) => Promise.resolve(void raft.step({ type: 'transfer', request: 1, to })),
     },
     raft,
+    pipeline: new Pipeline({ pipelineEntriesMax: 1, pipelineBytesMax: 1 }),
     disk: new DiskHealth({ dir: '/data', room: { isFull: false }, limits, tickMs: 1, onWarning: () => {} }),
     electionTimeoutMs: electionTimeoutTicks,
     isLed: () => raft.leader !== undefined,
