@@ -3,7 +3,7 @@
  * and how long requests wait for the next leader. Asks for a transfer as any client would; does not know how Raft carries it
  * out, nor the loop.
  */
-import { findServer, isVoter } from '../raft/configuration.js'
+import { findServer, isOnlyVoter, isVoter } from '../raft/configuration.js'
 import type { Raft } from '../raft/raft.js'
 import type { ServerId } from '../raft/types.js'
 import type { DiskHealth } from './disk-health.js'
@@ -17,15 +17,7 @@ export interface SuccessionOptions {
   readonly replicator: Pick<Replicator, 'id' | 'isLeader' | 'isTransferring' | 'transfer'>
   readonly raft: Pick<
     Raft,
-    | 'configuration'
-    | 'commitIndex'
-    | 'decidesAlone'
-    | 'heir'
-    | 'needOfTerm'
-    | 'isShortOfVotes'
-    | 'isSuccessorAway'
-    | 'leaseUntil'
-    | 'progress'
+    'configuration' | 'commitIndex' | 'heir' | 'needOfTerm' | 'isShortOfVotes' | 'isSuccessorAway' | 'progress'
   >
   readonly pipeline: Pick<Pipeline, 'shut' | 'lastIndex' | 'hold'>
   readonly disk: DiskHealth
@@ -84,7 +76,7 @@ export class Succession {
    */
   async beforeStop(timeoutMs: number): Promise<void> {
     const { replicator, raft, clock } = this.#options
-    const isNeeded = replicator.isLeader && raft.leaseUntil !== Infinity
+    const isNeeded = replicator.isLeader && !isOnlyVoter(raft.configuration, replicator.id)
     if (!isNeeded && !replicator.isTransferring) return
     // One that is under way is seen through: nobody else may have the change that takes our vote.
     const begun = isNeeded ? replicator.transfer(undefined) : Promise.resolve()
@@ -113,7 +105,7 @@ export class Succession {
    */
   async finishAlone(timeoutMs: number): Promise<void> {
     const { replicator, raft, pipeline } = this.#options
-    if (!replicator.isLeader || !raft.decidesAlone) return
+    if (!replicator.isLeader || !isOnlyVoter(raft.configuration, replicator.id)) return
     pipeline.shut()
     let timer: NodeJS.Timeout | undefined
     await new Promise<void>((resolve) => {

@@ -156,7 +156,8 @@ test('a write that the addon has run by itself is not said to be undone when its
   t.like(error, { code: 'LEADERSHIP_LOST', outcome: 'unknown' })
 })
 
-test('the only voter commits what is in its log before it closes, and begins nothing more', async (t) => {
+/** Closes an only voter while a write is on its way to its disk, behind whatever `before` begins. */
+async function closeAlone(t: ExecutionContext, before?: (client: Client) => Promise<void>): Promise<void> {
   const disk = new StoppingDisk()
   const [node] = (await startNodes(t, 1, () => ({ disk, limits }))) as [Node]
   t.teardown(() => disk.goOn())
@@ -164,15 +165,21 @@ test('the only voter commits what is in its log before it closes, and begins not
   await client.exec('CREATE TABLE a (n)')
   const other = await clientOf(t, [node]).connect()
   disk.isStopped = true
+  const begun = before?.(clientOf(t, [node]))
+  if (begun !== undefined) await until(() => disk.waiting === 1)
+  const lastIndex = node.status.lastIndex + 1
   const written = client.exec('INSERT INTO a VALUES (1)')
-  await until(() => disk.waiting === 1)
-  const { lastIndex } = node.status
+  await until(() => node.status.lastIndex === lastIndex && disk.waiting === 1)
   const closed = node.close()
   await nextTurn()
   other.exec('INSERT INTO a VALUES (2)').catch(() => undefined) // it looks for a leader until the test ends
-  await Promise.race([written, until(() => node.metrics().writersQueued === 1)])
-  disk.goOn()
+  await Promise.race([written, until(() => node.metrics().writersQueued === 1)]).finally(() => disk.goOn())
   t.like(await written, { changes: 1 })
-  await closed
+  await Promise.all([begun, closed])
   t.is(node.status.lastIndex, lastIndex)
-})
+}
+
+test('the only voter commits what is in its log before it closes, and begins nothing more', (t) => closeAlone(t))
+
+test('so it does behind a change of members that is not committed yet', (t) =>
+  closeAlone(t, (client) => client.add({ id: 9, address: '127.0.0.1:9', role: 'spare' })))
