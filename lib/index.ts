@@ -5,7 +5,8 @@
  * @module dqlite
  */
 export { App, type AppDatabaseOptions, type AppEvents, type AppOptions, type MemberChange } from './app/app.js'
-export { Node, type NodeOptions, type NodeStatus } from './node/node.js'
+export type { NodeOptions } from './node/node-options.js'
+export { Node, type NodeStatus } from './node/node.js'
 export type {
   DatabaseMetrics,
   Durations,

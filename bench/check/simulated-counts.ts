@@ -4,7 +4,7 @@
  * byte more shows. Knows what is counted; what was counted before is the business of exact.ts.
  */
 import { Client } from '../../lib/client/client.js'
-import type { NodeSeams } from '../../lib/node/node.js'
+import type { NodeSeams } from '../../lib/node/node-options.js'
 import { Raft } from '../../lib/raft/raft.js'
 import type { RaftEvent, Refusal } from '../../lib/raft/types.js'
 import type { SlowDisk } from '../../lib/simulator/slow-disk.js'

@@ -3,7 +3,8 @@
  * them and to wait in virtual time; what they are asked, and what is counted, is its user's business.
  */
 import type { ClientOptions } from '../../lib/client/client.js'
-import { Node, type NodeOptions } from '../../lib/node/node.js'
+import type { NodeOptions } from '../../lib/node/node-options.js'
+import { Node } from '../../lib/node/node.js'
 import { faultless, Network } from '../../lib/simulator/simulated-network.js'
 import { SlowDisk } from '../../lib/simulator/slow-disk.js'
 import { Process, World } from '../../lib/simulator/world.js'

@@ -18,7 +18,8 @@ import { asLine } from '../logger.js'
 import type { MetricsServer } from '../monitoring/metrics-server.js'
 import { parseAddress } from '../network/dial.js'
 import { dialThroughProxy } from '../network/dial-proxy.js'
-import type { Node, NodeOptions } from '../node/node.js'
+import type { NodeOptions } from '../node/node-options.js'
+import type { Node } from '../node/node.js'
 import {
   nodeLimitNames,
   type NodeLimits,

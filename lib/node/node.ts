@@ -7,151 +7,35 @@ import { Socket } from 'node:net'
 import path from 'node:path'
 import type { Duplex } from 'node:stream'
 
-import { encodeConfiguration, entryFromParts, entryTypeCode } from '../codec/log-entry.js'
 import { bootTimeMs } from '../clock.js'
-import { Engine, type Extension } from '../engine/database.js'
+import { Engine } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { NodeMetrics, RaftStatus } from '../codec/node-metrics.js'
 import { protocolVersion } from '../codec/client-protocol.js'
-import { Credentials } from '../network/credentials.js'
-import { dial, guarded, parseAddress, type Dial, type Wire } from '../network/dial.js'
+import type { Credentials } from '../network/credentials.js'
+import { dial, guarded, type Wire } from '../network/dial.js'
 import { createLink } from '../network/link.js'
 import { DirectSocket } from '../network/direct-socket.js'
 import { Listener } from '../network/listener.js'
 import { judgeOfPeers, tlsDial } from '../network/tls.js'
 import { Transport } from '../network/transport.js'
-import { checkLogger, type Logger } from '../logger.js'
-import {
-  checkedFlag,
-  nodeLimits,
-  nodeOptions,
-  readConsistencies,
-  isUint64,
-  refuseUnknown,
-  snapshotStrategies,
-  type NodeLimits,
-  bootstrapIds,
-  type ReadConsistency,
-  type SnapshotStrategy,
-  type TlsOptions,
-} from '../options.js'
-import type { Configuration, Server, ServerId } from '../raft/types.js'
+import { checkedFlag, nodeOptions, refuseUnknown, type NodeLimits } from '../options.js'
+import type { Server, ServerId } from '../raft/types.js'
 import { crc32 } from '../storage/addon-storage.js'
-import { type Disk, NodeDisk } from '../storage/disk.js'
+import { NodeDisk } from '../storage/disk.js'
 import { openDataDirectory, type OpenedDirectory } from '../storage/open.js'
 import { Executor } from './executor.js'
 import { Gateways } from './gateway.js'
 import { Handlers, type NodeMetadata } from './handlers.js'
 import { watchLoop } from './loop-load.js'
-import { type MeasuredParts, readMetrics } from './metrics.js'
-import { type KeptFile, PageKeeper } from './page-keeper.js'
-import { RaftDriver, type NodeEvent, type RaftDriverOptions } from './raft-driver.js'
+import { readMetrics } from './metrics.js'
+import { checkNodeOptions, type CheckedOptions, type NodeOptions, type NodeSeams } from './node-options.js'
+import { takePossession } from './ownership.js'
+import { PageKeeper } from './page-keeper.js'
+import { RaftDriver } from './raft-driver.js'
 import { Reporter, type ReporterOptions } from './reporter.js'
-import { extensionsFromOptions, functionsFromOptions, type SqlFunctions } from './sql-functions.js'
+import { extensionsFromOptions, functionsFromOptions } from './sql-functions.js'
 import { StateMachine } from './state-machine.js'
-
-/** An unknown or impossible value is refused with BAD_OPTION before anything is written. */
-export interface NodeOptions {
-  /** Unsigned 64 bits, never 0. A number must be a safe integer. */
-  readonly id: bigint | number
-  /** What the cluster and its clients call this node, byte for byte: `host:port`. */
-  readonly address: string
-  /** The data directory, created if it is missing. Locked while the node runs. */
-  readonly dir: string
-  /**
-   * Where to listen, default `address`: `host:port`, a Unix socket's path, or `@name` (abstract). False: nowhere, all
-   * connections come through `accept`.
-   */
-  readonly bind?: string | false
-  /** One-way network latency in ns; sets heartbeat to 1.5 and election timeout to 15 times it, as C dqlite does. */
-  readonly networkLatencyNs?: number
-  /** A number for what fails together: a rack, a zone. Roles are spread over them. Default 0. */
-  readonly failureDomain?: bigint | number
-  /** What DESCRIBE tells until WEIGHT says otherwise; lighter members are preferred in roles. Default 0. */
-  readonly weight?: bigint | number
-  /**
-   * `static` (default) keeps `snapshotTrailing` entries before a snapshot; `dynamic` fewer, where they are larger than
-   * it.
-   */
-  readonly snapshotStrategy?: SnapshotStrategy
-  /**
-   * What makes a read linearizable: `lease` (default; the leader's lease, else a round of questions), `readIndex` (always
-   * a round), or `local` (nothing, as C dqlite does: a leader that was cut off may answer with old rows).
-   */
-  readonly readConsistency?: ReadConsistency
-  /**
-   * Whether damage may be set aside at start whose content something else here holds, or the other members: then they give
-   * it back, and until they have this node does not campaign, and votes only for members that hold it. Default true.
-   */
-  readonly autoRecovery?: boolean
-  /**
-   * Times, sizes and counts: docs/options.md, "A node", has each with its default, its range and what happens at it.
-   */
-  readonly limits?: Partial<Record<keyof NodeLimits, number>>
-  /**
-   * JavaScript functions and aggregates for SQL, by name. The member that leads calls them: whoever may lead needs the same
-   * ones (docs/functions.md).
-   */
-  readonly functions?: SqlFunctions
-  /** SQLite extensions: paths of shared libraries. Whoever may lead needs the same ones. */
-  readonly extensions?: readonly (string | Extension)[]
-  /**
-   * How connections to peers are made; default: TCP or Unix sockets by address. What it gives (a `net.Socket`, also a
-   * `tls.TLSSocket`) carries the dqlite stream from its first byte on: an HTTP upgrade is over by then.
-   */
-  readonly dial?: Dial
-  /**
-   * Mutual TLS: every connection, made or accepted, by `dial` and `accept` too, carries TLS from its first byte on, and
-   * both ends show a certificate. Members must be who theirs says. Default: none, whoever reaches the port owns the database.
-   */
-  readonly tls?: TlsOptions
-  /** Gets lines about what happens, slow statements among them (without their values). pino, or what has its methods. */
-  readonly logger?: Logger
-  /**
-   * How files are reached; default: the operating system. Tests break it.
-   * @internal
-   */
-  readonly disk?: Disk
-  /**
-   * What a simulation replaces and watches. Not for applications.
-   * @internal
-   */
-  readonly seams?: NodeSeams
-  /**
-   * Before a member begins with nothing, by founding a cluster or by waiting for one; what it throws refuses the start.
-   * @internal
-   */
-  readonly onEmpty?: (isFounder: boolean) => void
-  /**
-   * The caller tells the cluster of a new address, so that is no cause for a warning.
-   * @internal
-   */
-  readonly mayHaveMoved?: boolean
-  /** A sentence about something that went wrong and was dealt with. Default: nothing. */
-  readonly onWarning?: (text: string) => void
-  /** The node no longer takes part (its disk failed, or a database cannot be applied to). It still answers, until `close()`. */
-  readonly onFailure?: (error: DqliteError) => void
-  /** Told of a new leader, of changed members, and of snapshots. */
-  readonly onEvent?: (event: NodeEvent) => void
-}
-
-/** Time and chance are not here: a simulation replaces the timers and `Math.random` of its whole process. */
-export interface NodeSeams {
-  /** False: every statement runs on the loop, so that a run replays. */
-  readonly usesWorkers?: boolean
-  /** Of a log segment; a multiple of 4096. */
-  readonly segmentBytes?: number
-  /** What leases are measured with. */
-  readonly clock?: RaftDriverOptions['clock']
-  readonly isLoopBusy?: RaftDriverOptions['isLoopBusy']
-  readonly createRaft?: RaftDriverOptions['createRaft']
-  /** With `databaseMemoryBytesMax`, where the data directory is none of the operating system. */
-  readonly openPageFile?: (engine: Engine, framesMin: number) => KeptFile
-  /** The directory is open and the databases are restored; Raft begins next. */
-  readonly onOpened?: (parts: { readonly directory: OpenedDirectory; readonly engine: Engine }) => void
-  /** Everything runs. */
-  readonly onStarted?: (parts: MeasuredParts) => void
-}
 
 /** What a node knows of itself and its cluster at this moment, without asking anybody. */
 export interface NodeStatus extends RaftStatus {
@@ -169,18 +53,6 @@ export interface NodeStatus extends RaftStatus {
 const handoverMsMax = 5000
 /** A request that was on its way when leadership went away is still answered, by "not leader". */
 const farewellMs = 100
-
-interface Checked {
-  readonly id: ServerId
-  readonly address: string
-  readonly bind: string | false
-  readonly limits: NodeLimits
-  readonly snapshotStrategy: SnapshotStrategy
-  readonly readConsistency: ReadConsistency
-  readonly failureDomain: bigint
-  readonly weight: bigint
-  readonly credentials: Credentials | undefined
-}
 
 /**
  * A running member of a cluster, without the housekeeping of an `App`: its id, joining and its role are the caller's
@@ -207,7 +79,7 @@ export class Node {
   #closing: Promise<void> | undefined
 
   private constructor(parts: {
-    readonly checked: Checked
+    readonly checked: CheckedOptions
     readonly directory: OpenedDirectory
     readonly engine: Engine
     readonly driver: RaftDriver
@@ -241,7 +113,7 @@ export class Node {
    * DIRECTORY_FOREIGN, DATA_CORRUPT or DISK_FAILED, having written nothing.
    */
   static async start(options: NodeOptions): Promise<Node> {
-    const checked = check(options, (text) => reporter.warning(text))
+    const checked = checkNodeOptions(options, (text) => reporter.warning(text))
     const { limits, credentials } = checked
     // Files are named anew all the time, and the application may change its working directory.
     const dir = path.resolve(options.dir)
@@ -302,13 +174,7 @@ export class Node {
       })
       const stateMachine = new StateMachine(engine, limits)
       const pages = keepPages(engine, directory, limits, seams)
-      const restored = await bootstrap(directory, checked, options)
-      checkWhose(restored, checked, options, warn)
-      if (isWithoutEntries(restored) && restored.term > 0)
-        warn(
-          `${options.dir} holds no entries, though this member took part in term ${restored.term}: that is right only for one that never got any. ` +
-            `It can neither lead nor vote until a leader has sent it the log; if none does: dqlite doctor ${options.dir}`,
-        )
+      const restored = await takePossession(directory, { ...options, id }, warn)
       if (restored.snapshot !== undefined) await restore(directory, stateMachine, pages)
       seams.onOpened?.({ directory, engine })
       const driver = new RaftDriver({
@@ -553,174 +419,6 @@ export class Node {
 interface Rooms {
   readonly gateways: Gateways
   readonly transport: Transport
-}
-
-/** Every option there is; the compiler says when one is missing. False: not for applications. */
-const optionNames: Readonly<Record<keyof NodeOptions, boolean>> = {
-  id: true,
-  address: true,
-  dir: true,
-  bind: true,
-  networkLatencyNs: true,
-  failureDomain: true,
-  weight: true,
-  snapshotStrategy: true,
-  readConsistency: true,
-  autoRecovery: true,
-  limits: true,
-  functions: true,
-  extensions: true,
-  dial: true,
-  tls: true,
-  logger: true,
-  disk: false,
-  seams: false,
-  onEmpty: false,
-  mayHaveMoved: false,
-  onWarning: true,
-  onFailure: true,
-  onEvent: true,
-}
-
-function check(options: NodeOptions, onWarning: (text: string) => void): Checked {
-  refuseUnknown('a node', options, optionNames)
-  const id = uint64('id', options.id)
-  if (id === 0n) throw new DqliteError('BAD_OPTION', 'option id is 0; it must be from 1 to 2^64 - 1')
-  if (typeof options.address !== 'string' || options.address === '' || options.address.includes('\0'))
-    throw new DqliteError('BAD_OPTION', `option address is ${JSON.stringify(options.address)}; it must be host:port`)
-  if (typeof options.dir !== 'string' || options.dir === '')
-    throw new DqliteError('BAD_OPTION', `option dir is ${JSON.stringify(options.dir)}; it must name a directory`)
-  checkLogger(options.logger)
-  const bind = options.bind ?? options.address
-  if (bind !== false && typeof bind !== 'string')
-    throw new DqliteError('BAD_OPTION', `option bind is ${String(bind)}; it must be host:port, or false`)
-  if (bind !== false) parseAddress(bind)
-  if (options.dial !== undefined && typeof options.dial !== 'function')
-    throw new DqliteError('BAD_OPTION', 'option dial must be a function that gives a promise of a socket')
-  for (const name of ['onWarning', 'onFailure', 'onEvent'] as const)
-    if (options[name] !== undefined && typeof options[name] !== 'function')
-      throw new DqliteError('BAD_OPTION', `option ${name} must be a function`)
-  checkedFlag('autoRecovery', options.autoRecovery)
-  const snapshotStrategy = options.snapshotStrategy ?? 'static'
-  if (!snapshotStrategies.includes(snapshotStrategy))
-    throw new DqliteError(
-      'BAD_OPTION',
-      `option snapshotStrategy is ${JSON.stringify(snapshotStrategy)}; it must be one of ${snapshotStrategies.join(', ')}`,
-    )
-  const readConsistency = options.readConsistency ?? 'lease'
-  if (!readConsistencies.includes(readConsistency))
-    throw new DqliteError(
-      'BAD_OPTION',
-      `option readConsistency is ${JSON.stringify(readConsistency)}; it must be one of ${readConsistencies.join(', ')}`,
-    )
-  const timing = options.networkLatencyNs === undefined ? {} : networkTiming(options.networkLatencyNs)
-  return {
-    id,
-    address: options.address,
-    bind,
-    limits: nodeLimits({ ...timing, ...options.limits }),
-    snapshotStrategy,
-    readConsistency,
-    failureDomain: uint64('failureDomain', options.failureDomain ?? 0n),
-    weight: uint64('weight', options.weight ?? 0n),
-    credentials:
-      options.tls === undefined ? undefined : new Credentials(options.tls, { address: options.address, onWarning }),
-  }
-}
-
-function uint64(name: string, value: bigint | number): bigint {
-  if (isUint64(value)) return BigInt(value)
-  throw new DqliteError(
-    'BAD_OPTION',
-    `option ${name} is ${String(value)}; it must be a whole number from 0 to 2^64 - 1`,
-  )
-}
-
-/** Raft-wire §6.1: heartbeat = floor(15 L / 10), election timeout = 15 L, with L in whole ms from 1 to an hour. */
-function networkTiming(latencyNs: number): { heartbeatMs: number; electionTimeoutMs: number } {
-  const latencyMs = Math.floor(latencyNs / 1_000_000)
-  if (!Number.isFinite(latencyNs) || latencyMs < 1 || latencyMs > 3_600_000)
-    throw new DqliteError(
-      'BAD_OPTION',
-      `option networkLatencyNs is ${latencyNs}; it must be from 1000000 (1 ms) to 3600000000000 (an hour)`,
-    )
-  return { heartbeatMs: Math.floor((15 * latencyMs) / 10), electionTimeoutMs: 15 * latencyMs }
-}
-
-/** Not because it has set them aside to fetch them again. */
-const isWithoutEntries = ({ snapshot, entries, forgotten }: OpenedDirectory['restored']): boolean =>
-  snapshot === undefined && entries.length === 0 && forgotten === undefined
-
-/** An empty directory of a founder gets term 1 and one entry: the configuration of itself as the only voter. */
-async function bootstrap(
-  directory: OpenedDirectory,
-  { id, address }: Checked,
-  { dir, onEmpty }: NodeOptions,
-): Promise<OpenedDirectory['restored']> {
-  const { restored, metadata, log, room } = directory
-  const hasNothing = isWithoutEntries(restored)
-  // Term 1 without a vote: it was interrupted, or found no room, before the last step below.
-  const isUnfinished = restored.term === 1 && restored.votedFor === undefined
-  const isNew = hasNothing && restored.term === 0
-  if (!bootstrapIds.includes(id)) {
-    if (isNew) onEmpty?.(false)
-    return restored
-  }
-  if (!isUnfinished && !isNew) return restored
-  const founded = { term: 1, votedFor: id }
-  if (!hasNothing) {
-    // C dqlite founds without that vote. Nothing depends on it yet, and a full disk must not hold up the start.
-    metadata.save(founded).catch(() => undefined) // told to who saves next
-    return restored
-  }
-  onEmpty?.(true)
-  const configuration: Configuration = { servers: [{ id, address, role: 'voter' }] }
-  const entry = entryFromParts(1, 1, entryTypeCode('configuration'), encodeConfiguration(configuration))
-  // Nobody waits yet for a node that finds no room to begin with: it is refused.
-  room.onChange = () => void room.close()
-  if (room.isFull) room.onChange()
-  await metadata.save({ term: 1, votedFor: undefined })
-  await log.append([entry])
-  // Who has lost its log later is not taken for new: it would found a second cluster.
-  await metadata.save(founded)
-  room.onChange = undefined
-  if (room.isClosed)
-    throw new DqliteError('DISK_FAILED', `the disk is full: there is no room for a new member in ${dir}`)
-  return { ...restored, ...founded, entries: [entry] }
-}
-
-/**
- * Under another id than its cluster knows for its address a node would answer clients and take no part: nobody would notice
- * before it is missed.
- */
-function checkWhose(
-  { entries, snapshot, votedFor, forgotten }: OpenedDirectory['restored'],
-  { id, address }: Checked,
-  { dir, mayHaveMoved }: NodeOptions,
-  warn: (text: string) => void,
-): void {
-  const newest = entries.findLast((entry) => entry.type === 'configuration')
-  const { servers } = newest?.configuration ?? snapshot?.configuration ?? { servers: [] }
-  const owner = servers.find((server) => server.address === address)
-  const self = servers.find((server) => server.id === id)
-  // An only member has nobody to mislead, and may take whichever port is free.
-  if (owner === undefined && self !== undefined && servers.length > 1 && mayHaveMoved !== true)
-    warn(
-      `${dir} belongs to a cluster that knows member ${id} as ${self.address}, and this one is started as ${address}: unless that member ` +
-        'has moved, stop it now, as a copy of a directory, or one of another cluster, loses data',
-    )
-  if (owner === undefined || owner.id === id) return
-  const known = `${dir} belongs to a cluster that knows ${address} as member ${owner.id}`
-  // Members may have changed places. Who took the place of one that was removed may not have the log up to there: not yet, then it
-  // has never been asked for a vote, or not any more, then it knows that it fetches again what it had.
-  if (votedFor === undefined || forgotten !== undefined || servers.some((server) => server.id === id))
-    return warn(
-      `${known}, and this one is started as member ${id}: if it is not, stop it now, as two members with one id lose data`,
-    )
-  throw new DqliteError(
-    'BAD_OPTION',
-    `option id is ${id}, but ${known}: start it with that id, or in an empty directory to join as a new member`,
-  )
 }
 
 /** Undefined: all stay in memory. */

@@ -8,7 +8,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { App } from '../../lib/app/app.js'
 import { Client } from '../../lib/client/client.js'
-import type { NodeOptions } from '../../lib/node/node.js'
+import type { NodeOptions } from '../../lib/node/node-options.js'
 import { testCertificate as cert, testKey as key } from '../support/test-certificate.js'
 import { openApp, openApps, temporaryRoot, until } from './support.js'
 

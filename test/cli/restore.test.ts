@@ -23,7 +23,8 @@ import { functionsQuery, type MembersFunctions, SqliteFile } from '../../lib/cli
 import { mergeWal } from '../../lib/cli/wal-merge.js'
 import { connect, type Client } from '../../lib/client/client.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
-import { Node, type NodeOptions } from '../../lib/node/node.js'
+import type { NodeOptions } from '../../lib/node/node-options.js'
+import { Node } from '../../lib/node/node.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
 

@@ -2,7 +2,8 @@
 import test, { type ExecutionContext } from 'ava'
 import { addressOf, members, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { Client } from '../../lib/client/client.js'
-import type { Node, NodeOptions } from '../../lib/node/node.js'
+import type { NodeOptions } from '../../lib/node/node-options.js'
+import type { Node } from '../../lib/node/node.js'
 
 const MB = 1_000_000
 /** Twenty seconds for a megabyte. */

@@ -8,7 +8,8 @@ import os from 'node:os'
 import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { Client, type ClientOptions } from '../../lib/client/client.js'
-import { Node, type NodeOptions } from '../../lib/node/node.js'
+import type { NodeOptions } from '../../lib/node/node-options.js'
+import { Node } from '../../lib/node/node.js'
 import { windowLimits } from './window.js'
 
 /** Node 1 founds the cluster, the others are its voters. `options` are those of each. */

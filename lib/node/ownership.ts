@@ -1,0 +1,100 @@
+/**
+ * Whose a directory is, at a start: an empty one becomes its founder's, and another member's is refused. Goes by the log and the
+ * snapshot, as the formats have no place for an id; knows nothing of Raft's running.
+ */
+import { encodeConfiguration, entryFromParts, entryTypeCode } from '../codec/log-entry.js'
+import { DqliteError } from '../errors.js'
+import { bootstrapIds } from '../options.js'
+import type { Configuration, ServerId } from '../raft/types.js'
+import type { OpenedDirectory } from '../storage/open.js'
+import type { NodeOptions } from './node-options.js'
+
+type Restored = OpenedDirectory['restored']
+type Claimant = Pick<NodeOptions, 'address' | 'dir' | 'onEmpty' | 'mayHaveMoved'> & { readonly id: ServerId }
+
+/** What Raft begins with. Throws BAD_OPTION for the directory of another member, DISK_FAILED without room for a new one. */
+export async function takePossession(
+  directory: OpenedDirectory,
+  claimant: Claimant,
+  warn: (text: string) => void,
+): Promise<Restored> {
+  const restored = await bootstrap(directory, claimant)
+  checkWhose(restored, claimant, warn)
+  if (isWithoutEntries(restored) && restored.term > 0)
+    warn(
+      `${claimant.dir} holds no entries, though this member took part in term ${restored.term}: that is right only for one that never got any. ` +
+        `It can neither lead nor vote until a leader has sent it the log; if none does: dqlite doctor ${claimant.dir}`,
+    )
+  return restored
+}
+
+/** Not because it has set them aside to fetch them again. */
+const isWithoutEntries = ({ snapshot, entries, forgotten }: Restored): boolean =>
+  snapshot === undefined && entries.length === 0 && forgotten === undefined
+
+/** An empty directory of a founder gets term 1 and one entry: the configuration of itself as the only voter. */
+async function bootstrap(directory: OpenedDirectory, { id, address, dir, onEmpty }: Claimant): Promise<Restored> {
+  const { restored, metadata, log, room } = directory
+  const hasNothing = isWithoutEntries(restored)
+  // Term 1 without a vote: it was interrupted, or found no room, before the last step below.
+  const isUnfinished = restored.term === 1 && restored.votedFor === undefined
+  const isNew = hasNothing && restored.term === 0
+  if (!bootstrapIds.includes(id)) {
+    if (isNew) onEmpty?.(false)
+    return restored
+  }
+  if (!isUnfinished && !isNew) return restored
+  const founded = { term: 1, votedFor: id }
+  if (!hasNothing) {
+    // C dqlite founds without that vote. Nothing depends on it yet, and a full disk must not hold up the start.
+    metadata.save(founded).catch(() => undefined) // told to who saves next
+    return restored
+  }
+  onEmpty?.(true)
+  const configuration: Configuration = { servers: [{ id, address, role: 'voter' }] }
+  const entry = entryFromParts(1, 1, entryTypeCode('configuration'), encodeConfiguration(configuration))
+  // Nobody waits yet for a node that finds no room to begin with: it is refused.
+  room.onChange = () => void room.close()
+  if (room.isFull) room.onChange()
+  await metadata.save({ term: 1, votedFor: undefined })
+  await log.append([entry])
+  // Who has lost its log later is not taken for new: it would found a second cluster.
+  await metadata.save(founded)
+  room.onChange = undefined
+  if (room.isClosed)
+    throw new DqliteError('DISK_FAILED', `the disk is full: there is no room for a new member in ${dir}`)
+  return { ...restored, ...founded, entries: [entry] }
+}
+
+/**
+ * Under another id than its cluster knows for its address a node would answer clients and take no part: nobody would notice
+ * before it is missed.
+ */
+function checkWhose(
+  { entries, snapshot, votedFor, forgotten }: Restored,
+  { id, address, dir, mayHaveMoved }: Claimant,
+  warn: (text: string) => void,
+): void {
+  const newest = entries.findLast((entry) => entry.type === 'configuration')
+  const { servers } = newest?.configuration ?? snapshot?.configuration ?? { servers: [] }
+  const owner = servers.find((server) => server.address === address)
+  const self = servers.find((server) => server.id === id)
+  // An only member has nobody to mislead, and may take whichever port is free.
+  if (owner === undefined && self !== undefined && servers.length > 1 && mayHaveMoved !== true)
+    warn(
+      `${dir} belongs to a cluster that knows member ${id} as ${self.address}, and this one is started as ${address}: unless that member ` +
+        'has moved, stop it now, as a copy of a directory, or one of another cluster, loses data',
+    )
+  if (owner === undefined || owner.id === id) return
+  const known = `${dir} belongs to a cluster that knows ${address} as member ${owner.id}`
+  // Members may have changed places. Who took the place of one that was removed may not have the log up to there: not yet, then it
+  // has never been asked for a vote, or not any more, then it knows that it fetches again what it had.
+  if (votedFor === undefined || forgotten !== undefined || servers.some((server) => server.id === id))
+    return warn(
+      `${known}, and this one is started as member ${id}: if it is not, stop it now, as two members with one id lose data`,
+    )
+  throw new DqliteError(
+    'BAD_OPTION',
+    `option id is ${id}, but ${known}: start it with that id, or in an empty directory to join as a new member`,
+  )
+}
