@@ -277,7 +277,7 @@ export class App extends EventEmitter<AppEvents> {
         ...nodeOptions(options),
         ...identity,
         dir,
-        mayHaveMoved: true,
+        keepsIdentity: true,
         onEmpty: (founds) => {
           checkWasNotAlone(dir, identity, seen)
           if (founds) checkHasNoCluster(dir, identity, seen)

@@ -26,6 +26,8 @@ export const setAsidePrefix = (nowMs: number): string => `${corruptPrefix}${nowM
 export const catchUpFileName = 'catch-up'
 /** Ours alone, too. */
 export const voteSilenceFileName = 'vote-silence'
+/** And this one, which is empty: who has run here. */
+export const memberMarkName = (id: ServerId): string => `dqlite-member-${id}`
 /** Longer names are not read (disk-format §1). */
 const fileNameBytesMax = 127
 
@@ -41,6 +43,7 @@ export type FileName =
   | { readonly kind: 'closedSegment'; readonly first: Index; readonly last: Index }
   | { readonly kind: 'openSegment'; readonly counter: number }
   | { readonly kind: 'snapshot' | 'snapshotMeta'; readonly snapshot: SnapshotName }
+  | { readonly kind: 'memberMark'; readonly id: ServerId }
   | { readonly kind: 'temporary' | 'catchUp' | 'voteSilence' }
 
 /** `undefined`: not ours, to be left alone. */
@@ -63,6 +66,8 @@ export function parseFileName(name: string): FileName | undefined {
     const counter = safeNumber(match[1]!)
     return counter === undefined ? undefined : { kind: 'openSegment', counter }
   }
+  match = /^dqlite-member-([1-9]\d{0,19})$/.exec(name)
+  if (match) return { kind: 'memberMark', id: BigInt(match[1]!) }
   match = /^snapshot-(\d+)-(\d+)-(\d+)(\.meta)?$/.exec(name)
   if (match) {
     const term = safeNumber(match[1]!)

@@ -100,10 +100,10 @@ export interface NodeOptions {
    */
   readonly onEmpty?: (isFounder: boolean) => void
   /**
-   * The caller tells the cluster of a new address, so that is no cause for a warning.
+   * The caller keeps the id in the directory, which needs no mark then, and tells the cluster of a new address, which needs no warning.
    * @internal
    */
-  readonly mayHaveMoved?: boolean
+  readonly keepsIdentity?: boolean
   /** A sentence about something that went wrong and was dealt with. Default: nothing. */
   readonly onWarning?: (text: string) => void
   /** The node no longer takes part (its disk failed, or a database cannot be applied to). It still answers, until `close()`. */
@@ -164,7 +164,7 @@ const optionNames: Readonly<Record<keyof NodeOptions, boolean>> = {
   disk: false,
   seams: false,
   onEmpty: false,
-  mayHaveMoved: false,
+  keepsIdentity: false,
   onWarning: true,
   onFailure: true,
   onEvent: true,

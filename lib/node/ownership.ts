@@ -1,7 +1,8 @@
 /**
- * Whose a directory is, at a start: an empty one becomes its founder's, and another member's is refused. Goes by the log and the
- * snapshot, as the formats have no place for an id; knows nothing of Raft's running.
+ * Whose a directory is, at a start: an empty one becomes its founder's, and another member's is refused. Goes by its mark, and as
+ * C dqlite leaves none, by the members in log and snapshot. Knows nothing of Raft's running.
  */
+import { memberMarkName } from '../codec/data-directory.js'
 import { encodeConfiguration, entryFromParts, entryTypeCode } from '../codec/log-entry.js'
 import { DqliteError } from '../errors.js'
 import { bootstrapIds } from '../options.js'
@@ -10,7 +11,7 @@ import type { OpenedDirectory } from '../storage/open.js'
 import type { NodeOptions } from './node-options.js'
 
 type Restored = OpenedDirectory['restored']
-type Claimant = Pick<NodeOptions, 'address' | 'dir' | 'onEmpty' | 'mayHaveMoved'> & { readonly id: ServerId }
+type Claimant = Pick<NodeOptions, 'address' | 'dir' | 'onEmpty' | 'keepsIdentity'> & { readonly id: ServerId }
 
 /** What Raft begins with. Throws BAD_OPTION for the directory of another member, DISK_FAILED without room for a new one. */
 export async function takePossession(
@@ -18,14 +19,32 @@ export async function takePossession(
   claimant: Claimant,
   warn: (text: string) => void,
 ): Promise<Restored> {
+  const usesMark = claimant.keepsIdentity !== true
+  if (usesMark) checkMark(directory, claimant)
   const restored = await bootstrap(directory, claimant)
-  checkWhose(restored, claimant, warn)
+  const whose = checkWhose(restored, claimant, warn)
+  // A wrong mark would have the right member refused.
+  if (usesMark && whose === 'its own') await directory.mark(claimant.id)
   if (isWithoutEntries(restored) && restored.term > 0)
     warn(
       `${claimant.dir} holds no entries, though this member took part in term ${restored.term}: that is right only for one that never got any. ` +
         `It can neither lead nor vote until a leader has sent it the log; if none does: dqlite doctor ${claimant.dir}`,
     )
   return restored
+}
+
+/** With the log and vote of another member a voter breaks its own promises: its vote may elect one who lacks what it has stored. */
+function checkMark({ marked, restored }: OpenedDirectory, { id, dir }: Claimant): void {
+  const other = marked.find((each) => each !== id)
+  if (other === undefined || restored.term === 0) return
+  // A recovery ends the log with a configuration of term 1 (disk-format §5), and all members start with copies of that directory.
+  const last = restored.entries.at(-1)
+  if (last?.type === 'configuration' && last.term === 1 && restored.term > 1) return
+  throw new DqliteError(
+    'BAD_OPTION',
+    `this member has the id ${id}, but ${dir} is the directory of member ${other}, and with another's log and vote acknowledged writes ` +
+      `can be lost: give it its own directory, or an empty one and a new id. If this is a copy that is meant for it, delete ${memberMarkName(other)} in it`,
+  )
 }
 
 /** Not because it has set them aside to fetch them again. */
@@ -72,27 +91,29 @@ async function bootstrap(directory: OpenedDirectory, { id, address, dir, onEmpty
  */
 function checkWhose(
   { entries, snapshot, votedFor, forgotten }: Restored,
-  { id, address, dir, mayHaveMoved }: Claimant,
+  { id, address, dir, keepsIdentity }: Claimant,
   warn: (text: string) => void,
-): void {
+): 'its own' | 'in doubt' {
   const newest = entries.findLast((entry) => entry.type === 'configuration')
   const { servers } = newest?.configuration ?? snapshot?.configuration ?? { servers: [] }
   const owner = servers.find((server) => server.address === address)
   const self = servers.find((server) => server.id === id)
   // An only member has nobody to mislead, and may take whichever port is free.
-  if (owner === undefined && self !== undefined && servers.length > 1 && mayHaveMoved !== true)
+  if (owner === undefined && self !== undefined && servers.length > 1 && keepsIdentity !== true)
     warn(
       `${dir} belongs to a cluster that knows member ${id} as ${self.address}, and this one is started as ${address}: unless that member ` +
         'has moved, stop it now, as a copy of a directory, or one of another cluster, loses data',
     )
-  if (owner === undefined || owner.id === id) return
+  if (owner === undefined || owner.id === id) return self !== undefined || servers.length === 0 ? 'its own' : 'in doubt'
   const known = `${dir} belongs to a cluster that knows ${address} as member ${owner.id}`
   // Members may have changed places. Who took the place of one that was removed may not have the log up to there: not yet, then it
   // has never been asked for a vote, or not any more, then it knows that it fetches again what it had.
-  if (votedFor === undefined || forgotten !== undefined || servers.some((server) => server.id === id))
-    return warn(
+  if (votedFor === undefined || forgotten !== undefined || servers.some((server) => server.id === id)) {
+    warn(
       `${known}, and this one is started as member ${id}: if it is not, stop it now, as two members with one id lose data`,
     )
+    return 'in doubt'
+  }
   throw new DqliteError(
     'BAD_OPTION',
     `option id is ${id}, but ${known}: start it with that id, or in an empty directory to join as a new member`,

@@ -407,6 +407,8 @@ function explainOther(file: string, { isInUse, halves }: Examination): Omit<File
       return { isBad: true, means: 'this member lost entries, and fetches them from the others' }
     case 'voteSilence':
       return { isBad: false, means: 'for how long this member keeps silent on votes, for its next start' }
+    case 'memberMark':
+      return { isBad: false, means: 'the id of the member that has run here; a start under another one is refused' }
     case 'metadata':
     case 'closedSegment':
     case 'openSegment':
@@ -505,6 +507,7 @@ const quarantineOrder = Object.keys({
   closedSegment: true,
   openSegment: true,
   voteSilence: true,
+  memberMark: true,
   temporary: true,
 } satisfies Record<FileName['kind'], true>)
 

@@ -13,6 +13,7 @@ import { type Findings, readDirectory } from './recovery.js'
 import { endRefetch, findingOf, prepareRefetch, sayBound } from './refetch.js'
 import { Room } from './room.js'
 import { DiskSnapshotStore, type SnapshotStore } from './snapshot-store.js'
+import { mark } from './member-mark.js'
 import { keepVoteSilence } from './vote-silence.js'
 
 export const defaultSegmentBytes = 8 * 1024 * 1024
@@ -60,6 +61,10 @@ export interface OpenedDirectory {
   >
   /** What was found and repaired, and what went wrong in the background since: the first ones. */
   readonly warnings: readonly string[]
+  /** Who had run here before; see member-mark.ts. */
+  readonly marked: readonly ServerId[]
+  /** From now on it is this member's. */
+  mark(id: ServerId): Promise<void>
   /** Raft has its own list: empties `restored.entries`, whose data keep whole segments in memory. */
   releaseEntries(): void
   /** What was forgotten is here again. */
@@ -181,6 +186,8 @@ function openStores(parts: {
     metadata,
     snapshots,
     warnings,
+    marked: findings.marked,
+    mark: (id) => mark(disk, dir, id, findings.marked, onWarning),
     // In place: who was given `restored` keeps it as long as the node lives.
     releaseEntries: () => void (findings.entries.length = 0),
     remembered: () => endRefetch(disk, dir),

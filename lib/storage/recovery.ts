@@ -14,7 +14,7 @@ import {
   metadataFileName,
 } from '../codec/data-directory.js'
 import { messageOf } from '../errors.js'
-import type { EntryId } from '../raft/types.js'
+import type { EntryId, ServerId } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { corrupt, refused, rejoin } from './advice.js'
 import { type Disk, diskFailed } from './disk.js'
@@ -22,6 +22,7 @@ import { type FoundLog, LogReader, checkFirstEntry } from './found-log.js'
 import { checkMetadata, readMetadata } from './found-metadata.js'
 import { blameNewer, chooseSnapshot, pairSnapshots, setAsideNewer } from './found-snapshots.js'
 import { listingOf, readListed } from './listing.js'
+import { markedMembers } from './member-mark.js'
 import { Repair } from './repair.js'
 
 export interface RecoveryOptions {
@@ -46,6 +47,8 @@ export interface Findings extends FoundLog {
   readonly olderSnapshots: readonly SnapshotName[]
   /** Entries were lost that may have been acknowledged: none of them was behind this one (decision 14). */
   readonly forgotten: EntryId | undefined
+  /** Who has run here; see member-mark.ts. */
+  readonly marked: readonly ServerId[]
   /** Everything that changes on disk, in order. */
   readonly repair: () => Promise<void>
 }
@@ -82,6 +85,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
     metadataSlots: found.slots,
     olderSnapshots: choice.older,
     forgotten,
+    marked: markedMembers(names),
     repair: () => repair.run(),
   }
 }

@@ -16,6 +16,7 @@ import {
   encodeDatabaseHeader,
   encodeMetadata,
   encodeSnapshotMeta,
+  memberMarkName,
   metadataFileName,
   openSegmentName,
   parseFileName,
@@ -160,6 +161,7 @@ export const fileNameTarget: Target = {
       'dqlite-lock',
       catchUpFileName,
       voteSilenceFileName,
+      memberMarkName(7n),
     ].map((name) => Buffer.from(name)),
   run(input) {
     const parsed = parseFileName(Buffer.from(input).toString('utf8'))
@@ -170,6 +172,7 @@ export const fileNameTarget: Target = {
       openSegment: () => parsed.kind === 'openSegment' && openSegmentName(parsed.counter),
       snapshot: () => parsed.kind === 'snapshot' && snapshotFileName(parsed.snapshot),
       snapshotMeta: () => parsed.kind === 'snapshotMeta' && snapshotMetaFileName(parsed.snapshot),
+      memberMark: () => parsed.kind === 'memberMark' && memberMarkName(parsed.id),
       catchUp: () => catchUpFileName,
       voteSilence: () => voteSilenceFileName,
     }

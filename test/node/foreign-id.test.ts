@@ -1,6 +1,6 @@
 /** A data directory that is started under an id that is not its own. */
-import test from 'ava'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import test, { type ExecutionContext } from 'ava'
+import { cpSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { App } from '../../lib/app/app.js'
@@ -10,9 +10,11 @@ import { catchUpFileName, encodeCatchUp } from '../../lib/codec/data-directory.j
 import type { DqliteError } from '../../lib/errors.js'
 import { Node } from '../../lib/node/node.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
+import { recover } from '../../lib/storage/offline.js'
 import { until } from '../support/wire.js'
 
-test('the directory of one member is not started as another one, without a word at least', async (t) => {
+/** Member 1 leads and runs; member 2, a stand-by that has its log, is stopped. Directories and addresses go by these numbers. */
+async function twoMembers(t: ExecutionContext) {
   const root = mkdtempSync(path.join(tmpdir(), 'dqlite-id-'))
   t.teardown(() => rmSync(root, { recursive: true, force: true }))
   const addresses = (await freePorts(2)).map((port) => `127.0.0.1:${port}`) as [string, string]
@@ -27,14 +29,56 @@ test('the directory of one member is not started as another one, without a word 
   const first = await start(1, 1)
   t.teardown(() => first.close())
   const second = await start(2, 2)
-  await using client = await connect({ addresses: [addresses[0]] })
+  const client = await connect({ addresses: [addresses[0]] })
+  t.teardown(() => client.close())
   await client.add({ id: 2, address: addresses[1], role: 'standby' })
   await until(() => second.status.lastPersisted === first.status.lastIndex)
   await second.close()
+  const marksOf = (member: 1 | 2) => readdirSync(path.join(root, String(member))).filter((name) => /member/.test(name))
+  return { root, addresses, warnings, start, first, client, marksOf }
+}
 
+test('the directory of one member is refused to another, whichever address that has, until its mark is deleted', async (t) => {
+  const { root, addresses, first, marksOf } = await twoMembers(t)
+  await first.close()
+  const swapped = { id: 1, address: addresses[0], dir: path.join(root, '2') }
+  await t.throwsAsync(Node.start(swapped), {
+    code: 'BAD_OPTION',
+    message: /has the id 1, but .* is the directory of member 2, .* delete dqlite-member-2 in it/,
+  })
+  t.deepEqual(marksOf(2), ['dqlite-member-2'])
+  rmSync(path.join(swapped.dir, 'dqlite-member-2'))
+  await (await Node.start(swapped)).close()
+  t.deepEqual(marksOf(2), ['dqlite-member-1'])
+})
+
+test('a copy of a recovered directory, and one in which nothing has happened, become their new member’s', async (t) => {
+  const { root, addresses, start, first, marksOf } = await twoMembers(t)
+  await first.close()
+  const [survivor, copy] = [path.join(root, '1'), path.join(root, '2')]
+  rmSync(copy, { recursive: true })
+  await (await start(7, 2)).close()
+  await (await start(2, 2)).close()
+  t.deepEqual(marksOf(2), ['dqlite-member-2'])
+
+  await recover(
+    survivor,
+    [1, 2].map((id) => ({ id, address: addresses[id - 1]!, role: 'voter' })),
+  )
+  cpSync(survivor, copy, { recursive: true })
+  await (await start(2, 2)).close()
+  t.deepEqual(marksOf(2), ['dqlite-member-2'])
+})
+
+test('one without a mark, as C dqlite leaves it, is not started as another member without a word at least', async (t) => {
+  const { root, addresses, warnings, start, client, marksOf } = await twoMembers(t)
+  const unmark = (): void => rmSync(path.join(root, '2', 'dqlite-member-2'))
+
+  unmark()
   // It could be the successor of a member that was removed, and the log that it has got so far does not know that yet.
   const successor = await start(9, 2)
   await successor.close()
+  t.deepEqual(marksOf(2), [])
   t.regex(warnings.pop()!, /as member 2, and this one is started as member 9/)
 
   // An app has made its id up where no file tells it: such a directory is somebody else's.
@@ -45,6 +89,7 @@ test('the directory of one member is not started as another one, without a word 
   await client.assign(2, 'voter')
   await client.transfer(2)
   await voter.close()
+  unmark()
   const error = await t.throwsAsync<DqliteError>(start(9, 2))
   t.is(error.code, 'BAD_OPTION')
   t.regex(error.message, /option id is 9, but .* as member 2: start it with that id/)
