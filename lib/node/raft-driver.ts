@@ -672,7 +672,7 @@ export class RaftDriver implements Replicator {
     this.#appendGathered()
     if (!this.#isRunning()) return
     this.#requests.askForConfirmation((event) => this.#raft.step(event))
-    for (let ready = this.#raft.ready(); ready !== undefined; ready = this.#raft.ready()) {
+    for (let ready = this.#takeReady(); ready !== undefined; ready = this.#takeReady()) {
       this.#handle(ready)
       if (this.#hasFailed()) return
     }
@@ -682,6 +682,13 @@ export class RaftDriver implements Replicator {
       this.#leading.shownIndex = Math.max(this.#leading.shownIndex, this.#raft.commitIndex)
     this.#permitReads()
     this.#tellChanges()
+  }
+
+  /** With it a leader that has given up its vote may step down. */
+  #takeReady(): Ready | undefined {
+    const ready = this.#raft.ready()
+    if (this.#leading !== undefined && this.#raft.state !== 'leader') this.#noticeRole()
+    return ready
   }
 
   #tellChanges(): void {

@@ -22,6 +22,7 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
   // A leader that has committed nothing of its term may hold a change that a previous one has already replaced.
   const isBusy =
     core.configurations.newest.index > core.commitIndex ||
+    !leadership.hasVote ||
     (promotion !== undefined && !isGivenUp) ||
     !hasCommittedInTerm(core)
   if (isBusy) return 'changeInProgress'

@@ -9,7 +9,7 @@ import type { Core } from './core.js'
 import { hasForgetfulVoter, hasProof, isShortOfVotes } from './electors.js'
 import { becomeFollower } from './follower.js'
 import { appendEntry } from './leader.js'
-import { leadershipOf, type Leadership } from './leadership.js'
+import { hasCommittedInTerm, leadershipOf, type Leadership } from './leadership.js'
 import type { Progress } from './progress.js'
 import { refreshLease } from './questions.js'
 import type { EntryId, Refusal, ServerId } from './types.js'
@@ -145,8 +145,14 @@ function askToTakeOver(core: Core, target: Progress): void {
   core.send(target, { type: 'timeoutNow', term: core.term, last })
 }
 
-/** Steps down, and asks the voter that is furthest to take over rather than leave the cluster to a timeout. */
-export function abdicate(core: Core, leadership: Leadership): void {
+/**
+ * raft-wire §6.7, dissertation §4.2.2: who is no voter any more leads until that is committed. Then it steps down, and asks the
+ * voter that is furthest to take over rather than leave the cluster to a timeout.
+ */
+export function abdicateIfDue(core: Core): void {
+  const { leadership } = core
+  if (leadership === undefined || leadership.hasVote) return
+  if (!hasCommittedInTerm(core) || core.configurations.newest.index > core.commitIndex) return
   const heir = furthestVoter(core, leadership)
   if (heir !== undefined && heir.matchIndex === core.log.lastIndex) askToTakeOver(core, heir)
   becomeFollower(core, core.term)

@@ -11,7 +11,7 @@ import { advancePromotion, tickPromotion } from './configuration-change.js'
 import { configurationByteLength, isOnlyVoter, majorityOf, voterCount } from './configuration.js'
 import type { Core, Peer } from './core.js'
 import { becomeFollower } from './follower.js'
-import { abdicate, continueTransfer, isLeaving, succeedItself, tickTransfer } from './handover.js'
+import { continueTransfer, isLeaving, succeedItself, tickTransfer } from './handover.js'
 import { Leadership, leadershipOf } from './leadership.js'
 import type { Progress } from './progress.js'
 import {
@@ -232,8 +232,6 @@ function commitTo(core: Core, index: Index): void {
     core.outcomes.push({ request: leadership.change.request, result: 'done' })
     leadership.change = undefined
   }
-  // raft-wire §6.7, dissertation §4.2.2: who is no voter any more leads until that is committed, and no longer.
-  if (!leadership.hasVote && core.configurations.newest.index <= index) abdicate(core, leadership)
 }
 
 // ------------------------------------------------------------------------------------------------ replication

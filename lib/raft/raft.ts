@@ -36,7 +36,7 @@ import {
 } from './follower.js'
 import { change, promotedGone } from './configuration-change.js'
 import { isShortOfVotes } from './electors.js'
-import { heir, isLeaving, needOfTerm, transfer } from './handover.js'
+import { abdicateIfDue, heir, isLeaving, needOfTerm, transfer } from './handover.js'
 import {
   becomeLeader,
   handleAppendEntriesResult,
@@ -155,19 +155,21 @@ export class Raft {
     }
   }
 
-  /** What is due, once. `undefined`: nothing. */
+  /** What is due, once. `undefined`: nothing. A leader without a vote steps down here, and not in a step. */
   ready(): Ready | undefined {
     const core = this.#core
+    const installing = core.installing
+    const isApplying = core.lastHandedToApply > core.lastApplied
+    const hasCommitted = installing === undefined && !isApplying && core.commitIndex > core.lastHandedToApply
+    // What it has committed it hands out first, so that its clients are answered. A slow state machine is not waited for.
+    if (!hasCommitted) abdicateIfDue(core)
     if (core.state === 'leader') replicate(core)
 
     const hasVote = core.isVoteDirty
-    const installing = core.installing
-    const isApplying = core.lastHandedToApply > core.lastApplied
     const hasSnapshot = installing !== undefined && !installing.isHandedOut && !isApplying
     const canPersist = installing === undefined
     const hasEntries = canPersist && core.lastHandedToPersist < core.log.lastIndex
     const hasTruncation = canPersist && core.truncateAfterIndex !== undefined
-    const hasCommitted = installing === undefined && !isApplying && core.commitIndex > core.lastHandedToApply
 
     // What the disk already holds is acknowledged now, what this Ready carries once it is durable, and what an earlier
     // one carries when `persisted` says so.

@@ -69,6 +69,30 @@ test('a leader that is removed, or a spare, keeps no client waiting for a succes
   }
 })
 
+test('a leader that gives up its vote answers the writes that are committed with that change', async (t) => {
+  for (const change of [(by: Client) => by.remove(1n), (by: Client) => by.assign(1n, 'standby')]) {
+    const disk = new StoppingDisk()
+    const nodes = await startNodes(t, 3, (id) => ({ limits, ...(id > 1 && { disk }) }))
+    t.teardown(() => disk.goOn())
+    const [leader, ...others] = nodes as [Node, Node, Node]
+    const client = clientOf(t, nodes)
+    await client.exec('CREATE TABLE a (n)')
+    const { lastIndex } = leader.status
+    await until(() => others.every(({ status }) => status.lastPersisted === lastIndex))
+    disk.isStopped = true
+    // The disks stand still over the first: the second shares their next write with the change.
+    const calls: Promise<unknown>[] = []
+    const write = (): Promise<unknown> => client.exec('INSERT INTO a VALUES (1)')
+    for (const call of [write, write, () => change(client)]) {
+      calls.push(call())
+      await until(() => others.every(({ status }) => status.lastIndex === lastIndex + calls.length))
+    }
+    disk.goOn()
+    await t.notThrowsAsync(Promise.all(calls))
+    t.is(leader.status.state, 'follower')
+  }
+})
+
 test('a leader that closes while it removes itself sees that through, and has a successor', async (t) => {
   const { leader, others, changed, disk } = await leaving(t, (by) => by.remove(1n))
   const closed = leader.close()

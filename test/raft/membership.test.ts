@@ -306,8 +306,8 @@ test('a leader that removes itself leads, without counting itself, until that is
   t.is(raft.commitIndex, 2, 'one of the two that are left')
   receive(raft, 3n, appended(2, 3))
   t.is(raft.commitIndex, 3)
-  t.is(raft.state, 'follower')
   t.deepEqual(settle(raft).outcomes, [{ request: nextRequest - 1, result: 'done' }])
+  t.is(raft.state, 'follower')
   tick(raft, 100)
   t.is(raft.state, 'follower')
 })
@@ -318,11 +318,25 @@ test('a leader that demotes itself steps down at the commit, and asks another to
   settle(raft)
   receive(raft, 2n, appended(2, 3))
   receive(raft, 3n, appended(2, 3))
-  t.is(raft.state, 'follower')
   t.deepEqual(
     ofType(settle(raft).messages, 'timeoutNow').map(({ to, last }) => [to, last.index]),
     [[2n, 3]],
   )
+  t.is(raft.state, 'follower')
+})
+
+test('before that it hands out what it has committed; it appends nothing meanwhile, and waits for no state machine', (t) => {
+  const raft = leader()
+  assign(raft, 1n, 'standby')
+  settle(raft)
+  receive(raft, 2n, appended(2, 3))
+  receive(raft, 3n, appended(2, 3))
+  t.is(raft.ready()?.committed.at(-1)?.index, 3)
+  t.is(raft.state, 'leader')
+  t.is(propose(raft), 'notLeader')
+  t.is(ask(raft, { type: 'remove', id: 2n }), 'changeInProgress')
+  t.is(ofType(raft.ready()!.messages, 'timeoutNow').length, 1)
+  t.is(raft.state, 'follower')
 })
 
 test('a leader that gives up its vote appends nothing more: a C member that is left alone leads in the same term', (t) => {

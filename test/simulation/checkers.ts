@@ -331,7 +331,7 @@ export class Checker {
     if (raft.state === 'leader') {
       if (before.state !== 'leader' || raft.term !== before.term) this.#checkElected(server)
     }
-    // A leader may commit its own removal and step down in one step (§4.2.2).
+    // Also of a leader that has stepped down in the same step.
     const isLeaders = raft.state === 'leader' || (before.state === 'leader' && raft.term === before.term)
     if (isLeaders && raft.commitIndex > before.commitIndex) this.#checkLeaderCommit(server)
   }

@@ -647,6 +647,10 @@ class Cluster implements World {
     this.checker.onStepped(server, event, before, refusal)
   }
 
+  onAbdicated(server: ModelServer): void {
+    this.#say(server, () => 'abdicates')
+  }
+
   onReady(server: ModelServer, ready: Ready): void {
     this.#say(server, () => describeReady(ready))
     this.checker.onReady(server, ready)

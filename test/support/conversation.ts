@@ -343,6 +343,10 @@ export class Conversation implements World {
     this.#checker.onStepped(server, event, before, refusal)
   }
 
+  onAbdicated({ id, raft }: ModelServer): void {
+    this.say(`  ${id} is ${raft!.state} in term ${raft!.term}`)
+  }
+
   onReady(server: ModelServer, ready: Ready): void {
     this.#checker.onReady(server, ready)
     const parts: string[] = []

@@ -71,6 +71,8 @@ export interface World {
   onUnreachable(server: ModelServer, to: ServerId): void
   onStart(server: ModelServer): void
   onStepped(server: ModelServer, event: RaftEvent, before: Before, refusal: Refusal | undefined): void
+  /** A leader without a vote has stepped down, as a Ready was asked for. */
+  onAbdicated(server: ModelServer): void
   onReady(server: ModelServer, ready: Ready): void
   /** The core has nothing more to say: its log and the host's picture of it must agree. */
   onPumped(server: ModelServer): void
@@ -248,7 +250,9 @@ export class ModelServer {
     this.#isPumping = true
     try {
       for (;;) {
+        const state = this.raft?.state
         const ready = this.raft?.ready()
+        if (this.raft?.state !== state) this.#world.onAbdicated(this)
         if (ready === undefined) break
         this.#take(ready)
       }
