@@ -30,11 +30,15 @@ import {
 import { RemotePreparedQuery, type RemoteCallback } from 'drizzle-orm/sqlite-proxy'
 import type { Row } from '../client/calls.js'
 import type { Client } from '../client/client.js'
+import { leaderLost } from '../client/pool.js'
 import { aboutForeignKeys, countsChanges, onlyReads, withoutComments } from '../client/sql-text.js'
 import { Transaction } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
 import { checkDatabase, Connection, execute, hasInserted, valuesOf, type Answer } from './adapter-connection.js'
+
+/** When so many leaders in a row were lost in the middle, `migrate` fails with the last one's error. */
+const migrationRunsMax = 3
 
 /** Drizzle's own; the compiler says when one is missing. */
 const optionNames: Readonly<Record<keyof DrizzleConfig, true>> = {
@@ -220,8 +224,23 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
     }
   }
 
-  /** @internal */
+  /**
+   * They are SQL and nothing else, so they can run again at the next leader.
+   * @internal
+   */
   async migrate(migrations: ReturnType<typeof readMigrationFiles>, config: MigrationConfig): Promise<void> {
+    for (let runs = 1; ; runs++) {
+      try {
+        return await this.#migrateOnce(migrations, config)
+      } catch (error) {
+        const own = error instanceof DqliteError ? error : (error as Error).cause
+        const isUndone = own instanceof DqliteError && leaderLost.has(own.code) && own.outcome === 'none'
+        if (!isUndone || runs === migrationRunsMax) throw error
+      }
+    }
+  }
+
+  async #migrateOnce(migrations: ReturnType<typeof readMigrationFiles>, config: MigrationConfig): Promise<void> {
     const connection = new Connection(this.#calls as Client)
     // Before the lock is taken, as foreign keys are to be off by then: others may have run more since, never less.
     const last = await this.#lastMigration(config)

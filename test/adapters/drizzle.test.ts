@@ -439,6 +439,21 @@ test('Drizzle: two migrators at once run each migration once, and a rebuilt tabl
   t.is(await codeOf(one.insert(pet).values({ owner: 99 })), 'SQLITE_CONSTRAINT_FOREIGNKEY')
 })
 
+test('Drizzle: migrations that lose their leader run again at the new one', async (t) => {
+  const rows = "INSERT INTO person (name) VALUES ('Ada'); INSERT INTO pet (owner) VALUES (1)"
+  const folder = migrationsFolder([...tables, rows, rebuild])
+  t.teardown(() => rmSync(folder, { recursive: true }))
+  const client = await open('migrations-handover')
+  const admin = await open('migrations-handover')
+  let transferred: Promise<void> | undefined
+  const logQuery = (query: string): void => {
+    if (query === rows) transferred ??= admin.transfer()
+  }
+  await migrate(drizzle(client, { logger: { logQuery } }), { migrationsFolder: folder })
+  await transferred
+  t.deepEqual([...(await client.query('SELECT owner FROM pet'))], [{ owner: 1 }])
+})
+
 test('Drizzle: a table that was rebuilt long ago does not matter to later migrations', async (t) => {
   const steps = [tables.join('--> statement-breakpoint\n'), rebuild, 'DELETE FROM person;']
   const [rebuilt, later] = [migrationsFolder(steps.slice(0, 2)), migrationsFolder(steps)]
