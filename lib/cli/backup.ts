@@ -37,6 +37,13 @@ export interface BackupFlags extends ClusterFlags {
 }
 
 export const checksumFile = (file: string): string => `${file}.sha256`
+
+/** A line break in the name is escaped as by coreutils. Other names stay as they are, for programs that know no escapes. */
+function checksumLine(sha256: string, name: string): string {
+  if (!/[\n\r]/.test(name)) return `${sha256}  ${name}\n`
+  return `\\${sha256}  ${name.replaceAll('\\', '\\\\').replaceAll('\n', '\\n').replaceAll('\r', '\\r')}\n`
+}
+
 export function sha256Of(parts: Iterable<Uint8Array>): string {
   const hash = createHash('sha256')
   for (const part of parts) hash.update(part)
@@ -281,7 +288,7 @@ async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work:
       await handle.close()
     }
     // All that needs room comes before anything has its name.
-    await writeFile(partialSum, `${sha256}  ${path.basename(file)}\n`, { mode: 0o600, flush: true })
+    await writeFile(partialSum, checksumLine(sha256, path.basename(file)), { mode: 0o600, flush: true })
     await checkName(file, flags) // minutes may have passed
     work.signal.throwIfAborted()
     // At no moment a sum stands beside a file that is not its own.

@@ -108,7 +108,8 @@ async function readSource(file: string, givenSha256: string | undefined, functio
 async function checkSum(file: string, actual: string, given: string | undefined): Promise<void> {
   if (given !== undefined && !/^[0-9a-f]{64}$/i.test(given))
     throw new DqliteError('BAD_OPTION', 'option --sha256 must be 64 hexadecimal digits')
-  const beside = given === undefined ? await sumBeside(file) : undefined
+  // A backslash before the sum says that the name behind it is escaped.
+  const beside = given === undefined ? (await sumBeside(file))?.replace(/^\\/, '') : undefined
   if (beside !== undefined && !/^[0-9a-f]{64}/i.test(beside))
     throw new DqliteError(
       'DATA_CORRUPT',

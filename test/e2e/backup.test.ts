@@ -21,6 +21,7 @@ import type { ExecutionContext } from 'ava'
 import { backup } from '../../lib/cli/backup.js'
 import { BackupSeries } from '../../lib/cli/backup-series.js'
 import { cliPath, freePorts, NodeProcess } from '../../lib/cli/node-process.js'
+import { restoreFile } from '../../lib/cli/restore.js'
 import { connect } from '../../lib/index.js'
 import { SqliteFile } from '../../lib/cli/sqlite-file.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
@@ -41,6 +42,19 @@ async function oneLine(t: ExecutionContext, words: RegExp, ...args: string[]): P
   t.regex(stderr, words)
   t.is(stderr.trimEnd().split('\n').length, 1, stderr)
 }
+
+test('a name with a line break is escaped beside its checksum, as by sha256sum, and restore reads that', async (t) => {
+  const cluster = await startOwnCluster(1)
+  t.teardown(() => cluster.stop())
+  const [address] = cluster.addresses as [string]
+  await using db = await connect({ addresses: [address], database: 'app' })
+  await db.exec('CREATE TABLE t (a)')
+  const file = path.join(temporaryDirectory(t), 'a\nb\\c\r')
+  t.is((await dqlite('backup', '-s', address, 'app', file)).status, 0)
+  const sha256 = createHash('sha256').update(readFileSync(file)).digest('hex')
+  t.is(readFileSync(`${file}.sha256`, 'utf8'), `\\${sha256}  a\\nb\\\\c\\r\n`)
+  await t.notThrowsAsync(restoreFile(file, 'copy', { addresses: address }, new AbortController().signal))
+})
 
 test('a backup beside writes is one instant, a plain file with its checksum, and comes back exactly', async (t) => {
   const dir = temporaryDirectory(t)
