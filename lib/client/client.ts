@@ -438,7 +438,7 @@ export class Client extends Calls {
     return this.#askCluster((cluster) => cluster.transfer(id, options))
   }
 
-  /** Failure domain and weight of the leader, or of the given member. */
+  /** Failure domain and weight of the leader, or of the given member. An app refuses while it closes. */
   describe(options: MemberCallOptions = {}): Promise<{ failureDomain: bigint; weight: bigint }> {
     return this.#askCluster((cluster) => cluster.describe(options))
   }
