@@ -96,6 +96,17 @@ const typeOffset = handshakeBytes + 4
 /** What every TLS connection begins with, and no dqlite one: a handshake record (RFC 8446 §5.1). */
 const tlsHandshakeRecord = 0x16
 
+/** Why a connection that begins so is refused, if it is what a proxy or its health check sends when it is set up wrongly. */
+function mistakeIn(first: Uint8Array): string | undefined {
+  const text = String.fromCharCode(...first.subarray(0, handshakeBytes))
+  // Versions 1 and 2.
+  if (text.startsWith('PROXY ') || text === '\r\n\r\n\0\r\nQ')
+    return 'it begins with the PROXY protocol, which a member does not speak: turn that off in the proxy'
+  if (/^(GET|HEAD|OPTIONS) /.test(text))
+    return 'it is HTTP, which a member does not speak: check health by connecting and closing'
+  return undefined
+}
+
 export class Listener {
   readonly #server: net.Server | undefined
   readonly #census: Census
@@ -120,7 +131,8 @@ export class Listener {
       acceptor: credentials === undefined ? undefined : new TlsAcceptor(credentials),
       refused: (from, why) => {
         if (!warning.isDue(performance.now())) return
-        options.onWarning?.(`a connection from ${from ?? 'a Unix socket'} was refused: ${why}`)
+        // One of a Unix socket has no address, nor one that was reset before it was accepted.
+        options.onWarning?.(`a connection${from === undefined ? '' : ` from ${from}`} was refused: ${why}`)
       },
     }
     if (options.bind !== false) this.#server = net.createServer((socket) => this.#acceptWaiting(socket))
@@ -316,6 +328,13 @@ class Arrival {
     this.#stage = undefined
   }
 
+  /** Whoever is behind the proxy only sees its connection closed: this is the one place where it can be read why. */
+  #tellsOfMistake(first: Uint8Array): boolean {
+    const why = mistakeIn(first)
+    if (why !== undefined) this.#door.refused(this.from, why)
+    return why !== undefined
+  }
+
   #limitTime(timeoutMs: number): void {
     clearTimeout(this.#timer)
     this.#timer = setTimeout(() => this.destroy(), timeoutMs)
@@ -329,6 +348,7 @@ class Arrival {
     const chunk = socket.read() as Buffer | null
     if (chunk === null) return
     socket.off('readable', this.#onFirstByte)
+    if (this.#tellsOfMistake(chunk)) return this.destroy()
     if (chunk[0] !== tlsHandshakeRecord) return this.#refuse('this node speaks TLS only')
     socket.unshift(chunk)
     acceptor.accept(socket, {
@@ -389,7 +409,10 @@ class Arrival {
     if (this.#bytes.length < handshakeBytes) return undefined
     const head = this.#bytes.peek(Math.min(this.#bytes.length, typeOffset + 1))
     const protocol = new ByteReader(head).u64()
-    if (protocol !== protocolVersion && protocol !== legacyProtocolVersion) throw malformed('an unknown protocol word')
+    if (protocol !== protocolVersion && protocol !== legacyProtocolVersion) {
+      this.#tellsOfMistake(head)
+      throw malformed('an unknown protocol word')
+    }
     if (head.byteLength <= typeOffset) {
       // A silent client is legal. While there is no room for clients it may still turn out to be a peer.
       if (this.#stage === 'stranger' && this.#become('client'))

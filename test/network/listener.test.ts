@@ -95,6 +95,32 @@ test('the legacy word is a client too, any other word is closed without an answe
   await heard.close()
 })
 
+test('the PROXY protocol and HTTP are named in a warning', async (t) => {
+  for (const [first, named] of [
+    ['PROXY TCP4 10.0.0.7 10.0.0.1 50000 9001\r\n', /PROXY protocol/],
+    ['\r\n\r\n\0\r\nQUIT\n\x20\0\0\0', /PROXY protocol/],
+    ['OPTIONS / HTTP/1.0\r\n\r\n', /HTTP/],
+    ['GET /metrics HTTP/1.1\r\n\r\n', /HTTP/],
+  ] as const) {
+    const warnings: string[] = []
+    const socket = await (await listen(t, { onWarning: (text) => warnings.push(text) })).connect()
+    socket.write(first)
+    await closed(socket)
+    t.regex(warnings.join(), named)
+  }
+})
+
+test('a connection that was reset before it was accepted is not said to be of a Unix socket', async (t) => {
+  const warnings: string[] = []
+  const { listener } = await listen(t, { onWarning: (text) => warnings.push(text) })
+  // As a health check of HAProxy. Our loop stands still meanwhile.
+  const check = `const socket = net.connect(${listener.address.split(':')[1]}, '127.0.0.1')
+    socket.write('PROXY UNKNOWN\\r\\n', () => socket.resetAndDestroy())`
+  spawnSync(process.execPath, ['-e', check])
+  await until(() => warnings.length === 1, 'warning')
+  t.regex(warnings[0]!, /^a connection was refused: /)
+})
+
 test('a peer is known by CONNECT, byte by byte, and what follows it is not lost', async (t) => {
   const heard = await listen(t)
   const at = await heard.connect()

@@ -169,6 +169,15 @@ for (const [what, shown, words] of unwelcome)
     }
   })
 
+test('who has the PROXY protocol before its TLS is not said to speak plainly', async (t) => {
+  const heard = await listen(t)
+  const socket = await connectTo(heard.listener.address)
+  socket.resume().write('PROXY TCP4 10.0.0.7 10.0.0.1 50000 9001\r\n\x16')
+  await closed(socket)
+  t.regex(heard.warnings.join(), /PROXY protocol/)
+  t.is(socket.bytesRead, 0, 'a plain answer would tell it that we do not speak TLS')
+})
+
 test('who speaks plainly is told so, and who says nothing after it is closed in time', async (t) => {
   const heard = await listen(t, { handshakeTimeoutMs: 2000 })
   const client = await connectTo(heard.listener.address)
