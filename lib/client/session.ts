@@ -73,6 +73,8 @@ const keepAliveMs = 10_000
 const drainMessagesMax = 10_000
 /** Who announces more does not speak our protocol: no `messageBytesMax` would do. */
 const announcedBytesMax = 2 ** 32
+/** What the first letters of an answer in HTTP announce, read as a number of words. */
+const announcedByHttp = Buffer.from('HTTP').readUInt32LE() * 8
 
 export class Session {
   readonly address: string
@@ -538,6 +540,10 @@ export class Session {
             `${this.address} answers with ${cause.bodyBytes} bytes: at most ${this.#messageBytesMax} may come at once (messageBytesMax)`,
             { cause, retry: 'unknown' },
           ),
+        )
+      else if (cause instanceof MessageTooLong && cause.bodyBytes === announcedByHttp)
+        this.#fail(
+          this.#badResponse('HTTP: this is the port of something else, or of a proxy that does not pass TCP on'),
         )
       else this.#fail(this.#badResponse('a message that cannot be', cause))
       return undefined

@@ -84,6 +84,15 @@ test('bytes that the protocol does not allow: BAD_RESPONSE, never a crash, the s
   t.is(server.connections.length, Object.keys(garbage).length + 1)
 })
 
+test('an answer in HTTP is called that', async (t) => {
+  const server = await fakeServer(t, (_request, connection, sql) =>
+    sql === 'WEB' ? connection.send(Buffer.from('HTTP/1.1 400 Bad Request\r\n\r\n')) : undefined,
+  )
+  const error = await failure(t, clientOf(t, [server]).exec('WEB'))
+  t.is(error.code, 'BAD_RESPONSE')
+  t.regex(error.message, /sent HTTP/)
+})
+
 test('what is larger than messageBytesMax is refused by that name, and a request before it is sent', async (t) => {
   const long = 'x'.repeat(5000)
   const server = await fakeServer(t, (_request, connection, sql) =>
