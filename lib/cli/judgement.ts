@@ -20,7 +20,7 @@ export type Figures = Pick<
   | 'unreached'
   | 'followers'
 > &
-  Partial<Pick<NodeMetrics, 'id'>>
+  Partial<Pick<NodeMetrics, 'id' | 'address'>>
 
 export interface Answer {
   readonly address: string
@@ -409,8 +409,15 @@ function remarksOf(found: {
       remarks.push(`${address} knows other members (${names(servers)}): it is behind, or a change is under way`)
   for (const { address, servers, figures } of speaking) {
     if (servers.length === 0) remarks.push(`${address} belongs to no cluster yet`)
-    else if (!view.some((server) => server.address === address))
-      remarks.push(`${address} is no member any more, or has another address`)
+    else if (!view.some((server) => server.address === address)) {
+      // Behind a load balancer, or another name of its host.
+      const behind = view.find((server) => String(server.id) === figures?.id && server.address === figures.address)
+      remarks.push(
+        behind === undefined
+          ? `${address} is no member any more, or has another address`
+          : `${address} leads to member ${nameOf(behind)}`,
+      )
+    }
     const ofDisk = figures && diskRemarks[figures.disk]
     if (ofDisk !== undefined) remarks.push(`${address} ${ofDisk}`)
     if (figures?.certificate?.isEnding === true) {

@@ -237,6 +237,14 @@ test('whose cluster is another one is not said to be behind', (t) => {
   ])
 })
 
+test('a load balancer is not taken for a former member, but a copy under another address is', (t) => {
+  const all = answers(three, [1, 1, 1])
+  const remarks = (address: string): readonly string[] =>
+    judgeSurvey([...all, { ...all[1]!, address: 'other:1', figures: { ...good, id: '2', address } }]).remarks
+  t.deepEqual(remarks('h2:1'), ['other:1 leads to member 2 (h2:1)'])
+  t.deepEqual(remarks('other:1'), ['other:1 is no member any more, or has another address'])
+})
+
 test('spares that name nobody are nothing to remark; voters that do not hear the leader, and other views, are', (t) => {
   const servers = serversOf('voter', 'voter', 'voter', 'spare')
   t.deepEqual(judgeSurvey(answers(servers, [1, 1, 1, undefined])).remarks, [])
