@@ -78,9 +78,14 @@ const firstRequestTimeoutMsDefault = 300_000
 /**
  * The others wait for the next turn of the loop. libuv takes one since 1.45: where turns are 10 ms long, those who come to a new
  * leader together would wait for longer than they wait for an answer, and come again behind each other. Members too.
- * More would hold the loop: sixteen for 4 ms longer on a slow processor, and with TLS for as many signatures.
+ * More would hold the loop: sixteen for 4 ms longer on a slow processor.
  */
 const acceptsPerTurnMax = 4
+/**
+ * With TLS a crowd must wait with us, where the newest goes first. In the system's queue the oldest does: once that is longer than
+ * clients wait, every handshake is for one who has given up, and has come again behind the others.
+ */
+const tlsAcceptsPerTurnMax = 32
 /** Connections that the system keeps until they are accepted, if it allows as many. One more is unanswered, and tries after a second. */
 const backlogConnectionsMax = 4096
 /**
@@ -188,7 +193,8 @@ export class Listener {
 
   #acceptWaiting(first: net.Socket): void {
     this.#accept(first)
-    for (let count = 1; count < acceptsPerTurnMax; count++) {
+    const countMax = this.#door.acceptor === undefined ? acceptsPerTurnMax : tlsAcceptsPerTurnMax
+    for (let count = 1; count < countMax; count++) {
       const socket = acceptNext(this.#server!)
       if (socket === undefined) return
       this.#accept(socket)

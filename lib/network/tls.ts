@@ -213,6 +213,8 @@ function whyNotPeer(
 
 /** Handshakes at once, each a millisecond of the loop; more wait. */
 const lanesMax = 64
+/** Each begins with a signature; more wait for the next turn of the loop. */
+const beginsPerTurnMax = 4
 /** While others wait, a handshake that has not come to an end by then gives way. */
 const patienceMs = 1000
 
@@ -235,6 +237,7 @@ export class TlsAcceptor {
   readonly #idle: Lane[] = []
   readonly #busy = new Map<Lane, Accepting['from']>()
   readonly #waiting = new Set<Waiting>()
+  #begunInTurn = 0
 
   constructor(credentials: Credentials) {
     this.#credentials = credentials
@@ -249,11 +252,18 @@ export class TlsAcceptor {
   }
 
   #next(): void {
-    while (this.#waiting.size > 0 && this.#busy.size < lanesMax) {
+    while (this.#waiting.size > 0 && this.#busy.size < lanesMax && this.#begunInTurn < beginsPerTurnMax) {
       const waiting = this.#firstInLine()
       this.#waiting.delete(waiting)
-      if (!waiting.raw.destroyed) this.#begin(waiting)
+      if (waiting.raw.destroyed) continue
+      if (this.#begunInTurn++ === 0) setImmediate(this.#onTurn)
+      this.#begin(waiting)
     }
+  }
+
+  readonly #onTurn = (): void => {
+    this.#begunInTurn = 0
+    this.#next()
   }
 
   /** The newest from the address with the fewest lanes: in mere order, each 64 that stall would cost all behind them a second. */

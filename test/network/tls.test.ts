@@ -329,7 +329,11 @@ test('more slow handshakes than may run at once do not keep a quick one out', as
   const heard = await listen(t, { handshakeTimeoutMs: 600_000 })
   const begun = Buffer.from('1603010200010001fc', 'hex')
   const slow = await Promise.all(Array.from({ length: 100 }, () => connectTo(heard.listener.address)))
-  for (const socket of slow) socket.write(begun)
+  for (const socket of slow) {
+    socket.write(begun)
+    // Only a few begin in one turn, and the quick one would pass those that wait.
+    await new Promise((resolve) => setImmediate(resolve))
+  }
   const socket = await secure(heard.listener.address, { timeoutMs: 60_000 })
   socket.write(hello)
   await once(socket, 'data')
@@ -346,7 +350,10 @@ test.serial('for each of those who come in one turn another slow handshake gives
   const accept = (raw: net.Socket): void =>
     acceptor.accept(raw, { from: undefined, onSecure: () => undefined, onFailed: () => undefined })
   mock.timers.enable({ apis: ['setTimeout'] })
-  server.sockets.slice(0, 64).forEach(accept)
+  for (const raw of server.sockets.slice(0, 64)) {
+    accept(raw)
+    await new Promise((resolve) => setImmediate(resolve))
+  }
   mock.timers.tick(1000)
   mock.timers.reset()
   server.sockets.slice(64).forEach(accept)
@@ -373,6 +380,23 @@ for (const [which, localAddress] of [
     socket.destroy()
     t.true(ended() - before < (slow.length - before) / 2, `${ended() - before} had to give way first`)
   })
+
+test.serial('the last of a crowd does not wait for all before it, who may have given up', async (t) => {
+  const { listener } = await listen(t)
+  const port = Number(listener.address.split(':')[1])
+  // Each is answered, by the end of its connection, as soon as it has its turn.
+  const serverHello = Buffer.from('160301000402000000', 'hex')
+  const crowd = Array.from({ length: 120 }, () => net.connect({ host: '127.0.0.1', port }))
+  t.teardown(() => crowd.forEach((socket) => socket.destroy()))
+  for (const socket of crowd)
+    socket
+      .on('error', () => undefined)
+      .resume()
+      .write(serverHello)
+  await gone(crowd.at(-1)!)
+  const served = crowd.filter((socket) => socket.destroyed).length
+  t.true(served < 90, `${served} were served by then`)
+})
 
 test('connections that are reset or closed at any point of a handshake harm nobody', async (t) => {
   const heard = await listen(t)
