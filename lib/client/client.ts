@@ -50,6 +50,7 @@ import {
 } from './client-options.js'
 import { ClusterCalls, membersOf } from './cluster-calls.js'
 import { AbortReason, Deadline, backoffMs, outcomeUnknown, type Doubt } from './deadline.js'
+import { inLine } from './dial-line.js'
 import { Discovery, type Member } from './discovery.js'
 import { Leases, type Lend, type OnEnded, type Steps } from './leases.js'
 import { checkKey, execOnce, onceIn } from './once.js'
@@ -119,9 +120,11 @@ export class Client extends Calls {
     // Said at once: whoever is there could not be told from others.
     if (credentials !== undefined) for (const address of addresses) credentials.nameOf(address)
     this.#credentials = credentials
+    const secure = credentials && tlsDial(dial, credentials)
     const discovery = new Discovery({
       addresses: [...addresses],
-      dial: credentials === undefined ? dial : tlsDial(dial, credentials),
+      // Through an application's own dial, one address may lead to different places.
+      dial: secure === undefined ? dial : options.dial === undefined ? inLine(secure) : secure,
       probeTimeoutMs,
       messageBytesMax,
       neighbour,
