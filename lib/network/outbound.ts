@@ -78,10 +78,17 @@ export interface OutboundOptions extends SendingOptions {
  */
 type OutboundState =
   | { readonly name: 'idle' }
-  | { readonly name: 'connecting'; readonly abort: AbortController }
-  | { readonly name: 'connected'; readonly socket: PeerWire; readonly since: number }
+  /** `before`: a connection that may still work. It rests until the new one is there, and goes on if there is none. */
+  | { readonly name: 'connecting'; readonly abort: AbortController; readonly before: Connected | undefined }
+  | Connected
   | { readonly name: 'pausing'; readonly timer: NodeJS.Timeout }
   | { readonly name: 'closed' }
+
+interface Connected {
+  readonly name: 'connected'
+  readonly socket: PeerWire
+  readonly since: number
+}
 
 /** A snapshot that waits for a connection. Once it is on one, the connection's end is its end too. */
 interface SnapshotTurn {
@@ -161,7 +168,7 @@ export class Outbound {
   /**
    * The peer has made a new connection, as it does when we seem silent. That we hear it does not show that it hears us, and a proxy
    * acknowledges also what it passes on to nobody. So ours is made anew, too, unless one of the two was young: or each new
-   * connection would cause the next. The price: while we cannot dial, a stream that still worked is lost.
+   * connection would cause the next.
    */
   onPeerConnected(): void {
     const state = this.#state
@@ -170,7 +177,9 @@ export class Outbound {
     this.#peerCameAtMs = nowMs
     if (state.name !== 'connected' || this.#snapshot !== undefined || state.socket.writableNeedDrain) return
     const youngMs = (this.#options.silenceTimeoutMs ?? silenceTimeoutMsDefault) / 2
-    if (nowMs - Math.max(state.since, cameBeforeMs) > youngMs) this.#replaceConnection(state.socket)
+    if (nowMs - Math.max(state.since, cameBeforeMs) <= youngMs) return
+    this.#options.onLost()
+    this.#connect(state)
   }
 
   /** What waits here is given up; a message that has begun to leave takes its connection with it. */
@@ -251,18 +260,20 @@ export class Outbound {
 
   // ----------------------------------------------------------------------------------------------- connection
 
-  #connect(): void {
+  #connect(before?: Connected): void {
     const abort = new AbortController()
-    const state: OutboundState = { name: 'connecting', abort }
+    const state: OutboundState = { name: 'connecting', abort, before }
     this.#state = state
     const connect = this.#options.dial ?? dial
     const attempt = connect(this.address, { timeoutMs: this.#options.connectTimeoutMs, signal: abort.signal }).then(
       (socket) => {
+        before?.socket.destroy()
         if (this.#state !== state) socket.destroy()
         else this.#connected(socket)
       },
       (cause: unknown) => {
         if (this.#state !== state) return
+        if (before?.socket.destroyed === false) return this.#goOn(before)
         this.hasFailed = true
         if (isRefusal(cause)) this.#options.onRefused()
         this.#lost(
@@ -271,6 +282,12 @@ export class Outbound {
       },
     )
     this.#options.track(attempt)
+  }
+
+  #goOn(state: Connected): void {
+    this.#state = state
+    this.#write(state.socket)
+    this.#snapshot?.start(state.socket)
   }
 
   #connected(connection: net.Socket): void {
@@ -347,7 +364,10 @@ export class Outbound {
   destroy(): void {
     const state = this.#state
     this.#state = { name: 'closed' }
-    if (state.name === 'connecting') state.abort.abort()
+    if (state.name === 'connecting') {
+      state.abort.abort()
+      state.before?.socket.destroy()
+    }
     if (state.name === 'connected') state.socket.destroy()
     if (state.name === 'pausing') clearTimeout(state.timer)
     this.#waiting = []

@@ -413,6 +413,24 @@ test.serial('a peer that speaks, and gets nothing of what we say, gets a new con
   await t.notThrowsAsync(until(isAnswered, 'an answer'))
 })
 
+test.serial('a connection that cannot be made anew when the peer makes a new one goes on', async (t) => {
+  let dials = 0
+  const a = await member(1n, {
+    silenceTimeoutMs: 0,
+    dial: (address, options) => (dials++ === 0 ? dial(address, options) : Promise.reject(new Error('no name server'))),
+  })
+  const b = await member(2n)
+  t.teardown(() => Promise.all([a.close(), b.close()]).then(() => undefined))
+  a.transport.send([to(b, vote(1))])
+  await until(() => b.received.length === 1, 'the first')
+  const coming = await connectTo(a.address)
+  t.teardown(() => void coming.destroy())
+  coming.write(encodeConnect(2n, b.address))
+  await until(() => dials === 2, 'the attempt')
+  a.transport.send([to(b, vote(2))])
+  await t.notThrowsAsync(until(() => b.received.length === 2, 'the second'))
+})
+
 test.serial('a connection that is new itself stays when the peer makes a new one', async (t) => {
   const [a, b] = [await member(1n, { silenceTimeoutMs: 600_000 }), await member(2n, { silenceTimeoutMs: 600_000 })]
   a.transport.send([to(b, vote(1))])
