@@ -1,6 +1,6 @@
 // One node of the C dqlite that is installed, by its public interface, until SIGTERM. Id 1 founds a cluster.
 //
-//   dqlite-node ID 127.0.0.1:PORT DIR NETWORK_LATENCY_MS      0 ms: the library's own timing
+//   dqlite-node ID 127.0.0.1:PORT DIR [NETWORK_LATENCY_MS]      0 ms, or none: the library's own timing
 #include <arpa/inet.h>
 #include <dqlite.h>
 #include <err.h>
@@ -27,9 +27,9 @@ static int Dial(void* unused, const char* address, int* fd) {
 }
 
 int main(int argc, char** argv) {
-  if (argc != 5) errx(2, "usage: dqlite-node ID 127.0.0.1:PORT DIR NETWORK_LATENCY_MS");
+  if (argc < 4) errx(2, "usage: dqlite-node ID 127.0.0.1:PORT DIR [NETWORK_LATENCY_MS]");
   const char* address = argv[2];
-  const unsigned long long latency_ns = strtoull(argv[4], NULL, 10) * 1000000;
+  const unsigned long long latency_ns = argc > 4 ? strtoull(argv[4], NULL, 10) * 1000000 : 0;
   sigset_t end;
   sigemptyset(&end);
   sigaddset(&end, SIGTERM);

@@ -1,5 +1,5 @@
 /**
- * Every way in which our answers differ from those of C 1.11, with the reason. docs/compatibility.md says the same to
+ * Every way in which our answers differ from those of C 1.11, and from those of 1.18.7, with the reason. docs/compatibility.md says the same to
  * people. Ours follow 1.18.3 and later where the versions differ (client-protocol §18), and never copy a defect (§19).
  */
 
@@ -34,23 +34,38 @@ function when(
   }
 }
 
+/** Of the same names and size: what lies in free space is a matter of secure_delete. */
+const areFilesAlike = (theirs: string, ours: string): boolean =>
+  /^files/.test(theirs) && theirs.split(' ').slice(0, 3).join(' ') === ours.split(' ').slice(0, 3).join(' ')
+
 const notAuthorized = 'failure 23 "not authorized"'
 
-export const differences: readonly Difference[] = [
-  // ------------------------------------------------------------------------------------ defects of 1.11 (§7, §19)
+const differencesToBoth: readonly Difference[] = [
   {
     name: 'a failing query is answered without the rows before it (§7.6)',
     is: ({ theirs, ours }) => theirs === `${ours} behind rows`,
   },
-  when('a type that does not exist is refused instead of falling silent (§1.5)', {
-    theirs: 'silence',
-    ours: 'failure 1005 "unrecognized request type"',
-  }),
   when('columns follow a change of the schema (§7.4)', {
     sequence: 'a statement outlives a change of the schema',
     request: 'query 0',
     theirs: /^rows/,
     ours: /^rows/,
+  }),
+  when('names that belong to SQLite are refused with a reason (§7.3)', {
+    request: /^open x-(wal|journal)$/,
+    ours: /^failure 14 "not a name a database can have/,
+  }),
+  when('limits and settings that SQLite was compiled with', {
+    request: /^querySql PRAGMA (secure_delete|max_page_count|cache_size)$/,
+  }),
+]
+
+export const differencesToOld: readonly Difference[] = [
+  ...differencesToBoth,
+  // ------------------------------------------------------------------------------------ defects of 1.11 (§7, §19)
+  when('a type that does not exist is refused instead of falling silent (§1.5)', {
+    theirs: 'silence',
+    ours: 'failure 1005 "unrecognized request type"',
   }),
   when('a name is never taken for a longer one that begins with it', {
     sequence: 'a name with which another one begins',
@@ -66,10 +81,6 @@ export const differences: readonly Difference[] = [
   when('an unknown column is not taken for a change of the schema', {
     theirs: 'failure 17 "no such column: missing"',
     ours: 'failure 1 "no such column: missing"',
-  }),
-  when('names that belong to SQLite are refused with a reason (§7.3)', {
-    request: /^open x-(wal|journal)$/,
-    ours: /^failure 14 "not a name a database can have/,
   }),
 
   // --------------------------------------------------------------------------------- other versions (§4.2, §18)
@@ -149,12 +160,7 @@ export const differences: readonly Difference[] = [
   }),
   {
     name: 'DUMP is one merged file (since 1.18.3, §7.14)',
-    // Of the same size: what lies in free space is a matter of secure_delete.
-    is: ({ theirs, ours }) =>
-      /^files/.test(theirs) &&
-      / with a WAL$/.test(theirs) &&
-      / merged$/.test(ours) &&
-      theirs.split(' ').slice(0, 3).join(' ') === ours.split(' ').slice(0, 3).join(' '),
+    is: ({ theirs, ours }) => / with a WAL$/.test(theirs) && / merged$/.test(ours) && areFilesAlike(theirs, ours),
   },
   when('DUMP of a database that is not there (since 1.18.3)', {
     sequence: 'dump of nothing',
@@ -171,7 +177,32 @@ export const differences: readonly Difference[] = [
 
   // ------------------------------------------------------------------------------------------- another SQLite
   when('texts of a newer SQLite', { theirs: /JSON path error near/, ours: 'failure 1 "bad JSON path: \'x\'"' }),
-  when('limits and settings that SQLite was compiled with', {
-    request: /^querySql PRAGMA (secure_delete|max_page_count|cache_size)$/,
+]
+
+export const differencesToNew: readonly Difference[] = [
+  ...differencesToBoth,
+  when('PRAGMA optimize waits for the writer, also when it has nothing to write', {
+    sequence: 'what might write, beside a writer',
+    request: 'execSql PRAGMA optimize',
+    ours: 'failure 5 "database is locked"',
   }),
+  when('parameters of a query that cannot be bound are not called an error of the disk (§19)', {
+    theirs: 'failure 10 "leader exec failed"',
+    ours: 'failure 1 "bind parameters"',
+  }),
+  when('a query that has waited for the writer in vain says so (§19)', {
+    sequence: 'what might write, beside a writer',
+    theirs: 'failure 1 "nonempty statement tail"',
+    ours: 'failure 5 "database is locked"',
+  }),
+  when('a transaction that has written only a temporary table holds nobody up, as in 1.11', {
+    sequence: 'a transaction that has written only a temporary table holds nobody up',
+    theirs: 'failure 5 "database is locked"',
+    ours: 'result 1/1',
+  }),
+  when('no checkpoint is left to SQLite, as in 1.11', { request: 'querySql PRAGMA wal_autocheckpoint' }),
+  {
+    name: 'the files of a DUMP are those of another SQLite',
+    is: ({ theirs, ours }) => / merged$/.test(theirs) && / merged$/.test(ours) && areFilesAlike(theirs, ours),
+  },
 ]

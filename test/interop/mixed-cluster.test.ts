@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { surveyCluster } from '../../lib/cli/survey.js'
 import type { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
+import { cVersion } from '../support/cluster.js'
 import { ask, play } from '../support/exchange.js'
 import {
   cMissing,
@@ -251,7 +252,8 @@ test('what one of ours acknowledged and nobody else knows to be committed is the
 test('databases with names that C takes from its clients and ours does not are kept by ours', async (t) => {
   const cluster = await MixedCluster.start(t, ['C', 'ours'])
   const [leader, ours] = cluster.members
-  for (const name of [Buffer.from('x-wal'), Buffer.from([0x61, 0xe9])]) {
+  // C 1.18.1 ends the connection at the second.
+  for (const name of [Buffer.from([0x61, 0xe9]), ...(cVersion === '1.18.1' ? [] : [Buffer.from('x-wal')])]) {
     const answers = await play(leader!.address, [ask.openBytes(name), ask.execSql('CREATE TABLE t (a)')])
     t.deepEqual(answers.slice(1), ['result 0/0'])
   }

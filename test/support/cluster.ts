@@ -3,7 +3,7 @@
  * Ends everything that it started.
  */
 import { spawn, type ChildProcess } from 'node:child_process'
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import os from 'node:os'
 import path from 'node:path'
@@ -78,6 +78,12 @@ export const cNodeProgram = path.join(
 )
 
 export const hasCNode = (): boolean => existsSync(cNodeProgram)
+
+const cVersionFile = path.join(path.dirname(cNodeProgram), 'version')
+/** As `scripts/debian-c-node.sh` has noted it; else that of Debian 12. */
+export const cVersion = existsSync(cVersionFile) ? readFileSync(cVersionFile, 'utf8').trim() : '1.11.1'
+
+export const isCSince = (version: string): boolean => cVersion.localeCompare(version, 'en', { numeric: true }) >= 0
 
 export function startCCluster(size: number): Promise<TestCluster> {
   return startCluster(size, async (id, dir) => {
