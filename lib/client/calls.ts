@@ -24,6 +24,7 @@ import { afterSending, knownNotSent, nothingHappened, outcomeUnknown, type Deadl
 import type { Prepared, PreparedText, Result, Session } from './session.js'
 import {
   anyOpensTransaction,
+  anyReturnsRows,
   keepsRowsOnConflict,
   mayBeSeveralStatements,
   mayLeaveTransactionOpen,
@@ -171,13 +172,20 @@ const textOf = (command: Command): string => (typeof command === 'string' ? comm
 /** The same, as a session takes it. */
 type Ready = string | Prepared
 
-const readyOn = (session: Session, command: Command): Ready | undefined =>
-  typeof command === 'string' ? command : session.prepared(command)
+function readyOn(session: Session, command: Command, parameters: Parameters): Ready | undefined {
+  if (!session.takesValues(parameters.length)) return undefined
+  return typeof command === 'string' ? command : session.prepared(command)
+}
 
-async function prepareFirst(session: Session, command: Command, deadline: Deadline): Promise<Ready> {
-  if (typeof command === 'string') return command
+async function prepareFirst(
+  session: Session,
+  command: Command,
+  parameters: Parameters,
+  deadline: Deadline,
+): Promise<Ready> {
   try {
-    return await session.prepare(command, deadline)
+    if (!session.takesValues(parameters.length)) await session.checkManyValues(deadline)
+    return typeof command === 'string' ? command : await session.prepare(command, deadline)
   } catch (error) {
     throw knownNotSent(error)
   }
@@ -196,6 +204,12 @@ function requestFor(verb: 'exec' | 'query', session: Session, ready: Ready, para
   return { type: verb, schema, databaseId: session.databaseId, statementId: ready.id, params }
 }
 
+/** C dqlite refuses it when it has written: a transaction keeps those rows, and outside of one the leader aborts. So nothing is sent. */
+function checkNoReturning(session: Session, command: Command): void {
+  if (!session.replicatesQueries && anyReturnsRows(textOf(command)))
+    throw new DqliteError('BAD_PARAMETER', 'use query, not exec, for a statement with RETURNING')
+}
+
 export async function execOn(
   session: Session,
   command: Command,
@@ -203,7 +217,8 @@ export async function execOn(
   rowOptions: RowOptions,
   deadline: Deadline,
 ): Promise<ExecResult> {
-  const ready = readyOn(session, command) ?? (await prepareFirst(session, command, deadline))
+  checkNoReturning(session, command)
+  const ready = readyOn(session, command, parameters) ?? (await prepareFirst(session, command, parameters, deadline))
   const result = await session.request(requestFor('exec', session, ready, parameters), 'result', deadline)
   return execResult(result, rowOptions)
 }
@@ -216,8 +231,10 @@ async function execAndTidy(
   rowOptions: RowOptions,
   deadline: Deadline,
 ): Promise<ExecResult> {
+  checkNoReturning(session, sql)
+  const ready = readyOn(session, sql, parameters) ?? (await prepareFirst(session, sql, parameters, deadline))
   const rollback = requestFor('exec', session, 'ROLLBACK', [])
-  const request = requestFor('exec', session, sql, parameters)
+  const request = requestFor('exec', session, ready, parameters)
   const [answer, rolledBack] = await session.requests([request, rollback], ['result', 'result'], deadline)
   // Code 1 is "no transaction is active". After another refusal there may be one, which nobody will commit.
   const mayBeOpen = rolledBack instanceof DqliteError && rolledBack.code !== 'SQLITE_ERROR' && anyOpensTransaction(sql)
@@ -251,7 +268,7 @@ async function startQuery(
   rowOptions: RowOptions,
   deadline: Deadline,
 ): Promise<{ result: Result; first: Rows }> {
-  const ready = readyOn(session, command) ?? (await prepareFirst(session, command, deadline))
+  const ready = readyOn(session, command, parameters) ?? (await prepareFirst(session, command, parameters, deadline))
   const result = session.query(requestFor('query', session, ready, parameters), rowOptions, deadline)
   try {
     // A write is committed behind its last row: who left before would not hear that this has failed.
@@ -463,7 +480,7 @@ async function collect<R>(
   rowOptions: RowOptions,
   deadline: Deadline,
 ): Promise<RowList<R>> {
-  const ready = readyOn(session, command) ?? (await prepareFirst(session, command, deadline))
+  const ready = readyOn(session, command, parameters) ?? (await prepareFirst(session, command, parameters, deadline))
   const result = session.query(requestFor('query', session, ready, parameters), rowOptions, deadline)
   const rows: unknown[] = []
   try {

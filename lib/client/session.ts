@@ -26,11 +26,18 @@ import {
   type ServerEntry,
 } from '../codec/client-protocol.js'
 import { MessageStream, MessageTooLong, messageHeaderBytes, type RawMessage } from '../codec/message-stream.js'
-import { decodeRows, type RowOptions, type Rows, type SqlValue } from '../codec/tuple.js'
+import {
+  decodeRows,
+  encodeParameters,
+  parametersMax,
+  type RowOptions,
+  type Rows,
+  type SqlValue,
+} from '../codec/tuple.js'
 import { DqliteError, errorFromWire, errorKinds } from '../errors.js'
 import type { Wire } from '../network/dial.js'
 import { afterSending, type Deadline } from './deadline.js'
-import { setsConnection } from './sql-text.js'
+import { mayBeSeveralStatements, setsConnection } from './sql-text.js'
 
 /**
  * Opens a connection to a member's address, within `timeoutMs`: a socket that carries the dqlite stream from its first
@@ -68,6 +75,11 @@ interface Receiver {
   readonly reject: (error: DqliteError) => void
 }
 
+const sqliteInterrupt = 9
+/** As a failure: the statement has come to its first row, and so has written all that it writes. */
+export const sqliteRow = 100
+const tailText = 'nonempty statement tail'
+
 const keepAliveMs = 10_000
 /** Messages that a cancelled result may still bring before its connection is given up instead. */
 const drainMessagesMax = 10_000
@@ -101,6 +113,9 @@ export class Session {
   #hasGreeted: boolean
   #hasBatch = false
   #hasPositions = false
+  #takesManyValues = false
+  /** Of the last request, if that was a query with a text. */
+  #querySql: string | undefined
   /** The server has applied its log up to here. */
   #reachedIndex = 0
   #failure: DqliteError | undefined
@@ -235,7 +250,7 @@ export class Session {
     )
     if (db instanceof DqliteError) throw db
     this.#databaseId = db.id
-    this.#hasBatch = (db.features & knowsBatch) !== 0
+    this.#takesManyValues = this.#hasBatch = (db.features & knowsBatch) !== 0
     this.#hasPositions = (db.features & knowsPositions) !== 0
     return servers instanceof DqliteError ? [] : servers.servers
   }
@@ -280,6 +295,24 @@ export class Session {
     return this.#databaseId
   }
 
+  /** False: `checkManyValues` comes first. */
+  takesValues(count: number): boolean {
+    return count <= parametersMax[0] || this.#takesManyValues
+  }
+
+  /** C dqlite 1.11 reads schema 1 as schema 0: 256 values are none to it, and it writes NULLs. One value it refuses. */
+  async checkManyValues(deadline: Deadline): Promise<void> {
+    const [databaseId, sql, params] = [BigInt(this.databaseId), 'SELECT ? WHERE 0', encodeParameters([1], 1)]
+    try {
+      await this.request({ type: 'execSql', schema: 1, databaseId, sql, params }, 'result', deadline)
+    } catch (cause) {
+      if (!(cause instanceof DqliteError && cause.code === 'PARSE')) throw cause
+      const text = `${this.address}, an old C dqlite, takes at most ${parametersMax[0]} values with a statement`
+      throw new DqliteError('TOO_BIG', text, { cause })
+    }
+    this.#takesManyValues = true
+  }
+
   prepared(text: PreparedText): Prepared | undefined {
     return this.#statements.get(text)
   }
@@ -306,6 +339,7 @@ export class Session {
   /** A request that is answered by rows. The session is busy until the result is done or cancelled. */
   query(request: ClientRequest, rowsOptions: RowOptions, deadline: Deadline): Result {
     this.#begin([this.#encode(request)], deadline)
+    if (request.type === 'querySql') this.#querySql = String(request.sql)
     return new Result(this, rowsOptions)
   }
 
@@ -424,7 +458,7 @@ export class Session {
     // A session that has failed while nobody received stays busy.
     assert(!this.#isBusy)
     this.#isBusy = true
-    this.#discardedFailure = undefined
+    this.#discardedFailure = this.#querySql = undefined
     this.#deadline = deadline
     deadline.listen((error) => {
       // The answer may be on its way: only a new connection tells it from the answer to a later request.
@@ -584,8 +618,27 @@ export class Session {
   }
 
   #unexpected(response: Response, expected: ResponseType): DqliteError {
-    if (response.type === 'failure') return errorFromWire(response.code, inWords(response))
-    return this.#fail(this.#badResponse(`${response.type} instead of ${expected}`))
+    if (response.type !== 'failure') return this.#fail(this.#badResponse(`${response.type} instead of ${expected}`))
+    const meant = this.#hasBatch ? undefined : this.#meantByC(response, expected)
+    return meant ?? errorFromWire(response.code, inWords(response))
+  }
+
+  /** Where C dqlite says one thing and means another. */
+  #meantByC({ code, message }: ResponseOf<'failure'>, expected: ResponseType): DqliteError | undefined {
+    // 1.18.7, of all that runs or waits when it loses the lead. No write was seen to stay, but nothing promises that.
+    if (code === sqliteInterrupt)
+      return new DqliteError('LEADERSHIP_LOST', `${message}: ${hints.get('leadership lost')!}`, { wire: code })
+    // 1.18.7, of a query that has not got the write lock (client-protocol §9.3).
+    if (message === tailText && this.#querySql !== undefined && !mayBeSeveralStatements(this.#querySql))
+      return new DqliteError('BUSY', `database is locked: ${lockHint}`)
+    // 1.18.1 and cowsql run a query that may write as if it had come by EXEC.
+    if (code === sqliteRow && expected === 'rows')
+      return new DqliteError(
+        'SQLITE',
+        'this version of C dqlite gives no rows of a statement that may write (RETURNING, PRAGMA journal_mode)',
+        { wire: code },
+      )
+    return undefined
   }
 
   #badResponse(what: string, cause?: unknown): DqliteError {
@@ -627,7 +680,7 @@ const hints: ReadonlyMap<string, string> = new Map([
   ['database is locked', lockHint],
   ['not authorized', 'a replicated database refuses this statement'],
   ['rows yielded when none expected for EXEC request', 'use query, not exec, for a statement that gives rows'],
-  ['nonempty statement tail', 'there is more than one statement, which only exec takes'],
+  [tailText, 'there is more than one statement, which only exec takes'],
   ['bind parameters', 'the statement has not as many parameters as there are values'],
   [
     'a configuration change is already in progress',

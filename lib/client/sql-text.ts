@@ -53,6 +53,9 @@ export function yieldsRows(sql: string): boolean {
   return word === 'pragma' || onlyReads(sql) || (writingWords.has(word) && /\breturning\b/i.test(outline(sql)))
 }
 
+/** Does a statement of this text write, and give rows? */
+export const anyReturnsRows = (sql: string): boolean => /returning/i.test(sql) && /\breturning\b/i.test(outline(sql))
+
 /** Does this single statement say how many rows it changed? */
 export function countsChanges(sql: string): boolean {
   return writingWords.has(firstWord(sql)) && !yieldsRows(sql)

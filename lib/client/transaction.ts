@@ -15,7 +15,7 @@ import { batchIn, batchStatements, type BatchItem, type BatchOptions, type Batch
 import { Calls, doneInPart, execOn, run, withOutcome, type Call, type Executor, type Lease, type Row } from './calls.js'
 import { Deadline, nothingHappened } from './deadline.js'
 import { leaderLost } from './pool.js'
-import type { PreparedText, Session } from './session.js'
+import { sqliteRow, type PreparedText, type Session } from './session.js'
 
 /** SQLite's: when the write lock is taken. `immediate`: at BEGIN. `deferred`: at the first write. */
 export type TransactionMode = 'deferred' | 'immediate' | 'exclusive'
@@ -240,7 +240,7 @@ export class Pinned {
   #judgeCall(cause: unknown, call: Call): unknown {
     const error = this.#judge(cause)
     if (this.failure || !(error instanceof DqliteError) || call.sql === undefined) return error
-    const shown = withOutcome(isWrongType(error) ? doneInPart(error) : error, call)
+    const shown = withOutcome(isWrongType(error) || error.wire === sqliteRow ? doneInPart(error) : error, call)
     if (shown.outcome === 'unknown') this.#doubts.set(shown, nothingHappened(error))
     return shown
   }

@@ -343,6 +343,7 @@ test('more than 255 parameters travel in the other schema; undefined is refused 
     if (request.type === 'execSql') schemas.push(request.schema)
     return undefined
   })
+  server.isOurs = true // another is asked first whether it knows that schema
   const db = clientOf(t, [server])
   for (const count of [255, 256])
     await db.exec(`INSERT ${new Array<string>(count).fill('?').join()}`, new Array<number>(count).fill(1))
