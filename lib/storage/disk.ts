@@ -13,6 +13,7 @@ import { makeDirectories } from '../directories.js'
 import { DqliteError, messageOf } from '../errors.js'
 import { Seldom } from '../seldom.js'
 import { type NativeLogWriter, storageAddon } from './addon-storage.js'
+import { findOtherWriter } from './other-writer.js'
 
 /** Direct writes begin and end on blocks, in the file and in memory (disk-format §4.4). */
 export const blockBytes = 4096
@@ -73,6 +74,8 @@ export interface Disk {
   lock(path: string): Promise<DiskLock | undefined>
   /** Whether somebody holds the lock now. Creates nothing; who asks for the lock in this very moment is refused. */
   isLocked(path: string): Promise<boolean>
+  /** Where there are processes: another one that writes the log there, with the lock or without. Never rejects. */
+  otherWriter?(dir: string): Promise<number | undefined>
   /** Probes the directory with a temporary file. */
   appendWriter(dir: string): Promise<AppendWriter>
   alignedBuffer(bytes: number): Buffer
@@ -481,6 +484,10 @@ export class NodeDisk implements Disk {
     } finally {
       await handle.close()
     }
+  }
+
+  otherWriter(dir: string): Promise<number | undefined> {
+    return findOtherWriter(dir)
   }
 
   async appendWriter(dir: string): Promise<AppendWriter> {

@@ -150,7 +150,9 @@ class Examiner {
 
   async examine(): Promise<Examination> {
     const names = (await this.#disk.list(this.#dir)).sort()
-    const isInUse = await this.#disk.isLocked(path.join(this.#dir, lockFileName))
+    const isInUse =
+      (await this.#disk.isLocked(path.join(this.#dir, lockFileName))) ||
+      (await this.#disk.otherWriter?.(this.#dir)) !== undefined
     if (isInUse) this.#odd('a node uses this directory: its files may change while they are read')
     const otherFiles = names.filter((name) => name !== lockFileName && parseFileName(name) === undefined)
     const metadata = await this.#metadata(names)

@@ -24,7 +24,7 @@ import { type Disk, NodeDisk, blockBytes, diskFailed, writeNew } from './disk.js
 import { type Log, highestTerm, lastOf, newestConfiguration } from './found-log.js'
 import { DiskMetadataStore } from './metadata-store.js'
 import { whyStrangers } from './kinship.js'
-import { giveBack, takeLock } from './open.js'
+import { giveBack, refuseOtherWriter, takeLock } from './open.js'
 import { type Findings, readDirectory } from './recovery.js'
 import { endRefetch } from './refetch.js'
 
@@ -96,6 +96,7 @@ export async function readSurvivor(dir: string, options: OfflineOptions = {}): P
     throw diskFailed(`look at the lock of ${dir}`, cause)
   })
   if (isLocked) throw new DqliteError('DIRECTORY_LOCKED', `another process, or another node of this one, uses ${dir}`)
+  await refuseOtherWriter(disk, dir)
   const findings = await readDirectory({
     disk,
     dir,

@@ -124,7 +124,20 @@ export async function takeLock(disk: Disk, dir: string): Promise<DiskLock> {
   }
   if (lock === undefined)
     throw new DqliteError('DIRECTORY_LOCKED', `another process, or another node of this one, uses ${dir}`)
+  try {
+    await refuseOtherWriter(disk, dir)
+  } catch (error) {
+    await giveBack(disk, dir, lock)
+    throw error
+  }
   return lock
+}
+
+/** C dqlite before 1.16.5 takes no lock. If its open segment is closed under it, its next start drops all that is in it. */
+export async function refuseOtherWriter(disk: Disk, dir: string): Promise<void> {
+  const pid = await disk.otherWriter?.(dir)
+  if (pid !== undefined)
+    throw new DqliteError('DIRECTORY_LOCKED', `process ${pid} writes the log in ${dir}: stop it first`)
 }
 
 /** A directory that is refused is left as it was found. Why it is refused is what its owner is told, not what fails here too. */
