@@ -11,7 +11,7 @@ import path from 'node:path'
 import type { Duplex } from 'node:stream'
 import { callOptionNames, type CallOptions } from '../client/call-options.js'
 import { Client, type ClientOptions, type SlowCall } from '../client/client.js'
-import { Deadline } from '../client/deadline.js'
+import { Deadline, Latch } from '../client/deadline.js'
 import { isAmong, SearchLine } from '../client/discovery.js'
 import { wasOnlyMember } from '../codec/app-files.js'
 import { DqliteError, ifAnswered } from '../errors.js'
@@ -167,13 +167,12 @@ export class App extends EventEmitter<AppEvents> {
   readonly #custom = new Set<Client>()
   /** Not for `cluster`, which looks after the members meanwhile. */
   readonly #searches = new SearchLine()
-  readonly #ready: Promise<void>
+  readonly #ready = new Latch()
   /** What last stood in the way of being a member. */
   #hindrance: string | undefined
   /** Why the node takes no part any more. */
   #failure: string | undefined
   readonly #forgetSignals: () => void
-  #failReady: (error: DqliteError) => void = () => undefined
   #servers: readonly Server[] = []
   #toldRole: Role | undefined
   /** Address of the leader that this member's node has now. */
@@ -224,11 +223,7 @@ export class App extends EventEmitter<AppEvents> {
         this.#warn(text)
       },
     })
-    this.#ready = new Promise((resolve, reject) => {
-      this.#failReady = reject
-      this.#membership.start(resolve)
-    })
-    this.#ready.catch(() => undefined) // told to those who ask
+    this.#membership.start(() => this.#ready.release())
     this.#forgetSignals = leaveOnSignals(options.signals ?? ['SIGTERM'], {
       leave: () => this.#leave(),
       close: () => this.close(),
@@ -353,7 +348,7 @@ export class App extends EventEmitter<AppEvents> {
     const deadline = new Deadline({ timeoutMs, signals: [signal], what: 'joining the cluster' })
     if (timeoutMs === Infinity) deadline.pause() // no timer is longer than 25 days
     try {
-      await deadline.race(this.#ready)
+      await this.#ready.wait(deadline)
     } catch (error) {
       if (!(error instanceof DqliteError) || error.code !== 'TIMEOUT' || this.#hindrance === undefined) throw error
       throw new DqliteError('TIMEOUT', `${error.message}: ${this.#hindrance}`, { retry: 'safe' })
@@ -520,7 +515,7 @@ export class App extends EventEmitter<AppEvents> {
   }
 
   async #close(): Promise<void> {
-    this.#failReady(new DqliteError('CLOSED', 'the app is closed'))
+    this.#ready.release(new DqliteError('CLOSED', 'the app is closed'))
     await this.#leaving
     const hasLeft = this.#leaving !== undefined
     await this.#membership.stop()

@@ -171,6 +171,36 @@ export class Deadline {
   }
 }
 
+/**
+ * What happens once, and perhaps not for days, while those who wait for it come and go. A promise would keep each of them, with
+ * its error, until then: nothing can be taken off it.
+ */
+export class Latch {
+  readonly #waiters = new Set<(error: DqliteError | undefined) => void>()
+  #end: { readonly error: DqliteError | undefined } | undefined
+
+  /** With an error, all who wait fail. The first call counts. */
+  release(error?: DqliteError): void {
+    this.#end ??= { error }
+    for (const waiter of this.#waiters) waiter(error)
+  }
+
+  wait(deadline: Deadline): Promise<void> {
+    return new Promise((resolve, reject) => {
+      deadline.check()
+      const waiter = (error: DqliteError | undefined): void => {
+        this.#waiters.delete(waiter)
+        deadline.unlisten()
+        if (error === undefined) resolve()
+        else reject(error)
+      }
+      if (this.#end !== undefined) return waiter(this.#end.error)
+      this.#waiters.add(waiter)
+      deadline.listen(waiter)
+    })
+  }
+}
+
 /** 0 means no limit; Node 20 throws instead of saying it. */
 function listenersMaxOf(signal: AbortSignal): number {
   try {

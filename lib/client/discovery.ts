@@ -13,7 +13,7 @@
 import { DqliteError, messageOf } from '../errors.js'
 import type { Wire } from '../network/dial.js'
 import type { Role, ServerId } from '../raft/types.js'
-import { AbortReason, Deadline, backoffMs } from './deadline.js'
+import { AbortReason, Deadline, Latch, backoffMs } from './deadline.js'
 import { Session, type Dial } from './session.js'
 
 /** A member as the cluster lists it. */
@@ -333,7 +333,7 @@ export class Discovery {
     const search = this.#search
     search.enter()
     try {
-      await deadline.race(search.found)
+      await search.found.wait(deadline)
       return search.claim()
     } catch (error) {
       if (deadline.error?.code === 'TIMEOUT') throw noLeader(search.said, deadline.error, deadline.timeoutMs)
@@ -389,7 +389,7 @@ class Search {
   readonly #findings = new Map<string, string>()
   /** Servers that will say the same next time: they refuse us, or we them. */
   readonly #refusals = new Set<string>()
-  readonly found: Promise<void>
+  readonly found = new Latch()
   readonly #options: SearchOptions
   readonly #controller = new AbortController()
   readonly #probes = new Map<string, Promise<void>>()
@@ -402,18 +402,12 @@ class Search {
   #hasBegun = false
   #limit: NodeJS.Timeout | undefined
   #session: Session | undefined
-  #win: () => void = () => undefined
-  #lose: (error: DqliteError) => void = () => undefined
 
   constructor(options: SearchOptions) {
     this.#options = options
-    this.found = new Promise((resolve, reject) => {
-      this.#win = resolve
-      this.#lose = reject
-    })
-    this.found.catch(() => undefined) // those who wait hear of it
     let hasWaited = false
-    const begin = (): void => void this.#run(hasWaited ? options.likely() : undefined).catch(this.#lose)
+    const lose = (error: DqliteError): void => this.found.release(error)
+    const begin = (): void => void this.#run(hasWaited ? options.likely() : undefined).catch(lose)
     if (options.line === undefined) begin()
     else options.line.join(begin, this.#controller.signal)
     hasWaited = true
@@ -440,7 +434,7 @@ class Search {
 
   fail(error: DqliteError): void {
     this.#end()
-    this.#lose(error)
+    this.found.release(error)
   }
 
   /** The first limit counts. */
@@ -522,7 +516,7 @@ class Search {
       if (leader === address && !signal.aborted) {
         this.#session = session
         this.#options.onFound(address)
-        this.#win()
+        this.found.release()
         this.#end()
         return undefined
       }

@@ -11,6 +11,7 @@ import { founderId, readMembers, writeIdentity, writeMembers } from '../../lib/a
 import type { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
+import { abortedCall, isKept } from '../support/garbage.js'
 import { allSee, freeAddresses, openApp, openApps, quick, temporaryRoot, until } from './support.js'
 
 test('a single member is ready at once, and finds its data again', async (t) => {
@@ -603,6 +604,12 @@ test('closing does not wait for a cluster that is not there', async (t) => {
   const refused = t.throwsAsync(app.ready(), { code: 'CLOSED' })
   await app.close()
   await refused
+})
+
+test('an app that is not ready keeps nothing of those who have stopped waiting for that', async (t) => {
+  const [address, nobody] = await freeAddresses(2)
+  const app = await openApp(t, { dir: temporaryRoot(t), address: address!, cluster: [nobody!] })
+  t.false(await isKept(await abortedCall((signal) => app.ready({ signal }))))
 })
 
 test('an app does not keep the databases that were closed, however many names there have been', async (t) => {

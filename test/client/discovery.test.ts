@@ -9,6 +9,7 @@ import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
 import { clientOf, failure, fakeServer, twoServers } from '../support/client-setup.js'
 import type { FakeConnection } from '../support/fake-server.js'
+import { abortedCall, isKept } from '../support/garbage.js'
 import { until } from '../support/wire.js'
 
 /** A listener that accepts, says what it is told, and nothing more. */
@@ -193,6 +194,16 @@ test('a search ends with its signal, and some time after its client', async (t) 
   setTimeout(() => void db.close(), 50)
   t.is((await closed).code, 'CLOSED')
   t.is((await failure(t, db.query('SELECT 1'))).code, 'CLOSED')
+})
+
+test('a search that goes on keeps nothing of the calls that have given up', async (t) => {
+  const ignorant = await fakeServer(t)
+  ignorant.leader = undefined
+  const db = clientOf(t, [ignorant], { timeoutMs: 60_000 })
+  const patient = db.connect()
+  t.false(await isKept(await abortedCall((signal) => db.connect({ signal }))))
+  ignorant.leader = ignorant.address
+  await patient
 })
 
 test('a call that needs another leader late in the closing of its client finds it', async (t) => {
