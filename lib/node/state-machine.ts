@@ -127,8 +127,8 @@ export class StateMachine {
   #publish(database: Database, count: number, transactions: number): void {
     database.publish(transactions)
     this.#capturedHead += count
-    // Amortised: the queue moves only when half of it is history.
-    if (this.#capturedHead >= 1024 && this.#capturedHead * 2 >= this.#captured.length) {
+    // Amortised: the queue moves only when half of it is history. Not later: history keeps databases that are deleted.
+    if (this.#capturedHead * 2 >= this.#captured.length) {
       this.#captured = this.#captured.slice(this.#capturedHead)
       this.#capturedHead = 0
     }

@@ -8,6 +8,7 @@ import { Applier } from '../../lib/node/applier.js'
 import { Pipeline } from '../../lib/node/pipeline.js'
 import { StateMachine } from '../../lib/node/state-machine.js'
 import type { CommandEntry } from '../../lib/raft/types.js'
+import { isKept } from '../support/garbage.js'
 import { startServer, until, WireClient } from '../support/wire.js'
 
 const database = {} as Database
@@ -77,6 +78,15 @@ test('what was captured is published in its own database, however long the leade
   machine.captured(3001, databases[1]!, 1)
   machine.applyAll([entry(3001, undefined)])
   t.deepEqual(published, [3996, 1999])
+})
+
+test('a leader does not keep a database for what it has published: it may be deleted by now', async (t) => {
+  const { machine } = machineOf(t)
+  const written = new WeakRef({ publish: () => undefined } as unknown as Database)
+  machine.captured(1, written.deref()!, 1)
+  machine.applyAll([entry(1, undefined)])
+  t.false(await isKept(written))
+  machine.dropSpeculative() // the machine itself is still there
 })
 
 /** A machine that applies what the client writes to a leader. */
