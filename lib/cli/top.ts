@@ -90,8 +90,14 @@ async function live(observer: Observer, intervalMs: number): Promise<void> {
     const text = shown.map((line) => line.slice(0, columns) + screen.clearLine).join('\r\n')
     stdout.write(screen.home + text + screen.clearBelow)
   }
-  let end: () => void = () => undefined
-  const ended = new Promise<'ended'>((resolve) => (end = () => resolve('ended')))
+  let endWait: () => void = () => undefined
+  const end = (): void => endWait()
+  // Not a race with one promise for the end: that would keep every report until then.
+  const isEndedIn = (work: Promise<unknown>): Promise<boolean> =>
+    new Promise((resolve, reject) => {
+      endWait = () => resolve(true)
+      work.then(() => resolve(false), reject)
+    })
   const onKey = (keys: string): void => {
     // In raw mode Ctrl-C is a key.
     if (/[qQ\u0003\u0004]/.test(keys)) end()
@@ -111,10 +117,10 @@ async function live(observer: Observer, intervalMs: number): Promise<void> {
           lines = ({ rows }) => [`! ${asLine(error.message)}`].slice(0, rows)
         },
       )
-      if ((await Promise.race([looked, ended])) === 'ended') return
+      if (await isEndedIn(looked)) return
       draw()
       const pause = new Promise<void>((resolve) => setTimeout(resolve, intervalMs))
-      if ((await Promise.race([pause, ended])) === 'ended') return
+      if (await isEndedIn(pause)) return
     }
   } finally {
     stdout.off('resize', draw)

@@ -76,3 +76,26 @@ atPty('what a member says instead of an answer does not steer the terminal', asy
   const run = await atTerminal([process.execPath, cliPath, 'top', '-s', address], [['violet', 'q']])
   t.true(run.output.includes('in\\x1b[35m violet'), JSON.stringify(run.output))
 })
+
+/** Says, after eight looks, whether more promises are alive than after three. A look draws twice. */
+const promiseCounter = `
+  import { promiseHooks } from 'node:v8'
+  const made = []
+  promiseHooks.onInit((promise) => made.push(new WeakRef(promise)))
+  const alive = () => (gc(), made.filter((each) => each.deref()).length)
+  const write = process.stdout.write.bind(process.stdout)
+  let draws = 0, before
+  process.stdout.write = (text) => {
+    if (text.includes('q ends it')) draws++
+    if (draws === 7) before = alive()
+    return write(draws === 17 ? (alive() - before < 5 ? 'steady' : 'growing') + ', counted' : text)
+  }`
+
+atPty('top keeps nothing of the looks before: it may be left running for weeks', async (t) => {
+  const counter = `data:text/javascript,${encodeURIComponent(promiseCounter)}`
+  const run = await atTerminal(
+    [process.execPath, '--expose-gc', '--import', counter, cliPath, 'top', '-s', '127.0.0.1:1', '--interval', '100'],
+    [['counted', 'q']],
+  )
+  t.is(/steady|growing/.exec(run.output)?.[0], 'steady')
+})
