@@ -215,7 +215,8 @@ test.serial(
   'a leader that stops does not wait for ever for a successor that is there and does not take over',
   async (t) => {
     const { driver, become, pass, seen } = driven(t)
-    become({ state: 'leader' })
+    const servers = [1n, 2n].map((id) => ({ id, address: `${id}`, role: 'voter' }) as const)
+    become({ state: 'leader', configuration: { servers } })
     const handedOver = driver.handOver(1000)
     pass(1000)
     t.is(await fate(handedOver), 'done')
