@@ -349,12 +349,12 @@ function withEntries({ message, heads }: AppendEntriesHead, payload: Uint8Array)
 function writeAppendEntriesResult(w: ByteWriter, message: AppendEntriesResult): void {
   w.u64(message.term).u64(message.rejected).u64(message.lastLogIndex).u64(message.features)
 }
-function readAppendEntriesResult(r: ByteReader): AppendEntriesResult {
+function readAppendEntriesResult(r: ByteReader, isOfC: boolean): AppendEntriesResult {
   const term = r.index()
   const rejected = r.index()
   const lastLogIndex = r.index()
-  // Bits beyond those we know cannot matter to us.
-  const features = r.remaining === 0 ? 0 : Number(r.u64() & 0xffff_ffffn)
+  // Bits beyond those we know cannot matter to us. Nor can those of others: cowsql's would read as a lease of hours.
+  const features = isOfC || r.remaining === 0 ? 0 : Number(r.u64() & 0xffff_ffffn)
   return { type: 'appendEntriesResult', term, rejected, lastLogIndex, features }
 }
 
@@ -605,7 +605,7 @@ export class PeerMessageStream {
         return this.#appendWithPayload(this.#append)
       }
       case typeCodes.appendEntriesResult:
-        return { message: readAppendEntriesResult(reader) }
+        return { message: readAppendEntriesResult(reader, this.#hasChecksums === false) }
       case typeCodes.requestVote:
         return { message: readRequestVote(reader) }
       case typeCodes.requestVoteResult:

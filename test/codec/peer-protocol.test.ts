@@ -532,7 +532,18 @@ test('of a member without checksums a command that cannot be is refused, and all
   const noPageSize = Buffer.from(command)
   noPageSize.writeUInt16LE(513, command.length - 512 - 8 - 4)
   t.throws(() => read(append(noPageSize)), { message: /page size 513/ })
-  for (const [, message] of samples) if (message.type !== 'appendEntries') t.deepEqual(read(message), [message])
+  for (const [, message] of samples)
+    if (message.type === 'appendEntriesResult') t.deepEqual(read(message), [{ ...message, features: 0 }])
+    else if (message.type !== 'appendEntries') t.deepEqual(read(message), [message])
+})
+
+test('the features of cowsql are not ours: the room on its disk is no promise to keep silent', (t) => {
+  // As cowsql 1.15.8 with raft 0.22 wrote it: a version behind the type, bit 0, and KiB in the upper half.
+  const answer = Buffer.alloc(48)
+  ;[0x2_0002, 32, 5, 0, 9, 0x5fff_0001].forEach((word, i) => answer.writeUInt32LE(word, 8 * i))
+  t.deepEqual(decodeAll(answer, undefined, new PeerMessageStream({ ...limits, sender })).messages, [
+    { type: 'appendEntriesResult', term: 5, rejected: 0, lastLogIndex: 9, features: 0 },
+  ])
 })
 
 test('of a C leader that sends all its log at once the first entries are taken, and the stream goes on', (t) => {
