@@ -6,8 +6,9 @@ import fs from 'node:fs/promises'
 import path from 'node:path'
 import { parseFileName } from '../codec/data-directory.js'
 
-/** Of each process; those with higher numbers are not looked at, so that a server with a million delays no start. */
-const descriptorsMax = 4096
+/** Of each process, and of all; further ones are not looked at, so that a large server delays a start by a second or two at most. */
+const processDescriptorsMax = 4096
+const descriptorsMax = 50_000
 
 const isOpenSegment = (file: string): boolean => parseFileName(path.basename(file))?.kind === 'openSegment'
 
@@ -22,13 +23,16 @@ export async function findOtherWriter(dir: string): Promise<number | undefined> 
     // A link's mode says how the file was opened: a backup only reads. In a container the file has another path.
     return ((await fs.lstat(link)).mode & fs.constants.S_IWUSR) !== 0 && segments.includes(await identityOf(link))
   }
+  let left = descriptorsMax
   for (const pid of (await namesIn('/proc')).map(Number)) {
     if (Number.isNaN(pid) || pid === process.pid) continue
-    const descriptors = (await namesIn(`/proc/${pid}/fd`)).filter((fd) => Number(fd) < descriptorsMax)
+    const descriptors = (await namesIn(`/proc/${pid}/fd`)).filter((fd) => Number(fd) < processDescriptorsMax)
     const answers = await Promise.all(
       descriptors.map((fd) => writesSegment(`/proc/${pid}/fd/${fd}`).catch(() => false)),
     )
     if (answers.includes(true)) return pid
+    left -= 1 + descriptors.length
+    if (left <= 0) break
   }
   return undefined
 }
