@@ -1,6 +1,8 @@
 // One node of the C dqlite that is installed, by its public interface, until SIGTERM. Id 1 founds a cluster.
 //
 //   dqlite-node ID 127.0.0.1:PORT DIR [NETWORK_LATENCY_MS]      0 ms, or none: the library's own timing
+//
+// C_BUSY_TIMEOUT_MS in the environment: so long writers wait in line, instead of being refused. From 1.18.2 on.
 #include <arpa/inet.h>
 #include <dqlite.h>
 #include <err.h>
@@ -11,6 +13,9 @@
 #include <unistd.h>
 
 enum { kNoConnection = 16 };
+
+// Null in a library that is older.
+__attribute__((weak)) int dqlite_node_set_busy_timeout(dqlite_node* node, unsigned ms);
 
 // With TCP_NODELAY, as go-dqlite dials. The library's own way leaves Nagle's algorithm on, and commits a tenth as often.
 static int Dial(void* unused, const char* address, int* fd) {
@@ -37,6 +42,9 @@ int main(int argc, char** argv) {
   signal(SIGPIPE, SIG_IGN);
   dqlite_node* node = NULL;
   if (dqlite_node_create(strtoull(argv[1], NULL, 10), address, argv[3], &node) != 0) errx(1, "no node in %s", argv[3]);
+  const char* busy_ms = getenv("C_BUSY_TIMEOUT_MS");
+  if (busy_ms && (!dqlite_node_set_busy_timeout || dqlite_node_set_busy_timeout(node, strtoul(busy_ms, NULL, 10)) != 0))
+    errx(2, "this library does not take C_BUSY_TIMEOUT_MS");
   if (dqlite_node_set_bind_address(node, address) != 0 || dqlite_node_set_connect_func(node, Dial, NULL) != 0 ||
       (latency_ns > 0 && dqlite_node_set_network_latency(node, latency_ns) != 0) || dqlite_node_start(node) != 0)
     errx(1, "the node at %s does not start: %s", address, dqlite_node_errmsg(node));
