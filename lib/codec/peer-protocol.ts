@@ -503,6 +503,11 @@ export class PeerMessageStream {
     return this.#queue.length + this.#surplusBytes > 0 || this.#preamble !== undefined || this.#append !== undefined
   }
 
+  /** The sender is known to be no member of ours. */
+  get isOfC(): boolean {
+    return this.#hasChecksums === false
+  }
+
   /** Of the AppendEntries whose header is here, and not yet all of its data. */
   get arrivingTerm(): number | undefined {
     return this.#append?.message.term
@@ -605,7 +610,7 @@ export class PeerMessageStream {
         return this.#appendWithPayload(this.#append)
       }
       case typeCodes.appendEntriesResult:
-        return { message: readAppendEntriesResult(reader, this.#hasChecksums === false) }
+        return { message: readAppendEntriesResult(reader, this.isOfC) }
       case typeCodes.requestVote:
         return { message: readRequestVote(reader) }
       case typeCodes.requestVoteResult:

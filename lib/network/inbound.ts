@@ -95,6 +95,10 @@ export class Inbound {
     return this.#peer.socket.destroyed
   }
 
+  get isOfC(): boolean {
+    return this.#stream.isOfC
+  }
+
   destroy(): void {
     this.#peer.socket.destroy()
   }

@@ -103,11 +103,18 @@ export class Transport {
       const pieces =
         before !== undefined && isSameAppend(before.message, message)
           ? before.pieces
-          : encodeMessage(message, this.#options.id, this.#options.crc32, dataCrc)
+          : encodeMessage(this.#asToldTo(to, message), this.#options.id, this.#options.crc32, dataCrc)
       before = { message, pieces }
       outbound.queue(pieces)
     }
     for (const outbound of touched) outbound.flush()
+  }
+
+  /** Our features are for members of ours. C dqlite ignores them, but cowsql reads them as the room on a disk: none. */
+  #asToldTo(to: ServerId, message: Exclude<Message, InstallSnapshot>): Exclude<Message, InstallSnapshot> {
+    return message.type === 'appendEntriesResult' && this.#inbound.get(to)?.isOfC
+      ? { ...message, features: 0 }
+      : message
   }
 
   /** Waiting for all peers together. */

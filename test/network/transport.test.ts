@@ -472,6 +472,23 @@ test.serial('an inbound stream may come in single bytes', async (t) => {
   await a.close()
 })
 
+test.serial(
+  'a leader that is not ours is told no features: to cowsql they would say that we have no room',
+  async (t) => {
+    const [follower, ours, other] = [await member(1n), await member(2n), await member(3n)]
+    ours.transport.send([to(follower, vote(1))])
+    const raw = await connectTo(follower.address)
+    raw.write(Buffer.concat([encodeConnect(other.id, other.address), ...encodeMessage(append(1, 0, 0), other.id)]))
+    await until(() => follower.received.length === 2, 'both')
+    const result = { type: 'appendEntriesResult', term: 1, rejected: 0, lastLogIndex: 0, features: 0x5dc01 } as const
+    follower.transport.send([to(ours, result), to(other, result)])
+    await until(() => ours.received.length + other.received.length === 2, 'the answers')
+    t.deepEqual([ours.received[0]!.message, other.received[0]!.message], [result, { ...result, features: 0 }])
+    raw.destroy()
+    for (const each of [follower, ours, other]) await each.close()
+  },
+)
+
 test.serial('nobody may call himself nobody, or us', async (t) => {
   const a = await member(1n)
   for (const id of [0n, 1n]) {
