@@ -153,7 +153,8 @@ export function abdicateIfDue(core: Core): void {
   const { leadership } = core
   if (leadership === undefined || leadership.hasVote) return
   if (!hasCommittedInTerm(core) || core.configurations.newest.index > core.commitIndex) return
-  const heir = furthestVoter(core, leadership)
+  // Two that are asked would split the vote.
+  const heir = leadership.transfer?.isAsked ? undefined : furthestVoter(core, leadership)
   if (heir !== undefined && heir.matchIndex === core.log.lastIndex) askToTakeOver(core, heir)
   becomeFollower(core, core.term)
 }

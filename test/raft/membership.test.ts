@@ -325,6 +325,20 @@ test('a leader that demotes itself steps down at the commit, and asks another to
   t.is(raft.state, 'follower')
 })
 
+test('it asks no second one beside the target of a transfer: the two would split the vote', (t) => {
+  const raft = leader()
+  assign(raft, 1n, 'standby')
+  settle(raft)
+  t.is(raft.step({ type: 'transfer', request: 1000, to: 3n }), undefined)
+  receive(raft, 2n, appended(2, 3))
+  receive(raft, 3n, appended(2, 3))
+  t.deepEqual(
+    ofType(settle(raft).messages, 'timeoutNow').map(({ to }) => to),
+    [3n],
+  )
+  t.is(raft.state, 'follower')
+})
+
 test('before that it hands out what it has committed; it appends nothing meanwhile, and waits for no state machine', (t) => {
   const raft = leader()
   assign(raft, 1n, 'standby')
