@@ -184,7 +184,8 @@ export class Connection {
     this.#isWithoutForeignKeys = true
     const { tx } = this.#open
     try {
-      await tx.control('COMMIT')
+      // It is empty. After a COMMIT the client would doubt, at each later failure, that nothing has happened.
+      await tx.control('ROLLBACK')
       await tx.exec('PRAGMA foreign_keys = OFF')
       await tx.control(`BEGIN ${mode.toUpperCase()}`)
     } catch (error) {

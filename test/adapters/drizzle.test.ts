@@ -454,6 +454,26 @@ test('Drizzle: migrations that lose their leader run again at the new one', asyn
   t.deepEqual([...(await client.query('SELECT owner FROM pet'))], [{ owner: 1 }])
 })
 
+test('Drizzle: so do those whose connection breaks, although they rebuild a table', async (t) => {
+  const rows = "INSERT INTO person (name) VALUES ('Ada'); INSERT INTO pet (owner) VALUES (1)"
+  const folder = migrationsFolder([...tables, rows, rebuild])
+  t.teardown(() => rmSync(folder, { recursive: true }))
+  const sockets: Duplex[] = []
+  const client = await open('migrations-broken', {
+    dial: async (address, options) => {
+      const socket = await dial(address, options)
+      sockets.push(socket)
+      return socket
+    },
+  })
+  let runs = 0
+  const logQuery = (query: string): void => {
+    if (query === rows && runs++ === 0) for (const socket of sockets) socket.destroy()
+  }
+  await migrate(drizzle(client, { logger: { logQuery } }), { migrationsFolder: folder })
+  t.deepEqual([runs, ...(await client.query('SELECT owner FROM pet'))], [2, { owner: 1 }])
+})
+
 test('Drizzle: a table that was rebuilt long ago does not matter to later migrations', async (t) => {
   const steps = [tables.join('--> statement-breakpoint\n'), rebuild, 'DELETE FROM person;']
   const [rebuilt, later] = [migrationsFolder(steps.slice(0, 2)), migrationsFolder(steps)]
