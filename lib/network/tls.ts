@@ -247,7 +247,8 @@ export class TlsAcceptor {
     const waiting: Waiting = { raw, ...accepting }
     this.#waiting.add(waiting)
     raw.once('close', () => this.#waiting.delete(waiting))
-    if (this.#busy.size >= lanesMax) for (const lane of this.#busy.keys()) if (lane.giveWay()) break
+    // Lanes that are free now may be taken by those who wait for the next turn.
+    if (this.#busy.size + this.#waiting.size > lanesMax) for (const lane of this.#busy.keys()) if (lane.giveWay()) break
     this.#next()
   }
 

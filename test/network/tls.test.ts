@@ -341,23 +341,32 @@ test('more slow handshakes than may run at once do not keep a quick one out', as
   for (const each of [...slow, socket]) each.destroy()
 })
 
-test.serial('for each of those who come in one turn another slow handshake gives way', async (t) => {
+/** How many of `slow` handshakes end at once when `coming` more are accepted in one turn. */
+async function givingWay(t: ExecutionContext, slow: number, coming: number): Promise<number> {
   const server = await rawServer((raw) => raw.pause())
   t.teardown(() => server.close())
-  await Promise.all(Array.from({ length: 67 }, () => connectTo(server.address)))
-  await until(() => server.sockets.length === 67, 'all')
+  await Promise.all(Array.from({ length: slow + coming }, () => connectTo(server.address)))
+  await until(() => server.sockets.length === slow + coming, 'all')
   const acceptor = new TlsAcceptor(credentials)
   const accept = (raw: net.Socket): void =>
     acceptor.accept(raw, { from: undefined, onSecure: () => undefined, onFailed: () => undefined })
   mock.timers.enable({ apis: ['setTimeout'] })
-  for (const raw of server.sockets.slice(0, 64)) {
+  for (const raw of server.sockets.slice(0, slow)) {
     accept(raw)
     await new Promise((resolve) => setImmediate(resolve))
   }
   mock.timers.tick(1000)
   mock.timers.reset()
-  server.sockets.slice(64).forEach(accept)
-  t.is(server.sockets.filter((raw) => raw.destroyed).length, 3)
+  server.sockets.slice(slow).forEach(accept)
+  return server.sockets.filter((raw) => raw.destroyed).length
+}
+
+test.serial('for each of those who come in one turn another slow handshake gives way', async (t) => {
+  t.is(await givingWay(t, 64, 3), 3)
+})
+
+test.serial('so it does while the last lanes are free, for those who come too many for them', async (t) => {
+  t.is(await givingWay(t, 59, 11), 6)
 })
 
 for (const [which, localAddress] of [
