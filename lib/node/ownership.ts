@@ -37,7 +37,7 @@ export async function takePossession(
 function checkMark({ marked, restored }: OpenedDirectory, { id, dir }: Claimant): void {
   const other = marked.find((each) => each !== id)
   if (other === undefined || restored.term === 0) return
-  // A recovery ends the log with a configuration of term 1 (disk-format §5), and all members start with copies of that directory.
+  // A recovery, by C dqlite too, ends the log with a configuration of term 1 (disk-format §5), and all members start with copies of that directory.
   const last = restored.entries.at(-1)
   if (last?.type === 'configuration' && last.term === 1 && restored.term > 1) return
   throw new DqliteError(
@@ -99,11 +99,13 @@ function checkWhose(
   const owner = servers.find((server) => server.address === address)
   const self = servers.find((server) => server.id === id)
   // An only member has nobody to mislead, and may take whichever port is free.
-  if (owner === undefined && self !== undefined && servers.length > 1 && keepsIdentity !== true)
+  if (owner === undefined && self !== undefined && servers.length > 1 && keepsIdentity !== true) {
     warn(
       `${dir} belongs to a cluster that knows member ${id} as ${self.address}, and this one is started as ${address}: unless that member ` +
         'has moved, stop it now, as a copy of a directory, or one of another cluster, loses data',
     )
+    return 'in doubt'
+  }
   if (owner === undefined || owner.id === id) return self !== undefined || servers.length === 0 ? 'its own' : 'in doubt'
   const known = `${dir} belongs to a cluster that knows ${address} as member ${owner.id}`
   // Members may have changed places. Who took the place of one that was removed may not have the log up to there: not yet, then it

@@ -12,6 +12,18 @@ export function markedMembers(names: readonly string[]): ServerId[] {
   return names.map(parseFileName).flatMap((parsed) => (parsed?.kind === 'memberMark' ? [parsed.id] : []))
 }
 
+export async function marksIn(disk: Disk, dir: string): Promise<ServerId[]> {
+  const names = await disk.list(dir).catch((cause: unknown) => {
+    throw diskFailed(`list ${dir}`, cause)
+  })
+  return markedMembers(names)
+}
+
+/** Durable with the next sync of the directory. */
+export async function unmark(disk: Disk, dir: string, marked: readonly ServerId[]): Promise<void> {
+  for (const id of marked) await disk.unlink(path.join(dir, memberMarkName(id)))
+}
+
 /** Leaves the mark of `id` as the only one. A full disk does not hold up a start: the next one does it. */
 export async function mark(
   disk: Disk,
@@ -24,7 +36,7 @@ export async function mark(
   const isMarked = others.length < marked.length
   if (isMarked && others.length === 0) return
   try {
-    for (const other of others) await disk.unlink(path.join(dir, memberMarkName(other)))
+    await unmark(disk, dir, others)
     if (!isMarked) await (await disk.open(path.join(dir, memberMarkName(id)), 'create')).close()
     await disk.syncDirectory(dir)
   } catch (cause) {

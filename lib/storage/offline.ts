@@ -24,6 +24,7 @@ import { type Disk, NodeDisk, blockBytes, diskFailed, writeNew } from './disk.js
 import { type Log, highestTerm, lastOf, newestConfiguration } from './found-log.js'
 import { DiskMetadataStore } from './metadata-store.js'
 import { whyStrangers } from './kinship.js'
+import { unmark } from './member-mark.js'
 import { giveBack, refuseOtherWriter, takeLock } from './open.js'
 import { type Findings, readDirectory } from './recovery.js'
 import { endRefetch } from './refetch.js'
@@ -158,6 +159,10 @@ export async function recover(
     await findings.repair()
     // The term before the entry: half a recovery is none, and may be repeated.
     await saveMetadata(disk, dir, findings)
+    // All members start with copies of it, and not each of them replaces a mark.
+    await unmark(disk, dir, findings.marked).catch((cause: unknown) => {
+      throw diskFailed(`remove the member's mark in ${dir}`, cause)
+    })
     const index = findings.next
     const name = closedSegmentName(index, index)
     await writeNew(disk, dir, name, [encodeSegment(configuration)]).catch((cause: unknown) => {

@@ -13,7 +13,7 @@ import { type Findings, readDirectory } from './recovery.js'
 import { endRefetch, findingOf, prepareRefetch, sayBound } from './refetch.js'
 import { Room } from './room.js'
 import { DiskSnapshotStore, type SnapshotStore } from './snapshot-store.js'
-import { mark } from './member-mark.js'
+import { mark, marksIn } from './member-mark.js'
 import { keepVoteSilence } from './vote-silence.js'
 
 export const defaultSegmentBytes = 8 * 1024 * 1024
@@ -93,6 +93,8 @@ export async function openDataDirectory(options: OpenOptions): Promise<OpenedDir
     const findings = await read().catch(async (cause: unknown) => {
       const id = options.refetch
       if (id === undefined || !(cause instanceof DqliteError) || cause.code !== 'DATA_CORRUPT') throw cause
+      // Under a wrong id its owner would count as another voter, from whom the only log could be fetched.
+      if ((await marksIn(disk, dir)).some((marked) => marked !== id)) throw cause
       const { prefix, plan } = await prepareRefetch({ disk, dir, id, cause })
       onWarning(
         `${findingOf(cause)} Its log and snapshots are set aside as ${prefix}… and fetched from the other members; until it has ` +

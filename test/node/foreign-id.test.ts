@@ -1,6 +1,6 @@
 /** A data directory that is started under an id that is not its own. */
 import test, { type ExecutionContext } from 'ava'
-import { cpSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { App } from '../../lib/app/app.js'
@@ -52,6 +52,32 @@ test('the directory of one member is refused to another, whichever address that 
   t.deepEqual(marksOf(2), ['dqlite-member-1'])
 })
 
+test('nor does another one set its log aside when that is damaged', async (t) => {
+  const { root, addresses, first } = await twoMembers(t)
+  await first.close()
+  const dir = path.join(root, '1')
+  const names = readdirSync(dir)
+  const segment = path.join(
+    dir,
+    names.findLast((name) => /^\d+-\d+$/.test(name))!,
+  )
+  const bytes = readFileSync(segment)
+  bytes[bytes.length - 20]! ^= 1
+  writeFileSync(segment, bytes)
+  await t.throwsAsync(Node.start({ id: 2, address: addresses[1], dir }), { code: 'DATA_CORRUPT' })
+  t.deepEqual(readdirSync(dir), names)
+})
+
+test('a start that is warned of leaves no mark, which would keep the right member out', async (t) => {
+  const { root, warnings, marksOf } = await twoMembers(t)
+  const dir = path.join(root, '2')
+  rmSync(path.join(dir, 'dqlite-member-2'))
+  const onWarning = (text: string): void => void warnings.push(text)
+  await (await Node.start({ id: 1, address: '127.0.0.1:1', bind: false, dir, onWarning })).close()
+  t.regex(warnings.join('\n'), /knows member 1 as/)
+  t.deepEqual(marksOf(2), [])
+})
+
 test('a copy of a recovered directory, and one in which nothing has happened, become their new member’s', async (t) => {
   const { root, addresses, start, first, marksOf } = await twoMembers(t)
   await first.close()
@@ -65,7 +91,10 @@ test('a copy of a recovered directory, and one in which nothing has happened, be
     survivor,
     [1, 2].map((id) => ({ id, address: addresses[id - 1]!, role: 'voter' })),
   )
+  // An App, or C dqlite, would leave it in a copy, and the member would be refused as a bare node later.
+  t.deepEqual(marksOf(1), [])
   cpSync(survivor, copy, { recursive: true })
+  writeFileSync(path.join(copy, 'dqlite-member-1'), '') // as after a recovery by C dqlite
   await (await start(2, 2)).close()
   t.deepEqual(marksOf(2), ['dqlite-member-2'])
 })
