@@ -425,6 +425,7 @@ export class App extends EventEmitter<AppEvents> {
             const known = [...this.members, ...this.#membership.members]
             return known.length === 0 ? [] : [...known, { id: this.id, address: this.address }]
           },
+          isLeftOut: (id) => this.node.isLeftOut(id),
         },
         ...(options.database !== undefined && { searches: this.#searches }),
         credentials: this.node.credentials,

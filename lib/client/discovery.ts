@@ -51,6 +51,8 @@ export interface Neighbour {
   members(): readonly string[]
   /** Itself and all whom it has known as members, lately or by its log; none while it is new. */
   known?(): readonly Pick<Member, 'id' | 'address'>[]
+  /** By a recovery: if that one leads, it is the old cluster, which has all the members that this one knows of. */
+  isLeftOut?(id: Member['id']): boolean
 }
 
 const probesMax = 10
@@ -284,7 +286,10 @@ export class Discovery {
    * of ours has some member that the neighbour knows of.
    */
   async #checkIsOurs(leader: Pick<Member, 'id' | 'address'>, session: Session, deadline: Deadline): Promise<void> {
-    const known = this.#options.neighbour?.known?.() ?? []
+    const { neighbour } = this.#options
+    if (neighbour?.isLeftOut?.(leader.id) === true)
+      throw new DqliteError('NO_LEADER', 'leads, but a recovery has left it out')
+    const known = neighbour?.known?.() ?? []
     if (known.length === 0 || isAmong(known, leader)) return
     const { servers } = await session.request({ type: 'cluster', format: 1n }, 'servers', deadline)
     if (!servers.some((each) => isAmong(known, each)))

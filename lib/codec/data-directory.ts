@@ -28,6 +28,8 @@ export const catchUpFileName = 'catch-up'
 export const voteSilenceFileName = 'vote-silence'
 /** And this one, which is empty: who has run here. */
 export const memberMarkName = (id: ServerId): string => `dqlite-member-${id}`
+/** Empty as well: whom a recovery has left out. */
+export const leftOutName = (id: ServerId): string => `dqlite-left-out-${id}`
 /** Longer names are not read (disk-format §1). */
 const fileNameBytesMax = 127
 
@@ -43,7 +45,7 @@ export type FileName =
   | { readonly kind: 'closedSegment'; readonly first: Index; readonly last: Index }
   | { readonly kind: 'openSegment'; readonly counter: number }
   | { readonly kind: 'snapshot' | 'snapshotMeta'; readonly snapshot: SnapshotName }
-  | { readonly kind: 'memberMark'; readonly id: ServerId }
+  | { readonly kind: 'memberMark' | 'leftOut'; readonly id: ServerId }
   | { readonly kind: 'temporary' | 'catchUp' | 'voteSilence' }
 
 /** `undefined`: not ours, to be left alone. */
@@ -66,8 +68,8 @@ export function parseFileName(name: string): FileName | undefined {
     const counter = safeNumber(match[1]!)
     return counter === undefined ? undefined : { kind: 'openSegment', counter }
   }
-  match = /^dqlite-member-([1-9]\d{0,19})$/.exec(name)
-  if (match) return { kind: 'memberMark', id: BigInt(match[1]!) }
+  match = /^dqlite-(member|left-out)-([1-9]\d{0,19})$/.exec(name)
+  if (match) return { kind: match[1] === 'member' ? 'memberMark' : 'leftOut', id: BigInt(match[2]!) }
   match = /^snapshot-(\d+)-(\d+)-(\d+)(\.meta)?$/.exec(name)
   if (match) {
     const term = safeNumber(match[1]!)

@@ -177,6 +177,7 @@ export class Node {
       const restored = await takePossession(directory, { ...options, id }, warn)
       if (restored.snapshot !== undefined) await restore(directory, stateMachine, pages)
       seams.onOpened?.({ directory, engine })
+      const { leftOut } = directory
       const driver = new RaftDriver({
         id,
         address,
@@ -194,10 +195,14 @@ export class Node {
         ...(seams.createRaft !== undefined && { createRaft: seams.createRaft }),
         onFailure: reporter.failure,
         onWarning: warn,
-        onEvent: reporter.event,
+        onEvent: (event) => {
+          if (event.type === 'configuration') leftOut.admit(event.servers)
+          reporter.event(event)
+        },
         onReadsPermitted: (untilMs) => engine.permitReads(untilMs),
       })
       directory.releaseEntries()
+      leftOut.admit(driver.configuration().servers)
       await directory.keepVoteSilence(driver.voteSilenceMs)
       const onInternalError = (error: unknown): void =>
         warn(`internal error: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`)
@@ -211,14 +216,13 @@ export class Node {
       })
       stateMachine.readers = executor
       const dialPlain = options.dial === undefined ? dial : guarded(options.dial)
+      const whyNotCertified = credentials && judgeOfPeers(() => certainMembers(driver), credentials)
       const transport = new Transport({
         id: checked.id,
         address: checked.address,
         crc32,
         dial: credentials === undefined ? dialPlain : tlsDial(dialPlain, credentials),
-        ...(credentials !== undefined && {
-          whyNotPeer: judgeOfPeers(() => certainMembers(driver), credentials),
-        }),
+        whyNotPeer: (peer) => whyNotCertified?.(peer) ?? leftOut.whyNot(peer.id),
         members: () => driver.configuration().servers.length,
         messageTimeoutMs: limits.requestTimeoutMs,
         connectTimeoutMs: limits.connectTimeoutMs,
@@ -350,6 +354,14 @@ export class Node {
    */
   get isVoterFull(): boolean {
     return this.#driver.isVoterFull
+  }
+
+  /**
+   * Whether a recovery has left this member out, and it has not been added since.
+   * @internal
+   */
+  isLeftOut(member: ServerId): boolean {
+    return this.#directory.leftOut.whyNot(member) !== undefined
   }
 
   /**

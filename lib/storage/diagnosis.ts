@@ -409,6 +409,11 @@ function explainOther(file: string, { isInUse, halves }: Examination): Omit<File
       return { isBad: false, means: 'for how long this member keeps silent on votes, for its next start' }
     case 'memberMark':
       return { isBad: false, means: 'the id of the member that has run here; a start under another one is refused' }
+    case 'leftOut':
+      return {
+        isBad: false,
+        means: 'a recovery has left this member out; it is not listened to until it is added again',
+      }
     case 'metadata':
     case 'closedSegment':
     case 'openSegment':
@@ -508,6 +513,7 @@ const quarantineOrder = Object.keys({
   openSegment: true,
   voteSilence: true,
   memberMark: true,
+  leftOut: true,
   temporary: true,
 } satisfies Record<FileName['kind'], true>)
 

@@ -24,6 +24,7 @@ import { type Disk, NodeDisk, blockBytes, diskFailed, writeNew } from './disk.js
 import { type Log, highestTerm, lastOf, newestConfiguration } from './found-log.js'
 import { DiskMetadataStore } from './metadata-store.js'
 import { whyStrangers } from './kinship.js'
+import { leaveOut } from './left-out.js'
 import { unmark } from './member-mark.js'
 import { giveBack, refuseOtherWriter, takeLock } from './open.js'
 import { type Findings, readDirectory } from './recovery.js'
@@ -119,7 +120,8 @@ export async function readSurvivor(dir: string, options: OfflineOptions = {}): P
 /**
  * Makes `servers` the configuration of this directory, by an entry at the end of its log: for a cluster that has lost a
  * majority for good. Every entry before it counts as committed. To be done once, in the directory whose last entry is
- * the highest (by term, then by index); the other servers of `servers` start with copies of it. The new last entry.
+ * the highest (by term, then by index); the other servers of `servers` start with copies of it, and do not listen to
+ * those who were left out until they are added again. The new last entry.
  *
  * Rejects, having written nothing, with BAD_OPTION, DIRECTORY_LOCKED while a node runs there, DIRECTORY_FOREIGN if there
  * is nothing to recover, DATA_CORRUPT.
@@ -129,7 +131,8 @@ export async function recover(
   servers: readonly RecoveredServer[],
   options: RecoverOptions = {},
 ): Promise<EntryId> {
-  const configuration = checkedServers(servers)
+  const members = checkedServers(servers)
+  const configuration = encodedServers(members)
   const disk = options.disk ?? new NodeDisk()
   const onWarning = options.onWarning ?? (() => undefined)
   await mustBeData(disk, dir)
@@ -163,6 +166,7 @@ export async function recover(
     await unmark(disk, dir, findings.marked).catch((cause: unknown) => {
       throw diskFailed(`remove the member's mark in ${dir}`, cause)
     })
+    await leaveOut(disk, dir, findings, members)
     const index = findings.next
     const name = closedSegmentName(index, index)
     await writeNew(disk, dir, name, [encodeSegment(configuration)]).catch((cause: unknown) => {
@@ -275,9 +279,10 @@ function encodeSegment(data: Buffer): Buffer {
   return bytes
 }
 
-/** The configuration's bytes. Throws BAD_OPTION. */
-function checkedServers(servers: readonly RecoveredServer[]): Buffer {
-  const bad = (why: string): DqliteError => new DqliteError('BAD_OPTION', `the new configuration cannot be: ${why}`)
+const bad = (why: string): DqliteError => new DqliteError('BAD_OPTION', `the new configuration cannot be: ${why}`)
+
+/** Throws BAD_OPTION. */
+function checkedServers(servers: readonly RecoveredServer[]): Server[] {
   const ids = new Set<ServerId>()
   const addresses = new Set<string>()
   const checked: Server[] = []
@@ -294,7 +299,12 @@ function checkedServers(servers: readonly RecoveredServer[]): Buffer {
     checked.push({ id, address, role })
   }
   if (!checked.some(({ role }) => role === 'voter')) throw bad('there is no voter')
-  const data = encodeConfiguration({ servers: checked })
+  return checked
+}
+
+/** The configuration's bytes. Throws BAD_OPTION. */
+function encodedServers(servers: readonly Server[]): Buffer {
+  const data = encodeConfiguration({ servers })
   // C dqlite reads it only from a single block.
   if (segmentHeaderBytes + batchHeaderBytes(1) + data.byteLength > blockBytes)
     throw bad(`it has ${data.byteLength} bytes, more than fit in a block of ${blockBytes}`)

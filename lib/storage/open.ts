@@ -7,6 +7,7 @@ import { lockFileName } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
 import type { Entry, EntryId, ServerId, SnapshotDescription, Term } from '../raft/types.js'
 import { type AppendWriter, type Disk, type DiskLock, NodeDisk, diskFailed, tidy } from './disk.js'
+import { LeftOut } from './left-out.js'
 import { DiskLogStore, type LogStore } from './log-store.js'
 import { DiskMetadataStore, type MetadataStore } from './metadata-store.js'
 import { type Findings, readDirectory } from './recovery.js'
@@ -65,6 +66,8 @@ export interface OpenedDirectory {
   readonly marked: readonly ServerId[]
   /** From now on it is this member's. */
   mark(id: ServerId): Promise<void>
+  /** Who is not listened to since a recovery. */
+  readonly leftOut: Pick<LeftOut, 'whyNot' | 'admit'>
   /** Raft has its own list: empties `restored.entries`, whose data keep whole segments in memory. */
   releaseEntries(): void
   /** What was forgotten is here again. */
@@ -184,6 +187,7 @@ function openStores(parts: {
     bytesPerSecondMax: options.snapshotBytesPerSecondMax ?? Infinity,
     onWarning,
   })
+  const leftOut = new LeftOut(disk, dir, findings.leftOut, onWarning)
   log.start()
   room.start()
   let closing: Promise<void> | undefined
@@ -203,6 +207,7 @@ function openStores(parts: {
     warnings,
     marked: findings.marked,
     mark: (id) => mark(disk, dir, id, findings.marked, onWarning),
+    leftOut,
     // In place: who was given `restored` keeps it as long as the node lives.
     releaseEntries: () => void (findings.entries.length = 0),
     remembered: () => endRefetch(disk, dir),
@@ -211,6 +216,7 @@ function openStores(parts: {
       (closing ??= (async () => {
         try {
           await room.close()
+          await leftOut.close()
           await snapshots.close()
           await log.close()
           await tidy(`close the metadata of ${dir}`, metadata.close(), onWarning)

@@ -21,6 +21,7 @@ import { type Disk, diskFailed } from './disk.js'
 import { type FoundLog, LogReader, checkFirstEntry } from './found-log.js'
 import { checkMetadata, readMetadata } from './found-metadata.js'
 import { blameNewer, chooseSnapshot, pairSnapshots, setAsideNewer } from './found-snapshots.js'
+import { leftOutMembers } from './left-out.js'
 import { listingOf, readListed } from './listing.js'
 import { markedMembers } from './member-mark.js'
 import { Repair } from './repair.js'
@@ -49,6 +50,8 @@ export interface Findings extends FoundLog {
   readonly forgotten: EntryId | undefined
   /** Who has run here; see member-mark.ts. */
   readonly marked: readonly ServerId[]
+  /** By a recovery; see left-out.ts. */
+  readonly leftOut: readonly ServerId[]
   /** Everything that changes on disk, in order. */
   readonly repair: () => Promise<void>
 }
@@ -86,6 +89,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
     olderSnapshots: choice.older,
     forgotten,
     marked: markedMembers(names),
+    leftOut: leftOutMembers(names),
     repair: () => repair.run(),
   }
 }

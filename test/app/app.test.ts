@@ -11,6 +11,7 @@ import { founderId, readMembers, writeIdentity, writeMembers } from '../../lib/a
 import type { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
+import { recover } from '../../lib/storage/offline.js'
 import { abortedCall, isKept } from '../support/garbage.js'
 import { allSee, freeAddresses, openApp, openApps, quick, temporaryRoot, until } from './support.js'
 
@@ -355,6 +356,27 @@ test('without a leader of its own an app does not write to another cluster that 
   await t.throwsAsync(alone.db('t').exec('CREATE TABLE k (v)', [], { timeoutMs: 2000 }), {
     code: 'NO_LEADER',
     message: new RegExp(`${gone.address}: leads another cluster`),
+  })
+})
+
+test('nor to an old majority that a recovery has left out', async (t) => {
+  const { apps } = await openApps(t, 3, { handoverMs: 1 })
+  await allSee(apps, 'voter,voter,voter')
+  const [{ id, address, dir }, ...old] = apps as [App, App, App]
+  const listed = (): string => readFileSync(path.join(dir, 'cluster.yaml'), 'utf8')
+  await until(() => old.every((app) => listed().includes(app.address)), 'its list')
+  await apps[0]!.close()
+  await old[0].db('t').exec('CREATE TABLE old (v)')
+  const [unstarted] = (await freeAddresses(1)) as [string]
+  await recover(dir, [
+    { id, address, role: 'voter' },
+    { id: 9, address: unstarted, role: 'voter' },
+  ])
+
+  const recovered = await openApp(t, { dir, handoverMs: 1 })
+  await t.throwsAsync(recovered.db('t').exec('CREATE TABLE k (v)', [], { timeoutMs: 2000 }), {
+    code: 'NO_LEADER',
+    message: /: leads, but a recovery has left it out/,
   })
 })
 

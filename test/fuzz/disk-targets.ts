@@ -16,6 +16,7 @@ import {
   encodeDatabaseHeader,
   encodeMetadata,
   encodeSnapshotMeta,
+  leftOutName,
   memberMarkName,
   metadataFileName,
   openSegmentName,
@@ -162,6 +163,7 @@ export const fileNameTarget: Target = {
       catchUpFileName,
       voteSilenceFileName,
       memberMarkName(7n),
+      leftOutName(7n),
     ].map((name) => Buffer.from(name)),
   run(input) {
     const parsed = parseFileName(Buffer.from(input).toString('utf8'))
@@ -173,6 +175,7 @@ export const fileNameTarget: Target = {
       snapshot: () => parsed.kind === 'snapshot' && snapshotFileName(parsed.snapshot),
       snapshotMeta: () => parsed.kind === 'snapshotMeta' && snapshotMetaFileName(parsed.snapshot),
       memberMark: () => parsed.kind === 'memberMark' && memberMarkName(parsed.id),
+      leftOut: () => parsed.kind === 'leftOut' && leftOutName(parsed.id),
       catchUp: () => catchUpFileName,
       voteSilence: () => voteSilenceFileName,
     }

@@ -1,0 +1,87 @@
+/** Members that a recovery has taken for lost, and that come back with their old directories. */
+import test, { type ExecutionContext } from 'ava'
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import path from 'node:path'
+import { connect } from '../../lib/client/client.js'
+import { freePorts } from '../../lib/cli/node-process.js'
+import { Node } from '../../lib/node/node.js'
+import { recover } from '../../lib/storage/offline.js'
+import { until } from '../support/wire.js'
+
+/** Voters 1, 2 and 3 have stopped, after those of `removed` were removed in turn; 1 was recovered as the only one, and runs. */
+async function recovered(t: ExecutionContext, removed: readonly number[] = []) {
+  const root = mkdtempSync(path.join(tmpdir(), 'dqlite-left-out-'))
+  t.teardown(() => rmSync(root, { recursive: true, force: true }))
+  const ports = await freePorts(3)
+  const addressOf = (id: number): string => `127.0.0.1:${ports[id - 1]}`
+  const dirOf = (id: number): string => path.join(root, String(id))
+  const warnings: string[] = []
+  const start = async (id: number): Promise<Node> => {
+    const onWarning = (text: string): void => void (id === 1 && warnings.push(text))
+    const node = await Node.start({
+      id,
+      address: addressOf(id),
+      dir: dirOf(id),
+      networkLatencyNs: 20_000_000,
+      onWarning,
+    })
+    t.teardown(() => node.close())
+    return node
+  }
+  const connectToFirst = async () => {
+    const client = await connect({ addresses: [addressOf(1)], database: 'db' })
+    t.teardown(() => client.close())
+    return client
+  }
+
+  const old = await Promise.all([1, 2, 3].map(start))
+  const before = await connectToFirst()
+  for (const id of [2, 3]) await before.add({ id, address: addressOf(id), role: 'voter' })
+  await before.exec('CREATE TABLE t (n)')
+  await until(() => old.every(({ status }) => status.lastPersisted === old[0]!.status.lastIndex))
+  for (const id of removed) await before.remove(id)
+  await before.close()
+  await Promise.all(old.map((node) => node.close()))
+
+  await recover(dirOf(1), [{ id: 1, address: addressOf(1), role: 'voter' }])
+  warnings.length = 0
+  const survivor = await start(1)
+  const leftOut = (): string[] => readdirSync(dirOf(1)).filter((name) => name.includes('left-out'))
+  return { survivor, client: await connectToFirst(), start, addressOf, dirOf, warnings, leftOut }
+}
+
+test('an old majority that comes back neither stops a recovered member nor overwrites it, also after its restart', async (t) => {
+  const { survivor, client, start, warnings } = await recovered(t)
+  await client.exec('INSERT INTO t VALUES (1)')
+  const old = await Promise.all([2, 3].map(start))
+  await until(() => old.some(({ status }) => status.state === 'leader'))
+
+  await until(() => warnings.length > 0)
+  t.regex(warnings.join('\n'), /server [23] .* refused: a recovery has left it out.*dqlite-left-out-[23]/)
+  await client.exec('INSERT INTO t VALUES (2)')
+
+  await survivor.close()
+  warnings.length = 0
+  const again = await start(1)
+  await until(() => warnings.length > 0)
+  t.is(again.status.state, 'leader')
+  t.deepEqual([...(await client.query('SELECT n FROM t'))], [{ n: 1 }, { n: 2 }])
+})
+
+test('who is added again under such an id takes part, and is no longer noted', async (t) => {
+  const { survivor, client, start, addressOf, dirOf, warnings, leftOut } = await recovered(t)
+  t.deepEqual(leftOut(), ['dqlite-left-out-2', 'dqlite-left-out-3'])
+  rmSync(dirOf(2), { recursive: true })
+  await start(2)
+  await client.add({ id: 2, address: addressOf(2), role: 'voter' })
+  await client.exec('INSERT INTO t VALUES (1)')
+  await survivor.close()
+  t.deepEqual(leftOut(), ['dqlite-left-out-3'])
+  t.deepEqual(warnings, [])
+})
+
+test('who was removed by the last change is left out too, for that may not have been committed; not who went earlier', async (t) => {
+  const { leftOut } = await recovered(t, [3, 2])
+  t.deepEqual(leftOut(), ['dqlite-left-out-2'])
+})
