@@ -39,7 +39,8 @@ export async function demo(flags: DemoFlags): Promise<void> {
     ...(await tlsOfGo(flags)),
     run: async (app, ending) => {
       if (flags.verbose === true) narrate(app)
-      const db = app.db('demo')
+      // A leader of C dqlite lets no writer wait.
+      const db = app.db('demo', { retryBusy: true })
       await db.exec(createTable, [], { signal: ending })
       const server = http.createServer((request, response) => void answer(db, request, response))
       // Nobody listens before the member is ready: who can connect can ask.

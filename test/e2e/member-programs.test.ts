@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { cliPath, NodeProcess } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/index.js'
-import { freeAddresses, until } from '../app/support.js'
+import { freeAddresses, openApps, until } from '../app/support.js'
 import { dqlite } from '../support/command.js'
 
 function temporary(t: ExecutionContext): string {
@@ -72,6 +72,22 @@ test('three demos: what one was told the others answer, also after the leader wa
 
   const [fresh] = await freeAddresses(1)
   await refused(t, /somebody else listens at/, 'demo', '-D', dir, '-a', left[0]!, '-d', fresh!)
+})
+
+test('a demo that is told BUSY, as a leader of C dqlite does at once, tries again', async (t) => {
+  const { apps, addresses } = await openApps(t, 1, { limits: { busyTimeoutMs: 200 } })
+  const db = apps[0]!.db('demo')
+  const [api, own] = (await freeAddresses(2)) as [string, string]
+  const starting = start(t, 'demo', temporary(t), '-a', api, '-d', own, '-j', addresses[0]!)
+  await db.transaction(async (tx) => {
+    await tx.exec('CREATE TABLE other (v)')
+    await until(() => apps[0]!.node.metrics().writersQueued > 0, 'the demo waits')
+    // In line behind the demo, so refused after it.
+    await using late = await connect({ addresses, database: 'demo' })
+    await t.throwsAsync(late.exec('CREATE TABLE late (v)'), { code: 'BUSY' })
+  })
+  await starting
+  t.deepEqual(await ask(api, 'k', { method: 'PUT', body: 'v' }), [200, 'done'])
 })
 
 test('a demo that finds nobody to join says which flag founds a cluster', async (t) => {
