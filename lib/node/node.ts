@@ -196,13 +196,19 @@ export class Node {
         onFailure: reporter.failure,
         onWarning: warn,
         onEvent: (event) => {
-          if (event.type === 'configuration') leftOut.admit(event.servers)
+          if (event.type === 'configuration') admitMembers()
           reporter.event(event)
         },
         onReadsPermitted: (untilMs) => engine.permitReads(untilMs),
       })
       directory.releaseEntries()
-      leftOut.admit(driver.configuration().servers)
+      const admitMembers = (): void => leftOut.admit(membersSinceRecovery(driver))
+      admitMembers()
+      const whyLeftOut = (peer: ServerId): string | undefined => {
+        // No event tells that a configuration which came during a catching up counts now.
+        if (leftOut.whyNot(peer) !== undefined) admitMembers()
+        return leftOut.whyNot(peer)
+      }
       await directory.keepVoteSilence(driver.voteSilenceMs)
       const onInternalError = (error: unknown): void =>
         warn(`internal error: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`)
@@ -222,7 +228,7 @@ export class Node {
         address: checked.address,
         crc32,
         dial: credentials === undefined ? dialPlain : tlsDial(dialPlain, credentials),
-        whyNotPeer: (peer) => whyNotCertified?.(peer) ?? leftOut.whyNot(peer.id),
+        whyNotPeer: (peer) => whyNotCertified?.(peer) ?? whyLeftOut(peer.id),
         members: () => driver.configuration().servers.length,
         messageTimeoutMs: limits.requestTimeoutMs,
         connectTimeoutMs: limits.connectTimeoutMs,
@@ -467,4 +473,10 @@ function certainMembers(driver: RaftDriver): { readonly id: ServerId; readonly a
   const leader = driver.leader()
   const { servers } = driver.configuration()
   return leader === undefined || driver.status.disk === 'full' || servers.length < 2 ? [] : [...servers, leader]
+}
+
+/** Who fetches its log again passes the configurations from before a recovery: an entry of the present term is after those. */
+function membersSinceRecovery(driver: RaftDriver): readonly { readonly id: ServerId }[] {
+  const { isCatchingUp, lastTerm, term } = driver.status
+  return isCatchingUp && lastTerm < term ? [] : driver.configuration().servers
 }

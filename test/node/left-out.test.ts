@@ -1,11 +1,12 @@
 /** Members that a recovery has taken for lost, and that come back with their old directories. */
 import test, { type ExecutionContext } from 'ava'
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { connect } from '../../lib/client/client.js'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { Node } from '../../lib/node/node.js'
+import { limitsOf } from '../../lib/simulator/window.js'
 import { recover } from '../../lib/storage/offline.js'
 import { until } from '../support/wire.js'
 
@@ -13,7 +14,7 @@ import { until } from '../support/wire.js'
 async function recovered(t: ExecutionContext, removed: readonly number[] = []) {
   const root = mkdtempSync(path.join(tmpdir(), 'dqlite-left-out-'))
   t.teardown(() => rmSync(root, { recursive: true, force: true }))
-  const ports = await freePorts(3)
+  const ports = await freePorts(4)
   const addressOf = (id: number): string => `127.0.0.1:${ports[id - 1]}`
   const dirOf = (id: number): string => path.join(root, String(id))
   const warnings: string[] = []
@@ -24,6 +25,8 @@ async function recovered(t: ExecutionContext, removed: readonly number[] = []) {
       address: addressOf(id),
       dir: dirOf(id),
       networkLatencyNs: 20_000_000,
+      // Who catches up sees every configuration.
+      limits: limitsOf('1'),
       onWarning,
     })
     t.teardown(() => node.close())
@@ -79,6 +82,31 @@ test('who is added again under such an id takes part, and is no longer noted', a
   await survivor.close()
   t.deepEqual(leftOut(), ['dqlite-left-out-3'])
   t.deepEqual(warnings, [])
+})
+
+test('a member that fetches its log again admits who was added since the recovery, not who was a member before it', async (t) => {
+  const { survivor, client, start, addressOf, dirOf, leftOut } = await recovered(t)
+  rmSync(dirOf(2), { recursive: true })
+  const [second] = await Promise.all([2, 4].map(start))
+  for (const id of [4, 2]) await client.add({ id, address: addressOf(id), role: 'voter' })
+  await second!.close()
+  await survivor.close()
+  // As if it had missed that.
+  writeFileSync(path.join(dirOf(1), 'dqlite-left-out-2'), '')
+  const segment = path.join(dirOf(1), readdirSync(dirOf(1)).sort()[0]!)
+  writeFileSync(segment, readFileSync(segment).fill(0xff, 50, 60))
+
+  const again = await start(1)
+  t.true(again.status.isCatchingUp)
+  // An entry of the new term, which 2 lacks.
+  await client.exec('INSERT INTO t VALUES (1)')
+  await until(() => !again.status.isCatchingUp)
+  const back = await start(2)
+  await until(() => back.status.lastPersisted >= again.status.lastPersisted)
+  await client.transfer(2)
+  await until(() => !again.isLeftOut(2n))
+  await again.close()
+  t.deepEqual(leftOut(), ['dqlite-left-out-3'])
 })
 
 test('who was removed by the last change is left out too, for that may not have been committed; not who went earlier', async (t) => {
