@@ -81,6 +81,11 @@ export function parseFileName(name: string): FileName | undefined {
   return undefined
 }
 
+/** The ids that the empty files of this kind among `names` stand for. */
+export function idsAmong(names: readonly string[], kind: 'memberMark' | 'leftOut'): ServerId[] {
+  return names.map(parseFileName).flatMap((parsed) => (parsed?.kind === kind ? [parsed.id] : []))
+}
+
 function safeNumber(digits: string): number | undefined {
   const value = Number(digits)
   return Number.isSafeInteger(value) ? value : undefined

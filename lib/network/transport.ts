@@ -15,7 +15,7 @@ import type { PeerConnection } from './listener.js'
 import { Outbound, type SendingOptions } from './outbound.js'
 
 export interface TransportOptions extends SendingOptions, ReceivingOptions {
-  /** Why whoever said CONNECT is not who it says; undefined: it is. Asked again whenever bytes come. Default: everybody is. */
+  /** Why whoever said CONNECT is not listened to; undefined: it is. Asked again whenever bytes come. Default: everybody is. */
   readonly whyNotPeer?: (peer: PeerConnection) => string | undefined
   /** How many servers the configuration has. Default: none. */
   readonly members?: () => number

@@ -5,16 +5,12 @@
  * C dqlite does not heed it. Does not know how anybody is kept out.
  */
 import path from 'node:path'
-import { leftOutName, parseFileName } from '../codec/data-directory.js'
+import { leftOutName } from '../codec/data-directory.js'
 import type { ServerId } from '../raft/types.js'
 import { type Disk, diskFailed, tidy } from './disk.js'
 import type { Log } from './found-log.js'
 
 type Members = readonly { readonly id: ServerId }[]
-
-export function leftOutMembers(names: readonly string[]): ServerId[] {
-  return names.map(parseFileName).flatMap((parsed) => (parsed?.kind === 'leftOut' ? [parsed.id] : []))
-}
 
 /** Notes the members besides `kept`, by the last two configurations: the last one may not have been committed. */
 export async function leaveOut(

@@ -3,20 +3,16 @@
  * needs no block and cannot be torn. C dqlite leaves it alone. Does not know what follows from another member's mark.
  */
 import path from 'node:path'
-import { memberMarkName, parseFileName } from '../codec/data-directory.js'
+import { idsAmong, memberMarkName } from '../codec/data-directory.js'
 import type { ServerId } from '../raft/types.js'
 import { type Disk, diskFailed, isNoRoom } from './disk.js'
 
 /** More than one where a directory was copied into another; none in one of C dqlite. */
-export function markedMembers(names: readonly string[]): ServerId[] {
-  return names.map(parseFileName).flatMap((parsed) => (parsed?.kind === 'memberMark' ? [parsed.id] : []))
-}
-
 export async function marksIn(disk: Disk, dir: string): Promise<ServerId[]> {
   const names = await disk.list(dir).catch((cause: unknown) => {
     throw diskFailed(`list ${dir}`, cause)
   })
-  return markedMembers(names)
+  return idsAmong(names, 'memberMark')
 }
 
 /** Durable with the next sync of the directory. */

@@ -6,6 +6,7 @@
  * found-snapshots.ts and found-log.ts.
  */
 import {
+  idsAmong,
   type Metadata,
   type SnapshotName,
   catchUpBytesMax,
@@ -21,9 +22,7 @@ import { type Disk, diskFailed } from './disk.js'
 import { type FoundLog, LogReader, checkFirstEntry } from './found-log.js'
 import { checkMetadata, readMetadata } from './found-metadata.js'
 import { blameNewer, chooseSnapshot, pairSnapshots, setAsideNewer } from './found-snapshots.js'
-import { leftOutMembers } from './left-out.js'
 import { listingOf, readListed } from './listing.js'
-import { markedMembers } from './member-mark.js'
 import { Repair } from './repair.js'
 
 export interface RecoveryOptions {
@@ -88,8 +87,8 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
     metadataSlots: found.slots,
     olderSnapshots: choice.older,
     forgotten,
-    marked: markedMembers(names),
-    leftOut: leftOutMembers(names),
+    marked: idsAmong(names, 'memberMark'),
+    leftOut: idsAmong(names, 'leftOut'),
     repair: () => repair.run(),
   }
 }

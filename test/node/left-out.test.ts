@@ -1,21 +1,19 @@
 /** Members that a recovery has taken for lost, and that come back with their old directories. */
 import test, { type ExecutionContext } from 'ava'
-import { mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { connect } from '../../lib/client/client.js'
-import { freePorts } from '../../lib/cli/node-process.js'
 import { Node } from '../../lib/node/node.js'
 import { limitsOf } from '../../lib/simulator/window.js'
 import { recover } from '../../lib/storage/offline.js'
+import { freeAddresses, temporaryRoot } from '../app/support.js'
 import { until } from '../support/wire.js'
 
 /** Voters 1, 2 and 3 have stopped, after those of `removed` were removed in turn; 1 was recovered as the only one, and runs. */
 async function recovered(t: ExecutionContext, removed: readonly number[] = []) {
-  const root = mkdtempSync(path.join(tmpdir(), 'dqlite-left-out-'))
-  t.teardown(() => rmSync(root, { recursive: true, force: true }))
-  const ports = await freePorts(4)
-  const addressOf = (id: number): string => `127.0.0.1:${ports[id - 1]}`
+  const root = temporaryRoot(t)
+  const addresses = await freeAddresses(4)
+  const addressOf = (id: number): string => addresses[id - 1]!
   const dirOf = (id: number): string => path.join(root, String(id))
   const warnings: string[] = []
   const start = async (id: number): Promise<Node> => {
