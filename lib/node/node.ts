@@ -25,6 +25,7 @@ import { crc32 } from '../storage/addon-storage.js'
 import { NodeDisk } from '../storage/disk.js'
 import { openDataDirectory, type OpenedDirectory } from '../storage/open.js'
 import { Executor } from './executor.js'
+import { Fence } from './fence.js'
 import { Gateways } from './gateway.js'
 import { Handlers, type NodeMetadata } from './handlers.js'
 import { watchLoop } from './loop-load.js'
@@ -65,6 +66,7 @@ export class Node {
   readonly #directory: OpenedDirectory
   readonly #engine: Engine
   readonly #driver: RaftDriver
+  readonly #fence: Fence
   readonly #executor: Executor
   readonly #transport: Transport
   readonly #listener: Listener
@@ -83,6 +85,7 @@ export class Node {
     readonly directory: OpenedDirectory
     readonly engine: Engine
     readonly driver: RaftDriver
+    readonly fence: Fence
     readonly executor: Executor
     readonly transport: Transport
     readonly listener: Listener
@@ -96,6 +99,7 @@ export class Node {
     this.#directory = parts.directory
     this.#engine = parts.engine
     this.#driver = parts.driver
+    this.#fence = parts.fence
     this.#executor = parts.executor
     this.#transport = parts.transport
     this.#listener = parts.listener
@@ -177,7 +181,6 @@ export class Node {
       const restored = await takePossession(directory, { ...options, id }, warn)
       if (restored.snapshot !== undefined) await restore(directory, stateMachine, pages)
       seams.onOpened?.({ directory, engine })
-      const { leftOut } = directory
       const driver = new RaftDriver({
         id,
         address,
@@ -196,19 +199,13 @@ export class Node {
         onFailure: reporter.failure,
         onWarning: warn,
         onEvent: (event) => {
-          if (event.type === 'configuration') admitMembers()
+          fence.notice(event)
           reporter.event(event)
         },
         onReadsPermitted: (untilMs) => engine.permitReads(untilMs),
       })
       directory.releaseEntries()
-      const admitMembers = (): void => leftOut.admit(membersSinceRecovery(driver))
-      admitMembers()
-      const whyLeftOut = (peer: ServerId): string | undefined => {
-        // No event tells that a configuration which came during a catching up counts now.
-        if (leftOut.whyNot(peer) !== undefined) admitMembers()
-        return leftOut.whyNot(peer)
-      }
+      const fence = new Fence(directory.leftOut, driver)
       await directory.keepVoteSilence(driver.voteSilenceMs)
       const onInternalError = (error: unknown): void =>
         warn(`internal error: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`)
@@ -228,7 +225,7 @@ export class Node {
         address: checked.address,
         crc32,
         dial: credentials === undefined ? dialPlain : tlsDial(dialPlain, credentials),
-        whyNotPeer: (peer) => whyNotCertified?.(peer) ?? whyLeftOut(peer.id),
+        whyNotPeer: (peer) => whyNotCertified?.(peer) ?? fence.whyNot(peer.id),
         members: () => driver.configuration().servers.length,
         messageTimeoutMs: limits.requestTimeoutMs,
         connectTimeoutMs: limits.connectTimeoutMs,
@@ -268,6 +265,7 @@ export class Node {
         directory,
         engine,
         driver,
+        fence,
         executor,
         transport,
         listener,
@@ -367,7 +365,7 @@ export class Node {
    * @internal
    */
   isLeftOut(member: ServerId): boolean {
-    return this.#directory.leftOut.whyNot(member) !== undefined
+    return this.#fence.whyNot(member) !== undefined
   }
 
   /**
@@ -473,10 +471,4 @@ function certainMembers(driver: RaftDriver): { readonly id: ServerId; readonly a
   const leader = driver.leader()
   const { servers } = driver.configuration()
   return leader === undefined || driver.status.disk === 'full' || servers.length < 2 ? [] : [...servers, leader]
-}
-
-/** Who fetches its log again passes the configurations from before a recovery: an entry of the present term is after those. */
-function membersSinceRecovery(driver: RaftDriver): readonly { readonly id: ServerId }[] {
-  const { isCatchingUp, lastTerm, term } = driver.status
-  return isCatchingUp && lastTerm < term ? [] : driver.configuration().servers
 }

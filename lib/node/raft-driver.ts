@@ -406,6 +406,10 @@ export class RaftDriver implements Replicator {
     return this.#raft.lastApplied
   }
 
+  get lastPersistedTerm(): Term {
+    return this.#raft.termAt(this.#raft.lastPersisted) ?? 0
+  }
+
   get status(): RaftStatus {
     const { term, commitIndex, lastIndex, lastApplied, lastPersisted, forgotten } = this.#raft
     const state = this.#isRunning() ? this.#raft.state : 'follower'
