@@ -30,6 +30,12 @@ export function majorityOf(voters: number): number {
   return Math.floor(voters / 2) + 1
 }
 
+export function isSameConfiguration({ servers }: Configuration, { servers: others }: Configuration): boolean {
+  const isSame = (one: Server, other: Server): boolean =>
+    one.id === other.id && one.address === other.address && one.role === other.role
+  return servers.length === others.length && servers.every((server, i) => isSame(server, others[i]!))
+}
+
 /** A new server begins as a spare, at the end of the order (raft-wire §6.7). */
 export function withServer(configuration: Configuration, id: ServerId, address: string): Configuration {
   assert(findServer(configuration, id) === undefined)

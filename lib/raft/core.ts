@@ -167,6 +167,8 @@ export class Core {
   lastHandedToPersist: Index
   /** Follower: committed according to the leader, and verified to be ours. */
   knownCommitIndex: Index = 0
+  /** Follower: up to here our log was found equal to that of this term's leader. */
+  verifiedIndex: Index = 0
   #writes: Write[] = []
   #unpersistedBytes = 0
 
@@ -288,6 +290,7 @@ export class Core {
     this.term = term
     this.votedFor = undefined
     this.isVoteDirty = true
+    this.verifiedIndex = 0
     // Promised in the old term and not yet sent: the entries may never reach the disk (raft-wire §6.5).
     this.owedAck = undefined
   }

@@ -3,6 +3,7 @@
  * Does not campaign (candidate.ts) beyond noticing that it is time to.
  */
 import assert from 'node:assert/strict'
+import { isSameEntry, lastUnambiguous } from './ambiguity.js'
 import { campaign, isOwnLogPersisted } from './candidate.js'
 import { isVoter, voterCount } from './configuration.js'
 import { endLeadership } from './leader.js'
@@ -11,6 +12,7 @@ import type { Core, Peer } from './core.js'
 import type {
   AppendEntries,
   AppendEntriesResult,
+  Entry,
   EntryId,
   Index,
   InstallSnapshot,
@@ -79,14 +81,18 @@ export function handleAppendEntries(core: Core, from: Peer, message: AppendEntri
     core.conflictIndex = prev.index
     return
   }
+  const unambiguous = lastUnambiguous(core, prev.index, Math.max(core.commitIndex, core.verifiedIndex))
+  if (unambiguous < prev.index) {
+    rejectAppend(core, from, prev.index, unambiguous)
+    return
+  }
 
   // Dissertation §3.5: only a conflict truncates. A late message that covers less than we have must not.
   let position = 0
   for (; position < entries.length; position++) {
     const entry = entries[position]!
     if (entry.index > log.lastIndex) break
-    const term = log.termAt(entry.index)
-    if (term === entry.term || (term === undefined && entry.index < log.firstIndex)) continue
+    if (holds(core, entry)) continue
     if (entry.index <= core.commitIndex) {
       core.conflictIndex = entry.index
       return
@@ -98,6 +104,7 @@ export function handleAppendEntries(core: Core, from: Peer, message: AppendEntri
     if (!core.hasRoomForEntries) return
     for (; position < entries.length; position++) core.append(entries[position]!)
   }
+  core.verifiedIndex = Math.max(core.verifiedIndex, covered)
 
   // Not min(commitIndex, lastIndex): beyond `covered` our entries may be a stale tail.
   if (core.installing === undefined) {
@@ -107,6 +114,12 @@ export function handleAppendEntries(core: Core, from: Peer, message: AppendEntri
   // A heartbeat is answered at once, whatever the disk does: the leader is to know that we are alive.
   if (entries.length === 0) acceptAppend(core, from, Math.min(covered, core.lastPersisted))
   else acceptOncePersisted(core, from, covered)
+}
+
+/** Of what is compacted at most a term is left to compare. */
+function holds({ log }: Core, entry: Entry): boolean {
+  if (entry.index >= log.firstIndex) return isSameEntry(log.at(entry.index), entry)
+  return (log.termAt(entry.index) ?? entry.term) === entry.term
 }
 
 /** raft-wire §6.5: success says that the disk holds it. One answer serves all that became durable together. */

@@ -7,6 +7,7 @@
  * later, as with C leaders (raft-wire §6.4). Only for reads at followers that heartbeat comes at once.
  */
 import assert from 'node:assert/strict'
+import { lastUnambiguous } from './ambiguity.js'
 import { advancePromotion, tickPromotion } from './configuration-change.js'
 import { configurationByteLength, isOnlyVoter, majorityOf, voterCount } from './configuration.js'
 import type { Core, Peer } from './core.js'
@@ -45,6 +46,8 @@ export function becomeLeader(core: Core, { isStart = false } = {}): void {
   leadership.question = firstQuestion(core, isStart)
   core.configuration = core.configurations.newest.configuration
   leadership.onConfiguration(core)
+  for (const progress of leadership.others.values())
+    progress.nextIndex = lastUnambiguous(core, core.log.lastIndex, 0) + 1
   for (let index = core.commitIndex + 1; index <= core.log.lastIndex; index++)
     leadership.uncommittedBytes += core.log.at(index).byteLength
   if (isStart) commitTo(core, core.log.lastIndex)
@@ -287,8 +290,20 @@ export function heldByAll(core: Core): Index {
   return held
 }
 
+/** The entry that its next message may follow. A C member compares nothing but terms, and may refuse whatever is earlier. */
+function safePrevIndex(core: Core, { mayBeC, nextIndex, matchIndex }: Progress): Index {
+  return mayBeC ? nextIndex - 1 : lastUnambiguous(core, nextIndex - 1, matchIndex)
+}
+
+/** Behind an ambiguous entry the pipeline waits for the answer: if that entry is lost, another one may pass for it. */
+const isAfterAmbiguity = (core: Core, progress: Progress): boolean =>
+  safePrevIndex(core, progress) < progress.nextIndex - 1
+
 function replicateTo(core: Core, leadership: Leadership, progress: Progress, limit: Index): void {
   const { log } = core
+  if (progress.state === 'replicate' && progress.isHeartbeatDue && isAfterAmbiguity(core, progress))
+    progress.becomeProbe()
+  if (progress.state === 'probe') progress.nextIndex = safePrevIndex(core, progress) + 1
   if (progress.state !== 'snapshot' && log.termAt(progress.nextIndex - 1) === undefined) sendSnapshot(core, progress)
   switch (progress.state) {
     case 'probe':
@@ -303,7 +318,8 @@ function replicateTo(core: Core, leadership: Leadership, progress: Progress, lim
         progress.nextIndex <= limit &&
         (progress.isNeeded || progress.nextIndex <= leadership.sharedIndex) &&
         progress.hasRoom(core.options) &&
-        maySendEntries(core, progress)
+        maySendEntries(core, progress) &&
+        !isAfterAmbiguity(core, progress)
       )
         progress.sent(sendAppend(core, progress, progress.nextIndex - 1, limit))
       if (!isBelieved(progress) && progress.nextIndex > leadership.termStartIndex)

@@ -6,8 +6,10 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import os from 'node:os'
 import path from 'node:path'
 import test from 'ava'
-import { connect, lastEntry, Node, recover } from '../../lib/index.js'
+import { connect, inspect, lastEntry, Node, recover } from '../../lib/index.js'
+import { freeAddresses, temporaryRoot } from '../app/support.js'
 import { cNodeProgram, freeAddress, hasCNode, startCCluster } from '../support/cluster.js'
+import { cMissing, MemberProcess } from '../support/members.js'
 
 test('after the loss of two of three C nodes the third goes on alone, in C and in Node', async (t) => {
   if (!hasCNode()) {
@@ -64,4 +66,45 @@ test('after the loss of two of three C nodes the third goes on alone, in C and i
   } finally {
     await again.close()
   }
+})
+
+test('a member of ours that was recovered by itself gets from a leader of C the entry in the place of its recovery', async (t) => {
+  if (cMissing !== undefined) {
+    t.pass()
+    return
+  }
+  t.timeout(120_000)
+  const root = temporaryRoot(t)
+  const addresses = await freeAddresses(3)
+  const members: MemberProcess[] = []
+  for (const [i, address] of addresses.entries()) {
+    const member = await MemberProcess.start(i === 1 ? 'ours' : 'C', {
+      id: i + 1,
+      address,
+      dir: path.join(root, `${i}`),
+    })
+    t.teardown(() => member.kill())
+    members.push(member)
+  }
+  const [ahead, behind, lost] = members as [MemberProcess, MemberProcess, MemberProcess]
+  {
+    await using db = await connect({ addresses, database: 'app' })
+    for (const { id, address } of [behind, lost]) {
+      await db.add({ id, address })
+      await db.exec(`CREATE TABLE t${id} (n)`)
+    }
+    await behind.stop()
+    await db.exec('INSERT INTO t2 VALUES (1)')
+  }
+  await lost.kill()
+  await ahead.kill()
+  const list = [ahead, behind].map(({ id, address }) => ({ id, address, role: 'voter' as const }))
+  for (const { options } of [ahead, behind]) await recover(options.dir, list)
+  for (const member of [ahead, behind]) await member.start()
+
+  await using db = await connect({ addresses, database: 'app', timeoutMs: 60_000 })
+  await db.exec('CREATE TABLE other (n)')
+  await behind.stop()
+  const { databases } = await inspect(behind.options.dir)
+  t.deepEqual(databases?.[0]?.tables, { t2: 1, t3: 0, other: 0 })
 })

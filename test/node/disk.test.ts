@@ -11,6 +11,7 @@ import type { NodeOptions } from '../../lib/node/node-options.js'
 import { Node } from '../../lib/node/node.js'
 import type { NodeLimits } from '../../lib/options.js'
 import { FaultyDisk, type DiskOperation, type Fault } from '../../lib/simulator/faulty-disk.js'
+import { barrier } from '../raft/support.js'
 import { configurationEntry } from '../support/entries.js'
 import { FakeMember } from '../support/fake-member.js'
 import { until } from '../support/wire.js'
@@ -323,7 +324,7 @@ async function ledByHand(t: ExecutionContext) {
   let prev = { index: 0, term: 0 }
   const append = async (term: number): Promise<void> => {
     const index = prev.index + 1
-    const entry = configurationEntry(index, term)
+    const entry = index === 1 ? configurationEntry(index, term) : barrier(index, term)
     leader.send({ type: 'appendEntries', term, prev, commitIndex: 0, entries: [entry] })
     prev = { index, term }
     await until(() => node.status.lastIndex === index)

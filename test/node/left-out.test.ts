@@ -1,4 +1,4 @@
-/** Members that a recovery has taken for lost, and that come back with their old directories. */
+/** Mistakes around a recovery: members that it took for lost come back, or it is done on each survivor. */
 import test, { type ExecutionContext } from 'ava'
 import { readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
@@ -9,8 +9,8 @@ import { recover } from '../../lib/storage/offline.js'
 import { freeAddresses, temporaryRoot } from '../app/support.js'
 import { until } from '../support/wire.js'
 
-/** Voters 1, 2 and 3 have stopped, after those of `removed` were removed in turn; 1 was recovered as the only one, and runs. */
-async function recovered(t: ExecutionContext, removed: readonly number[] = []) {
+/** Voters 1, 2 and 3 run, and have the same log. */
+async function oldCluster(t: ExecutionContext) {
   const root = temporaryRoot(t)
   const addresses = await freeAddresses(4)
   const addressOf = (id: number): string => addresses[id - 1]!
@@ -41,6 +41,13 @@ async function recovered(t: ExecutionContext, removed: readonly number[] = []) {
   for (const id of [2, 3]) await before.add({ id, address: addressOf(id), role: 'voter' })
   await before.exec('CREATE TABLE t (n)')
   await until(() => old.every(({ status }) => status.lastPersisted === old[0]!.status.lastIndex))
+  const leftOut = (id = 1): string[] => readdirSync(dirOf(id)).filter((name) => name.includes('left-out'))
+  return { old, before, start, connectToFirst, addressOf, dirOf, warnings, leftOut }
+}
+
+/** They have stopped, after those of `removed` were removed in turn; 1 was recovered as the only one, and runs. */
+async function recovered(t: ExecutionContext, removed: readonly number[] = []) {
+  const { old, before, start, connectToFirst, addressOf, dirOf, warnings, leftOut } = await oldCluster(t)
   for (const id of removed) await before.remove(id)
   await before.close()
   await Promise.all(old.map((node) => node.close()))
@@ -48,7 +55,6 @@ async function recovered(t: ExecutionContext, removed: readonly number[] = []) {
   await recover(dirOf(1), [{ id: 1, address: addressOf(1), role: 'voter' }])
   warnings.length = 0
   const survivor = await start(1)
-  const leftOut = (): string[] => readdirSync(dirOf(1)).filter((name) => name.includes('left-out'))
   return { survivor, client: await connectToFirst(), start, addressOf, dirOf, warnings, leftOut }
 }
 
@@ -110,4 +116,24 @@ test('a member that fetches its log again admits who was added since the recover
 test('who was removed by the last change is left out too, for that may not have been committed; not who went earlier', async (t) => {
   const { leftOut } = await recovered(t, [3, 2])
   t.deepEqual(leftOut(), ['dqlite-left-out-2'])
+})
+
+test('two survivors that were both recovered get the rows of the one that has more, and keep out who was left out', async (t) => {
+  const { old, before, start, connectToFirst, addressOf, dirOf, leftOut } = await oldCluster(t)
+  await old[1]!.close()
+  // Where 2 will have the entry of its recovery.
+  await before.exec('INSERT INTO t VALUES (1)')
+  await before.close()
+  await old[2]!.close()
+  await old[0]!.close()
+  const list = [1, 2].map((id) => ({ id, address: addressOf(id), role: 'voter' as const }))
+  for (const { id } of list) await recover(dirOf(id), list)
+
+  const both = await Promise.all([1, 2].map(start))
+  const client = await connectToFirst()
+  await client.exec('CREATE TABLE other (n)')
+  if ((await client.leader()).id === 1n) await client.transfer(2)
+  t.deepEqual([...(await client.query('SELECT n FROM t'))], [{ n: 1 }])
+  await Promise.all(both.map((node) => node.close()))
+  t.deepEqual([1, 2].map(leftOut), [['dqlite-left-out-3'], ['dqlite-left-out-3']])
 })

@@ -26,7 +26,7 @@ import {
 } from './support.js'
 import { featureForgetful } from '../../lib/raft/core.js'
 import type { Raft } from '../../lib/raft/raft.js'
-import type { Envelope } from '../../lib/raft/types.js'
+import type { Envelope, Message } from '../../lib/raft/types.js'
 
 function results(raft: Raft) {
   const { messages, messagesAfterPersist } = take(raft)
@@ -603,4 +603,17 @@ test('the acknowledgement of the last entry that was lost does not say that entr
   }
   t.deepEqual(featuresAfter(2, 1), [featureForgetful])
   t.deepEqual(featuresAfter(3, 2), [0])
+})
+
+test('a configuration of term 1 proves a log equal only to the leader that has sent it (decision 32)', (t) => {
+  const recovery = configurationEntry(3, 1, members('1', '2'))
+  const raft = server({ term: 2, entries: [...logOf(three, 1), recovery] })
+  const answerTo = (message: Message): Message[] => {
+    receive(raft, 2n, message)
+    return all(settle(raft))
+  }
+  t.deepEqual(answerTo(append(3, [3, 1])), [refused(3, 3, 2, 0)])
+  t.deepEqual(answerTo(append(3, [2, 1], [recovery])), [appended(3, 3, 0)])
+  t.deepEqual(answerTo(append(3, [3, 1])), [appended(3, 3, 0)])
+  t.deepEqual(answerTo(append(4, [3, 1])), [refused(4, 3, 2, 0)])
 })

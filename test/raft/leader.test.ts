@@ -846,7 +846,7 @@ test('a configuration that a new leader finds in its log is in force at once (di
   const grown = members('1', '2', '3', '4')
   const raft = server({ entries: [...logOf(three), configurationEntry(2, 1, grown)] })
   const { messages } = elect(raft)
-  t.deepEqual(appendsTo(messages, 4n), [[2, 3]])
+  t.deepEqual(appendsTo(messages, 4n), [[1, 2, 3]], 'one of term 1 is sent along')
   receive(raft, 2n, appended(2, 3))
   t.is(raft.commitIndex, 1, 'two of four are no majority')
   receive(raft, 4n, appended(2, 3))

@@ -1,0 +1,34 @@
+/**
+ * Where index and term do not name one entry. A recovery appends a configuration of term 1, whatever came before (disk-format §5).
+ * Another member may have the founder's entry there, or a recovery of its own behind other entries:
+ *
+ *   index      5           6             7
+ *   one        command/1   command/1     recovery/1
+ *   other      command/1   recovery/1
+ *
+ * So log matching (dissertation §3.5) is not taken on trust for such an entry: it is sent, and compared (decision 32). Nothing
+ * tells it from a change of members that the founder made, and those are treated alike. Does not know who sends or refuses.
+ */
+import { isSameConfiguration } from './configuration.js'
+import type { Core } from './core.js'
+import type { Entry, Index } from './types.js'
+
+const mayBeRecovery = ({ type, term, index }: Entry): boolean => term === 1 && type === 'configuration' && index > 1
+
+/**
+ * The last entry up to `index` whose index and term prove that two logs are equal up to it; `knownIndex`: so far they are known to be.
+ * Any in term 1, where the founder still leads, and the first of a log, which nobody can send with the one before it.
+ */
+export function lastUnambiguous({ log, term }: Core, index: Index, knownIndex: Index): Index {
+  if (term === 1) return index
+  let last = index
+  while (last > knownIndex && log.termAt(last - 1) !== undefined && mayBeRecovery(log.at(last))) last--
+  return last
+}
+
+/** Of two entries with one index. */
+export function isSameEntry(one: Entry, other: Entry): boolean {
+  if (!mayBeRecovery(one) && !mayBeRecovery(other)) return one.term === other.term
+  if (one.type !== 'configuration' || other.type !== 'configuration') return false
+  return one.term === other.term && isSameConfiguration(one.configuration, other.configuration)
+}
