@@ -34,6 +34,7 @@ export {
 } from './storage/offline.js'
 export { Client, type Client as Database, connect } from './client/client.js'
 export type {
+  AddOptions,
   ClientOptions,
   DumpedDatabase,
   LeaderInfo,

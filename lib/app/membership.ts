@@ -11,6 +11,7 @@ import type { CallOptions } from '../client/call-options.js'
 import type { Client } from '../client/client.js'
 import type { LeaderInfo } from '../client/client-options.js'
 import { AbortReason } from '../client/deadline.js'
+import { listOf } from '../client/discovery.js'
 import { DqliteError, ifAnswered, messageOf } from '../errors.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { isJoining, markJoining, unmarkJoining, writeMembers, type Identity } from './identity.js'
@@ -281,7 +282,8 @@ export class Membership {
     // Written first: half-way through we are no member, and must be let in again.
     if (!isNew) await markJoining(dir)
     if (self !== undefined) await client.remove(id, { signal })
-    await client.add({ id, address, role: 'spare' }, { signal })
+    // A spare that has moved may know none of the present members.
+    await client.add({ id, address, role: 'spare' }, { signal, force: true })
     await unmarkJoining(dir)
     return this.#askMembers()
   }
@@ -295,7 +297,7 @@ export class Membership {
     throw new DqliteError(
       'TIMEOUT',
       'the new address is not told yet, for without this member the voters would have no majority: ' +
-        `${silent.map(({ id, address }) => `${id} (${address})`).join(', ')} must answer, or be removed`,
+        `${listOf(silent)} must answer, or be removed`,
     )
   }
 

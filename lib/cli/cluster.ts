@@ -5,11 +5,11 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { CallOptions } from '../client/calls.js'
 import type { Client } from '../client/client.js'
-import { isAmong, type Member } from '../client/discovery.js'
+import { listOf, type Member } from '../client/discovery.js'
 import { roles } from '../codec/client-protocol.js'
-import { DqliteError, ifAnswered } from '../errors.js'
+import { DqliteError } from '../errors.js'
 import { asLine } from '../logger.js'
-import type { Role, ServerId } from '../raft/types.js'
+import type { Role } from '../raft/types.js'
 import { addressesFrom, clientFromFlags, millisecondsFrom, runOnce } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { memberId } from './flag-values.js'
@@ -109,7 +109,6 @@ export const add = (address: string, flags: AddFlags): Promise<void> =>
     const role = roleFrom(flags.role)
     // Who votes has to catch up first: the leader would try for a minute to reach one that is not there.
     if (role !== 'spare') await answering(client, address, millisecondsFrom(flags.timeout))
-    await checkNewcomer(client, id, address)
     await client.add({ id, address, role }, limitOf(flags))
     done(flags, { id, address, role }, `${address} is a member now, with id ${id}, as ${role}`)
   })
@@ -152,27 +151,6 @@ async function answering(client: Client, address: string, timeoutMs: number): Pr
     await pause(lookMs)
   }
 }
-
-/**
- * A leader takes whom it is told, and nothing on the wire says of which cluster a log is: the entries of two that have the same
- * index and term pass for the same. A node that does not answer is not judged, and one of C dqlite does not tell its id.
- */
-async function checkNewcomer(client: Client, id: ServerId, address: string): Promise<void> {
-  const call = { address, timeoutMs: answerMs }
-  const [figures, theirs = []] = await Promise.all([ifAnswered(client.metrics(call)), ifAnswered(client.members(call))])
-  const ours = theirs.length === 0 ? [] : await client.members()
-  // Who was removed, and comes back, knows some of us.
-  if (theirs.length > 0 && !theirs.some((each) => isAmong(ours, each)))
-    throw new DqliteError(
-      'BAD_PARAMETER',
-      `the node at ${address} belongs to another cluster, or is one of its own: of its members (${listOf(theirs)}) none is one here. ` +
-        'To join, it needs an empty directory, and another id than 1, which founds a cluster',
-    )
-  if (figures !== undefined && figures.id !== String(id))
-    throw new DqliteError('BAD_PARAMETER', `the node at ${address} has the id ${figures.id}, not ${id}`)
-}
-
-const listOf = (members: readonly Member[]): string => members.map(({ id, address }) => `${id} (${address})`).join(', ')
 
 /** A new voter may take a minute to catch up, unless somebody says otherwise. */
 const limitOf = ({ timeout }: MembershipFlags): CallOptions =>

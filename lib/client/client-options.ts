@@ -130,6 +130,12 @@ export interface MemberCallOptions extends CallOptions {
   readonly address?: string | undefined
 }
 
+/** For `add`. */
+export interface AddOptions extends CallOptions {
+  /** True: the node is not asked who it is. The caller vouches that it has this id, and no log of another cluster. Default false. */
+  readonly force?: boolean | undefined
+}
+
 const modes: readonly TransactionMode[] = ['deferred', 'immediate', 'exclusive']
 
 export function checkMode(mode: TransactionMode = 'immediate'): TransactionMode {

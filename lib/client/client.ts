@@ -41,6 +41,7 @@ import {
   checkMode,
   checkOptions,
   transactionOptionNames,
+  type AddOptions,
   type ClientOptions,
   type DumpedDatabase,
   type InternalOptions,
@@ -413,12 +414,14 @@ export class Client extends Calls {
 
   /**
    * Adds a running node as a member, then gives it its role: `voter` by default, after it has caught up. If only the
-   * latter fails it stays a `spare`, the error's `outcome` is `'unknown'`, and `assign` may be tried again. The node is not asked
-   * who it is: it must have this id, and no log of another cluster.
+   * latter fails it stays a `spare`, the error's `outcome` is `'unknown'`, and `assign` may be tried again.
+   *
+   * First the node is asked who it is, for two seconds at most: with another id, or as a member of another cluster, it is refused with
+   * BAD_PARAMETER. One that does not answer is added all the same, and one of C dqlite does not tell its id.
    */
   add(
     server: { readonly id: ServerId | number; readonly address: string; readonly role?: Role },
-    options: CallOptions = {},
+    options: AddOptions = {},
   ): Promise<void> {
     return this.#askCluster((cluster) => cluster.add(server, options))
   }

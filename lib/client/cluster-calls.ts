@@ -4,20 +4,22 @@
  */
 import { badResponse, roles, type ClientRequest, type ResponseType } from '../codec/client-protocol.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
-import { DqliteError, toldToCaller } from '../errors.js'
-import { isUint64, refuseUnknown } from '../options.js'
+import { DqliteError, ifAnswered, toldToCaller } from '../errors.js'
+import { checkedFlag, isUint64, refuseUnknown } from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { callOptionNames, memberCallOptionNames } from './call-options.js'
 import { run, type Call, type CallOptions, type Executor } from './calls.js'
-import type { DumpedDatabase, LeaderInfo, MemberCallOptions } from './client-options.js'
+import type { AddOptions, DumpedDatabase, LeaderInfo, MemberCallOptions } from './client-options.js'
 import { Deadline, knownNotSent, nothingHappened, outcomeUnknown } from './deadline.js'
-import type { Discovery, Member } from './discovery.js'
+import { isAmong, listOf, type Discovery, type Member } from './discovery.js'
 import type { Lend } from './leases.js'
 import { leaderLost, type Pool } from './pool.js'
 import type { ResponseOf, Session } from './session.js'
 
 /** A server that becomes a voter catches up first: rounds of up to 50 s (client-protocol §7.10). */
 const assignTimeoutMs = 60_000
+/** A node that has not said by then who it is, is added without that: only the members have to reach it. */
+const newcomerAnswerMsMax = 2000
 /** A dump is one message of any size the header can announce. */
 const dumpBytesMax = 0x1fff_ffff * 8
 /** When so many leaders in a row were lost before they had answered, `dump` and `metrics` fail with the last one's error. */
@@ -63,13 +65,16 @@ export class ClusterCalls {
 
   async add(
     server: { readonly id: ServerId | number; readonly address: string; readonly role?: Role },
-    options: CallOptions,
+    addOptions: AddOptions,
   ): Promise<void> {
+    refuseUnknown('add', addOptions, addOptionNames)
     refuseUnknown('a new member', server, newMemberNames)
     const id = serverId(server.id)
     const { address, role = 'voter' } = server
     checkRole(role)
     checkAddress(address)
+    const { force, ...options } = addOptions
+    if (checkedFlag('force', force) !== true) await this.#checkNewcomer(id, address, options)
     await this.#tell({ type: 'add', id, address }, 'add', options)
     try {
       if (role !== 'spare') await this.assign(id, role, options)
@@ -78,6 +83,26 @@ export class ClusterCalls {
       throw toldToCaller(outcomeUnknown(error, 'it has been added as a spare'))
     }
     this.#reach.discovery.learnOne({ id, address, role })
+  }
+
+  /**
+   * A leader takes whom it is told, and nothing on the wire says of which cluster a log is: the entries of two that have the same
+   * index and term pass for the same.
+   */
+  async #checkNewcomer(id: ServerId, address: string, options: CallOptions): Promise<void> {
+    const timeoutMs = Math.min(newcomerAnswerMsMax, options.timeoutMs ?? this.#reach.timeoutMs)
+    const call = { ...options, address, timeoutMs }
+    const [figures, theirs = []] = await Promise.all([ifAnswered(this.metrics(call)), ifAnswered(this.members(call))])
+    const ours = theirs.length === 0 ? [] : await this.members(options)
+    // Who was removed, and comes back, knows some of us.
+    if (theirs.length > 0 && !theirs.some((each) => isAmong(ours, each)))
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        `the node at ${address} belongs to another cluster, or is one of its own: of its members (${listOf(theirs)}) none is one here. ` +
+          'To join, it needs an empty directory, and another id than 1, which founds a cluster',
+      )
+    if (figures !== undefined && figures.id !== String(id))
+      throw new DqliteError('BAD_PARAMETER', `the node at ${address} has the id ${figures.id}, not ${id}`)
   }
 
   assign(id: ServerId | number, role: Role, options: CallOptions): Promise<void> {
@@ -270,6 +295,7 @@ function inWords(error: unknown, request: ClientRequest): unknown {
   return toldToCaller(new DqliteError(error.code, words, error.wire === undefined ? {} : { wire: error.wire }))
 }
 
+const addOptionNames: Readonly<Record<keyof AddOptions, true>> = { ...callOptionNames, force: true }
 const newMemberNames = { id: true, address: true, role: true } as const
 
 export function membersOf(servers: ResponseOf<'servers'>['servers']): Member[] {

@@ -29,6 +29,10 @@ export const isAmong = (
   one: Pick<Member, 'id' | 'address'>,
 ): boolean => members.some(({ id, address }) => id === one.id && address === one.address)
 
+/** For messages. */
+export const listOf = (members: readonly Pick<Member, 'id' | 'address'>[]): string =>
+  members.map(({ id, address }) => `${id} (${address})`).join(', ')
+
 export interface DiscoveryOptions {
   readonly addresses: readonly string[]
   readonly dial: Dial

@@ -331,7 +331,9 @@ export class Cluster {
   }
 
   #join({ id, station }: Machine): void {
-    this.#admin((client) => client.add({ id, address: station.address, role: 'voter' }, { timeoutMs: 5000 }))
+    this.#admin((client) =>
+      client.add({ id, address: station.address, role: 'voter' }, { timeoutMs: 5000, force: true }),
+    )
   }
 
   /** A machine whose member was removed becomes a new one: at the same address, with another id and an empty disk. */
@@ -475,10 +477,12 @@ export class Cluster {
       const form = async (): Promise<void> => {
         for (const { id, station } of this.machines.slice(1))
           for (let done = false; !done;) {
-            await client.add({ id, address: station.address }, { timeoutMs: 20_000 }).catch((error: unknown) => {
-              this.world.trace(`form: ${String(error)}`)
-              if (!/already in use/.test(String(error))) throw error
-            })
+            await client
+              .add({ id, address: station.address }, { timeoutMs: 20_000, force: true })
+              .catch((error: unknown) => {
+                this.world.trace(`form: ${String(error)}`)
+                if (!/already in use/.test(String(error))) throw error
+              })
             const members = await client.members()
             done = members.some((member) => member.id === id && member.role === 'voter')
             if (!done)

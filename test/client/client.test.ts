@@ -534,8 +534,8 @@ test('calls about the cluster go to the leader, without a database', async (t) =
   first.leader = second.leader = second.address
   first.script = (request, connection) => (request.type === 'add' ? notLeader(connection) : undefined)
   const id = 3297041220608546238n
-  await db.add({ id, address: 'x:1' })
-  await db.add({ id: 4, address: 'y:1', role: 'spare' })
+  await db.add({ id, address: 'x:1' }, { force: true })
+  await db.add({ id: 4, address: 'y:1', role: 'spare' }, { force: true })
   await db.assign(4, 'standby')
   await db.remove(id)
   await db.transfer(7)

@@ -62,7 +62,7 @@ test('what a leader refuses in few words is said in more', async (t) => {
   await t.throwsAsync(client.add({ id: 5, address: nobody! }, { timeoutMs: 1000 }))
   // The client asks again until the time is up: if that is while a request is under way, it cannot know what came of it.
   let refusal: string
-  do refusal = await messageOf(() => client.add({ id: 6, address: 'another' }, { timeoutMs: 1000 }))
+  do refusal = await messageOf(() => client.add({ id: 6, address: 'another' }, { timeoutMs: 1000, force: true }))
   while (refusal.endsWith('the request had been sent'))
   t.regex(refusal, /in progress: a member is being added/)
   await client.remove(5)

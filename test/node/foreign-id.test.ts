@@ -147,3 +147,22 @@ test('one without a mark, as C dqlite leaves it, is not started as another membe
   t.is(right.status.servers.length, 2)
   await right.close()
 })
+
+test('a client adds no node that has another id, or is of another cluster, unless it is forced to', async (t) => {
+  const [ours, theirs] = await Promise.all([twoMembers(t), twoMembers(t)])
+  await using removed = await ours.start(2, 2)
+  await using foreign = await theirs.start(2, 2)
+  await ours.client.remove(2)
+  const mistaken = { id: 3, address: removed.address, role: 'spare' } as const
+  await t.throwsAsync(ours.client.add(mistaken), { code: 'BAD_PARAMETER', message: /has the id 2, not 3/ })
+  const refusal = await t.throwsAsync<DqliteError>(
+    ours.client.add({ id: 2, address: foreign.address, role: 'standby' }),
+    {
+      message: /belongs to another cluster/,
+    },
+  )
+  t.is(refusal.outcome, 'none')
+  t.is(ours.first.status.servers.length, 1)
+  await ours.client.add(mistaken, { force: true })
+  t.is(ours.first.status.servers.length, 2)
+})
