@@ -21,6 +21,7 @@ extern "C" void dqlite_journal_call(sqlite3* db);
 extern "C" void dqlite_journal_if_virtual(sqlite3* db, const char* name, const char* schema);
 extern "C" void dqlite_journal_if_keys_are_computed(sqlite3* db, const char* name, const char* schema);
 extern "C" int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement);
+extern "C" int dqlite_forget_old_schema(sqlite3* db);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
 extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
@@ -383,7 +384,15 @@ void Connection::Compile(const char* sql, size_t bytes, bool terminated) {
   prepared_kind_ = 0;
   const char* rest = sql + bytes;
   const sql_memory::Charge charge(account_, !IsOwedMemory({sql, bytes}));
-  const int rc = sqlite3_prepare_v3(db_, sql, terminated ? -1 : static_cast<int>(bytes), 0, &compiled_, &rest);
+  const int length = terminated ? -1 : static_cast<int>(bytes);
+  int rc = sqlite3_prepare_v3(db_, sql, length, 0, &compiled_, &rest);
+  // No program will look whether these were made of the schema that there is now.
+  const bool tells_of_schema = rc == SQLITE_ERROR || (prepared_kind_ & (kPragma | kPragmaSets)) == kPragma ||
+                               sqlite3_stmt_isexplain(compiled_) != 0;
+  if (tells_of_schema && dqlite_forget_old_schema(db_) != 0) {
+    sqlite3_finalize(compiled_);
+    rc = sqlite3_prepare_v3(db_, sql, length, 0, &compiled_, &rest);
+  }
   if ((prepared_kind_ & (kPragmaSets | kAttach | kTemporary)) != 0) has_own_state_ = true;
   if (rc != SQLITE_OK && !FailIfRefused(charge)) SetError(rc);
   if (compiled_ != nullptr) compiled_bytes_ = static_cast<size_t>(rest - sql);

@@ -13,6 +13,8 @@
 extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes);
 extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" void dqlite_roll_back(sqlite3* db);
+extern "C" int dqlite_forget_old_schema(sqlite3* db);
+extern "C" int dqlite_is_expired(sqlite3_stmt* statement);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, void (*run)(void*), void* argument);
 extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
@@ -209,6 +211,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   const auto begun = std::chrono::steady_clock::now();
   const size_t captured = read_only_ ? 0 : connection->database()->speculative();
   const sql_memory::Charge charge(connection->account_, !is_boundary());
+  if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
   Outcome outcome = Outcome::kError;
   auto run = [&] { outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes); };
   const auto call = [](void* function) { (*static_cast<decltype(run)*>(function))(); };

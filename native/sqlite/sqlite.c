@@ -68,6 +68,22 @@ int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement) {
          db->aDb[0].pSchema->schema_cookie != program->db->aDb[0].pSchema->schema_cookie;
 }
 
+// SQLite compiles with the schema that a connection has seen last. Whether that is still the database's it asks when a program
+// runs, or a name is not found; not for "t has 2 columns but 3 values", nor for an index that a PRAGMA does not know. This asks,
+// and gives no view to a transaction that has none yet. Not 0: what was compiled, or refused, does not count.
+int dqlite_forget_old_schema(sqlite3* db) {
+  Parse parse;
+  sqlite3ParseObjectInit(&parse, db);
+  parse.checkSchema = 1;
+  schemaIsValid(&parse);
+  sqlite3DbFree(db, parse.zErrMsg);
+  sqlite3ParseObjectReset(&parse);
+  return sqlite3ApiExit(db, parse.rc);
+}
+
+// Its next run begins by compiling it again: that has failed the last time, or it is a PRAGMA.
+int dqlite_is_expired(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->expired; }
+
 int dqlite_has_savepoint(sqlite3* db) { return db->pSavepoint != 0; }
 
 // What a statement that has stopped at a row keeps of values: its parameters, and all that it has read or made on the way.
