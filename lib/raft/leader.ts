@@ -46,8 +46,10 @@ export function becomeLeader(core: Core, { isStart = false } = {}): void {
   leadership.question = firstQuestion(core, isStart)
   core.configuration = core.configurations.newest.configuration
   leadership.onConfiguration(core)
-  for (const progress of leadership.others.values())
+  for (const progress of leadership.others.values()) {
     progress.nextIndex = lastUnambiguous(core, core.log.lastIndex, 0) + 1
+    progress.hasBegunEarly = progress.nextIndex <= core.log.lastIndex
+  }
   for (let index = core.commitIndex + 1; index <= core.log.lastIndex; index++)
     leadership.uncommittedBytes += core.log.at(index).byteLength
   if (isStart) commitTo(core, core.log.lastIndex)
@@ -510,8 +512,10 @@ function onRejection(core: Core, leadership: Leadership, progress: Progress, mes
  * only when it has refused the second, and has nothing.
  */
 function probeFurther(core: Core, progress: Progress, { rejected, lastLogIndex }: AppendEntriesResult): void {
+  const shouldHave = progress.hasBegunEarly || rejected <= Math.max(1, progress.matchIndex)
+  progress.hasBegunEarly = false
   // It refuses what it should have, and has more: from its end, then. With the next heartbeat, as it may refuse for ever.
-  if (progress.mayBeC && rejected <= Math.max(1, progress.matchIndex) && lastLogIndex > rejected) {
+  if (progress.mayBeC && shouldHave && lastLogIndex > rejected) {
     progress.matchIndex = 0
     progress.nextIndex = Math.min(lastLogIndex, core.log.lastIndex) + 1
   } else progress.backTo(Math.min(rejected, Math.max(progress.mayBeC ? 2 : 1, lastLogIndex + 1)))

@@ -37,6 +37,8 @@ export class Progress {
   isProbing = false
   /** What it covers: an answer that says less is not the answer to it. */
   probedIndex: Index = 0
+  /** The first probe was from before an ambiguous entry, and none has been refused yet. */
+  hasBegunEarly = false
   ticksSinceSend = 0
   isHeartbeatDue = false
 

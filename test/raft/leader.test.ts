@@ -490,6 +490,16 @@ test('a C follower that refuses what its snapshot has replaced is asked from its
   t.deepEqual(appendsTo(settle(raft).messages, 2n), [[6, 7, 8]])
 })
 
+test('so is one that refuses what comes before a configuration of term 1; but only once', (t) => {
+  const raft = server({ entries: [...logOf(three, 1, 1, 1), configurationEntry(5, 1, three)] })
+  t.deepEqual(appendsTo(elect(raft).messages, 2n), [[4, 5, 6]])
+  const nextIndexes = [4, 5, 4].map((rejected) => {
+    receive(raft, 2n, refused(2, rejected, 5, 0))
+    return stateOf(raft, 2n)[2]
+  })
+  t.deepEqual(nextIndexes, [6, 5, 4])
+})
+
 test('a C follower of which too much was believed is probed again, further down (raft-wire §6.4)', (t) => {
   const raft = probingStaleTail()
   receive(raft, 2n, appended(2, 9, 0))
