@@ -199,13 +199,13 @@ export class Node {
         onFailure: reporter.failure,
         onWarning: warn,
         onEvent: (event) => {
-          fence.notice(event)
+          if (event.type === 'configuration') fence.admitMembers()
           reporter.event(event)
         },
         onReadsPermitted: (untilMs) => engine.permitReads(untilMs),
       })
+      const fence = new Fence(directory, driver)
       directory.releaseEntries()
-      const fence = new Fence(directory.leftOut, driver)
       await directory.keepVoteSilence(driver.voteSilenceMs)
       const onInternalError = (error: unknown): void =>
         warn(`internal error: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`)

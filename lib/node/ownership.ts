@@ -37,14 +37,19 @@ export async function takePossession(
 function checkMark({ marked, restored }: OpenedDirectory, { id, dir }: Claimant): void {
   const other = marked.find((each) => each !== id)
   if (other === undefined || restored.term === 0) return
-  // A recovery, by C dqlite too, ends the log with a configuration of term 1 (disk-format §5), and all members start with copies of that directory.
-  const last = restored.entries.at(-1)
-  if (last?.type === 'configuration' && last.term === 1 && restored.term > 1) return
+  // All members start with copies of that directory.
+  if (endsWithRecovery(restored)) return
   throw new DqliteError(
     'BAD_OPTION',
     `this member has the id ${id}, but ${dir} is the directory of member ${other}, and with another's log and vote acknowledged writes ` +
       `can be lost: give it its own directory, or an empty one and a new id. If this is a copy that is meant for it, delete ${memberMarkName(other)} in it`,
   )
+}
+
+/** As far as can be told: a recovery, by C dqlite too, ends the log with a configuration of term 1 (disk-format §5). */
+export function endsWithRecovery({ entries, term }: Restored): boolean {
+  const last = entries.at(-1)
+  return last?.type === 'configuration' && last.term === 1 && term > 1
 }
 
 /** Not because it has set them aside to fetch them again. */

@@ -8,6 +8,9 @@ export type Index = number
 export type Term = number
 /** Far above what elections reach. Nobody listens to who says more. */
 export const termMax: Term = 2 ** 52
+/** A recovery goes on with the next multiple of this: beyond the terms of members that it has not heard of (decision 32). */
+export const termsPerEpoch = 1_000_000
+export const epochOf = (term: Term): number => Math.floor(term / termsPerEpoch)
 /** Far above what a log reaches, and far below the indexes that stand for questions. No snapshot that says more is taken. */
 export const indexMax: Index = 2 ** 51
 /** 64 bits: ids are random in the dqlite world and do not fit a number. 0n is never a server. */

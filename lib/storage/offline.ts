@@ -17,7 +17,15 @@ import {
 import { encodeConfiguration, entryTypeCode } from '../codec/log-entry.js'
 import { roles } from '../codec/client-protocol.js'
 import { DqliteError } from '../errors.js'
-import type { EntryId, Role, Server, ServerId, Term } from '../raft/types.js'
+import {
+  epochOf,
+  termsPerEpoch,
+  type EntryId,
+  type Role,
+  type Server,
+  type ServerId,
+  type Term,
+} from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { refuseForeign } from './diagnosis.js'
 import { type Disk, NodeDisk, blockBytes, diskFailed, writeNew } from './disk.js'
@@ -250,13 +258,13 @@ async function mustBeData(disk: Disk, dir: string): Promise<readonly string[]> {
 }
 
 /**
- * A term after all that is known, in which nobody has voted or led: a single voter leads at its start without an
+ * The first term of a new epoch, in which nobody has voted or led: a single voter leads at its start without an
  * election, in the term that it finds (raft-wire §6.3), and may not write entries into one in which somebody else did.
  * Also the end of a lost vote.
  */
 async function saveMetadata(disk: Disk, dir: string, findings: Findings): Promise<void> {
   const { metadata, metadataSlots } = findings
-  const term = Math.max(metadata.term, highestTerm(findings)) + 1
+  const term = (epochOf(Math.max(metadata.term, highestTerm(findings))) + 1) * termsPerEpoch
   const store = new DiskMetadataStore({ disk, dir, current: metadata, slots: metadataSlots })
   try {
     await store.save({ term, votedFor: undefined })

@@ -3,10 +3,14 @@ import test, { type ExecutionContext } from 'ava'
 import { readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { connect } from '../../lib/client/client.js'
+import { configurationByteLength } from '../../lib/raft/configuration.js'
+import type { Entry, EntryId, Server } from '../../lib/raft/types.js'
 import { Node } from '../../lib/node/node.js'
 import { limitsOf } from '../../lib/simulator/window.js'
-import { recover } from '../../lib/storage/offline.js'
+import { recover, type RecoveredServer } from '../../lib/storage/offline.js'
 import { freeAddresses, temporaryRoot } from '../app/support.js'
+import { barrier } from '../raft/support.js'
+import { FakeMember } from '../support/fake-member.js'
 import { until } from '../support/wire.js'
 
 /** Voters 1, 2 and 3 run, and have the same log. */
@@ -136,4 +140,98 @@ test('two survivors that were both recovered get the rows of the one that has mo
   t.deepEqual([...(await client.query('SELECT n FROM t'))], [{ n: 1 }])
   await Promise.all(both.map((node) => node.close()))
   t.deepEqual([1, 2].map(leftOut), [['dqlite-left-out-3'], ['dqlite-left-out-3']])
+})
+
+test('a survivor that was recovered by itself, and comes late with later terms, gets the rows of the others', async (t) => {
+  const { old, before, start, connectToFirst, addressOf, dirOf } = await oldCluster(t)
+  await old[2]!.close()
+  // The terms that follow that of 3.
+  for (const id of [2, 1]) {
+    await before.transfer(id)
+    await before.exec('INSERT INTO t VALUES (1)')
+  }
+  await before.close()
+  await old[1]!.close()
+  await old[0]!.close()
+  const list = [1, 3].map((id): RecoveredServer => ({
+    id,
+    address: addressOf(id),
+    role: id === 3 ? 'voter' : 'standby',
+  }))
+  for (const id of [1, 3]) await recover(dirOf(id), list)
+
+  await start(3)
+  await using client = await connect({ addresses: [addressOf(3)], database: 'db' })
+  await client.exec('INSERT INTO t VALUES (2)')
+  await start(1)
+  await client.assign(1, 'voter')
+  await client.transfer(1)
+  t.deepEqual([...(await (await connectToFirst()).query('SELECT n FROM t'))], [{ n: 2 }])
+})
+
+const configurationOf = (index: number, term: number, servers: readonly Server[]): Entry => ({
+  type: 'configuration',
+  index,
+  term,
+  configuration: { servers },
+  byteLength: configurationByteLength({ servers }),
+})
+
+/** Member 2 of three had two entries when it was recovered without 3. The test speaks for 1. */
+async function ledByHand(t: ExecutionContext) {
+  const dir = temporaryRoot(t)
+  const [address, lost] = (await freeAddresses(2)) as [string, string]
+  const leader = await FakeMember.start(1n, address)
+  t.teardown(() => leader.stop())
+  const servers = [leader.address, address, lost].map((at, i): Server => ({
+    id: BigInt(i + 1),
+    address: at,
+    role: 'voter',
+  }))
+  const start = async (): Promise<Node> => {
+    const node = await Node.start({ id: 2, address, dir, onWarning: (text) => t.log(text) })
+    t.teardown(() => node.close())
+    return node
+  }
+  const append = async (node: Node, term: number, prev: EntryId, entries: readonly Entry[]): Promise<void> => {
+    leader.connect()
+    leader.send({ type: 'appendEntries', term, prev, commitIndex: 1, entries })
+    await until(() => node.metrics().appendDurations.count > 0)
+  }
+  const old = await start()
+  await append(old, 1, { index: 0, term: 0 }, [configurationOf(1, 1, servers), barrier(2, 1)])
+  await old.close()
+  await recover(dir, servers.slice(0, 2))
+  return { node: await start(), start, append, servers }
+}
+
+test('a member that starts again after its recovery was cut off its log still keeps out who was left out', async (t) => {
+  const { node, start, append } = await ledByHand(t)
+  await append(node, node.status.term + 1, { index: 2, term: 1 }, [barrier(3, 1)])
+  await node.close()
+  const again = await start()
+  t.is(again.status.servers.length, 3)
+  t.true(again.isLeftOut(3n))
+})
+
+test('who was added again is admitted also by a member that has no entry of its present leader', async (t) => {
+  const { node, append, servers } = await ledByHand(t)
+  const { term } = node.status
+  const entries = [configurationOf(3, 1, servers.slice(0, 2)), configurationOf(4, term + 1, servers)]
+  await append(node, term + 2, { index: 2, term: 1 }, entries)
+  t.false(node.isLeftOut(3n))
+})
+
+test('who is named by a second recovery is admitted', async (t) => {
+  const { survivor, start, addressOf, dirOf } = await recovered(t)
+  await survivor.close()
+  await recover(
+    dirOf(1),
+    [1, 2].map((id) => ({ id, address: addressOf(id), role: 'voter' })),
+  )
+  const again = await start(1)
+  t.deepEqual(
+    [2n, 3n].map((id) => again.isLeftOut(id)),
+    [false, true],
+  )
 })

@@ -88,7 +88,7 @@ test('a recovery closes open segments and ends the log with the configuration, i
       term: 1,
       configuration: { servers: servers.map((server) => ({ ...server, id: BigInt(server.id) })) },
     })
-    t.is(opened.restored.term, 4, 'nobody has led in it')
+    t.is(opened.restored.term, 1_000_000, 'nobody has led in it')
     // The log goes on behind it.
     await opened.log.append([commandEntry(62, 64, 4)])
     await opened.close()
@@ -129,7 +129,7 @@ test('a recovery replaces lost terms and votes by a term in which nobody has vot
   const { disk } = await written({ last: 3, stop: 'close' })
   disk.poke(file('metadata1'), undefined)
   await recover(dir, [one], { disk })
-  t.deepEqual(decodeMetadata(disk.peek(file('metadata1'))!), { version: 1, term: 4, votedFor: undefined })
+  t.deepEqual(decodeMetadata(disk.peek(file('metadata1'))!), { version: 1, term: 1_000_000, votedFor: undefined })
   await (await open(disk)).close()
 
   disk.poke(file('metadata1'), encodeMetadata({ version: 3, term: 6, votedFor: 2n }))

@@ -584,7 +584,7 @@ test('a metadata file that is damaged, older than it can be, or in the wrong pla
   disk.poke(file('metadata1'), Buffer.alloc(64, 1))
   await recover(dir, configuration.servers, { disk })
   const recovered = await open(disk)
-  t.is(recovered.restored.term, 17)
+  t.is(recovered.restored.term, 1_000_000)
   t.is(recovered.log.lastIndex, 4)
   await recovered.close()
 })
