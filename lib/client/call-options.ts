@@ -16,7 +16,7 @@ export interface CallOptions {
 export interface ExecOptions extends CallOptions {
   /** The caller vouches that running it twice does no harm: it is repeated even when its outcome is unknown. */
   readonly idempotent?: boolean | undefined
-  /** Try again when the database was busy, until the time limit. Default: the client's `retryBusy`. */
+  /** Try again when the database was busy, until the time limit. Default: the client's `retryBusy`; with a `key`, true. */
   readonly retryBusy?: boolean | undefined
   /**
    * The name of this one write, new for each, the same when it is tried again: it happens once, however often it is sent,

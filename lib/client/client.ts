@@ -10,7 +10,14 @@ import { Log } from '../logger.js'
 import { Credentials } from '../network/credentials.js'
 import { dial as dialTcp } from '../network/dial.js'
 import { tlsDial } from '../network/tls.js'
-import { checkedNumber, clientLimits, clientOptions, refuseUnknown, type ClientLimits } from '../options.js'
+import {
+  checkedFlag,
+  checkedNumber,
+  clientLimits,
+  clientOptions,
+  refuseUnknown,
+  type ClientLimits,
+} from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { asOneText, withoutValues } from '../redact.js'
 import {
@@ -327,11 +334,12 @@ export class Client extends Calls {
   ): Promise<ExecResult> {
     checkKey(key)
     const { signal } = options
+    const retryBusy = checkedFlag('retryBusy', options.retryBusy)
     const timeoutMs = options.timeoutMs ?? this.#limits.timeoutMs
     const act = (): Promise<ExecResult> =>
       this.#leases.inSteps((steps) =>
         execOnce(
-          (statements, batchOptions) => this.#batch(steps, statements, batchOptions),
+          (statements, batchOptions) => this.#batch(steps, statements, { ...batchOptions, retryBusy }),
           { key, sql, parameters, timeoutMs, signal },
           this.executor.rowDefaults,
         ),
@@ -417,7 +425,8 @@ export class Client extends Calls {
    * latter fails it stays a `spare`, the error's `outcome` is `'unknown'`, and `assign` may be tried again.
    *
    * First the node is asked who it is, for two seconds at most: with another id, or as a member of another cluster, it is refused with
-   * BAD_PARAMETER. One that does not answer is added all the same, and one of C dqlite does not tell its id.
+   * BAD_PARAMETER. One that does not answer is added all the same, and one of C dqlite does not tell its id. `timeoutMs` is for
+   * each of these steps.
    */
   add(
     server: { readonly id: ServerId | number; readonly address: string; readonly role?: Role },

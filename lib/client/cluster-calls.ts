@@ -10,7 +10,7 @@ import type { Role, ServerId } from '../raft/types.js'
 import { callOptionNames, memberCallOptionNames } from './call-options.js'
 import { run, type Call, type CallOptions, type Executor } from './calls.js'
 import type { AddOptions, DumpedDatabase, LeaderInfo, MemberCallOptions } from './client-options.js'
-import { Deadline, knownNotSent, nothingHappened, outcomeUnknown } from './deadline.js'
+import { checkedTimeout, Deadline, knownNotSent, nothingHappened, outcomeUnknown } from './deadline.js'
 import { isAmong, listOf, type Discovery, type Member } from './discovery.js'
 import type { Lend } from './leases.js'
 import { leaderLost, type Pool } from './pool.js'
@@ -90,7 +90,7 @@ export class ClusterCalls {
    * index and term pass for the same.
    */
   async #checkNewcomer(id: ServerId, address: string, options: CallOptions): Promise<void> {
-    const timeoutMs = Math.min(newcomerAnswerMsMax, options.timeoutMs ?? this.#reach.timeoutMs)
+    const timeoutMs = Math.min(newcomerAnswerMsMax, checkedTimeout(options.timeoutMs ?? this.#reach.timeoutMs))
     const call = { ...options, address, timeoutMs }
     const [figures, theirs = []] = await Promise.all([ifAnswered(this.metrics(call)), ifAnswered(this.members(call))])
     const ours = theirs.length === 0 ? [] : await this.members(options)
@@ -98,7 +98,7 @@ export class ClusterCalls {
     if (theirs.length > 0 && !theirs.some((each) => isAmong(ours, each)))
       throw new DqliteError(
         'BAD_PARAMETER',
-        `the node at ${address} belongs to another cluster, or is one of its own: of its members (${listOf(theirs)}) none is one here. ` +
+        `the node at ${address} belongs to another cluster, is one of its own, or was removed long ago: of its members (${listOf(theirs)}) none is one here. ` +
           'To join, it needs an empty directory, and another id than 1, which founds a cluster',
       )
     if (figures !== undefined && figures.id !== String(id))

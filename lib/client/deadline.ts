@@ -17,6 +17,13 @@ export interface DeadlineOptions {
 const signalListenersMax = 10_000
 const timeoutMsMax = 2 ** 31 - 1 // setTimeout fires at once beyond
 
+/** Throws BAD_OPTION. */
+export function checkedTimeout(timeoutMs: number): number {
+  if (!(typeof timeoutMs === 'number' && timeoutMs >= 0))
+    throw new DqliteError('BAD_OPTION', `option timeoutMs is ${String(timeoutMs)}; it must be a number of ms from 0 on`)
+  return timeoutMs
+}
+
 /**
  * The reason of a signal of our own, which speaks for itself: a client that closes, a command that is interrupted. Any other error
  * is only the cause of ABORTED, also one of ours: what another call has failed with would be taken for what became of this one.
@@ -34,16 +41,11 @@ export class Deadline {
 
   /** Throws BAD_OPTION: what it is given is what callers gave. */
   constructor({ timeoutMs, signals, what }: DeadlineOptions) {
-    if (!(typeof timeoutMs === 'number' && timeoutMs >= 0))
-      throw new DqliteError(
-        'BAD_OPTION',
-        `option timeoutMs is ${String(timeoutMs)}; it must be a number of ms from 0 on`,
-      )
     for (const signal of signals ?? [])
       if (signal !== undefined && typeof (signal as AbortSignal | null)?.addEventListener !== 'function')
         throw new DqliteError('BAD_OPTION', 'option signal must be an AbortSignal')
     this.what = what
-    this.timeoutMs = Math.min(Math.ceil(timeoutMs), timeoutMsMax)
+    this.timeoutMs = Math.min(Math.ceil(checkedTimeout(timeoutMs)), timeoutMsMax)
     this.#signals = (signals ?? []).filter((signal) => signal !== undefined)
     this.#expiresAtMs = performance.now() + this.timeoutMs
     this.#timer = setTimeout(this.#onTimer, this.timeoutMs)

@@ -8,6 +8,7 @@ import { Client, type ClientOptions } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { clientOf, fakeServer } from '../support/client-setup.js'
 import { startOwnCluster } from '../support/cluster.js'
+import { startNodes } from '../support/nodes.js'
 
 const cluster = startOwnCluster(1)
 test.after.always(async () => (await cluster).stop())
@@ -574,4 +575,15 @@ test('a write with a key may not yield rows, as one without', async (t) => {
     message: /rows yielded/,
   })
   t.deepEqual(await db.exec('INSERT INTO k (v) VALUES (1)', [], { key: 'a' }), { changes: 1, lastInsertRowid: 1 })
+})
+
+test('a write with a key that is told not to try again says that the database is busy', async (t) => {
+  const nodes = await startNodes(t, 1, { limits: { busyTimeoutMs: 0 } })
+  await using db = new Client({ addresses: [nodes[0]!.address], database: 'app' })
+  await using other = new Client({ addresses: [nodes[0]!.address], database: 'app' })
+  await db.exec('CREATE TABLE t (n)')
+  await other.transaction(async () => {
+    const options = { key: 'k', retryBusy: false, timeoutMs: 60_000, signal: AbortSignal.timeout(20_000) }
+    await t.throwsAsync(db.exec('INSERT INTO t VALUES (1)', [], options), { code: 'BUSY' })
+  })
 })

@@ -162,6 +162,7 @@ test('a client adds no node that has another id, or is of another cluster, unles
     },
   )
   t.is(refusal.outcome, 'none')
+  await t.throwsAsync(ours.client.add(mistaken, { timeoutMs: 5n as never }), { code: 'BAD_OPTION' })
   t.is(ours.first.status.servers.length, 1)
   await ours.client.add(mistaken, { force: true })
   t.is(ours.first.status.servers.length, 2)
