@@ -42,17 +42,11 @@ export type {
   SlowCall,
   TransactionOptions,
 } from './client/client-options.js'
-export type {
-  CallOptions,
-  ExecOptions,
-  ExecResult,
-  Parameters,
-  QueryOptions,
-  Row,
-  RowList,
-  RowStream,
-  Statement,
-} from './client/calls.js'
+export type { CallOptions, ExecOptions, QueryOptions } from './client/call-options.js'
+export type { Statement } from './client/calls.js'
+export type { Row, RowList } from './client/row-shape.js'
+export type { RowStream } from './client/row-stream.js'
+export type { ExecResult, Parameters } from './client/session-commands.js'
 export type { ReadFrom } from './client/followers.js'
 export type { WatchOptions } from './client/changes.js'
 export type { Sql } from './client/template.js'

@@ -8,7 +8,8 @@
  *          └───── rollback ─────┴───────────────────────┘
  */
 import type { RowOptions, SqlValue } from '../codec/tuple.js'
-import type { Parameters, Row, RowList } from '../client/calls.js'
+import type { Row, RowList } from '../client/row-shape.js'
+import type { Parameters } from '../client/session-commands.js'
 import type { Client } from '../client/client.js'
 import { aboutForeignKeys, countsChanges, onlyInserts, onlyReads, writesRows, yieldsRows } from '../client/sql-text.js'
 import type { Transaction, TransactionMode } from '../client/transaction.js'

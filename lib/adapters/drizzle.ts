@@ -28,7 +28,7 @@ import {
   type SQLiteTransactionConfig,
 } from 'drizzle-orm/sqlite-core'
 import { RemotePreparedQuery, type RemoteCallback } from 'drizzle-orm/sqlite-proxy'
-import type { Row } from '../client/calls.js'
+import type { Row } from '../client/row-shape.js'
 import type { Client } from '../client/client.js'
 import { leaderLost } from '../client/pool.js'
 import { aboutForeignKeys, countsChanges, onlyReads, withoutComments } from '../client/sql-text.js'

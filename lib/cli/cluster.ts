@@ -3,7 +3,7 @@
  * is done. Knows flags and tables; the client and the survey do the rest.
  */
 import { setTimeout as pause } from 'node:timers/promises'
-import type { CallOptions } from '../client/calls.js'
+import type { CallOptions } from '../client/call-options.js'
 import type { Client } from '../client/client.js'
 import { listOf, type Member } from '../client/discovery.js'
 import { roles } from '../codec/client-protocol.js'

@@ -29,21 +29,11 @@ import {
   type BatchResult,
   type BatchStatement,
 } from './batch-call.js'
-import {
-  Calls,
-  execOn,
-  rowOptionsOf,
-  run,
-  type Call,
-  type CallOptions,
-  type ExecOptions,
-  type ExecResult,
-  type Executor,
-  type Lease,
-  type Parameters,
-  type Row,
-  type RowList,
-} from './calls.js'
+import { run, type Call, type Executor, type Lease } from './call-executor.js'
+import type { CallOptions, ExecOptions } from './call-options.js'
+import { Calls } from './calls.js'
+import { rowOptionsOf, type Row, type RowList } from './row-shape.js'
+import { execOn, type ExecResult, type Parameters } from './session-commands.js'
 import {
   checkMode,
   checkOptions,

@@ -12,7 +12,7 @@
  */
 import type { Position } from '../codec/client-protocol.js'
 import { DqliteError } from '../errors.js'
-import { isPartial, withOutcome, type Call, type Lease, type Progress } from './calls.js'
+import { isPartial, withOutcome, type Call, type Lease, type Progress } from './call-executor.js'
 import { Deadline, Doubt, backoffMs, knownNotSent } from './deadline.js'
 import { Followers, nobodyFollows, type FollowersOptions } from './followers.js'
 import type { Use } from './places.js'

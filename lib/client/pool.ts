@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict'
 import { DqliteError } from '../errors.js'
-import type { Progress } from './calls.js'
+import type { Progress } from './call-executor.js'
 import { AbortReason, type Deadline } from './deadline.js'
 import type { Discovery } from './discovery.js'
 import { Places, type Use } from './places.js'

@@ -5,7 +5,10 @@
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import type { ExecOptions, QueryOptions } from './call-options.js'
-import type { Calls, ExecResult, Row, RowList, RowStream } from './calls.js'
+import type { Calls } from './calls.js'
+import type { Row, RowList } from './row-shape.js'
+import type { RowStream } from './row-stream.js'
+import type { ExecResult } from './session-commands.js'
 
 const isTemplate = (strings: unknown): boolean => Array.isArray(strings) && 'raw' in strings
 

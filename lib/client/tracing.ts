@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { EventEmitter, once } from 'node:events'
 import { queryChannel, transactionChannel, type QueryTrace, type TransactionTrace } from '../channels.js'
-import type { Call } from './calls.js'
+import type { Call } from './call-executor.js'
 
 /** The call that the running ones are parts of. */
 const whole = new AsyncLocalStorage<QueryTrace>()

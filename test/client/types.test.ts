@@ -2,7 +2,8 @@
 import test from 'ava'
 import type { BatchResult } from '../../lib/client/batch-call.js'
 import type { Client } from '../../lib/client/client.js'
-import type { Row, RowList, RowStream } from '../../lib/client/calls.js'
+import type { Row, RowList } from '../../lib/client/row-shape.js'
+import type { RowStream } from '../../lib/client/row-stream.js'
 import type { Transaction } from '../../lib/client/transaction.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
 

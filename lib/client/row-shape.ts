@@ -1,0 +1,55 @@
+/**
+ * Rows as the caller wants them: objects or arrays, and the options for their values. Does not know where they come from.
+ */
+import type { RowOptions, SqlValue } from '../codec/tuple.js'
+import { DqliteError } from '../errors.js'
+import type { Executor } from './call-executor.js'
+import type { QueryOptions } from './call-options.js'
+
+/**
+ * A row by the names of its columns. Of two columns with one name the later one is kept; `rowMode: 'array'` has both.
+ */
+export type Row = Record<string, SqlValue>
+
+/** Rows with the names of their columns, which are there even without rows. */
+export type RowList<R> = R[] & { readonly columns: readonly string[] }
+
+const unsafeNames = new Set(['__proto__'])
+
+export function shaper(columns: readonly string[], rowMode: QueryOptions['rowMode']): (row: SqlValue[]) => unknown {
+  if (rowMode === 'array') return (row) => row
+  if (columns.some((name) => unsafeNames.has(name)))
+    return (row) => {
+      const object = {}
+      columns.forEach((name, i) => {
+        Object.defineProperty(object, name, { value: row[i], enumerable: true, writable: true, configurable: true })
+      })
+      return object
+    }
+  return (row) => {
+    const object: Row = {}
+    for (let i = 0; i < columns.length; i++) object[columns[i]!] = row[i]!
+    return object
+  }
+}
+
+const rowChoices = { integers: ['number', 'bigint'], dates: ['date', 'raw'], rowMode: ['object', 'array'] } as const
+
+/** Throws BAD_OPTION. */
+export function checkRowOptions(options: Pick<QueryOptions, keyof typeof rowChoices>): void {
+  for (const name of ['integers', 'dates', 'rowMode'] as const) {
+    const value = options[name]
+    const choices: readonly unknown[] = rowChoices[name]
+    if (value !== undefined && !choices.includes(value))
+      throw new DqliteError('BAD_OPTION', `option ${name} is ${String(value)}; it must be ${choices.join(' or ')}`)
+  }
+}
+
+export function rowOptionsOf(executor: Executor, options: RowOptions): RowOptions {
+  checkRowOptions(options)
+  return { ...executor.rowDefaults, ...pick(options) }
+}
+
+function pick({ integers, dates }: RowOptions): RowOptions {
+  return { ...(integers && { integers }), ...(dates && { dates }) }
+}

@@ -1,0 +1,164 @@
+/**
+ * The rows of a query for `for await`, and the session that is held meanwhile. Does not know whose session it is.
+ */
+import { queryChannel } from '../channels.js'
+import type { SqlValue } from '../codec/tuple.js'
+import { toldToCaller } from '../errors.js'
+import { noting, type Act, type Executor } from './call-executor.js'
+import type { QueryOptions } from './call-options.js'
+import { afterSending, type Deadline } from './deadline.js'
+import { rowOptionsOf, shaper } from './row-shape.js'
+import {
+  checkReplicated,
+  endQuietly,
+  queryCall,
+  startQuery,
+  type Command,
+  type Parameters,
+} from './session-commands.js'
+import { tracedStream } from './tracing.js'
+
+/** Rows that have arrived, and how many of them were given to the consumer. */
+interface Arrived {
+  readonly rows: readonly SqlValue[][]
+  readonly shape: (row: SqlValue[]) => unknown
+  readonly deadline: Deadline
+  given: number
+}
+
+/**
+ * Rows as they arrive: at most one batch is in memory, the server produces the next one when the socket has room.
+ * Leaving the loop early cancels the rest. A statement that writes is done, and all its rows are in memory, before the first is given.
+ */
+export class RowStream<R> implements AsyncIterableIterator<R> {
+  readonly #batches: AsyncGenerator<Arrived, undefined, undefined>
+  #arrived: Arrived | undefined
+  #columns: readonly string[] | undefined
+  /** Set while somebody waits for a batch: who asks meanwhile comes after him. */
+  #tail: Promise<void> | undefined
+  /** How it ended at its signal, until somebody asks. */
+  #end: Promise<IteratorResult<Arrived, undefined>> | undefined
+
+  constructor(executor: Executor, command: Command, parameters: Parameters, options: QueryOptions) {
+    this.#batches = this.#receive(executor, command, parameters, options)
+  }
+
+  /** Known from the first `next()` on. */
+  get columns(): readonly string[] | undefined {
+    return this.#columns
+  }
+
+  next(): Promise<IteratorResult<R, undefined>> {
+    // A generator of rows would cost each of them three turns of the queue of promises instead of one.
+    const row = this.#tail === undefined ? this.#take() : undefined
+    if (row !== undefined) return Promise.resolve(row)
+    return this.#inTurn()
+  }
+
+  async #inTurn(): Promise<IteratorResult<R, undefined>> {
+    const before = this.#tail
+    let done!: () => void
+    const tail = new Promise<void>((resolve) => (done = resolve))
+    this.#tail = tail
+    try {
+      if (before !== undefined) await before
+      return await this.#await()
+    } finally {
+      if (this.#tail === tail) this.#tail = undefined
+      done()
+    }
+  }
+
+  #take(): IteratorYieldResult<R> | undefined {
+    const arrived = this.#arrived
+    if (arrived === undefined || arrived.given === arrived.rows.length || arrived.deadline.error) return undefined
+    return { done: false, value: arrived.shape(arrived.rows[arrived.given++]!) as R }
+  }
+
+  async #await(): Promise<IteratorResult<R, undefined>> {
+    for (;;) {
+      const row = this.#take()
+      if (row !== undefined) return row
+      const next = this.#end ?? this.#batches.next()
+      this.#end = undefined
+      const { done, value } = await next
+      if (done === true) return { done, value }
+      this.#arrived = value
+    }
+  }
+
+  async return(): Promise<IteratorResult<R, undefined>> {
+    await this.#batches.return(undefined)
+    this.#arrived = undefined // also what came for a next() that was waiting
+    this.#end = undefined
+    return { done: true, value: undefined }
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.return()
+  }
+
+  async *#receive(
+    executor: Executor,
+    command: Command,
+    parameters: Parameters,
+    options: QueryOptions,
+  ): AsyncGenerator<Arrived, undefined, undefined> {
+    const rowOptions = rowOptionsOf(executor, options)
+    const call = { ...queryCall(command, options), holdsSession: true }
+    const traced = queryChannel.hasSubscribers ? tracedStream(executor.database, call) : undefined
+    const start: Act<Awaited<ReturnType<typeof startQuery>>> = (session, deadline) => {
+      checkReplicated(executor, session, command)
+      return startQuery(session, command, parameters, rowOptions, deadline)
+    }
+    const lease = await executor
+      .lease(call, traced === undefined ? start : noting(traced.trace, start))
+      .catch((error: unknown) => {
+        traced?.end(error)
+        throw toldToCaller(error)
+      })
+    const { deadline, value } = lease
+    // Who has aborted need not come back: the session is given up now. The deadline has heard of it before us.
+    const onAbort = (): void => {
+      this.#end = this.#batches.next()
+      this.#end.catch(() => undefined) // told to who asks
+    }
+    let batch = value.first
+    try {
+      for (;;) {
+        this.#columns = batch.columns
+        const arrived = { rows: batch.rows, shape: shaper(batch.columns, options.rowMode), deadline, given: 0 }
+        deadline.pause()
+        lease.rest(arrived)
+        call.signal?.addEventListener('abort', onAbort)
+        try {
+          yield arrived
+        } finally {
+          call.signal?.removeEventListener('abort', onAbort)
+          lease.wake()
+        }
+        if (arrived.given < arrived.rows.length && deadline.error)
+          throw lease.judge(call.isRead ? deadline.error : afterSending(deadline.error))
+        if (batch.done) return undefined
+        deadline.restart()
+        try {
+          batch = await value.result.next()
+        } catch (error) {
+          throw lease.judge(error)
+        }
+      }
+    } catch (error) {
+      traced?.end(error)
+      throw toldToCaller(error)
+    } finally {
+      deadline.restart(lease.drainMs)
+      await endQuietly(value.result)
+      lease.release()
+      traced?.end()
+    }
+  }
+}
