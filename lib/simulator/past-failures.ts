@@ -155,4 +155,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'a client never found the leader again once all members that it had learned of had become stand-bys',
       pinnedBy: 'discovery.test.ts',
     },
+    {
+      run: { seed: 1798441882, brief: true, keep: [], without: ['paging'] },
+      found: 'the simulator asked two rival leaders for a table that it had not made yet',
+      pinnedBy: 'simulator.test.ts',
+    },
   ]

@@ -49,6 +49,8 @@ export class Cluster {
   readonly #control: Process
   readonly #clients: { client: Client; process: Process }[] = []
   readonly #seams: { readonly onMachine?: (machine: Machine, cluster: Cluster) => void }
+  /** The tables exist. */
+  #isFormed = false
   #isCalm = false
   /** Those that the calm begins without. */
   #absent: readonly Machine[] = []
@@ -404,7 +406,7 @@ export class Cluster {
   /** A former leader that does not know of this election must not answer from what it knows. */
   #onElected(elected: Machine): void {
     const former = this.machines.find((one) => one !== elected && one.raft?.state === 'leader')
-    if (former === undefined || this.#isCalm) return
+    if (former === undefined || !this.#isFormed || this.#isCalm) return
     const [writer, reader] = [this.#neighbourOf(elected), this.#neighbourOf(former)]
     const isRivalry = (): boolean =>
       !this.#isCalm && former.raft?.state === 'leader' && elected.raft?.state === 'leader'
@@ -470,7 +472,6 @@ export class Cluster {
 
   /** The first node founds the cluster, the others join, the tables are made. */
   async #form(): Promise<void> {
-    let isFormed = false
     this.#adminClient = this.#client('admin')
     const { client, process } = this.#adminClient
     this.world.after(process, 0, () => {
@@ -489,7 +490,7 @@ export class Cluster {
               await client.assign(id, 'voter').catch((error: unknown) => this.world.trace(`form: ${String(error)}`))
           }
         await client.exec(schemaSql, [], { idempotent: true })
-        isFormed = true
+        this.#isFormed = true
       }
       const attempt = (): void => {
         form().catch((error: unknown) => {
@@ -499,7 +500,7 @@ export class Cluster {
       }
       attempt()
     })
-    const ok = await this.world.run(120_000, () => isFormed)
+    const ok = await this.world.run(120_000, () => this.#isFormed)
     check(ok, () => 'liveness: no cluster was formed within two minutes')
   }
 
