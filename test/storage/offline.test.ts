@@ -132,19 +132,19 @@ test('a recovery replaces lost terms and votes by a term in which nobody has vot
   t.deepEqual(decodeMetadata(disk.peek(file('metadata1'))!), { version: 1, term: 1_000_000, votedFor: undefined })
   await (await open(disk)).close()
 
-  disk.poke(file('metadata1'), encodeMetadata({ version: 3, term: 6, votedFor: 2n }))
+  disk.poke(file('metadata1'), encodeMetadata({ version: 3, term: 1_000_006, votedFor: 2n }))
   await t.throwsAsync(open(disk), { code: 'DATA_CORRUPT', message: /^metadata2 is damaged: it is missing/ })
   await recover(dir, [one], { disk })
-  t.deepEqual(decodeMetadata(disk.peek(file('metadata2'))!), { version: 4, term: 7, votedFor: undefined })
+  t.deepEqual(decodeMetadata(disk.peek(file('metadata2'))!), { version: 4, term: 2_000_000, votedFor: undefined })
 
   // Of another member: older than the entries.
   disk.poke(file('metadata1'), encodeMetadata({ version: 1, term: 1, votedFor: 2n }))
   disk.poke(file('metadata2'), undefined)
   await t.throwsAsync(open(disk), { code: 'DATA_CORRUPT', message: /term 1, but entries of term 3/ })
   await recover(dir, [one], { disk })
-  t.deepEqual(decodeMetadata(disk.peek(file('metadata2'))!), { version: 2, term: 4, votedFor: undefined })
+  t.deepEqual(decodeMetadata(disk.peek(file('metadata2'))!), { version: 2, term: 1_000_000, votedFor: undefined })
   const opened = await open(disk)
-  t.is(opened.restored.term, 4)
+  t.is(opened.restored.term, 1_000_000)
   await opened.close()
 })
 
