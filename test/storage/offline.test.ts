@@ -15,11 +15,12 @@ const names = (disk: FaultyDisk) => disk.paths().map((name) => path.basename(nam
 const photograph = (disk: FaultyDisk) =>
   new Map(disk.paths().map((name) => [name, createHash('sha256').update(disk.peek(name)!).digest('hex')]))
 
-async function written(options: { last: number; stop: 'kill' | 'close' }) {
+async function written(options: { last: number; stop: 'kill' | 'close'; term?: number }) {
+  const { term = 3 } = options
   const disk = new FaultyDisk({ seed: 1 })
   const opened = await open(disk)
-  await opened.metadata.save({ term: 3, votedFor: undefined })
-  const entries = entriesBetween(1, options.last, 400, 3)
+  await opened.metadata.save({ term, votedFor: undefined })
+  const entries = entriesBetween(1, options.last, 400, term)
   for (const entry of entries) await opened.log.append([entry])
   if (options.stop === 'close') await opened.close()
   else disk.kill()
@@ -123,6 +124,13 @@ test('a damaged directory is refused like at a start', async (t) => {
   disk.poke(file(name), disk.peek(file(name))!.subarray(0, 100))
   await refuses(t, disk, recover(dir, [one], { disk }), { code: 'DATA_CORRUPT', message: new RegExp(name) })
   await refuses(t, disk, lastEntry(dir, { disk }), { code: 'DATA_CORRUPT', message: new RegExp(name) })
+})
+
+test('without term and vote a recovery begins the epoch after that of the entries', async (t) => {
+  const { disk } = await written({ last: 3, stop: 'close', term: 1_000_003 })
+  disk.poke(file('metadata1'), undefined)
+  await recover(dir, [one], { disk })
+  t.is(decodeMetadata(disk.peek(file('metadata1'))!).term, 2_000_000)
 })
 
 test('a recovery replaces lost terms and votes by a term in which nobody has voted', async (t) => {
