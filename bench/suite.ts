@@ -395,6 +395,7 @@ export class Suite {
         const ways: readonly (readonly [Handover, string])[] = [
           ['SIGTERM', 'leader gets SIGTERM'],
           ['transfer', 'leadership transferred'],
+          ...(isQuick ? [] : [['transfer under transactions', 'leadership transferred under transactions'] as const]),
         ]
         const isHandoverWanted = this.#isWanted('handover') && !(isQuick && part === 'failover')
         for (const [how, title] of isHandoverWanted ? ways : [])

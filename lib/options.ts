@@ -58,6 +58,13 @@ export const nodeOptions = {
     3_600_000,
     'How long a writer waits for its turn; then BUSY "database is locked". 0: refuse at once.',
   ),
+  drainMsMax: number(
+    1000,
+    'ms',
+    0,
+    60_000,
+    'A leader that is asked to leave waits for each open transaction until that is so old; then it is rolled back. New ones wait meanwhile.',
+  ),
   statementBudgetMs: number(
     2,
     'ms',

@@ -46,7 +46,7 @@ export async function measureFailover(cluster: DqliteCluster, loadgen: string | 
   return { ms }
 }
 
-export type Handover = 'SIGTERM' | 'transfer'
+export type Handover = 'SIGTERM' | 'transfer' | 'transfer under transactions'
 
 export async function measureHandover(cluster: DqliteCluster, how: Handover): Promise<Figures> {
   const client = new Client({
@@ -61,11 +61,13 @@ export async function measureHandover(cluster: DqliteCluster, how: Handover): Pr
   let gapMs = 0
   try {
     await client.exec('CREATE TABLE IF NOT EXISTS ho (t REAL)')
+    const insert = (by: Pick<Client, 'exec'>) => by.exec('INSERT INTO ho VALUES (?)', [performance.now()])
     let lastMs = performance.now()
     const write = async () => {
       while (isRunning)
         try {
-          await client.exec('INSERT INTO ho VALUES (?)', [performance.now()])
+          // Run once, as those of Go's database/sql, Kysely and Knex are.
+          await (how === 'transfer under transactions' ? client.transaction(insert, { runsMax: 1 }) : insert(client))
           const nowMs = performance.now()
           gapMs = Math.max(gapMs, nowMs - lastMs)
           lastMs = nowMs

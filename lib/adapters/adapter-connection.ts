@@ -186,9 +186,8 @@ export class Connection {
     const { tx } = this.#open
     try {
       // It is empty. After a COMMIT the client would doubt, at each later failure, that nothing has happened.
-      await tx.control('ROLLBACK')
-      await tx.exec('PRAGMA foreign_keys = OFF')
-      await tx.control(`BEGIN ${mode.toUpperCase()}`)
+      // As one text: between two a leader that waits to hand over would see nothing open.
+      await tx.control(`ROLLBACK; PRAGMA foreign_keys = OFF; BEGIN ${mode.toUpperCase()}`)
     } catch (error) {
       await this.rollback()
       throw error

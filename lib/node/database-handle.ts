@@ -43,6 +43,7 @@ function onlyEmpty(responder: Responder): Responder {
 //                     ↑        ↓ ↑                                │   sending: a batch is in the socket
 //                    room    sending / holdingPart / pausing ─────┘   pausing: other work first; every state → closed
 //                            compiling                                compiling: a worker prepares a long text
+//                                                                     barrier: also a BEGIN during a drain
 type RunState =
   | 'idle'
   | 'barrier'
@@ -63,7 +64,19 @@ const moves: Moves<RunState> = {
   barrier: ['running', 'idle', 'closed'],
   queued: ['running', 'room', 'idle', 'closed'],
   room: ['running', 'idle', 'closed'],
-  running: ['queued', 'room', 'worker', 'compiling', 'pausing', 'sending', 'holdingPart', 'holding', 'idle', 'closed'],
+  running: [
+    'barrier',
+    'queued',
+    'room',
+    'worker',
+    'compiling',
+    'pausing',
+    'sending',
+    'holdingPart',
+    'holding',
+    'idle',
+    'closed',
+  ],
   worker: ['running', 'closed'],
   compiling: ['running', 'closed'],
   sending: ['running', 'idle', 'closed'],
@@ -135,6 +148,8 @@ export class DatabaseHandle {
   #abandoned = false
   /** As SQLite's autocommit flag says after the last statement. */
   #inTransaction = false
+  /** The drain knows of a transaction, a text of several statements or an answer of several parts here. */
+  #holdsDrain = false
   #onNextWorker: (() => void) | undefined
 
   /** When the wait for the writer's turn ends in BUSY; set by the lane. */
@@ -143,7 +158,7 @@ export class DatabaseHandle {
   // The running request. Fields rather than closures: one request at a time, thousands per second.
   #kind: Kind = 'exec'
   #responder: Responder | undefined
-  #barrier: Promise<void> | undefined
+  #barrier: Promise<unknown> | undefined
   #statement: Statement | undefined
   /** How `#statement` is given back: it belongs to the client, to the cache, or to this request only. */
   #ownership: 'client' | 'cached' | 'transient' = 'client'
@@ -271,14 +286,16 @@ export class DatabaseHandle {
     // §9.4: a fresh leader's state machine may lag behind what the previous leader acknowledged.
     const barrier = replicator.needsBarrier ? replicator.barrier() : this.lane.restarting
     if (barrier === undefined) return this.#goOn(this.#start)
-    this.#life.move('barrier')
-    this.#barrier = barrier
-    barrier.then(() => this.#onBarrier(barrier), this.#onBarrierFailed)
+    this.#awaitBarrier(barrier, this.#start)
   }
 
-  /** That of a request which was interrupted may be an earlier one than this request needs. */
-  #onBarrier(barrier: Promise<void>): void {
-    if (this.#life.is('barrier') && barrier === this.#barrier) this.#goOn(this.#start)
+  #awaitBarrier(barrier: Promise<unknown>, step: () => void): void {
+    this.#life.move('barrier')
+    this.#barrier = barrier
+    barrier.then(() => {
+      // That of a request which was interrupted may be an earlier one than this request needs.
+      if (this.#life.is('barrier') && barrier === this.#barrier) this.#goOn(step)
+    }, this.#onBarrierFailed)
   }
 
   readonly #onBarrierFailed = (error: unknown): void => {
@@ -573,11 +590,40 @@ export class DatabaseHandle {
     if (error === undefined) setImmediate(this.#onRoom)
   }
 
+  // ------------------------------------------------------------------------------------------ the drain
+
+  /** False: the leader is about to leave, and the statement would begin what no client can take to the next one. It waits. */
+  #passDrain(statement: Statement): boolean {
+    const hasMore = this.#kind === 'execSql' && hasStatementAfter(this.#sql, this.#offset)
+    const over = statement.isTransaction || hasMore ? this.#holdDrain() : undefined
+    if (over === undefined) return true
+    this.#refreshTransaction() // an open transaction may need the turn
+    this.#awaitBarrier(over, () => {
+      if (this.#enter()) this.#continueText()
+    })
+    return false
+  }
+
+  /** As `Drain.begin`. */
+  #holdDrain(): Promise<unknown> | undefined {
+    if (this.#holdsDrain || this.isAtFollower) return undefined
+    const over = this.lane.drain.begin(this)
+    this.#holdsDrain = over === undefined
+    return over
+  }
+
+  #releaseDrain(): void {
+    if (!this.#holdsDrain) return
+    this.#holdsDrain = false
+    this.lane.drain.end(this)
+  }
+
   // ------------------------------------------------------------------------------------------ execution
 
   /** True: an EXEC_SQL statement has ended well and the next one may follow. */
   #run(): boolean {
     const statement = this.#statement!
+    if (!this.#passDrain(statement)) return false
     // C2.5/C2.6: only a read-only statement outside a transaction looks at the committed view. And not every PRAGMA:
     // some have their answer from the schema that they were compiled with.
     if (!statement.isCacheable) this.#gate.lookAtSchema()
@@ -719,11 +765,24 @@ export class DatabaseHandle {
 
   #sendPart(message: Uint8Array): boolean {
     this.#batchSent = true
-    if (this.#gate.mayLeave()) return this.#passPart(message)
+    // Who has no rows yet can ask the next leader. A write does not wait: it would keep the turn.
+    const over = this.#statement!.isReadOnly ? this.#holdDrain() : undefined
+    if (over === undefined && this.#gate.mayLeave()) return this.#passPart(message)
     this.#heldMessage = message
     this.#life.move('holdingPart')
-    this.#gate.wait(this.#onPartReleased)
+    if (over === undefined) this.#gate.wait(this.#onPartReleased)
+    else void over.then(this.#onLeaderStays)
     return false
+  }
+
+  readonly #onLeaderStays = (): void => {
+    if (this.isClosed) return
+    const message = this.#heldMessage!
+    this.#heldMessage = undefined
+    this.#goOn(() => {
+      if (this.#interrupted) this.#stop()
+      else if (this.#sendPart(message)) this.#produce()
+    })
   }
 
   #passPart(message: Uint8Array): boolean {
@@ -900,6 +959,7 @@ export class DatabaseHandle {
     this.#responder = undefined
     this.#sql = noBytes
     this.#message = noBytes
+    if (!this.#inTransaction) this.#releaseDrain()
     return responder !== undefined && this.#interrupted ? onlyEmpty(responder) : responder
   }
 
@@ -975,7 +1035,7 @@ export class DatabaseHandle {
         if (!this.#inTransaction || !this.connection.isReading) return
         this.#rollBack()
         this.#rolledBack = { text: endedReading, isTold: this.#life.is('queued') }
-        if (this.#life.is('idle')) return
+        if (this.#life.is('idle')) return this.#releaseDrain()
         this.lane.forget(this)
         this.refuseTurn(sqliteInterrupt, endedReading)
         return
@@ -986,7 +1046,7 @@ export class DatabaseHandle {
       case 'compiling':
       case 'pausing':
       case 'holdingPart':
-      case 'holding': // ends by itself, within a turn or a commit
+      case 'holding': // ends by itself, within a turn, a commit or a handover
         return
     }
   }
@@ -1076,6 +1136,7 @@ export class DatabaseHandle {
   #endSession(): Promise<void> {
     if (this.connection.isBusy) this.connection.interrupt()
     this.lane.forget(this)
+    this.#releaseDrain()
     this.#life.move('closed')
     this.#closing =
       this.#working === undefined ? this.#closeConnection() : this.#working.then(() => this.#closeConnection())

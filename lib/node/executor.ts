@@ -22,6 +22,7 @@ import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
 import { ClientLine } from './client-line.js'
 import { DatabaseHandle } from './database-handle.js'
+import { Drain } from './drain.js'
 import type { Replicator } from './replicator.js'
 import type { Readers } from './state-machine.js'
 
@@ -41,6 +42,7 @@ export type ExecutorLimits = Pick<
   NodeLimits,
   | 'slowStatementMs'
   | 'busyTimeoutMs'
+  | 'drainMsMax'
   | 'writersQueuedMax'
   | 'checkpointFrames'
   | 'walFramesMax'
@@ -80,6 +82,7 @@ type Admission = 'taken' | 'queued' | 'refused' | 'notLeader' | 'full'
 export class Lane {
   readonly database: Database
   readonly replicator: Replicator
+  readonly drain: Drain
   /** The batch that is being produced on the loop; copied out before anything else runs. */
   readonly rows: RowsBuffer
   readonly onInternalError: (error: unknown) => void
@@ -123,6 +126,7 @@ export class Lane {
     this.#engine = options.engine
     this.database = database
     this.replicator = options.replicator
+    this.drain = executor.drain
     this.rows = rows
     this.onInternalError = options.onInternalError
     this.usesWorkers = options.usesWorkers ?? true
@@ -519,6 +523,7 @@ export class Lane {
 }
 
 export class Executor implements Readers {
+  readonly drain: Drain
   readonly #options: ExecutorOptions
   readonly #lanes = new Map<string, Lane>()
   readonly #rows: RowsBuffer
@@ -530,6 +535,7 @@ export class Executor implements Readers {
 
   constructor(options: ExecutorOptions) {
     this.#options = options
+    this.drain = new Drain(options.limits.drainMsMax)
     this.#rows = new RowsBuffer(options.limits.rowsBatchBytes)
     options.replicator.onLeadershipLost(() => this.#onLeadershipLost())
   }

@@ -18,7 +18,7 @@ import { configurationBytes } from '../codec/log-entry.js'
 import type { NodeMetrics } from '../codec/node-metrics.js'
 import type { Engine } from '../engine/database.js'
 import { DqliteError, errorKinds } from '../errors.js'
-import type { ConfigurationChange } from '../raft/types.js'
+import type { ConfigurationChange, ServerId } from '../raft/types.js'
 import { Batch } from './batch.js'
 import type { DatabaseHandle, Responder } from './database-handle.js'
 import type { Executor } from './executor.js'
@@ -177,8 +177,7 @@ export class Handlers {
         this.#change(client, { type: 'remove', id: request.id })
         return
       case 'transfer':
-        if (this.#refuseMembership(client)) return
-        this.#answerEmpty(client, this.#replicator.transfer(request.id === 0n ? undefined : request.id))
+        this.#transfer(client, request.id === 0n ? undefined : request.id)
         return
       case 'cluster':
         this.#cluster(client, request.format)
@@ -330,7 +329,15 @@ export class Handlers {
 
   #change(client: Client, change: ConfigurationChange): void {
     if (this.#refuseMembership(client)) return
-    this.#answerEmpty(client, this.#replicator.change(change))
+    const propose = (): Promise<void> => this.#replicator.change(change)
+    const takesOurVote = change.type !== 'add' && change.id === this.#replicator.id
+    this.#answerEmpty(client, takesOurVote ? this.#executor.drain.before(propose) : propose())
+  }
+
+  #transfer(client: Client, to: ServerId | undefined): void {
+    if (this.#refuseMembership(client)) return
+    const transfer = (): Promise<void> => this.#replicator.transfer(to)
+    this.#answerEmpty(client, this.#executor.drain.before(transfer))
   }
 
   #answerEmpty(client: Client, done: Promise<void>): void {

@@ -394,9 +394,12 @@ export class Node {
     return this.#metrics(checkedFlag('statements', options.statements) ?? true)
   }
 
-  /** Hands leadership over, ends connections, waits for work in flight, releases the directory. Twice is fine. */
+  /**
+   * Lets open transactions end (`drainMsMax`), hands leadership over, ends connections, waits for work in flight, releases the
+   * directory. Twice is fine.
+   */
   close(): Promise<void> {
-    this.#closing ??= this.#close()
+    this.#closing ??= this.#executor.drain.before(() => this.#close())
     return this.#closing
   }
 

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { dqlite } from '../../lib/adapters/knex.js'
 import { DqliteError } from '../../lib/errors.js'
+import { clientOf, startNodes } from '../support/nodes.js'
 import { until } from '../support/wire.js'
 import { betterSqlite, codeOf, notCompiled, withCluster } from './setup.js'
 
@@ -390,6 +391,23 @@ test('Knex: who commits by himself hears that it has failed', async (t) => {
   t.regex(String(await codeOf(trx.commit())), /NOT_LEADER|LEADERSHIP_LOST|CONNECTION_LOST/)
   await trx.rollback()
   t.deepEqual(await db('person').select(), [])
+})
+
+test('Knex: no write fails for a handover, though without foreign keys each is a transaction', async (t) => {
+  const nodes = await startNodes(t, 3, { limits: { drainMsMax: 60_000, electionTimeoutMs: 60_000 } })
+  const client = clientOf(t, nodes)
+  const db = makeKnex({ client: dqlite(client), log })
+  t.teardown(() => db.destroy())
+  await createTables(db)
+  await db.raw('PRAGMA foreign_keys = OFF')
+  const transaction = client.transaction.bind(client)
+  client.transaction = (callback, options) =>
+    transaction((tx) => {
+      void nodes[0]!.close()
+      return callback(tx)
+    }, options)
+  await db('pet').insert({ owner: 7 })
+  t.deepEqual(await db('pet').select('owner'), [{ owner: 7 }])
 })
 
 test('Knex: without foreign keys a read does not wait for a transaction either', async (t) => {

@@ -201,7 +201,7 @@ async function visit(server: TestServer, ledger: Ledger, random: Random, acts: r
 
 /** Raft's moods, until `signal`. Faults come with requests, not with time: a slow machine has as many. */
 async function replicate(
-  { replicator }: TestServer,
+  { replicator, executor }: TestServer,
   ledger: Ledger,
   random: Random,
   signal: AbortSignal,
@@ -209,6 +209,12 @@ async function replicate(
   const handoverHaste = random.pick([0.05, 0.001])
   const [haste, unrest] = [random.pick([0.01, 0.1, 1]), random.pick([0, 0.05, 0.2])]
   const { pipelineEntriesMax } = replicator
+  const handOver = async (): Promise<void> => {
+    if (signal.aborted || !(replicator.isLeader || replicator.isTransferring)) return
+    replicator.beginHandover()
+    if (random.chance(0.5)) replicator.pipelineEntriesMax = 0 // as by another database
+    await new Promise<void>((resolve) => replicator.afterHandover(resolve))
+  }
   let seenId = 0
   let idleTurns = 0
   // With nothing to decide for so long it is a worker's turn, or a timer's: they get the processor.
@@ -231,8 +237,7 @@ async function replicate(
         replicator.becomeLeader()
         continue
       }
-      replicator.beginHandover()
-      if (random.chance(0.5)) replicator.pipelineEntriesMax = 0 // as by another database
+      void (random.chance(0.5) ? executor.drain.before(handOver) : handOver())
     }
   }
   replicator.mayAnswerRead = true
@@ -244,7 +249,7 @@ for (let seed = firstSeed; seed < firstSeed + seeds; seed++)
     const random = new Random(seed)
     const mayBeBusy = seed % 4 === 0
     const busyTimeoutMs = mayBeBusy ? 20 : patientMs
-    const limits = { checkpointFrames: random.pick([5, 100]), walFramesMax: 1000, busyTimeoutMs }
+    const limits = { checkpointFrames: random.pick([5, 100]), walFramesMax: 1000, busyTimeoutMs, drainMsMax: 20 }
     const server = await startServer(limits, { statementBudgetMs: 1, workerThreadsMax: random.pick([1, 8]) })
     t.teardown(() => server.close())
     const founder = await WireClient.open(server)

@@ -310,6 +310,23 @@ test('writers wait during a handover, and go on each time that it fails', async 
   t.is(send(one, 'INSERT INTO a VALUES(4)').outcome, notLeader)
 })
 
+test('a leader that is to leave waits for rows that have begun, and begins no others unless it stays', async (t) => {
+  for (const fate of ['stays', 'is interrupted', 'leaves'] as const) {
+    const { executor, replicator, one, two } = await start(t, { rowsBatchBytes: 4096, drainMsMax: 60_000 })
+    t.is(send(one, numbers, 'querySql').parts, 1)
+    const left = executor.drain.before(async () => (fate === 'leaves' ? replicator.loseLeadership() : undefined))
+    const late = send(two, numbers, 'querySql')
+    if (fate === 'is interrupted') t.true(two.interrupt())
+    await turn()
+    t.like(late, { parts: 0, outcome: undefined })
+    one.interrupt()
+    await left
+    await turn()
+    if (fate === 'stays') t.like(late, { parts: 1, outcome: undefined })
+    else t.like(late, { parts: 0, outcome: fate === 'leaves' ? notLeader : 'empty' })
+  }
+})
+
 test('a COMMIT waits again if others have taken the room, and not for a client who has left', async (t) => {
   const { server, replicator, one, two, committed } = await start(t)
   for (const handle of [one, two]) {

@@ -38,5 +38,6 @@ export async function runGoProgram(
     program,
     args: (addresses, pids) => ['--addr', addresses, '--pids', pids, '--parameters', String(parametersMax)],
     dir,
+    flags: ['--set', 'drainMsMax=60000'], // on a busy machine any transaction may be long
   })
 }

@@ -1,6 +1,6 @@
 // An unmodified go-dqlite client and driver against a cluster of three: what an application in Go does, checked step by
-// step. Knows only addresses and process ids; the nodes may be anybody's. One line per check on standard output, status
-// 1 at the first that fails.
+// step. Knows only addresses and process ids. One line per check on standard output, status 1
+// at the first that fails.
 //
 //	main --addr A,B,C --pids PID,PID,PID [--parameters N]
 //
@@ -22,6 +22,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -550,6 +551,51 @@ func transferLeadership() error {
 	return expect("SELECT count(*) FROM writes WHERE n >= 0", 200)
 }
 
+// Nothing is tried again here: database/sql repeats a BEGIN at the next leader, and nothing that follows it.
+func transferUnderTransactions() error {
+	const writers = 4
+	var committed, isOver int64
+	failures := make(chan error, writers)
+	write := func() error {
+		tx, err := db.BeginTx(ctx, nil)
+		if err != nil {
+			return err
+		}
+		defer tx.Rollback()
+		for i := 0; i < 3; i++ {
+			if _, err := tx.Exec("INSERT INTO writes VALUES (0, -2)"); err != nil {
+				return err
+			}
+		}
+		atomic.AddInt64(&committed, 1)
+		return tx.Commit()
+	}
+	var begun sync.WaitGroup
+	begun.Add(writers)
+	for w := 0; w < writers; w++ {
+		go func() {
+			err := write()
+			begun.Done()
+			for err == nil && atomic.LoadInt64(&isOver) == 0 {
+				err = write()
+			}
+			failures <- err
+		}()
+	}
+	begun.Wait()
+	err := transferLeadership()
+	atomic.StoreInt64(&isOver, 1)
+	for w := 0; w < writers; w++ {
+		if failure := <-failures; err == nil {
+			err = failure
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return expect("SELECT count(*) FROM writes WHERE n = -2", 3*committed)
+}
+
 func dump() error {
 	c, _, err := leader()
 	if err != nil {
@@ -635,6 +681,7 @@ func main() {
 	check("a result closed before its end leaves the connection usable", abandonedResult)
 	check("eight writers at once lose nothing", concurrentWriters)
 	check("leadership moves where it is sent, and nothing is missing", transferLeadership)
+	check("no transaction fails when leadership moves", transferUnderTransactions)
 	check("a dump is a SQLite database", dump)
 	check("after the leader is killed writing goes on, and nothing is missing", killLeader)
 }

@@ -1,0 +1,191 @@
+/** What is open when a leader is asked to leave may end first; what would begin waits for the next one. */
+import { setImmediate as turn } from 'node:timers/promises'
+import test, { type ExecutionContext } from 'ava'
+import type { Client } from '../../lib/client/client.js'
+import type { DqliteError } from '../../lib/errors.js'
+import { Drain } from '../../lib/node/drain.js'
+import type { Node } from '../../lib/node/node.js'
+import { clientOf, startNodes } from '../support/nodes.js'
+import { startServer, until, WireClient } from '../support/wire.js'
+
+/** No machine is so slow. */
+const limits = { drainMsMax: 60_000, busyTimeoutMs: 60_000, electionTimeoutMs: 60_000 }
+
+/** A leaving that lasts until it is made to fail. */
+function leave(drain: Drain) {
+  const leaving = { hasBegun: false, fail: (): Promise<unknown> => Promise.reject(new Error('it has not begun')) }
+  const left: Promise<void> = drain.before(
+    () =>
+      new Promise((_, reject) => {
+        leaving.hasBegun = true
+        leaving.fail = () => {
+          reject(new Error('nobody took over'))
+          return left.catch(() => turn())
+        }
+      }),
+  )
+  return leaving
+}
+
+test('every open transaction is waited for, in whichever order they end', async (t) => {
+  const drain = new Drain(limits.drainMsMax)
+  const [one, two, three] = [{}, {}, {}]
+  for (const owner of [one, two, three]) t.is(drain.begin(owner), undefined)
+  const leaving = leave(drain)
+  for (const owner of [two, one, three]) {
+    t.false(leaving.hasBegun)
+    drain.end(owner)
+    await turn()
+  }
+  t.true(leaving.hasBegun)
+})
+
+test('one that has had its time is not waited for again', async (t) => {
+  const drain = new Drain(20)
+  t.is(drain.begin({}), undefined)
+  const overMs = performance.now() + 20
+  await until(() => performance.now() > overMs)
+  const leaving = leave(drain)
+  await turn()
+  t.true(leaving.hasBegun)
+})
+
+test('nothing begins until the last of those who want to leave has failed', async (t) => {
+  for (const order of [0, 1]) {
+    const drain = new Drain(limits.drainMsMax)
+    const both = [leave(drain), leave(drain)]
+    await both[order]!.fail()
+    t.not(drain.begin({}), undefined)
+    await both[1 - order]!.fail()
+    t.is(drain.begin({}), undefined)
+  }
+})
+
+async function start(t: ExecutionContext) {
+  const server = await startServer(limits)
+  t.teardown(() => server.close())
+  const [one, two, three] = [
+    await WireClient.open(server),
+    await WireClient.open(server),
+    await WireClient.open(server),
+  ]
+  await one.exec('CREATE TABLE a (n)')
+  const { executor, replicator } = server
+  const { lane } = executor.open('test')
+  const whenRequests = (count: number) => until(() => [...lane.handles].filter((one) => !one.isIdle).length === count)
+  return { executor, replicator, one, two, three, whenRequests }
+}
+
+for (const sql of ['BEGIN', 'BEGIN IMMEDIATE', 'SAVEPOINT s', 'DELETE FROM a; DELETE FROM a'])
+  test(`${sql} waits without the turn while single statements go on, and runs if the leader stays`, async (t) => {
+    const { executor, one, two, three, whenRequests } = await start(t)
+    await one.exec('BEGIN')
+    const leaving = leave(executor.drain)
+    two.requestExec(sql)
+    await whenRequests(1)
+    await three.exec('INSERT INTO a VALUES (1); -- and no more')
+    await one.exec('INSERT INTO a VALUES (2)')
+    t.false(leaving.hasBegun)
+    await one.exec('COMMIT')
+    t.true(leaving.hasBegun)
+    t.is(await three.value('SELECT count(*) FROM a'), 2)
+    t.is(two.peek(), undefined)
+    await leaving.fail()
+    t.regex(await two.answer(), /^\d+\/\d+$/)
+  })
+
+test('a BEGIN that was in line for the turn does not begin either, and is told that nothing has happened', async (t) => {
+  const { executor, replicator, one, two, whenRequests } = await start(t)
+  await one.exec('BEGIN IMMEDIATE')
+  two.requestExec('BEGIN IMMEDIATE')
+  await whenRequests(1)
+  const left = executor.drain.before(() => replicator.loseLeadership())
+  await one.exec('ROLLBACK')
+  t.is(await two.answer(), '10250 not leader')
+  await left
+})
+
+test('a text is waited for until its last statement is committed', async (t) => {
+  const { executor, replicator, one, two, whenRequests } = await start(t)
+  replicator.auto = false
+  replicator.pipelineEntriesMax = 1
+  one.requestExec('INSERT INTO a VALUES (1); INSERT INTO a VALUES (2)')
+  await whenRequests(1)
+  const leaving = leave(executor.drain)
+  await turn()
+  t.false(leaving.hasBegun)
+  replicator.auto = true
+  replicator.commit()
+  t.is(await one.answer(), '2/1')
+  t.true(leaving.hasBegun)
+  t.is(await two.value('SELECT count(*) FROM a'), 2)
+})
+
+test('a client that has gone is not waited for', async (t) => {
+  const { executor, one } = await start(t)
+  await one.exec('BEGIN IMMEDIATE')
+  const leaving = leave(executor.drain)
+  await one.end()
+  await t.notThrowsAsync(until(() => leaving.hasBegun))
+})
+
+const ways: Record<string, (leader: Node, admin: Client) => Promise<void>> = {
+  'is told to transfer': (_, admin) => admin.transfer(),
+  closes: (leader) => leader.close(),
+  'is removed': (_, admin) => admin.remove(1),
+  'becomes a stand-by': (_, admin) => admin.assign(1, 'standby'),
+}
+for (const [title, way] of Object.entries(ways))
+  test(`no transaction fails, or has to run again, when its leader ${title}`, async (t) => {
+    const nodes = await startNodes(t, 3, { limits })
+    const client = clientOf(t, nodes)
+    await client.exec('CREATE TABLE a (n); INSERT INTO a VALUES (0)')
+    let [committed, wanted] = [0, Infinity]
+    const count = async (): Promise<void> => {
+      while (committed < wanted) {
+        await client.transaction(
+          async (tx) => {
+            const [row] = await tx.query<{ n: number }>('SELECT n FROM a')
+            await tx.exec('UPDATE a SET n = ?', [row!.n + 1])
+          },
+          { runsMax: 1 },
+        )
+        committed++
+      }
+    }
+    const change = async (): Promise<void> => {
+      await until(() => committed >= 10)
+      await way(nodes[0]!, clientOf(t, nodes))
+      wanted = committed + 10
+    }
+    await Promise.all([change(), count(), count(), count(), count()])
+    t.not((await client.leader()).id, 1n)
+    t.deepEqual([...(await client.query('SELECT n FROM a'))], [{ n: committed }])
+  })
+
+test('the only voter lets a transaction end before it closes', async (t) => {
+  const [node] = (await startNodes(t, 1, { limits })) as [Node]
+  const created = clientOf(t, [node]).transaction(
+    async (tx) => {
+      void node.close()
+      for (const table of 'abc') await tx.exec(`CREATE TABLE ${table} (n)`)
+    },
+    { runsMax: 1 },
+  )
+  await t.notThrowsAsync(created)
+})
+
+for (const drainMsMax of [0, 20])
+  test(`a transaction that does not end within ${drainMsMax} ms is rolled back, and the leader leaves`, async (t) => {
+    const nodes = await startNodes(t, 3, { limits: { ...limits, drainMsMax } })
+    const client = clientOf(t, nodes)
+    const created = client.transaction(
+      async (tx) => {
+        await tx.exec('CREATE TABLE a (n)')
+        await clientOf(t, nodes).transfer()
+      },
+      { runsMax: 1 },
+    )
+    t.like(await t.throwsAsync<DqliteError>(created), { outcome: 'none' })
+    t.is((await client.query('SELECT name FROM sqlite_schema')).length, 0)
+  })
