@@ -15,6 +15,7 @@ extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" void dqlite_roll_back(sqlite3* db);
 extern "C" int dqlite_forget_old_schema(sqlite3* db);
 extern "C" int dqlite_is_expired(sqlite3_stmt* statement);
+extern "C" void dqlite_expire(sqlite3_stmt* statement);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, void (*run)(void*), void* argument);
 extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
@@ -44,6 +45,8 @@ Statement::Statement(std::shared_ptr<Connection> connection, sqlite3_stmt* handl
                                                              (kind & (kTransaction | kAttach | kPragma)) == 0);
   read_only_ = sqlite3_stmt_readonly(handle) != 0 && !may_come_to_write;
   parameter_count_ = sqlite3_bind_parameter_count(handle);
+  // A PRAGMA may have its answer compiled in. SQLite compiles it again for each run but the first, however late that comes.
+  if ((kind & kPragma) != 0 && ReadsCommitted()) dqlite_expire(handle);
 }
 
 Statement::~Statement() { Finalize(); }

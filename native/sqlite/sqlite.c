@@ -83,6 +83,7 @@ int dqlite_forget_old_schema(sqlite3* db) {
 
 // Its next run begins by compiling it again: that has failed the last time, or it is a PRAGMA.
 int dqlite_is_expired(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->expired; }
+void dqlite_expire(sqlite3_stmt* statement) { ((Vdbe*)statement)->expired = 1; }
 
 int dqlite_has_savepoint(sqlite3* db) { return db->pSavepoint != 0; }
 

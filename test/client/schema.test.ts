@@ -42,3 +42,10 @@ test('PRAGMA and EXPLAIN tell of the indexes that there are now', async (t) => {
   const [plan] = await db.query('EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = 1')
   t.is(plan!.detail, 'SCAN t')
 })
+
+test('so does a PRAGMA that was prepared before, at its first run', async (t) => {
+  const { db, other } = await twoClients(t)
+  await using columns = await db.prepare('PRAGMA index_info(i)')
+  await other.exec(createIndex)
+  t.is((await columns.query()).length, 1)
+})
