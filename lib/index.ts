@@ -4,7 +4,8 @@
  *
  * @module dqlite
  */
-export { App, type AppDatabaseOptions, type AppEvents, type AppOptions, type MemberChange } from './app/app.js'
+export { App, type AppEvents, type MemberChange } from './app/app.js'
+export type { AppDatabaseOptions, AppOptions } from './app/app-options.js'
 export type { NodeOptions } from './node/node-options.js'
 export { Node, type NodeStatus } from './node/node.js'
 export type {

@@ -6,66 +6,33 @@
  *   close ─► databases closed ─► role and leadership handed over ─► node stopped
  */
 import { EventEmitter } from 'node:events'
-import os from 'node:os'
 import path from 'node:path'
 import type { Duplex } from 'node:stream'
 import { callOptionNames, type CallOptions } from '../client/call-options.js'
 import { Client, type ClientOptions, type SlowCall } from '../client/client.js'
 import { Deadline, Latch } from '../client/deadline.js'
 import { isAmong, SearchLine } from '../client/discovery.js'
-import { wasOnlyMember } from '../codec/app-files.js'
 import { DqliteError, ifAnswered } from '../errors.js'
-import { checkLogger, Log } from '../logger.js'
+import { Log } from '../logger.js'
 import { withAbsolutePaths } from '../network/credentials.js'
-import { parseAddress, refuseWildcard } from '../network/dial.js'
-import type { NodeOptions } from '../node/node-options.js'
+import { refuseWildcard } from '../network/dial.js'
 import { Node } from '../node/node.js'
 import type { NodeEvent } from '../node/raft-driver.js'
-import { appLimits, isUint64, nodeLimitNames, refuseUnknown, type AppLimits } from '../options.js'
+import { refuseUnknown, type AppLimits } from '../options.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { recover } from '../storage/offline.js'
+import {
+  checkOptions,
+  databaseOptionNames,
+  defaultAddress,
+  nodeOptions,
+  type AppDatabaseOptions,
+  type AppOptions,
+} from './app-options.js'
 import * as files from './identity.js'
 import { Membership, probeTimeoutMs } from './membership.js'
 import { leaveOnSignals } from './signals.js'
-
-type FromNode =
-  | 'bind'
-  | 'networkLatencyNs'
-  | 'failureDomain'
-  | 'snapshotStrategy'
-  | 'readConsistency'
-  | 'autoRecovery'
-  | 'functions'
-  | 'extensions'
-
-/** An unknown name, or a value that cannot be, is refused with BAD_OPTION. Ranges are in docs/options.md. */
-export interface AppOptions
-  extends Partial<AppLimits>, Pick<NodeOptions, FromNode | 'limits' | 'dial' | 'tls' | 'logger'> {
-  /** Everything this member keeps; made if it is missing. A directory of go-dqlite's app will do. */
-  readonly dir: string
-  /**
-   * What the others and all clients call this member, `host:port`; the host may be a name. Default: the one it had, or
-   * port 9000 of the first network interface. Another one than before is told to the cluster.
-   */
-  readonly address?: string
-  /** Some members of the cluster to join. None at its first start: this member founds one. Later they only help to find it. */
-  readonly cluster?: readonly string[]
-  /** What is preferred in roles is the lighter member. Default 0. */
-  readonly weight?: bigint | number
-  /**
-   * The `failureDomain` in which the leader should be; the same for all members. A leader elsewhere hands over to a member there
-   * that has been well for `offlineAfterMs`. Default: none, leadership stays where it is.
-   */
-  readonly leaderDomain?: bigint | number
-  /** On these the app closes, and the process ends as it would have. Default SIGTERM; an empty list: none. */
-  readonly signals?: readonly NodeJS.Signals[]
-}
-
-/** What `connect` takes, without what the app knows: where the cluster is, and how to reach it. */
-export type AppDatabaseOptions = Omit<
-  ClientOptions,
-  'addresses' | 'database' | 'dial' | 'tls' | 'logger' | 'onSlow' | 'slowMs'
->
+import { checkHasLeft, checkHasNoCluster, checkIsNobodys, checkWasNotAlone, checkWasNoVoter } from './start-checks.js'
 
 /** Somebody came, went, or changed role or address. */
 export interface MemberChange {
@@ -96,48 +63,6 @@ export interface AppEvents {
   failure: [error: DqliteError]
 }
 
-/** Every option there is; the compiler says when one is missing. */
-const optionNames: Readonly<Record<keyof AppOptions, true>> = {
-  dir: true,
-  address: true,
-  cluster: true,
-  bind: true,
-  dial: true,
-  tls: true,
-  voters: true,
-  standbys: true,
-  failureDomain: true,
-  weight: true,
-  leaderDomain: true,
-  rolesAdjustmentMs: true,
-  offlineAfterMs: true,
-  handoverMs: true,
-  slowMs: true,
-  signals: true,
-  networkLatencyNs: true,
-  snapshotStrategy: true,
-  readConsistency: true,
-  autoRecovery: true,
-  functions: true,
-  extensions: true,
-  limits: true,
-  logger: true,
-}
-const databaseOptionNames: Readonly<Record<keyof AppDatabaseOptions, true>> = {
-  integers: true,
-  dates: true,
-  retryBusy: true,
-  readFrom: true,
-  staleMsMax: true,
-  timeoutMs: true,
-  probeTimeoutMs: true,
-  sessionsMax: true,
-  waitersMax: true,
-  transactionRunsMax: true,
-  messageBytesMax: true,
-}
-
-const defaultPort = 9000
 /** One question about membership; the loop asks again. */
 const adminTimeoutMs = 10_000
 /** Longer transactions of this program lose their leader when it closes. */
@@ -236,7 +161,7 @@ export class App extends EventEmitter<AppEvents> {
    * and this member, which is not the only one, still answers at its old one.
    */
   static async open(options: AppOptions): Promise<App> {
-    const limits = check(options)
+    const limits = checkOptions(options)
     // Files are named anew all the time, and the application may change its working directory.
     const dir = path.resolve(options.dir)
     if (options.tls !== undefined) options = { ...options, tls: withAbsolutePaths(options.tls) }
@@ -567,151 +492,6 @@ async function ownCalls(ended: Promise<unknown>): Promise<void> {
   const own = new Deadline({ timeoutMs: ownCallsMs, what: 'ending calls' })
   await own.race(ended).catch(() => undefined)
   own.dispose()
-}
-
-// -------------------------------------------------------------------------------------------------------- options
-
-function check(options: AppOptions): AppLimits {
-  refuseUnknown('an app', options, optionNames)
-  if (options.limits !== undefined) refuseUnknown('limits', options.limits, nodeLimitNames)
-  const { dir, address, cluster, signals, weight, leaderDomain } = options
-  const bad = (text: string): DqliteError => new DqliteError('BAD_OPTION', text)
-  if (typeof dir !== 'string' || dir === '')
-    throw bad(`option dir is ${JSON.stringify(dir) ?? 'missing'}; it must name a directory`)
-  if (address !== undefined) checkAddress('address', address, options)
-  if (cluster !== undefined && !Array.isArray(cluster))
-    throw bad('option cluster must be a list of addresses, host:port')
-  for (const each of cluster ?? []) checkAddress('cluster', each, options)
-  if (signals !== undefined && !(Array.isArray(signals) && signals.every((each) => each in os.constants.signals)))
-    throw bad('option signals must be a list of names of signals, as SIGTERM')
-  const unseen = (['SIGKILL', 'SIGSTOP'] as const).find((each) => signals?.includes(each))
-  if (unseen !== undefined) throw bad(`option signals has ${unseen}, which no program is told of`)
-  checkLogger(options.logger)
-  for (const [name, value] of Object.entries({ weight, leaderDomain }))
-    if (value !== undefined && !isUint64(value))
-      throw bad(`option ${name} is ${String(value)}; it must be a whole number from 0 to 2^64 - 1`)
-  return appLimits(options)
-}
-
-/** Own dials have their own grammar. */
-function checkAddress(name: string, address: unknown, { dial }: AppOptions): void {
-  if (typeof address !== 'string' || address === '')
-    throw new DqliteError('BAD_OPTION', `option ${name} is ${String(address)}; it must be host:port`)
-  if (dial !== undefined) return
-  const parsed = parseAddress(address)
-  if (parsed.kind === 'tcp' && parsed.port === 0)
-    throw new DqliteError('BAD_OPTION', `option ${name} is ${address}; others need its port to reach it`)
-}
-
-function nodeOptions(options: AppOptions): Omit<NodeOptions, 'id' | 'address' | 'dir'> {
-  const { bind, dial, networkLatencyNs, failureDomain, weight, snapshotStrategy, readConsistency } = options
-  const { autoRecovery, functions, extensions, limits, tls, logger } = options
-  return {
-    ...(bind !== undefined && { bind }),
-    ...(dial !== undefined && { dial }),
-    ...(tls !== undefined && { tls }),
-    ...(networkLatencyNs !== undefined && { networkLatencyNs }),
-    ...(failureDomain !== undefined && { failureDomain }),
-    ...(weight !== undefined && { weight }),
-    ...(snapshotStrategy !== undefined && { snapshotStrategy }),
-    ...(readConsistency !== undefined && { readConsistency }),
-    ...(autoRecovery !== undefined && { autoRecovery }),
-    ...(functions !== undefined && { functions }),
-    ...(extensions !== undefined && { extensions }),
-    ...(limits !== undefined && { limits }),
-    ...(logger !== undefined && { logger }),
-  }
-}
-
-/** As go-dqlite: the first address of the first interface that others can reach (client-protocol §12.1). */
-function defaultAddress(): string {
-  for (const addresses of Object.values(os.networkInterfaces())) {
-    const found = addresses?.find((each) => !each.internal)
-    if (found === undefined) continue
-    return found.family === 'IPv6' ? `[${found.address}]:${defaultPort}` : `${found.address}:${defaultPort}`
-  }
-  throw new DqliteError('BAD_OPTION', 'option address is missing, and there is no network interface to take one from')
-}
-
-/** Where no file tells its id, the one that we have made up must not take a member's directory over, as that of a C node. */
-function checkIsNobodys(dir: string, node: Node, { id, address }: files.Identity): void {
-  const { servers } = node.status
-  const owner = servers.find((each) => each.address === address)
-  // Nobody but itself: it is new, or a founder whose first start was interrupted.
-  if (owner?.id === id || servers.every((each) => each.id === id)) return
-  if (owner === undefined)
-    throw new DqliteError(
-      'BAD_OPTION',
-      `${dir} is the directory of a member, but has no info.yaml that says of which, and none is known as ${address} ` +
-        `(${servers.map((each) => `${each.id} is ${each.address}`).join(', ')}): write one with the lines "ID: …", "Address: …" ` +
-        'and "Role: 0", or join as a new member in an empty directory',
-    )
-  throw new DqliteError(
-    'BAD_OPTION',
-    `${dir} is the directory of member ${owner.id}, but has no info.yaml that says so: write one with the lines ` +
-      `"ID: ${owner.id}", "Address: ${address}" and "Role: 0"`,
-  )
-}
-
-/**
- * A copy of a directory under another address looks like a member that has moved: it would have the original removed, and vote
- * beside it under the same id. One that is out of reach, or of C dqlite, which does not tell its id, is not noticed.
- */
-async function checkHasLeft(
-  dir: string,
-  was: files.Identity,
-  seen: readonly Server[],
-  { address, dial, tls }: AppOptions & { readonly address: string },
-): Promise<void> {
-  if (wasOnlyMember(was.id, seen)) return // it has nobody to mislead
-  await using client = new Client({
-    addresses: [address], // the old one may be of another grammar: then it does not answer
-    ...(dial !== undefined && { dial }),
-    ...(tls !== undefined && { tls }),
-  })
-  const call = { address: was.address, timeoutMs: probeTimeoutMs }
-  if ((await ifAnswered(client.metrics(call)))?.id !== String(was.id)) return
-  // The founder of any cluster has this id.
-  if (was.id === files.founderId) {
-    const members = (await ifAnswered(client.members(call))) ?? []
-    if (!members.some(({ id }) => id !== was.id && seen.some((each) => each.id === id))) return
-  }
-  throw new DqliteError(
-    'DIRECTORY_LOCKED',
-    `member ${was.id} still runs at ${was.address}: ${dir} is its directory, or a copy that would take its place. To move it, ` +
-      'stop it first; another member, or another cluster, begins with an empty directory',
-  )
-}
-
-function checkWasNotAlone(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
-  if (!wasOnlyMember(id, seen)) return
-  throw new DqliteError(
-    'DATA_CORRUPT',
-    `${dir} has no log, but its ${files.clusterFile} names it as the only member of a cluster that has run: its data is not here. ` +
-      `Bring its files back; or delete ${files.infoFile} and ${files.clusterFile} to found a new cluster, and restore a backup`,
-  )
-}
-
-/** A first start, also one of go-dqlite, lists members with id 0 (client-protocol §12.2): other ids a cluster has told. */
-function checkHasNoCluster(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
-  const others = seen.filter((each) => each.id !== 0n && each.id !== id)
-  if (others.length === 0) return
-  throw new DqliteError(
-    'DATA_CORRUPT',
-    `${dir} has no log, but its ${files.clusterFile} names other members (${others.map((each) => each.address).join(', ')}): ` +
-      `a start would found a second cluster. Bring its files back; or remove member ${id} from the cluster, empty the directory, and open ` +
-      `it with the option cluster. If that cluster is gone for good, delete ${files.clusterFile} to found a new one`,
-  )
-}
-
-/** No unfinished join looks so: a member becomes a voter when it has stored the log. */
-function checkWasNoVoter(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
-  if (!seen.some((each) => each.id === id && each.role === 'voter')) return
-  throw new DqliteError(
-    'DATA_CORRUPT',
-    `${dir} has neither log nor vote, but its ${files.clusterFile} names it as a voter: the others count on what it has forgotten. ` +
-      `Bring its files back; or remove member ${id} from the cluster, empty the directory, and open it with the option cluster`,
-  )
 }
 
 /** The cluster has another address for this member, and nobody but it votes. */

@@ -1,8 +1,7 @@
 /**
  * Before a leader leaves because it was asked to: transactions that are open may end, and no new ones begin. A BEGIN that is
  * refused every client takes to the next leader by itself; half a transaction only its program can. A text of several
- * statements counts as one, and so does an answer of several parts.
- * Knows who is in one, and since when; neither SQL nor Raft.
+ * statements counts as one, and so does an answer of several parts. Knows who is in one, and since when; neither SQL nor Raft.
  *
  * Single statements go on meanwhile: a handover fails none of them, and an open transaction may be waiting for one.
  */

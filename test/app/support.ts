@@ -3,7 +3,8 @@ import type { ExecutionContext } from 'ava'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-import { App, type AppOptions } from '../../lib/app/app.js'
+import type { AppOptions } from '../../lib/app/app-options.js'
+import { App } from '../../lib/app/app.js'
 import { freePorts } from '../../lib/cli/node-process.js'
 
 export const until = async (condition: () => boolean | Promise<boolean>, what: string): Promise<void> => {

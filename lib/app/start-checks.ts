@@ -1,0 +1,93 @@
+/**
+ * Starts that would do harm: in another member's directory, in a copy, or in one that has lost what others count on. Each check
+ * throws the sentence that says what to do. Knows what the files of identity.ts have told; neither reads nor changes any.
+ */
+import { Client } from '../client/client.js'
+import { wasOnlyMember } from '../codec/app-files.js'
+import { DqliteError, ifAnswered } from '../errors.js'
+import type { Node } from '../node/node.js'
+import type { Server } from '../raft/types.js'
+import type { AppOptions } from './app-options.js'
+import * as files from './identity.js'
+import { probeTimeoutMs } from './membership.js'
+
+/** Where no file tells its id, the one that we have made up must not take a member's directory over, as that of a C node. */
+export function checkIsNobodys(dir: string, node: Node, { id, address }: files.Identity): void {
+  const { servers } = node.status
+  const owner = servers.find((each) => each.address === address)
+  // Nobody but itself: it is new, or a founder whose first start was interrupted.
+  if (owner?.id === id || servers.every((each) => each.id === id)) return
+  if (owner === undefined)
+    throw new DqliteError(
+      'BAD_OPTION',
+      `${dir} is the directory of a member, but has no info.yaml that says of which, and none is known as ${address} ` +
+        `(${servers.map((each) => `${each.id} is ${each.address}`).join(', ')}): write one with the lines "ID: …", "Address: …" ` +
+        'and "Role: 0", or join as a new member in an empty directory',
+    )
+  throw new DqliteError(
+    'BAD_OPTION',
+    `${dir} is the directory of member ${owner.id}, but has no info.yaml that says so: write one with the lines ` +
+      `"ID: ${owner.id}", "Address: ${address}" and "Role: 0"`,
+  )
+}
+
+/**
+ * A copy of a directory under another address looks like a member that has moved: it would have the original removed, and vote
+ * beside it under the same id. One that is out of reach, or of C dqlite, which does not tell its id, is not noticed.
+ */
+export async function checkHasLeft(
+  dir: string,
+  was: files.Identity,
+  seen: readonly Server[],
+  { address, dial, tls }: AppOptions & { readonly address: string },
+): Promise<void> {
+  if (wasOnlyMember(was.id, seen)) return // it has nobody to mislead
+  await using client = new Client({
+    addresses: [address], // the old one may be of another grammar: then it does not answer
+    ...(dial !== undefined && { dial }),
+    ...(tls !== undefined && { tls }),
+  })
+  const call = { address: was.address, timeoutMs: probeTimeoutMs }
+  if ((await ifAnswered(client.metrics(call)))?.id !== String(was.id)) return
+  // The founder of any cluster has this id.
+  if (was.id === files.founderId) {
+    const members = (await ifAnswered(client.members(call))) ?? []
+    if (!members.some(({ id }) => id !== was.id && seen.some((each) => each.id === id))) return
+  }
+  throw new DqliteError(
+    'DIRECTORY_LOCKED',
+    `member ${was.id} still runs at ${was.address}: ${dir} is its directory, or a copy that would take its place. To move it, ` +
+      'stop it first; another member, or another cluster, begins with an empty directory',
+  )
+}
+
+export function checkWasNotAlone(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
+  if (!wasOnlyMember(id, seen)) return
+  throw new DqliteError(
+    'DATA_CORRUPT',
+    `${dir} has no log, but its ${files.clusterFile} names it as the only member of a cluster that has run: its data is not here. ` +
+      `Bring its files back; or delete ${files.infoFile} and ${files.clusterFile} to found a new cluster, and restore a backup`,
+  )
+}
+
+/** A first start, also one of go-dqlite, lists members with id 0 (client-protocol §12.2): other ids a cluster has told. */
+export function checkHasNoCluster(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
+  const others = seen.filter((each) => each.id !== 0n && each.id !== id)
+  if (others.length === 0) return
+  throw new DqliteError(
+    'DATA_CORRUPT',
+    `${dir} has no log, but its ${files.clusterFile} names other members (${others.map((each) => each.address).join(', ')}): ` +
+      `a start would found a second cluster. Bring its files back; or remove member ${id} from the cluster, empty the directory, and open ` +
+      `it with the option cluster. If that cluster is gone for good, delete ${files.clusterFile} to found a new one`,
+  )
+}
+
+/** No unfinished join looks so: a member becomes a voter when it has stored the log. */
+export function checkWasNoVoter(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
+  if (!seen.some((each) => each.id === id && each.role === 'voter')) return
+  throw new DqliteError(
+    'DATA_CORRUPT',
+    `${dir} has neither log nor vote, but its ${files.clusterFile} names it as a voter: the others count on what it has forgotten. ` +
+      `Bring its files back; or remove member ${id} from the cluster, empty the directory, and open it with the option cluster`,
+  )
+}
