@@ -30,6 +30,8 @@ export const voteSilenceFileName = 'vote-silence'
 export const memberMarkName = (id: ServerId): string => `dqlite-member-${id}`
 /** Empty as well: whom a recovery has left out. */
 export const leftOutName = (id: ServerId): string => `dqlite-left-out-${id}`
+/** Empty, and there while a recovery changes who is left out. */
+export const recoveringFileName = `${temporaryPrefix}recovering`
 /** Longer names are not read (disk-format §1). */
 const fileNameBytesMax = 127
 

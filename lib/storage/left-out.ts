@@ -3,12 +3,16 @@
  * leader would overwrite what has been written since: Raft follows any leader of a later term, known or not (dissertation §4.1). So
  * each is the name of an empty file of ours, which the copies of the directory have too, until its id is that of a member again.
  * C dqlite does not heed it. Does not know how anybody is kept out.
+ *
+ * These files and the entry of the recovery cannot be written in one step. So `tmp-recovering` is there from before the first until
+ * after the last, and who finds it lets in the members that the log names: the old ones or the new ones.
  */
 import path from 'node:path'
-import { leftOutName } from '../codec/data-directory.js'
+import { leftOutName, recoveringFileName } from '../codec/data-directory.js'
 import type { ServerId } from '../raft/types.js'
 import { type Disk, diskFailed, tidy } from './disk.js'
 import type { Log } from './found-log.js'
+import type { Repair } from './repair.js'
 
 type Members = readonly { readonly id: ServerId }[]
 
@@ -26,11 +30,21 @@ export async function leaveOut(
   const ids = new Set(configurations.slice(-2).flatMap(({ servers }) => servers.map(({ id }) => id)))
   for (const id of [...kept.map((member) => member.id), ...leftOut]) ids.delete(id)
   try {
+    await (await disk.open(path.join(dir, recoveringFileName), 'create')).close()
+    await disk.syncDirectory(dir)
     for (const id of ids) await (await disk.open(path.join(dir, leftOutName(id)), 'create')).close()
     if (ids.size > 0) await disk.syncDirectory(dir)
   } catch (cause) {
     throw diskFailed(`note in ${dir} who is left out`, cause)
   }
+}
+
+/** Notes the last steps of a recovery, finished or not, after which the log names `members`. Who stays left out. */
+export function endLeavingOut(repair: Repair, leftOut: readonly ServerId[], members: Members): ServerId[] {
+  const isMember = (id: ServerId): boolean => members.some((member) => member.id === id)
+  repair.unlink(leftOut.filter(isMember).map(leftOutName))
+  repair.unlink([recoveringFileName])
+  return leftOut.filter((id) => !isMember(id))
 }
 
 export class LeftOut {

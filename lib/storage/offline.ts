@@ -32,11 +32,12 @@ import { type Disk, NodeDisk, blockBytes, diskFailed, writeNew } from './disk.js
 import { type Log, highestTerm, lastOf, newestConfiguration } from './found-log.js'
 import { DiskMetadataStore } from './metadata-store.js'
 import { whyStrangers } from './kinship.js'
-import { leaveOut } from './left-out.js'
+import { endLeavingOut, leaveOut } from './left-out.js'
 import { unmark } from './member-mark.js'
 import { giveBack, refuseOtherWriter, takeLock } from './open.js'
 import { type Findings, readDirectory } from './recovery.js'
 import { endRefetch } from './refetch.js'
+import { Repair } from './repair.js'
 
 /** For `lastEntry` and `recover`. */
 export interface OfflineOptions {
@@ -182,6 +183,9 @@ export async function recover(
     })
     // The configuration that was written makes this log the whole truth.
     if (findings.forgotten !== undefined) await endRefetch(disk, dir)
+    const rest = new Repair({ disk, dir, onWarning })
+    endLeavingOut(rest, findings.leftOut, members)
+    await rest.run()
     return { index, term: recoveryTerm }
   } finally {
     if (written) await lock.release()

@@ -13,15 +13,17 @@ import {
   catchUpFileName,
   decodeCatchUp,
   metadataFileName,
+  recoveringFileName,
 } from '../codec/data-directory.js'
 import { messageOf } from '../errors.js'
 import type { EntryId, ServerId } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { corrupt, refused, rejoin } from './advice.js'
 import { type Disk, diskFailed } from './disk.js'
-import { type FoundLog, LogReader, checkFirstEntry } from './found-log.js'
+import { type FoundLog, LogReader, checkFirstEntry, newestConfiguration } from './found-log.js'
 import { checkMetadata, readMetadata } from './found-metadata.js'
 import { blameNewer, chooseSnapshot, pairSnapshots, setAsideNewer } from './found-snapshots.js'
+import { endLeavingOut } from './left-out.js'
 import { listingOf, readListed } from './listing.js'
 import { Repair } from './repair.js'
 
@@ -67,7 +69,8 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
   const found = await readMetadata(reading, listing)
   // Before the temporary files, which say that they are unfinished.
   repair.unlink(pairs.unfinished)
-  repair.unlink([...listing.temporary, ...pairs.empty, ...found.short])
+  const temporary = listing.temporary.filter((name) => name !== recoveringFileName)
+  repair.unlink([...temporary, ...pairs.empty, ...found.short])
   repair.setAside([...found.damaged.keys()].map(metadataFileName))
   if (found.metadata.version > 0) repair.settle(found.metadata)
 
@@ -81,6 +84,12 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
   setAsideNewer(reading, choice, log)
   checkFirstEntry(dir, log)
   if (options.lostMetadata !== 'accept') checkMetadata(dir, found, log)
+  let leftOut = idsAmong(names, 'leftOut')
+  if (names.includes(recoveringFileName)) {
+    // A log that is being fetched again may name the members from before an earlier recovery.
+    const configuration = forgotten === undefined ? newestConfiguration(log) : undefined
+    leftOut = endLeavingOut(repair, leftOut, configuration?.servers ?? [])
+  }
   return {
     ...log,
     metadata: found.metadata,
@@ -88,7 +97,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
     olderSnapshots: choice.older,
     forgotten,
     marked: idsAmong(names, 'memberMark'),
-    leftOut: idsAmong(names, 'leftOut'),
+    leftOut,
     repair: () => repair.run(),
   }
 }

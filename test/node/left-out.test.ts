@@ -1,12 +1,14 @@
 /** Mistakes around a recovery: members that it took for lost come back, or it is done on each survivor. */
 import test, { type ExecutionContext } from 'ava'
 import { readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { constants } from 'node:os'
 import path from 'node:path'
 import { connect } from '../../lib/client/client.js'
 import { configurationByteLength } from '../../lib/raft/configuration.js'
 import type { Entry, EntryId, Server } from '../../lib/raft/types.js'
 import { Node } from '../../lib/node/node.js'
 import { limitsOf } from '../../lib/simulator/window.js'
+import { NodeDisk, systemError } from '../../lib/storage/disk.js'
 import { recover, type RecoveredServer } from '../../lib/storage/offline.js'
 import { freeAddresses, temporaryRoot } from '../app/support.js'
 import { barrier } from '../raft/support.js'
@@ -234,4 +236,21 @@ test('who is named by a second recovery is admitted', async (t) => {
     [2n, 3n].map((id) => again.isLeftOut(id)),
     [false, true],
   )
+})
+
+test('a member whose recovery found no room for its entry goes on with the others when they come back', async (t) => {
+  const { old, before, start, addressOf, dirOf } = await oldCluster(t)
+  await before.close()
+  await Promise.all(old.map((node) => node.close()))
+  const disk = new NodeDisk()
+  const open = disk.open.bind(disk)
+  disk.open = (file, mode) =>
+    /tmp-\d+-\d+$/.test(file) ? Promise.reject(systemError(constants.errno.ENOSPC, 'open', file)) : open(file, mode)
+  const alone = [{ id: 1, address: addressOf(1), role: 'voter' }] as const
+  await t.throwsAsync(recover(dirOf(1), alone, { disk }), { code: 'DISK_FAILED' })
+
+  const [first] = await Promise.all([1, 2].map(start))
+  t.false(first!.isLeftOut(2n))
+  await using client = await connect({ addresses: [1, 2].map(addressOf), database: 'db' })
+  await client.exec('INSERT INTO t VALUES (1)')
 })
