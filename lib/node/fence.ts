@@ -1,7 +1,7 @@
 /**
  * When a member that a recovery has left out counts as added again. A log that is fetched again, or cut back, passes configurations
- * from before the recovery, which name such members too: only one behind an entry of the present epoch is later, or that of a
- * further recovery. Does not know how they are noted, nor how they are kept out.
+ * from before the recovery, which name such members too: only one behind an entry of the present epoch is later. Our own further
+ * recovery lets its members in itself. Does not know how they are noted, nor how they are kept out.
  */
 import { epochOf, type ServerId } from '../raft/types.js'
 import type { OpenedDirectory } from '../storage/open.js'
@@ -16,7 +16,11 @@ export class Fence {
   constructor({ leftOut, restored }: OpenedDirectory, driver: RaftDriver) {
     this.#leftOut = leftOut
     this.#driver = driver
-    if (endsWithRecovery(restored) && !driver.status.isCatchingUp) leftOut.admit(driver.configuration().servers)
+    // A further recovery by C dqlite, which begins no epoch, and leaves who was left out as it is.
+    const { entries, snapshot, term } = restored
+    const led = entries.findLast((entry) => entry.term > 1) ?? snapshot?.last
+    if (endsWithRecovery(restored) && epochOf(led?.term ?? 1) === epochOf(term))
+      leftOut.admit(driver.configuration().servers)
   }
 
   /** Why nobody may listen to that one; undefined: it is not left out. */

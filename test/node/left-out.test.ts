@@ -10,6 +10,7 @@ import { Node } from '../../lib/node/node.js'
 import { limitsOf } from '../../lib/simulator/window.js'
 import { NodeDisk, systemError } from '../../lib/storage/disk.js'
 import { recover, type RecoveredServer } from '../../lib/storage/offline.js'
+import { openDataDirectory } from '../../lib/storage/open.js'
 import { freeAddresses, temporaryRoot } from '../app/support.js'
 import { barrier } from '../raft/support.js'
 import { FakeMember } from '../support/fake-member.js'
@@ -204,12 +205,21 @@ async function ledByHand(t: ExecutionContext) {
   await append(old, 1, { index: 0, term: 0 }, [configurationOf(1, 1, servers), barrier(2, 1)])
   await old.close()
   await recover(dir, servers.slice(0, 2))
-  return { node: await start(), start, append, servers }
+  return { node: await start(), start, append, servers, dir }
 }
 
 test('a member that starts again after its recovery was cut off its log still keeps out who was left out', async (t) => {
   const { node, start, append } = await ledByHand(t)
   await append(node, node.status.term + 1, { index: 2, term: 1 }, [barrier(3, 1)])
+  await node.close()
+  const again = await start()
+  t.is(again.status.servers.length, 3)
+  t.true(again.isLeftOut(3n))
+})
+
+test('a configuration of the founder at the end of a log that was cut is not taken for a further recovery', async (t) => {
+  const { node, start, append, servers } = await ledByHand(t)
+  await append(node, node.status.term + 1, { index: 2, term: 1 }, [configurationOf(3, 1, servers)])
   await node.close()
   const again = await start()
   t.is(again.status.servers.length, 3)
@@ -236,6 +246,18 @@ test('who is named by a second recovery is admitted', async (t) => {
     [2n, 3n].map((id) => again.isLeftOut(id)),
     [false, true],
   )
+})
+
+test('who is named by a later recovery of C dqlite, which only appends its entry, is admitted', async (t) => {
+  const { node, start, append, servers, dir } = await ledByHand(t)
+  const term = node.status.term + 1
+  const entries = [configurationOf(3, 1, servers.slice(0, 2)), barrier(4, term)]
+  await append(node, term, { index: 2, term: 1 }, entries)
+  await node.close()
+  const directory = await openDataDirectory({ dir, autoRecovery: false, logCacheBytesMax: 0 })
+  await directory.log.append([configurationOf(5, 1, servers)])
+  await directory.close()
+  t.false((await start()).isLeftOut(3n))
 })
 
 test('a member whose recovery found no room for its entry goes on with the others when they come back', async (t) => {
