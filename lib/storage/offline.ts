@@ -19,6 +19,7 @@ import { roles } from '../codec/client-protocol.js'
 import { DqliteError } from '../errors.js'
 import {
   epochOf,
+  termMax,
   termsPerEpoch,
   type EntryId,
   type Role,
@@ -167,10 +168,11 @@ export async function recover(
         )
       onWarning(`${objection}; it is recovered all the same`)
     }
+    const term = nextEpoch(dir, findings)
     written = true
     await findings.repair()
     // The term before the entry: half a recovery is none, and may be repeated.
-    await saveMetadata(disk, dir, findings)
+    await saveMetadata(disk, dir, findings, term)
     // All members start with copies of it, and not each of them replaces a mark.
     await unmark(disk, dir, findings.marked).catch((cause: unknown) => {
       throw diskFailed(`remove the member's mark in ${dir}`, cause)
@@ -264,11 +266,17 @@ async function mustBeData(disk: Disk, dir: string): Promise<readonly string[]> {
 /**
  * The first term of a new epoch, in which nobody has voted or led: a single voter leads at its start without an
  * election, in the term that it finds (raft-wire §6.3), and may not write entries into one in which somebody else did.
- * Also the end of a lost vote.
  */
-async function saveMetadata(disk: Disk, dir: string, findings: Findings): Promise<void> {
-  const { metadata, metadataSlots } = findings
-  const term = (epochOf(Math.max(metadata.term, highestTerm(findings))) + 1) * termsPerEpoch
+function nextEpoch(dir: string, findings: Findings): Term {
+  const highest = Math.max(findings.metadata.term, highestTerm(findings))
+  const term = (epochOf(highest) + 1) * termsPerEpoch
+  if (term > termMax)
+    throw new DqliteError('DATA_CORRUPT', `${dir} has term ${highest}, too high for a recovery: restore a backup`)
+  return term
+}
+
+/** Also the end of a lost vote. */
+async function saveMetadata(disk: Disk, dir: string, { metadata, metadataSlots }: Findings, term: Term): Promise<void> {
   const store = new DiskMetadataStore({ disk, dir, current: metadata, slots: metadataSlots })
   try {
     await store.save({ term, votedFor: undefined })

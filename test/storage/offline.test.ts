@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { decodeMetadata, encodeMetadata } from '../../lib/codec/data-directory.js'
+import { termMax } from '../../lib/raft/types.js'
 import { lastEntry, readSurvivor, recover, type RecoveredServer } from '../../lib/storage/offline.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { commandEntry, described, entriesBetween } from '../support/entries.js'
@@ -131,6 +132,11 @@ test('without term and vote a recovery begins the epoch after that of the entrie
   disk.poke(file('metadata1'), undefined)
   await recover(dir, [one], { disk })
   t.is(decodeMetadata(disk.peek(file('metadata1'))!).term, 2_000_000)
+})
+
+test('a recovery does not write a term that a start would refuse', async (t) => {
+  const { disk } = await written({ last: 3, stop: 'kill', term: termMax - 1000 })
+  await refuses(t, disk, recover(dir, [one], { disk }), { code: 'DATA_CORRUPT', message: /too high/ })
 })
 
 test('a recovery replaces lost terms and votes by a term in which nobody has voted', async (t) => {
