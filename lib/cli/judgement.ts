@@ -195,8 +195,17 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
       leaders[0]!,
     )
     const useless = unheard.length + lost.length + behind.length
-    if (missing.length + unable.length + deaf.length + useless === 0)
-      return judged('healthy', `${address} leads and all ${count}. Nothing to do.`)
+    if (missing.length + unable.length + deaf.length + useless === 0) {
+      const standbys = view.filter(({ role }) => role === 'standby')
+      const away = standbys.filter(
+        (one) => answering(one) === undefined || knownTo(leaders[0]!, one)?.isHeard === false,
+      )
+      const todo =
+        away.length === 0
+          ? 'Nothing to do.'
+          : `Standbys that do not answer, here or to the leader, could not replace a voter now: ${names(away)}. Start them, or read their warnings.`
+      return judged('healthy', `${address} leads and all ${count}. ${todo}`)
+    }
     const lacking = [
       ...(missing.length > 0 ? [`missing: ${names(missing)}`] : []),
       ...(full.length > 0 ? [`with a full disk: ${names(serversOf(full))}`] : []),
@@ -271,6 +280,8 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
 }
 
 const serversOf = (voters: readonly Voter[]): Server[] => voters.map(({ server }) => server)
+const knownTo = (leader: Answer, server: Server): FollowerMetrics | undefined =>
+  leader.figures?.followers.find(({ id }) => id === String(server.id))
 
 /**
  * Of voters that name the leader and have a good disk, those that could not stand in for one that fails. Only the leader knows
@@ -280,8 +291,7 @@ function noHelp(
   voters: readonly Voter[],
   leader: Answer,
 ): Record<'unheard' | 'lost' | 'behind', Voter[]> & { isProbed: boolean } {
-  const known = ({ server }: Voter): FollowerMetrics | undefined =>
-    leader.figures?.followers.find(({ id }) => id === String(server.id))
+  const known = ({ server }: Voter): FollowerMetrics | undefined => knownTo(leader, server)
   const unheard = voters.filter((voter) => known(voter)?.isHeard === false)
   const heard = voters.filter((voter) => !unheard.includes(voter))
   const lost = heard.filter(({ figures }) => figures?.isCatchingUp === true)
@@ -321,7 +331,7 @@ function whyNobodyWins(here: readonly Voter[], missing: readonly Server[], major
       `${names(serversOf(lacking))} lost entries, and votes only for a member that has them. ` +
       (missing.length > 0
         ? `Start ${names(missing)} on the directory that it had. `
-        : `If no one is elected soon, nobody here has them: dqlite doctor DIR on each machine says what its files hold. `)
+        : `If no one is elected soon, nobody here can show that it has them: dqlite doctor DIR on each machine says what its files hold. `)
     )
   const newest = whole.reduce((best, one) => (isAsNew(best.figures, one.figures) ? best : one))
   const { lastIndex, lastTerm } = newest.figures

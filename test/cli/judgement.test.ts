@@ -296,3 +296,14 @@ test('terms, last entries and disks are those of each member; of C members and a
     t.like(member, { term: undefined, lastEntry: undefined, disk: undefined }, member.address)
   t.regex(remarks.join(), /^h1:1 has a slow disk/)
 })
+
+test('a standby that could not replace a voter is named, though the voters are healthy', (t) => {
+  const four = serversOf('voter', 'voter', 'standby', 'voter')
+  const judged = (leader: Partial<Figures>, standby?: '-') =>
+    judgeSurvey(withFigures(answers(four, [1, 1, standby, 1]), [leader, {}, {}, {}]))
+  t.regex(judged(third({})).advice, /Nothing to do/)
+  for (const { verdict, advice } of [judged(third({ isHeard: false })), judged(third({}), '-')]) {
+    t.is(verdict, 'healthy')
+    t.regex(advice, /could not replace a voter now: 3 \(h3:1\)\./)
+  }
+})
