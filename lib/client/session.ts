@@ -119,6 +119,8 @@ export class Session {
   /** The server has applied its log up to here. */
   #reachedIndex = 0
   #failure: DqliteError | undefined
+  /** That is the failure: what it has said before is still read. */
+  #hasServerEnded = false
   #hasSettings = false
   #isMute = false
   /** Called once, when the session can no longer be used. */
@@ -140,8 +142,9 @@ export class Session {
     })
     const onEnd = (): void => {
       // After our own end too: an error costs its stack.
-      if (this.isUsable && !this.#isMute)
-        this.close(new DqliteError('CONNECTION_LOST', `${address} closed the connection`))
+      if (!this.isUsable || this.#isMute) return
+      this.#hasServerEnded = true
+      this.close(new DqliteError('CONNECTION_LOST', `${address} closed the connection`))
     }
     socket.on('end', onEnd)
     socket.on('close', onEnd)
@@ -540,7 +543,7 @@ export class Session {
 
   #receive(): Promise<RawMessage> {
     return new Promise((resolve, reject) => {
-      const message = this.#failure ? undefined : this.#take()
+      const message = this.#failure && !this.#hasServerEnded ? undefined : this.#take()
       if (message) {
         resolve(message)
       } else if (this.#failure) {

@@ -382,3 +382,24 @@ test('a column may have any name', async (t) => {
   ])
   t.is(Object.getPrototypeOf(row), Object.prototype)
 })
+
+test('rows that have arrived are read, though the server has closed the connection behind them', async (t) => {
+  for (const isWhole of [true, false]) {
+    let closed: Promise<unknown> | undefined
+    const server = await fakeServer(t, (request, { socket }) => {
+      if (!isQuery(request.type)) return undefined
+      closed = once(socket, 'close')
+      socket.end(Buffer.concat([1, 2, 3].map((n) => rowsMessage(['n'], [[n]], { done: isWhole && n === 3 }))))
+      return 'answered'
+    })
+    const read: unknown[] = []
+    const reading = (async () => {
+      for await (const { n } of clientOf(t, [server]).stream('SELECT n FROM t')) {
+        read.push(n)
+        await closed
+      }
+    })()
+    await (isWhole ? reading : t.throwsAsync(reading, { code: 'CONNECTION_LOST' }))
+    t.deepEqual(read, [1, 2, 3])
+  }
+})
