@@ -253,8 +253,7 @@ export class Connection {
   /** Leaves a transaction without content, for the client to end. */
   async #restoreForeignKeys(tx: Transaction): Promise<void> {
     this.#isWithoutForeignKeys = false
-    await onlyIfInOrder(tx.exec('PRAGMA foreign_keys = ON'))
-    await onlyIfInOrder(tx.control('BEGIN'))
+    await onlyIfInOrder(tx.control('PRAGMA foreign_keys = ON; BEGIN'))
   }
 }
 

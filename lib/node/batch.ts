@@ -26,6 +26,7 @@ const sliceMs = 4
 type Stage = 'begin' | 'statements' | 'commit' | 'rollback' | 'over'
 
 export class Batch implements Responder {
+  readonly isRepeatable = true
   readonly #client: Client
   readonly #handle: DatabaseHandle
   readonly #statements: readonly BatchStatement[]

@@ -11,6 +11,7 @@ import type { Connection, Prepared, RowsBuffer, Statement, StepOutcome } from '.
 import { DqliteError, errorKinds } from '../errors.js'
 import { Lifecycle, type Moves } from '../lifecycle.js'
 import { AnswerGate } from './answer-gate.js'
+import type { Work } from './drain.js'
 import type { Lane } from './executor.js'
 import { hasStatementAfter, isLongStatement } from './sql-bytes.js'
 import { StatementTable } from './statement-table.js'
@@ -21,6 +22,8 @@ export interface Responder {
   readonly sendsMessages?: true
   /** The open transaction is not for this request to end. */
   readonly keepsTransaction?: boolean
+  /** However far it has come, its client can take all of it to the next leader. */
+  readonly isRepeatable?: true
   /** The whole answer, or its last message. */
   answer(message: Uint8Array): void
   failure(code: number, text: string): void
@@ -158,7 +161,7 @@ export class DatabaseHandle {
   // The running request. Fields rather than closures: one request at a time, thousands per second.
   #kind: Kind = 'exec'
   #responder: Responder | undefined
-  #barrier: Promise<unknown> | undefined
+  #barrier: Promise<void> | undefined
   #statement: Statement | undefined
   /** How `#statement` is given back: it belongs to the client, to the cache, or to this request only. */
   #ownership: 'client' | 'cached' | 'transient' = 'client'
@@ -289,7 +292,7 @@ export class DatabaseHandle {
     this.#awaitBarrier(barrier, this.#start)
   }
 
-  #awaitBarrier(barrier: Promise<unknown>, step: () => void): void {
+  #awaitBarrier(barrier: Promise<void>, step: () => void): void {
     this.#life.move('barrier')
     this.#barrier = barrier
     barrier.then(() => {
@@ -595,7 +598,8 @@ export class DatabaseHandle {
   /** False: the leader is about to leave, and the statement would begin what no client can take to the next one. It waits. */
   #passDrain(statement: Statement): boolean {
     const hasMore = this.#kind === 'execSql' && hasStatementAfter(this.#sql, this.#offset)
-    const over = statement.isTransaction || hasMore ? this.#holdDrain() : undefined
+    if (!statement.isTransaction && !hasMore) return true
+    const over = this.#holdDrain(statement.isTransaction ? 'transaction' : 'request')
     if (over === undefined) return true
     this.#refreshTransaction() // an open transaction may need the turn
     this.#awaitBarrier(over, () => {
@@ -605,9 +609,9 @@ export class DatabaseHandle {
   }
 
   /** As `Drain.begin`. */
-  #holdDrain(): Promise<unknown> | undefined {
-    if (this.#holdsDrain || this.isAtFollower) return undefined
-    const over = this.lane.drain.begin(this)
+  #holdDrain(work: Work): Promise<void> | undefined {
+    if (this.#holdsDrain || this.isAtFollower || this.#responder?.isRepeatable === true) return undefined
+    const over = this.lane.drain.begin(this, work)
     this.#holdsDrain = over === undefined
     return over
   }
@@ -766,7 +770,8 @@ export class DatabaseHandle {
   #sendPart(message: Uint8Array): boolean {
     this.#batchSent = true
     // Who has no rows yet can ask the next leader. A write does not wait: it would keep the turn.
-    const over = this.#statement!.isReadOnly ? this.#holdDrain() : undefined
+    const refused = this.#holdDrain('request')
+    const over = this.#statement!.isReadOnly ? refused : undefined
     if (over === undefined && this.#gate.mayLeave()) return this.#passPart(message)
     this.#heldMessage = message
     this.#life.move('holdingPart')

@@ -1,35 +1,42 @@
 /**
- * Before a leader leaves because it was asked to: transactions that are open may end, and no new ones begin. A BEGIN that is
- * refused every client takes to the next leader by itself; half a transaction only its program can. A text of several
- * statements counts as one, and so does an answer of several parts. Knows who is in one, and since when; neither SQL nor Raft.
+ * Before a leader leaves because it was asked to, what is half done may end. What has not begun every client takes to the next
+ * leader by itself; half a transaction only its program can. Knows who is in the middle of something, and since when; neither SQL
+ * nor Raft.
  *
- * Single statements go on meanwhile: a handover fails none of them, and an open transaction may be waiting for one.
+ *   1. what is open ends        new transactions wait; requests go on, for an open transaction may be waiting for one
+ *   2. these requests end       new ones wait, too
+ *   3. the leader leaves        if that fails, all go on
  */
+
+/** `request`: one of several statements, or with an answer of several parts. Others are never half done, and do not ask. */
+export type Work = 'transaction' | 'request'
+
 export class Drain {
   readonly #drainMsMax: number
   /** Until when each is waited for. Counted from its own beginning, so that one that has been open for an hour delays nobody. */
-  readonly #open = new Map<object, number>()
-  #awaited: { readonly owner: object; readonly goOn: () => void } | undefined
+  readonly #open = new Map<object, { readonly untilMs: number; onEnd?: () => void }>()
+  #admitsRequests = false
   /** Both are set from the start of a drain until all who wanted to leave have done so, or failed to. Neither rejects. */
   #drained: Promise<void> | undefined
-  #over: Promise<unknown> | undefined
+  #over: Promise<void> | undefined
 
   constructor(drainMsMax: number) {
     this.#drainMsMax = drainMsMax
   }
 
-  /** `undefined`: the transaction begins, and `end` follows. Else ask again when the promise is resolved. */
-  begin(owner: object): Promise<unknown> | undefined {
-    if (this.#over === undefined) this.#open.set(owner, performance.now() + this.#drainMsMax)
-    return this.#over
+  /** `undefined`: it begins, and `end` follows. Else ask again when the promise is resolved. */
+  begin(owner: object, work: Work): Promise<void> | undefined {
+    const over = work === 'request' && this.#admitsRequests ? undefined : this.#over
+    if (over === undefined) this.#open.set(owner, { untilMs: performance.now() + this.#drainMsMax })
+    return over
   }
 
   end(owner: object): void {
+    this.#open.get(owner)?.onEnd?.()
     this.#open.delete(owner)
-    if (this.#awaited?.owner === owner) this.#awaited.goOn()
   }
 
-  /** Calls `leave` when no transaction is waited for any more: after `drainMsMax` at most, at once if there is none. */
+  /** Calls `leave` when nothing is waited for any more: at once if nothing is open, after twice `drainMsMax` at most. */
   before(leave: () => Promise<void>): Promise<void> {
     if (this.#drainMsMax === 0) return leave()
     if (this.#open.size > 0) this.#drained ??= this.#drain()
@@ -42,16 +49,25 @@ export class Drain {
   }
 
   async #drain(): Promise<void> {
-    for (const [owner, untilMs] of this.#open) {
-      const leftMs = untilMs - performance.now()
-      if (leftMs <= 0) continue
-      let timer: NodeJS.Timeout | undefined
-      await new Promise<void>((goOn) => {
-        this.#awaited = { owner, goOn }
-        timer = setTimeout(goOn, leftMs)
+    this.#admitsRequests = true
+    await this.#whenEnded()
+    this.#admitsRequests = false
+    await this.#whenEnded()
+  }
+
+  /** What is open now. */
+  #whenEnded(): Promise<unknown> {
+    const nowMs = performance.now()
+    const ends = [...this.#open.values()]
+      .filter(({ untilMs }) => untilMs > nowMs)
+      .map(async (open) => {
+        let timer: NodeJS.Timeout | undefined
+        await new Promise<void>((resolve) => {
+          open.onEnd = resolve
+          timer = setTimeout(resolve, open.untilMs - nowMs)
+        })
+        clearTimeout(timer)
       })
-      clearTimeout(timer)
-    }
-    this.#awaited = undefined
+    return Promise.all(ends)
   }
 }

@@ -329,15 +329,26 @@ export class Handlers {
 
   #change(client: Client, change: ConfigurationChange): void {
     if (this.#refuseMembership(client)) return
-    const propose = (): Promise<void> => this.#replicator.change(change)
-    const takesOurVote = change.type !== 'add' && change.id === this.#replicator.id
-    this.#answerEmpty(client, takesOurVote ? this.#executor.drain.before(propose) : propose())
+    const replicator = this.#replicator
+    const propose = (): Promise<void> => replicator.change(change)
+    const takesVote = change.type === 'remove' || (change.type === 'assign' && change.role !== 'voter')
+    const leaves = takesVote && change.id === replicator.id && !replicator.isPromoting
+    this.#answerEmpty(client, leaves ? this.#afterDrain(undefined, propose) : propose())
   }
 
   #transfer(client: Client, to: ServerId | undefined): void {
     if (this.#refuseMembership(client)) return
     const transfer = (): Promise<void> => this.#replicator.transfer(to)
-    this.#answerEmpty(client, this.#executor.drain.before(transfer))
+    this.#answerEmpty(client, this.#afterDrain(to, transfer))
+  }
+
+  /** Nobody is kept waiting for what Raft is going to refuse. `heir` undefined: any other voter. */
+  #afterDrain(heir: ServerId | undefined, leave: () => Promise<void>): Promise<void> {
+    const { servers } = this.#replicator.configuration()
+    const hasHeir = servers.some(
+      ({ id, role }) => role === 'voter' && id !== this.#replicator.id && id === (heir ?? id),
+    )
+    return hasHeir ? this.#executor.drain.before(leave) : leave()
   }
 
   #answerEmpty(client: Client, done: Promise<void>): void {

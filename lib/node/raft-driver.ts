@@ -398,6 +398,10 @@ export class RaftDriver implements Replicator {
     return this.#raft.configuration
   }
 
+  get isPromoting(): boolean {
+    return this.#raft.isPromoting
+  }
+
   get leadsC(): boolean {
     return this.#raft.leadsC
   }

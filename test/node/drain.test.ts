@@ -30,7 +30,7 @@ function leave(drain: Drain) {
 test('every open transaction is waited for, in whichever order they end', async (t) => {
   const drain = new Drain(limits.drainMsMax)
   const [one, two, three] = [{}, {}, {}]
-  for (const owner of [one, two, three]) t.is(drain.begin(owner), undefined)
+  for (const owner of [one, two, three]) t.is(drain.begin(owner, 'transaction'), undefined)
   const leaving = leave(drain)
   for (const owner of [two, one, three]) {
     t.false(leaving.hasBegun)
@@ -40,9 +40,24 @@ test('every open transaction is waited for, in whichever order they end', async 
   t.true(leaving.hasBegun)
 })
 
+test('requests go on until what was open has ended; then those are waited for, and no more', async (t) => {
+  const drain = new Drain(limits.drainMsMax)
+  const [first, second] = [{}, {}]
+  t.is(drain.begin(first, 'transaction'), undefined)
+  const leaving = leave(drain)
+  t.is(drain.begin(second, 'request'), undefined)
+  drain.end(first)
+  await turn()
+  t.not(drain.begin(first, 'request'), undefined)
+  t.false(leaving.hasBegun)
+  drain.end(second)
+  await turn()
+  t.true(leaving.hasBegun)
+})
+
 test('one that has had its time is not waited for again', async (t) => {
   const drain = new Drain(20)
-  t.is(drain.begin({}), undefined)
+  t.is(drain.begin({}, 'transaction'), undefined)
   const overMs = performance.now() + 20
   await until(() => performance.now() > overMs)
   const leaving = leave(drain)
@@ -55,9 +70,9 @@ test('nothing begins until the last of those who want to leave has failed', asyn
     const drain = new Drain(limits.drainMsMax)
     const both = [leave(drain), leave(drain)]
     await both[order]!.fail()
-    t.not(drain.begin({}), undefined)
+    t.not(drain.begin({}, 'transaction'), undefined)
     await both[1 - order]!.fail()
-    t.is(drain.begin({}), undefined)
+    t.is(drain.begin({}, 'transaction'), undefined)
   }
 })
 
@@ -76,7 +91,7 @@ async function start(t: ExecutionContext) {
   return { executor, replicator, one, two, three, whenRequests }
 }
 
-for (const sql of ['BEGIN', 'BEGIN IMMEDIATE', 'SAVEPOINT s', 'DELETE FROM a; DELETE FROM a'])
+for (const sql of ['BEGIN', 'BEGIN IMMEDIATE', 'SAVEPOINT s', 'BEGIN; DELETE FROM a; COMMIT'])
   test(`${sql} waits without the turn while single statements go on, and runs if the leader stays`, async (t) => {
     const { executor, one, two, three, whenRequests } = await start(t)
     await one.exec('BEGIN')
@@ -129,6 +144,19 @@ test('a client that has gone is not waited for', async (t) => {
   await t.notThrowsAsync(until(() => leaving.hasBegun))
 })
 
+test('what is going to be refused has no drain before it', async (t) => {
+  const { executor, replicator, two } = await start(t)
+  executor.drain.before = () => Promise.resolve() // what comes here does not reach the replicator
+  await two.ask({ type: 'transfer', id: 0n })
+  await two.ask({ type: 'remove', id: 1n })
+  replicator.servers = [...replicator.servers, { id: 2n, address: 'there', role: 'voter' }]
+  for (const id of [1n, 9n]) await two.ask({ type: 'transfer', id })
+  await two.ask({ type: 'assign', id: 1n, role: 'voter' })
+  replicator.isPromoting = true
+  await two.ask({ type: 'remove', id: 1n })
+  t.is(replicator.changes.length, 6)
+})
+
 const ways: Record<string, (leader: Node, admin: Client) => Promise<void>> = {
   'is told to transfer': (_, admin) => admin.transfer(),
   closes: (leader) => leader.close(),
@@ -162,6 +190,22 @@ for (const [title, way] of Object.entries(ways))
     t.not((await client.leader()).id, 1n)
     t.deepEqual([...(await client.query('SELECT n FROM a'))], [{ n: committed }])
   })
+
+test('a transaction that awaits many rows, a text or a batch outside itself still ends', async (t) => {
+  const nodes = await startNodes(t, 3, { limits })
+  const other = clientOf(t, nodes, { database: 'other' })
+  const created = clientOf(t, nodes).transaction(
+    async (tx) => {
+      void nodes[0]!.close()
+      await other.exec('CREATE TABLE b (n); INSERT INTO b VALUES (zeroblob(5000))')
+      await other.batch(['INSERT INTO b SELECT n FROM b'])
+      await other.query('SELECT n FROM b')
+      await tx.exec('CREATE TABLE a (n)')
+    },
+    { runsMax: 1 },
+  )
+  await t.notThrowsAsync(created)
+})
 
 test('the only voter lets a transaction end before it closes', async (t) => {
   const [node] = (await startNodes(t, 1, { limits })) as [Node]

@@ -313,8 +313,11 @@ test('writers wait during a handover, and go on each time that it fails', async 
 test('a leader that is to leave waits for rows that have begun, and begins no others unless it stays', async (t) => {
   for (const fate of ['stays', 'is interrupted', 'leaves'] as const) {
     const { executor, replicator, one, two } = await start(t, { rowsBatchBytes: 4096, drainMsMax: 60_000 })
-    t.is(send(one, numbers, 'querySql').parts, 1)
+    await exec(two, 'BEGIN')
     const left = executor.drain.before(async () => (fate === 'leaves' ? replicator.loseLeadership() : undefined))
+    t.is(send(one, numbers, 'querySql').parts, 1)
+    await exec(two, 'COMMIT')
+    await turn()
     const late = send(two, numbers, 'querySql')
     if (fate === 'is interrupted') t.true(two.interrupt())
     await turn()
