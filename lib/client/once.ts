@@ -11,10 +11,17 @@
 import { createHash } from 'node:crypto'
 import { encodeParameters, type RowOptions } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
-import { batchStatements, type BatchOptions, type BatchResult, type BatchStatement } from './batch-call.js'
+import {
+  batchStatements,
+  type BatchItem,
+  type BatchOptions,
+  type BatchResult,
+  type BatchStatement,
+} from './batch-call.js'
 import type { CallOptions } from './call-options.js'
 import { execResult, type ExecResult, type Parameters } from './session-commands.js'
 import { Deadline, outcomeUnknown } from './deadline.js'
+import { writesRows } from './sql-text.js'
 import type { Transaction } from './transaction.js'
 
 /** How long a key is kept, by the clocks of the clients. */
@@ -35,6 +42,8 @@ const createKeys = [
 const expireKeys = `DELETE FROM ${keysTable} WHERE key IN (SELECT key FROM ${keysTable} WHERE at < ? ORDER BY at LIMIT ${expiredMax})`
 const insertKey = `INSERT INTO ${keysTable} (key, at, write, value) VALUES (?, ?, ?, ?)`
 const startWrite = `INSERT INTO ${keysTable} (key, at, write) VALUES (?, ?, ?)`
+/** What is no INSERT, UPDATE or DELETE repeats the changes of the last one, which would be that of the key. */
+const changeNothing = `DELETE FROM ${keysTable} WHERE 0`
 const storeResult = `UPDATE ${keysTable} SET changes = changes(), last_rowid = last_insert_rowid() WHERE key = ?`
 const findResult = `SELECT write, changes, last_rowid FROM ${keysTable} WHERE key = ?`
 const findValue = `SELECT write, value FROM ${keysTable} WHERE key = ?`
@@ -59,17 +68,18 @@ function checkSameWrite(key: string, found: string, wanted: string): void {
     )
 }
 
-/** The statements of one keyed write, for one batch; the result is that of the third. */
-function keyedWrite(key: string, sql: string, parameters: Parameters): [string, Parameters][] {
+/** The statements of one keyed write, for one batch; the result is that of the last but one. */
+function keyedWrite(key: string, sql: string, parameters: Parameters): BatchItem[] {
   const now = Date.now()
   return [
     [expireKeys, [now - keepMs]],
     [startWrite, [key, now, nameOfWrite(sql, parameters)]],
+    ...(writesRows(sql) ? [] : [changeNothing]),
     [sql, parameters],
     [storeResult, [key]],
   ]
 }
-const keyedWriteIndex = 2
+const keyedWriteIndex = -2
 
 const noKeysTable = new RegExp(String.raw`no such table: (?:main\.)?${keysTable}\b`)
 const isKeysMissing = (error: unknown): boolean => error instanceof DqliteError && noKeysTable.test(error.message)
@@ -109,16 +119,15 @@ export async function execOnce(
 ): Promise<ExecResult> {
   // As without a key, none may yield rows: a query would not say its changes.
   const statements = batchStatements(keyedWrite(key, sql, parameters), {}).map((one) => ({ ...one, isQuery: false }))
-  const values = statements[keyedWriteIndex]!.parameters // a copy: the caller may change its own from here on
+  const values = statements.at(keyedWriteIndex)!.parameters // a copy: the caller may change its own from here on
   const whole = new Deadline({ timeoutMs, what: 'the statement' })
   const left = (): CallOptions => ({ timeoutMs: Math.max(1, whole.remainingMs), signal })
   try {
     for (let tries = 1; ; tries++) {
       try {
         // Its key makes it harmless to repeat.
-        const { lastInsertRowid, changes } = (await batch(statements, { ...left(), idempotent: true }))[
-          keyedWriteIndex
-        ]!
+        const results = await batch(statements, { ...left(), idempotent: true })
+        const { lastInsertRowid, changes } = results.at(keyedWriteIndex)!
         return { lastInsertRowid, changes }
       } catch (error) {
         if (tries === keyTriesMax) throw error

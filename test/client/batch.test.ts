@@ -394,6 +394,16 @@ test('a repeated write with a key does not count what triggers have changed, as 
     })
 })
 
+test('a write with a key that changes no rows does not count the row of its key', async (t) => {
+  const db = await open(t)
+  for (const [sql, changes] of [
+    ['CREATE TABLE a (n)', 0],
+    ['CREATE TABLE b (n); CREATE INDEX i ON b (n)', 0],
+    ['CREATE TABLE c (n); INSERT INTO c VALUES (1), (2)', 2],
+  ] as const)
+    for (let tries = 0; tries < 2; tries++) t.like(await db.exec(sql, [], { key: sql }), { changes }, sql)
+})
+
 test('a key that names another write is refused, and the write is not done', async (t) => {
   const db = await open(t)
   const insert = 'INSERT INTO k (v) VALUES (?)'
