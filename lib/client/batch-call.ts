@@ -9,7 +9,7 @@ import { checkedFlag, refuseUnknown } from '../options.js'
 import { checkCount, checkText, copyOf, type CallOptions } from './call-options.js'
 import { shaper, type Row, type RowList } from './row-shape.js'
 import { execResult, type ExecResult, type Parameters } from './session-commands.js'
-import type { Deadline } from './deadline.js'
+import { Deadline } from './deadline.js'
 import type { Session } from './session.js'
 import { firstWord, transactionWordIn, yieldsRows } from './sql-text.js'
 import type { Transaction } from './transaction.js'
@@ -108,27 +108,33 @@ export async function batchOn<R>(
   })
 }
 
-/** One after the other in a transaction that is open. */
+/** One after the other in a transaction that is open; `timeoutMs` is for all together. */
 export async function batchIn<R>(
   tx: Transaction,
   statements: readonly BatchStatement[],
-  options: BatchOptions,
+  options: BatchOptions & { readonly timeoutMs: number },
 ): Promise<BatchResult<R>[]> {
   const { signal, timeoutMs, rowMode, integers, dates } = options
   const results: BatchResult<R>[] = []
-  for (const { sql, parameters, isQuery } of statements) {
-    const call = { signal, timeoutMs }
-    if (isQuery) {
-      const rows = await tx.query<R>(sql, parameters, {
-        ...call,
-        rowMode,
-        ...(integers && { integers }),
-        ...(dates && { dates }),
-      })
-      results.push({ ...noChanges, rows })
-    } else results.push({ ...(await tx.exec(sql, parameters, call)), rows: listOf<R>(noRows, rowMode) })
+  const whole = new Deadline({ timeoutMs, what: 'the batch' })
+  try {
+    for (const { sql, parameters, isQuery } of statements) {
+      whole.check()
+      const call = { signal, timeoutMs: Math.max(1, whole.remainingMs) }
+      if (isQuery) {
+        const rows = await tx.query<R>(sql, parameters, {
+          ...call,
+          rowMode,
+          ...(integers && { integers }),
+          ...(dates && { dates }),
+        })
+        results.push({ ...noChanges, rows })
+      } else results.push({ ...(await tx.exec(sql, parameters, call)), rows: listOf<R>(noRows, rowMode) })
+    }
+    return results
+  } finally {
+    whole.dispose()
   }
-  return results
 }
 
 const noChanges = { changes: 0, lastInsertRowid: 0 } as const

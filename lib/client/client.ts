@@ -304,15 +304,18 @@ export class Client extends Calls {
       timeoutMs: options.timeoutMs,
       signal: options.signal,
     }
+    const startMs = performance.now()
     try {
       return await run({ database: this.executor.database, lease: this.#forSql(lend) }, call, (session, deadline) =>
         batchOn<R>(session, statements, options, rowOptions, deadline),
       )
     } catch (error) {
       if (!(error instanceof DqliteError && error.code === 'PARSE')) throw error
+      const spentMs = performance.now() - startMs
+      const rest = { ...options, timeoutMs: Math.max(1, (options.timeoutMs ?? this.#limits.timeoutMs) - spentMs) }
       const once = (more: { timeoutMs?: number }): Promise<BatchResult<R>[]> =>
-        this.#transaction(lend, (tx) => batchIn<R>(tx, statements, options), { ...limitsOf(options), ...more })
-      return call.isRepeatable ? this.#settled(doubt, options, once) : once({})
+        this.#transaction(lend, (tx) => batchIn<R>(tx, statements, rest), { ...limitsOf(rest), ...more })
+      return call.isRepeatable ? this.#settled(doubt, rest, once) : once({})
     }
   }
 

@@ -349,7 +349,8 @@ export class Transaction extends Calls {
   /** The statements in a transaction of their own within this one. */
   async batch<R = Row>(items: readonly BatchItem[], options: BatchOptions = {}): Promise<BatchResult<R>[]> {
     const statements = batchStatements(items, options)
-    return this.transaction((tx) => batchIn<R>(tx, statements, options))
+    const timeoutMs = options.timeoutMs ?? this.#pinned.options.timeoutMs
+    return this.transaction((tx) => batchIn<R>(tx, statements, { ...options, timeoutMs }))
   }
 
   protected execOnce(): Promise<never> {

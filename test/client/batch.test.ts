@@ -2,6 +2,7 @@
 import net from 'node:net'
 import { once } from 'node:events'
 import { Duplex } from 'node:stream'
+import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { Client, type ClientOptions } from '../../lib/client/client.js'
@@ -255,6 +256,32 @@ test('a server that has not said that it knows batches gets the statements one b
   ])
   const asked = server.log.filter((each) => /Sql|batch/.test(each))
   t.deepEqual(asked, ['execSql BEGIN IMMEDIATE', 'execSql INSERT', 'querySql SELECT ?', 'execSql COMMIT'])
+})
+
+test('statements that are sent one by one have the time limit of their batch together', async (t) => {
+  const server = await fakeServer(t, (_request, _connection, sql) =>
+    sql === 'SLOW' ? sleep(100, undefined) : undefined,
+  )
+  const slow = Array<string>(20).fill('SLOW')
+  const limit = { timeoutMs: 1000 }
+  const [hasty, patient] = [clientOf(t, [server], limit), clientOf(t, [server])]
+  await hasty.connect({ timeoutMs: 30_000 })
+  const calls = [
+    hasty.batch(slow),
+    hasty.batch(slow, { idempotent: true }),
+    hasty.transaction((tx) => tx.batch(slow)),
+    patient.transaction((tx) => tx.batch(slow, limit)),
+  ]
+  for (const error of await Promise.all(calls.map((call) => t.throwsAsync(call)))) t.like(error, { outcome: 'none' })
+  t.is(server.asked('COMMIT'), 0)
+})
+
+test('the search for a leader that knows no batches takes of the time limit, too', async (t) => {
+  const server = await fakeServer(t, ({ type }, _connection, sql) =>
+    type === 'open' || sql === 'SLOW' ? sleep(600, undefined) : undefined,
+  )
+  await t.throwsAsync(clientOf(t, [server]).batch(['SLOW'], { timeoutMs: 1000 }), { instanceOf: DqliteError })
+  t.is(server.asked('COMMIT'), 0)
 })
 
 test('templates send values, never text, and may be parts of each other', async (t) => {
