@@ -313,8 +313,9 @@ export class Client extends Calls {
       if (!(error instanceof DqliteError && error.code === 'PARSE')) throw error
       const spentMs = performance.now() - startMs
       const rest = { ...options, timeoutMs: Math.max(1, (options.timeoutMs ?? this.#limits.timeoutMs) - spentMs) }
+      const lendToBegin: Lend = (begin, act) => lend({ ...begin, retryBusy: call.retryBusy }, act)
       const once = (more: { timeoutMs?: number }): Promise<BatchResult<R>[]> =>
-        this.#transaction(lend, (tx) => batchIn<R>(tx, statements, rest), { ...limitsOf(rest), ...more })
+        this.#transaction(lendToBegin, (tx) => batchIn<R>(tx, statements, rest), { ...limitsOf(rest), ...more })
       return call.isRepeatable ? this.#settled(doubt, rest, once) : once({})
     }
   }

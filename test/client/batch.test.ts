@@ -284,6 +284,18 @@ test('the search for a leader that knows no batches takes of the time limit, too
   t.is(server.asked('COMMIT'), 0)
 })
 
+test('a batch that is sent one by one tries again when the database is busy, unless it is told not to', async (t) => {
+  let begins = 0
+  const server = await fakeServer(t, (_request, connection, sql) =>
+    sql.startsWith('BEGIN') && ++begins <= 3 ? connection.fail(5, 'database is locked') : undefined,
+  )
+  const db = clientOf(t, [server])
+  await t.throwsAsync(db.batch(['INSERT'], { retryBusy: false }), { code: 'BUSY' })
+  await t.throwsAsync(db.exec('INSERT', [], { key: 'k', retryBusy: false }), { code: 'BUSY' })
+  await db.batch(['INSERT'])
+  t.is(begins, 4)
+})
+
 test('templates send values, never text, and may be parts of each other', async (t) => {
   const db = await open(t)
   await db.sql`INSERT INTO k (v) VALUES (${"'); DROP TABLE k; --"})`.exec()
