@@ -81,7 +81,7 @@ function compiled(name: string, ...libraries: string[]): string | undefined {
 }
 
 export const findLightLoad = (): Found<string> =>
-  compiled('light-load') ?? { missing: 'the light client: cc does not compile bench/c/light-load.c' }
+  compiled('light-load') ?? { missing: 'light client: cc does not compile bench/c/light-load.c' }
 
 /** `loadgen --addr LIST --workload W …`; one JSON object on standard output. Undefined: the load is our client's. */
 export function findLoadgen(): string | undefined {

@@ -77,13 +77,17 @@ export function mergeReports(earlier: Report, later: Report): Report {
   const hasSystems = later.groups.some(({ questions }) =>
     questions.some(({ answers }) => Object.keys(answers).some((name) => name in later.systems)),
   )
+  // Who was not asked for is not called missing, and is still without figures.
+  const titles = later.groups.flatMap(({ questions }) => questions.map(({ title }) => title))
+  const measured = hasSystems ? [...Object.keys(later.systems), ...titles] : []
+  const isMeasured = (line: string): boolean => measured.some((name) => name.endsWith(line.split(':')[0]!))
   return {
     ...later,
     machine: earlier.machine,
     conditions: { ...earlier.conditions, measured: inParts },
     tookSeconds: earlier.tookSeconds + later.tookSeconds,
     systems: { ...earlier.systems, ...(hasSystems && later.systems) },
-    missing: earlier.missing.filter((line) => !hasSystems || later.missing.includes(line)),
+    missing: earlier.missing.filter((line) => !isMeasured(line) || later.missing.includes(line)),
     groups: [...groups, ...added],
   }
 }

@@ -139,7 +139,8 @@ test('a later run replaces the answers it has and leaves the others', (t) => {
     ['load', 'scan'],
   )
   t.deepEqual(merged.groups[0]!.questions[0]!.answers, { 'dqlite for Node': rounds(2), etcd: rounds(5) })
-  t.deepEqual(merged.missing, [])
+  t.deepEqual(merged.missing, ['etcd: not here'], 'it was not asked for')
+  t.deepEqual(mergeReports(earlier, { ...later, systems: { ...later.systems, etcd: '' }, missing: [] }).missing, [])
   t.is(merged.tookSeconds, 20)
   // Whoever reads the quotients has to know.
   t.regex(markdown(merged), /in parts, one after the other/)
