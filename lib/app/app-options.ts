@@ -1,4 +1,6 @@
-/** What an App may be told, what is refused by name, and which part of it is its node's. Does not know what is done with it. */
+/**
+ * What an App may be told, what is refused by name, and which part of it is its node's. Does not know what is done with it.
+ */
 import os from 'node:os'
 import type { ClientOptions } from '../client/client.js'
 import { DqliteError } from '../errors.js'
