@@ -139,9 +139,11 @@ test('a text is waited for until its last statement is committed', async (t) => 
 test('a client that has gone is not waited for', async (t) => {
   const { executor, one } = await start(t)
   await one.exec('BEGIN IMMEDIATE')
+  const { lane } = executor.open('test')
   const leaving = leave(executor.drain)
   await one.end()
-  await t.notThrowsAsync(until(() => leaving.hasBegun))
+  await until(() => lane.holder === undefined)
+  t.true(leaving.hasBegun)
 })
 
 test('what is going to be refused has no drain before it', async (t) => {
