@@ -59,6 +59,8 @@ export async function readMetadata(reading: Reading, listing: Listing): Promise<
   for (const slot of damaged.keys()) found.delete(slot)
   let metadata: Metadata = { version: 0, term: 0, votedFor: undefined }
   for (const one of found.values()) if (one.version > metadata.version) metadata = one
+  // Once a recovery has set the damaged one aside, version 1 alone would pass for all that was ever written.
+  if (metadata.version === 1 && damaged.size > 0) metadata = { ...metadata, version: 3 }
   return { metadata, slots: new Set(found.keys()), short, damaged }
 }
 

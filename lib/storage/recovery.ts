@@ -71,8 +71,8 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
   repair.unlink(pairs.unfinished)
   const temporary = listing.temporary.filter((name) => name !== recoveringFileName)
   repair.unlink([...temporary, ...pairs.empty, ...found.short])
-  repair.setAside([...found.damaged.keys()].map(metadataFileName))
   if (found.metadata.version > 0) repair.settle(found.metadata)
+  repair.setAside([...found.damaged.keys()].map(metadataFileName))
 
   const forgotten = names.includes(catchUpFileName) ? await readCatchUp(reading) : undefined
   const choice = await chooseSnapshot(reading, pairs, forgotten)

@@ -2,6 +2,7 @@
 import { hash } from 'node:crypto'
 import path from 'node:path'
 import test from 'ava'
+import { encodeMetadata } from '../../lib/codec/data-directory.js'
 import { configurationBytes } from '../../lib/codec/log-entry.js'
 import { DqliteError } from '../../lib/errors.js'
 import { epochOf, type Server } from '../../lib/raft/types.js'
@@ -113,6 +114,11 @@ const withWholeLog = {
   'nothing but a snapshot': () => killed('a snapshot', 0),
   'no term and vote': async () => without(await killed(), 'metadata1', 'metadata2'),
   'a damaged vote': async () => overwritten(await killed('a snapshot'), /^metadata1/, 16),
+  'a damaged first vote': async () => {
+    const disk = overwritten(await killed(), /^metadata2/, 16)
+    disk.poke(path.join(dir, 'metadata1'), encodeMetadata({ version: 1, term: 3, votedFor: undefined }))
+    return disk
+  },
   'an earlier recovery': async () => {
     const disk = await killed()
     await recover(dir, [servers[0]!, servers[2]!], { disk })
