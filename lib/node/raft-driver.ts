@@ -113,6 +113,7 @@ export class RaftDriver implements Replicator {
   #sender: Sender | undefined
   readonly #time: RaftClock
   #flushDue: NodeJS.Immediate | undefined
+  #isAboutToStop = false
   #stopped = false
   #failure: DqliteError | undefined
   /** The disk has failed, nothing is written any more, and somebody else is being asked to lead. */
@@ -305,6 +306,8 @@ export class RaftDriver implements Replicator {
   // -------------------------------------------------------------------------------------------- from the network
 
   onMessage(from: ServerId, address: string, message: Message): void {
+    // It would stop amid the writes that it takes as the leader. Who asks turns to another one when this one is gone.
+    if (this.#isAboutToStop && message.type === 'timeoutNow') return
     this.#step({ type: 'receive', from, address, message })
   }
 
@@ -379,6 +382,7 @@ export class RaftDriver implements Replicator {
   }
 
   handOver(timeoutMs: number): Promise<void> {
+    this.#isAboutToStop = true
     return this.#succession.beforeStop(timeoutMs)
   }
 

@@ -29,7 +29,7 @@ export function transfer(core: Core, request: number, to: ServerId | undefined):
     }
     leadership.proofIndex = core.log.lastIndex
   }
-  leadership.transfer = { request, to: target, isAsked: false, ticks: 0 }
+  leadership.transfer = { request, to: target, isNamed: to !== undefined, isAsked: false, ticks: 0 }
   leadership.share()
   leadership.isSendDue = true
   refreshLease(core, leadership)
@@ -55,6 +55,16 @@ export function tickTransfer(core: Core, leadership: Leadership): void {
   const { promotion } = leadership
   const promoted = promotion && leadership.others.get(promotion.id)
   if (promotion !== undefined && promoted !== undefined) advancePromotion(core, leadership, promotion, promoted)
+}
+
+/** Nobody listens where the target did: it may have been closing, too. Another one has the rest of the time. */
+export function targetGone(core: Core, id: ServerId): void {
+  const { leadership } = core
+  if (leadership?.transfer?.to !== id || leadership.transfer.isNamed) return
+  const next = furthestVoter(core, leadership, id)
+  if (next?.isReached !== true) return
+  leadership.transfer = { ...leadership.transfer, to: next.id, isAsked: false }
+  leadership.isSendDue = true
 }
 
 /** Asks the target once its log is like ours and all of it is committed. */
@@ -98,11 +108,11 @@ export function succeedItself(core: Core, leadership: Leadership): void {
 }
 
 /** Prefers one that may campaign, then one that is reached, whose disk is good, that has most, that was heard last. */
-function furthestVoter(core: Core, leadership: Leadership): Progress | undefined {
+function furthestVoter(core: Core, leadership: Leadership, except?: ServerId): Progress | undefined {
   let best: Progress | undefined
   for (const { id, role } of core.configuration.servers) {
     const progress = leadership.others.get(id)
-    if (role !== 'voter' || progress === undefined) continue
+    if (role !== 'voter' || progress === undefined || id === except) continue
     if (best === undefined || isBetterHeir(progress, best)) best = progress
   }
   return best

@@ -23,6 +23,8 @@ export interface Promotion {
 interface Transfer {
   readonly request: number
   readonly to: ServerId
+  /** By who asked for it: no other one will do. */
+  readonly isNamed: boolean
   isAsked: boolean
   ticks: number
 }

@@ -36,7 +36,7 @@ import {
 } from './follower.js'
 import { change, promotedGone } from './configuration-change.js'
 import { isShortOfVotes } from './electors.js'
-import { abdicateIfDue, heir, isLeaving, needOfTerm, transfer } from './handover.js'
+import { abdicateIfDue, heir, isLeaving, needOfTerm, targetGone, transfer } from './handover.js'
 import {
   becomeLeader,
   handleAppendEntriesResult,
@@ -145,6 +145,7 @@ export class Raft {
       case 'gone':
         leaderGone(core, event.server)
         promotedGone(core, event.server)
+        targetGone(core, event.server)
         return undefined
       case 'readIndex':
         return readIndex(core, event.id)

@@ -207,3 +207,16 @@ test('the only voter commits what is in its log before it closes, and begins not
 
 test('so it does behind a change of members that is not committed yet', (t) =>
   closeAlone(t, (client) => client.add({ id: 9, address: '127.0.0.1:9', role: 'spare' })))
+
+test('a leader that closes does not get leadership back from a successor that closes, too', async (t) => {
+  const nodes = await startNodes(t, 5, { limits })
+  const [first, ...others] = nodes as [Node, ...Node[]]
+  const leads = ({ status }: Node): boolean => status.state === 'leader'
+  await clientOf(t, nodes).exec('CREATE TABLE a (n)') // for a client it stays a little longer
+  const closed = first.close()
+  await until(() => others.some((each) => leads(each) && each.status.commitIndex === each.status.lastIndex))
+  const second = others.find(leads)!
+  await Promise.all([closed, second.close()])
+  t.not(first.status.state, 'leader')
+  t.true(others.some((each) => each !== second && leads(each)))
+})

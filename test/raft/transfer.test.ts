@@ -355,3 +355,20 @@ test('but not while a write is under way, whose fate would be unknown, nor on a 
   cluster.tick(electionTimeoutTicks)
   t.is(only.term, term + 1)
 })
+
+test('if the target is gone another one is asked, unless it was named or none is reached', (t) => {
+  for (const { to, unreachable, asked } of [
+    { to: undefined, unreachable: [], asked: [[3n, 2, 2, 2]] },
+    { to: 2n, unreachable: [], asked: [] },
+    { to: undefined, unreachable: [3n], asked: [] },
+  ]) {
+    const raft = leader()
+    transfer(raft, to)
+    t.deepEqual(askedOf(raft), [[2n, 2, 2, 2]])
+    for (const id of unreachable) raft.step({ type: 'unreachable', to: id })
+    raft.step({ type: 'gone', server: 9n })
+    t.deepEqual(askedOf(raft), [])
+    raft.step({ type: 'gone', server: 2n })
+    t.deepEqual(askedOf(raft), asked)
+  }
+})
