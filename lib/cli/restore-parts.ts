@@ -87,6 +87,8 @@ function tooBig(error: unknown): never {
 class Transactions implements RowTarget {
   /** Where members allow little, it is by statements that transactions become smaller. With its text one fits the least `requestBytesMax`. */
   readonly statementBytesMax = 32 * 1024
+  /** When all members are restarted in turn, each may lead once. */
+  readonly readsMax = 8
   readonly #client: Client
   readonly #signal: AbortSignal
   #statements: [string, readonly SqlValue[]][] = []

@@ -5,6 +5,7 @@
 import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import type { Calls } from '../client/calls.js'
+import { leaderLost } from '../client/pool.js'
 import { quoted } from '../client/sql-text.js'
 import type { Transaction } from '../client/transaction.js'
 import type { SqlValue } from '../codec/tuple.js'
@@ -177,6 +178,8 @@ export interface RowTarget {
   readonly statementBytesMax: number
   /** Their number. Default: what every server takes. */
   readonly valuesMax?: number
+  /** How often `stream` may begin, where the next leader has the rows, too. Default: once. */
+  readonly readsMax?: number
   exec(sql: string, values: readonly SqlValue[]): Promise<unknown>
   stream(sql: string): AsyncIterable<readonly SqlValue[]>
 }
@@ -197,16 +200,28 @@ export async function copyRows(
     onRow()
   }
   await rows.flush()
-  const arrived = new RowsDigest()
-  for await (const row of target.stream(selectOf({ ...table, name: to }))) {
-    arrived.add(row)
-    onRow()
-  }
-  if (digest.end() !== arrived.end())
+  if (digest.end() !== (await digestAt(target, selectOf({ ...table, name: to }), onRow)))
     throw new DqliteError(
       'DATA_CORRUPT',
       `table ${table.name} did not arrive as it is in the file; nothing was restored`,
     )
+}
+
+/** A large table takes longer to read than a leader waits that hands over. */
+async function digestAt(target: RowTarget, sql: string, onRow: () => void): Promise<string> {
+  for (let reads = 1; ; reads++) {
+    const digest = new RowsDigest()
+    try {
+      for await (const row of target.stream(sql)) {
+        digest.add(row)
+        if (reads === 1) onRow()
+      }
+      return digest.end()
+    } catch (error) {
+      const isLost = error instanceof DqliteError && leaderLost.has(error.code)
+      if (!isLost || reads === (target.readsMax ?? 1)) throw error
+    }
+  }
 }
 
 /** Whether each table of the file has its rows, and no others, in the cluster. */

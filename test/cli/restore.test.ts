@@ -354,7 +354,10 @@ test('a restore says that auto_vacuum is left behind, and how it is set', async 
   t.is((await shell('copy', `${remedy}; PRAGMA auto_vacuum`)).stdout.slice(-14), 'auto_vacuum\n2\n')
 })
 
-type Fate = 'arrives' | 'is kept' | 'is lost' | 'has no answer'
+type Fate = 'arrives' | 'is kept' | 'is lost' | 'has no answer' | 'has half an answer'
+
+/** Two of the four rows of `largeFile`, and a bit. */
+const halfAnswerBytes = 1_000_000
 
 /** Stands before a member, and decides what becomes of a request and its connection. */
 class Gate {
@@ -366,6 +369,7 @@ class Gate {
     this.#server = net.createServer((socket) => {
       const member = net.connect(to, '127.0.0.1')
       let fate: Fate = 'arrives'
+      let answeredBytes = 0
       socket.on('data', (bytes) => {
         if (fate === 'is kept') return // the rest of a large request
         const decision = this.onRequest(bytes)
@@ -380,6 +384,7 @@ class Gate {
       })
       member.on('data', (bytes) => {
         if (fate === 'has no answer') socket.destroy()
+        else if (fate === 'has half an answer' && (answeredBytes += bytes.length) > halfAnswerBytes) socket.end()
         else socket.write(bytes)
       })
       for (const [one, other] of [
@@ -596,6 +601,19 @@ for (const [how, limits, request] of [
     const names = "SELECT name FROM sqlite_master WHERE name NOT GLOB 'sqlite_*'"
     t.deepEqual([...(await other.query(names))], [{ name: 'theirs' }])
   })
+
+test('a restore in parts reads a table anew if its leader is lost amid the rows, but not for ever', async (t) => {
+  const { dir, address, gate } = await startBehindGate(t, small)
+  const file = await largeFile(dir, address)
+  let losses = 1
+  gate.onRequest = (bytes) =>
+    bytes.includes('FROM "dqlite_restore') && losses-- > 0 ? 'has half an answer' : 'arrives'
+  t.is(await failureOf(address, file, 'copy'), '')
+  await using copy = await connect({ addresses: [address], database: 'copy' })
+  t.is((await copy.query('SELECT a FROM t')).length, 4)
+  losses = Infinity
+  t.regex(await failureOf(address, file, 'never'), /nothing was restored/)
+})
 
 test('a restore in parts that cannot drop them says so', async (t) => {
   const { dir, address, gate } = await startBehindGate(t, small)
