@@ -148,6 +148,9 @@ export class Batch implements Responder {
   }
 
   failure(code: number, text: string): void {
+    // A read is told this. Of a batch it would mean that it may be committed.
+    if (code === errorKinds.LEADERSHIP_LOST.wire && this.#stage === 'statements')
+      return this.#refuse(() => this.#client.failure(errorKinds.NOT_LEADER.wire, 'not leader'))
     const which = `statement ${this.#next + 1} of ${this.#statements.length}: `
     switch (this.#stage) {
       case 'begin':

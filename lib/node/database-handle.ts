@@ -1103,7 +1103,8 @@ export class DatabaseHandle {
     if (!this.#life.is('closed')) {
       this.#abandoned = true
       const state = this.#life.state
-      const wasReading = this.#statement?.isReadOnly === true
+      // SQLite calls a COMMIT read-only.
+      const wasReading = this.#statement?.isReadOnly === true && !this.#statement.isTransaction
       const wasHeld = this.#isHeldForLog
       const responder = this.#end()
       const closing = this.close()

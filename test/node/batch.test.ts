@@ -9,6 +9,8 @@ const batch = (...texts: string[]): ClientRequest => ({
   statements: texts.map((sql) => ({ isQuery: sql.startsWith('SELECT'), sql, params: new Uint8Array() })),
 })
 
+const endless = 'SELECT count(*) FROM (WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT n FROM c)'
+
 async function start(t: ExecutionContext): Promise<{ server: TestServer; client: WireClient; other: WireClient }> {
   const server = await startServer()
   t.teardown(() => server.close())
@@ -38,8 +40,6 @@ test('INTERRUPT while it waits for its turn: nothing of it happens', async (t) =
 
 test('INTERRUPT between two statements stops a later one that has no end, also of a text', async (t) => {
   const { server, client } = await start(t)
-  const endless =
-    'SELECT count(*) FROM (WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT n FROM c)'
   const text = `INSERT INTO a VALUES(1); ${endless}`
   server.replicator.auto = false
   for (const request of [
@@ -162,4 +162,29 @@ test('one that is in the log gives all its answers although a handover has close
   t.is(await client.answer(), '1/1')
   t.regex(await client.answer(), /^rows/)
   t.deepEqual(server.internalErrors, [])
+})
+
+test('one that is reading when leadership goes is told that nothing has happened', async (t) => {
+  const { server, client } = await start(t)
+  const { lane } = server.executor.open('test')
+  client.request(batch('INSERT INTO a VALUES(1)', endless))
+  await until(() => lane.holder?.working !== undefined)
+  await server.replicator.loseLeadership()
+  t.is(await client.answer(), '10250 not leader')
+})
+
+test('so is a large one whose COMMIT is still with a worker', async (t) => {
+  const { server, client } = await start(t)
+  for (const handle of server.executor.open('test').lane.handles) {
+    const execSql = handle.execSql.bind(handle)
+    handle.execSql = (responder, sql, ...rest) => {
+      execSql(responder, sql, ...rest)
+      if (Buffer.from(sql).toString() === 'COMMIT') void server.replicator.loseLeadership()
+    }
+  }
+  client.request(batch('INSERT INTO a VALUES(zeroblob(8000000))'))
+  t.is(await client.answer(), '10250 not leader')
+  await until(() => server.engine.find('test')!.connections === 0)
+  server.replicator.becomeLeader()
+  t.is(await (await WireClient.open(server)).value('SELECT count(*) FROM a'), 0)
 })
