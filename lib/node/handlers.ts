@@ -332,7 +332,7 @@ export class Handlers {
     const replicator = this.#replicator
     const propose = (): Promise<void> => replicator.change(change)
     const takesVote = change.type === 'remove' || (change.type === 'assign' && change.role !== 'voter')
-    const leaves = takesVote && change.id === replicator.id && !replicator.isPromoting
+    const leaves = takesVote && change.id === replicator.id && !replicator.awaitsPromotion
     this.#answerEmpty(client, leaves ? this.#afterDrain(undefined, propose) : propose())
   }
 

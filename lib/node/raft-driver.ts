@@ -402,8 +402,8 @@ export class RaftDriver implements Replicator {
     return this.#raft.configuration
   }
 
-  get isPromoting(): boolean {
-    return this.#raft.isPromoting
+  get awaitsPromotion(): boolean {
+    return this.#raft.awaitsPromotion
   }
 
   get leadsC(): boolean {

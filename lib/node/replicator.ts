@@ -42,8 +42,8 @@ export interface Replicator {
   /** The newest configuration in this node's log, committed or not. No servers: never configured. */
   configuration(): Configuration
 
-  /** This node leads, and a member is catching up for its vote: as a rule other changes are refused meanwhile. */
-  readonly isPromoting: boolean
+  /** This node leads, and a member is catching up for its vote: changes about others are refused meanwhile. */
+  readonly awaitsPromotion: boolean
 
   /** This node leads, and a member of C dqlite has taken entries from it. */
   readonly leadsC: boolean

@@ -79,6 +79,12 @@ function isSilent({ options }: Core, { silentTicks }: Promotion): boolean {
   return silentTicks >= Math.max(options.electionTimeoutTicks, options.catchUpRoundTimeoutTicks * silentPartOfRound)
 }
 
+/** Changes are refused for its sake, except the removal of who is promoted. */
+export function awaitsPromotion(core: Core): boolean {
+  const promotion = core.leadership?.promotion
+  return promotion !== undefined && !isSilent(core, promotion)
+}
+
 function assign(core: Core, leadership: Leadership, request: number, id: ServerId, role: Role): void {
   const { lastIndex } = core.log
   const progress = leadership.others.get(id)

@@ -34,7 +34,7 @@ import {
   started,
   tickFollower,
 } from './follower.js'
-import { change, promotedGone } from './configuration-change.js'
+import { awaitsPromotion, change, promotedGone } from './configuration-change.js'
 import { isShortOfVotes } from './electors.js'
 import { abdicateIfDue, heir, isLeaving, needOfTerm, targetGone, transfer } from './handover.js'
 import {
@@ -331,6 +331,10 @@ export class Raft {
   /** Leader: a member is being caught up, and gets its vote by an entry that may be appended at any step. */
   get isPromoting(): boolean {
     return this.#core.leadership?.promotion !== undefined
+  }
+  /** Leader: and other changes are refused meanwhile, as they are not for one that has long been silent. */
+  get awaitsPromotion(): boolean {
+    return awaitsPromotion(this.#core)
   }
   /** A leader whose term has begun in the log: everything committed before it is known (dissertation §6.4). */
   get hasCommittedInTerm(): boolean {

@@ -1,4 +1,6 @@
 /** What is open when a leader is asked to leave may end first; what would begin waits for the next one. */
+import { once } from 'node:events'
+import net from 'node:net'
 import { setImmediate as turn } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import type { Client } from '../../lib/client/client.js'
@@ -154,7 +156,7 @@ test('what is going to be refused has no drain before it', async (t) => {
   replicator.servers = [...replicator.servers, { id: 2n, address: 'there', role: 'voter' }]
   for (const id of [1n, 9n]) await two.ask({ type: 'transfer', id })
   await two.ask({ type: 'assign', id: 1n, role: 'voter' })
-  replicator.isPromoting = true
+  replicator.awaitsPromotion = true
   await two.ask({ type: 'remove', id: 1n })
   t.is(replicator.changes.length, 6)
 })
@@ -192,6 +194,28 @@ for (const [title, way] of Object.entries(ways))
     t.not((await client.leader()).id, 1n)
     t.deepEqual([...(await client.query('SELECT n FROM a'))], [{ n: committed }])
   })
+
+test('a transaction may end, too, when the removal of its leader ends the promotion of a member that says nothing', async (t) => {
+  const nodes = await startNodes(t, 2, { limits: { ...limits, electionTimeoutMs: 5000 } })
+  const silent = net.createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
+  t.teardown(() => silent.close())
+  await once(silent, 'listening')
+  const address = `127.0.0.1:${(silent.address() as net.AddressInfo).port}`
+  const admin = clientOf(t, nodes)
+  await admin.add({ id: 3, address, role: 'spare' }, { force: true })
+  const promoted = t.throwsAsync(admin.assign(3, 'voter'))
+  await once(silent, 'connection')
+  await t.throwsAsync(admin.remove(9), { message: /no member has the id/ }) // changes are not BUSY any more
+  const { removed } = await clientOf(t, nodes).transaction(
+    async (tx) => {
+      const removed = admin.remove(1)
+      for (let n = 0; n < 50; n++) await tx.exec(`CREATE TABLE a${n} (n)`)
+      return { removed }
+    },
+    { runsMax: 1 },
+  )
+  await Promise.all([removed, promoted])
+})
 
 test('a transaction that awaits many rows, a text or a batch outside itself still ends', async (t) => {
   const nodes = await startNodes(t, 3, { limits })
