@@ -511,7 +511,7 @@ export class DatabaseHandle {
     if (!statement.needsWriteTurn) {
       // It looks at the committed view, where what its own text has written must be by then.
       const followsWrite = this.#gate.hasAppended && !this.#inTransaction && !statement.isTransaction
-      return followsWrite ? this.#drainPipeline() : this.#run()
+      return followsWrite ? this.#waitForCommits() : this.#run()
     }
     const { nameClash } = lane
     if (nameClash !== undefined) {
@@ -520,7 +520,7 @@ export class DatabaseHandle {
     }
     switch (lane.acquire(this)) {
       case 'taken':
-        return statement.isVacuum ? this.#drainPipeline() : this.#run()
+        return statement.isVacuum ? this.#waitForCommits() : this.#run()
       case 'queued':
         this.#life.move('queued')
         return false
@@ -543,7 +543,7 @@ export class DatabaseHandle {
   }
 
   readonly #onTurn = (): void => {
-    if (this.#statement!.isVacuum ? this.#drainPipeline() : this.#run()) this.#continueText()
+    if (this.#statement!.isVacuum ? this.#waitForCommits() : this.#run()) this.#continueText()
   }
 
   #continueText(): void {
@@ -581,15 +581,15 @@ export class DatabaseHandle {
   }
 
   /** Waits for what is in flight of this database. VACUUM does, which rewrites every page. */
-  #drainPipeline(): boolean {
+  #waitForCommits(): boolean {
     if (this.lane.database.speculative === 0) return this.#run()
     this.#life.move('room')
-    this.lane.replicator.hold(this.lane.tip, this.#onDrained)
+    this.lane.replicator.hold(this.lane.tip, this.#onCommitted)
     return false
   }
 
   // Released in the middle of the driver's work: the statement waits for a turn of its own.
-  readonly #onDrained = (error: DqliteError | undefined): void => {
+  readonly #onCommitted = (error: DqliteError | undefined): void => {
     if (error === undefined) setImmediate(this.#onRoom)
   }
 
