@@ -227,7 +227,6 @@ std::shared_ptr<Slot> Vfs::Open(const std::string& name) {
   const auto found = by_name_.find(name);
   if (found != by_name_.end()) return found->second;
   auto slot = std::make_shared<Slot>(Slot{name, std::make_shared<Database>(name, options_)});
-  slots_.push_back(slot);
   by_name_.emplace(name, slot);
   return slot;
 }
@@ -248,7 +247,6 @@ bool Vfs::Drop(const std::string& name) {
   const auto found = by_name_.find(name);
   if (found == by_name_.end()) return true;
   if (found->second->connections != 0) return false;
-  std::erase(slots_, found->second);
   by_name_.erase(found);
   return true;
 }

@@ -8,7 +8,6 @@
 #include <string>
 #include <string_view>
 #include <unordered_map>
-#include <vector>
 
 #include "sql_memory.h"
 #include "sqlite3.h"
@@ -34,7 +33,6 @@ class Vfs {
   static bool IsName(std::string_view name);           // may a database have this name?
   std::shared_ptr<Slot> Open(const std::string& name);  // existing or new
   std::shared_ptr<Slot> Find(const std::string& name) const;
-  const std::vector<std::shared_ptr<Slot>>& slots() const { return slots_; }  // in order of creation
   bool Drop(const std::string& name);                  // false: connections are open
   const Options& options() const { return options_; }
   // For the databases that are made from now on.
@@ -63,7 +61,6 @@ class Vfs {
   sqlite3_vfs methods_{};
   sqlite3_vfs* unix_;
   mutable std::mutex mutex_;
-  std::vector<std::shared_ptr<Slot>> slots_;
   std::unordered_map<std::string, std::shared_ptr<Slot>> by_name_;
   const Slot* connecting_ = nullptr;  // the only time at which a main file may be opened (no ATTACH)
 };

@@ -93,7 +93,6 @@ class Statement {
   Outcome Run(bool on_worker, size_t batch_bytes);
   Outcome End(Outcome outcome);  // worker, after Run: commits or rolls back what is around it
   Outcome Finish(Outcome outcome);
-  bool is_active() const { return active_; }
   bool is_transaction() const;  // BEGIN, COMMIT and the like: go to a worker if the transaction is large
   bool is_boundary() const;     // one of those, and not about a savepoint
 

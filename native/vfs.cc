@@ -208,8 +208,7 @@ bool Database::is_idle() const {
 
 // The open write transaction has ended. What SQLite has committed is what the shared header says, never the number of
 // frames: a statement that failed after its pages were spilled leaves frames behind the commit frame.
-void Database::OnWriteUnlocked(File* file) {
-  (void)file;
+void Database::OnWriteUnlocked() {
   const IndexHeader header = Headers()[0];
   if (header.max_frame == spec_.max_frame) {
     CutFrames(spec_.max_frame);  // rolled back, or nothing was written
@@ -835,7 +834,7 @@ int Database::Lock(File* file, int first, int count, int flags) {
         file->shared = static_cast<uint8_t>(file->shared & ~bit);
         shared_[slot]--;
       } else if (!shared && exclusive_[slot] == file) {
-        if (slot == wal::kWriteLock) OnWriteUnlocked(file);
+        if (slot == wal::kWriteLock) OnWriteUnlocked();
         exclusive_[slot] = nullptr;
       }
       continue;

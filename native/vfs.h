@@ -117,8 +117,6 @@ class Database {
   Database(const Database&) = delete;
   Database& operator=(const Database&) = delete;
 
-  const std::string& name() const { return name_; }
-
   // --- leader
   size_t speculative() const;         // transactions captured and neither published nor dropped
   // At most so many bytes does the command of the oldest captured transaction have that was not announced yet, and now
@@ -221,7 +219,7 @@ class Database {
   bool IsDeletedIn(const wal::IndexHeader& view) const;
   void CutFrames(uint32_t count);
   bool AddFrame(uint32_t page_number, uint32_t size_pages, const uint8_t* image);
-  void OnWriteUnlocked(File* file);
+  void OnWriteUnlocked();
   bool HasReaders() const;
   // The log may begin again: nobody looks into it, and no image has pages behind the end of the database.
   bool IsLogUnread() const;
