@@ -74,6 +74,12 @@ bool IsVacuum(const char* sql) {
 
 }  // namespace
 
+std::string_view Shortened(std::string_view text, size_t bytes_max) {
+  size_t bytes = std::min(text.size(), bytes_max);
+  while (bytes < text.size() && bytes > 0 && (text[bytes] & 0xc0) == 0x80) bytes--;
+  return text.substr(0, bytes);
+}
+
 std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std::shared_ptr<vfs::Slot> slot,
                                              int budget_ms, Error* error, const Install& install) {
   [[maybe_unused]] static const bool once = (dqlite_limit_searches(), true);

@@ -26,6 +26,9 @@ struct Error {
   std::string message;
 };
 
+// Its beginning, without a torn character.
+std::string_view Shortened(std::string_view text, size_t bytes_max);
+
 // How long the statements of all connections have held the loop in its present turn. They share one budget: sixty of which
 // each keeps to it alone would hold the loop for sixty. Loop thread.
 class LoopTurn {

@@ -1,7 +1,6 @@
 // See function_binding.h.
 #include "function_binding.h"
 
-#include <algorithm>
 #include <cassert>
 #include <chrono>
 #include <cmath>
@@ -10,6 +9,8 @@
 namespace {
 
 constexpr double kSafeIntegerMax = 9007199254740991;  // 2^53 - 1
+// Of a text that clients still take as an error's.
+constexpr size_t kErrorBytesMax = 1000;
 
 // Workers are answered for so long in one turn of the loop. Each of them asks once for every row, so the loop waits a little
 // for the next question: with one answer in a turn a busy loop would give a few hundred in a second.
@@ -36,14 +37,6 @@ std::string ToText(napi_env env, napi_value value) {
   std::string text(bytes, '\0');
   napi_get_value_string_utf8(env, value, text.data(), bytes + 1, &bytes);
   return text;
-}
-
-// Bytes of a text that clients still take as an error's, without a torn character.
-int Shortened(const std::string& text) {
-  constexpr size_t kErrorBytesMax = 1000;
-  size_t bytes = std::min(text.size(), kErrorBytesMax);
-  while (bytes < text.size() && bytes > 0 && (text[bytes] & 0xc0) == 0x80) bytes--;
-  return static_cast<int>(bytes);
 }
 
 int ToInt(napi_env env, napi_value value) {
@@ -208,7 +201,7 @@ void SqlFunctions::Answer(const Question& question) {
       std::string problem;
       if (!Call(*installed.function, question, group, &problem)) {
         problem = installed.function->name + "() failed: " + problem;
-        sqlite3_result_error(question.context, problem.c_str(), Shortened(problem));
+        sqlite3_result_error(question.context, problem.c_str(), static_cast<int>(engine::Shortened(problem, kErrorBytesMax).size()));
         if (group != nullptr) group->has_failed = true;
       }
     }
