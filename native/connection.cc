@@ -38,6 +38,8 @@ constexpr int kInlineTransactionPages = 384;
 constexpr int kProgressOps = 1000;
 // A connection that keeps so many of BEGIN, COMMIT and ROLLBACK may be refused the memory for one more.
 constexpr int kOwedBoundariesMax = 16;
+// SQLite's may quote a value of a gigabyte, which fits neither a string of JavaScript nor Answerer::kAnswerBytesMax.
+constexpr size_t kMessageBytesMax = 16 * 1024;
 constexpr const char* kFailedTooBig = "transaction too big: its pages need more than transactionBytesMax, rolled back";
 constexpr const char* kFailedMemory =
     "statement too big: with the others of this node it needs more memory than sqlMemoryBytesMax, rolled back with its transaction";
@@ -263,7 +265,8 @@ void Connection::SetError(int code) {
     SetError(code, "database or disk is full: no room for a temporary file of the statement; free some in the temporary "
                    "directory, or name another in SQLITE_TMPDIR");
   } else if (!FailIfUnreadable(code)) {
-    SetError(code, sqlite3_errmsg(db_));
+    const std::string_view message = sqlite3_errmsg(db_);
+    SetError(code, std::string(Shortened(message, kMessageBytesMax)) + (message.size() > kMessageBytesMax ? "…" : ""));
   }
 }
 

@@ -695,3 +695,13 @@ test('a write whose commit fails has changed no rows, on a worker as on the loop
   t.like(await execOnWorker(connection, orphans), { kind: 'error', code: 787 })
   t.deepEqual(query(connection, counts), [[0n, 0n]])
 })
+
+test('an error that quotes a long value is cut, between two characters', (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  for (const first of ['x', 'xx', 'xxx']) {
+    const { message } = t.throws(() => query(connection, `SELECT json_extract('1', '${first}${'€'.repeat(20_000)}')`))
+    t.true(Buffer.byteLength(message) < 17 * 1024)
+    t.regex(message, /^1 bad JSON path: 'x+€+…$/)
+  }
+})
