@@ -786,13 +786,19 @@ int Database::WriteWal(uint64_t offset, int bytes, const uint8_t* data) {
   if (within != wal::kFrameHeaderBytes || bytes != static_cast<int>(kPageBytes) || index >= frames_.size())
     return SQLITE_IOERR_WRITE;
   Frame& frame = frames_[index];
+  const uint32_t number = GetBigEndian32(frame.header);
   // ROLLBACK TO has taken back the size that SQLite mended in a deleted database: this would delete it again.
   uint8_t first[kPageBytes];
-  if (GetBigEndian32(frame.header) == 1 && GetBigEndian32(data + 28) == 0) {
+  if (number == 1 && GetBigEndian32(data + 28) == 0) {
     std::memcpy(first, data, kPageBytes);
     PutBigEndian32(first + 28, spec_.pages);
     data = first;
   }
+  // SQLite overwrites a damaged row wherever that says it goes on, also behind the end of the database. The others take the
+  // size from page 1, and stop at a page number that cannot be: ApplyPart.
+  if (number == 1) stated_pages_ = GetBigEndian32(data + 28);
+  if (number > INT32_MAX || GetBigEndian32(frame.header + wal::kFrameSizeOffset) > std::max(spec_.pages, stated_pages_))
+    return SQLITE_CORRUPT;
   if (frame.page != kNoPage) {
     store_->Overwrite(frame.page, data);
     return SQLITE_OK;
@@ -856,6 +862,7 @@ int Database::Lock(File* file, int first, int count, int flags) {
     if (slot == wal::kWriteLock) {
       file->delete_requested = false;
       file->too_big = false;
+      stated_pages_ = 0;
     }
   }
   const bool is_reading = file->shared >> wal::kFirstReadLock != 0;

@@ -258,6 +258,7 @@ class Database {
   Sweep sweep_;
   std::vector<PageRef> unused_;        // FreeUnused
   bool applying_ = false;              // ApplyPart is under way
+  uint32_t stated_pages_ = 0;          // the size in page 1, once the open transaction has written that
   uint32_t worker_commits_ = 0;
   Encoded encoded_;
   uint32_t applied_ = 0;         // makes every header that Apply writes unique

@@ -325,3 +325,34 @@ test('a deleted database that is being filled again in parts is not to be droppe
   await applying
   await close()
 })
+
+for (const [far, sql] of [
+  [7, 'UPDATE t SET v = randomblob(11000)'],
+  [0x0d000000, 'UPDATE t SET v = randomblob(11000)'],
+  // The page leaves the cache before the commit, whose size is right again.
+  [
+    0xf0000000,
+    'PRAGMA cache_size = 1; BEGIN; UPDATE t SET v = randomblob(11000); INSERT INTO t VALUES(zeroblob(200000)); ' +
+      'DELETE FROM t WHERE rowid = 2; COMMIT',
+  ],
+] as const)
+  test(`a damaged row that goes on in page ${far}, behind the end of the database, is not written`, (t) => {
+    const { leader, follower, close } = nodes()
+    t.teardown(close)
+    const first = leader.connect()
+    exec(first, 'PRAGMA auto_vacuum = FULL; VACUUM; CREATE TABLE t(v); INSERT INTO t VALUES(zeroblob(11000))')
+    replicate(leader)
+    const overflow = Number(query(first, "SELECT min(pageno) FROM dbstat WHERE pagetype = 'overflow'")[0]![0])
+    const damaged = imageOf(leader)
+    damaged.writeUInt32BE(far, (overflow - 1) * 4096)
+    const restore = follower.restore(damaged.length)
+    restore.write(damaged)
+    restore.finish()
+
+    const connection = follower.connect()
+    t.throws(() => exec(connection, sql), { message: '11 database disk image is malformed' })
+    if (connection.inTransaction) exec(connection, 'ROLLBACK')
+    t.is(follower.speculative, 0)
+    exec(connection, 'INSERT INTO t VALUES(zeroblob(11000))')
+    t.is(follower.speculative, 1)
+  })
