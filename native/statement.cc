@@ -15,6 +15,7 @@ extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" void dqlite_roll_back(sqlite3* db);
 extern "C" int dqlite_forget_old_schema(sqlite3* db);
 extern "C" int dqlite_is_expired(sqlite3_stmt* statement);
+extern "C" int dqlite_is_outdated(sqlite3_stmt* statement);
 extern "C" void dqlite_expire(sqlite3_stmt* statement);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, void (*run)(void*), void* argument);
@@ -81,6 +82,7 @@ bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransac
 bool Statement::PrefersWorker() {
   if ((kind_ & (kRebuilds | kVacuum)) != 0) return true;
   if ((kind_ & (kTransaction | kAttach | kPragma)) != 0) return false;
+  if (!read_only_ && connection_->in_transaction() && dqlite_is_outdated(handle_) != 0) return true;
   return was_slow_ || (LookAtProgram() & (kLoops | kLongStep)) != 0;
 }
 

@@ -72,7 +72,7 @@ class Statement {
   // Of its text, its program and the values that are bound. Not while its connection is busy.
   int MemoryBytes() const { return sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_MEMUSED, 0); }
   // Likely to run long: goes through rows, also in a trigger, builds an index, or was slow the last time. For writes that may
-  // not be interrupted, and for everything when the loop has had enough.
+  // not be interrupted, and for everything when the loop has had enough. Also such a write whose program is of an older schema.
   bool PrefersWorker();
   // A read, too, of a virtual table in a transaction that has written: FTS5 may first write what it has kept in memory.
   bool MayWrite();

@@ -85,6 +85,19 @@ int dqlite_forget_old_schema(sqlite3* db) {
 int dqlite_is_expired(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->expired; }
 void dqlite_expire(sqlite3_stmt* statement) { ((Vdbe*)statement)->expired = 1; }
 
+// Its next run is that of another program, which may have other triggers and views. Not if that may be only for its new values.
+int dqlite_is_outdated(sqlite3_stmt* statement) {
+  const Vdbe* const program = (const Vdbe*)statement;
+  sqlite3* const db = program->db;
+  if ((program->expired && program->expmask == 0) || dqlite_forget_old_schema(db) != 0) return 1;
+  for (const VdbeOp* step = program->aOp + program->aOp[0].p2; step->opcode == OP_Transaction; step++) {
+    if (step->p5 == 0) continue;  // it does not look at the schema
+    const Schema* const schema = step->p1 < db->nDb ? db->aDb[step->p1].pSchema : 0;
+    if (schema == 0 || step->p3 != schema->schema_cookie || step->p4.i != schema->iGeneration) return 1;
+  }
+  return 0;
+}
+
 int dqlite_has_savepoint(sqlite3* db) { return db->pSavepoint != 0; }
 
 // What a statement that has stopped at a row keeps of values: its parameters, and all that it has read or made on the way.

@@ -705,3 +705,26 @@ test('an error that quotes a long value is cut, between two characters', (t) => 
     t.regex(message, /^1 bad JSON path: 'x+€+…$/)
   }
 })
+
+for (const begin of ['BEGIN', 'BEGIN IMMEDIATE'])
+  test(`after ${begin} a write prefers a worker if it has not seen the schema, which may have a new trigger`, (t) => {
+    const { engine, database, connection } = open()
+    t.teardown(() => engine.close())
+    const other = database.connect()
+    exec(connection, 'CREATE TABLE t(v)')
+    const insert = connection.prepare(Buffer.from('INSERT INTO t VALUES(1)')).statement!
+    for (const [author, trigger] of [
+      [other, 'TRIGGER a'],
+      [connection, 'TRIGGER b'],
+      [connection, 'TEMP TRIGGER c'],
+    ] as const) {
+      exec(author, `CREATE ${trigger} AFTER INSERT ON t BEGIN SELECT 1; END`)
+      exec(connection, begin)
+      t.true(insert.prefersWorker, trigger)
+      t.true(insert.prefersWorker, 'also when the old schema is forgotten')
+      t.is(connection.isReading, begin !== 'BEGIN')
+      t.is(insert.execute().kind, 'done')
+      t.false(insert.prefersWorker, trigger)
+      exec(connection, 'COMMIT')
+    }
+  })
