@@ -258,10 +258,13 @@ enum { DQLITE_STEPS_MAX = 4000 };
 
 static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
   int found = count > DQLITE_STEPS_MAX ? DQLITE_LOOPS : 0;
+  int loop_end = -1;  // of the last one
   for (int i = 0; i < count; i++) {
     switch (steps[i].opcode) {
       case OP_Next:
       case OP_Prev:
+        if (steps[i].p2 <= loop_end) found |= DQLITE_LOOPS;  // around another: short ones multiply
+        loop_end = i;
         if ((found & DQLITE_LOOPS) == 0) {
           const VdbeOp* const opening = OpeningOf(steps, i);
           if (opening != 0 && !IsOwn(opening) && !IsOfSchema(db, opening)) found |= DQLITE_LOOPS;

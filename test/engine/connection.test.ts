@@ -728,3 +728,13 @@ for (const begin of ['BEGIN', 'BEGIN IMMEDIATE'])
       exec(connection, 'COMMIT')
     }
   })
+
+test('a write that joins lists of values prefers a worker: their lengths multiply', (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(v)')
+  const prefersWorker = (rows: string): boolean =>
+    connection.prepare(Buffer.from(`WITH d(i) AS (VALUES(0), (1), (2)) INSERT INTO t ${rows}`)).statement!.prefersWorker
+  t.true(prefersWorker('SELECT a.i FROM d a, d b, d c'))
+  t.false(prefersWorker('SELECT i FROM d UNION ALL SELECT i FROM d RETURNING v'))
+})
