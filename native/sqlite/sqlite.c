@@ -286,6 +286,7 @@ static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
         break;
       case OP_Clear:
       case OP_Destroy:
+      case OP_VDestroy:
       case OP_Count:
         found |= DQLITE_LONG_STEP;
         break;

@@ -738,3 +738,13 @@ test('a write that joins lists of values prefers a worker: their lengths multipl
   t.true(prefersWorker('SELECT a.i FROM d a, d b, d c'))
   t.false(prefersWorker('SELECT i FROM d UNION ALL SELECT i FROM d RETURNING v'))
 })
+
+test('to drop a virtual table of a large database is a long step, as for any table', (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE VIRTUAL TABLE f USING fts5(v UNINDEXED)')
+  const drop = connection.prepare(Buffer.from('DROP TABLE f')).statement!
+  t.false(drop.hasLongStep)
+  exec(connection, `INSERT INTO f SELECT zeroblob(40000) FROM (${count(900)})`)
+  t.true(drop.hasLongStep)
+})
