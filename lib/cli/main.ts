@@ -304,6 +304,7 @@ program
     'with --seed: leave out some of loss, splitting, refusal, corruption, drift, transactions, padding, tiny, timing, rivals, absence, ageing, narrow, compaction, duplication, reordering, followers, watcher, paging, separated by commas',
   )
   .option('--damage', 'disks lose logs and snapshots all the time')
+  .option('--crowds', 'in every seed some faults meet many callers at once')
   .option('--brief', 'each seed a sixth as long, with faults three times as often')
   .option('--window <size>', 'leaders have 1 entry in flight, or as many as the options allow: max')
   .option('--crash', 'start a node on everything that a power loss may leave, at every change of every disk')

@@ -14,7 +14,7 @@ const pageBytes = 4096
 /** After every event of a node. `sockets`: those of its process that are open. */
 export function checkBounds(name: string, parts: MeasuredParts, sockets: number): void {
   const { limits, driver, executor, transport, gateways } = parts
-  // The last one in may be large. The simulated clients use one database.
+  // The last one in may be large.
   below(name, 'uncommitted bytes', driver.uncommitted.bytes, limits.pipelineBytesMax + transactionBytesMax)
   below(name, 'writers waiting', executor.writersQueued, limits.writersQueuedMax)
   // The largest message does not count.

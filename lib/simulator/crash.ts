@@ -62,7 +62,7 @@ const kinds: readonly FaultKind[] = [
 const longAbsence: Fault = { at: 2000, kind: 'isolation', target: 'follower', way: 'both', forMs: 14_000 }
 
 export function crashPlan(seed: number): Plan {
-  const plan = drawPlan(seed, new Set(['paging']))
+  const plan = drawPlan(seed, new Set(['paging', 'crowds']))
   // By chance only one run in twenty leaves somebody so far behind.
   const installs = seed % 3 === 1
   const snapshotThreshold = installs ? 4 : 8 + (seed % 3) * 24

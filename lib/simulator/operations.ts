@@ -71,7 +71,8 @@ export class Operations {
           throw new Violation(`liveness: the watcher has not heard of ${access.value}`)
   }
 
-  async #operate(name: string, accesses: Access[], act: () => Promise<void>): Promise<boolean> {
+  /** One operation of the history; `act` may add to its accesses. True: it was done. */
+  async operate(name: string, accesses: Access[], act: () => Promise<unknown>): Promise<boolean> {
     const operation: Operation = {
       client: name,
       accesses,
@@ -102,39 +103,37 @@ export class Operations {
     else if (isInexplicable(error)) this.#world.fail(new Violation(`a client got ${error.code}: ${error.message}`))
   }
 
-  #newValue(): number {
+  newValue(): number {
     const value = this.#nextValue++
     this.#watch.expectToken(value)
     return value
   }
 
   async append(client: Client, name: string, key: number): Promise<boolean> {
-    const value = this.#newValue()
-    return this.#operate(name, [{ type: 'append', key, value }], async () => {
+    const value = this.newValue()
+    return this.operate(name, [{ type: 'append', key, value }], async () => {
       await client.exec(appendSql, [key, tokenOf(value)])
     })
   }
 
   /** Transactions of one request, all captured in one turn of the loop. Some may be committed, and others not. */
   async #appendSeveral(client: Client, name: string, keys: readonly number[]): Promise<void> {
-    const appends = keys.map((key) => ({ type: 'append', key, value: this.#newValue() }) as const)
-    const sql = appends.map(({ key, value }) =>
-      appendSql.replace('?1', String(key)).replace('?2', `'${tokenOf(value)}'`),
-    )
+    const appends = keys.map((key) => ({ type: 'append', key, value: this.newValue() }) as const)
+    const sql = appends.map(({ key, value }) => appendText(key, tokenOf(value)))
     const done = client.exec(sql.join(';'))
-    await Promise.all(appends.map((append) => this.#operate(name, [append], () => done.then(() => undefined))))
+    await Promise.all(appends.map((append) => this.operate(name, [append], () => done)))
   }
 
   async read(client: Client, name: string, key: number): Promise<boolean> {
     const accesses: Access[] = []
-    return this.#operate(name, accesses, async () => {
+    return this.operate(name, accesses, async () => {
       accesses.push({ type: 'read', key, values: await readList(client, key) })
     })
   }
 
   async #transaction(client: Client, name: string, wanted: readonly { key: number; reads: boolean }[]): Promise<void> {
     const accesses: Access[] = []
-    await this.#operate(name, accesses, async () => {
+    await this.operate(name, accesses, async () => {
       await client.transaction(
         async (tx) => {
           // It may run again: what came of an earlier run did not happen.
@@ -146,7 +145,7 @@ export class Operations {
               for (const value of values) if (!isOwn(accesses, value)) this.#watch.onSeen(value)
               accesses.push({ type: 'read', key, values })
             } else {
-              const value = this.#newValue()
+              const value = this.newValue()
               accesses.push({ type: 'append', key, value })
               await tx.exec(appendSql, [key, tokenOf(value)])
             }
@@ -169,17 +168,19 @@ export class Operations {
 export const schemaSql =
   'CREATE TABLE IF NOT EXISTS lists (k INTEGER PRIMARY KEY, v TEXT NOT NULL); ' +
   'CREATE TABLE IF NOT EXISTS pads (k INTEGER PRIMARY KEY, v BLOB NOT NULL)'
-const readSql = 'SELECT v FROM lists WHERE k = ?'
-const appendSql = 'INSERT INTO lists VALUES (?1, ?2) ON CONFLICT (k) DO UPDATE SET v = v || excluded.v'
+export const readSql = 'SELECT v FROM lists WHERE k = ?'
+export const appendSql = 'INSERT INTO lists VALUES (?1, ?2) ON CONFLICT (k) DO UPDATE SET v = v || excluded.v'
+export const appendText = (key: number, token: string): string =>
+  appendSql.replace('?1', String(key)).replace('?2', `'${token}'`)
 
 const isOwn = (accesses: readonly Access[], value: number): boolean =>
   accesses.some((access) => access.type === 'append' && access.value === value)
 
-async function readList(from: Pick<Client, 'query'>, key: number): Promise<number[]> {
+export async function readList(from: Pick<Client, 'query'>, key: number): Promise<number[]> {
   return listOf(await from.query<[string]>(readSql, [key], { rowMode: 'array' }))
 }
 
-function listOf(rows: readonly (readonly [string])[]): number[] {
+export function listOf(rows: readonly (readonly [string])[]): number[] {
   const text = rows[0]?.[0] ?? ''
   return text === '' ? [] : text.slice(1, -1).split('><').map(Number)
 }

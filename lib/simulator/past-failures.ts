@@ -16,6 +16,7 @@ const later = [
   'narrow',
   'compaction',
   'paging',
+  'crowds',
   ...sinceDisorder,
 ] as const satisfies readonly Habit[]
 
@@ -107,6 +108,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
           'rivals',
           'absence',
           'paging',
+          'crowds',
         ],
       },
       found: 'after the damage of both voters the simulator waited for a third one, which had been replaced',
@@ -156,7 +158,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'discovery.test.ts',
     },
     {
-      run: { seed: 1798441882, brief: true, keep: [], without: ['paging'] },
+      run: { seed: 1798441882, brief: true, keep: [], without: ['paging', 'crowds'] },
       found: 'the simulator asked two rival leaders for a table that it had not made yet',
       pinnedBy: 'simulator.test.ts',
     },

@@ -14,7 +14,8 @@ export type Target = 'leader' | 'follower' | number
 
 export type DamagedZone = 'snapshot' | 'metadata' | 'closed segment' | 'open segment'
 
-export type Fault = { readonly at: number } & (
+/** `rush`: the seed of a crowd that comes at that moment; the fault waits until it is at work. */
+export type Fault = { readonly at: number; readonly rush?: number } & (
   | { readonly kind: 'crash'; readonly target: Target; readonly forMs: number }
   | { readonly kind: 'power loss'; readonly target: Target; readonly forMs: number }
   | { readonly kind: 'power loss of all'; readonly forMs: number }
@@ -94,11 +95,14 @@ export const habits = [
   'followers',
   'watcher',
   'paging',
+  'crowds',
 ] as const
 export type Habit = (typeof habits)[number]
 
 /** No lower seed has pages on disk: tests and planted faults count on what happens in those. Fresh seeds are far higher. */
 export const pagingSeedMin = 100_000_000
+/** The same for crowds. */
+const crowdSeedMin = 200_000_000
 
 const target = (random: Random): Target =>
   random.pick<Target>(['leader', 'leader', 'follower', 'follower', random.below(7)])
@@ -164,12 +168,12 @@ export const faultKinds: readonly FaultKind[] = [
 
 /**
  * `damage`: disks lose logs and snapshots all the time, whatever else the seed says. `brief`: a sixth of the time, with faults
- * three times as often; more seeds in the same time, which find planted faults as soon.
+ * three times as often; more seeds in the same time, which find planted faults as soon. `crowds`: it has them, whatever the seed says.
  */
 export function drawPlan(
   seed: number,
   without: ReadonlySet<Habit> = new Set(),
-  { damage = false, brief = false } = {},
+  { damage = false, brief = false, crowds = false } = {},
 ): Plan {
   const random = new Random(seed)
   // Every part draws from a stream of its own: to leave one out does not move the others.
@@ -250,6 +254,8 @@ export function drawPlan(
   // And when a snapshot is restored.
   if (isPaging && paging.chance(0.5))
     for (const own of limits) Object.assign(own, { snapshotThreshold: 4, snapshotTrailing: 4 })
+  const rushes = random.fork()
+  const hasCrowds = ((rushes.chance(0.1) && seed >= crowdSeedMin) || crowds) && !without.has('crowds')
   // Narrow links are a habit, with a stream of their own.
   const kinds = faultKinds
     .filter((kind) => kind !== 'narrow link')
@@ -306,8 +312,16 @@ export function drawPlan(
       ...(comparesRivals ? drawRivalries(rivals, safetyMs) : []),
       ...Array.from({ length: isNarrow ? 4 : 0 }, () => drawFault(links, 'narrow link', links.below(safetyMs))),
       ...Array.from({ length: isPaging ? 3 : 0 }, () => drawFault(paging, 'full disk', paging.below(safetyMs))),
+      ...Array.from({ length: hasCrowds ? Math.ceil(safetyMs / 6000) : 0 }, () => drawRush(rushes, safetyMs)),
     ],
   }
+}
+
+/** Often a leader that leaves in order, and so has to care for its clients. */
+function drawRush(random: Random, safetyMs: number): Fault {
+  const kinds = random.chance(0.3) ? (['transfer', 'restart'] as const) : faultKinds.filter((kind) => kind !== 'damage')
+  const fault = { ...drawFault(random, random.pick(kinds), random.below(safetyMs)), rush: random.below(2 ** 32) }
+  return 'target' in fault && random.chance(0.6) ? { ...fault, target: 'leader' } : fault
 }
 
 const drawAbsence = (random: Random): Absence => ({

@@ -13,6 +13,8 @@ export interface RunOptions {
   readonly without?: readonly Habit[]
   /** Logs and snapshots are damaged all the time. */
   readonly damage?: boolean
+  /** Some faults meet many callers at once. */
+  readonly crowds?: boolean
   /** Shorter, with faults in quicker succession. */
   readonly brief?: boolean
   /** Whatever the seed says about it. */
@@ -25,9 +27,10 @@ export class SimulationFailure extends Error {
 }
 
 /** The command that repeats a run. */
-export function commandOf({ seed, keep, without, damage, brief, window }: RunOptions): string {
+export function commandOf({ seed, keep, without, damage, crowds, brief, window }: RunOptions): string {
   const parts = [`dqlite sim --seed=${seed}`]
   if (damage === true) parts.push('--damage')
+  if (crowds === true) parts.push('--crowds')
   if (brief === true) parts.push('--brief')
   if (window !== undefined) parts.push(`--window=${window}`)
   if (keep !== undefined) parts.push(`--keep=${keep.join(',')}`)
@@ -40,10 +43,11 @@ export function planOf({
   keep,
   without,
   damage = false,
+  crowds = false,
   brief = false,
   window,
 }: RunOptions): ReturnType<typeof drawPlan> {
-  const plan = drawPlan(seed, new Set(without), { damage, brief })
+  const plan = drawPlan(seed, new Set(without), { damage, crowds, brief })
   return {
     ...plan,
     ...(keep !== undefined && { faults: plan.faults.filter((_, i) => keep.includes(i)) }),

@@ -11,11 +11,12 @@ import { Node } from '../node/node.js'
 import type { Raft } from '../raft/raft.js'
 import { isNoRoom } from '../storage/disk.js'
 import { checkBounds, checkIdle } from './bounds.js'
+import { callersMax, Crowd, crowdDatabases } from './crowd.js'
 import { Faults, linksOf } from './faults.js'
 import { checkHistory } from './history.js'
 import { dir, Machine } from './machine.js'
 import { Operations, schemaSql } from './operations.js'
-import type { Absence, FaultKind, Plan } from './plan.js'
+import type { Absence, Fault, FaultKind, Plan } from './plan.js'
 import { SentMessages } from './sent-messages.js'
 import { faultless, Network, type SimSocket } from './simulated-network.js'
 import { SimulatedPageFile } from './simulated-page-file.js'
@@ -42,6 +43,7 @@ export class Cluster {
   readonly machines: Machine[] = []
   readonly operations: Operations
   readonly #faults = new Faults(this)
+  readonly #crowd: Crowd
   readonly #sent: SentMessages
   readonly #byProcess = new Map<Process, Machine>()
   /** Of the dead, too, until the run ends: to close an engine sooner would wake what waits for it. */
@@ -63,6 +65,7 @@ export class Cluster {
     this.watch = new Watch(this.world)
     this.#sent = new SentMessages(this.watch)
     this.operations = new Operations(plan, this.world, this.watch)
+    this.#crowd = new Crowd(this.operations, this.watch)
     this.#control = this.#process('control')
     this.network.wire = this.#process('wire')
     this.world.afterEvent = (ran) => {
@@ -137,6 +140,12 @@ export class Cluster {
           },
           onOpened: ({ engine, directory: { room } }) => {
             machine.engine = engine
+            // Its databases are empty then, perhaps within the event that has applied an entry.
+            const close = engine.close.bind(engine)
+            engine.close = () => {
+              machine.engine = undefined
+              return close()
+            }
             const whenNotFull = room.whenNotFull.bind(room)
             room.whenNotFull = () => {
               this.watch.counts.pageOverflows++
@@ -269,7 +278,13 @@ export class Cluster {
     if (machine.life !== 'up' || process === undefined || node === undefined) return
     machine.wantsStart = false
     machine.life = 'stopping'
-    machine.station.listener = undefined
+    // As a real one it listens while it hands over: until this step of its close.
+    const { driver } = machine.parts!
+    const finishAlone = driver.finishAlone.bind(driver)
+    driver.finishAlone = (timeoutMs) => {
+      machine.station.listener = undefined
+      return finishAlone(timeoutMs)
+    }
     this.world.trace(`${machine.name} stops`)
     this.world.after(process, 0, () => {
       node.close().then(
@@ -361,28 +376,53 @@ export class Cluster {
 
   #client(name: string, readFrom: ReadFrom = 'leader'): { client: Client; process: Process } {
     const process = this.#process(name)
+    return { client: this.#clientIn(process, { readFrom }), process }
+  }
+
+  #clientIn(process: Process, options: Partial<ClientOptions>): Client {
     const addresses = this.machines.map(({ station }) => station.address)
-    const client = this.#clientOf(addresses, readFrom, (address, signal) =>
-      this.network.dial(process, name, address, signal),
+    return this.#clientOf(addresses, options, (address, signal) =>
+      this.network.dial(process, process.name, address, signal),
     )
-    return { client, process }
   }
 
   #clientOf(
     addresses: readonly string[],
-    readFrom: ReadFrom,
+    own: Partial<ClientOptions>,
     dial: (address: string, signal: AbortSignal | undefined) => Promise<SimSocket>,
   ): Client {
     const options: ClientOptions = {
       addresses,
       database: 'test',
-      readFrom,
       timeoutMs: 4000,
       probeTimeoutMs: 1000,
       sessionsMax: 2,
       dial: (address, { signal }) => dial(address, signal),
+      ...own,
     }
     return new Client(options)
+  }
+
+  #crowdClients: { readonly process: Process; readonly clients: readonly Client[] } | undefined
+
+  #inflict(fault: Fault): void {
+    const strike = (): void => {
+      if (!this.#isCalm) this.#faults.inflict(fault)
+    }
+    const { rush } = fault
+    if (rush === undefined) return strike()
+    if (this.#crowdClients === undefined) {
+      const process = this.#process('crowd')
+      const readFrom = this.plan.readsFollowers ? 'follower' : 'leader'
+      const clients = crowdDatabases.map((database) =>
+        this.#clientIn(process, { database, readFrom, sessionsMax: callersMax }),
+      )
+      this.#crowdClients = { process, clients }
+    }
+    const { process, clients } = this.#crowdClients
+    // Not always right after an answer.
+    const soon = (): void => this.later(this.world.random.next() * 4 * this.plan.network.latencyMaxMs, strike)
+    this.world.after(process, 0, () => void this.#crowd.rush(clients, rush, () => this.#isCalm, soon))
   }
 
   #neighbours: { readonly process: Process; readonly clients: Map<Machine, Client> } | undefined
@@ -394,7 +434,7 @@ export class Cluster {
     let client = clients.get(machine)
     if (client === undefined) {
       const here = machine.station.address
-      client = this.#clientOf([here], 'leader', async (address, signal) => {
+      client = this.#clientOf([here], {}, async (address, signal) => {
         if (address !== here) throw Object.assign(new Error(`no way to ${address}`), { code: 'EHOSTUNREACH' })
         return this.network.dial(process, `neighbour of ${machine.name}`, address, signal)
       })
@@ -438,7 +478,7 @@ export class Cluster {
       await this.#form()
       for (const fault of plan.faults)
         this.later(Math.max(0, fault.at - world.now), () => {
-          if (!this.#isCalm) this.#faults.inflict(fault)
+          if (!this.#isCalm) this.#inflict(fault)
         })
       for (let i = 0; i < plan.clients; i++) {
         const name = `c${i + 1}`
@@ -577,6 +617,8 @@ export class Cluster {
   /** A new client writes and reads until everything that it asks for in a row is done. */
   #serve(name: string): () => boolean {
     const { client, process } = this.#client(name)
+    const others =
+      this.#crowdClients === undefined ? [] : crowdDatabases.map((database) => this.#clientIn(process, { database }))
     let isServed = false
     const { keys } = this.plan
     this.world.after(process, 0, () => {
@@ -584,7 +626,7 @@ export class Cluster {
         for (;;) {
           let all = await this.operations.append(client, name, 0)
           for (let key = 0; key < keys; key++) all &&= await this.operations.read(client, name, key)
-          if (all) break
+          if (all && (await this.#crowd.readAll(others))) break
           await new Promise((resolve) => setTimeout(resolve, 200))
         }
         isServed = true

@@ -132,6 +132,8 @@ export type Counts = {
   /** Times that a client has asked a follower to reach a position. */
   readsAtFollowers: number
   changesWatched: number
+  /** Those that were done. */
+  callsOfCrowds: number
   /** By so many the files of pages have grown. */
   pagesOut: number
   /** Entries and snapshots that waited for room for their pages, and starts that were refused for want of it. */
@@ -166,6 +168,7 @@ export class Watch {
     absences: 0,
     readsAtFollowers: 0,
     changesWatched: 0,
+    callsOfCrowds: 0,
     pagesOut: 0,
     pageOverflows: 0,
   }

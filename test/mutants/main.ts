@@ -19,6 +19,7 @@ const page = path.join(root, 'docs/mutants.md')
 const triesMax: Readonly<Record<Tool, number>> = {
   sim: 600,
   paging: 600,
+  crowds: 600,
   core: 1500,
   crash: 8,
   torture: 10,

@@ -6,7 +6,7 @@
 import type { Profile } from '../simulation/swarm.js'
 
 /** What each does: probe.ts. */
-export const tools = ['sim', 'paging', 'core', 'crash', 'torture', 'reads', 'fuzz', 'direct'] as const
+export const tools = ['sim', 'paging', 'crowds', 'core', 'crash', 'torture', 'reads', 'fuzz', 'direct'] as const
 export type Tool = (typeof tools)[number]
 
 export interface PlantedFault {
@@ -644,6 +644,22 @@ const planted: readonly PlantedFault[] = [
     by: '',
     tool: 'paging',
     notices: /liveness/,
+  },
+  {
+    name: 'says that a batch has not happened, whose commit is in the log',
+    file: 'node/batch.ts',
+    replace: '  fail(error: unknown): void {',
+    by: "  fail(error: unknown): void { if (this.#stage === 'commit') return this.#client.failure(errorKinds.NOT_LEADER.wire, 'not leader');",
+    tool: 'crowds',
+    notices: /twice|that failed|before it appended/,
+  },
+  {
+    name: 'does not store the key of a transaction',
+    file: 'client/once.ts',
+    replace: 'await tx.exec(insertKey, [key, now, anyTransaction, textOf(value)])',
+    by: '',
+    tool: 'crowds',
+    notices: /twice|before it appended/,
   },
 
   // ---------------------------------------------------------------------------------------------------- network

@@ -50,6 +50,8 @@ test.serial(`no schedule among ${seedCount} seeds breaks a promise of whole node
   // Only seeds from `pagingSeedMin` on have these.
   delete totals['pagesOut']
   delete totals['pageOverflows']
+  // And only still higher ones these; see crowd.test.ts.
+  delete totals['callsOfCrowds']
   for (const [name, count] of Object.entries(totals)) t.true(count > 0, `the seeds never saw any of: ${name}`)
 })
 
