@@ -290,10 +290,11 @@ export class RaftDriver implements Replicator {
     this.#time.stop()
     this.#thrift.stop()
     clearImmediate(this.#flushDue)
-    this.#succession.end()
+    const refused = this.#succession.stop()
     this.following.notice()
     this.#loseLeadership()
     await this.#abandoning
+    await refused
     this.#requests.fail(shuttingDown)
     // What waits for room would wait for ever.
     this.#options.directory.room.onChange = undefined

@@ -12,12 +12,21 @@ import type { Replicator } from './replicator.js'
 
 /** So often a leader that stops looks whether its successor is there at all; a lost connection is back sooner. */
 const successorLookMs = 500
+/** For so long a member that stops waits for the votes that it has asked for as an heir. */
+const takeOverMsMax = 500
 
 export interface SuccessionOptions {
   readonly replicator: Pick<Replicator, 'id' | 'isLeader' | 'isTransferring' | 'transfer'>
   readonly raft: Pick<
     Raft,
-    'configuration' | 'commitIndex' | 'heir' | 'needOfTerm' | 'isShortOfVotes' | 'isSuccessorAway' | 'progress'
+    | 'configuration'
+    | 'commitIndex'
+    | 'heir'
+    | 'needOfTerm'
+    | 'isShortOfVotes'
+    | 'isSuccessorAway'
+    | 'isTakingOver'
+    | 'progress'
   >
   readonly pipeline: Pick<Pipeline, 'shut' | 'lastIndex' | 'hold'>
   readonly disk: DiskHealth
@@ -33,6 +42,7 @@ export class Succession {
   /** Set from the start of a transfer until somebody leads again. */
   #endsAtMs: number | undefined
   #waiting: (() => void)[] = []
+  #onCampaignOver: (() => void) | undefined
 
   constructor(options: SuccessionOptions) {
     this.#options = options
@@ -58,7 +68,8 @@ export class Succession {
 
   /** After each step of Raft: a transfer may have begun, whoever asked for it, or somebody may lead again. */
   notice(): void {
-    const { replicator, clock, electionTimeoutMs } = this.#options
+    const { replicator, raft, clock, electionTimeoutMs } = this.#options
+    if (this.#onCampaignOver !== undefined && !raft.isTakingOver) this.#onCampaignOver()
     if (replicator.isTransferring) this.#endsAtMs ??= clock() + 2 * electionTimeoutMs
     else if (this.#endsAtMs !== undefined && !this.isUnderWay) this.end()
   }
@@ -66,6 +77,13 @@ export class Succession {
   end(): void {
     this.#endsAtMs = undefined
     for (const run of this.#waiting.splice(0)) setImmediate(run)
+  }
+
+  /** Resolves when those who waited have had their turn: a mere end of its connection leaves a client in doubt. */
+  async stop(): Promise<void> {
+    const hasWaiting = this.#waiting.length > 0
+    this.end()
+    if (hasWaiting) await new Promise(setImmediate)
   }
 
   // -------------------------------------------------------------------------------------------- reasons to begin one
@@ -76,11 +94,9 @@ export class Succession {
    */
   async beforeStop(timeoutMs: number): Promise<void> {
     const { replicator, raft, clock } = this.#options
-    const isNeeded = replicator.isLeader && !isOnlyVoter(raft.configuration, replicator.id)
-    if (!isNeeded && !replicator.isTransferring) return
-    // One that is under way is seen through: nobody else may have the change that takes our vote.
-    const begun = isNeeded ? replicator.transfer(undefined) : Promise.resolve()
-    const done = begun.then(() => new Promise<void>((resolve) => this.after(resolve)))
+    if (raft.isTakingOver) await this.#finishCampaign()
+    const isNeeded = (): boolean => replicator.isLeader && !isOnlyVoter(raft.configuration, replicator.id)
+    if (!isNeeded() && !replicator.isTransferring) return
     const endMs = clock() + timeoutMs
     let timer: NodeJS.Timeout | undefined
     const givenUp = new Promise<never>((_, reject) => {
@@ -91,12 +107,27 @@ export class Succession {
       timer = setInterval(look, Math.min(timeoutMs, successorLookMs))
     })
     try {
-      await Promise.race([done, givenUp])
+      do {
+        // One that is under way is seen through: nobody else may have the change that takes our vote.
+        if (isNeeded()) await Promise.race([replicator.transfer(undefined), givenUp])
+        await Promise.race([new Promise<void>((resolve) => this.after(resolve)), givenUp])
+      } while (isNeeded()) // the heir has failed, and this one leads again
     } catch (error) {
       this.#onFailed(error)
     } finally {
       clearInterval(timer)
     }
+  }
+
+  /** Its term has deposed the leader: without a winner everybody would wait for an election timeout. */
+  async #finishCampaign(): Promise<void> {
+    let timer: NodeJS.Timeout | undefined
+    await new Promise<void>((resolve) => {
+      this.#onCampaignOver = resolve
+      timer = setTimeout(resolve, takeOverMsMax)
+    })
+    this.#onCampaignOver = undefined
+    clearTimeout(timer)
   }
 
   /**

@@ -324,6 +324,10 @@ export class Raft {
     const { leadership } = this.#core
     return leadership?.transfer !== undefined && leadership.others.get(leadership.transfer.to)?.isReached !== true
   }
+  /** It campaigns because the leader has asked it to. */
+  get isTakingOver(): boolean {
+    return this.#core.campaign?.disruptLeader === true
+  }
   /** Leader: addresses of the followers that will soon have applied what is committed now. Those of C are left out. */
   get keepingUp(): string[] {
     return keepingUp(this.#core).map(({ address }) => address)
