@@ -162,4 +162,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'the simulator asked two rival leaders for a table that it had not made yet',
       pinnedBy: 'simulator.test.ts',
     },
+    {
+      run: { seed: 201000962, crowds: true, brief: true },
+      found: 'the simulator compared databases that had been closed',
+      pinnedBy: 'simulator.test.ts',
+    },
   ]
