@@ -9,7 +9,7 @@ import type { Client } from '../client/client.js'
 import type { Transaction } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 import type { Access } from './history.js'
-import { appendSql, appendText, listOf, type Operations, readList, readSql, schemaSql } from './operations.js'
+import { appendSql, appendText, isOwn, listOf, type Operations, readList, readSql, schemaSql } from './operations.js'
 import { Random } from './random.js'
 import { check, tokenOf, type Watch } from './watch.js'
 
@@ -84,13 +84,12 @@ async function fail(tx: Transaction, call: Call): Promise<void> {
 async function transaction(call: Call, options: Parameters<Client['transaction']>[1]): Promise<void> {
   // The same values in each run: two that are committed show.
   const accesses = call.several()
-  const isOwn = (value: number): boolean => accesses.some((one) => one.type === 'append' && one.value === value)
   const run = async (tx: Transaction): Promise<number[][]> => {
     const lists: number[][] = []
     for (const access of accesses) {
       if (access.type === 'append') await tx.exec(appendSql, [access.key, tokenOf(access.value)])
       lists.push(access.type === 'read' ? await readList(tx, access.key) : [])
-      for (const value of lists.at(-1)!) if (!isOwn(value)) call.watch.onSeen(value)
+      for (const value of lists.at(-1)!) if (!isOwn(accesses, value)) call.watch.onSeen(value)
       if (call.random.chance(0.15)) await refused(tx.transaction((inner) => fail(inner, call)))
       await call.dawdle()
     }

@@ -173,7 +173,7 @@ export const appendSql = 'INSERT INTO lists VALUES (?1, ?2) ON CONFLICT (k) DO U
 export const appendText = (key: number, token: string): string =>
   appendSql.replace('?1', String(key)).replace('?2', `'${token}'`)
 
-const isOwn = (accesses: readonly Access[], value: number): boolean =>
+export const isOwn = (accesses: readonly Access[], value: number): boolean =>
   accesses.some((access) => access.type === 'append' && access.value === value)
 
 export async function readList(from: Pick<Client, 'query'>, key: number): Promise<number[]> {
