@@ -151,10 +151,17 @@ test('one that is in the log gives all its answers although a handover has close
   client.request(batch('INSERT INTO a VALUES(-1)', 'SELECT zeroblob(16000000)'))
   await until(() => server.replicator.holds === 1)
   const many = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 600000) SELECT n FROM c'
+  const { lane } = server.executor.open('test')
+  // Both are kept in line, so that the handover begins in the very turn in which a worker gets the first.
+  server.replicator.pipelineEntriesMax = 0
   other.requestExec(`INSERT INTO a ${many}`)
+  await until(() => lane.writersQueued === 1)
   const bystander = await WireClient.open(server)
   bystander.requestExec('INSERT INTO a VALUES(-2)')
-  await until(() => server.executor.writersQueued === 1)
+  await until(() => lane.writersQueued === 2)
+  server.replicator.pipelineEntriesMax = 1000
+  lane.advance()
+  t.not(lane.holder?.working, undefined)
   Object.assign(server.replicator, { isLeader: false, isTransferring: true })
   t.is(await other.answer(), '10250 not leader')
   await until(() => server.engine.find('test')!.connections === 0)
