@@ -47,6 +47,8 @@ constexpr const char* kFailedFiles =
     "statement too big: with the others of this node it needs more temporary files than 8 times sqlMemoryBytesMax, rolled back "
     "with its transaction";
 static_assert(sql_memory::kFileBytesPerByte == 8);
+constexpr const char* kFailedStack =
+    "statement too deep: too many views, CTEs, triggers or generated columns build on each other, rolled back with its transaction";
 
 bool OneOf(const char* name, std::initializer_list<const char*> names) {
   for (const char* one : names) {
@@ -287,8 +289,10 @@ bool Connection::IsOwedMemory(std::string_view sql) const {
 // After a call that has failed. SQLite rolls back the statement or the whole transaction, as it happens to be able to; a client
 // shall know which. Its own code would not do: with other words than "out of memory" clients take that for "not leader".
 bool Connection::FailIfRefused(const sql_memory::Charge& charge) {
-  if (charge.refusal() == sql_memory::Refusal::kNone) return false;
-  SetError(SQLITE_TOOBIG, charge.refusal() == sql_memory::Refusal::kMemory ? kFailedMemory : kFailedFiles);
+  using sql_memory::Refusal;
+  const Refusal refusal = charge.refusal();
+  if (refusal == Refusal::kNone) return false;
+  SetError(SQLITE_TOOBIG, refusal == Refusal::kMemory ? kFailedMemory : refusal == Refusal::kFiles ? kFailedFiles : kFailedStack);
   if (in_transaction()) dqlite_roll_back(db_);
   return true;
 }

@@ -28,6 +28,9 @@ struct Header {
 
 Header* HeaderOf(void* block) { return static_cast<Header*>(block) - 1; }
 
+// Stacks grow downwards. Not the address of a variable, which ASan may keep elsewhere.
+uintptr_t StackPosition() { return reinterpret_cast<uintptr_t>(__builtin_frame_address(0)); }
+
 int64_t BeyondOwn(int64_t bytes) { return std::max<int64_t>(bytes - kOwnBytes, 0); }
 
 void GiveBack(Account* account, int64_t bytes) {
@@ -52,6 +55,12 @@ struct Books {
   static bool Refuses(Refusal what, int64_t total, int64_t most, int64_t own) {
     if (current == nullptr || !current->may_refuse_ || total <= (own > kSmallBytes ? most - most / 8 : most)) return false;
     current->refusal_ = what;
+    return true;
+  }
+
+  static bool IsTooDeep() {
+    if (current == nullptr || StackPosition() >= current->stack_end_ || current->thread_ != std::this_thread::get_id()) return false;
+    current->refusal_ = Refusal::kStack;
     return true;
   }
 
@@ -80,7 +89,8 @@ Charge::Charge(const OpenAccount& account, bool may_refuse)
     : account_(account.get()),
       may_refuse_(may_refuse),
       bytes_before_(account->bytes.load(kRelaxed)),
-      outer_(std::exchange(current, this)) {}
+      outer_(std::exchange(current, this)),
+      stack_end_(StackPosition() - kStackBytesMax) {}
 
 Charge::~Charge() { current = outer_; }
 
@@ -93,7 +103,7 @@ void* Reallocate(void* block, size_t bytes) {
   const Header old = block == nullptr ? Header{} : *HeaderOf(block);
   const Header next{old.account != nullptr ? old.account : Books::account(), static_cast<int64_t>(bytes + sizeof(Header))};
   const int64_t growth = next.account == nullptr ? 0 : next.bytes - (old.account == nullptr ? 0 : old.bytes);
-  if (growth > 0 && !Books::Take(next.account, growth)) return nullptr;
+  if (growth > 0 && (Books::IsTooDeep() || !Books::Take(next.account, growth))) return nullptr;
   const size_t size = static_cast<size_t>(next.bytes);
   auto* const header = static_cast<Header*>(block == nullptr ? std::malloc(size) : std::realloc(HeaderOf(block), size));
   if (header == nullptr) {

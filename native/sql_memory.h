@@ -1,4 +1,4 @@
-// What SQL takes of memory and of temporary files, and when it gets no more. Knows SQLite's allocator and its files of the
+// What SQL takes of memory, stack and temporary files, and when it gets no more. Knows SQLite's allocator and its files of the
 // system; does not know statements or errors.
 //
 // One SQLite serves all nodes of a process, so its own limits would let a client of one take the memory of all. Here each
@@ -9,6 +9,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <thread>
 
 #include "sqlite3.h"
 
@@ -20,6 +21,9 @@ inline constexpr int64_t kOwnBytes = 1 << 20;
 inline constexpr int64_t kSmallBytes = 8 << 20;
 // Temporary files may be so many times as large as the limit of memory: a sort writes all its rows, up to twice.
 inline constexpr int64_t kFileBytesPerByte = 8;
+// A call that has gone deeper gets no memory there. SQLite follows a chain of views, CTEs or generated columns by recursion,
+// however long, and copies each link. Later passes over the copy take up to four times as much; a Worker of Node has 4 MiB.
+inline constexpr uintptr_t kStackBytesMax = 768 << 10;
 
 // Of all connections of an engine together. Any thread.
 struct Limit {
@@ -36,7 +40,7 @@ struct CloseAccount {
 using OpenAccount = std::unique_ptr<Account, CloseAccount>;
 OpenAccount NewAccount(std::shared_ptr<Limit> limit);
 
-enum class Refusal { kNone, kMemory, kFiles };
+enum class Refusal { kNone, kMemory, kFiles, kStack };
 
 // One call of SQLite: while it lives, what this thread takes is the account's. Outside of any nothing is counted.
 class Charge {
@@ -57,6 +61,8 @@ class Charge {
   const bool may_refuse_;
   const int64_t bytes_before_;
   Charge* const outer_;
+  const std::thread::id thread_ = std::this_thread::get_id();
+  const uintptr_t stack_end_;  // on that thread
   Refusal refusal_ = Refusal::kNone;
   bool lacked_room_ = false;
 };

@@ -1,5 +1,40 @@
 // SQLite, with a few things that it does not offer.
+
+// Its tokenizer feeds ParseToken in place of the parser. The first word in the brackets tells the one call of each function
+// from its declarations, which stay as they are. Should SQLite choose other words, this does not compile.
+#define sqlite3ParserInit(...) DQLITE_INIT_##__VA_ARGS__)
+#define DQLITE_INIT_void (sqlite3ParserInit)(void
+#define DQLITE_INIT_pEngine u16 depths[SQLITE_MAX_PARSER_DEPTH]; depths[0] = 0; (sqlite3ParserInit)(pEngine
+#define sqlite3Parser(...) DQLITE_PARSE_##__VA_ARGS__)
+#define DQLITE_PARSE_void (sqlite3Parser)(void
+#define DQLITE_PARSE_pEngine ParseToken(depths, pEngine
+struct Token;
+struct yyParser;
+static void ParseToken(unsigned short* depths, struct yyParser* parser, int type, struct Token token);
+
 #include "sqlite3.c"
+
+// SQLite goes through an expression by recursion, and so limits its depth to 1,000. But it begins to count anew at COLLATE, at a
+// row value, at FILTER, OVER, FROM and more, and a text could exhaust the stack. This limit is for all of it together.
+enum { DQLITE_DEPTH_MAX = 2 * SQLITE_MAX_EXPR_DEPTH };
+
+static int IsOperator(int type) {
+  return type == TK_NOT || (type >= TK_OR && type <= TK_GE) || (type >= TK_BITAND && type <= TK_COLLATE);
+}
+
+// `depths` has one for each symbol on the parser's stack. Only an operator behind its operand counts: all other nesting takes
+// room on that stack, which has a limit.
+static void ParseToken(u16* depths, yyParser* parser, int type, Token token) {
+  const ptrdiff_t before = parser->yytos - parser->yystack;
+  (sqlite3Parser)(parser, type, token);
+  const ptrdiff_t top = parser->yytos - parser->yystack;  // the token
+  if (top <= 0 || parser->pParse->rc != SQLITE_OK) return;
+  u16* const operand = &depths[top - 1];
+  for (ptrdiff_t reduced = top; reduced <= before; reduced++) *operand = MAX(*operand, depths[reduced]);
+  for (ptrdiff_t added = MIN(before + 1, top); added <= top; added++) depths[added] = 0;
+  if (IsOperator(type) && ++*operand > DQLITE_DEPTH_MAX)
+    sqlite3ErrorMsg(parser->pParse, "Expression tree is too large (maximum depth %d, with all that is nested in it)", DQLITE_DEPTH_MAX);
+}
 
 // dqlite_look_at_program
 enum {

@@ -1,0 +1,112 @@
+/** SQL that would exhaust the stack is refused, and what is merely large is not. */
+import { once } from 'node:events'
+import { Worker } from 'node:worker_threads'
+import test from 'ava'
+import { clientOf, startNodes } from '../support/nodes.js'
+
+const each = (count: number, text: (i: number) => string, between = ''): string =>
+  Array.from({ length: count }, (_, i) => text(i)).join(between)
+
+/** Just within SQLite's own limit. */
+const tall = ' + 1'.repeat(900)
+const nested = (open: string, close: string): string => open.repeat(150) + '1' + (close + tall).repeat(150)
+const chain = (links: number, column: string): string =>
+  `WITH c0 AS (SELECT x FROM t)${each(links, (i) => `, c${i + 1} AS (SELECT ${column} AS x FROM c${i})`)}
+   SELECT x FROM c${links} WHERE x`
+
+const script = `
+  const { parentPort, workerData: { texts, base } } = require('node:worker_threads')
+  const load = (path) => import(new URL(path, base))
+  Promise.all([load('../../lib/engine/database.js'), load('../support/engine.js')]).then(async ([{ Engine }, { exec }]) => {
+    const engine = Engine.create({ statementBudgetMs: 60000 })
+    const outcomes = texts.map((text, i) => {
+      try {
+        exec(engine.database('d' + i).connect(), 'BEGIN; CREATE TABLE t(x); ' + text)
+        return 'done'
+      } catch (error) {
+        return error.message
+      }
+    })
+    await engine.close()
+    parentPort.postMessage(outcomes)
+  })`
+
+/** On the smallest stack that a node may usually find. */
+async function inWorker(texts: readonly string[]): Promise<string[]> {
+  const worker = new Worker(script, { eval: true, workerData: { texts, base: import.meta.url } })
+  const [[outcomes]] = await Promise.all([once(worker, 'message'), once(worker, 'exit')])
+  return outcomes as string[]
+}
+
+test.serial('an expression is too deep also where SQLite begins to count anew', async (t) => {
+  const texts = [
+    '1' + ' COLLATE nocase'.repeat(150_000),
+    nested('(1, ', ')'),
+    nested('sum(1) FILTER (WHERE ', ')'),
+    nested('sum(1) OVER (ORDER BY ', ')'),
+    nested('sum(1 ORDER BY ', ')'),
+    nested('(SELECT * FROM (SELECT ', '))'),
+    nested('(SELECT 1 FROM t JOIN t ON ', ')'),
+    nested('(1 IN json_each(', '))'),
+    nested('(WITH c AS (SELECT ', ') SELECT * FROM c)'),
+  ].flatMap((value) => [
+    `SELECT ${value}`,
+    `CREATE VIEW v AS SELECT ${value}`,
+    `CREATE VIEW v AS SELECT 1; PRAGMA writable_schema = ON;
+     UPDATE sqlite_schema SET sql = 'CREATE VIEW v AS SELECT ${value}' WHERE name = 'v';
+     PRAGMA writable_schema = RESET; SELECT * FROM v`,
+  ])
+  for (const outcome of await inWorker(texts)) t.regex(outcome, /maximum depth 2000/)
+})
+
+test.serial('every operator counts for that', async (t) => {
+  const binary = 'OR AND IS LIKE MATCH <> = > <= < >= & | << >> + - * / % || -> ->>'.split(' ').map((it) => `${it} x`)
+  const texts = [...binary, 'ISNULL', 'NOTNULL', 'NOT NULL', 'IN (1, 2)', 'BETWEEN 1 AND 2'].map(
+    (step) => `SELECT (((x${(` ${step}`.repeat(900) + ') COLLATE nocase').repeat(3)} FROM t`,
+  )
+  for (const outcome of await inWorker(texts)) t.regex(outcome, /maximum depth 2000/)
+})
+
+test.serial('a chain of CTEs, views or generated columns that would exhaust the stack is refused', async (t) => {
+  const texts = [
+    chain(12_000, 'x'),
+    // SQLite makes one expression of them. The longest that it still copies takes the most afterwards.
+    ...[4, 5, 6, 7, 8, 9, 10, 12, 20].map((links) => chain(links, `x${tall}`)),
+    `CREATE VIEW v0 AS SELECT 1 AS x;
+     ${each(150, (i) => `CREATE VIEW v${i + 1} AS SELECT (SELECT x FROM v${i})${tall} AS x;`)} SELECT * FROM v150`,
+    `CREATE TABLE g(c0${each(30, (i) => `, c${i + 1} AS (c${i}${tall})`)}); SELECT c30 FROM g`,
+  ]
+  for (const outcome of await inWorker(texts)) t.regex(outcome, /statement too deep/)
+})
+
+test.serial('what is wide, or as deep as SQLite allows an expression to be, is not', async (t) => {
+  const texts = [
+    `SELECT x${' + 1'.repeat(998)} FROM t`,
+    `SELECT 1 FROM t WHERE ${each(990, (i) => `x = -${i} COLLATE nocase AND x NOT BETWEEN 1 AND 2`, ' OR ')}`,
+    `SELECT CASE ${each(5000, (i) => `WHEN x = ${i} THEN -x + 1 `)} END FROM t`,
+    `SELECT ${each(2000, () => '-x + 1 + 1', ', ')} FROM t`,
+    `SELECT 1 FROM t WHERE x IN (${each(5000, (i) => `-${i}`, ', ')})`,
+    `INSERT INTO t VALUES ${each(5000, (i) => `(-${i} + 1)`, ', ')}`,
+    `CREATE TABLE wide(${each(2000, (i) => `c${i} NOT NULL DEFAULT -1 COLLATE nocase CHECK (c${i} < 0)`, ', ')})`,
+    `CREATE TRIGGER g AFTER INSERT ON t BEGIN ${each(3000, () => 'SELECT * FROM t WHERE NOT x = 1; ')} END`,
+    each(500, () => 'SELECT * FROM t WHERE x + 1 + 1 + 1 + 1 > 1', ' UNION '),
+    chain(500, 'x + 1'),
+    `INSERT INTO t VALUES ('${'a'.repeat(25_000)}' LIKE '${'%a'.repeat(25_000)}')`,
+  ]
+  t.deepEqual(
+    await inWorker(texts),
+    texts.map(() => 'done'),
+  )
+})
+
+test.serial('a client is told so, its transaction is undone, and the node goes on', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1))
+  await client.exec('CREATE TABLE t(x)')
+  const deep = client.transaction(async (tx) => {
+    await tx.exec('INSERT INTO t VALUES(1)')
+    await tx.query(chain(40, `x${tall}`))
+  })
+  await t.throwsAsync(deep, { code: 'TOO_BIG', message: /statement too deep/ })
+  await client.exec('INSERT INTO t VALUES(2)')
+  t.deepEqual([...(await client.query('SELECT x FROM t'))], [{ x: 2 }])
+})
