@@ -6,5 +6,6 @@ export default {
   timeout: '5m',
   failFast: false,
   workerThreads: false,
+  require: process.env.DQLITE_TEST_STALL_MS === undefined ? [] : ['./dist/test/support/stalls.js'],
   sortTestFiles: (one, other) => isLong(other) - isLong(one) || one.localeCompare(other, [], { numeric: true }),
 }

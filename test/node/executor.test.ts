@@ -696,15 +696,21 @@ test('a transaction above the limit is refused with its text and leaves nothing 
 })
 
 test('a heavy write runs on a worker with the turn taken', async (t) => {
-  const server = await startServer({}, { statementBudgetMs: 1 })
+  let goesOn = 1
+  const functions = [{ name: 'goes_on', arguments: 0, flags: 0, call: () => goesOn }]
+  const server = await startServer({}, { statementBudgetMs: 1, functions })
   t.teardown(() => server.close())
   await byHand(server)
   const [heavy, writer, reader] = await clients(server, 3)
-  heavy!.requestExec(`INSERT INTO a SELECT n + 1000000 FROM (${many})`, 400_000)
+  heavy!.requestExec(
+    `WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 400000 OR goes_on())
+     INSERT INTO a SELECT n + 1000000 FROM c WHERE n <= 400000`,
+  )
   t.is(await reader!.value('SELECT count(*) FROM a'), 0)
   writer!.requestExec('INSERT INTO a VALUES(1)')
   await until(() => server.executor.writersQueued === 1)
   t.is(await reader!.value('SELECT count(*) FROM a'), 0)
+  goesOn = 0
   await until(() => server.replicator.holds === 2)
   t.is(await reader!.value('SELECT count(*) FROM a'), 0)
   server.replicator.commit()

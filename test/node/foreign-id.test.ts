@@ -108,7 +108,7 @@ test('one without a mark, as C dqlite leaves it, is not started as another membe
   const successor = await start(9, 2)
   await successor.close()
   t.deepEqual(marksOf(2), [])
-  t.regex(warnings.pop()!, /as member 2, and this one is started as member 9/)
+  t.regex(warnings.splice(0).join('\n'), /as member 2, and this one is started as member 9/)
 
   // An app has made its id up where no file tells it: such a directory is somebody else's.
   const app = { dir: path.join(root, '2'), address: addresses[1], signals: [] }
@@ -128,7 +128,7 @@ test('one without a mark, as C dqlite leaves it, is not started as another membe
   writeFileSync(catchUp, encodeCatchUp({ term: 9, index: 99 }, crc32))
   const forgetful = await start(9, 2)
   await forgetful.close()
-  t.regex(warnings.pop()!, /as member 2, and this one is started as member 9/)
+  t.regex(warnings.splice(0).join('\n'), /as member 2, and this one is started as member 9/)
   rmSync(catchUp)
 
   // The addresses of members may have been exchanged.
