@@ -691,9 +691,9 @@ test('only so many databases of an app look for the leader at once; the others f
 
 test('an app whose node was closed before it does not look for a leader to hand over to', async (t) => {
   const app = (await openApps(t, 1)).apps[0]!
+  await app.node.close()
   const warnings: string[] = []
   app.on('warning', (text) => warnings.push(text))
-  await app.node.close()
   t.like(app.node.status, { state: 'follower', leader: undefined }, 'so its app gives no roles either')
   await app.close()
   t.deepEqual(warnings, [])

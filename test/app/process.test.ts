@@ -151,9 +151,12 @@ inContainer(
   },
 )
 
+/** A handover is given up after an election timeout, and none of these needs an election. */
+const patient = { networkLatencyNs: 400_000_000, offlineAfterMs: 6000 }
+
 const member = `import { App } from 'dqlite'
   const [dir, address, cluster, listens] = process.argv.slice(2)
-  const app = await App.open({ dir, address, cluster: [cluster], networkLatencyNs: 20_000_000 })
+  const app = await App.open({ dir, address, cluster: [cluster], ...${JSON.stringify(patient)} })
   await app.ready()
   if (listens !== undefined) process.on('SIGTERM', () => app.close().then(() => console.log('closed')))
   console.log('ready')`
@@ -163,7 +166,7 @@ for (const [title, listens, end] of [
   ['whose program listens to the signal itself ends when that is done', ['listens'], [0, null]],
 ] as const)
   test(`a member on SIGTERM hands over its leadership; a process ${title}`, async (t) => {
-    const { apps, root, addresses } = await openApps(t, 2)
+    const { apps, root, addresses } = await openApps(t, 2, patient)
     const [address] = await freeAddresses(1)
     const { child, output } = start(t, member, path.join(root, 'process'), address!, addresses[0]!, ...listens)
     await until(() => output().includes('ready'), 'the process is a member')
@@ -188,7 +191,7 @@ for (const [title, listens, end] of [
   })
 
 test('a program that writes all the time sees nothing of SIGTERM: it writes to the next leader until the process ends', async (t) => {
-  const { apps, root, addresses } = await openApps(t, 2)
+  const { apps, root, addresses } = await openApps(t, 2, patient)
   const [address] = await freeAddresses(1)
   const { child, output } = start(
     t,

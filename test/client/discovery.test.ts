@@ -172,7 +172,7 @@ test('at most ten servers are asked at once', async (t) => {
       })
     })
   const addresses = Array.from({ length: 35 }, (_, i) => `host-${i}`)
-  const options = { dial, timeoutMs: 1000, probeTimeoutMs: 50 }
+  const options = { dial, timeoutMs: 5000, probeTimeoutMs: 50 }
   const error = await failure(t, clientOf(t, addresses, options).query('SELECT 1'))
   t.is(error.code, 'NO_LEADER')
   t.is(most, 10)

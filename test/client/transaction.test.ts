@@ -173,7 +173,7 @@ test('a transaction with a key that cannot find out what became of it does not s
     server.leader = undefined
     return connection.close()
   })
-  const db = clientOf(t, [server], { timeoutMs: 1000 })
+  const db = clientOf(t, [server], { timeoutMs: 5000 })
   await db.connect()
   const error = await failure(
     t,

@@ -250,8 +250,8 @@ test('what cannot be is refused in one line, a dead cluster too', async (t) => {
     [['-s', address, 'app', '.import /nowhere t'], /cannot read \/nowhere: ENOENT/],
     [['-s', address, 'app', 'BEGIN; SELECT 1'], /left a transaction open/],
     [['-s', address, 'app', 'SAVEPOINT a'], /begin it with BEGIN/],
-    [['-s', address, '--timeout', '300', 'app', `SELECT count(*) FROM (${endless})`], /300 ms.*; --timeout gives/],
-    // Longer: on a busy machine it could be over while the statement is only prepared.
+    // So long: on a busy machine it could be over before the statement runs.
+    [['-s', address, '--timeout', '1500', 'app', `SELECT count(*) FROM (${endless})`], /1500 ms.*; --timeout gives/],
     [
       ['-s', address, '--timeout', '1500', 'app', `CREATE TABLE e AS ${endless}`],
       /--timeout gives.* may have happened/,

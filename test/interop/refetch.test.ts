@@ -1,6 +1,6 @@
 /** A member of ours whose log is damaged, in a cluster that a C node leads. */
 import test from 'ava'
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
@@ -36,8 +36,12 @@ test('under a leader of C it fetches what it lost', async (t) => {
   const bytes = readFileSync(path.join(dir, segment))
   bytes[bytes.byteLength - 100]! ^= 1
   writeFileSync(path.join(dir, segment), bytes)
+  // It may be gone again before anybody looks.
+  let wasMarked = false
+  const watcher = watch(dir, (_, name) => (wasMarked ||= name === 'catch-up'))
+  t.teardown(() => watcher.close())
   await third.start()
-  t.true(readdirSync(dir).includes('catch-up'))
+  await eventually('the mark of a member that has lost entries', () => wasMarked)
   await db.exec('INSERT INTO t VALUES (20)')
   await eventually('all that was lost', () => !readdirSync(dir).includes('catch-up'))
   // Its disk is one of the majority again.

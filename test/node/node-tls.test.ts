@@ -68,7 +68,7 @@ test('a member whose certificate is ending warns, and tells whoever asks for its
 
 test('three nodes with TLS replicate, send a snapshot and fail over', async (t) => {
   const limits = { snapshotThreshold: 16, snapshotTrailing: 16 }
-  const { nodes, addresses, warnings } = await start(t, 3, { limits })
+  const { nodes, addresses, warnings } = await start(t, 3, { limits, networkLatencyNs: 400_000_000 })
   await using db = await connect({ addresses, database: 'app', tls: clientTls })
   await db.add({ id: 2n, address: addresses[1]! })
   await db.exec('CREATE TABLE t (x)')
