@@ -14,6 +14,7 @@ set(CMAKE_C_VISIBILITY_PRESET hidden)
 option(DQLITE_NATIVE_TEST "build native_test under sanitizers instead of the addon" OFF)
 option(DQLITE_SANITIZE_ADDON "build the addon under sanitizers (npm run test:sanitized)" OFF)
 option(DQLITE_WERROR "warnings are errors: for those who develop it, not for those who install it" OFF)
+set(DQLITE_SANITIZERS "address,undefined" CACHE STRING "for -fsanitize in those builds")
 set(DQLITE_UV_INCLUDE "" CACHE STRING "folder of uv.h; empty: completions reach the loop by a thread-safe function")
 
 if(NOT CMAKE_BUILD_TYPE)
@@ -90,7 +91,10 @@ endif()
 find_package(Threads REQUIRED)
 
 # Not optimized: compiling would take twice as long, and that is more than the tests gain.
-set(SANITIZE -g -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer)
+set(SANITIZE -g -fsanitize=${DQLITE_SANITIZERS} -fno-sanitize-recover=all -fno-omit-frame-pointer)
+if(DQLITE_SANITIZERS STREQUAL "thread")
+  list(APPEND SANITIZE -Wno-tsan) # it does not know the fence between the headers of the wal-index
+endif()
 
 if(DQLITE_NATIVE_TEST)
   # The code tells which of its edges are reached. clang would have libFuzzer; gcc has this.
@@ -152,6 +156,11 @@ else()
     target_compile_definitions(dqlite PRIVATE DQLITE_HAVE_UV)
   endif()
   target_compile_options(dqlite PRIVATE ${WARNINGS})
+  # Node unloads an addon with the last Worker that has used it. Linked by zig it would leave its static destructors with
+  # libc, which calls them at exit.
+  target_link_options(dqlite PRIVATE LINKER:-z,nodelete)
+  # gcc exports what it makes of the standard templates, and node has some of them too: ours are meant.
+  target_link_options(dqlite PRIVATE $<$<CXX_COMPILER_ID:GNU>:LINKER:-Bsymbolic-functions>)
   # The C++ runtime goes into the binary where the compiler has it as an archive: what is left to find on another
   # machine is libc. Hidden, so that it never meets the one inside node.
   include(CheckCXXSourceCompiles)

@@ -2,7 +2,7 @@
 // and UBSan; `--fuzz TARGET …` native_fuzz; `--test-addon` the addon, with the tests that use it most.
 // Needs cmake and a C++20 compiler, and nothing of Node but its libuv header, if there is one.
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -76,23 +76,38 @@ const addonTests = [
   'app/functions',
 ]
 
-/** `args`: for ava, in the place of those tests. */
-function testSanitizedAddon(args) {
-  // Node is not built with ASan, whose runtime must be the first library of a process.
-  const asked = spawnSync(process.env.CXX ?? 'c++', ['-print-file-name=libasan.so'], { encoding: 'utf8' })
+/** `--threads` first: under TSan, which does not go with ASan. The rest is for ava, in the place of those tests. */
+function testSanitizedAddon(given) {
+  const [name, sanitizers, args] =
+    given[0] === '--threads' ? ['tsan', 'thread', given.slice(1)] : ['asan', 'address,undefined', given]
+  // Node is not built with a sanitizer, whose runtime must be the first library of a process.
+  const asked = spawnSync(process.env.CXX ?? 'c++', [`-print-file-name=lib${name}.so`], { encoding: 'utf8' })
   const runtime = asked.stdout?.trim() ?? ''
-  if (!path.isAbsolute(runtime)) throw new Error('dqlite: the addon under sanitizers needs gcc with its libasan.so')
-  const dir = path.join(root, 'build', 'sanitize-addon')
+  if (!path.isAbsolute(runtime)) throw new Error(`dqlite: the addon under sanitizers needs gcc with its lib${name}.so`)
+  const dir = path.join(root, 'build', `addon-${name}`)
   const options = ['-DCMAKE_BUILD_TYPE=Debug', '-DDQLITE_SANITIZE_ADDON=ON', `-DDQLITE_UV_INCLUDE=${uvInclude()}`]
-  compile(path.join(dir, 'build'), options, { quietly: true })
+  compile(path.join(dir, 'build'), [...options, `-DDQLITE_SANITIZERS=${sanitizers}`], { quietly: true })
+  const reports = path.join(dir, 'reports')
+  rmSync(reports, { recursive: true, force: true })
+  mkdirSync(reports)
   Object.assign(process.env, {
     DQLITE_PREBUILD: dir, // node-gyp-build looks there instead
     LD_PRELOAD: runtime,
     // Node does not free everything at its end. Until the quarantine of what was freed is full, memory seems to grow.
     ASAN_OPTIONS: 'detect_leaks=0:quarantine_size_mb=48',
+    TSAN_OPTIONS: `exitcode=0:log_path='${path.join(reports, 'process')}'`,
   })
   const tests = args.length > 0 ? args : addonTests.map((name) => `dist/test/${name}.test.js`)
   run(process.execPath, ['node_modules/ava/entrypoints/cli.mjs', ...tests])
+  failAtRaces(reports)
+}
+
+/** TSan does not see how Node's own threads agree, and reports them. A race counts if the addon has made one of its accesses. */
+function failAtRaces(dir) {
+  const ours = readdirSync(dir)
+    .flatMap((name) => readFileSync(path.join(dir, name), 'utf8').split('==================\n'))
+    .filter((report) => report.split('\n\n', 2).some((access) => access.includes('dqlite.node')))
+  if (ours.length > 0) throw new Error(`${ours[0]}dqlite: TSan has ${ours.length} reports about the addon in ${dir}`)
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) {

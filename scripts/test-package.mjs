@@ -147,11 +147,11 @@ function replay(app, node, name, env) {
   check(traces === firstTraces, `dqlite sim on ${name}: traces ${traces}`, `on this Node: ${firstTraces}`)
 }
 
-/** Both programs and the seeds, by a Node given as the words that start it. What either says on stderr is a warning to every user: a failure. */
+/** The programs and the seeds, by a Node given as the words that start it. What either says on stderr is a warning to every user: a failure. */
 function smoke(app, node, name, env) {
   const version = run(node[0], [...node.slice(1), '-p', 'process.version'], { cwd: app, env })
   if (!version.ok) return without(`${name}: it does not start here: ${version.all.trim().split('\n')[0]}`)
-  for (const program of ['smoke.mjs', 'smoke.cjs']) {
+  for (const program of ['smoke.mjs', 'smoke.cjs', 'smoke-worker.mjs']) {
     const { ok: ended, stdout, stderr, all } = run(node[0], [...node.slice(1), program], { cwd: app, env })
     const what = `${program} on ${name}, ${version.stdout.trim()}`
     check(ended && stderr === '' && / ok /.test(stdout), what, all)
