@@ -211,7 +211,8 @@ test('a node that is restarted has what was acknowledged, from its log alone and
 test('what a start has read of the log does not stay in memory when nobody needs it any more', async (t) => {
   const own = { dir: await directory(t), address: await freeAddress() }
   const first = await start(t, 1, own)
-  await (await client(t, [first])).exec('CREATE TABLE t AS SELECT zeroblob(20000)')
+  // A smaller file would be read into Node's pool, which others keep.
+  await (await client(t, [first])).exec(`CREATE TABLE t AS SELECT zeroblob(${Buffer.poolSize})`)
   await first.close()
 
   let segment: WeakRef<object> | undefined
