@@ -28,7 +28,7 @@ napi_value SilenceMs(const Call& call) {
   const int fd = static_cast<int>(call.Number(0));
   pollfd end = {fd, POLLRDHUP, 0};
   if (poll(&end, 1, 0) > 0) return call.FromNumber(HUGE_VAL);
-  tcp_info info;
+  tcp_info info{};  // qemu fills in its first four bytes only: then nobody seems silent
   socklen_t size = sizeof info;
   if (getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &size) != 0) return call.FromNumber(-1);
   // Who does not read what is there for him is asked more and more seldom, up to every two minutes, and nothing else goes to
