@@ -102,11 +102,16 @@ function testSanitizedAddon(given) {
   failAtRaces(reports)
 }
 
+// It sees neither libuv's `close` nor our `fcntl`, and takes a descriptor for an earlier one of that number. SQLite reads the
+// two headers of a wal-index without a lock, and compares them.
+const noRaces = /Location is file descriptor|#1 (walIndexTryHdr|walTryBeginRead) /
+
 /** TSan does not see how Node's own threads agree, and reports them. A race counts if the addon has made one of its accesses. */
 function failAtRaces(dir) {
   const ours = readdirSync(dir)
     .flatMap((name) => readFileSync(path.join(dir, name), 'utf8').split('==================\n'))
     .filter((report) => report.split('\n\n', 2).some((access) => access.includes('dqlite.node')))
+    .filter((report) => !noRaces.test(report))
   if (ours.length > 0) throw new Error(`${ours[0]}dqlite: TSan has ${ours.length} reports about the addon in ${dir}`)
 }
 
