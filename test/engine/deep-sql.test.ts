@@ -34,8 +34,8 @@ const script = `
 /** On the smallest stack that a node may usually find. */
 async function inWorker(texts: readonly string[]): Promise<string[]> {
   const worker = new Worker(script, { eval: true, workerData: { texts, base: import.meta.url } })
-  const [[outcomes]] = await Promise.all([once(worker, 'message'), once(worker, 'exit')])
-  return outcomes as string[]
+  const [message] = await Promise.all([once(worker, 'message'), once(worker, 'exit')])
+  return message[0] as string[]
 }
 
 test.serial('an expression is too deep also where SQLite begins to count anew', async (t) => {
