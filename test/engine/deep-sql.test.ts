@@ -2,6 +2,8 @@
 import { once } from 'node:events'
 import { Worker } from 'node:worker_threads'
 import test from 'ava'
+import { Engine } from '../../lib/engine/database.js'
+import { exec } from '../support/engine.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 
 const each = (count: number, text: (i: number) => string, between = ''): string =>
@@ -99,7 +101,17 @@ test.serial('what is wide, or as deep as SQLite allows an expression to be, is n
   )
 })
 
-test.serial('a client is told so, its transaction is undone, and the node goes on', async (t) => {
+test.serial('a statement that is too deep takes its transaction with it, as its error says', (t) => {
+  const engine = Engine.create({ statementBudgetMs: 60_000 })
+  t.teardown(() => engine.close())
+  const connection = engine.database('test').connect()
+  exec(connection, 'BEGIN; CREATE TABLE t(x)')
+  t.true(connection.inTransaction)
+  t.throws(() => exec(connection, chain(40, `x${tall}`)), { message: /too deep.*rolled back with its transaction/ })
+  t.false(connection.inTransaction)
+})
+
+test.serial('a client is told so, and the node goes on', async (t) => {
   const client = clientOf(t, await startNodes(t, 1))
   await client.exec('CREATE TABLE t(x)')
   const deep = client.transaction(async (tx) => {
