@@ -103,8 +103,8 @@ function testSanitizedAddon(given) {
 }
 
 // It sees neither libuv's `close` nor our `fcntl`, and takes a descriptor for an earlier one of that number. SQLite reads the
-// two headers of a wal-index without a lock, and compares them.
-const noRaces = /Location is file descriptor|#[12] (walIndexTryHdr|walTryBeginRead) /
+// two headers of a wal-index without a lock, and compares them. V8 ends jobs of its own also in JavaScript that the addon has called.
+const noRaces = /Location is file descriptor|#[12] (walIndexTryHdr|walTryBeginRead) |#1 v8::platform::DefaultJobState::/
 
 /** TSan does not see how Node's own threads agree, and reports them. A race counts if the addon has made one of its accesses. */
 function failAtRaces(dir) {
