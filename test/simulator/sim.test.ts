@@ -35,7 +35,7 @@ test('power losses are enumerated, and counted', (t) => {
 
 test('the help names every habit', (t) => {
   const { stdout, status } = sim('--help')
-  for (const habit of habits) t.regex(stdout.replaceAll(/\s+/g, ' '), new RegExp(`\\b${habit}\\b`))
+  t.regex(stdout.replaceAll(/\s+/g, ' '), new RegExp(`some of ${habits.join(', ')}, separated`))
   t.is(status, 0)
 })
 
