@@ -356,6 +356,13 @@ export const clientOptions = {
     3_600_000,
     'Time for one server to answer who leads. Whoever owes any other answer for as long is suspected of being gone: the other servers are asked.',
   ),
+  membersAgeMsMax: number(
+    10_000,
+    'ms',
+    1,
+    86_400_000,
+    'When its list of members is older, the next call first asks the leader for a new one.',
+  ),
   sessionsMax: number(
     8,
     'sessions',

@@ -39,7 +39,8 @@ export class Load {
     this.#scenario = scenario
     this.#clients = Array.from(
       { length: scenario.clients },
-      () => new Client({ ...reach, database: 'bench', sessionsMax: 1 }),
+      // Questions for the members say how long requests take, not what they do.
+      () => new Client({ ...reach, database: 'bench', sessionsMax: 1, membersAgeMsMax: 86_400_000 }),
     )
   }
 

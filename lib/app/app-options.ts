@@ -45,7 +45,7 @@ export interface AppOptions
 /** What `connect` takes, without what the app knows: where the cluster is, and how to reach it. */
 export type AppDatabaseOptions = Omit<
   ClientOptions,
-  'addresses' | 'database' | 'dial' | 'tls' | 'logger' | 'onSlow' | 'slowMs'
+  'addresses' | 'membersAgeMsMax' | 'database' | 'dial' | 'tls' | 'logger' | 'onSlow' | 'slowMs'
 >
 
 /** Every option there is; the compiler says when one is missing. */

@@ -162,6 +162,7 @@ const optionNames: Readonly<Record<keyof (ClientOptions & { signal: never }), tr
   signal: true,
   timeoutMs: true,
   probeTimeoutMs: true,
+  membersAgeMsMax: true,
   sessionsMax: true,
   waitersMax: true,
   transactionRunsMax: true,

@@ -46,10 +46,10 @@ import {
   type MemberCallOptions,
   type TransactionOptions,
 } from './client-options.js'
-import { ClusterCalls, membersOf } from './cluster-calls.js'
+import { ClusterCalls } from './cluster-calls.js'
 import { AbortReason, Deadline, backoffMs, outcomeUnknown, type Doubt } from './deadline.js'
 import { inLine } from './dial-line.js'
-import { Discovery, type Member } from './discovery.js'
+import { Discovery, membersOf, type Member } from './discovery.js'
 import { Leases, type Lend, type OnEnded, type Steps } from './leases.js'
 import { checkKey, execOnce, onceIn } from './once.js'
 import { Pool } from './pool.js'
@@ -109,7 +109,7 @@ export class Client extends Calls {
     this.#onClosed = internal.onClosed
     this.#options = options
     this.#limits = clientLimits(options)
-    const { probeTimeoutMs, messageBytesMax, sessionsMax, waitersMax } = this.#limits
+    const { probeTimeoutMs, messageBytesMax, membersAgeMsMax, sessionsMax, waitersMax } = this.#limits
     const { addresses, integers = 'number', dates = 'date' } = options
     const { tls } = options
     const dial = options.dial === undefined ? dialTcp : checkedDial(options.dial)
@@ -125,6 +125,7 @@ export class Client extends Calls {
       dial: secure === undefined ? dial : options.dial === undefined ? inLine(secure) : secure,
       probeTimeoutMs,
       messageBytesMax,
+      membersAgeMsMax,
       neighbour,
       searches: internal.searches,
     })

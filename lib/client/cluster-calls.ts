@@ -11,7 +11,7 @@ import { run, type Call, type Executor } from './call-executor.js'
 import { callOptionNames, memberCallOptionNames, type CallOptions } from './call-options.js'
 import type { AddOptions, DumpedDatabase, LeaderInfo, MemberCallOptions } from './client-options.js'
 import { checkedTimeout, Deadline, knownNotSent, nothingHappened, outcomeUnknown } from './deadline.js'
-import { isAmong, listOf, type Discovery, type Member } from './discovery.js'
+import { isAmong, listOf, membersOf, type Discovery, type Member } from './discovery.js'
 import type { Lend } from './leases.js'
 import { leaderLost, type Pool } from './pool.js'
 import type { ResponseOf, Session } from './session.js'
@@ -297,10 +297,6 @@ function inWords(error: unknown, request: ClientRequest): unknown {
 
 const addOptionNames: Readonly<Record<keyof AddOptions, true>> = { ...callOptionNames, force: true }
 const newMemberNames = { id: true, address: true, role: true } as const
-
-export function membersOf(servers: ResponseOf<'servers'>['servers']): Member[] {
-  return servers.map(({ id, address, role }) => ({ id, address, role: role ?? 'spare' }))
-}
 
 function checkRole(role: Role): void {
   if (!roles.includes(role))

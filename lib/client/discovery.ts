@@ -14,13 +14,17 @@ import { DqliteError, messageOf } from '../errors.js'
 import type { Wire } from '../network/dial.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { AbortReason, Deadline, Latch, backoffMs } from './deadline.js'
-import { Session, type Dial } from './session.js'
+import { Session, type Dial, type ResponseOf } from './session.js'
 
 /** A member as the cluster lists it. */
 export interface Member {
   readonly id: ServerId
   readonly address: string
   readonly role: Role
+}
+
+export function membersOf(servers: ResponseOf<'servers'>['servers']): Member[] {
+  return servers.map(({ id, address, role }) => ({ id, address, role: role ?? 'spare' }))
 }
 
 /** Ids alone would not tell members of two clusters apart: all founders have the same. */
@@ -38,6 +42,8 @@ export interface DiscoveryOptions {
   readonly dial: Dial
   readonly probeTimeoutMs: number
   readonly messageBytesMax: number
+  /** See `needsMembers`. Default: never. */
+  readonly membersAgeMsMax?: number | undefined
   /** The member in this process: reached without a socket. */
   readonly neighbour?: Neighbour | undefined
   /** Default: a search begins at once. */
@@ -84,6 +90,7 @@ type Ask = (address: string, deadline: Deadline, known: Session | undefined) => 
 export class Discovery {
   readonly #options: DiscoveryOptions
   #members: readonly Member[] = []
+  #listedAtMs = -Infinity
   #leader: string | undefined
   /** Whoever it was that disappointed last. */
   #former: string | undefined
@@ -139,12 +146,32 @@ export class Discovery {
 
   /** Replaces what CLUSTER said before; the addresses that the caller gave stay known. */
   learn(members: readonly Member[]): void {
+    this.#listedAtMs = performance.now()
     if (members.length > 0) this.#members = members.slice(0, membersMax)
+  }
+
+  /**
+   * Sessions last as long as their leader, which may be the last machine of a cluster to be replaced: nobody is left then of
+   * those that it listed when they were opened. A member in this process knows the others by itself.
+   */
+  get needsMembers(): boolean {
+    const { neighbour, membersAgeMsMax = Infinity } = this.#options
+    return neighbour === undefined && performance.now() - this.#listedAtMs > membersAgeMsMax
+  }
+
+  /** Throws only when the session is of no use any more: the list is not what its caller has come for. */
+  async askMembers(session: Session, deadline: Deadline): Promise<void> {
+    this.#listedAtMs = performance.now() // one call asks, not all that begin meanwhile
+    try {
+      this.learn(membersOf((await session.request({ type: 'cluster', format: 1n }, 'servers', deadline)).servers))
+    } catch (error) {
+      if (!session.isUsable) throw error
+    }
   }
 
   /** A member that was just added: it may be the next leader before anybody has been asked for the list again. */
   learnOne(member: Member): void {
-    this.learn([...this.#members.filter(({ id }) => id !== member.id), member])
+    this.#members = [...this.#members.filter(({ id }) => id !== member.id), member].slice(0, membersMax)
   }
 
   /** Addresses to ask: members, voters first, then the neighbour's, then the caller's. */

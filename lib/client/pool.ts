@@ -94,6 +94,7 @@ export class Pool {
       }
       this.#busy.add(session)
       this.#silence.watch()
+      if (follower === undefined && discovery.needsMembers) await this.#askMembers(session, deadline)
       return session
     } catch (error) {
       this.#places.leave(use)
@@ -231,6 +232,17 @@ export class Pool {
       throw error
     } finally {
       this.#opening.delete(session)
+    }
+  }
+
+  /** It is busy meanwhile, so that a server which is gone without a word is noticed. */
+  async #askMembers(session: Session, deadline: Deadline): Promise<void> {
+    try {
+      await this.#options.discovery.askMembers(session, deadline)
+    } catch (error) {
+      this.#busy.delete(session)
+      this.dropLike(session)
+      throw error
     }
   }
 

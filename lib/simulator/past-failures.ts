@@ -167,4 +167,10 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'the simulator compared databases that had been closed',
       pinnedBy: 'simulator.test.ts',
     },
+    {
+      run: { seed: 1798493414, brief: true },
+      found:
+        'a client heard of no member that was added while its sessions lasted, and lost the cluster with the others',
+      pinnedBy: 'discovery.test.ts',
+    },
   ]

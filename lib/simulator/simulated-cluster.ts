@@ -396,6 +396,7 @@ export class Cluster {
       database: 'test',
       timeoutMs: 4000,
       probeTimeoutMs: 1000,
+      membersAgeMsMax: 3000,
       sessionsMax: 2,
       dial: (address, { signal }) => dial(address, signal),
       ...own,
@@ -574,7 +575,14 @@ export class Cluster {
       if (node !== undefined) checkIdle(name, node.metrics(), limits)
     }
     checkHistory(this.operations.history)
-    if (this.plan.hasWatcher && !this.#hasLostMajority()) this.operations.checkWatcher()
+    if (this.plan.hasWatcher && !this.#hasLostMajority() && this.#hasFirstMember()) this.operations.checkWatcher()
+  }
+
+  /** Of those whose addresses the first clients were given: of others they may never have heard. A spare need know nobody. */
+  #hasFirstMember(): boolean {
+    const given = this.machines.slice(0, this.plan.members).map(({ station }) => station.address)
+    const servers = newestOf(this.machines)?.configuration.servers ?? []
+    return servers.some(({ address, role }) => role !== 'spare' && given.includes(address))
   }
 
   /** As many voters as the others can do without, with those among them whose disks have lost something. */

@@ -138,6 +138,65 @@ test('so it does when all members that the client has learned of have become sta
   t.is((await db.leader()).address, newcomer.address)
 })
 
+/** Whatever a client has learned is more than `membersAgeMsMax: 1` old afterwards. */
+async function listAges(): Promise<void> {
+  const sinceMs = performance.now()
+  await until(() => performance.now() > sinceMs + 1)
+}
+
+test('a client whose session outlasts all other members that it knew finds those that have replaced them', async (t) => {
+  const [former, newcomer] = await twoServers(t)
+  former.members = [{ id: 1n, address: former.address, role: 'voter' }]
+  const db = clientOf(t, [former], { membersAgeMsMax: 1 })
+  await db.query('SELECT 1')
+  former.members.push({ id: 2n, address: newcomer.address, role: 'voter' })
+  await listAges()
+  await db.query('SELECT 1')
+  t.is(former.connections.length, 1)
+  newcomer.leader = newcomer.address
+  await former.stop()
+  t.is((await db.leader()).address, newcomer.address)
+})
+
+test('a client without a database learns the members too, and does not ask while its list is young', async (t) => {
+  const [first, second] = await twoServers(t)
+  first.members = [{ id: 2n, address: second.address, role: 'voter' }]
+  const client = await connect({ addresses: [first.address], membersAgeMsMax: 86_400_000 })
+  t.teardown(() => client.close())
+  await client.leader()
+  t.is(first.asked('cluster'), 1)
+  second.leader = second.address
+  await first.stop()
+  t.is((await client.leader()).address, second.address)
+})
+
+for (const [how, answer, connections] of [
+  ['is refused', (connection: FakeConnection) => connection.fail(1, 'no list'), 1],
+  ['loses its connection', (connection: FakeConnection) => connection.close(), 2],
+] as const)
+  test(`a write is done, once, when the question for the members before it ${how}`, async (t) => {
+    const server = await fakeServer(t)
+    const db = await clientOf(t, [server], { membersAgeMsMax: 1, sessionsMax: 1 }).connect()
+    let questions = 0
+    server.script = ({ type }, connection) => (type === 'cluster' && questions++ === 0 ? answer(connection) : undefined)
+    await listAges()
+    await db.exec('DELETE FROM t')
+    t.deepEqual([questions > 0, server.asked('DELETE'), server.connections.length], [true, 1, connections])
+  })
+
+test('a write that is given up during that question has not happened', async (t) => {
+  const server = await fakeServer(t)
+  const db = await clientOf(t, [server], { membersAgeMsMax: 1 }).connect()
+  const givenUp = new AbortController()
+  server.script = () => (givenUp.abort(), 'answered')
+  await listAges()
+  t.like(await failure(t, db.exec('DELETE FROM t', [], { signal: givenUp.signal })), {
+    code: 'ABORTED',
+    outcome: 'none',
+  })
+  t.is(server.asked('DELETE'), 0)
+})
+
 test('the members that a node lists which was asked by its address are not asked who leads', async (t) => {
   const [ours, foreign] = [await fakeServer(t), await fakeServer(t)]
   ours.leader = undefined
