@@ -286,6 +286,8 @@ export class Database {
   /** The most that it has had since the WAL was empty, all of which are in memory until it is again. */
   #pagesKept = 0
   #isCheckpointDue = false
+  /** Nothing was committed since `checkpointIfAtRest` was called last. */
+  #isAtRest = false
   #isHalfApplied = false
   #isLocal = true
 
@@ -420,7 +422,7 @@ export class Database {
   /** The oldest captured transactions become part of the committed view. */
   publish(count = 1): void {
     assert(this.#native.publish(count), 'so many are not captured')
-    this.#isLocal = false
+    this.#isLocal = this.#isAtRest = false
     this.#checkpointIfDue()
   }
 
@@ -449,7 +451,7 @@ export class Database {
   }
 
   #applyPart(command: Uint8Array, from: number, pages: number): number {
-    this.#isLocal = false
+    this.#isLocal = this.#isAtRest = false
     const applied = this.#native.apply(command, from, pages)
     this.#isHalfApplied = typeof applied === 'number' && applied < 0
     if (typeof applied !== 'number')
@@ -502,18 +504,24 @@ export class Database {
     return progress
   }
 
+  /** To be called now and then. Until a checkpoint each page that was changed is in memory twice, or more often. */
+  checkpointIfAtRest(framesMin: number): void {
+    if (this.#isAtRest && this.walFrames >= framesMin) this.#checkpointIfDue()
+    this.#isAtRest = true
+  }
+
   /**
-   * A part in a turn of the loop, while the database has shrunk or frames wait for the page file: a leader's usual checkpoint comes
-   * with the next writer, who may never come. With somebody in the way of the former, again after the next transaction.
+   * A part in a turn of the loop, while the database is at rest or has shrunk, or frames wait for the page file: the usual checkpoint
+   * comes with the next writer, who may never come. Only the last goes on with somebody in the way.
    */
   #checkpointIfDue(before: CheckpointProgress = 'more'): void {
     if (this.#isHalfApplied) return
     const pages = this.#native.pages()
     this.#pagesKept = Math.max(this.#pagesKept, pages)
-    const hasShrunk = before === 'more' && this.#pagesKept - pages >= shrunkPagesMin
+    const isWorthIt = before === 'more' && (this.#isAtRest || this.#pagesKept - pages >= shrunkPagesMin)
     const framesMin = this.#pageOutFramesMin
     const hasFramesWaiting = framesMin < Infinity && this.#native.framesToPageOut() >= framesMin
-    if (this.#isCheckpointDue || !(hasShrunk || hasFramesWaiting)) return
+    if (this.#isCheckpointDue || !(isWorthIt || hasFramesWaiting)) return
     this.#isCheckpointDue = true
     setImmediate(this.#onCheckpointDue)
   }

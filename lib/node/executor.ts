@@ -522,6 +522,9 @@ export class Lane {
   }
 }
 
+/** A database without a commit for so long, or up to twice as long, gets the checkpoint that the next one would bring. */
+const restMs = 5000
+
 export class Executor implements Readers {
   readonly drain: Drain
   readonly #options: ExecutorOptions
@@ -529,6 +532,7 @@ export class Executor implements Readers {
   readonly #rows: RowsBuffer
   readonly #workerRows: RowsBuffer[] = []
   readonly #closingLine = new ClientLine(closingSliceMs)
+  readonly #restTimer: NodeJS.Timeout
   #isTurnSpent = false
   #isStopping = false
   #isClosed = false
@@ -538,6 +542,9 @@ export class Executor implements Readers {
     this.drain = new Drain(options.limits.drainMsMax)
     this.#rows = new RowsBuffer(options.limits.rowsBatchBytes)
     options.replicator.onLeadershipLost(() => this.#onLeadershipLost())
+    this.#restTimer = setInterval(() => {
+      for (const database of options.engine.databases()) database.checkpointIfAtRest(options.limits.checkpointFrames)
+    }, restMs).unref()
   }
 
   /** Connections of a term that is over are being closed; nothing new starts. */
@@ -599,6 +606,7 @@ export class Executor implements Readers {
   /** Ends every request, closes every connection. Twice is fine. */
   async close(): Promise<void> {
     this.#isClosed = true
+    clearInterval(this.#restTimer)
     const lanes = [...this.#lanes.values()]
     for (const lane of lanes) {
       lane.stopTimer()

@@ -173,4 +173,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
         'a client heard of no member that was added while its sessions lasted, and lost the cluster with the others',
       pinnedBy: 'discovery.test.ts',
     },
+    {
+      run: { seed: 1800003411, brief: true },
+      found: 'without a further write no checkpoint came, and pages that had been replaced stayed in memory',
+      pinnedBy: 'executor.test.ts',
+    },
   ]

@@ -502,6 +502,18 @@ test('a transaction of more frames than one part of a checkpoint is moved as a w
   t.true(server.engine.find('test')!.walFrames < 10)
 })
 
+test('and also if no next one comes: the pages that it has replaced do not stay in memory', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec(`CREATE TABLE a(x, y); INSERT INTO a SELECT 2, zeroblob(3000) FROM (${many})`, 4200)
+  await client.exec('UPDATE a SET x = 3')
+  const database = server.engine.find('test')!
+  await until(() => database.livePages < 4300 && database.walFrames === 0)
+  t.is(await client.exec('INSERT INTO a VALUES(3, 0)'), '4201/1')
+  t.is(await client.value('SELECT sum(x) FROM a'), 3 * 4201)
+})
+
 test('a reader in the way only postpones the checkpoint', async (t) => {
   const server = await startServer({ checkpointFrames: 20 })
   t.teardown(() => server.close())
