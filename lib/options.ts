@@ -84,7 +84,7 @@ export const nodeOptions = {
     'threads',
     1,
     1024,
-    'Heavy statements at once; more wait for a thread, for busyTimeoutMs but a second at least; then BUSY.',
+    'Heavy statements at once; more wait for a thread, for busyTimeoutMs but a second at least; then BUSY. As many again are compiled at once; more wait.',
   ),
   requestBytesMax: number(256 * MiB, 'bytes', 64 * KiB, 1 * GiB, 'A client message above it closes the connection.'),
   incomingBytesMax: number(
@@ -317,7 +317,7 @@ export const nodeOptions = {
     'frames',
     1,
     1_000_000,
-    'WAL frames after which they are moved into the database; at 16 times as many, writers wait one commit for the WAL to begin again. Each database keeps so many, of 4 KiB, beside its pages.',
+    'WAL frames after which they are moved into the database; at 16 times as many, writers wait one commit for the WAL to begin again. Without a further write that happens within 10 s. Each database keeps so many, of 4 KiB, beside its pages.',
   ),
   walFramesMax: number(
     1_000_000,

@@ -36,6 +36,8 @@ namespace {
 // A transaction that has changed as many ends on a worker.
 constexpr int kInlineTransactionPages = 384;
 constexpr int kProgressOps = 1000;
+// For a millisecond of the budget: about what SQLite takes of memory while it compiles for one.
+constexpr int64_t kCompilingBytesPerMs = 512 << 10;
 // A connection that keeps so many of BEGIN, COMMIT and ROLLBACK may be refused the memory for one more.
 constexpr int kOwedBoundariesMax = 16;
 // SQLite's may quote a value of a gigabyte, which fits neither a string of JavaScript nor Answerer::kAnswerBytesMax.
@@ -92,7 +94,7 @@ std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std:
   connection->slot_ = std::move(slot);
   connection->budget_ = std::chrono::milliseconds(budget_ms);
   connection->account_ = sql_memory::NewAccount(connection->vfs_->memory());
-  const sql_memory::Charge charge(connection->account_);  // each has its own copy of the schema
+  sql_memory::Charge charge(connection->account_);  // each has its own copy of the schema
   int rc = connection->vfs_->Connect(*connection->slot_, &connection->db_);
   sqlite3* db = connection->db_;
   if (db != nullptr) connection->slot_->connections++;  // until Close; without memory there may be nothing to close
@@ -364,7 +366,7 @@ bool Connection::RequestDeletion() {
 // The statements that this file runs itself, prepared once.
 int Connection::Control(sqlite3_stmt** cached, const char* sql) {
   dqlite_clear_interrupt(db_);  // none is meant for them
-  const sql_memory::Charge charge(account_, cached == &touch_);  // that one may read a new schema
+  sql_memory::Charge charge(account_, cached == &touch_);  // that one may read a new schema
   if (*cached == nullptr) {
     const int rc = sqlite3_prepare_v3(db_, sql, -1, SQLITE_PREPARE_PERSISTENT, cached, nullptr);
     if (rc != SQLITE_OK) {
@@ -386,17 +388,23 @@ std::unique_ptr<Statement> Connection::Prepare(const char* sql, size_t bytes, bo
   return TakeCompiled(tail);
 }
 
-void Connection::Compile(const char* sql, size_t bytes, bool terminated) {
+void Connection::LimitCompiling(sql_memory::Charge* charge) const {
+  charge->LimitCompiling(db_, budget_.count() * kCompilingBytesPerMs);
+}
+
+bool Connection::Compile(const char* sql, size_t bytes, bool terminated, bool has_budget) {
   assert(db_ != nullptr);
   sqlite3_finalize(compiled_);  // of a text that nobody wants any more
   compiled_ = nullptr;
   compiled_bytes_ = bytes;
   error_ = {};
-  if (bytes > INT32_MAX - 1) return SetError(SQLITE_TOOBIG, "the SQL text is too long");
-  if (bytes == 0) return;
+  if (bytes > INT32_MAX - 1) SetError(SQLITE_TOOBIG, "the SQL text is too long");
+  if (cancelled_.load(std::memory_order_relaxed)) SetError(SQLITE_INTERRUPT, "interrupted");  // while it waited for a thread
+  if (bytes == 0 || error_.code != 0) return true;
   prepared_kind_ = 0;
   const char* rest = sql + bytes;
-  const sql_memory::Charge charge(account_, !IsOwedMemory({sql, bytes}));
+  sql_memory::Charge charge(account_, !IsOwedMemory({sql, bytes}));
+  if (has_budget) LimitCompiling(&charge);
   const int length = terminated ? -1 : static_cast<int>(bytes);
   int rc = sqlite3_prepare_v3(db_, sql, length, 0, &compiled_, &rest);
   // No program will look whether these were made of the schema that there is now.
@@ -407,8 +415,14 @@ void Connection::Compile(const char* sql, size_t bytes, bool terminated) {
     rc = sqlite3_prepare_v3(db_, sql, length, 0, &compiled_, &rest);
   }
   if ((prepared_kind_ & (kPragmaSets | kAttach | kTemporary)) != 0) has_own_state_ = true;
+  // What was refused besides may have ended the transaction, which has to be said.
+  if (charge.has_stopped_compiling() && charge.refusal() == sql_memory::Refusal::kNone) {
+    sqlite3_finalize(std::exchange(compiled_, nullptr));
+    return false;
+  }
   if (rc != SQLITE_OK && !FailIfRefused(charge)) SetError(rc);
   if (compiled_ != nullptr) compiled_bytes_ = static_cast<size_t>(rest - sql);
+  return true;
 }
 
 std::unique_ptr<Statement> Connection::TakeCompiled(size_t* tail) {

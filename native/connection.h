@@ -64,8 +64,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // `terminated`: a NUL follows the text, which saves a copy.
   std::unique_ptr<Statement> Prepare(const char* sql, size_t bytes, bool terminated, size_t* tail);
   // The same in two parts, for a text that would keep the loop too long: Compile runs on a worker, while the connection is
-  // busy. After an error TakeCompiled gives nullptr, and error() is that of Compile.
-  void Compile(const char* sql, size_t bytes, bool terminated);
+  // busy. After an error TakeCompiled gives nullptr, and error() is that of Compile. False, only if it `has_budget`: that is used
+  // up, nothing was compiled and nothing has happened.
+  bool Compile(const char* sql, size_t bytes, bool terminated, bool has_budget = false);
   std::unique_ptr<Statement> TakeCompiled(size_t* tail);
 
   bool in_transaction() const;  // an explicit one
@@ -132,6 +133,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void EndRolledBack();
   bool RequestDeletion();  // false: refused, see error()
   bool IsOwedMemory(std::string_view sql) const;
+  void LimitCompiling(sql_memory::Charge* charge) const;
   bool FailIfRefused(const sql_memory::Charge& charge);
   bool FailIfUnreadable(int code);
   void SetError(int code);

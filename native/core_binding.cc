@@ -24,7 +24,8 @@ EngineCore::EngineCore(napi_env env, Environment* environment, const vfs::Option
       environment(environment),
       vfs(std::make_shared<vfs::Vfs>(options)),
       budget_ms(budget_ms),
-      pool_(threads_max) {}
+      pool_(threads_max),
+      compiling_pool_(threads_max) {}
 
 EngineCore::~EngineCore() {
   Stop();
@@ -33,7 +34,7 @@ EngineCore::~EngineCore() {
   napi_release_threadsafe_function(tell_loop_, napi_tsfn_abort);
 }
 
-napi_value EngineCore::RunOnWorker(Job described, bool urgent) {
+napi_value EngineCore::RunOnWorker(Job described, Kind kind) {
   napi_value promise = nullptr;
   auto job = std::make_unique<Job>(std::move(described));
   napi_create_promise(env, &job->deferred, &promise);
@@ -55,7 +56,8 @@ napi_value EngineCore::RunOnWorker(Job described, bool urgent) {
     }
     if (tell) doorbell_->Ring();
   };
-  if (!(urgent ? urgent_pool_ : pool_).Submit(run, raw->connection.get())) {
+  WorkerPool& pool = kind == Kind::kUrgent ? urgent_pool_ : kind == Kind::kCompiling ? compiling_pool_ : pool_;
+  if (!pool.Submit(run, raw->connection.get())) {
     const std::lock_guard guard(mutex_);
     raw->connection->Interrupt();  // what runs, here, then only says so
     raw->run();
@@ -109,6 +111,7 @@ void EngineCore::Stop() {
   InterruptAll();
   if (functions != nullptr) functions->Stop();  // workers may wait for us
   pool_.Stop();
+  compiling_pool_.Stop();
   urgent_pool_.Stop();
   discard_pool_.Stop();
   if (vfs->options().page_file != nullptr) vfs->options().page_file->Close();

@@ -39,9 +39,11 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   EngineCore(napi_env env, Environment* environment, const vfs::Options& options, size_t threads_max, int budget_ms);
   ~EngineCore();
 
-  // Returns the promise. An urgent job waits for no other job, and has the priority of the loop.
-  napi_value RunOnWorker(Job described, bool urgent);
-  // A job that waits for a thread ends here, as interrupted. False: there is none, or it has one.
+  // A job waits only for those of its kind. One that is urgent waits for none, and has the priority of the loop.
+  enum class Kind { kQuery, kCompiling, kUrgent };
+  // Returns the promise.
+  napi_value RunOnWorker(Job described, Kind kind);
+  // A query that waits for a thread ends here, as interrupted. False: there is none, or it has one.
   bool Withdraw(engine::Connection* connection);
   // Withdraws it if it can: the queries before one that waits may never end, and it keeps its view.
   void Interrupt(engine::Connection* connection);
@@ -79,6 +81,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   void FinishCompleted();
 
   WorkerPool pool_;
+  WorkerPool compiling_pool_;  // queries may never end, and a write must not wait for them to be compiled
   // Everybody who writes waits for a writer's job. There is one for a database at most, so it needs no limit.
   WorkerPool urgent_pool_{WorkerPool::Urgent{}, SIZE_MAX};
   WorkerPool discard_pool_{WorkerPool::Urgent{}, 1};

@@ -505,11 +505,12 @@ napi_value ConnectionTakePrepared(const Call& call) {
   return NewObject(call.env, object->core->environment->statement, std::move(result));
 }
 
-// prepare(sql, offset) → as takePrepared()
+// prepare(sql, offset, hasBudget) → as takePrepared(); false: over the budget
 napi_value ConnectionPrepare(const Call& call) {
   const Bytes text = TextBehind(call.GetBytes(0), call.Size(1));
   assert(!ConnectionOf(call)->is_busy());
-  ConnectionOf(call)->Compile(reinterpret_cast<const char*>(text.data), text.size, call.IsTerminated(0));
+  const auto* const sql = reinterpret_cast<const char*>(text.data);
+  if (!ConnectionOf(call)->Compile(sql, text.size, call.IsTerminated(0), call.Bool(2))) return call.FromBool(false);
   return ConnectionTakePrepared(call);
 }
 
@@ -523,7 +524,8 @@ napi_value ConnectionPrepareOnWorker(const Call& call) {
   const auto run = [connection, text, terminated = call.IsTerminated(0)] {
     connection->Compile(reinterpret_cast<const char*>(text.data), text.size, terminated);
   };
-  return object->core->RunOnWorker({object->connection, run, [held] { return 0; }}, true);
+  const auto kind = connection->is_writing() ? EngineCore::Kind::kUrgent : EngineCore::Kind::kCompiling;
+  return object->core->RunOnWorker({object->connection, run, [held] { return 0; }}, kind);
 }
 
 // tail() → where the text goes on, from `offset`
@@ -674,7 +676,7 @@ napi_value OnWorker(const Call& call, engine::Use use, size_t batch_bytes) {
       {statement->connection()->shared_from_this(),
        [statement, batch_bytes, outcome] { *outcome = statement->End(statement->Run(true, batch_bytes)); },
        [statement, outcome] { return Encode(*statement, statement->Finish(*outcome)); }},
-      writes);
+      writes ? EngineCore::Kind::kUrgent : EngineCore::Kind::kQuery);
 }
 
 // executeOnWorker(), rowsOnWorker(batchBytes) → a promise of the outcome, or at once the outcome "error"

@@ -17,7 +17,8 @@ std::shared_ptr<Statement> SharedConnections::Share(const Statement& own) {
     connection->HideStatements();     // they are those of all clients; who asks gets its own
   }
   size_t tail = 0;
-  std::shared_ptr<Statement> shared = connection->Prepare(sql.c_str(), sql.size(), true, &tail);
+  if (!connection->Compile(sql.c_str(), sql.size(), true, true)) return nullptr;
+  std::shared_ptr<Statement> shared = connection->TakeCompiled(&tail);
   if (shared != nullptr) statements_.emplace(sql, shared);
   return shared;
 }

@@ -7,6 +7,9 @@
 #include <new>
 #include <utility>
 
+// sqlite/sqlite.c
+extern "C" int dqlite_is_compiling(sqlite3* db);
+
 namespace sql_memory {
 
 struct Account {
@@ -64,6 +67,12 @@ struct Books {
     return true;
   }
 
+  static bool StopsCompiling(int64_t bytes) {
+    if (current == nullptr || current->compiler_ == nullptr || dqlite_is_compiling(current->compiler_) == 0) return false;
+    current->compiling_bytes_left_ -= bytes;
+    return current->has_stopped_compiling();
+  }
+
   static int Noted(int rc) {
     if (rc == SQLITE_FULL && current != nullptr) current->lacked_room_ = true;
     return rc;
@@ -103,7 +112,7 @@ void* Reallocate(void* block, size_t bytes) {
   const Header old = block == nullptr ? Header{} : *HeaderOf(block);
   const Header next{old.account != nullptr ? old.account : Books::account(), static_cast<int64_t>(bytes + sizeof(Header))};
   const int64_t growth = next.account == nullptr ? 0 : next.bytes - (old.account == nullptr ? 0 : old.bytes);
-  if (growth > 0 && (Books::IsTooDeep() || !Books::Take(next.account, growth))) return nullptr;
+  if (growth > 0 && (Books::IsTooDeep() || Books::StopsCompiling(growth) || !Books::Take(next.account, growth))) return nullptr;
   const size_t size = static_cast<size_t>(next.bytes);
   auto* const header = static_cast<Header*>(block == nullptr ? std::malloc(size) : std::realloc(HeaderOf(block), size));
   if (header == nullptr) {

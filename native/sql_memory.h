@@ -55,6 +55,14 @@ class Charge {
   // The system had none for a temporary file.
   bool lacked_room() const { return lacked_room_; }
 
+  // To compile, `db` gets so many bytes from now on, whatever it gives back. A short text can take seconds, in which SQLite copies
+  // views and CTEs and asks no progress handler. That is no Refusal: the call is made again without this.
+  void LimitCompiling(sqlite3* db, int64_t bytes) {
+    compiler_ = db;
+    compiling_bytes_left_ = bytes;
+  }
+  bool has_stopped_compiling() const { return compiling_bytes_left_ < 0; }
+
  private:
   friend struct Books;
   Account* const account_;
@@ -65,6 +73,8 @@ class Charge {
   const uintptr_t stack_end_;  // on that thread
   Refusal refusal_ = Refusal::kNone;
   bool lacked_room_ = false;
+  sqlite3* compiler_ = nullptr;
+  int64_t compiling_bytes_left_ = 0;
 };
 
 // For a thread that does a part of another's call, which waits meanwhile. nullptr: none.

@@ -112,7 +112,7 @@ int Statement::LookAtProgram() {
 int Statement::Bind(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip, uint32_t* values) {
   if (active_) Reset();
   has_large_values_ = bytes > offset + kInlineValueBytesMax;
-  const sql_memory::Charge charge(connection_->account_);
+  sql_memory::Charge charge(connection_->account_);
   const int rc = tuple::Bind(handle_, body, bytes, offset, schema, skip, values);
   if (rc == SQLITE_OK || rc == tuple::kMalformed) return rc;
   if (!connection_->FailIfRefused(charge)) connection_->SetError(rc);
@@ -215,7 +215,8 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   const bool is_limited = connection->budget_armed_ && !connection->has_extensions_;
   const auto begun = std::chrono::steady_clock::now();
   const size_t captured = read_only_ ? 0 : connection->database()->speculative();
-  const sql_memory::Charge charge(connection->account_, !is_boundary());
+  sql_memory::Charge charge(connection->account_, !is_boundary());
+  if (connection->budget_armed_) connection->LimitCompiling(&charge);  // the first step does, after a change of the schema
   if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
   Outcome outcome = Outcome::kError;
   auto run = [&] { outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes); };
@@ -227,6 +228,8 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
     // A read that has failed looks the same there, and has taken the transaction with it.
     outcome = connection->error_.message == Connection::kFailedRead ? Outcome::kError : Outcome::kOverBudget;
   }
+  if (outcome == Outcome::kError && charge.has_stopped_compiling() && dqlite_is_expired(handle_) != 0)
+    outcome = Outcome::kOverBudget;
   // What has committed is not run again. OR FAIL does, also if a function finds the budget used up as the statement halts.
   if (outcome == Outcome::kOverBudget || outcome == Outcome::kError) {
     if (!read_only_ && connection->database()->speculative() > captured) {

@@ -76,6 +76,54 @@ TEST(WritesThatGoThroughRowsPreferAWorker) {
   CHECK(insert->PrefersWorker());
 }
 
+TEST(ShortPartsThatMultiplyPreferAWorker) {
+  const auto chain = [](int links, const std::string& body) {
+    std::string schema = "CREATE TABLE t0(a);";
+    for (int i = 1; i <= links; i++) {
+      const std::string table = "t" + std::to_string(i);
+      schema += "CREATE TABLE " + table + "(a); CREATE TRIGGER r" + table + " AFTER INSERT ON t" + std::to_string(i - 1) + " BEGIN ";
+      for (const char c : body) schema += c == '@' ? "INSERT INTO " + table : std::string(1, c);
+      schema += "; END;";
+    }
+    return schema;
+  };
+  const auto prefers = [](const std::string& schema, const char* sql = "INSERT INTO t0 VALUES(1)") {
+    const TestNode node;
+    const auto connection = node.Connect();
+    CHECK(Exec(*connection, schema).empty());
+    return Prepare(*connection, sql)->PrefersWorker();
+  };
+  CHECK(!prefers(chain(20, "@ VALUES(1)")));
+  CHECK(!prefers(chain(3, "@ VALUES(1); @ VALUES(2)")));
+  CHECK(prefers(chain(20, "@ VALUES(1); @ VALUES(2)")));
+  CHECK(prefers(chain(20, "@ VALUES(1), (2)")));
+  const std::string own = chain(0, "") + "CREATE TRIGGER r AFTER INSERT ON t0 BEGIN INSERT INTO t0 VALUES(1); END;";
+  CHECK(!prefers(own));
+  CHECK(prefers(own + "PRAGMA recursive_triggers = 1"));
+  CHECK(prefers(chain(0, ""), "INSERT INTO t0 SELECT 1 FROM (VALUES(1), (2)), (VALUES(1), (2))"));
+  std::string doubling = "SELECT 1 UNION SELECT 2";
+  for (int i = 0; i < 5; i++) doubling = "WITH c AS (" + doubling + ") SELECT * FROM c UNION ALL SELECT * FROM c";
+  CHECK(prefers(chain(0, ""), ("INSERT INTO t0 " + doubling).c_str()));
+}
+
+TEST(WhatHasBecomeLongToCompileIsOverItsBudget) {
+  for (const bool has_extensions : {false, true}) {
+    const TestNode node(256u << 20, 1);
+    const auto connection = node.Connect();
+    if (has_extensions) connection->set_has_extensions();
+    CHECK(Exec(*connection, "BEGIN; CREATE TABLE t(a); INSERT INTO t VALUES(1); CREATE VIEW v AS SELECT a FROM t").empty());
+    const auto select = Prepare(*connection, "SELECT a FROM v WHERE 0");  // no steps to speak of
+    std::string doubling = "SELECT a FROM t";
+    for (int i = 0; i < 14; i++) doubling = "SELECT a + a AS a FROM (" + doubling + ")";
+    CHECK(Exec(*connection, "DROP VIEW v; CREATE VIEW v AS " + doubling).empty());
+    CHECK(select->Rows(4096) == Outcome::kOverBudget);
+    CHECK(connection->in_transaction() && connection->is_writing());
+    CHECK(OnThread(*select, Use::kRows) == Outcome::kDone);
+    CHECK(select->Rows(4096) == Outcome::kDone);
+    CHECK(QueryOnThread(*connection, "SELECT a FROM v") == "16384\n");
+  }
+}
+
 TEST(AProgramIsLookedAtThoughItsDatabaseIsGone) {
   TestNode node(256u << 20, 1);
   auto connection = node.Connect();

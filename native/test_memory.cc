@@ -151,6 +151,28 @@ TEST(WithoutMemoryNoConnectionIsLeft) {
     CHECK(scene.node.slot()->connections == 1 && scene.node->is_idle());
 }
 
+TEST(CompilingThatIsGivenUpAnywhereLeavesItsTransactionAsItWas) {
+  const Shortage without_lookaside;
+  const TestNode node(256u << 20, 1);
+  CHECK(Exec(*node.Connect(),
+             "BEGIN; CREATE TABLE t(v); CREATE VIRTUAL TABLE f USING fts5(v); CREATE VIRTUAL TABLE r USING rtree(id, a, b); "
+             "CREATE VIEW w AS SELECT t.v FROM t LEFT JOIN r ON r.id = t.v, json_each('[1]'); CREATE TABLE u(v); "
+             "CREATE TRIGGER g AFTER INSERT ON u BEGIN INSERT INTO f VALUES(new.v); END; COMMIT")
+            .empty());
+  const std::string insert = "INSERT INTO u SELECT v FROM w";
+  for (size_t left = 0; left < 24 << 10; left += 72) {
+    const auto connection = node.Connect();
+    // After the RESET it has to read the schema, and to connect the virtual tables.
+    CHECK(Exec(*connection, "BEGIN; INSERT INTO t VALUES(7); PRAGMA writable_schema = RESET").empty());
+    // The literal comes first, and leaves so much of the budget.
+    const std::string sql = "WITH unused AS (SELECT '" + std::string((512 << 10) - left, ' ') + "') " + insert;
+    CHECK(!connection->Compile(sql.c_str(), sql.size(), true, true));
+    CHECK(connection->in_transaction() && connection->is_writing());
+    CHECK(Exec(*connection, insert).empty());
+    CHECK(Query(*connection, "SELECT v FROM f('7')") == "7\n");
+  }
+}
+
 TEST(WhatWasCountedForAConnectionGoesWithIt) {
   const TestNode node;
   const sql_memory::Limit& limit = *node.vfs()->memory();

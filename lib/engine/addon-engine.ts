@@ -35,7 +35,9 @@ export interface NativeStatement {
 
 export interface NativeConnection {
   /** `null`: no statement in the text; `undefined`: failed, see `errorCode`. */
-  prepare(sql: Uint8Array, offset: number): NativeStatement | null | undefined
+  prepare(sql: Uint8Array, offset: number, hasBudget: false): NativeStatement | null | undefined
+  /** `false`: it would take longer than the budget. */
+  prepare(sql: Uint8Array, offset: number, hasBudget: true): NativeStatement | null | undefined | false
   /** Then `takePrepared` gives what `prepare` would have. */
   prepareOnWorker(sql: Uint8Array, offset: number): Promise<number>
   takePrepared(): NativeStatement | null | undefined

@@ -109,7 +109,14 @@ export class Connection {
   /** The first statement at or after `offset`. Throws SQLite's error. */
   prepare(sql: Uint8Array, offset = 0): Prepared {
     this.assertIdle()
-    return this.#prepared(this.#native.prepare(sql, offset), offset)
+    return this.#prepared(this.#native.prepare(sql, offset, false), offset)
+  }
+
+  /** As `prepare`. `undefined`: it would keep the loop too long, and nothing has happened. */
+  prepareWithinBudget(sql: Uint8Array, offset: number): Prepared | undefined {
+    this.assertIdle()
+    const native = this.#native.prepare(sql, offset, true)
+    return native === false ? undefined : this.#prepared(native, offset)
   }
 
   /** As `prepare`, for a text that would keep the loop too long. Resolves when `takePrepared` can give what it found. */
@@ -133,15 +140,15 @@ export class Connection {
     return statement.prepared
   }
 
-  /** As `prepare`, for the whole text; `Statement.release` gives it back to the connection's cache. */
-  prepareCached(sql: Uint8Array): Prepared {
+  /** What was given to `keep` for this text, if it is still there and not in use. `Statement.release` gives it back. */
+  lend(sql: Uint8Array): Prepared | undefined {
     this.assertIdle()
-    const cached = this.#cache.lend(sql)
-    if (cached !== undefined) return cached.prepared!
-    const prepared = this.prepare(sql)
-    const { statement } = prepared
+    return this.#cache.lend(sql)?.prepared
+  }
+
+  /** For the first statement of this text, just prepared: it counts as lent, if it is one that may be kept. */
+  keep(sql: Uint8Array, { statement }: Prepared): void {
     if (statement?.isCacheable === true) statement.isCached = this.#cache.add(sql, statement)
-    return prepared
   }
 
   /** For Statement: it is idle again. */
@@ -321,7 +328,7 @@ export class Statement {
   isCached = false
   /** A batch has been made and more may follow. (Another statement may have ended it since: a reset does no harm.) */
   #isHalfway = false
-  /** For Connection: what `prepareCached` answers. */
+  /** For Connection: what `lend` answers. */
   prepared: Prepared | undefined
   #isRemembered = false
   /** `mayWrite` when it went to a worker: SQLite cannot be asked while it is there. */
@@ -434,7 +441,7 @@ export class Statement {
     return outcome
   }
 
-  /** For a statement of `prepareCached`: gives it back. */
+  /** For a statement of `lend` or `keep`: gives it back. */
   release(): void {
     if (this.#connection.isClosed) return
     if (this.#isHalfway) this.reset()

@@ -437,16 +437,27 @@ export class DatabaseHandle {
    */
   #prepareNext(isCached: boolean): Prepared | undefined {
     const { connection } = this
-    if (!this.#isCompiled && this.lane.usesWorkers && isLongStatement(this.#sql, this.#offset, inlineSqlBytes)) {
-      this.#awaitWorker('compiling', connection.prepareOnWorker(this.#sql, this.#offset), this.#onCompiled)
-      return undefined
-    }
     this.#gate.lookAtSchema()
+    const kept = isCached && !this.#isCompiled ? connection.lend(this.#sql) : undefined
+    if (kept !== undefined) return kept
+    const prepared = this.#compile()
+    if (prepared === undefined) {
+      this.#gate.forgetLook()
+      this.#awaitWorker('compiling', connection.prepareOnWorker(this.#sql, this.#offset), this.#onCompiled)
+    } else if (isCached) connection.keep(this.#sql, prepared)
+    return prepared
+  }
+
+  /** `undefined`: not on the loop. */
+  #compile(): Prepared | undefined {
+    const { connection } = this
     if (this.#isCompiled) {
       this.#isCompiled = false
       return connection.takePrepared(this.#offset)
     }
-    return isCached ? connection.prepareCached(this.#sql) : connection.prepare(this.#sql, this.#offset)
+    if (!this.lane.usesWorkers) return connection.prepare(this.#sql, this.#offset)
+    if (isLongStatement(this.#sql, this.#offset, inlineSqlBytes)) return undefined
+    return connection.prepareWithinBudget(this.#sql, this.#offset)
   }
 
   readonly #onCompiled = (): void => {

@@ -133,6 +133,13 @@ int dqlite_is_outdated(sqlite3_stmt* statement) {
   return 0;
 }
 
+// It makes a program of a text, and would give that up for lack of memory without a trace. Not so while it reads the schema,
+// connects a virtual table or runs anything else: a statement that lacks memory takes its transaction with it.
+int dqlite_is_compiling(sqlite3* db) {
+  return db->nVdbeExec == 0 && !db->init.busy && db->pVtabCtx == 0 && db->pParse != 0 &&
+         sqlite3ParseToplevel(db->pParse)->zTail != 0;
+}
+
 int dqlite_has_savepoint(sqlite3* db) { return db->pSavepoint != 0; }
 
 // What a statement that has stopped at a row keeps of values: its parameters, and all that it has read or made on the way.
@@ -290,16 +297,27 @@ static int IsOfSchema(sqlite3* db, const VdbeOp* opening) {
 
 // A text with more values than that has a worker.
 enum { DQLITE_STEPS_MAX = 4000 };
+enum { DQLITE_REUSES_MAX = 3 };
+
+// The last step of a loop over the rows of a cursor, or of a co-routine, as VALUES is one.
+static int EndsLoop(const VdbeOp* steps, int at) {
+  const VdbeOp* const step = &steps[at];
+  if (step->opcode == OP_Next || step->opcode == OP_Prev) return 1;
+  return step->opcode == OP_Goto && step->p2 < at && steps[step->p2].opcode == OP_Yield && steps[step->p2].p2 > at;
+}
 
 static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
   int found = count > DQLITE_STEPS_MAX ? DQLITE_LOOPS : 0;
   int loop_end = -1;  // of the last one
+  int reuses = 0;
   for (int i = 0; i < count; i++) {
+    if (EndsLoop(steps, i)) {
+      if (steps[i].p2 <= loop_end) found |= DQLITE_LOOPS;  // around another: short ones multiply
+      loop_end = i;
+    }
     switch (steps[i].opcode) {
       case OP_Next:
       case OP_Prev:
-        if (steps[i].p2 <= loop_end) found |= DQLITE_LOOPS;  // around another: short ones multiply
-        loop_end = i;
         if ((found & DQLITE_LOOPS) == 0) {
           const VdbeOp* const opening = OpeningOf(steps, i);
           if (opening != 0 && !IsOwn(opening) && !IsOfSchema(db, opening)) found |= DQLITE_LOOPS;
@@ -311,6 +329,9 @@ static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
           const VdbeOp* const opening = OpeningOf(steps, i);
           if (opening != 0 && IsOwn(opening)) found |= DQLITE_LOOPS;
         }
+        break;
+      case OP_OpenDup:  // each further use of a CTE may double the rows of the next one
+        if (++reuses > DQLITE_REUSES_MAX) found |= DQLITE_LOOPS;
         break;
       case OP_VOpen:
         found |= DQLITE_VIRTUAL;
@@ -330,6 +351,34 @@ static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
   return found;
 }
 
+// Triggers that are short themselves may each fire the next several times. Beyond either of these they count as a loop.
+enum { DQLITE_FIRED_STEPS_MAX = 40000, DQLITE_FIRED_DEPTH_MAX = 32 };
+
+typedef struct {
+  const void* running[DQLITE_FIRED_DEPTH_MAX];  // the tokens of triggers, outermost first
+  i64 steps;
+} Firing;
+
+// Of a program that runs so many `times`, within `depth` triggers.
+static int FiresMuch(Firing* firing, int depth, const VdbeOp* steps, int count, i64 times) {
+  firing->steps += times * count;
+  if (firing->steps > DQLITE_FIRED_STEPS_MAX || depth == DQLITE_FIRED_DEPTH_MAX) return 1;
+  int rows = 1;  // those that are written out take two steps each, at least
+  for (int i = 0; i < count; i++) {
+    if (EndsLoop(steps, i)) rows = count / 2;
+  }
+  for (const VdbeOp* step = steps; step < steps + count; step++) {
+    if (step->opcode != OP_Program) continue;
+    const SubProgram* const trigger = step->p4.pProgram;
+    int is_running = 0;
+    for (int i = 0; i < depth; i++) is_running |= firing->running[i] == trigger->token;
+    if (is_running && step->p5 != 0) continue;  // without PRAGMA recursive_triggers
+    firing->running[depth] = trigger->token;
+    if (FiresMuch(firing, depth + 1, trigger->aOp, trigger->nOp, times * rows)) return 1;
+  }
+  return 0;
+}
+
 // What the program of a statement may do, with those of its triggers and foreign keys. EXPLAIN says it too, but prepares
 // the text again for that, and the plan of EXPLAIN QUERY PLAN leaves the triggers out.
 int dqlite_look_at_program(sqlite3_stmt* statement) {
@@ -337,6 +386,8 @@ int dqlite_look_at_program(sqlite3_stmt* statement) {
   int found = LookAtSteps(program->db, program->aOp, program->nOp);
   for (const SubProgram* sub = program->pProgram; sub != 0; sub = sub->pNext)
     found |= LookAtSteps(program->db, sub->aOp, sub->nOp);
+  Firing firing = {{0}, 0};
+  if (program->pProgram != 0 && FiresMuch(&firing, 0, program->aOp, program->nOp, 1)) found |= DQLITE_LOOPS;
   return found;
 }
 

@@ -7,7 +7,7 @@ import { RowsBuffer } from '../../lib/engine/connection.js'
 import { Engine } from '../../lib/engine/database.js'
 import { decodeRows, endless, exec, execOnWorker, query, queryOnWorker, replicate } from '../support/engine.js'
 import { until } from '../support/wire.js'
-import type { Connection, Statement } from '../../lib/engine/connection.js'
+import type { Connection, Statement, Prepared } from '../../lib/engine/connection.js'
 import type { Database } from '../../lib/engine/database.js'
 import type { EngineOptions } from '../../lib/engine/database.js'
 
@@ -224,17 +224,23 @@ test('a text is prepared statement by statement', async (t) => {
 test('a released statement is prepared once', async (t) => {
   const { engine, connection } = open()
   const sql = Buffer.from('SELECT 1')
-  const { statement } = connection.prepareCached(sql)
-  const other = connection.prepareCached(sql).statement!
+  const cached = (text: Buffer): Prepared => {
+    const kept = connection.lend(text)
+    const prepared = kept ?? connection.prepare(text)
+    if (kept === undefined) connection.keep(text, prepared)
+    return prepared
+  }
+  const { statement } = cached(sql)
+  const other = cached(sql).statement!
   t.not(other, statement)
   statement!.release()
   other.release() // its place is taken
-  t.is(connection.prepareCached(Buffer.from('SELECT 1')).statement, statement)
-  for (let i = 0; i < 100; i++) connection.prepareCached(Buffer.from(`SELECT ${i}`)).statement!.release()
+  t.is(cached(Buffer.from('SELECT 1')).statement, statement)
+  for (let i = 0; i < 100; i++) cached(Buffer.from(`SELECT ${i}`)).statement!.release()
   // A PRAGMA may act when it is prepared: it is never kept.
-  const pragma = connection.prepareCached(Buffer.from('PRAGMA user_version')).statement!
+  const pragma = cached(Buffer.from('PRAGMA user_version')).statement!
   pragma.release()
-  t.not(connection.prepareCached(Buffer.from('PRAGMA user_version')).statement, pragma)
+  t.not(cached(Buffer.from('PRAGMA user_version')).statement, pragma)
   await engine.close()
 })
 
@@ -419,6 +425,18 @@ test('closing the engine interrupts every worker, also those that wait for a thr
   await engine.close()
   for (const { status } of await ended) t.is(status, 'rejected')
   t.is(database.connections, 0)
+})
+
+test('no more texts are compiled at once than there may be threads', async (t) => {
+  const { engine, database } = open({ workerThreadsMax: 1 })
+  t.teardown(() => engine.close())
+  const texts = [`VALUES ${'(1),'.repeat(300_000)}(1)`, 'SELECT 1', 'SELECT 2']
+  const connections = texts.map(() => database.connect())
+  const ended: number[] = []
+  await Promise.all(
+    texts.map((sql, i) => connections[i]!.prepareOnWorker(Buffer.from(sql), 0).then(() => ended.push(i))),
+  )
+  t.deepEqual(ended, [0, 1, 2])
 })
 
 test('closing a connection rolls back', async (t) => {

@@ -125,7 +125,9 @@ test('garbage collection in any order gives everything back', async (t) => {
       exec(connection, 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 16) INSERT INTO t SELECT zeroblob(60000) FROM n')
       database.openImage()
       database.restore(8192).write(new Uint8Array(5000))
-      connection.prepareCached(Buffer.from('SELECT 1')).statement.release()
+      const kept = connection.prepare(Buffer.from('SELECT 1'))
+      connection.keep(Buffer.from('SELECT 1'), kept)
+      kept.statement.release()
       connection.prepare(Buffer.from('SELECT 2'))
       // It leads back to what asks it.
       database.serveWrites(() => database.connections && 0)

@@ -1,4 +1,6 @@
+import { mock } from 'node:test'
 import test from 'ava'
+import { Connection } from '../../lib/engine/connection.js'
 import { EventEmitter } from 'node:events'
 import { encodeRequest, legacyProtocolVersion, protocolVersion } from '../../lib/codec/client-protocol.js'
 import type { ServerWire } from '../../lib/network/dial.js'
@@ -752,6 +754,22 @@ test('a long text is compiled by a worker, with the answers of a short one', asy
   t.is(await client.exec(`INSERT INTO b VALUES ${inText(80_000)}`), '10001/10000')
   await client.exec('ROLLBACK')
   t.is(await client.value('SELECT count(*) FROM b'), 1)
+})
+
+test('so is a short one that grows as it is compiled, once, and its transaction goes on', async (t) => {
+  const server = await startServer({}, { statementBudgetMs: 1 })
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  let doubling = 'SELECT x FROM doubled'
+  for (let i = 0; i < 14; i++) doubling = `SELECT x + x AS x FROM (${doubling})`
+  const { mock: onWorker } = mock.method(Connection.prototype, 'prepareOnWorker')
+  t.teardown(() => onWorker.restore())
+  const compilations = (): number =>
+    onWorker.calls.filter(({ arguments: [sql] }) => Buffer.from(sql).includes('doubled')).length
+  await client.exec('CREATE TABLE doubled(x); BEGIN; INSERT INTO doubled VALUES(1)')
+  t.deepEqual([await client.value(doubling), await client.value(doubling), compilations()], [16_384, 16_384, 1])
+  t.is(await client.exec(`UPDATE doubled SET x = x + 1; INSERT INTO doubled ${doubling}; COMMIT`), '2/1')
+  t.deepEqual([await client.value('SELECT sum(x) FROM doubled'), compilations()], [32_770, 2])
 })
 
 test('INTERRUPT and the end of a connection stop the compilation of a long text', async (t) => {

@@ -300,6 +300,14 @@ test('so has a query in a transaction that writes, for which all other writers w
   t.is((await writer.query('SELECT * FROM a')).rows.length, rows)
 })
 
+test('a write that a worker has to compile does not wait for queries', async (t) => {
+  const server = await startServer({}, { workerThreadsMax: 1 })
+  t.teardown(() => server.close())
+  const writer = await filled(server)
+  await takeAllThreads(server, 1)
+  t.is(await writer.exec(`DELETE FROM a ${' '.repeat(40_000)} WHERE x = 1`), `${rows}/1`)
+})
+
 test('a read by key waits for no thread, also in a turn whose budget is used up', async (t) => {
   const server = await startServer({}, { workerThreadsMax: 1 })
   t.teardown(() => server.close())
