@@ -475,7 +475,13 @@ export function nodeLimits(values: Partial<Record<keyof NodeLimits, number>> = {
 export const appOptions = {
   voters: number(3, 'members', 3, 99, 'How many members vote; odd. With fewer than 3 members only the first one does.'),
   standbys: number(3, 'members', 0, 99, 'How many more have all the data, ready to become voters.'),
-  rolesAdjustmentMs: number(30_000, 'ms', 10, 86_400_000, 'Pause between two looks at roles while nothing changes.'),
+  rolesAdjustmentMs: number(
+    30_000,
+    'ms',
+    10,
+    86_400_000,
+    'Pause between two looks at roles while nothing changes. A spare looks each 10 s at least.',
+  ),
   offlineAfterMs: number(
     10_000,
     'ms',

@@ -53,6 +53,8 @@ export const probeTimeoutMs = 2000
 const retryMs = { first: 50, max: 1000 }
 /** Between two looks while a member with a role is away. */
 const watchMs = 1000
+/** A spare gets no log: if all whom it knows are replaced between two looks, it has lost its cluster. */
+const spareLookMsMax = 10_000
 /** Somebody else has given that role already (client-protocol §7.10). */
 const hasRoleText = 'server role is not valid'
 /** Of the time to hand over, what is kept for leadership: a replacement that has to catch up may need all that it gets. */
@@ -211,7 +213,7 @@ export class Membership {
     if (isLeading()) return this.#adjust()
     this.#silentSinceMs.clear() // who comes and goes from now on, we do not see
     this.#fullSinceMs.clear()
-    return rolesAdjustmentMs
+    return this.#told?.role === 'spare' ? Math.min(rolesAdjustmentMs, spareLookMsMax) : rolesAdjustmentMs
   }
 
   /** The option `cluster` makes nobody join who has founded a cluster before, or has a copy of a founder's directory. */

@@ -82,7 +82,7 @@ export function readMetrics(parts: MeasuredParts, withStatements: boolean): Node
     role: servers.find((server) => server.id === driver.id)?.role,
     ...driver.status,
     leader: leader && { id: String(leader.id), address: leader.address },
-    unreached: transport.unreached.map(String),
+    unreached: transport.unreached.filter((peer) => servers.some(({ id }) => id === peer)).map(String),
     leaderChanges: counters.leaderChanges,
     uptimeMs: Math.round(performance.now() - parts.startedMs),
     processBytes: processBytes(),

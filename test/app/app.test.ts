@@ -461,6 +461,30 @@ test('a spare finds its databases when the member that it joined by is gone', as
   t.is(spare.role, 'spare')
 })
 
+test('a spare keeps up with its cluster, however seldom roles are looked at', async (t) => {
+  const options = { standbys: 0, rolesAdjustmentMs: 86_400_000 }
+  const { apps, addresses, root } = await openApps(t, 3, options)
+  await allSee(apps, 'voter,voter,voter')
+  const [address] = await freeAddresses(1)
+  const spare = await openApp(t, { ...options, dir: path.join(root, '4'), address: address!, cluster: [addresses[0]!] })
+  await spare.ready()
+  const heir = apps.find(({ id }) => id !== spare.leader?.id)!
+  await heir.cluster.transfer(heir.id)
+  await until(() => heir.leader !== undefined && spare.leader?.id === heir.leader.id, 'the spare knows who leads')
+  t.is(spare.role, 'spare')
+})
+
+test('a member that was removed is not among those that are not reached', async (t) => {
+  const { apps } = await openApps(t, 3, { offlineAfterMs: 600_000, handoverMs: 1 })
+  await allSee(apps, 'voter,voter,voter')
+  const [gone, ...others] = apps.toReversed()
+  const isMissed = (): boolean => others.some(({ node }) => node.metrics().unreached.includes(String(gone!.id)))
+  await gone!.node.close()
+  await until(isMissed, 'it is missed')
+  await others[0]!.cluster.remove(gone!.id)
+  await t.notThrowsAsync(until(() => !isMissed(), 'it is forgotten'))
+})
+
 test('the only member may change its address', async (t) => {
   const dir = temporaryRoot(t)
   const [first, second] = await freeAddresses(2)
