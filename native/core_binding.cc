@@ -69,7 +69,8 @@ napi_value EngineCore::RunOnWorker(Job described, Kind kind) {
 }
 
 bool EngineCore::Withdraw(engine::Connection* connection) {
-  const std::function<void()> run = pool_.Withdraw(connection);
+  std::function<void()> run = pool_.Withdraw(connection);
+  if (!run) run = compiling_pool_.Withdraw(connection);
   if (!run) return false;
   connection->Interrupt();
   run();

@@ -43,7 +43,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   enum class Kind { kQuery, kCompiling, kUrgent };
   // Returns the promise.
   napi_value RunOnWorker(Job described, Kind kind);
-  // A query that waits for a thread ends here, as interrupted. False: there is none, or it has one.
+  // A job that waits for a thread ends here, as interrupted. False: there is none, or it has one.
   bool Withdraw(engine::Connection* connection);
   // Withdraws it if it can: the queries before one that waits may never end, and it keeps its view.
   void Interrupt(engine::Connection* connection);

@@ -101,9 +101,9 @@ TEST(ShortPartsThatMultiplyPreferAWorker) {
   CHECK(!prefers(own));
   CHECK(prefers(own + "PRAGMA recursive_triggers = 1"));
   CHECK(prefers(chain(0, ""), "INSERT INTO t0 SELECT 1 FROM (VALUES(1), (2)), (VALUES(1), (2))"));
-  std::string doubling = "SELECT 1 UNION SELECT 2";
-  for (int i = 0; i < 5; i++) doubling = "WITH c AS (" + doubling + ") SELECT * FROM c UNION ALL SELECT * FROM c";
-  CHECK(prefers(chain(0, ""), ("INSERT INTO t0 " + doubling).c_str()));
+  CHECK(prefers(chain(0, ""),
+                "WITH a AS MATERIALIZED (SELECT 1), b AS MATERIALIZED (SELECT * FROM a UNION ALL SELECT * FROM a UNION ALL SELECT * FROM a) "
+                "INSERT INTO t0 SELECT * FROM b UNION ALL SELECT * FROM b UNION ALL SELECT * FROM b"));
 }
 
 TEST(WhatHasBecomeLongToCompileIsOverItsBudget) {
@@ -121,6 +121,16 @@ TEST(WhatHasBecomeLongToCompileIsOverItsBudget) {
     CHECK(OnThread(*select, Use::kRows) == Outcome::kDone);
     CHECK(select->Rows(4096) == Outcome::kDone);
     CHECK(QueryOnThread(*connection, "SELECT a FROM v") == "16384\n");
+    // Not what a running statement compiles, nor its rows. The first may take longer than the budget all the same.
+    CHECK(Exec(*connection, "CREATE VIEW w AS WITH c AS (SELECT '" + std::string(20000, ' ') + "' AS x), d AS (SELECT 1 FROM c, c, c, c, c, c, c) "
+                            "SELECT 1 FROM d, d, d, d, d, d, d; COMMIT").empty());
+    node.Commit();
+    CHECK(Exec(*connection, "BEGIN").empty());
+    CHECK(Prepare(*connection, "SELECT * FROM pragma_table_info('w')")->Rows(4096) != Outcome::kError);
+    std::string wide = "SELECT 0";
+    for (int i = 0; i < 20; i++) wide += ", zeroblob(60000)";
+    CHECK(Prepare(*connection, wide)->Rows(4096) == Outcome::kPart);
+    CHECK(connection->in_transaction());
   }
 }
 

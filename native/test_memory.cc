@@ -164,8 +164,8 @@ TEST(CompilingThatIsGivenUpAnywhereLeavesItsTransactionAsItWas) {
     const auto connection = node.Connect();
     // After the RESET it has to read the schema, and to connect the virtual tables.
     CHECK(Exec(*connection, "BEGIN; INSERT INTO t VALUES(7); PRAGMA writable_schema = RESET").empty());
-    // The literal comes first, and leaves so much of the budget.
-    const std::string sql = "WITH unused AS (SELECT '" + std::string((512 << 10) - left, ' ') + "') " + insert;
+    // The literal comes first, and leaves so much of the budget. Without AS it would be copied for a name.
+    const std::string sql = "WITH unused AS (SELECT '" + std::string((512 << 10) - left, ' ') + "' AS x) " + insert;
     CHECK(!connection->Compile(sql.c_str(), sql.size(), true, true));
     CHECK(connection->in_transaction() && connection->is_writing());
     CHECK(Exec(*connection, insert).empty());

@@ -439,6 +439,22 @@ test('no more texts are compiled at once than there may be threads', async (t) =
   t.deepEqual(ended, [0, 1, 2])
 })
 
+test('a text that waits for a thread to be compiled is withdrawn, and is not compiled then', async (t) => {
+  const { engine, database, connection } = open({ workerThreadsMax: 1 })
+  t.teardown(() => engine.close())
+  const other = database.connect()
+  const long = Buffer.from(`VALUES ${'(1),'.repeat(100_000)}(1)`)
+  // Again if the first was over too soon.
+  let isWithdrawn = false
+  for (let tries = 0; !isWithdrawn && tries < 20; tries++) {
+    const both = [other.prepareOnWorker(long, 0), connection.prepareOnWorker(Buffer.from('SELECT 1'), 0)]
+    isWithdrawn = connection.withdraw()
+    await Promise.all(both)
+  }
+  t.throws(() => connection.takePrepared(0), { message: 'interrupted' })
+  t.deepEqual(query(connection, 'SELECT 1'), [[1n]])
+})
+
 test('closing a connection rolls back', async (t) => {
   const { engine, database, connection } = open()
   exec(connection, 'CREATE TABLE t(a)')
