@@ -184,6 +184,25 @@ for (const [how, answer, connections] of [
     t.deepEqual([questions > 0, server.asked('DELETE'), server.connections.length], [true, 1, connections])
   })
 
+test('of the calls that find the list old only one asks', async (t) => {
+  const server = await fakeServer(t)
+  const discovery = new Discovery({
+    addresses: [server.address],
+    dial,
+    probeTimeoutMs: 60_000,
+    messageBytesMax: 4096,
+    membersAgeMsMax: 60_000,
+  })
+  const deadline = new Deadline({ timeoutMs: 60_000, signals: [], what: 'the test' })
+  t.teardown(() => deadline.dispose())
+  const session = await discovery.connect(deadline)
+  t.teardown(() => session.close())
+  t.true(discovery.needsMembers)
+  const asking = discovery.askMembers(session, deadline)
+  t.false(discovery.needsMembers)
+  await asking
+})
+
 test('a write that is given up during that question has not happened', async (t) => {
   const server = await fakeServer(t)
   const db = await clientOf(t, [server], { membersAgeMsMax: 1 }).connect()
