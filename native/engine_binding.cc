@@ -364,6 +364,8 @@ napi_value DatabaseCheckpoint(const Call& call) {
 napi_value DatabaseFreeUnused(const Call& call) {
   return call.FromNumber(static_cast<double>(DatabaseOf(call)->FreeUnused(call.Size(0))));
 }
+// trim(imagesMax) → there were some
+napi_value DatabaseTrim(const Call& call) { return call.FromBool(DatabaseOf(call)->Trim(call.Size(0))); }
 napi_value DatabaseLivePages(const Call& call) {
   return call.FromNumber(static_cast<double>(DatabaseOf(call)->LivePages()));
 }
@@ -733,6 +735,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("isDeleted", Export<DatabaseIsDeleted>),
           Method("checkpoint", Export<DatabaseCheckpoint>),
           Method("freeUnused", Export<DatabaseFreeUnused>),
+          Method("trim", Export<DatabaseTrim>),
           Method("livePages", Export<DatabaseLivePages>),
           Method("pagesOnDisk", Export<DatabasePagesOnDisk>),
           Method("framesToPageOut", Export<DatabaseFramesToPageOut>),

@@ -4,6 +4,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <atomic>
 #include <cstddef>
 #include <cstring>
@@ -85,12 +86,8 @@ class MemoryPageStore final : public PageStore {
   PageRef Add(const uint8_t* image) override {
     if (partial_ == nullptr && !AddSlab()) return kNoPage;
     Slab* slab = partial_;
-    uint8_t* page = slab->free;
-    if (page != nullptr) {
-      std::memcpy(&slab->free, page, sizeof slab->free);
-    } else {
-      page = reinterpret_cast<uint8_t*>(slab) + (1 + slab->fresh++) * static_cast<size_t>(kPageBytes);
-    }
+    uint8_t* const page = slab->Page(slab->freed > 0 ? slab->free[--slab->freed] : 1 + slab->used);
+    slab->trimmed = std::min(slab->trimmed, slab->freed);
     if (++slab->used == kSlabPages) Unlink(slab);
     std::memcpy(page, image, kPageBytes);
     pages_++;
@@ -108,10 +105,9 @@ class MemoryPageStore final : public PageStore {
   uint64_t Pages() const override { return pages_; }
 
   void Free(PageRef ref) override {
-    uint8_t* page = reinterpret_cast<uint8_t*>(ref);
     Slab* slab = reinterpret_cast<Slab*>(ref & ~static_cast<PageRef>(kSlabBytes - 1));
-    std::memcpy(page, &slab->free, sizeof slab->free);
-    slab->free = page;
+    slab->free[slab->freed++] = static_cast<uint8_t>(ref % kSlabBytes / kPageBytes);
+    is_trimmed_ = false;
     pages_--;
     if (slab->used-- == kSlabPages) Link(slab);
     if (slab->used == 0 && (slab->next != nullptr || slab->previous != nullptr)) {
@@ -121,17 +117,40 @@ class MemoryPageStore final : public PageStore {
     }
   }
 
+  // One page that stays keeps its slab: without this an UPDATE of nearly all rows would leave a database twice in memory.
+  bool Trim(uint64_t images_max) override {
+    if (is_trimmed_ || getpagesize() != kPageBytes) return false;  // a larger one would take its neighbours along
+    uint64_t images = 0;
+    for (Slab* slab = partial_; slab != nullptr; slab = slab->next) {
+      if (images >= images_max) return true;
+      images += slab->freed - slab->trimmed;
+      std::sort(slab->free + slab->trimmed, slab->free + slab->freed);
+      while (slab->trimmed < slab->freed) {
+        const size_t first = slab->free[slab->trimmed];
+        size_t count = 0;
+        for (; slab->trimmed < slab->freed && slab->free[slab->trimmed] == first + count; count++) slab->trimmed++;
+        madvise(slab->Page(first), count * kPageBytes, MADV_DONTNEED);  // refused, for locked memory: it stays
+      }
+    }
+    is_trimmed_ = true;
+    return images > 0;
+  }
+
  private:
   static constexpr size_t kSlabBytes = slabs::kBytes;
   static constexpr uint32_t kSlabPages = kSlabBytes / kPageBytes - 1;  // the first page is the slab's own
 
   struct Slab {
-    uint8_t* free;   // linked through the first bytes of each free page
-    uint32_t fresh;  // pages handed out for the first time so far
+    uint8_t* Page(size_t number) { return reinterpret_cast<uint8_t*>(this) + number * kPageBytes; }
+
     uint32_t used;
+    uint32_t freed;    // so many numbers are in `free`; pages beyond used + freed were never handed out
+    uint32_t trimmed;  // so many of them, from the first on, take no memory
     Slab* next;  // among those with room
     Slab* previous;
+    uint8_t free[kSlabPages];
   };
+  static_assert(kSlabPages <= UINT8_MAX);
 
   bool AddSlab() {
     void* memory = slabs::Allocate();
@@ -157,6 +176,7 @@ class MemoryPageStore final : public PageStore {
   std::unordered_set<Slab*> slabs_;
   Slab* partial_ = nullptr;
   uint64_t pages_ = 0;
+  bool is_trimmed_ = true;
 };
 
 }  // namespace

@@ -23,6 +23,8 @@ class PageStore {
   virtual void Read(PageRef ref, uint32_t offset, uint32_t bytes, uint8_t* out) const = 0;
   virtual void Free(PageRef ref) = 0;
   virtual uint64_t Pages() const = 0;
+  // Gives the memory of about so many freed images back to the system, which is dear to get again. False: there were none.
+  virtual bool Trim(uint64_t /*images_max*/) { return false; }
 
   // --- of a store that has a disk (page_file.h)
   // The image leaves memory if that is short and the disk takes it. Returns its name from now on. Loop thread.

@@ -15,6 +15,7 @@ TEST(PagesAreGivenBack) {
   TestRandom random(6);
   uint8_t page[4096] = {};
   for (int round = 0; round < 20000; round++) {
+    if (random.Below(50) == 0) store->Trim(random.Below(8));
     if (refs.empty() || random.Below(100) < (round < 10000 ? 60u : 40u)) {
       page[0] = page[4095] = static_cast<uint8_t>(random.Next());
       refs.push_back(store->Add(page));
@@ -31,6 +32,25 @@ TEST(PagesAreGivenBack) {
       refs.pop_back();
       tags.pop_back();
     }
+  }
+}
+
+TEST(FreedPagesBetweenOthersTakeNoMemoryOnceTrimmed) {
+  auto store = vfs::MakeMemoryPageStore();
+  const std::vector<uint8_t> page(4096, 7);
+  std::vector<vfs::PageRef> refs(2000);
+  for (vfs::PageRef& ref : refs) ref = store->Add(page.data());
+  for (size_t i = 0; i < refs.size(); i++) {
+    if (i % 10 != 0) store->Free(refs[i]);
+  }
+  const bool trims = getpagesize() == 4096;
+  CHECK(store->Trim(100) == trims);
+  while (store->Trim(100)) {
+  }
+  for (size_t i = 0; i < refs.size(); i++) {
+    uint8_t last = 0;
+    store->Read(refs[i], 4095, 1, &last);  // what the system has taken comes back as zeros
+    CHECK(last == (trims && i % 10 != 0 ? 0 : 7));
   }
 }
 

@@ -653,6 +653,11 @@ size_t Database::FreeUnused(size_t images_max) {
   return unused_.size();
 }
 
+bool Database::Trim(size_t images_max) {
+  const WorkerGuard guard(mutex_);
+  return store_->Trim(images_max);
+}
+
 Progress Database::CheckpointPart(uint32_t frames_max) {
   const WorkerGuard guard(mutex_);
   if (spec_.max_frame == 0) return Progress::kDone;

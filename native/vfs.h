@@ -163,6 +163,7 @@ class Database {
   Progress CheckpointPart(uint32_t frames_max);
   // A database that has shrunk leaves images that nobody looks at: frees at most so many of them, says how many are left.
   size_t FreeUnused(size_t images_max);
+  bool Trim(size_t images_max);       // PageStore::Trim
   bool Checkpoint();                  // all of it; false: readers or speculative transactions in the way
   bool is_deleted() const;            // the committed view is what PRAGMA delete_database leaves (raft-wire §5.2)
   bool is_idle() const;               // no lock of any kind is held

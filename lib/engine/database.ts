@@ -69,6 +69,8 @@ export const checkpointPartFrames = 4096
  * sees it goes through those that it has kept, too.
  */
 export const framesPerCheckpointPart = checkpointPartFrames / 4
+/** Given back to the system in one turn of the loop: each may be a call of its own. */
+const trimPartImages = 256
 /** A database that has lost so many pages does not wait for `checkpointFrames`: after a VACUUM they may never come. */
 const shrunkPagesMin = 1024
 
@@ -286,7 +288,7 @@ export class Database {
   /** The most that it has had since the WAL was empty, all of which are in memory until it is again. */
   #pagesKept = 0
   #isCheckpointDue = false
-  /** Nothing was committed since `checkpointIfAtRest` was called last. */
+  /** Nothing was committed since `tidyIfAtRest` was called last. */
   #isAtRest = false
   #isHalfApplied = false
   #isLocal = true
@@ -504,24 +506,38 @@ export class Database {
     return progress
   }
 
-  /** To be called now and then. Until a checkpoint each page that was changed is in memory twice, or more often. */
-  checkpointIfAtRest(framesMin: number): void {
-    if (this.#isAtRest && this.walFrames >= framesMin) this.#checkpointIfDue()
+  /**
+   * If nothing was committed since the last call: the checkpoint that the next writer would bring, until which each changed page is in
+   * memory twice; then freed pages go back to the system. A part in a turn of the loop, until something is committed.
+   */
+  async tidyIfAtRest(checkpointFrames: number): Promise<void> {
+    const hasRested = this.#isAtRest
     this.#isAtRest = true
+    if (!hasRested) return
+    let isDue = this.walFrames >= checkpointFrames || this.#hasShrunk()
+    while (this.#isAtRest) {
+      if (isDue) isDue = this.checkpoint() === 'more'
+      else if (!this.#native.trim(trimPartImages)) return
+      await new Promise(setImmediate)
+    }
+  }
+
+  #hasShrunk(): boolean {
+    const pages = this.#native.pages()
+    this.#pagesKept = Math.max(this.#pagesKept, pages)
+    return this.#pagesKept - pages >= shrunkPagesMin
   }
 
   /**
-   * A part in a turn of the loop, while the database is at rest or has shrunk, or frames wait for the page file: the usual checkpoint
-   * comes with the next writer, who may never come. Only the last goes on with somebody in the way.
+   * A part in a turn of the loop, while the database has shrunk or frames wait for the page file: a leader's usual checkpoint comes
+   * with the next writer, who may never come. With somebody in the way of the former, again after the next transaction.
    */
   #checkpointIfDue(before: CheckpointProgress = 'more'): void {
     if (this.#isHalfApplied) return
-    const pages = this.#native.pages()
-    this.#pagesKept = Math.max(this.#pagesKept, pages)
-    const isWorthIt = before === 'more' && (this.#isAtRest || this.#pagesKept - pages >= shrunkPagesMin)
+    const hasShrunk = this.#hasShrunk() && before === 'more'
     const framesMin = this.#pageOutFramesMin
     const hasFramesWaiting = framesMin < Infinity && this.#native.framesToPageOut() >= framesMin
-    if (this.#isCheckpointDue || !(isWorthIt || hasFramesWaiting)) return
+    if (this.#isCheckpointDue || !(hasShrunk || hasFramesWaiting)) return
     this.#isCheckpointDue = true
     setImmediate(this.#onCheckpointDue)
   }

@@ -522,7 +522,7 @@ export class Lane {
   }
 }
 
-/** A database without a commit for so long, or up to twice as long, gets the checkpoint that the next one would bring. */
+/** A database without a commit for so long, or up to twice as long, is at rest. */
 const restMs = 5000
 
 export class Executor implements Readers {
@@ -532,7 +532,7 @@ export class Executor implements Readers {
   readonly #rows: RowsBuffer
   readonly #workerRows: RowsBuffer[] = []
   readonly #closingLine = new ClientLine(closingSliceMs)
-  readonly #restTimer: NodeJS.Timeout
+  #restTimer: NodeJS.Timeout | undefined
   #isTurnSpent = false
   #isStopping = false
   #isClosed = false
@@ -542,9 +542,19 @@ export class Executor implements Readers {
     this.drain = new Drain(options.limits.drainMsMax)
     this.#rows = new RowsBuffer(options.limits.rowsBatchBytes)
     options.replicator.onLeadershipLost(() => this.#onLeadershipLost())
-    this.#restTimer = setInterval(() => {
-      for (const database of options.engine.databases()) database.checkpointIfAtRest(options.limits.checkpointFrames)
-    }, restMs).unref()
+    this.#tidyLater()
+  }
+
+  #tidyLater(): void {
+    if (this.#isClosed) return
+    this.#restTimer = setTimeout(() => void this.#tidy().catch(this.#options.onInternalError), restMs).unref()
+  }
+
+  /** One after the other: thousands may come to rest together. */
+  async #tidy(): Promise<void> {
+    const { engine, limits } = this.#options
+    for (const database of engine.databases()) if (!this.#isClosed) await database.tidyIfAtRest(limits.checkpointFrames)
+    this.#tidyLater()
   }
 
   /** Connections of a term that is over are being closed; nothing new starts. */
@@ -606,7 +616,7 @@ export class Executor implements Readers {
   /** Ends every request, closes every connection. Twice is fine. */
   async close(): Promise<void> {
     this.#isClosed = true
-    clearInterval(this.#restTimer)
+    clearTimeout(this.#restTimer)
     const lanes = [...this.#lanes.values()]
     for (const lane of lanes) {
       lane.stopTimer()

@@ -60,6 +60,33 @@ test('a database that has shrunk gives its pages back without waiting for more f
   t.deepEqual(imageOf(leader), imageOf(follower))
 })
 
+test('only a database at rest is tidied, also one that has shrunk beside a reader', async (t) => {
+  const { leader, follower, close } = nodes()
+  t.teardown(close)
+  const connection = leader.connect()
+  const write = (sql: string): void => {
+    exec(connection, sql)
+    replicate(leader, follower)
+  }
+  const haveFrames = async (checkpointFrames: number): Promise<boolean[]> => {
+    for (const each of [leader, follower]) await each.tidyIfAtRest(checkpointFrames)
+    return [leader.walFrames > 0, follower.walFrames > 0]
+  }
+  write('CREATE TABLE t(v)')
+  await haveFrames(1)
+  write(`INSERT INTO t SELECT zeroblob(3500) FROM (${rows(5000)})`)
+  t.deepEqual(await haveFrames(1), [true, true])
+  t.deepEqual(await haveFrames(1_000_000), [true, true])
+  t.deepEqual(await haveFrames(1), [false, false])
+  const image = follower.openImage()
+  write('DELETE FROM t; VACUUM')
+  await haveFrames(1_000_000)
+  t.true((await haveFrames(1_000_000))[1])
+  image.close()
+  t.deepEqual(await haveFrames(1_000_000), [false, false])
+  t.deepEqual(imageOf(leader), imageOf(follower))
+})
+
 test('what a database leaves that has shrunk is freed a part in a turn of the loop', async (t) => {
   const { leader, close } = nodes()
   const connection = leader.connect()
