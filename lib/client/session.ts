@@ -87,6 +87,8 @@ const drainMessagesMax = 10_000
 const announcedBytesMax = 2 ** 32
 /** What the first letters of an answer in HTTP announce, read as a number of words. */
 const announcedByHttp = Buffer.from('HTTP').readUInt32LE() * 8
+/** A FINALIZE waits so long for a request to go with. The statement takes the server's memory, and a session may stay idle for ever. */
+const finalizeMs = 1000
 
 export class Session {
   readonly address: string
@@ -100,6 +102,7 @@ export class Session {
   readonly #statements = new Map<PreparedText, Prepared>()
   /** Statements that nobody wants any more; they travel with the next request. */
   #finalizable: number[] = []
+  #finalizeTimer: NodeJS.Timeout | undefined
   /** A statement that was prepared for the next request only. */
   #passing: number | undefined
   #databaseId: number | undefined
@@ -331,12 +334,33 @@ export class Session {
     return prepared
   }
 
-  /** FINALIZE travels with the next request: nobody waits for it. */
+  /** FINALIZE travels with the next request, if one comes soon: nobody waits for it. */
   forget(text: PreparedText): void {
     const prepared = this.#statements.get(text)
     if (!prepared) return
     this.#statements.delete(text)
-    this.#finalizable.push(prepared.id)
+    this.#finalizeSoon(prepared.id)
+  }
+
+  #finalizeSoon(statementId: number): void {
+    this.#finalizable.push(statementId)
+    this.#finalizeTimer ??= setTimeout(this.#onFinalizeDue, finalizeMs).unref()
+  }
+
+  readonly #onFinalizeDue = (): void => {
+    if (this.#failure) return
+    if (this.#isBusy) this.#finalizeTimer = setTimeout(this.#onFinalizeDue, finalizeMs).unref()
+    else this.#write(this.#takeFinalizes())
+  }
+
+  #takeFinalizes(): Buffer[] {
+    clearTimeout(this.#finalizeTimer)
+    this.#finalizeTimer = undefined
+    this.#skippable += this.#finalizable.length
+    const { databaseId } = this
+    return this.#finalizable
+      .splice(0)
+      .map((statementId) => encodeRequest({ type: 'finalize', databaseId, statementId }))
   }
 
   /** A request that is answered by rows. The session is busy until the result is done or cancelled. */
@@ -467,15 +491,8 @@ export class Session {
       // The answer may be on its way: only a new connection tells it from the answer to a later request.
       this.close(afterSending(error))
     })
-    if (this.#finalizable.length > 0) {
-      const databaseId = this.databaseId
-      this.#skippable = this.#finalizable.length
-      messages.unshift(
-        ...this.#finalizable.map((statementId) => encodeRequest({ type: 'finalize', databaseId, statementId })),
-      )
-      this.#finalizable = []
-    }
-    if (this.#passing !== undefined) this.#finalizable.push(this.#passing)
+    if (this.#finalizable.length > 0) messages.unshift(...this.#takeFinalizes())
+    if (this.#passing !== undefined) this.#finalizeSoon(this.#passing)
     this.#passing = undefined
     this.#write(messages)
   }
@@ -537,7 +554,9 @@ export class Session {
     } else if (this.#isBusy) {
       this.#socket.pause() // the consumer is slower than the server: the rest waits in the kernel
     } else {
-      this.#onUnasked(this.#take())
+      const wasAsked = this.#skippable > 0
+      const message = this.#take()
+      if (message !== undefined || !wasAsked) this.#onUnasked(message)
     }
   }
 

@@ -1,3 +1,4 @@
+import type { Socket } from 'node:net'
 import { setTimeout as pause } from 'node:timers/promises'
 import test from 'ava'
 import { decodeRequest, encodeResponse, metricsFormat } from '../../lib/codec/client-protocol.js'
@@ -6,6 +7,7 @@ import type { SqlValue } from '../../lib/codec/tuple.js'
 import { dial } from '../../lib/network/dial.js'
 import { clientOf, failure, fakeServer, twoServers } from '../support/client-setup.js'
 import { rowsMessage, type FakeConnection, type FakeServer, type Script } from '../support/fake-server.js'
+import { until } from '../support/wire.js'
 
 const notLeader = (connection: FakeConnection): 'answered' => connection.fail(10250, 'not leader')
 
@@ -380,6 +382,23 @@ test('a statement is prepared once per session, again with a new leader, and fin
   await db.exec('NEXT')
   t.deepEqual(second.log.slice(-2), ['finalize', 'execSql NEXT'])
 })
+
+for (const isAnswered of [true, false])
+  test(`a closed statement is finalized without a further call, and one that comes ${isAnswered ? 'after' : 'before'} the answer gets its own`, async (t) => {
+    const empty = encodeResponse.empty()
+    const server = await fakeServer(t, ({ type }, connection) => {
+      if (type === 'finalize') return connection.send(isAnswered ? empty : empty.subarray(0, 4))
+      if (type === 'execSql' && !isAnswered) connection.send(empty.subarray(4))
+      return undefined
+    })
+    let socket: Socket | undefined
+    const db = clientOf(t, [server], { dial: async (address, options) => (socket = await dial(address, options)) })
+    await (await db.prepare('INSERT 1')).close()
+    const { bytesRead } = socket!
+    await until(() => socket!.bytesRead > bytesRead)
+    t.is((await db.exec('NEXT')).changes, 1)
+    t.deepEqual([server.asked('finalize'), server.connections.length], [1, 1])
+  })
 
 // ---------------------------------------------------------------------------------------------------- sessions
 
