@@ -76,7 +76,11 @@ const diskWaitMsMax = 3000
 const standsStill = (figures: Figures | undefined): figures is Figures & { readonly diskWaitMs: number } =>
   (figures?.disk === 'good' || figures?.disk === 'slow') && (figures.diskWaitMs ?? 0) >= diskWaitMsMax
 
-const isLeaders = ({ leader, address }: Answer): boolean => leader?.address === address
+/** It gets no log: what it says of members is what it knew when it had another role. */
+export const isSpareIn = (servers: readonly Server[], address: string): boolean =>
+  servers.some((server) => server.address === address && server.role === 'spare')
+
+export const isLeaders = ({ leader, address }: Answer): boolean => leader?.address === address
 /** The name of a member that is gone may lead to another one, which has got its IP address. One of C dqlite does not say who it is. */
 const isFrom = ({ id, address }: Server, answer: Answer): boolean =>
   answer.address === address && (answer.figures?.id ?? String(id)) === String(id)
@@ -264,7 +268,8 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
         (failed.length > 0 ? `Taking no part because their disks have failed: ${names(serversOf(failed))}. ` : '') +
         (named.length > 0 ? `${named.join(', ')} is still named as the leader, but does not answer. ` : '') +
         `Start ${missing.length + failed.length === 1 ? 'it' : 'them'} on the directories that they had; nothing else is safe, and nothing is lost meanwhile. If they are gone for good: ` +
-        `dqlite doctor DIR and dqlite last-entry on every surviving directory, then dqlite recover.`,
+        `dqlite doctor DIR and dqlite last-entry on every surviving directory, then dqlite recover. But if they were replaced, ask the new ones first: ` +
+        `a spare, or a member that was away, does not know of them.`,
     )
   return judged(
     'noLeader',
@@ -374,10 +379,12 @@ function hasMajority({ address, servers, leader }: Answer, speaking: readonly An
   return following.length >= majorityOf(voters.length)
 }
 
-/** The leader's, or the one that most have. */
+/** The leader's; or that of the newest log, as those who were made spares or removed keep an old one; or, beside C dqlite, the one that most have. */
 function chooseView(members: readonly Answer[], leaders: readonly Answer[]): readonly Server[] {
   const leader = leaders.find(({ servers }) => servers.length > 0)
   if (leader !== undefined) return leader.servers
+  if (members.length > 0 && members.every(({ figures }) => figures !== undefined))
+    return members.reduce((newest, one) => (isAsNew(newest.figures!, one.figures!) ? newest : one)).servers
   const counts = new Map<string, { count: number; servers: readonly Server[] }>()
   for (const { servers } of members) {
     const key = keyOf(servers)
@@ -415,7 +422,7 @@ function remarksOf(found: {
   const { speaking, members, view, voters, leaders } = found
   const remarks: string[] = []
   for (const { address, servers } of members)
-    if (keyOf(servers) !== keyOf(view))
+    if (keyOf(servers) !== keyOf(view) && !isSpareIn(view, address))
       remarks.push(`${address} knows other members (${names(servers)}): it is behind, or a change is under way`)
   for (const { address, servers, figures } of speaking) {
     if (servers.length === 0) remarks.push(`${address} belongs to no cluster yet`)

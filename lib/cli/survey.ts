@@ -11,7 +11,7 @@ import { dial, parseAddress, type Dial } from '../network/dial.js'
 import { Credentials } from '../network/credentials.js'
 import { tlsDial } from '../network/tls.js'
 import type { TlsOptions } from '../options.js'
-import { judgeSurvey, type Answer, type ClusterDiagnosis } from './judgement.js'
+import { isLeaders, isSpareIn, judgeSurvey, type Answer, type ClusterDiagnosis } from './judgement.js'
 
 export interface MemberAnswer extends Answer {
   readonly figures?: NodeMetrics
@@ -67,7 +67,10 @@ async function askAll({ addresses, answerTimeoutMs }: SurveyOptions, dialer: Dia
   for (let due = [...new Set(addresses)]; due.length > 0;) {
     for (const answer of await Promise.all(due.map((address) => ask(discovery, address, answerTimeoutMs))))
       answers.set(answer.address, answer)
-    const known = [...answers.values()].flatMap(({ servers, leader }) => [
+    // An address that only a spare remembers may be another cluster's by now.
+    const present = [...answers.values()].find(isLeaders)?.servers ?? []
+    const informed = [...answers.values()].filter((one) => isLeaders(one) || !isSpareIn(present, one.address))
+    const known = informed.flatMap(({ servers, leader }) => [
       ...servers.map((server) => server.address),
       ...(leader === undefined ? [] : [leader.address]),
     ])

@@ -32,15 +32,16 @@ const screen = {
   clearBelow: '\u001b[J',
 }
 
-/** Members that were seen once are asked as long as this runs. */
+/** Members that were seen once are asked until a healthy cluster is without them: their addresses may go to another one. */
 class Observer {
-  readonly #addresses: Set<string>
+  readonly #given: readonly string[]
+  readonly #seen = new Set<string>()
   readonly #flags: TopFlags
   readonly #answerTimeoutMs: number
   #before: Look | undefined
 
   constructor(addresses: readonly string[], flags: TopFlags) {
-    this.#addresses = new Set(addresses)
+    this.#given = addresses
     this.#flags = flags
     this.#answerTimeoutMs = millisecondsFrom(flags.timeout, answerTimeoutMsDefault)
   }
@@ -49,12 +50,13 @@ class Observer {
   async look(electionMs = 0): Promise<ClusterReport> {
     const answerTimeoutMs = this.#answerTimeoutMs
     const { diagnosis, answers } = await surveyCluster({
-      addresses: [...this.#addresses],
+      addresses: [...this.#given, ...this.#seen],
       answerTimeoutMs,
       electionMs,
       ...tlsFromFlags(this.#flags),
     })
-    for (const { address } of diagnosis.members) this.#addresses.add(address)
+    if (diagnosis.verdict === 'healthy') this.#seen.clear()
+    for (const { address } of diagnosis.members) this.#seen.add(address)
     const look = { atMs: performance.now(), diagnosis, answers }
     const report = reportOf(this.#before, look)
     this.#before = look

@@ -307,3 +307,13 @@ test('a standby that could not replace a voter is named, though the voters are h
     t.regex(advice, /could not replace a voter now: 3 \(h3:1\)\./)
   }
 })
+
+test('without a leader the members are those of the newest log, not those that a spare remembers', (t) => {
+  const [spare, , , ...voters] = serversOf('spare', 'voter', 'voter', 'voter', 'voter', 'voter')
+  const { advice, remarks } = judgeSurvey([
+    { address: 'h1:1', servers: three, figures: { ...good, lastIndex: 7 } },
+    { address: 'h4:1', servers: [spare!, ...voters], figures: good },
+  ])
+  t.regex(advice, /Missing: 5 \(h5:1\), 6 \(h6:1\)\./)
+  t.deepEqual(remarks, [])
+})

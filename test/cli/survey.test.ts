@@ -133,3 +133,18 @@ test.serial('a far member has the whole time for each of its answers', async (t)
   const { diagnosis } = await surveyCluster({ addresses: [address], answerTimeoutMs: 1000, electionMs: 0 })
   t.is(diagnosis.verdict, 'healthy')
 })
+
+test('an address that only a spare remembers is not asked', async (t) => {
+  const nodes = await startNodes(t, 3)
+  const [first, spare, gone] = nodes.map(({ address }) => address)
+  const client = clientOf(t, nodes)
+  await until(async () => (await client.members({ address: spare! })).length === 3, 'it knows all')
+  await client.assign(2, 'spare')
+  await client.remove(3)
+  const { answers } = await surveyCluster({ addresses: [first!], answerTimeoutMs: 10_000, electionMs: 60_000 })
+  t.deepEqual(
+    answers.map(({ address }) => address),
+    [first, spare],
+  )
+  t.true(answers[1]!.servers.some(({ address }) => address === gone))
+})
