@@ -636,6 +636,7 @@ napi_value StatementInfo(const Call& call) {
 napi_value StatementColumnCount(const Call& call) { return call.FromInt(StatementOf(call)->column_count()); }
 napi_value StatementMayWrite(const Call& call) { return call.FromBool(StatementOf(call)->MayWrite()); }
 napi_value StatementPrefersWorker(const Call& call) { return call.FromBool(StatementOf(call)->PrefersWorker()); }
+napi_value StatementIsWorthKeeping(const Call& call) { return call.FromBool(StatementOf(call)->IsWorthKeeping()); }
 napi_value StatementHasLongStep(const Call& call) { return call.FromBool(StatementOf(call)->HasLongStep()); }
 
 // bind(body, offset, schema, skip) → values in the tuple; -1: it does not decode; -2: SQLite refuses, see errorCode()
@@ -774,6 +775,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("columnCount", Export<StatementColumnCount>),
           Method("mayWrite", Export<StatementMayWrite>),
           Method("prefersWorker", Export<StatementPrefersWorker>),
+          Method("isWorthKeeping", Export<StatementIsWorthKeeping>),
           Method("hasLongStep", Export<StatementHasLongStep>),
           Method("bind", Export<StatementBind>),
           Method("execute", Export<StatementExecute>),

@@ -32,6 +32,8 @@ constexpr size_t kFirstBatchBytes = 4096;
 constexpr int kInlineValueBytesMax = 64 * 1024;
 // A larger command is encoded by the worker that has committed it.
 constexpr size_t kInlineCommandBytes = 256 * 1024;
+// Once a quarter of the memory of SQL is taken, no larger statement is kept: a cache of these fits in sql_memory::kOwnBytes.
+constexpr int kKeptBytesMax = 16 * 1024;
 constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4;  // of what dqlite_look_at_program finds
 // Of a database with fewer pages the loop may give back all, in two milliseconds, or count their rows, in five.
 constexpr uint64_t kInlineStepPages = 8192;
@@ -78,6 +80,11 @@ bool Statement::is_transaction() const { return (kind_ & kTransaction) != 0; }
 bool Statement::is_boundary() const { return (kind_ & kBoundary) != 0; }
 
 bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransaction | kAttach | kPragmaSets)) == 0; }
+
+bool Statement::IsWorthKeeping() const {
+  const sql_memory::Limit& limit = *connection_->vfs_->memory();
+  return limit.bytes.load(std::memory_order_relaxed) <= limit.bytes_max / 4 || MemoryBytes() <= kKeptBytesMax;
+}
 
 bool Statement::PrefersWorker() {
   if ((kind_ & (kRebuilds | kVacuum)) != 0) return true;

@@ -21,6 +21,7 @@ export interface NativeStatement {
   mayWrite(): boolean
   prefersWorker(): boolean
   hasLongStep(): boolean
+  isWorthKeeping(): boolean
   /** Number of values in the tuple; -1: it does not decode; -2: SQLite refuses it. */
   bind(body: Uint8Array, offset: number, schema: number, skip: number): number
   execute(): number

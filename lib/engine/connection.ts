@@ -148,7 +148,7 @@ export class Connection {
 
   /** For the first statement of this text, just prepared: it counts as lent, if it is one that may be kept. */
   keep(sql: Uint8Array, { statement }: Prepared): void {
-    if (statement?.isCacheable === true) statement.isCached = this.#cache.add(sql, statement)
+    if (statement?.isWorthKeeping === true) statement.isCached = this.#cache.add(sql, statement)
   }
 
   /** For Statement: it is idle again. */
@@ -345,6 +345,11 @@ export class Statement {
     this.#mayHaveLongStep = (info & 16) !== 0
     this.isBoundary = (info & 32) !== 0
     this.parameterCount = info >> 6
+  }
+
+  /** For Connection. A large one is not while the memory of SQL is short. */
+  get isWorthKeeping(): boolean {
+    return this.isCacheable && this.#native.isWorthKeeping()
   }
 
   /** For Connection. False: it is remembered already, or may not be. */

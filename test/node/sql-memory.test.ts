@@ -180,3 +180,13 @@ test.serial('an application gets TOO_BIG, also for what its functions return', a
   t.regex((await t.throwsAsync(done)).message, /sqlMemoryBytesMax/)
   t.deepEqual([...(await db.query('SELECT x FROM a'))], [])
 })
+
+test('texts that the node keeps compiled for idle clients leave room for others', async (t) => {
+  const server = await start(t)
+  const list = Array.from({ length: 3000 }, (_, i) => i).join()
+  for (let clients = 0; clients < 4; clients++) {
+    const idle = await WireClient.open(server)
+    for (let i = 0; i < 32; i++) t.is(await idle.value(`SELECT ${i} IN (${list})`), 1)
+  }
+  t.is(await (await WireClient.open(server)).value(concatenated(2)), 2 * MiB)
+})
