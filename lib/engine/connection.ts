@@ -119,7 +119,10 @@ export class Connection {
     return native === false ? undefined : this.#prepared(native, offset)
   }
 
-  /** As `prepare`, for a text that would keep the loop too long. Resolves when `takePrepared` can give what it found. */
+  /**
+   * As `prepare`, for a text that would keep the loop too long. Resolves when `takePrepared` can give what it found. A NUL right
+   * behind the text is read as its end, and must stay until then: that of a message does, a byte of Node's pool of buffers does not.
+   */
   async prepareOnWorker(sql: Uint8Array, offset: number): Promise<void> {
     this.assertIdle()
     await this.during(this.#native.prepareOnWorker(sql, offset))

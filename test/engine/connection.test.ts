@@ -434,7 +434,7 @@ test('no more texts are compiled at once than there may be threads', async (t) =
   const connections = texts.map(() => database.connect())
   const ended: number[] = []
   await Promise.all(
-    texts.map((sql, i) => connections[i]!.prepareOnWorker(Buffer.from(sql), 0).then(() => ended.push(i))),
+    texts.map((sql, i) => connections[i]!.prepareOnWorker(new TextEncoder().encode(sql), 0).then(() => ended.push(i))),
   )
   t.deepEqual(ended, [0, 1, 2])
 })
@@ -447,7 +447,7 @@ test('a text that waits for a thread to be compiled is withdrawn, and is not com
   // Again if the first was over too soon.
   let isWithdrawn = false
   for (let tries = 0; !isWithdrawn && tries < 20; tries++) {
-    const both = [other.prepareOnWorker(long, 0), connection.prepareOnWorker(Buffer.from('SELECT 1'), 0)]
+    const both = [other.prepareOnWorker(long, 0), connection.prepareOnWorker(new TextEncoder().encode('SELECT 1'), 0)]
     isWithdrawn = connection.withdraw()
     await Promise.all(both)
   }
