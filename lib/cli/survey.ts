@@ -4,7 +4,7 @@
  * answers mean is judgement.ts's. Prints nothing.
  */
 import { Deadline } from '../client/deadline.js'
-import { Discovery } from '../client/discovery.js'
+import { Discovery, membersAt } from '../client/discovery.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, messageOf } from '../errors.js'
 import { dial, parseAddress, type Dial } from '../network/dial.js'
@@ -87,7 +87,7 @@ async function ask(discovery: Discovery, address: string, timeoutMs: number): Pr
       deadline.restart()
       const leader = await session.request({ type: 'leader' }, 'server', deadline)
       deadline.restart()
-      const { servers } = await session.request({ type: 'cluster', format: 1n }, 'servers', deadline)
+      const servers = await membersAt(session, deadline)
       deadline.restart()
       const startMs = performance.now()
       const json = await session.metrics(deadline)
@@ -95,7 +95,7 @@ async function ask(discovery: Discovery, address: string, timeoutMs: number): Pr
         address,
         answerMs: performance.now() - startMs,
         ...(json !== undefined && { figures: decodeNodeMetrics(json) }),
-        servers: servers.map(({ id, address, role }) => ({ id, address, role: role ?? 'spare' })),
+        servers,
         ...(leader.address !== '' && { leader: { id: leader.id, address: leader.address } }),
       }
     } finally {

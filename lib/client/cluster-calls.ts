@@ -11,7 +11,7 @@ import { run, type Call, type Executor } from './call-executor.js'
 import { callOptionNames, memberCallOptionNames, type CallOptions } from './call-options.js'
 import type { AddOptions, DumpedDatabase, LeaderInfo, MemberCallOptions } from './client-options.js'
 import { checkedTimeout, Deadline, knownNotSent, nothingHappened, outcomeUnknown } from './deadline.js'
-import { isAmong, listOf, membersOf, type Discovery, type Member } from './discovery.js'
+import { isAmong, listOf, membersAt, membersOf, type Discovery, type Member } from './discovery.js'
 import type { Lend } from './leases.js'
 import { leaderLost, type Pool } from './pool.js'
 import type { ResponseOf, Session } from './session.js'
@@ -266,7 +266,7 @@ async function stillLeads(session: Session, deadline: Deadline): Promise<LeaderI
 
 /** A leader of C dqlite would do it, and nobody would lead any more; ours refuses in words that mean something else, too. */
 async function refuseOnlyVoter(id: ServerId, session: Session, deadline: Deadline): Promise<void> {
-  const { servers } = await session.request({ type: 'cluster', format: 1n }, 'servers', deadline)
+  const servers = await membersAt(session, deadline)
   const [voter, ...others] = servers.filter(({ role }) => role === 'voter')
   if (voter?.id !== id || others.length > 0) return
   await stillLeads(session, deadline) // the list of who does not may be old

@@ -27,6 +27,12 @@ export function membersOf(servers: ResponseOf<'servers'>['servers']): Member[] {
   return servers.map(({ id, address, role }) => ({ id, address, role: role ?? 'spare' }))
 }
 
+/** As the server of this session knows them. */
+export async function membersAt(session: Session, deadline: Deadline): Promise<Member[]> {
+  const { servers } = await session.request({ type: 'cluster', format: 1n }, 'servers', deadline)
+  return membersOf(servers)
+}
+
 /** Ids alone would not tell members of two clusters apart: all founders have the same. */
 export const isAmong = (
   members: readonly Pick<Member, 'id' | 'address'>[],
@@ -163,7 +169,7 @@ export class Discovery {
   async askMembers(session: Session, deadline: Deadline): Promise<void> {
     this.#listedAtMs = performance.now() // one call asks, not all that begin meanwhile
     try {
-      this.learn(membersOf((await session.request({ type: 'cluster', format: 1n }, 'servers', deadline)).servers))
+      this.learn(await membersAt(session, deadline))
     } catch (error) {
       if (!session.isUsable) throw error
     }
@@ -322,7 +328,7 @@ export class Discovery {
       throw new DqliteError('NO_LEADER', 'leads, but a recovery has left it out')
     const known = neighbour?.known?.() ?? []
     if (known.length === 0 || isAmong(known, leader)) return
-    const { servers } = await session.request({ type: 'cluster', format: 1n }, 'servers', deadline)
+    const servers = await membersAt(session, deadline)
     if (!servers.some((each) => isAmong(known, each)))
       throw new DqliteError('NO_LEADER', 'leads another cluster, of which this member knows nobody')
   }
@@ -344,7 +350,7 @@ export class Discovery {
         const asked = await this.#ask(address, probe, known)
         if (asked.leader !== undefined || performance.now() < listsFromMs) return asked
         try {
-          const { servers } = await asked.session.request({ type: 'cluster', format: 1n }, 'servers', probe)
+          const servers = await membersAt(asked.session, probe)
           for (const each of servers) if (listed.size < membersMax) listed.add(each.address)
           // A spare knows nobody. If the address is a load balancer's, a new connection may lead to one who does.
           if (servers.length === 0) asked.session.close()
