@@ -468,9 +468,11 @@ test('a spare keeps up with its cluster, however seldom roles are looked at', as
   const [address] = await freeAddresses(1)
   const spare = await openApp(t, { ...options, dir: path.join(root, '4'), address: address!, cluster: [addresses[0]!] })
   await spare.ready()
-  const heir = apps.find(({ id }) => id !== spare.leader?.id)!
-  await heir.cluster.transfer(heir.id)
-  await until(() => heir.leader !== undefined && spare.leader?.id === heir.leader.id, 'the spare knows who leads')
+  // Twice: a look that its start has made due may see the first.
+  for (const [i, added] of (await freeAddresses(2)).entries()) {
+    await apps[0]!.cluster.add({ id: 100 + i, address: added, role: 'spare' }, { force: true })
+    await until(() => readFileSync(path.join(root, '4', 'cluster.yaml'), 'utf8').includes(added), 'the spare knows it')
+  }
   t.is(spare.role, 'spare')
 })
 
