@@ -92,7 +92,7 @@ const pureRooms = new Set(['raft', 'codec'])
 /** npm packages, and the only room that may know each. */
 const packageHomes: Readonly<Record<string, string>> = {
   commander: 'cli',
-  'cli-table3': 'cli',
+  'string-width': 'cli',
   'drizzle-orm': 'adapters',
   'drizzle-orm/batch': 'adapters',
   'drizzle-orm/cache/core': 'adapters',

@@ -93,15 +93,16 @@ function endOfStatement(text: string, from: number): number | undefined {
 
 /** A complete text in one line, without comments; undefined: something in quotes goes over several lines. */
 export function inOneLine(text: string): string | undefined {
-  let line = ''
+  const parts: string[] = []
   for (let at = 0; at < text.length;) {
     const gap = matchAt(space, text, at)
     const found = gap ?? matchAt(token, text, at)!
     if (gap === undefined && found.includes('\n')) return undefined
-    line += gap === undefined ? found : line.endsWith(' ') ? '' : ' '
+    if (gap === undefined) parts.push(found)
+    else if (parts.at(-1) !== ' ') parts.push(' ')
     at += found.length
   }
-  return line.trim()
+  return parts.join('').trim()
 }
 
 /**

@@ -135,7 +135,10 @@ class Conversation {
   }
 
   async #take(line: string): Promise<void> {
-    const { items, rest } = cutScript(`${this.#typed}${line}\n`)
+    const typed = `${this.#typed}${line}\n`
+    // A pasted statement of thousands of lines is not gone through anew for each.
+    const mayEnd = this.#typed === '' || line.includes(';') || line.includes('*/')
+    const { items, rest } = mayEnd ? cutScript(typed) : { items: [], rest: typed }
     this.#typed = rest
     this.#entry += `${this.#entry === '' ? '' : '\n'}${line}`
     if (rest === '') {
