@@ -4,7 +4,6 @@
  * had already sent something says so instead.
  */
 import assert from 'node:assert/strict'
-import { getMaxListeners, setMaxListeners } from 'node:events'
 import { DqliteError, errorKinds } from '../errors.js'
 
 export interface DeadlineOptions {
@@ -14,7 +13,6 @@ export interface DeadlineOptions {
   readonly what: string
 }
 
-const signalListenersMax = 10_000
 const timeoutMsMax = 2 ** 31 - 1 // setTimeout fires at once beyond
 
 /** Throws BAD_OPTION. */
@@ -29,6 +27,25 @@ export function checkedTimeout(timeoutMs: number): number {
  * is only the cause of ABORTED, also one of ours: what another call has failed with would be taken for what became of this one.
  */
 export class AbortReason extends DqliteError {}
+
+/** One listener for all calls of a signal: Node goes through its listeners for each that comes or goes, and warns of eleven. */
+const audiences = new WeakMap<AbortSignal, { readonly calls: Set<() => void>; readonly tell: () => void }>()
+
+function hear(signal: AbortSignal, onAbort: () => void): void {
+  const known = audiences.get(signal)
+  if (known !== undefined) return void known.calls.add(onAbort)
+  const calls = new Set([onAbort])
+  const tell = (): void => calls.forEach((call) => call())
+  audiences.set(signal, { calls, tell })
+  signal.addEventListener('abort', tell)
+}
+
+function stopHearing(signal: AbortSignal, onAbort: () => void): void {
+  const audience = audiences.get(signal)
+  if (audience?.calls.delete(onAbort) !== true || audience.calls.size > 0) return
+  audiences.delete(signal)
+  signal.removeEventListener('abort', audience.tell)
+}
 
 export class Deadline {
   readonly what: string
@@ -54,9 +71,7 @@ export class Deadline {
         this.#onAbort()
         break
       }
-      // One signal for many calls is no leak: Node's warning about ten listeners would be a false alarm.
-      if (listenersMaxOf(signal) < signalListenersMax) setMaxListeners(signalListenersMax, signal)
-      signal.addEventListener('abort', this.#onAbort)
+      hear(signal, this.#onAbort)
     }
   }
 
@@ -150,7 +165,7 @@ export class Deadline {
   /** The call has ended. Further use is as if the deadline never came. */
   dispose(): void {
     clearTimeout(this.#timer)
-    for (const signal of this.#signals) signal.removeEventListener('abort', this.#onAbort)
+    for (const signal of this.#signals) stopHearing(signal, this.#onAbort)
   }
 
   readonly #onTimer = (): void => {
@@ -200,15 +215,6 @@ export class Latch {
       this.#waiters.add(waiter)
       deadline.listen(waiter)
     })
-  }
-}
-
-/** 0 means no limit; Node 20 throws instead of saying it. */
-function listenersMaxOf(signal: AbortSignal): number {
-  try {
-    return getMaxListeners(signal) || Infinity
-  } catch {
-    return Infinity
   }
 }
 
