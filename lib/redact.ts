@@ -56,13 +56,17 @@ export function withoutValues(sql: string, hasName: (table: string, column?: str
   return `${text.includes('"') ? onlyNames(text, hasName) : text}${isCut ? ' …' : ''}`
 }
 
+/** Each quoted word is looked for in each table of a statement; columns of those beyond count as values. */
+const tablesMax = 8
+
 function onlyNames(text: string, hasName: (table: string, column?: string) => boolean): string {
   const names = new Set<string>()
   for (const { 0: part, index } of text.matchAll(quoted)) {
     const before = text.slice(Math.max(0, index - wordsLength), index)
     if (!part.startsWith('"') || text[index + part.length] === '.' || beforeName.test(before)) names.add(part)
   }
-  const tables = Array.from(text.matchAll(afterTableWord), ([, inQuotes, word]) => inQuotes ?? word!)
+  const named = Array.from(text.matchAll(afterTableWord), ([, inQuotes, word]) => inQuotes ?? word!)
+  const tables = [...new Set(named)].slice(0, tablesMax)
   const isInSchema = (name: string): boolean => hasName(name) || tables.some((table) => hasName(table, name))
   return text.replace(quoted, (part) =>
     names.has(part) || (/^"[^"]+"$/.test(part) && isInSchema(part.slice(1, -1))) ? part : '?',

@@ -93,3 +93,14 @@ test('what a statement of a batch leaves open does not turn the values of the ne
   const whole = ["SELECT '--', '/*', 'a''b'", 'SELECT "a" /* b */', 'SELECT [a] -- b\n', 'SELECT 1 -- last']
   t.is(asOneText(whole), whole.join('; '))
 })
+
+test('a text of many tables and many quoted words does not ask for each word in each table', (t) => {
+  const many = (part: (i: number) => string): string => Array.from({ length: 100 }, (_, i) => part(i)).join('')
+  let questions = 0
+  const shown = withoutValues(
+    `SELECT 1${many((i) => `+"${i}"`)} FROM t${many((i) => ` JOIN t${i}`)}`,
+    () => ++questions < 0,
+  )
+  t.false(shown.includes('"'))
+  t.true(questions < 1000, `${questions} questions`)
+})
