@@ -774,8 +774,7 @@ export class RaftDriver implements Replicator {
     this.#succession.ifDiskIsBad(now)
     this.#succession.ifTermIsNeeded(now)
     // With no more to apply nobody else would ask. Not while something is half applied.
-    if (this.#snapshots.isOwed && !this.#applier.isDraining && raft.installingSnapshot === undefined)
-      this.#snapshots.takeIfDue(raft.lastApplied)
+    if (!this.#applier.isDraining && raft.installingSnapshot === undefined) this.#snapshots.takeIfDue(raft.lastApplied)
   }
 
   /**

@@ -91,11 +91,6 @@ export class SnapshotKeeper {
     this.#bytesSince += bytes
   }
 
-  /** Nothing came of the last one: it is to be tried again although nothing is applied. */
-  get isOwed(): boolean {
-    return this.#isOwed
-  }
-
   /**
    * Raft-wire §6.6: after an apply, once enough was applied since the last one. But not before the log has
    * grown by several times what the last snapshot was large: a large database under load would be written over and over,

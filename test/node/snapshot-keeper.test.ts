@@ -39,6 +39,16 @@ test.serial(
   },
 )
 
+test.serial('one that becomes due while another is written does not wait for a further entry', async (t) => {
+  const { apply, hold, did, pass } = keeping(t)
+  const end = hold('take 10')
+  t.deepEqual([await apply(10), await apply(20)], [['take 10'], []])
+  end()
+  await did()
+  pass(tickMs)
+  t.is((await did())[0], 'take 20')
+})
+
 test.serial('none ends with an entry of an older term than the newest one, as that of a recovery is', async (t) => {
   const { apply, directory } = keeping(t)
   directory.snapshots.newest = snapshotAt(3, 2)
