@@ -530,6 +530,20 @@ export function refuseUnknown(what: string, values: unknown, known: Readonly<Rec
   }
 }
 
+/**
+ * As `refuseUnknown`, for who reads options after it has returned: the caller may then use its object, and the lists in it,
+ * for the next call. By name, for they may be inherited.
+ */
+export function ownOptions<T extends object>(what: string, values: T, known: Readonly<Record<string, boolean>>): T {
+  refuseUnknown(what, values, known)
+  const own: Record<string, unknown> = {}
+  for (const name in known) {
+    const value = values[name as keyof T]
+    if (value !== undefined) own[name] = Array.isArray(value) ? value.slice() : value
+  }
+  return own as T
+}
+
 /** What ids, weights and failure domains can be. */
 export const isUint64 = (value: unknown): boolean =>
   typeof value === 'bigint' ? value >= 0n && value < 2n ** 64n : Number.isSafeInteger(value) && (value as number) >= 0

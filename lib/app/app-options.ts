@@ -7,7 +7,7 @@ import { DqliteError } from '../errors.js'
 import { checkLogger } from '../logger.js'
 import { parseAddress } from '../network/dial.js'
 import type { NodeOptions } from '../node/node-options.js'
-import { appLimits, isUint64, nodeLimitNames, refuseUnknown, type AppLimits } from '../options.js'
+import { appLimits, isUint64, type AppLimits } from '../options.js'
 
 type FromNode =
   | 'bind'
@@ -49,7 +49,7 @@ export type AppDatabaseOptions = Omit<
 >
 
 /** Every option there is; the compiler says when one is missing. */
-const optionNames: Readonly<Record<keyof AppOptions, true>> = {
+export const appOptionNames: Readonly<Record<keyof AppOptions, true>> = {
   dir: true,
   address: true,
   cluster: true,
@@ -92,8 +92,6 @@ export const databaseOptionNames: Readonly<Record<keyof AppDatabaseOptions, true
 const defaultPort = 9000
 
 export function checkOptions(options: AppOptions): AppLimits {
-  refuseUnknown('an app', options, optionNames)
-  if (options.limits !== undefined) refuseUnknown('limits', options.limits, nodeLimitNames)
   const { dir, address, cluster, signals, weight, leaderDomain } = options
   const bad = (text: string): DqliteError => new DqliteError('BAD_OPTION', text)
   if (typeof dir !== 'string' || dir === '')

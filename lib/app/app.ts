@@ -18,10 +18,11 @@ import { withAbsolutePaths } from '../network/credentials.js'
 import { refuseWildcard } from '../network/dial.js'
 import { Node } from '../node/node.js'
 import type { NodeEvent } from '../node/raft-driver.js'
-import { refuseUnknown, type AppLimits } from '../options.js'
+import { nodeLimitNames, ownOptions, refuseUnknown, type AppLimits } from '../options.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { recover } from '../storage/offline.js'
 import {
+  appOptionNames,
   checkOptions,
   databaseOptionNames,
   defaultAddress,
@@ -161,6 +162,9 @@ export class App extends EventEmitter<AppEvents> {
    * and this member, which is not the only one, still answers at its old one.
    */
   static async open(options: AppOptions): Promise<App> {
+    options = ownOptions('an app', options, appOptionNames)
+    if (options.limits !== undefined)
+      options = { ...options, limits: ownOptions('limits', options.limits, nodeLimitNames) }
     const limits = checkOptions(options)
     // Files are named anew all the time, and the application may change its working directory.
     const dir = path.resolve(options.dir)
@@ -284,7 +288,7 @@ export class App extends EventEmitter<AppEvents> {
 
   /** Who leads, as this member sees it. One that no leader speaks to, as a spare, goes by what it was told last. */
   get leader(): { readonly id: ServerId; readonly address: string } | undefined {
-    return this.node.status.leader ?? this.#membership.leader
+    return this.node.status.leader ?? structuredClone(this.#membership.leader)
   }
 
   /** The members as this one sees them; a spare may see none. */
@@ -394,7 +398,7 @@ export class App extends EventEmitter<AppEvents> {
       case 'leader':
         this.#followed = event.leader?.address
         this.#membership.onLeader(event.leader)
-        this.#announce('leader', event.leader)
+        this.#announce('leader', structuredClone(event.leader))
         break
       case 'configuration':
         this.#onConfiguration(event.servers)
@@ -415,7 +419,7 @@ export class App extends EventEmitter<AppEvents> {
     for (const id of new Set([...before.keys(), ...after.keys()])) {
       const [was, is] = [before.get(id), after.get(id)]
       if (was?.role === is?.role && was?.address === is?.address) continue
-      this.#announce('member', { id, before: was, after: is })
+      this.#announce('member', { id, before: was, after: structuredClone(is) })
     }
     this.#tellRole()
   }

@@ -5,8 +5,9 @@
 import { batchStatementsMax } from '../codec/client-protocol.js'
 import { encodeParameters, type RowOptions, type Rows, type SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
-import { checkedFlag, refuseUnknown } from '../options.js'
-import { checkCount, checkText, copyOf, type CallOptions } from './call-options.js'
+import { checkedFlag } from '../options.js'
+import { checkCount, checkText, type CallOptions } from './call-options.js'
+import { copyOf } from './own-values.js'
 import { shaper, type Row, type RowList } from './row-shape.js'
 import { execResult, type ExecResult, type Parameters } from './session-commands.js'
 import { Deadline } from './deadline.js'
@@ -41,7 +42,7 @@ export interface BatchStatement {
   readonly isQuery: boolean
 }
 
-const optionNames: Readonly<Record<keyof BatchOptions, true>> = {
+export const batchOptionNames: Readonly<Record<keyof BatchOptions, true>> = {
   signal: true,
   timeoutMs: true,
   idempotent: true,
@@ -54,7 +55,6 @@ const optionNames: Readonly<Record<keyof BatchOptions, true>> = {
 const transactionWords = new Set(['begin', 'commit', 'end', 'rollback', 'savepoint', 'release'])
 
 export function batchStatements(items: readonly BatchItem[], options: BatchOptions): BatchStatement[] {
-  refuseUnknown('batch', options, optionNames)
   checkedFlag('idempotent', options.idempotent)
   checkedFlag('retryBusy', options.retryBusy)
   if (!Array.isArray(items)) throw new DqliteError('BAD_PARAMETER', 'batch takes an array of statements')

@@ -1,7 +1,7 @@
 /**
  * What a single call can be told, and what is refused of it before anything is sent.
  */
-import { isBytes, isDate, type RowOptions, type SqlValue } from '../codec/tuple.js'
+import type { RowOptions } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { otherCountOfValues } from './sql-text.js'
 import { Sql } from './template.js'
@@ -65,13 +65,6 @@ export function checkText(verb: string, sql: unknown, parameters: unknown): void
       `the values of ${verb} must be in an array, [a, b], not ${parameters === null ? 'null' : typeof parameters}`,
     )
 }
-
-/** Values are encoded when a session is free, and again for each try: by then the caller may use array and buffers for others. */
-export const copyOf = (parameters: readonly SqlValue[]): SqlValue[] =>
-  parameters.map((value) => {
-    if (isBytes(value)) return Buffer.from(value)
-    return isDate(value) ? new Date(value) : value
-  })
 
 /** A server would take NULL for what is missing, and drop what is too much. */
 export function checkCount(what: string, sql: string, parameters: readonly unknown[]): void {

@@ -4,13 +4,12 @@
  */
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
-import { checkedFlag, refuseUnknown } from '../options.js'
+import { checkedFlag, ownOptions, refuseUnknown } from '../options.js'
 import { run, type Call, type Executor } from './call-executor.js'
 import {
   callOptionNames,
   checkCount,
   checkText,
-  copyOf,
   execOptionNames,
   queryOptionNames,
   statementOptionNames,
@@ -18,6 +17,7 @@ import {
   type ExecOptions,
   type QueryOptions,
 } from './call-options.js'
+import { copyOf } from './own-values.js'
 import { rowOptionsOf, type Row, type RowList } from './row-shape.js'
 import { RowStream } from './row-stream.js'
 import {
@@ -79,7 +79,7 @@ export abstract class Calls {
   async query<R>(sql: string, parameters: Parameters = [], options: QueryOptions = {}): Promise<RowList<R>> {
     checkText('query', sql, parameters)
     checkCount('the statement', sql, parameters)
-    refuseUnknown('query', options, queryOptionNames)
+    options = ownOptions('query', options, queryOptionNames)
     this.#check(sql)
     return queryWith(this.executor, sql, copyOf(parameters), options)
   }
@@ -94,7 +94,7 @@ export abstract class Calls {
   stream<R>(sql: string, parameters: Parameters = [], options: QueryOptions = {}): RowStream<R> {
     checkText('stream', sql, parameters)
     checkCount('the statement', sql, parameters)
-    refuseUnknown('stream', options, queryOptionNames)
+    options = ownOptions('stream', options, queryOptionNames)
     this.#check(sql)
     return new RowStream(this.executor, sql, copyOf(parameters), options)
   }
@@ -173,7 +173,7 @@ export class Statement {
   async query<R>(parameters: Parameters = [], options: QueryOptions = {}): Promise<RowList<R>> {
     this.#check()
     checkText('query', this.sql, parameters)
-    refuseUnknown('query', options, queryOptionNames)
+    options = ownOptions('query', options, queryOptionNames)
     return queryWith(this.#executor, this.#text, copyOf(parameters), options)
   }
 
@@ -186,7 +186,7 @@ export class Statement {
   stream<R>(parameters: Parameters = [], options: QueryOptions = {}): RowStream<R> {
     this.#check()
     checkText('stream', this.sql, parameters)
-    refuseUnknown('stream', options, queryOptionNames)
+    options = ownOptions('stream', options, queryOptionNames)
     return new RowStream(this.#executor, this.#text, copyOf(parameters), options)
   }
 

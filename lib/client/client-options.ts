@@ -5,7 +5,7 @@ import { DqliteError } from '../errors.js'
 import { checkLogger, type Logger } from '../logger.js'
 import type { Credentials } from '../network/credentials.js'
 import { parseAddress } from '../network/dial.js'
-import { checkedFlag, refuseUnknown, type ClientLimits, type TlsOptions } from '../options.js'
+import { checkedFlag, type ClientLimits, type TlsOptions } from '../options.js'
 import type { ServerId } from '../raft/types.js'
 import type { CallOptions } from './call-options.js'
 import { checkRowOptions } from './row-shape.js'
@@ -90,7 +90,7 @@ export interface TransactionOptions {
   readonly signal?: AbortSignal | undefined
   /**
    * How often the callback runs at most; it runs again only if nothing was committed. Default: the client's
-   * `transactionRunsMax`.
+   * `transactionRunsMax`. With a `key` the count begins anew after a COMMIT whose outcome is unknown.
    */
   readonly runsMax?: number
   /**
@@ -146,7 +146,7 @@ export function checkMode(mode: TransactionMode = 'immediate'): TransactionMode 
 }
 
 /** Every option there is; the compiler says when one is missing. */
-const optionNames: Readonly<Record<keyof (ClientOptions & { signal: never }), true>> = {
+export const clientOptionNames: Readonly<Record<keyof (ClientOptions & { signal: never }), true>> = {
   addresses: true,
   database: true,
   integers: true,
@@ -170,7 +170,6 @@ const optionNames: Readonly<Record<keyof (ClientOptions & { signal: never }), tr
 }
 
 export function checkOptions(options: ClientOptions): void {
-  refuseUnknown('a client', options, optionNames)
   const { addresses, database, retryBusy, dial, onSlow, slowMs } = options
   checkedFlag('retryBusy', retryBusy)
   for (const [name, value] of Object.entries({ dial, onSlow }))

@@ -15,6 +15,7 @@ import {
   checkedNumber,
   clientLimits,
   clientOptions,
+  ownOptions,
   refuseUnknown,
   type ClientLimits,
 } from '../options.js'
@@ -23,6 +24,7 @@ import { asOneText, withoutValues } from '../redact.js'
 import {
   batchIn,
   batchOn,
+  batchOptionNames,
   batchStatements,
   type BatchItem,
   type BatchOptions,
@@ -37,6 +39,7 @@ import { execOn, type ExecResult, type Parameters } from './session-commands.js'
 import {
   checkMode,
   checkOptions,
+  clientOptionNames,
   transactionOptionNames,
   type AddOptions,
   type ClientOptions,
@@ -104,6 +107,7 @@ export class Client extends Calls {
   constructor(options: ClientOptions)
   constructor(options: ClientOptions, internal: InternalOptions = {}) {
     super()
+    options = ownOptions('a client', options, clientOptionNames)
     checkOptions(options)
     const { neighbour, keepsSettings = false, allowsQuotedTexts = false, requestBytesMax = Infinity } = internal
     this.#onClosed = internal.onClosed
@@ -120,7 +124,7 @@ export class Client extends Calls {
     this.#credentials = credentials
     const secure = credentials && tlsDial(dial, credentials)
     const discovery = new Discovery({
-      addresses: [...addresses],
+      addresses,
       // Through an application's own dial, one address may lead to different places.
       dial: secure === undefined ? dial : options.dial === undefined ? inLine(secure) : secure,
       probeTimeoutMs,
@@ -190,7 +194,7 @@ export class Client extends Calls {
   async transaction<T>(callback: (tx: Transaction) => Promise<T>, options: TransactionOptions = {}): Promise<T> {
     this.#checkDatabase()
     checkCallback(callback)
-    refuseUnknown('transaction', options, transactionOptionNames)
+    options = ownOptions('transaction', options, transactionOptionNames)
     const act = (): Promise<T> => this.#leases.inSteps((steps) => this.#anyTransaction(steps, callback, options))
     return transactionChannel.hasSubscribers ? tracedTransaction(this.executor.database, modeOf(options), act) : act()
   }
@@ -204,8 +208,18 @@ export class Client extends Calls {
     if (key === undefined) return this.#transaction(lend, callback, options)
     checkKey(key)
     const mode = modeOf(options)
-    return this.#settled(doubt, options, (left) =>
-      this.#transaction(lend, (tx) => onceIn(tx, key, callback), { ...options, ...left, mode }),
+    // Before COMMIT nothing of this transaction is in doubt: such an error is of another call, which the key says nothing of.
+    let thrown: unknown
+    const once = (tx: Transaction): Promise<T> =>
+      onceIn(tx, key, callback).catch((error: unknown) => {
+        thrown = error
+        throw error
+      })
+    return this.#settled(
+      doubt,
+      options,
+      (left) => this.#transaction(lend, once, { ...options, ...left, mode }),
+      (error) => error === thrown,
     )
   }
 
@@ -214,6 +228,7 @@ export class Client extends Calls {
     doubt: Doubt,
     options: { readonly timeoutMs?: number | undefined; readonly signal?: AbortSignal | undefined },
     act: (left: { timeoutMs?: number }) => Promise<T>,
+    isFinal?: (error: unknown) => boolean,
   ): Promise<T> {
     const timeoutMs = options.timeoutMs ?? this.#limits.timeoutMs
     const whole = new Deadline({ timeoutMs, signals: [options.signal], what: 'settling the outcome' })
@@ -222,6 +237,7 @@ export class Client extends Calls {
         try {
           return await act(options.timeoutMs === undefined ? {} : { timeoutMs: Math.max(1, whole.remainingMs) })
         } catch (error) {
+          if (isFinal?.(error) === true) throw error
           doubt.note(error)
           if (!(error instanceof DqliteError) || error.outcome !== 'unknown' || whole.error) throw error
           try {
@@ -283,6 +299,7 @@ export class Client extends Calls {
    * are refused with BAD_PARAMETER, more than 100,000 statements, or 64 MiB of answers, with TOO_BIG.
    */
   async batch<R = Row>(items: readonly BatchItem[], options: BatchOptions = {}): Promise<BatchResult<R>[]> {
+    options = ownOptions('batch', options, batchOptionNames)
     const statements = batchStatements(items, options)
     return this.#leases.inSteps((steps) => this.#batch(steps, statements, options))
   }
@@ -585,12 +602,12 @@ export class Client extends Calls {
     if (durationMs < slowMs) return
     const err = error === undefined ? {} : { err: error }
     this.#log?.write('warn', { sql: sql && withoutValues(sql), durationMs, ...err }, 'slow call')
-    try {
-      this.#options.onSlow?.({ database, sql, durationMs, error })
-    } catch (cause) {
-      // What is wrong with a listener says nothing of the call.
-      process.emitWarning(`onSlow of a dqlite client throws: ${String(cause)}`, 'DqliteWarning')
-    }
+    // What is wrong with a listener, at once or later, says nothing of the call.
+    new Promise((resolve) => resolve(this.#options.onSlow?.({ database, sql, durationMs, error }))).catch(
+      (cause: unknown) => {
+        process.emitWarning(`onSlow of a dqlite client throws: ${String(cause)}`, 'DqliteWarning')
+      },
+    )
   }
 }
 

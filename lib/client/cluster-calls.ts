@@ -5,7 +5,7 @@
 import { badResponse, roles, type ClientRequest, type ResponseType } from '../codec/client-protocol.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, ifAnswered, toldToCaller } from '../errors.js'
-import { checkedFlag, isUint64, refuseUnknown } from '../options.js'
+import { checkedFlag, isUint64, ownOptions, refuseUnknown } from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { run, type Call, type Executor } from './call-executor.js'
 import { callOptionNames, memberCallOptionNames, type CallOptions } from './call-options.js'
@@ -56,11 +56,11 @@ export class ClusterCalls {
   }
 
   async members(options: MemberCallOptions): Promise<Member[]> {
+    options = ownOptions('members', options, memberCallOptionNames)
     const { servers } = await this.#ask({ type: 'cluster', format: 1n }, 'servers', 'members', options)
-    const members = membersOf(servers)
     // Who is asked by its address may be behind, or of another cluster.
-    if (options.address === undefined) this.#reach.discovery.learn(members)
-    return members
+    if (options.address === undefined) this.#reach.discovery.learn(membersOf(servers))
+    return membersOf(servers) // the caller's own
   }
 
   async add(
@@ -128,7 +128,8 @@ export class ClusterCalls {
   }
 
   async metrics(options: MemberCallOptions): Promise<NodeMetrics | undefined> {
-    return this.#readFrom('metrics', options, async (address) => {
+    options = ownOptions('metrics', options, memberCallOptionNames)
+    return this.#readFrom(options, async (address) => {
       const json = await this.#at(address, 'metrics', options, (session, deadline) => session.metrics(deadline))
       return json === undefined ? undefined : badResponse(`the metrics of ${address}`, () => decodeNodeMetrics(json))
     })
@@ -142,7 +143,8 @@ export class ClusterCalls {
 
   async dump(name: string | undefined, options: MemberCallOptions): Promise<DumpedDatabase> {
     if (typeof name !== 'string') throw new DqliteError('BAD_OPTION', 'dump needs the name of a database')
-    return this.#readFrom('dump', options, async (address) => {
+    options = ownOptions('dump', options, memberCallOptionNames)
+    return this.#readFrom(options, async (address) => {
       const request = { type: 'dump', name, isForLeader: options.address === undefined } as const
       try {
         const { files } = await this.#askAt(address, request, 'files', 'dump', options, dumpBytesMax)
@@ -211,8 +213,7 @@ export class ClusterCalls {
   }
 
   /** From the given member, or from the leader, and from the next when that one is lost. */
-  async #readFrom<T>(what: string, options: MemberCallOptions, read: (address: string) => Promise<T>): Promise<T> {
-    refuseUnknown(what, options, memberCallOptionNames)
+  async #readFrom<T>(options: MemberCallOptions, read: (address: string) => Promise<T>): Promise<T> {
     const { address: named, ...first } = options
     // A long time limit is meant for the bytes: the next leader is looked for no longer than by any call.
     const again = { ...first, timeoutMs: Math.min(first.timeoutMs ?? Infinity, this.#reach.timeoutMs) }

@@ -6,6 +6,7 @@ import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import type { ExecOptions, QueryOptions } from './call-options.js'
 import type { Calls } from './calls.js'
+import { copyOf } from './own-values.js'
 import type { Row, RowList } from './row-shape.js'
 import type { RowStream } from './row-stream.js'
 import type { ExecResult } from './session-commands.js'
@@ -31,19 +32,11 @@ export class Sql<R = Row> implements PromiseLike<RowList<R>> {
       throw new DqliteError('BAD_PARAMETER', 'a backslash in the template is no escape: write two of them')
     this.#calls = calls
     let sql = strings[0]!
-    const parameters: SqlValue[] = []
-    values.forEach((value, i) => {
-      if (value instanceof Sql) {
-        sql += value.sql
-        parameters.push(...value.parameters)
-      } else {
-        sql += '?'
-        parameters.push(value)
-      }
-      sql += strings[i + 1]!
-    })
+    values.forEach((value, i) => (sql += (value instanceof Sql ? value.sql : '?') + strings[i + 1]!))
     this.sql = sql
-    this.parameters = parameters
+    // In one copy: a list of rows may be made by putting each behind all before it.
+    const parts = values.map((value) => (value instanceof Sql ? value.parameters : copyOf([value])))
+    this.parameters = ([] as SqlValue[]).concat(...parts)
   }
 
   /** Awaited, it runs once as a query, however often it is awaited. */

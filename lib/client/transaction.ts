@@ -11,7 +11,15 @@
  */
 import type { RowOptions } from '../codec/tuple.js'
 import { DqliteError, errorKinds } from '../errors.js'
-import { batchIn, batchStatements, type BatchItem, type BatchOptions, type BatchResult } from './batch-call.js'
+import { ownOptions } from '../options.js'
+import {
+  batchIn,
+  batchOptionNames,
+  batchStatements,
+  type BatchItem,
+  type BatchOptions,
+  type BatchResult,
+} from './batch-call.js'
 import { doneInPart, run, withOutcome, type Call, type Executor, type Lease } from './call-executor.js'
 import { Calls } from './calls.js'
 import type { Row } from './row-shape.js'
@@ -348,6 +356,7 @@ export class Transaction extends Calls {
 
   /** The statements in a transaction of their own within this one. */
   async batch<R = Row>(items: readonly BatchItem[], options: BatchOptions = {}): Promise<BatchResult<R>[]> {
+    options = ownOptions('batch', options, batchOptionNames)
     const statements = batchStatements(items, options)
     const timeoutMs = options.timeoutMs ?? this.#pinned.options.timeoutMs
     return this.transaction((tx) => batchIn<R>(tx, statements, { ...options, timeoutMs }))

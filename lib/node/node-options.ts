@@ -12,7 +12,6 @@ import {
   isUint64,
   nodeLimits,
   readConsistencies,
-  refuseUnknown,
   snapshotStrategies,
   type NodeLimits,
   type ReadConsistency,
@@ -144,7 +143,7 @@ export interface CheckedOptions {
 }
 
 /** Every option there is; the compiler says when one is missing. False: not for applications. */
-const optionNames: Readonly<Record<keyof NodeOptions, boolean>> = {
+export const nodeOptionNames: Readonly<Record<keyof NodeOptions, boolean>> = {
   id: true,
   address: true,
   dir: true,
@@ -172,7 +171,6 @@ const optionNames: Readonly<Record<keyof NodeOptions, boolean>> = {
 
 /** Throws BAD_OPTION. Reads the files of `tls`. */
 export function checkNodeOptions(options: NodeOptions, onWarning: (text: string) => void): CheckedOptions {
-  refuseUnknown('a node', options, optionNames)
   const id = uint64('id', options.id)
   if (id === 0n) throw new DqliteError('BAD_OPTION', 'option id is 0; it must be from 1 to 2^64 - 1')
   if (typeof options.address !== 'string' || options.address === '' || options.address.includes('\0'))

@@ -19,7 +19,7 @@ import { DirectSocket } from '../network/direct-socket.js'
 import { Listener } from '../network/listener.js'
 import { judgeOfPeers, tlsDial } from '../network/tls.js'
 import { Transport } from '../network/transport.js'
-import { checkedFlag, nodeOptions, refuseUnknown, type NodeLimits } from '../options.js'
+import { checkedFlag, nodeOptions, ownOptions, refuseUnknown, type NodeLimits } from '../options.js'
 import type { Server, ServerId } from '../raft/types.js'
 import { crc32 } from '../storage/addon-storage.js'
 import { NodeDisk } from '../storage/disk.js'
@@ -30,7 +30,13 @@ import { Gateways } from './gateway.js'
 import { Handlers, type NodeMetadata } from './handlers.js'
 import { watchLoop } from './loop-load.js'
 import { readMetrics } from './metrics.js'
-import { checkNodeOptions, type CheckedOptions, type NodeOptions, type NodeSeams } from './node-options.js'
+import {
+  checkNodeOptions,
+  nodeOptionNames,
+  type CheckedOptions,
+  type NodeOptions,
+  type NodeSeams,
+} from './node-options.js'
 import { takePossession } from './ownership.js'
 import { PageKeeper } from './page-keeper.js'
 import { RaftDriver } from './raft-driver.js'
@@ -117,6 +123,7 @@ export class Node {
    * DIRECTORY_FOREIGN, DATA_CORRUPT or DISK_FAILED, having written nothing.
    */
   static async start(options: NodeOptions): Promise<Node> {
+    options = ownOptions('a node', options, nodeOptionNames)
     const checked = checkNodeOptions(options, (text) => reporter.warning(text))
     const { limits, credentials } = checked
     // Files are named anew all the time, and the application may change its working directory.
@@ -333,11 +340,13 @@ export class Node {
 
   /** Anew with each look. A node that has failed or is closed is a follower. */
   get status(): NodeStatus {
+    // Copies: Raft counts its majority by its own.
+    const leader = this.#driver.leader()
     return {
       ...this.#driver.status,
       id: this.id,
-      leader: this.#driver.leader(),
-      servers: this.#driver.configuration().servers,
+      leader: leader && { ...leader },
+      servers: this.#driver.configuration().servers.map((server) => ({ ...server })),
     }
   }
 

@@ -715,17 +715,17 @@ export class RaftDriver implements Replicator {
       if (leader?.id !== this.#toldLeader) {
         this.#toldLeader = leader?.id
         if (leader !== undefined) this.counters.leaderChanges += 1
-        this.#tell({ type: 'leader', term, leader })
+        this.#tell({ type: 'leader', term, leader: leader && { ...leader } })
       }
     }
     const { configuration } = this.#raft
     if (configuration !== this.#toldConfiguration) {
       this.#toldConfiguration = configuration
-      this.#tell({ type: 'configuration', servers: configuration.servers })
+      this.#tell({ type: 'configuration', servers: configuration.servers.map((server) => ({ ...server })) })
     }
   }
 
-  /** Whoever listens may call us. */
+  /** Whoever listens may call us, and change what it gets. */
   #tell(event: NodeEvent): void {
     setImmediate(() => this.#options.onEvent(event))
   }

@@ -33,7 +33,7 @@ export interface ScalarFunction extends FunctionFlags {
 }
 
 export interface AggregateFunction extends FunctionFlags {
-  /** What a group begins with; a function makes a new one for each. Default null. */
+  /** What a group begins with; for an object, a function that makes a new one for each. Default null. */
   readonly start?: unknown
   /** Gives what the group is with this row; `undefined`: the same object, changed. */
   readonly step: (group: Value, ...values: Value[]) => unknown
@@ -128,6 +128,10 @@ function aggregate(name: string, definition: AggregateFunction): Parts {
   const { start = null, inverse, result = (group: unknown): unknown => group } = definition
   const step = callable(name, 'step', definition.step)
   callable(name, 'result', result)
+  if (typeof start === 'object' && start !== null)
+    throw bad(
+      `start of ${name} is an object, which all groups of all queries would share; give a function that makes one: () => []`,
+    )
   const begin = (): Group => ({ state: typeof start === 'function' ? (start as () => unknown)() : start })
   const changing = (change: AggregateFunction['step']): ((...values: unknown[]) => Group) =>
     telling((group: Group = begin(), ...values: unknown[]) => {
