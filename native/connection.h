@@ -162,6 +162,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   wal::IndexHeader committed_{};  // the view that was opened last
   Error error_;
   tuple::Buffer rows_;
+  tuple::Position bound_;
   uint32_t prepared_kind_ = 0;  // what the authorizer has seen of the statement being prepared
   sqlite3_stmt* compiled_ = nullptr;  // not taken yet
   size_t compiled_bytes_ = 0;

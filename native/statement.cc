@@ -120,7 +120,7 @@ int Statement::Bind(const uint8_t* body, size_t bytes, size_t offset, int schema
   if (active_) Reset();
   has_large_values_ = bytes > offset + kInlineValueBytesMax;
   sql_memory::Charge charge(connection_->account_);
-  const int rc = tuple::Bind(handle_, body, bytes, offset, schema, skip, values);
+  const int rc = tuple::Bind(handle_, body, bytes, offset, schema, skip, values, &connection_->bound_);
   if (rc == SQLITE_OK || rc == tuple::kMalformed) return rc;
   if (!connection_->FailIfRefused(charge)) connection_->SetError(rc);
   sqlite3_clear_bindings(handle_);

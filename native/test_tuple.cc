@@ -195,3 +195,24 @@ TEST(RandomTuplesAreNeverReadBeyond) {
   }
   CHECK(good > 1000);
 }
+
+TEST(TheNextStatementOfATextLooksOnlyAtItsOwnValues) {
+  TestNode node;
+  auto connection = node.Connect();
+  auto one = Prepare(*connection, "SELECT ?"), none = Prepare(*connection, "SELECT 0");
+  // A text of two words, and three integers.
+  std::vector<uint8_t> body =
+      FromHex("0403010101000000 6161616161616161 6100000000000000 0200000000000000 0300000000000000 0400000000000000");
+  const auto run = [&](engine::Statement& statement, uint32_t skip) -> std::string {
+    uint32_t values = 0;
+    if (statement.Bind(body.data(), body.size(), 0, 0, skip, &values) != SQLITE_OK) return "refused";
+    CHECK(values == 4 && statement.Rows(4096) == engine::Outcome::kDone);
+    std::string rows;
+    FormatRows(connection->rows(), &rows);
+    return rows;
+  };
+  CHECK(run(*one, 0) == "aaaaaaaaa\n");
+  body[1] = body[4] = 99;  // no such type: who looks at the first or the last value refuses
+  CHECK(run(*one, 1) == "2\n" && run(*none, 2) == "0\n" && run(*one, 2) == "3\n");
+  CHECK(run(*one, 0) == "refused" && run(*one, 3) == "refused");
+}

@@ -1,6 +1,8 @@
 // See tuple.h.
 #include "tuple.h"
 
+#include <utility>
+
 namespace tuple {
 
 namespace {
@@ -76,7 +78,8 @@ void Buffer::AppendBlob(const void* blob, size_t bytes) {
 // Schema 0: 0 count, uint8 · 1 codes, one byte each · zeros to 8 · values.
 // Schema 1: 0 count, uint32 · 4 codes · zeros to 8 · values.
 int Bind(sqlite3_stmt* statement, const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip,
-         uint32_t* values) {
+         uint32_t* values, Position* position) {
+  const Position before = std::exchange(*position, {});
   *values = 0;
   if (offset > bytes) return kMalformed;
   const int parameters = sqlite3_bind_parameter_count(statement);
@@ -96,12 +99,18 @@ int Bind(sqlite3_stmt* statement, const uint8_t* body, size_t bytes, size_t offs
   p += header;
   left -= header;
 
-  for (uint32_t i = 0; i < count; i++) {
+  Position next{p, left};
+  const bool goes_on = skip > 0 && before.values == skip && before.tuple == p && before.tuple_bytes == left;
+  if (goes_on) next = before;
+  p += next.bytes;
+  left -= next.bytes;
+  for (uint32_t i = next.values; i < count; i++) {
     // Every value takes at least a word.
     if (left < 8) return kMalformed;
     size_t size = 8;
     const uint64_t word = GetWord(p);
     const bool wanted = i >= skip && i - skip < static_cast<uint32_t>(parameters);
+    if (goes_on && !wanted) break;
     const int index = static_cast<int>(i - skip) + 1;
     int rc = SQLITE_OK;
     switch (codes[i]) {
@@ -145,7 +154,12 @@ int Bind(sqlite3_stmt* statement, const uint8_t* body, size_t bytes, size_t offs
     if (rc != SQLITE_OK) return rc;
     p += size;
     left -= size;
+    if (wanted) {
+      next.values = i + 1;
+      next.bytes = next.tuple_bytes - left;
+    }
   }
+  *position = next;
   *values = count;
   return SQLITE_OK;
 }

@@ -68,12 +68,21 @@ class Buffer {
   bool failed_ = false;
 };
 
+// Where a statement's values have ended, in a tuple that is whole: the next statement of its text goes on there.
+struct Position {
+  const uint8_t* tuple = nullptr;  // only compared
+  size_t tuple_bytes = 0;
+  uint32_t values = 0;  // before it
+  size_t bytes = 0;     // of those
+};
+
 // Binds the tuple at `offset` of a request's body (§4.2); offset == bytes: there is none. The first `skip` values belong
 // to earlier statements; parameters without a value become NULL; values without a parameter are ignored.
+// `position`: as the call before has left it; the first for a request skips nothing.
 // Returns SQLITE_OK with the number of values in the tuple, kMalformed, or SQLite's error.
 inline constexpr int kMalformed = -1;
 int Bind(sqlite3_stmt* statement, const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip,
-         uint32_t* values);
+         uint32_t* values, Position* position);
 
 // What does not change between the rows of a result.
 class Columns {
