@@ -111,6 +111,7 @@ if(DQLITE_NATIVE_TEST)
     native/test_tuple.cc
     native/test_statement.cc
     native/test_budget.cc
+    native/test_large_schema.cc
     native/test_extensions.cc
     native/test_direct_requests.cc
     native/test_memory.cc

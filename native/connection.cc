@@ -22,6 +22,13 @@ extern "C" void dqlite_journal_if_virtual(sqlite3* db, const char* name, const c
 extern "C" void dqlite_journal_if_keys_are_computed(sqlite3* db, const char* name, const char* schema);
 extern "C" int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement);
 extern "C" int dqlite_forget_old_schema(sqlite3* db);
+extern "C" int dqlite_is_schema_larger(sqlite3* db, sqlite3_int64 bytes);
+extern "C" int dqlite_has_schema(sqlite3* db);
+extern "C" int dqlite_knows_schema(sqlite3* db, unsigned likely_cookie);
+extern "C" int dqlite_has_changed_schema(sqlite3* db);
+extern "C" void* dqlite_take_schema(sqlite3* db);
+extern "C" void dqlite_free_schema(void* schema);
+extern "C" void dqlite_set_cache_kib(sqlite3* db, int kib);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
 extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
@@ -38,6 +45,8 @@ constexpr int kInlineTransactionPages = 384;
 constexpr int kProgressOps = 1000;
 // For a millisecond of the budget: about what SQLite takes of memory while it compiles for one.
 constexpr int64_t kCompilingBytesPerMs = 512 << 10;
+// And about what it reads of sqlite_schema. A schema that takes more than the budget is "large".
+constexpr int64_t kSchemaBytesPerMs = 16 << 10;
 // A connection that keeps so many of BEGIN, COMMIT and ROLLBACK may be refused the memory for one more.
 constexpr int kOwedBoundariesMax = 16;
 // SQLite's may quote a value of a gigabyte, which fits neither a string of JavaScript nor Answerer::kAnswerBytesMax.
@@ -113,7 +122,8 @@ std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std:
     sqlite3_wal_autocheckpoint(db, 0);
     vfs::Vfs::RefuseWritesWhile(db, &connection->reads_only_);
     // The pages are in memory already: a cache saves copies, and thousands of connections must not keep 2 MB each.
-    rc = sqlite3_exec(db, "PRAGMA cache_size=-500; SELECT 1 FROM sqlite_schema LIMIT 1", nullptr, nullptr, nullptr);
+    dqlite_set_cache_kib(db, 500);
+    if (!connection->MeasureSchema()) rc = sqlite3_exec(db, kTouch, nullptr, nullptr, nullptr);
     // Each statement will say so. To mend the schema somebody needs a connection.
     if (rc == SQLITE_CORRUPT) rc = SQLITE_OK;
   }
@@ -139,8 +149,8 @@ Connection::~Connection() {
   Close();
 }
 
-void Connection::Close() {
-  if (db_ == nullptr) return;
+std::shared_ptr<void> Connection::Close() {
+  if (db_ == nullptr) return nullptr;
   assert(!busy_);
   closing_ = true;
   // A statement that is finalized half-way commits what it has done. Nobody waits for that any more: undo it.
@@ -154,13 +164,16 @@ void Connection::Close() {
   statements_.clear();
   active_ = nullptr;
   for (sqlite3_stmt* handle : to_finalize_) sqlite3_finalize(handle);
-  for (sqlite3_stmt* handle : {compiled_, begin_, begin_write_, commit_, touch_, savepoint_, release_, rollback_to_})
+  for (sqlite3_stmt* handle : {compiled_, begin_, begin_write_, commit_, touch_, open_view_, savepoint_, release_, rollback_to_})
     sqlite3_finalize(handle);
+  std::shared_ptr<void> schema;
+  if (has_large_schema_) schema.reset(dqlite_take_schema(db_), dqlite_free_schema);
   const int rc = sqlite3_close(db_);
   assert(rc == SQLITE_OK);
   (void)rc;
   db_ = nullptr;
   slot_->connections--;
+  return schema;
 }
 
 // client-protocol §10: what a replicated database refuses (23 "not authorized").
@@ -392,11 +405,26 @@ void Connection::LimitCompiling(sql_memory::Charge* charge) const {
   charge->LimitCompiling(db_, budget_.count() * kCompilingBytesPerMs);
 }
 
+bool Connection::MeasureSchema() {
+  return has_large_schema_ = dqlite_is_schema_larger(db_, budget_.count() * kSchemaBytesPerMs) != 0;
+}
+
+// Asked before SQLite finds out: it would free the old one at once, and cannot be stopped in the new one without harm.
+bool Connection::LacksLargeSchema() {
+  if (dqlite_knows_schema(db_, database()->schema_cookie()) != 0) return false;
+  const sql_memory::Charge charge(account_, false);
+  return MeasureSchema();
+}
+
 bool Connection::Compile(const char* sql, size_t bytes, bool terminated, bool has_budget) {
   assert(db_ != nullptr);
   sqlite3_finalize(compiled_);  // of a text that nobody wants any more
   compiled_ = nullptr;
   compiled_bytes_ = bytes;
+  lacked_schema_ = LacksLargeSchema();
+  if (lacked_schema_ && has_budget) return false;
+  // Also for a text that would do without: else its run would need a worker too, or what follows BEGIN, while others wait.
+  if (lacked_schema_ && busy_ && !in_transaction() && !cancelled_.load(std::memory_order_relaxed)) ReadSchema();
   error_ = {};
   if (bytes > INT32_MAX - 1) SetError(SQLITE_TOOBIG, "the SQL text is too long");
   if (cancelled_.load(std::memory_order_relaxed)) SetError(SQLITE_INTERRUPT, "interrupted");  // while it waited for a thread
@@ -449,12 +477,14 @@ bool Connection::is_writing() const { return db_ != nullptr && vfs::Vfs::HoldsWr
 
 bool Connection::HasWrittenMuch() const {
   assert(!busy_);
+  if (has_large_schema_ && dqlite_has_changed_schema(db_) != 0) return true;
   return is_writing() &&
          database()->OpenFrames() + dqlite_dirty_pages(db_, kInlineTransactionPages) >= kInlineTransactionPages;
 }
 
-bool Connection::HasName(const std::string& table, const std::string& column) const {
+std::optional<bool> Connection::HasName(const std::string& table, const std::string& column) const {
   assert(!busy_ && db_ != nullptr);
+  if (has_large_schema_ && dqlite_has_schema(db_) == 0) return std::nullopt;
   return sqlite3_table_column_metadata(db_, "main", table.c_str(), column.empty() ? nullptr : column.c_str(), nullptr,
                                        nullptr, nullptr, nullptr, nullptr) == SQLITE_OK;
 }
@@ -474,10 +504,14 @@ void Connection::set_past(const Past& past) {
   dqlite_set_changes(db_, past.changes, past.total_changes);
 }
 
-// If that fails, the client's next statement does, and says why.
 void Connection::LearnSchemaOf(const Statement& statement) {
   assert(!busy_);
-  if (dqlite_has_other_schema(db_, statement.handle_) != 0) Control(&touch_, kTouch);
+  if (!statement.connection()->has_large_schema_ && dqlite_has_other_schema(db_, statement.handle_) != 0) ReadSchema();
+}
+
+void Connection::ReadSchema() {
+  Control(&touch_, kTouch);
+  lacked_schema_ = false;
 }
 
 void Connection::Interrupt() {

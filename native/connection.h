@@ -7,6 +7,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <unordered_set>
@@ -81,8 +82,12 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // As if it had done these writes. Not while busy.
   void set_past(const Past& past);
   // As if it had run this statement of a shared connection. By an older schema CREATE … IF NOT EXISTS would take the write lock
-  // for nothing, and a transaction would keep that. Not while busy.
+  // for nothing, and a transaction would keep that. Not while busy. A large one is left until it is needed.
   void LearnSchemaOf(const Statement& statement);
+  // The last statement was over its budget before it began, or was compiled: the schema has to be read, and is large.
+  bool lacked_schema() const { return lacked_schema_; }
+  // Any thread, outside of a transaction. If it fails, the next statement does, and says why.
+  void ReadSchema();
   const Error& error() const { return error_; }
   tuple::Buffer& rows() { return rows_; }
   vfs::Database* database() const { return slot_->database.get(); }
@@ -92,7 +97,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool is_busy() const { return busy_; }
   void set_busy(bool busy);
   void Interrupt();  // what runs ends with SQLITE_INTERRUPT
-  void Close();      // rolls back. Not while busy
+  // Rolls back. Not while busy. Gives its schema if that is large, for whichever thread has the time to free it; else nullptr.
+  std::shared_ptr<void> Close();
   void BlameLackOfThreads();  // for the interrupt that has ended a statement before it began
   // For a connection that only reads: what follows sees the committed view as it is now, and the next call leaves it at
   // that as long as it is the same. So SQLite keeps its pages, which it would forget with each view that it opens.
@@ -117,13 +123,15 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // Some extensions take the limit of a value's length for an error of their own: it is not lowered on the loop then.
   void set_has_extensions() { has_extensions_ = true; }
   // Has the schema, as this connection knows it, a table with this column? Without a column: such a table? Not while busy.
-  bool HasName(const std::string& table, const std::string& column) const;
+  // Nothing: it would have to read a large one.
+  std::optional<bool> HasName(const std::string& table, const std::string& column) const;
   // Settings, temporary tables and the like, which only its own statements see.
   bool has_own_state() const { return has_own_state_; }
 
  private:
   friend class Statement;
-  static constexpr const char* kTouch = "SELECT 1 FROM sqlite_schema LIMIT 1";
+  static constexpr const char* kTouch = "SELECT 1 FROM sqlite_schema LIMIT 1";  // reads the schema
+  static constexpr const char* kOpenView = "PRAGMA main.schema_version";        // does not
   static constexpr const char* kFailedRead = "disk I/O error";
 
   Connection() = default;
@@ -132,6 +140,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   int OpenCommitted();
   void EndRolledBack();
   bool RequestDeletion();  // false: refused, see error()
+  bool MeasureSchema();  // true: it is large
+  bool LacksLargeSchema();
   bool IsOwedMemory(std::string_view sql) const;
   void LimitCompiling(sql_memory::Charge* charge) const;
   bool FailIfRefused(const sql_memory::Charge& charge);
@@ -145,7 +155,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   std::shared_ptr<vfs::Slot> slot_;
   sql_memory::OpenAccount account_;
   sqlite3* db_ = nullptr;
-  sqlite3_stmt *begin_ = nullptr, *begin_write_ = nullptr, *commit_ = nullptr, *touch_ = nullptr;
+  sqlite3_stmt *begin_ = nullptr, *begin_write_ = nullptr, *commit_ = nullptr, *touch_ = nullptr, *open_view_ = nullptr;
   sqlite3_stmt *savepoint_ = nullptr, *release_ = nullptr, *rollback_to_ = nullptr;
   std::unordered_set<Statement*> statements_;
   Statement* active_ = nullptr;
@@ -157,6 +167,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool plain_nulls_ = false;
   bool has_own_state_ = false;
   bool has_extensions_ = false;
+  bool has_large_schema_ = false;  // when it was measured last
+  bool lacked_schema_ = false;
   bool reads_only_ = false;  // what runs is no write: nobody would capture what it did
   bool holds_committed_ = false;
   wal::IndexHeader committed_{};  // the view that was opened last

@@ -96,6 +96,7 @@ std::shared_ptr<engine::LoopTurn> EngineCore::SharedLoopTurn() {
 }
 
 void EngineCore::Discard(std::shared_ptr<void> unused) {
+  if (unused == nullptr) return;
   auto held = std::make_shared<std::shared_ptr<void>>(std::move(unused));
   if (!discard_pool_.Submit([held] { held->reset(); })) held->reset();
 }
@@ -114,6 +115,7 @@ void EngineCore::Stop() {
   pool_.Stop();
   compiling_pool_.Stop();
   urgent_pool_.Stop();
+  schema_pool->Stop();
   discard_pool_.Stop();
   if (vfs->options().page_file != nullptr) vfs->options().page_file->Close();
   doorbell_ = nullptr;

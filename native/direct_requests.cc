@@ -24,17 +24,25 @@ bool DirectRequests::Remember(uint8_t type, const uint8_t* beginning, size_t byt
   if (bytes > kBeginningBytesMax) return false;
   const bool writes = statement->changes_rows() && statement->column_count() == 0;
   if (!statement->is_read_only() && !writes) return false;
-  std::shared_ptr<Statement> shared = shared_ == nullptr ? nullptr : shared_->Share(*statement);
+  Remembered next{type, std::string(reinterpret_cast<const char*>(beginning), bytes), std::move(statement), nullptr};
   Remembered* place = Find(type, beginning, bytes);
   if (place != nullptr && place->beginning.size() == bytes) {
-    place->statement = std::move(statement);
-    place->shared = std::move(shared);
+    *place = std::move(next);
     return true;
   }
   if (remembered_.size() >= kRememberedMax) remembered_.pop_back();
-  remembered_.insert(remembered_.begin(), {type, std::string(reinterpret_cast<const char*>(beginning), bytes),
-                                           std::move(statement), std::move(shared)});
+  remembered_.insert(remembered_.begin(), std::move(next));
   return true;
+}
+
+// Not before a statement is asked for again: texts that come once would take all places.
+bool DirectRequests::IsShared(Remembered* place) {
+  if (shared_ == nullptr || connection_->has_own_state() || !shared_->IsReady(*place->statement)) return false;
+  if (!place->is_settled) {
+    place->shared = shared_->Share(*place->statement);
+    place->is_settled = shared_->IsReady(*place->statement);
+  }
+  return place->is_settled && place->shared != nullptr && !place->shared->is_finalized();
 }
 
 DirectRequests::Remembered* DirectRequests::Find(uint8_t type, const uint8_t* body, size_t bytes) {
@@ -58,7 +66,7 @@ Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker*
   const int schema = chunk[5];
   if (uint64_t{words} * 8 != bytes || schema > 1) return {};
   if (connection_->is_closed() || connection_->is_busy() || connection_->in_transaction()) return {};
-  const Remembered* place = Find(chunk[4], body, bytes);
+  Remembered* place = Find(chunk[4], body, bytes);
   if (place == nullptr || place->statement->is_finalized()) return {};
   if (place->statement->HasLongStep()) return {};  // now that the database is large
   // A temporary table may have taken the place of the one that a write was for. Nothing of that is captured.
@@ -68,14 +76,14 @@ Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker*
     permit_->paused_until_ms = Permit::kNever;
   }
 
-  const bool is_shared = place->shared != nullptr && !place->shared->is_finalized() && !connection_->has_own_state();
+  const bool is_shared = IsShared(place);
   const std::shared_ptr<Statement> statement = is_shared ? place->shared : place->statement;
   if (is_shared && statement->is_read_only() && !statement->connection()->HoldCommitted()) return {};
   uint32_t values = 0;
   if (statement->Bind(body, bytes, place->beginning.size(), schema, 0, &values) != SQLITE_OK) return {};
   if (values > static_cast<uint32_t>(statement->parameter_count())) return {};
   if (statement->is_read_only()) return Read(statement.get());
-  if (!writes_->Write(connection_.get(), statement, asker)) return Leave(writes_->outcome());
+  if (!writes_->Write(connection_.get(), statement, asker)) return Leave(*statement, writes_->outcome());
   if (is_shared) connection_->LearnSchemaOf(*statement);
   permit_->answered++;
   return {When::kLater};
@@ -93,7 +101,7 @@ Answerer::Reply DirectRequests::Read(Statement* statement) {
   if (outcome != Outcome::kDone || rows.size() > kAnswerBytesMax) {
     rows.Shrink(kAnswerBytesMax);  // one row may have any size, and nobody takes it from a shared connection
     statement->TakeBackRun();
-    return Leave(outcome);
+    return Leave(*statement, outcome);
   }
   if (connection != connection_.get()) connection_->LearnSchemaOf(*statement);
   // Last of all, when the statement has looked: until now nobody else has acknowledged anything.
@@ -105,7 +113,8 @@ Answerer::Reply DirectRequests::Read(Statement* statement) {
   return {When::kNow, {rows.data(), rows.size()}};
 }
 
-Answerer::Reply DirectRequests::Leave(Outcome outcome) {
+Answerer::Reply DirectRequests::Leave(const Statement& statement, Outcome outcome) {
+  if (statement.connection()->lacked_schema()) return {};
   if (outcome == Outcome::kOverBudget) permit_->paused_until_ms = BootTimeMs() + kPauseMs;
   // It is not what it was: it would be made twice each time.
   if (outcome == Outcome::kPart || outcome == Outcome::kOverBudget) remembered_.erase(remembered_.begin());

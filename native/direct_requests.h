@@ -59,13 +59,15 @@ class DirectRequests final : public Answerer {
     std::string beginning;
     std::shared_ptr<Statement> statement;
     std::shared_ptr<Statement> shared;  // the same on a shared connection; nullptr: there is none
+    bool is_settled = false;            // whether there is one
   };
 
   // Nothing, or the place of what `body` begins with; the one used last is the first that is looked at.
   Remembered* Find(uint8_t type, const uint8_t* body, size_t bytes);
+  bool IsShared(Remembered* place);  // now
   Reply Read(Statement* statement);
   // It was not answered: is it worth trying again?
-  Reply Leave(Outcome outcome);
+  Reply Leave(const Statement& statement, Outcome outcome);
 
   const std::shared_ptr<Connection> connection_;
   const std::shared_ptr<SharedConnections> shared_;

@@ -149,7 +149,8 @@ napi_value EngineDatabase(const Call& call) {
           connection->set_loop_turn(turn);
           connection->set_costs(costs);
           return connection;
-        });
+        },
+        core->schema_pool);
   }
   auto object = std::make_unique<DatabaseObject>(DatabaseObject{core, std::move(slot), std::move(shared), std::make_shared<engine::DirectWrites>()});
   return NewObject(call.env, core->environment->database, std::move(object));
@@ -343,7 +344,7 @@ napi_value DatabaseFailWrites(const Call& call) {
 // endSharing(): the connections of all clients are closed
 napi_value DatabaseEndSharing(const Call& call) {
   const DatabaseObject& database = DatabaseOf(call);
-  if (database.shared != nullptr) database.shared->Close();
+  if (database.shared != nullptr) database.core->Discard(database.shared->Close());
   database.writes->set_turn(nullptr);
   return call.Undefined();
 }
@@ -551,7 +552,8 @@ napi_value ConnectionSetPlainNulls(const Call& call) {
 
 // hasName(table, column) → engine::Connection::HasName
 napi_value ConnectionHasName(const Call& call) {
-  return call.FromBool(ConnectionOf(call)->HasName(call.Text(0), call.Text(1)));
+  const std::optional<bool> has = ConnectionOf(call)->HasName(call.Text(0), call.Text(1));
+  return has.has_value() ? call.FromBool(*has) : call.Undefined();
 }
 
 napi_value ConnectionRefuseQuotedTexts(const Call& call) {
@@ -587,7 +589,7 @@ napi_value ConnectionWithdraw(const Call& call) {
   return call.FromBool(call.Self<ConnectionObject>()->core->Withdraw(ConnectionOf(call)));
 }
 napi_value ConnectionClose(const Call& call) {
-  ConnectionOf(call)->Close();
+  call.Self<ConnectionObject>()->core->Discard(ConnectionOf(call)->Close());
   return call.Undefined();
 }
 

@@ -108,7 +108,7 @@ void RunRequest(const uint8_t* bytes, size_t size) {
   auto connection = node.Connect();
   CHECK(Exec(*connection, "CREATE TABLE t(a UNIQUE); INSERT INTO t VALUES(1)").empty());
   node.Commit();
-  auto shared = std::make_shared<engine::SharedConnections>([&] { return node.Connect(); });
+  auto shared = std::make_shared<engine::SharedConnections>([&] { return node.Connect(); }, std::make_shared<WorkerPool>(1));
   auto writes = std::make_shared<engine::DirectWrites>();
   uint64_t last_index = 0;
   writes->set_turn([&]() -> uint64_t { return how & kNoTurn || writes->Run() == 0 ? 0 : ++last_index; });

@@ -12,6 +12,7 @@
 #include <unordered_map>
 
 #include "connection.h"
+#include "worker_pool.h"
 
 namespace engine {
 
@@ -24,21 +25,37 @@ class SharedConnections {
   static constexpr int kStatementBytesMax = 64 * 1024;
 
   using Open = std::function<std::shared_ptr<Connection>()>;  // nullptr: failed
-  explicit SharedConnections(Open open) : open_(std::move(open)) {}
+  // `workers` read large schemas.
+  SharedConnections(Open open, std::shared_ptr<WorkerPool> workers) : open_(std::move(open)), workers_(std::move(workers)) {}
+  ~SharedConnections() { Close(); }
 
-  // The same statement on a shared connection; nullptr: it needs its own. It is finalized by Close.
+  // The connection for this statement of a client is not away to read a large schema. Nobody waits for that: meanwhile clients
+  // use their own.
+  bool IsReady(const Statement& own);
+  // If IsReady: the same statement on a shared connection, which is finalized by Close. nullptr: it needs its own; for good,
+  // unless IsReady says no now.
   std::shared_ptr<Statement> Share(const Statement& own);
   // Before a checkpoint, which readers hold up.
-  void LetGo() {
-    if (reader_ != nullptr) reader_->LetGo();
-  }
-  // With the last client's connection. The next Share opens them again.
-  void Close();
+  void LetGo();
+  // With the last client's connection. The next Share opens them again. Gives what Connection::Close does.
+  std::shared_ptr<void> Close();
 
  private:
+  struct Reading;
+  struct Side {
+    std::shared_ptr<Connection> connection;
+    std::shared_ptr<Reading> reading;  // while the connection is busy
+    double paused_until_ms = 0;        // as BootTimeMs: no reading begins before
+  };
+
+  Side& SideOf(const Statement& own) { return own.is_read_only() ? reader_ : writer_; }
+  void BeginReading(Side* side);
+  static void EndReading(Side* side);  // waits for the worker, if that has begun
+
   const Open open_;
+  const std::shared_ptr<WorkerPool> workers_;
   // Apart from each other, because they look at different views, and a change of view empties the cache, too.
-  std::shared_ptr<Connection> reader_, writer_;
+  Side reader_, writer_;
   std::unordered_map<std::string, std::shared_ptr<Statement>> statements_;
 };
 

@@ -14,6 +14,7 @@ extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_i
 extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" void dqlite_roll_back(sqlite3* db);
 extern "C" int dqlite_forget_old_schema(sqlite3* db);
+extern "C" int dqlite_needs_schema(sqlite3_stmt* statement);
 extern "C" int dqlite_is_expired(sqlite3_stmt* statement);
 extern "C" int dqlite_is_outdated(sqlite3_stmt* statement);
 extern "C" void dqlite_expire(sqlite3_stmt* statement);
@@ -89,8 +90,12 @@ bool Statement::IsWorthKeeping() const {
 bool Statement::PrefersWorker() {
   if ((kind_ & (kRebuilds | kVacuum)) != 0) return true;
   if ((kind_ & (kTransaction | kAttach | kPragma)) != 0) return false;
-  if (!read_only_ && connection_->in_transaction() && dqlite_is_outdated(handle_) != 0) return true;
+  if (!read_only_ && connection_->in_transaction() && (LacksLargeSchema() || dqlite_is_outdated(handle_) != 0)) return true;
   return was_slow_ || (LookAtProgram() & (kLoops | kLongStep)) != 0;
+}
+
+bool Statement::LacksLargeSchema() {
+  return !is_transaction() && dqlite_needs_schema(handle_) != 0 && connection_->LacksLargeSchema();
 }
 
 bool Statement::MayWrite() {
@@ -188,7 +193,7 @@ bool Statement::Begin(Use use, bool on_worker) {
       rc = connection->OpenCommitted();
     // The view of a deferred transaction is that of its first read, which has to be here.
     if (rc == SQLITE_OK && on_worker && sqlite3_txn_state(connection->db_, "main") == SQLITE_TXN_NONE)
-      rc = connection->Control(&connection->touch_, Connection::kTouch);
+      rc = connection->Control(&connection->open_view_, Connection::kOpenView);
   }
   if (rc != SQLITE_OK) {
     if (connection->around_ && !sqlite3_get_autocommit(connection->db_)) dqlite_roll_back(connection->db_);
@@ -211,6 +216,12 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
     sqlite3_reset(handle_);
     connection->SetError(SQLITE_INTERRUPT, "interrupted");
     return Outcome::kError;
+  }
+  if (!rows_left_) {
+    connection->lacked_schema_ = LacksLargeSchema();
+    // A change goes through all rows of the schema, and to undo it SQLite frees them.
+    const bool changes_large_schema = !read_only_ && (kind_ & kSchema) != 0 && connection->MeasureSchema();
+    if (!on_worker && (connection->lacked_schema_ || changes_large_schema)) return Outcome::kOverBudget;
   }
   // What may be undone without a trace: a read of which nothing has gone out, or a write that is a transaction of its
   // own. An interrupted write rolls back the whole transaction it is in, so others have no budget.

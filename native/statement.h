@@ -116,6 +116,7 @@ class Statement {
   Outcome RunRows(size_t batch_bytes);
   Outcome Fail();  // takes SQLite's error and resets
   bool ReadsCommitted() const;
+  bool LacksLargeSchema();
   int LookAtProgram();
 
   std::shared_ptr<Connection> connection_;

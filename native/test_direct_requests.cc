@@ -1,12 +1,13 @@
 // Tests of requests that are answered without JavaScript: reads, writes, and the connections that clients share for them.
 #include <algorithm>
 #include <cstring>
+#include <future>
 #include <limits>
 
 #include "direct_requests.h"
 #include "direct_writes.h"
 #include "shared_connections.h"
-#include "test_support.h"
+#include "test_engine_support.h"
 #include "tuple.h"
 
 using When = Answerer::When;
@@ -150,12 +151,19 @@ struct Served {
   }
 
   void Commit() const { node.Commit(); }
+  void AwaitWorkers() const {
+    const auto done = std::make_shared<std::promise<void>>();
+    const std::future<void> future = done->get_future();
+    CHECK(workers->Submit([done] { done->set_value(); }));
+    future.wait();
+  }
 
   TestNode& node;
   bool may_write = true;
   uint64_t last_index = 0;
+  std::shared_ptr<WorkerPool> workers = std::make_shared<WorkerPool>(1);
   std::shared_ptr<engine::SharedConnections> shared =
-      std::make_shared<engine::SharedConnections>([this] { return node.Connect(); });
+      std::make_shared<engine::SharedConnections>([this] { return node.Connect(); }, workers);
   std::shared_ptr<engine::DirectWrites> writes = std::make_shared<engine::DirectWrites>();
   std::shared_ptr<engine::Permit> permit = std::make_shared<engine::Permit>();
 };
@@ -312,11 +320,65 @@ TEST(AClientDoesNotFindTheStatementsOfOthers) {
   b.Remember('r', "SELECT group_concat(sql), ? FROM sqlite_stmt");
   b.Remember('w', "INSERT INTO t SELECT group_concat(sql) || ? FROM sqlite_stmt");
   b.Remember('v', "SELECT group_concat(sql), ? FROM v");
+  CHECK(a.Ask('r', 0) == When::kNow && a.Ask('w', 0) == When::kLater && b.Ask('v', 0) == When::kNow);
   CHECK(b.Ask('r', 0) == When::kNow && b.Ask('w', 0) == When::kLater);
   // Nor by a statement that was harmless when it came to be shared.
   CHECK(Exec(*b.connection, "DROP VIEW v; CREATE VIEW v AS SELECT sql FROM sqlite_stmt").empty());
   served.Commit();
   b.Ask('v', 0);
   for (const std::string& answer : b.socket.answers) CHECK(answer.find("secret") == std::string::npos);
-  CHECK(Query(*b.connection, "SELECT instr(x, 'secret') FROM t") == "0\n");
+  CHECK(Query(*b.connection, "SELECT instr(x, 'secret') FROM t") == "0\n0\n");
+}
+
+TEST(ASharedConnectionReadsALargeSchemaOnAWorkerAndNoClientHasTo) {
+  TestNode node(256u << 20, kLargeSchemaBudgetMs);
+  Served served(&node);
+  served.permit->until_ms = std::numeric_limits<double>::infinity();
+  ServedClient a(&served), b(&served);
+  CHECK(Exec(*a.connection, "CREATE TABLE t(x)").empty());
+  served.Commit();
+  a.Remember('r', "SELECT count(*) FROM t WHERE x >= ?");
+  a.Remember('w', "INSERT INTO t VALUES(?)");
+  CHECK(a.Ask('r', 0) == When::kNow);  // the one for writes is not open yet
+  MakeSchemaLarge(*b.connection);
+  served.Commit();
+
+  std::promise<void> go;
+  CHECK(served.workers->Submit([wait = go.get_future().share()] { wait.wait(); }));
+  const int64_t with_one = SqlMegabytes(node);
+  for (int i = 0; i < 3; i++) CHECK(a.Ask('r', 0) == When::kNever && a.Ask('w', 1) == When::kNever);
+  CHECK(SqlMegabytes(node) == with_one && node->speculative() == 0);
+  // Meanwhile who knows the schema uses its own connection, and checkpoints go on.
+  b.Remember('w', "INSERT INTO t VALUES(?)");
+  CHECK(b.Ask('w', 1) == When::kLater);
+  served.Commit();
+  served.shared->LetGo();
+  CHECK(node->Checkpoint());
+
+  go.set_value();
+  served.AwaitWorkers();
+  const int64_t with_three = SqlMegabytes(node);
+  CHECK(a.Ask('r', 0) == When::kNow && a.Ask('w', 1) == When::kLater);
+  CHECK(with_three > with_one && SqlMegabytes(node) == with_three);
+}
+
+TEST(ASharedConnectionIsClosedWhileItsSchemaIsReadOrWaitsForThat) {
+  TestNode node(256u << 20, kLargeSchemaBudgetMs);
+  auto connection = node.Connect();
+  MakeSchemaLarge(*connection);
+  node.Commit();
+  const auto own = Prepare(*connection, "SELECT 1 FROM sqlite_schema");
+  const int64_t before = SqlMegabytes(node);
+  for (const bool waits : {true, false}) {
+    Served served(&node);
+    std::promise<void> go;
+    if (waits) CHECK(served.workers->Submit([wait = go.get_future().share()] { wait.wait(); }));
+    CHECK(served.shared->Share(*own) == nullptr && !served.shared->IsReady(*own));
+    while (!waits && SqlMegabytes(node) == before) std::this_thread::yield();
+    served.shared->Close();
+    CHECK(node.slot()->connections == 1);
+    go.set_value();
+    served.AwaitWorkers();
+    CHECK(SqlMegabytes(node) == before && node->is_idle());
+  }
 }

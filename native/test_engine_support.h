@@ -57,3 +57,10 @@ inline std::string QueryOnThread(engine::Connection& connection, const std::stri
     if (outcome == engine::Outcome::kDone) return rows;
   }
 }
+
+// A budget that nothing else of a test uses up, and a schema that is large for it. Each copy of it takes memory that is counted.
+constexpr int kLargeSchemaBudgetMs = 100;
+inline void MakeSchemaLarge(engine::Connection& connection) {
+  CHECK(ExecOnThread(connection, "CREATE VIEW padding AS SELECT '" + std::string(4 << 20, 'x') + "'").empty());
+}
+inline int64_t SqlMegabytes(const TestNode& node) { return node.vfs()->memory()->bytes >> 20; }

@@ -36,11 +36,11 @@ TEST(NamesAreThoseOfTheSchema) {
   TestNode node;
   auto connection = node.Connect();
   CHECK(Exec(*connection, "CREATE TABLE a (b)").empty());
-  CHECK(connection->HasName("a", "") && connection->HasName("A", "B"));
-  CHECK(!connection->HasName("b", "") && !connection->HasName("a", "a") && !connection->HasName("", ""));
+  CHECK(connection->HasName("a", "") == true && connection->HasName("A", "B") == true);
+  CHECK(connection->HasName("b", "") == false && connection->HasName("a", "a") == false && connection->HasName("", "") == false);
   // SQLite forgets the schema, and reads it again.
   for (const char* sql : {"BEGIN", "CREATE TABLE c (d)", "ROLLBACK"}) CHECK(Exec(*connection, sql).empty());
-  CHECK(connection->HasName("a", "b") && !connection->HasName("c", "d"));
+  CHECK(connection->HasName("a", "b") == true && connection->HasName("c", "d") == false);
   CHECK(!connection->is_reading());
 }
 

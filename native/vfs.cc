@@ -179,7 +179,13 @@ bool Database::AddFrame(uint32_t page_number, uint32_t size_pages, const uint8_t
   frame.page = store_->Add(image);
   if (frame.page == kNoPage) return false;
   frames_.push_back(frame);
+  NoteCookie(page_number, image);
   return IndexFrame(static_cast<uint32_t>(frames_.size()), page_number);
+}
+
+void Database::NoteCookie(uint32_t page_number, const uint8_t* image) {
+  constexpr size_t kCookieOffset = 40;  // SQLite's file format, §1.3.9
+  if (page_number == 1) schema_cookie_.store(GetBigEndian32(image + kCookieOffset), std::memory_order_relaxed);
 }
 
 bool Database::HasReaders() const {
@@ -802,6 +808,7 @@ int Database::WriteWal(uint64_t offset, int bytes, const uint8_t* data) {
   // SQLite overwrites a damaged row wherever that says it goes on, also behind the end of the database. The others take the
   // size from page 1, and stop at a page number that cannot be: ApplyPart.
   if (number == 1) stated_pages_ = GetBigEndian32(data + 28);
+  NoteCookie(number, data);
   if (number > INT32_MAX || GetBigEndian32(frame.header + wal::kFrameSizeOffset) > std::max(spec_.pages, stated_pages_))
     return SQLITE_CORRUPT;
   if (frame.page != kNoPage) {

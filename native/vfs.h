@@ -166,6 +166,8 @@ class Database {
   bool Trim(size_t images_max);       // PageStore::Trim
   bool Checkpoint();                  // all of it; false: readers or speculative transactions in the way
   bool is_deleted() const;            // the committed view is what PRAGMA delete_database leaves (raft-wire §5.2)
+  // The version of the schema in the page 1 that was written last, committed or not; 0 before any. Only a hint. Any thread.
+  uint32_t schema_cookie() const { return schema_cookie_.load(std::memory_order_relaxed); }
   bool is_idle() const;               // no lock of any kind is held
 
  private:
@@ -220,6 +222,7 @@ class Database {
   bool IsDeletedIn(const wal::IndexHeader& view) const;
   void CutFrames(uint32_t count);
   bool AddFrame(uint32_t page_number, uint32_t size_pages, const uint8_t* image);
+  void NoteCookie(uint32_t page_number, const uint8_t* image);
   void OnWriteUnlocked();
   bool HasReaders() const;
   // The log may begin again: nobody looks into it, and no image has pages behind the end of the database.
@@ -260,6 +263,7 @@ class Database {
   std::vector<PageRef> unused_;        // FreeUnused
   bool applying_ = false;              // ApplyPart is under way
   uint32_t stated_pages_ = 0;          // the size in page 1, once the open transaction has written that
+  std::atomic<uint32_t> schema_cookie_{0};
   uint32_t worker_commits_ = 0;
   Encoded encoded_;
   uint32_t applied_ = 0;         // makes every header that Apply writes unique

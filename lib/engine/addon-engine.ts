@@ -53,7 +53,7 @@ export interface NativeConnection {
   errorMessage(): string
   setPlainNulls(): void
   /** An empty column: the table itself. */
-  hasName(table: string, column: string): boolean
+  hasName(table: string, column: string): boolean | undefined
   refuseQuotedTexts(): void
   writeResult(target: Uint8Array, offset: number): void
   rowsBytes(): number

@@ -221,8 +221,8 @@ export class Connection {
     this.#native.setPlainNulls()
   }
 
-  /** The schema has this table, or this column of it. */
-  hasName(table: string, column = ''): boolean {
+  /** The schema has this table, or this column of it. `undefined`: it is large, and not read yet. */
+  hasName(table: string, column = ''): boolean | undefined {
     this.assertIdle()
     return this.#native.hasName(table, column)
   }

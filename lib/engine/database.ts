@@ -326,8 +326,10 @@ export class Database {
 
   /** It has this table, or this column of it, as an idle connection knows the schema; false if there is none to ask. */
   hasName(table: string, column?: string): boolean {
-    for (const connection of this.#connections)
-      if (!connection.isBusy && !connection.isClosed) return connection.hasName(table, column)
+    for (const connection of this.#connections) {
+      const has = connection.isBusy || connection.isClosed ? undefined : connection.hasName(table, column)
+      if (has !== undefined) return has
+    }
     return false
   }
 

@@ -116,6 +116,69 @@ int dqlite_forget_old_schema(sqlite3* db) {
   return sqlite3ApiExit(db, parse.rc);
 }
 
+// The rows of sqlite_schema have more bytes. If they cannot be read they have not: the statement will say why.
+static int IsSchemaLarger(Btree* tree, i64 bytes) {
+  BtCursor cursor;
+  sqlite3BtreeCursorZero(&cursor);
+  int is_empty = 0;
+  int rc = sqlite3BtreeCursor(tree, SCHEMA_ROOT, 0, 0, &cursor);
+  if (rc == SQLITE_OK) rc = sqlite3BtreeFirst(&cursor, &is_empty);
+  for (; rc == SQLITE_OK && !is_empty && bytes >= 0; rc = sqlite3BtreeNext(&cursor, 0)) bytes -= sqlite3BtreePayloadSize(&cursor);
+  sqlite3BtreeCloseCursor(&cursor);
+  return bytes < 0;
+}
+
+// Without reading the schema, or freeing it. Gives no view to a transaction that has none yet.
+int dqlite_is_schema_larger(sqlite3* db, sqlite3_int64 bytes) {
+  Btree* const tree = db->aDb[0].pBt;
+  const int has_view = sqlite3BtreeTxnState(tree) != SQLITE_TXN_NONE;
+  if (!has_view && sqlite3BtreeBeginTrans(tree, 0, 0) != SQLITE_OK) return 0;
+  const int is_larger = IsSchemaLarger(tree, bytes);
+  if (!has_view) sqlite3BtreeCommit(tree);
+  return is_larger;
+}
+
+int dqlite_has_schema(sqlite3* db) { return DbHasProperty(db, 0, DB_SchemaLoaded); }
+
+// As that: it has the schema of its view, or of the one that it would get. If it has `likely_cookie` none is opened to ask.
+int dqlite_knows_schema(sqlite3* db, unsigned likely_cookie) {
+  if (!dqlite_has_schema(db)) return 0;
+  Btree* const tree = db->aDb[0].pBt;
+  const u32 known = (u32)db->aDb[0].pSchema->schema_cookie;
+  const int has_view = sqlite3BtreeTxnState(tree) != SQLITE_TXN_NONE;
+  if (!has_view && (known == likely_cookie || sqlite3BtreeBeginTrans(tree, 0, 0) != SQLITE_OK)) return 1;
+  u32 cookie = 0;
+  sqlite3BtreeGetMeta(tree, BTREE_SCHEMA_VERSION, &cookie);
+  if (!has_view) sqlite3BtreeCommit(tree);
+  return cookie == known;
+}
+
+// Its next run may have to read the schema.
+int dqlite_needs_schema(sqlite3_stmt* statement) {
+  const Vdbe* const program = (const Vdbe*)statement;
+  return program->expired || DbMaskNonZero(program->btreeMask);
+}
+
+// A rollback would free the schema.
+int dqlite_has_changed_schema(sqlite3* db) { return (db->mDbFlags & DBFLAG_SchemaChange) != 0; }
+
+// Right before sqlite3_close, which then leaves the schema alone, as it does with a shared cache. Afterwards any thread frees it.
+void* dqlite_take_schema(sqlite3* db) {
+  db->aDb[0].pBt->pBt->pSchema = 0;
+  return db->aDb[0].pSchema;
+}
+
+void dqlite_free_schema(void* schema) {
+  sqlite3SchemaClear(schema);
+  sqlite3_free(schema);
+}
+
+// PRAGMA cache_size would read the schema.
+void dqlite_set_cache_kib(sqlite3* db, int kib) {
+  db->aDb[0].pSchema->cache_size = -kib;
+  sqlite3BtreeSetCacheSize(db->aDb[0].pBt, -kib);
+}
+
 // Its next run begins by compiling it again: that has failed the last time, or it is a PRAGMA.
 int dqlite_is_expired(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->expired; }
 void dqlite_expire(sqlite3_stmt* statement) { ((Vdbe*)statement)->expired = 1; }

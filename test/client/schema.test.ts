@@ -49,3 +49,28 @@ test('so does a PRAGMA that was prepared before, at its first run', async (t) =>
   await other.exec(createIndex)
   t.is((await columns.query()).length, 1)
 })
+
+test('with a large schema, which workers read, each kind of call sees each change, also at a follower', async (t) => {
+  const nodes = await startNodes(t, 3)
+  const db = clientOf(t, nodes)
+  await db.exec(`CREATE TABLE t (a); CREATE VIEW padding AS SELECT '${'x'.repeat(200_000)}'`)
+  const insert = 'INSERT INTO t (a) VALUES (1)'
+  const writes = [
+    (client: Client) => client.exec(insert),
+    (client: Client) => client.query(`${insert} RETURNING a`),
+    (client: Client) => client.batch([insert]),
+    (client: Client) => client.transaction((tx) => tx.exec(insert)),
+    (client: Client) => client.transaction((tx) => tx.exec(insert), { mode: 'deferred' }),
+  ]
+  const writers = writes.map(() => clientOf(t, nodes))
+  const readers = [clientOf(t, nodes), clientOf(t, nodes, { readFrom: 'follower' })]
+  for (let round = 1; round <= 5; round++) {
+    await db.exec(`ALTER TABLE t ADD c${round}`)
+    await db.exec('BEGIN; ALTER TABLE t ADD undone; ROLLBACK')
+    await Promise.all(writes.map((write, i) => write(writers[i]!)))
+    for (const reader of [db, ...readers]) {
+      const rows = await reader.query('SELECT * FROM t', [], { rowMode: 'array' })
+      t.deepEqual([rows.length, rows[0]!.length], [round * writes.length, round + 1])
+    }
+  }
+})
