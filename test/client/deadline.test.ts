@@ -24,6 +24,7 @@ test('the calls of one signal have one listener on it, which goes with the last'
   begin().dispose()
   t.is(getEventListeners(stop.signal, 'abort').length, 0)
   const calls = [begin(), begin(), begin()]
+  t.teardown(() => calls.forEach((call) => call.dispose()))
   t.is(getEventListeners(stop.signal, 'abort').length, 1)
   calls[0]!.dispose()
   stop.abort()
