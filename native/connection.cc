@@ -406,14 +406,13 @@ void Connection::LimitCompiling(sql_memory::Charge* charge) const {
 }
 
 bool Connection::MeasureSchema() {
+  const sql_memory::Charge charge(account_, false);
   return has_large_schema_ = dqlite_is_schema_larger(db_, budget_.count() * kSchemaBytesPerMs) != 0;
 }
 
 // Asked before SQLite finds out: it would free the old one at once, and cannot be stopped in the new one without harm.
 bool Connection::LacksLargeSchema() {
-  if (dqlite_knows_schema(db_, database()->schema_cookie()) != 0) return false;
-  const sql_memory::Charge charge(account_, false);
-  return MeasureSchema();
+  return dqlite_knows_schema(db_, database()->schema_cookie()) == 0 && MeasureSchema();
 }
 
 bool Connection::Compile(const char* sql, size_t bytes, bool terminated, bool has_budget) {
@@ -424,7 +423,8 @@ bool Connection::Compile(const char* sql, size_t bytes, bool terminated, bool ha
   lacked_schema_ = LacksLargeSchema();
   if (lacked_schema_ && has_budget) return false;
   // Also for a text that would do without: else its run would need a worker too, or what follows BEGIN, while others wait.
-  if (lacked_schema_ && busy_ && !in_transaction() && !cancelled_.load(std::memory_order_relaxed)) ReadSchema();
+  // Not where a statement more would leave a trace: a view, or the end of PRAGMA defer_foreign_keys.
+  if (lacked_schema_ && busy_ && !in_transaction() && !has_own_state_ && !cancelled_.load(std::memory_order_relaxed)) ReadSchema();
   error_ = {};
   if (bytes > INT32_MAX - 1) SetError(SQLITE_TOOBIG, "the SQL text is too long");
   if (cancelled_.load(std::memory_order_relaxed)) SetError(SQLITE_INTERRUPT, "interrupted");  // while it waited for a thread
@@ -432,6 +432,7 @@ bool Connection::Compile(const char* sql, size_t bytes, bool terminated, bool ha
   prepared_kind_ = 0;
   const char* rest = sql + bytes;
   sql_memory::Charge charge(account_, !IsOwedMemory({sql, bytes}));
+  if (lacked_schema_ && busy_) dqlite_forget_old_schema(db_);  // as for LearnSchemaOf
   if (has_budget) LimitCompiling(&charge);
   const int length = terminated ? -1 : static_cast<int>(bytes);
   int rc = sqlite3_prepare_v3(db_, sql, length, 0, &compiled_, &rest);
@@ -477,9 +478,9 @@ bool Connection::is_writing() const { return db_ != nullptr && vfs::Vfs::HoldsWr
 
 bool Connection::HasWrittenMuch() const {
   assert(!busy_);
+  if (!is_writing()) return false;
   if (has_large_schema_ && dqlite_has_changed_schema(db_) != 0) return true;
-  return is_writing() &&
-         database()->OpenFrames() + dqlite_dirty_pages(db_, kInlineTransactionPages) >= kInlineTransactionPages;
+  return database()->OpenFrames() + dqlite_dirty_pages(db_, kInlineTransactionPages) >= kInlineTransactionPages;
 }
 
 std::optional<bool> Connection::HasName(const std::string& table, const std::string& column) const {

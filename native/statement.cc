@@ -98,6 +98,11 @@ bool Statement::LacksLargeSchema() {
   return !is_transaction() && dqlite_needs_schema(handle_) != 0 && connection_->LacksLargeSchema();
 }
 
+// A change goes through all rows of the schema, and to undo it SQLite frees them.
+bool Statement::ChangesLargeSchema() {
+  return !read_only_ && (kind_ & kSchema) != 0 && dqlite_needs_schema(handle_) != 0 && connection_->MeasureSchema();
+}
+
 bool Statement::MayWrite() {
   if (!read_only_) return true;
   // In any schema: the table may be a temporary one.
@@ -182,7 +187,8 @@ bool Statement::Begin(Use use, bool on_worker) {
       worker_commits_ = true;
     }
   } else {
-    worker_commits_ = on_worker && is_transaction();
+    // Who has no write lock commits nothing, and End must not encode what another has.
+    worker_commits_ = on_worker && is_transaction() && connection->is_writing();
     if (writes_with_rows && use == Use::kExecute) {
       around_ = Around::kSavepoint;
       rc = connection->Control(&connection->savepoint_, "SAVEPOINT dqlite_statement");
@@ -219,8 +225,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   }
   if (!rows_left_) {
     connection->lacked_schema_ = LacksLargeSchema();
-    // A change goes through all rows of the schema, and to undo it SQLite frees them.
-    const bool changes_large_schema = !read_only_ && (kind_ & kSchema) != 0 && connection->MeasureSchema();
+    const bool changes_large_schema = ChangesLargeSchema();  // on a worker too: the connection remembers that it is large
     if (!on_worker && (connection->lacked_schema_ || changes_large_schema)) return Outcome::kOverBudget;
   }
   // What may be undone without a trace: a read of which nothing has gone out, or a write that is a transaction of its

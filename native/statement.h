@@ -117,6 +117,7 @@ class Statement {
   Outcome Fail();  // takes SQLite's error and resets
   bool ReadsCommitted() const;
   bool LacksLargeSchema();
+  bool ChangesLargeSchema();
   int LookAtProgram();
 
   std::shared_ptr<Connection> connection_;

@@ -26,6 +26,14 @@ bool CompilesInline(engine::Connection& connection, const std::string& sql) {
   return connection.Compile(sql.c_str(), sql.size(), true, true);
 }
 
+std::unique_ptr<engine::Statement> CompileAsWorker(engine::Connection& connection, const std::string& sql) {
+  connection.set_busy(true);
+  CHECK(connection.Compile(sql.c_str(), sql.size(), true));
+  connection.set_busy(false);
+  size_t tail = 0;
+  return connection.TakeCompiled(&tail);
+}
+
 }  // namespace
 
 TEST(ANewConnectionLeavesALargeSchemaToAWorker) {
@@ -62,12 +70,9 @@ TEST(AfterAChangeOfALargeSchemaOneStatementNeedsAWorker) {
 
 TEST(AWorkerThatCompilesReadsALargeSchemaForWhatFollows) {
   Large large;
-  const std::string sql = "BEGIN IMMEDIATE";
   CHECK(QueryOnThread(*large.connection, "SELECT x FROM t").empty());
   large.Change("CREATE TABLE u(x)");
-  large.connection->set_busy(true);
-  CHECK(large.connection->Compile(sql.c_str(), sql.size(), true));
-  large.connection->set_busy(false);
+  CompileAsWorker(*large.connection, "BEGIN IMMEDIATE");
   CHECK(large.connection->HasName("u", "") == true);
 }
 
@@ -121,4 +126,51 @@ TEST(ALargeSchemaOutlivesItsConnectionForAnotherThreadToFree) {
   CHECK(SqlMegabytes(large.node) > before);
   std::thread([&] { schema = nullptr; }).join();
   CHECK(SqlMegabytes(large.node) == before);
+}
+
+// It would encode what another writer has captured, and a later transaction could be replicated with those bytes.
+TEST(ATransactionWithoutTheWriteLockCommitsNothingOnAWorker) {
+  Large large;
+  engine::Connection& connection = *large.connection;
+  CHECK(Exec(connection, "BEGIN; CREATE TEMP TABLE m(x)").empty() && !connection.HasWrittenMuch());
+  CHECK(Exec(*large.other, "BEGIN; INSERT INTO t VALUES(zeroblob(1000000)); COMMIT").empty());
+  auto commit = Prepare(connection, "COMMIT");
+  CHECK(commit->Begin(Use::kExecute, true) && commit->Finish(commit->End(commit->Run(true, 0))) == Outcome::kDone);
+  CHECK(large.node->TakeEncoded().bytes == nullptr);
+}
+
+TEST(WhatDoesNotOpenTheDatabaseNeedsNoWorkerForItsLargeSchema) {
+  Large large;
+  engine::Connection& connection = *large.connection;
+  CHECK(Exec(connection, "BEGIN; CREATE TEMP TABLE m(x)").empty());
+  const std::unique_ptr<engine::Statement> statements[] = {
+      Prepare(connection, "SELECT x FROM m"), Prepare(connection, "EXPLAIN SELECT x FROM t"), Prepare(connection, "PRAGMA foreign_keys")};
+  large.Change("CREATE TABLE u(x)");
+  for (const auto& statement : statements) CHECK(statement->Rows(4096) == Outcome::kDone && !connection.is_reading());
+}
+
+TEST(ATransactionTakesNoLockToCreateWhatALargeSchemaHas) {
+  Large large;
+  engine::Connection& connection = *large.connection;
+  CHECK(QueryOnThread(connection, "SELECT x FROM t").empty() && Exec(connection, "BEGIN").empty());
+  large.Change("CREATE TABLE u(x)");
+  CHECK(OnThread(*CompileAsWorker(connection, "CREATE TABLE IF NOT EXISTS u(x)"), Use::kExecute) == Outcome::kDone);
+  CHECK(!connection.is_writing());
+}
+
+TEST(AnInterruptWhileTheSchemaIsReadLeavesNoneWithoutStatistics) {
+  TestNode node;
+  CHECK(Exec(*node.Connect(), "CREATE TABLE t(a, b); CREATE INDEX good ON t(a); CREATE INDEX bad ON t(b); ANALYZE;"
+                              "INSERT INTO sqlite_stat1 VALUES('t', 'good', '1000 1'), ('t', 'bad', '1000 1000')").empty());
+  node.Commit();
+  sqlite3* db = nullptr;
+  auto connection = node.Connect([&db](sqlite3* own, engine::Connection*) { return db = own, std::string(); });
+  for (int steps = 1, left = 0; left <= 0; steps++) {
+    CHECK(Exec(*connection, "PRAGMA writable_schema = RESET").empty());
+    left = steps;
+    sqlite3_progress_handler(db, 1, [](void* count) -> int { return --*static_cast<int*>(count) == 0; }, &left);
+    connection->ReadSchema();
+    sqlite3_progress_handler(db, 0, nullptr, nullptr);
+    CHECK(Query(*connection, "EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = 1 AND b = 1").find("good") != std::string::npos);
+  }
 }

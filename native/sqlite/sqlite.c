@@ -11,8 +11,21 @@
 struct Token;
 struct yyParser;
 static void ParseToken(unsigned short* depths, struct yyParser* parser, int type, struct Token token);
+// In the same way. Both callers have a variable `rc`.
+#define sqlite3AnalysisLoad(...) DQLITE_STATISTICS_##__VA_ARGS__)
+#define DQLITE_STATISTICS_sqlite3 (sqlite3AnalysisLoad)(sqlite3
+#define DQLITE_STATISTICS_db LoadStatistics(&rc, db
+struct sqlite3;
+static int LoadStatistics(int* callers_rc, struct sqlite3* db, int schema);
 
 #include "sqlite3.c"
+
+// When SQLite reads a schema it does not ask what became of this. After an interrupt it would plan without statistics for good.
+static int LoadStatistics(int* callers_rc, sqlite3* db, int schema) {
+  const int rc = (sqlite3AnalysisLoad)(db, schema);
+  if (rc == SQLITE_INTERRUPT) *callers_rc = rc;
+  return rc;
+}
 
 // SQLite goes through an expression by recursion, and so limits its depth to 1,000. But it begins to count anew at COLLATE, at a
 // row value, at FILTER, OVER, FROM and more, and a text could exhaust the stack. This limit is for all of it together.
@@ -153,10 +166,16 @@ int dqlite_knows_schema(sqlite3* db, unsigned likely_cookie) {
   return cookie == known;
 }
 
-// Its next run may have to read the schema.
+// Its next run reads the schema of `main` if that has changed. Within a transaction only one that opens a view of `main` counts:
+// on a worker any other would get one too, and the transaction's first write might find that too old.
 int dqlite_needs_schema(sqlite3_stmt* statement) {
   const Vdbe* const program = (const Vdbe*)statement;
-  return program->expired || DbMaskNonZero(program->btreeMask);
+  if (program->expired && program->db->autoCommit) return 1;
+  if (program->explain) return 0;
+  for (const VdbeOp* step = program->aOp + program->aOp[0].p2; step->opcode == OP_Transaction; step++) {
+    if (step->p1 == 0 && step->p5 != 0) return 1;
+  }
+  return 0;
 }
 
 // A rollback would free the schema.
