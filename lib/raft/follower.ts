@@ -37,11 +37,13 @@ export function becomeFollower(core: Core, term: Term): void {
 export function tickFollower(core: Core): void {
   core.electionElapsedTicks++
   if (core.electionElapsedTicks < core.electionTimeoutTicks) return
-  if (!core.canCampaign) {
+  // Its leader is owed the news of the snapshot, also by a spare that gets no heartbeats any more.
+  if (core.installing !== undefined) core.resetElectionTimer()
+  else if (!core.canCampaign) {
     // Non-voters wait (raft-wire §6.3), and stop naming a leader that has gone silent.
     core.leader = undefined
     core.resetElectionTimer()
-  } else if (core.installing !== undefined) core.resetElectionTimer()
+  }
   // A write under way: we would ask for votes with less than we are about to have. The next tick looks again.
   else if (isOwnLogPersisted(core)) campaign(core)
 }

@@ -5,7 +5,7 @@ import { Client } from '../../lib/client/client.js'
 
 const rowBytes = 2_000_000
 
-test('a snapshot is not sent again while it is being installed', async (t) => {
+const sentOnce = test.macro(async (t, role: 'standby' | 'voter') => {
   const cluster = new VirtualCluster()
   let sentBytes = 0
   cluster.network.onSent = (_, to, bytes) => (sentBytes += to === addressOf(2) ? bytes : 0)
@@ -28,10 +28,21 @@ test('a snapshot is not sent again while it is being installed', async (t) => {
     await cluster.until(() => leader.metrics().snapshotsTaken > 1)
     await cluster.do(async () => {
       await using db = new Client(cluster.reach)
-      await db.add({ id: 2, address: addressOf(2), role: 'standby' })
+      const added = db.add({ id: 2, address: addressOf(2), role })
+      await (role === 'voter' ? t.throwsAsync(added, { message: /added as a spare/ }) : added)
     })
+    if (role === 'voter') {
+      await cluster.until(() => slow.metrics().snapshotsInstalled > 0)
+      await cluster.do(async () => {
+        await using db = new Client(cluster.reach)
+        await db.assign(2, role)
+      })
+    }
     await cluster.until(() => slow.status.lastApplied === leader.status.lastIndex)
     t.is(slow.metrics().snapshotsInstalled, 1)
     t.true(sentBytes < 1.3 * rowBytes, `${sentBytes} bytes were sent`)
   })
 })
+
+test.serial('a snapshot is not sent again while it is being installed', sentOnce, 'standby')
+test.serial('nor after a promotion that has given up meanwhile', sentOnce, 'voter')
