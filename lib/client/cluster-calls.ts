@@ -3,6 +3,7 @@
  * calls, and has let each one in. Knows nothing of SQL.
  */
 import { badResponse, roles, type ClientRequest, type ResponseType } from '../codec/client-protocol.js'
+import { MessageTooLong } from '../codec/message-stream.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, ifAnswered, toldToCaller } from '../errors.js'
 import { checkedFlag, isUint64, ownOptions, refuseUnknown } from '../options.js'
@@ -24,6 +25,9 @@ const newcomerAnswerMsMax = 2000
 const dumpBytesMax = 0x1fff_ffff * 8
 /** When so many leaders in a row were lost before they had answered, `dump` and `metrics` fail with the last one's error. */
 const readTriesMax = 3
+
+const firstCause = (error: unknown): unknown =>
+  error instanceof Error && error.cause !== undefined ? firstCause(error.cause) : error
 
 /** How a client reaches its cluster. */
 interface Reach {
@@ -152,6 +156,13 @@ export class ClusterCalls {
           files.find((each) => each.name === file)?.content ?? new Uint8Array()
         return { main: content(name), wal: content(`${name}-wal`), address }
       } catch (error) {
+        const first = firstCause(error)
+        if (first instanceof MessageTooLong)
+          throw new DqliteError(
+            'TOO_BIG',
+            `database ${name} has ${first.bodyBytes} bytes, and a dump less than 4 GiB: use .dump of dqlite shell`,
+            { cause: error },
+          )
         const isUnknown = error instanceof DqliteError && error.code === 'UNKNOWN_DATABASE'
         throw isUnknown ? new DqliteError(error.code, `${address} has no database ${name}`) : error
       }

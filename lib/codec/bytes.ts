@@ -95,11 +95,19 @@ export class ByteReader {
     return scratch.getFloat64(0, true)
   }
 
+  #nextNul(): number {
+    const bytes = this.#bytes
+    // A Buffer's own search is much faster, and counts in 31 bits: a dump is longer.
+    const at =
+      bytes.length < 2 ** 31 ? bytes.indexOf(0, this.offset) : Uint8Array.prototype.indexOf.call(bytes, 0, this.offset)
+    if (at < 0) throw malformed('a text without NUL')
+    return at
+  }
+
   /** The bytes of a text without its NUL and padding. No NUL in what is left: malformed (client-protocol §2). */
   textBytes(): Uint8Array {
     const start = this.offset
-    const end = this.#bytes.indexOf(0, start)
-    if (end < 0) throw malformed('a text without NUL')
+    const end = this.#nextNul()
     // The padding must be there, whatever it holds.
     this.#take(pad8(end - start + 1))
     return this.#bytes.subarray(start, end)
@@ -136,8 +144,7 @@ export class ByteReader {
   /** Bytes up to the next NUL, which is skipped; no padding. */
   nulTerminated(): Uint8Array {
     const start = this.offset
-    const end = this.#bytes.indexOf(0, start)
-    if (end < 0) throw malformed('a text without NUL')
+    const end = this.#nextNul()
     this.offset = end + 1
     return this.#bytes.subarray(start, end)
   }

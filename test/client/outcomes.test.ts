@@ -5,7 +5,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { Client } from '../../lib/client/client.js'
 import type { Transaction } from '../../lib/client/transaction.js'
-import { encodeResponse } from '../../lib/codec/client-protocol.js'
+import { encodeResponse, messageHeader, responseCodes } from '../../lib/codec/client-protocol.js'
 import { DqliteError } from '../../lib/errors.js'
 import { clientOf, failure, fakeServer } from '../support/client-setup.js'
 import { rowsMessage, type FakeConnection, type FakeServer } from '../support/fake-server.js'
@@ -428,4 +428,11 @@ test('calls that have ended, in whichever way, listen to their signal no more', 
   await db.describe({ ...options, address: server.address })
   await closed(server.connections.at(-1)!)
   t.deepEqual(getEventListeners(options.signal, 'abort'), [])
+})
+
+test('a database that is too large for a dump is no fault of the server', async (t) => {
+  const server = await answering(t, {
+    dump: [(connection) => connection.send(messageHeader(responseCodes.files, 5 * 2 ** 30))],
+  })
+  await t.throwsAsync(clientOf(t, [server]).dump('app'), { code: 'TOO_BIG', message: /less than 4 GiB: use \.dump/ })
 })

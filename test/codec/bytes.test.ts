@@ -143,3 +143,11 @@ test('a large piece has a place for the chunks that lie within it, and takes oth
   t.true(piece.equals(taken) && taken.buffer === place.buffer)
   t.is(Buffer.from(queue.take(4)).toString(), 'next')
 })
+
+test('a text behind 2 GiB is found, as the name of the second file of a large dump', (t) => {
+  const bytes = Buffer.alloc(2 ** 31 + 16) // takes no memory where nobody writes
+  bytes.set(Buffer.from('a-wal'), 2 ** 31 + 8)
+  const reader = new ByteReader(bytes)
+  reader.bytes(2 ** 31 + 8)
+  t.is(reader.text(), 'a-wal')
+})
