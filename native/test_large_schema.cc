@@ -81,7 +81,7 @@ TEST(AReadGoesByTheLargeSchemaThatIsCommitted) {
   auto before = Prepare(*large.connection, "SELECT x FROM t");
   CHECK(ExecOnThread(*large.other, "CREATE TABLE u(x)").empty());
   auto ahead = Prepare(*large.other, "SELECT x FROM t");
-  CHECK(before->Rows(4096) == Outcome::kDone && ahead->Rows(4096) == Outcome::kOverBudget);
+  CHECK(before->Rows(4096) == Outcome::kDone && ahead->Rows(4096) == Outcome::kOverBudget && large.other->lacked_schema());
   large.node.Commit();
   CHECK(before->Rows(4096) == Outcome::kOverBudget && ahead->Rows(4096) == Outcome::kDone);
 }
@@ -92,7 +92,8 @@ TEST(AFollowerNoticesThatItsSchemaHasBecomeLarge) {
   auto statement = Prepare(*reader, "SELECT name FROM sqlite_schema");
   MakeSchemaLarge(*leader.Connect());
   follower.Apply(leader.Take());
-  CHECK(statement->Rows(4096) == Outcome::kOverBudget && OnThread(*statement, Use::kRows) == Outcome::kDone);
+  CHECK(statement->Rows(4096) == Outcome::kOverBudget && reader->lacked_schema());
+  CHECK(OnThread(*statement, Use::kRows) == Outcome::kDone);
 }
 
 TEST(ToAskForALargeSchemaGivesATransactionNoView) {
