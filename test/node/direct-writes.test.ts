@@ -355,3 +355,23 @@ test('a sound index of FTS5 is not called damaged after writes that another conn
   await client.exec("UPDATE f_content SET c0 = 'four'")
   t.regex(String(await client.value('PRAGMA integrity_check')), /checksum mismatch/)
 })
+
+test('writes and reads go on beside changes of a large schema and checkpoints, and are direct again afterwards', async (t) => {
+  const { server, client } = await start(t, { checkpointFrames: 16, busyTimeoutMs: 60_000 })
+  server.engine.permitReads(Infinity)
+  const columns = Array.from({ length: 500 }, (_, i) => `column_${i}`).join()
+  let rows = 0
+  const others = [await writer(server, ++rows), await writer(server, ++rows), await writer(server, ++rows)]
+  const work = async (other: WireClient): Promise<void> => {
+    t.regex(await other.exec(insert, ++rows), /^\d+\/1$/)
+    other.requestQuery('SELECT x FROM a WHERE id = 1')
+    t.like(await other.rows(), { rows: [[1]] })
+  }
+  for (let i = 0; i < 30; i++)
+    await Promise.all([client.exec(`CREATE TABLE wide${i}(${columns})`), ...others.map(work)])
+  // Not each time: a checkpoint may be due.
+  let most = 0
+  for (let i = 0; i < 100 && most < 2; i++) most = await direct(server, () => work(others[0]!))
+  t.is(most, 2)
+  t.regex(await client.exec('DELETE FROM a WHERE x > 0'), new RegExp(`/${rows}$`))
+})
