@@ -1,23 +1,21 @@
 /** Whole nodes whose indexes and terms outgrow 31 and 32 bits, as the indexes of a busy cluster do. */
 import test from 'ava'
-import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
-import os from 'node:os'
+import { mkdir, writeFile } from 'node:fs/promises'
 import path from 'node:path'
-import { freePorts } from '../../lib/cli/node-process.js'
 import * as format from '../../lib/codec/data-directory.js'
 import { inspect } from '../../lib/node/inspection.js'
 import { Node } from '../../lib/node/node.js'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
+import { freeAddresses, temporaryRoot } from '../app/support.js'
 import { clientOf } from '../support/nodes.js'
 import { until } from '../support/wire.js'
 
 for (const bits of [31, 32])
   test(`indexes and terms pass 2^${bits}`, async (t) => {
     const edge = 2 ** bits
-    const root = await mkdtemp(path.join(os.tmpdir(), 'dqlite-wide-'))
-    t.teardown(() => rm(root, { recursive: true, force: true }))
+    const root = temporaryRoot(t)
     const dirOf = (i: number) => path.join(root, String(i))
-    const addresses = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
+    const addresses = await freeAddresses(3)
     const last = { term: edge - 1, index: edge - 20, timestampMs: 1 }
     const configuration = { servers: [{ id: 1n, address: addresses[0]!, role: 'voter' as const }] }
     await mkdir(dirOf(0))
