@@ -51,6 +51,23 @@ export type AnswerOptions = RowOptions & {
 export const valuesOf = (parameters: readonly unknown[]): Parameters =>
   parameters.map((value) => value ?? null) as Parameters
 
+/**
+ * A mapper converts values by the columns of its tables, and expects them as SQLite has them: dates and booleans would be
+ * one conversion too many. Its integers are numbers, where they can be, also for a client that gives bigints.
+ */
+export const raw = { dates: 'raw' } as const
+
+/** The same rows, be they objects or arrays. */
+export function plain<R extends Row | unknown[]>(rows: R[]): R[] {
+  for (const row of rows as Row[])
+    for (const name in row) {
+      const value = row[name]
+      if (typeof value === 'boolean' || (typeof value === 'bigint' && Number.isSafeInteger(Number(value))))
+        row[name] = Number(value)
+    }
+  return rows
+}
+
 export async function execute<R = Row>(
   calls: Client | Transaction,
   sql: string,

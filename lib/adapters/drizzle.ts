@@ -30,15 +30,12 @@ import {
 import { RemotePreparedQuery, type RemoteCallback } from 'drizzle-orm/sqlite-proxy'
 import type { Row } from '../client/row-shape.js'
 import type { Client } from '../client/client.js'
-import { leaderLost } from '../client/pool.js'
-import { aboutForeignKeys, countsChanges, onlyReads, withoutComments } from '../client/sql-text.js'
+import { aboutForeignKeys, countsChanges, onlyReads } from '../client/sql-text.js'
 import { Transaction } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
-import { checkDatabase, Connection, execute, hasInserted, valuesOf, type Answer } from './adapter-connection.js'
-
-/** When so many leaders in a row were lost in the middle, `migrate` fails with the last one's error. */
-const migrationRunsMax = 3
+import { checkDatabase, execute, hasInserted, plain, raw, valuesOf, type Answer } from './adapter-connection.js'
+import { inMigration } from './sql-migrations.js'
 
 /** Drizzle's own; the compiler says when one is missing. */
 const optionNames: Readonly<Record<keyof DrizzleConfig, true>> = {
@@ -65,23 +62,6 @@ interface PreparedQuery {
 type Schema = Record<string, unknown>
 type Relations = TablesRelationalConfig
 type PrepareArguments = Parameters<SQLiteSession<'async', RunResult, Schema, Relations>['prepareQuery']>
-
-/**
- * Drizzle converts values by the columns of its tables, and expects them as SQLite has them: dates and booleans would be
- * one conversion too many. Its integers are numbers, where they can be, also for a client that gives bigints.
- */
-const raw = { dates: 'raw' } as const
-
-/** The same rows, be they objects or arrays. */
-function plain<R extends Row | unknown[]>(rows: R[]): R[] {
-  for (const row of rows as Row[])
-    for (const name in row) {
-      const value = row[name]
-      if (typeof value === 'boolean' || (typeof value === 'bigint' && Number.isSafeInteger(Number(value))))
-        row[name] = Number(value)
-    }
-  return rows
-}
 
 /** Where nothing is counted, a session says again what its last write changed; RETURNING has a row for each that it changed. */
 function runResult(sql: string, { rows, changes = 0, lastInsertRowid }: Answer<unknown>): RunResult {
@@ -224,50 +204,12 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
     }
   }
 
-  /**
-   * They are SQL and nothing else, so they can run again at the next leader.
-   * @internal
-   */
+  /** @internal */
   async migrate(migrations: ReturnType<typeof readMigrationFiles>, config: MigrationConfig): Promise<void> {
-    for (let runs = 1; ; runs++) {
-      try {
-        return await this.#migrateOnce(migrations, config)
-      } catch (error) {
-        const own = error instanceof DqliteError ? error : (error as Error).cause
-        const isUndone = own instanceof DqliteError && leaderLost.has(own.code) && own.outcome === 'none'
-        if (!isUndone || runs === migrationRunsMax) throw error
-      }
-    }
-  }
-
-  async #migrateOnce(migrations: ReturnType<typeof readMigrationFiles>, config: MigrationConfig): Promise<void> {
-    const connection = new Connection(this.#calls as Client)
-    // Before the lock is taken, as foreign keys are to be off by then: others may have run more since, never less.
+    // Before the lock is taken: others may run more until then, never less.
     const last = await this.#lastMigration(config)
-    const rebuilds = migrations.some(
-      ({ folderMillis, sql }) =>
-        folderMillis > last &&
-        sql.some((text) =>
-          withoutComments(text)
-            .split(';')
-            .some((one) => aboutForeignKeys(one) === 'off'),
-        ),
-    )
-    // Its migrations say so where they rebuild a table, in a transaction, where SQLite does not listen.
-    if (rebuilds) connection.setForeignKeys(false)
-    await connection.begin()
-    try {
-      await this.#dialect.migrate(migrations, this.#on(connection.calls), config)
-      const [violation] = rebuilds ? await connection.calls.query('PRAGMA foreign_key_check') : []
-      if (violation !== undefined)
-        throw new DqliteError(
-          'SQLITE_ERROR',
-          `the migrations leave rows of ${String(violation.table)} without their parents in ${String(violation.parent)}; rolled back`,
-        )
-      await connection.commit()
-    } finally {
-      await connection.end()
-    }
+    const due = migrations.filter(({ folderMillis }) => folderMillis > last).flatMap(({ sql }) => sql)
+    await inMigration(this.#calls as Client, due, (calls) => this.#dialect.migrate(migrations, this.#on(calls), config))
   }
 
   /** When the last one that has run was generated, as Drizzle keeps it. */

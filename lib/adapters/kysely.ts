@@ -23,7 +23,8 @@ import { Client } from '../client/client.js'
 import { aboutForeignKeys, quoted } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
-import { checkDatabase, Connection, nothing } from './adapter-connection.js'
+import { checkDatabase, nothing } from './adapter-connection.js'
+import { LentConnection } from './lent-connection.js'
 
 export interface DqliteDialectOptions {
   /** `app.db(name)` or what `connect` gave. It stays yours: `destroy()` does not close it. */
@@ -143,7 +144,7 @@ class DqliteDriver implements Driver {
   }
 
   async releaseConnection(connection: DqliteConnection): Promise<void> {
-    await connection.release()
+    await connection.inner.release('db.transaction() or db.connection()')
   }
 
   async destroy(): Promise<void> {
@@ -152,14 +153,11 @@ class DqliteDriver implements Driver {
 }
 
 class DqliteConnection implements DatabaseConnection {
-  readonly inner: Connection
+  readonly inner: LentConnection
   #running = new AbortController()
-  #statements = 0
-  #isEnding = false
-  #isReleased = false
 
   constructor(database: Client) {
-    this.inner = new Connection(database)
+    this.inner = new LentConnection(database)
   }
 
   /** For `inflightQueryAbortStrategy: 'cancel query'`, by which Kysely 0.29 ends a query whose signal was aborted. */
@@ -168,38 +166,8 @@ class DqliteConnection implements DatabaseConnection {
     this.#running = new AbortController()
   }
 
-  /**
-   * A query by itself has a connection by itself, which shows only now. Who is not told goes on to drop a table, and loses the
-   * rows that refer to it, or to write what no ROLLBACK takes back.
-   */
-  async release(): Promise<void> {
-    const wasInVain = this.#statements === 1 && (this.inner.isInTransaction || !this.inner.enforcesForeignKeys)
-    this.#isReleased = true
-    await this.inner.end()
-    if (wasInVain)
-      throw new DqliteError(
-        'SQLITE_ERROR',
-        'BEGIN and PRAGMA foreign_keys end with their connection, and the next query has another: use db.transaction() or db.connection()',
-      )
-  }
-
-  /**
-   * Kysely says it ahead of the statements that wait for this connection, as after a `Promise.all` of which one has failed, and
-   * lets them through until it has the answer: each would be committed by itself. Refused, they are all gone within this turn.
-   */
   async endTransaction(word: 'commit' | 'rollback'): Promise<void> {
-    const said = this.say(word)
-    this.#isEnding = true
-    await said.finally(async () => {
-      await new Promise((resolve) => setImmediate(resolve))
-      this.#isEnding = false
-    })
-  }
-
-  #admit(): void {
-    if (this.#isEnding) throw new DqliteError('CLOSED', 'the transaction has ended')
-    if (this.#isReleased) throw new DqliteError('CLOSED', 'the transaction, or the connection, has ended')
-    this.#statements++
+    await this.inner.admitNothingDuring(this.say(word))
   }
 
   async say(sql: string): Promise<void> {
@@ -207,7 +175,7 @@ class DqliteConnection implements DatabaseConnection {
   }
 
   async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
-    this.#admit()
+    this.inner.admit()
     // Dropping a table would go on to delete the rows that refer to it.
     if (this.inner.isInTransaction && aboutForeignKeys(sql) === 'off')
       throw new DqliteError(
@@ -236,7 +204,7 @@ class DqliteConnection implements DatabaseConnection {
   ): AsyncIterableIterator<QueryResult<R>> {
     if (!(Number.isInteger(chunkRows) && chunkRows > 0))
       throw new DqliteError('BAD_OPTION', `the chunk size of a stream is ${chunkRows}; it must be a positive integer`)
-    this.#admit()
+    this.inner.admit()
     let rows: R[] = []
     // A transaction would be lost with a query that is aborted.
     const inTime = this.inner.isInTransaction ? undefined : signal

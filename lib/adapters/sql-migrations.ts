@@ -1,0 +1,56 @@
+/**
+ * Migrations that are SQL and nothing else, as generators write them. Knows that they say `PRAGMA foreign_keys=OFF` where they
+ * rebuild a table, and that they can run again at the next leader. Does not know where it is kept which ones have run.
+ */
+import type { Client } from '../client/client.js'
+import { leaderLost } from '../client/pool.js'
+import { aboutForeignKeys, withoutComments } from '../client/sql-text.js'
+import type { Transaction } from '../client/transaction.js'
+import { DqliteError } from '../errors.js'
+import { Connection } from './adapter-connection.js'
+
+/** When so many leaders in a row were lost in the middle, a migration fails with the last one's error. */
+const migrationRunsMax = 3
+
+type Migrate<T> = (calls: Client | Transaction) => Promise<T>
+
+const switchesForeignKeysOff = (text: string): boolean =>
+  withoutComments(text)
+    .split(';')
+    .some((one) => aboutForeignKeys(one) === 'off')
+
+/**
+ * `migrate` runs those of `texts` that it finds still due, in one transaction, whose write lock keeps migrators apart. They are
+ * needed beforehand: in a transaction SQLite does not listen to what is said of foreign keys.
+ */
+export async function inMigration<T>(database: Client, texts: readonly string[], migrate: Migrate<T>): Promise<T> {
+  const rebuilds = texts.some(switchesForeignKeysOff)
+  for (let runs = 1; ; runs++) {
+    try {
+      return await once(database, rebuilds, migrate)
+    } catch (error) {
+      const own = error instanceof DqliteError ? error : (error as Error).cause
+      const isUndone = own instanceof DqliteError && leaderLost.has(own.code) && own.outcome === 'none'
+      if (!isUndone || runs === migrationRunsMax) throw error
+    }
+  }
+}
+
+async function once<T>(database: Client, rebuilds: boolean, migrate: Migrate<T>): Promise<T> {
+  const connection = new Connection(database)
+  if (rebuilds) connection.setForeignKeys(false)
+  await connection.begin()
+  try {
+    const result = await migrate(connection.calls)
+    const [violation] = rebuilds ? await connection.calls.query('PRAGMA foreign_key_check') : []
+    if (violation !== undefined)
+      throw new DqliteError(
+        'SQLITE_ERROR',
+        `the migrations leave rows of ${String(violation.table)} without their parents in ${String(violation.parent)}; rolled back`,
+      )
+    await connection.commit()
+    return result
+  } finally {
+    await connection.end()
+  }
+}
