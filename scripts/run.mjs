@@ -1,7 +1,7 @@
 // What every npm script calls: installs and builds what is missing or stale, says so, then does the job.
 // Nothing is done twice: each step compares the newest input with its output.
 import { spawn, spawnSync } from 'node:child_process'
-import { existsSync, readdirSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, readdirSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -49,13 +49,25 @@ function touch(output, began) {
   utimesSync(at(output), began, began)
 }
 
+function installLocked(dir) {
+  // npm would obey a NODE_ENV=production, or the --dry-run of an `npm pack` that runs us, and install nothing.
+  const inAnyCase = ['--include=dev', '--no-dry-run']
+  const quietly = ['--no-audit', '--no-fund', '--loglevel', 'error']
+  run('npm', ['ci', '--prefix', at(dir), ...inAnyCase, '--ignore-scripts', ...quietly])
+  writeFileSync(at(dir, 'node_modules/.dqlite-installed'), '')
+}
 function install() {
   if (!stale('node_modules/.dqlite-installed', ['package-lock.json'])) return
   console.log('dqlite: installing the development tools (npm ci)')
-  // npm would obey a NODE_ENV=production, or the --dry-run of an `npm pack` that runs us, and install nothing.
-  const inAnyCase = ['--include=dev', '--no-dry-run']
-  run('npm', ['ci', ...inAnyCase, '--ignore-scripts', '--no-audit', '--no-fund', '--loglevel', 'error'])
-  writeFileSync(at('node_modules/.dqlite-installed'), '')
+  installLocked('.')
+}
+/** Apart from the other tools: it is larger than all of them together, and only its adapter's tests need it. */
+function installPrisma() {
+  const [project, copy] = ['test/adapters/prisma', 'build/prisma']
+  if (!stale(`${copy}/node_modules/.dqlite-installed`, [`${project}/package-lock.json`])) return
+  console.log('dqlite: installing Prisma for the tests of its adapter (npm ci)')
+  for (const name of ['package.json', 'package-lock.json']) cpSync(at(project, name), at(copy, name))
+  installLocked(copy)
 }
 async function buildAddon() {
   if (!stale('build/Release/dqlite.node', ['native', 'CMakeLists.txt', 'scripts/build-native.mjs'])) return
@@ -127,6 +139,7 @@ switch (job) {
     break
   case 'test':
     await build()
+    installPrisma()
     withoutAuthorities()
     // Many tests wait for processes of their own: half as many files again as processors keep these busy.
     node('node_modules/ava/entrypoints/cli.mjs', `--concurrency=${Math.ceil(1.5 * availableParallelism())}`, ...args)

@@ -94,12 +94,8 @@ const packageHomes: Readonly<Record<string, string>> = {
   commander: 'cli',
   'string-width': 'cli',
   'drizzle-orm': 'adapters',
-  'drizzle-orm/batch': 'adapters',
-  'drizzle-orm/cache/core': 'adapters',
-  'drizzle-orm/logger': 'adapters',
-  'drizzle-orm/migrator': 'adapters',
-  'drizzle-orm/sqlite-core': 'adapters',
-  'drizzle-orm/sqlite-proxy': 'adapters',
+  '@prisma/driver-adapter-utils': 'adapters',
+  typeorm: 'adapters',
   knex: 'adapters',
   kysely: 'adapters',
   '@opentelemetry/api': 'monitoring',
@@ -166,7 +162,7 @@ test('an npm package is known to one room only, and built-in modules have their 
   const offences = files.flatMap((file) =>
     importsOf(file)
       .filter((imported) => !imported.startsWith('.') && !imported.startsWith('node:'))
-      .filter((imported) => packageHomes[imported] !== roomOf(file))
+      .filter((imported) => packageHomes[/^(?:@[^/]+\/)?[^/]+/.exec(imported)![0]] !== roomOf(file))
       .map((imported) => `${file} imports ${imported}`),
   )
   t.deepEqual(offences, [])

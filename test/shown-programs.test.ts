@@ -11,6 +11,7 @@ import { text as textOf } from 'node:stream/consumers'
 import { freePorts } from '../lib/cli/node-process.js'
 import { Authority } from './support/certificates.js'
 import { blocksOf } from './support/document-program.js'
+import { generatePrismaProject } from './support/prisma-project.js'
 import { projectRoot } from './support/readme-tables.js'
 
 interface Place {
@@ -88,6 +89,16 @@ const shown: readonly Shown[] = [
     },
     after: `\nconst tables = await app.db('shop').query("SELECT name FROM sqlite_schema WHERE name = 'person'")
       await app.close()${hold('tables.length === 1')}`,
+  },
+  {
+    page: 'adapters.md',
+    with: 'PrismaDqlite',
+    before: ({ address }) => `import { App } from 'dqlite'
+      const app = await App.open({ dir: 'data', address: '${address}' })
+      const db = app.db('shop')\n`,
+    instead: ({ cwd }) => [['./prisma/generated/client.js', generatePrismaProject(cwd)]],
+    after: `\nconst pets = await prisma.pet.count()
+      await app.close()${hold('ada.id === 1 && pets === 1')}`,
   },
   {
     page: 'adapters.md',

@@ -12,7 +12,7 @@ import type { Row, RowList } from '../client/row-shape.js'
 import type { Parameters } from '../client/session-commands.js'
 import type { Client } from '../client/client.js'
 import { aboutForeignKeys, countsChanges, onlyInserts, onlyReads, writesRows, yieldsRows } from '../client/sql-text.js'
-import type { Transaction, TransactionMode } from '../client/transaction.js'
+import { Transaction, type TransactionMode } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 
 /** Refuses what a JavaScript caller may have given instead of a database, before it becomes a riddle. */
@@ -28,6 +28,26 @@ export function checkDatabase(database: unknown): void {
  * does not say whether it inserted.
  */
 export const hasInserted = (sql: string, changes: number): boolean => changes > 0 && onlyInserts(sql)
+
+/** The next statement gets another session. In a transaction SQLite itself does not listen. `exec`: how users reach the client's. */
+export function refuseLoneForeignKeysOff(calls: Client | Transaction, sql: string, exec: string): void {
+  if (!(calls instanceof Transaction) && aboutForeignKeys(sql) === 'off')
+    throw new DqliteError(
+      'SQLITE_ERROR',
+      `foreign keys would be on again for the next statement: switch them off in a migration, or give ${exec} one text with all that needs it`,
+    )
+}
+
+/** For who changes its message. One error may end many calls: all of a transaction that is lost, all of a client that closes. */
+export function ownCopy(error: unknown, prefix = ''): unknown {
+  if (!(error instanceof DqliteError)) return error
+  const { code, message, cause, wire, stack } = error
+  const retry = error.retryable ? 'safe' : error.outcome === 'unknown' ? 'unknown' : 'no'
+  const options = { retry, ...(cause !== undefined && { cause }), ...(wire !== undefined && { wire }) } as const
+  return Object.assign(new DqliteError(code, prefix + message, options), {
+    stack: stack?.replace(message, () => prefix + message),
+  })
+}
 
 /** What came of one statement. */
 export interface Answer<R = Row> {
@@ -128,14 +148,16 @@ const control =
 
 export class Connection {
   readonly #database: Client
+  readonly #rowOptions: RowOptions
   /** Also after a COMMIT that failed: what comes next was to be part of it, and must not be committed alone. */
   #open: Open | undefined
   /** What PRAGMA foreign_keys says: of this connection, while the sessions behind it are everybody's. */
   #foreignKeys = true
   #isWithoutForeignKeys = false
 
-  constructor(database: Client) {
+  constructor(database: Client, rowOptions: RowOptions = {}) {
     this.#database = database
+    this.#rowOptions = rowOptions
   }
 
   /** Where statements go now. */
@@ -157,10 +179,10 @@ export class Connection {
     if (pragma !== undefined) return this.#foreignKeysAnswer(pragma) as Answer<R>
     // Only a transaction is without foreign keys, which are nothing to a read: it would wait for the write lock.
     if (this.#foreignKeys || this.isInTransaction || onlyReads(sql))
-      return execute<R>(this.calls, sql, parameters, { signal })
+      return execute<R>(this.calls, sql, parameters, { ...this.#rowOptions, signal })
     await this.begin()
     try {
-      const answer = await execute<R>(this.calls, sql, parameters, { signal })
+      const answer = await execute<R>(this.calls, sql, parameters, { ...this.#rowOptions, signal })
       await this.commit()
       return answer
     } catch (error) {
@@ -172,7 +194,7 @@ export class Connection {
   stream(sql: string, parameters: readonly unknown[] = [], signal?: AbortSignal): AsyncIterable<Row> {
     // Only a transaction is without foreign keys. The rows of what writes are all in memory either way.
     if (!this.#foreignKeys && writesRows(sql)) return this.streamAtOnce(sql, parameters, signal)
-    return this.calls.stream(sql, valuesOf(parameters), { signal })
+    return this.calls.stream(sql, valuesOf(parameters), { ...this.#rowOptions, signal })
   }
 
   /** The statement is over before the first row is given. It begins now: when that is asked for, its transaction may be over. */

@@ -30,11 +30,20 @@ import {
 import { RemotePreparedQuery, type RemoteCallback } from 'drizzle-orm/sqlite-proxy'
 import type { Row } from '../client/row-shape.js'
 import type { Client } from '../client/client.js'
-import { aboutForeignKeys, countsChanges, onlyReads } from '../client/sql-text.js'
+import { countsChanges, onlyReads } from '../client/sql-text.js'
 import { Transaction } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
-import { checkDatabase, execute, hasInserted, plain, raw, valuesOf, type Answer } from './adapter-connection.js'
+import {
+  checkDatabase,
+  execute,
+  hasInserted,
+  plain,
+  raw,
+  refuseLoneForeignKeysOff,
+  valuesOf,
+  type Answer,
+} from './adapter-connection.js'
 import { inMigration } from './sql-migrations.js'
 
 /** Drizzle's own; the compiler says when one is missing. */
@@ -132,12 +141,7 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
   /** Drizzle maps rows from arrays; what it does not map its users see, and they expect objects. */
   #callback(isMapped: boolean): RemoteCallback {
     return async (sql, parameters: unknown[], method) => {
-      // The next statement gets another session. In a transaction SQLite itself does not listen.
-      if (!(this.#calls instanceof Transaction) && aboutForeignKeys(sql) === 'off')
-        throw new DqliteError(
-          'SQLITE_ERROR',
-          'foreign keys would be on again for the next statement: switch them off in a migration, or give $client.exec one text with all that needs it',
-        )
+      refuseLoneForeignKeysOff(this.#calls, sql, '$client.exec')
       const rowMode = isMapped || method === 'values' ? 'array' : 'object'
       const answer = await execute<Row>(this.#calls, sql, parameters, { ...raw, rowMode })
       if (method === 'run') return runResult(sql, answer) as unknown as { rows: never[] }

@@ -11,7 +11,7 @@ import type { Knex } from 'knex'
 import type { Client } from '../client/client.js'
 import { aboutForeignKeys } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
-import { checkDatabase, Connection } from './adapter-connection.js'
+import { checkDatabase, Connection, ownCopy } from './adapter-connection.js'
 
 /** What we use of Knex's own client for SQLite, which comes without types. */
 interface KnexTransaction {
@@ -77,18 +77,6 @@ function tellOfFailedCommit(transaction: Knex.Transaction & KnexTransaction): vo
     return ended
   }
   Object.assign(transaction, { commit: told, rollback: noted })
-}
-
-/**
- * Knex writes a query and its values into the message, while one error may end many calls: all of a transaction that is lost, all
- * of a client that closes.
- */
-function ownCopy(error: unknown): unknown {
-  if (!(error instanceof DqliteError)) return error
-  const { code, message, cause, wire, stack } = error
-  const retry = error.retryable ? 'safe' : error.outcome === 'unknown' ? 'unknown' : 'no'
-  const options = { retry, ...(cause !== undefined && { cause }), ...(wire !== undefined && { wire }) } as const
-  return Object.assign(new DqliteError(code, message, options), { stack })
 }
 
 /**
@@ -164,7 +152,7 @@ export function dqlite(database: Client): typeof Knex.Client {
         .catch(async (error: unknown) => {
           // Knex says no ROLLBACK after a COMMIT that failed, and gives the connection to others.
           if (query.sql === 'COMMIT;') await connection.rollback()
-          throw ownCopy(error)
+          throw ownCopy(error) // Knex writes the query and its values into the message
         })
       if (this.transacting !== true && connection.isAnonymous) await this.settle(connection, query.sql)
       const isRaw = query.method === undefined || query.method === 'raw'

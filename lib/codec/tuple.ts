@@ -23,6 +23,11 @@ export const isBytes = (value: unknown): value is Uint8Array => tagOf(value) ===
 
 // ---------------------------------------------------------------------------------------------------- parameters
 
+/** Bound as REAL though it may be whole. For adapters whose library says the type. */
+export class Real {
+  constructor(readonly value: number) {}
+}
+
 /** How many values the count field of a tuple can say. */
 export const parametersMax: Readonly<Record<Schema, number>> = { 0: 0xff, 1: 0xffff_ffff }
 
@@ -53,7 +58,7 @@ const int64Min = -(2n ** 63n)
 const int64Max = 2n ** 63n - 1n
 
 /** Writes the payload and says its type. */
-function writeValue(writer: ByteWriter, value: SqlValue, position: number): number {
+function writeValue(writer: ByteWriter, value: SqlValue | Real, position: number): number {
   if (value === null) {
     writer.u64(0)
     return valueTypes.null
@@ -90,6 +95,10 @@ function writeValue(writer: ByteWriter, value: SqlValue, position: number): numb
     if (text === undefined) throw badParameter(position, 'is a Date without a time, or beyond the year 9999')
     writer.text(text)
     return valueTypes.iso8601
+  }
+  if (value instanceof Real) {
+    writer.f64(value.value)
+    return valueTypes.float
   }
   throw badParameter(position, `is ${value === undefined ? 'undefined' : `of type ${typeof value}`}, which SQL has not`)
 }

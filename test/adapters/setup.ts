@@ -1,7 +1,11 @@
 /** What the adapters' tests begin with: a cluster of ours, a client of it, and the library's own SQLite beside it. */
 import type { ExecutionContext, TestFn } from 'ava'
+import { once } from 'node:events'
 import { createRequire } from 'node:module'
+import net from 'node:net'
+import { Duplex } from 'node:stream'
 import { connect, type Client, type ClientOptions } from '../../lib/client/client.js'
+import type { Dial } from '../../lib/client/session.js'
 import { DqliteError, type ErrorCode } from '../../lib/errors.js'
 import { startOwnCluster, type TestCluster } from '../support/cluster.js'
 
@@ -55,7 +59,7 @@ export function expect<Database>(
   expectations: readonly Expectation<Database>[],
   drivers: {
     readonly ours: (name: string, t: ExecutionContext) => Promise<Database>
-    readonly sqlite: (Driver: BetterSqlite, t: ExecutionContext) => Database
+    readonly sqlite: (Driver: BetterSqlite, t: ExecutionContext) => Database | Promise<Database>
   },
 ): void {
   const Driver = betterSqlite()
@@ -63,7 +67,7 @@ export function expect<Database>(
     test.serial(title, async (t) => {
       t.deepEqual(await act(await drivers.ours(`expected-${i}`, t), t), expected)
       if (Driver === undefined) t.log(notCompiled)
-      else t.deepEqual(await act(drivers.sqlite(Driver, t), t), expected, 'the same with SQLite itself')
+      else t.deepEqual(await act(await drivers.sqlite(Driver, t), t), expected, 'the same with SQLite itself')
     })
 }
 
@@ -77,4 +81,26 @@ export async function codeOf(promise: PromiseLike<unknown>): Promise<ErrorCode |
   }
   for (; error instanceof Error; error = error.cause) if (error instanceof DqliteError) return error.code
   return undefined
+}
+
+/** A client's `dial`. After `cutAfter(text)` the next request with that text arrives, and its connection ends in place of the answer. */
+export function lossyNetwork(): { dial: Dial; cutAfter: (text: string) => void } {
+  let fatal: string | undefined
+  const dial: Dial = async (address) => {
+    const [host, port] = address.split(':')
+    const far = net.connect({ host: host!, port: Number(port), noDelay: true })
+    await once(far, 'connect')
+    let isDoomed = false
+    const near = new Duplex({
+      read: () => undefined,
+      write(chunk: Buffer, _, done) {
+        if (fatal !== undefined && chunk.includes(fatal)) [isDoomed, fatal] = [true, undefined]
+        far.write(chunk, done)
+      },
+    })
+    far.on('data', (chunk) => (isDoomed ? near.destroy() : near.push(chunk)))
+    far.on('error', (error) => near.destroy(error)).on('close', () => near.destroy())
+    return near.on('close', () => far.destroy())
+  }
+  return { dial, cutAfter: (text) => void (fatal = text) }
 }

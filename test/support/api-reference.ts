@@ -70,6 +70,8 @@ const options: TypeDocOptions & PluginOptions = {
     'adapters/kysely',
     'adapters/drizzle',
     'adapters/knex',
+    'adapters/prisma',
+    'adapters/typeorm',
     'monitoring/prometheus',
     'monitoring/opentelemetry',
   ].map((name) => path.join(projectRoot, 'lib', `${name}.ts`)),

@@ -1,0 +1,100 @@
+/**
+ * TypeORM's query runner: a connection of its own, with the log and the events that TypeORM expects around each statement.
+ * Does not know entities.
+ */
+import { QueryFailedError, QueryResult, QueryRunnerAlreadyReleasedError } from 'typeorm'
+import type { AbstractSqliteDriver } from 'typeorm/driver/sqlite-abstract/AbstractSqliteDriver.js'
+import { AbstractSqliteQueryRunner } from 'typeorm/driver/sqlite-abstract/AbstractSqliteQueryRunner.js'
+import type { IsolationLevel } from 'typeorm/driver/types/IsolationLevel.js'
+import { Broadcaster } from 'typeorm/subscriber/Broadcaster.js'
+import { BroadcasterResult } from 'typeorm/subscriber/BroadcasterResult.js'
+import type { Client } from '../client/client.js'
+import type { Row } from '../client/row-shape.js'
+import { writesRows, yieldsRows } from '../client/sql-text.js'
+import { DqliteError } from '../errors.js'
+import { nothing, plain, raw, type Answer } from './adapter-connection.js'
+import { LentConnection } from './lent-connection.js'
+
+/** Of a row of RETURNING: how many its statement gave. TypeORM hands them to its driver one by one. */
+export const rowsWrittenWith = new WeakMap<Row, number>()
+
+export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
+  readonly #connection: LentConnection
+
+  constructor(driver: AbstractSqliteDriver, database: Client) {
+    super()
+    this.driver = driver
+    this.dataSource = driver.dataSource
+    this.broadcaster = new Broadcaster(this)
+    this.#connection = new LentConnection(database, raw)
+  }
+
+  override async release(): Promise<void> {
+    if (this.isReleased) return
+    this.isReleased = true
+    // What TypeORM has begun it has not meant to outlast the runner.
+    if (this.isTransactionActive) await this.#connection.rollback()
+    await this.#connection.release('transaction() or createQueryRunner()')
+  }
+
+  override async beforeMigration(): Promise<void> {
+    await this.query('PRAGMA foreign_keys = OFF')
+  }
+
+  override async afterMigration(): Promise<void> {
+    await this.query('PRAGMA foreign_keys = ON')
+  }
+
+  /** TypeORM does not expect that BEGIN fails, and would take what follows for a transaction. */
+  override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
+    try {
+      await super.startTransaction(isolationLevel)
+    } finally {
+      this.isTransactionActive = this.transactionDepth > 0
+    }
+  }
+
+  override async query<T>(sql: string, parameters?: unknown[], isStructured = false): Promise<T> {
+    if (this.isReleased) throw new QueryRunnerAlreadyReleasedError()
+    const { logger, options } = this.dataSource
+    logger.logQuery(sql, parameters, this)
+    await this.broadcaster.broadcast('BeforeQuery', sql, parameters)
+    const listeners = new BroadcasterResult()
+    const beganMs = performance.now()
+    try {
+      const result = resultOf(sql, await this.#execute(sql, parameters ?? []))
+      const durationMs = performance.now() - beganMs
+      if (options.maxQueryExecutionTime && durationMs > options.maxQueryExecutionTime)
+        logger.logQuerySlow(durationMs, sql, parameters, this)
+      this.broadcaster.broadcastAfterQueryEvent(listeners, sql, parameters, true, durationMs, result.raw, undefined)
+      return (isStructured ? result : result.raw) as T
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error
+      logger.logQueryError(error, sql, parameters, this)
+      this.broadcaster.broadcastAfterQueryEvent(listeners, sql, parameters, false, undefined, undefined, error)
+      throw new QueryFailedError(sql, parameters, error)
+    } finally {
+      await listeners.wait()
+    }
+  }
+
+  async #execute(sql: string, parameters: readonly unknown[]): Promise<Answer> {
+    if (!Array.isArray(parameters)) throw new DqliteError('BAD_PARAMETER', 'the values of a query are an array')
+    // How TypeORM asks for an isolation level. Each is met.
+    if (sql.startsWith('PRAGMA read_uncommitted = ')) return nothing()
+    this.#connection.admit()
+    const answer = this.#connection.execute(sql, parameters)
+    return sql === 'COMMIT' || sql === 'ROLLBACK' ? this.#connection.admitNothingDuring(answer) : answer
+  }
+}
+
+function resultOf(sql: string, { rows, changes, lastInsertRowid }: Answer): QueryResult {
+  const result = new QueryResult()
+  if (!yieldsRows(sql)) return Object.assign(result, { affected: changes ?? 0, raw: lastInsertRowid })
+  result.raw = result.records = plain(rows)
+  if (writesRows(sql)) {
+    result.affected = rows.length
+    for (const row of rows) rowsWrittenWith.set(row, rows.length)
+  }
+  return result
+}

@@ -1,0 +1,266 @@
+import anyTest from 'ava'
+import {
+  DataSource,
+  EntitySchema,
+  MoreThan,
+  QueryFailedError,
+  TableColumn,
+  type EntityManager,
+  type QueryRunner,
+} from 'typeorm'
+import { DqliteDataSource, type DqliteDataSourceOptions } from '../../lib/adapters/typeorm.js'
+import type { Client } from '../../lib/client/client.js'
+import { expect, lossyNetwork, withCluster, type Expectation } from './setup.js'
+
+const test = anyTest.serial
+const open = withCluster(anyTest, 3)
+
+interface Person {
+  id: number
+  name: string
+  age: number
+  pets?: Pet[]
+}
+interface Pet {
+  id: number
+  name: string
+  owner?: Person
+}
+const id = { type: Number, primary: true, generated: true } as const
+const person = new EntitySchema<Person>({
+  name: 'person',
+  columns: { id, name: { type: String, unique: true }, age: { type: Number, default: 30 } },
+  relations: { pets: { type: 'one-to-many', target: 'pet', inverseSide: 'owner', cascade: true } },
+})
+const pet = new EntitySchema<Pet>({
+  name: 'pet',
+  columns: { id, name: { type: String } },
+  relations: { owner: { type: 'many-to-one', target: 'person', onDelete: 'CASCADE' } },
+})
+const values = {
+  at: new Date('2024-05-06T07:08:09.500Z'),
+  day: '2024-05-06',
+  bytes: Buffer.of(0, 255),
+  json: { a: [1] },
+}
+const sample = new EntitySchema<typeof values & { id: number; flag: boolean; made: Date }>({
+  name: 'sample',
+  columns: {
+    id,
+    at: { type: Date },
+    day: { type: 'date' },
+    bytes: { type: 'blob' },
+    json: { type: 'simple-json' },
+    flag: { type: Boolean, default: true },
+    made: { type: Date, createDate: true },
+  },
+})
+const schema = { entities: [person, pet, sample], synchronize: true }
+
+const sourceOn = (database: Client, more: Partial<DqliteDataSourceOptions> = {}): Promise<DataSource> =>
+  new DqliteDataSource({ database, ...schema, ...more }).initialize()
+const add = (manager: EntityManager, name: string) => manager.insert(person, { name })
+const addWithPet = (manager: EntityManager, name: string) => manager.save(person, { name, pets: [{ name: 'Rex' }] })
+const names = async (manager: EntityManager): Promise<string[]> =>
+  (await manager.find(person, { order: { id: 'ASC' } })).map(({ name }) => name)
+const failed = { instanceOf: QueryFailedError }
+
+const expectations: Expectation<DataSource>[] = [
+  [
+    'TypeORM: values of each type come back, are found, and are stored as by its own driver',
+    async ({ manager }, t) => {
+      const saved = await manager.save(sample, { ...values })
+      t.deepEqual(await manager.findOneBy(sample, { at: values.at, flag: true }), saved)
+      return [saved.made instanceof Date, [...(await manager.query<object[]>('SELECT at, day, flag FROM sample'))]]
+    },
+    [true, [{ at: '2024-05-06 07:08:09.500', day: '2024-05-06', flag: 1 }]],
+  ],
+  [
+    'TypeORM: relations are written, read and deleted together',
+    async ({ manager }) => {
+      await addWithPet(manager, 'Ada')
+      const found = await manager.find(person, { relations: { pets: true }, take: 5 })
+      return [found, (await manager.delete(person, 1)).affected, await manager.count(pet)]
+    },
+    [[{ id: 1, name: 'Ada', age: 30, pets: [{ id: 1, name: 'Rex' }] }], 1, 0],
+  ],
+  [
+    'TypeORM: each of many inserted entities gets its own id, and updates are counted',
+    async ({ manager }, t) => {
+      const many = Array.from({ length: 500 }, (_, i) => ({ name: `n${500 - i}` }))
+      await manager.insert(person, many)
+      t.deepEqual(await manager.find(person, { order: { id: 'ASC' } }), many)
+      return (await manager.increment(person, { id: MoreThan(100) }, 'age', 1)).affected
+    },
+    400,
+  ],
+  [
+    'TypeORM: a transaction is all or nothing, and a nested one is undone alone',
+    async ({ manager }, t) => {
+      const twice = (tx: EntityManager) => add(tx, 'twice').then(() => add(tx, 'twice'))
+      await t.throwsAsync(manager.transaction(twice), { ...failed, code: 'SQLITE_CONSTRAINT_UNIQUE' })
+      await manager.transaction('SERIALIZABLE', async (tx) => {
+        await add(tx, 'outer')
+        await t.throwsAsync(tx.transaction(twice))
+        await tx.transaction((inner) => add(inner, 'inner'))
+      })
+      return names(manager)
+    },
+    ['outer', 'inner'],
+  ],
+  [
+    'TypeORM: it finds the schema that it has made, makes it so again with all rows, and drops it',
+    async (source) => {
+      const { upQueries } = await source.driver.createSchemaBuilder().log()
+      await addWithPet(source.manager, 'Ada')
+      await source.query('ALTER TABLE person DROP age')
+      await source.synchronize()
+      const pets = await source.manager.countBy(pet, { owner: { age: 30 } })
+      await source.synchronize(true)
+      return [upQueries, pets, await source.manager.count(pet)]
+    },
+    [[], 1, 0],
+  ],
+]
+expect(anyTest, expectations, {
+  ours: async (name) => sourceOn(await open(name)),
+  sqlite: () => new DataSource({ type: 'better-sqlite3', database: ':memory:', ...schema }).initialize(),
+})
+
+test("TypeORM: after an upsert, or where rows are ignored, no entity has another one's id", async (t) => {
+  const { manager } = await sourceOn(await open('upsert'))
+  await manager.insert(person, [{ name: 'Ada' }, { name: 'Grace' }])
+  const { identifiers } = await manager.upsert(
+    person,
+    [
+      { name: 'new', age: 1 },
+      { name: 'Ada', age: 2 },
+    ],
+    ['name'],
+  )
+  t.deepEqual(identifiers, [{ id: 3 }, { id: 1 }])
+  const some = [{ name: 'Grace' }, { name: 'newer' }]
+  await manager.createQueryBuilder().insert().into(person).values(some).orIgnore().execute()
+  t.deepEqual(some, [{ name: 'Grace' }, { name: 'newer' }])
+  t.deepEqual(await names(manager), ['Ada', 'Grace', 'new', 'newer'])
+})
+
+test('TypeORM: transactions at once lose no update, and a query beside one sees nothing of it', async (t) => {
+  const { manager } = await sourceOn(await open('together'))
+  await manager.transaction(async (tx) => {
+    await add(tx, 'Ada')
+    t.is(await manager.count(person), 0)
+  })
+  const birthday = async (tx: EntityManager) =>
+    tx.update(person, 1, { age: (await tx.findOneByOrFail(person, { id: 1 })).age + 1 })
+  await Promise.all(Array.from({ length: 10 }, () => manager.transaction(birthday)))
+  t.is(await manager.sum(person, 'age'), 40)
+})
+
+test('TypeORM: a transaction that loses its leader says that nothing was done; the next call finds the new one', async (t) => {
+  const client = await open('failover')
+  const { manager } = await sourceOn(client)
+  const lost = manager.transaction(async (tx) => {
+    await add(tx, 'Ada')
+    await client.transfer()
+    await add(tx, 'Grace')
+  })
+  t.like(await t.throwsAsync(lost, failed), { driverError: { outcome: 'none', retryable: true } })
+  t.deepEqual(await names(manager), [])
+})
+
+test('TypeORM: a write whose answer is lost has an unknown outcome, and is done once', async (t) => {
+  const { dial, cutAfter } = lossyNetwork()
+  const { manager } = await sourceOn(await open('unknown', { dial }))
+  for (const [text, write] of [
+    ['INSERT', add],
+    ['COMMIT', addWithPet],
+  ] as const) {
+    cutAfter(text)
+    t.like(await t.throwsAsync(write(manager, text.toLowerCase()), failed), { driverError: { outcome: 'unknown' } })
+  }
+  t.deepEqual(await names(manager), ['insert', 'commit'])
+})
+
+test('TypeORM: statements that are under way when their transaction is rolled back are not done without it', async (t) => {
+  const { manager } = await sourceOn(await open('late'))
+  const late: Promise<unknown>[] = []
+  const undone = manager.transaction(async (tx) => {
+    let turn = Promise.resolve()
+    for (let i = 0; i < 100; i++) {
+      turn = turn.then(() => undefined)
+      late.push(turn.then(() => add(tx, `n${i}`)).catch(String))
+    }
+    throw new Error('no')
+  })
+  await t.throwsAsync(undone, { message: 'no' })
+  await Promise.all(late)
+  t.deepEqual(await names(manager), [])
+})
+
+test('TypeORM: a runner that is released rolls back, and one that could not begin has no transaction', async (t) => {
+  const client = await open('runners')
+  const source = await sourceOn(client)
+  const [unused, used, refused] = [source.createQueryRunner(), source.createQueryRunner(), source.createQueryRunner()]
+  await unused.startTransaction()
+  await unused.release()
+  await used.startTransaction()
+  await add(used.manager, 'undone')
+  await used.release()
+  await add(source.manager, 'Ada')
+  t.deepEqual(await names(source.manager), ['Ada'])
+  await client.close()
+  await t.throwsAsync(refused.startTransaction(), { code: 'CLOSED' })
+  t.false(refused.isTransactionActive)
+})
+
+test('TypeORM: what would not last until the next statement is refused; the database outlasts the data source', async (t) => {
+  const client = await open('forgotten')
+  const source = await sourceOn(client)
+  for (const text of ['PRAGMA foreign_keys = OFF', 'BEGIN'])
+    await t.throwsAsync(source.query(text), { code: 'SQLITE_ERROR', message: /createQueryRunner\(\)/ })
+  await source.destroy()
+  await t.notThrowsAsync(client.exec('DELETE FROM person'))
+})
+
+class Town1700000000000 {
+  async up(runner: QueryRunner): Promise<void> {
+    await runner.addColumn('person', new TableColumn({ name: 'town', type: 'text', isNullable: true }))
+  }
+
+  async down(runner: QueryRunner): Promise<void> {
+    await runner.dropColumn('person', 'town')
+  }
+}
+
+test('TypeORM: two migrators at once run each migration once, and a rebuilt table keeps its children, up and down', async (t) => {
+  const migrations = [Town1700000000000]
+  const one = await sourceOn(await open('migrators'), { migrations })
+  const other = await sourceOn(await open('migrators'), { migrations })
+  await addWithPet(one.manager, 'Ada')
+  t.is((await Promise.all([one.runMigrations(), other.runMigrations()])).flat().length, 1)
+  await one.undoLastMigration()
+  t.is((await one.runMigrations({ transaction: 'each' })).length, 1)
+  t.is(await one.manager.count(pet), 1)
+})
+
+test('TypeORM: subscribers hear of each statement, and of its failure', async (t) => {
+  const source = await sourceOn(await open('events'))
+  const heard: unknown[] = []
+  source.subscribers.push({
+    beforeQuery: ({ query }) => void heard.push(query),
+    afterQuery: ({ success }) => void heard.push(success),
+  })
+  await source.query('SELECT 1')
+  await t.throwsAsync(source.query('nonsense'), failed)
+  t.deepEqual(heard, ['SELECT 1', true, 'nonsense', false])
+})
+
+test('TypeORM: wrong options are refused by name', async (t) => {
+  const database = await open('options')
+  const code = 'BAD_OPTION'
+  t.throws(() => new DqliteDataSource({ database: 'a.db' as never }), { code, message: /needs a database/ })
+  t.throws(() => new DqliteDataSource({ database, readonly: true } as never), { code, message: /no option readonly/ })
+  const entities = [new EntitySchema({ name: 'far', database: 'other.db', columns: { id } })]
+  await t.throwsAsync(sourceOn(database, { entities }), { code, message: /other\.db/ })
+})
