@@ -55,6 +55,10 @@ export class Batch implements Responder {
     return this.#stage === 'statements'
   }
 
+  get mustFinish(): boolean {
+    return this.#stage === 'commit' || this.#stage === 'rollback'
+  }
+
   start(): void {
     if (this.#statements.length === 0) {
       this.#client.failure(errorKinds.SQLITE_ERROR.wire, 'a batch needs a statement')

@@ -22,6 +22,8 @@ export interface Responder {
   readonly sendsMessages?: true
   /** The open transaction is not for this request to end. */
   readonly keepsTransaction?: boolean
+  /** It ends a transaction that its client does not know of, and so would never end: INTERRUPT comes after it. */
+  readonly mustFinish?: boolean
   /** However far it has come, its client can take all of it to the next leader. */
   readonly isRepeatable?: true
   /** The whole answer, or its last message. */
@@ -987,6 +989,7 @@ export class DatabaseHandle {
    */
   interrupt(): boolean {
     if (this.#interrupted) return false // one EMPTY for each
+    if (this.#responder?.mustFinish === true) return false
     switch (this.#life.state) {
       case 'idle':
       case 'closed':

@@ -195,3 +195,30 @@ test('so is a large one whose COMMIT is still with a worker', async (t) => {
   server.replicator.becomeLeader()
   t.is(await (await WireClient.open(server)).value('SELECT count(*) FROM a'), 0)
 })
+
+// SQLite forgets the schema for either, and so a worker compiles what comes next, if that is large.
+for (const [end, texts, rows] of [
+  ['COMMIT', ['SAVEPOINT s', 'CREATE TABLE c(x)', 'ROLLBACK TO s'], '1,2'],
+  ['ROLLBACK', ['ALTER TABLE b RENAME x TO y'], '2'],
+] as const)
+  test(`INTERRUPT does not stop its ${end}: the transaction would stay open, and later writes in it`, async (t) => {
+    t.plan(2)
+    const { server, client, other } = await start(t)
+    await other.exec(`CREATE TABLE b(x, y); CREATE VIEW long AS SELECT '${'x'.repeat(100_000)}'`)
+    const open = server.executor.open.bind(server.executor)
+    server.executor.open = (...given) => {
+      const handle = open(...given)
+      const execSql = handle.execSql.bind(handle)
+      handle.execSql = (responder, sql, ...rest) => {
+        execSql(responder, sql, ...rest)
+        if (String(sql) === end) t.false(handle.interrupt())
+      }
+      return handle
+    }
+    const interrupted = await WireClient.open(server)
+    interrupted.request(batch('INSERT INTO a VALUES(1)', ...texts))
+    interrupted.request({ type: 'leader' })
+    while ((await interrupted.answer()) !== 'server');
+    await interrupted.exec('INSERT INTO a VALUES(2)')
+    t.is(await client.value('SELECT group_concat(x) FROM a'), rows)
+  })

@@ -58,6 +58,7 @@ class Ledger {
   constructor(
     readonly database: Database,
     readonly mayBeBusy: boolean,
+    readonly hasLargeSchema: boolean,
   ) {}
 
   /** At once: later it would be true of an answer that has left too early. */
@@ -66,7 +67,12 @@ class Ledger {
     if (news.length === 0) return
     const connection = this.database.connect()
     for (const id of news) {
-      assert(query(connection, `SELECT 1 FROM a WHERE x = ${id} LIMIT 1`).length > 0, `${id} is not committed`)
+      try {
+        assert(query(connection, `SELECT 1 FROM a WHERE x = ${id} LIMIT 1`).length > 0, `${id} is not committed`)
+      } catch (error) {
+        // While a change of a large schema is under way only a worker reads. Then it is left to the next reader.
+        if (!this.hasLargeSchema || (error as Error).message !== 'overBudget') throw error
+      }
       this.happened.add(id)
     }
     void connection.close()
@@ -141,6 +147,26 @@ class Visitor {
     return this.stays(answer, id)
   }
 
+  /** With a large schema, which SQLite forgets here, a worker compiles even the COMMIT or the ROLLBACK. */
+  async interruptBatch(id: number): Promise<boolean> {
+    const { client, random } = this
+    const change = `CREATE TABLE b AS SELECT min(n) FROM ${numbers(10_000)}`
+    const more = random.pick([
+      ['SAVEPOINT s', change, 'ROLLBACK TO s'],
+      [change, 'ALTER TABLE b ADD y; ALTER TABLE b RENAME y TO "min(n)"'],
+    ])
+    const texts = [`INSERT INTO a VALUES(${id})`, ...more]
+    const statements = texts.map((sql) => ({ isQuery: false, sql, params: new Uint8Array() }))
+    client.request({ type: 'batch', databaseId: 0n, statements })
+    await sleep(random.between(0, 8))
+    client.request({ type: 'interrupt' })
+    const first = await client.answer()
+    if (first === 'empty' || first.includes('duplicate column')) this.ledger.refused.set(id, first)
+    else this.judge(first, id)
+    if (first !== 'empty') while ((await client.answer()) !== 'empty');
+    return !first.startsWith('12 ')
+  }
+
   /** Takes no rows while others write. */
   async dawdle(id: number): Promise<boolean> {
     this.client.socket.pause()
@@ -174,6 +200,7 @@ const otherActs: readonly Act[] = [
   (v, id) => v.transaction(id, 'BEGIN IMMEDIATE'),
   (v, id) => v.batch(id),
   (v, id) => v.giveUp(id),
+  (v, id) => v.interruptBatch(id),
   (v, id) => v.dawdle(id),
   async (v, id) => v.stays(await v.query(returning, id), id),
   async (v, id) => v.stays(await v.query("INSERT INTO a VALUES(?), ('wrong') RETURNING x", id), id),
@@ -254,10 +281,12 @@ for (let seed = firstSeed; seed < firstSeed + seeds; seed++)
     t.teardown(() => server.close())
     const founder = await WireClient.open(server)
     await founder.exec(schema)
+    const hasLargeSchema = seed % 3 === 0
+    if (hasLargeSchema) await founder.exec(`CREATE VIEW long AS SELECT '${'x'.repeat(40_000)}'`)
     await founder.end()
     server.replicator.auto = false
     server.replicator.pipelineEntriesMax = random.pick([1, 3, 100])
-    const ledger = new Ledger(server.engine.database('test'), mayBeBusy)
+    const ledger = new Ledger(server.engine.database('test'), mayBeBusy, hasLargeSchema)
     const acts = [write, ...otherActs.filter(() => random.chance(0.6))]
     const end = new AbortController()
     const replicating = replicate(server, ledger, random, end.signal)
