@@ -159,19 +159,32 @@ TEST(ATransactionTakesNoLockToCreateWhatALargeSchemaHas) {
   CHECK(!connection.is_writing());
 }
 
-TEST(AnInterruptWhileTheSchemaIsReadLeavesNoneWithoutStatistics) {
+TEST(AnInterruptWhileTheSchemaIsReadLeavesNoneWithoutIndexesOrStatistics) {
   TestNode node;
   CHECK(Exec(*node.Connect(), "CREATE TABLE t(a, b); CREATE INDEX good ON t(a); CREATE INDEX bad ON t(b); ANALYZE;"
                               "INSERT INTO sqlite_stat1 VALUES('t', 'good', '1000 1'), ('t', 'bad', '1000 1000')").empty());
   node.Commit();
   sqlite3* db = nullptr;
   auto connection = node.Connect([&db](sqlite3* own, engine::Connection*) { return db = own, std::string(); });
-  for (int steps = 1, left = 0; left <= 0; steps++) {
-    CHECK(Exec(*connection, "PRAGMA writable_schema = RESET").empty());
-    left = steps;
-    sqlite3_progress_handler(db, 1, [](void* count) -> int { return --*static_cast<int*>(count) == 0; }, &left);
-    connection->ReadSchema();
-    sqlite3_progress_handler(db, 0, nullptr, nullptr);
-    CHECK(Query(*connection, "EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = 1 AND b = 1").find("good") != std::string::npos);
+  for (const char* forget : {"PRAGMA writable_schema = RESET", "PRAGMA writable_schema = RESET; PRAGMA writable_schema = ON"}) {
+    for (int steps = 1, left = 0; left <= 0; steps++) {
+      CHECK(Exec(*connection, forget).empty());
+      left = steps;
+      sqlite3_progress_handler(db, 1, [](void* count) -> int { return --*static_cast<int*>(count) == 0; }, &left);
+      connection->ReadSchema();
+      sqlite3_progress_handler(db, 0, nullptr, nullptr);
+      CHECK(Query(*connection, "EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = 1 AND b = 1").find("good") != std::string::npos);
+    }
   }
+}
+
+TEST(ADamagedSchemaCanStillBeRepaired) {
+  TestNode node;
+  auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE TABLE t(a); PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = 'CREATE nonsense';"
+                          "PRAGMA writable_schema = RESET").empty());
+  node.Commit();
+  CHECK(!Exec(*connection, "INSERT INTO t VALUES(1)").empty());
+  CHECK(Exec(*connection, "PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = 'CREATE TABLE t(a)';"
+                          "PRAGMA writable_schema = RESET; INSERT INTO t VALUES(1)").empty());
 }

@@ -17,8 +17,25 @@ static void ParseToken(unsigned short* depths, struct yyParser* parser, int type
 #define DQLITE_STATISTICS_db LoadStatistics(&rc, db
 struct sqlite3;
 static int LoadStatistics(int* callers_rc, struct sqlite3* db, int schema);
+#define sqlite3InitOne(...) DQLITE_SCHEMA_##__VA_ARGS__)
+#define DQLITE_SCHEMA_sqlite3 (sqlite3InitOne)(sqlite3
+#define DQLITE_SCHEMA_db LoadSchema(db
+static int LoadSchema(struct sqlite3* db, int schema, char** message, unsigned flags);
 
 #include "sqlite3.c"
+
+// With PRAGMA writable_schema SQLite takes what it has read for the whole schema after any error, an interrupt too, and then writes
+// without the indexes that it has not seen. That is meant for repairs: here it is only for a schema that is damaged.
+static int LoadSchema(sqlite3* db, int schema, char** message, unsigned flags) {
+  const u64 lenient = db->flags & SQLITE_NoSchemaError;
+  db->flags &= ~lenient;
+  const int rc = (sqlite3InitOne)(db, schema, message, flags);
+  db->flags |= lenient;
+  if (lenient == 0 || ((rc & 0xff) != SQLITE_CORRUPT && rc != SQLITE_ERROR)) return rc;
+  sqlite3DbFree(db, *message);
+  *message = 0;
+  return (sqlite3InitOne)(db, schema, message, flags);
+}
 
 // When SQLite reads a schema it does not ask what became of this. After an interrupt it would plan without statistics for good.
 static int LoadStatistics(int* callers_rc, sqlite3* db, int schema) {
