@@ -305,6 +305,7 @@ function replicateTo(core: Core, leadership: Leadership, progress: Progress, lim
   const { log } = core
   if (progress.state === 'replicate' && progress.isHeartbeatDue && isAfterAmbiguity(core, progress))
     progress.becomeProbe()
+  if (progress.state === 'probe') skipInstalledSnapshot(core, progress)
   if (progress.state === 'probe') progress.nextIndex = safePrevIndex(core, progress) + 1
   if (progress.state !== 'snapshot' && log.termAt(progress.nextIndex - 1) === undefined) sendSnapshot(core, progress)
   switch (progress.state) {
@@ -396,6 +397,16 @@ function sendHeartbeat(core: Core, progress: Progress): void {
 
 const noEntries: readonly Entry[] = []
 
+/** It seems to have the snapshot, and its answer to be lost. A probe finds out, once, before all is sent again. */
+function skipInstalledSnapshot({ log }: Core, progress: Progress): void {
+  const { mayBeC, matchIndex, snapshotIndex, endAfterSnapshot } = progress
+  if (mayBeC || matchIndex >= snapshotIndex || endAfterSnapshot < snapshotIndex) return
+  if (log.termAt(endAfterSnapshot) === undefined) return
+  progress.snapshotIndex = 0
+  progress.nextIndex = endAfterSnapshot + 1
+  progress.isProbing = false
+}
+
 /** raft-wire §6.4: only to one that has been heard lately. */
 function sendSnapshot(core: Core, progress: Progress): void {
   const { snapshot } = core
@@ -479,6 +490,7 @@ export function handleAppendEntriesResult(core: Core, from: Peer, message: Appen
 function onRejection(core: Core, leadership: Leadership, progress: Progress, message: AppendEntriesResult): void {
   const { rejected, lastLogIndex } = message
   leadership.isSendDue = true
+  progress.endAfterSnapshot = lastLogIndex
   switch (progress.state) {
     case 'snapshot':
       if (rejected !== progress.snapshotIndex) return

@@ -83,6 +83,8 @@ export class Progress {
   doubt: { readonly question: number; hasAnswered: boolean; said: Index | undefined } | undefined
 
   snapshotIndex: Index = 0
+  /** Where its log ends, by its last refusal since that snapshot was sent. */
+  endAfterSnapshot: Index = 0
   ticksInSnapshot = 0
   /** Asked only behind that snapshot: who answers it has had all of it. */
   snapshotQuestion = 0
@@ -143,6 +145,7 @@ export class Progress {
     this.state = 'snapshot'
     this.doubt = undefined
     this.snapshotIndex = index
+    this.endAfterSnapshot = 0
     this.snapshotQuestion = question
     this.ticksInSnapshot = 0
     this.isProbing = false

@@ -2,20 +2,24 @@
 import test from 'ava'
 import { addressOf, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { Client } from '../../lib/client/client.js'
+import type { Node } from '../../lib/node/node.js'
 
 const rowBytes = 2_000_000
 
-const sentOnce = test.macro(async (t, role: 'standby' | 'voter') => {
+const sentOnce = test.macro(async (t, role: 'standby' | 'voter', isAnswerLost?: true) => {
   const cluster = new VirtualCluster()
   let sentBytes = 0
   cluster.network.onSent = (_, to, bytes) => (sentBytes += to === addressOf(2) ? bytes : 0)
   await cluster.run(async () => {
     const limits = { snapshotThreshold: 4, snapshotTrailing: 4 }
     const leader = await cluster.start(1, { limits })
-    const slow = await cluster.start(2, {}, (disk) => {
+    const slow: Node = await cluster.start(2, {}, (disk) => {
       const open = disk.open.bind(disk)
       disk.open = async (path, mode) => {
-        if (mode === 'read' && path.includes('snapshot')) await new Promise((resolve) => setTimeout(resolve, 100_000))
+        if (mode === 'read' && path.includes('snapshot')) {
+          await new Promise((resolve) => setTimeout(resolve, 100_000))
+          if (isAnswerLost && slow.metrics().snapshotsInstalled === 0) cluster.network.cut(addressOf(2), addressOf(1))
+        }
         return open(path, mode)
       }
     })
@@ -31,6 +35,15 @@ const sentOnce = test.macro(async (t, role: 'standby' | 'voter') => {
       const added = db.add({ id: 2, address: addressOf(2), role })
       await (role === 'voter' ? t.throwsAsync(added, { message: /added as a spare/ }) : added)
     })
+    if (isAnswerLost) {
+      await cluster.until(() => slow.metrics().snapshotsInstalled > 0)
+      await cluster.do(async () => {
+        await using db = new Client({ ...cluster.reach, database: 'app' })
+        await db.exec('INSERT INTO t VALUES (1)')
+      })
+      cluster.network.breakConnections(addressOf(2), 1)
+      cluster.network.heal(addressOf(2), addressOf(1))
+    }
     if (role === 'voter') {
       await cluster.until(() => slow.metrics().snapshotsInstalled > 0)
       await cluster.do(async () => {
@@ -46,3 +59,4 @@ const sentOnce = test.macro(async (t, role: 'standby' | 'voter') => {
 
 test.serial('a snapshot is not sent again while it is being installed', sentOnce, 'standby')
 test.serial('nor after a promotion that has given up meanwhile', sentOnce, 'voter')
+test.serial('nor when the answer to it is lost', sentOnce, 'standby', true)
