@@ -86,7 +86,13 @@ export const nodeOptions = {
     1024,
     'Heavy statements at once; more wait for a thread, for busyTimeoutMs but a second at least; then BUSY. As many again are compiled at once; more wait.',
   ),
-  requestBytesMax: number(256 * MiB, 'bytes', 64 * KiB, 1 * GiB, 'A client message above it closes the connection.'),
+  requestBytesMax: number(
+    256 * MiB,
+    'bytes',
+    64 * KiB,
+    1 * GiB,
+    'A client message above it closes the connection; our client does not send it, and says TOO_BIG.',
+  ),
   incomingBytesMax: number(
     1 * GiB,
     'bytes',
@@ -520,7 +526,8 @@ export function refuseUnknown(what: string, values: unknown, known: Readonly<Rec
   if (typeof values !== 'object' || values === null || Array.isArray(values))
     throw new DqliteError('BAD_OPTION', `the options of ${what} must be an object, not ${nameOf(values)}`)
   for (const name in values) {
-    if (Object.hasOwn(known, name)) continue
+    // Some libraries add to every object.
+    if (Object.hasOwn(known, name) || (name in Object.prototype && !Object.hasOwn(values, name))) continue
     if (Object.hasOwn(known, 'limits') && Object.hasOwn(nodeOptions, name))
       throw new DqliteError('BAD_OPTION', `option ${name} of ${what} belongs into limits: { limits: { ${name}: … } }`)
     const names = Object.keys(known).filter((each) => known[each])
@@ -537,11 +544,17 @@ export function refuseUnknown(what: string, values: unknown, known: Readonly<Rec
 export function ownOptions<T extends object>(what: string, values: T, known: Readonly<Record<string, boolean>>): T {
   refuseUnknown(what, values, known)
   const own: Record<string, unknown> = {}
-  for (const name in known) {
+  for (const name of Object.keys(known)) {
     const value = values[name as keyof T]
     if (value !== undefined) own[name] = Array.isArray(value) ? value.slice() : value
   }
   return own as T
+}
+
+/** Of a text that names something: in UTF-8 it would be the same with any other half. Throws BAD_OPTION. */
+export function refuseHalfCharacter(option: string, text: string): void {
+  if (/\p{Surrogate}/u.test(text))
+    throw new DqliteError('BAD_OPTION', `option ${option} has half a character: ${JSON.stringify(text)}`)
 }
 
 /** What ids, weights and failure domains can be. */

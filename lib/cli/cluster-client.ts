@@ -15,17 +15,14 @@ const storePrefix = 'file://'
 
 export async function clientFromFlags(
   flags: ClusterFlags & GoTlsFlags,
-  { requestBytesMax, ...more }: Partial<ClientOptions> & { readonly requestBytesMax?: number | undefined } = {},
+  more: Partial<ClientOptions> = {},
 ): Promise<Client> {
   const timeoutMs = millisecondsFrom(flags.timeout)
   const addresses = await addressesFrom(flags)
   const tls = (await tlsOfGo(flags)) ?? tlsFromFlags(flags)
   // One person's, or one command's: a dump that begins with PRAGMA foreign_keys=OFF means all that follows, and a schema may be
   // from a time when texts stood in double quotes.
-  return new Client(
-    { addresses, timeoutMs, ...tls, ...more },
-    { keepsSettings: true, allowsQuotedTexts: true, requestBytesMax },
-  )
+  return new Client({ addresses, timeoutMs, ...tls, ...more }, { keepsSettings: true, allowsQuotedTexts: true })
 }
 
 /** Behind what failed. Whoever types a write again would have it twice. */

@@ -66,10 +66,8 @@ export async function restoreFile(
   const { source, byteLength, sha256, plan } = await orAborted(readSource(file, flags.sha256, functions), signal)
   try {
     const asked = await clientFromFlags(flags)
-    const leader = await asked.metrics({ signal }).finally(() => asked.close()) // a dead cluster is noticed within --timeout
-    // What is larger fails here with TOO_BIG, and then comes in parts.
-    const requestBytesMax = leader?.requestBytesMax
-    const client = await clientFromFlags(flags, { database, timeoutMs: callMs, sessionsMax: 1, requestBytesMax })
+    await asked.metrics({ signal }).finally(() => asked.close()) // a dead cluster is noticed within --timeout
+    const client = await clientFromFlags(flags, { database, timeoutMs: callMs, sessionsMax: 1 })
     try {
       await copy(source, plan, client, { database, isLarge: byteLength > wholeBytesMax, signal })
       return { plan, sha256 }
@@ -163,7 +161,7 @@ async function copy(source: SqliteFile, plan: RestorePlan, client: Client, targe
   } catch (error) {
     if (!(error instanceof DqliteError)) throw error
     if (error.code === 'ABORTED') target.signal.throwIfAborted() // in its own words
-    if (error.code === 'CONNECTION_LOST' && !isFinished) throw nothingRestored(error, largeRequest)
+    if (error.code === 'CONNECTION_LOST' && !isFinished) throw nothingRestored(error)
     if (error.outcome !== 'unknown') throw error
     if (!isFinished) throw nothingRestored(error) // whatever is there now is somebody else's
     await settle(source, plan, client, error)
@@ -194,11 +192,8 @@ async function namesIn(target: Calls): Promise<string[]> {
   return all.filter(({ owner }) => !isPart(owner)).map(({ name }) => name)
 }
 
-/** A member does not say why it closes a connection, and the next leader may take less than the first. */
-const largeRequest = ' (if that happens each time, start the members with a larger requestBytesMax)'
-
-const nothingRestored = (error: DqliteError, hint = ''): DqliteError =>
-  new DqliteError(error.code, `${error.message}${hint}; nothing was restored: run it again`, { cause: error })
+const nothingRestored = (error: DqliteError): DqliteError =>
+  new DqliteError(error.code, `${error.message}; nothing was restored: run it again`, { cause: error })
 
 /**
  * Nobody has said how the last COMMIT ended. It made everything or nothing, so what is there tells: the rows, too, for a program

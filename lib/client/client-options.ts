@@ -5,7 +5,7 @@ import { DqliteError } from '../errors.js'
 import { checkLogger, type Logger } from '../logger.js'
 import type { Credentials } from '../network/credentials.js'
 import { parseAddress } from '../network/dial.js'
-import { checkedFlag, type ClientLimits, type TlsOptions } from '../options.js'
+import { checkedFlag, type ClientLimits, type TlsOptions, refuseHalfCharacter } from '../options.js'
 import type { ServerId } from '../raft/types.js'
 import type { CallOptions } from './call-options.js'
 import { checkRowOptions } from './row-shape.js'
@@ -73,8 +73,6 @@ export interface InternalOptions {
   readonly keepsSettings?: boolean
   /** A name in double quotes that nothing has is a text, as SQLite itself has it. Default false: it is an error. */
   readonly allowsQuotedTexts?: boolean
-  /** What the members are known to take: larger statements and batches fail with TOO_BIG, unsent. Answers may be larger. */
-  readonly requestBytesMax?: number | undefined
   /** Called once, when `close` has come to its end. */
   readonly onClosed?: () => void
 }
@@ -183,6 +181,7 @@ export function checkOptions(options: ClientOptions): void {
   if (!dial) for (const address of addresses as readonly string[]) parseAddress(address)
   if (database !== undefined && (typeof database !== 'string' || database === ''))
     throw new DqliteError('BAD_OPTION', 'option database must be the name of a database')
+  refuseHalfCharacter('database', database ?? '')
   checkRowOptions(options)
   const { readFrom = 'leader', staleMsMax = 0 } = options
   if (readFrom !== 'leader' && readFrom !== 'follower')

@@ -109,7 +109,7 @@ export class Client extends Calls {
     super()
     options = ownOptions('a client', options, clientOptionNames)
     checkOptions(options)
-    const { neighbour, keepsSettings = false, allowsQuotedTexts = false, requestBytesMax = Infinity } = internal
+    const { neighbour, keepsSettings = false, allowsQuotedTexts = false } = internal
     this.#onClosed = internal.onClosed
     this.#options = options
     this.#limits = clientLimits(options)
@@ -135,7 +135,6 @@ export class Client extends Calls {
     })
     this.#discovery = discovery
     const prepare = async (session: Session, deadline: Deadline): Promise<void> => {
-      session.requestBytesMax = Math.min(messageBytesMax, requestBytesMax)
       await this.#prepareSession(session, allowsQuotedTexts, deadline)
       if (this.#isWithoutForeignKeys) await execOn(session, 'PRAGMA foreign_keys = OFF', [], {}, deadline)
     }

@@ -11,6 +11,7 @@
 import { createHash } from 'node:crypto'
 import { encodeParameters, type RowOptions } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
+import { refuseHalfCharacter } from '../options.js'
 import {
   batchStatements,
   type BatchItem,
@@ -51,6 +52,7 @@ const findValue = `SELECT write, value FROM ${keysTable} WHERE key = ?`
 export function checkKey(key: unknown): asserts key is string {
   if (typeof key !== 'string' || key === '' || key.length > keyLengthMax || key.includes('\0'))
     throw new DqliteError('BAD_OPTION', `option key must be a text of 1 to ${keyLengthMax} characters`)
+  refuseHalfCharacter('key', key)
 }
 
 /** What a transaction does cannot be told before it has done it. */

@@ -16,6 +16,7 @@ import {
   metricsFormat,
   readsAtFollower,
   refusesQuotedTexts,
+  requestBytesMask,
   responseCodes,
   unrecognizedRequestText,
   type ClientBatchStatement,
@@ -92,13 +93,13 @@ const finalizeMs = 1000
 
 export class Session {
   readonly address: string
-  /** A larger request is not sent. */
-  requestBytesMax: number
   /** To be set before `open`: it is for queries at a member that does not lead. */
   isAtFollower = false
   readonly #socket: Wire
   readonly #messages: MessageStream
   readonly #messageBytesMax: number
+  /** A larger request is not sent. */
+  #requestBytesMax: number
   readonly #statements = new Map<PreparedText, Prepared>()
   /** Statements that nobody wants any more; they travel with the next request. */
   #finalizable: number[] = []
@@ -134,7 +135,7 @@ export class Session {
     this.address = address
     this.#socket = socket
     this.#hasGreeted = options.isGreeted ?? false
-    this.requestBytesMax = this.#messageBytesMax = options.messageBytesMax
+    this.#requestBytesMax = this.#messageBytesMax = options.messageBytesMax
     this.#messages = new MessageStream({ bodyBytesMax: options.messageBytesMax })
     const maybeTcp = socket as Partial<{ setKeepAlive(on: boolean, delayMs: number): void }>
     maybeTcp.setKeepAlive?.(true, keepAliveMs)
@@ -258,6 +259,7 @@ export class Session {
     this.#databaseId = db.id
     this.#takesManyValues = this.#hasBatch = (db.features & knowsBatch) !== 0
     this.#hasPositions = (db.features & knowsPositions) !== 0
+    this.#requestBytesMax = Math.min(this.#messageBytesMax, db.features & requestBytesMask || Infinity)
     return servers instanceof DqliteError ? [] : servers.servers
   }
 
@@ -524,10 +526,10 @@ export class Session {
     const message = encodeRequest(request)
     const bodyBytes = message.length - messageHeaderBytes
     // A server would close the connection, and nobody would know why.
-    if (bodyBytes > this.requestBytesMax)
+    if (bodyBytes > this.#requestBytesMax)
       throw new DqliteError(
         'TOO_BIG',
-        `a request of ${bodyBytes} bytes is not sent: at most ${this.requestBytesMax} may be (messageBytesMax, and requestBytesMax of the nodes)`,
+        `a request of ${bodyBytes} bytes is not sent: at most ${this.#requestBytesMax} may be (messageBytesMax, and requestBytesMax of the nodes)`,
       )
     return message
   }

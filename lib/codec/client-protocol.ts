@@ -30,6 +30,8 @@ export const readsAtFollower = 1n << 34n
 export const knowsBatch = 1
 /** There too: POSITION, REACH and WATCH are. */
 export const knowsPositions = 2
+/** There too: the bits that have the size of the largest request that the node takes, cut to whole KiB. */
+export const requestBytesMask = 0x7fff_fc00
 
 /**
  * The format of CLUSTER that asks a member for its metrics instead. C dqlite refuses a format that it does not know, 1.11

@@ -13,12 +13,17 @@ export type ParsedAddress =
   /** `path` as the system takes it: an abstract name begins with NUL. */
   | { readonly kind: 'unix'; readonly path: string }
 
+/** A longer one is refused: Node would cut it, and reach whoever has the same beginning. */
+const unixBytesMax = 107
+
 /**
  * `host[:port]`, `[v6][:port]`, bare `v6`, `@abstract`, `/path`. Hosts may be names, which C dqlite does not resolve.
  * Throws BAD_OPTION. Port 0 and `@` alone are for binding only.
  */
 export function parseAddress(address: string): ParsedAddress {
   if (address.includes('\0')) throw badAddress(address, 'it contains NUL')
+  if (/^[/@]/.test(address) && Buffer.byteLength(address) > unixBytesMax)
+    throw badAddress(address, `that of a Unix socket has at most ${unixBytesMax} bytes`)
   if (address.startsWith('/')) return { kind: 'unix', path: address }
   if (address.startsWith('@')) return { kind: 'unix', path: `\0${address.slice(1)}` }
   if (net.isIPv6(address)) return { kind: 'tcp', host: address, port: defaultPort }

@@ -160,6 +160,7 @@ function textsOf(request: Request, handle: DatabaseHandle | undefined): readonly
 
 class Gateway implements Client {
   readonly isLegacy: boolean
+  readonly requestBytesMax: number
   readonly sendsMessages = true
   clientId = 0n
   handle: DatabaseHandle | undefined
@@ -213,6 +214,7 @@ class Gateway implements Client {
     onClosed: () => void,
   ) {
     this.isLegacy = client.protocol === legacyProtocolVersion
+    this.requestBytesMax = options.limits.requestBytesMax
     this.#socket = client.socket
     this.#stream = new MessageStream({ bodyBytesMax: options.limits.requestBytesMax })
     this.#handlers = options.handlers

@@ -11,6 +11,7 @@ import {
   metricsFormat,
   readsAtFollower,
   refusesQuotedTexts,
+  requestBytesMask,
   type Request,
 } from '../codec/client-protocol.js'
 import { configurationBytesMax } from '../codec/data-directory.js'
@@ -28,6 +29,8 @@ import type { Replicator } from './replicator.js'
 export interface Client extends Responder {
   /** Began with the legacy protocol word: LEADER is answered without id. */
   readonly isLegacy: boolean
+  /** A larger request ends its connection. */
+  readonly requestBytesMax: number
   clientId: bigint
   /** The one database of the connection; may have been closed by a loss of leadership. */
   handle: DatabaseHandle | undefined
@@ -265,7 +268,9 @@ export class Handlers {
     const asks = (flags & asksForFeatures) !== 0n
     if (asks) client.handle.connection.setPlainNulls()
     if ((flags & refusesQuotedTexts) !== 0n) client.handle.connection.refuseQuotedTexts()
-    client.answer(encodeResponse.db(0, asks ? knowsBatch | knowsPositions : 0))
+    client.answer(
+      encodeResponse.db(0, asks ? knowsBatch | knowsPositions | (client.requestBytesMax & requestBytesMask) : 0),
+    )
   }
 
   /** The version of a database is the index of its newest entry; it is told when a query would see that. */
