@@ -3,7 +3,7 @@
  * never ends, at full speed, where a file system refuses a new name without a reason, as /proc does: it takes ENOENT for a
  * missing parent. Syncs open files and directories. Knows nothing of what goes in.
  */
-import { existsSync, fdatasync, fsync } from 'node:fs'
+import { existsSync, fdatasync, fsync, realpathSync, statSync } from 'node:fs'
 import { mkdir, open, type FileHandle } from 'node:fs/promises'
 import path from 'node:path'
 import { promisify } from 'node:util'
@@ -41,6 +41,25 @@ const operatingSystem: DirectoryCalls = {
       await parent?.close()
     }
   },
+}
+
+/**
+ * Where `dir` is now, or will be made. Files are named anew all the time, while the application may change its working directory, and
+ * a deployment a link: the log would go on in another directory, and neither be whole.
+ */
+export function fixedPath(dir: string): string {
+  const absolute = path.resolve(dir)
+  const parent = path.dirname(absolute)
+  if (parent === absolute) return absolute
+  if (!existsSync(absolute)) return path.join(fixedPath(parent), path.basename(absolute))
+  try {
+    const real = realpathSync.native(absolute)
+    const [meant, found] = [statSync(absolute), statSync(real)]
+    if (meant.dev === found.dev && meant.ino === found.ino) return real
+  } catch {
+    // As where it is another one: a link like /proc/1/root may lead to what has no other name for us.
+  }
+  return absolute
 }
 
 /** The first directory that had to be made, if any. Rejects with the system's error if `dir` is no directory in the end. */

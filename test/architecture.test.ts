@@ -31,6 +31,7 @@ const mayImport: Readonly<Record<string, readonly string[]>> = {
   network: ['codec/', 'raft/types', 'errors', 'options', 'addon', 'seldom', 'turnwise-crc'],
   engine: ['codec/bytes', 'codec/log-entry', 'errors', 'options', 'addon'],
   node: [
+    'directories',
     'raft/',
     'codec/',
     'storage/',

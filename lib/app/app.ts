@@ -6,12 +6,12 @@
  *   close ─► databases closed ─► role and leadership handed over ─► node stopped
  */
 import { EventEmitter } from 'node:events'
-import path from 'node:path'
 import type { Duplex } from 'node:stream'
 import { callOptionNames, type CallOptions } from '../client/call-options.js'
 import { Client, type ClientOptions, type SlowCall } from '../client/client.js'
 import { Deadline, Latch } from '../client/deadline.js'
 import { isAmong, SearchLine } from '../client/discovery.js'
+import { fixedPath } from '../directories.js'
 import { DqliteError, ifAnswered } from '../errors.js'
 import { Log } from '../logger.js'
 import { withAbsolutePaths } from '../network/credentials.js'
@@ -166,8 +166,7 @@ export class App extends EventEmitter<AppEvents> {
     if (options.limits !== undefined)
       options = { ...options, limits: ownOptions('limits', options.limits, nodeLimitNames) }
     const limits = checkOptions(options)
-    // Files are named anew all the time, and the application may change its working directory.
-    const dir = path.resolve(options.dir)
+    const dir = fixedPath(options.dir)
     if (options.tls !== undefined) options = { ...options, tls: withAbsolutePaths(options.tls) }
     const { cluster = [] } = options
     const known = await files.readIdentity(dir)

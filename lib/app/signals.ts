@@ -62,15 +62,20 @@ function onSignal(signal: NodeJS.Signals): void {
   // After the other listeners: one of them may close its app.
   void Promise.allSettled([...known].map(({ leave }) => Promise.resolve().then(leave))).then(() => {
     process.off(signal, onSignal)
-    // An app that has opened meanwhile decides nothing: it gets the signal in its turn.
-    const others = process.listeners(signal).filter((each) => each !== onSignal)
+    // An app that has opened meanwhile, or still leaves, decides nothing: it ends the process in its turn.
+    const others = process.listeners(signal).filter((each) => !isOfApps(each))
     if (others.length <= bystanders() && wasHeardOnce.get(signal) !== true) endBy(signal)
     else for (const { close } of known) void close()
   })
 }
 
+/** A process may have several copies of this package. */
+const mark = Symbol.for('dqlite: leaves on a signal')
+Object.assign(onSignal, { [mark]: true })
+const isOfApps = (listener: object): boolean => mark in listener
+
 function endBy(signal: NodeJS.Signals): void {
   // The first process of a container is not ended by a signal that nobody listens to: it would go on without its apps.
-  if (process.pid === 1 && !leavers.has(signal)) process.exit(128 + os.constants.signals[signal])
+  if (process.pid === 1 && !process.listeners(signal).some(isOfApps)) process.exit(128 + os.constants.signals[signal])
   process.kill(process.pid, signal)
 }

@@ -14,11 +14,10 @@ export type Row = Record<string, SqlValue>
 /** Rows with the names of their columns, which are there even without rows. */
 export type RowList<R> = R[] & { readonly columns: readonly string[] }
 
-const unsafeNames = new Set(['__proto__'])
-
 export function shaper(columns: readonly string[], rowMode: QueryOptions['rowMode']): (row: SqlValue[]) => unknown {
   if (rowMode === 'array') return (row) => row
-  if (columns.some((name) => unsafeNames.has(name)))
+  // An assignment would set the prototype, or throw where that is frozen.
+  if (columns.some((name) => name in Object.prototype))
     return (row) => {
       const object = {}
       columns.forEach((name, i) => {

@@ -9,6 +9,7 @@ import type { Duplex } from 'node:stream'
 
 import { bootTimeMs } from '../clock.js'
 import { Engine } from '../engine/database.js'
+import { fixedPath } from '../directories.js'
 import { DqliteError } from '../errors.js'
 import type { NodeMetrics, RaftStatus } from '../codec/node-metrics.js'
 import { protocolVersion } from '../codec/client-protocol.js'
@@ -126,8 +127,7 @@ export class Node {
     options = ownOptions('a node', options, nodeOptionNames)
     const checked = checkNodeOptions(options, (text) => reporter.warning(text))
     const { limits, credentials } = checked
-    // Files are named anew all the time, and the application may change its working directory.
-    const dir = path.resolve(options.dir)
+    const dir = options.disk === undefined ? fixedPath(options.dir) : path.resolve(options.dir)
     const startedMs = performance.now()
     const { id, address } = checked
     const { logger, onWarning, onFailure, onEvent } = options

@@ -328,3 +328,48 @@ test('SIGTERM ends a program in which signal-exit listens, which leaves the end 
   t.deepEqual((await once(child, 'close')).slice(0, 2), [null, 'SIGTERM'], output())
   t.is(output(), 'SIGTERM\n')
 })
+
+test('a member stays in its directory when a link on the way to it is changed, as by a deployment', async (t) => {
+  const text = `import { mkdirSync, readdirSync, rmSync, symlinkSync } from 'node:fs'
+    import { App, Node } from 'dqlite'
+    const [root, address] = process.argv.slice(2)
+    process.chdir(root)
+    for (const each of ['old', 'new', 'new/data']) mkdirSync(each)
+    const link = (target) => (rmSync('current', { force: true }), symlinkSync(target, 'current'))
+    const options = { dir: 'current/data', address }
+    for (const open of [() => App.open(options), () => Node.start({ id: 3297041220608546238n, ...options })]) {
+      link('old')
+      const opening = open()
+      link('new')
+      await (await opening).close()
+    }
+    console.log(readdirSync('new/data'))`
+  const { child, output } = start(t, text, temporaryRoot(t), ...(await freeAddresses(1)))
+  t.deepEqual([(await once(child, 'close'))[0], output()], [0, '[]\n'])
+})
+
+test('a program may replace Promise, add to the prototype of objects, and freeze it', async (t) => {
+  const text = `import { App } from 'dqlite'
+    const [dir, address] = process.argv.slice(2)
+    globalThis.Promise = class extends Promise {}
+    Object.prototype.extend = () => {}
+    const app = await App.open({ dir, address })
+    Object.freeze(Object.prototype)
+    const db = app.db('a', { readFrom: 'follower' })
+    console.log(JSON.stringify(await db.query('SELECT 1 AS constructor', [], {})))
+    await app.close()`
+  const { child, output } = start(t, text, temporaryRoot(t), ...(await freeAddresses(1)))
+  t.deepEqual([(await once(child, 'close'))[0], output()], [0, '[{"constructor":1}]\n'])
+})
+
+test('with two copies of the package SIGTERM ends the process when the apps of both have left', async (t) => {
+  const text = `setTimeout(() => process.exit(7), 20_000)
+    for (const leaveMs of [1, 50]) {
+      const { leaveOnSignals } = await import('${new URL('../../lib/app/signals.js', import.meta.url).href}?' + leaveMs)
+      const leave = () => new Promise((resolve) => setTimeout(resolve, leaveMs)).then(() => console.log('left'))
+      leaveOnSignals(['SIGTERM'], { leave, close: async () => console.log('closed') })
+    }
+    process.kill(process.pid, 'SIGTERM')`
+  const { child, output } = start(t, text)
+  t.deepEqual([(await once(child, 'close'))[1], output()], ['SIGTERM', 'left\nleft\n'])
+})
