@@ -80,7 +80,7 @@ export const raw = { dates: 'raw' } as const
 /** The same rows, be they objects or arrays. */
 export function plain<R extends Row | unknown[]>(rows: R[]): R[] {
   for (const row of rows as Row[])
-    for (const name in row) {
+    for (const name of Object.keys(row)) {
       const value = row[name]
       if (typeof value === 'boolean' || (typeof value === 'bigint' && Number.isSafeInteger(Number(value))))
         row[name] = Number(value)
@@ -151,6 +151,8 @@ export class Connection {
   readonly #rowOptions: RowOptions
   /** Also after a COMMIT that failed: what comes next was to be part of it, and must not be committed alone. */
   #open: Open | undefined
+  /** A BEGIN waits for the write lock. What comes meanwhile waits for it, and fails with it. */
+  #beginning: Promise<void> | undefined
   /** What PRAGMA foreign_keys says: of this connection, while the sessions behind it are everybody's. */
   #foreignKeys = true
   #isWithoutForeignKeys = false
@@ -166,10 +168,11 @@ export class Connection {
   }
 
   get isInTransaction(): boolean {
-    return this.#open !== undefined
+    return this.#open !== undefined || this.#beginning !== undefined
   }
 
   async execute<R = Row>(sql: string, parameters: readonly unknown[] = [], signal?: AbortSignal): Promise<Answer<R>> {
+    if (this.#beginning !== undefined) await this.#beginning
     const words = control.exec(sql)?.groups
     if (words !== undefined) {
       await this.#control(words)
@@ -180,20 +183,16 @@ export class Connection {
     // Only a transaction is without foreign keys, which are nothing to a read: it would wait for the write lock.
     if (this.#foreignKeys || this.isInTransaction || onlyReads(sql))
       return execute<R>(this.calls, sql, parameters, { ...this.#rowOptions, signal })
-    await this.begin()
-    try {
-      const answer = await execute<R>(this.calls, sql, parameters, { ...this.#rowOptions, signal })
-      await this.commit()
-      return answer
-    } catch (error) {
-      await this.rollback()
-      throw error
-    }
+    // Not on this connection, where statements that come meanwhile would get into it.
+    return inTransaction(this.#database, { foreignKeys: false }, (tx) =>
+      execute<R>(tx, sql, parameters, { ...this.#rowOptions, signal }),
+    )
   }
 
   stream(sql: string, parameters: readonly unknown[] = [], signal?: AbortSignal): AsyncIterable<Row> {
     // Only a transaction is without foreign keys. The rows of what writes are all in memory either way.
-    if (!this.#foreignKeys && writesRows(sql)) return this.streamAtOnce(sql, parameters, signal)
+    if (this.#beginning !== undefined || (!this.#foreignKeys && writesRows(sql)))
+      return this.streamAtOnce(sql, parameters, signal)
     return this.calls.stream(sql, valuesOf(parameters), { ...this.#rowOptions, signal })
   }
 
@@ -217,6 +216,14 @@ export class Connection {
 
   async begin(mode: TransactionMode = 'immediate'): Promise<void> {
     if (this.isInTransaction) throw new DqliteError('SQLITE_ERROR', 'a transaction is open on this connection already')
+    try {
+      await (this.#beginning = this.#begin(mode))
+    } finally {
+      this.#beginning = undefined
+    }
+  }
+
+  async #begin(mode: TransactionMode): Promise<void> {
     // Once: what a builder has run so far in a transaction it does not run again.
     this.#open = await open((callback) => this.#database.transaction(callback, { mode, runsMax: 1 }))
     if (this.#foreignKeys) return
@@ -258,6 +265,7 @@ export class Connection {
 
   /** Of the connection: what was left open is rolled back, and what was to be part of it is refused from then on. */
   async end(): Promise<void> {
+    if (this.#beginning !== undefined) await this.#beginning.catch(() => undefined) // told to who began
     if (this.#open !== undefined) await this.#undo(this.#open)
   }
 
@@ -293,6 +301,26 @@ export class Connection {
   async #restoreForeignKeys(tx: Transaction): Promise<void> {
     this.#isWithoutForeignKeys = false
     await onlyIfInOrder(tx.control('PRAGMA foreign_keys = ON; BEGIN'))
+  }
+}
+
+/** Once. Unlike the client's own it can be without foreign keys. */
+export async function inTransaction<T>(
+  database: Client,
+  { foreignKeys }: { readonly foreignKeys: boolean },
+  act: (tx: Transaction) => Promise<T>,
+): Promise<T> {
+  const connection = new Connection(database)
+  connection.setForeignKeys(foreignKeys)
+  await connection.begin()
+  const tx = connection.calls as Transaction
+  try {
+    const result = await act(tx)
+    await connection.commit()
+    return result
+  } catch (error) {
+    await connection.end()
+    throw error instanceof DqliteError ? tx.undone(error) : error
   }
 }
 

@@ -29,14 +29,19 @@ export class LentConnection extends Connection {
     })
   }
 
+  /** What is open is rolled back, and nothing is admitted any more. */
+  async close(): Promise<void> {
+    this.#isReleased = true
+    await this.end()
+  }
+
   /**
    * A query by itself has a connection by itself, which shows only now. Who is not told goes on to drop a table, and loses the
    * rows that refer to it, or to write what no ROLLBACK takes back. `instead`: the library's calls that keep a connection.
    */
   async release(instead: string): Promise<void> {
     const wasInVain = this.#statements === 1 && (this.isInTransaction || !this.enforcesForeignKeys)
-    this.#isReleased = true
-    await this.end()
+    await this.close()
     if (wasInVain)
       throw new DqliteError(
         'SQLITE_ERROR',

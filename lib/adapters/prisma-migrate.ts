@@ -18,6 +18,8 @@ export interface MigrateOptions {
 }
 
 interface Migration {
+  /** Of its row, if it is we who run it. */
+  readonly id: string
   readonly name: string
   readonly sql: string
 }
@@ -37,7 +39,7 @@ export async function migrate(database: Client, options: MigrateOptions = {}): P
   checkDatabase(database)
   refuseUnknown('migrate', options, { migrationsFolder: true })
   const migrations = await readMigrations(options.migrationsFolder ?? 'prisma/migrations')
-  const before = await inMigration(database, [], finishedNames)
+  const before = await finishedIds(database)
   const names: string[] = []
   for (const migration of migrations.filter(({ name }) => !before.has(name)))
     try {
@@ -54,7 +56,11 @@ async function readMigrations(folder: string): Promise<Migration[]> {
     const migrations: Migration[] = []
     for (const name of (await readdir(folder)).sort())
       if ((await stat(path.join(folder, name))).isDirectory())
-        migrations.push({ name, sql: await readFile(path.join(folder, name, 'migration.sql'), 'utf8') })
+        migrations.push({
+          id: randomUUID(),
+          name,
+          sql: await readFile(path.join(folder, name, 'migration.sql'), 'utf8'),
+        })
     return migrations
   } catch (cause) {
     throw new DqliteError('BAD_OPTION', `option migrationsFolder cannot be read: ${(cause as Error).message}`, {
@@ -63,10 +69,12 @@ async function readMigrations(folder: string): Promise<Migration[]> {
   }
 }
 
-async function finishedNames(calls: Client | Transaction): Promise<Set<string>> {
-  await calls.exec(createTable)
-  const rows = await calls.query<{ name: string; finished: unknown }>(
-    'SELECT migration_name AS name, finished_at AS finished FROM _prisma_migrations WHERE rolled_back_at IS NULL',
+/** By their names. */
+async function finishedIds(calls: Client | Transaction): Promise<Map<string, string>> {
+  if ((await calls.query("SELECT 1 FROM sqlite_master WHERE name = '_prisma_migrations'")).length === 0)
+    return new Map()
+  const rows = await calls.query<{ id: string; name: string; finished: unknown }>(
+    'SELECT id, migration_name AS name, finished_at AS finished FROM _prisma_migrations WHERE rolled_back_at IS NULL',
   )
   // Only Prisma's command leaves such a row, in a file that has been restored here since.
   const failed = rows.find(({ finished }) => finished === null)
@@ -75,16 +83,19 @@ async function finishedNames(calls: Client | Transaction): Promise<Set<string>> 
       'SQLITE_ERROR',
       `migration ${failed.name} was begun and not finished: undo or complete it, and set its rolled_back_at or finished_at in _prisma_migrations`,
     )
-  return new Set(rows.map(({ name }) => name))
+  return new Map(rows.map(({ name, id }) => [name, id]))
 }
 
-async function runIfDue(calls: Client | Transaction, { name, sql }: Migration): Promise<boolean> {
-  if ((await finishedNames(calls)).has(name)) return false
+/** False: somebody else has run it. */
+async function runIfDue(calls: Transaction, { id, name, sql }: Migration): Promise<boolean> {
+  const finished = await finishedIds(calls)
+  if (finished.has(name)) return finished.get(name) === id
+  await calls.exec(createTable)
   const startedAt = Date.now()
   await calls.exec(sql)
   await calls.exec(
     'INSERT INTO _prisma_migrations (id, checksum, migration_name, started_at, finished_at, applied_steps_count) VALUES (?, ?, ?, ?, ?, 1)',
-    [randomUUID(), createHash('sha256').update(sql).digest('hex'), name, startedAt, Date.now()],
+    [id, createHash('sha256').update(sql).digest('hex'), name, startedAt, Date.now()],
   )
   return true
 }

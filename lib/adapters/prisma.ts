@@ -32,6 +32,9 @@ export interface PrismaDqliteOptions {
   readonly timestampFormat?: 'iso8601' | 'unixepoch-ms'
 }
 
+/** SQLite's, for a statement; Prisma would assume 999. Beyond, it splits the query, or says P2029. */
+const valuesMax = 32766
+
 /** For `new PrismaClient({ adapter })`. */
 export class PrismaDqlite implements SqlDriverAdapterFactory {
   readonly provider = 'sqlite'
@@ -60,6 +63,7 @@ export class PrismaDqlite implements SqlDriverAdapterFactory {
       executeScript: (script) => inPrismasWords(this.#database.exec(script)).then(() => undefined),
       // Whichever isolation level is asked for, it is met.
       startTransaction: () => this.#begin(),
+      getConnectionInfo: () => ({ maxBindValues: valuesMax, supportsRelationJoins: false }),
       dispose: () => Promise.resolve(),
     }
   }

@@ -7,12 +7,12 @@ import { leaderLost } from '../client/pool.js'
 import { aboutForeignKeys, withoutComments } from '../client/sql-text.js'
 import type { Transaction } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
-import { Connection } from './adapter-connection.js'
+import { inTransaction } from './adapter-connection.js'
 
-/** When so many leaders in a row were lost in the middle, a migration fails with the last one's error. */
+/** When so many leaders in a row were lost in the middle, a migration fails. */
 const migrationRunsMax = 3
 
-type Migrate<T> = (calls: Client | Transaction) => Promise<T>
+type Migrate<T> = (tx: Transaction) => Promise<T>
 
 const switchesForeignKeysOff = (text: string): boolean =>
   withoutComments(text)
@@ -25,32 +25,30 @@ const switchesForeignKeysOff = (text: string): boolean =>
  */
 export async function inMigration<T>(database: Client, texts: readonly string[], migrate: Migrate<T>): Promise<T> {
   const rebuilds = texts.some(switchesForeignKeysOff)
+  const checked = async (tx: Transaction): Promise<T> => {
+    const result = await migrate(tx)
+    if (rebuilds) await refuseOrphans(tx)
+    return result
+  }
+  /** Of a COMMIT without an answer. The next run sees what came of it; while none succeeds it is all that is known. */
+  let doubt: unknown
   for (let runs = 1; ; runs++) {
     try {
-      return await once(database, rebuilds, migrate)
+      return await inTransaction(database, { foreignKeys: !rebuilds }, checked)
     } catch (error) {
       const own = error instanceof DqliteError ? error : (error as Error).cause
-      const isUndone = own instanceof DqliteError && leaderLost.has(own.code) && own.outcome === 'none'
-      if (!isUndone || runs === migrationRunsMax) throw error
+      const isLost = own instanceof DqliteError && leaderLost.has(own.code)
+      if (!isLost || runs === migrationRunsMax) throw doubt ?? error
+      if (own.outcome === 'unknown') doubt = error
     }
   }
 }
 
-async function once<T>(database: Client, rebuilds: boolean, migrate: Migrate<T>): Promise<T> {
-  const connection = new Connection(database)
-  if (rebuilds) connection.setForeignKeys(false)
-  await connection.begin()
-  try {
-    const result = await migrate(connection.calls)
-    const [violation] = rebuilds ? await connection.calls.query('PRAGMA foreign_key_check') : []
-    if (violation !== undefined)
-      throw new DqliteError(
-        'SQLITE_ERROR',
-        `the migrations leave rows of ${String(violation.table)} without their parents in ${String(violation.parent)}; rolled back`,
-      )
-    await connection.commit()
-    return result
-  } finally {
-    await connection.end()
-  }
+async function refuseOrphans(tx: Transaction): Promise<void> {
+  const [violation] = await tx.query('PRAGMA foreign_key_check')
+  if (violation !== undefined)
+    throw new DqliteError(
+      'SQLITE_ERROR',
+      `the migrations leave rows of ${String(violation.table)} without their parents in ${String(violation.parent)}; rolled back`,
+    )
 }

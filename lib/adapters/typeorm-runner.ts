@@ -20,9 +20,14 @@ export const rowsWrittenWith = new WeakMap<Row, number>()
 
 export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   readonly #connection: LentConnection
+  readonly #inTransaction: Set<DqliteQueryRunner>
+  /** Of two saves at once one commits when it likes. The other one goes on behind that, or fails with it. */
+  #committing: Promise<Answer> | undefined
 
-  constructor(driver: AbstractSqliteDriver, database: Client) {
+  /** It is in `inTransaction` for as long as it is in one. */
+  constructor(driver: AbstractSqliteDriver, database: Client, inTransaction: Set<DqliteQueryRunner>) {
     super()
+    this.#inTransaction = inTransaction
     this.driver = driver
     this.dataSource = driver.dataSource
     this.broadcaster = new Broadcaster(this)
@@ -32,9 +37,17 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   override async release(): Promise<void> {
     if (this.isReleased) return
     this.isReleased = true
+    this.#inTransaction.delete(this)
     // What TypeORM has begun it has not meant to outlast the runner.
-    if (this.isTransactionActive) await this.#connection.rollback()
-    await this.#connection.release('transaction() or createQueryRunner()')
+    if (this.isTransactionActive) await this.#connection.close()
+    else await this.#connection.release('transaction() or createQueryRunner()')
+  }
+
+  /** With its data source. */
+  async destroy(): Promise<void> {
+    this.isReleased = true
+    this.#inTransaction.delete(this)
+    await this.#connection.close()
   }
 
   override async beforeMigration(): Promise<void> {
@@ -51,6 +64,43 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
       await super.startTransaction(isolationLevel)
     } finally {
       this.isTransactionActive = this.transactionDepth > 0
+    }
+  }
+
+  /** What cannot be undone alone takes all with it. TypeORM would try the same savepoint for ever. */
+  override async rollbackTransaction(): Promise<void> {
+    const depth = this.transactionDepth
+    try {
+      await super.rollbackTransaction()
+    } catch (error) {
+      if (depth > 1 && this.transactionDepth === depth) {
+        this.transactionDepth--
+        await this.#connection.end()
+      }
+      throw error
+    }
+  }
+
+  /**
+   * TypeORM ends whichever transaction is the innermost. It takes the release of one that was left open for the commit; and when a
+   * nested one cannot begin it rolls back the outermost, whose further statements are then committed one by one.
+   */
+  async transaction<T>(isolationLevel: IsolationLevel | undefined, callback: () => Promise<T>): Promise<T> {
+    const depthAround = this.transactionDepth
+    try {
+      await this.startTransaction(isolationLevel)
+      const result = await callback()
+      if (depthAround === 0 && this.transactionDepth > 1)
+        throw new DqliteError('SQLITE_ERROR', 'a nested transaction is still open: await it')
+      if (depthAround > 0 && this.transactionDepth <= 1) throw new DqliteError('CLOSED', 'the transaction has ended')
+      await this.commitTransaction()
+      return result
+    } catch (error) {
+      if (this.transactionDepth > depthAround) {
+        this.transactionDepth = depthAround + 1
+        await this.rollbackTransaction().catch(() => undefined) // the first error is the reason; nothing is committed either way
+      }
+      throw error
     }
   }
 
@@ -82,9 +132,17 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
     if (!Array.isArray(parameters)) throw new DqliteError('BAD_PARAMETER', 'the values of a query are an array')
     // How TypeORM asks for an isolation level. Each is met.
     if (sql.startsWith('PRAGMA read_uncommitted = ')) return nothing()
+    if (this.#committing !== undefined) await this.#committing
     this.#connection.admit()
     const answer = this.#connection.execute(sql, parameters)
-    return sql === 'COMMIT' || sql === 'ROLLBACK' ? this.#connection.admitNothingDuring(answer) : answer
+    if (sql === 'COMMIT') this.#committing = answer
+    if (this.#connection.isInTransaction) this.#inTransaction.add(this)
+    try {
+      return await (sql === 'ROLLBACK' ? this.#connection.admitNothingDuring(answer) : answer)
+    } finally {
+      if (sql === 'COMMIT') this.#committing = undefined
+      if (!this.#connection.isInTransaction) this.#inTransaction.delete(this)
+    }
   }
 }
 

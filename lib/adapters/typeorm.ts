@@ -6,9 +6,11 @@
  */
 import {
   DataSource,
+  EntityManager,
   InsertQueryBuilder,
   MigrationExecutor,
   SelectQueryBuilder,
+  type DeepPartial,
   type EntityMetadata,
   type EntityTarget,
   type Migration,
@@ -17,9 +19,12 @@ import {
 } from 'typeorm'
 import type { BaseDataSourceOptions } from 'typeorm/data-source/BaseDataSourceOptions.js'
 import { BetterSqlite3Driver } from 'typeorm/driver/better-sqlite3/BetterSqlite3Driver.js'
+import type { IsolationLevel } from 'typeorm/driver/types/IsolationLevel.js'
+import { PlainObjectToDatabaseEntityTransformer } from 'typeorm/query-builder/transformer/PlainObjectToDatabaseEntityTransformer.js'
 import { OrmUtils } from 'typeorm/util/OrmUtils.js'
 import type { Client } from '../client/client.js'
 import type { Row } from '../client/row-shape.js'
+import { checkCallback } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
 import { checkDatabase } from './adapter-connection.js'
@@ -80,6 +85,11 @@ export class DqliteDataSource extends DataSource {
     return new FirstBuilder<ObjectLiteral>(super.createQueryBuilder(...(given as [QueryRunner])))
   }
 
+  /** @internal */
+  override createEntityManager(runner?: QueryRunner): EntityManager {
+    return new DqliteEntityManager(this, runner)
+  }
+
   /** With the default, one transaction for all, several processes may call it at once: each migration runs once. */
   override async runMigrations(options?: Parameters<DataSource['runMigrations']>[0]): Promise<Migration[]> {
     const mode = options?.transaction ?? this.options.migrationsTransactionMode ?? 'all'
@@ -105,8 +115,41 @@ export class DqliteDataSource extends DataSource {
   }
 }
 
+type Callback<T> = (manager: EntityManager) => Promise<T>
+
+class DqliteEntityManager extends EntityManager {
+  override async transaction<T>(first: IsolationLevel | Callback<T>, second?: Callback<T>): Promise<T> {
+    const [isolationLevel, callback] = typeof first === 'function' ? [undefined, first] : [first, second!]
+    checkCallback(callback)
+    const runner = (this.queryRunner ?? this.dataSource.createQueryRunner()) as DqliteQueryRunner
+    try {
+      return await runner.transaction(isolationLevel, () => callback(runner.manager))
+    } finally {
+      if (runner !== this.queryRunner) await runner.release()
+    }
+  }
+
+  /** TypeORM's reads on another connection: to save what it gives would undo what the transaction has written. */
+  override async preload<Entity extends ObjectLiteral>(
+    target: EntityTarget<Entity>,
+    changes: DeepPartial<Entity>,
+  ): Promise<Entity | undefined> {
+    const loader = new PlainObjectToDatabaseEntityTransformer(this)
+    const found = await loader.transform(changes, this.dataSource.getMetadata(target))
+    return found && this.merge(target, found as Entity, changes)
+  }
+}
+
 class DqliteDriver extends BetterSqlite3Driver {
+  /** Each is met. */
+  override supportedIsolationLevels: IsolationLevel[] = [
+    'READ UNCOMMITTED',
+    'READ COMMITTED',
+    'REPEATABLE READ',
+    'SERIALIZABLE',
+  ]
   readonly #database: Client
+  readonly #inTransaction = new Set<DqliteQueryRunner>()
 
   constructor(dataSource: DataSource, database: Client) {
     super(dataSource)
@@ -117,8 +160,9 @@ class DqliteDriver extends BetterSqlite3Driver {
     // The client connects by itself.
   }
 
+  /** The client is the caller's. */
   override async disconnect(): Promise<void> {
-    // The client is the caller's.
+    await Promise.all([...this.#inTransaction].map((runner) => runner.destroy()))
   }
 
   /** Another database would be attached. */
@@ -129,7 +173,7 @@ class DqliteDriver extends BetterSqlite3Driver {
 
   /** Runners cost nothing: the client has the sessions. */
   override createQueryRunner(): QueryRunner {
-    return new DqliteQueryRunner(this, this.#database)
+    return new DqliteQueryRunner(this, this.#database, this.#inTransaction)
   }
 
   /** Without it TypeORM counts back from the last rowid of the session, which after an upsert is of any row of anybody's. */
@@ -147,7 +191,11 @@ class DqliteDriver extends BetterSqlite3Driver {
     if (rowsWrittenWith.get(row) !== entities) return undefined
     const values = metadata.columns
       .filter(({ databaseName }) => Object.hasOwn(row, databaseName))
-      .map((column) => column.createValueMap(this.prepareHydratedValue(row[column.databaseName], column)) as object)
+      .map((column) => {
+        const value = row[column.databaseName]
+        // As TypeORM's own driver: `save` converts an id itself.
+        return column.createValueMap(column.isGenerated ? value : this.prepareHydratedValue(value, column))
+      })
     return OrmUtils.mergeDeep({}, ...values)
   }
 }
@@ -163,7 +211,20 @@ class FirstBuilder<Entity extends ObjectLiteral> extends SelectQueryBuilder<Enti
 class ReturningInsertBuilder<Entity extends ObjectLiteral> extends InsertQueryBuilder<Entity> {
   protected override createInsertExpression(): string {
     const insert = super.createInsertExpression()
-    const columns = this.createReturningExpression('insert')
+    // The row says which UUID it has: after a conflict not the one that was made for it.
+    this.expressionMap.locallyGenerated = {}
+    const columns = this.#returned()
     return columns === '' ? insert : `${insert} RETURNING ${columns}`
+  }
+
+  /** As a SELECT has them: JSONB as text, and names as the entity writes them. */
+  #returned(): string {
+    const { returning, extraReturningColumns } = this.expressionMap
+    if (typeof returning === 'string') return returning
+    const driver = this.dataSource.driver as DqliteDriver
+    return Array.from(new Set([...this.getReturningColumns(), ...extraReturningColumns]), (column) => {
+      const name = this.escape(column.databaseName)
+      return `${driver.wrapWithJsonFunction(name, column)} AS ${name}`
+    }).join(', ')
   }
 }

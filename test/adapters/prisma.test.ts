@@ -296,13 +296,27 @@ test('Prisma: two migrators at once run each migration once, and a rebuilt table
 test('Prisma: a migration that fails is named and leaves nothing; one that loses its connection runs again', async (t) => {
   const { dial, cutAfter } = lossyNetwork()
   const client = await open('failing', { dial })
-  await t.throwsAsync(migrate(client, folderWith({ a: first, b: 'CREATE TABLE half (a); nonsense' })), {
-    message: /^migration b: .*nonsense/,
-  })
+  const half = migrate(client, folderWith({ a: first, b: 'CREATE TABLE half (a); nonsense' }))
+  t.like(await t.throwsAsync(half, { message: /^migration b: .*nonsense/ }), { outcome: 'none' })
   const orphan = "PRAGMA foreign_keys=OFF; INSERT INTO Pet VALUES (1, 'Rex', 7)"
   await t.throwsAsync(migrate(client, folderWith({ a: first, b: orphan })), { message: /Pet without their parents/ })
   cutAfter('half')
   t.deepEqual(await migrate(client, folderWith({ a: first, b: 'CREATE TABLE half (a)' })), ['b'])
+  cutAfter('COMMIT')
+  t.deepEqual(await migrate(client, folderWith({ c: 'INSERT INTO half VALUES (1)' })), ['c'])
+  t.is((await client.query('SELECT * FROM half')).length, 1)
+})
+
+test('Prisma: where nothing is to migrate, nobody is waited for', async (t) => {
+  const client = await open('nothing')
+  await migrate(client, { migrationsFolder })
+  t.deepEqual(await client.transaction(() => migrate(client, { migrationsFolder })), [])
+})
+
+test('Prisma: a query that cannot be split takes as many values as SQLite does', async (t) => {
+  const prisma = await prismaOn(await open('many'))
+  const notIn = Array.from({ length: 30_000 }, (_, i) => i)
+  t.deepEqual(await prisma.person.findMany({ where: { id: { notIn } } }), [])
 })
 
 test('Prisma: nothing is migrated behind what its own command has left half done', async (t) => {

@@ -1,4 +1,5 @@
 import anyTest from 'ava'
+import { setImmediate } from 'node:timers/promises'
 import {
   DataSource,
   EntitySchema,
@@ -55,7 +56,17 @@ const sample = new EntitySchema<typeof values & { id: number; flag: boolean; mad
     made: { type: Date, createDate: true },
   },
 })
-const schema = { entities: [person, pet, sample], synchronize: true }
+const offset = { from: (stored: number) => stored + 1000, to: (shown?: number) => shown && shown - 1000 }
+const ticket = new EntitySchema<{ id: number }>({ name: 'ticket', columns: { id: { ...id, transformer: offset } } })
+const note = new EntitySchema<{ id: string; name: string; body: object }>({
+  name: 'note',
+  columns: {
+    id: { type: String, primary: true, generated: 'uuid' },
+    name: { type: String, unique: true },
+    body: { type: 'jsonb', default: {} },
+  },
+})
+const schema = { entities: [person, pet, sample, ticket, note], synchronize: true }
 
 const sourceOn = (database: Client, more: Partial<DqliteDataSourceOptions> = {}): Promise<DataSource> =>
   new DqliteDataSource({ database, ...schema, ...more }).initialize()
@@ -74,6 +85,30 @@ const expectations: Expectation<DataSource>[] = [
       return [saved.made instanceof Date, [...(await manager.query<object[]>('SELECT at, day, flag FROM sample'))]]
     },
     [true, [{ at: '2024-05-06 07:08:09.500', day: '2024-05-06', flag: 1 }]],
+  ],
+  [
+    'TypeORM: an entity that was saved is as one that is found: with JSONB, a transformed id, a column in capitals',
+    async ({ manager }) => {
+      await manager.query('ALTER TABLE ticket RENAME id TO ID')
+      return [(await manager.save(note, { name: 'a', body: { a: 1 } })).body, await manager.save(ticket, {})]
+    },
+    [{ a: 1 }, { id: 1001 }],
+  ],
+  [
+    'TypeORM: preload sees what its transaction has written',
+    ({ manager }) => manager.transaction((tx) => add(tx, 'Ada').then(() => tx.preload(person, { id: 1, age: 31 }))),
+    { id: 1, name: 'Ada', age: 31 },
+  ],
+  [
+    'TypeORM: a statement that meets the COMMIT of another call on its runner comes after it',
+    async (source) => {
+      const { manager } = source.createQueryRunner()
+      await manager.query('BEGIN')
+      await add(manager, 'Ada')
+      await Promise.all([manager.query('COMMIT'), setImmediate().then(() => add(manager, 'Grace'))])
+      return names(source.manager)
+    },
+    ['Ada', 'Grace'],
   ],
   [
     'TypeORM: relations are written, read and deleted together',
@@ -143,6 +178,8 @@ test("TypeORM: after an upsert, or where rows are ignored, no entity has another
   await manager.createQueryBuilder().insert().into(person).values(some).orIgnore().execute()
   t.deepEqual(some, [{ name: 'Grace' }, { name: 'newer' }])
   t.deepEqual(await names(manager), ['Ada', 'Grace', 'new', 'newer'])
+  const saved = await manager.save(note, { name: 'a' })
+  t.deepEqual((await manager.upsert(note, { name: 'a', body: [] }, ['name'])).identifiers, [{ id: saved.id }])
 })
 
 test('TypeORM: transactions at once lose no update, and a query beside one sees nothing of it', async (t) => {
@@ -153,7 +190,7 @@ test('TypeORM: transactions at once lose no update, and a query beside one sees 
   })
   const birthday = async (tx: EntityManager) =>
     tx.update(person, 1, { age: (await tx.findOneByOrFail(person, { id: 1 })).age + 1 })
-  await Promise.all(Array.from({ length: 10 }, () => manager.transaction(birthday)))
+  await Promise.all(Array.from({ length: 10 }, () => manager.transaction('READ COMMITTED', birthday)))
   t.is(await manager.sum(person, 'age'), 40)
 })
 
@@ -221,6 +258,68 @@ test('TypeORM: what would not last until the next statement is refused; the data
     await t.throwsAsync(source.query(text), { code: 'SQLITE_ERROR', message: /createQueryRunner\(\)/ })
   await source.destroy()
   await t.notThrowsAsync(client.exec('DELETE FROM person'))
+})
+
+test('TypeORM: statements at once without foreign keys are each done, and leave no lock', async (t) => {
+  const source = await sourceOn(await open('without-keys'))
+  const runner = source.createQueryRunner()
+  await runner.query('PRAGMA foreign_keys = OFF')
+  await Promise.all([7, 8, 9].map((owner) => runner.manager.insert(pet, { name: 'stray', owner: { id: owner } })))
+  await runner.release()
+  t.is((await source.manager.deleteAll(pet)).affected, 3)
+})
+
+test('TypeORM: what follows a BEGIN that still waits is in its transaction, or fails with it', async (t) => {
+  const { dial, cutAfter } = lossyNetwork()
+  const source = await sourceOn(await open('waiting', { dial }))
+  const runner = source.createQueryRunner()
+  await Promise.all([runner.query('BEGIN'), add(runner.manager, 'undone')])
+  await runner.query('ROLLBACK')
+  await runner.query('PRAGMA foreign_keys = OFF')
+  cutAfter('foreign_keys = OFF')
+  await Promise.all([t.throwsAsync(runner.query('BEGIN')), t.throwsAsync(add(runner.manager, 'refused'))])
+  t.deepEqual(await names(source.manager), [])
+})
+
+test('TypeORM: a runner that is released, or destroyed, with something under way leaves no lock and no rows', async (t) => {
+  const client = await open('under-way')
+  const source = await sourceOn(client)
+  const [first, second, third] = [source.createQueryRunner(), source.createQueryRunner(), source.createQueryRunner()]
+  await first.startTransaction()
+  const waiting = second.startTransaction()
+  await setImmediate()
+  const late = t.throwsAsync(first.query("INSERT INTO person (name) VALUES ('late')"), { code: 'CLOSED' })
+  await Promise.all([first.release(), second.release(), waiting, late])
+  await third.startTransaction()
+  await add(third.manager, 'undone')
+  await source.destroy()
+  t.is((await client.exec('DELETE FROM person')).changes, 0)
+})
+
+test('TypeORM: a transaction fails if a nested one is still open; a runner outlasts one that cannot be undone', async (t) => {
+  const source = await sourceOn(await open('nested'))
+  const runner = source.createQueryRunner()
+  const leavesOpen = (tx: EntityManager) => add(tx, 'Ada').then(() => tx.queryRunner!.startTransaction())
+  for (const { manager } of [source, runner])
+    await t.throwsAsync(manager.transaction(leavesOpen), { message: /nested transaction is still open/ })
+  const endsAll = (tx: EntityManager) => tx.query('INSERT OR ROLLBACK INTO person (name) VALUES (NULL)')
+  await t.throwsAsync(runner.manager.transaction((tx) => tx.transaction(endsAll)))
+  await addWithPet(runner.manager, 'Grace')
+  t.deepEqual(await names(source.manager), ['Grace'])
+})
+
+test('TypeORM: who goes on after a nested transaction that has lost its connection writes nothing', async (t) => {
+  const { dial, cutAfter } = lossyNetwork()
+  const { manager } = await sourceOn(await open('going-on', { dial }))
+  for (const text of ['SAVEPOINT', 'INSERT', 'RELEASE']) {
+    cutAfter(text)
+    const goingOn = manager.transaction(async (tx) => {
+      await t.throwsAsync(tx.transaction((inner) => add(inner, 'inner')))
+      await add(tx, 'after')
+    })
+    t.like(await t.throwsAsync(goingOn), { driverError: { outcome: 'none' } })
+  }
+  t.deepEqual(await names(manager), [])
 })
 
 class Town1700000000000 {
