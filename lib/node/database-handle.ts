@@ -998,7 +998,8 @@ export class DatabaseHandle {
       case 'pausing':
         return false
       case 'compiling':
-        if (this.#gate.hasAppended) return false
+        // In a transaction it may be what is not stopped on a worker either.
+        if (this.#gate.hasAppended || (this.#inTransaction && this.#kind === 'execSql')) return false
         this.#interrupted = true
         this.connection.interrupt()
         return true

@@ -222,3 +222,15 @@ for (const [end, texts, rows] of [
     await interrupted.exec('INSERT INTO a VALUES(2)')
     t.is(await client.value('SELECT group_concat(x) FROM a'), rows)
   })
+
+test('nor the COMMIT of a client, which hears how it has ended', async (t) => {
+  const { client, other } = await start(t)
+  await other.exec(`CREATE VIEW long AS SELECT '${'x'.repeat(100_000)}'`)
+  await other.exec('BEGIN; INSERT INTO a VALUES(1); SAVEPOINT s; CREATE TABLE c(x); ROLLBACK TO s')
+  other.socket.cork()
+  other.requestExec('/* all */ commit')
+  other.request({ type: 'interrupt' })
+  other.socket.uncork()
+  t.not(await other.answer(), 'empty')
+  t.is(await client.value('SELECT count(*) FROM a'), 1)
+})
