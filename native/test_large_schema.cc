@@ -178,6 +178,34 @@ TEST(AnInterruptWhileTheSchemaIsReadLeavesNoneWithoutIndexesOrStatistics) {
   }
 }
 
+TEST(AnInterruptLeavesNoHalfOfADamagedSchemaEither) {
+  TestNode node;
+  sqlite3* db = nullptr;
+  auto connection = node.Connect([&db](sqlite3* own, engine::Connection*) { return db = own, std::string(); });
+  CHECK(Exec(*connection, "CREATE TABLE bad(a); CREATE TABLE t(a); CREATE INDEX good ON t(a); PRAGMA writable_schema = ON;"
+                          "UPDATE sqlite_schema SET sql = 'CREATE nonsense' WHERE name = 'bad'").empty());
+  node.Commit();
+  for (const bool by_handler : {true, false}) {
+    struct Stop {
+      sqlite3* db;
+      int left;
+    } stop = {by_handler ? nullptr : db, 0};
+    const auto step = [](void* given) -> int {
+      Stop* const own = static_cast<Stop*>(given);
+      if (--own->left == 0 && own->db != nullptr) sqlite3_interrupt(own->db);
+      return own->left == 0 && own->db == nullptr;
+    };
+    for (int steps = 1; stop.left <= 0; steps++) {
+      CHECK(Exec(*connection, "PRAGMA writable_schema = RESET; PRAGMA writable_schema = ON").empty());
+      stop.left = steps;
+      sqlite3_progress_handler(db, 1, step, &stop);
+      connection->ReadSchema();
+      sqlite3_progress_handler(db, 0, nullptr, nullptr);
+      CHECK(Query(*connection, "EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = 1").find("good") != std::string::npos);
+    }
+  }
+}
+
 TEST(ADamagedSchemaCanStillBeRepaired) {
   TestNode node;
   auto connection = node.Connect();

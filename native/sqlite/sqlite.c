@@ -24,17 +24,36 @@ static int LoadSchema(struct sqlite3* db, int schema, char** message, unsigned f
 
 #include "sqlite3.c"
 
+typedef struct {
+  int (*handler)(void*);
+  void* argument;
+  int has_stopped;
+} WatchedProgress;
+
+static int WatchProgress(void* given) {
+  WatchedProgress* const watched = given;
+  return watched->has_stopped |= watched->handler(watched->argument);
+}
+
 // With PRAGMA writable_schema SQLite takes what it has read for the whole schema after any error, an interrupt too, and then writes
-// without the indexes that it has not seen. That is meant for repairs: here it is only for a schema that is damaged.
+// without the indexes that it has not seen. That is meant for repairs: here it is only for a schema that is damaged, and read to its end.
 static int LoadSchema(sqlite3* db, int schema, char** message, unsigned flags) {
   const u64 lenient = db->flags & SQLITE_NoSchemaError;
   db->flags &= ~lenient;
-  const int rc = (sqlite3InitOne)(db, schema, message, flags);
+  int rc = (sqlite3InitOne)(db, schema, message, flags);
   db->flags |= lenient;
   if (lenient == 0 || ((rc & 0xff) != SQLITE_CORRUPT && rc != SQLITE_ERROR)) return rc;
   sqlite3DbFree(db, *message);
   *message = 0;
-  return (sqlite3InitOne)(db, schema, message, flags);
+  WatchedProgress watched = {db->xProgress, db->pProgressArg, 0};
+  if (watched.handler != 0) db->xProgress = WatchProgress;
+  db->pProgressArg = &watched;
+  rc = (sqlite3InitOne)(db, schema, message, flags);
+  db->xProgress = watched.handler;
+  db->pProgressArg = watched.argument;
+  if (rc != SQLITE_OK || (!watched.has_stopped && !sqlite3_is_interrupted(db))) return rc;
+  sqlite3ResetOneSchema(db, schema);
+  return SQLITE_INTERRUPT;
 }
 
 // When SQLite reads a schema it does not ask what became of this. After an interrupt it would plan without statistics for good.
