@@ -22,7 +22,7 @@ const unixBytesMax = 107
  */
 export function parseAddress(address: string): ParsedAddress {
   if (address.includes('\0')) throw badAddress(address, 'it contains NUL')
-  if (/^[/@]/.test(address) && Buffer.byteLength(address) > unixBytesMax)
+  if (/^[/@]/.test(address) && Buffer.byteLength(address.replace(/^@/, '')) > unixBytesMax)
     throw badAddress(address, `that of a Unix socket has at most ${unixBytesMax} bytes`)
   if (address.startsWith('/')) return { kind: 'unix', path: address }
   if (address.startsWith('@')) return { kind: 'unix', path: `\0${address.slice(1)}` }

@@ -21,7 +21,7 @@ test('half a character in the name of a database, or in a key, is refused: all h
 })
 
 test('the address of a Unix socket that the system would cut is refused', (t) => {
-  for (const first of ['/', '@']) {
+  for (const first of ['/', '@a']) {
     clientOf(t, [], { addresses: [first + 'é'.repeat(53)] })
     t.throws(() => clientOf(t, [], { addresses: [first + 'é'.repeat(54)] }), { message: /at most 107 bytes/ })
   }
