@@ -2,7 +2,7 @@
  * TypeORM's query runner: a connection of its own, with the log and the events that TypeORM expects around each statement.
  * Does not know entities.
  */
-import { QueryFailedError, QueryResult, QueryRunnerAlreadyReleasedError } from 'typeorm'
+import { QueryFailedError, QueryResult, QueryRunnerAlreadyReleasedError, TransactionNotStartedError } from 'typeorm'
 import type { AbstractSqliteDriver } from 'typeorm/driver/sqlite-abstract/AbstractSqliteDriver.js'
 import { AbstractSqliteQueryRunner } from 'typeorm/driver/sqlite-abstract/AbstractSqliteQueryRunner.js'
 import type { IsolationLevel } from 'typeorm/driver/types/IsolationLevel.js'
@@ -18,11 +18,23 @@ import { LentConnection } from './lent-connection.js'
 /** Of a row of RETURNING: how many its statement gave. TypeORM hands them to its driver one by one. */
 export const rowsWrittenWith = new WeakMap<Row, number>()
 
+const outOfOrder = (): DqliteError =>
+  new DqliteError(
+    'SQLITE_ERROR',
+    'another transaction of this query runner is still open: await each before the next, and before the end',
+  )
+
 export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   readonly #connection: LentConnection
   readonly #inTransaction: Set<DqliteQueryRunner>
   /** Of two saves at once one commits when it likes. The other one goes on behind that, or fails with it. */
   #committing: Promise<Answer> | undefined
+  /** The depth of a transaction that is beginning. */
+  #startingDepth: number | undefined
+  /** Of the transactions whose callbacks have not ended, the innermost last. */
+  readonly #callbacks: symbol[] = []
+  /** Why the transaction is gone. Every statement fails with it, until TypeORM has rolled back and all callbacks have ended. */
+  #failure: DqliteError | undefined
 
   /** It is in `inTransaction` for as long as it is in one. */
   constructor(driver: AbstractSqliteDriver, database: Client, inTransaction: Set<DqliteQueryRunner>) {
@@ -36,14 +48,14 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
 
   override async release(): Promise<void> {
     if (this.isReleased) return
+    // What TypeORM has begun it has not meant to outlast the runner.
+    if (this.isTransactionActive) return this.destroy()
     this.isReleased = true
     this.#inTransaction.delete(this)
-    // What TypeORM has begun it has not meant to outlast the runner.
-    if (this.isTransactionActive) await this.#connection.close()
-    else await this.#connection.release('transaction() or createQueryRunner()')
+    await this.#connection.release('transaction() or createQueryRunner()')
   }
 
-  /** With its data source. */
+  /** As `release`, without a complaint. */
   async destroy(): Promise<void> {
     this.isReleased = true
     this.#inTransaction.delete(this)
@@ -60,48 +72,48 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
 
   /** TypeORM does not expect that BEGIN fails, and would take what follows for a transaction. */
   override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
+    if (!this.isReleased) this.#inTransaction.add(this)
+    this.#startingDepth = this.transactionDepth + 1
     try {
       await super.startTransaction(isolationLevel)
     } finally {
+      this.#startingDepth = undefined
       this.isTransactionActive = this.transactionDepth > 0
     }
   }
 
-  /** What cannot be undone alone takes all with it. TypeORM would try the same savepoint for ever. */
-  override async rollbackTransaction(): Promise<void> {
-    const depth = this.transactionDepth
+  /** TypeORM's ends whichever transaction is the innermost, and takes that for its own. Here all fail if it is another. */
+  async transaction<T>(isolationLevel: IsolationLevel | undefined, callback: () => Promise<T>): Promise<T> {
+    const depth = this.transactionDepth + 1
+    if (depth === this.#startingDepth) throw outOfOrder()
+    this.#forgetFailure()
+    const own = Symbol()
+    this.#callbacks.push(own)
     try {
-      await super.rollbackTransaction()
+      const result = await this.startTransaction(isolationLevel)
+        .then(callback)
+        .finally(() => this.#leave(own, depth))
+      if (this.#failure !== undefined) throw new QueryFailedError('COMMIT', [], this.#failure)
+      if (this.transactionDepth < depth) throw new TransactionNotStartedError()
+      await this.commitTransaction()
+      return result
     } catch (error) {
-      if (depth > 1 && this.transactionDepth === depth) {
-        this.transactionDepth--
-        await this.#connection.end()
-      }
+      if (this.transactionDepth >= depth) await this.rollbackTransaction().catch(() => undefined) // the first error is the reason
       throw error
     }
   }
 
-  /**
-   * TypeORM ends whichever transaction is the innermost. It takes the release of one that was left open for the commit; and when a
-   * nested one cannot begin it rolls back the outermost, whose further statements are then committed one by one.
-   */
-  async transaction<T>(isolationLevel: IsolationLevel | undefined, callback: () => Promise<T>): Promise<T> {
-    const depthAround = this.transactionDepth
-    try {
-      await this.startTransaction(isolationLevel)
-      const result = await callback()
-      if (depthAround === 0 && this.transactionDepth > 1)
-        throw new DqliteError('SQLITE_ERROR', 'a nested transaction is still open: await it')
-      if (depthAround > 0 && this.transactionDepth <= 1) throw new DqliteError('CLOSED', 'the transaction has ended')
-      await this.commitTransaction()
-      return result
-    } catch (error) {
-      if (this.transactionDepth > depthAround) {
-        this.transactionDepth = depthAround + 1
-        await this.rollbackTransaction().catch(() => undefined) // the first error is the reason; nothing is committed either way
-      }
-      throw error
-    }
+  /** Where transactions overlap TypeORM has lost count, and the runner is of no more use. */
+  async #leave(own: symbol, depth: number): Promise<void> {
+    const isInnermost = this.#callbacks.at(-1) === own && this.transactionDepth <= depth
+    this.#callbacks.splice(this.#callbacks.indexOf(own), 1)
+    if (isInnermost) return
+    this.#failure ??= outOfOrder()
+    await this.destroy()
+  }
+
+  #forgetFailure(): void {
+    if (this.#callbacks.length === 0 && !this.#connection.isInTransaction) this.#failure = undefined
   }
 
   override async query<T>(sql: string, parameters?: unknown[], isStructured = false): Promise<T> {
@@ -133,6 +145,23 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
     // How TypeORM asks for an isolation level. Each is met.
     if (sql.startsWith('PRAGMA read_uncommitted = ')) return nothing()
     if (this.#committing !== undefined) await this.#committing
+    this.#forgetFailure()
+    if (sql === 'ROLLBACK' && this.#callbacks.length > 0)
+      this.#failure ??= new DqliteError('CLOSED', 'the transaction was rolled back')
+    try {
+      if (this.#failure !== undefined && sql !== 'ROLLBACK') throw this.#failure
+      return await this.#send(sql, parameters)
+    } catch (error) {
+      if (!(error instanceof DqliteError) || !/^(ROLLBACK TO )?SAVEPOINT typeorm_/.test(sql)) throw error
+      // What cannot be undone alone takes all with it, and so is undone: TypeORM would try the same savepoint for ever.
+      this.#failure ??= error
+      await this.#connection.end()
+      if (sql.startsWith('ROLLBACK')) return nothing()
+      throw error
+    }
+  }
+
+  async #send(sql: string, parameters: readonly unknown[]): Promise<Answer> {
     this.#connection.admit()
     const answer = this.#connection.execute(sql, parameters)
     if (sql === 'COMMIT') this.#committing = answer

@@ -212,7 +212,8 @@ class ReturningInsertBuilder<Entity extends ObjectLiteral> extends InsertQueryBu
   protected override createInsertExpression(): string {
     const insert = super.createInsertExpression()
     // The row says which UUID it has: after a conflict not the one that was made for it.
-    this.expressionMap.locallyGenerated = {}
+    const { onUpdate, onIgnore } = this.expressionMap
+    if (onUpdate !== undefined || onIgnore) this.expressionMap.locallyGenerated = {}
     const columns = this.#returned()
     return columns === '' ? insert : `${insert} RETURNING ${columns}`
   }

@@ -1,4 +1,6 @@
 import anyTest from 'ava'
+import fc from 'fast-check'
+import assert from 'node:assert/strict'
 import { setImmediate } from 'node:timers/promises'
 import {
   DataSource,
@@ -300,8 +302,8 @@ test('TypeORM: a transaction fails if a nested one is still open; a runner outla
   const source = await sourceOn(await open('nested'))
   const runner = source.createQueryRunner()
   const leavesOpen = (tx: EntityManager) => add(tx, 'Ada').then(() => tx.queryRunner!.startTransaction())
-  for (const { manager } of [source, runner])
-    await t.throwsAsync(manager.transaction(leavesOpen), { message: /nested transaction is still open/ })
+  for (const { manager } of [source, source.createQueryRunner()])
+    await t.throwsAsync(manager.transaction(leavesOpen), { message: /is still open/ })
   const endsAll = (tx: EntityManager) => tx.query('INSERT OR ROLLBACK INTO person (name) VALUES (NULL)')
   await t.throwsAsync(runner.manager.transaction((tx) => tx.transaction(endsAll)))
   await addWithPet(runner.manager, 'Grace')
@@ -311,15 +313,63 @@ test('TypeORM: a transaction fails if a nested one is still open; a runner outla
 test('TypeORM: who goes on after a nested transaction that has lost its connection writes nothing', async (t) => {
   const { dial, cutAfter } = lossyNetwork()
   const { manager } = await sourceOn(await open('going-on', { dial }))
-  for (const text of ['SAVEPOINT', 'INSERT', 'RELEASE']) {
-    cutAfter(text)
-    const goingOn = manager.transaction(async (tx) => {
-      await t.throwsAsync(tx.transaction((inner) => add(inner, 'inner')))
-      await add(tx, 'after')
-    })
-    t.like(await t.throwsAsync(goingOn), { driverError: { outcome: 'none' } })
+  const byCallback = (tx: EntityManager) => t.throwsAsync(tx.transaction((inner) => add(inner, 'inner')))
+  const byHand = async (tx: EntityManager): Promise<void> => {
+    const runner = tx.queryRunner!
+    try {
+      await runner.startTransaction()
+      await add(tx, 'inner')
+      await runner.commitTransaction()
+    } catch {
+      await runner.rollbackTransaction()
+    }
   }
+  for (const nested of [byCallback, byHand])
+    for (const text of ['SAVEPOINT', 'INSERT', 'RELEASE']) {
+      cutAfter(text)
+      const goingOn = manager.transaction(async (tx) => {
+        await nested(tx)
+        await t.throwsAsync(add(tx, 'after'))
+      })
+      t.like(await t.throwsAsync(goingOn), { driverError: { code: 'CONNECTION_LOST', outcome: 'none' } })
+    }
   t.deepEqual(await names(manager), [])
+})
+
+test('TypeORM: transactions that overlap on one runner are each stored whole if they resolve, and else not at all', async (t) => {
+  const source = await sourceOn(await open('overlapping'))
+  const part = fc.record({ statements: fc.nat(2), fails: fc.boolean() })
+  const plan = fc.record({
+    parts: fc.array(part, { maxLength: 3 }),
+    isNested: fc.boolean(),
+    outerStatements: fc.option(fc.nat(4)),
+  })
+  const property = fc.asyncProperty(plan, async ({ parts, isNested, outerStatements }) => {
+    const runner = source.createQueryRunner()
+    await runner.manager.deleteAll(person)
+    let all!: Promise<string[][]>
+    const startAll = async (manager: EntityManager): Promise<void> => {
+      const started = parts.map(({ statements, fails }, i) =>
+        manager.transaction(async (tx) => {
+          const own = Array.from({ length: statements }, (_, k) => `${i}.${k}`)
+          for (const name of own) await add(tx, name)
+          if (fails) throw new Error('no')
+          return own
+        }),
+      )
+      all = Promise.all(started.map((each) => each.catch(() => [])))
+      if (outerStatements === null || !isNested) await all
+      else for (let i = 0; i < outerStatements; i++) await manager.query('SELECT 1')
+    }
+    const [{ status }] = await Promise.allSettled([
+      isNested ? runner.manager.transaction(startAll) : startAll(runner.manager),
+    ])
+    const resolved = (await all).flat()
+    assert.deepEqual(await names(source.manager), status === 'fulfilled' ? resolved : [])
+    assert(outerStatements !== null || status === 'fulfilled')
+    assert(runner.isReleased || !runner.isTransactionActive)
+  })
+  await t.notThrowsAsync(fc.assert(property, { numRuns: 200, includeErrorInReport: true }))
 })
 
 class Town1700000000000 {
