@@ -29,8 +29,8 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   readonly #inTransaction: Set<DqliteQueryRunner>
   /** Of two saves at once one commits when it likes. The other one goes on behind that, or fails with it. */
   #committing: Promise<Answer> | undefined
-  /** The depth of a transaction that is beginning. */
-  #startingDepth: number | undefined
+  /** While a transaction begins or ends: the depth that TypeORM still says. */
+  #staleDepth: number | undefined
   /** Of the transactions whose callbacks have not ended, the innermost last. */
   readonly #callbacks: symbol[] = []
   /** Why the transaction is gone. Every statement fails with it, until TypeORM has rolled back and all callbacks have ended. */
@@ -73,19 +73,19 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   /** TypeORM does not expect that BEGIN fails, and would take what follows for a transaction. */
   override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
     if (!this.isReleased) this.#inTransaction.add(this)
-    this.#startingDepth = this.transactionDepth + 1
+    const depth = (this.#staleDepth = this.transactionDepth)
     try {
       await super.startTransaction(isolationLevel)
     } finally {
-      this.#startingDepth = undefined
+      if (this.#staleDepth === depth) this.#staleDepth = undefined
       this.isTransactionActive = this.transactionDepth > 0
     }
   }
 
   /** TypeORM's ends whichever transaction is the innermost, and takes that for its own. Here all fail if it is another. */
   async transaction<T>(isolationLevel: IsolationLevel | undefined, callback: () => Promise<T>): Promise<T> {
+    if (this.transactionDepth === this.#staleDepth) throw outOfOrder()
     const depth = this.transactionDepth + 1
-    if (depth === this.#startingDepth) throw outOfOrder()
     this.#forgetFailure()
     const own = Symbol()
     this.#callbacks.push(own)
@@ -100,6 +100,8 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
     } catch (error) {
       if (this.transactionDepth >= depth) await this.rollbackTransaction().catch(() => undefined) // the first error is the reason
       throw error
+    } finally {
+      if (this.#staleDepth === depth) this.#staleDepth = undefined
     }
   }
 
@@ -107,6 +109,7 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   async #leave(own: symbol, depth: number): Promise<void> {
     const isInnermost = this.#callbacks.at(-1) === own && this.transactionDepth <= depth
     this.#callbacks.splice(this.#callbacks.indexOf(own), 1)
+    this.#staleDepth = depth
     if (isInnermost) return
     this.#failure ??= outOfOrder()
     await this.destroy()

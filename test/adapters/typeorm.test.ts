@@ -372,6 +372,21 @@ test('TypeORM: transactions that overlap on one runner are each stored whole if 
   await t.notThrowsAsync(fc.assert(property, { numRuns: 200, includeErrorInReport: true }))
 })
 
+test('TypeORM: no transaction begins in one that is being committed', async (t) => {
+  const source = await sourceOn(await open('ending'))
+  const { manager } = source.createQueryRunner()
+  let late: Promise<unknown> | undefined
+  const begin = () =>
+    t.throwsAsync(
+      manager.transaction((tx) => add(tx, 'late')),
+      { message: /is still open/ },
+    )
+  source.subscribers.push({ beforeTransactionCommit: () => void (late ??= begin()) })
+  await manager.transaction((tx) => add(tx, 'Ada'))
+  await late
+  t.deepEqual(await names(manager), ['Ada'])
+})
+
 class Town1700000000000 {
   async up(runner: QueryRunner): Promise<void> {
     await runner.addColumn('person', new TableColumn({ name: 'town', type: 'text', isNullable: true }))
