@@ -272,43 +272,46 @@ async function replicate(
 }
 
 for (let seed = firstSeed; seed < firstSeed + seeds; seed++)
-  test.serial(`what was acknowledged or shown is there, once, and what was refused is not: seed ${seed}`, async (t) => {
-    const random = new Random(seed)
-    const mayBeBusy = seed % 4 === 0
-    const busyTimeoutMs = mayBeBusy ? 20 : patientMs
-    const limits = { checkpointFrames: random.pick([5, 100]), walFramesMax: 1000, busyTimeoutMs, drainMsMax: 20 }
-    const server = await startServer(limits, { statementBudgetMs: 1, workerThreadsMax: random.pick([1, 8]) })
-    t.teardown(() => server.close())
-    const founder = await WireClient.open(server)
-    await founder.exec(schema)
-    const hasLargeSchema = seed % 3 === 0
-    if (hasLargeSchema) await founder.exec(`CREATE VIEW long AS SELECT '${'x'.repeat(40_000)}'`)
-    await founder.end()
-    server.replicator.auto = false
-    server.replicator.pipelineEntriesMax = random.pick([1, 3, 100])
-    const ledger = new Ledger(server.engine.database('test'), mayBeBusy, hasLargeSchema)
-    const acts = [write, ...otherActs.filter(() => random.chance(0.6))]
-    const end = new AbortController()
-    const replicating = replicate(server, ledger, random, end.signal)
-    try {
-      await Promise.all(Array.from({ length: random.between(1, 6) }, () => visit(server, ledger, random, acts)))
-      await until(() => server.engine.find('test')!.connections === 0)
-    } finally {
-      end.abort()
-      await replicating
-    }
-    await until(() => server.engine.find('test')!.speculative === 0)
-    const client = await WireClient.open(server)
-    const present = new Set((await client.query('SELECT x FROM a')).rows.map(([x]) => x as number))
-    t.deepEqual(
-      {
-        lost: [...ledger.happened].filter((id) => !present.has(id)),
-        refused: [...ledger.refused].filter(([id]) => present.has(id)),
-        twice: (await client.query('SELECT x FROM a WHERE x > 0 GROUP BY x HAVING count(*) > 1')).rows,
-        errors: server.internalErrors,
+  for (const hasLargeSchema of seed % 3 === 0 ? [false, true] : [false])
+    test.serial(
+      `what was acknowledged or shown is there, once, and what was refused is not: seed ${seed}${hasLargeSchema ? ', large schema' : ''}`,
+      async (t) => {
+        const random = new Random(seed)
+        const mayBeBusy = seed % 4 === 0
+        const busyTimeoutMs = mayBeBusy ? 20 : patientMs
+        const limits = { checkpointFrames: random.pick([5, 100]), walFramesMax: 1000, busyTimeoutMs, drainMsMax: 20 }
+        const server = await startServer(limits, { statementBudgetMs: 1, workerThreadsMax: random.pick([1, 8]) })
+        t.teardown(() => server.close())
+        const founder = await WireClient.open(server)
+        await founder.exec(schema)
+        if (hasLargeSchema) await founder.exec(`CREATE VIEW long AS SELECT '${'x'.repeat(40_000)}'`)
+        await founder.end()
+        server.replicator.auto = false
+        server.replicator.pipelineEntriesMax = random.pick([1, 3, 100])
+        const ledger = new Ledger(server.engine.database('test'), mayBeBusy, hasLargeSchema)
+        const acts = [write, ...otherActs.filter(() => random.chance(0.6))]
+        const end = new AbortController()
+        const replicating = replicate(server, ledger, random, end.signal)
+        try {
+          await Promise.all(Array.from({ length: random.between(1, 6) }, () => visit(server, ledger, random, acts)))
+          await until(() => server.engine.find('test')!.connections === 0)
+        } finally {
+          end.abort()
+          await replicating
+        }
+        await until(() => server.engine.find('test')!.speculative === 0)
+        const client = await WireClient.open(server)
+        const present = new Set((await client.query('SELECT x FROM a')).rows.map(([x]) => x as number))
+        t.deepEqual(
+          {
+            lost: [...ledger.happened].filter((id) => !present.has(id)),
+            refused: [...ledger.refused].filter(([id]) => present.has(id)),
+            twice: (await client.query('SELECT x FROM a WHERE x > 0 GROUP BY x HAVING count(*) > 1')).rows,
+            errors: server.internalErrors,
+          },
+          { lost: [], refused: [], twice: [], errors: [] },
+        )
+        t.true(ledger.happened.size > 0)
+        t.is(await client.value('PRAGMA integrity_check'), 'ok')
       },
-      { lost: [], refused: [], twice: [], errors: [] },
     )
-    t.true(ledger.happened.size > 0)
-    t.is(await client.value('PRAGMA integrity_check'), 'ok')
-  })
