@@ -419,7 +419,8 @@ export class DatabaseHandle {
       this.#gate.forgetLook()
       if (prepared.statement === undefined) return this.#finish(this.#result())
       this.#textBytes = prepared.tail - this.#offset
-      this.#offset = prepared.tail
+      // Blanks and comments at the end are not compiled: that could fail, or wait, when all has been done.
+      this.#offset = hasStatementAfter(this.#sql, prepared.tail) ? prepared.tail : this.#sql.length
       this.#statement = prepared.statement
       this.#ownership = first ? 'cached' : 'transient'
       if (!this.#enter()) return
@@ -610,7 +611,7 @@ export class DatabaseHandle {
 
   /** False: the leader is about to leave, and the statement would begin what no client can take to the next one. It waits. */
   #passDrain(statement: Statement): boolean {
-    const hasMore = this.#kind === 'execSql' && hasStatementAfter(this.#sql, this.#offset)
+    const hasMore = this.#kind === 'execSql' && this.#offset < this.#sql.length
     if (!statement.isTransaction && !hasMore) return true
     const over = this.#holdDrain(statement.isTransaction ? 'transaction' : 'request')
     if (over === undefined) return true
@@ -858,7 +859,8 @@ export class DatabaseHandle {
   #afterFailure(text: string): boolean {
     const wasInTransaction = this.#inTransaction
     if (!this.#afterStatement()) return false
-    if (wasInTransaction && !this.#inTransaction)
+    // What follows a batch is not meant for its transaction.
+    if (wasInTransaction && !this.#inTransaction && this.#responder?.keepsTransaction !== true)
       this.#rolledBack = { text: `${failedBefore}: ${text}`, isTold: !this.#interrupted }
     return true
   }
@@ -999,7 +1001,7 @@ export class DatabaseHandle {
         return false
       case 'compiling':
         // In a transaction it may be what is not stopped on a worker either.
-        if (this.#gate.hasAppended || (this.#inTransaction && this.#kind === 'execSql')) return false
+        if (this.#gate.hasAppended || (this.#inTransaction && this.#kind !== 'prepare')) return false
         this.#interrupted = true
         this.connection.interrupt()
         return true

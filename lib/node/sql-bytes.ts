@@ -13,10 +13,10 @@ const blanks: ReadonlySet<number> = new Set([0x09, newline, 0x0c, 0x0d, 0x20, se
 /** Blanks and comments behind a statement; more count as another statement. A request may have millions: seconds of the loop. */
 const tailPiecesMax = 32 * 1024
 
-/** Behind the comment that begins here; `at`: none does. One without an end goes to the end of the text. */
+/** Behind the comment that begins here; `at`: none does. One without an end goes to the end of the text, if that is not at once. */
 function skipComment(sql: Uint8Array, at: number): number {
   if (sql[at] === dash && sql[at + 1] === dash) return behind(sql, '\n', at)
-  if (sql[at] === slash && sql[at + 1] === asterisk) return behind(sql, '*/', at + 2)
+  if (sql[at] === slash && sql[at + 1] === asterisk && at + 2 < sql.length) return behind(sql, '*/', at + 2)
   return at
 }
 

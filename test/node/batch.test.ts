@@ -196,12 +196,19 @@ test('so is a large one whose COMMIT is still with a worker', async (t) => {
   t.is(await (await WireClient.open(server)).value('SELECT count(*) FROM a'), 0)
 })
 
-// SQLite forgets the schema for either, and so a worker compiles what comes next, if that is large.
-for (const [end, texts, rows] of [
-  ['COMMIT', ['SAVEPOINT s', 'CREATE TABLE c(x)', 'ROLLBACK TO s'], '1,2'],
-  ['ROLLBACK', ['ALTER TABLE b RENAME x TO y'], '2'],
+const staysOpen = 'the transaction would stay open, and later writes in it'
+// SQLite forgets the schema for each, and so a worker compiles what comes next, if that is large.
+for (const [end, harm, texts, rows] of [
+  ['COMMIT', staysOpen, ['SAVEPOINT s', 'CREATE TABLE c(x)', 'ROLLBACK TO s'], '1,2'],
+  ['ROLLBACK', staysOpen, ['ALTER TABLE b RENAME x TO y'], '2'],
+  [
+    'ROLLBACK',
+    'with nothing left to undo, its EMPTY would be lost',
+    ['CREATE TABLE c(x)', 'INSERT OR ROLLBACK INTO a VALUES(1)'],
+    '2',
+  ],
 ] as const)
-  test(`INTERRUPT does not stop its ${end}: the transaction would stay open, and later writes in it`, async (t) => {
+  test(`INTERRUPT does not stop its ${end}: ${harm}`, async (t) => {
     t.plan(2)
     const { server, client, other } = await start(t)
     await other.exec(`CREATE TABLE b(x, y); CREATE VIEW long AS SELECT '${'x'.repeat(100_000)}'`)
@@ -223,14 +230,15 @@ for (const [end, texts, rows] of [
     t.is(await client.value('SELECT group_concat(x) FROM a'), rows)
   })
 
-test('nor the COMMIT of a client, which hears how it has ended', async (t) => {
-  const { client, other } = await start(t)
-  await other.exec(`CREATE VIEW long AS SELECT '${'x'.repeat(100_000)}'`)
-  await other.exec('BEGIN; INSERT INTO a VALUES(1); SAVEPOINT s; CREATE TABLE c(x); ROLLBACK TO s')
-  other.socket.cork()
-  other.requestExec('/* all */ commit')
-  other.request({ type: 'interrupt' })
-  other.socket.uncork()
-  t.not(await other.answer(), 'empty')
-  t.is(await client.value('SELECT count(*) FROM a'), 1)
-})
+for (const how of ['requestExec', 'requestQuery'] as const)
+  test(`nor the COMMIT of a client, which hears how it has ended: ${how}`, async (t) => {
+    const { client, other } = await start(t)
+    await other.exec(`CREATE VIEW long AS SELECT '${'x'.repeat(100_000)}'`)
+    await other.exec('BEGIN; INSERT INTO a VALUES(1); SAVEPOINT s; CREATE TABLE c(x); ROLLBACK TO s')
+    other.socket.cork()
+    other[how]('/* all */ commit')
+    other.request({ type: 'interrupt' })
+    other.socket.uncork()
+    t.not(await other.answer(), 'empty')
+    t.is(await client.value('SELECT count(*) FROM a'), 1)
+  })

@@ -51,6 +51,20 @@ test('a write is remembered, and answered for other values and beside other writ
   t.is(await client.value('SELECT group_concat(x) FROM a'), 'a,b,c,cc,d,dd')
 })
 
+test('also with blanks and comments behind its semicolon, and not with more than that', async (t) => {
+  const { server, client } = await start(t)
+  let x = 0
+  for (const [tail, expected] of [
+    [';\n  ', 1],
+    ["; /* route='/' */ -- done", 1],
+    ['; /**/ DELETE FROM a', 0],
+  ] as const) {
+    await client.exec(insert + tail, ++x)
+    t.is(await direct(server, () => client.exec(insert + tail, ++x)), expected, tail)
+  }
+  t.is(await client.value('SELECT count(*) FROM a'), 0)
+})
+
 test('its answer waits for its entry, in order, and what the client sends meanwhile waits for its answer', async (t) => {
   const { server, client } = await start(t)
   await client.exec(insert, 1)

@@ -126,6 +126,26 @@ test('and one whose query has failed by itself when it is ended for the write-ah
   t.deepEqual(server.internalErrors, [])
 })
 
+test('nobody is refused for the transaction of a batch, whatever is interrupted afterwards', async (t) => {
+  let handle: DatabaseHandle
+  const tooMuch = (): number => {
+    t.true(handle.interrupt())
+    return 30_000_000
+  }
+  const functions = functionsFromOptions({ tooMuch })
+  const server = await startServer({}, { sqlMemoryBytesMax: 16 * 1024 * 1024, functions })
+  t.teardown(() => server.close())
+  const open = server.executor.open.bind(server.executor)
+  server.executor.open = (...given) => (handle = open(...given))
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a(x)')
+  const sql = 'SELECT zeroblob(5000) UNION ALL SELECT length(randomblob(tooMuch()))'
+  client.request({ type: 'batch', databaseId: 0n, statements: [{ isQuery: true, sql, params: new Uint8Array() }] })
+  t.is(await client.answer(), 'empty')
+  t.is((await client.ask({ type: 'interrupt' })).type, 'empty')
+  t.is(await client.exec('INSERT INTO a VALUES (1)'), '1/1')
+})
+
 test('who has heard of the failure is not refused for the INTERRUPT of a later query', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())

@@ -60,7 +60,7 @@ withLimits(
     await db.transaction(async (tx) => {
       await tx.exec('INSERT INTO t VALUES (1)')
       await tell(tx.exec('UPDATE t SET a = a + 10'))
-      await tx.exec('INSERT INTO t VALUES (2)')
+      await tx.exec('INSERT INTO t VALUES (2); --' + 'long'.repeat(10000)) // it has run when the comment is met
     })
     await tell(db.query('SELECT zeroblob(200000)'))
     console.log((await db.query('SELECT a FROM t')).map(({ a }) => a).join())

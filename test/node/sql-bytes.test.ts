@@ -5,7 +5,7 @@ import { hasStatementAfter, isLongStatement } from '../../lib/node/sql-bytes.js'
 test('blanks, semicolons and comments are no statement, anything else is', (t) => {
   const nothing = ['', ' \t\r\n\f;;', '-- no end', '/* no end', '/**/', '-- one\n/* two * / */;', '/*/']
   for (const text of nothing) t.false(hasStatementAfter(Buffer.from(text), 0), text)
-  for (const text of ['x', '- -', '/ *', '-- one\n2', '/* one */ 2', '-', '/', '\0'])
+  for (const text of ['x', '- -', '/ *', '-- one\n2', '/* one */ 2', '-', '/', '/*', '\0'])
     t.true(hasStatementAfter(Buffer.from(text), 0), text)
   t.false(hasStatementAfter(Buffer.from('SELECT 1; -- done'), 9))
   t.true(hasStatementAfter(Buffer.from('SELECT 1; SELECT 2'), 9))

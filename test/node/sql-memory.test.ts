@@ -82,16 +82,22 @@ for (const [name, [sql, error]] of Object.entries(greedy)) {
   })
 }
 
-test.serial('who interrupts a long text that is refused goes on in no transaction that is gone', async (t) => {
-  const client = await WireClient.open(await start(t, { sqlMemoryBytesMax: MiB }))
-  await client.exec('CREATE TABLE a(x); BEGIN; INSERT INTO a VALUES (1)')
-  client.requestExec(`SELECT '${'x'.repeat(3 * MiB)}'`)
-  client.request({ type: 'interrupt' })
-  while ((await client.next()).type !== 'empty');
-  await client.exec('INSERT INTO a VALUES (2)')
-  await client.exec('ROLLBACK')
-  t.is(await client.value('SELECT count(*) FROM a'), 0)
-})
+for (const isPrepared of [false, true])
+  test.serial(
+    `who interrupts a long text that is refused goes on in no transaction that is gone: ${isPrepared ? 'PREPARE' : 'EXEC_SQL'}`,
+    async (t) => {
+      const client = await WireClient.open(await start(t, { sqlMemoryBytesMax: MiB }))
+      await client.exec('CREATE TABLE a(x); BEGIN; INSERT INTO a VALUES (1)')
+      const sql = `SELECT '${'x'.repeat(3 * MiB)}'`
+      if (isPrepared) client.request({ type: 'prepare', schema: 0, databaseId: 0n, sql })
+      else client.requestExec(sql)
+      client.request({ type: 'interrupt' })
+      while ((await client.next()).type !== 'empty');
+      await client.exec('INSERT INTO a VALUES (2)')
+      await client.exec('ROLLBACK')
+      t.is(await client.value('SELECT count(*) FROM a'), 0)
+    },
+  )
 
 test.serial('parameters count, and a row that has one of them many times', async (t) => {
   const server = await start(t)
