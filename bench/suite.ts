@@ -41,7 +41,7 @@ import type { LoadOptions, RunningSystem } from './systems/system.js'
 import { TimeLimit } from './time-limit.js'
 
 export const parts = [
-  ...(['insert', 'select', 'mixed', 'transaction', 'databases'] as const),
+  ...(['insert', 'select', 'mixed', 'transaction', 'batch', 'databases'] as const),
   ...(['scan', 'fill', 'failover', 'handover', 'heavy'] as const),
 ] as const
 /** Only when they are asked for by name: they take minutes, and C dqlite takes no part. */
@@ -105,7 +105,7 @@ export class Suite {
   }
 
   async run(): Promise<readonly Group[]> {
-    const loads = ['insert', 'select', 'mixed', 'transaction', 'databases', 'scan', 'heavy'] as const
+    const loads = ['insert', 'select', 'mixed', 'transaction', 'batch', 'databases', 'scan', 'heavy'] as const
     if (loads.some((part) => this.#isWanted(part)) && this.#hasTimeFor('load', 'start')) await this.#underLoad()
     if (this.#isWanted('fill') && this.#hasTimeFor('fill', 'fill')) await this.#fill()
     if (this.#isWanted('failover') || this.#isWanted('handover')) await this.#leaderGoes()
@@ -194,7 +194,9 @@ export class Suite {
         await system.setUp()
         return measureLoad(system, { ...one, warmupSeconds, seconds })
       }
-      questions.push(await this.#inTurn(titleOf(one), [...ours, ...others, ...alone], measure))
+      // The transaction of the others is one request already.
+      const subjects = one.kind === 'batch' ? ours : [...ours, ...others, ...alone]
+      questions.push(await this.#inTurn(titleOf(one), subjects, measure))
       const isBusiest = (one.kind === 'insert' && one.clients === 64) || (one.kind === 'select' && one.clients === 16)
       if (isBusiest && one.kind === 'insert')
         questions.push(...(await this.#light(ours, { ...one, warmupSeconds, seconds })))

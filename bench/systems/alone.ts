@@ -75,6 +75,7 @@ function sqliteOperation(kind: LoadKind, dir: string): () => void {
     case 'mixed':
       return () => (Math.random() * 100 < readPercent ? get() : put())
     case 'transaction':
+    case 'batch':
       return () => {
         db.exec('BEGIN IMMEDIATE')
         for (let i = 0; i < statementsPerTransaction; i++) put()

@@ -32,7 +32,8 @@ export class RunningDqlite implements RunningSystem {
   /** With the Go generator where it is there and can do it. */
   run(options: LoadOptions): Promise<LoadResult> {
     const { addresses } = this.cluster
-    if (this.#loadgen === undefined || options.kind === 'transaction') return this.runOwn(options, ['bench'])
+    if (this.#loadgen === undefined || options.kind === 'transaction' || options.kind === 'batch')
+      return this.runOwn(options, ['bench'])
     return goLoad(this.#loadgen, ['--addr', addresses.join()], options)
   }
 

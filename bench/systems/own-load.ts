@@ -1,7 +1,7 @@
 /**
  * The load generator on our own client, in a process of its own so that it shares no loop with anybody. The statements
- * of the Go generator, and what that one does not offer: transactions of ten statements, several databases, and reads
- * whose answers are checked, also at followers.
+ * of the Go generator, and what that one does not offer: transactions and batches of ten statements, several databases,
+ * and reads whose answers are checked, also at followers.
  */
 import { fork } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -82,6 +82,10 @@ async function request(client: Client, { kind, read }: OwnLoad, name: string, n:
     await client.transaction(async (tx) => {
       for (let i = 0; i < statementsPerTransaction; i++) await tx.exec(insertRow, [`${name}-${n}-${i}`, value])
     })
+  else if (kind === 'batch')
+    await client.batch(
+      Array.from({ length: statementsPerTransaction }, (_, i) => [insertRow, [`${name}-${n}-${i}`, value]] as const),
+    )
   else await client.exec(insertRow, [`${name}-${n}`, value])
 }
 

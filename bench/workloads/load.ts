@@ -79,6 +79,7 @@ export const loadCases: readonly LoadCase[] = [
   ...[1, 16, 64].map((clients) => ({ kind: 'select' as const, clients })),
   { kind: 'mixed', clients: 16 },
   ...[1, 16].map((clients) => ({ kind: 'transaction' as const, clients })),
+  { kind: 'batch', clients: 16 },
 ]
 
 const words: Record<LoadKind, string> = {
@@ -86,6 +87,7 @@ const words: Record<LoadKind, string> = {
   select: 'select by key',
   mixed: '90 % select, 10 % insert',
   transaction: 'transaction of 10 inserts',
+  batch: 'batch of 10 inserts',
 }
 
 export const titleOf = ({ kind, clients }: LoadCase) =>
