@@ -51,7 +51,7 @@ export class Batch implements Responder {
     this.#body = body
   }
 
-  get keepsTransaction(): boolean {
+  get isInBatch(): boolean {
     return this.#stage === 'statements'
   }
 
@@ -152,8 +152,9 @@ export class Batch implements Responder {
   }
 
   failure(code: number, text: string): void {
-    // A read is told this. Of a batch it would mean that it may be committed.
-    if (code === errorKinds.LEADERSHIP_LOST.wire && this.#stage === 'statements')
+    // A read is told this, and a COMMIT of nothing. Of a batch it would mean that it may be committed.
+    const hasDoneNothing = this.#stage === 'statements' || (this.#stage === 'commit' && !this.#handle.hasAppended)
+    if (code === errorKinds.LEADERSHIP_LOST.wire && hasDoneNothing)
       return this.#refuse(() => this.#client.failure(errorKinds.NOT_LEADER.wire, 'not leader'))
     const which = `statement ${this.#next + 1} of ${this.#statements.length}: `
     switch (this.#stage) {

@@ -20,8 +20,11 @@ import { StatementTable } from './statement-table.js'
 export interface Responder {
   /** Each request is a message of its own; absent: it is a part of one. */
   readonly sendsMessages?: true
-  /** The open transaction is not for this request to end. */
-  readonly keepsTransaction?: boolean
+  /**
+   * The open transaction is not for this request to end. Rows and results are kept until its COMMIT is answered, which waits for all
+   * that they show (C2.5): so they do not wait themselves, with the writer's turn. A failure does.
+   */
+  readonly isInBatch?: boolean
   /** It ends a transaction that its client does not know of, and so would never end: INTERRUPT comes after it. */
   readonly mustFinish?: boolean
   /** However far it has come, its client can take all of it to the next leader. */
@@ -513,7 +516,7 @@ export class DatabaseHandle {
       this.#failure(sqliteReadOnly, 'a member that does not lead answers only queries')
       return false
     }
-    if (statement.isBoundary && this.#responder?.keepsTransaction === true) {
+    if (statement.isBoundary && this.#responder?.isInBatch === true) {
       this.#failure(errorKinds.SQLITE_ERROR.wire, 'a batch is one transaction: it takes no BEGIN, COMMIT or ROLLBACK')
       return false
     }
@@ -786,7 +789,7 @@ export class DatabaseHandle {
     // Who has no rows yet can ask the next leader. A write does not wait: it would keep the turn.
     const refused = this.#holdDrain('request')
     const over = this.#statement!.isReadOnly ? refused : undefined
-    if (over === undefined && this.#gate.mayLeave()) return this.#passPart(message)
+    if (over === undefined && this.#mayPass()) return this.#passPart(message)
     this.#heldMessage = message
     this.#life.move('holdingPart')
     if (over === undefined) this.#gate.wait(this.#onPartReleased)
@@ -860,7 +863,7 @@ export class DatabaseHandle {
     const wasInTransaction = this.#inTransaction
     if (!this.#afterStatement()) return false
     // What follows a batch is not meant for its transaction.
-    if (wasInTransaction && !this.#inTransaction && this.#responder?.keepsTransaction !== true)
+    if (wasInTransaction && !this.#inTransaction && this.#responder?.isInBatch !== true)
       this.#rolledBack = { text: `${failedBefore}: ${text}`, isTold: !this.#interrupted }
     return true
   }
@@ -913,9 +916,13 @@ export class DatabaseHandle {
     return message
   }
 
+  #mayPass(): boolean {
+    return this.#responder?.isInBatch === true || this.#gate.mayLeave()
+  }
+
   #finish(message: Uint8Array): void {
     this.#giveBack()
-    if (this.#gate.mayLeave()) {
+    if (this.#mayPass()) {
       this.#life.move('idle')
       this.#end()?.answer(message)
     } else {

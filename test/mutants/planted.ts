@@ -654,6 +654,14 @@ const planted: readonly PlantedFault[] = [
     notices: /twice|that failed|before it appended/,
   },
   {
+    name: 'answers a batch that only reads before what it has seen is committed',
+    file: 'node/database-handle.ts',
+    replace: 'this.#responder?.isInBatch === true || this.#gate.mayLeave()',
+    by: '(this.#responder?.isRepeatable === true && !this.#gate.hasAppended) || this.#gate.mayLeave()',
+    tool: 'crowds',
+    notices: lost,
+  },
+  {
     name: 'does not store the key of a transaction',
     file: 'client/once.ts',
     replace: 'await tx.exec(insertKey, [key, now, anyTransaction, textOf(value)])',

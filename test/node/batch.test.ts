@@ -1,7 +1,7 @@
 /** BATCH as one transaction among other clients: what interrupts it, and what it may not hold up. */
 import test, { type ExecutionContext } from 'ava'
 import { encodeRequest, type ClientRequest } from '../../lib/codec/client-protocol.js'
-import { startServer, until, WireClient, type TestServer } from '../support/wire.js'
+import { settled, startServer, until, WireClient, type TestServer } from '../support/wire.js'
 
 const batch = (...texts: string[]): ClientRequest => ({
   type: 'batch',
@@ -40,23 +40,62 @@ test('INTERRUPT while it waits for its turn: nothing of it happens', async (t) =
 
 test('INTERRUPT between two statements stops a later one that has no end, also of a text', async (t) => {
   const { server, client } = await start(t)
-  const text = `INSERT INTO a VALUES(1); ${endless}`
-  server.replicator.auto = false
-  for (const request of [
-    { type: 'execSql', schema: 1, databaseId: 0n, sql: text, params: new Uint8Array() } as const,
-    batch('INSERT INTO a VALUES(2)', endless),
-  ]) {
-    // The first statement is waited for when INTERRUPT is read.
-    server.replicator.mayAnswerRead = false
+  const interrupt = (request: ClientRequest): void =>
     client.send(Buffer.concat([encodeRequest(request), encodeRequest({ type: 'interrupt' })]))
-    await until(() => server.replicator.holds + server.replicator.confirmations === 1)
-    server.replicator.mayAnswerRead = true
-    server.replicator.commit()
-    server.replicator.confirmed()
-    t.is(await client.answer(), 'empty')
-    t.is(await client.value('SELECT group_concat(x) FROM a'), '1')
-  }
+  // The first statement is waited for when INTERRUPT is read: its commit, or its worker.
+  server.replicator.auto = false
+  const sql = `INSERT INTO a VALUES(1); ${endless}`
+  interrupt({ type: 'execSql', schema: 1, databaseId: 0n, sql, params: new Uint8Array() })
+  await until(() => server.replicator.holds === 1)
+  server.replicator.commit()
+  t.is(await client.answer(), 'empty')
+  interrupt(batch('UPDATE a SET x = x + 1', endless))
+  t.is(await client.answer(), 'empty')
+  t.is(await client.value('SELECT group_concat(x) FROM a'), '1')
 })
+
+test('it runs on top of those that are not committed yet, and says nothing before they are', async (t) => {
+  const { server, client, other } = await start(t)
+  const { replicator } = server
+  const last = replicator.lastIndex
+  replicator.auto = replicator.mayAnswerRead = false
+  client.request(batch('INSERT INTO a VALUES(1)'))
+  await until(() => replicator.holds + replicator.confirmations === 1)
+  other.request(batch('INSERT INTO a VALUES(2)', 'SELECT x, zeroblob(5000) FROM a'))
+  await until(() => replicator.holds + server.executor.writersQueued + replicator.confirmations === 2)
+  t.is(replicator.lastIndex, last + 2)
+  replicator.commit(last + 1)
+  t.is(await client.answer(), '1/1')
+  await settled()
+  t.is(other.peek(), undefined)
+  replicator.commit()
+  t.is(await other.answer(), '2/1')
+  t.like(await other.rows(), { rows: [[1], [2]] })
+})
+
+for (const [what, sql, answer] of [
+  ['only reads', 'SELECT x FROM a', /^rows/],
+  ['changes nothing', 'INSERT OR IGNORE INTO a VALUES(1)', /^0\/0$/],
+  ['fails', 'INSERT INTO a VALUES(1)', /UNIQUE/],
+  ['is rolled back by SQLite', 'INSERT OR ROLLBACK INTO a VALUES(1)', /UNIQUE/],
+] as const)
+  test(`one that ${what} waits for what it has seen, and for the proof that this member leads`, async (t) => {
+    for (const lostWhile of ['uncommitted', 'unproven', 'never']) {
+      const { server, client, other } = await start(t)
+      const { replicator } = server
+      replicator.auto = replicator.mayAnswerRead = false
+      other.requestExec('INSERT INTO a VALUES(1)')
+      await until(() => replicator.holds === 1)
+      client.request(batch(sql))
+      await until(() => replicator.holds === 2 || client.peek() !== undefined)
+      if (lostWhile !== 'uncommitted') replicator.commit()
+      if (lostWhile === 'never') {
+        replicator.mayAnswerRead = true
+        replicator.confirmed()
+      } else await replicator.loseLeadership()
+      t.regex(await client.answer(), lostWhile === 'never' ? answer : /^10250 /, lostWhile)
+    }
+  })
 
 test('others have their turns beside a long one', async (t) => {
   const { server, client, other } = await start(t)

@@ -860,13 +860,12 @@ test('a database whose only transaction was void is forgotten when that is dropp
   t.teardown(() => server.close())
   const client = await WireClient.open(server)
   const database = server.engine.find('test')!
-  // The batch waits between its statement and its COMMIT.
-  server.replicator.mayAnswerRead = false
-  const statements = [{ isQuery: false, sql: 'CREATE TABLE a(x)', params: new Uint8Array() }]
-  client.request({ type: 'batch', databaseId: 0n, statements })
-  await until(() => server.replicator.confirmations === 1)
-  server.replicator.beginHandover()
-  server.replicator.confirmed()
+  const propose = server.replicator.propose.bind(server.replicator)
+  server.replicator.propose = (...given) => {
+    server.replicator.beginHandover()
+    return propose(...given)
+  }
+  client.requestExec('CREATE TABLE a(x)')
   t.is(await client.answer(), notLeader)
   server.replicator.becomeLeader()
   server.replicator.handedOver()

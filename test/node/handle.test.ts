@@ -189,13 +189,10 @@ test('nothing is opened on a chain that is void, or while connections are closed
 })
 
 test('a batch whose connection is closed between two statements is told that nothing happened', async (t) => {
-  const { replicator, one, committed } = await start(t)
-  replicator.mayAnswerRead = false
-  const request = sendBatch(one, 'INSERT INTO a VALUES(2)')
-  await until(() => replicator.confirmations === 1)
+  const { one, committed } = await start(t)
+  const request = sendBatch(one, ...Array<string>(50_000).fill('REPLACE INTO a VALUES(2)'))
+  await until(() => one.isIdle) // others have their turn
   one.lane.voidTail()
-  replicator.mayAnswerRead = true
-  replicator.confirmed()
   t.is(await request.ended(), notLeader)
   await until(() => !one.lane.isVoid)
   t.is(await committed(), '1')
@@ -217,7 +214,7 @@ test('a batch of nothing is refused, and one whose answers cannot be kept is und
   t.regex(await sendBatch(one).ended(), /^1 /)
   const execSql = one.execSql.bind(one)
   one.execSql = (batch, sql, ...rest) => {
-    if (batch.keepsTransaction === true) batch.part({ byteLength: 2 ** 30 } as Uint8Array, () => undefined)
+    if (batch.isInBatch === true) batch.part({ byteLength: 2 ** 30 } as Uint8Array, () => undefined)
     execSql(batch, sql, ...rest)
   }
   t.regex(await sendBatch(one, 'INSERT INTO a VALUES(2)').ended(), /^18 /)
