@@ -185,7 +185,7 @@ export const nodeOptions = {
     'bytes',
     4 * KiB,
     16 * MiB,
-    "Size of a ROWS message after the first (the first closes at 4 KiB, as C dqlite's do).",
+    "Size of a ROWS message after the first. The first closes at 4 KiB, as C dqlite's do; that of a quick query that comes again at up to 64 KiB.",
   ),
   // Replication.
   appendEntriesMax: number(1000, 'entries', 1, 200_000, 'Entries in one AppendEntries message.'),

@@ -14,9 +14,6 @@ namespace {
 // it that many heavy ones which arrive together hold the loop for one budget and not for one each.
 constexpr double kPauseMs = 10;
 
-// A result of more than one message is JavaScript's; this only bounds what is made in vain.
-constexpr size_t kBatchBytes = 4096;
-
 }  // namespace
 
 bool DirectRequests::Remember(uint8_t type, const uint8_t* beginning, size_t bytes,
@@ -94,7 +91,8 @@ Answerer::Reply DirectRequests::Read(Statement* statement) {
   connection->set_plain_nulls(connection_->plain_nulls());
   connection->set_past(connection_->past());
   connection->set_without_javascript(true);
-  const Outcome outcome = statement->Rows(kBatchBytes);
+  statement->ExpectQuick();
+  const Outcome outcome = statement->Rows(kAnswerBytesMax);  // a result of more than one message is JavaScript's
   if (outcome == Outcome::kPart) statement->Reset();
   connection->set_without_javascript(false);
   tuple::Buffer& rows = connection->rows();

@@ -1,6 +1,7 @@
 // See statement.h.
 #include "statement.h"
 
+#include <algorithm>
 #include <cassert>
 #include <chrono>
 #include <string>
@@ -28,6 +29,9 @@ namespace {
 
 // client-protocol §8.1, §9.8, §10
 constexpr size_t kFirstBatchBytes = 4096;
+// Further batches cannot be begun anew, so they have no budget and need a worker. For a hundred rows the way there and back takes
+// several times as long as the query.
+constexpr size_t kQuickFirstBatchBytes = 64 * 1024;
 // A longer value is the work of one step of SQLite's, which no progress handler can stop, and a hundred rows of them fit
 // between two of its calls: such statements have a worker.
 constexpr int kInlineValueBytesMax = 64 * 1024;
@@ -160,6 +164,7 @@ bool Statement::Begin(Use use, bool on_worker) {
   if ((kind_ & kDeletesDatabase) != 0 && !connection->RequestDeletion()) return false;
   past_ = connection->past();
   use_ = use;
+  part_.time_of_run = {};
   rows_left_ = false;
   keeps_changes_ = false;
   around_ = Around::kNothing;
@@ -241,6 +246,8 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   sql_memory::Charge charge(connection->account_, !is_boundary());
   if (connection->budget_armed_) connection->LimitCompiling(&charge);  // the first step does, after a change of the schema
   if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
+  if (!rows_left_)
+    batch_bytes = is_quick_ && read_only_ && may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;
   Outcome outcome = Outcome::kError;
   auto run = [&] { outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes); };
   const auto call = [](void* function) { (*static_cast<decltype(run)*>(function))(); };
@@ -264,6 +271,8 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   }
   part_.ended = std::chrono::steady_clock::now();
   part_.time = part_.ended - begun;
+  part_.time_of_run += part_.time;
+  is_quick_ = outcome == Outcome::kDone && 2 * part_.time_of_run < connection->budget_;
   // What has no budget starts the next time where it belonged this time.
   if (!read_only_ && !own_transaction) was_slow_ = part_.time > connection->budget_;
   connection->budget_armed_ = false;
@@ -308,13 +317,12 @@ Outcome Statement::RunExecute() {
 // at least one row, unless the result is complete.
 Outcome Statement::RunRows(size_t batch_bytes) {
   tuple::Buffer* out = &connection_->rows_;
-  const size_t limit = rows_left_ ? batch_bytes : kFirstBatchBytes;
   bool begun = false;
   size_t prefix_bytes = 0;
   tuple::BeginMessage(out);
   // Also before the first step, in which a write without rows commits.
   while (!out->failed()) {
-    if (begun && out->size() > prefix_bytes && out->size() >= limit) {
+    if (begun && out->size() > prefix_bytes && out->size() >= batch_bytes) {
       tuple::EndRows(out, tuple::kPartMarker);
       if (out->failed()) break;
       return Outcome::kPart;
@@ -386,7 +394,6 @@ void Statement::CountCost(Outcome outcome) {
   if (costs == nullptr) return;
   const std::string& database = connection_->slot_->name;
   if (shape_ == 0) shape_ = StatementCosts::ShapeOf(database, sql());
-  part_.time_of_run += part_.time;
   part_.scanned_rows = static_cast<uint32_t>(sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_FULLSCAN_STEP, 1));
   part_.ends_run = outcome != Outcome::kPart && outcome != Outcome::kOverBudget;
   // Who has had enough rows interrupts a worker that may be making the next ones. To EXEC a row is an error.
@@ -394,7 +401,6 @@ void Statement::CountCost(Outcome outcome) {
   part_.has_failed = (outcome == Outcome::kError && !was_left) || outcome == Outcome::kRow;
   costs->Add(shape_, database, sql(), part_);
   part_.time = {};
-  if (outcome != Outcome::kPart) part_.time_of_run = {};
 }
 
 void Statement::TakeBackRun() {

@@ -38,7 +38,7 @@ const rowsFactor = 2 * nativeInTransaction
  * copied once and many share one allocation.
  */
 export class RowsBuffer {
-  /** Size of a batch after the first (the first ends at 4 KiB: client-protocol §9.8). */
+  /** Size of a batch after the first (client-protocol §9.8; for the first see `Statement::Rows`). */
   readonly batchBytes: number
   #bytes: Buffer
   #used = 0

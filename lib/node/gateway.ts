@@ -143,6 +143,9 @@ type Decoded = { request: Request; body: Uint8Array } | { request: undefined; er
 /** Bytes that may wait behind a running request; beyond, the socket is not read. */
 const readAheadBytesMax = 64 * 1024
 
+/** Answers to requests that came together share a write. At so many bytes they leave: only then it shows whether they are taken. */
+const gatheredBytesMax = 64 * 1024
+
 /** Of a request that has begun this much must come in `requestTimeoutMs`, or all of it. */
 const progressBytes = 64 * 1024
 
@@ -203,6 +206,7 @@ class Gateway implements Client {
   /** The message behind the running request. */
   #ahead: Decoded | undefined
   #out: Uint8Array[] = []
+  #outBytes = 0
   #afterDrain: (() => void) | undefined
 
   constructor(
@@ -319,6 +323,7 @@ class Gateway implements Client {
       if (next.request !== undefined) this.#countRunning(next.body.length)
       this.#watch(next.request)
       this.#serve(next)
+      if (this.#outBytes >= gatheredBytesMax) this.#flush()
       if (!this.#isBusy && this.#bufferedBytes > 0 && this.#line.isShareOver) {
         this.#joinLine()
         break
@@ -449,6 +454,7 @@ class Gateway implements Client {
     }
     if (this.#texts !== undefined) this.#unwatch(this.#texts)
     this.#out.push(message)
+    this.#outBytes += message.byteLength
     this.#isBusy = false
     this.#countRunning(0)
     this.onGone = undefined
@@ -517,6 +523,7 @@ class Gateway implements Client {
     if (out.length === 0) return
     this.#idleSinceMs = undefined
     this.#out = []
+    this.#outBytes = 0
     const socket = this.#socket
     if (out.length === 1) socket.write(out[0]!)
     else {

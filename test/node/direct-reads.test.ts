@@ -5,8 +5,8 @@ import { encodeParameters } from '../../lib/codec/tuple.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { startServer, until, WireClient, type TestServer } from '../support/wire.js'
 
-async function start(t: ExecutionContext): Promise<{ server: TestServer; client: WireClient }> {
-  const server = await startServer({}, { statementBudgetMs: 1 })
+async function start(t: ExecutionContext, statementBudgetMs = 1): Promise<{ server: TestServer; client: WireClient }> {
+  const server = await startServer({}, { statementBudgetMs })
   t.teardown(() => server.close())
   const client = await WireClient.open(server)
   await client.exec('CREATE TABLE a(id INTEGER PRIMARY KEY, x)')
@@ -117,6 +117,33 @@ test('what is not a point read any more goes the usual way', async (t) => {
   t.is(await client.value(heavy, 3), 3)
   t.is(await direct(server, async () => t.is(await client.value(heavy, 1_000_000), 1_000_000)), 0)
   t.deepEqual(server.internalErrors, [])
+})
+
+const numbers = 'WITH RECURSIVE n(i) AS (VALUES(1) UNION ALL SELECT i+1 FROM n WHERE i<?)'
+
+test('some hundred rows are one message when they come again, and then direct', async (t) => {
+  const { server, client } = await start(t, 10_000)
+  const seen: string[] = []
+  for (const count of [500, 500, 4000, 5000, 500]) {
+    const before = server.engine.directRequests
+    const { rows, parts } = await client.query(`${numbers} SELECT i FROM n`, count)
+    t.deepEqual(
+      rows,
+      Array.from({ length: count }, (_, i) => [i + 1]),
+    )
+    seen.push(server.engine.directRequests > before ? 'direct' : String(parts))
+  }
+  t.deepEqual(seen, ['2', '1', 'direct', '2', '1'])
+})
+
+test('the first rows of a slow query do not wait for more, nor those of one that was quick', async (t) => {
+  const { client } = await start(t)
+  const sql = `${numbers} SELECT i FROM n WHERE i <= 500`
+  for (let i = 0; i < 3; i++) await client.query(sql, 500)
+  for (let i = 0; i < 2; i++) {
+    const { parts, rows } = await client.query(sql, 500_000)
+    t.deepEqual([parts, rows.length], [2, 500])
+  }
 })
 
 test('inside a transaction its own writes are seen', async (t) => {
