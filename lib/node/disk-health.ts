@@ -233,7 +233,7 @@ export function diskFailure(error: unknown, dir: string): DqliteError {
     return new DqliteError('DISK_FAILED', `the node stops taking part: ${String(error)}`, { cause: error })
   if (error.code !== 'DISK_FAILED') return error
   const remedy = isMissing(error.cause)
-    ? `: files of ${dir} were removed or moved while it ran. If it was only renamed, start the node on it`
+    ? `: files of ${dir} were removed or moved while it ran. If it was only renamed, start the node on it (not on a copy)`
     : `; nothing is acknowledged that its disk does not hold. Look at the disk of ${dir} (dmesg, smartctl); when it works start the node again`
   const text =
     `${error.message}. This node takes no part any more${remedy}, otherwise ` +

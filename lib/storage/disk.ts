@@ -226,8 +226,8 @@ const lockRetryMs = 10
 const descriptorRetryMs = 20
 
 /**
- * A file that somebody has removed takes writes like any other, and no start finds them. The first write after this long asks
- * whether its file still has a name: it costs a way to a thread and back.
+ * A file that somebody has removed or moved takes writes like any other, and no start finds them. The first write after this long asks
+ * whether its file still has a name, and where: it costs a way to a thread and back.
  */
 const nameLookPauseMs = 1000
 
@@ -305,12 +305,24 @@ export interface NodeDiskOptions {
 
 type OpenFile = (file: string, flags: number) => Promise<NodeFile>
 
+/** Where an open file is now. The kernel says it without asking a file system, so the loop waits for none. Undefined without /proc. */
+function directoryOf(fd: number): string | undefined {
+  try {
+    return path.dirname(fs.readlinkSync(`/proc/self/fd/${fd}`))
+  } catch {
+    return undefined
+  }
+}
+
 class NodeAppendWriter implements AppendWriter {
   readonly #native: NativeLogWriter
   readonly #flags: number
   readonly #open: OpenFile
   #done: ((result: number) => void) | undefined
-  #nextLookMs: number
+  readonly #countsNames: boolean
+  /** Where the first file was made. */
+  #directory: string | undefined
+  #nextLookMs = -Infinity
 
   constructor(
     open: (onDone: (result: number) => void) => NativeLogWriter,
@@ -318,7 +330,7 @@ class NodeAppendWriter implements AppendWriter {
     openFile: OpenFile,
     countsNames: boolean,
   ) {
-    this.#nextLookMs = countsNames ? -Infinity : Infinity
+    this.#countsNames = countsNames
     this.#native = open((result) => this.#onDone(result))
     this.#flags = flags
     this.#open = openFile
@@ -328,8 +340,10 @@ class NodeAppendWriter implements AppendWriter {
     return this.#native.method
   }
 
-  create(file: string): Promise<DiskFile> {
-    return this.#open(file, this.#flags | O_CREAT | O_EXCL)
+  async create(file: string): Promise<DiskFile> {
+    const created = await this.#open(file, this.#flags | O_CREAT | O_EXCL)
+    this.#directory ??= directoryOf(created.fd)
+    return created
   }
 
   reopen(file: string): Promise<DiskFile> {
@@ -347,9 +361,13 @@ class NodeAppendWriter implements AppendWriter {
     const nowMs = performance.now()
     if (nowMs < this.#nextLookMs) return done
     this.#nextLookMs = nowMs + nameLookPauseMs
-    // No promise in a worker thread that is being ended.
-    return (result) =>
-      void Promise.resolve(files.links(fd)).then((links) => done(links === 0 ? -osConstants.errno.ENOENT : result))
+    return (result) => void this.#isAstray(fd).then((isAstray) => done(isAstray ? -osConstants.errno.ENOENT : result))
+  }
+
+  async #isAstray(fd: number): Promise<boolean> {
+    const [before, now] = [this.#directory, directoryOf(fd)]
+    if (before !== undefined && now !== undefined && now !== before) return true
+    return this.#countsNames && (await files.links(fd)) === 0
   }
 
   #onDone(result: number): void {

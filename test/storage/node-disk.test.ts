@@ -274,6 +274,28 @@ test('what is written to a log whose directory was removed is not durable', asyn
   t.regex(diskFailure(error, dir).message, /^cannot write to open-1: ENOENT.*removed or moved/)
 })
 
+async function openAndMove(t: ExecutionContext) {
+  const root = scratch(t)
+  const [dir, moved] = [path.join(root, 'data'), path.join(root, 'moved')]
+  const opened = await openDataDirectory({ ...options, dir, segmentBytes: 4 * blockBytes })
+  t.teardown(() => opened.close())
+  // One is prepared after the other: the first is ready.
+  await until(() => fs.existsSync(path.join(dir, 'open-2')))
+  fs.renameSync(dir, moved)
+  return { dir, moved, append: () => opened.log.append(entriesBetween(1, 1)) }
+}
+
+test('what is written to a log whose directory was moved away is not durable', async (t) => {
+  const { append } = await openAndMove(t)
+  await t.throwsAsync(append(), { code: 'DISK_FAILED', message: /^cannot write to open-1: ENOENT/ })
+})
+
+test('nor is it if a copy has taken the place of the directory', async (t) => {
+  const { dir, moved, append } = await openAndMove(t)
+  fs.cpSync(moved, dir, { recursive: true })
+  await t.throwsAsync(append(), { code: 'DISK_FAILED', message: /^cannot write to open-1: ENOENT/ })
+})
+
 test('an old file that is also part of a copy by hard links is neither written again nor cut', async (t) => {
   const dir = scratch(t)
   const [linked, own, copy] = [path.join(dir, 'linked'), path.join(dir, 'own'), path.join(dir, 'copy')]
