@@ -42,6 +42,8 @@ export class Pool {
   readonly #silence: Silence
   /** Of followers: the search for the leader is ended by who owns `discovery`. */
   readonly #dialling = new AbortController()
+  /** How often a follower has turned out not to be there. */
+  #followerLosses = 0
   #calls = 0
   #isClosed = false
   #isDestroyed = false
@@ -79,15 +81,18 @@ export class Pool {
   async acquire(use: Use, deadline: Deadline, follower?: string): Promise<Session> {
     deadline.check()
     if (this.#isDestroyed) throw closed()
+    const followerLosses = this.#followerLosses
     if (!this.#places.take(use)) await this.#places.wait(use, deadline)
     try {
-      const { discovery, silenceMs } = this.#options
+      // Or all who stand in line would wait for its silence, one after the other.
+      if (follower !== undefined && followerLosses !== this.#followerLosses)
+        throw new DqliteError('BUSY', 'a follower was lost while this call waited for a session')
+      const { discovery } = this.#options
       // Somebody may have learned meanwhile that this is not the leader; the first request will say so.
       const session =
         follower === undefined
           ? (takeIdle(this.#idle, discovery.own) ?? (await this.#open(deadline)))
-          : (takeIdle(this.#idleAtFollower, follower) ??
-            (await deadline.part(silenceMs, (part) => this.#open(part, follower), this.#dialling.signal)))
+          : (takeIdle(this.#idleAtFollower, follower) ?? (await this.#openAtFollower(deadline, follower)))
       if (this.#isDestroyed) {
         session.close()
         throw closed()
@@ -148,6 +153,7 @@ export class Pool {
   /** A follower is replaced by nobody: it only has to be there. */
   async #ifGone(address: string): Promise<void> {
     if (this.#busyAt(address, true).length === 0 || (await this.#options.discovery.isThere(address))) return
+    this.#followerLosses++
     const reason = `${address} does not answer any more`
     for (const session of this.#busyAt(address, true)) session.close(new DqliteError('CONNECTION_LOST', reason))
   }
@@ -213,6 +219,15 @@ export class Pool {
 
   #settleClose(forgotten = 0): void {
     if (this.#calls === forgotten) this.#onDrained?.()
+  }
+
+  async #openAtFollower(deadline: Deadline, follower: string): Promise<Session> {
+    try {
+      return await deadline.part(this.#options.silenceMs, (part) => this.#open(part, follower), this.#dialling.signal)
+    } catch (error) {
+      if (deadline.error === undefined) this.#followerLosses++
+      throw error
+    }
   }
 
   async #open(deadline: Deadline, follower?: string): Promise<Session> {

@@ -185,6 +185,17 @@ test('a query that a silent follower has cost its time has changed nothing, and 
   t.is(await whoInHaste(), 'leader')
 })
 
+for (const step of ['open', 'querySql'] as const)
+  test(`reads that wait for a session do not each try a follower that has fallen silent at ${step}`, async (t) => {
+    const options = { sessionsMax: 1, probeTimeoutMs: 100, staleMsMax: 3_600_000 }
+    const { follower, unanswered, who } = await startClient(t, options)
+    if (step === 'querySql') while ((await who()) !== 'follower');
+    unanswered.follower.add('open').add('querySql').add('leader')
+    const before = follower.asked('open')
+    t.deepEqual(await Promise.all([who(), who(), who()]), ['leader', 'leader', 'leader'])
+    t.true(follower.asked('open') - before <= (step === 'open' ? 1 : 0))
+  })
+
 test('followers whose addresses cannot be cost no read', async (t) => {
   const { position, who } = await startClient(t)
   for (const address of ['', ' ', '127.0.0.1:99999', '127.0.0.1:0', '[', `/${'a'.repeat(5000)}`]) {
