@@ -7,6 +7,7 @@ import { DqliteError } from '../errors.js'
 import { checkLogger } from '../logger.js'
 import { parseAddress } from '../network/dial.js'
 import type { NodeOptions } from '../node/node-options.js'
+import { extensionsFromOptions, functionsFromOptions } from '../node/sql-functions.js'
 import { appLimits, isUint64, type AppLimits } from '../options.js'
 
 type FromNode =
@@ -109,6 +110,12 @@ export function checkOptions(options: AppOptions): AppLimits {
     if (value !== undefined && !isUint64(value))
       throw bad(`option ${name} is ${String(value)}; it must be a whole number from 0 to 2^64 - 1`)
   return appLimits(options)
+}
+
+/** As they are now: the node reads them later, when the caller may have changed them, or its working directory. Throws BAD_OPTION. */
+export function ownAdditionsToSql({ functions, extensions }: AppOptions): Pick<AppOptions, 'functions' | 'extensions'> {
+  functionsFromOptions(functions)
+  return { functions: { ...functions }, extensions: extensionsFromOptions(extensions) }
 }
 
 /** Own dials have their own grammar. */

@@ -17,6 +17,7 @@ import { Log } from '../logger.js'
 import { withAbsolutePaths } from '../network/credentials.js'
 import { refuseWildcard } from '../network/dial.js'
 import { Node } from '../node/node.js'
+import { checkNodeOptions } from '../node/node-options.js'
 import type { NodeEvent } from '../node/raft-driver.js'
 import { nodeLimitNames, ownOptions, refuseUnknown, type AppLimits } from '../options.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
@@ -27,6 +28,7 @@ import {
   databaseOptionNames,
   defaultAddress,
   nodeOptions,
+  ownAdditionsToSql,
   type AppDatabaseOptions,
   type AppOptions,
 } from './app-options.js'
@@ -166,6 +168,7 @@ export class App extends EventEmitter<AppEvents> {
     if (options.limits !== undefined)
       options = { ...options, limits: ownOptions('limits', options.limits, nodeLimitNames) }
     const limits = checkOptions(options)
+    options = { ...options, ...ownAdditionsToSql(options) }
     const dir = fixedPath(options.dir)
     if (options.tls !== undefined) options = { ...options, tls: withAbsolutePaths(options.tls) }
     const { cluster = [] } = options
@@ -173,6 +176,8 @@ export class App extends EventEmitter<AppEvents> {
     const address = options.address ?? known?.address ?? defaultAddress()
     // A member that has such an address already works somehow, as those of go-dqlite do in clusters of one.
     if (known?.address !== address && options.dial === undefined) refuseWildcard(address)
+    // What the node would refuse, under any id, leaves no directory behind.
+    checkNodeOptions({ ...nodeOptions(options), id: files.founderId, address, dir }, () => undefined)
     await files.makeDirectory(dir)
     const isFounder = cluster.length === 0
     if (known === undefined && !isFounder && cluster.every((each) => each === address))

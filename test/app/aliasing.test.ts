@@ -118,6 +118,15 @@ test('a call keeps the options and the values with which it was made', async (t)
   t.deepEqual((await template)[0], { bytes: '01', seconds: 0 })
 })
 
+test('an app has the functions that were given when it was opened', async (t) => {
+  const [address] = await freeAddresses(1)
+  const functions = { who: () => 'ada' }
+  const opening = App.open({ ...quick, dir: temporaryRoot(t), address: address!, functions })
+  functions.who = () => 'bob'
+  await using app = await opening
+  t.deepEqual((await app.db('app').query('SELECT who() AS who'))[0], { who: 'ada' })
+})
+
 test('an aggregate whose groups would share one object is refused', async (t) => {
   const functions = { all: { start: [], step: (group: unknown[], value: unknown) => void group.push(value) } }
   await t.throwsAsync(openApps(t, 1, { functions }), {

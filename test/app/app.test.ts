@@ -755,12 +755,18 @@ const refusals: [options: Record<string, unknown>, text: string][] = [
   [{ dir: 'd', leaderDomain: 'west' }, 'option leaderDomain is west'],
   [{ dir: 'd', busyTimeoutMs: 1 }, 'busyTimeoutMs of an app belongs into limits'],
   [{ dir: 'd', limits: { busyTimeout: 1 } }, 'limits has no option busyTimeout; did you mean busyTimeoutMs?'],
+  [{ dir: 'd', functions: { f: 1 } }, 'function f'],
+  [{ dir: 'd', extensions: [''] }, 'option extensions must be'],
+  [{ dir: 'd', address: 'a:1', readConsistency: 'some' }, 'option readConsistency is "some"'],
   [{ dir: 'd', totallyDifferent: 1 }, 'has no option totallyDifferent; there are dir,'],
 ]
 for (const [options, text] of refusals)
   test(`refused before anything is made: ${JSON.stringify(options)}`, async (t) => {
-    const error = await t.throwsAsync<DqliteError>(App.open(options as unknown as AppOptions), { code: 'BAD_OPTION' })
+    const dir = path.join(temporaryRoot(t), 'd')
+    const given = { ...options, ...('dir' in options && { dir }) }
+    const error = await t.throwsAsync<DqliteError>(App.open(given as AppOptions), { code: 'BAD_OPTION' })
     t.true(error.message.includes(text), error.message)
+    t.false(existsSync(dir))
   })
 
 test('a founder of go-dqlite that got no further than its yaml files starts', async (t) => {
