@@ -1,9 +1,21 @@
 /** Directories are made with their parents, or refused: also where Node's own way never ends. */
 import test, { type ExecutionContext } from 'ava'
-import { chmodSync, existsSync, mkdirSync, mkdtempSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  closeSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  realpathSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-import { makeDirectories } from '../lib/directories.js'
+import { fixedPath, makeDirectories } from '../lib/directories.js'
 
 function temporaryDirectory(t: ExecutionContext): string {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-directories-'))
@@ -63,4 +75,17 @@ test('a parent that cannot be read or synced is no obstacle', async (t) => {
   t.is(await makeDirectories(path.join(dir, 'closed/new')), path.join(dir, 'closed/new'))
   chmodSync(path.join(dir, 'closed'), 0o700)
   t.is(await makeDirectories('/proc/self'), undefined)
+})
+
+test('a link stays in a path if what it leads to has no name, or another directory has that name', (t) => {
+  const dir = path.join(realpathSync(temporaryDirectory(t)), 'data')
+  mkdirSync(dir)
+  const fd = openSync(dir, 'r')
+  t.teardown(() => closeSync(fd))
+  const link = `/proc/self/fd/${fd}`
+  t.is(fixedPath(`${link}/new`), `${dir}/new`)
+  rmSync(dir, { recursive: true })
+  t.is(fixedPath(link), link)
+  mkdirSync(`${dir} (deleted)`) // as the link reads now
+  t.is(fixedPath(link), link)
 })
