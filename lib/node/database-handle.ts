@@ -10,6 +10,7 @@ import type { Connection, Prepared, RowsBuffer, Statement, StepOutcome } from '.
 
 import { DqliteError, errorKinds } from '../errors.js'
 import { Lifecycle, type Moves } from '../lifecycle.js'
+import type { Index } from '../raft/types.js'
 import { AnswerGate } from './answer-gate.js'
 import type { Work } from './drain.js'
 import type { Lane } from './executor.js'
@@ -156,6 +157,8 @@ export class DatabaseHandle {
   #abandoned = false
   /** As SQLite's autocommit flag says after the last statement. */
   #inTransaction = false
+  /** The open transaction has its view, which shows no later entry. Its reads wait for nobody who has written since. */
+  #viewTip: Index | undefined
   /** The drain knows of a transaction, a text of several statements or an answer of several parts here. */
   #holdsDrain = false
   #onNextWorker: (() => void) | undefined
@@ -645,10 +648,7 @@ export class DatabaseHandle {
   #run(): boolean {
     const statement = this.#statement!
     if (!this.#passDrain(statement)) return false
-    // C2.5/C2.6: only a read-only statement outside a transaction looks at the committed view. And not every PRAGMA:
-    // some have their answer from the schema that they were compiled with.
-    if (!statement.isCacheable) this.#gate.lookAtSchema()
-    else this.#gate.look(statement.isReadOnly && !this.#inTransaction ? 0 : this.lane.tip)
+    this.#look(statement)
     if (!this.#bind(statement)) return false
     if (this.#kind === 'query' || this.#kind === 'querySql') {
       this.#onWorker = this.#startsOnWorker(statement)
@@ -660,6 +660,18 @@ export class DatabaseHandle {
     const isWhole = this.#kind === 'exec' || (this.#ownership === 'cached' && this.#offset >= this.#sql.length)
     if (outcome.kind === 'done' && isWhole && !this.#inTransaction) this.#remember()
     return this.#onExecuted(outcome)
+  }
+
+  /** Tells the gate what the statement is about to see (C2.5, C2.6). */
+  #look({ isCacheable, isReadOnly }: Statement): void {
+    const { lane } = this
+    // Some PRAGMAs have their answer from the schema that they were compiled with.
+    if (!isCacheable) this.#gate.lookAtSchema()
+    else if (!this.#inTransaction) this.#gate.look(isReadOnly ? 0 : lane.tip)
+    else if (isReadOnly && this.#viewTip !== undefined) this.#gate.look(this.#viewTip)
+    // To compile a statement a virtual table may read, and so open the view wherever the schema is.
+    else if (lane.nextEntry !== undefined && this.connection.isReading) this.#gate.lookAtSchema()
+    else this.#gate.look(lane.tip)
   }
 
   /** It could not be interrupted and started again on a worker: SQLite would roll the client's transaction back. */
@@ -904,9 +916,9 @@ export class DatabaseHandle {
   #refreshTransaction(): void {
     this.#inTransaction = this.connection.inTransaction
     const lane = this.lane
-    if (!this.#inTransaction) {
-      if (lane.holder === this) lane.release(this)
-    } else if (lane.holder === this && !this.connection.isWriting) lane.release(this)
+    if (lane.holder === this && !(this.#inTransaction && this.connection.isWriting)) lane.release(this)
+    if (!this.#inTransaction || !this.connection.isReading) this.#viewTip = undefined
+    else if (lane.nextEntry === undefined) this.#viewTip ??= lane.tip
   }
 
   #result(): Uint8Array {
@@ -1085,7 +1097,7 @@ export class DatabaseHandle {
     const statement = this.#prepareRollback()
     statement?.execute()
     statement?.finalize()
-    this.#inTransaction = this.connection.inTransaction
+    this.#refreshTransaction()
   }
 
   /** `undefined`: it was refused the memory, and that has rolled the transaction back. */

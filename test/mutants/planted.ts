@@ -662,6 +662,14 @@ const planted: readonly PlantedFault[] = [
     notices: lost,
   },
   {
+    name: 'takes the view of a transaction for that of the one before',
+    file: 'node/database-handle.ts',
+    replace: 'if (!this.#inTransaction || !this.connection.isReading) this.#viewTip = undefined',
+    by: 'if (!this.#inTransaction) return',
+    tool: 'crowds',
+    notices: lost,
+  },
+  {
     name: 'does not store the key of a transaction',
     file: 'client/once.ts',
     replace: 'await tx.exec(insertKey, [key, now, anyTransaction, textOf(value)])',

@@ -123,6 +123,61 @@ test('nor by a leader that may be deposed', async (t) => {
   }
 })
 
+test('a transaction waits for what its view shows, and not for what others write afterwards', async (t) => {
+  const { executor, replicator, one } = await start(t)
+  replicator.auto = false
+  const write = (): Request => send(executor.open('test'), 'INSERT INTO a VALUES(NULL)')
+  const read = (): Request => send(one, 'SELECT x FROM a', 'querySql')
+  // One after the other: none has the view of the one before.
+  for (const begin of ['BEGIN', 'SAVEPOINT s', 'BEGIN; SELECT 1 WHERE 0']) {
+    await exec(one, begin)
+    write()
+    const shown = replicator.lastIndex
+    const first = read()
+    write()
+    t.is(first.outcome, undefined, begin)
+    replicator.commit(shown)
+    t.deepEqual([first.outcome, read().outcome, send(one, 'COMMIT').outcome], ['ok', 'ok', 'ok'], begin)
+    replicator.commit()
+  }
+})
+
+test('that others have written since is not told to it before they are committed', async (t) => {
+  const { replicator, one, two } = await start(t)
+  await exec(one, 'BEGIN; SELECT x FROM a WHERE x < 0')
+  replicator.auto = false
+  send(two, 'INSERT INTO a VALUES(2)')
+  const write = send(one, 'INSERT INTO a VALUES(3)')
+  t.is(write.outcome, undefined)
+  replicator.commit()
+  t.regex(await write.ended(), /^517 /)
+})
+
+test('nor has one the view of a transaction that was ended for the write-ahead log', async (t) => {
+  const { replicator, one, two } = await start(t)
+  await exec(one, 'BEGIN; SELECT x FROM a WHERE x < 0')
+  one.endReading()
+  t.regex(await exec(one, 'COMMIT'), /^9 /)
+  replicator.auto = false
+  send(two, 'INSERT INTO a VALUES(2)')
+  await exec(one, 'BEGIN IMMEDIATE')
+  t.is(send(one, 'SELECT x FROM a', 'querySql').outcome, undefined)
+})
+
+for (const table of ['fts5(x, y, z)', 'rtree(x, y, z)'])
+  test(`a view that the compiling of ${table} opens may show what a worker has just committed`, async (t) => {
+    const { replicator, one, two } = await start(t)
+    await exec(one, `CREATE VIRTUAL TABLE v USING ${table}`)
+    await exec(two, 'SELECT x FROM a WHERE x < 0; BEGIN')
+    replicator.auto = false
+    let read!: Request
+    await endsOnWorker(one, 'INSERT INTO v VALUES(1, 2, 3)', () => (read = send(two, 'SELECT x FROM v')))
+    await until(() => read.outcome !== undefined || replicator.holds === 2)
+    t.is(read.outcome, undefined)
+    replicator.commit()
+    t.regex(await read.ended(), /rows yielded/)
+  })
+
 test('who leaves while rows wait for a commit is not sent them', async (t) => {
   const { replicator, one, two } = await start(t)
   replicator.auto = false
