@@ -1,6 +1,7 @@
 /**
  * TypeORM's query runner: a connection of its own, with the log and the events that TypeORM expects around each statement.
- * Does not know entities.
+ * Knows that TypeORM only counts its transactions, and ends whichever is the innermost: where that would be the wrong one, or
+ * one cannot be rolled back, all are undone and the runner is released. Does not know entities.
  */
 import { QueryFailedError, QueryResult, QueryRunnerAlreadyReleasedError, TransactionNotStartedError } from 'typeorm'
 import type { AbstractSqliteDriver } from 'typeorm/driver/sqlite-abstract/AbstractSqliteDriver.js'
@@ -32,7 +33,7 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   /** While a transaction begins or ends: the depth that TypeORM still says. */
   #staleDepth: number | undefined
   /** Of the transactions whose callbacks have not ended, the innermost last. */
-  readonly #callbacks: symbol[] = []
+  readonly #callbacks: { readonly depth: number }[] = []
   /** Why the transaction is gone. Every statement fails with it, until TypeORM has rolled back and all callbacks have ended. */
   #failure: DqliteError | undefined
 
@@ -73,46 +74,78 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   /** TypeORM does not expect that BEGIN fails, and would take what follows for a transaction. */
   override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
     if (!this.isReleased) this.#inTransaction.add(this)
-    const depth = (this.#staleDepth = this.transactionDepth)
     try {
-      await super.startTransaction(isolationLevel)
+      await this.#changeDepth(() => super.startTransaction(isolationLevel))
     } finally {
-      if (this.#staleDepth === depth) this.#staleDepth = undefined
       this.isTransactionActive = this.transactionDepth > 0
+    }
+  }
+
+  override async commitTransaction(): Promise<void> {
+    if (this.#wouldEndAnother()) throw await this.#abandon(outOfOrder())
+    await this.#changeDepth(() => super.commitTransaction())
+  }
+
+  /** TypeORM ignores that it fails, as it does when a subscriber throws: all that follows would be put into what nobody ends. */
+  override async rollbackTransaction(): Promise<void> {
+    if (this.#wouldEndAnother()) throw await this.#abandon(outOfOrder())
+    const depth = this.transactionDepth
+    try {
+      await this.#changeDepth(() => super.rollbackTransaction())
+    } catch (cause) {
+      if (depth > 0 && this.transactionDepth === depth)
+        await this.#abandon(new DqliteError('SQLITE_ERROR', 'a transaction could not be undone alone', { cause }))
+      throw cause
     }
   }
 
   /** TypeORM's ends whichever transaction is the innermost, and takes that for its own. Here all fail if it is another. */
   async transaction<T>(isolationLevel: IsolationLevel | undefined, callback: () => Promise<T>): Promise<T> {
     if (this.transactionDepth === this.#staleDepth) throw outOfOrder()
-    const depth = this.transactionDepth + 1
     this.#forgetFailure()
-    const own = Symbol()
+    const own = { depth: this.transactionDepth + 1 }
     this.#callbacks.push(own)
     try {
-      const result = await this.startTransaction(isolationLevel)
-        .then(callback)
-        .finally(() => this.#leave(own, depth))
+      let result: T
+      try {
+        await this.startTransaction(isolationLevel)
+        result = await callback()
+      } finally {
+        // Nothing is awaited between this look and the end: another one could begin there.
+        const isInnermost = this.#callbacks.at(-1) === own && this.transactionDepth <= own.depth
+        this.#callbacks.splice(this.#callbacks.indexOf(own), 1)
+        if (!isInnermost) await this.#abandon(outOfOrder())
+      }
       if (this.#failure !== undefined) throw new QueryFailedError('COMMIT', [], this.#failure)
-      if (this.transactionDepth < depth) throw new TransactionNotStartedError()
+      if (this.transactionDepth < own.depth) throw new TransactionNotStartedError()
       await this.commitTransaction()
       return result
     } catch (error) {
-      if (this.transactionDepth >= depth) await this.rollbackTransaction().catch(() => undefined) // the first error is the reason
+      if (this.transactionDepth >= own.depth) await this.rollbackTransaction().catch(() => undefined) // the first error is the reason
       throw error
+    }
+  }
+
+  async #changeDepth(change: () => Promise<void>): Promise<void> {
+    const depth = (this.#staleDepth = this.transactionDepth)
+    try {
+      await change()
     } finally {
       if (this.#staleDepth === depth) this.#staleDepth = undefined
     }
   }
 
-  /** Where transactions overlap TypeORM has lost count, and the runner is of no more use. */
-  async #leave(own: symbol, depth: number): Promise<void> {
-    const isInnermost = this.#callbacks.at(-1) === own && this.transactionDepth <= depth
-    this.#callbacks.splice(this.#callbacks.indexOf(own), 1)
-    this.#staleDepth = depth
-    if (isInnermost) return
-    this.#failure ??= outOfOrder()
+  /** As a `save` would, in which a transaction has begun. The outermost callback may end its own: migrations do. */
+  #wouldEndAnother(): boolean {
+    if (this.transactionDepth === this.#staleDepth) return true
+    return this.#callbacks.some(({ depth }) => depth > 1 && depth >= this.transactionDepth)
+  }
+
+  /** TypeORM has lost count, and the runner is of no more use. Gives the first reason. */
+  async #abandon(reason: DqliteError): Promise<DqliteError> {
+    const failure = (this.#failure ??= reason)
     await this.destroy()
+    return failure
   }
 
   #forgetFailure(): void {

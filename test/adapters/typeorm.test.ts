@@ -146,6 +146,25 @@ const expectations: Expectation<DataSource>[] = [
     ['outer', 'inner'],
   ],
   [
+    'TypeORM: a callback may commit and begin again, as migrations do, and nest by hand',
+    async ({ manager }) => {
+      await manager.transaction(async (tx) => {
+        const runner = tx.queryRunner!
+        await add(tx, 'first')
+        await runner.commitTransaction()
+        await runner.startTransaction()
+        await tx.transaction(async () => {
+          await runner.startTransaction()
+          await add(tx, 'undone')
+          await runner.rollbackTransaction()
+          await add(tx, 'second')
+        })
+      })
+      return names(manager)
+    },
+    ['first', 'second'],
+  ],
+  [
     'TypeORM: it finds the schema that it has made, makes it so again with all rows, and drops it',
     async (source) => {
       const { upQueries } = await source.driver.createSchemaBuilder().log()
@@ -336,7 +355,7 @@ test('TypeORM: who goes on after a nested transaction that has lost its connecti
   t.deepEqual(await names(manager), [])
 })
 
-test('TypeORM: transactions that overlap on one runner are each stored whole if they resolve, and else not at all', async (t) => {
+test('TypeORM: transactions that start together on one runner are each stored whole if they resolve, and else not at all', async (t) => {
   const source = await sourceOn(await open('overlapping'))
   const part = fc.record({ statements: fc.nat(2), fails: fc.boolean() })
   const plan = fc.record({
@@ -370,6 +389,80 @@ test('TypeORM: transactions that overlap on one runner are each stored whole if 
     assert(runner.isReleased || !runner.isTransactionActive)
   })
   await t.notThrowsAsync(fc.assert(property, { numRuns: 200, includeErrorInReport: true }))
+})
+
+// One that resolves may have been put into another, and be undone with that.
+test('TypeORM: of transactions and saves that start in the middle of others none that fails is stored, and none stays open', async (t) => {
+  const source = await sourceOn(await open('staggered'))
+  const part = fc.record({ afterEvents: fc.nat(8), isSave: fc.boolean(), statements: fc.nat(3), fails: fc.boolean() })
+  const property = fc.asyncProperty(fc.array(part, { minLength: 2, maxLength: 4 }), async (parts) => {
+    await source.driver.disconnect() // what a run that failed has left open
+    const runner = source.createQueryRunner()
+    const { manager } = runner
+    await manager.deleteAll(person)
+    const resolved: string[] = []
+    const run = async (i: number): Promise<void> => {
+      const { isSave, statements, fails } = parts[i]!
+      const own = Array.from({ length: isSave ? 1 : statements }, (_, k) => `${i}.${k}`)
+      if (isSave) await manager.save(person, fails ? {} : { name: own[0]! })
+      else
+        await manager.transaction(async (tx) => {
+          for (const name of own) await add(tx, name)
+          if (fails) throw new Error('no')
+        })
+      resolved.push(...own)
+    }
+    // The runner's own statements are the clock, so that a seed repeats its run.
+    const started: Promise<unknown>[] = []
+    let [events, failures] = [0, 0]
+    const startNext = (): void => {
+      events = 0
+      started.push(
+        Promise.resolve(started.length)
+          .then(run)
+          .catch(() => failures++),
+      )
+    }
+    const tick = (): void => {
+      if (events++ === parts[started.length]?.afterEvents) startNext()
+    }
+    source.subscribers.push({ beforeQuery: tick, afterQuery: tick })
+    startNext()
+    for (const each of started) await each
+    source.subscribers.pop()
+    assert(runner.isReleased || !runner.isTransactionActive, 'left open')
+    const stored = await source.transaction(names) // needs the write lock
+    for (const name of stored) assert(resolved.includes(name), `${name} has failed, and is stored`)
+    if (failures === 0) assert.equal(stored.length, resolved.length)
+  })
+  await t.notThrowsAsync(fc.assert(property, { seed: 1, numRuns: 300, includeErrorInReport: true }))
+})
+
+test('TypeORM: a commit by hand, as that of a save, fails while a nested transaction runs or ends', async (t) => {
+  const source = await sourceOn(await open('by-hand'))
+  for (const moment of ['INSERT', 'RELEASE']) {
+    const runner = source.createQueryRunner()
+    await runner.startTransaction()
+    source.subscribers.push({
+      async beforeQuery({ query }) {
+        if (!query.startsWith(moment)) return
+        source.subscribers.pop()
+        await t.throwsAsync(runner.commitTransaction(), { message: /is still open/ })
+      },
+    })
+    await t.throwsAsync(runner.manager.transaction((tx) => add(tx, 'Ada')))
+  }
+  t.deepEqual(await source.transaction(names), [])
+})
+
+test('TypeORM: a transaction whose rollback a subscriber prevents leaves no lock, and swallows no later one', async (t) => {
+  const source = await sourceOn(await open('no-rollback'))
+  source.subscribers.push({ beforeTransactionRollback: () => Promise.reject(new Error('no')) })
+  const { manager } = source.createQueryRunner()
+  const twice = (tx: EntityManager) => add(tx, 'twice').then(() => add(tx, 'twice'))
+  await t.throwsAsync(manager.transaction(twice), { code: 'SQLITE_CONSTRAINT_UNIQUE' })
+  await t.throwsAsync(addWithPet(manager, 'later'), { message: /released/ })
+  t.deepEqual(await source.transaction(names), [])
 })
 
 test('TypeORM: no transaction begins in one that is being committed', async (t) => {
