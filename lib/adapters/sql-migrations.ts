@@ -30,7 +30,7 @@ export async function inMigration<T>(database: Client, texts: readonly string[],
     if (rebuilds) await refuseOrphans(tx)
     return result
   }
-  /** Of a COMMIT without an answer. The next run sees what came of it; while none gets so far it is all that is known. */
+  /** Of a COMMIT without an answer. A run that succeeds has seen what came of it; one that fails, however, may not have. */
   let doubt: unknown
   for (let runs = 1; ; runs++) {
     try {
@@ -38,7 +38,6 @@ export async function inMigration<T>(database: Client, texts: readonly string[],
     } catch (error) {
       const own = error instanceof DqliteError ? error : (error as Error).cause
       const isLost = own instanceof DqliteError && leaderLost.has(own.code)
-      if (own instanceof DqliteError && own.code.startsWith('SQLITE')) throw error
       if (!isLost || runs === migrationRunsMax) throw doubt ?? error
       if (own.outcome === 'unknown') doubt = error
     }
