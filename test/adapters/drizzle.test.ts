@@ -10,7 +10,7 @@ import type { Duplex } from 'node:stream'
 import { Connection } from '../../lib/adapters/adapter-connection.js'
 import { drizzle, migrate, type DqliteDatabase } from '../../lib/adapters/drizzle.js'
 import { dial } from '../../lib/network/dial.js'
-import { betterSqlite, codeOf, notCompiled, withCluster } from './setup.js'
+import { betterSqlite, codeOf, lossyNetwork, notCompiled, withCluster } from './setup.js'
 
 const test = anyTest.serial
 const open = withCluster(anyTest, 3)
@@ -472,6 +472,18 @@ test('Drizzle: so do those whose connection breaks, although they rebuild a tabl
   }
   await migrate(drizzle(client, { logger: { logQuery } }), { migrationsFolder: folder })
   t.deepEqual([runs, ...(await client.query('SELECT owner FROM pet'))], [2, { owner: 1 }])
+})
+
+test('Drizzle: migrations whose COMMIT has no answer are found done, with and without a rebuilt table', async (t) => {
+  const { dial, cutAfter } = lossyNetwork()
+  for (const more of [[], [rebuild]]) {
+    const folder = migrationsFolder([...tables, "INSERT INTO person (name) VALUES ('Ada')", ...more])
+    t.teardown(() => rmSync(folder, { recursive: true }))
+    const client = await open(`migrations-unanswered-${more.length}`, { dial })
+    cutAfter('COMMIT')
+    await migrate(drizzle(client), { migrationsFolder: folder })
+    t.deepEqual([...(await client.query('SELECT name FROM person'))], [{ name: 'Ada' }])
+  }
 })
 
 test('Drizzle: a table that was rebuilt long ago does not matter to later migrations', async (t) => {
