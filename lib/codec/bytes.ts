@@ -9,6 +9,8 @@ import { DqliteError } from '../errors.js'
 
 const wordBytes = 8
 const two32 = 2 ** 32
+/** A Buffer's own methods count in 31 bits: a dump is longer. */
+const bufferOffsetMax = 2 ** 31 - 1
 
 /** Bytes from `n` up to the next whole word. */
 export const pad8 = (n: number): number => Math.ceil(n / wordBytes) * wordBytes
@@ -34,6 +36,7 @@ export const u32At = (b: Uint8Array, at: number): number =>
 /** Reads from the front; every method throws MALFORMED if the bytes end first. Blobs and bytes are views. */
 export class ByteReader {
   readonly #bytes: Uint8Array
+  #buffer: Buffer | undefined
   offset: number
 
   constructor(bytes: Uint8Array, offset = 0) {
@@ -88,6 +91,12 @@ export class ByteReader {
     return BigInt.asIntN(64, this.u64())
   }
 
+  /** An i64 without the cost of a BigInt. Exact if it is a safe integer. */
+  roundedI64(): number {
+    const at = this.#take(8)
+    return (u32At(this.#bytes, at + 4) | 0) * two32 + u32At(this.#bytes, at)
+  }
+
   f64(): number {
     if (this.remaining < 8) this.#take(8)
     scratch.setUint32(0, this.u32(), true)
@@ -97,25 +106,33 @@ export class ByteReader {
 
   #nextNul(): number {
     const bytes = this.#bytes
-    // A Buffer's own search is much faster, and counts in 31 bits: a dump is longer.
+    // A Buffer's own search is much faster.
     const at =
-      bytes.length < 2 ** 31 ? bytes.indexOf(0, this.offset) : Uint8Array.prototype.indexOf.call(bytes, 0, this.offset)
+      bytes.length <= bufferOffsetMax
+        ? bytes.indexOf(0, this.offset)
+        : Uint8Array.prototype.indexOf.call(bytes, 0, this.offset)
     if (at < 0) throw malformed('a text without NUL')
     return at
   }
 
   /** The bytes of a text without its NUL and padding. No NUL in what is left: malformed (client-protocol §2). */
   textBytes(): Uint8Array {
-    const start = this.offset
+    return this.#bytes.subarray(this.offset, this.#takeText())
+  }
+
+  /** Gives where its NUL is. */
+  #takeText(): number {
     const end = this.#nextNul()
     // The padding must be there, whatever it holds.
-    this.#take(pad8(end - start + 1))
-    return this.#bytes.subarray(start, end)
+    this.#take(pad8(end - this.offset + 1))
+    return end
   }
 
   /** For people: bytes that are not UTF-8 become U+FFFD. */
   text(): string {
-    return asBuffer(this.textBytes()).toString('utf8')
+    if (this.#bytes.length > bufferOffsetMax) return asBuffer(this.textBytes()).toString('utf8')
+    // A view costs more than a short string.
+    return (this.#buffer ??= asBuffer(this.#bytes)).toString('utf8', this.offset, this.#takeText())
   }
 
   /** For comparing: database names and addresses. Bytes that are not UTF-8 are malformed. */
@@ -139,6 +156,11 @@ export class ByteReader {
     assert(Number.isSafeInteger(n) && n >= 0)
     const at = this.#take(n)
     return this.#bytes.subarray(at, at + n)
+  }
+
+  /** Gives where they began. */
+  skip(n: number): number {
+    return this.#take(n)
   }
 
   /** Bytes up to the next NUL, which is skipped; no padding. */

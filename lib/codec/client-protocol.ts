@@ -677,5 +677,5 @@ export const valueTypes = {
 export const rowHeaderBytes = (columns: number): number => pad8(Math.ceil(columns / 2))
 
 /** Column 0 is the low half of byte 0, column 1 its high half. */
-export const columnType = (header: Uint8Array, column: number): number =>
-  column % 2 === 0 ? header[column >> 1]! & 15 : header[column >> 1]! >> 4
+export const columnType = (bytes: Uint8Array, column: number, headerOffset = 0): number =>
+  (bytes[headerOffset + (column >> 1)]! >> (4 * (column % 2))) & 15

@@ -158,7 +158,7 @@ export function decodeRows(body: Uint8Array, options: RowOptions = {}): Rows {
         return { columns, rows, done: marker === doneByte }
       }
       if (count === 0) throw malformed('a row without columns')
-      rows.push(readRow(reader, columns, options))
+      rows.push(readRow(body, reader, columns, options))
     }
   })
 }
@@ -172,17 +172,17 @@ function readMarker(body: Uint8Array, reader: ByteReader): number | undefined {
   return first
 }
 
-function readRow(reader: ByteReader, columns: readonly string[], options: RowOptions): SqlValue[] {
-  const types = reader.bytes(rowHeaderBytes(columns.length))
+function readRow(body: Uint8Array, reader: ByteReader, columns: readonly string[], options: RowOptions): SqlValue[] {
+  const header = reader.skip(rowHeaderBytes(columns.length))
   const row = new Array<SqlValue>(columns.length)
-  for (let i = 0; i < row.length; i++) row[i] = readValue(reader, columnType(types, i), columns[i]!, options)
+  for (let i = 0; i < row.length; i++) row[i] = readValue(reader, columnType(body, i, header), columns[i]!, options)
   return row
 }
 
 function readValue(reader: ByteReader, type: number, column: string, options: RowOptions): SqlValue {
   switch (type) {
     case valueTypes.integer:
-      return integer(reader.i64(), column, options)
+      return options.integers === 'bigint' ? reader.i64() : safe(reader.roundedI64(), column)
     case valueTypes.float:
       return reader.f64()
     case valueTypes.text:
@@ -191,12 +191,13 @@ function readValue(reader: ByteReader, type: number, column: string, options: Ro
       // A copy: a view would keep the whole message alive as long as the caller keeps one cell.
       return Buffer.from(reader.blob())
     case valueTypes.null:
-      reader.bytes(8)
+      reader.skip(8)
       return null
     case valueTypes.unixTime: {
       const seconds = reader.i64()
       const date = options.dates === 'raw' ? undefined : new DateValue(Number(seconds) * 1000)
-      return date === undefined || Number.isNaN(date.getTime()) ? integer(seconds, column, options) : date
+      if (date !== undefined && !Number.isNaN(date.getTime())) return date
+      return options.integers === 'bigint' ? seconds : safe(Number(seconds), column)
     }
     case valueTypes.iso8601: {
       const text = reader.text()
@@ -211,15 +212,13 @@ function readValue(reader: ByteReader, type: number, column: string, options: Ro
   }
 }
 
-function integer(value: bigint, column: string, options: RowOptions): number | bigint {
-  if (options.integers === 'bigint') return value
-  const result = Number(value)
-  if (!Number.isSafeInteger(result))
+function safe(value: number, column: string): number {
+  if (!Number.isSafeInteger(value))
     throw new DqliteError(
       'UNSAFE_INTEGER',
       `column ${column} holds an integer that a number cannot; ask for integers as bigint`,
     )
-  return result
+  return value
 }
 
 // date · [ T]HH:MM · :SS · .fraction · zone; without zone it is UTC; a Z at the end is allowed anywhere

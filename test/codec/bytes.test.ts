@@ -28,6 +28,7 @@ test('every primitive reads back what was written', (t) => {
         const read = [reader.u8(), reader.u16(), reader.u32(), reader.u8()]
         t.deepEqual(read, [7, 65_535, 4_294_967_295, 0])
         t.is(reader.u64(), unsigned)
+        t.is(new ByteReader(bytes, reader.offset).roundedI64(), Number(signed))
         t.is(reader.i64(), signed)
         t.is(reader.f64(), float)
         t.is(reader.text(), text)
@@ -52,6 +53,8 @@ test('reading beyond the end is malformed, whatever is read', (t) => {
   const reads: ((r: ByteReader) => unknown)[] = [
     (r) => r.u64(),
     (r) => r.i64(),
+    (r) => r.roundedI64(),
+    (r) => r.skip(8),
     (r) => r.f64(),
     (r) => r.index(),
     (r) => r.blob(),

@@ -111,6 +111,8 @@ test('integers beyond 2^53 are an error as numbers and themselves as bigints', (
     t.throws(() => decodeRows(one(int(1, value))), { code: 'UNSAFE_INTEGER', message: /column c holds/ })
     t.deepEqual(decodeRows(one(int(1, value)), { integers: 'bigint' }).rows, [[value]])
   }
+  for (const value of [2 ** 53 - 1, 1 - 2 ** 53, 2 ** 31, -(2 ** 32), -1, 0])
+    t.is(decodeRows(one(int(1, BigInt(value)))).rows[0]![0], value)
   t.deepEqual(decodeRows(one(int(1, 7n)), { integers: 'bigint' }).rows, [[7n]])
 })
 
