@@ -54,7 +54,7 @@ import { AbortReason, Deadline, backoffMs, outcomeUnknown, type Doubt } from './
 import { inLine } from './dial-line.js'
 import { Discovery, membersOf, type Member } from './discovery.js'
 import { Leases, type Lend, type OnEnded, type Steps } from './leases.js'
-import { checkKey, execOnce, onceIn } from './once.js'
+import { checkKey, execOnce, KeyExpiry, onceIn } from './once.js'
 import { Pool } from './pool.js'
 import { checkedDial, lockHint, type Session } from './session.js'
 import { aboutForeignKeys, onlyReads } from './sql-text.js'
@@ -90,6 +90,7 @@ export class Client extends Calls {
   readonly #pool: Pool
   readonly #leases: Leases
   readonly #changes: Changes
+  readonly #keyExpiry = new KeyExpiry()
   /** Only where somebody wants to hear of slow calls. */
   readonly #onEnded: OnEnded | undefined
   readonly #onClosed: InternalOptions['onClosed']
@@ -210,7 +211,7 @@ export class Client extends Calls {
     // Before COMMIT nothing of this transaction is in doubt: such an error is of another call, which the key says nothing of.
     let thrown: unknown
     const once = (tx: Transaction): Promise<T> =>
-      onceIn(tx, key, callback).catch((error: unknown) => {
+      onceIn(tx, this.#keyExpiry, key, callback).catch((error: unknown) => {
         thrown = error
         throw error
       })
@@ -351,6 +352,7 @@ export class Client extends Calls {
       this.#leases.inSteps((steps) =>
         execOnce(
           (statements, batchOptions) => this.#batch(steps, statements, { ...batchOptions, retryBusy }),
+          this.#keyExpiry,
           { key, sql, parameters, timeoutMs, signal },
           this.executor.rowDefaults,
         ),

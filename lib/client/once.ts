@@ -29,6 +29,8 @@ import type { Transaction } from './transaction.js'
 const keepMs = 7 * 24 * 60 * 60 * 1000
 /** Old keys that one write deletes at most: what comes in at most also goes. */
 const expiredMax = 10
+/** A client that has left no old key looks again after so long. The statement needs a worker, while all other writers wait. */
+const expiryPauseMs = 1000
 const keyLengthMax = 255
 /** The table of keys was missing, the key was known and has expired meanwhile: each happens once. */
 const keyTriesMax = 5
@@ -55,6 +57,19 @@ export function checkKey(key: unknown): asserts key is string {
   refuseHalfCharacter('key', key)
 }
 
+/** Whether a client's next write deletes old keys. */
+export class KeyExpiry {
+  #finishedAtMs = -Infinity
+
+  get isDue(): boolean {
+    return Math.abs(Date.now() - this.#finishedAtMs) >= expiryPauseMs // the clock may be set back
+  }
+
+  onDeleted({ changes }: ExecResult): void {
+    if (changes < expiredMax) this.#finishedAtMs = Date.now()
+  }
+}
+
 /** What a transaction does cannot be told before it has done it. */
 const anyTransaction = 'transaction'
 
@@ -71,10 +86,10 @@ function checkSameWrite(key: string, found: string, wanted: string): void {
 }
 
 /** The statements of one keyed write, for one batch; the result is that of the last but one. */
-function keyedWrite(key: string, sql: string, parameters: Parameters): BatchItem[] {
+function keyedWrite(key: string, sql: string, parameters: Parameters, expires: boolean): BatchItem[] {
   const now = Date.now()
   return [
-    [expireKeys, [now - keepMs]],
+    ...(expires ? [[expireKeys, [now - keepMs]] as const] : []),
     [startWrite, [key, now, nameOfWrite(sql, parameters)]],
     ...(writesRows(sql) ? [] : [changeNothing]),
     [sql, parameters],
@@ -116,11 +131,16 @@ interface KeyedExec {
 /** One statement: what came of it now, or of an earlier try. */
 export async function execOnce(
   batch: Batch,
+  expiry: KeyExpiry,
   { key, sql, parameters, timeoutMs, signal }: KeyedExec,
   rowOptions: RowOptions,
 ): Promise<ExecResult> {
+  const expires = expiry.isDue
   // As without a key, none may yield rows: a query would not say its changes.
-  const statements = batchStatements(keyedWrite(key, sql, parameters), {}).map((one) => ({ ...one, isQuery: false }))
+  const statements = batchStatements(keyedWrite(key, sql, parameters, expires), {}).map((one) => ({
+    ...one,
+    isQuery: false,
+  }))
   const values = statements.at(keyedWriteIndex)!.parameters // a copy: the caller may change its own from here on
   const whole = new Deadline({ timeoutMs, what: 'the statement' })
   const left = (): CallOptions => ({ timeoutMs: Math.max(1, whole.remainingMs), signal })
@@ -129,6 +149,7 @@ export async function execOnce(
       try {
         // Its key makes it harmless to repeat.
         const results = await batch(statements, { ...left(), idempotent: true })
+        if (expires) expiry.onDeleted(results[0]!)
         const { lastInsertRowid, changes } = results.at(keyedWriteIndex)!
         return { lastInsertRowid, changes }
       } catch (error) {
@@ -160,7 +181,12 @@ async function storedResult(batch: Batch, key: string, options: CallOptions): Pr
 }
 
 /** In a transaction that has begun: what the callback gave when it was committed, or gives now. */
-export async function onceIn<T>(tx: Transaction, key: string, callback: (tx: Transaction) => Promise<T>): Promise<T> {
+export async function onceIn<T>(
+  tx: Transaction,
+  expiry: KeyExpiry,
+  key: string,
+  callback: (tx: Transaction) => Promise<T>,
+): Promise<T> {
   const found = await tx
     .query<{ write: string; value: string | null }>(findValue, [key])
     .catch(async (error: unknown) => {
@@ -175,7 +201,7 @@ export async function onceIn<T>(tx: Transaction, key: string, callback: (tx: Tra
   }
   const value = await callback(tx)
   const now = Date.now()
-  await tx.exec(expireKeys, [now - keepMs])
+  if (expiry.isDue) expiry.onDeleted(await tx.exec(expireKeys, [now - keepMs]))
   await tx.exec(insertKey, [key, now, anyTransaction, textOf(value)])
   return value
 }
