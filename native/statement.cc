@@ -29,8 +29,8 @@ namespace {
 
 // client-protocol §8.1, §9.8, §10
 constexpr size_t kFirstBatchBytes = 4096;
-// Further batches cannot be begun anew, so they have no budget and need a worker. For a hundred rows the way there and back takes
-// several times as long as the query.
+// Further batches cannot be begun anew, so they have no budget, and a read needs a worker. For a hundred rows the way there and back
+// takes several times as long as the query. And a write keeps the turn between two batches.
 constexpr size_t kQuickFirstBatchBytes = 64 * 1024;
 // A longer value is the work of one step of SQLite's, which no progress handler can stop, and a hundred rows of them fit
 // between two of its calls: such statements have a worker.
@@ -246,8 +246,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   sql_memory::Charge charge(connection->account_, !is_boundary());
   if (connection->budget_armed_) connection->LimitCompiling(&charge);  // the first step does, after a change of the schema
   if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
-  if (!rows_left_)
-    batch_bytes = is_quick_ && read_only_ && may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;
+  if (!rows_left_) batch_bytes = is_quick_ && may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;
   Outcome outcome = Outcome::kError;
   auto run = [&] { outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes); };
   const auto call = [](void* function) { (*static_cast<decltype(run)*>(function))(); };

@@ -88,8 +88,8 @@ class Statement {
 
   // Inline: Begin, Run and Finish in one.
   Outcome Execute();
-  // The next batch, a whole ROWS message, is in connection->rows(). `batch_bytes` counts from the second batch on; for a read
-  // that came to its end within half of the budget the last time also for the first, up to 64 KiB.
+  // The next batch, a whole ROWS message, is in connection->rows(). `batch_bytes` counts from the second batch on; for one
+  // that may be undone, and came to its end within half of the budget the last time also for the first, up to 64 KiB.
   Outcome Rows(size_t batch_bytes);
   void ExpectQuick() { is_quick_ = true; }  // as if it had
 

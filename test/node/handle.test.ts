@@ -178,6 +178,22 @@ for (const table of ['fts5(x, y, z)', 'rtree(x, y, z)'])
     t.regex(await read.ended(), /rows yielded/)
   })
 
+test('a write that comes again does not keep the turn while a thousand rows of it wait for the commits of others', async (t) => {
+  const { replicator, one, two } = await start(t)
+  const sql = `INSERT INTO a SELECT NULL FROM (${numbers}) RETURNING rowid`
+  const first = Object.assign(new Request(), { part: () => true })
+  one.querySql(first, Buffer.from(sql), none, 0, 0)
+  await first.ended()
+  replicator.auto = false
+  send(two, 'INSERT INTO a VALUES(2)')
+  const second = send(one, sql, 'querySql')
+  t.true(one.lane.holder === undefined)
+  replicator.commit(replicator.lastIndex - 1)
+  t.is(second.outcome, undefined)
+  replicator.commit()
+  t.deepEqual([second.outcome, second.parts], ['ok', 0])
+})
+
 test('who leaves while rows wait for a commit is not sent them', async (t) => {
   const { replicator, one, two } = await start(t)
   replicator.auto = false
