@@ -10,6 +10,8 @@ import type { Client } from './handlers.js'
 
 /** Answers of one batch, which are in memory until it is committed; one with more is rolled back. */
 const answerBytesMax = 64 * 1024 * 1024
+/** One with more waits, with the turn, for the commits before it: else each connection could have that much in memory. */
+const pipelinedBytesMax = 64 * 1024
 
 /** Small answers are joined up to this: a socket that is given 100,000 of them one by one holds the loop for seconds. */
 const joinedBytesMax = 16 * 1024
@@ -53,6 +55,10 @@ export class Batch implements Responder {
 
   get isInBatch(): boolean {
     return this.#stage === 'statements'
+  }
+
+  get holdsAnswers(): boolean {
+    return this.isInBatch && this.#answerBytes <= pipelinedBytesMax
   }
 
   get mustFinish(): boolean {

@@ -21,11 +21,13 @@ import { StatementTable } from './statement-table.js'
 export interface Responder {
   /** Each request is a message of its own; absent: it is a part of one. */
   readonly sendsMessages?: true
-  /**
-   * The open transaction is not for this request to end. Rows and results are kept until its COMMIT is answered, which waits for all
-   * that they show (C2.5): so they do not wait themselves, with the writer's turn. A failure does.
-   */
+  /** The open transaction is not for this request to end. */
   readonly isInBatch?: boolean
+  /**
+   * Rows and results are kept until a COMMIT is answered, which waits for all that they show (C2.5). So they do not wait
+   * themselves, with the writer's turn. A failure does.
+   */
+  readonly holdsAnswers?: boolean
   /** It ends a transaction that its client does not know of, and so would never end: INTERRUPT comes after it. */
   readonly mustFinish?: boolean
   /** However far it has come, its client can take all of it to the next leader. */
@@ -929,7 +931,7 @@ export class DatabaseHandle {
   }
 
   #mayPass(): boolean {
-    return this.#responder?.isInBatch === true || this.#gate.mayLeave()
+    return this.#responder?.holdsAnswers === true || this.#gate.mayLeave()
   }
 
   #finish(message: Uint8Array): void {

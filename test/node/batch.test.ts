@@ -73,6 +73,20 @@ test('it runs on top of those that are not committed yet, and says nothing befor
   t.like(await other.rows(), { rows: [[1], [2]] })
 })
 
+test('those with large answers do not pile up behind a slow commit', async (t) => {
+  const { server, client, other } = await start(t)
+  const { replicator, executor } = server
+  const readers = [client, await WireClient.open(server), await WireClient.open(server)]
+  replicator.auto = false
+  other.requestExec('INSERT INTO a VALUES(1)')
+  await until(() => replicator.holds === 1)
+  for (const reader of readers) reader.request(batch('SELECT x, zeroblob(1000000) FROM a'))
+  await until(() => replicator.holds + executor.writersQueued === 4)
+  t.is(executor.writersQueued, 2)
+  replicator.commit()
+  for (const reader of readers) t.like(await reader.rows(), { rows: [[1]] })
+})
+
 for (const [what, sql, answer] of [
   ['only reads', 'SELECT x FROM a', /^rows/],
   ['changes nothing', 'INSERT OR IGNORE INTO a VALUES(1)', /^0\/0$/],
