@@ -32,6 +32,9 @@ constexpr size_t kFirstBatchBytes = 4096;
 // Further batches cannot be begun anew, so they have no budget, and a read needs a worker. For a hundred rows the way there and back
 // takes several times as long as the query. And a write keeps the turn between two batches.
 constexpr size_t kQuickFirstBatchBytes = 64 * 1024;
+// Of the budget. A read is quick up to about what that way costs. At twice as much its batch ends all the same: a hundred slow rows
+// are too few steps for the progress handler.
+constexpr int kQuickDivisor = 8, kSlowDivisor = 4;
 // A longer value is the work of one step of SQLite's, which no progress handler can stop, and a hundred rows of them fit
 // between two of its calls: such statements have a worker.
 constexpr int kInlineValueBytesMax = 64 * 1024;
@@ -248,7 +251,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
   if (!rows_left_) batch_bytes = is_quick_ && may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;
   Outcome outcome = Outcome::kError;
-  auto run = [&] { outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes); };
+  auto run = [&] { outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes, begun); };
   const auto call = [](void* function) { (*static_cast<decltype(run)*>(function))(); };
   if (!is_limited) {
     run();
@@ -271,7 +274,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   part_.ended = std::chrono::steady_clock::now();
   part_.time = part_.ended - begun;
   part_.time_of_run += part_.time;
-  is_quick_ = outcome == Outcome::kDone && 2 * part_.time_of_run < connection->budget_;
+  is_quick_ = outcome == Outcome::kDone && (!read_only_ || kQuickDivisor * part_.time_of_run < connection->budget_);
   // What has no budget starts the next time where it belonged this time.
   if (!read_only_ && !own_transaction) was_slow_ = part_.time > connection->budget_;
   connection->budget_armed_ = false;
@@ -314,14 +317,19 @@ Outcome Statement::RunExecute() {
 
 // client-protocol §9.8: a batch ends when header and body have reached the limit, before the next row is made; it has
 // at least one row, unless the result is complete.
-Outcome Statement::RunRows(size_t batch_bytes) {
+Outcome Statement::RunRows(size_t batch_bytes, std::chrono::steady_clock::time_point since) {
   tuple::Buffer* out = &connection_->rows_;
+  const auto is_full = [&] {
+    if (out->size() >= batch_bytes) return true;
+    if (rows_left_ || !read_only_ || out->size() < kFirstBatchBytes) return false;
+    return kSlowDivisor * (std::chrono::steady_clock::now() - since) > connection_->budget_;
+  };
   bool begun = false;
   size_t prefix_bytes = 0;
   tuple::BeginMessage(out);
   // Also before the first step, in which a write without rows commits.
   while (!out->failed()) {
-    if (begun && out->size() > prefix_bytes && out->size() >= batch_bytes) {
+    if (begun && out->size() > prefix_bytes && is_full()) {
       tuple::EndRows(out, tuple::kPartMarker);
       if (out->failed()) break;
       return Outcome::kPart;

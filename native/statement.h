@@ -22,6 +22,7 @@
 // A connection has at most one statement between Begin and Finish; beginning another resets it.
 #pragma once
 
+#include <chrono>
 #include <cstdint>
 #include <memory>
 
@@ -89,7 +90,7 @@ class Statement {
   // Inline: Begin, Run and Finish in one.
   Outcome Execute();
   // The next batch, a whole ROWS message, is in connection->rows(). `batch_bytes` counts from the second batch on; for one
-  // that may be undone, and came to its end within half of the budget the last time also for the first, up to 64 KiB.
+  // that may be undone, and came to its end the last time (a read: quickly), also for the first, up to 64 KiB.
   Outcome Rows(size_t batch_bytes);
   void ExpectQuick() { is_quick_ = true; }  // as if it had
 
@@ -115,7 +116,7 @@ class Statement {
   void CloseAround(Outcome* outcome);
   void CountCost(Outcome outcome);
   Outcome RunExecute();
-  Outcome RunRows(size_t batch_bytes);
+  Outcome RunRows(size_t batch_bytes, std::chrono::steady_clock::time_point since);
   Outcome Fail();  // takes SQLite's error and resets
   bool ReadsCommitted() const;
   bool LacksLargeSchema();

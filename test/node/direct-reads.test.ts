@@ -146,6 +146,16 @@ test('the first rows of a slow query do not wait for more, nor those of one that
   }
 })
 
+test('nor are slow rows made on the loop, which are too few steps of SQLite for its budget', async (t) => {
+  const { client } = await start(t, 2)
+  const document = JSON.stringify({ items: Array<number>(25_000).fill(1), summary: 's'.repeat(500) })
+  await client.exec(`${numbers} INSERT INTO a SELECT NULL, json_set(?, '$.i', i) FROM n`, 100, document)
+  const sql = "SELECT x ->> 'summary' FROM a WHERE id > ?"
+  for (let i = 0; i < 3; i++) await client.query(sql, 1000)
+  const { parts, rows } = await client.query(sql, 2)
+  t.deepEqual([parts, rows.length], [2, 100])
+})
+
 test('inside a transaction its own writes are seen', async (t) => {
   const { server, client } = await start(t)
   await client.value(byId, 1)
