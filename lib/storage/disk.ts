@@ -9,7 +9,7 @@ import { constants as osConstants } from 'node:os'
 import path from 'node:path'
 import { getSystemErrorMap, promisify } from 'node:util'
 import { temporaryPrefix } from '../codec/data-directory.js'
-import { makeDirectories } from '../directories.js'
+import { fixedPath, makeDirectories } from '../directories.js'
 import { DqliteError, messageOf } from '../errors.js'
 import { Seldom } from '../seldom.js'
 import { type NativeLogWriter, storageAddon } from './addon-storage.js'
@@ -366,7 +366,7 @@ class NodeAppendWriter implements AppendWriter {
 
   async #isAstray(fd: number): Promise<boolean> {
     const [before, now] = [this.#directory, directoryOf(fd)]
-    if (before !== undefined && now !== undefined && now !== before) return true
+    if (before !== undefined && now !== undefined && now !== before && now !== fixedPath(before)) return true
     return this.#countsNames && (await files.links(fd)) === 0
   }
 

@@ -296,6 +296,12 @@ test('nor is it if a copy has taken the place of the directory', async (t) => {
   await t.throwsAsync(append(), { code: 'DISK_FAILED', message: /^cannot write to open-1: ENOENT/ })
 })
 
+test('it is if a link leads from the old place to the new one', async (t) => {
+  const { dir, moved, append } = await openAndMove(t)
+  fs.symlinkSync(moved, dir)
+  await t.notThrowsAsync(append())
+})
+
 test('an old file that is also part of a copy by hard links is neither written again nor cut', async (t) => {
   const dir = scratch(t)
   const [linked, own, copy] = [path.join(dir, 'linked'), path.join(dir, 'own'), path.join(dir, 'copy')]
