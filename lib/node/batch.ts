@@ -22,8 +22,11 @@ const rollback = Buffer.from('ROLLBACK')
 const noParams = new Uint8Array(0)
 /** Behind the length of a message. */
 const typeOffset = 4
-/** Statements that are answered at once run for this long in a turn of the loop; then others have theirs. */
-const sliceMs = 4
+/**
+ * Statements that are answered at once run for this long in a turn of the loop; then others have theirs. Short, as it comes on
+ * top of the slice in which a lane serves its queue.
+ */
+const sliceMs = 1
 
 type Stage = 'begin' | 'statements' | 'commit' | 'rollback' | 'over'
 
