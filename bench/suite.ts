@@ -60,7 +60,7 @@ const quickRepeatsMsMax = 50_000
 /** `--quick` is over in three minutes, on a slow machine too: what is not done by then is left out, and named. */
 const quickSecondsMax = 160
 /** What a step of `--quick` takes, its preparations included, where nothing else runs. */
-const quickSeconds = { start: 12, load: 4, databases: 5, scan: 7, heavy: 5, fill: 20, handover: 16, failover: 16 }
+const quickSeconds = { start: 15, load: 4, databases: 5, scan: 7, heavy: 5, fill: 20, handover: 16, failover: 16 }
 
 /** What was found on this machine and asked for. */
 export interface Systems {
@@ -185,6 +185,9 @@ export class Suite {
     const warmupSeconds = isQuick ? 0.5 : 1
     const wanted = loadCases.filter(({ kind, clients }) => this.#isWanted(kind) && !(isQuick && clients > 64))
     for (const system of wanted.length > 0 ? [...ours, ...others] : []) await this.#firstWork(system)
+    // Where it has not made that load, our client is still new.
+    if (wanted.length > 0 && this.#systems.loadgen !== undefined)
+      await ours[0]?.runOwn({ kind: 'mixed', warmupSeconds: 0, ...firstWork.many }, ['bench'])
     const questions: Question[] = []
     for (const one of wanted) {
       if (!this.#hasTimeFor(titleOf(one), 'load')) continue

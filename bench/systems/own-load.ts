@@ -3,9 +3,8 @@
  * of the Go generator, and what that one does not offer: transactions and batches of ten statements, several databases,
  * and reads whose answers are checked, also at followers.
  */
-import { fork } from 'node:child_process'
+import { fork, type ChildProcess } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import type { ClientOptions } from '../../lib/client/client-options.js'
@@ -125,8 +124,9 @@ async function worker(name: string, database: string, options: OwnLoadOptions, s
   return { latenciesMs, busy, errors }
 }
 
-/** In the child: every client, then one message with the figures. */
+/** In the child: every client, then the figures. What it throws ends the process. */
 async function loadHere(options: OwnLoadOptions): Promise<LoadResult> {
+  const cpuBefore = process.cpuUsage()
   const run = randomBytes(6).toString('hex')
   const { addresses, clients, databases, oneClient } = options
   const shared = oneClient && new Client({ addresses, database: databases[0]!, sessionsMax: clients, ...oneClient })
@@ -134,6 +134,7 @@ async function loadHere(options: OwnLoadOptions): Promise<LoadResult> {
     Array.from({ length: clients }, (_, i) => worker(`${run}-${i}`, databases[i % databases.length]!, options, shared)),
   )
   await shared?.close()
+  const { user, system } = process.cpuUsage(cpuBefore)
   const latenciesMs = results.flatMap((result) => result.latenciesMs).sort((a, b) => a - b)
   return {
     opsPerSecond: latenciesMs.length / options.seconds,
@@ -142,23 +143,45 @@ async function loadHere(options: OwnLoadOptions): Promise<LoadResult> {
     busy: results.reduce((sum, result) => sum + result.busy, 0),
     errors: results.reduce((sum, result) => sum + result.errors, 0),
     threads: 1,
+    cpuSeconds: (user + system) / 1e6,
   }
+}
+
+/**
+ * Waits for the next load. A new process for each would be measured while V8 compiles: in a round of a second on a slow machine
+ * it makes half the requests.
+ */
+let resting: ChildProcess | undefined
+
+function startGenerator(): ChildProcess {
+  const child = fork(fileURLToPath(import.meta.url), ['load'])
+  cleanUp.addChild(child)
+  return child
+}
+
+function resultOf(child: ChildProcess): Promise<LoadResult> {
+  return new Promise((resolve, reject) => {
+    const onExit = (status: number | null) => reject(new Error(`the load generator ended with status ${status}`))
+    child.once('exit', onExit).once('message', (result) => {
+      child.off('exit', onExit)
+      resolve(result as LoadResult)
+    })
+  })
 }
 
 export async function ownLoad(options: OwnLoadOptions): Promise<LoadResult> {
   if (cleanUp.isEnding) throw new Error('interrupted')
-  const child = fork(fileURLToPath(import.meta.url), ['load'])
-  cleanUp.addChild(child)
+  const child = resting?.connected === true ? resting : startGenerator()
+  resting = undefined
+  child.ref()
   child.send(options)
-  let result: LoadResult | undefined
-  child.on('message', (message) => (result = message as LoadResult))
-  const [status] = (await once(child, 'close')) as [number | null]
-  if (result === undefined) throw new Error(`the load generator ended with status ${status}`)
+  const result = await resultOf(child)
+  // It ends with this process, when its channel does.
+  child.unref()
+  child.channel?.unref()
+  resting = child
   return result
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url) && process.argv[2] === 'load' && process.send !== undefined) {
-  const [options] = (await once(process, 'message')) as [OwnLoadOptions]
-  const result = await loadHere(options)
-  process.send(result, () => process.disconnect())
-}
+if (process.argv[1] === fileURLToPath(import.meta.url) && process.argv[2] === 'load')
+  process.on('message', (options: OwnLoadOptions) => void loadHere(options).then((result) => process.send!(result)))

@@ -18,6 +18,8 @@ export interface LoadResult {
   readonly errors: number
   /** On how many processors the generator can work at once. */
   readonly threads: number
+  /** Of a generator whose process lives on; the system tells of one that has ended. */
+  readonly cpuSeconds?: number
 }
 
 /** 1 KiB values, 10,000 rows to read, ten statements in a transaction: the same for everybody. */

@@ -30,7 +30,7 @@ export async function measureLoad(
   const threadsBefore = await threads()
   const processorsBefore = await processorSeconds()
   const generatorBefore = await cpuSecondsOfEndedChildren()
-  const { opsPerSecond, p50Ms, p99Ms, busy, errors, threads: loadThreads } = await run(options)
+  const { opsPerSecond, p50Ms, p99Ms, busy, errors, threads: loadThreads, cpuSeconds: told } = await run(options)
   const processors = await processorSeconds()
   const after = await each()
   const busiestThread = Math.max(
@@ -38,7 +38,7 @@ export async function measureLoad(
       [...now].map(([thread, cpuSeconds]) => cpuSeconds - (threadsBefore[i]!.get(thread) ?? 0)),
     ),
   )
-  const load = (await cpuSecondsOfEndedChildren()) - generatorBefore
+  const load = told ?? (await cpuSecondsOfEndedChildren()) - generatorBefore
   const cpu = after.map(({ cpuSeconds }, i) => cpuSeconds - before[i]!.cpuSeconds)
   const nodes = cpu.reduce((sum, seconds) => sum + seconds, 0)
   const diskBytes = after.reduce((sum, costs, i) => sum + costs.diskBytes - before[i]!.diskBytes, 0)
