@@ -58,6 +58,13 @@ export const nodeOptions = {
     3_600_000,
     'How long a writer waits for its turn; then BUSY "database is locked". 0: refuse at once.',
   ),
+  reservationMsMax: number(
+    100,
+    'ms',
+    0,
+    60_000,
+    'Writers wait for a deferred transaction that has read and is expected to write, and it waits for them. When that has not moved for so long, or for an eighth of busyTimeoutMs, both go on, and its write may fail with BUSY_SNAPSHOT. 0: neither waits.',
+  ),
   drainMsMax: number(
     1000,
     'ms',

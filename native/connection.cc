@@ -320,7 +320,6 @@ int Connection::Step(sqlite3_stmt* handle) {
   return rc == SQLITE_DONE ? SQLITE_OK : rc;
 }
 
-// Within a transaction that has not read yet, or that may begin anew.
 int Connection::OpenCommitted() {
   int rc = SQLITE_ERROR_SNAPSHOT;
   // Once more if a worker has committed the first transaction of a log in between: the salts are new ones.

@@ -100,6 +100,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // Rolls back. Not while busy. Gives its schema if that is large, for whichever thread has the time to free it; else nullptr.
   std::shared_ptr<void> Close();
   void BlameLackOfThreads();  // for the interrupt that has ended a statement before it began
+  // The open transaction, which has not read yet or may begin anew, gets the committed view. Not SQLITE_OK: see error().
+  int OpenCommitted();
   // For a connection that only reads: what follows sees the committed view as it is now, and the next call leaves it at
   // that as long as it is the same. So SQLite keeps its pages, which it would forget with each view that it opens.
   // Holds up the checkpoint until LetGo. False: failed, see error().
@@ -137,7 +139,6 @@ class Connection : public std::enable_shared_from_this<Connection> {
   Connection() = default;
   int Step(sqlite3_stmt* handle);  // of BEGIN and the like: to the end
   int Control(sqlite3_stmt** cached, const char* sql);
-  int OpenCommitted();
   void EndRolledBack();
   bool RequestDeletion();  // false: refused, see error()
   bool MeasureSchema();  // true: it is large

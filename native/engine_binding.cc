@@ -538,6 +538,7 @@ napi_value ConnectionTail(const Call& call) {
 napi_value ConnectionInTransaction(const Call& call) { return call.FromBool(ConnectionOf(call)->in_transaction()); }
 napi_value ConnectionIsWriting(const Call& call) { return call.FromBool(ConnectionOf(call)->is_writing()); }
 napi_value ConnectionHasWrittenMuch(const Call& call) { return call.FromBool(ConnectionOf(call)->HasWrittenMuch()); }
+napi_value ConnectionOpenCommitted(const Call& call) { return call.FromBool(ConnectionOf(call)->OpenCommitted() == SQLITE_OK); }
 napi_value ConnectionValueBytes(const Call& call) {
   return call.FromNumber(static_cast<double>(ConnectionOf(call)->ValueBytes()));
 }
@@ -639,6 +640,7 @@ napi_value StatementColumnCount(const Call& call) { return call.FromInt(Statemen
 napi_value StatementMayWrite(const Call& call) { return call.FromBool(StatementOf(call)->MayWrite()); }
 napi_value StatementPrefersWorker(const Call& call) { return call.FromBool(StatementOf(call)->PrefersWorker()); }
 napi_value StatementIsWorthKeeping(const Call& call) { return call.FromBool(StatementOf(call)->IsWorthKeeping()); }
+napi_value StatementShape(const Call& call) { return call.FromNumber(static_cast<double>(StatementOf(call)->Shape())); }
 napi_value StatementHasLongStep(const Call& call) { return call.FromBool(StatementOf(call)->HasLongStep()); }
 
 // bind(body, offset, schema, skip) → values in the tuple; -1: it does not decode; -2: SQLite refuses, see errorCode()
@@ -754,6 +756,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("tail", Export<ConnectionTail>),
           Method("hasWrittenMuch", Export<ConnectionHasWrittenMuch>),
           Method("inTransaction", Export<ConnectionInTransaction>),
+          Method("openCommitted", Export<ConnectionOpenCommitted>),
           Method("isWriting", Export<ConnectionIsWriting>),
           Method("valueBytes", Export<ConnectionValueBytes>),
           Method("isReading", Export<ConnectionIsReading>),
@@ -778,6 +781,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("mayWrite", Export<StatementMayWrite>),
           Method("prefersWorker", Export<StatementPrefersWorker>),
           Method("isWorthKeeping", Export<StatementIsWorthKeeping>),
+          Method("shape", Export<StatementShape>),
           Method("hasLongStep", Export<StatementHasLongStep>),
           Method("bind", Export<StatementBind>),
           Method("execute", Export<StatementExecute>),

@@ -94,6 +94,11 @@ bool Statement::IsWorthKeeping() const {
   return limit.bytes.load(std::memory_order_relaxed) <= limit.bytes_max / 4 || MemoryBytes() <= kKeptBytesMax;
 }
 
+uint64_t Statement::Shape() {
+  if (shape_ == 0) shape_ = StatementCosts::ShapeOf(connection_->slot_->name, sql());
+  return shape_;
+}
+
 bool Statement::PrefersWorker() {
   if ((kind_ & (kRebuilds | kVacuum)) != 0) return true;
   if ((kind_ & (kTransaction | kAttach | kPragma)) != 0) return false;
@@ -399,14 +404,12 @@ Outcome Statement::Finish(Outcome outcome) {
 void Statement::CountCost(Outcome outcome) {
   StatementCosts* const costs = connection_->costs_.get();
   if (costs == nullptr) return;
-  const std::string& database = connection_->slot_->name;
-  if (shape_ == 0) shape_ = StatementCosts::ShapeOf(database, sql());
   part_.scanned_rows = static_cast<uint32_t>(sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_FULLSCAN_STEP, 1));
   part_.ends_run = outcome != Outcome::kPart && outcome != Outcome::kOverBudget;
   // Who has had enough rows interrupts a worker that may be making the next ones. To EXEC a row is an error.
   const bool was_left = rows_left_ && connection_->error_.code == SQLITE_INTERRUPT;
   part_.has_failed = (outcome == Outcome::kError && !was_left) || outcome == Outcome::kRow;
-  costs->Add(shape_, database, sql(), part_);
+  costs->Add(Shape(), connection_->slot_->name, sql(), part_);
   part_.time = {};
 }
 

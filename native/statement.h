@@ -17,7 +17,7 @@
 //   BEGIN, COMMIT, PRAGMA x=, ATTACH, …   SPEC    nothing
 //   statement, in an explicit transaction
 //   writes with rows, as EXEC             SPEC    SAVEPOINT … RELEASE
-//   anything else                         SPEC    nothing
+//   anything else                         SPEC    nothing                             PUB after Connection::OpenCommitted
 //
 // A connection has at most one statement between Begin and Finish; beginning another resets it.
 #pragma once
@@ -74,6 +74,7 @@ class Statement {
   int MemoryBytes() const { return sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_MEMUSED, 0); }
   // For a cache that no client has asked for, which nothing empties while its connection is idle.
   bool IsWorthKeeping() const;
+  uint64_t Shape();  // the same for texts that differ only in their values
   // Likely to run long: goes through rows, also in a trigger, builds an index, or was slow the last time. For writes that may
   // not be interrupted, and for everything when the loop has had enough. Also such a write whose program is of an older schema.
   bool PrefersWorker();

@@ -22,6 +22,7 @@ export interface NativeStatement {
   prefersWorker(): boolean
   hasLongStep(): boolean
   isWorthKeeping(): boolean
+  shape(): number
   /** Number of values in the tuple; -1: it does not decode; -2: SQLite refuses it. */
   bind(body: Uint8Array, offset: number, schema: number, skip: number): number
   execute(): number
@@ -47,6 +48,8 @@ export interface NativeConnection {
   inTransaction(): boolean
   isWriting(): boolean
   hasWrittenMuch(): boolean
+  /** False: it has failed. */
+  openCommitted(): boolean
   valueBytes(): number
   isReading(): boolean
   errorCode(): number

@@ -177,6 +177,12 @@ export class Connection {
     return this.#inTransaction
   }
 
+  /** The open transaction, which has not read yet, sees the committed view instead of the speculative one. Throws SQLite's error. */
+  openCommitted(): void {
+    this.assertIdle()
+    if (!this.#native.openCommitted()) throw this.error()
+  }
+
   /** Holds the database's write lock. */
   get isWriting(): boolean {
     return this.#native.isWriting()
@@ -370,6 +376,11 @@ export class Statement {
   /** A read, too, of a virtual table in a transaction that has written: FTS5 may first write what it has kept in memory. */
   get mayWrite(): boolean {
     return !this.isReadOnly || this.#native.mayWrite()
+  }
+
+  /** A hash, the same for texts that differ only in their values. */
+  get shape(): number {
+    return this.#native.shape()
   }
 
   get columnCount(): number {

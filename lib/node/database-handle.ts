@@ -14,6 +14,7 @@ import type { Index } from '../raft/types.js'
 import { AnswerGate } from './answer-gate.js'
 import type { Work } from './drain.js'
 import type { Lane } from './executor.js'
+import type { Forecast } from './forecast.js'
 import { hasStatementAfter, isLongStatement } from './sql-bytes.js'
 import { StatementTable } from './statement-table.js'
 
@@ -73,7 +74,7 @@ const moves: Moves<RunState> = {
   idle: ['running', 'barrier', 'closed'],
   pausing: ['running', 'closed'],
   barrier: ['running', 'idle', 'closed'],
-  queued: ['running', 'room', 'idle', 'closed'],
+  queued: ['running', 'pausing', 'room', 'idle', 'closed'],
   room: ['running', 'idle', 'closed'],
   running: [
     'barrier',
@@ -161,6 +162,7 @@ export class DatabaseHandle {
   #inTransaction = false
   /** The open transaction has its view, which shows no later entry. Its reads wait for nobody who has written since. */
   #viewTip: Index | undefined
+  readonly #forecast: Forecast
   /** The drain knows of a transaction, a text of several statements or an answer of several parts here. */
   #holdsDrain = false
   #onNextWorker: (() => void) | undefined
@@ -207,6 +209,7 @@ export class DatabaseHandle {
     this.connection = connection
     this.statements = new StatementTable(statementsMax)
     this.#gate = new AnswerGate(lane, isAtFollower)
+    this.#forecast = lane.newForecast()
   }
 
   get isClosed(): boolean {
@@ -434,11 +437,7 @@ export class DatabaseHandle {
       if (!this.#enter()) return
       // It ran to its end at once: go on here rather than deeper in the stack.
       if (this.#offset >= this.#sql.length) return this.#finish(this.#result())
-      if (this.#isSliceOver()) {
-        this.#life.move('pausing')
-        this.#responder!.later(this.#onPauseOver)
-        return
-      }
+      if (this.#isSliceOver()) return this.#pause(this.#start)
     }
   }
 
@@ -479,10 +478,14 @@ export class DatabaseHandle {
     this.#finish(noBytes)
   }
 
-  readonly #onPauseOver = (): void => {
-    if (!this.#life.is('pausing')) return
-    this.#sliceEndMs = notStarted
-    this.#goOn(this.#start)
+  /** `step` follows when other clients have had their part of the loop. */
+  #pause(step: () => void): void {
+    this.#life.move('pausing')
+    this.#responder!.later(() => {
+      if (!this.#life.is('pausing')) return
+      this.#sliceEndMs = notStarted
+      this.#goOn(step)
+    })
   }
 
   /** The slice begins with the first question: most requests are over before, and ask no clock. */
@@ -530,11 +533,16 @@ export class DatabaseHandle {
       if (lane.replicator.pipelineFull) return this.#waitForRoom()
       return this.#run()
     }
+    if (this.#isFirstRead(statement) && this.#forecast.of(statement.shape) === 'writes' && lane.reserve(this)) {
+      this.#life.move('queued')
+      return false
+    }
     if (!statement.needsWriteTurn) {
       // It looks at the committed view, where what its own text has written must be by then.
       const followsWrite = this.#gate.hasAppended && !this.#inTransaction && !statement.isTransaction
       return followsWrite ? this.#waitForCommits() : this.#run()
     }
+    this.#forecast.onWrite()
     const { nameClash } = lane
     if (nameClash !== undefined) {
       this.#failure(errorKinds.CANNOT_OPEN.wire, nameClash)
@@ -558,10 +566,20 @@ export class DatabaseHandle {
     }
   }
 
-  /** The lane says: the turn is ours. */
+  /** It is about to choose the view of a deferred transaction. */
+  #isFirstRead({ isReadOnly, isCacheable, isTransaction }: Statement): boolean {
+    return this.#inTransaction && isReadOnly && isCacheable && !isTransaction && !this.connection.isReading
+  }
+
+  /** The lane says: the turn is ours. A read only has it reserved. */
   takeTurn(): void {
-    assert(this.lane.holder === this)
+    assert((this.lane.holder === this) === this.#statement!.needsWriteTurn)
     this.#goOn(this.#onTurn)
+  }
+
+  /** The lane says: no reservation. It may say so to a thousand at once, and in the middle of its own work. */
+  readWithoutTurn(): void {
+    this.#pause(this.#onTurn)
   }
 
   readonly #onTurn = (): void => {
@@ -650,6 +668,7 @@ export class DatabaseHandle {
   #run(): boolean {
     const statement = this.#statement!
     if (!this.#passDrain(statement)) return false
+    if (this.#isFirstRead(statement)) this.#chooseView(statement)
     this.#look(statement)
     if (!this.#bind(statement)) return false
     if (this.#kind === 'query' || this.#kind === 'querySql') {
@@ -662,6 +681,15 @@ export class DatabaseHandle {
     const isWhole = this.#kind === 'exec' || (this.#ownership === 'cached' && this.#offset >= this.#sql.length)
     if (outcome.kind === 'done' && isWhole && !this.#inTransaction) this.#remember()
     return this.#onExecuted(outcome)
+  }
+
+  /** The speculative view is for the sake of a write that may follow; its price is to wait for what is in flight (C3.11). */
+  #chooseView({ shape }: Statement): void {
+    this.#forecast.onFirstRead(shape)
+    // What its own text has written may be in flight, too.
+    if (this.#forecast.of(shape) !== 'reads' || this.#gate.hasAppended || this.lane.database.speculative === 0) return
+    this.connection.openCommitted()
+    this.#viewTip = 0
   }
 
   /** Tells the gate what the statement is about to see (C2.5, C2.6). */
@@ -919,8 +947,15 @@ export class DatabaseHandle {
     this.#inTransaction = this.connection.inTransaction
     const lane = this.lane
     if (lane.holder === this && !(this.#inTransaction && this.connection.isWriting)) lane.release(this)
-    if (!this.#inTransaction || !this.connection.isReading) this.#viewTip = undefined
+    if (!this.#inTransaction || !this.connection.isReading) this.#onNoView()
     else if (lane.nextEntry === undefined) this.#viewTip ??= lane.tip
+  }
+
+  #onNoView(): void {
+    this.#viewTip = undefined
+    this.lane.endReservation(this)
+    if (this.#inTransaction) this.#forecast.forgetFirstRead()
+    else this.#forecast.onEnd()
   }
 
   #result(): Uint8Array {

@@ -23,7 +23,9 @@ import type { Index } from '../raft/types.js'
 import { ClientLine } from './client-line.js'
 import { DatabaseHandle } from './database-handle.js'
 import { Drain } from './drain.js'
+import { Forecast, Habits } from './forecast.js'
 import type { Replicator } from './replicator.js'
+import { Reservation } from './reservation.js'
 import type { Readers } from './state-machine.js'
 
 export interface ExecutorOptions {
@@ -42,6 +44,7 @@ export type ExecutorLimits = Pick<
   NodeLimits,
   | 'slowStatementMs'
   | 'busyTimeoutMs'
+  | 'reservationMsMax'
   | 'drainMsMax'
   | 'writersQueuedMax'
   | 'checkpointFrames'
@@ -104,8 +107,10 @@ export class Lane {
   /** See `restartLog`. Never rejects. */
   restarting: Promise<void> | undefined
 
-  /** Insertion order is the order of service. */
+  /** Writers, and those that wait for the reservation. Insertion order is the order of service. */
   readonly #queue = new Set<DatabaseHandle>()
+  readonly #reservation: Reservation<DatabaseHandle>
+  readonly #habits = new Habits()
   #timer: NodeJS.Timeout | undefined
   #isAdvancing = false
   #isAdvanceDue = false
@@ -132,12 +137,13 @@ export class Lane {
     this.usesWorkers = options.usesWorkers ?? true
     this.#limits = options.limits
     this.#onSlow = options.onSlow
+    this.#reservation = new Reservation(options.limits, this.#onLapse)
     this.#checkpointAt = options.limits.checkpointFrames
     this.#framesEstimate = database.walFrames
   }
 
   get writersQueued(): number {
-    return this.#queue.size
+    return this.#queue.size - this.#reservation.waiting
   }
 
   get isVoid(): boolean {
@@ -161,20 +167,61 @@ export class Lane {
 
   /** For a writing statement of a connection that does not hold the turn. 'queued': `takeTurn` or `refuseTurn` follows. */
   acquire(handle: DatabaseHandle): Admission {
+    const wasReserved = this.#reservation.end(handle)
     // Who has begun goes on: what is prepared is for that, and half a request could not be answered truly.
     if (this.#outOfRoom !== undefined && !handle.hasAppended) return 'full'
-    if ((this.#queue.size === 0 || handle.hasAppended) && this.#admits()) {
+    if ((this.#queue.size === 0 || handle.hasAppended || wasReserved) && this.#admits()) {
       this.holder = handle
       return 'taken'
     }
     if (!this.#mayLead() || this.#isVoid) return 'notLeader'
     this.wantedAtMs = performance.now()
     if (this.#limits.busyTimeoutMs === 0 && this.holder !== undefined) return 'refused'
-    if (this.#queue.size >= this.#limits.writersQueuedMax) return 'refused'
-    handle.queuedUntilMs = this.wantedAtMs + (this.#limits.busyTimeoutMs || pauseMsMax)
+    if (this.writersQueued >= this.#limits.writersQueuedMax) return 'refused'
+    this.#enqueue(handle, this.wantedAtMs)
+    return 'queued'
+  }
+
+  #enqueue(handle: DatabaseHandle, nowMs: number): void {
+    handle.queuedUntilMs = nowMs + (this.#limits.busyTimeoutMs || pauseMsMax)
     this.#queue.add(handle)
     this.#armTimer()
-    return 'queued'
+  }
+
+  newForecast(): Forecast {
+    return new Forecast(this.#habits, this.#reservation.patienceMs)
+  }
+
+  /** For the first read of a transaction that is expected to write. True: it waits; `takeTurn` or `readWithoutTurn` follows. */
+  reserve(handle: DatabaseHandle): boolean {
+    if (this.#queue.size === 0 && this.#admits()) {
+      this.#reservation.take(handle)
+      return false
+    }
+    if (!this.replicator.isLeader) return false
+    this.#reservation.wait(handle)
+    this.#enqueue(handle, performance.now())
+    return true
+  }
+
+  /** Its transaction has ended, or has no view after all. The caller calls `advance`, as after `release`. */
+  endReservation(handle: DatabaseHandle): void {
+    this.#reservation.end(handle)
+  }
+
+  readonly #onLapse = (waiting: readonly DatabaseHandle[]): void => {
+    for (const handle of waiting) {
+      this.#queue.delete(handle)
+      handle.readWithoutTurn()
+    }
+    this.advance()
+  }
+
+  /** A read needs no turn. */
+  #refuse(handle: DatabaseHandle, code: number, text: string): void {
+    this.#queue.delete(handle)
+    if (this.#reservation.stopWaiting(handle)) handle.readWithoutTurn()
+    else handle.refuseTurn(code, text)
   }
 
   /** The holder's transaction is over. The caller calls `advance` once its own request is in order. */
@@ -186,6 +233,7 @@ export class Lane {
   /** The connection is closed by its client, or the request was interrupted: no turn for it. */
   forget(handle: DatabaseHandle): void {
     this.#queue.delete(handle)
+    this.#reservation.stopWaiting(handle)
   }
 
   /**
@@ -233,7 +281,7 @@ export class Lane {
         }
         const [next] = this.#queue
         this.#queue.delete(next!)
-        this.holder = next
+        if (!this.#reservation.passTo(next!)) this.holder = next
         next!.takeTurn()
       }
     } finally {
@@ -254,7 +302,8 @@ export class Lane {
 
   /** May a new writer start now? If not for a reason of our own, `advance` is called when it is gone. */
   #admits(): boolean {
-    if (this.holder !== undefined || this.#isVoid || this.restarting !== undefined) return false
+    if (this.holder !== undefined || this.#reservation.isTaken) return false
+    if (this.#isVoid || this.restarting !== undefined) return false
     if (!this.replicator.isLeader) {
       if (this.#mayLead()) this.#waitForHandover()
       else this.refuseQueued()
@@ -293,10 +342,7 @@ export class Lane {
   /** Not leader any more: nothing of theirs has happened. */
   refuseQueued(): void {
     // Not over a copy: a refusal may come back here and refuse the rest.
-    for (const handle of this.#queue) {
-      this.#queue.delete(handle)
-      handle.refuseTurn(errorKinds.NOT_LEADER.wire, 'not leader')
-    }
+    for (const handle of this.#queue) this.#refuse(handle, errorKinds.NOT_LEADER.wire, 'not leader')
   }
 
   /** While leadership is handed over everybody waits for the next leader, who may have room. */
@@ -305,11 +351,7 @@ export class Lane {
   }
 
   #refuseNew(text: string): void {
-    for (const handle of this.#queue) {
-      if (handle.hasAppended) continue
-      this.#queue.delete(handle)
-      handle.refuseTurn(errorKinds.DATABASE_FULL.wire, text)
-    }
+    for (const handle of this.#queue) if (!handle.hasAppended) this.#refuse(handle, errorKinds.DATABASE_FULL.wire, text)
   }
 
   #armTimer(): void {
@@ -326,8 +368,7 @@ export class Lane {
     const now = performance.now()
     for (const handle of this.#queue) {
       if (handle.queuedUntilMs > now) break
-      this.#queue.delete(handle)
-      handle.refuseTurn(errorKinds.BUSY.wire, 'database is locked')
+      this.#refuse(handle, errorKinds.BUSY.wire, 'database is locked')
     }
     this.#armTimer()
   }
@@ -490,7 +531,7 @@ export class Lane {
     if (this.holder === handle) {
       this.holder = undefined
       this.advance()
-    }
+    } else if (this.#reservation.end(handle)) this.advance()
     if (this.handles.size === 0) this.#executor.onLaneIdle(this)
   }
 

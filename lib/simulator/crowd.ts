@@ -84,11 +84,13 @@ async function fail(tx: Transaction, call: Call): Promise<void> {
 async function transaction(call: Call, options: Parameters<Client['transaction']>[1]): Promise<void> {
   // The same values in each run: two that are committed show.
   const accesses = call.several()
+  // By the first query a node foretells whether it writes.
+  const sql = accesses.every(({ type }) => type === 'read') ? `${readSql} LIMIT 1` : readSql
   const run = async (tx: Transaction): Promise<number[][]> => {
     const lists: number[][] = []
     for (const access of accesses) {
       if (access.type === 'append') await tx.exec(appendSql, [access.key, tokenOf(access.value)])
-      lists.push(access.type === 'read' ? await readList(tx, access.key) : [])
+      lists.push(access.type === 'read' ? await readList(tx, access.key, sql) : [])
       for (const value of lists.at(-1)!) if (!isOwn(accesses, value)) call.watch.onSeen(value)
       if (call.random.chance(0.15)) await refused(tx.transaction((inner) => fail(inner, call)))
       await call.dawdle()

@@ -176,8 +176,8 @@ export const appendText = (key: number, token: string): string =>
 export const isOwn = (accesses: readonly Access[], value: number): boolean =>
   accesses.some((access) => access.type === 'append' && access.value === value)
 
-export async function readList(from: Pick<Client, 'query'>, key: number): Promise<number[]> {
-  return listOf(await from.query<[string]>(readSql, [key], { rowMode: 'array' }))
+export async function readList(from: Pick<Client, 'query'>, key: number, sql = readSql): Promise<number[]> {
+  return listOf(await from.query<[string]>(sql, [key], { rowMode: 'array' }))
 }
 
 export function listOf(rows: readonly (readonly [string])[]): number[] {

@@ -664,8 +664,16 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'takes the view of a transaction for that of the one before',
     file: 'node/database-handle.ts',
-    replace: 'if (!this.#inTransaction || !this.connection.isReading) this.#viewTip = undefined',
-    by: 'if (!this.#inTransaction) return',
+    replace: 'this.#viewTip = undefined',
+    by: '',
+    tool: 'crowds',
+    notices: lost,
+  },
+  {
+    name: 'shows a transaction that is expected to read only what is not committed',
+    file: 'node/database-handle.ts',
+    replace: 'this.connection.openCommitted()',
+    by: '',
     tool: 'crowds',
     notices: lost,
   },

@@ -135,6 +135,15 @@ class Visitor {
     return this.judge(await client.exec(`ROLLBACK; ${random.pick(inserts)}`, next), next)
   }
 
+  /** So many that the next ones are expected to do the same. */
+  async readingTransactions(): Promise<boolean> {
+    for (let left = this.random.between(1, 20); left > 0; left--) {
+      const hasRead = this.judge(await this.client.exec('BEGIN')) && (await this.read())
+      if (!hasRead || !this.judge(await this.client.exec('COMMIT'))) return false
+    }
+    return true
+  }
+
   async batch(id: number): Promise<boolean> {
     const statements = [id, this.random.pick([0, 'wrong'])].map((value) => ({
       isQuery: false,
@@ -212,6 +221,7 @@ const otherActs: readonly Act[] = [
     // The error of a statement says nothing of those before it.
     return v.stays(answer, ...ids.slice(answer.startsWith('9 ') ? 1 : 0))
   },
+  (v) => v.readingTransactions(),
 ]
 
 async function visit(server: TestServer, ledger: Ledger, random: Random, acts: readonly Act[]): Promise<void> {

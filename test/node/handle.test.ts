@@ -4,56 +4,19 @@
  */
 import test, { type ExecutionContext } from 'ava'
 import { setImmediate as turn } from 'node:timers/promises'
-import { responseCodes } from '../../lib/codec/client-protocol.js'
 import { entryFromParts, entryTypeCode } from '../../lib/codec/log-entry.js'
 import { DqliteError } from '../../lib/errors.js'
 import { Batch } from '../../lib/node/batch.js'
-import type { DatabaseHandle, Responder } from '../../lib/node/database-handle.js'
+import type { DatabaseHandle } from '../../lib/node/database-handle.js'
 import type { Client } from '../../lib/node/handlers.js'
 import { StateMachine } from '../../lib/node/state-machine.js'
+import { Request, send } from '../support/handle-request.js'
 import { startServer, until, WireClient } from '../support/wire.js'
 
 const none = new Uint8Array()
 const notLeader = '10250 not leader'
 const lost = '10506 leadership lost'
 const numbers = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) SELECT n FROM c'
-
-/** Takes the first part of an answer and no more, as a full socket does. */
-class Request implements Responder {
-  /** 'ok', 'empty', or 'code text'. */
-  outcome: string | undefined
-  parts = 0
-  readonly later = setImmediate
-
-  answer(message: Uint8Array): void {
-    this.outcome = message[4] === responseCodes.empty ? 'empty' : 'ok'
-  }
-
-  failure(code: number, text: string): void {
-    this.outcome = `${code} ${text}`
-  }
-
-  fail(error: DqliteError): void {
-    this.failure(error.wire!, error.message)
-  }
-
-  part(): boolean {
-    this.parts++
-    return false
-  }
-
-  async ended(): Promise<string> {
-    await until(() => this.outcome !== undefined)
-    return this.outcome!
-  }
-}
-
-function send(handle: DatabaseHandle, sql: string, how: 'execSql' | 'querySql' | 'prepare' = 'execSql'): Request {
-  const request = new Request()
-  if (how === 'prepare') handle.prepare(request, Buffer.from(sql), 0)
-  else handle[how](request, Buffer.from(sql), none, 0, 0)
-  return request
-}
 
 function sendBatch(handle: DatabaseHandle, ...texts: string[]): Request {
   const request = new Request()

@@ -1,0 +1,296 @@
+/** Deferred transactions beside writers (decision 34): handles without sockets, in virtual time. */
+import assert from 'node:assert/strict'
+import test, { type ExecutionContext } from 'ava'
+import { Engine } from '../../lib/engine/database.js'
+import type { DatabaseHandle } from '../../lib/node/database-handle.js'
+import { Executor } from '../../lib/node/executor.js'
+import { Habits } from '../../lib/node/forecast.js'
+import { nodeLimits, type NodeLimits } from '../../lib/options.js'
+import { Process, World } from '../../lib/simulator/world.js'
+import { send, type Request } from '../support/handle-request.js'
+import { LoopbackReplicator } from '../support/loopback-replicator.js'
+
+const select = 'SELECT x FROM a WHERE rowid = 1'
+const update = "UPDATE a SET x = x || '+'"
+const snapshot = '517 database is locked'
+
+const pass = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
+const outcomes = (...requests: Request[]) => requests.map(({ outcome }) => outcome)
+/** How many updates it shows. */
+const seenBy = ({ message }: Request) => message && /#(\+*)/.exec(Buffer.from(message).toString('latin1'))![1]!.length
+
+function beginAndRead(handle: DatabaseHandle, sql = select): Request {
+  assert.equal(send(handle, 'BEGIN').outcome, 'ok')
+  return send(handle, sql, 'querySql')
+}
+
+/** A transaction of this kind, alone, which leaves nothing. */
+function showWriting(handle: DatabaseHandle, sql = select): void {
+  assert.deepEqual(outcomes(beginAndRead(handle, sql), send(handle, `${update}; ROLLBACK`)), ['ok', 'ok'])
+}
+
+function showReading(handle: DatabaseHandle, times = 8, sql = select): void {
+  while (times-- > 0) assert.deepEqual(outcomes(beginAndRead(handle, sql), send(handle, 'COMMIT')), ['ok', 'ok'])
+}
+
+interface Scene {
+  readonly executor: Executor
+  /** Commits when it is told to. */
+  readonly replicator: LoopbackReplicator
+  readonly one: DatabaseHandle
+  readonly two: DatabaseHandle
+  readonly writer: DatabaseHandle
+}
+
+function scene(
+  title: string,
+  play: (t: ExecutionContext, scene: Scene) => void | Promise<void>,
+  limits: Partial<NodeLimits> = {},
+): void {
+  const run = async (t: ExecutionContext, world: World): Promise<void> => {
+    const engine = Engine.create({ statementBudgetMs: 10_000 })
+    t.teardown(() => engine.close())
+    const replicator = Object.assign(new LoopbackReplicator(), { auto: false })
+    const onInternalError = (error: unknown) => world.fail(error)
+    const executor = new Executor({
+      engine,
+      replicator,
+      limits: nodeLimits(limits),
+      usesWorkers: false,
+      onInternalError,
+    })
+    const [one, two, writer] = [executor.open('test'), executor.open('test'), executor.open('test')]
+    send(writer, "CREATE TABLE a AS SELECT '#' AS x")
+    replicator.commit()
+    await play(t, { executor, replicator, one, two, writer })
+    await executor.close()
+  }
+  test.serial(title, async (t) => {
+    const world = new World(1)
+    t.teardown(world.install())
+    let isOver = false
+    world.after(new Process(world, 'node', world.random, { rate: 1, startMs: 0 }), 0, () => {
+      run(t, world).then(
+        () => (isOver = true),
+        (error: unknown) => world.fail(error),
+      )
+    })
+    t.true(await world.run(60_000, () => isOver))
+  })
+}
+
+// ------------------------------------------------------------------------------------------------ those that write
+
+scene('a transaction that has lost to a writer wins when it is run again', (t, { replicator, one, writer }) => {
+  const race = () => {
+    beginAndRead(one)
+    const [theirs, ours] = [send(writer, update), send(one, `${update}; COMMIT`)]
+    replicator.commit()
+    return outcomes(theirs, ours)
+  }
+  t.deepEqual(race(), ['ok', snapshot])
+  send(one, 'ROLLBACK')
+  t.deepEqual(race(), ['ok', 'ok'])
+  t.is(seenBy(send(one, select, 'querySql')), 3)
+})
+
+scene('they read one after the other, and see nothing before it is committed', (t, { replicator, one, two }) => {
+  showWriting(one)
+  beginAndRead(one)
+  // On a connection that has never run it, and with another value.
+  const second = beginAndRead(two, select.replace('1', '1.0'))
+  send(one, `${update}; COMMIT`)
+  t.is(second.outcome, undefined)
+  replicator.commit()
+  t.is(seenBy(second), 1)
+  t.is(send(two, update).outcome, 'ok')
+})
+
+scene('the habit of a connection counts more than that of the others', (t, { executor, one, two, writer }) => {
+  showWriting(one)
+  showReading(two)
+  beginAndRead(one)
+  send(writer, update)
+  t.deepEqual([executor.writersQueued, beginAndRead(two).outcome], [1, 'ok'])
+})
+
+for (const [how, end] of Object.entries<(handle: DatabaseHandle) => unknown>({
+  'ends without a write': (handle) => send(handle, 'COMMIT'),
+  'loses its connection': (handle) => handle.close(),
+  'does nothing for reservationMsMax': () => pass(2),
+}))
+  scene(`writers go on when it ${how}`, async (t, { executor, one, writer }) => {
+    showWriting(one)
+    beginAndRead(one)
+    send(writer, update)
+    await pass(99)
+    t.is(executor.writersQueued, 1)
+    await end(one)
+    t.is(executor.writersQueued, 0)
+  })
+
+for (const [what, show] of Object.entries<(handle: DatabaseHandle) => void | Promise<void>>({
+  'only read the last time': (handle) => showReading(handle, 1),
+  'came to its write too late the last time': async (handle) => {
+    beginAndRead(handle)
+    await pass(101)
+    send(handle, `${update}; ROLLBACK`)
+  },
+}))
+  scene(`nobody waits for one that ${what}`, async (t, { executor, one, writer }) => {
+    showWriting(one)
+    await show(one)
+    beginAndRead(one)
+    send(writer, update)
+    t.is(executor.writersQueued, 0)
+  })
+
+for (const limits of [{ reservationMsMax: 0 }, { busyTimeoutMs: 0 }])
+  scene(
+    `nobody waits for one with ${JSON.stringify(limits)}`,
+    (t, { replicator, one, writer }) => {
+      showWriting(one)
+      beginAndRead(one)
+      const write = send(writer, update)
+      replicator.commit()
+      t.is(write.outcome, 'ok')
+    },
+    limits,
+  )
+
+scene('a writer that stands still keeps no read waiting, which is no writer', async (t, { executor, one, writer }) => {
+  showWriting(one)
+  send(writer, `BEGIN; ${update}`)
+  const read = beginAndRead(one)
+  await pass(99)
+  t.deepEqual([read.outcome, executor.writersQueued, one.lane.wantedAtMs], [undefined, 0, -Infinity])
+  await pass(2)
+  t.is(seenBy(read), 0)
+})
+
+scene(
+  'a line that moves is waited in, but makes no writer behind it BUSY',
+  async (t, { executor, replicator, one, writer }) => {
+    showWriting(one)
+    const line = Array.from({ length: 100 }, () => executor.open('test'))
+    const reads = line.map((handle) => beginAndRead(handle))
+    const write = send(writer, update)
+    let served = 0
+    for (; write.outcome === undefined; served++) {
+      t.deepEqual(outcomes(reads[served]!, reads[served + 1]!), ['ok', undefined])
+      await pass(90)
+      send(line[served]!, `${update}; COMMIT`)
+      replicator.commit()
+    }
+    // Half of busyTimeoutMs.
+    t.deepEqual([served, write.outcome, seenBy(reads.at(-1)!)], [28, 'ok', 28])
+  },
+)
+
+scene('it keeps its place behind writers that take their time', async (t, { replicator, one, two, writer }) => {
+  showWriting(one)
+  for (const handle of [two, writer]) send(handle, 'BEGIN IMMEDIATE')
+  const read = beginAndRead(one)
+  for (const handle of [two, writer]) {
+    await pass(90)
+    send(handle, `${update}; COMMIT`)
+    replicator.commit()
+  }
+  t.is(seenBy(read), 2)
+})
+
+scene('a full disk refuses the write, and not the read that waits', async (t, { replicator, one, two }) => {
+  showWriting(one)
+  beginAndRead(one)
+  const read = beginAndRead(two)
+  replicator.outOfRoom = 'full'
+  t.is(send(one, update).outcome, '13 full')
+  await pass(1)
+  t.is(seenBy(read), 0)
+})
+
+scene(
+  'a read that waits can be interrupted, and is told of a lost leadership',
+  async (t, { executor, replicator, one, two, writer }) => {
+    showWriting(one)
+    send(writer, 'BEGIN IMMEDIATE')
+    const reads = [beginAndRead(one), beginAndRead(two)]
+    t.deepEqual([one.interrupt(), executor.writersQueued], [true, 0])
+    await replicator.loseLeadership()
+    await pass(200)
+    t.deepEqual(outcomes(...reads), ['empty', '10250 not leader'])
+  },
+)
+
+// ------------------------------------------------------------------------------------------------- those that read
+
+scene(
+  'one that has only read eight times waits for no commit, and keeps its view',
+  (t, { replicator, one, writer }) => {
+    showReading(one, 7)
+    send(writer, update)
+    const eighth = beginAndRead(one)
+    t.is(eighth.outcome, undefined)
+    replicator.commit()
+    send(one, 'COMMIT')
+    send(writer, update)
+    t.deepEqual([seenBy(eighth), seenBy(beginAndRead(one))], [1, 1])
+    replicator.commit()
+    send(writer, update)
+    t.deepEqual([seenBy(send(one, select, 'querySql')), send(one, 'COMMIT').outcome], [1, 'ok'])
+  },
+)
+
+scene('it still waits for the proof that nobody else leads', (t, { replicator, one, writer }) => {
+  showReading(one)
+  send(writer, update)
+  replicator.mayAnswerRead = false
+  const read = beginAndRead(one)
+  t.is(read.outcome, undefined)
+  replicator.confirmed()
+  t.is(seenBy(read), 0)
+})
+
+scene('if it writes after all, it does not write over what it has not seen', (t, { replicator, one, writer }) => {
+  showReading(one)
+  send(writer, update)
+  beginAndRead(one)
+  const write = send(one, update)
+  replicator.commit()
+  t.is(write.outcome, snapshot)
+})
+
+scene('it sees what its own text has written before it', (t, { replicator, one }) => {
+  const nothing = 'SELECT x FROM a WHERE x = 0'
+  showReading(one, 8, nothing)
+  send(one, `${update}; BEGIN; ${nothing}`)
+  replicator.commit()
+  t.is(seenBy(send(one, select, 'querySql')), 1)
+})
+
+scene('it does not see a schema that is in flight', (t, { replicator, one, writer }) => {
+  showReading(one)
+  send(writer, 'CREATE TABLE b(y)')
+  // A new text: it is compiled with that schema.
+  t.is(seenBy(beginAndRead(one, select.replace('1', '1.0'))), 0)
+  const read = send(one, 'SELECT * FROM b', 'querySql')
+  replicator.commit()
+  t.is(read.outcome, '1 no such table: b')
+})
+
+scene('a query without a table chooses no view', (t, { replicator, one, writer }) => {
+  showReading(one, 8, 'SELECT 1')
+  send(writer, update)
+  beginAndRead(one, 'SELECT 1')
+  replicator.commit()
+  t.is(send(one, update).outcome, 'ok')
+})
+
+test('of too many habits the one unused for longest is forgotten', (t) => {
+  const habits = new Habits(2)
+  for (const shape of [1, 2, 1, 3]) habits.set(shape, 'writes')
+  t.deepEqual(
+    [1, 2, 3].map((shape) => habits.get(shape)),
+    ['writes', undefined, 'writes'],
+  )
+})
