@@ -240,17 +240,22 @@ export class MixedCluster {
 
   /** TRANSFER until it leads: another election may come between. */
   async leadBy(member: MemberProcess): Promise<void> {
+    const story: string[] = []
     for (let tries = 0; tries < 20; tries++) {
-      if ((await this.leader()) === member) return
+      const leader = await this.leader()
+      if (leader === member) return
+      story.push(`${Math.round(performance.now())} ms: ${leader.options.id} (${leader.kind}) leads`)
       try {
         await this.with((client) => client.transfer(member.id))
       } catch (error) {
         // "leadership transfer failed", or the leader changed on the way: look again.
         if (!(error instanceof DqliteError)) throw error
+        story.push(error.message)
         await pause(latencyMs)
       }
     }
-    throw new Error(`member ${member.options.id} did not become leader`)
+    for (const { options, lastWords, deaths } of this.members) story.push(`${options.id} says: ${lastWords}`, ...deaths)
+    throw new Error(`member ${member.options.id} did not become leader\n${story.join('\n')}`)
   }
 
   /**
