@@ -30,6 +30,7 @@ import { loopCases, loopColumns, loopSettings, loopSizeMB, measureLoop } from '.
 import { measurePaging, pagingCases, pagingColumns, pagingRows, pagingSystems } from './workloads/paging.js'
 import { settingCases } from './workloads/settings.js'
 import { scanColumns, scanWithGo, scanWithOurs, setUpScan } from './workloads/scan.js'
+import { tlsCases, withTls } from './workloads/tls.js'
 import type { Column, Figures, Group, Question } from './report/measurement.js'
 import { limitOf } from './report/limit.js'
 import { Alone } from './systems/alone.js'
@@ -41,11 +42,11 @@ import type { LoadOptions, RunningSystem } from './systems/system.js'
 import { TimeLimit } from './time-limit.js'
 
 export const parts = [
-  ...(['insert', 'select', 'mixed', 'transaction', 'batch', 'databases'] as const),
+  ...(['insert', 'select', 'mixed', 'transaction', 'batch', 'deferred', 'databases'] as const),
   ...(['scan', 'fill', 'failover', 'handover', 'heavy'] as const),
 ] as const
 /** Only when they are asked for by name: they take minutes, and C dqlite takes no part. */
-export const furtherParts = ['growth', 'loop', 'settings', 'followers', 'paging'] as const
+export const furtherParts = ['growth', 'loop', 'settings', 'followers', 'paging', 'tls'] as const
 export type Part = (typeof parts)[number] | (typeof furtherParts)[number]
 
 export const fastLatencyMs = 20
@@ -105,7 +106,17 @@ export class Suite {
   }
 
   async run(): Promise<readonly Group[]> {
-    const loads = ['insert', 'select', 'mixed', 'transaction', 'batch', 'databases', 'scan', 'heavy'] as const
+    const loads = [
+      'insert',
+      'select',
+      'mixed',
+      'transaction',
+      'batch',
+      'deferred',
+      'databases',
+      'scan',
+      'heavy',
+    ] as const
     if (loads.some((part) => this.#isWanted(part)) && this.#hasTimeFor('load', 'start')) await this.#underLoad()
     if (this.#isWanted('fill') && this.#hasTimeFor('fill', 'fill')) await this.#fill()
     if (this.#isWanted('failover') || this.#isWanted('handover')) await this.#leaderGoes()
@@ -116,6 +127,7 @@ export class Suite {
     if (this.#isWanted('growth')) await this.#growth(ours)
     if (this.#isWanted('followers')) await this.#followers(ours)
     if (this.#isWanted('paging')) await this.#paging()
+    if (this.#isWanted('tls')) await this.#tls(ours)
     return this.#groups
   }
 
@@ -198,7 +210,7 @@ export class Suite {
         return measureLoad(system, { ...one, warmupSeconds, seconds })
       }
       // The transaction of the others is one request already.
-      const subjects = one.kind === 'batch' ? ours : [...ours, ...others, ...alone]
+      const subjects = one.kind === 'batch' || one.kind === 'deferred' ? ours : [...ours, ...others, ...alone]
       questions.push(await this.#inTurn(titleOf(one), subjects, measure))
       const isBusiest = (one.kind === 'insert' && one.clients === 64) || (one.kind === 'select' && one.clients === 16)
       if (isBusiest && one.kind === 'insert')
@@ -348,7 +360,7 @@ export class Suite {
     const questions: Question[] = []
     const times = { warmupSeconds: 1, seconds: Math.max(1, this.#options.seconds / 2) }
     await this.#withClusters([ours], async (system) => {
-      await setUpTable(system.cluster.addresses, 'bench', followersRows)
+      await setUpTable(system.cluster.way, 'bench', followersRows)
       for (const { title, load } of followerCases)
         questions.push(
           await this.#inTurn(title, readers, ({ oneClient }) => measureReads(system, { ...load, ...times, oneClient })),
@@ -361,11 +373,29 @@ export class Suite {
     const questions: Question[] = []
     const times = { warmupSeconds: 0.5, seconds: this.#options.seconds }
     await this.#withClusters(pagingSystems, async (...running) => {
-      for (const { cluster } of running) await setUpTable(cluster.addresses, 'bench', pagingRows)
+      for (const { cluster } of running) await setUpTable(cluster.way, 'bench', pagingRows)
       for (const one of pagingCases)
         questions.push(await this.#inTurn(titleOf(one), running, (each) => measurePaging(each, { ...one, ...times })))
     })
     this.#add('paging', 'pages on disk', pagingColumns, questions)
+  }
+
+  async #tls(ours: DqliteSystem): Promise<void> {
+    const questions: Question[] = []
+    const times = { warmupSeconds: 1, seconds: this.#options.seconds }
+    await this.#withClusters([ours, await withTls(this.#newDir('certificates'))], async (...running) => {
+      for (const one of tlsCases) {
+        const measure = async (system: RunningDqlite) => {
+          await system.setUp()
+          // One client, or each would shake hands with every member: for longer than the warm-up.
+          return measureLoad(system, { ...one, ...times }, (options) =>
+            system.runOwn({ ...options, oneClient: {} }, ['bench']),
+          )
+        }
+        questions.push(await this.#inTurn(titleOf(one), running, measure))
+      }
+    })
+    this.#add('tls', 'mutual TLS, our client', loadColumns, questions)
   }
 
   /** With default timing, and with that for a network of 20 ms: clusters of their own, which lose their leaders. */

@@ -86,7 +86,7 @@ async function measureAll({ dir, say, progress }: CheckOptions): Promise<Counts>
     const counts: Record<string, number> = {}
     for (const scenario of scenarios) {
       progress(`counting: ${scenario.title}`)
-      await setUpTable(cluster.addresses, 'bench')
+      await setUpTable(cluster.way, 'bench')
       Object.assign(counts, await measureScenario(scenario, cluster, usable))
     }
     return counts

@@ -74,6 +74,8 @@ function sqliteOperation(kind: LoadKind, dir: string): () => void {
       return get
     case 'mixed':
       return () => (Math.random() * 100 < readPercent ? get() : put())
+    case 'deferred':
+      throw new Error('SQLite alone has no other writer to meet')
     case 'transaction':
     case 'batch':
       return () => {

@@ -9,6 +9,7 @@ import { cliPath, freePorts, NodeProcess, type NodeProcessOptions } from '../../
 import { Client } from '../../lib/client/client.js'
 import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
 import { cleanUp } from '../clean-up.js'
+import type { Way } from './own-load.js'
 
 export interface DqliteSystem {
   readonly name: string
@@ -18,6 +19,8 @@ export interface DqliteSystem {
   readonly preload?: string
   /** More flags for each of our nodes. */
   readonly flags?: readonly string[]
+  /** Files, for our nodes and their clients. */
+  readonly tls?: Readonly<Record<'cert' | 'key' | 'ca', string>>
 }
 
 export class DqliteCluster {
@@ -49,7 +52,7 @@ export class DqliteCluster {
         cluster.#nodes.push(await start)
       }
       await cluster.#writePids()
-      await joinAll(cluster.addresses)
+      await joinAll(cluster.addresses, system)
     } catch (error) {
       await cluster.stop()
       throw error
@@ -59,6 +62,11 @@ export class DqliteCluster {
 
   get addresses(): string[] {
     return this.#nodes.map((node) => node.options.address)
+  }
+
+  get way(): Way {
+    const { tls } = this.system
+    return { addresses: this.addresses, ...(tls && { tls }) }
   }
 
   get dirs(): string[] {
@@ -75,7 +83,7 @@ export class DqliteCluster {
   }
 
   connect(): Client {
-    return new Client({ addresses: this.addresses, database: 'bench' })
+    return new Client({ ...this.way, database: 'bench' })
   }
 
   /** The process that leads, by its own word. */
@@ -158,7 +166,8 @@ function commandOf(
     return { command: [system.program, String(id), address, dir, String(networkLatencyMs ?? 0)] }
   const timing =
     networkLatencyMs === undefined ? [] : ['--network-latency-ns', String(Math.round(networkLatencyMs * 1_000_000))]
-  const flags = [...timing, ...(system.flags ?? [])]
+  const tls = Object.entries(system.tls ?? {}).map(([name, file]) => `--tls-${name}=${file}`)
+  const flags = [...timing, ...tls, ...(system.flags ?? [])]
   if (system.preload === undefined) return { flags }
   const serve = ['serve', '--id', String(id), '--address', address, '--dir', dir, ...flags]
   return { command: [process.execPath, '--import', system.preload, cliPath, ...serve] }

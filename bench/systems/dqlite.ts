@@ -26,19 +26,23 @@ export class RunningDqlite implements RunningSystem {
   }
 
   setUp(): Promise<void> {
-    return setUpTable(this.cluster.addresses, 'bench')
+    return setUpTable(this.cluster.way, 'bench')
   }
 
   /** With the Go generator where it is there and can do it. */
   run(options: LoadOptions): Promise<LoadResult> {
-    const { addresses } = this.cluster
-    if (this.#loadgen === undefined || options.kind === 'transaction' || options.kind === 'batch')
+    const { addresses, system } = this.cluster
+    if (
+      this.#loadgen === undefined ||
+      system.tls !== undefined ||
+      !['insert', 'select', 'mixed'].includes(options.kind)
+    )
       return this.runOwn(options, ['bench'])
     return goLoad(this.#loadgen, ['--addr', addresses.join()], options)
   }
 
   runOwn(options: OwnLoad, databases: readonly string[]): Promise<LoadResult> {
-    return ownLoad({ ...options, addresses: this.cluster.addresses, databases })
+    return ownLoad({ ...options, way: this.cluster.way, databases })
   }
 
   async runLight(program: string, options: LoadOptions): Promise<LoadResult> {

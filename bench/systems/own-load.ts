@@ -34,8 +34,11 @@ export interface OwnLoad extends LoadOptions {
   readonly oneClient?: Pick<ClientOptions, 'readFrom' | 'staleMsMax'>
 }
 
+/** How a client gets to a cluster. */
+export type Way = Pick<ClientOptions, 'addresses' | 'tls'>
+
 export interface OwnLoadOptions extends OwnLoad {
-  readonly addresses: readonly string[]
+  readonly way: Way
   /** Clients take them in turn. */
   readonly databases: readonly string[]
 }
@@ -49,8 +52,8 @@ export const createTable = 'CREATE TABLE kv (key TEXT PRIMARY KEY, value BLOB)'
 export const fillTable = `WITH RECURSIVE c(i) AS (SELECT ? UNION ALL SELECT i + 1 FROM c WHERE i + 1 < ?)
   INSERT INTO kv SELECT printf('k%08d', i), CAST(printf('%0${valueBytes}d', i) AS BLOB) FROM c`
 
-export async function setUpTable(addresses: readonly string[], database: string, rows = preloadedRows): Promise<void> {
-  const client = new Client({ addresses, database })
+export async function setUpTable(way: Way, database: string, rows = preloadedRows): Promise<void> {
+  const client = new Client({ ...way, database })
   try {
     await client.exec('DROP TABLE IF EXISTS kv')
     await client.exec(createTable)
@@ -85,11 +88,19 @@ async function request(client: Client, { kind, read }: OwnLoad, name: string, n:
     await client.batch(
       Array.from({ length: statementsPerTransaction }, (_, i) => [insertRow, [`${name}-${n}-${i}`, value]] as const),
     )
+  else if (kind === 'deferred')
+    await client.transaction(
+      async (tx) => {
+        await tx.query(selectRow, [randomKey()])
+        await tx.exec(insertRow, [`${name}-${n}`, value])
+      },
+      { mode: 'deferred', runsMax: 1 },
+    )
   else await client.exec(insertRow, [`${name}-${n}`, value])
 }
 
 async function worker(name: string, database: string, options: OwnLoadOptions, shared: Client | undefined) {
-  const client = shared ?? new Client({ addresses: options.addresses, database, sessionsMax: 1 })
+  const client = shared ?? new Client({ ...options.way, database, sessionsMax: 1 })
   const latenciesMs: number[] = []
   let busy = 0
   let errors = 0
@@ -106,7 +117,7 @@ async function worker(name: string, database: string, options: OwnLoadOptions, s
             await request(client, options, name, n, value)
             break
           } catch (error) {
-            if (!(error instanceof DqliteError && error.code === 'BUSY')) throw error
+            if (!(error instanceof DqliteError && ['BUSY', 'BUSY_SNAPSHOT'].includes(error.code))) throw error
             busy++
             await sleep(Math.random() * Math.min(2 ** tries, 32)) // the same patience as the Go generator's
           }
@@ -128,8 +139,8 @@ async function worker(name: string, database: string, options: OwnLoadOptions, s
 async function loadHere(options: OwnLoadOptions): Promise<LoadResult> {
   const cpuBefore = process.cpuUsage()
   const run = randomBytes(6).toString('hex')
-  const { addresses, clients, databases, oneClient } = options
-  const shared = oneClient && new Client({ addresses, database: databases[0]!, sessionsMax: clients, ...oneClient })
+  const { way, clients, databases, oneClient } = options
+  const shared = oneClient && new Client({ ...way, database: databases[0]!, sessionsMax: clients, ...oneClient })
   const results = await Promise.all(
     Array.from({ length: clients }, (_, i) => worker(`${run}-${i}`, databases[i % databases.length]!, options, shared)),
   )

@@ -80,6 +80,7 @@ export const loadCases: readonly LoadCase[] = [
   { kind: 'mixed', clients: 16 },
   ...[1, 16].map((clients) => ({ kind: 'transaction' as const, clients })),
   { kind: 'batch', clients: 16 },
+  { kind: 'deferred', clients: 16 },
 ]
 
 const words: Record<LoadKind, string> = {
@@ -88,6 +89,7 @@ const words: Record<LoadKind, string> = {
   mixed: '90 % select, 10 % insert',
   transaction: 'transaction of 10 inserts',
   batch: 'batch of 10 inserts',
+  deferred: 'BEGIN, select, insert, COMMIT',
 }
 
 export const titleOf = ({ kind, clients }: LoadCase) =>

@@ -7,14 +7,18 @@ import path from 'node:path'
 import { Client } from '../client/client.js'
 import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
+import type { TlsOptions } from '../options.js'
 import { freePorts, NodeProcess } from './node-process.js'
 
 const size = 3
 const joinMs = 30_000
 
 /** Adds every address but the first as a voter with ids 2, 3, … to the cluster that the first bootstrapped. */
-export async function joinAll(addresses: readonly string[], signal?: AbortSignal): Promise<void> {
-  const client = new Client({ addresses: [addresses[0]!], timeoutMs: joinMs })
+export async function joinAll(
+  addresses: readonly string[],
+  { signal, tls }: { readonly signal?: AbortSignal; readonly tls?: TlsOptions } = {},
+): Promise<void> {
+  const client = new Client({ addresses: [addresses[0]!], ...(tls && { tls }), timeoutMs: joinMs })
   try {
     for (const [i, address] of addresses.entries())
       if (i > 0) await client.add({ id: BigInt(i + 1), address, role: 'voter' }, { signal })
@@ -62,7 +66,7 @@ export class LocalCluster {
           }),
         )
       }
-      await joinAll(cluster.addresses, options.signal)
+      await joinAll(cluster.addresses, options)
     } catch (error) {
       await cluster.stop()
       throw error
