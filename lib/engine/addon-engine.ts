@@ -14,7 +14,7 @@ export const nativeProgress = ['done', 'more', 'speculative', 'readers'] as cons
 export interface NativeStatement {
   /**
    * Bit 0 read-only · 1 VACUUM · 2 may be cached · 3 BEGIN, COMMIT … · 4 may empty a table · 5 as 3, but not of a
-   * savepoint · from bit 6: number of parameters.
+   * savepoint · 6 INSERT, UPDATE or DELETE · from bit 7: number of parameters.
    */
   info(): number
   columnCount(): number

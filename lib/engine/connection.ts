@@ -330,6 +330,8 @@ export class Statement {
   readonly isTransaction: boolean
   /** One of those, and not about a savepoint. */
   readonly isBoundary: boolean
+  /** It writes anything else than rows of tables other than `sqlite_schema`. */
+  readonly mayChangeSchema: boolean
   readonly parameterCount: number
   /** For Connection: running it again does the same as preparing and running its text again. */
   readonly isCacheable: boolean
@@ -353,7 +355,8 @@ export class Statement {
     this.isTransaction = (info & 8) !== 0
     this.#mayHaveLongStep = (info & 16) !== 0
     this.isBoundary = (info & 32) !== 0
-    this.parameterCount = info >> 6
+    this.mayChangeSchema = !this.isReadOnly && !this.isTransaction && (info & 64) === 0
+    this.parameterCount = info >> 7
   }
 
   /** For Connection. A large one is not while the memory of SQL is short. */

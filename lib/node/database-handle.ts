@@ -404,6 +404,7 @@ export class DatabaseHandle {
     const sql = this.#sql
     const prepared = this.#prepareNext(false)
     if (prepared === undefined) return
+    if (this.lane.isSchemaCommitted) this.#gate.forgetLook() // it shows no rows
     this.#gate.needsProof = false // only "no such table" and its like say what there is now
     const { statement, tail } = prepared
     if (statement === undefined) return this.#failure(sqliteOk, 'empty statement')
@@ -669,6 +670,7 @@ export class DatabaseHandle {
     const statement = this.#statement!
     if (!this.#passDrain(statement)) return false
     if (this.#isFirstRead(statement)) this.#chooseView(statement)
+    if (statement.mayChangeSchema) this.lane.beforeSchemaChange()
     this.#look(statement)
     if (!this.#bind(statement)) return false
     if (this.#kind === 'query' || this.#kind === 'querySql') {

@@ -125,6 +125,8 @@ export class Lane {
   #isVoid = false
   /** The newest entry with writes that have no request. */
   #awaitedWrite: Index = 0
+  /** No later entry has changed the schema. Infinity: the holder of the turn may be doing so. */
+  #schemaTip: Index = 0
 
   constructor(executor: Executor, database: Database, options: ExecutorOptions, rows: RowsBuffer) {
     this.#executor = executor
@@ -228,6 +230,7 @@ export class Lane {
   release(handle: DatabaseHandle): void {
     assert(this.holder === handle)
     this.holder = undefined
+    this.#schemaTip = Math.min(this.#schemaTip, this.tip)
   }
 
   /** The connection is closed by its client, or the request was interrupted: no turn for it. */
@@ -381,6 +384,16 @@ export class Lane {
     return working !== undefined && this.database.hasUnannounced ? working : undefined
   }
 
+  /** The holder of the turn is about to run such a statement. */
+  beforeSchemaChange(): void {
+    this.#schemaTip = Infinity
+  }
+
+  /** Both views have the same one. */
+  get isSchemaCommitted(): boolean {
+    return this.#schemaTip <= this.replicator.lastApplied && !this.#isVoid
+  }
+
   onAppended(index: Index, commandBytes: number): void {
     assert(index >= this.tip)
     this.tip = index
@@ -529,7 +542,7 @@ export class Lane {
   onClosed(handle: DatabaseHandle): void {
     this.handles.delete(handle)
     if (this.holder === handle) {
-      this.holder = undefined
+      this.release(handle)
       this.advance()
     } else if (this.#reservation.end(handle)) this.advance()
     if (this.handles.size === 0) this.#executor.onLaneIdle(this)

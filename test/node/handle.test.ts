@@ -76,7 +76,41 @@ test('what is missing is not told before that is committed, whatever follows in 
   for (const request of requests) t.is(await request.ended(), lost)
 })
 
-test('nor by a leader that may be deposed', async (t) => {
+test('that a text compiles waits for a change of the schema, and for no rows', async (t) => {
+  const { executor, replicator, one, two } = await start(t)
+  const prepare = (table: string): Request => send(executor.open('test'), `SELECT * FROM ${table}`, 'prepare')
+  await exec(two, 'BEGIN; CREATE TABLE never(x)')
+  await two.close()
+  replicator.auto = false
+  for (const [table, sql] of Object.entries({
+    b: 'CREATE TABLE b(x)',
+    c: 'BEGIN; ALTER TABLE b RENAME TO c; INSERT INTO c VALUES(1); COMMIT',
+    d: "PRAGMA writable_schema = 1; INSERT INTO sqlite_schema VALUES('view', 'd', 'd', 0, 'CREATE VIEW d AS SELECT 1')",
+  })) {
+    send(executor.open('test'), 'BEGIN IMMEDIATE; INSERT INTO a VALUES(NULL); COMMIT')
+    await until(() => replicator.holds === 1)
+    t.is(prepare('a').outcome, 'ok', sql)
+    send(one, sql)
+    await until(() => replicator.holds === 2)
+    const held = prepare(table)
+    t.is(held.outcome, undefined, sql)
+    replicator.commit()
+    t.is(held.outcome, 'ok', sql)
+  }
+})
+
+test('also for one that a worker has committed, of which the loop has not heard', async (t) => {
+  const { replicator, one, two } = await start(t)
+  replicator.auto = false
+  let held: Request | undefined
+  await endsOnWorker(one, 'CREATE TABLE b(x)', () => (held = send(two, 'SELECT * FROM b', 'prepare')))
+  await until(() => replicator.holds === 2 || held!.outcome !== undefined)
+  t.is(held!.outcome, undefined)
+  replicator.commit()
+  t.is(held!.outcome, 'ok')
+})
+
+test('what is missing is not told by a leader that may be deposed', async (t) => {
   const { executor, replicator } = await start(t)
   replicator.mayAnswerRead = false
   for (const [sql, how] of fromWhatIsNotThere) {
