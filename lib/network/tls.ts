@@ -211,7 +211,7 @@ function whyNotPeer(
   return own.some(fits) ? undefined : `its certificate is not that of ${own[0]!.address}, where that member is`
 }
 
-/** Handshakes at once, each a millisecond of the loop; more wait. */
+/** Handshakes at once, each milliseconds of the loop; more wait. */
 const lanesMax = 64
 /** Each begins with a signature; more wait for the next turn of the loop. */
 const beginsPerTurnMax = 4
