@@ -63,7 +63,7 @@ export const nodeOptions = {
     'ms',
     0,
     60_000,
-    'Writers wait for a deferred transaction that has read and is expected to write, and it waits for them. When that has not moved for so long, or for an eighth of busyTimeoutMs, both go on, and its write may fail with BUSY_SNAPSHOT. 0: neither waits.',
+    'Writers wait for a deferred transaction that has read and is expected to write, and it waits for them. When that has not moved for so long, or for an eighth of busyTimeoutMs, both go on, and its write may fail with BUSY_SNAPSHOT. 0: nothing is expected of any, nor that it only reads.',
   ),
   drainMsMax: number(
     1000,

@@ -78,7 +78,10 @@ export interface InternalOptions {
 }
 
 export interface TransactionOptions {
-  /** `immediate` (default) takes the write lock at once, so that a later write cannot fail for others' writes. */
+  /**
+   * `immediate` (default) takes the write lock at once, so that a later write cannot fail for others' writes. A `deferred` one
+   * that has failed so runs again as `immediate`.
+   */
   readonly mode?: TransactionMode
   /**
    * For the whole transaction, callback included; then TIMEOUT. Default: none, only its calls have the client's limit.

@@ -257,7 +257,7 @@ export class Client extends Calls {
     callback: (tx: Transaction) => Promise<T>,
     options: TransactionOptions,
   ): Promise<T> {
-    const mode = checkMode(options.mode)
+    let mode = checkMode(options.mode)
     const { timeoutMs } = this.#limits
     const runsMax = checkedNumber(
       'runsMax',
@@ -281,6 +281,8 @@ export class Client extends Calls {
         } catch (error) {
           const again = runs < runsMax && performance.now() < rerunUntilMs && pinned.mayRunAgain(error)
           if (!again) throw error
+          // It writes, as is known now. Among many writers it would lose each time.
+          if (error instanceof DqliteError && error.code === 'BUSY_SNAPSHOT') mode = 'immediate'
         } finally {
           if (!begun.session.isUsable) this.#pool.dropServer(begun.session.address)
           begun.release()

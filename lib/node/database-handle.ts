@@ -534,7 +534,7 @@ export class DatabaseHandle {
       if (lane.replicator.pipelineFull) return this.#waitForRoom()
       return this.#run()
     }
-    if (this.#isFirstRead(statement) && this.#forecast.of(statement.shape) === 'writes' && lane.reserve(this)) {
+    if (this.#isFirstRead(statement) && this.#forecast.willWrite(statement.shape) && lane.reserve(this)) {
       this.#life.move('queued')
       return false
     }
@@ -543,7 +543,7 @@ export class DatabaseHandle {
       const followsWrite = this.#gate.hasAppended && !this.#inTransaction && !statement.isTransaction
       return followsWrite ? this.#waitForCommits() : this.#run()
     }
-    this.#forecast.onWrite()
+    this.#forecast.onTurnAsked()
     const { nameClash } = lane
     if (nameClash !== undefined) {
       this.#failure(errorKinds.CANNOT_OPEN.wire, nameClash)
@@ -688,8 +688,10 @@ export class DatabaseHandle {
   /** The speculative view is for the sake of a write that may follow; its price is to wait for what is in flight (C3.11). */
   #chooseView({ shape }: Statement): void {
     this.#forecast.onFirstRead(shape)
+    // Those before it in the line may have shown otherwise.
+    if (!this.#forecast.willWrite(shape)) this.lane.endReservation(this)
     // What its own text has written may be in flight, too.
-    if (this.#forecast.of(shape) !== 'reads' || this.#gate.hasAppended || this.lane.database.speculative === 0) return
+    if (!this.#forecast.willOnlyRead(shape) || this.#gate.hasAppended || this.lane.database.speculative === 0) return
     this.connection.openCommitted()
     this.#viewTip = 0
   }
@@ -899,6 +901,7 @@ export class DatabaseHandle {
   // ------------------------------------------------------------------------------------------ the end of a request
 
   #onFailed(code: number, text: string): void {
+    if (code === errorKinds.BUSY_SNAPSHOT.wire) this.#forecast.onWrite()
     if (this.#afterFailure(text)) this.#failure(code, text)
   }
 
@@ -949,6 +952,7 @@ export class DatabaseHandle {
     this.#inTransaction = this.connection.inTransaction
     const lane = this.lane
     if (lane.holder === this && !(this.#inTransaction && this.connection.isWriting)) lane.release(this)
+    if (lane.holder === this) this.#forecast.onWrite()
     if (!this.#inTransaction || !this.connection.isReading) this.#onNoView()
     else if (lane.nextEntry === undefined) this.#viewTip ??= lane.tip
   }
@@ -1217,6 +1221,7 @@ export class DatabaseHandle {
   #endSession(): Promise<void> {
     if (this.connection.isBusy) this.connection.interrupt()
     this.lane.forget(this)
+    this.#forecast.onEnd()
     this.#releaseDrain()
     this.#life.move('closed')
     this.#closing =

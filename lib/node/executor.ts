@@ -206,7 +206,7 @@ export class Lane {
     return true
   }
 
-  /** Its transaction has ended, or has no view after all. The caller calls `advance`, as after `release`. */
+  /** It has no use for one any more. The caller calls `advance`, as after `release`. */
   endReservation(handle: DatabaseHandle): void {
     this.#reservation.end(handle)
   }
@@ -391,7 +391,7 @@ export class Lane {
 
   /** Both views have the same one. */
   get isSchemaCommitted(): boolean {
-    return this.#schemaTip <= this.replicator.lastApplied && !this.#isVoid
+    return this.#schemaTip <= this.replicator.lastApplied
   }
 
   onAppended(index: Index, commandBytes: number): void {

@@ -1,92 +1,103 @@
 /**
  * Whether a deferred transaction will write. Its BEGIN does not say, and go-dqlite knows no other; but programs repeat themselves,
- * so it is taken to go on as those did that began with the same query (decision 34). Knows shapes of statements and times; does
+ * so it is taken to go on as those did that began with the same query (decision 35). Knows shapes of statements and times; does
  * not know what follows from a forecast. A wrong one costs time or a 517, never a wrong answer.
  */
 
-/** Of the transactions that began alike. A number: so many have only read since the last one that wrote. */
-type Habit = 'writes' | number
+/** `other`: it came to its write late, was refused the turn, or wrote only to temporary tables. */
+type Course = 'reads' | 'writes' | 'other'
 
-/** After so many the next one is expected to do the same. One that writes against that may fail, where it would have waited. */
-const readsInRowMin = 8
+/**
+ * So many in a row make a habit: where none has ever taken another course, and where one has. Few for writers, who starve until
+ * then. Many for readers: one that writes against its forecast may fail, where it would have waited.
+ */
+const runsMin = {
+  writes: { first: 1, later: 4 },
+  reads: { first: 8, later: 1000 },
+  other: { first: 1, later: 1 },
+} as const
 
-/** Habits kept for a connection, and for a database; the one unused for longest goes. */
-const ownHabitsMax = 64
-const commonHabitsMax = 1024
+/** Shapes kept for a connection, and for a database; the one unused for longest goes. */
+const ownShapesMax = 64
+const commonShapesMax = 1024
 
-/** By the shape of the first query. */
+/** What transactions have done, by the shape of their first query. */
 export class Habits {
-  readonly #habits = new Map<number, Habit>()
-  readonly #habitsMax: number
+  readonly #streaks = new Map<number, { readonly course: Course; runsLeft: number }>()
+  readonly #shapesMax: number
 
-  constructor(habitsMax = commonHabitsMax) {
-    this.#habitsMax = habitsMax
+  constructor(shapesMax = commonShapesMax) {
+    this.#shapesMax = shapesMax
   }
 
-  get(shape: number): Habit | undefined {
-    return this.#habits.get(shape)
+  /** `undefined`: none is known. */
+  of(shape: number): Course | undefined {
+    const streak = this.#streaks.get(shape)
+    return streak !== undefined && streak.runsLeft > 0 ? 'other' : streak?.course
   }
 
-  set(shape: number, habit: Habit): void {
-    const habits = this.#habits
-    habits.delete(shape)
-    habits.set(shape, habit)
-    if (habits.size > this.#habitsMax) habits.delete(habits.keys().next().value!)
+  add(shape: number, course: Course): void {
+    const streaks = this.#streaks
+    let streak = streaks.get(shape)
+    if (streak?.course !== course)
+      streak = { course, runsLeft: runsMin[course][streak === undefined ? 'first' : 'later'] }
+    streak.runsLeft--
+    streaks.delete(shape)
+    streaks.set(shape, streak)
+    if (streaks.size > this.#shapesMax) streaks.delete(streaks.keys().next().value!)
   }
 }
 
-const afterRead = (habit: Habit = 0): Habit => (habit === 'writes' ? 1 : habit + 1)
-
-/** For one connection. Where it has no habit of its own, as a new one of a pool, those of all count. */
+/** For one connection. */
 export class Forecast {
-  readonly #own = new Habits(ownHabitsMax)
+  readonly #own = new Habits(ownShapesMax)
   readonly #common: Habits
   readonly #soonMs: number
-  /** Of the open transaction, until it writes. */
-  #firstRead: { readonly shape: number; readonly atMs: number } | undefined
+  /** The open transaction, from its first read until its course is known. */
+  #open: { readonly shape: number; readonly readAtMs: number; askedAtMs?: number } | undefined
 
-  /** `soonMs`: a write that comes later after the first read is not foretold. */
+  /** `soonMs`: a write that comes later after the first read is not foretold. 0: nothing is. */
   constructor(common: Habits, soonMs: number) {
     this.#common = common
     this.#soonMs = soonMs
   }
 
-  of(shape: number): 'writes' | 'reads' | undefined {
-    const habit = this.#habitOf(shape) ?? 0
-    if (habit === 'writes') return 'writes'
-    return habit >= readsInRowMin ? 'reads' : undefined
+  /** Where this connection has seen none, as a new one of a pool, those of all count. */
+  willWrite(shape: number): boolean {
+    return (this.#own.of(shape) ?? this.#common.of(shape)) === 'writes'
+  }
+
+  willOnlyRead(shape: number): boolean {
+    return this.#common.of(shape) === 'reads'
   }
 
   onFirstRead(shape: number): void {
-    this.#firstRead = { shape, atMs: performance.now() }
+    if (this.#soonMs > 0) this.#open = { shape, readAtMs: performance.now() }
   }
 
   /** That query has looked at no table. */
   forgetFirstRead(): void {
-    this.#firstRead = undefined
+    this.#open = undefined
   }
 
-  /** Also one that fails. */
+  onTurnAsked(): void {
+    if (this.#open !== undefined) this.#open.askedAtMs ??= performance.now()
+  }
+
+  /** It has got the write lock, or 517. */
   onWrite(): void {
-    if (this.#firstRead === undefined) return
-    const { shape, atMs } = this.#firstRead
-    const habit = performance.now() - atMs < this.#soonMs ? 'writes' : 0
-    this.#learn(shape, habit, habit)
+    if (this.#open?.askedAtMs === undefined) return
+    this.#learn(this.#open.askedAtMs - this.#open.readAtMs < this.#soonMs ? 'writes' : 'other')
   }
 
   onEnd(): void {
-    if (this.#firstRead === undefined) return
-    const { shape } = this.#firstRead
-    this.#learn(shape, afterRead(this.#habitOf(shape)), afterRead(this.#common.get(shape)))
+    if (this.#open !== undefined) this.#learn(this.#open.askedAtMs === undefined ? 'reads' : 'other')
   }
 
-  #habitOf(shape: number): Habit | undefined {
-    return this.#own.get(shape) ?? this.#common.get(shape)
-  }
-
-  #learn(shape: number, own: Habit, common: Habit): void {
-    this.#own.set(shape, own)
-    this.#common.set(shape, common)
-    this.#firstRead = undefined
+  #learn(course: Course): void {
+    const { shape } = this.#open!
+    this.#open = undefined
+    this.#own.add(shape, course)
+    this.#common.add(shape, course)
   }
 }

@@ -1,6 +1,6 @@
 /**
  * The writer's turn, kept free for a deferred transaction between its first read and its first write: whoever wrote meanwhile would
- * make it fail with 517 (decision 34). It is no lock. The program has asked for none, and may itself be waiting for a writer, or a
+ * make it fail with 517 (decision 35). It is no lock. The program has asked for none, and may itself be waiting for a writer, or a
  * writer for it; so where nothing moves it lapses, and all go on as if there were no such thing. Knows for whom it is, who waits
  * for it, and since when. Does not know the order of writers (`Lane` does).
  */

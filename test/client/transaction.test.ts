@@ -92,6 +92,18 @@ test('the callback runs again when nothing was committed', async (t) => {
   }
 })
 
+test('a deferred one that has lost to a writer runs again with the lock, and no other', async (t) => {
+  for (const [code, begin] of [
+    [517, 'BEGIN IMMEDIATE'],
+    [5, 'BEGIN DEFERRED'],
+  ] as const) {
+    const server = await fakeServer(t)
+    failing(server, 'INSERT', 1, (connection) => connection.fail(code, 'database is locked'))
+    await clientOf(t, [server]).transaction((tx) => tx.exec('INSERT'), { mode: 'deferred' })
+    t.deepEqual(sqlOf(server), ['BEGIN DEFERRED', 'INSERT', 'ROLLBACK', begin, 'INSERT', 'COMMIT'])
+  }
+})
+
 test('the callback runs a bounded number of times', async (t) => {
   const server = await fakeServer(t)
   failing(server, 'INSERT', 1e9, busySnapshot)

@@ -1,4 +1,4 @@
-/** Deferred transactions beside writers (decision 34): handles without sockets, in virtual time. */
+/** Deferred transactions beside writers (decision 35): handles without sockets, in virtual time. */
 import assert from 'node:assert/strict'
 import test, { type ExecutionContext } from 'ava'
 import { Engine } from '../../lib/engine/database.js'
@@ -131,6 +131,14 @@ for (const [how, end] of Object.entries<(handle: DatabaseHandle) => unknown>({
 
 for (const [what, show] of Object.entries<(handle: DatabaseHandle) => void | Promise<void>>({
   'only read the last time': (handle) => showReading(handle, 1),
+  'has written three times since one only read': (handle) => {
+    showReading(handle, 1)
+    for (let i = 0; i < 3; i++) showWriting(handle)
+  },
+  'wrote to a temporary table the last time': (handle) => {
+    beginAndRead(handle)
+    send(handle, 'CREATE TEMP TABLE mine(x); COMMIT')
+  },
   'came to its write too late the last time': async (handle) => {
     beginAndRead(handle)
     await pass(101)
@@ -144,6 +152,89 @@ for (const [what, show] of Object.entries<(handle: DatabaseHandle) => void | Pro
     send(writer, update)
     t.is(executor.writersQueued, 0)
   })
+
+scene(
+  'nor for one with another first query, or for a query outside a transaction',
+  (t, { executor, one, two, writer }) => {
+    showWriting(one)
+    send(writer, 'BEGIN IMMEDIATE')
+    const reads = [beginAndRead(one, 'SELECT x FROM a'), send(two, select, 'querySql')]
+    send(writer, `COMMIT; ${update}`)
+    t.deepEqual([...outcomes(...reads), executor.writersQueued], ['ok', 'ok', 0])
+  },
+)
+
+scene('four that write make a habit again', (t, { executor, one, writer }) => {
+  showReading(one)
+  for (let i = 0; i < 4; i++) showWriting(one)
+  beginAndRead(one)
+  send(writer, update)
+  t.is(executor.writersQueued, 1)
+})
+
+for (const how of ['commits', 'leaves'])
+  scene(
+    `when the first in line ${how} without a write, all behind it go on`,
+    async (t, { executor, one, two, writer }) => {
+      showWriting(one)
+      beginAndRead(two)
+      const reads = [1, 2, 3].map(() => beginAndRead(executor.open('test')))
+      send(writer, update)
+      if (how === 'commits') send(two, 'COMMIT')
+      else await two.close()
+      t.deepEqual([...outcomes(...reads), executor.writersQueued], ['ok', 'ok', 'ok', 0])
+    },
+  )
+
+scene(
+  'each has an eighth of a short busyTimeoutMs, whatever came of the one before',
+  async (t, { executor, replicator, one, two, writer }) => {
+    for (const handle of [one, two]) showWriting(handle)
+    await pass(5)
+    for (const handle of [one, two]) {
+      beginAndRead(handle)
+      send(writer, update)
+      await pass(9)
+      t.is(executor.writersQueued, 1)
+      await pass(2)
+      t.is(executor.writersQueued, 0)
+      replicator.commit()
+    }
+  },
+  { busyTimeoutMs: 80 },
+)
+
+scene(
+  'a read that waits takes no place of a writer, and waits anew when the one before it writes',
+  async (t, { executor, replicator, one, two, writer }) => {
+    showWriting(one)
+    beginAndRead(one)
+    const read = beginAndRead(two)
+    send(writer, update)
+    for (const sql of [update, 'COMMIT']) {
+      await pass(90)
+      send(one, sql)
+    }
+    replicator.commit()
+    t.deepEqual([seenBy(read), executor.writersQueued], [1, 1])
+  },
+  { writersQueuedMax: 1 },
+)
+
+scene(
+  'it overtakes no writer that has waited for room in the pipeline',
+  async (t, { replicator, one, two, writer }) => {
+    showWriting(one)
+    replicator.pipelineEntriesMax = 1
+    for (const handle of [two, writer]) send(handle, update)
+    replicator.commit()
+    const read = beginAndRead(one)
+    await pass(1)
+    replicator.commit()
+    await pass(1)
+    t.is(seenBy(read), 2)
+  },
+)
 
 for (const limits of [{ reservationMsMax: 0 }, { busyTimeoutMs: 0 }])
   scene(
@@ -168,24 +259,20 @@ scene('a writer that stands still keeps no read waiting, which is no writer', as
   t.is(seenBy(read), 0)
 })
 
-scene(
-  'a line that moves is waited in, but makes no writer behind it BUSY',
-  async (t, { executor, replicator, one, writer }) => {
-    showWriting(one)
-    const line = Array.from({ length: 100 }, () => executor.open('test'))
-    const reads = line.map((handle) => beginAndRead(handle))
-    const write = send(writer, update)
-    let served = 0
-    for (; write.outcome === undefined; served++) {
-      t.deepEqual(outcomes(reads[served]!, reads[served + 1]!), ['ok', undefined])
-      await pass(90)
-      send(line[served]!, `${update}; COMMIT`)
-      replicator.commit()
-    }
-    // Half of busyTimeoutMs.
-    t.deepEqual([served, write.outcome, seenBy(reads.at(-1)!)], [28, 'ok', 28])
-  },
-)
+scene('a line that moves is waited in, for half of busyTimeoutMs', async (t, { executor, replicator, one, writer }) => {
+  showWriting(one)
+  const line = Array.from({ length: 100 }, () => executor.open('test'))
+  const reads = line.map((handle) => beginAndRead(handle))
+  const write = send(writer, update)
+  let served = 0
+  for (; write.outcome === undefined; served++) {
+    t.deepEqual(outcomes(reads[served]!, reads[served + 1]!), ['ok', undefined])
+    await pass(90)
+    send(line[served]!, `${update}; COMMIT`)
+    replicator.commit()
+  }
+  t.deepEqual([served, write.outcome, seenBy(reads.at(-1)!)], [28, 'ok', 28])
+})
 
 scene('it keeps its place behind writers that take their time', async (t, { replicator, one, two, writer }) => {
   showWriting(one)
@@ -241,6 +328,31 @@ scene(
   },
 )
 
+scene(
+  'not so where one has written, on whichever connection, until a thousand have not',
+  (t, { replicator, one, two, writer }) => {
+    showReading(one)
+    showWriting(two)
+    showReading(one, 999)
+    for (const outcome of [undefined, 'ok']) {
+      send(writer, update)
+      t.is(beginAndRead(one).outcome, outcome)
+      replicator.commit()
+      send(one, 'COMMIT')
+    }
+  },
+)
+
+scene(
+  'nor with reservationMsMax 0',
+  (t, { one, writer }) => {
+    showReading(one)
+    send(writer, update)
+    t.is(beginAndRead(one).outcome, undefined)
+  },
+  { reservationMsMax: 0 },
+)
+
 scene('it still waits for the proof that nobody else leads', (t, { replicator, one, writer }) => {
   showReading(one)
   send(writer, update)
@@ -288,9 +400,9 @@ scene('a query without a table chooses no view', (t, { replicator, one, writer }
 
 test('of too many habits the one unused for longest is forgotten', (t) => {
   const habits = new Habits(2)
-  for (const shape of [1, 2, 1, 3]) habits.set(shape, 'writes')
+  for (const shape of [1, 2, 1, 3]) habits.add(shape, 'writes')
   t.deepEqual(
-    [1, 2, 3].map((shape) => habits.get(shape)),
+    [1, 2, 3].map((shape) => habits.of(shape)),
     ['writes', undefined, 'writes'],
   )
 })
