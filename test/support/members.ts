@@ -8,6 +8,7 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
 import { gatherEvidence, imageOf, judge } from '../../lib/cli/evidence.js'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { Workload, workloadDatabase } from '../../lib/cli/workload.js'
@@ -238,6 +239,14 @@ export class MixedCluster {
     return member
   }
 
+  /** C 1.11 forgets a change that it is still writing when it takes over (docs/compatibility.md). */
+  #agreeOnMembers(one: MemberProcess, other: MemberProcess): Promise<void> {
+    const listAt = ({ address }: MemberProcess) => this.with((client) => client.members({ address }))
+    return eventually('the heir knows all members', async () =>
+      isDeepStrictEqual(await listAt(one), await listAt(other)),
+    )
+  }
+
   /** TRANSFER until it leads: another election may come between. */
   async leadBy(member: MemberProcess): Promise<void> {
     const story: string[] = []
@@ -246,6 +255,7 @@ export class MixedCluster {
       if (leader === member) return
       story.push(`${Math.round(performance.now())} ms: ${leader.options.id} (${leader.kind}) leads`)
       try {
+        if (leader.kind === 'C' && member.kind === 'C') await this.#agreeOnMembers(leader, member)
         await this.with((client) => client.transfer(member.id))
       } catch (error) {
         // "leadership transfer failed", or the leader changed on the way: look again.
