@@ -45,9 +45,9 @@ class Call {
   }
 
   /** Appends and reads; `found` has to follow. */
-  several(): readonly Access[] {
+  several(appendChance = 0.6): readonly Access[] {
     for (let left = this.random.between(1, 3); left > 0; left--)
-      if (this.random.chance(0.6)) this.append()
+      if (this.random.chance(appendChance)) this.append()
       else this.accesses.push({ type: 'read', key: this.random.pick(this.keys), values: [] })
     return this.accesses
   }
@@ -81,18 +81,23 @@ async function fail(tx: Transaction, call: Call): Promise<void> {
   await tx.exec(violationSql)
 }
 
-async function transaction(call: Call, options: Parameters<Client['transaction']>[1]): Promise<void> {
+async function transaction(
+  call: Call,
+  options: Parameters<Client['transaction']>[1],
+  appendChance?: number,
+): Promise<void> {
   // The same values in each run: two that are committed show.
-  const accesses = call.several()
+  const accesses = call.several(appendChance)
+  const onlyReads = accesses.every(({ type }) => type === 'read')
   // By the first query a node foretells whether it writes.
-  const sql = accesses.every(({ type }) => type === 'read') ? `${readSql} LIMIT 1` : readSql
+  const sql = onlyReads ? `${readSql} LIMIT 1` : readSql
   const run = async (tx: Transaction): Promise<number[][]> => {
     const lists: number[][] = []
     for (const access of accesses) {
       if (access.type === 'append') await tx.exec(appendSql, [access.key, tokenOf(access.value)])
       lists.push(access.type === 'read' ? await readList(tx, access.key, sql) : [])
       for (const value of lists.at(-1)!) if (!isOwn(accesses, value)) call.watch.onSeen(value)
-      if (call.random.chance(0.15)) await refused(tx.transaction((inner) => fail(inner, call)))
+      if (!onlyReads && call.random.chance(0.15)) await refused(tx.transaction((inner) => fail(inner, call)))
       await call.dawdle()
     }
     return lists
@@ -142,6 +147,7 @@ const manners: Readonly<Record<string, (call: Call) => Promise<unknown>>> = {
   'failing batch': (call) => refused(call.client.batch([[appendSql, call.vain()], violationSql], call.options)),
   transaction: (call) => transaction(call, { runsMax: call.random.pick([1, 5]) }),
   'deferred transaction': (call) => transaction(call, { mode: 'deferred' }),
+  'reading transaction': (call) => transaction(call, { mode: 'deferred' }, 0),
   'transaction with a key': (call) => transaction(call, { key: `t${call.operations.history.length}` }),
   'failing transaction': (call) => refused(call.client.transaction((tx) => fail(tx, call), { timeoutMs: 8000 })),
   'transaction in a text': (call) => {

@@ -226,9 +226,10 @@ scene(
   async (t, { replicator, one, two, writer }) => {
     showWriting(one)
     replicator.pipelineEntriesMax = 1
+    send(one, 'BEGIN')
     for (const handle of [two, writer]) send(handle, update)
     replicator.commit()
-    const read = beginAndRead(one)
+    const read = send(one, select, 'querySql')
     await pass(1)
     replicator.commit()
     await pass(1)
@@ -284,6 +285,12 @@ scene('it keeps its place behind writers that take their time', async (t, { repl
     replicator.commit()
   }
   t.is(seenBy(read), 2)
+})
+
+scene('a read does not wait for a turn while leadership is handed over', (t, { replicator, one }) => {
+  showWriting(one)
+  replicator.beginHandover()
+  t.is(seenBy(beginAndRead(one)), 0)
 })
 
 scene('a full disk refuses the write, and not the read that waits', async (t, { replicator, one, two }) => {
@@ -352,6 +359,29 @@ scene(
   },
   { reservationMsMax: 0 },
 )
+
+for (const [what, ms, outOfRoom] of [
+  ['have written late', 101, undefined],
+  ['were refused their write', 1, 'full'],
+] as const)
+  scene(`nor where they ${what}`, async (t, { replicator, one, writer }) => {
+    replicator.outOfRoom = outOfRoom
+    for (let i = 0; i < 8; i++) {
+      beginAndRead(one)
+      await pass(ms)
+      send(one, update)
+      send(one, 'ROLLBACK')
+    }
+    replicator.outOfRoom = undefined
+    send(writer, update)
+    t.is(beginAndRead(one).outcome, undefined)
+  })
+
+scene('queries outside a transaction teach nothing', (t, { one, writer }) => {
+  for (let i = 0; i < 8; i++) send(one, select, 'querySql')
+  send(writer, update)
+  t.is(beginAndRead(one).outcome, undefined)
+})
 
 scene('it still waits for the proof that nobody else leads', (t, { replicator, one, writer }) => {
   showReading(one)
