@@ -688,8 +688,8 @@ export class DatabaseHandle {
   /** The speculative view is for the sake of a write that may follow; its price is to wait for what is in flight (C3.11). */
   #chooseView({ shape }: Statement): void {
     this.#forecast.onFirstRead(shape)
-    // Those before it in the line may have shown otherwise.
-    if (!this.#forecast.willWrite(shape)) this.lane.endReservation(this)
+    if (this.#forecast.willWrite(shape)) return
+    this.lane.endReservation(this) // those before it in the line may have changed the forecast
     // What its own text has written may be in flight, too.
     if (!this.#forecast.willOnlyRead(shape) || this.#gate.hasAppended || this.lane.database.speculative === 0) return
     this.connection.openCommitted()

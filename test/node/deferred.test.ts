@@ -377,6 +377,18 @@ for (const [what, ms, outOfRoom] of [
     t.is(beginAndRead(one).outcome, undefined)
   })
 
+scene(
+  'nor on a connection whose own have written, however many others have not',
+  (t, { replicator, one, two, writer }) => {
+    showWriting(one)
+    showReading(two, 1000)
+    send(writer, update)
+    beginAndRead(one)
+    replicator.commit()
+    t.is(send(one, update).outcome, 'ok')
+  },
+)
+
 scene('queries outside a transaction teach nothing', (t, { one, writer }) => {
   for (let i = 0; i < 8; i++) send(one, select, 'querySql')
   send(writer, update)
