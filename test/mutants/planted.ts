@@ -379,8 +379,8 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'lets two transactions write at once',
     file: 'node/executor.ts',
-    replace: 'if (this.holder !== undefined || this.#isVoid || this.restarting !== undefined) return false',
-    by: 'if (this.#isVoid || this.restarting !== undefined) return false',
+    replace: 'if (this.holder !== undefined || this.#reservation.isTaken) return false',
+    by: 'if (this.#reservation.isTaken) return false',
     tool: 'sim',
     notices: /released early: \d+ is in no entry/,
   },
