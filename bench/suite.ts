@@ -37,14 +37,23 @@ import { Alone } from './systems/alone.js'
 import { DqliteCluster, type DqliteSystem } from './systems/dqlite-cluster.js'
 import { RunningDqlite } from './systems/dqlite.js'
 import { OtherCluster, type OtherPrograms } from './systems/other-cluster.js'
-import { setUpTable } from './systems/own-load.js'
+import { setUpTable, type OwnLoad } from './systems/own-load.js'
 import type { LoadOptions, RunningSystem } from './systems/system.js'
 import { TimeLimit } from './time-limit.js'
 
-export const parts = [
-  ...(['insert', 'select', 'mixed', 'transaction', 'batch', 'deferred', 'databases'] as const),
-  ...(['scan', 'fill', 'failover', 'handover', 'heavy'] as const),
+/** Asked of the same clusters. */
+const loadParts = [
+  'insert',
+  'select',
+  'mixed',
+  'transaction',
+  'batch',
+  'deferred',
+  'databases',
+  'scan',
+  'heavy',
 ] as const
+export const parts = [...loadParts, 'fill', 'failover', 'handover'] as const
 /** Only when they are asked for by name: they take minutes, and C dqlite takes no part. */
 export const furtherParts = ['growth', 'loop', 'settings', 'followers', 'paging', 'tls'] as const
 export type Part = (typeof parts)[number] | (typeof furtherParts)[number]
@@ -87,6 +96,12 @@ interface Subject {
   readonly name: string
 }
 
+/** With our client as the load, on a fresh table. */
+async function measureOwn(system: RunningDqlite, load: OwnLoad): Promise<Figures> {
+  await system.setUp()
+  return measureLoad(system, load, () => system.runOwn(load, ['bench']))
+}
+
 export class Suite {
   readonly #systems: Systems
   readonly #options: SuiteOptions
@@ -106,18 +121,7 @@ export class Suite {
   }
 
   async run(): Promise<readonly Group[]> {
-    const loads = [
-      'insert',
-      'select',
-      'mixed',
-      'transaction',
-      'batch',
-      'deferred',
-      'databases',
-      'scan',
-      'heavy',
-    ] as const
-    if (loads.some((part) => this.#isWanted(part)) && this.#hasTimeFor('load', 'start')) await this.#underLoad()
+    if (loadParts.some((part) => this.#isWanted(part)) && this.#hasTimeFor('load', 'start')) await this.#underLoad()
     if (this.#isWanted('fill') && this.#hasTimeFor('fill', 'fill')) await this.#fill()
     if (this.#isWanted('failover') || this.#isWanted('handover')) await this.#leaderGoes()
     const ours = this.#systems.dqlite.find(({ program }) => program === undefined)
@@ -217,11 +221,8 @@ export class Suite {
         questions.push(...(await this.#light(ours, { ...one, warmupSeconds, seconds })))
       if (!isBusiest || this.#systems.loadgen === undefined) continue
       if (!this.#hasTimeFor(`${titleOf(one)}, our client`, 'load')) continue
-      const measureOwn = async (system: RunningDqlite) => {
-        await system.setUp()
-        return measureLoad(system, { ...one, warmupSeconds, seconds }, (options) => system.runOwn(options, ['bench']))
-      }
-      questions.push(await this.#inTurn(`${titleOf(one)}, our client`, ours, measureOwn))
+      const withOurClient = (system: RunningDqlite) => measureOwn(system, { ...one, warmupSeconds, seconds })
+      questions.push(await this.#inTurn(`${titleOf(one)}, our client`, ours, withOurClient))
     }
     this.#add('load', 'requests', loadColumns, questions)
   }
@@ -385,13 +386,8 @@ export class Suite {
     const times = { warmupSeconds: 1, seconds: this.#options.seconds }
     await this.#withClusters([ours, await withTls(this.#newDir('certificates'))], async (...running) => {
       for (const one of tlsCases) {
-        const measure = async (system: RunningDqlite) => {
-          await system.setUp()
-          // One client, or each would shake hands with every member: for longer than the warm-up.
-          return measureLoad(system, { ...one, ...times }, (options) =>
-            system.runOwn({ ...options, oneClient: {} }, ['bench']),
-          )
-        }
+        // One client, or each would shake hands with every member: for longer than the warm-up.
+        const measure = (system: RunningDqlite) => measureOwn(system, { ...one, ...times, oneClient: {} })
         questions.push(await this.#inTurn(titleOf(one), running, measure))
       }
     })

@@ -158,10 +158,7 @@ async function loadHere(options: OwnLoadOptions): Promise<LoadResult> {
   }
 }
 
-/**
- * Waits for the next load. A new process for each would be measured while V8 compiles: in a round of a second on a slow machine
- * it makes half the requests.
- */
+/** Waits for the next load. A new process for each would be measured while V8 compiles. */
 let resting: ChildProcess | undefined
 
 function startGenerator(): ChildProcess {
