@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import test, { type ExecutionContext } from 'ava'
 import { Engine } from '../../lib/engine/database.js'
+import { errorFromWire } from '../../lib/errors.js'
 import type { DatabaseHandle } from '../../lib/node/database-handle.js'
 import { Executor } from '../../lib/node/executor.js'
 import { Habits } from '../../lib/node/forecast.js'
@@ -159,8 +160,9 @@ scene(
     showWriting(one)
     send(writer, 'BEGIN IMMEDIATE')
     const reads = [beginAndRead(one, 'SELECT x FROM a'), send(two, select, 'querySql')]
+    t.deepEqual(outcomes(...reads), ['ok', 'ok'])
     send(writer, `COMMIT; ${update}`)
-    t.deepEqual([...outcomes(...reads), executor.writersQueued], ['ok', 'ok', 0])
+    t.is(executor.writersQueued, 0)
   },
 )
 
@@ -439,6 +441,31 @@ scene('a query without a table chooses no view', (t, { replicator, one, writer }
   replicator.commit()
   t.is(send(one, update).outcome, 'ok')
 })
+
+for (const first of ['SAVEPOINT s', 'PRAGMA user_version'])
+  scene(`nor does ${first}, which transactions of any kind begin with`, (t, { replicator, one, writer }) => {
+    showReading(one, 8, first)
+    send(writer, update)
+    beginAndRead(one, first)
+    replicator.commit()
+    t.is(send(one, update).outcome, 'ok')
+  })
+
+scene(
+  'if the committed view cannot be opened, the next query is not taken to have it',
+  (t, { replicator, one, writer }) => {
+    showReading(one)
+    send(writer, update)
+    one.connection.openCommitted = () => {
+      throw errorFromWire(7, 'out of memory')
+    }
+    t.is(beginAndRead(one).outcome, '7 out of memory')
+    const read = send(one, 'SELECT x FROM a', 'querySql')
+    t.is(read.outcome, undefined)
+    replicator.commit()
+    t.is(seenBy(read), 1)
+  },
+)
 
 test('of too many habits the one unused for longest is forgotten', (t) => {
   const habits = new Habits(2)
