@@ -1,8 +1,8 @@
 /**
  * One client's open database: its SQLite connection, its prepared statements and the one request that runs on it
  * (client-protocol §9.1: all session state lives here). Knows the steps of a request from barrier to held response.
- * Does not know sockets, message headers of requests, how the turn of writers is handed on (`Lane` does), or what a held
- * response waits for (`AnswerGate` does).
+ * Does not know sockets, message headers of requests, how the turn of writers is handed on (`Lane` does), what a
+ * statement sees (`ViewKeeper`), or what a held response waits for (`AnswerGate`).
  */
 import assert from 'node:assert/strict'
 import { encodeResponse, messageHeader, responseCodes, statementCodes } from '../codec/client-protocol.js'
@@ -10,13 +10,13 @@ import type { Connection, Prepared, RowsBuffer, Statement, StepOutcome } from '.
 
 import { DqliteError, errorKinds } from '../errors.js'
 import { Lifecycle, type Moves } from '../lifecycle.js'
-import type { Index } from '../raft/types.js'
 import { AnswerGate } from './answer-gate.js'
 import type { Work } from './drain.js'
-import type { Lane } from './executor.js'
-import type { Forecast } from './forecast.js'
+import type { Executor } from './executor.js'
+import type { Lane } from './lane.js'
 import { hasStatementAfter, isLongStatement } from './sql-bytes.js'
 import { StatementTable } from './statement-table.js'
+import { ViewKeeper } from './view-keeper.js'
 
 /** Where the answer of a request goes. Exactly one of `answer`, `failure`, `fail` ends a request. */
 export interface Responder {
@@ -152,6 +152,7 @@ export class DatabaseHandle {
   /** What PREPARE has left here; gone with the connection. */
   readonly statements: StatementTable
 
+  readonly #executor: Executor
   readonly #life = new Lifecycle<RunState>(moves, 'idle')
   #closing: Promise<void> | undefined
   /** Settles after the worker's outcome was looked at, also when the handle has been closed meanwhile. */
@@ -160,9 +161,7 @@ export class DatabaseHandle {
   #abandoned = false
   /** As SQLite's autocommit flag says after the last statement. */
   #inTransaction = false
-  /** The open transaction has its view, which shows no later entry. Its reads wait for nobody who has written since. */
-  #viewTip: Index | undefined
-  readonly #forecast: Forecast
+  readonly #view: ViewKeeper
   /** The drain knows of a transaction, a text of several statements or an answer of several parts here. */
   #holdsDrain = false
   #onNextWorker: (() => void) | undefined
@@ -203,13 +202,14 @@ export class DatabaseHandle {
    */
   #rolledBack: { readonly text: string; isTold: boolean } | undefined
 
-  constructor(lane: Lane, connection: Connection, statementsMax: number, isAtFollower: boolean) {
+  constructor(executor: Executor, lane: Lane, connection: Connection, statementsMax: number, isAtFollower: boolean) {
     this.isAtFollower = isAtFollower
+    this.#executor = executor
     this.lane = lane
     this.connection = connection
     this.statements = new StatementTable(statementsMax)
     this.#gate = new AnswerGate(lane, isAtFollower)
-    this.#forecast = lane.newForecast()
+    this.#view = new ViewKeeper(this, this.#gate)
   }
 
   get isClosed(): boolean {
@@ -300,7 +300,7 @@ export class DatabaseHandle {
     }
     if (this.#inTransaction) return this.#goOn(this.#start)
     // §9.4: a fresh leader's state machine may lag behind what the previous leader acknowledged.
-    const barrier = replicator.needsBarrier ? replicator.barrier() : this.lane.restarting
+    const barrier = replicator.needsBarrier ? replicator.barrier() : this.lane.checkpointer.restarting
     if (barrier === undefined) return this.#goOn(this.#start)
     this.#awaitBarrier(barrier, this.#start)
   }
@@ -466,7 +466,7 @@ export class DatabaseHandle {
       this.#isCompiled = false
       return connection.takePrepared(this.#offset)
     }
-    if (!this.lane.usesWorkers) return connection.prepare(this.#sql, this.#offset)
+    if (!this.#executor.usesWorkers) return connection.prepare(this.#sql, this.#offset)
     if (isLongStatement(this.#sql, this.#offset, inlineSqlBytes)) return undefined
     return connection.prepareWithinBudget(this.#sql, this.#offset)
   }
@@ -534,7 +534,7 @@ export class DatabaseHandle {
       if (lane.replicator.pipelineFull) return this.#waitForRoom()
       return this.#run()
     }
-    if (this.#isFirstRead(statement) && this.#forecast.willWrite(statement.shape) && lane.reserve(this)) {
+    if (this.#view.wantsReservation(statement) && lane.reserve(this)) {
       this.#life.move('queued')
       return false
     }
@@ -543,7 +543,7 @@ export class DatabaseHandle {
       const followsWrite = this.#gate.hasAppended && !this.#inTransaction && !statement.isTransaction
       return followsWrite ? this.#waitForCommits() : this.#run()
     }
-    this.#forecast.onTurnAsked()
+    this.#view.forecast.onTurnAsked()
     const { nameClash } = lane
     if (nameClash !== undefined) {
       this.#failure(errorKinds.CANNOT_OPEN.wire, nameClash)
@@ -565,11 +565,6 @@ export class DatabaseHandle {
         this.#failure(errorKinds.DATABASE_FULL.wire, lane.replicator.outOfRoom ?? 'database or disk is full')
         return false
     }
-  }
-
-  /** It is about to choose the view of a deferred transaction. */
-  #isFirstRead({ isReadOnly, isCacheable, isTransaction }: Statement): boolean {
-    return this.#inTransaction && isReadOnly && isCacheable && !isTransaction && !this.connection.isReading
   }
 
   /** The lane says: the turn is ours. A read only has it reserved. */
@@ -652,7 +647,7 @@ export class DatabaseHandle {
   /** As `Drain.begin`. */
   #holdDrain(work: Work): Promise<void> | undefined {
     if (this.#holdsDrain || this.isAtFollower || this.#responder?.isRepeatable === true) return undefined
-    const over = this.lane.drain.begin(this, work)
+    const over = this.#executor.drain.begin(this, work)
     this.#holdsDrain = over === undefined
     return over
   }
@@ -660,7 +655,7 @@ export class DatabaseHandle {
   #releaseDrain(): void {
     if (!this.#holdsDrain) return
     this.#holdsDrain = false
-    this.lane.drain.end(this)
+    this.#executor.drain.end(this)
   }
 
   // ------------------------------------------------------------------------------------------ execution
@@ -669,9 +664,8 @@ export class DatabaseHandle {
   #run(): boolean {
     const statement = this.#statement!
     if (!this.#passDrain(statement)) return false
-    if (this.#isFirstRead(statement)) this.#chooseView(statement)
+    this.#view.beforeStatement(statement)
     if (statement.mayChangeSchema) this.lane.beforeSchemaChange()
-    this.#look(statement)
     if (!this.#bind(statement)) return false
     if (this.#kind === 'query' || this.#kind === 'querySql') {
       this.#onWorker = this.#startsOnWorker(statement)
@@ -685,35 +679,12 @@ export class DatabaseHandle {
     return this.#onExecuted(outcome)
   }
 
-  /** The speculative view is for the sake of a write that may follow; its price is to wait for what is in flight (C3.11). */
-  #chooseView({ shape }: Statement): void {
-    this.#forecast.onFirstRead(shape)
-    if (this.#forecast.willWrite(shape)) return
-    this.lane.endReservation(this) // those before it in the line may have changed the forecast
-    // What its own text has written may be in flight, too.
-    if (!this.#forecast.willOnlyRead(shape) || this.#gate.hasAppended || this.lane.database.speculative === 0) return
-    this.connection.openCommitted()
-    this.#viewTip = 0
-  }
-
-  /** Tells the gate what the statement is about to see (C2.5, C2.6). */
-  #look({ isCacheable, isReadOnly }: Statement): void {
-    const { lane } = this
-    // Some PRAGMAs have their answer from the schema that they were compiled with.
-    if (!isCacheable) this.#gate.lookAtSchema()
-    else if (!this.#inTransaction) this.#gate.look(isReadOnly ? 0 : lane.tip)
-    else if (isReadOnly && this.#viewTip !== undefined) this.#gate.look(this.#viewTip)
-    // To compile a statement a virtual table may read, and so open the view wherever the schema is.
-    else if (lane.nextEntry !== undefined && this.connection.isReading) this.#gate.lookAtSchema()
-    else this.#gate.look(lane.tip)
-  }
-
   /** It could not be interrupted and started again on a worker: SQLite would roll the client's transaction back. */
   #startsOnWorker(statement: Statement): boolean {
-    if (!this.lane.usesWorkers) return false
+    if (!this.#executor.usesWorkers) return false
     if (statement.isVacuum) return true
     if (statement.hasLongStep) return true
-    if (this.lane.isTurnSpent && statement.prefersWorker) return true
+    if (this.#executor.isTurnSpent && statement.prefersWorker) return true
     if (!this.#inTransaction) return false
     if (statement.isTransaction) return this.connection.hasWrittenMuch
     const bytes = this.#textBytes + this.#message.byteLength - this.#params
@@ -745,7 +716,7 @@ export class DatabaseHandle {
     if (this.#isEndingRead && !this.#isAlreadyDone(outcome)) return false
     switch (outcome.kind) {
       case 'overBudget':
-        this.lane.spendTurn()
+        this.#executor.spendTurn()
         this.#awaitStatement(this.#statement!.executeOnWorker(), this.#onExecutedByWorker)
         return false
       case 'done': {
@@ -779,13 +750,13 @@ export class DatabaseHandle {
   // ------------------------------------------------------------------------------------------ rows
 
   #produce(): void {
-    const { lane } = this
+    const { rows } = this.#executor
     const statement = this.#statement!
-    while (!this.#onWorker) if (!this.#onRows(statement.rows(lane.rows), lane.rows)) return
-    const target = lane.takeWorkerRows()
+    while (!this.#onWorker) if (!this.#onRows(statement.rows(rows), rows)) return
+    const target = this.#executor.takeWorkerRows()
     this.#awaitStatement(statement.rowsOnWorker(target), (outcome) => {
       const goesOn = this.#onRows(outcome, target)
-      lane.giveWorkerRows(target)
+      this.#executor.giveWorkerRows(target)
       if (goesOn) this.#produce()
     })
   }
@@ -795,7 +766,7 @@ export class DatabaseHandle {
     if (this.#isEndingRead && !this.#isAlreadyDone(outcome)) return false
     switch (outcome.kind) {
       case 'overBudget':
-        this.lane.spendTurn()
+        this.#executor.spendTurn()
         this.#onWorker = true
         return true
       case 'part':
@@ -804,7 +775,7 @@ export class DatabaseHandle {
           return false
         }
         // One batch was quick; how far it is to the next row nobody knows (architecture: the loop stays free).
-        if (this.lane.usesWorkers && this.#statement!.isReadOnly) this.#onWorker = true
+        if (this.#executor.usesWorkers && this.#statement!.isReadOnly) this.#onWorker = true
         return this.#sendPart(target.take())
       case 'done':
         if (!this.#batchSent && !this.#onWorker && !this.#inTransaction) this.#remember()
@@ -901,7 +872,7 @@ export class DatabaseHandle {
   // ------------------------------------------------------------------------------------------ the end of a request
 
   #onFailed(code: number, text: string): void {
-    if (code === errorKinds.BUSY_SNAPSHOT.wire) this.#forecast.onWrite()
+    if (code === errorKinds.BUSY_SNAPSHOT.wire) this.#view.forecast.onWrite()
     if (this.#afterFailure(text)) this.#failure(code, text)
   }
 
@@ -952,16 +923,7 @@ export class DatabaseHandle {
     this.#inTransaction = this.connection.inTransaction
     const lane = this.lane
     if (lane.holder === this && !(this.#inTransaction && this.connection.isWriting)) lane.release(this)
-    if (lane.holder === this) this.#forecast.onWrite()
-    if (!this.#inTransaction || !this.connection.isReading) this.#onNoView()
-    else if (lane.nextEntry === undefined) this.#viewTip ??= lane.tip
-  }
-
-  #onNoView(): void {
-    this.#viewTip = undefined
-    this.lane.endReservation(this)
-    if (this.#inTransaction) this.#forecast.forgetFirstRead()
-    else this.#forecast.onEnd()
+    this.#view.afterStatement()
   }
 
   #result(): Uint8Array {
@@ -1221,7 +1183,7 @@ export class DatabaseHandle {
   #endSession(): Promise<void> {
     if (this.connection.isBusy) this.connection.interrupt()
     this.lane.forget(this)
-    this.#forecast.onEnd()
+    this.#view.forecast.onEnd()
     this.#releaseDrain()
     this.#life.move('closed')
     this.#closing =
@@ -1235,12 +1197,12 @@ export class DatabaseHandle {
   }
 
   async #closeConnection(): Promise<void> {
-    if (this.lane.usesWorkers && this.connection.inTransaction && this.connection.hasWrittenMuch)
+    if (this.#executor.usesWorkers && this.connection.inTransaction && this.connection.hasWrittenMuch)
       await this.#rollBackOnWorker().catch(this.lane.onInternalError)
     try {
       // Closing frees the statements and undoes what is half done, a statement that yields rows included.
       this.#statement = undefined
-      await this.lane.closeConnection(this.connection, this.isAtFollower)
+      await this.#executor.closeConnection(this.connection, this.isAtFollower)
     } catch (error) {
       this.lane.onInternalError(error)
     } finally {

@@ -370,7 +370,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'lets reads show what is not committed',
-    file: 'node/executor.ts',
+    file: 'node/lane.ts',
     replace: 'this.tip = index\n',
     by: 'void index\n',
     tool: 'sim',
@@ -378,7 +378,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'lets two transactions write at once',
-    file: 'node/executor.ts',
+    file: 'node/lane.ts',
     replace: 'if (this.holder !== undefined || this.#reservation.isTaken) return false',
     by: 'if (this.#reservation.isTaken) return false',
     tool: 'sim',
@@ -663,7 +663,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'takes the view of a transaction for that of the one before',
-    file: 'node/database-handle.ts',
+    file: 'node/view-keeper.ts',
     replace: 'this.#viewTip = undefined',
     by: '',
     tool: 'crowds',
@@ -671,8 +671,8 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'shows a transaction that is expected to read only what is not committed',
-    file: 'node/database-handle.ts',
-    replace: 'this.connection.openCommitted()',
+    file: 'node/view-keeper.ts',
+    replace: 'connection.openCommitted()',
     by: '',
     tool: 'crowds',
     notices: lost,

@@ -192,7 +192,7 @@ test('so it does where a commit takes longer: queries go on meanwhile, writers d
   await until(() => server.replicator.holds === 1)
   const { lane } = server.executor.open('test')
   next.requestExec('INSERT INTO a VALUES(1)')
-  await until(() => lane.wantedAtMs > 0 && lane.restarting === undefined)
+  await until(() => lane.wantedAtMs > 0 && lane.checkpointer.restarting === undefined)
   t.regex(await reader.exec('COMMIT'), ended)
   t.is(await reader.value('SELECT 1'), 1)
   server.replicator.auto = true
