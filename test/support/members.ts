@@ -8,7 +8,6 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { isDeepStrictEqual } from 'node:util'
 import { gatherEvidence, imageOf, judge } from '../../lib/cli/evidence.js'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { Workload, workloadDatabase } from '../../lib/cli/workload.js'
@@ -239,11 +238,15 @@ export class MixedCluster {
     return member
   }
 
-  /** C 1.11 forgets a change that it is still writing when it takes over (docs/compatibility.md). */
-  #agreeOnMembers(one: MemberProcess, other: MemberProcess): Promise<void> {
-    const listAt = ({ address }: MemberProcess) => this.with((client) => client.members({ address }))
-    return eventually('the heir knows all members', async () =>
-      isDeepStrictEqual(await listAt(one), await listAt(other)),
+  /**
+   * Until the heir has applied a new entry. A C 1.11 leader crashes over an heir that is far behind, and a C 1.11 heir forgets a
+   * change of members that it is still writing (docs/compatibility.md).
+   */
+  async #catchUp(heir: MemberProcess, leader: MemberProcess): Promise<void> {
+    const database = 'handovers'
+    await this.with((db) => db.exec('CREATE TABLE IF NOT EXISTS t (a); INSERT INTO t VALUES (1)'), { database })
+    await eventually('the heir has caught up', async () =>
+      (await imageAt(heir.address, database)).equals(await imageAt(leader.address, database)),
     )
   }
 
@@ -255,7 +258,7 @@ export class MixedCluster {
       if (leader === member) return
       story.push(`${Math.round(performance.now())} ms: ${leader.options.id} (${leader.kind}) leads`)
       try {
-        if (leader.kind === 'C' && member.kind === 'C') await this.#agreeOnMembers(leader, member)
+        if (leader.kind === 'C') await this.#catchUp(member, leader)
         await this.with((client) => client.transfer(member.id))
       } catch (error) {
         // "leadership transfer failed", or the leader changed on the way: look again.
