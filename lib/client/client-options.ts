@@ -80,7 +80,8 @@ export interface InternalOptions {
 export interface TransactionOptions {
   /**
    * `immediate` (default) takes the write lock at once, so that a later write cannot fail for others' writes. A `deferred` one
-   * that has failed so runs again as `immediate`.
+   * that still fails so in its third run goes on as `immediate`. With the lock, a write that the callback makes past `tx` waits
+   * for it in vain, until BUSY.
    */
   readonly mode?: TransactionMode
   /**

@@ -65,6 +65,11 @@ import { Changes, type WatchOptions } from './changes.js'
 export type { ClientOptions, SlowCall, TransactionOptions } from './client-options.js'
 
 const rerunBackoff = { firstMs: 5, maxMs: 250 }
+/**
+ * A deferred transaction that still loses to writers after so many runs takes the lock. Not at once: the first loss teaches the
+ * node (decision 35), and the callback may be one that waits for a write of another connection.
+ */
+const deferredRunsMax = 3
 const slowMsDefault = 500
 /** A client that closes gives up when it has looked for a leader for so long in vain: calls that need one fail with CLOSED. */
 const lastSearchMs = 5000
@@ -281,8 +286,8 @@ export class Client extends Calls {
         } catch (error) {
           const again = runs < runsMax && performance.now() < rerunUntilMs && pinned.mayRunAgain(error)
           if (!again) throw error
-          // It writes, as is known now. Among many writers it would lose each time.
-          if (error instanceof DqliteError && error.code === 'BUSY_SNAPSHOT') mode = 'immediate'
+          if (error instanceof DqliteError && error.code === 'BUSY_SNAPSHOT' && runs >= deferredRunsMax)
+            mode = 'immediate'
         } finally {
           if (!begun.session.isUsable) this.#pool.dropServer(begun.session.address)
           begun.release()

@@ -92,15 +92,16 @@ test('the callback runs again when nothing was committed', async (t) => {
   }
 })
 
-test('a deferred one that has lost to a writer runs again with the lock, and no other', async (t) => {
+test('a deferred one that has lost to writers three times runs again with the lock, and no other', async (t) => {
   for (const [code, begin] of [
     [517, 'BEGIN IMMEDIATE'],
     [5, 'BEGIN DEFERRED'],
   ] as const) {
     const server = await fakeServer(t)
-    failing(server, 'INSERT', 1, (connection) => connection.fail(code, 'database is locked'))
+    failing(server, 'INSERT', 3, (connection) => connection.fail(code, 'database is locked'))
     await clientOf(t, [server]).transaction((tx) => tx.exec('INSERT'), { mode: 'deferred' })
-    t.deepEqual(sqlOf(server), ['BEGIN DEFERRED', 'INSERT', 'ROLLBACK', begin, 'INSERT', 'COMMIT'])
+    const lost = ['BEGIN DEFERRED', 'INSERT', 'ROLLBACK']
+    t.deepEqual(sqlOf(server), [...lost, ...lost, ...lost, begin, 'INSERT', 'COMMIT'])
   }
 })
 
