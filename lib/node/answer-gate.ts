@@ -46,6 +46,11 @@ export class AnswerGate {
     return this.#hasAppended
   }
 
+  /** The request has seen or written more than the committed view has: its next statement must not go back to that. */
+  get isAhead(): boolean {
+    return this.#dependsOn > this.#replicator.lastApplied
+  }
+
   /** The answer waits for what is not in the log, and may never be. */
   get awaitsEntry(): boolean {
     return this.#showsSchema && this.#release !== undefined
@@ -70,10 +75,10 @@ export class AnswerGate {
 
   /**
    * At the schema that SQLite compiles with: that of the speculative view, where a worker may commit at any moment. So only
-   * afterwards it is known how far that was.
+   * afterwards it is known how far beyond `index` that was.
    */
-  lookAtSchema(): void {
-    this.look(0)
+  lookAtSchema(index: Index = 0): void {
+    this.look(index)
     this.#showsSchema = true
   }
 

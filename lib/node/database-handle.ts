@@ -539,9 +539,9 @@ export class DatabaseHandle {
       return false
     }
     if (!statement.needsWriteTurn) {
-      // It looks at the committed view, where what its own text has written must be by then.
-      const followsWrite = this.#gate.hasAppended && !this.#inTransaction && !statement.isTransaction
-      return followsWrite ? this.#waitForCommits() : this.#run()
+      // It looks at the committed view, where what its own text has seen or written must be by then.
+      const wouldGoBack = this.#gate.isAhead && !this.#inTransaction && !statement.isTransaction
+      return wouldGoBack ? this.#waitForCommits() : this.#run()
     }
     this.#view.forecast.onTurnAsked()
     const { nameClash } = lane

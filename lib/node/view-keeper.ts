@@ -61,8 +61,9 @@ export class ViewKeeper {
     this.forecast.onFirstRead(shape)
     if (this.forecast.willWrite(shape)) return
     lane.endReservation(this.#handle) // those before it in the line may have changed the forecast
-    // What its own text has written may be in flight, too.
-    if (!this.forecast.willOnlyRead(shape) || this.#gate.hasAppended || lane.database.speculative === 0) return
+    if (!this.forecast.willOnlyRead(shape) || lane.database.speculative === 0) return
+    // What is in flight may have been seen already: by its own text, or at a follower.
+    if (this.#gate.isAhead || lane.replicator.needsBarrier) return
     connection.openCommitted()
     this.#viewTip = 0
   }
@@ -71,11 +72,11 @@ export class ViewKeeper {
   #look({ isCacheable, isReadOnly }: Statement): void {
     const { lane, connection } = this.#handle
     // Some PRAGMAs have their answer from the schema that they were compiled with.
-    if (!isCacheable) this.#gate.lookAtSchema()
+    if (!isCacheable) this.#gate.lookAtSchema(isReadOnly ? 0 : lane.tip)
     else if (!connection.inTransaction) this.#gate.look(isReadOnly ? 0 : lane.tip)
     else if (isReadOnly && this.#viewTip !== undefined) this.#gate.look(this.#viewTip)
     // To compile a statement a virtual table may read, and so open the view wherever the schema is.
-    else if (lane.nextEntry !== undefined && connection.isReading) this.#gate.lookAtSchema()
+    else if (lane.nextEntry !== undefined && connection.isReading) this.#gate.lookAtSchema(lane.tip)
     else this.#gate.look(lane.tip)
   }
 }

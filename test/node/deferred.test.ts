@@ -424,6 +424,37 @@ scene('it sees what its own text has written before it', (t, { replicator, one }
   t.is(seenBy(send(one, select, 'querySql')), 1)
 })
 
+scene('and what a write of its text has found, which therefore changed nothing', (t, { replicator, one, writer }) => {
+  const nothing = 'SELECT x FROM a WHERE x = 0'
+  showReading(one, 8, nothing)
+  send(writer, update)
+  send(one, `${update} WHERE x = '#'; BEGIN; ${nothing}`)
+  replicator.commit()
+  t.is(seenBy(send(one, select, 'querySql')), 1)
+})
+
+for (const first of ['CREATE TABLE IF NOT EXISTS b(y)', 'DROP TABLE IF EXISTS a', 'BEGIN; SELECT * FROM b; COMMIT'])
+  scene(
+    `nor does a query outside a transaction see less than ${first} before it`,
+    async (t, { replicator, one, writer }) => {
+      send(writer, 'CREATE TABLE b(y); DROP TABLE a')
+      const text = send(one, `${first}; SELECT * FROM b`)
+      replicator.commit()
+      await pass(1)
+      t.is(text.outcome, 'ok')
+    },
+  )
+
+scene('it sees what a follower may have shown since its BEGIN', (t, { replicator, one, writer }) => {
+  showReading(one)
+  send(one, 'BEGIN')
+  send(writer, update)
+  replicator.needsBarrier = true
+  const read = send(one, select, 'querySql')
+  replicator.commit()
+  t.is(seenBy(read), 1)
+})
+
 scene('it does not see a schema that is in flight', (t, { replicator, one, writer }) => {
   showReading(one)
   send(writer, 'CREATE TABLE b(y)')
