@@ -29,7 +29,7 @@ export function checkDatabase(database: unknown): void {
  */
 export const hasInserted = (sql: string, changes: number): boolean => changes > 0 && onlyInserts(sql)
 
-/** The next statement gets another session. In a transaction SQLite itself does not listen. `exec`: how users reach the client's. */
+/** As the client would, with a remedy for users of a builder. `exec`: how users reach the client's. */
 export function refuseLoneForeignKeysOff(calls: Client | Transaction, sql: string, exec: string): void {
   if (!(calls instanceof Transaction) && aboutForeignKeys(sql) === 'off')
     throw new DqliteError(
@@ -155,7 +155,6 @@ export class Connection {
   #beginning: Promise<void> | undefined
   /** What PRAGMA foreign_keys says: of this connection, while the sessions behind it are everybody's. */
   #foreignKeys = true
-  #isWithoutForeignKeys = false
 
   constructor(database: Client, rowOptions: RowOptions = {}) {
     this.#database = database
@@ -180,13 +179,11 @@ export class Connection {
     }
     const pragma = aboutForeignKeys(sql)
     if (pragma !== undefined) return this.#foreignKeysAnswer(pragma) as Answer<R>
+    const run = (calls: Client | Transaction) => execute<R>(calls, sql, parameters, { ...this.#rowOptions, signal })
     // Only a transaction is without foreign keys, which are nothing to a read: it would wait for the write lock.
-    if (this.#foreignKeys || this.isInTransaction || onlyReads(sql))
-      return execute<R>(this.calls, sql, parameters, { ...this.#rowOptions, signal })
+    if (this.#foreignKeys || this.isInTransaction || onlyReads(sql)) return run(this.calls)
     // Not on this connection, where statements that come meanwhile would get into it.
-    return inTransaction(this.#database, { foreignKeys: false }, (tx) =>
-      execute<R>(tx, sql, parameters, { ...this.#rowOptions, signal }),
-    )
+    return this.#database.transaction(run, { foreignKeys: false })
   }
 
   stream(sql: string, parameters: readonly unknown[] = [], signal?: AbortSignal): AsyncIterable<Row> {
@@ -225,56 +222,26 @@ export class Connection {
 
   async #begin(mode: TransactionMode): Promise<void> {
     // Once: what a builder has run so far in a transaction it does not run again.
-    this.#open = await open((callback) => this.#database.transaction(callback, { mode, runsMax: 1 }))
-    if (this.#foreignKeys) return
-    // The pragma has no effect within a transaction, and outside of one the session is not ours: between two of them.
-    this.#isWithoutForeignKeys = true
-    const { tx } = this.#open
-    try {
-      // It is empty. After a COMMIT the client would doubt, at each later failure, that nothing has happened.
-      // As one text: between two a leader that waits to hand over would see nothing open.
-      await tx.control(`ROLLBACK; PRAGMA foreign_keys = OFF; BEGIN ${mode.toUpperCase()}`)
-    } catch (error) {
-      await this.rollback()
-      throw error
-    }
+    const options = { mode, runsMax: 1, foreignKeys: this.#foreignKeys }
+    this.#open = await open((callback) => this.#database.transaction(callback, options))
   }
 
   async commit(): Promise<void> {
-    const transaction = this.#openFor('COMMIT')
-    try {
-      if (this.#isWithoutForeignKeys) await transaction.tx.control('COMMIT')
-      else await transaction.commit()
-    } catch (error) {
-      await this.#undo(transaction)
-      throw error
-    }
+    await this.#openFor('COMMIT').commit()
     this.#open = undefined
-    if (!this.#isWithoutForeignKeys) return
-    // It is committed, whatever becomes of the session now.
-    await this.#restoreForeignKeys(transaction.tx)
-    await transaction.rollback()
   }
 
   /** Harmless where nothing is open. */
   async rollback(): Promise<void> {
     const transaction = this.#open
     this.#open = undefined
-    if (transaction !== undefined) await this.#undo(transaction)
+    await transaction?.rollback()
   }
 
   /** Of the connection: what was left open is rolled back, and what was to be part of it is refused from then on. */
   async end(): Promise<void> {
     if (this.#beginning !== undefined) await this.#beginning.catch(() => undefined) // told to who began
-    if (this.#open !== undefined) await this.#undo(this.#open)
-  }
-
-  async #undo({ tx, rollback }: Open): Promise<void> {
-    if (this.#isWithoutForeignKeys) {
-      await onlyIfInOrder(tx.control('ROLLBACK'))
-      await this.#restoreForeignKeys(tx)
-    }
-    await rollback()
+    await this.#open?.rollback()
   }
 
   async #control({ begin, mode, commit }: Readonly<Record<string, string | undefined>>): Promise<void> {
@@ -295,41 +262,6 @@ export class Connection {
   #openFor(word: string): Open {
     if (this.#open !== undefined) return this.#open
     throw new DqliteError('SQLITE_ERROR', `cannot ${word.toLowerCase()} - no transaction is active`)
-  }
-
-  /** Leaves a transaction without content, for the client to end. */
-  async #restoreForeignKeys(tx: Transaction): Promise<void> {
-    this.#isWithoutForeignKeys = false
-    await onlyIfInOrder(tx.control('PRAGMA foreign_keys = ON; BEGIN'))
-  }
-}
-
-/** Once. Unlike the client's own it can be without foreign keys. */
-export async function inTransaction<T>(
-  database: Client,
-  { foreignKeys }: { readonly foreignKeys: boolean },
-  act: (tx: Transaction) => Promise<T>,
-): Promise<T> {
-  const connection = new Connection(database)
-  connection.setForeignKeys(foreignKeys)
-  await connection.begin()
-  const tx = connection.calls as Transaction
-  try {
-    const result = await act(tx)
-    await connection.commit()
-    return result
-  } catch (error) {
-    await connection.end()
-    throw error instanceof DqliteError ? tx.undone(error) : error
-  }
-}
-
-/** A session that is lost, or without its transaction, is closed by the client: nobody gets it with what was set on it. */
-async function onlyIfInOrder(statement: Promise<unknown>): Promise<void> {
-  try {
-    await statement
-  } catch (error) {
-    if (!(error instanceof DqliteError)) throw error
   }
 }
 

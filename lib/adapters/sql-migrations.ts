@@ -3,21 +3,15 @@
  * rebuild a table, and that they can run again at the next leader. Does not know where it is kept which ones have run.
  */
 import type { Client } from '../client/client.js'
+import { switchesForeignKeysOff } from '../client/foreign-keys.js'
 import { leaderLost } from '../client/pool.js'
-import { aboutForeignKeys, withoutComments } from '../client/sql-text.js'
 import type { Transaction } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
-import { inTransaction } from './adapter-connection.js'
 
 /** When so many leaders in a row were lost in the middle, a migration fails. */
 const migrationRunsMax = 3
 
 type Migrate<T> = (tx: Transaction) => Promise<T>
-
-const switchesForeignKeysOff = (text: string): boolean =>
-  withoutComments(text)
-    .split(';')
-    .some((one) => aboutForeignKeys(one) === 'off')
 
 /**
  * `migrate` runs those of `texts` that it finds still due, in one transaction, whose write lock keeps migrators apart. They are
@@ -34,7 +28,7 @@ export async function inMigration<T>(database: Client, texts: readonly string[],
   let doubt: unknown
   for (let runs = 1; ; runs++) {
     try {
-      return await inTransaction(database, { foreignKeys: !rebuilds }, checked)
+      return await database.transaction(checked, { foreignKeys: !rebuilds, runsMax: 1 })
     } catch (error) {
       const own = error instanceof DqliteError ? error : (error as Error).cause
       const isLost = own instanceof DqliteError && leaderLost.has(own.code)

@@ -5,6 +5,7 @@
  */
 import { randomBytes } from 'node:crypto'
 import type { Client } from '../client/client.js'
+import { foreignKeysOff } from '../client/foreign-keys.js'
 import { quoted } from '../client/sql-text.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
@@ -66,7 +67,7 @@ export async function dropParts(client: Client, run = ''): Promise<void> {
 }
 
 /** Of the one session that the client has. */
-export const withoutForeignKeys = (client: Client): Promise<unknown> => client.exec('PRAGMA foreign_keys = OFF')
+export const withoutForeignKeys = (client: Client): Promise<unknown> => client.exec(foreignKeysOff)
 
 /**
  * Tables and indexes are made under the table's real name, which a CHECK or a WHERE may use, and renamed in the same

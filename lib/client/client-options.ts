@@ -101,6 +101,11 @@ export interface TransactionOptions {
    * write lock at once, whatever the `mode`.
    */
   readonly key?: string
+  /**
+   * `false`: foreign keys are not enforced in this transaction, nor checked at its end, and `ON DELETE` does nothing. It is what
+   * rebuilding a table needs, and costs a new connection afterwards. Default true.
+   */
+  readonly foreignKeys?: boolean
 }
 
 export const transactionOptionNames: Readonly<Record<keyof TransactionOptions, true>> = {
@@ -109,6 +114,7 @@ export const transactionOptionNames: Readonly<Record<keyof TransactionOptions, t
   signal: true,
   runsMax: true,
   key: true,
+  foreignKeys: true,
 }
 
 /** The member that leads. */

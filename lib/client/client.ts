@@ -50,13 +50,14 @@ import {
   type TransactionOptions,
 } from './client-options.js'
 import { ClusterCalls } from './cluster-calls.js'
-import { AbortReason, Deadline, backoffMs, outcomeUnknown, type Doubt } from './deadline.js'
+import { AbortReason, Deadline, backoffMs, type Doubt } from './deadline.js'
 import { inLine } from './dial-line.js'
 import { Discovery, membersOf, type Member } from './discovery.js'
 import { Leases, type Lend, type OnEnded, type Steps } from './leases.js'
 import { checkKey, execOnce, KeyExpiry, onceIn } from './once.js'
 import { Pool } from './pool.js'
 import { checkedDial, lockHint, type Session } from './session.js'
+import { foreignKeysOff, refuseForeignKeysOff, refuseIdleForeignKeysOff } from './foreign-keys.js'
 import { aboutForeignKeys, onlyReads } from './sql-text.js'
 import { tracedTransaction, tracedWhole } from './tracing.js'
 import { checkCallback, Pinned, Transaction, type TransactionMode } from './transaction.js'
@@ -142,7 +143,7 @@ export class Client extends Calls {
     this.#discovery = discovery
     const prepare = async (session: Session, deadline: Deadline): Promise<void> => {
       await this.#prepareSession(session, allowsQuotedTexts, deadline)
-      if (this.#isWithoutForeignKeys) await execOn(session, 'PRAGMA foreign_keys = OFF', [], {}, deadline)
+      if (this.#isWithoutForeignKeys) await execOn(session, foreignKeysOff, [], {}, deadline)
     }
     this.#pool = new Pool({ discovery, prepare, sessionsMax, waitersMax, silenceMs: probeTimeoutMs, keepsSettings })
     const { database, logger, onSlow } = options
@@ -263,6 +264,7 @@ export class Client extends Calls {
     options: TransactionOptions,
   ): Promise<T> {
     let mode = checkMode(options.mode)
+    const foreignKeys = checkedFlag('foreignKeys', options.foreignKeys) ?? !this.#isWithoutForeignKeys
     const { timeoutMs } = this.#limits
     const runsMax = checkedNumber(
       'runsMax',
@@ -277,10 +279,10 @@ export class Client extends Calls {
     const rerunUntilMs = performance.now() + Math.min(timeoutMs, whole.timeoutMs)
     try {
       for (let runs = 1; ; runs++) {
-        const begun = await this.#begin(lend, mode, whole, options.signal)
+        const begun = await this.#begin(lend, mode, whole, options)
         begun.deadline.dispose()
         const { database, rowDefaults } = this.executor
-        const pinned = new Pinned({ session: begun.session, database, rowDefaults, timeoutMs })
+        const pinned = new Pinned({ session: begun.session, database, rowDefaults, foreignKeys, timeoutMs })
         try {
           return await this.#runTransaction(pinned, callback, whole, options.signal)
         } catch (error) {
@@ -317,6 +319,7 @@ export class Client extends Calls {
     options: BatchOptions,
   ): Promise<BatchResult<R>[]> {
     if (statements.length === 0) return []
+    for (const { sql } of statements) refuseForeignKeysOff(sql)
     const rowOptions = rowOptionsOf(this.executor, options)
     const isRead = statements.every(({ sql }) => onlyReads(sql))
     const call: Call = {
@@ -345,6 +348,10 @@ export class Client extends Calls {
     }
   }
 
+  protected checkForeignKeys(sql: string): void {
+    if (!this.#keepsSettings) refuseIdleForeignKeysOff(sql)
+  }
+
   protected override async execOnce(
     key: string,
     sql: string,
@@ -371,7 +378,7 @@ export class Client extends Calls {
     lend: Lend,
     mode: TransactionMode,
     whole: Deadline,
-    signal: AbortSignal | undefined,
+    { signal, foreignKeys = true }: TransactionOptions,
   ): Promise<Lease<unknown>> {
     const call: Call = {
       what: 'BEGIN',
@@ -384,13 +391,15 @@ export class Client extends Calls {
       signal,
     }
     try {
-      return await lend(call, (session, deadline) =>
-        execOn(session, `BEGIN ${mode.toUpperCase()}`, [], {}, deadline).catch((error: unknown) => {
+      return await lend(call, async (session, deadline) => {
+        // The pool takes no session back that has a setting.
+        if (!foreignKeys) await execOn(session, foreignKeysOff, [], {}, deadline)
+        return execOn(session, `BEGIN ${mode.toUpperCase()}`, [], {}, deadline).catch((error: unknown) => {
           const isWaiting = error instanceof DqliteError && error.code === 'TIMEOUT' && mode !== 'deferred'
           if (!isWaiting) throw error
           throw new DqliteError('TIMEOUT', `${error.message}. Perhaps ${lockHint}`, { cause: error })
-        }),
-      )
+        })
+      })
     } catch (error) {
       throw toldToCaller(error)
     }
@@ -420,9 +429,7 @@ export class Client extends Calls {
       if (whole.error) pinned.session.close(whole.error)
       tx.end()
       await pinned.rollback()
-      throw whole.error && error === whole.error && pinned.mayHaveCommitted
-        ? outcomeUnknown(whole.error)
-        : pinned.undone(error)
+      throw pinned.undone(error)
     } finally {
       pinned.end()
     }

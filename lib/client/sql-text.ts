@@ -140,6 +140,14 @@ export function aboutForeignKeys(sql: string): 'asks' | 'on' | 'off' | undefined
   return /^(?:0*[1-9]\d*|on|true|yes)$/i.test(value) ? 'on' : 'off'
 }
 
+/** The statements before the first that switches foreign keys off, and those behind it, in outline. Undefined: none does. */
+export function aroundForeignKeysOff(sql: string): { before: string[]; behind: string[] } | undefined {
+  if (!/foreign_keys/i.test(sql)) return undefined
+  const statements = sql.replace(opaque, (token) => (/^['"`[]\w+.$/.test(token) ? token : outline(token))).split(';')
+  const at = statements.findIndex((one) => aboutForeignKeys(one) === 'off')
+  return at < 0 ? undefined : { before: statements.slice(0, at), behind: statements.slice(at + 1) }
+}
+
 const pragmaWithValue = /\bpragma\b\s*(?:[^\s.=(;]+\s*\.\s*)?([^\s.=(;]+)\s*[=(]/gi
 /** With a value they ask, do something at once, or set what the database keeps. */
 const harmlessPragmas = new Set(

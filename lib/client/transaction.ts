@@ -25,6 +25,7 @@ import { Calls } from './calls.js'
 import type { Row } from './row-shape.js'
 import { execOn } from './session-commands.js'
 import { Deadline, nothingHappened } from './deadline.js'
+import { refuseForeignKeysOff } from './foreign-keys.js'
 import { leaderLost } from './pool.js'
 import { sqliteRow, type PreparedText, type Session } from './session.js'
 
@@ -35,6 +36,7 @@ export interface PinnedOptions {
   readonly session: Session
   readonly database: string | undefined
   readonly rowDefaults: RowOptions
+  readonly foreignKeys: boolean
   /** For each call in the transaction. */
   readonly timeoutMs: number
 }
@@ -62,8 +64,6 @@ export class Pinned {
   readonly open: Transaction[] = []
   /** Why there is no transaction any more. */
   failure: DqliteError | undefined
-  /** A COMMIT was sent before the end. */
-  mayHaveCommitted = false
   #isStreaming = false
   #isBusy = false
   /** A statement failed: SQLite may have rolled everything back (ON CONFLICT ROLLBACK, disk full). */
@@ -147,13 +147,7 @@ export class Pinned {
 
   /** True if running the callback again may help, and nothing that it did was committed. */
   mayRunAgain(error: unknown): boolean {
-    return (
-      error instanceof DqliteError &&
-      this.#own.has(error) &&
-      error.retryable &&
-      !this.mayHaveCommitted &&
-      rerunCodes.has(error.code)
-    )
+    return error instanceof DqliteError && this.#own.has(error) && error.retryable && rerunCodes.has(error.code)
   }
 
   /** Throws what is known of the outcome. Calls that nobody awaited come first, later ones find it ended. */
@@ -268,7 +262,7 @@ export class Pinned {
       const isForgotten = error.code === 'NOT_FOUND' // "no database opened": leadership was lost and regained
       const lost = isForgotten ? new DqliteError('LEADERSHIP_LOST', error.message, { cause: error }) : error
       // Without a COMMIT nothing of a transaction survives its session.
-      this.failure = this.mayHaveCommitted ? lost : nothingHappened(lost)
+      this.failure = nothingHappened(lost)
       this.#own.add(this.failure)
       this.session.close(this.failure)
       return this.failure
@@ -340,7 +334,7 @@ export class Transaction extends Calls {
     const name = `dqlite_${pinned.open.length}`
     const inner = new Transaction(pinned)
     try {
-      await inner.control(`SAVEPOINT ${name}`)
+      await inner.#beginWith(`SAVEPOINT ${name}`)
       try {
         const value = await callback(inner)
         await inner.#endWith(`RELEASE ${name}`)
@@ -366,12 +360,11 @@ export class Transaction extends Calls {
     throw new DqliteError('BAD_OPTION', 'a statement in a transaction has no key; give one to the transaction')
   }
 
-  /**
-   * What callbacks may not say. Whoever ends the transaction begins another one.
-   * @internal
-   */
-  control(sql: string): Promise<unknown> {
-    if (sql === 'COMMIT') this.#pinned.mayHaveCommitted = true
+  protected checkForeignKeys(sql: string): void {
+    if (this.#pinned.options.foreignKeys) refuseForeignKeysOff(sql)
+  }
+
+  #beginWith(sql: string): Promise<unknown> {
     const call = { what: sql, isRead: false, isRepeatable: false }
     return run(this.executor, call, (session, deadline) => execOn(session, sql, [], {}, deadline))
   }

@@ -291,13 +291,12 @@ test('TypeORM: statements at once without foreign keys are each done, and leave 
 })
 
 test('TypeORM: what follows a BEGIN that still waits is in its transaction, or fails with it', async (t) => {
-  const { dial, cutAfter } = lossyNetwork()
-  const source = await sourceOn(await open('waiting', { dial }))
+  const client = await open('waiting')
+  const source = await sourceOn(client)
   const runner = source.createQueryRunner()
   await Promise.all([runner.query('BEGIN'), add(runner.manager, 'undone')])
   await runner.query('ROLLBACK')
-  await runner.query('PRAGMA foreign_keys = OFF')
-  cutAfter('foreign_keys = OFF')
+  client.transaction = () => Promise.reject(new Error('no BEGIN'))
   await Promise.all([t.throwsAsync(runner.query('BEGIN')), t.throwsAsync(add(runner.manager, 'refused'))])
   t.deepEqual(await names(source.manager), [])
 })

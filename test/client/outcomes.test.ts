@@ -246,27 +246,18 @@ test('a COMMIT that finds its transaction gone with a lost leadership runs it ag
   t.is(server.asked('INSERT'), 2)
 })
 
-test("a callback does not run again for another call's error, nor after its own COMMIT", async (t) => {
-  const server = await answering(t, { INSERT: [busy] })
-  const db = clientOf(t, [server])
-  const callbacks: ((tx: Transaction) => Promise<unknown>)[] = [
-    () => Promise.reject(new DqliteError('BUSY', 'of another database')),
-    (tx) => tx.control('COMMIT').then(() => tx.exec('INSERT')),
-  ]
-  for (const callback of callbacks) t.is((await failure(t, db.transaction(callback))).code, 'BUSY')
-  t.is(server.asked('BEGIN'), 2)
+test("a callback does not run again for another call's error", async (t) => {
+  const server = await fakeServer(t)
+  const callback = () => Promise.reject(new DqliteError('BUSY', 'of another database'))
+  t.is((await failure(t, clientOf(t, [server]).transaction(callback))).code, 'BUSY')
+  t.is(server.asked('BEGIN'), 1)
 })
 
-test('an aborted transaction has not happened, unless it has sent a COMMIT of its own', async (t) => {
+test('an aborted transaction has not happened', async (t) => {
   const db = clientOf(t, [await fakeServer(t)])
-  for (const [sql, outcome] of [
-    ['SAVEPOINT a', 'none'],
-    ['COMMIT', 'unknown'],
-  ] as const) {
-    const { signal, abort } = aborting()
-    const callback = (tx: Transaction): Promise<unknown> => tx.control(sql).then(() => new Promise(abort))
-    t.is(await told(t, db.transaction(callback, { signal })), `ABORTED ${outcome}`)
-  }
+  const { signal, abort } = aborting()
+  const callback = (tx: Transaction): Promise<unknown> => tx.exec('INSERT').then(() => new Promise(abort))
+  t.is(await told(t, db.transaction(callback, { signal })), 'ABORTED none')
 })
 
 const stop = (): Promise<never> => Promise.reject(new DqliteError('BAD_OPTION', 'the callback gives up'))

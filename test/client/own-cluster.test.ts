@@ -81,10 +81,10 @@ test.serial('what a PRAGMA sets is gone with its call, or with its transaction',
   const cluster = await startOwnCluster(1)
   t.teardown(() => cluster.stop())
   await using db = await connect({ addresses: cluster.addresses, database: 'app' })
-  await db.exec('CREATE TABLE parent (id INTEGER PRIMARY KEY); CREATE TABLE child (p REFERENCES parent)')
-  const orphan = 'INSERT INTO child VALUES (7)'
-  const isEnforced = () => t.throwsAsync(db.exec(orphan), { message: /FOREIGN KEY constraint failed/ })
-  const off = 'PRAGMA foreign_keys = OFF'
+  await db.exec('CREATE TABLE parent (id INTEGER PRIMARY KEY); CREATE TABLE child (p CHECK (p < 7))')
+  const wrong = 'INSERT INTO child VALUES (7)'
+  const isEnforced = () => t.throwsAsync(db.exec(wrong), { message: /CHECK constraint failed/ })
+  const off = 'PRAGMA ignore_check_constraints = ON'
   await db.query(off)
   await isEnforced()
   await db.exec(off)
@@ -99,7 +99,7 @@ test.serial('what a PRAGMA sets is gone with its call, or with its transaction',
   await db.exec('INSERT INTO parent VALUES (1)')
   await db.transaction((tx) => tx.exec('PRAGMA query_only = 1'))
   await db.exec('INSERT INTO parent VALUES (2)')
-  await db.exec(`${off}; ${orphan}`)
+  await db.exec(`${off}; ${wrong}`)
   t.is((await db.query('SELECT * FROM child')).length, 1, 'for its own call it counts')
 })
 

@@ -219,18 +219,12 @@ test('a callback cannot begin or end its transaction by a text', async (t) => {
   t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'INSERT', 'COMMIT'])
 })
 
-test('after a COMMIT before its end a transaction does not run again', async (t) => {
+test('foreign keys are off before each BEGIN, also at the next leader', async (t) => {
   const server = await fakeServer(t)
-  failing(server, 'INSERT', 1, (connection) => connection.close())
-  const error = await failure(
-    t,
-    clientOf(t, [server]).transaction(async (tx) => {
-      await tx.control('COMMIT')
-      await tx.exec('INSERT')
-    }),
-  )
-  t.deepEqual([error.code, error.outcome], ['CONNECTION_LOST', 'unknown'])
-  t.is(server.asked('COMMIT'), 1)
+  failing(server, 'BEGIN IMMEDIATE', 1, (connection) => connection.close())
+  await clientOf(t, [server]).transaction((tx) => tx.exec('INSERT'), { foreignKeys: false })
+  const begin = ['PRAGMA foreign_keys = OFF', 'BEGIN IMMEDIATE']
+  t.deepEqual(sqlOf(server), [...begin, ...begin, 'INSERT', 'COMMIT'])
 })
 
 test('a transaction in a transaction is a savepoint', async (t) => {
