@@ -144,12 +144,14 @@ export async function execOnce(
   const values = statements.at(keyedWriteIndex)!.parameters // a copy: the caller may change its own from here on
   const whole = new Deadline({ timeoutMs, what: 'the statement' })
   const left = (): CallOptions => ({ timeoutMs: Math.max(1, whole.remainingMs), signal })
+  /** In one batch with the write: one that fails leaves no table, which would keep a restore out. */
+  let creation: BatchStatement[] = []
   try {
     for (let tries = 1; ; tries++) {
       try {
         // Its key makes it harmless to repeat.
-        const results = await batch(statements, { ...left(), idempotent: true })
-        if (expires) expiry.onDeleted(results[0]!)
+        const results = await batch([...creation, ...statements], { ...left(), idempotent: true })
+        if (expires) expiry.onDeleted(results[creation.length]!)
         const { lastInsertRowid, changes } = results.at(keyedWriteIndex)!
         return { lastInsertRowid, changes }
       } catch (error) {
@@ -157,9 +159,8 @@ export async function execOnce(
         if (isKeyKnown(error)) {
           const row = await storedResult(batch, key, left())
           if (row !== undefined) return resultOf(row, key, [sql, values], rowOptions)
-        } else if (isKeysMissing(error)) {
-          await batch(batchStatements(createKeys, {}), { ...left(), idempotent: true })
-        } else throw error
+        } else if (isKeysMissing(error)) creation = batchStatements(createKeys, {})
+        else throw error
       }
     }
   } finally {

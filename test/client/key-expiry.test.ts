@@ -30,3 +30,9 @@ for (const how of ['exec', 'transaction'])
       t.is((await db.query('SELECT 1 FROM dqlite_keys')).length, writes)
     },
   )
+
+test.serial('a first write with a key that fails leaves the database empty, as a restore wants it', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await t.throwsAsync(db.exec('INSERT INTO a VALUES (1)', [], { key: 'k' }), { message: /no such table: a/ })
+  t.deepEqual([...(await db.query('SELECT name FROM sqlite_schema'))], [])
+})

@@ -78,15 +78,15 @@ test('a writing query that was lost stays in doubt when the client closes before
 
 test('a write with a key stays in doubt when the table of keys is made behind a try that may still arrive', async (t) => {
   const missing = refused(1, 'no such table: dqlite_keys')
-  const made: Answer = (connection) => connection.send(encodeResponse.result(0n, 0), encodeResponse.result(0n, 0))
   for (const [batch, outcome] of [
-    [[lost, missing, made, diskFull], 'unknown'],
-    [[missing, lost, made, diskFull], 'none'],
+    [[lost, missing, diskFull], 'unknown'],
+    [[missing, lost, diskFull], 'unknown'],
+    [[missing, diskFull], 'none'],
   ] as const) {
     const server = await answering(t, { batch: [...batch] })
     server.isOurs = true
     t.is(await told(t, clientOf(t, [server]).exec('INSERT', [], { key: 'a' })), `DATABASE_FULL ${outcome}`)
-    t.is(server.asked('batch'), 4)
+    t.is(server.asked('batch'), batch.length)
   }
 })
 
