@@ -103,15 +103,14 @@ class Transactions implements RowTarget {
   async exec(sql: string, values: readonly SqlValue[]): Promise<void> {
     this.#statements.push([sql, values])
     for (const value of values) this.#bytes += value instanceof Uint8Array ? value.byteLength : 8
-    if (this.#bytes >= transactionBytesMax) await this.#flush()
+    if (this.#bytes >= transactionBytesMax) await this.flush()
   }
 
-  async *stream(sql: string): AsyncGenerator<readonly SqlValue[]> {
-    await this.#flush()
-    yield* this.#client.stream<readonly SqlValue[]>(sql, [], { ...storedRows, signal: this.#signal })
+  stream(sql: string): AsyncIterable<readonly SqlValue[]> {
+    return this.#client.stream<readonly SqlValue[]>(sql, [], { ...storedRows, signal: this.#signal })
   }
 
-  async #flush(): Promise<void> {
+  async flush(): Promise<void> {
     const statements = this.#statements
     this.#statements = []
     this.#bytes = 0

@@ -172,7 +172,7 @@ export async function finish(plan: RestorePlan, tx: Transaction): Promise<void> 
   for (const { name, value } of plan.pragmas) await tx.exec(`PRAGMA ${name} = ${value}`)
 }
 
-/** Where rows go: a transaction, or several. What `exec` was given `stream` can read. */
+/** Where rows go: a transaction, or several. What `exec` was given `stream` can read after `flush`. */
 export interface RowTarget {
   /** Of values in one statement, unless it is one row. */
   readonly statementBytesMax: number
@@ -181,6 +181,7 @@ export interface RowTarget {
   /** How often `stream` may begin, where the next leader has the rows, too. Default: once. */
   readonly readsMax?: number
   exec(sql: string, values: readonly SqlValue[]): Promise<unknown>
+  flush?(): Promise<void>
   stream(sql: string): AsyncIterable<readonly SqlValue[]>
 }
 
@@ -200,6 +201,7 @@ export async function copyRows(
     onRow()
   }
   await rows.flush()
+  await target.flush?.()
   if (digest.end() !== (await digestAt(target, selectOf({ ...table, name: to }), onRow)))
     throw new DqliteError(
       'DATA_CORRUPT',

@@ -615,6 +615,13 @@ test('a restore in parts reads a table anew if its leader is lost amid the rows,
   t.regex(await failureOf(address, file, 'never'), /nothing was restored/)
 })
 
+test('a restore in parts whose last rows are lost with the leader does not call that damage', async (t) => {
+  const { dir, address, gate } = await startBehindGate(t, small)
+  const file = await largeFile(dir, address)
+  gate.onRequest = (bytes) => (bytes.includes('INSERT INTO "dqlite_restore') ? 'is lost' : 'arrives')
+  t.regex(await failureOf(address, file, 'copy'), /nothing was restored: run it again/)
+})
+
 test('a restore in parts that cannot drop them says so', async (t) => {
   const { dir, address, gate } = await startBehindGate(t, small)
   const file = await largeFile(dir, address)
