@@ -11,7 +11,14 @@ import { wrongCount, type QueryOptions } from './call-options.js'
 import { knownNotSent, outcomeUnknown, type Deadline } from './deadline.js'
 import { shaper, type RowList } from './row-shape.js'
 import type { Prepared, PreparedText, Result, Session } from './session.js'
-import { anyOpensTransaction, anyReturnsRows, mayLeaveTransactionOpen, onlyReads, writesRows } from './sql-text.js'
+import {
+  anyOpensTransaction,
+  anyReturnsRows,
+  mayLeaveTransactionOpen,
+  onlyReads,
+  withoutTail,
+  writesRows,
+} from './sql-text.js'
 
 /** What came of a write. */
 export interface ExecResult {
@@ -56,7 +63,9 @@ function requestFor(verb: 'exec' | 'query', session: Session, ready: Ready, para
   const params = encodeParameters(parameters, schema)
   if (typeof ready === 'string') {
     const type = verb === 'exec' ? 'execSql' : 'querySql'
-    return { type, schema, databaseId: BigInt(session.databaseId), sql: ready, params }
+    // C 1.11 takes blanks behind the last semicolon for a statement, and says that nothing was changed.
+    const sql = verb === 'exec' && !session.replicatesQueries && ready.includes(';') ? withoutTail(ready) : ready
+    return { type, schema, databaseId: BigInt(session.databaseId), sql, params }
   }
   // Old servers would use the values of the last execution in place of missing ones (client-protocol §4.2).
   if (parameters.length !== ready.parameterCount)

@@ -37,6 +37,12 @@ const outline = (sql: string): string => sql.replace(opaque, (token) => (isSpace
 
 export const withoutComments = (sql: string): string => sql.replace(opaque, (token) => (isSpace(token) ? ' ' : token))
 
+/** Up to the last token of its last statement. */
+export function withoutTail(sql: string): string {
+  const masked = sql.replace(opaque, (token) => (isSpace(token) ? ' ' : 'x').repeat(token.length))
+  return sql.slice(0, masked.replaceAll(';', ' ').trimEnd().length)
+}
+
 /** For a single statement, as QUERY takes it. */
 export function onlyReads(sql: string): boolean {
   const word = firstWord(sql)

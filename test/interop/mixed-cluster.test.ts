@@ -333,3 +333,12 @@ test('doctor asks members of both kinds: those of C answer, and how far they are
     ],
   )
 })
+
+test('a write says what it has changed whichever kind leads, whatever follows its semicolon', async (t) => {
+  for (const kind of ['C', 'ours'] as const) {
+    const db = (await MixedCluster.start(t, [kind])).client({ database: 'app' })
+    await db.exec(createTable)
+    for (const [i, tail] of [';\n', '; ; -- so', '; /* ; */ '].entries())
+      t.deepEqual(await db.exec(`INSERT INTO t (b) SELECT '; -- '${tail}`), { changes: 1, lastInsertRowid: i + 1 })
+  }
+})
