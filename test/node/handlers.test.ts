@@ -302,6 +302,7 @@ test('PRAGMA delete_database deletes when it is run, not when it is prepared or 
   const tables = (): Promise<unknown> => client.value('SELECT count(*) FROM sqlite_schema')
   await client.exec('CREATE TABLE a(x); BEGIN IMMEDIATE')
   await client.query('EXPLAIN PRAGMA delete_database')
+  t.is(await client.exec('PRAGMA delete_database = OFF'), '23 not authorized')
   await client.exec('PRAGMA temp.delete_database; COMMIT')
   t.is(await tables(), 1)
 
