@@ -189,7 +189,7 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       // SQLite does not know it, and makes a statement that does nothing.
       if (OneOf(a, {"delete_database"}) && (schema == nullptr || OneOf(schema, {"main"}))) kind |= kDeletesDatabase;
       if (b == nullptr) break;
-      if (OneOf(a, {"delete_database"}) && OneOf(b, {"0", "off", "no", "false"})) return SQLITE_DENY;
+      if (OneOf(a, {"delete_database"}) && !OneOf(b, {"1", "on", "yes", "true"})) return SQLITE_DENY;
       if (OneOf(a, {"journal_mode", "page_size", "wal_autocheckpoint", "synchronous"})) return SQLITE_DENY;
       // Those of the whole process.
       if (OneOf(a, {"temp_store_directory", "soft_heap_limit", "hard_heap_limit"})) return SQLITE_DENY;
