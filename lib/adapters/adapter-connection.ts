@@ -11,6 +11,8 @@ import type { RowOptions, SqlValue } from '../codec/tuple.js'
 import type { Row, RowList } from '../client/row-shape.js'
 import type { Parameters } from '../client/session-commands.js'
 import type { Client } from '../client/client.js'
+import { isRefusedAsQuery } from '../client/session.js'
+import { checkSelfContained } from '../client/session-state.js'
 import { aboutForeignKeys, countsChanges, onlyInserts, onlyReads, writesRows, yieldsRows } from '../client/sql-text.js'
 import { Transaction, type TransactionMode } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
@@ -96,8 +98,12 @@ export async function execute<R = Row>(
 ): Promise<Answer<R>> {
   const values = valuesOf(parameters)
   if (yieldsRows(sql)) {
-    const rows = (await calls.query(sql, values, options)) as unknown as RowList<R>
-    return { rows, changes: undefined, lastInsertRowid: undefined }
+    try {
+      const rows = (await calls.query(sql, values, options)) as unknown as RowList<R>
+      return { rows, changes: undefined, lastInsertRowid: undefined }
+    } catch (error) {
+      if (!isRefusedAsQuery(error)) throw error
+    }
   }
   const { changes, lastInsertRowid } = await calls.exec(sql, values, { signal: options.signal })
   return {
@@ -182,6 +188,7 @@ export class Connection {
     const run = (calls: Client | Transaction) => execute<R>(calls, sql, parameters, { ...this.#rowOptions, signal })
     // Only a transaction is without foreign keys, which are nothing to a read: it would wait for the write lock.
     if (this.#foreignKeys || this.isInTransaction || onlyReads(sql)) return run(this.calls)
+    checkSelfContained(sql)
     // Not on this connection, where statements that come meanwhile would get into it.
     return this.#database.transaction(run, { foreignKeys: false })
   }
@@ -255,6 +262,12 @@ export class Connection {
 
   #foreignKeysAnswer(pragma: 'asks' | 'on' | 'off'): Answer<Record<string, SqlValue>> {
     if (pragma === 'asks') return { ...nothing(), rows: [{ foreign_keys: this.#foreignKeys ? 1 : 0 }] }
+    // Dropping a table would go on to delete the rows that refer to it.
+    if (pragma === 'off' && this.#foreignKeys && this.isInTransaction)
+      throw new DqliteError(
+        'SQLITE_ERROR',
+        'foreign keys cannot be switched off in a transaction: do it before; a migration can where it runs without one (Kysely: disableTransactions; Knex, TypeORM: transaction: false)',
+      )
     this.setForeignKeys(pragma === 'on')
     return nothing()
   }

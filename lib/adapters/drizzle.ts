@@ -188,7 +188,11 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
     let wrapper: { readonly error: Error; readonly cause: DqliteError } | undefined
     const inner = async (tx: Transaction): Promise<T> => {
       try {
-        return await callback(new DqliteTransaction(this.#on(tx), this.#dialect, this.#schema))
+        const done = callback(new DqliteTransaction(this.#on(tx), this.#dialect, this.#schema))
+        // As it is written for better-sqlite3: Drizzle would run nothing of it.
+        if (typeof (done as Partial<Promise<T>> | undefined)?.then !== 'function')
+          throw new DqliteError('BAD_PARAMETER', 'transaction takes an async function that awaits its queries')
+        return await done
       } catch (error) {
         // Drizzle wraps the client's errors, but not those of savepoints and batches; the client knows its own.
         if (error instanceof DqliteError || !(error instanceof Error && error.cause instanceof DqliteError)) throw error

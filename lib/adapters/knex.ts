@@ -9,7 +9,7 @@ import { Readable, type Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { Knex } from 'knex'
 import type { Client } from '../client/client.js'
-import { aboutForeignKeys } from '../client/sql-text.js'
+import { aboutForeignKeys, quoted } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 import { checkDatabase, Connection, ownCopy } from './adapter-connection.js'
 
@@ -50,6 +50,25 @@ const poolsWithoutForeignKeys = new WeakSet<object>()
 const SqliteBase = createRequire(import.meta.url)('knex/lib/dialects/sqlite3/index.js') as new (
   config: Knex.Config,
 ) => SqliteClient
+
+/** Knex changes a column by copying its table and dropping the original; in a transaction with foreign keys on. */
+const copiesForRebuild = /^INSERT INTO "_knex_temp_alter\d+" SELECT .* FROM "(.+)";$/
+
+async function refuseLossOfRows(connection: Connection, table: string): Promise<void> {
+  const { rows: children } = await connection.execute<{ name: string; from: string }>(
+    `SELECT name, "from" FROM sqlite_master, pragma_foreign_key_list(name)
+     WHERE type = 'table' AND "table" = ? COLLATE NOCASE AND on_delete NOT IN ('NO ACTION', 'RESTRICT')`,
+    [table],
+  )
+  for (const { name, from } of children) {
+    const { rows } = await connection.execute(`SELECT 1 FROM ${quoted(name)} WHERE ${quoted(from)} NOTNULL LIMIT 1`)
+    if (rows.length > 0)
+      throw new DqliteError(
+        'SQLITE_ERROR',
+        `to rebuild ${table} in a transaction would delete or change the rows of ${name} that refer to it: do it outside of one; a migration exports config = { transaction: false }`,
+      )
+  }
+}
 
 /** `await knex.transaction()` has no callback: Knex gives the `resolve` of a promise in its place. */
 const isResolver = (callback: unknown): boolean =>
@@ -116,7 +135,7 @@ export function dqlite(database: Client): typeof Knex.Client {
     override async acquireConnection(): Promise<Connection> {
       const place = (await super.acquireConnection()) as Connection & { readonly __knexUid: string }
       const connection = new KnexConnection(database)
-      connection.setForeignKeys(!poolsWithoutForeignKeys.has(this.pool!))
+      connection.setForeignKeys(place.enforcesForeignKeys && !poolsWithoutForeignKeys.has(this.pool!))
       return Object.assign(connection, { __knexUid: place.__knexUid, place, isAnonymous: true })
     }
 
@@ -147,6 +166,8 @@ export function dqlite(database: Client): typeof Knex.Client {
 
     async _query(connection: KnexConnection, query: KnexQuery): Promise<KnexQuery> {
       if (!query.sql) throw new Error('The query is empty')
+      const rebuilt = copiesForRebuild.exec(query.sql)?.[1]
+      if (rebuilt !== undefined && connection.enforcesForeignKeys) await refuseLossOfRows(connection, rebuilt)
       const { rows, changes, lastInsertRowid } = await connection
         .execute(query.sql, query.bindings)
         .catch(async (error: unknown) => {

@@ -20,7 +20,7 @@ import {
   type TransactionSettings,
 } from 'kysely'
 import { Client } from '../client/client.js'
-import { aboutForeignKeys, quoted } from '../client/sql-text.js'
+import { quoted } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
 import { checkDatabase, nothing } from './adapter-connection.js'
@@ -176,12 +176,6 @@ class DqliteConnection implements DatabaseConnection {
 
   async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
     this.inner.admit()
-    // Dropping a table would go on to delete the rows that refer to it.
-    if (this.inner.isInTransaction && aboutForeignKeys(sql) === 'off')
-      throw new DqliteError(
-        'SQLITE_ERROR',
-        'foreign keys cannot be switched off in a transaction: do it before; a migration can, with the option disableTransactions of the Migrator',
-      )
     const { signal } = this.#running
     const { rows, changes, lastInsertRowid } = await this.inner
       .execute<R>(sql, parameters, signal)

@@ -3,7 +3,7 @@
  * rebuild a table, and that they can run again at the next leader. Does not know where it is kept which ones have run.
  */
 import type { Client } from '../client/client.js'
-import { switchesForeignKeysOff } from '../client/foreign-keys.js'
+import { switchesForeignKeysOff } from '../client/session-state.js'
 import { leaderLost } from '../client/pool.js'
 import type { Transaction } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'

@@ -5,7 +5,7 @@
  */
 import { randomBytes } from 'node:crypto'
 import type { Client } from '../client/client.js'
-import { foreignKeysOff } from '../client/foreign-keys.js'
+import { foreignKeysOff } from '../client/session-state.js'
 import { quoted } from '../client/sql-text.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'

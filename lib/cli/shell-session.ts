@@ -14,6 +14,7 @@ import {
   yieldsRows,
 } from '../client/sql-text.js'
 import type { Transaction, TransactionMode } from '../client/transaction.js'
+import { isRefusedAsQuery } from '../client/session.js'
 import { DqliteError } from '../errors.js'
 import { rendered, type Mode } from './render.js'
 import type { ScriptItem } from './script.js'
@@ -124,8 +125,7 @@ export class ShellSession {
         else await show(this.target)
         return
       } catch (error) {
-        // So C dqlite refuses a query that can have no rows, as PRAGMA foreign_keys=OFF, with which dumps begin.
-        if (!(error instanceof DqliteError) || error.message !== 'not an error') throw error
+        if (!isRefusedAsQuery(error)) throw error
       }
     }
     const { changes } = await this.target.exec(sql, [], { signal, retryBusy: true })

@@ -56,7 +56,7 @@ export abstract class Calls {
     checkCount('the statement', sql, parameters)
     refuseUnknown('exec', options, execOptionNames)
     if (!this.sharesSessions) checkInTransaction(sql)
-    this.checkForeignKeys(sql)
+    this.checkSessionState(sql)
     if (options.key !== undefined) return this.execOnce(options.key, sql, parameters, options)
     const values = copyOf(parameters)
     const { rowDefaults } = this.executor
@@ -112,8 +112,8 @@ export abstract class Calls {
     return new Statement(this.executor, text, parameterCount)
   }
 
-  /** Throws BAD_PARAMETER where the text would switch them off in vain. */
-  protected abstract checkForeignKeys(sql: string): void
+  /** Throws BAD_PARAMETER where the text counts on what its session will not do or keep. */
+  protected abstract checkSessionState(sql: string): void
 
   /** Where writes can have keys. */
   protected abstract execOnce(
@@ -125,7 +125,7 @@ export abstract class Calls {
 
   /** A transaction that outlives its call would be found by whoever gets the session next. */
   #check(sql: string): void {
-    this.checkForeignKeys(sql)
+    this.checkSessionState(sql)
     if (!this.sharesSessions) checkInTransaction(sql)
     else if (opensTransaction(sql))
       throw new DqliteError('SQLITE_ERROR', 'use transaction() for transactions that span calls')

@@ -57,7 +57,7 @@ import { Leases, type Lend, type OnEnded, type Steps } from './leases.js'
 import { checkKey, execOnce, KeyExpiry, onceIn } from './once.js'
 import { Pool } from './pool.js'
 import { checkedDial, lockHint, type Session } from './session.js'
-import { foreignKeysOff, refuseForeignKeysOff, refuseIdleForeignKeysOff } from './foreign-keys.js'
+import { foreignKeysOff, refuseForeignKeysOff, checkSelfContained } from './session-state.js'
 import { aboutForeignKeys, onlyReads } from './sql-text.js'
 import { tracedTransaction, tracedWhole } from './tracing.js'
 import { checkCallback, Pinned, Transaction, type TransactionMode } from './transaction.js'
@@ -348,8 +348,8 @@ export class Client extends Calls {
     }
   }
 
-  protected checkForeignKeys(sql: string): void {
-    if (!this.#keepsSettings) refuseIdleForeignKeysOff(sql)
+  protected checkSessionState(sql: string): void {
+    if (!this.#keepsSettings) checkSelfContained(sql)
   }
 
   protected override async execOnce(

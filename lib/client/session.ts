@@ -79,6 +79,10 @@ interface Receiver {
 const sqliteInterrupt = 9
 /** As a failure: the statement has come to its first row, and so has written all that it writes. */
 export const sqliteRow = 100
+
+/** So C 1.11 refuses a query that can have no rows, as a PRAGMA that sets something. EXEC takes it. */
+export const isRefusedAsQuery = (error: unknown): boolean =>
+  error instanceof DqliteError && error.message === 'not an error'
 const tailText = 'nonempty statement tail'
 
 const keepAliveMs = 10_000

@@ -33,7 +33,8 @@ export function firstWord(sql: string): string {
   return letters.exec(sql)![0].toLowerCase()
 }
 
-const outline = (sql: string): string => sql.replace(opaque, (token) => (isSpace(token) ? ' ' : "''"))
+const outlineOf = (token: string): string => (isSpace(token) ? ' ' : "''")
+const outline = (sql: string): string => sql.replace(opaque, outlineOf)
 
 export const withoutComments = (sql: string): string => sql.replace(opaque, (token) => (isSpace(token) ? ' ' : token))
 
@@ -96,17 +97,28 @@ export const anyOpensTransaction = (sql: string): boolean => outline(sql).split(
 
 const transactionWords = new Set(['begin', 'commit', 'end', 'rollback'])
 const createsTrigger = /^\s*(?:explain\s+(?:query\s+plan\s+)?)?create\s+(?:temp(?:orary)?\s+)?trigger\b/i
-const undoesSavepoint = /^\s*rollback\b[\s\S]*\bto\b/i
 const plainSavepoint = /^\s*(?:savepoint|release(?:\s+savepoint)?)\s+(\w+)\s*$/i
 
-/** In outline, without triggers, whose END is not that of a transaction, and without ROLLBACK TO, which ends none. */
-function* statementsOf(sql: string): Generator<{ readonly word: string; readonly statement: string }> {
+export interface Outlined {
+  /** Its first, in lower case. */
+  readonly word: string
+  /** Without comments, and what stands in quotes unless that is one word. Of a trigger only the beginning. */
+  readonly statement: string
+}
+
+const isQuotedWord = (token: string): boolean => /^['"`[]\w{1,64}.$/.test(token)
+
+/** Without the bodies of triggers, whose END is not that of a transaction, and without ROLLBACK TO, which ends none. */
+export function* statementsOf(sql: string): Generator<Outlined> {
   let isInTrigger = false
-  for (const statement of outline(sql).split(';')) {
+  const text = sql.replace(opaque, (token) => (isQuotedWord(token) ? token : outlineOf(token)))
+  for (const statement of text.split(';')) {
     const word = firstWord(statement)
     if (isInTrigger) isInTrigger = word !== 'end'
-    else if (createsTrigger.test(statement)) isInTrigger = true
-    else if (!undoesSavepoint.test(statement)) yield { word, statement }
+    else if (word !== '' && !(word === 'rollback' && /\bto\b/i.test(outline(statement)))) {
+      isInTrigger = createsTrigger.test(statement)
+      yield { word, statement }
+    }
   }
 }
 
@@ -117,41 +129,50 @@ export function transactionWordIn(sql: string): string | undefined {
   return undefined
 }
 
-/** When all of this text has run, begun outside of a transaction. In doubt it may: a name in quotes is not read. */
-export function mayLeaveTransactionOpen(sql: string): boolean {
+/** Follows statements that begin outside of a transaction. In doubt one is open: a name in quotes is not read. */
+export class Nesting {
   /** Savepoints, the outermost first. '': what no RELEASE is known to end. */
-  let open: string[] = []
-  for (const { word, statement } of statementsOf(sql)) {
-    const name = plainSavepoint.exec(statement)?.[1]?.toLowerCase()
-    if (word === 'savepoint' && name !== undefined) open.push(name)
-    else if (word === 'savepoint' || word === 'begin') open = ['']
-    else if (transactionWords.has(word)) open = []
-    else if (name !== undefined && open.includes(name)) open.length = open.lastIndexOf(name)
+  #open: string[] = []
+
+  get mayBeOpen(): boolean {
+    return this.#open.length > 0
   }
-  return open.length > 0
+
+  pass({ word, statement }: Outlined): void {
+    const name = plainSavepoint.exec(statement)?.[1]?.toLowerCase()
+    if (word === 'savepoint' && name !== undefined) this.#open.push(name)
+    else if (word === 'savepoint' || word === 'begin') this.#open = ['']
+    else if (transactionWords.has(word)) this.#open = []
+    else if (name !== undefined && this.#open.includes(name)) this.#open.length = this.#open.lastIndexOf(name)
+  }
+}
+
+/** When all of this text has run. */
+export function mayLeaveTransactionOpen(sql: string): boolean {
+  const nesting = new Nesting()
+  for (const one of statementsOf(sql)) nesting.pass(one)
+  return nesting.mayBeOpen
 }
 
 /** SQLite takes a word of a PRAGMA in any of its quotes. */
 const quotedWord = /(['"`])(\w+)\1|\[(\w+)\]/g
-const foreignKeysPragma =
-  /^[\s;]*pragma\s+(?:\w+\s*\.\s*)?foreign_keys\s*(?:[=(]\s*(?<value>\w+)(?:\s*\))?[\s;]*|;[\s;]*)?$/i
+const plainPragma = /^[\s;]*pragma\s+(?:\w+\s*\.\s*)?(?<name>\w+)\s*(?:[=(]\s*(?<value>\w+)(?:\s*\))?[\s;]*|;[\s;]*)?$/i
 
-/** Undefined: this is no single PRAGMA foreign_keys. */
-export function aboutForeignKeys(sql: string): 'asks' | 'on' | 'off' | undefined {
+type Switch = 'asks' | 'on' | 'off'
+
+/** Undefined: this is no single PRAGMA, or its value is no word. */
+export function pragmaOf(sql: string): { readonly name: string; readonly says: Switch } | undefined {
   if (firstWord(sql) !== 'pragma') return undefined
-  const found = foreignKeysPragma.exec(withoutComments(sql).replace(quotedWord, ' $2$3 '))
-  if (found === null) return undefined
-  const value = found.groups?.value
-  if (value === undefined) return 'asks'
-  return /^(?:0*[1-9]\d*|on|true|yes)$/i.test(value) ? 'on' : 'off'
+  const { name, value } = plainPragma.exec(withoutComments(sql).replace(quotedWord, ' $2$3 '))?.groups ?? {}
+  if (name === undefined) return undefined
+  const says = value === undefined ? 'asks' : /^(?:0*[1-9]\d*|on|true|yes)$/i.test(value) ? 'on' : 'off'
+  return { name: name.toLowerCase(), says }
 }
 
-/** The statements before the first that switches foreign keys off, and those behind it, in outline. Undefined: none does. */
-export function aroundForeignKeysOff(sql: string): { before: string[]; behind: string[] } | undefined {
-  if (!/foreign_keys/i.test(sql)) return undefined
-  const statements = sql.replace(opaque, (token) => (/^['"`[]\w+.$/.test(token) ? token : outline(token))).split(';')
-  const at = statements.findIndex((one) => aboutForeignKeys(one) === 'off')
-  return at < 0 ? undefined : { before: statements.slice(0, at), behind: statements.slice(at + 1) }
+/** Undefined: this is no single PRAGMA foreign_keys. */
+export function aboutForeignKeys(sql: string): Switch | undefined {
+  const pragma = pragmaOf(sql)
+  return pragma?.name === 'foreign_keys' ? pragma.says : undefined
 }
 
 const pragmaWithValue = /\bpragma\b\s*(?:[^\s.=(;]+\s*\.\s*)?([^\s.=(;]+)\s*[=(]/gi

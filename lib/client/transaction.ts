@@ -25,7 +25,7 @@ import { Calls } from './calls.js'
 import type { Row } from './row-shape.js'
 import { execOn } from './session-commands.js'
 import { Deadline, nothingHappened } from './deadline.js'
-import { refuseForeignKeysOff } from './foreign-keys.js'
+import { refuseForeignKeysOff } from './session-state.js'
 import { leaderLost } from './pool.js'
 import { sqliteRow, type PreparedText, type Session } from './session.js'
 
@@ -360,7 +360,7 @@ export class Transaction extends Calls {
     throw new DqliteError('BAD_OPTION', 'a statement in a transaction has no key; give one to the transaction')
   }
 
-  protected checkForeignKeys(sql: string): void {
+  protected checkSessionState(sql: string): void {
     if (this.#pinned.options.foreignKeys) refuseForeignKeysOff(sql)
   }
 

@@ -534,6 +534,12 @@ test('Drizzle: a rebuilt table keeps its children however the migration spells o
   t.deepEqual(await db.select().from(pet), [rex])
 })
 
+test('a callback as for better-sqlite3, whose queries would never run, is refused', async (t) => {
+  const db = await withTables('synchronous')
+  const done = db.transaction((tx) => void tx.run(sql`DELETE FROM person`) as never)
+  await t.throwsAsync(done, { code: 'BAD_PARAMETER', message: /async function/ })
+})
+
 test('foreign keys that would not stay off are refused, before a DROP TABLE counts on it', async (t) => {
   const db = await withTables('lone-pragma')
   await db.insert(person).values({ id: 1, name: 'Ada' })

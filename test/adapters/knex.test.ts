@@ -211,6 +211,35 @@ test('Knex: a session that rebuilt a table enforces foreign keys again, also whe
     t.is(await codeOf(client.exec('INSERT INTO pet (owner) VALUES (99)')), 'SQLITE_CONSTRAINT_FOREIGNKEY')
 })
 
+test('Knex: a rebuild that would take the rows that refer to its table with it is refused', async (t) => {
+  const db = await knex(t, 'cascade')
+  await createTables(db)
+  await db('person').insert({ name: 'Ada' })
+  await db('pet').insert({ owner: null })
+  const drop = (column: string) => async (on: Knex) =>
+    on.schema.alterTable('person', (table) => table.dropColumn(column))
+  await db.transaction(drop('tags'))
+  await db('pet').insert({ owner: 1 })
+  for (const migrate of [
+    drop('age'),
+    async (on: Knex) => on.schema.alterTable('person', (table) => table.text('age').alter()),
+    async (on: Knex) => void (await on.raw('PRAGMA foreign_keys = OFF')),
+  ])
+    await t.throwsAsync(async () => db.transaction(migrate), { message: /transaction: false/ })
+  await drop('age')(db)
+  t.is((await db('pet').select()).length, 2)
+})
+
+test('Knex: foreign keys that afterCreate has switched off stay off, and other settings are still refused', async (t) => {
+  const afterCreate = (connection: { execute(sql: string): Promise<unknown> }, done: (error?: unknown) => void) =>
+    void connection.execute('PRAGMA foreign_keys = OFF').then(() => done(), done)
+  const db = makeKnex({ client: dqlite(await open('after-create')), pool: { afterCreate } })
+  t.teardown(() => db.destroy())
+  await createTables(db)
+  t.deepEqual(await db('pet').insert({ owner: 7 }), [1])
+  t.is(await codeOf(db.raw('PRAGMA legacy_alter_table = ON')), 'BAD_PARAMETER')
+})
+
 test('Knex: values beyond SQLite are those of the client; a raw write says what it changed', async (t) => {
   const db = await knex(t, 'values')
   await db.schema.createTable('v', (table) => {

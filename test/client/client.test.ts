@@ -172,9 +172,9 @@ test('several statements are not repeated: the first ones may have been committe
   const error = await failure(t, clientOf(t, servers).exec('INSERT a; INSERT b'))
   t.deepEqual([error.code, error.outcome], ['NOT_LEADER', 'unknown'])
   const others = await twoServers(t)
-  const single = "INSERT 'a; b' -- ; c\n;"
+  const single = "INSERT 'a; b'"
   failover(others, single, notLeader)
-  await clientOf(t, others).exec(single)
+  await clientOf(t, others).exec(`${single} -- ; c\n;`)
   t.is(others[1].asked('INSERT'), 1)
 })
 

@@ -84,7 +84,7 @@ test('a call that was refused for its options is not waited for', async (t) => {
 
 test('a temporary table is gone with the call or the transaction that made it', async (t) => {
   const db = await open(t, 1)
-  await db.exec('CREATE TEMP TABLE k (v)')
+  await db.exec('CREATE TEMP TABLE k (v); INSERT INTO k VALUES (1)')
   await db.exec('INSERT INTO k VALUES (7777, 1)')
   t.deepEqual([...(await db.query('SELECT count(*) AS n FROM k'))], [{ n: 2001 }])
   for (let i = 0; i < 2; i++)

@@ -19,6 +19,7 @@ import {
   type Kind,
   type MemberProcess,
 } from '../support/members.js'
+import { execute } from '../../lib/adapters/adapter-connection.js'
 import { WireClient } from '../support/wire.js'
 
 const test = cMissing === undefined ? anyTest.serial : anyTest.serial.skip
@@ -341,4 +342,10 @@ test('a write says what it has changed whichever kind leads, whatever follows it
     for (const [i, tail] of [';\n', '; ; -- so', '; /* ; */ '].entries())
       t.deepEqual(await db.exec(`INSERT INTO t (b) SELECT '; -- '${tail}`), { changes: 1, lastInsertRowid: i + 1 })
   }
+})
+
+test('a query builder can set a PRAGMA at a C leader, as its migrations do', async (t) => {
+  const db = (await MixedCluster.start(t, ['C'])).client({ database: 'app' })
+  await db.transaction((tx) => execute(tx, 'PRAGMA user_version = 7', []))
+  t.like(await db.query('PRAGMA user_version'), [{ user_version: 7 }])
 })

@@ -1,4 +1,4 @@
-/** SQLite's recipe for rebuilding a table, in every form that a program may give it: it works, or it is refused. */
+/** Recipes for a connection of one's own, in the forms that a program may give them: they work, or they are refused. */
 import anyTest from 'ava'
 import type { Client } from '../../lib/client/client.js'
 import { withCluster } from '../adapters/setup.js'
@@ -24,7 +24,7 @@ const working: Forms = {
   'by the option': (db) => db.transaction((tx) => tx.exec(rebuild), { foreignKeys: false }),
   'by the option, with a key, and said again': (db) =>
     db.transaction((tx) => tx.batch([off, rebuild]), { foreignKeys: false, key: 'k' }),
-  'in one text': (db) => db.exec(`BEGIN; COMMIT; ${off}; BEGIN; ${rebuild}; COMMIT`),
+  'in one text': (db) => db.exec(`BEGIN; COMMIT; ${off}; BEGIN; ${both}; COMMIT`),
 }
 for (const [how, migrate] of Object.entries(working))
   test(`foreign keys are off ${how}, and on for the next call`, async (t) => {
@@ -39,6 +39,7 @@ const inVain: Forms = {
   'by a query': (db) => db.query(`/* ; */ pragma "FOREIGN_KEYS"('no')`),
   'with only settings behind it': (db) => db.exec(`${off}; PRAGMA legacy_alter_table = ON; -- then`),
   'behind BEGIN': (db) => db.exec(`BEGIN; ${both}; COMMIT`),
+  'for the second time, behind BEGIN': (db) => db.exec(`${off}; PRAGMA foreign_keys = ON; BEGIN; ${both}; COMMIT`),
   'with a key': (db) => db.exec(both, [], { key: 'k' }),
   'in a batch': (db) => db.batch([off, rebuild]),
   'in a transaction': (db) => db.transaction((tx) => tx.exec(both)),
@@ -59,4 +60,34 @@ test('who only speaks of it, or switches them on, is not refused; a wrong option
     db.transaction(() => Promise.resolve(), options),
     { code: 'BAD_OPTION', message: /foreignKeys/ },
   )
+})
+
+test('a setting or a temporary thing that nothing in its call uses is refused', async (t) => {
+  const db = await withFamily('lone')
+  const trigger = 'CREATE TEMP TRIGGER g AFTER INSERT ON parent BEGIN SELECT 1; INSERT INTO child VALUES (new.id); END'
+  for (const sql of [
+    'PRAGMA query_only = ON',
+    "pragma cache_size = 9; pragma main.Recursive_Triggers('yes');",
+    'CREATE TEMPORARY TABLE child (p)',
+    trigger,
+  ])
+    await t.throwsAsync(db.exec(sql), { code: 'BAD_PARAMETER', message: /gone with its call/ }, sql)
+  await db.exec('PRAGMA query_only = OFF; PRAGMA cache_size = 9; PRAGMA user_version = 1')
+  await db.exec(`${trigger}; INSERT INTO parent VALUES (2)`)
+  await db.batch([trigger, 'INSERT INTO parent VALUES (3)'])
+  t.is((await db.query('SELECT * FROM child')).length, 3)
+})
+
+test('what asks for the last write of a connection is refused where that may be of anybody', async (t) => {
+  const db = await withFamily('last')
+  const [parent, child] = ['INSERT INTO parent VALUES (NULL)', 'INSERT INTO child VALUES (last_insert_rowid())']
+  for (const call of [() => db.query('; select CHANGES ( )'), () => db.exec(child), () => db.prepare(child)])
+    await t.throwsAsync(call, { code: 'BAD_PARAMETER', message: /anybody's write/ })
+  await db.exec(`${parent}; ${child}`)
+  await db.transaction((tx) => tx.exec(parent).then(() => tx.exec(child)))
+  await db.exec(`CREATE TRIGGER g AFTER INSERT ON parent BEGIN ${child}; END`)
+  await db.query(`${parent} RETURNING last_insert_rowid()`)
+  t.like(await db.query("WITH changes (p) AS (SELECT p FROM child) SELECT sum(p) AS sum, 'changes()' FROM changes"), [
+    { sum: 10 },
+  ])
 })

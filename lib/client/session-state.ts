@@ -1,0 +1,77 @@
+/**
+ * SQL that counts on a connection of its own, where calls share theirs, is refused. It would succeed and do harm: behind a
+ * `PRAGMA foreign_keys = OFF` that has done nothing, DROP TABLE deletes all rows that refer to the table. Knows texts; does not
+ * know what is set on a session.
+ */
+import { DqliteError } from '../errors.js'
+import { aboutForeignKeys, Nesting, onlyReads, pragmaOf, statementsOf, writesRows, type Outlined } from './sql-text.js'
+
+export const foreignKeysOff = 'PRAGMA foreign_keys = OFF'
+const foreignKeysOption = "the client's transaction() has the option foreignKeys: false"
+
+/** Off at first; when on, they change what statements do to data. One that only makes them quicker may be lost. */
+const switches = new Set([
+  'query_only',
+  'case_sensitive_like',
+  'recursive_triggers',
+  'legacy_alter_table',
+  'secure_delete',
+  'max_page_count',
+])
+const createsTemporary = /^\s*create\s+temp(?:orary)?\b/i
+/** The first of them counts: behind RETURNING the statement has written itself. */
+const ofLastWrite = /\breturning\b|\b(last_insert_rowid|changes)\s*\(\s*\)/i
+
+const refusal = (text: string): DqliteError => new DqliteError('BAD_PARAMETER', text)
+
+const offTooLate = (): DqliteError =>
+  refusal(
+    `${foreignKeysOff} must come before BEGIN: it does nothing in a transaction, a batch or a write with a key; ${foreignKeysOption}`,
+  )
+
+export const switchesForeignKeysOff = (sql: string): boolean =>
+  /foreign_keys/i.test(sql) && [...statementsOf(sql)].some(({ statement }) => aboutForeignKeys(statement) === 'off')
+
+/** For a text in a transaction that enforces them. */
+export function refuseForeignKeysOff(sql: string): void {
+  if (switchesForeignKeysOff(sql)) throw offTooLate()
+}
+
+/** For a text that gets any session, and leaves nothing on it. */
+export function checkSelfContained(sql: string): void {
+  if (!/\b(?:pragma|create|last_insert_rowid|changes)\b/i.test(sql)) return
+  const statements = [...statementsOf(sql)]
+  refuseLookBack(statements[0]?.statement ?? '')
+  refuseLateOff(statements)
+  if (statements.every(({ word, statement }) => word === 'pragma' || createsTemporary.test(statement)))
+    for (const { statement } of statements) refuseLoneSetting(statement)
+}
+
+function refuseLookBack(first: string): void {
+  const name = ofLastWrite.exec(first)?.[1]
+  if (name !== undefined && (onlyReads(first) || writesRows(first)))
+    throw refusal(
+      `${name}() would tell of anybody's write, for calls share connections: use the result of exec, RETURNING, or a transaction`,
+    )
+}
+
+function refuseLateOff(statements: readonly Outlined[]): void {
+  const nesting = new Nesting()
+  let areEnforced = true
+  for (const one of statements) {
+    nesting.pass(one)
+    const says = aboutForeignKeys(one.statement)
+    if (says === undefined || says === 'asks') continue
+    if (!nesting.mayBeOpen) areEnforced = says === 'on'
+    else if (areEnforced && says === 'off') throw offTooLate()
+  }
+}
+
+function refuseLoneSetting(statement: string): void {
+  const gone = (what: string, remedy = 'put it into one transaction, batch or text with what needs it'): DqliteError =>
+    refusal(`${what} would be gone with its call, for calls share connections: ${remedy}`)
+  if (createsTemporary.test(statement)) throw gone('what is temporary')
+  if (aboutForeignKeys(statement) === 'off') throw gone(foreignKeysOff, foreignKeysOption)
+  const pragma = pragmaOf(statement)
+  if (pragma?.says === 'on' && switches.has(pragma.name)) throw gone(`PRAGMA ${pragma.name}`)
+}
