@@ -413,8 +413,7 @@ export class Client extends Calls {
   ): Promise<T> {
     const tx = new Transaction(pinned)
     try {
-      // An async wrapper: a callback that throws at once is no different.
-      const value = await whole.race((async () => callback(tx))())
+      const value = await whole.race(tx.call(callback))
       const timeoutMs = Math.max(1, Math.min(this.#limits.timeoutMs, whole.remainingMs))
       const deadline = new Deadline({ timeoutMs, signals: [signal], what: 'COMMIT' })
       try {

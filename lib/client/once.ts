@@ -200,7 +200,7 @@ export async function onceIn<T>(
     checkSameWrite(key, known.write, anyTransaction)
     return (known.value === null ? undefined : JSON.parse(known.value)) as T
   }
-  const value = await callback(tx)
+  const value = await tx.call(callback)
   const now = Date.now()
   if (expiry.isDue) expiry.onDeleted(await tx.exec(expireKeys, [now - keepMs]))
   await tx.exec(insertKey, [key, now, anyTransaction, textOf(value)])

@@ -102,7 +102,7 @@ export class Pinned {
         session: this.session,
         deadline,
         drainMs: timeoutMs,
-        judge: (error) => this.#judgeCall(error, call),
+        judge: (error) => tx.noted(this.#judgeCall(error, call)),
         // The transaction is not over while nobody reads.
         rest: () => undefined,
         wake: () => undefined,
@@ -116,7 +116,7 @@ export class Pinned {
       deadline.dispose()
       if (leave && call.holdsSession) this.#isStreaming = false
       leave?.()
-      throw this.#judgeCall(error, call)
+      throw tx.noted(this.#judgeCall(error, call))
     }
   }
 
@@ -152,12 +152,14 @@ export class Pinned {
 
   /** Throws what is known of the outcome. Calls that nobody awaited come first, later ones find it ended. */
   async commit(deadline: Deadline): Promise<void> {
-    this.check(this.open.at(-1)!)
+    const tx = this.open.at(-1)!
+    this.check(tx)
     if (this.open.length > 1) throw new DqliteError('SQLITE_ERROR', 'a nested transaction is still open')
     const leave = await this.#turn(deadline)
     this.open.length = 0
     try {
       if (this.failure) throw this.failure
+      tx.throwUnheard()
       await execOn(this.session, 'COMMIT', [], this.options.rowDefaults, deadline)
     } catch (error) {
       // NOT_FOUND: the server lost its leadership and regained it, the transaction went with the first.
@@ -283,6 +285,8 @@ export class Transaction extends Calls {
   protected readonly sharesSessions = false
   protected readonly executor: Executor
   readonly #pinned: Pinned
+  /** Set when the callback has returned: the failures of calls that it has not awaited. */
+  #unheard: unknown[] | undefined
 
   /** @internal */
   constructor(pinned: Pinned) {
@@ -318,6 +322,27 @@ export class Transaction extends Calls {
     return this.#pinned.undone(error) as DqliteError
   }
 
+  /** @internal */
+  async call<T>(callback: (tx: Transaction) => Promise<T>): Promise<T> {
+    const value = await callback(this)
+    this.#unheard ??= []
+    return value
+  }
+
+  /** @internal */
+  noted(failure: unknown): unknown {
+    this.#unheard?.push(failure)
+    return failure
+  }
+
+  /**
+   * Before it is committed: the callback has had no chance to decide that it can do without that call.
+   * @internal
+   */
+  throwUnheard(): void {
+    if (this.#unheard?.length) throw this.#unheard[0]
+  }
+
   /**
    * A transaction in this one: what it did is undone alone when its callback throws. It takes no options; the time limit
    * and the signal of the outermost one count.
@@ -336,7 +361,7 @@ export class Transaction extends Calls {
     try {
       await inner.#beginWith(`SAVEPOINT ${name}`)
       try {
-        const value = await callback(inner)
+        const value = await inner.call(callback)
         await inner.#endWith(`RELEASE ${name}`)
         return value
       } catch (error) {
@@ -372,6 +397,7 @@ export class Transaction extends Calls {
   /** Ends within the turn of this statement: a call that waits behind it would run in the transaction around this one. */
   #endWith(sql: string): Promise<void> {
     return run(this.executor, { what: sql, isRead: false, isRepeatable: false }, async (session, deadline) => {
+      this.throwUnheard()
       await execOn(session, sql, [], {}, deadline)
       this.end()
     })
@@ -379,6 +405,7 @@ export class Transaction extends Calls {
 
   /** What cannot be undone alone must not be committed with the rest. */
   async #undo(name: string): Promise<void> {
+    this.#unheard = undefined
     try {
       if (!this.#pinned.failure) await this.#endWith(`ROLLBACK TO ${name}; RELEASE ${name}`)
     } catch (error) {

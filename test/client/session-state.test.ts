@@ -1,6 +1,7 @@
 /** Recipes for a connection of one's own, in the forms that a program may give them: they work, or they are refused. */
 import anyTest from 'ava'
 import type { Client } from '../../lib/client/client.js'
+import type { Transaction } from '../../lib/client/transaction.js'
 import { withCluster } from '../adapters/setup.js'
 
 const test = anyTest.serial
@@ -90,4 +91,24 @@ test('what asks for the last write of a connection is refused where that may be 
   t.like(await db.query("WITH changes (p) AS (SELECT p FROM child) SELECT sum(p) AS sum, 'changes()' FROM changes"), [
     { sum: 10 },
   ])
+})
+
+test('a call that nobody awaits is part of its transaction, and its failure undoes that', async (t) => {
+  const db = await withFamily('unawaited')
+  const careless = (parent: number, ofChild: number) => (tx: Transaction) => {
+    void Promise.allSettled([
+      tx.exec('INSERT INTO parent VALUES (?)', [parent]),
+      tx.exec('INSERT INTO child VALUES (?)', [ofChild]),
+    ])
+    return Promise.resolve()
+  }
+  const refused = { code: 'SQLITE_CONSTRAINT_FOREIGNKEY' }
+  await t.throwsAsync(db.transaction(careless(2, 7)), refused)
+  await t.throwsAsync(db.transaction(careless(3, 7), { key: 'k' }), refused)
+  await db.transaction(async (tx) => {
+    await t.throwsAsync(tx.transaction(careless(4, 7)), refused)
+    await t.throwsAsync(tx.exec('INSERT INTO child VALUES (7)'), refused)
+    await careless(5, 5)(tx)
+  })
+  t.deepEqual([...(await db.query('SELECT id FROM parent'))], [{ id: 1 }, { id: 5 }])
 })
