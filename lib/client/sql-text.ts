@@ -198,16 +198,28 @@ export function setsConnection(sql: string): boolean {
 
 /** A quote or a comment, in which a `?` is no parameter. */
 const mayHide = /['"`[]|--|\/\*/
+const mayBeNamed = /[$:@#]|\?\d/
 const countMarks = (text: string): number => text.split('?').length - 1
+/** And a plain parameter, or a quote without an end. */
+const opaqueOrMark = new RegExp(`${opaque.source}|[?'"\`]`, 'g')
 
 /**
- * How many values this text takes, if that is certainly not the number given. It is not certain where parameters have
- * names or numbers, where the text may be several statements, and where a quote has no end.
+ * How many values this text takes, if that is certainly not the number given. It is not certain where the text may be several
+ * statements, and where a quote has no end. As SQLite counts: a name once, and up to the highest number.
  */
 export function otherCountOfValues(sql: string, given: number): number | undefined {
-  if (countMarks(sql) === given && !(given > 0 && mayHide.test(sql))) return undefined // nearly always
-  const text = sql.replace(opaque, (token) => (/^[?$:@#]|^\[[^\]]*$/.test(token) ? '$' : ' '))
-  if (/[$'"`]/.test(text) || mayBeSeveralStatements(sql)) return undefined
-  const taken = countMarks(text)
-  return taken === given ? undefined : taken
+  const isPlain = !mayBeNamed.test(sql) && !(given > 0 && mayHide.test(sql))
+  if (isPlain && countMarks(sql) === given) return undefined // nearly always
+  const names = new Set<string>()
+  let taken = 0
+  for (const token of sql.match(opaqueOrMark) ?? []) {
+    if (token === '?') taken++
+    else if (token.startsWith('?')) taken = Math.max(taken, Number(token.slice(1)))
+    else if (/^(?:['"`]|\[[^\]]*)$/.test(token)) return undefined
+    else if (/^[$:@#]/.test(token) && !names.has(token)) {
+      names.add(token)
+      taken++
+    }
+  }
+  return taken === given || mayBeSeveralStatements(sql) ? undefined : taken
 }

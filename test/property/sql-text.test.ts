@@ -110,9 +110,17 @@ test('what is taken for a read writes nothing, and rows are expected where there
   t.pass()
 })
 
-test('the right number of values is never refused', (t) => {
+test('the right number of values is never refused, and every other is', (t) => {
   fc.assert(
-    fc.property(statement, (sql) => text.otherCountOfValues(sql, statementsIn(sql)[0]!.parameterCount) === undefined),
+    fc.property(statement, fc.nat(3), (sql, given) => {
+      const { parameterCount } = statementsIn(sql)[0]!
+      if (text.otherCountOfValues(sql, parameterCount) !== undefined) return false
+      return (
+        given === parameterCount ||
+        text.mayBeSeveralStatements(sql) ||
+        text.otherCountOfValues(sql, given) === parameterCount
+      )
+    }),
     runs,
   )
   t.pass()
