@@ -73,7 +73,8 @@ test('what is missing is not told before that is committed, whatever follows in 
   await until(() => replicator.holds === 1)
   const requests = fromWhatIsNotThere.map(([sql, how]) => send(executor.open('test'), sql, how))
   await replicator.loseLeadership()
-  for (const request of requests) t.is(await request.ended(), lost)
+  // The last has written nothing, and its query has not begun.
+  t.deepEqual(await Promise.all(requests.map((request) => request.ended())), [lost, lost, lost, notLeader])
 })
 
 test('that a text compiles waits for a change of the schema, and for no rows', async (t) => {
