@@ -266,7 +266,7 @@ export class Connection {
     if (pragma === 'off' && this.#foreignKeys && this.isInTransaction)
       throw new DqliteError(
         'SQLITE_ERROR',
-        'foreign keys cannot be switched off in a transaction: do it before; a migration can where it runs without one (Kysely: disableTransactions; Knex, TypeORM: transaction: false)',
+        'foreign keys cannot be switched off in a transaction: do it before; a migration can where it runs without one (Kysely: disableTransactions; Knex: transaction: false)',
       )
     this.setForeignKeys(pragma === 'on')
     return nothing()

@@ -23,6 +23,8 @@ interface KnexTransaction {
 interface SqliteClient extends Knex.Client {
   /** It is the client of one transaction. */
   readonly transacting?: boolean
+  /** What rebuilds a table. */
+  ddl(...args: unknown[]): { isForeignCheckEnabled(): Promise<boolean> }
   transaction(...args: unknown[]): Knex.Transaction & KnexTransaction
 }
 
@@ -45,7 +47,7 @@ class KnexConnection extends Connection {
 }
 
 /** What is said of foreign keys on an anonymous connection holds for its pool, which with Knex's own clients is one connection. */
-const poolsWithoutForeignKeys = new WeakSet<object>()
+const foreignKeysOfPool = new WeakMap<object, boolean>()
 
 const SqliteBase = createRequire(import.meta.url)('knex/lib/dialects/sqlite3/index.js') as new (
   config: Knex.Config,
@@ -135,7 +137,7 @@ export function dqlite(database: Client): typeof Knex.Client {
     override async acquireConnection(): Promise<Connection> {
       const place = (await super.acquireConnection()) as Connection & { readonly __knexUid: string }
       const connection = new KnexConnection(database)
-      connection.setForeignKeys(place.enforcesForeignKeys && !poolsWithoutForeignKeys.has(this.pool!))
+      connection.setForeignKeys(foreignKeysOfPool.get(this.pool!) ?? place.enforcesForeignKeys)
       return Object.assign(connection, { __knexUid: place.__knexUid, place, isAnonymous: true })
     }
 
@@ -164,6 +166,13 @@ export function dqlite(database: Client): typeof Knex.Client {
       return transaction
     }
 
+    /** In a transaction it shall not try to switch foreign keys off, which is refused: see `refuseLossOfRows`. */
+    override ddl(...args: unknown[]): ReturnType<SqliteClient['ddl']> {
+      const ddl = super.ddl(...args)
+      if (this.transacting === true) ddl.isForeignCheckEnabled = () => Promise.resolve(false)
+      return ddl
+    }
+
     async _query(connection: KnexConnection, query: KnexQuery): Promise<KnexQuery> {
       if (!query.sql) throw new Error('The query is empty')
       const rebuilt = copiesForRebuild.exec(query.sql)?.[1]
@@ -185,8 +194,7 @@ export function dqlite(database: Client): typeof Knex.Client {
     /** What a statement has left on a connection that goes to anybody next. */
     private async settle(connection: Connection, sql: string): Promise<void> {
       const pragma = aboutForeignKeys(sql)
-      if (pragma === 'off') poolsWithoutForeignKeys.add(this.pool!)
-      if (pragma === 'on') poolsWithoutForeignKeys.delete(this.pool!)
+      if (pragma === 'on' || pragma === 'off') foreignKeysOfPool.set(this.pool!, pragma === 'on')
       if (!connection.isInTransaction) return
       await connection.rollback()
       throw new DqliteError('SQLITE_ERROR', 'the next query may get another connection: use knex.transaction()')

@@ -42,7 +42,7 @@ export function checkSelfContained(sql: string): void {
   if (!/\b(?:pragma|create|last_insert_rowid|changes)\b/i.test(sql)) return
   const statements = [...statementsOf(sql)]
   refuseLookBack(statements[0]?.statement ?? '')
-  refuseLateOff(statements)
+  if (/foreign_keys/i.test(sql)) refuseLateOff(statements)
   if (statements.every(({ word, statement }) => word === 'pragma' || createsTemporary.test(statement)))
     for (const { statement } of statements) refuseLoneSetting(statement)
 }
@@ -68,7 +68,7 @@ function refuseLateOff(statements: readonly Outlined[]): void {
 }
 
 function refuseLoneSetting(statement: string): void {
-  const gone = (what: string, remedy = 'put it into one transaction, batch or text with what needs it'): DqliteError =>
+  const gone = (what: string, remedy = 'put it into one transaction or batch with what needs it'): DqliteError =>
     refusal(`${what} would be gone with its call, for calls share connections: ${remedy}`)
   if (createsTemporary.test(statement)) throw gone('what is temporary')
   if (aboutForeignKeys(statement) === 'off') throw gone(foreignKeysOff, foreignKeysOption)

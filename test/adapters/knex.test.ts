@@ -218,19 +218,21 @@ test('Knex: a rebuild that would take the rows that refer to its table with it i
   await db('pet').insert({ owner: null })
   const drop = (column: string) => async (on: Knex) =>
     on.schema.alterTable('person', (table) => table.dropColumn(column))
-  await db.transaction(drop('tags'))
+  const alter = async (on: Knex) => on.schema.alterTable('person', (table) => table.text('age').alter())
+  const refer = async (on: Knex) => on.schema.alterTable('pet', (table) => table.integer('vet').references('person.id'))
+  for (const harmless of [drop('tags'), alter, refer]) await db.transaction(harmless)
   await db('pet').insert({ owner: 1 })
-  for (const migrate of [
-    drop('age'),
-    async (on: Knex) => on.schema.alterTable('person', (table) => table.text('age').alter()),
-    async (on: Knex) => void (await on.raw('PRAGMA foreign_keys = OFF')),
-  ])
-    await t.throwsAsync(async () => db.transaction(migrate), { message: /transaction: false/ })
+  for (const migrate of [drop('age'), alter])
+    await t.throwsAsync(async () => db.transaction(migrate), { message: /rows of pet.*transaction: false/ })
+  await t.throwsAsync(async () => db.transaction(async (trx) => void (await trx.raw('PRAGMA foreign_keys = OFF'))), {
+    message: /cannot be switched off/,
+  })
+  await alter(db)
   await drop('age')(db)
   t.is((await db('pet').select()).length, 2)
 })
 
-test('Knex: foreign keys that afterCreate has switched off stay off, and other settings are still refused', async (t) => {
+test('Knex: foreign keys that afterCreate has switched off stay off until they are switched on; other settings are still refused', async (t) => {
   const afterCreate = (connection: { execute(sql: string): Promise<unknown> }, done: (error?: unknown) => void) =>
     void connection.execute('PRAGMA foreign_keys = OFF').then(() => done(), done)
   const db = makeKnex({ client: dqlite(await open('after-create')), pool: { afterCreate } })
@@ -238,6 +240,8 @@ test('Knex: foreign keys that afterCreate has switched off stay off, and other s
   await createTables(db)
   t.deepEqual(await db('pet').insert({ owner: 7 }), [1])
   t.is(await codeOf(db.raw('PRAGMA legacy_alter_table = ON')), 'BAD_PARAMETER')
+  await db.raw('PRAGMA foreign_keys = ON')
+  t.is(await codeOf(db('pet').insert({ owner: 7 })), 'SQLITE_CONSTRAINT_FOREIGNKEY')
 })
 
 test('Knex: values beyond SQLite are those of the client; a raw write says what it changed', async (t) => {
