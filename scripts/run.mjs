@@ -144,6 +144,9 @@ switch (job) {
     // Many tests wait for processes of their own: half as many files again as processors keep these busy.
     node('node_modules/ava/entrypoints/cli.mjs', `--concurrency=${Math.ceil(1.5 * availableParallelism())}`, ...args)
     break
+  case 'install-prisma':
+    installPrisma()
+    break
   case 'test-native':
     install()
     node('scripts/build-native.mjs', '--test', ...args)
