@@ -31,15 +31,18 @@ export function buildFuzzerWith(root: string, file: string, source: string, dir:
   const build = path.join(root, 'build/sanitize')
   const commands = JSON.parse(readFileSync(path.join(build, 'compile_commands.json'), 'utf8')) as CompileCommand[]
   const original = path.join(root, 'native', file)
-  const object = `CMakeFiles/core.dir/native/${file}.o`
-  const compile = commands.find((each) => each.file === original)
+  // Most files are compiled together, by one that includes them (CMake's unity build).
+  const compile = commands.find((each) => each.file === original || readFileSync(each.file, 'utf8').includes(original))
   if (compile === undefined) throw new Error(`native_fuzz has no ${file}`)
+  const object = / -o (\S+)/.exec(compile.command)![1]!
   const linkFile = path.join(build, 'CMakeFiles/native_fuzz.dir/link.txt')
   if (!existsSync(linkFile)) throw new Error(`${linkFile} is missing: only CMake's makefiles are understood`)
 
   const [changed, changedObject] = [path.join(dir, file), path.join(dir, `${file}.o`)]
   writeFileSync(changed, source)
-  const command = compile.command.replace(object, changedObject).replace(original, changed)
+  const unit = compile.file === original ? changed : path.join(dir, path.basename(compile.file))
+  if (unit !== changed) writeFileSync(unit, readFileSync(compile.file, 'utf8').replace(original, changed))
+  const command = compile.command.replace(object, changedObject).replace(compile.file, unit)
   run('sh', ['-c', `${command} -g0`], build)
   const link = readFileSync(linkFile, 'utf8').replace(object, changedObject)
   run('sh', ['-c', link.replace(' -o native_fuzz ', ` -o ${path.join(dir, 'native_fuzz')} `)], build)
