@@ -28,8 +28,8 @@ const short = process.argv.includes('--short')
 const installedBytesMax = 15e6
 const packagesMax = 12
 const bareTools = ['npm', 'sh', 'env', 'bash', 'dirname', 'uname', 'sed', 'cat']
-// The last two fill the buffers of sockets, whose default size depends on the version of Node.
-const replayed = [['--seed=1'], ['--seed=180'], ['--seed=31', '--damage']]
+// The last two fill the buffers of sockets, whose default size depends on the version of Node: they are for comparing.
+const replayed = [['--seed=1'], ...(short ? [] : [['--seed=180'], ['--seed=31', '--damage']])]
 const tmp = mkdtempSync(path.join(tmpdir(), 'dqlite-package-'))
 const cache = path.join(root, 'build', 'nodes') // other Nodes, fetched once
 const exe = `node-${process.platform}-${process.arch}`
