@@ -131,7 +131,9 @@ export class Leases {
       for (let tries = 0; ; tries++) {
         let session: Session
         try {
-          if (previous) await deadline.sleep(backoffMs(tries - 1, retryBackoff))
+          // One that has handed over refuses only when its successor leads. If nobody does, the search has its own pauses.
+          const isRedirected = tries === 1 && previous?.code === 'NOT_LEADER'
+          if (previous && !isRedirected) await deadline.sleep(backoffMs(tries - 1, retryBackoff))
           session = await this.#pool.acquire(use, deadline)
         } catch (cause) {
           const error = knownNotSent(cause)

@@ -1,8 +1,10 @@
 import type { Socket } from 'node:net'
+import { mock } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
 import test from 'ava'
 import { decodeRequest, encodeResponse, metricsFormat } from '../../lib/codec/client-protocol.js'
 import { Client } from '../../lib/client/client.js'
+import { Deadline } from '../../lib/client/deadline.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
 import { dial } from '../../lib/network/dial.js'
 import { clientOf, failure, fakeServer, twoServers } from '../support/client-setup.js'
@@ -40,6 +42,20 @@ test('a write that the server refused for not leading is sent to the new leader,
   const db = clientOf(t, [first, second])
   t.deepEqual(await db.exec('INSERT'), { lastInsertRowid: 1, changes: 1 })
   t.deepEqual([first.asked('INSERT'), second.asked('INSERT')], [1, 1])
+})
+
+test.serial('the next leader is asked without a pause; only who is refused again pauses', async (t) => {
+  const sleep = mock.method(Deadline.prototype, 'sleep').mock
+  t.teardown(() => sleep.restore())
+  for (const refusals of [1, 3]) {
+    let left = refusals
+    const server = await fakeServer(t, (_request, connection, text) =>
+      text === 'INSERT' && left-- > 0 ? notLeader(connection) : undefined,
+    )
+    sleep.resetCalls()
+    await clientOf(t, [server]).exec('INSERT')
+    t.deepEqual([server.asked('INSERT'), sleep.callCount()], [refusals + 1, refusals - 1])
+  }
 })
 
 test('a server that stops leading while it opens the database is left for the next one', async (t) => {
