@@ -54,20 +54,27 @@ const SqliteBase = createRequire(import.meta.url)('knex/lib/dialects/sqlite3/ind
 ) => SqliteClient
 
 /** Knex changes a column by copying its table and dropping the original; in a transaction with foreign keys on. */
-const copiesForRebuild = /^INSERT INTO "_knex_temp_alter\d+" SELECT .* FROM "(.+)";$/
+const copiesForRebuild = /^INSERT INTO "(_knex_temp_alter\d+)" SELECT .* FROM "(.+)";$/s
 
-async function refuseLossOfRows(connection: Connection, table: string): Promise<void> {
-  const { rows: children } = await connection.execute<{ name: string; from: string }>(
-    `SELECT name, "from" FROM sqlite_master, pragma_foreign_key_list(name)
-     WHERE type = 'table' AND "table" = ? COLLATE NOCASE AND on_delete NOT IN ('NO ACTION', 'RESTRICT')`,
-    [table],
+/**
+ * Between the copy and the DROP, which would delete or change the rows that refer to the original, or fail for them without
+ * saying what helps. Those of the copy may be such rows. Who defers foreign keys sees to those that only fail himself.
+ */
+async function refuseLossOfRows(connection: Connection, copy: string, original: string): Promise<void> {
+  const { rows: keys } = await connection.execute<{ name: string; refers: string }>(
+    `SELECT name, group_concat(printf('"%w" NOTNULL', "from"), ' AND ') AS refers
+     FROM sqlite_master, pragma_foreign_key_list(name), pragma_defer_foreign_keys
+     WHERE type = 'table' AND "table" = ?1 COLLATE NOCASE AND name <> ?1 COLLATE NOCASE
+       AND NOT (defer_foreign_keys AND on_delete IN ('NO ACTION', 'RESTRICT'))
+     GROUP BY name, id`,
+    [original],
   )
-  for (const { name, from } of children) {
-    const { rows } = await connection.execute(`SELECT 1 FROM ${quoted(name)} WHERE ${quoted(from)} NOTNULL LIMIT 1`)
+  for (const { name, refers } of keys) {
+    const { rows } = await connection.execute(`SELECT 1 FROM ${quoted(name)} WHERE ${refers} LIMIT 1`)
     if (rows.length > 0)
       throw new DqliteError(
         'SQLITE_ERROR',
-        `to rebuild ${table} in a transaction would delete or change the rows of ${name} that refer to it: do it outside of one; a migration exports config = { transaction: false }`,
+        `${original} cannot be rebuilt in a transaction while rows of ${name === copy ? original : name} refer to it: do it outside of one; a migration exports config = { transaction: false }`,
       )
   }
 }
@@ -149,9 +156,9 @@ export function dqlite(database: Client): typeof Knex.Client {
       if (place !== undefined) await super.releaseConnection(place)
     }
 
-    /** Knex calls it for `.connection(connection)`. */
-    processPassedConnection(connection: KnexConnection): void {
-      connection.isAnonymous = false
+    /** Knex calls it for `.connection(connection)`; without one, where it only shows the commands of a rebuild. */
+    processPassedConnection(connection: KnexConnection | undefined): void {
+      if (connection !== undefined) connection.isAnonymous = false
     }
 
     /** What only reads need not wait for writers; isolation is always the highest. */
@@ -175,8 +182,6 @@ export function dqlite(database: Client): typeof Knex.Client {
 
     async _query(connection: KnexConnection, query: KnexQuery): Promise<KnexQuery> {
       if (!query.sql) throw new Error('The query is empty')
-      const rebuilt = copiesForRebuild.exec(query.sql)?.[1]
-      if (rebuilt !== undefined && connection.enforcesForeignKeys) await refuseLossOfRows(connection, rebuilt)
       const { rows, changes, lastInsertRowid } = await connection
         .execute(query.sql, query.bindings)
         .catch(async (error: unknown) => {
@@ -184,6 +189,8 @@ export function dqlite(database: Client): typeof Knex.Client {
           if (query.sql === 'COMMIT;') await connection.rollback()
           throw ownCopy(error) // Knex writes the query and its values into the message
         })
+      const copied = copiesForRebuild.exec(query.sql)
+      if (copied !== null && connection.enforcesForeignKeys) await refuseLossOfRows(connection, copied[1]!, copied[2]!)
       if (this.transacting !== true && connection.isAnonymous) await this.settle(connection, query.sql)
       const isRaw = query.method === undefined || query.method === 'raw'
       query.response = isRaw && changes !== undefined ? { changes, lastInsertRowid } : rows

@@ -232,6 +232,61 @@ test('Knex: a rebuild that would take the rows that refer to its table with it i
   t.is((await db('pet').select()).length, 2)
 })
 
+for (const action of ['CASCADE', 'SET NULL', 'NO ACTION'])
+  test(`Knex: a table keeps its rows when it gets and loses a key to itself, ON DELETE ${action}`, async (t) => {
+    const db = makeKnex({ client: dqlite(await open(`tree ${action}`)) })
+    t.teardown(() => db.destroy())
+    await db.raw('CREATE TABLE tree (id INTEGER PRIMARY KEY, up INTEGER)')
+    const rows = [null, 1, 2].map((up, i) => ({ id: i + 1, up }))
+    await db('tree').insert(rows)
+    const add = async (on: Knex) =>
+      on.schema.alterTable('tree', (table) => table.foreign('up').references('tree.id').onDelete(action))
+    await t.throwsAsync(async () => db.transaction(add), { message: /rows of tree.*transaction: false/ })
+    await add(db)
+    await db.transaction(async (trx) => trx.schema.alterTable('tree', (table) => table.dropForeign('up')))
+    t.deepEqual(await db('tree').select(), rows)
+  })
+
+test('Knex: a row refers to a rebuilt table when no column of its key is NULL, whatever columns are called', async (t) => {
+  const db = makeKnex({ client: dqlite(await open('composite')) })
+  t.teardown(() => db.destroy())
+  await db.raw('CREATE TABLE whole (a INTEGER, b INTEGER, "two\nlines" TEXT, x TEXT, y TEXT, PRIMARY KEY (a, b))')
+  await db.raw('CREATE TABLE part (a INTEGER, b INTEGER, FOREIGN KEY (a, b) REFERENCES whole ON DELETE CASCADE)')
+  await db('whole').insert({ a: 1, b: 2 })
+  await db('part').insert({ a: 1, b: null })
+  const drop = (column: string) =>
+    db.transaction(async (trx) => trx.schema.alterTable('whole', (table) => table.dropColumn(column)))
+  await drop('x')
+  await db('part').insert({ a: 1, b: 2 })
+  await t.throwsAsync(async () => drop('y'), { message: /rows of part/ })
+})
+
+test('Knex: who defers foreign keys may rebuild a table unless its DROP would change rows', async (t) => {
+  const db = makeKnex({ client: dqlite(await open('deferring')) })
+  t.teardown(() => db.destroy())
+  await createTables(db)
+  await db.raw('CREATE TABLE car (owner REFERENCES person)')
+  await db('person').insert({ name: 'Ada' })
+  await db('car').insert({ owner: 1 })
+  const drop = (column: string) =>
+    db.transaction(async (trx) => {
+      await trx.raw('PRAGMA defer_foreign_keys = ON')
+      await trx.schema.alterTable('person', (table) => table.dropColumn(column))
+      await trx.raw('PRAGMA defer_foreign_keys = OFF')
+    })
+  await drop('tags')
+  await db('pet').insert({ owner: 1 })
+  await t.throwsAsync(async () => drop('age'), { message: /rows of pet/ })
+})
+
+test('Knex: the commands of a rebuild can be shown', async (t) => {
+  const db = makeKnex({ client: dqlite(await open('commands')) })
+  t.teardown(() => db.destroy())
+  await createTables(db)
+  const { pre } = await db.schema.alterTable('person', (table) => table.text('age').alter()).generateDdlCommands()
+  t.deepEqual(pre, ['PRAGMA foreign_keys = OFF'])
+})
+
 test('Knex: foreign keys that afterCreate has switched off stay off until they are switched on; other settings are still refused', async (t) => {
   const afterCreate = (connection: { execute(sql: string): Promise<unknown> }, done: (error?: unknown) => void) =>
     void connection.execute('PRAGMA foreign_keys = OFF').then(() => done(), done)
