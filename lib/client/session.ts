@@ -36,7 +36,7 @@ import {
   type SqlValue,
 } from '../codec/tuple.js'
 import { DqliteError, errorFromWire, errorKinds } from '../errors.js'
-import type { Wire } from '../network/dial.js'
+import { isShortWrite, isSystemSocket, type Wire } from '../network/dial.js'
 import { afterSending, type Deadline } from './deadline.js'
 import { mayBeSeveralStatements, setsConnection } from './sql-text.js'
 
@@ -131,6 +131,8 @@ export class Session {
   #hasServerEnded = false
   #hasSettings = false
   #isMute = false
+  /** The last write ends with the only request that is due: no server acts on less than all of it. */
+  #needsWholeWrite = false
   /** Called once, when the session can no longer be used. */
   onClosed: () => void = () => undefined
 
@@ -144,9 +146,14 @@ export class Session {
     const maybeTcp = socket as Partial<{ setKeepAlive(on: boolean, delayMs: number): void }>
     maybeTcp.setKeepAlive?.(true, keepAliveMs)
     socket.on('data', this.#onData)
+    const isOfSystem = isSystemSocket(socket)
     socket.on('error', (cause: Error) => {
-      if (!this.#isMute)
-        this.close(new DqliteError('CONNECTION_LOST', `connection to ${address} failed: ${cause.message}`, { cause }))
+      if (this.#isMute) return
+      // The refusal of a member that stops is never read then: Node.js has closed the socket.
+      const retry = this.#needsWholeWrite && isOfSystem && isShortWrite(cause) ? 'safe' : 'unknown'
+      this.close(
+        new DqliteError('CONNECTION_LOST', `connection to ${address} failed: ${cause.message}`, { cause, retry }),
+      )
     })
     const onEnd = (): void => {
       // After our own end too: an error costs its stack.
@@ -497,10 +504,11 @@ export class Session {
       // The answer may be on its way: only a new connection tells it from the answer to a later request.
       this.close(afterSending(error))
     })
+    const isAlone = messages.length === 1
     if (this.#finalizable.length > 0) messages.unshift(...this.#takeFinalizes())
     if (this.#passing !== undefined) this.#finalizeSoon(this.#passing)
     this.#passing = undefined
-    this.#write(messages)
+    this.#write(messages, isAlone)
   }
 
   #end(): void {
@@ -539,7 +547,8 @@ export class Session {
   }
 
   /** One write, however many messages. */
-  #write(messages: Buffer[]): void {
+  #write(messages: Buffer[], needsWhole = false): void {
+    this.#needsWholeWrite = needsWhole
     this.#exchanges++
     if (!this.#hasGreeted) {
       this.#hasGreeted = true

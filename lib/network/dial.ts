@@ -66,6 +66,17 @@ export interface Wire {
   readonly destroyed: boolean
 }
 
+/**
+ * To be asked while it is open. Not so a tunnel, nor TLS through one: such a stream may fail a write that it has delivered, and Node.js
+ * calls that EPIPE, too.
+ */
+export const isSystemSocket = (wire: Wire): boolean =>
+  wire instanceof net.Socket && (!('encrypted' in wire) || wire.localPort !== undefined)
+
+/** Of a socket of the system: that has not taken the end of what was written. */
+export const isShortWrite = ({ syscall, code }: NodeJS.ErrnoException): boolean =>
+  syscall === 'write' && (code === 'EPIPE' || code === 'ECONNRESET')
+
 /** The server's end of one. */
 export interface ServerWire extends Wire {
   readonly writableNeedDrain: boolean

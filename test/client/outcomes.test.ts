@@ -1,6 +1,7 @@
 /** Did it happen, is it sent again, and what is left on its session: the rare ways of a call, against a fake server. */
 import { getEventListeners } from 'node:events'
 import net from 'node:net'
+import { Duplex } from 'node:stream'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { Client } from '../../lib/client/client.js'
@@ -426,4 +427,41 @@ test('a database that is too large for a dump is no fault of the server', async 
     dump: [(connection) => connection.send(messageHeader(responseCodes.files, 5 * 2 ** 30))],
   })
   await t.throwsAsync(clientOf(t, [server]).dump('app'), { code: 'TOO_BIG', message: /less than 4 GiB: use \.dump/ })
+})
+
+/** Its connection ends just before the second call, which is more than a socket takes at once. */
+async function brokenOff(t: ExecutionContext, call: (db: Client, large: string) => Promise<unknown>) {
+  let connection!: FakeConnection
+  const server = await fakeServer(t, (_request, each) => void (connection = each))
+  const db = clientOf(t, [server], { timeoutMs: 60_000 })
+  await db.exec('FIRST')
+  connection.close()
+  await call(db, 'x'.repeat(12e6))
+  return server
+}
+
+test('a request of which the system has not taken the end is sent again', async (t) => {
+  const server = await brokenOff(t, (db, large) => db.exec('INSERT ?', [large]))
+  t.is(server.asked('INSERT'), 1)
+})
+
+test('not one with another behind it, as that may be all that is missing', async (t) => {
+  const call = brokenOff(t, (db, large) => db.exec(`BEGIN; INSERT '${large}'; COMMIT`))
+  t.is(await told(t, call), 'CONNECTION_LOST unknown')
+})
+
+test('nor one for which a tunnel says EPIPE: it may have delivered it', async (t) => {
+  let tunnel!: Duplex
+  const broken = Object.assign(new Error('write EPIPE'), { syscall: 'write', code: 'EPIPE' })
+  const server = await answering(t, { INSERT: [() => void tunnel.destroy(broken)] })
+  const dial = (address: string): Promise<Duplex> => {
+    const socket = net.connect(Number(address.split(':')[1]), '127.0.0.1').on('data', (chunk) => own.push(chunk))
+    const own = (tunnel = new Duplex({
+      read: () => undefined,
+      write: (chunk, _, done) => socket.write(chunk as Buffer, done),
+    }))
+    return Promise.resolve(own.on('close', () => socket.destroy()))
+  }
+  t.is(await told(t, clientOf(t, [server], { dial }).exec('INSERT')), 'CONNECTION_LOST unknown')
+  t.is(server.asked('INSERT'), 1)
 })
