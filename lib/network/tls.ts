@@ -223,7 +223,7 @@ export interface Accepting {
   readonly from: string | undefined
   /** Shows a certificate or none, from our authorities or not: `whyUnauthorized` says. */
   readonly onSecure: (socket: tls.TLSSocket) => void
-  /** The connection has been closed. */
+  /** The connection has been closed. Not called for who soon hangs up himself, as a client does that has found the leader elsewhere. */
   readonly onFailed: (why: string) => void
 }
 
@@ -291,15 +291,15 @@ export class TlsAcceptor {
       (socket, why) => {
         this.#busy.delete(done)
         this.#idle.push(done)
-        if (socket === undefined) onFailed(why)
-        else onSecure(socket)
+        if (socket !== undefined) onSecure(socket)
+        else if (why !== undefined) onFailed(why)
         this.#next()
       },
     )
   }
 }
 
-type Done = (socket: tls.TLSSocket | undefined, why: string) => void
+type Done = (socket: tls.TLSSocket | undefined, why?: string) => void
 
 /**
  * One handshake at a time. A `tls.Server` does not say which connection has become which TLS connection; with one at a
@@ -310,7 +310,7 @@ class Lane {
   readonly #server: tls.Server
   #raw: net.Socket | undefined
   #timer: NodeJS.Timeout | undefined
-  #isSlow = false
+  #pace: 'quick' | 'slow' | 'given way' = 'quick'
   #done: Done = () => undefined
 
   constructor(pem: Credentials['current']['pem']) {
@@ -324,19 +324,20 @@ class Lane {
       // Every connection shows its certificate: a ticket of an earlier one would not.
       secureOptions: constants.SSL_OP_NO_TICKET,
     })
-    this.#server.on('secureConnection', (socket) => this.#end(socket, ''))
-    this.#server.on('tlsClientError', (error: NodeJS.ErrnoException) =>
-      this.#end(undefined, error.code === 'ECONNRESET' ? 'it was closed, or took too long' : explain(error)),
-    )
+    this.#server.on('secureConnection', (socket) => this.#end(socket))
+    this.#server.on('tlsClientError', (error: NodeJS.ErrnoException) => {
+      if (error.code !== 'ECONNRESET') this.#end(undefined, explain(error))
+      else this.#end(undefined, this.#pace === 'quick' ? undefined : 'it took too long')
+    })
   }
 
   begin(raw: net.Socket, isAwaited: () => boolean, done: Done): void {
     assert(this.#raw === undefined)
     this.#raw = raw
     this.#done = done
-    this.#isSlow = false
+    this.#pace = 'quick'
     this.#timer = setTimeout(() => {
-      this.#isSlow = true
+      this.#pace = 'slow'
       if (isAwaited()) this.giveWay()
     }, patienceMs)
     // Exactly one of the server's two events follows, also when `raw` is destroyed.
@@ -345,13 +346,13 @@ class Lane {
 
   /** True: its handshake took too long, and is over. Once: the lane is free only later in the turn, and for one. */
   giveWay(): boolean {
-    if (!this.#isSlow) return false
-    this.#isSlow = false
+    if (this.#pace !== 'slow') return false
+    this.#pace = 'given way'
     this.#raw?.destroy()
     return true
   }
 
-  #end(socket: tls.TLSSocket | undefined, why: string): void {
+  #end(socket: tls.TLSSocket | undefined, why?: string): void {
     clearTimeout(this.#timer)
     assert(this.#raw !== undefined)
     if (socket === undefined) this.#raw.destroy()

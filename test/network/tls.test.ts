@@ -341,6 +341,30 @@ test('more slow handshakes than may run at once do not keep a quick one out', as
   for (const each of [...slow, socket]) each.destroy()
 })
 
+test.serial('who hangs up in a handshake has not failed, unless it had taken long', async (t) => {
+  const server = await rawServer((raw) => raw.pause())
+  t.teardown(() => server.close())
+  const acceptor = new TlsAcceptor(credentials)
+  const failures: string[] = []
+  for (const [i, ms] of [0, 1000].entries()) {
+    const socket = await connectTo(server.address)
+    await until(() => server.sockets.length > i, 'it')
+    const raw = server.sockets[i]!
+    mock.timers.enable({ apis: ['setTimeout'] })
+    acceptor.accept(raw, {
+      from: undefined,
+      onSecure: () => t.fail(),
+      onFailed: (why) => failures.push(`${ms}: ${why}`),
+    })
+    mock.timers.tick(ms)
+    socket.destroy()
+    await gone(raw)
+    mock.timers.reset()
+  }
+  await until(() => failures.length > 0, 'a failure')
+  t.deepEqual(failures, ['1000: it took too long'])
+})
+
 /** How many of `slow` handshakes end at once when `coming` more are accepted in one turn. */
 async function givingWay(t: ExecutionContext, slow: number, coming: number): Promise<number> {
   const server = await rawServer((raw) => raw.pause())
