@@ -9,9 +9,10 @@ import { Readable, type Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { Knex } from 'knex'
 import type { Client } from '../client/client.js'
-import { aboutForeignKeys, quoted } from '../client/sql-text.js'
+import { aboutForeignKeys } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 import { checkDatabase, Connection, ownCopy } from './adapter-connection.js'
+import { refuseLossOfRows } from './rebuild.js'
 
 /** What we use of Knex's own client for SQLite, which comes without types. */
 interface KnexTransaction {
@@ -56,28 +57,7 @@ const SqliteBase = createRequire(import.meta.url)('knex/lib/dialects/sqlite3/ind
 /** Knex changes a column by copying its table and dropping the original; in a transaction with foreign keys on. */
 const copiesForRebuild = /^INSERT INTO "(_knex_temp_alter\d+)" SELECT .* FROM "(.+)";$/s
 
-/**
- * Between the copy and the DROP, which would delete or change the rows that refer to the original, or fail for them without
- * saying what helps. Those of the copy may be such rows. Who defers foreign keys sees to those that only fail himself.
- */
-async function refuseLossOfRows(connection: Connection, copy: string, original: string): Promise<void> {
-  const { rows: keys } = await connection.execute<{ name: string; refers: string }>(
-    `SELECT name, group_concat(printf('"%w" NOTNULL', "from"), ' AND ') AS refers
-     FROM sqlite_master, pragma_foreign_key_list(name), pragma_defer_foreign_keys
-     WHERE type = 'table' AND "table" = ?1 COLLATE NOCASE AND name <> ?1 COLLATE NOCASE
-       AND NOT (defer_foreign_keys AND on_delete IN ('NO ACTION', 'RESTRICT'))
-     GROUP BY name, id`,
-    [original],
-  )
-  for (const { name, refers } of keys) {
-    const { rows } = await connection.execute(`SELECT 1 FROM ${quoted(name)} WHERE ${refers} LIMIT 1`)
-    if (rows.length > 0)
-      throw new DqliteError(
-        'SQLITE_ERROR',
-        `${original} cannot be rebuilt in a transaction while rows of ${name === copy ? original : name} refer to it: do it outside of one; a migration exports config = { transaction: false }`,
-      )
-  }
-}
+const howToRebuild = 'do it outside of one; a migration exports config = { transaction: false }'
 
 /** `await knex.transaction()` has no callback: Knex gives the `resolve` of a promise in its place. */
 const isResolver = (callback: unknown): boolean =>
@@ -190,7 +170,8 @@ export function dqlite(database: Client): typeof Knex.Client {
           throw ownCopy(error) // Knex writes the query and its values into the message
         })
       const copied = copiesForRebuild.exec(query.sql)
-      if (copied !== null && connection.enforcesForeignKeys) await refuseLossOfRows(connection, copied[1]!, copied[2]!)
+      if (copied !== null && connection.enforcesForeignKeys)
+        await refuseLossOfRows(connection, { copy: copied[1]!, original: copied[2]! }, howToRebuild)
       if (this.transacting !== true && connection.isAnonymous) await this.settle(connection, query.sql)
       const isRaw = query.method === undefined || query.method === 'raw'
       query.response = isRaw && changes !== undefined ? { changes, lastInsertRowid } : rows

@@ -15,6 +15,7 @@ import { writesRows, yieldsRows } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 import { nothing, plain, raw, type Answer } from './adapter-connection.js'
 import { LentConnection } from './lent-connection.js'
+import { refuseLossOfRows, type Rebuild } from './rebuild.js'
 
 /** Of a row of RETURNING: how many its statement gave. TypeORM hands them to its driver one by one. */
 export const rowsWrittenWith = new WeakMap<Row, number>()
@@ -24,6 +25,14 @@ const outOfOrder = (): DqliteError =>
     'SQLITE_ERROR',
     'another transaction of this query runner is still open: await each before the next, and before the end',
   )
+
+/** As TypeORM writes it, into the migrations that it generates too; to undo one, it first renames the original. */
+function rebuildOf(sql: string): Rebuild | undefined {
+  if (!sql.includes('"temporary_')) return undefined
+  const [, copy, original] = /^\s*INSERT INTO "([^"]+)".*\sFROM "([^"]+)"\s*$/s.exec(sql) ?? []
+  if (copy === undefined || original === undefined) return undefined
+  return copy === `temporary_${original}` || original === `temporary_${copy}` ? { copy, original } : undefined
+}
 
 export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   readonly #connection: LentConnection
@@ -36,6 +45,8 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   readonly #callbacks: { readonly depth: number }[] = []
   /** Why the transaction is gone. Every statement fails with it, until TypeORM has rolled back and all callbacks have ended. */
   #failure: DqliteError | undefined
+  /** Between its copy and its DROP. */
+  #rebuild: Rebuild | undefined
 
   /** It is in `inTransaction` for as long as it is in one. */
   constructor(driver: AbstractSqliteDriver, database: Client, inTransaction: Set<DqliteQueryRunner>) {
@@ -186,6 +197,9 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
       this.#failure ??= new DqliteError('CLOSED', 'the transaction was rolled back')
     try {
       if (this.#failure !== undefined && sql !== 'ROLLBACK') throw this.#failure
+      const rebuild = (this.#rebuild = rebuildOf(sql) ?? this.#rebuild)
+      if (rebuild !== undefined && sql.trim() === `DROP TABLE "${rebuild.original}"`)
+        return await this.#drop(sql, rebuild)
       return await this.#send(sql, parameters)
     } catch (error) {
       if (!(error instanceof DqliteError) || !/^(ROLLBACK TO )?SAVEPOINT typeorm_/.test(sql)) throw error
@@ -195,6 +209,26 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
       if (sql.startsWith('ROLLBACK')) return nothing()
       throw error
     }
+  }
+
+  /** TypeORM switches foreign keys off only for the transactions of its migrations. */
+  async #drop(sql: string, rebuild: Rebuild): Promise<Answer> {
+    const connection = this.#connection
+    this.#rebuild = undefined
+    if (!connection.enforcesForeignKeys) return this.#send(sql, [])
+    if (connection.isInTransaction) {
+      await refuseLossOfRows(
+        connection,
+        rebuild,
+        'do it by runMigrations(), or call beforeMigration() before it begins',
+      )
+      return this.#send(sql, [])
+    }
+    // For this one alone, not for those that come while it runs.
+    connection.setForeignKeys(false)
+    const answer = this.#send(sql, [])
+    connection.setForeignKeys(true)
+    return answer
   }
 
   async #send(sql: string, parameters: readonly unknown[]): Promise<Answer> {

@@ -29,8 +29,15 @@ const offTooLate = (): DqliteError =>
     `${foreignKeysOff} must come before BEGIN: it does nothing in a transaction, a batch or a write with a key; ${foreignKeysOption}`,
   )
 
-export const switchesForeignKeysOff = (sql: string): boolean =>
-  /foreign_keys/i.test(sql) && [...statementsOf(sql)].some(({ statement }) => aboutForeignKeys(statement) === 'off')
+/** In their order. */
+export function switchesOfForeignKeys(sql: string): ('on' | 'off')[] {
+  if (!/foreign_keys/i.test(sql)) return []
+  return [...statementsOf(sql)]
+    .map(({ statement }) => aboutForeignKeys(statement))
+    .filter((says) => says === 'on' || says === 'off')
+}
+
+export const switchesForeignKeysOff = (sql: string): boolean => switchesOfForeignKeys(sql).includes('off')
 
 /** For a text in a transaction that enforces them. */
 export function refuseForeignKeysOff(sql: string): void {
@@ -45,6 +52,8 @@ export function checkSelfContained(sql: string): void {
   if (/foreign_keys/i.test(sql)) refuseLateOff(statements)
   if (statements.every(({ word, statement }) => word === 'pragma' || createsTemporary.test(statement)))
     for (const { statement } of statements) refuseLoneSetting(statement)
+  const last = statements.at(-1)?.statement ?? ''
+  if (aboutForeignKeys(last) === 'off') refuseLoneSetting(last)
 }
 
 function refuseLookBack(first: string): void {

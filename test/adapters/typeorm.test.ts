@@ -290,6 +290,24 @@ test('TypeORM: statements at once without foreign keys are each done, and leave 
   t.is((await source.manager.deleteAll(pet)).affected, 3)
 })
 
+test('TypeORM: a rebuild outside of a migration keeps the rows that refer to its table, or is refused', async (t) => {
+  const client = await open('rebuild-by-runner')
+  const source = await sourceOn(client)
+  await client.exec(`CREATE TABLE "whole" ("id" integer PRIMARY KEY, "a" text, "b" text, "c" text);
+    CREATE TABLE part (id REFERENCES whole ON DELETE CASCADE); INSERT INTO whole (id) VALUES (1)`)
+  const dropInTransaction = (column: string) => source.transaction((tx) => tx.queryRunner!.dropColumn('whole', column))
+  await dropInTransaction('a')
+  await client.exec('INSERT INTO part VALUES (1)')
+  await t.throwsAsync(dropInTransaction('b'), { message: /rows of part.*runMigrations/ })
+  const runner = source.createQueryRunner()
+  await runner.dropColumn('whole', 'b')
+  t.deepEqual([...(await client.query('SELECT * FROM whole JOIN part USING (id)'))], [{ id: 1, c: null }])
+  await t.throwsAsync(runner.query('INSERT INTO part VALUES (2)'), { message: /FOREIGN KEY/ })
+  await runner.query('DROP TABLE "whole"')
+  t.is((await client.query('SELECT * FROM part')).length, 0, 'a DROP that is meant does what the key says')
+  await runner.release()
+})
+
 test('TypeORM: what follows a BEGIN that still waits is in its transaction, or fails with it', async (t) => {
   const client = await open('waiting')
   const source = await sourceOn(client)
