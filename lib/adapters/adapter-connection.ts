@@ -13,15 +13,7 @@ import type { Parameters } from '../client/session-commands.js'
 import type { Client } from '../client/client.js'
 import { isRefusedAsQuery } from '../client/session.js'
 import { checkSelfContained, switchesOfForeignKeys } from '../client/session-state.js'
-import {
-  aboutForeignKeys,
-  countsChanges,
-  onlyInserts,
-  onlyReads,
-  statementsOf,
-  writesRows,
-  yieldsRows,
-} from '../client/sql-text.js'
+import { aboutForeignKeys, countsChanges, onlyInserts, onlyReads, writesRows, yieldsRows } from '../client/sql-text.js'
 import { Transaction, type TransactionMode } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 
@@ -41,7 +33,7 @@ export const hasInserted = (sql: string, changes: number): boolean => changes > 
 
 /** As the client would, with a remedy for users of a builder. `exec`: how users reach the client's. */
 export function refuseLoneForeignKeysOff(calls: Client | Transaction, sql: string, exec: string): void {
-  if (!(calls instanceof Transaction) && switchesOfForeignKeys(sql).at(-1) === 'off')
+  if (!(calls instanceof Transaction) && aboutForeignKeys(sql) === 'off')
     throw new DqliteError(
       'SQLITE_ERROR',
       `foreign keys would be on again for the next statement: switch them off in a migration, or give ${exec} one text with all that needs it`,
@@ -98,13 +90,6 @@ export function plain<R extends Row | unknown[]>(rows: R[]): R[] {
   return rows
 }
 
-/** It begins as a query does, and is none: generators begin a migration so. */
-function isScript(sql: string): boolean {
-  if (!/\bpragma\b/i.test(sql)) return false
-  const [first, ...others] = statementsOf(sql)
-  return first?.word === 'pragma' && others.some(({ statement }) => !yieldsRows(statement))
-}
-
 export async function execute<R = Row>(
   calls: Client | Transaction,
   sql: string,
@@ -112,7 +97,7 @@ export async function execute<R = Row>(
   options: AnswerOptions = {},
 ): Promise<Answer<R>> {
   const values = valuesOf(parameters)
-  if (yieldsRows(sql) && !isScript(sql)) {
+  if (yieldsRows(sql)) {
     try {
       const rows = (await calls.query(sql, values, options)) as unknown as RowList<R>
       return { rows, changes: undefined, lastInsertRowid: undefined }
@@ -294,7 +279,7 @@ export class Connection {
     if (this.#foreignKeys ? switches.at(-1) === 'off' : switches.includes('on'))
       throw new DqliteError(
         'SQLITE_ERROR',
-        'among other statements PRAGMA foreign_keys does not change the connection: send it by itself',
+        'among other statements PRAGMA foreign_keys does not change the connection: send it by itself, or end a text that switches them off with ON',
       )
   }
 

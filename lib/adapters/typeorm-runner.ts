@@ -26,10 +26,12 @@ const outOfOrder = (): DqliteError =>
     'another transaction of this query runner is still open: await each before the next, and before the end',
   )
 
-/** As TypeORM writes it, into the migrations that it generates too; to undo one, it first renames the original. */
+// A rebuild as TypeORM writes it, into the migrations that it generates too. To undo one, it first sets the original aside.
+const setsAside = /^\s*ALTER TABLE "([^"]+)"\s+RENAME TO "temporary_\1"[\s;]*$/
+const drops = /^\s*DROP TABLE "([^"]+)"[\s;]*$/
 function rebuildOf(sql: string): Rebuild | undefined {
   if (!sql.includes('"temporary_')) return undefined
-  const [, copy, original] = /^\s*INSERT INTO "([^"]+)".*\sFROM "([^"]+)"\s*$/s.exec(sql) ?? []
+  const [, copy, original] = /^\s*INSERT INTO "([^"]+)".*\sFROM "([^"]+)"[\s;]*$/s.exec(sql) ?? []
   if (copy === undefined || original === undefined) return undefined
   return copy === `temporary_${original}` || original === `temporary_${copy}` ? { copy, original } : undefined
 }
@@ -197,9 +199,9 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
       this.#failure ??= new DqliteError('CLOSED', 'the transaction was rolled back')
     try {
       if (this.#failure !== undefined && sql !== 'ROLLBACK') throw this.#failure
+      if (setsAside.test(sql)) return await this.#setAside(sql)
       const rebuild = (this.#rebuild = rebuildOf(sql) ?? this.#rebuild)
-      if (rebuild !== undefined && sql.trim() === `DROP TABLE "${rebuild.original}"`)
-        return await this.#drop(sql, rebuild)
+      if (rebuild !== undefined && drops.exec(sql)?.[1] === rebuild.original) return await this.#drop(sql, rebuild)
       return await this.#send(sql, parameters)
     } catch (error) {
       if (!(error instanceof DqliteError) || !/^(ROLLBACK TO )?SAVEPOINT typeorm_/.test(sql)) throw error
@@ -208,6 +210,22 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
       await this.#connection.end()
       if (sql.startsWith('ROLLBACK')) return nothing()
       throw error
+    }
+  }
+
+  /** The keys of other tables would follow it to its new name, and refer to nothing once it is dropped. */
+  async #setAside(sql: string): Promise<Answer> {
+    const connection = this.#connection
+    if (!connection.isInTransaction) {
+      connection.admit()
+      await connection.calls.exec(`PRAGMA foreign_keys = OFF; PRAGMA legacy_alter_table = ON; ${sql}`)
+      return nothing()
+    }
+    await this.#send('PRAGMA legacy_alter_table = ON', [])
+    try {
+      return await this.#send(sql, [])
+    } finally {
+      await this.#send('PRAGMA legacy_alter_table = OFF', [])
     }
   }
 

@@ -1,6 +1,6 @@
 import anyTest from 'ava'
 import { Readable } from 'node:stream'
-import { Connection, refuseLoneForeignKeysOff } from '../../lib/adapters/adapter-connection.js'
+import { Connection } from '../../lib/adapters/adapter-connection.js'
 import { withCluster } from './setup.js'
 
 const test = anyTest.serial
@@ -24,10 +24,9 @@ test('a text may switch foreign keys off and on again; one that would leave them
   await client.exec('CREATE TABLE parent (id INTEGER PRIMARY KEY); CREATE TABLE child (id REFERENCES parent)')
   const connection = new Connection(client)
   const [off, on, orphan] = ['PRAGMA foreign_keys=OFF', 'PRAGMA foreign_keys=ON', 'INSERT INTO child VALUES (7)']
-  await connection.execute(`${off}; ${orphan}; ${on}`)
+  await connection.execute(`DELETE FROM child; ${off}; ${orphan}; ${on}`)
   await t.throwsAsync(connection.execute(`${off}; ${orphan}`), { message: /send it by itself/ })
   await t.throwsAsync(client.exec(`DELETE FROM child; ${off};`), { message: /would be gone with its call/ })
-  t.throws(() => refuseLoneForeignKeysOff(client, `${off}; ${orphan}`, 'exec'), { message: /on again/ })
   await connection.execute(off)
   await t.throwsAsync(connection.execute(`${orphan}; ${on}`), { message: /send it by itself/ })
   t.is((await client.query('SELECT * FROM child')).length, 1)

@@ -308,6 +308,22 @@ test('TypeORM: a rebuild outside of a migration keeps the rows that refer to its
   await runner.release()
 })
 
+for (const isInTransaction of [true, false])
+  test(`TypeORM: keys still refer to a table whose rebuild is undone, ${isInTransaction ? 'in' : 'without'} a transaction`, async (t) => {
+    const client = await open(`undone-${isInTransaction}`)
+    const runner = (await sourceOn(client)).createQueryRunner()
+    await client.exec(`CREATE TABLE "whole" ("id" integer PRIMARY KEY, "a" text); INSERT INTO whole (id) VALUES (1);
+      CREATE TABLE part (id REFERENCES whole ON DELETE CASCADE); INSERT INTO part VALUES (1)`)
+    await runner.dropColumn('whole', 'a')
+    if (isInTransaction) await runner.beforeMigration().then(() => runner.startTransaction())
+    await runner.executeMemoryDownSql()
+    if (isInTransaction) await runner.commitTransaction()
+    await runner.release()
+    t.deepEqual([...(await client.query('SELECT * FROM whole JOIN part USING (id)'))], [{ id: 1, a: null }])
+    t.like(await client.query('PRAGMA foreign_key_list(part)'), [{ table: 'whole' }])
+    await t.throwsAsync(client.exec('INSERT INTO part VALUES (2)'), { message: /FOREIGN KEY/ })
+  })
+
 test('TypeORM: what follows a BEGIN that still waits is in its transaction, or fails with it', async (t) => {
   const client = await open('waiting')
   const source = await sourceOn(client)
