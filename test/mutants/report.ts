@@ -20,7 +20,8 @@ export function writeReport(page: string, faults: readonly PlantedFault[], plant
       return [`${name}, ${tool}`, words]
     }),
   )
-  before.set(`${planted.name}, ${planted.tool}`, said.replaceAll('|', '/').slice(0, wordsCharactersMax).trim())
+  const withoutStack = said.replace(/\s+at \S+ \(file:.*/s, '')
+  before.set(`${planted.name}, ${planted.tool}`, withoutStack.replaceAll('|', '/').slice(0, wordsCharactersMax).trim())
   const rows = faults.map((fault) => {
     const { name, tool } = fault
     return `| ${name} | \`${pathOf(fault)}\` | ${tool} | ${before.get(`${name}, ${tool}`) ?? notNoticed} |\n`
