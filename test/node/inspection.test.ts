@@ -64,7 +64,11 @@ async function withNode(t: ExecutionContext, options: { snapshots?: boolean } = 
 test.serial('a temporary file that fails is not taken for damage of the databases', async (t) => {
   const { dir, node, bind } = await withNode(t)
   const db = await connect({ addresses: [bind], database: 'app' })
-  for (let i = 0; i < 10; i++) await db.exec('INSERT INTO a VALUES (zeroblob(8000000))')
+  // A leaf for each row, so that counting reads pages that left memory many turns ago. Of large rows it would read only a page of
+  // the last turn, on a thread that may be quicker than `spoil`.
+  const leaves =
+    'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 2000) SELECT zeroblob(4000) FROM n'
+  for (let i = 0; i < 11; i++) await db.exec(`INSERT INTO a ${leaves}`)
   await db.close()
   await node.close()
   const spoil = (): void => {
