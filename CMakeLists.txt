@@ -133,7 +133,7 @@ if(DQLITE_NATIVE_TEST)
     target_link_options(${program} PRIVATE ${SANITIZE})
     target_link_libraries(${program} PRIVATE core vendor Threads::Threads ${CMAKE_DL_LIBS} m)
   endforeach()
-  # Most of a file's time goes to instrumenting the standard templates, the same in each: together they take a third.
+  # Most of a file's time goes to instrumenting the standard templates, the same in each: so all are compiled as one.
   set_target_properties(core native_test native_fuzz PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 0)
 else()
   add_library(dqlite SHARED

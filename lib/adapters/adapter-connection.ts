@@ -279,7 +279,7 @@ export class Connection {
     if (this.#foreignKeys ? switches.at(-1) === 'off' : switches.includes('on'))
       throw new DqliteError(
         'SQLITE_ERROR',
-        'among other statements PRAGMA foreign_keys does not change the connection: send it by itself, or end a text that switches them off with ON',
+        'among other statements PRAGMA foreign_keys does not change the connection: send it by itself',
       )
   }
 

@@ -11,6 +11,7 @@ import { Broadcaster } from 'typeorm/subscriber/Broadcaster.js'
 import { BroadcasterResult } from 'typeorm/subscriber/BroadcasterResult.js'
 import type { Client } from '../client/client.js'
 import type { Row } from '../client/row-shape.js'
+import { foreignKeysOff } from '../client/session-state.js'
 import { writesRows, yieldsRows } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 import { nothing, plain, raw, type Answer } from './adapter-connection.js'
@@ -218,7 +219,7 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
     const connection = this.#connection
     if (!connection.isInTransaction) {
       connection.admit()
-      await connection.calls.exec(`PRAGMA foreign_keys = OFF; PRAGMA legacy_alter_table = ON; ${sql}`)
+      await connection.calls.exec(`${foreignKeysOff}; PRAGMA legacy_alter_table = ON; ${sql}`)
       return nothing()
     }
     await this.#send('PRAGMA legacy_alter_table = ON', [])
