@@ -5,7 +5,8 @@
  */
 import { responseCodes, type BatchStatement } from '../codec/client-protocol.js'
 import { DqliteError, errorKinds } from '../errors.js'
-import type { DatabaseHandle, Responder } from './database-handle.js'
+import type { DatabaseHandle } from './database-handle.js'
+import type { Responder } from './responder.js'
 import type { Client } from './handlers.js'
 
 /** Answers of one batch, which are in memory until it is committed; one with more is rolled back. */

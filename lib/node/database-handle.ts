@@ -2,53 +2,23 @@
  * One client's open database: its SQLite connection, its prepared statements and the one request that runs on it
  * (client-protocol §9.1: all session state lives here). Knows the steps of a request from barrier to held response.
  * Does not know sockets, message headers of requests, how the turn of writers is handed on (`Lane` does), what a
- * statement sees (`ViewKeeper`), or what a held response waits for (`AnswerGate`).
+ * statement sees (`ViewKeeper`), how a text becomes statements (`StatementCursor`), or what a held response waits for
+ * (`AnswerGate`).
  */
 import assert from 'node:assert/strict'
 import { encodeResponse, messageHeader, responseCodes, statementCodes } from '../codec/client-protocol.js'
 import type { Connection, Prepared, RowsBuffer, Statement, StepOutcome } from '../engine/connection.js'
-
 import { DqliteError, errorKinds } from '../errors.js'
 import { Lifecycle, type Moves } from '../lifecycle.js'
 import { AnswerGate } from './answer-gate.js'
 import type { Work } from './drain.js'
 import type { Executor } from './executor.js'
 import type { Lane } from './lane.js'
-import { hasStatementAfter, isLongStatement } from './sql-bytes.js'
+import { onlyEmpty, type Responder } from './responder.js'
+import { hasStatementAfter } from './sql-bytes.js'
+import { StatementCursor } from './statement-cursor.js'
 import { StatementTable } from './statement-table.js'
 import { ViewKeeper } from './view-keeper.js'
-
-/** Where the answer of a request goes. Exactly one of `answer`, `failure`, `fail` ends a request. */
-export interface Responder {
-  /** Each request is a message of its own; absent: it is a part of one. */
-  readonly sendsMessages?: true
-  /** The open transaction is not for this request to end. */
-  readonly isInBatch?: boolean
-  /**
-   * Rows and results are kept until a COMMIT is answered, which waits for all that they show (C2.5). So they do not wait
-   * themselves, with the writer's turn. A failure does.
-   */
-  readonly holdsAnswers?: boolean
-  /** It ends a transaction that its client does not know of, and so would never end: INTERRUPT comes after it. */
-  readonly mustFinish?: boolean
-  /** However far it has come, its client can take all of it to the next leader. */
-  readonly isRepeatable?: true
-  /** The whole answer, or its last message. */
-  answer(message: Uint8Array): void
-  failure(code: number, text: string): void
-  fail(error: unknown): void
-  /** A message with more to follow. `false`: produce the next one when `resume` is called (the socket has drained). */
-  part(message: Uint8Array, resume: () => void): boolean
-  /** The request has had its slice of this turn of the loop: `resume` is called when other clients have had theirs. */
-  later(resume: () => void): void
-}
-
-/** Whatever an interrupted request would have been answered, it is owed one EMPTY (§9.7). */
-function onlyEmpty(responder: Responder): Responder {
-  const answer = (): void => responder.answer(encodeResponse.empty())
-  const never = (): never => assert.fail('an interrupted request has one answer')
-  return { answer, failure: answer, fail: answer, part: never, later: never }
-}
 
 //                    ┌────────── interrupt, time limit ───────────┐
 //  idle → barrier → queued → running ⇄ worker → holding → idle    │   room: waits for the pipeline
@@ -125,8 +95,6 @@ const refusals: ReadonlyMap<number, string> = new Map([
   [errorKinds.NOT_LEADER.wire, 'another member leads'],
 ])
 
-/** SQLite compiles a longer statement on a worker, which takes milliseconds for some hundred KiB. */
-const inlineSqlBytes = 32 * 1024
 /** Text and values of a statement that is written inline where its budget cannot be kept. */
 const inlineValuesBytes = 1024 * 1024
 
@@ -173,19 +141,7 @@ export class DatabaseHandle {
   #kind: Kind = 'exec'
   #responder: Responder | undefined
   #barrier: Promise<void> | undefined
-  #statement: Statement | undefined
-  /** How `#statement` is given back: it belongs to the client, to the cache, or to this request only. */
-  #ownership: 'client' | 'cached' | 'transient' = 'client'
-  #sql: Uint8Array = noBytes
-  #offset = 0
-  /** Of `#statement` in `#sql`. */
-  #textBytes = 0
-  #message: Uint8Array = noBytes
-  #params = 0
-  #schema: 0 | 1 = 0
-  #valuesConsumed = 0
-  /** A worker has compiled the statement that is asked for next. */
-  #isCompiled = false
+  readonly #cursor: StatementCursor
   #onWorker = false
   #interrupted = false
   #batchSent = false
@@ -208,6 +164,7 @@ export class DatabaseHandle {
     this.lane = lane
     this.connection = connection
     this.statements = new StatementTable(statementsMax)
+    this.#cursor = new StatementCursor(connection, executor.usesWorkers)
     this.#gate = new AnswerGate(lane, isAtFollower)
     this.#view = new ViewKeeper(this, this.#gate)
   }
@@ -235,6 +192,11 @@ export class DatabaseHandle {
     return !this.#inTransaction && this.lane.holder === this
   }
 
+  /** Of a request that has come so far. */
+  get #statement(): Statement {
+    return this.#cursor.statement!
+  }
+
   /** Between two requests: the next one may be one that the addon can answer. */
   offer(socket: { offer(answerer: object): void }): void {
     if (this.#rolledBack !== undefined) return // the next one has to come here
@@ -245,30 +207,29 @@ export class DatabaseHandle {
 
   /** PREPARE: answers STMT. Schema 0 takes exactly one statement, schema 1 says where the next one begins (§7.4). */
   prepare(responder: Responder, sql: Uint8Array, schema: 0 | 1): void {
-    this.#begin('prepare', responder, undefined, sql, sql, sql.length, schema)
+    this.#begin('prepare', responder, sql, sql, sql.length, schema)
   }
 
   exec(responder: Responder, statement: Statement, message: Uint8Array, params: number, schema: 0 | 1): void {
-    this.#begin('exec', responder, statement, noBytes, message, params, schema)
+    this.#begin('exec', responder, statement, message, params, schema)
   }
 
   execSql(responder: Responder, sql: Uint8Array, message: Uint8Array, params: number, schema: 0 | 1): void {
-    this.#begin('execSql', responder, undefined, sql, message, params, schema)
+    this.#begin('execSql', responder, sql, message, params, schema)
   }
 
   query(responder: Responder, statement: Statement, message: Uint8Array, params: number, schema: 0 | 1): void {
-    this.#begin('query', responder, statement, noBytes, message, params, schema)
+    this.#begin('query', responder, statement, message, params, schema)
   }
 
   querySql(responder: Responder, sql: Uint8Array, message: Uint8Array, params: number, schema: 0 | 1): void {
-    this.#begin('querySql', responder, undefined, sql, message, params, schema)
+    this.#begin('querySql', responder, sql, message, params, schema)
   }
 
   #begin(
     kind: Kind,
     responder: Responder,
-    statement: Statement | undefined,
-    sql: Uint8Array,
+    source: Uint8Array | Statement,
     message: Uint8Array,
     params: number,
     schema: 0 | 1,
@@ -276,16 +237,7 @@ export class DatabaseHandle {
     assert(this.#life.is('idle'))
     this.#kind = kind
     this.#responder = responder
-    this.#statement = statement
-    this.#ownership = 'client'
-    this.#sql = sql
-    this.#offset = 0
-    this.#textBytes = sql.length
-    this.#message = message
-    this.#params = params
-    this.#schema = schema
-    this.#valuesConsumed = 0
-    this.#isCompiled = false
+    this.#cursor.open(source, message, params, schema)
     this.#interrupted = false
     this.#isEndingRead = false
     this.#batchSent = false
@@ -401,14 +353,14 @@ export class DatabaseHandle {
   #prepareForClient(): void {
     if (this.statements.isFull)
       return this.#failure(errorKinds.TOO_BIG.wire, 'too many prepared statements on this connection')
-    const sql = this.#sql
+    const { sql, schema } = this.#cursor
     const prepared = this.#prepareNext(false)
     if (prepared === undefined) return
     if (this.lane.isSchemaCommitted) this.#gate.forgetLook() // it shows no rows
     this.#gate.needsProof = false // only "no such table" and its like say what there is now
     const { statement, tail } = prepared
     if (statement === undefined) return this.#failure(sqliteOk, 'empty statement')
-    if (this.#schema === 0 && hasStatementAfter(this.#sql, tail)) {
+    if (schema === 0 && hasStatementAfter(sql, tail)) {
       statement.finalize()
       return this.#failure(errorKinds.SQLITE_ERROR.wire, 'nonempty statement tail')
     }
@@ -417,7 +369,7 @@ export class DatabaseHandle {
       databaseId: 0,
       statementId: id,
       parameterCount: statement.parameterCount,
-      tail: this.#schema === 1 ? tail : undefined,
+      tail: schema === 1 ? tail : undefined,
     })
     this.#finish(message)
   }
@@ -425,57 +377,36 @@ export class DatabaseHandle {
   /** EXEC_SQL: the next statement of the text, after the one before has run (it may have created what this one uses). */
   #nextStatement(): void {
     for (;;) {
-      const first = this.#offset === 0
-      const prepared = this.#prepareNext(first)
+      const prepared = this.#prepareNext(this.#cursor.isAtStart)
       if (prepared === undefined) return
       this.#gate.forgetLook()
       if (prepared.statement === undefined) return this.#finish(this.#result())
-      this.#textBytes = prepared.tail - this.#offset
-      // Blanks and comments at the end are not compiled: that could fail, or wait, when all has been done.
-      this.#offset = hasStatementAfter(this.#sql, prepared.tail) ? prepared.tail : this.#sql.length
-      this.#statement = prepared.statement
-      this.#ownership = first ? 'cached' : 'transient'
+      this.#cursor.advance(prepared.statement, prepared.tail)
       if (!this.#enter()) return
       // It ran to its end at once: go on here rather than deeper in the stack.
-      if (this.#offset >= this.#sql.length) return this.#finish(this.#result())
+      if (!this.#cursor.hasMore) return this.#finish(this.#result())
       if (this.#isSliceOver()) return this.#pause(this.#start)
     }
   }
 
   /**
-   * The statement at `#offset`. `undefined`: a worker has to compile it, and `#start` comes again when it has. That it compiles,
+   * The next statement. `undefined`: a worker has to compile it, and `#start` comes again when it has. That it compiles,
    * or why not, tells of the schema: it is the gate's last look.
    */
   #prepareNext(isCached: boolean): Prepared | undefined {
-    const { connection } = this
     this.#gate.lookAtSchema()
-    const kept = isCached && !this.#isCompiled ? connection.lend(this.#sql) : undefined
-    if (kept !== undefined) return kept
-    const prepared = this.#compile()
+    const prepared = this.#cursor.prepare(isCached)
     if (prepared === undefined) {
       this.#gate.forgetLook()
-      this.#awaitWorker('compiling', connection.prepareOnWorker(this.#sql, this.#offset), this.#onCompiled)
-    } else if (isCached) connection.keep(this.#sql, prepared)
+      this.#awaitWorker('compiling', this.#cursor.prepareOnWorker(), this.#onCompiled)
+    }
     return prepared
   }
 
-  /** `undefined`: not on the loop. */
-  #compile(): Prepared | undefined {
-    const { connection } = this
-    if (this.#isCompiled) {
-      this.#isCompiled = false
-      return connection.takePrepared(this.#offset)
-    }
-    if (!this.#executor.usesWorkers) return connection.prepare(this.#sql, this.#offset)
-    if (isLongStatement(this.#sql, this.#offset, inlineSqlBytes)) return undefined
-    return connection.prepareWithinBudget(this.#sql, this.#offset)
-  }
-
   readonly #onCompiled = (): void => {
-    this.#isCompiled = true
     if (!this.#interrupted) return this.#start()
     // A failure counts all the same: if memory was refused, the transaction is rolled back.
-    this.connection.takePrepared(this.#offset).statement?.finalize()
+    this.#cursor.prepare(false)?.statement?.finalize()
     this.#finish(noBytes)
   }
 
@@ -501,10 +432,8 @@ export class DatabaseHandle {
     if (prepared === undefined) return
     const { statement, tail } = prepared
     if (statement === undefined) return this.#failure(sqliteOk, 'empty statement')
-    this.#statement = statement
-    this.#ownership = 'cached'
-    if (hasStatementAfter(this.#sql, tail))
-      return this.#failure(errorKinds.SQLITE_ERROR.wire, 'nonempty statement tail')
+    this.#cursor.advance(statement, tail)
+    if (this.#cursor.hasMore) return this.#failure(errorKinds.SQLITE_ERROR.wire, 'nonempty statement tail')
     this.#gate.forgetLook()
     this.#enter()
   }
@@ -518,7 +447,7 @@ export class DatabaseHandle {
 
   /** True: an EXEC_SQL statement has ended well and the next one may follow. */
   #enter(): boolean {
-    const statement = this.#statement!
+    const statement = this.#statement
     const lane = this.lane
     // A write lock would stop the member at the next entry, and a transaction its checkpoints.
     if (this.isAtFollower && (!statement.isReadOnly || !statement.isCacheable || statement.isTransaction)) {
@@ -569,7 +498,7 @@ export class DatabaseHandle {
 
   /** The lane says: the turn is ours. A read only has it reserved. */
   takeTurn(): void {
-    assert((this.lane.holder === this) === this.#statement!.needsWriteTurn)
+    assert((this.lane.holder === this) === this.#statement.needsWriteTurn)
     this.#goOn(this.#onTurn)
   }
 
@@ -579,12 +508,12 @@ export class DatabaseHandle {
   }
 
   readonly #onTurn = (): void => {
-    if (this.#statement!.isVacuum ? this.#waitForCommits() : this.#run()) this.#continueText()
+    if (this.#statement.isVacuum ? this.#waitForCommits() : this.#run()) this.#continueText()
   }
 
   #continueText(): void {
-    if (this.#offset >= this.#sql.length) this.#finish(this.#result())
-    else this.#nextStatement()
+    if (this.#cursor.hasMore) this.#nextStatement()
+    else this.#finish(this.#result())
   }
 
   /** The lane says: not in time, or not any more. Nothing has happened. */
@@ -595,7 +524,7 @@ export class DatabaseHandle {
       return this.#failure(code, text)
     }
     this.#life.move('idle')
-    this.#giveBack()
+    this.#cursor.giveBack()
     this.#end()?.failure(code, text)
   }
 
@@ -633,8 +562,7 @@ export class DatabaseHandle {
 
   /** False: the leader is about to leave, and the statement would begin what no client can take to the next one. It waits. */
   #passDrain(statement: Statement): boolean {
-    const hasMore = this.#kind === 'execSql' && this.#offset < this.#sql.length
-    if (!statement.isTransaction && !hasMore) return true
+    if (!statement.isTransaction && !this.#cursor.hasMore) return true
     const over = this.#holdDrain(statement.isTransaction ? 'transaction' : 'request')
     if (over === undefined) return true
     this.#refreshTransaction() // an open transaction may need the turn
@@ -662,11 +590,11 @@ export class DatabaseHandle {
 
   /** True: an EXEC_SQL statement has ended well and the next one may follow. */
   #run(): boolean {
-    const statement = this.#statement!
+    const statement = this.#statement
     if (!this.#passDrain(statement)) return false
     this.#view.beforeStatement(statement)
     if (statement.mayChangeSchema) this.lane.beforeSchemaChange()
-    if (!this.#bind(statement)) return false
+    if (!this.#bind()) return false
     if (this.#kind === 'query' || this.#kind === 'querySql') {
       this.#onWorker = this.#startsOnWorker(statement)
       this.#produce()
@@ -674,8 +602,7 @@ export class DatabaseHandle {
     }
     if (this.#startsOnWorker(statement)) return this.#onExecuted({ kind: 'overBudget' })
     const outcome = statement.execute()
-    const isWhole = this.#kind === 'exec' || (this.#ownership === 'cached' && this.#offset >= this.#sql.length)
-    if (outcome.kind === 'done' && isWhole && !this.#inTransaction) this.#remember()
+    if (outcome.kind === 'done' && this.#cursor.isOnlyStatement && !this.#inTransaction) this.#remember()
     return this.#onExecuted(outcome)
   }
 
@@ -687,27 +614,24 @@ export class DatabaseHandle {
     if (this.#executor.isTurnSpent && statement.prefersWorker) return true
     if (!this.#inTransaction) return false
     if (statement.isTransaction) return this.connection.hasWrittenMuch
-    const bytes = this.#textBytes + this.#message.byteLength - this.#params
-    return statement.mayWrite && (bytes > inlineValuesBytes || statement.prefersWorker)
+    return statement.mayWrite && (this.#cursor.inputBytes > inlineValuesBytes || statement.prefersWorker)
   }
 
-  #bind(statement: Statement): boolean {
-    let values: number
+  #bind(): boolean {
+    let valuesLeft: number
     try {
-      values = statement.bind(this.#message, this.#params, this.#schema, this.#valuesConsumed)
+      valuesLeft = this.#cursor.bind()
     } catch (error) {
       // Nothing was executed; a text that does not decode is worded by the protocol, not by SQLite (§8.3).
       if (!(error instanceof DqliteError) || error.wire === undefined) throw error
       this.#onFailed(error.wire, error.message)
       return false
     }
-    const left = values - this.#valuesConsumed
-    if (left > statement.parameterCount && this.#kind !== 'exec' && this.#kind !== 'execSql') {
+    if (valuesLeft > 0 && this.#kind !== 'exec' && this.#kind !== 'execSql') {
       this.#afterStatement()
       this.#failure(errorKinds.SQLITE_ERROR.wire, 'bind parameters')
       return false
     }
-    this.#valuesConsumed += Math.min(left, statement.parameterCount)
     return true
   }
 
@@ -717,7 +641,7 @@ export class DatabaseHandle {
     switch (outcome.kind) {
       case 'overBudget':
         this.#executor.spendTurn()
-        this.#awaitStatement(this.#statement!.executeOnWorker(), this.#onExecutedByWorker)
+        this.#awaitStatement(this.#statement.executeOnWorker(), this.#onExecutedByWorker)
         return false
       case 'done': {
         const wasInTransaction = this.#inTransaction
@@ -728,7 +652,7 @@ export class DatabaseHandle {
           this.#finish(this.#result())
           return false
         }
-        this.#giveBack()
+        this.#cursor.giveBack()
         return true
       }
       case 'row':
@@ -751,7 +675,7 @@ export class DatabaseHandle {
 
   #produce(): void {
     const { rows } = this.#executor
-    const statement = this.#statement!
+    const statement = this.#statement
     while (!this.#onWorker) if (!this.#onRows(statement.rows(rows), rows)) return
     const target = this.#executor.takeWorkerRows()
     this.#awaitStatement(statement.rowsOnWorker(target), (outcome) => {
@@ -775,7 +699,7 @@ export class DatabaseHandle {
           return false
         }
         // One batch was quick; how far it is to the next row nobody knows (architecture: the loop stays free).
-        if (this.#executor.usesWorkers && this.#statement!.isReadOnly) this.#onWorker = true
+        if (this.#executor.usesWorkers && this.#statement.isReadOnly) this.#onWorker = true
         return this.#sendPart(target.take())
       case 'done':
         if (!this.#batchSent && !this.#onWorker && !this.#inTransaction) this.#remember()
@@ -797,15 +721,15 @@ export class DatabaseHandle {
   #remember(): void {
     if (this.#responder?.sendsMessages !== true || this.#kind === 'prepare' || this.isAtFollower) return
     const wantsRows = this.#kind === 'query' || this.#kind === 'querySql'
-    if (wantsRows !== this.#statement!.isReadOnly) return
-    this.connection.remember(statementCodes[this.#kind], this.#message, this.#params, this.#statement!)
+    if (wantsRows !== this.#statement.isReadOnly) return
+    this.#cursor.remember(statementCodes[this.#kind])
   }
 
   #sendPart(message: Uint8Array): boolean {
     this.#batchSent = true
     // Who has no rows yet can ask the next leader. A write does not wait: it would keep the turn.
     const refused = this.#holdDrain('request')
-    const over = this.#statement!.isReadOnly ? refused : undefined
+    const over = this.#statement.isReadOnly ? refused : undefined
     if (over === undefined && this.#mayPass()) return this.#passPart(message)
     this.#heldMessage = message
     this.#life.move('holdingPart')
@@ -864,7 +788,7 @@ export class DatabaseHandle {
    * keeps them (§9.7).
    */
   #stop(): void {
-    const outcome = this.#statement!.reset()
+    const outcome = this.#statement.reset()
     if (outcome.kind === 'error') this.#onFailed(outcome.code, outcome.message) // it may have ended the transaction
     else if (this.#afterStatement()) this.#finish(noBytes)
   }
@@ -893,7 +817,7 @@ export class DatabaseHandle {
       // The chain ends before us; earlier statements of this text may be in it.
       const appended = this.#gate.hasAppended
       this.#life.move('idle')
-      this.#giveBack()
+      this.#cursor.giveBack()
       const responder = this.#end()
       this.lane.voidTail()
       if (appended) responder?.failure(errorKinds.LEADERSHIP_LOST.wire, 'leadership lost')
@@ -938,7 +862,7 @@ export class DatabaseHandle {
   }
 
   #finish(message: Uint8Array): void {
-    this.#giveBack()
+    this.#cursor.giveBack()
     if (this.#mayPass()) {
       this.#life.move('idle')
       this.#end()?.answer(message)
@@ -959,7 +883,7 @@ export class DatabaseHandle {
       code = errorKinds.INCOMPLETE.wire
       text = `the first statements of the text are committed, the rest is not: ${text === noThread.message ? text : reason}`
     }
-    this.#giveBack()
+    this.#cursor.giveBack()
     if (this.#gate.mayLeave()) {
       this.#life.move('idle')
       this.#end()?.failure(code, text)
@@ -981,28 +905,11 @@ export class DatabaseHandle {
     else responder?.failure(this.#heldCode, this.#heldText)
   }
 
-  #giveBack(): void {
-    const statement = this.#statement
-    this.#statement = undefined
-    if (statement === undefined) return
-    switch (this.#ownership) {
-      case 'client':
-        return
-      case 'cached':
-        statement.release()
-        return
-      case 'transient':
-        statement.finalize()
-        return
-    }
-  }
-
   /** Forgets the request; its responder is asked for an answer by the caller, last of all. */
   #end(): Responder | undefined {
     const responder = this.#responder
     this.#responder = undefined
-    this.#sql = noBytes
-    this.#message = noBytes
+    this.#cursor.forgetBytes()
     if (!this.#inTransaction) this.#releaseDrain()
     return responder !== undefined && this.#interrupted ? onlyEmpty(responder) : responder
   }
@@ -1035,7 +942,7 @@ export class DatabaseHandle {
         if (this.#gate.hasAppended || this.#life.is('room')) return false
         this.lane.forget(this)
         this.#life.move('idle')
-        this.#giveBack()
+        this.#cursor.giveBack()
         this.#end()?.answer(encodeResponse.empty())
         return true
       case 'sending':
@@ -1045,12 +952,12 @@ export class DatabaseHandle {
         return true
       case 'worker':
         // SQLite would roll the client's whole transaction back: let a write in it end by itself, and a COMMIT.
-        if (this.#inTransaction && (!this.#statement!.isReadOnly || this.#statement!.isTransaction)) return false
+        if (this.#inTransaction && (!this.#statement.isReadOnly || this.#statement.isTransaction)) return false
         this.#interrupted = true
         // So it would for a read that FTS5 writes for: that one is only stopped after this batch.
-        if (this.#inTransaction && this.#statement!.mayWriteOnWorker) return true
+        if (this.#inTransaction && this.#statement.mayWriteOnWorker) return true
         // A write that has yielded rows keeps its changes: it is only stopped after this batch.
-        if (!this.#batchSent || this.#statement!.isReadOnly) this.connection.interrupt()
+        if (!this.#batchSent || this.#statement.isReadOnly) this.connection.interrupt()
         return true
     }
   }
@@ -1068,12 +975,12 @@ export class DatabaseHandle {
     if (this.lane.holder === this || this.#isEndingRead) return
     switch (this.#life.state) {
       case 'worker':
-        if (!this.#statement!.isReadOnly) return
+        if (!this.#statement.isReadOnly) return
         this.#isEndingRead = true
         this.connection.interrupt()
         return
       case 'sending':
-        if (!this.#statement!.isReadOnly) return
+        if (!this.#statement.isReadOnly) return
         this.#goOn(this.#failEnded)
         return
       case 'idle':
@@ -1124,7 +1031,7 @@ export class DatabaseHandle {
 
   readonly #failEnded = (): void => {
     const wasInTransaction = this.#inTransaction // the query may have failed by itself, and ended it
-    this.#statement!.reset()
+    this.#statement.reset()
     if (!this.#afterStatement()) return
     if (wasInTransaction) this.#rolledBack = { text: endedReading, isTold: !this.#interrupted }
     this.#rollBack()
@@ -1144,8 +1051,9 @@ export class DatabaseHandle {
     if (!this.#life.is('closed')) {
       this.#abandoned = true
       const state = this.#life.state
+      const { statement } = this.#cursor
       // SQLite calls a COMMIT read-only.
-      const wasReading = this.#statement?.isReadOnly === true && !this.#statement.isTransaction
+      const wasReading = statement?.isReadOnly === true && !statement.isTransaction
       const wasHeld = this.#isHeldForLog
       const responder = this.#end()
       const closing = this.close()
@@ -1192,7 +1100,7 @@ export class DatabaseHandle {
   }
 
   async #rollBackOnWorker(): Promise<void> {
-    this.#statement?.reset()
+    this.#cursor.statement?.reset()
     await this.#prepareRollback()?.executeOnWorker()
   }
 
@@ -1201,7 +1109,7 @@ export class DatabaseHandle {
       await this.#rollBackOnWorker().catch(this.lane.onInternalError)
     try {
       // Closing frees the statements and undoes what is half done, a statement that yields rows included.
-      this.#statement = undefined
+      this.#cursor.forgetStatement()
       await this.#executor.closeConnection(this.connection, this.isAtFollower)
     } catch (error) {
       this.lane.onInternalError(error)

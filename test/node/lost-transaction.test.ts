@@ -1,6 +1,7 @@
 /** A query whose failure takes its transaction with it, and a client that has stopped listening to that query. */
 import test from 'ava'
-import type { DatabaseHandle, Responder } from '../../lib/node/database-handle.js'
+import type { DatabaseHandle } from '../../lib/node/database-handle.js'
+import type { Responder } from '../../lib/node/responder.js'
 import { functionsFromOptions } from '../../lib/node/sql-functions.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { startServer, WireClient } from '../support/wire.js'

@@ -1,7 +1,8 @@
 /** Requests to a handle without a socket: each runs within its call until it waits. */
 import { responseCodes } from '../../lib/codec/client-protocol.js'
 import type { DqliteError } from '../../lib/errors.js'
-import type { DatabaseHandle, Responder } from '../../lib/node/database-handle.js'
+import type { DatabaseHandle } from '../../lib/node/database-handle.js'
+import type { Responder } from '../../lib/node/responder.js'
 import { until } from './wire.js'
 
 /** Takes the first part of an answer and no more, as a full socket does. */
