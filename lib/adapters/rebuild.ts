@@ -38,3 +38,17 @@ export async function refuseLossOfRows(
       )
   }
 }
+
+/** Before the original gets another name, to be dropped under it. Keys that are enforced follow it there, whatever else is set. */
+export async function refuseLossOfKeys(connection: Connection, original: string, remedy: string): Promise<void> {
+  const { rows } = await connection.execute<{ name: string }>(
+    `SELECT name FROM sqlite_master, pragma_foreign_key_list(name)
+     WHERE type = 'table' AND "table" = ?1 COLLATE NOCASE AND name <> ?1 COLLATE NOCASE LIMIT 1`,
+    [original],
+  )
+  if (rows[0] !== undefined)
+    throw new DqliteError(
+      'SQLITE_ERROR',
+      `${original} cannot be rebuilt in a transaction while ${rows[0].name} refers to it: ${remedy}`,
+    )
+}

@@ -16,7 +16,7 @@ import { writesRows, yieldsRows } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 import { nothing, plain, raw, type Answer } from './adapter-connection.js'
 import { LentConnection } from './lent-connection.js'
-import { refuseLossOfRows, type Rebuild } from './rebuild.js'
+import { refuseLossOfKeys, refuseLossOfRows, type Rebuild } from './rebuild.js'
 
 /** Of a row of RETURNING: how many its statement gave. TypeORM hands them to its driver one by one. */
 export const rowsWrittenWith = new WeakMap<Row, number>()
@@ -26,6 +26,8 @@ const outOfOrder = (): DqliteError =>
     'SQLITE_ERROR',
     'another transaction of this query runner is still open: await each before the next, and before the end',
   )
+
+const howToRebuild = 'do it by runMigrations(), or call beforeMigration() before it begins'
 
 // A rebuild as TypeORM writes it, into the migrations that it generates too. To undo one, it first sets the original aside.
 const setsAside = /^\s*ALTER TABLE "([^"]+)"\s+RENAME TO "temporary_\1"[\s;]*$/
@@ -200,7 +202,8 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
       this.#failure ??= new DqliteError('CLOSED', 'the transaction was rolled back')
     try {
       if (this.#failure !== undefined && sql !== 'ROLLBACK') throw this.#failure
-      if (setsAside.test(sql)) return await this.#setAside(sql)
+      const aside = setsAside.exec(sql)?.[1]
+      if (aside !== undefined) return await this.#setAside(sql, aside)
       const rebuild = (this.#rebuild = rebuildOf(sql) ?? this.#rebuild)
       if (rebuild !== undefined && drops.exec(sql)?.[1] === rebuild.original) return await this.#drop(sql, rebuild)
       return await this.#send(sql, parameters)
@@ -215,13 +218,14 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   }
 
   /** The keys of other tables would follow it to its new name, and refer to nothing once it is dropped. */
-  async #setAside(sql: string): Promise<Answer> {
+  async #setAside(sql: string, table: string): Promise<Answer> {
     const connection = this.#connection
     if (!connection.isInTransaction) {
       connection.admit()
       await connection.calls.exec(`${foreignKeysOff}; PRAGMA legacy_alter_table = ON; ${sql}`)
       return nothing()
     }
+    if (connection.enforcesForeignKeys) await refuseLossOfKeys(connection, table, howToRebuild)
     await this.#send('PRAGMA legacy_alter_table = ON', [])
     try {
       return await this.#send(sql, [])
@@ -236,11 +240,7 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
     this.#rebuild = undefined
     if (!connection.enforcesForeignKeys) return this.#send(sql, [])
     if (connection.isInTransaction) {
-      await refuseLossOfRows(
-        connection,
-        rebuild,
-        'do it by runMigrations(), or call beforeMigration() before it begins',
-      )
+      await refuseLossOfRows(connection, rebuild, howToRebuild)
       return this.#send(sql, [])
     }
     // For this one alone, not for those that come while it runs.

@@ -300,6 +300,8 @@ test('Prisma: a migration that fails is named and leaves nothing; one that loses
   t.like(await t.throwsAsync(half, { message: /^migration b: .*nonsense/ }), { outcome: 'none' })
   const orphan = "PRAGMA foreign_keys=OFF; INSERT INTO Pet VALUES (1, 'Rex', 7)"
   await t.throwsAsync(migrate(client, folderWith({ a: first, b: orphan })), { message: /Pet without their parents/ })
+  const forgotten = "PRAGMA defer_foreign_keys=ON; INSERT INTO Pet VALUES (1, 'Rex', 7); PRAGMA defer_foreign_keys=OFF"
+  await t.throwsAsync(migrate(client, folderWith({ a: first, b: forgotten })), { message: /Pet without their parents/ })
   cutAfter('half')
   t.deepEqual(await migrate(client, folderWith({ a: first, b: 'CREATE TABLE half (a)' })), ['b'])
   cutAfter('COMMIT')

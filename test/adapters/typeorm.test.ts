@@ -324,6 +324,23 @@ for (const isInTransaction of [true, false])
     await t.throwsAsync(client.exec('INSERT INTO part VALUES (2)'), { message: /FOREIGN KEY/ })
   })
 
+test('TypeORM: where keys are enforced a rebuild is undone only if no other table refers to it, with rows or without', async (t) => {
+  const client = await open('undone-enforced')
+  const source = await sourceOn(client)
+  await client.exec(
+    'CREATE TABLE "whole" ("id" integer PRIMARY KEY, "a" text); CREATE TABLE part (id REFERENCES WHOLE)',
+  )
+  const undo = () =>
+    source.transaction(async ({ queryRunner }) => {
+      await queryRunner!.dropColumn('whole', 'a')
+      await queryRunner!.executeMemoryDownSql()
+    })
+  await t.throwsAsync(undo(), { message: /part refers to it.*beforeMigration/ })
+  t.like(await client.query('PRAGMA foreign_key_list(part)'), [{ table: 'WHOLE' }])
+  await client.exec('DROP TABLE part')
+  await t.notThrowsAsync(undo())
+})
+
 test('TypeORM: what follows a BEGIN that still waits is in its transaction, or fails with it', async (t) => {
   const client = await open('waiting')
   const source = await sourceOn(client)
