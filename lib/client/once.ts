@@ -160,12 +160,18 @@ export async function execOnce(
           const row = await storedResult(batch, key, left())
           if (row !== undefined) return resultOf(row, key, [sql, values], rowOptions)
         } else if (isKeysMissing(error)) creation = batchStatements(createKeys, {})
-        else throw error
+        else throw withoutPlace(error)
       }
     }
   } finally {
     whole.dispose()
   }
+}
+
+/** The caller has sent one statement, and knows of no batch. */
+function withoutPlace(error: unknown): unknown {
+  if (error instanceof DqliteError) error.message = error.message.replace(/^statement \d+ of \d+: /, '')
+  return error
 }
 
 /** Undefined: the key has expired meanwhile. It was there, so an error does not mean that nothing has happened. */

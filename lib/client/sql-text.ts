@@ -97,6 +97,8 @@ export const anyOpensTransaction = (sql: string): boolean => outline(sql).split(
 
 const transactionWords = new Set(['begin', 'commit', 'end', 'rollback'])
 const createsTrigger = /^\s*(?:explain\s+(?:query\s+plan\s+)?)?create\s+(?:temp(?:orary)?\s+)?trigger\b/i
+/** SQLite takes the name of a savepoint, and a word of a PRAGMA, in any of its quotes. */
+const quotedWord = /(['"`])(\w+)\1|\[(\w+)\]/g
 const plainSavepoint = /^\s*(?:savepoint|release(?:\s+savepoint)?)\s+(\w+)\s*$/i
 
 export interface Outlined {
@@ -129,7 +131,7 @@ export function transactionWordIn(sql: string): string | undefined {
   return undefined
 }
 
-/** Follows statements that begin outside of a transaction. In doubt one is open: a name in quotes is not read. */
+/** Follows statements that begin outside of a transaction. In doubt one is open: only names of one word are read. */
 export class Nesting {
   /** Savepoints, the outermost first. '': what no RELEASE is known to end. */
   #open: string[] = []
@@ -139,7 +141,7 @@ export class Nesting {
   }
 
   pass({ word, statement }: Outlined): void {
-    const name = plainSavepoint.exec(statement)?.[1]?.toLowerCase()
+    const name = plainSavepoint.exec(statement.replace(quotedWord, ' $2$3 '))?.[1]?.toLowerCase()
     if (word === 'savepoint' && name !== undefined) this.#open.push(name)
     else if (word === 'savepoint' || word === 'begin') this.#open = ['']
     else if (transactionWords.has(word)) this.#open = []
@@ -154,8 +156,6 @@ export function mayLeaveTransactionOpen(sql: string): boolean {
   return nesting.mayBeOpen
 }
 
-/** SQLite takes a word of a PRAGMA in any of its quotes. */
-const quotedWord = /(['"`])(\w+)\1|\[(\w+)\]/g
 const plainPragma = /^[\s;]*pragma\s+(?:\w+\s*\.\s*)?(?<name>\w+)\s*(?:[=(]\s*(?<value>\w+)(?:\s*\))?[\s;]*|;[\s;]*)?$/i
 
 type Switch = 'asks' | 'on' | 'off'

@@ -229,6 +229,8 @@ test('so is one that ends its transaction in another way, and none that may leav
     [`BEGIN; ${trigger}; END TRANSACTION; INSERT b`, 'done'],
     ['BEGIN; INSERT a; ROLLBACK', 'done'],
     ['SAVEPOINT a; INSERT a; RELEASE a', 'done'],
+    ['SAVEPOINT "a"; INSERT a; RELEASE [A]', 'done'],
+    ['SAVEPOINT "a b"; SAVEPOINT "c d"; RELEASE "c d"', 'unknown'],
     ['SAVEPOINT a; SAVEPOINT b; ROLLBACK TO b; release /* all */ savepoint A;', 'done'],
     [`BEGIN; ${trigger}`, 'unknown'],
     [`BEGIN; EXPLAIN ${trigger}`, 'unknown'],

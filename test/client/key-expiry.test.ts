@@ -33,6 +33,6 @@ for (const how of ['exec', 'transaction'])
 
 test.serial('a first write with a key that fails leaves the database empty, as a restore wants it', async (t) => {
   const db = clientOf(t, await startNodes(t, 1))
-  await t.throwsAsync(db.exec('INSERT INTO a VALUES (1)', [], { key: 'k' }), { message: /no such table: a/ })
+  await t.throwsAsync(db.exec('INSERT INTO a VALUES (1)', [], { key: 'k' }), { message: 'no such table: a' })
   t.deepEqual([...(await db.query('SELECT name FROM sqlite_schema'))], [])
 })

@@ -4,7 +4,9 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import net from 'node:net'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-import { dial, guarded, parseAddress } from '../../lib/network/dial.js'
+import { PassThrough } from 'node:stream'
+import { TLSSocket } from 'node:tls'
+import { dial, guarded, isSystemSocket, parseAddress } from '../../lib/network/dial.js'
 import { rawServer, until } from './sockets.js'
 
 test('the grammar of addresses', (t) => {
@@ -23,6 +25,15 @@ test('the grammar of addresses', (t) => {
 test('what is no address is refused by name', (t) => {
   for (const bad of ['', ':9000', 'a:b', 'a:70000', '[::1', '[a]:1', 'a b:1', 'a:1:2', '::1:x', 'a:', 'x\0:1', 'a@b:1'])
     t.throws(() => parseAddress(bad), { code: 'BAD_OPTION', message: new RegExp(`cannot be used`) }, bad)
+})
+
+test('TLS counts as a socket of the system over TCP, and not through a tunnel', async (t) => {
+  const server = await rawServer()
+  t.teardown(() => server.close())
+  const carriers = [await dial(server.address, { timeoutMs: 60_000 }), new PassThrough()]
+  const secured = carriers.map((carrier) => new TLSSocket(carrier as net.Socket))
+  t.deepEqual(secured.map(isSystemSocket), [true, false])
+  for (const socket of secured) socket.destroy()
 })
 
 test('a dialled socket is connected, over TCP, a name, a path and an abstract name', async (t) => {
