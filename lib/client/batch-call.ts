@@ -9,7 +9,7 @@ import { checkedFlag } from '../options.js'
 import { checkCount, checkText, type CallOptions } from './call-options.js'
 import { copyOf } from './own-values.js'
 import { shaper, type Row, type RowList } from './row-shape.js'
-import { execResult, type ExecResult, type Parameters } from './session-commands.js'
+import { execResult, rowidAs, type ExecResult, type Parameters } from './session-commands.js'
 import { Deadline } from './deadline.js'
 import type { Session } from './session.js'
 import { firstWord, transactionWordIn, yieldsRows } from './sql-text.js'
@@ -129,7 +129,11 @@ export async function batchIn<R>(
           ...(dates && { dates }),
         })
         results.push({ ...noChanges, rows })
-      } else results.push({ ...(await tx.exec(sql, parameters, call)), rows: listOf<R>(noRows, rowMode) })
+      } else {
+        const { changes, lastInsertRowid: rowid } = await tx.exec(sql, parameters, call)
+        const lastInsertRowid = integers === undefined ? rowid : rowidAs(BigInt(rowid), { integers })
+        results.push({ changes, lastInsertRowid, rows: listOf<R>(noRows, rowMode) })
+      }
     }
     return results
   } finally {

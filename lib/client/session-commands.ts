@@ -121,12 +121,15 @@ export async function execAndTidy(
 
 export function execResult(
   { lastInsertRowid, rowsAffected }: { lastInsertRowid: bigint; rowsAffected: bigint },
-  { integers }: RowOptions,
+  options: RowOptions,
 ): ExecResult {
-  const rowid = Number(lastInsertRowid)
-  // The write has been done: an error about its rowid would hide that.
-  const isNumber = integers !== 'bigint' && Number.isSafeInteger(rowid)
-  return { lastInsertRowid: isNumber ? rowid : lastInsertRowid, changes: Number(rowsAffected) }
+  return { lastInsertRowid: rowidAs(lastInsertRowid, options), changes: Number(rowsAffected) }
+}
+
+/** One that no number holds stays a bigint: the write has been done, and an error about its rowid would hide that. */
+export function rowidAs(rowid: bigint, { integers }: RowOptions): number | bigint {
+  const number = Number(rowid)
+  return integers !== 'bigint' && Number.isSafeInteger(number) ? number : rowid
 }
 
 /** With its first rows: what a server that does not lead says comes in their place. */

@@ -71,11 +71,12 @@ export class Pinned {
   #tail: Promise<void> = Promise.resolve()
   readonly #texts = new Set<PreparedText>()
   /** Errors that came from the session, not from the callback's own logic. */
-  readonly #own = new WeakSet<DqliteError>()
+  readonly #own: WeakSet<DqliteError>
   /** Errors of calls that may have left something in the transaction, and what they are once that is undone. */
   readonly #doubts = new WeakMap<DqliteError, DqliteError>()
 
-  constructor(options: PinnedOptions) {
+  constructor(options: PinnedOptions, own = new WeakSet<DqliteError>()) {
+    this.#own = own
     this.options = options
     this.session = options.session
   }
@@ -117,6 +118,28 @@ export class Pinned {
       if (leave && call.holdsSession) this.#isStreaming = false
       leave?.()
       throw tx.noted(this.#judgeCall(error, call))
+    }
+  }
+
+  /**
+   * A nested transaction that is one call to `tx`: others wait behind it, while its statements have a line of their own. Not for
+   * a user's callback, which might await one of those others.
+   */
+  async nestInOneTurn<T>(
+    tx: Transaction,
+    call: Call,
+    act: (inner: Transaction, deadline: Deadline) => Promise<T>,
+  ): Promise<T> {
+    const turn = await this.lease(tx, call, () => Promise.resolve())
+    const within = new Pinned(this.options, this.#own)
+    try {
+      return await new Transaction(within).transaction((inner) => act(inner, turn.deadline))
+    } catch (error) {
+      throw tx.noted(error)
+    } finally {
+      this.failure ??= within.failure
+      this.#suspicion ??= within.#suspicion
+      turn.release()
     }
   }
 
@@ -377,8 +400,11 @@ export class Transaction extends Calls {
   async batch<R = Row>(items: readonly BatchItem[], options: BatchOptions = {}): Promise<BatchResult<R>[]> {
     options = ownOptions('batch', options, batchOptionNames)
     const statements = batchStatements(items, options)
-    const timeoutMs = options.timeoutMs ?? this.#pinned.options.timeoutMs
-    return this.transaction((tx) => batchIn<R>(tx, statements, { ...options, timeoutMs }))
+    const { timeoutMs, signal } = options
+    const call = { what: 'the batch', isRead: false, isRepeatable: false, timeoutMs, signal }
+    return this.#pinned.nestInOneTurn(this, call, (inner, { remainingMs }) =>
+      batchIn<R>(inner, statements, { ...options, timeoutMs: remainingMs }),
+    )
   }
 
   protected execOnce(): Promise<never> {

@@ -636,3 +636,50 @@ test('a write with a key that is told not to try again says that the database is
     await t.throwsAsync(db.exec('INSERT INTO t VALUES (1)', [], options), { code: 'BUSY' })
   })
 })
+
+const insertOf = (v: number, conflict = 'ABORT'): string => `INSERT OR ${conflict} INTO k (v) VALUES (${v})`
+const valuesIn = async (db: Client): Promise<unknown[]> =>
+  (await db.query('SELECT v FROM k ORDER BY id')).map(({ v }) => v)
+
+test('in a transaction a batch has its turn as other calls have, and is undone without those beside it', async (t) => {
+  const db = await open(t)
+  const results = await db.transaction((tx) =>
+    Promise.allSettled([
+      tx.batch([insertOf(1), insertOf(2)]),
+      tx.batch([insertOf(9), insertOf(1)]),
+      tx.exec(insertOf(3)),
+      tx.transaction((inner) => inner.batch([insertOf(4)])),
+    ]),
+  )
+  t.deepEqual(
+    results.map(({ status }) => status),
+    ['fulfilled', 'rejected', 'fulfilled', 'fulfilled'],
+  )
+  t.deepEqual(await valuesIn(db), [1, 2, 3, 4])
+})
+
+test('a batch that is under way at the end of its transaction is waited for, and its failure rolls all back', async (t) => {
+  const db = await open(t)
+  const leaving = (own: number, ofBatch: number): Promise<void> =>
+    db.transaction(async (tx) => {
+      await tx.exec(insertOf(own))
+      void Promise.allSettled([tx.batch([insertOf(ofBatch)])])
+    })
+  await leaving(1, 2)
+  await t.throwsAsync(leaving(3, 1), { code: 'SQLITE_CONSTRAINT_UNIQUE' })
+  t.deepEqual(await valuesIn(db), [1, 2])
+})
+
+test('nothing is committed behind a batch that has rolled its whole transaction back', async (t) => {
+  const db = await open(t)
+  const call = db.transaction((tx) =>
+    Promise.allSettled([tx.exec(insertOf(1)), tx.batch([insertOf(1, 'ROLLBACK')]), tx.exec(insertOf(2))]),
+  )
+  t.like(await t.throwsAsync(call, { message: /rolled the whole transaction back/ }), { outcome: 'none' })
+  t.deepEqual(await valuesIn(db), [])
+})
+
+test('the rowids of a batch are as its option says, in a transaction too', async (t) => {
+  const db = await open(t)
+  t.like(await db.transaction((tx) => tx.batch([insertOf(1)], { integers: 'bigint' })), [{ lastInsertRowid: 1n }])
+})

@@ -328,8 +328,40 @@ test('calls of a transaction that are started together run one after the other',
 
 test('a call that was started before a nested transaction runs before it, and is not undone with it', async (t) => {
   const server = await fakeServer(t)
-  await clientOf(t, [server]).transaction((tx) => Promise.all([tx.exec('a'), tx.batch(['b'])]))
+  await clientOf(t, [server]).transaction((tx) =>
+    Promise.all([tx.exec('a'), tx.transaction((inner) => inner.exec('b'))]),
+  )
   t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'a', 'SAVEPOINT dqlite_1', 'b', 'RELEASE dqlite_1', 'COMMIT'])
+})
+
+test('the time limit of a batch counts while it waits for its turn', async (t) => {
+  const server = await fakeServer(t)
+  const asked = new Promise<FakeConnection>((resolve) =>
+    failing(server, 'SELECT slow', 1, (connection) => {
+      resolve(connection)
+      return 'answered'
+    }),
+  )
+  await clientOf(t, [server]).transaction(async (tx) => {
+    const slow = tx.query('SELECT slow')
+    const connection = await asked
+    t.like(await failure(t, tx.batch(['b'], { timeoutMs: 10 })), { code: 'TIMEOUT', outcome: 'none' })
+    connection.send(rowsMessage(['n'], [[1]]))
+    await slow
+  })
+  t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'SELECT slow', 'COMMIT'])
+})
+
+test('a transaction runs again that has lost its leader, or its view, in a batch', async (t) => {
+  for (const act of [busySnapshot, (connection: FakeConnection) => connection.fail(10506, 'leadership lost')]) {
+    const server = await fakeServer(t)
+    failing(server, 'b', 1, act)
+    await clientOf(t, [server]).transaction((tx) => tx.batch(['b']))
+    t.deepEqual(
+      sqlOf(server).filter((sql) => sql === 'b' || sql === 'COMMIT'),
+      ['b', 'b', 'COMMIT'],
+    )
+  }
 })
 
 test('while a stream of a transaction is open other calls are refused, and leaving it frees them', async (t) => {
