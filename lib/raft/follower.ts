@@ -9,6 +9,7 @@ import { isVoter, voterCount } from './configuration.js'
 import { endLeadership } from './leader.js'
 import { questionBase } from './questions.js'
 import type { Core, Peer } from './core.js'
+import { epochOf } from './types.js'
 import type {
   AppendEntries,
   AppendEntriesResult,
@@ -79,7 +80,7 @@ export function handleAppendEntries(core: Core, from: Peer, message: AppendEntri
     rejectAppend(core, from, prev.index, hint)
     return
   }
-  if (prev.index > 0 && prev.index <= core.commitIndex && (log.termAt(prev.index) ?? prev.term) !== prev.term) {
+  if (prev.index > 0 && prev.index <= core.commitIndex && !mayHold(core, prev)) {
     core.conflictIndex = prev.index
     return
   }
@@ -118,10 +119,19 @@ export function handleAppendEntries(core: Core, from: Peer, message: AppendEntri
   else acceptOncePersisted(core, from, covered)
 }
 
-/** Of what is compacted at most a term is left to compare. */
-function holds({ log }: Core, entry: Entry): boolean {
-  if (entry.index >= log.firstIndex) return isSameEntry(log.at(entry.index), entry)
-  return (log.termAt(entry.index) ?? entry.term) === entry.term
+function holds(core: Core, entry: Entry): boolean {
+  return entry.index >= core.log.firstIndex ? isSameEntry(core.log.at(entry.index), entry) : mayHold(core, entry)
+}
+
+/**
+ * Of what is compacted at most a term is left to compare. But nothing in it is of a later epoch than the end of the log, unless
+ * that is a recovery, of term 1 (decision 32): a member from before one would acknowledge what it never stores.
+ */
+function mayHold({ log, configurations }: Core, { index, term }: EntryId): boolean {
+  const ownTerm = log.termAt(index)
+  if (ownTerm !== undefined) return ownTerm === term
+  const mayEndWithRecovery = log.lastTerm === 1 && configurations.newest.index === log.lastIndex
+  return mayEndWithRecovery || epochOf(term) <= epochOf(log.lastTerm)
 }
 
 /** raft-wire §6.5: success says that the disk holds it. One answer serves all that became durable together. */
@@ -248,6 +258,10 @@ export function handleInstallSnapshot(core: Core, from: Peer, message: InstallSn
   }
   if (!follow(core, from, message.term)) return
   if (core.installing !== undefined) return
+  if (last.index <= core.commitIndex && !mayHold(core, last)) {
+    core.conflictIndex = last.index
+    return
+  }
   if (last.index <= core.commitIndex || core.log.termAt(last.index) === last.term) {
     // Ours already: everything up to it is equal (dissertation §3.5). Acknowledged as far as our disk has it.
     core.knownCommitIndex = Math.max(core.knownCommitIndex, last.index)

@@ -26,7 +26,7 @@ import {
 } from './support.js'
 import { featureForgetful } from '../../lib/raft/core.js'
 import type { Raft } from '../../lib/raft/raft.js'
-import type { Envelope, Message } from '../../lib/raft/types.js'
+import { termsPerEpoch, type Envelope, type Message } from '../../lib/raft/types.js'
 
 function results(raft: Raft) {
   const { messages, messagesAfterPersist } = take(raft)
@@ -191,6 +191,30 @@ test('entries that a snapshot has replaced are no conflict, and those behind the
   const raft = server({ term: 2, entries: [], snapshot: snapshotOf([3, 2]) })
   receive(raft, 2n, append(2, [1, 1], [command(2, 2), command(3, 2), command(4, 2)]))
   t.deepEqual(results(raft).afterPersist, [appended(2, 4, features)])
+})
+
+test('a member from before a recovery does not take later entries for those of its snapshot (decision 32)', (t) => {
+  const term = termsPerEpoch + 1
+  for (const ownTerm of [1, 2])
+    for (const message of [
+      append(term, [5, term]),
+      append(term, [4, 1], [command(5, term)]),
+      installSnapshot(term, [5, term]),
+    ]) {
+      const raft = server({ term: 2, entries: [], snapshot: snapshotOf([9, ownTerm]) })
+      receive(raft, 2n, message)
+      t.is(raft.conflictIndex, 5)
+      t.deepEqual(results(raft), { now: [], afterPersist: [] })
+    }
+})
+
+test('but one does whose log ends with a further recovery, or in that epoch', (t) => {
+  const term = 2 * termsPerEpoch
+  for (const entries of [[configurationEntry(10, 1, three)], []]) {
+    const raft = server({ term, entries, snapshot: snapshotOf([9, termsPerEpoch]) })
+    receive(raft, 2n, append(term, [5, termsPerEpoch]))
+    t.deepEqual(results(raft).now, [appended(term, 5, features)])
+  }
 })
 
 test('a configuration is in force on a follower once persisted, and gone when truncated (raft-wire §6.2, §6.7)', (t) => {
