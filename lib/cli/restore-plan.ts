@@ -11,7 +11,7 @@ import type { Transaction } from '../client/transaction.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { valuesMax } from './import-rows.js'
-import { joined, rowidNames, schemaQuery } from './sql-dump.js'
+import { createsVirtualTable, joined, rowidNames, schemaQuery } from './sql-dump.js'
 import type { SqliteFile } from './sqlite-file.js'
 
 // ---------------------------------------------------------------------------------------------------- what to copy
@@ -29,7 +29,9 @@ export interface TablePlan {
 export interface RestorePlan {
   /** Of tables, indexes, views and triggers. */
   readonly names: readonly string[]
+  /** Also those in which virtual tables keep what they have. */
   readonly tables: readonly TablePlan[]
+  readonly virtualTables: readonly { readonly name: string; readonly sql: string }[]
   /** After the rows, which is quicker. */
   readonly indexes: readonly { readonly sql: string; readonly table: string }[]
   /** Views and triggers: after the rows, so that no trigger fires. */
@@ -60,6 +62,7 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
       `${file} is not in UTF-8; copy it into a database that is, with sqlite3's .dump`,
     )
   const tables: TablePlan[] = []
+  const virtualTables: { name: string; sql: string }[] = []
   const indexes: { sql: string; table: string }[] = []
   const afterwards: string[] = []
   // A string cannot hold it: a DEFAULT or a CHECK would arrive as another.
@@ -77,11 +80,10 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
       else afterwards.push(sql)
       continue
     }
-    if (/^create\s+virtual\b/i.test(sql))
-      throw new DqliteError(
-        'BAD_PARAMETER',
-        `${file} has the virtual table ${name}, which only SQL makes again: sqlite3 ${file} '.dump --preserve-rowids' | dqlite shell … NAME`,
-      )
+    if (createsVirtualTable(sql)) {
+      virtualTables.push({ name, sql })
+      continue
+    }
     const text = `'${name.replaceAll("'", "''")}'`
     const columns = await listOf(source, `SELECT name, hidden FROM pragma_table_xinfo(${text}) ORDER BY cid`)
     const [[isWithoutRowid] = []] = await listOf(
@@ -113,6 +115,7 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
   return {
     names: schema.map(([, name]) => String(name)),
     tables,
+    virtualTables,
     indexes,
     afterwards,
     sequences: hasSequences ? await listOf(source, 'SELECT name, seq FROM sqlite_sequence') : [],
@@ -168,8 +171,37 @@ export async function finish(plan: RestorePlan, tx: Transaction): Promise<void> 
   // The rows have made counters, also where the file has none.
   if ((await tx.query(sequencesQuery)).length > 0) await tx.exec('DELETE FROM sqlite_sequence')
   for (const pair of plan.sequences) await tx.exec('INSERT INTO sqlite_sequence (name, seq) VALUES (?, ?)', pair)
+  if (plan.virtualTables.length > 0) await declareVirtualTables(plan, tx)
   for (const sql of plan.afterwards) await tx.exec(sql)
   for (const { name, value } of plan.pragmas) await tx.exec(`PRAGMA ${name} = ${value}`)
+}
+
+/**
+ * As SQLite's VACUUM does it, by rows of the schema: their own tables are there and filled, which CREATE VIRTUAL TABLE would make
+ * anew. So nothing need be known of a module, and an index that holds no content comes too.
+ */
+async function declareVirtualTables({ virtualTables }: RestorePlan, tx: Transaction): Promise<void> {
+  // Such rows do not tell other connections that the schema has changed, and the file may have nothing else.
+  const unused = quoted(virtualTables[0]!.name)
+  await tx.exec(`CREATE VIEW ${unused} AS SELECT 1; DROP VIEW ${unused}`)
+  await tx.exec('PRAGMA writable_schema = ON')
+  for (const { name, sql } of virtualTables)
+    await tx.exec("INSERT INTO sqlite_master (type, name, tbl_name, rootpage, sql) VALUES ('table', ?, ?, 0, ?)", [
+      name,
+      name,
+      sql,
+    ])
+  await tx.exec('PRAGMA writable_schema = RESET')
+  // Without its module it could not even be dropped.
+  for (const { name } of virtualTables)
+    await tx.query('SELECT 1 FROM pragma_table_info(?)', [name]).catch((cause: unknown) => {
+      if (!(cause instanceof DqliteError) || cause.code !== 'SQLITE_ERROR') throw cause
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        `the leader cannot open the virtual table ${name}: ${cause.message}; nothing was restored: give the members its extension, or drop it in a copy of the file`,
+        { cause },
+      )
+    })
 }
 
 /** Where rows go: a transaction, or several. What `exec` was given `stream` can read after `flush`. */

@@ -57,7 +57,8 @@ function exactly(literals: Uint8Array): string {
   return exact + text.slice(at)
 }
 
-const isVirtual = ({ type, sql }: Entry): boolean => type === 'table' && /^create\s+virtual\b/i.test(sql)
+export const createsVirtualTable = (sql: string): boolean => /^create\s+virtual\b/i.test(sql)
+const isVirtual = ({ type, sql }: Entry): boolean => type === 'table' && createsVirtualTable(sql)
 /** Made and filled by the modules of virtual tables, or only named as if they were. */
 const shadowsQuery = "SELECT name FROM pragma_table_list WHERE type = 'shadow' AND schema = 'main'"
 /** Where AUTOINCREMENT goes on. It outlives the last such table, and nothing else makes it. */

@@ -1,5 +1,5 @@
 /** `dqlite restore` into members of ours: every kind of value in every kind of column, and ends that nobody hears of. */
-import test, { type ExecutionContext } from 'ava'
+import anyTest, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import {
@@ -27,6 +27,10 @@ import type { NodeOptions } from '../../lib/node/node-options.js'
 import { Node } from '../../lib/node/node.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
+import { startNodes } from '../support/nodes.js'
+
+// Members and restores are in this process: all at once they keep its loop from answering within the time limits.
+const test = anyTest.serial
 
 const values = [
   'NULL',
@@ -265,6 +269,55 @@ test('a database that has stayed in UTF-16 is not filled with the bytes of UTF-8
   await using copy = await connect({ addresses: [address], database: 'copy' })
   await copy.exec("PRAGMA encoding = 'UTF-16le'; CREATE TABLE old (a); DROP TABLE old")
   t.regex(await failureOf(address, await fileOf(source, dir), 'copy'), /database copy is in UTF-16/)
+})
+
+for (const inParts of [false, true])
+  test(`virtual tables come back, and work for who was connected before: ${inParts ? 'in parts' : 'as a whole'}`, async (t) => {
+    const { dir, address } = await start(t)
+    await using source = await connect({ addresses: [address], database: 'source' })
+    await source.exec(`
+      CREATE TABLE doc (body);
+      CREATE VIRTUAL TABLE "the ""index" USING fts5(body, content = doc);
+      CREATE TRIGGER indexes AFTER INSERT ON doc BEGIN INSERT INTO "the ""index" (rowid, body) VALUES (new.rowid, new.body); END;
+      CREATE VIEW found AS SELECT rowid AS id, hex(body) AS bytes FROM "the ""index"('word');
+      INSERT INTO doc (rowid, body) VALUES (7, 'word ' || CAST(x'00ff' AS TEXT)), (9, 'other');
+      CREATE VIRTUAL TABLE bare USING fts5(a, content = ''); INSERT INTO bare (rowid, a) VALUES (3, 'only indexed');
+      CREATE VIRTUAL TABLE terms USING fts5vocab(bare, row);
+      CREATE VIRTUAL TABLE box USING rtree(id, low, high, +note);
+      WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 500)
+        INSERT INTO box SELECT i, i, i + 2, zeroblob(4000) FROM n`)
+    const nodes = await startNodes(t, 1, inParts ? { limits: { transactionBytesMax: 1024 * 1024 } } : {})
+    const target = nodes[0]!.address
+    await using copy = await connect({ addresses: [target], database: 'copy' })
+    await t.throwsAsync(copy.query('SELECT * FROM box'), { message: /no such table/ })
+    t.is(await failureOf(target, await fileOf(source, dir), 'copy'), '')
+    t.is((await copy.query(`SELECT 1 FROM sqlite_master WHERE sql GLOB 'CREATE TABLE "doc"*'`)).length, Number(inParts))
+    for (const db of [source, copy])
+      await db.exec("INSERT INTO doc VALUES ('a later word'); DELETE FROM box WHERE id = 99")
+    for (const [sql, count] of [
+      ['SELECT * FROM found', 2],
+      ["SELECT rowid FROM bare('indexed')", 1],
+      ['SELECT * FROM terms', 2],
+      ['SELECT id, length(note) FROM box WHERE low <= 100 AND high >= 100', 2],
+      ['PRAGMA integrity_check', 1],
+    ] as const) {
+      const rows = await copy.query(sql)
+      t.deepEqual(rows, await source.query(sql), sql)
+      t.is(rows.length, count, sql)
+    }
+  })
+
+test('a virtual table that stores nothing comes alone; one whose module the members lack leaves nothing', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('CREATE VIRTUAL TABLE sizes USING dbstat')
+  await using copy = await connect({ addresses: [address], database: 'copy' })
+  await copy.exec('CREATE TABLE old (a); DROP TABLE old')
+  const [file, foreign] = [await fileOf(source, dir), path.join(dir, 'foreign.db')]
+  writeFileSync(foreign, readFileSync(file, 'latin1').replace('dbstat', 'theirs'), 'latin1')
+  t.regex(await failureOf(address, foreign, 'copy'), /virtual table sizes.*no such module: theirs/)
+  t.is(await failureOf(address, file, 'copy'), '')
+  t.like(await copy.query('SELECT name FROM sizes'), [{ name: 'sqlite_schema' }])
 })
 
 test('a file is not called damaged for a collation or a tokenizer that only the members have', async (t) => {

@@ -143,17 +143,6 @@ test('a backup beside writes is one instant, a plain file with its checksum, and
   damaged.fill(0xaa, 4096, 8192)
   writeFileSync(path.join(dir, 'damaged'), damaged)
   await oneLine(t, /damaged/, 'restore', ...servers, path.join(dir, 'damaged'), 'other')
-  await using words = await connect({ addresses: [address], database: 'words' })
-  await words.exec('CREATE VIRTUAL TABLE words USING fts5 (word)')
-  t.is((await dqlite('backup', ...servers, 'words', path.join(dir, 'words'))).stderr, '')
-  await oneLine(
-    t,
-    /virtual table words.* sqlite3 .*words '\.dump --preserve-rowids' \| dqlite shell/,
-    'restore',
-    ...servers,
-    path.join(dir, 'words'),
-    'other',
-  )
   const [port] = await freePorts(1)
   const dead = ['-s', `127.0.0.1:${port}`, '--timeout', '300']
   await oneLine(t, /no leader found/, 'backup', ...dead, 'app', path.join(dir, 'dead.db'))
