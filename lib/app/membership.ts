@@ -62,6 +62,14 @@ const leadershipPart = 0.25
 /** Changes in a row; then others have their turn, too. */
 const changesMax = 100
 
+const unknownMember = ({ id, address }: Identity): DqliteError =>
+  new DqliteError(
+    'CLOSED',
+    `member ${id} (${address}) is unknown to the cluster that it found. If it has been removed, it needs an empty directory ` +
+      'to take part again. If another member has lost its directory and founded a new cluster, it is that one which has to begin ' +
+      'with an empty directory, and to join',
+  )
+
 export class Membership {
   readonly #options: MembershipOptions
   readonly #stop = new AbortController()
@@ -206,7 +214,9 @@ export class Membership {
         onReady()
       }
     } else {
-      await this.#write(await this.#askMembers())
+      const members = await this.#askMembers()
+      if (this.#told?.role === undefined) this.#warn(unknownMember(this.#options.identity))
+      else await this.#write(members)
       await this.#askLeader()
     }
     if (isLeading() && this.#members.length === 1) await this.#checkIsMeantAlone()
@@ -266,13 +276,7 @@ export class Membership {
       if (isNew) await unmarkJoining(dir)
       return members
     }
-    if (self === undefined && !isNew)
-      throw new DqliteError(
-        'CLOSED',
-        `member ${id} (${address}) is unknown to the cluster that it found. If it has been removed, it needs an empty directory ` +
-          'to take part again. If another member has lost its directory and founded a new cluster, it is that one which has to begin ' +
-          'with an empty directory, and to join',
-      )
+    if (self === undefined && !isNew) throw unknownMember(identity)
     if (other !== undefined)
       throw new DqliteError(
         'BAD_OPTION',

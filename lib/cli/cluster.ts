@@ -24,6 +24,7 @@ export interface MembershipFlags extends ClusterFlags {
 export interface AddFlags extends MembershipFlags {
   readonly id: string
   readonly role: string
+  readonly force?: boolean
 }
 
 /** For what one member says about itself; one that is away must not hold up the others. */
@@ -109,7 +110,7 @@ export const add = (address: string, flags: AddFlags): Promise<void> =>
     const role = roleFrom(flags.role)
     // Who votes has to catch up first: the leader would try for a minute to reach one that is not there.
     if (role !== 'spare') await answering(client, address, millisecondsFrom(flags.timeout))
-    await client.add({ id, address, role }, limitOf(flags))
+    await client.add({ id, address, role }, { ...limitOf(flags), force: flags.force })
     done(flags, { id, address, role }, `${address} is a member now, with id ${id}, as ${role}`)
   })
 

@@ -3,6 +3,7 @@
  * flags and how to print. What files mean is storage/'s.
  */
 import { stat } from 'node:fs/promises'
+import { infoFile, readIdentity } from '../app/identity.js'
 import { roles } from '../codec/client-protocol.js'
 import { DqliteError } from '../errors.js'
 import { parseAddress } from '../network/dial.js'
@@ -55,7 +56,17 @@ export async function recover(flags: RecoverFlags): Promise<void> {
   const options = { others, isCompared, isForced: force === true, onWarning: warn }
   const { index, term } = await recoverDirectory(dir, servers, options)
   for (const { address } of servers) warnOfAddress(address)
+  await warnOfOwner(dir, servers)
   say(`${index} ${term}`)
+}
+
+/** No refusal: its copies may be all that is wanted. */
+async function warnOfOwner(dir: string, servers: readonly RecoveredServer[]): Promise<void> {
+  const owner = await readIdentity(dir).catch((error: Error) => void warn(error.message))
+  if (owner !== undefined && !servers.some(({ id }) => BigInt(id) === owner.id))
+    warn(
+      `by its ${infoFile} ${dir} is that of member ${owner.id}, which is not in the list: if it is to take part, recover again with that id`,
+    )
 }
 
 /** No refusal: a program that dials by itself may take any text for an address. */

@@ -5,6 +5,7 @@
 import type { FollowerMetrics, NodeMetrics } from '../codec/node-metrics.js'
 import { majorityOf } from '../raft/configuration.js'
 import type { Index, Server, ServerId, Term } from '../raft/types.js'
+import { lastCopyHint } from '../storage/refetch.js'
 
 /** What a member says of itself, as far as it is needed here. */
 export type Figures = Pick<
@@ -140,6 +141,12 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
   })
   const count = `${here.length} of ${voters.length} voters answer`
 
+  const emptied = speaking.filter(({ figures }) => figures?.isCatchingUp === true)
+  if (members.length === 0 && emptied.length > 0)
+    return judged(
+      'noMember',
+      `${emptied.map(({ address }) => address).join(', ')} has lost its log, and waits for a leader to send it again: start the other members. ${lastCopyHint}.`,
+    )
   if (members.length === 0)
     return judged(
       'noMember',
@@ -204,11 +211,15 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
       const away = standbys.filter(
         (one) => answering(one) === undefined || knownTo(leaders[0]!, one)?.isHeard === false,
       )
-      const todo =
-        away.length === 0
-          ? 'Nothing to do.'
-          : `Standbys that do not answer, here or to the leader, could not replace a voter now: ${names(away)}. Start them, or read their warnings.`
-      return judged('healthy', `${address} leads and all ${count}. ${todo}`)
+      const todo = outsidersOf(view, members).map(
+        (one) =>
+          `${one.address} takes itself for a member, and is none. Unless it was removed, keep its directory: if this cluster was founded anew, that may be the only copy of the old one's data.`,
+      )
+      if (away.length > 0)
+        todo.push(
+          `Standbys that do not answer, here or to the leader, could not replace a voter now: ${names(away)}. Start them, or read their warnings.`,
+        )
+      return judged('healthy', `${address} leads and all ${count}. ${todo.join(' ') || 'Nothing to do.'}`)
     }
     const lacking = [
       ...(missing.length > 0 ? [`missing: ${names(missing)}`] : []),
@@ -368,6 +379,13 @@ function orphansOf(leaders: readonly Answer[], members: readonly Answer[]): read
       !servers.some((server) => server.address === one.address) &&
       one.servers.some(({ id }) => id === self?.id),
   )
+}
+
+/** Removed without hearing of it; or an orphan, which no longer shows once the new cluster's log is the longer one. */
+function outsidersOf(view: readonly Server[], members: readonly Answer[]): readonly Answer[] {
+  const isIn = (servers: readonly Server[], { address }: Answer): boolean =>
+    servers.some((one) => one.address === address)
+  return members.filter((one) => isIn(one.servers, one) && !isIn(view, one))
 }
 
 /** Of the voters that it knows, most name it. It counts itself by its id: a copy of a directory leads under another address. */

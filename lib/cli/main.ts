@@ -173,6 +173,10 @@ addClusterFlags(cluster.command('add <address>'))
   .description('make the node that runs there a member')
   .requiredOption('--id <n>', 'the id that it was started with')
   .option('--role <role>', 'voter, standby or spare', 'voter')
+  .option(
+    '--force',
+    'without asking it who it is: for one that was removed from this cluster, and has kept its directory',
+  )
   .option('--json', 'as JSON')
   .action(async (address: string, flags: AddFlags) => (await import('./cluster.js')).add(address, flags))
 

@@ -141,7 +141,7 @@ export interface MemberCallOptions extends CallOptions {
 
 /** For `add`. */
 export interface AddOptions extends CallOptions {
-  /** True: the node is not asked who it is. The caller vouches that it has this id, and no log of another cluster. Default false. */
+  /** True: the node is not asked who it is. The caller vouches that it has this id, and no log of another cluster, nor from before a recovery. Default false. */
   readonly force?: boolean | undefined
 }
 

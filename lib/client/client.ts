@@ -450,9 +450,9 @@ export class Client extends Calls {
    * Adds a running node as a member, then gives it its role: `voter` by default, after it has caught up. If only the
    * latter fails it stays a `spare`, the error's `outcome` is `'unknown'`, and `assign` may be tried again.
    *
-   * First the node is asked who it is, for two seconds at most: with another id, or as a member of another cluster, it is refused with
-   * BAD_PARAMETER. One that does not answer is added all the same, and one of C dqlite does not tell its id. `timeoutMs` is for
-   * each of these steps.
+   * First the node is asked who it is, for two seconds at most: with another id, or with a log, which may be another cluster's, it is
+   * refused with BAD_PARAMETER (one that was removed from this cluster needs `force`). One that does not answer is added all the same,
+   * and one of C dqlite does not tell its id. `timeoutMs` is for each of these steps.
    */
   add(
     server: { readonly id: ServerId | number; readonly address: string; readonly role?: Role },

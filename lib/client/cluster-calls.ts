@@ -98,7 +98,6 @@ export class ClusterCalls {
     const call = { ...options, address, timeoutMs }
     const [figures, theirs = []] = await Promise.all([ifAnswered(this.metrics(call)), ifAnswered(this.members(call))])
     const ours = theirs.length === 0 ? [] : await this.members(options)
-    // Who was removed, and comes back, knows some of us.
     if (theirs.length > 0 && !theirs.some((each) => isAmong(ours, each)))
       throw new DqliteError(
         'BAD_PARAMETER',
@@ -107,6 +106,14 @@ export class ClusterCalls {
       )
     if (figures !== undefined && figures.id !== String(id))
       throw new DqliteError('BAD_PARAMETER', `the node at ${address} has the id ${figures.id}, not ${id}`)
+    // Members in common prove nothing: a founder that has founded anew, or was recovered, is one. A present member the leader refuses.
+    if (theirs.length > 0 && !ours.some((each) => each.id === id))
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        `the node at ${address} has a log already, and nothing tells whether it is this cluster's: start it with an empty directory. ` +
+          'If this cluster was founded anew or recovered since, keep the old one: it may be the only copy of the data. ' +
+          'Only if the node was merely removed from here, option force (--force) adds it as it is',
+      )
   }
 
   assign(id: ServerId | number, role: Role, options: CallOptions): Promise<void> {

@@ -29,7 +29,7 @@ import {
 import { listingOf } from './listing.js'
 import { giveBack, takeLock } from './open.js'
 import { readDirectory } from './recovery.js'
-import { asSentence, findingOf, planRefetch, prepareRefetch, sayBound } from './refetch.js'
+import { asSentence, findingOf, planRefetch, prepareRefetch, sayBound, lastCopyHint } from './refetch.js'
 import { reserveFileName } from './room.js'
 
 export type DirectoryVerdict =
@@ -154,7 +154,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       verdict: 'catchingUp',
       advice:
         `This member lost entries that it may have acknowledged. Start it: it fetches them from the other members, and until it has ` +
-        `${sayBound(forgotten)}, it does not campaign and votes only for members that have it. Do not choose this directory for dqlite recover.`,
+        `${sayBound(forgotten)}, it does not campaign and votes only for members that have it. Do not choose this directory for dqlite recover. ${lastCopyHint}.`,
       repair: undefined,
     }
   if (content !== undefined) {
@@ -388,7 +388,10 @@ function explainSegment(report: SegmentReport): FileDiagnosis {
   return { file, isBad: true, means: damaged }
 }
 
-function explainOther(file: string, { isInUse, halves }: Examination): Omit<FileDiagnosis, 'file'> | undefined {
+function explainOther(
+  file: string,
+  { isInUse, halves, forgotten }: Examination,
+): Omit<FileDiagnosis, 'file'> | undefined {
   if (file === lockFileName)
     return { isBad: false, means: isInUse ? 'the lock, held by a running node' : 'the lock, free' }
   if (file === reserveFileName) return { isBad: false, means: 'room that is kept for the day of a full disk' }
@@ -396,6 +399,8 @@ function explainOther(file: string, { isInUse, halves }: Examination): Omit<File
     return { isBad: false, means: 'of an application: who this member is, whom it knows, or that it has yet to join' }
   if (halves.includes(file))
     return { isBad: true, means: `half a snapshot: its ${file.endsWith('.meta') ? 'content' : '.meta'} is missing` }
+  if (file.startsWith(corruptPrefix) && forgotten !== undefined)
+    return { isBad: false, means: 'was set aside; keep it until this member has caught up' }
   if (file.startsWith(corruptPrefix))
     return { isBad: false, means: 'was set aside, is never read; delete it when nobody needs it' }
   if (file.startsWith(quarantinePrefix))

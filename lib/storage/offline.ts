@@ -37,7 +37,7 @@ import { endLeavingOut, leaveOut } from './left-out.js'
 import { unmark } from './member-mark.js'
 import { giveBack, refuseOtherWriter, takeLock } from './open.js'
 import { type Findings, readDirectory } from './recovery.js'
-import { endRefetch } from './refetch.js'
+import { endRefetch, lastCopyHint } from './refetch.js'
 import { Repair } from './repair.js'
 
 /** For `lastEntry` and `recover`. */
@@ -157,8 +157,13 @@ export async function recover(
       lostMetadata: 'accept',
       onWarning,
     })
-    if (findings.next === 1)
-      throw new DqliteError('DIRECTORY_FOREIGN', `${dir} holds no entries: there is nothing to recover`)
+    if (findings.next === 1) {
+      const why =
+        findings.forgotten === undefined
+          ? 'there is nothing to recover'
+          : `its member has set them aside. ${lastCopyHint}`
+      throw new DqliteError('DIRECTORY_FOREIGN', `${dir} holds no entries: ${why}`)
+    }
     const objection = objectionTo(dir, findings, options)
     if (objection !== undefined) {
       if (options.isForced !== true)

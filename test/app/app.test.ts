@@ -310,7 +310,8 @@ test('a member comes back under another address, as a name, and the cluster foll
   t.true(readFileSync(path.join(root, '3', 'info.yaml'), 'utf8').includes(address))
 })
 
-test('a copy of a directory does not take the place of its member while that runs', async (t) => {
+// By itself: a member that does not answer within two seconds is taken to have left.
+test.serial('a copy of a directory does not take the place of its member while that runs', async (t) => {
   const { apps, root } = await openApps(t, 2)
   const [first, second] = apps as [App, App]
   const [address, elsewhere] = await freeAddresses(2)
@@ -333,7 +334,8 @@ test('a copy of a directory does not take the place of its member while that run
   t.is((await first.cluster.members()).find(({ id }) => id === second.id)?.address, elsewhere!)
 })
 
-test('a founder is told from that of another cluster, who has the same id, by its members', async (t) => {
+// By itself: a member that does not answer within two seconds is taken to have left.
+test.serial('a founder is told from that of another cluster, who has the same id, by its members', async (t) => {
   const { apps, root } = await openApps(t, 2)
   const [founder] = apps as [App]
   await until(() => readFileSync(path.join(founder.dir, 'cluster.yaml'), 'utf8').includes(apps[1]!.address), 'its list')
@@ -543,6 +545,17 @@ test('a member that was removed does not come back by itself, and says what to d
   t.is(apps[0]!.members.length, 2)
   await until(() => removed.role === undefined, 'no role any more')
   await t.throwsAsync(removed.ready({ timeoutMs: 1 }), { code: 'TIMEOUT' })
+})
+
+test('a running member that its cluster does not know says so, and keeps the members that it knew', async (t) => {
+  const { apps, root } = await openApps(t, 2, { rolesAdjustmentMs: 100 })
+  const [founder, spare] = apps as [App, App]
+  const warnings: string[] = []
+  spare.on('warning', (text) => warnings.push(text))
+  await founder.cluster.remove(spare.id)
+  await until(() => warnings.some((text) => text.includes('is unknown to the cluster')), 'a warning')
+  await spare.close()
+  t.is((await readMembers(path.join(root, '2'))).length, 2)
 })
 
 test('a founder that has lost its directory and founds again is stopped by the others, who go on', async (t) => {

@@ -51,19 +51,20 @@ test('what is so already succeeds, and what cannot be is said once and in words'
   t.is(stderr.match(/ECONNREFUSED/g)?.length, 1, stderr)
 })
 
-test('a node with another id, or of another cluster, is not added; one that was removed is', async (t) => {
+test('a node with another id, or of another cluster, is not added; one with a log is on request', async (t) => {
   const [ours, theirs] = await Promise.all([startOwnCluster(2), startOwnCluster(2)])
   t.teardown(() => Promise.all([ours.stop(), theirs.stop()]).then(() => undefined))
   await using client = new Client({ addresses: [ours.addresses[0]!] })
   await client.remove(2)
-  const add = (address: string, id: string, role: string) =>
-    dqlite('cluster', 'add', '-s', ours.addresses[0]!, address, '--id', id, '--role', role)
+  const add = (address: string, id: string, role: string, ...more: string[]) =>
+    dqlite('cluster', 'add', '-s', ours.addresses[0]!, address, '--id', id, '--role', role, ...more)
   const mistaken = await add(ours.addresses[1]!, '3', 'spare')
   t.regex(mistaken.stderr, /^dqlite: the node at .* has the id 2, not 3/)
   const foreign = await add(theirs.addresses[1]!, '2', 'standby')
   t.regex(foreign.stderr, /^dqlite: the node at .* belongs to another cluster/)
+  t.regex((await add(ours.addresses[1]!, '2', 'standby')).stderr, /has a log already.*--force/)
   t.is((await client.members()).length, 1)
-  t.is((await add(ours.addresses[1]!, '2', 'standby')).status, 0)
+  t.is((await add(ours.addresses[1]!, '2', 'standby', '--force')).status, 0)
 })
 
 test('an address that a client has added steers no terminal', async (t) => {

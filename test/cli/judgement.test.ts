@@ -218,6 +218,18 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     'degraded',
     /with lost entries: 3 \(h3:1\)\. One more that fails stops all writes\..*dqlite cluster transfer/,
   ],
+  [
+    'a voter by its own word, whom a leader with a longer log does not know',
+    withFigures([...answers(three.slice(0, 2), [1, 1]), nobody[2]!], [{}, {}, { lastIndex: 20 }]),
+    'healthy',
+    /voters answer\. h3:1 .* Unless it was removed, keep its directory/,
+  ],
+  [
+    'a last survivor that has set its log aside',
+    withFigures([{ address: 'h1:1', servers: [] }], [{ isCatchingUp: true }]),
+    'noMember',
+    /lost its log.*corrupt-… .*only copy/,
+  ],
   ['a node that was never added', [{ address: 'h1:1', servers: [] }], 'noMember', /belongs to no cluster/],
 ]
 

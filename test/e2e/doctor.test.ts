@@ -107,6 +107,33 @@ test('a cluster is well, loses a member, loses its majority; then a directory is
   t.is(repaired.status, 0, repaired.stderr)
   t.like(JSON.parse(repaired.stdout), { verdict: 'catchingUp' })
   t.true(readdirSync(data).some((name) => name.startsWith('corrupt-') && name.endsWith(segment)))
+  t.regex(repaired.stdout, /keep it until this member has caught up/)
+  const { stderr } = await dqlite(
+    'recover',
+    '--dir',
+    data,
+    '--cluster',
+    '[{"id":"1","address":"h:1","role":0}]',
+    '--force',
+  )
+  t.regex(stderr, /holds no entries.*corrupt-… .*only copy/)
+})
+
+test('a recovery that leaves out the application whose directory it is says its id', async (t) => {
+  const { apps, root } = await openApps(t, 1)
+  const { id, address } = apps[0]!
+  await apps[0]!.close()
+  const recoverAs = (as: bigint) =>
+    dqlite(
+      'recover',
+      '--dir',
+      path.join(root, '1'),
+      '--sole-survivor',
+      '--cluster',
+      JSON.stringify([{ id: String(as), address, role: 0 }]),
+    )
+  t.like(await recoverAs(id), { status: 0, stderr: '' })
+  t.regex((await recoverAs(2n)).stderr, new RegExp(`warning: .* member ${id}, which is not in the list`))
 })
 
 test('an application of one member that has lost its log is told that nobody else has it', async (t) => {

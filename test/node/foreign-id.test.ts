@@ -167,3 +167,14 @@ test('a client adds no node that has another id, or is of another cluster, unles
   await ours.client.add(mistaken, { force: true })
   t.is(ours.first.status.servers.length, 2)
 })
+
+test('the survivor of a cluster is not added to the one that its founder has founded anew', async (t) => {
+  const { first, start, client, root } = await twoMembers(t)
+  await first.close()
+  rmSync(path.join(root, '1'), { recursive: true })
+  await using founder = await start(1, 1)
+  await using survivor = await start(2, 2)
+  const adding = client.add({ id: 2, address: survivor.address })
+  await t.throwsAsync(adding, { code: 'BAD_PARAMETER', message: /has a log already.*only copy/ })
+  t.is(founder.status.servers.length, 1)
+})
