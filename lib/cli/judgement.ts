@@ -21,7 +21,7 @@ export type Figures = Pick<
   | 'unreached'
   | 'followers'
 > &
-  Partial<Pick<NodeMetrics, 'id' | 'address'>>
+  Partial<Pick<NodeMetrics, 'id' | 'address' | 'cluster'>>
 
 export interface Answer {
   readonly address: string
@@ -176,6 +176,17 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
         `each acknowledges writes that the other never gets. If they should be one, a node has founded a cluster of its own, or was recovered while ` +
         `the others went on: take a backup of each, stop the members of one, and let them join the other with empty directories and new ids.`,
     )
+  const clusters = [...new Set(speaking.flatMap(({ figures }) => figures?.cluster ?? []))]
+  if (clusters.length > 1) {
+    const addressesOf = (cluster: string): string[] =>
+      speaking.filter(({ figures }) => figures?.cluster === cluster).map(({ address }) => address)
+    return judged(
+      'notOneCluster',
+      `These were founded apart, and do not listen to each other: ${clusters.map((one) => `cluster ${one} at ${addressesOf(one).join(', ')}`).join('; ')}. ` +
+        `If one was founded anew in the place of the other, the survivors have the only copy of the old data: keep their directories (dqlite inspect shows ` +
+        `the rows). A member changes its cluster only with an empty directory and a new id.`,
+    )
+  }
   if (leaders.length > 1) {
     const told = leaders.map(({ address, figures }) => `${address}${figures ? ` (term ${figures.term})` : ''}`)
     return judged(

@@ -90,8 +90,8 @@ export class ClusterCalls {
   }
 
   /**
-   * A leader takes whom it is told, and nothing on the wire says of which cluster a log is: the entries of two that have the same
-   * index and term pass for the same.
+   * A leader takes whom it is told, and the entries of two logs that have the same index and term pass for the same. Not every
+   * cluster has an id, and a recovery keeps it (decision 36).
    */
   async #checkNewcomer(id: ServerId, address: string, options: CallOptions): Promise<void> {
     const timeoutMs = Math.min(newcomerAnswerMsMax, checkedTimeout(options.timeoutMs ?? this.#reach.timeoutMs))
@@ -110,7 +110,7 @@ export class ClusterCalls {
     if (theirs.length > 0 && !ours.some((each) => each.id === id))
       throw new DqliteError(
         'BAD_PARAMETER',
-        `the node at ${address} has a log already, and nothing tells whether it is this cluster's: start it with an empty directory. ` +
+        `the node at ${address} has a log already, and it may not fit this cluster's: start it with an empty directory. ` +
           'If this cluster was founded anew or recovered since, keep the old one: it may be the only copy of the data. ' +
           'Only if the node was merely removed from here, option force (--force) adds it as it is',
       )

@@ -4,7 +4,15 @@
  * the checksum as an argument: its implementation is native.
  */
 import assert from 'node:assert/strict'
-import { termMax, type Configuration, type EntryId, type Index, type ServerId, type Term } from '../raft/types.js'
+import {
+  type ClusterId,
+  termMax,
+  type Configuration,
+  type EntryId,
+  type Index,
+  type ServerId,
+  type Term,
+} from '../raft/types.js'
 import { ByteReader, ByteWriter, type Crc32, encodeKey, malformed, pad8 } from './bytes.js'
 import { decodeConfiguration, encodeConfiguration } from './log-entry.js'
 
@@ -28,6 +36,10 @@ export const catchUpFileName = 'catch-up'
 export const voteSilenceFileName = 'vote-silence'
 /** And this one, which is empty: who has run here. */
 export const memberMarkName = (id: ServerId): string => `dqlite-member-${id}`
+/** As it is shown. */
+export const clusterName = (id: ClusterId): string => id.toString(16).padStart(8, '0')
+/** Empty: of which cluster the log is. */
+export const clusterMarkName = (id: ClusterId): string => `dqlite-cluster-${clusterName(id)}`
 /** Empty as well: whom a recovery has left out. */
 export const leftOutName = (id: ServerId): string => `dqlite-left-out-${id}`
 /** Empty, and there while a recovery changes who is left out. */
@@ -48,6 +60,7 @@ export type FileName =
   | { readonly kind: 'openSegment'; readonly counter: number }
   | { readonly kind: 'snapshot' | 'snapshotMeta'; readonly snapshot: SnapshotName }
   | { readonly kind: 'memberMark' | 'leftOut'; readonly id: ServerId }
+  | { readonly kind: 'clusterMark'; readonly cluster: ClusterId }
   | { readonly kind: 'temporary' | 'catchUp' | 'voteSilence' }
 
 /** `undefined`: not ours, to be left alone. */
@@ -72,6 +85,8 @@ export function parseFileName(name: string): FileName | undefined {
   }
   match = /^dqlite-(member|left-out)-([1-9]\d{0,19})$/.exec(name)
   if (match) return { kind: match[1] === 'member' ? 'memberMark' : 'leftOut', id: BigInt(match[2]!) }
+  match = /^dqlite-cluster-(?!0{8})([0-9a-f]{8})$/.exec(name)
+  if (match) return { kind: 'clusterMark', cluster: parseInt(match[1]!, 16) }
   match = /^snapshot-(\d+)-(\d+)-(\d+)(\.meta)?$/.exec(name)
   if (match) {
     const term = safeNumber(match[1]!)

@@ -118,6 +118,8 @@ export interface NodeMetrics extends RaftStatus {
   readonly connections: number
   /** Waiting for their turn. */
   readonly writersQueued: number
+  /** Eight hexadecimal digits, drawn at its founding. Absent if C dqlite has founded it, and before a leader of ours was heard. */
+  readonly cluster?: string
   /** For how long entries have waited for its disk, which has stored none meanwhile. Older versions do not say. */
   readonly diskWaitMs?: number
   /**
@@ -181,6 +183,7 @@ const kinds: Readonly<Record<keyof NodeMetrics, Kind>> = {
   slowStatements: 'number',
   connections: 'number',
   writersQueued: 'number',
+  cluster: optional('string'),
   diskWaitMs: optional('number'),
   certificate: optional({ leftMs: 'number', isEnding: 'boolean' }),
   uncommitted: { entries: 'number', bytes: 'number' },

@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import type {
+  ClusterId,
   AppendEntries,
   AppendEntriesResult,
   Entry,
@@ -43,12 +44,18 @@ export const payloadBytesMax = 500 * 1024 * 1024
 
 /**
  * What a peer's stream begins with: the protocol word and CONNECT. There is no answer; messages follow at once. With `crc32` it
- * announces checksums, and for whom it is (`to`; 0: it does not say).
+ * announces checksums, for whom it is (`to`), and of which cluster; 0: it does not say.
  */
-export function encodeConnect(id: ServerId, address: string, crc32?: Crc32, to: ServerId = 0n): Buffer {
+export function encodeConnect(
+  id: ServerId,
+  address: string,
+  crc32?: Crc32,
+  to: ServerId = 0n,
+  cluster: ClusterId = 0,
+): Buffer {
   const connect = Buffer.concat([encodeHandshake(), encodeRequest({ type: 'connect', id, address })])
   if (crc32 === undefined) return connect
-  return Buffer.concat([connect, encodeChecksumOf(crcOf(connect, crc32), crc32, addresseeOf(to))])
+  return Buffer.concat([connect, encodeChecksumOf(crcOf(connect, crc32), crc32, addresseeOf(to), cluster)])
 }
 
 // ------------------------------------------------------------------------------------------------------ encoding
@@ -193,6 +200,7 @@ class Pieces {
 //
 // Nor does the format say for whom a stream is, and the address of a member that is gone may have become that of another one,
 // of any cluster. So that first checksum message has the lower 52 bits of the receiver's id as its rejected index; or 0.
+// As its features it has the id of the sender's cluster (decision 36); or 0.
 const checksumBytes = 4
 const checksumMessageBytes = preambleBytes + 32
 
@@ -202,8 +210,14 @@ const crcOf = (bytes: Uint8Array, crc32: Crc32, seed = 0): number => crc32(bytes
 const addresseeOf = (id: ServerId): number => Number(BigInt.asUintN(52, id))
 
 /** The checksum message for what had this CRC-32. */
-export function encodeChecksumOf(crc: number, crc32: Crc32, addressee = 0): Buffer {
-  const message = { type: 'appendEntriesResult', term: 0, rejected: addressee, lastLogIndex: crc, features: 0 } as const
+export function encodeChecksumOf(crc: number, crc32: Crc32, addressee = 0, cluster: ClusterId = 0): Buffer {
+  const message = {
+    type: 'appendEntriesResult',
+    term: 0,
+    rejected: addressee,
+    lastLogIndex: crc,
+    features: cluster,
+  } as const
   const bytes = encodeHeader('appendEntriesResult', 32, (w) => writeAppendEntriesResult(w, message))
   writeHeaderChecksum(bytes, crc32)
   return bytes
@@ -477,6 +491,7 @@ export class PeerMessageStream {
   #unconfirmed: { readonly crc: number; readonly received?: ReceivedMessage } | undefined
   /** Undefined before the first message. */
   #hasChecksums: boolean | undefined
+  #cluster: ClusterId | undefined
   /** Of the last TimeoutNow. */
   #headerCrc = 0
   #failure: Error | undefined
@@ -501,6 +516,11 @@ export class PeerMessageStream {
   /** After `next` gave undefined: a part of a message is here. */
   get hasBegun(): boolean {
     return this.#queue.length + this.#surplusBytes > 0 || this.#preamble !== undefined || this.#append !== undefined
+  }
+
+  /** Of the sender, if it has said so: it does before its first message. */
+  get cluster(): ClusterId | undefined {
+    return this.#cluster
   }
 
   /** The sender is known to be no member of ours. */
@@ -537,6 +557,7 @@ export class PeerMessageStream {
       const { message } = received
       if (!isChecksumOf(unconfirmed.crc, message)) throw damaged(unconfirmed.received?.message.type ?? 'CONNECT')
       this.#checkAddressee(message.rejected)
+      if (message.features !== 0) this.#cluster ??= message.features
       return unconfirmed.received ?? this.#next()
     }
     if (received.message.type !== 'timeoutNow') return received

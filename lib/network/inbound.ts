@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import type { Crc32 } from '../codec/bytes.js'
 import { headerBytesMax, payloadBytesMax, PeerMessageStream } from '../codec/peer-protocol.js'
 import { DqliteError } from '../errors.js'
-import type { InstallSnapshot, Message, ServerId, Term } from '../raft/types.js'
+import type { ClusterId, InstallSnapshot, Message, ServerId, Term } from '../raft/types.js'
 import { type Wire, whenClosed } from './dial.js'
 import { DirectSocket } from './direct-socket.js'
 import type { PeerConnection } from './listener.js'
@@ -22,7 +22,7 @@ export interface ReceivingOptions {
   readonly progressTimeoutMs: number
   /** In this time a message that has begun must be complete, or go on by 64 KiB. */
   readonly messageTimeoutMs?: number
-  readonly onMessage: (from: ServerId, address: string, message: Message) => void
+  readonly onMessage: (from: ServerId, address: string, message: Message, cluster: ClusterId | undefined) => void
   /** While the data of one AppendEntries, or a snapshot, read or not, goes on arriving, `tell` is called every so often. */
   readonly arriving?: {
     readonly everyMs: number
@@ -46,8 +46,8 @@ export interface ReceivingOptions {
 export interface InboundOptions extends ReceivingOptions {
   /** Our own. */
   readonly id: ServerId
-  /** Asked before each chunk. False: the connection ends. */
-  readonly isAdmitted: () => boolean
+  /** Asked before each chunk, and when the peer has said its cluster. False: the connection ends. */
+  readonly isAdmitted: (cluster: ClusterId | undefined) => boolean
   readonly onBytes: () => void
 }
 
@@ -104,7 +104,7 @@ export class Inbound {
   }
 
   #receive(chunk: Uint8Array): void {
-    if (!this.#options.isAdmitted()) return this.destroy()
+    if (!this.#options.isAdmitted(this.#stream.cluster)) return this.destroy()
     this.#options.onBytes()
     this.#receivedBytes += chunk.length
     this.#stream.push(chunk)
@@ -115,12 +115,15 @@ export class Inbound {
   #deliver(): void {
     const { id, address, socket } = this.#peer
     while (this.#content === undefined && !socket.destroyed) {
+      const before = this.#stream.cluster
       const received = this.#next()
+      const { cluster } = this.#stream
+      if (cluster !== before && !this.#options.isAdmitted(cluster)) return this.destroy()
       if (received === undefined) return this.#awaitRest()
       if (this.#timer !== undefined) this.#stopTimer()
       const { message } = received
       if (message.type !== 'installSnapshot') {
-        this.#options.onMessage(id, address, message)
+        this.#options.onMessage(id, address, message, cluster)
         continue
       }
       const contentBytes = received.content?.byteLength ?? 0

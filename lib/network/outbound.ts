@@ -8,7 +8,7 @@ import { types } from 'node:util'
 import type { Crc32 } from '../codec/bytes.js'
 import { encodeChecksumOf, encodeConnect } from '../codec/peer-protocol.js'
 import { DqliteError } from '../errors.js'
-import type { ServerId } from '../raft/types.js'
+import type { ClusterId, ServerId } from '../raft/types.js'
 import { type Dial, dial, type ServerWire, whenClosed } from './dial.js'
 import { DirectSocket } from './direct-socket.js'
 
@@ -40,6 +40,8 @@ export interface SendingOptions {
   readonly address: string
   /** Of what we send to members of ours, and what they send to us. */
   readonly crc32: Crc32
+  /** Ours, as each new connection announces it. */
+  readonly cluster?: { readonly id: ClusterId | undefined }
   readonly dial?: Dial
   /** Bytes waiting for one peer, besides the largest message since none waited; a message above it is dropped. */
   readonly sendQueueBytesMax: number
@@ -320,8 +322,9 @@ export class Outbound {
     // Nothing comes on this stream (raft-wire §1.2), but its end must be noticed.
     socket.resume()
     if (socket.destroyed) return
+    const { id, address, crc32, to, cluster } = this.#options
     socket.cork()
-    socket.write(encodeConnect(this.#options.id, this.#options.address, this.#options.crc32, this.#options.to))
+    socket.write(encodeConnect(id, address, crc32, to, cluster?.id))
     this.#write(socket)
     socket.uncork()
     this.#snapshot?.start(socket)

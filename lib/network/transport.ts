@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { entryData } from '../codec/log-entry.js'
 import { encodeInstallSnapshotHeader, encodeMessage } from '../codec/peer-protocol.js'
 import { DqliteError } from '../errors.js'
-import type { Entry, Envelope, InstallSnapshot, Message, ServerId } from '../raft/types.js'
+import type { ClusterId, Entry, Envelope, InstallSnapshot, Message, ServerId } from '../raft/types.js'
 import { warningPauseMs } from '../seldom.js'
 import { TurnwiseCrc } from '../turnwise-crc.js'
 import { Inbound, type ReceivingOptions } from './inbound.js'
@@ -16,7 +16,7 @@ import { Outbound, type SendingOptions } from './outbound.js'
 
 export interface TransportOptions extends SendingOptions, ReceivingOptions {
   /** Why whoever said CONNECT is not listened to; undefined: it is. Asked again whenever bytes come. Default: everybody is. */
-  readonly whyNotPeer?: (peer: PeerConnection) => string | undefined
+  readonly whyNotPeer?: (peer: PeerConnection, cluster?: ClusterId) => string | undefined
   /** How many servers the configuration has. Default: none. */
   readonly members?: () => number
   /** Something to this peer was lost. Never called from within `send`; once for all that was lost in a turn. */
@@ -190,7 +190,7 @@ export class Transport {
     const inbound: Inbound = new Inbound(peer, {
       ...this.#options,
       onWarning: (text) => this.#warn(id, text),
-      isAdmitted: () => this.#admits(peer),
+      isAdmitted: (cluster) => this.#admits(peer, cluster),
       onBytes: () => {
         if (this.#inbound.get(id) !== inbound) return
         this.#outbound.get(id)?.heard()
@@ -203,7 +203,7 @@ export class Transport {
       if (this.#inbound.get(id) === inbound) this.#inbound.delete(id)
     })
     inbound.start(peer.rest)
-    // One that is meant for another member says so in its first bytes, and must not take the place of the one that is for us.
+    // One for another member, or of another cluster, says so in its first bytes, and must not take the place of ours.
     if (inbound.isDestroyed) return
     this.#outbound.get(id)?.heard()
     this.#outbound.get(id)?.onPeerConnected()
@@ -214,9 +214,9 @@ export class Transport {
     this.#inbound.set(id, inbound)
   }
 
-  #admits(peer: PeerConnection): boolean {
+  #admits(peer: PeerConnection, cluster?: ClusterId): boolean {
     const { id, address } = peer
-    const why = this.#options.whyNotPeer?.(peer)
+    const why = this.#options.whyNotPeer?.(peer, cluster)
     if (why !== undefined)
       this.#warn(id, `the connection from server ${id.toString()} at ${address} was refused: ${why}`)
     return why === undefined

@@ -26,6 +26,7 @@ import { crc32 } from '../storage/addon-storage.js'
 import { NodeDisk } from '../storage/disk.js'
 import { openDataDirectory, type OpenedDirectory } from '../storage/open.js'
 import { Executor } from './executor.js'
+import { Allegiance } from './allegiance.js'
 import { Fence } from './fence.js'
 import { Gateways } from './gateway.js'
 import { Handlers, type NodeMetadata } from './handlers.js'
@@ -185,7 +186,7 @@ export class Node {
       })
       const stateMachine = new StateMachine(engine, limits)
       const pages = keepPages(engine, directory, limits, seams)
-      const restored = await takePossession(directory, { ...options, id }, warn)
+      const restored = await takePossession(directory, { ...options, id, clusterId: seams.clusterId }, warn)
       if (restored.snapshot !== undefined) await restore(directory, stateMachine, pages)
       seams.onOpened?.({ directory, engine })
       const driver = new RaftDriver({
@@ -212,6 +213,7 @@ export class Node {
         onReadsPermitted: (untilMs) => engine.permitReads(untilMs),
       })
       const fence = new Fence(directory, driver)
+      const allegiance = new Allegiance(directory, driver)
       directory.releaseEntries()
       await directory.keepVoteSilence(driver.voteSilenceMs)
       const onInternalError = (error: unknown): void =>
@@ -232,7 +234,8 @@ export class Node {
         address: checked.address,
         crc32,
         dial: credentials === undefined ? dialPlain : tlsDial(dialPlain, credentials),
-        whyNotPeer: (peer) => whyNotCertified?.(peer) ?? fence.whyNot(peer.id),
+        cluster: directory.cluster,
+        whyNotPeer: (peer, cluster) => whyNotCertified?.(peer) ?? allegiance.whyNot(cluster) ?? fence.whyNot(peer.id),
         members: () => driver.configuration().servers.length,
         messageTimeoutMs: limits.requestTimeoutMs,
         connectTimeoutMs: limits.connectTimeoutMs,
@@ -241,7 +244,10 @@ export class Node {
         stallTimeoutMs: limits.electionTimeoutMs / 2,
         sendQueueBytesMax: limits.sendQueueBytesMax,
         progressTimeoutMs: limits.installSnapshotTimeoutMs,
-        onMessage: (from, address, message) => driver.onMessage(from, address, message),
+        onMessage: (from, address, message, cluster) => {
+          driver.onMessage(from, address, message)
+          allegiance.onHeard(from, address, cluster)
+        },
         arriving: { everyMs: limits.heartbeatMs, tell: (...whose) => driver.onArriving(...whose) },
         onSnapshot: (from, address, message, contentBytes, content) =>
           void driver.onSnapshot(from, address, message, contentBytes, content).catch(onInternalError),

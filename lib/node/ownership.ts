@@ -2,16 +2,21 @@
  * Whose a directory is, at a start: an empty one becomes its founder's, and another member's is refused. Goes by its mark, and as
  * C dqlite leaves none, by the members in log and snapshot. Knows nothing of Raft's running.
  */
+import { randomInt } from 'node:crypto'
 import { memberMarkName } from '../codec/data-directory.js'
 import { encodeConfiguration, entryFromParts, entryTypeCode } from '../codec/log-entry.js'
 import { DqliteError } from '../errors.js'
 import { bootstrapIds } from '../options.js'
-import type { Configuration, ServerId } from '../raft/types.js'
+import type { ClusterId, Configuration, ServerId } from '../raft/types.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import type { NodeOptions } from './node-options.js'
 
 type Restored = OpenedDirectory['restored']
-type Claimant = Pick<NodeOptions, 'address' | 'dir' | 'onEmpty' | 'keepsIdentity'> & { readonly id: ServerId }
+type Claimant = Pick<NodeOptions, 'address' | 'dir' | 'onEmpty' | 'keepsIdentity'> & {
+  readonly id: ServerId
+  /** Of the cluster that it may found. Default: by chance. */
+  readonly clusterId: ClusterId | undefined
+}
 
 /** What Raft begins with. Throws BAD_OPTION for the directory of another member, DISK_FAILED without room for a new one. */
 export async function takePossession(
@@ -57,7 +62,10 @@ const isWithoutEntries = ({ snapshot, entries, forgotten }: Restored): boolean =
   snapshot === undefined && entries.length === 0 && forgotten === undefined
 
 /** An empty directory of a founder gets term 1 and one entry: the configuration of itself as the only voter. */
-async function bootstrap(directory: OpenedDirectory, { id, address, dir, onEmpty }: Claimant): Promise<Restored> {
+async function bootstrap(
+  directory: OpenedDirectory,
+  { id, address, dir, onEmpty, clusterId }: Claimant,
+): Promise<Restored> {
   const { restored, metadata, log, room } = directory
   const hasNothing = isWithoutEntries(restored)
   // Term 1 without a vote: it was interrupted, or found no room, before the last step below.
@@ -81,6 +89,7 @@ async function bootstrap(directory: OpenedDirectory, { id, address, dir, onEmpty
   room.onChange = () => void room.close()
   if (room.isFull) room.onChange()
   await metadata.save({ term: 1, votedFor: undefined })
+  await directory.cluster.adopt(clusterId ?? randomInt(1, 2 ** 32))
   await log.append([entry])
   // Who has lost its log later is not taken for new: it would found a second cluster.
   await metadata.save(founded)

@@ -370,6 +370,11 @@ export class RaftDriver implements Replicator {
     )
   }
 
+  /** It is the only voter, and nobody can have been elected without it. */
+  get decidesAlone(): boolean {
+    return this.#raft.decidesAlone
+  }
+
   get isTransferring(): boolean {
     return this.#leading !== undefined && this.#raft.isTransferring
   }

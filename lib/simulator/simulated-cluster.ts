@@ -53,6 +53,8 @@ export class Cluster {
   readonly #seams: { readonly onMachine?: (machine: Machine, cluster: Cluster) => void }
   /** The tables exist. */
   #isFormed = false
+  /** Each has another id for a cluster: one that is founded twice must show. */
+  #starts = 0
   #isCalm = false
   /** Those that the calm begins without. */
   #absent: readonly Machine[] = []
@@ -126,6 +128,7 @@ export class Cluster {
         onFailure: (error) => this.#onFailure(machine, error),
         seams: {
           usesWorkers: false,
+          clusterId: ++this.#starts,
           clock: () => process.clockMs,
           // In turns, so that every run has seen both.
           isLoopBusy: () => process.clockMs % 4000 < 2000,

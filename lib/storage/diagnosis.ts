@@ -414,6 +414,8 @@ function explainOther(
       return { isBad: false, means: 'for how long this member keeps silent on votes, for its next start' }
     case 'memberMark':
       return { isBad: false, means: 'the id of the member that has run here; a start under another one is refused' }
+    case 'clusterMark':
+      return { isBad: false, means: 'of which cluster the log is; members of another one are not listened to' }
     case 'leftOut':
       return {
         isBad: false,
@@ -518,6 +520,7 @@ const quarantineOrder = Object.keys({
   openSegment: true,
   voteSilence: true,
   memberMark: true,
+  clusterMark: true,
   leftOut: true,
   temporary: true,
 } satisfies Record<FileName['kind'], true>)

@@ -6,6 +6,7 @@ import path from 'node:path'
 import { lockFileName } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
 import type { Entry, EntryId, ServerId, SnapshotDescription, Term } from '../raft/types.js'
+import { ClusterMark } from './cluster-mark.js'
 import { type AppendWriter, type Disk, type DiskLock, NodeDisk, diskFailed, tidy } from './disk.js'
 import { LeftOut } from './left-out.js'
 import { DiskLogStore, type LogStore } from './log-store.js'
@@ -66,6 +67,7 @@ export interface OpenedDirectory {
   readonly marked: readonly ServerId[]
   /** From now on it is this member's. */
   mark(id: ServerId): Promise<void>
+  readonly cluster: Pick<ClusterMark, 'id' | 'adopt'>
   /** Who is not listened to since a recovery. */
   readonly leftOut: Pick<LeftOut, 'whyNot' | 'admit'>
   /** Raft has its own list: empties `restored.entries`, whose data keep whole segments in memory. */
@@ -106,11 +108,13 @@ export async function openDataDirectory(options: OpenOptions): Promise<OpenedDir
       return read()
     })
     await findings.repair()
+    const hasLog = findings.next > 1 || findings.forgotten !== undefined
+    const cluster = await ClusterMark.open(disk, dir, { clusters: findings.clusters, hasLog }, onWarning)
     device = await disk.appendWriter(dir).catch((cause: unknown) => {
       throw diskFailed(`write to ${dir}`, cause)
     })
     trace(`entries up to ${findings.next - 1}, term ${findings.metadata.term}; log written by ${device.method}`)
-    return openStores({ options, disk, device, lock, findings, warnings, onWarning })
+    return openStores({ options, disk, device, lock, findings, cluster, warnings, onWarning })
   } catch (error) {
     await device?.close()
     await giveBack(disk, dir, lock)
@@ -157,10 +161,11 @@ function openStores(parts: {
   device: AppendWriter
   lock: DiskLock
   findings: Findings
+  cluster: ClusterMark
   warnings: readonly string[]
   onWarning: (text: string) => void
 }): OpenedDirectory {
-  const { options, disk, device, lock, findings, warnings, onWarning } = parts
+  const { options, disk, device, lock, findings, cluster, warnings, onWarning } = parts
   const { dir } = options
   const { reserveBytes = 0, retryMs = 1000 } = options
   const room = new Room({ disk, dir, reserveBytes, retryMs, onWarning })
@@ -207,6 +212,7 @@ function openStores(parts: {
     warnings,
     marked: findings.marked,
     mark: (id) => mark(disk, dir, id, findings.marked, onWarning),
+    cluster,
     leftOut,
     // In place: who was given `restored` keeps it as long as the node lives.
     releaseEntries: () => void (findings.entries.length = 0),
@@ -217,6 +223,7 @@ function openStores(parts: {
         try {
           await room.close()
           await leftOut.close()
+          await cluster.close()
           await snapshots.close()
           await log.close()
           await tidy(`close the metadata of ${dir}`, metadata.close(), onWarning)

@@ -6,6 +6,7 @@
  * found-snapshots.ts and found-log.ts.
  */
 import {
+  parseFileName,
   idsAmong,
   type Metadata,
   type SnapshotName,
@@ -16,7 +17,7 @@ import {
   recoveringFileName,
 } from '../codec/data-directory.js'
 import { messageOf } from '../errors.js'
-import type { EntryId, ServerId } from '../raft/types.js'
+import type { ClusterId, EntryId, ServerId } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { corrupt, refused, rejoin } from './advice.js'
 import { type Disk, diskFailed } from './disk.js'
@@ -51,6 +52,8 @@ export interface Findings extends FoundLog {
   readonly forgotten: EntryId | undefined
   /** Who has run here; see member-mark.ts. */
   readonly marked: readonly ServerId[]
+  /** See cluster-mark.ts. */
+  readonly clusters: readonly ClusterId[]
   /** By a recovery; see left-out.ts. */
   readonly leftOut: readonly ServerId[]
   /** Everything that changes on disk, in order. */
@@ -97,6 +100,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
     olderSnapshots: choice.older,
     forgotten,
     marked: idsAmong(names, 'memberMark'),
+    clusters: names.map(parseFileName).flatMap((name) => (name?.kind === 'clusterMark' ? [name.cluster] : [])),
     leftOut,
     repair: () => repair.run(),
   }

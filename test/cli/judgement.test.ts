@@ -225,6 +225,21 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     /voters answer\. h3:1 .* Unless it was removed, keep its directory/,
   ],
   [
+    'the same, where they know their clusters',
+    withFigures(
+      [...answers(three.slice(0, 2), [1, 1]), nobody[2]!],
+      [{ cluster: 'a' }, {}, { cluster: 'b', lastIndex: 20 }],
+    ),
+    'notOneCluster',
+    /cluster a at h1:1; cluster b at h3:1\..*keep their directories/,
+  ],
+  [
+    'a member that does not know its cluster yet',
+    withFigures(answers(three, [1, 1, 1]), [{ cluster: 'a' }, {}, { cluster: 'a' }]),
+    'healthy',
+    /Nothing to do/,
+  ],
+  [
     'a last survivor that has set its log aside',
     withFigures([{ address: 'h1:1', servers: [] }], [{ isCatchingUp: true }]),
     'noMember',

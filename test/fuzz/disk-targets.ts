@@ -8,6 +8,7 @@ import {
   batchHeaderBytes,
   catchUpFileName,
   closedSegmentName,
+  clusterMarkName,
   decodeCatchUp,
   decodeMetadata,
   decodeSnapshotMeta,
@@ -164,6 +165,7 @@ export const fileNameTarget: Target = {
       voteSilenceFileName,
       memberMarkName(7n),
       leftOutName(7n),
+      clusterMarkName(0xabc),
     ].map((name) => Buffer.from(name)),
   run(input) {
     const parsed = parseFileName(Buffer.from(input).toString('utf8'))
@@ -177,6 +179,7 @@ export const fileNameTarget: Target = {
       memberMark: () => parsed.kind === 'memberMark' && memberMarkName(parsed.id),
       leftOut: () => parsed.kind === 'leftOut' && leftOutName(parsed.id),
       catchUp: () => catchUpFileName,
+      clusterMark: () => parsed.kind === 'clusterMark' && clusterMarkName(parsed.cluster),
       voteSilence: () => voteSilenceFileName,
     }
     same('the file name', parseFileName(String(names[parsed.kind]())), parsed)

@@ -1,0 +1,37 @@
+/**
+ * To which cluster a member belongs, and whom it does not listen to for that (decision 36). Its founder has drawn the id, and the
+ * others have it from a leader. Does not know how it is kept, nor how it travels.
+ */
+import { clusterName } from '../codec/data-directory.js'
+import type { ClusterId, ServerId } from '../raft/types.js'
+import type { OpenedDirectory } from '../storage/open.js'
+import type { RaftDriver } from './raft-driver.js'
+
+export class Allegiance {
+  readonly #mark: OpenedDirectory['cluster']
+  readonly #driver: RaftDriver
+
+  constructor({ cluster }: OpenedDirectory, driver: RaftDriver) {
+    this.#mark = cluster
+    this.#driver = driver
+  }
+
+  /** When Raft has had a message of this peer. Who merely asks for a vote may be anybody. */
+  onHeard(id: ServerId, address: string, theirs: ClusterId | undefined): void {
+    if (theirs === undefined || this.#mark.id !== undefined) return
+    const leader = this.#driver.leader()
+    if (leader?.id === id && leader.address === address) void this.#mark.adopt(theirs)
+  }
+
+  /** Why nobody may listen to a peer that has announced this; undefined: nothing speaks against it. */
+  whyNot(theirs: ClusterId | undefined): string | undefined {
+    const own = this.#mark.id
+    if (theirs === undefined || own === undefined || theirs === own) return undefined
+    // An only voter follows nobody. It must hear another leader: then it has founded by mistake, and stops (OTHER_CLUSTER).
+    if (this.#driver.decidesAlone) return undefined
+    return (
+      `it is of cluster ${clusterName(theirs)}, and this member of ${clusterName(own)}: one was founded anew while members of the other ` +
+      'survived, or an address or a directory is wrong. Keep the directories of both until you know which has your data'
+    )
+  }
+}

@@ -1,0 +1,118 @@
+/** Two clusters with the same ids and addresses, and how a member comes to know its own (decision 36). */
+import test, { type ExecutionContext } from 'ava'
+import { once } from 'node:events'
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import path from 'node:path'
+import { Client } from '../../lib/client/client.js'
+import { encodeConnect, encodeMessage } from '../../lib/codec/peer-protocol.js'
+import { dial } from '../../lib/network/dial.js'
+import { Node } from '../../lib/node/node.js'
+import type { AppendEntries, RequestVote } from '../../lib/raft/types.js'
+import { crc32 } from '../../lib/storage/addon-storage.js'
+import { freeAddresses, temporaryRoot } from '../app/support.js'
+import { append } from '../raft/support.js'
+import { until } from '../support/wire.js'
+
+async function machines(t: ExecutionContext) {
+  const root = temporaryRoot(t)
+  const addresses = await freeAddresses(3)
+  const dirOf = (id: number): string => path.join(root, String(id))
+  const warnings: string[] = []
+  const start = async (id: number): Promise<Node> => {
+    const onWarning = (text: string): void => void warnings.push(`${id}: ${text}`)
+    const node = await Node.start({
+      id,
+      address: addresses[id - 1]!,
+      dir: dirOf(id),
+      networkLatencyNs: 60e6,
+      onWarning,
+    })
+    t.teardown(() => node.close())
+    return node
+  }
+  const db = new Client({ addresses, database: 'db', timeoutMs: 60_000 })
+  t.teardown(() => db.close())
+  /** With a table of this name. */
+  const found = async (ids: number[], table: string): Promise<Node[]> => {
+    const nodes = await Promise.all(ids.map(start))
+    await db.exec(`CREATE TABLE ${table} (n)`)
+    for (const { id, address } of nodes.slice(1)) await db.add({ id, address })
+    await until(() => nodes.every(({ status }) => status.lastPersisted === nodes[0]!.status.lastIndex))
+    return nodes
+  }
+  const marksOf = (id: number): string[] => readdirSync(dirOf(id)).filter((name) => name.startsWith('dqlite-cluster-'))
+  const mark = (id: number): void => {
+    mkdirSync(dirOf(id), { recursive: true })
+    writeFileSync(path.join(dirOf(id), 'dqlite-cluster-0000abcd'), '')
+  }
+  return { db, dirOf, found, mark, marksOf, start, warnings }
+}
+
+const clusterOf = (node: Node): string | undefined => node.metrics().cluster
+
+/** As member 9 of that cluster; until the node has read it all, or hung up. */
+async function tell(node: Node, cluster: number, message: AppendEntries | RequestVote): Promise<void> {
+  const socket = await dial(node.address, { timeoutMs: 60_000 })
+  socket.end(
+    Buffer.concat([encodeConnect(9n, '@nobody', crc32, node.id, cluster), ...encodeMessage(message, 9n, crc32)]),
+  )
+  await once(socket.resume(), 'close')
+}
+
+test.serial(
+  'a survivor with a longer log is not elected by a cluster that was founded in the place of its own',
+  async (t) => {
+    const { db, dirOf, found, start, warnings } = await machines(t)
+    const old = await found([1, 2, 3], 'old')
+    for (let n = 0; n < 20; n++) await db.exec('INSERT INTO old VALUES (1)')
+    await until(() => old[2]!.status.lastPersisted >= 20)
+    await Promise.all(old.map((node) => node.close()))
+    for (const id of [1, 2]) rmSync(dirOf(id), { recursive: true })
+    const anew = await found([1, 2], 'anew')
+    for (const node of anew.toReversed()) await node.close()
+
+    const [voter, survivor] = await Promise.all([start(2), start(3)])
+    const isRefused = (): boolean => warnings.some((text) => /^2: .* server 3 .* refused: it is of cluster/.test(text))
+    await until(() => isRefused() || survivor.status.state === 'leader')
+    t.true(isRefused())
+    t.not(clusterOf(voter), clusterOf(survivor))
+    await start(1)
+    t.deepEqual([...(await db.query('SELECT name FROM sqlite_schema'))], [{ name: 'anew' }])
+  },
+)
+
+test.serial(
+  'members have the id of their founder, whatever mark was left in an emptied directory, or copied beside theirs',
+  async (t) => {
+    const { found, mark, marksOf, start, warnings } = await machines(t)
+    for (const id of [1, 2]) mark(id)
+    const nodes = await found([1, 2, 3], 't')
+    const id = clusterOf(nodes[0]!)!
+    t.regex(id, /^(?!0000abcd)[0-9a-f]{8}$/)
+    await nodes[2]!.close()
+    mark(3)
+    const again = await start(3)
+    await until(() => clusterOf(again) === id)
+    await Promise.all([again, ...nodes].map((node) => node.close()))
+    for (const member of [1, 2, 3]) t.deepEqual(marksOf(member), [`dqlite-cluster-${id}`])
+    t.notRegex(warnings.join(), /refused/)
+  },
+)
+
+test.serial('only a leader gives the id; then another cluster is not heard, and who names none still is', async (t) => {
+  const node = await (await machines(t)).start(2)
+  await tell(node, 0xa, {
+    type: 'requestVote',
+    term: 3,
+    last: { index: 1, term: 1 },
+    preVote: false,
+    disruptLeader: true,
+  })
+  await tell(node, 0, append(4, [0, 0]))
+  t.deepEqual([node.status.term, clusterOf(node)], [4, undefined])
+  await tell(node, 0xffff_ffff, append(5, [0, 0]))
+  await tell(node, 0xa, append(6, [0, 0]))
+  t.deepEqual([node.status.term, clusterOf(node)], [5, 'ffffffff'])
+  await tell(node, 0, append(7, [0, 0]))
+  t.is(node.status.term, 7)
+})
