@@ -5,7 +5,7 @@
 import type { Client } from '../client/client.js'
 import { switchesForeignKeysOff } from '../client/session-state.js'
 import { leaderLost } from '../client/pool.js'
-import { withoutComments } from '../client/sql-text.js'
+import { pragmaOf, statementsOf } from '../client/sql-text.js'
 import type { Transaction } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 
@@ -21,7 +21,9 @@ type Migrate<T> = (tx: Transaction) => Promise<T>
 export async function inMigration<T>(database: Client, texts: readonly string[], migrate: Migrate<T>): Promise<T> {
   const rebuilds = texts.some(switchesForeignKeysOff)
   // When that is switched off again, SQLite forgets what it was to refuse at the commit.
-  const defers = texts.some((text) => /\bdefer_foreign_keys\b/i.test(withoutComments(text)))
+  const defers = texts.some((text) =>
+    [...statementsOf(text)].some(({ statement }) => pragmaOf(statement)?.name === 'defer_foreign_keys'),
+  )
   const checked = async (tx: Transaction): Promise<T> => {
     const result = await migrate(tx)
     if (rebuilds || defers) await refuseOrphans(tx)

@@ -6,7 +6,7 @@ import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import type { Calls } from '../client/calls.js'
 import { leaderLost } from '../client/pool.js'
-import { quoted } from '../client/sql-text.js'
+import { quoted, statementsOf } from '../client/sql-text.js'
 import type { Transaction } from '../client/transaction.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
@@ -75,6 +75,12 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
   const schema = await listOf(source, schemaQuery)
   for (const [type, entryName, entrySql, entryTable] of schema) {
     const [name, sql] = [String(entryName), String(entrySql)]
+    // SQLite reads only the first. The others would run behind the comparison of the rows.
+    if ([...statementsOf(sql)].length > 1)
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        `${file} is damaged: statements are hidden behind the definition of ${name}`,
+      )
     if (type !== 'table') {
       if (type === 'index') indexes.push({ sql, table: String(entryTable) })
       else afterwards.push(sql)
@@ -193,8 +199,8 @@ async function declareVirtualTables({ virtualTables }: RestorePlan, tx: Transact
     ])
   await tx.exec('PRAGMA writable_schema = RESET')
   // Without its module it could not even be dropped.
-  for (const { name } of virtualTables)
-    await tx.query('SELECT 1 FROM pragma_table_info(?)', [name]).catch((cause: unknown) => {
+  for (const { name, sql } of virtualTables)
+    await tx.query(probeOf(quoted(name), sql)).catch((cause: unknown) => {
       if (!(cause instanceof DqliteError) || cause.code !== 'SQLITE_ERROR') throw cause
       throw new DqliteError(
         'BAD_PARAMETER',
@@ -203,6 +209,10 @@ async function declareVirtualTables({ virtualTables }: RestorePlan, tx: Transact
       )
     })
 }
+
+/** FTS5 looks for its tokenizer only when it needs it. */
+const probeOf = (table: string, sql: string): string =>
+  /\busing\s+fts5\s*\(/i.test(sql) ? `SELECT 1 FROM ${table}('x') LIMIT 1` : `PRAGMA table_info(${table})`
 
 /** Where rows go: a transaction, or several. What `exec` was given `stream` can read after `flush`. */
 export interface RowTarget {

@@ -21,6 +21,7 @@ import {
   type BatchResult,
 } from './batch-call.js'
 import { doneInPart, run, withOutcome, type Call, type Executor, type Lease } from './call-executor.js'
+import type { CallOptions } from './call-options.js'
 import { Calls } from './calls.js'
 import type { Row } from './row-shape.js'
 import { execOn } from './session-commands.js'
@@ -128,12 +129,13 @@ export class Pinned {
   async nestInOneTurn<T>(
     tx: Transaction,
     call: Call,
-    act: (inner: Transaction, deadline: Deadline) => Promise<T>,
+    act: (inner: Transaction, leftMs: number) => Promise<T>,
   ): Promise<T> {
     const turn = await this.lease(tx, call, () => Promise.resolve())
+    const left = () => ({ timeoutMs: turn.deadline.remainingMs, signal: call.signal })
     const within = new Pinned(this.options, this.#own)
     try {
-      return await new Transaction(within).transaction((inner) => act(inner, turn.deadline))
+      return await new Transaction(within).nest('dqlite_batch', (inner) => act(inner, left().timeoutMs), left)
     } catch (error) {
       throw tx.noted(error)
     } finally {
@@ -377,15 +379,22 @@ export class Transaction extends Calls {
         'BAD_OPTION',
         'a transaction in a transaction takes no options: it has no time limit, signal, mode or key of its own; give them to the outermost one',
       )
+    return this.nest(`dqlite_${this.#pinned.open.length}`, callback)
+  }
+
+  /**
+   * In a savepoint of this name. `limits` are asked for its beginning and its release; to undo it has its own time.
+   * @internal
+   */
+  async nest<T>(name: string, callback: (tx: Transaction) => Promise<T>, limits?: () => CallOptions): Promise<T> {
     const pinned = this.#pinned
     pinned.check(this)
-    const name = `dqlite_${pinned.open.length}`
     const inner = new Transaction(pinned)
     try {
-      await inner.#beginWith(`SAVEPOINT ${name}`)
+      await inner.#beginWith(`SAVEPOINT ${name}`, limits?.())
       try {
         const value = await inner.call(callback)
-        await inner.#endWith(`RELEASE ${name}`)
+        await inner.#endWith(`RELEASE ${name}`, limits?.())
         return value
       } catch (error) {
         await inner.#undo(name)
@@ -402,8 +411,8 @@ export class Transaction extends Calls {
     const statements = batchStatements(items, options)
     const { timeoutMs, signal } = options
     const call = { what: 'the batch', isRead: false, isRepeatable: false, timeoutMs, signal }
-    return this.#pinned.nestInOneTurn(this, call, (inner, { remainingMs }) =>
-      batchIn<R>(inner, statements, { ...options, timeoutMs: remainingMs }),
+    return this.#pinned.nestInOneTurn(this, call, (inner, leftMs) =>
+      batchIn<R>(inner, statements, { ...options, timeoutMs: leftMs }),
     )
   }
 
@@ -415,14 +424,15 @@ export class Transaction extends Calls {
     if (this.#pinned.options.foreignKeys) refuseForeignKeysOff(sql)
   }
 
-  #beginWith(sql: string): Promise<unknown> {
-    const call = { what: sql, isRead: false, isRepeatable: false }
+  #beginWith(sql: string, limits?: CallOptions): Promise<unknown> {
+    const call = { what: sql, isRead: false, isRepeatable: false, ...limits }
     return run(this.executor, call, (session, deadline) => execOn(session, sql, [], {}, deadline))
   }
 
   /** Ends within the turn of this statement: a call that waits behind it would run in the transaction around this one. */
-  #endWith(sql: string): Promise<void> {
-    return run(this.executor, { what: sql, isRead: false, isRepeatable: false }, async (session, deadline) => {
+  #endWith(sql: string, limits?: CallOptions): Promise<void> {
+    const call = { what: sql, isRead: false, isRepeatable: false, ...limits }
+    return run(this.executor, call, async (session, deadline) => {
       this.throwUnheard()
       await execOn(session, sql, [], {}, deadline)
       this.end()

@@ -320,6 +320,22 @@ test('a virtual table that stores nothing comes alone; one whose module the memb
   t.like(await copy.query('SELECT name FROM sizes'), [{ name: 'sqlite_schema' }])
 })
 
+test('nothing is called restored that lacks its tokenizer, or hides a statement in its schema', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec(`CREATE TABLE t (a); INSERT INTO t VALUES (1); CREATE VIEW v AS SELECT 1, 'placeholder';
+    CREATE VIRTUAL TABLE words USING fts5(a, tokenize = porter)`)
+  const file = await fileOf(source, dir)
+  const content = readFileSync(file, 'latin1')
+  for (const [from, to, refusal] of [
+    ['porter', 'theirs', /virtual table words.*no such tokenizer/],
+    [", 'placeholder'", '; DELETE FROM t', /hidden behind the definition of v/],
+  ] as const) {
+    writeFileSync(file, content.replace(from, to), 'latin1')
+    t.regex(await failureOf(address, file, 'copy'), refusal)
+  }
+})
+
 test('a file is not called damaged for a collation or a tokenizer that only the members have', async (t) => {
   const { address } = await start(t)
   for (const [i, [sql, rows]] of (

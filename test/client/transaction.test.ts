@@ -352,6 +352,19 @@ test('the time limit of a batch counts while it waits for its turn', async (t) =
   t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'SELECT slow', 'COMMIT'])
 })
 
+test('the signal of a batch ends the wait for its savepoint, and for the release of that', async (t) => {
+  for (const sql of ['SAVEPOINT dqlite_batch', 'RELEASE dqlite_batch']) {
+    const server = await fakeServer(t)
+    const stop = new AbortController()
+    failing(server, sql, 1, () => {
+      stop.abort()
+      return 'answered'
+    })
+    const call = clientOf(t, [server]).transaction((tx) => tx.batch(['b'], { signal: stop.signal }))
+    t.like(await failure(t, call), { code: 'ABORTED', outcome: 'none' }, sql)
+  }
+})
+
 test('a transaction runs again that has lost its leader, or its view, in a batch', async (t) => {
   for (const act of [busySnapshot, (connection: FakeConnection) => connection.fail(10506, 'leadership lost')]) {
     const server = await fakeServer(t)
