@@ -118,7 +118,7 @@ export interface NodeMetrics extends RaftStatus {
   readonly connections: number
   /** Waiting for their turn. */
   readonly writersQueued: number
-  /** Eight hexadecimal digits, drawn at its founding. Absent if C dqlite has founded it, and before a leader of ours was heard. */
+  /** Eight hexadecimal digits, drawn at its founding. Absent if C dqlite has founded it, and until a leader has told it. */
   readonly cluster?: string
   /** For how long entries have waited for its disk, which has stored none meanwhile. Older versions do not say. */
   readonly diskWaitMs?: number

@@ -90,6 +90,8 @@ interface Connected {
   readonly name: 'connected'
   readonly socket: PeerWire
   readonly since: number
+  /** What it has announced. */
+  readonly cluster: ClusterId | undefined
 }
 
 /** A snapshot that waits for a connection. Once it is on one, the connection's end is its end too. */
@@ -153,7 +155,7 @@ export class Outbound {
         this.#trim()
         return
       case 'connected':
-        if (this.#isSilent(this.#state.socket) || this.#isStalled(this.#state.socket))
+        if (this.#isOutdated(this.#state) || this.#isSilent(this.#state.socket) || this.#isStalled(this.#state.socket))
           return this.#replaceConnection(this.#state.socket)
         if (this.#snapshot === undefined) this.#write(this.#state.socket)
         return
@@ -252,6 +254,11 @@ export class Outbound {
     return false
   }
 
+  /** We have learned our cluster since: a member of another one would go on listening. No snapshot is sent before a message. */
+  #isOutdated({ cluster }: Connected): boolean {
+    return cluster !== this.#options.cluster?.id
+  }
+
   #replaceConnection(socket: PeerWire): void {
     this.#unansweredSince = undefined
     this.#options.onLost()
@@ -275,6 +282,7 @@ export class Outbound {
       },
       (cause: unknown) => {
         if (this.#state !== state) return
+        if (before !== undefined && this.#isOutdated(before)) before.socket.destroy()
         if (before?.socket.destroyed === false) return this.#goOn(before)
         this.hasFailed = true
         if (isRefusal(cause)) this.#options.onRefused()
@@ -294,7 +302,12 @@ export class Outbound {
 
   #connected(connection: net.Socket): void {
     const socket: PeerWire = DirectSocket.over(connection)
-    const state: OutboundState = { name: 'connected', socket, since: performance.now() }
+    const state: OutboundState = {
+      name: 'connected',
+      socket,
+      since: performance.now(),
+      cluster: this.#options.cluster?.id,
+    }
     this.#state = state
     this.hasFailed = false
     this.#unansweredSince = undefined
@@ -322,9 +335,9 @@ export class Outbound {
     // Nothing comes on this stream (raft-wire §1.2), but its end must be noticed.
     socket.resume()
     if (socket.destroyed) return
-    const { id, address, crc32, to, cluster } = this.#options
+    const { id, address, crc32, to } = this.#options
     socket.cork()
-    socket.write(encodeConnect(id, address, crc32, to, cluster?.id))
+    socket.write(encodeConnect(id, address, crc32, to, state.cluster))
     this.#write(socket)
     socket.uncork()
     this.#snapshot?.start(socket)

@@ -20,7 +20,10 @@ export class Allegiance {
   onHeard(id: ServerId, address: string, theirs: ClusterId | undefined): void {
     if (theirs === undefined || this.#mark.id !== undefined) return
     const leader = this.#driver.leader()
-    if (leader?.id === id && leader.address === address) void this.#mark.adopt(theirs)
+    if (leader?.id !== id || leader.address !== address) return
+    // Raft names a leader before it has compared the logs.
+    const { term, lastIndex, lastTerm } = this.#driver.status
+    if (lastIndex === 0 || lastTerm === term) void this.#mark.adopt(theirs)
   }
 
   /** Why nobody may listen to a peer that has announced this; undefined: nothing speaks against it. */

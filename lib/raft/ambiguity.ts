@@ -11,7 +11,7 @@
  */
 import { isSameConfiguration } from './configuration.js'
 import type { Core } from './core.js'
-import type { Entry, Index } from './types.js'
+import { epochOf, type Entry, type Index } from './types.js'
 
 const mayBeRecovery = ({ type, term, index }: Entry): boolean => term === 1 && type === 'configuration' && index > 1
 
@@ -24,6 +24,15 @@ export function lastUnambiguous({ log, term }: Core, index: Index, knownIndex: I
   let last = index
   while (last > knownIndex && log.termAt(last - 1) !== undefined && mayBeRecovery(log.at(last))) last--
   return last
+}
+
+/** No entry of this log, compacted or not, is of a later one. Infinity: all that is left of it may be recoveries. */
+export function latestEpoch({ log, snapshot }: Core): number {
+  for (let index = log.lastIndex; index >= log.firstIndex; index--)
+    if (!mayBeRecovery(log.at(index))) return epochOf(log.at(index).term)
+  if (snapshot === undefined) return Infinity
+  const { last, configurationIndex } = snapshot
+  return last.term === 1 && configurationIndex === last.index ? Infinity : epochOf(last.term)
 }
 
 /** Of two entries with one index. */

@@ -3,7 +3,7 @@
  * Does not campaign (candidate.ts) beyond noticing that it is time to.
  */
 import assert from 'node:assert/strict'
-import { isSameEntry, lastUnambiguous } from './ambiguity.js'
+import { isSameEntry, lastUnambiguous, latestEpoch } from './ambiguity.js'
 import { campaign, isOwnLogPersisted } from './candidate.js'
 import { isVoter, voterCount } from './configuration.js'
 import { endLeadership } from './leader.js'
@@ -124,14 +124,12 @@ function holds(core: Core, entry: Entry): boolean {
 }
 
 /**
- * Of what is compacted at most a term is left to compare. But nothing in it is of a later epoch than the end of the log, unless
- * that is a recovery, of term 1 (decision 32): a member from before one would acknowledge what it never stores.
+ * Of what is compacted at most a term is left to compare, and else the epoch: a member from before a recovery would acknowledge
+ * what it never stores (decision 32).
  */
-function mayHold({ log, configurations }: Core, { index, term }: EntryId): boolean {
-  const ownTerm = log.termAt(index)
-  if (ownTerm !== undefined) return ownTerm === term
-  const mayEndWithRecovery = log.lastTerm === 1 && configurations.newest.index === log.lastIndex
-  return mayEndWithRecovery || epochOf(term) <= epochOf(log.lastTerm)
+function mayHold(core: Core, { index, term }: EntryId): boolean {
+  const ownTerm = core.log.termAt(index)
+  return ownTerm === undefined ? epochOf(term) <= latestEpoch(core) : ownTerm === term
 }
 
 /** raft-wire §6.5: success says that the disk holds it. One answer serves all that became durable together. */

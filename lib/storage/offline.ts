@@ -61,7 +61,7 @@ export interface Survivor {
    * What is left of its log, if its directory could be read: shows whether it is of this cluster.
    * @internal
    */
-  readonly log?: Log
+  readonly log?: Log & Pick<Findings, 'clusters'>
 }
 
 /** What guards `recover` against the wrong choice of directory. */
@@ -118,13 +118,13 @@ export async function readSurvivor(dir: string, options: OfflineOptions = {}): P
   })
   if (findings.forgotten !== undefined)
     options.onWarning?.(`${dir} has lost entries that it may have acknowledged: not a choice for recover`)
-  const { entries, snapshot } = findings
+  const { entries, snapshot, clusters } = findings
   const [last, led] = [lastOf(findings), lastOf(beforeRecovery(findings))]
   if (led.index < last.index)
     options.onWarning?.(
       `${dir} was recovered, by an entry of term 1: beside other members it counts as "${led.index} ${led.term}"`,
     )
-  return { name: dir, last, log: { entries, snapshot } }
+  return { name: dir, last, log: { entries, snapshot, clusters } }
 }
 
 /**
@@ -216,6 +216,8 @@ function objectionTo(
     const log = whole && beforeRecovery(whole)
     const why = log && whyStrangers(ours, log)
     if (why !== undefined) return `${name} is not of the same cluster as ${dir}, or one of them was recovered: ${why}`
+    if (findings.clusters.length === 1 && whole?.clusters.length === 1 && whole.clusters[0] !== findings.clusters[0])
+      return `${name} is not of the same cluster as ${dir}: by their files dqlite-cluster-… they were founded apart`
     const theirs = log === undefined ? end : lastOf(log)
     const lead = theirs.term - last.term || theirs.index - last.index
     if (lead > 0)

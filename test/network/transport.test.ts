@@ -347,6 +347,19 @@ test.serial('a stream for a member whose address another one has got is refused,
   t.deepEqual([b.received.map(({ message }) => message.term), a.dials], [[1, 3], 1])
 })
 
+test.serial('who has learned its cluster sends nothing more on a stream that has announced none', async (t) => {
+  const cluster: { id: number | undefined } = { id: undefined }
+  const a = await member(1n, { cluster })
+  const b = await member(2n, { whyNotPeer: (_, theirs) => (theirs === 7 ? 'a stranger' : undefined) })
+  t.teardown(() => Promise.all([a.close(), b.close()]).then(() => undefined))
+  a.transport.send([to(b, vote(1))])
+  await until(() => b.received.length === 1, 'the first')
+  cluster.id = 7
+  a.transport.send([to(b, vote(2))])
+  await until(() => b.warnings.length + b.received.length === 2, 'what comes of it')
+  t.regex(b.warnings.join(), /refused: a stranger/)
+})
+
 test.serial('who is refused so does not count as an answer of its namesake', async (t) => {
   const sink = await rawServer((socket) => socket.resume())
   const b = await member(2n, { silenceTimeoutMs: 200 })

@@ -1,7 +1,7 @@
 /** Two clusters with the same ids and addresses, and how a member comes to know its own (decision 36). */
 import test, { type ExecutionContext } from 'ava'
 import { once } from 'node:events'
-import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { Client } from '../../lib/client/client.js'
 import { encodeConnect, encodeMessage } from '../../lib/codec/peer-protocol.js'
@@ -9,8 +9,9 @@ import { dial } from '../../lib/network/dial.js'
 import { Node } from '../../lib/node/node.js'
 import type { AppendEntries, RequestVote } from '../../lib/raft/types.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
+import { readSurvivor, recover } from '../../lib/storage/offline.js'
 import { freeAddresses, temporaryRoot } from '../app/support.js'
-import { append } from '../raft/support.js'
+import { append, barrier } from '../raft/support.js'
 import { until } from '../support/wire.js'
 
 async function machines(t: ExecutionContext) {
@@ -116,3 +117,29 @@ test.serial('only a leader gives the id; then another cluster is not heard, and 
   await tell(node, 0, append(7, [0, 0]))
   t.is(node.status.term, 7)
 })
+
+test.serial('who has a log takes the id only with an entry of that leader', async (t) => {
+  const { dirOf, found, marksOf, start } = await machines(t)
+  for (const node of (await found([1, 2], 't')).toReversed()) await node.close()
+  rmSync(path.join(dirOf(2), marksOf(2)[0]!))
+  const node = await start(2)
+  const { lastIndex } = node.status
+  await tell(node, 0xa, append(50, [lastIndex, 50]))
+  t.deepEqual([node.status.term, clusterOf(node)], [50, undefined])
+  await tell(node, 0xb, append(51, [1, 1], [barrier(2, 51)]))
+  t.is(clusterOf(node), '0000000b')
+})
+
+test.serial(
+  'a recovery takes no directory of another cluster for a survivor, however alike their logs are',
+  async (t) => {
+    const { dirOf, start } = await machines(t)
+    await (await start(1)).close()
+    renameSync(dirOf(1), dirOf(2))
+    await (await start(1)).close()
+    const others = [await readSurvivor(dirOf(2))]
+    await t.throwsAsync(recover(dirOf(1), [{ id: 1, address: 'h:1', role: 'voter' }], { others }), {
+      message: /not of the same cluster.*founded apart/,
+    })
+  },
+)

@@ -208,10 +208,21 @@ test('a member from before a recovery does not take later entries for those of i
     }
 })
 
-test('but one does whose log ends with a further recovery, or in that epoch', (t) => {
+test('nor one whose log ends with a change of members that the founder has made', (t) => {
+  const raft = server({ term: 1, entries: [configurationEntry(10, 1, three)], snapshot: snapshotOf([9, 1]) })
+  receive(raft, 2n, append(termsPerEpoch, [5, termsPerEpoch]))
+  t.is(raft.conflictIndex, 5)
+})
+
+test('but one does whose log or snapshot ends with a further recovery, or in that epoch', (t) => {
   const term = 2 * termsPerEpoch
-  for (const entries of [[configurationEntry(10, 1, three)], []]) {
-    const raft = server({ term, entries, snapshot: snapshotOf([9, termsPerEpoch]) })
+  const snapshot = snapshotOf([9, termsPerEpoch])
+  for (const stored of [
+    { snapshot, entries: [] },
+    { snapshot, entries: [configurationEntry(10, 1, three)] },
+    { snapshot: { ...snapshotOf([9, 1]), configurationIndex: 9 }, entries: [] },
+  ]) {
+    const raft = server({ term, ...stored })
     receive(raft, 2n, append(term, [5, termsPerEpoch]))
     t.deepEqual(results(raft).now, [appended(term, 5, features)])
   }
