@@ -1,8 +1,10 @@
 /** `dqlite doctor` as operators meet it: processes, statuses, one line per refusal. */
 import test, { type ExecutionContext } from 'ava'
+import { execFile } from 'node:child_process'
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { promisify } from 'node:util'
 import { readIdentity, readMembers, writeIdentity } from '../../lib/app/identity.js'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { closedSegmentName } from '../../lib/codec/data-directory.js'
@@ -10,7 +12,9 @@ import { connect, recover } from '../../lib/index.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { openApp, openApps, until } from '../app/support.js'
 import { dqlite, dqliteIn, type CommandRun } from '../support/command.js'
+import { blocksOf, withCommand } from '../support/document-program.js'
 import { entriesBetween } from '../support/entries.js'
+import { projectRoot } from '../support/readme-tables.js'
 
 function temporaryDirectory(t: ExecutionContext): string {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-doctor-'))
@@ -117,6 +121,17 @@ test('a cluster is well, loses a member, loses its majority; then a directory is
     '--force',
   )
   t.regex(stderr, /holds no entries.*corrupt-… .*only copy/)
+
+  // The guide's way back to it.
+  const guide = readFileSync(path.join(projectRoot, 'docs/operations.md'), 'utf8')
+  const rescue = blocksOf(guide, 'sh').find((block) => block.includes(' rescued'))!
+  const aside = readdirSync(data)
+    .find((name) => name.endsWith(segment))!
+    .replace(segment, '')
+  const script = rescue.replace(/dir=\S+ aside=\S+/, `dir=1 aside=${aside}`)
+  const rescuing = promisify(execFile)('bash', ['-ec', script], { cwd: dir, env: withCommand(dir) })
+  await t.throwsAsync(rescuing, { message: new RegExp(`dqlite: ${segment} is damaged`) })
+  t.deepEqual(readFileSync(path.join(dir, 'rescued', segment)), bytes)
 })
 
 test('a recovery that leaves out the application whose directory it is says its id', async (t) => {

@@ -19,10 +19,10 @@ interface Shown {
   readonly comment: string
 }
 
-/** Without what is for directories that only a reader has: `recover`, which `directory.test.ts` is about. */
+/** Without what is for directories that only a reader has: `directory.test.ts` runs `recover`, `doctor.test.ts` a rescue. */
 const shownIn = (page: string): Shown[] =>
   blocksOf(readFileSync(path.join(projectRoot, 'docs', page), 'utf8'), 'sh')
-    .filter((block) => !block.includes(' DIR '))
+    .filter((block) => !/ DIR | rescued/.test(block))
     .flatMap((block) => block.trim().split('\n'))
     .map((line) => /^(.*?)\s*(?:#\s*(.*))?$/.exec(line)!)
     .map(([, command, comment = '']) => ({ command: command!, comment }))
