@@ -141,6 +141,7 @@ export class App extends EventEmitter<AppEvents> {
       offlineAfterMs: limits.offlineAfterMs,
       isLeading: () => node.status.state === 'leader',
       isSomebodySilent: () => node.isSomebodySilent,
+      cluster: () => node.cluster,
       isVoterFull: () => node.isVoterFull,
       hears: (id) => node.hears(id),
       findStrangers: (signal) => this.#findStrangers(signal),
@@ -358,6 +359,7 @@ export class App extends EventEmitter<AppEvents> {
             const known = [...this.members, ...this.#membership.members]
             return known.length === 0 ? [] : [...known, { id: this.id, address: this.address }]
           },
+          cluster: () => this.node.cluster,
           isLeftOut: (id) => this.node.isLeftOut(id),
         },
         ...(options.database !== undefined && { searches: this.#searches }),

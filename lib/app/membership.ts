@@ -12,6 +12,7 @@ import type { Client } from '../client/client.js'
 import type { LeaderInfo } from '../client/client-options.js'
 import { AbortReason } from '../client/deadline.js'
 import { listOf } from '../client/discovery.js'
+import { areOtherClusters } from '../codec/node-metrics.js'
 import { DqliteError, ifAnswered, messageOf } from '../errors.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { isJoining, markJoining, unmarkJoining, writeMembers, type Identity } from './identity.js'
@@ -29,6 +30,8 @@ export interface MembershipOptions {
   readonly rolesAdjustmentMs: number
   /** A member that does not answer loses its role after this, and a voter whose disk is full is replaced. */
   readonly offlineAfterMs: number
+  /** The node's, as in its metrics. */
+  readonly cluster: () => string | undefined
   readonly isLeading: () => boolean
   /** While we lead: a member with a role does not answer the node. */
   readonly isSomebodySilent: () => boolean
@@ -66,8 +69,8 @@ const unknownMember = ({ id, address }: Identity): DqliteError =>
   new DqliteError(
     'CLOSED',
     `member ${id} (${address}) is unknown to the cluster that it found. If it has been removed, it needs an empty directory ` +
-      'to take part again. If another member has lost its directory and founded a new cluster, it is that one which has to begin ' +
-      'with an empty directory, and to join',
+      'to take part again. If not, another member has lost its directory and founded a new cluster, or this directory is of another ' +
+      'cluster: keep both until you know which has your data (dqlite inspect)',
   )
 
 export class Membership {
@@ -435,7 +438,9 @@ export class Membership {
         const call = { address: members[i]!.address, ...this.#probe(timeoutMs) }
         const health = await ifAnswered(this.#options.client.metrics(call))
         // The name of a member that is gone may lead to another one, which has got its IP address.
-        const isAnother = health !== undefined && health.id !== String(state.id)
+        const isAnother =
+          health !== undefined &&
+          (health.id !== String(state.id) || areOtherClusters(health.cluster, this.#options.cluster()))
         return isAnother ? { ...state, metadata: undefined } : { ...state, health }
       }),
     )

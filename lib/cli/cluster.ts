@@ -95,13 +95,14 @@ export const status = (flags: MembershipFlags): Promise<void> =>
       ...tlsFromFlags(flags),
     })
     const members = await Promise.all(diagnosis.members.map((member) => statusOf(client, member)))
+    const isAmiss = diagnosis.leader === undefined || diagnosis.verdict === 'notOneCluster'
     if (flags.json === true) say(plainJson(members))
     else {
       say(statusTable(members))
       for (const { address, problem } of members) if (problem !== undefined) say(asLine(`! ${address}: ${problem}`))
-      if (diagnosis.leader === undefined) say(`! ${asLine(diagnosis.advice)}`)
+      if (isAmiss) say(`! ${asLine(diagnosis.advice)}`)
     }
-    if (diagnosis.leader === undefined || members.some(({ answers }) => !answers)) process.exitCode = 2
+    if (isAmiss || members.some(({ answers }) => !answers)) process.exitCode = 2
   })
 
 export const add = (address: string, flags: AddFlags): Promise<void> =>

@@ -10,8 +10,10 @@
  *          ▲                                  │ nobody
  *          └────────── back off ◄─────────────┘      until the caller's deadline: NO_LEADER, with what each one said
  */
+import { areOtherClusters, decodeNodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, messageOf } from '../errors.js'
 import type { Wire } from '../network/dial.js'
+import { bootstrapIds } from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { AbortReason, Deadline, Latch, backoffMs } from './deadline.js'
 import { Session, type Dial, type ResponseOf } from './session.js'
@@ -67,6 +69,8 @@ export interface Neighbour {
   members(): readonly string[]
   /** Itself and all whom it has known as members, lately or by its log; none while it is new. */
   known?(): readonly Pick<Member, 'id' | 'address'>[]
+  /** The id of its cluster, as in its metrics. */
+  cluster?(): string | undefined
   /** By a recovery: if that one leads, it is the old cluster, which has all the members that this one knows of. */
   isLeftOut?(id: Member['id']): boolean
 }
@@ -319,18 +323,26 @@ export class Discovery {
   }
 
   /**
-   * The address of a member that is gone may lead to another cluster, and nothing on the wire says which one answers. But a leader
-   * of ours has some member that the neighbour knows of.
+   * The address of a member that is gone may lead to another cluster, and only metrics say which one answers, at a price. But a
+   * leader of ours has some member that the neighbour knows of; a founder proves little, as all have the same id.
    */
   async #checkIsOurs(leader: Pick<Member, 'id' | 'address'>, session: Session, deadline: Deadline): Promise<void> {
     const { neighbour } = this.#options
     if (neighbour?.isLeftOut?.(leader.id) === true)
       throw new DqliteError('NO_LEADER', 'leads, but a recovery has left it out')
     const known = neighbour?.known?.() ?? []
-    if (known.length === 0 || isAmong(known, leader)) return
+    // Whom it follows its node has checked.
+    const cluster = neighbour?.leader() === leader.address ? undefined : neighbour?.cluster?.()
+    const proves = (member: Pick<Member, 'id' | 'address'>): boolean =>
+      isAmong(known, member) && (cluster === undefined || !bootstrapIds.includes(member.id))
+    if (known.length === 0 || proves(leader)) return
     const servers = await membersAt(session, deadline)
-    if (!servers.some((each) => isAmong(known, each)))
+    if (servers.some(proves)) return
+    if (![leader, ...servers].some((each) => isAmong(known, each)))
       throw new DqliteError('NO_LEADER', 'leads another cluster, of which this member knows nobody')
+    const json = await session.metrics(deadline)
+    if (json !== undefined && areOtherClusters(decodeNodeMetrics(json).cluster, cluster))
+      throw new DqliteError('NO_LEADER', `leads another cluster than ${cluster}, which this member's directory is of`)
   }
 
   /**

@@ -103,6 +103,9 @@ export function idsAmong(names: readonly string[], kind: 'memberMark' | 'leftOut
   return names.map(parseFileName).flatMap((parsed) => (parsed?.kind === kind ? [parsed.id] : []))
 }
 
+export const clustersAmong = (names: readonly string[]): ClusterId[] =>
+  names.map(parseFileName).flatMap((parsed) => (parsed?.kind === 'clusterMark' ? [parsed.cluster] : []))
+
 function safeNumber(digits: string): number | undefined {
   const value = Number(digits)
   return Number.isSafeInteger(value) ? value : undefined

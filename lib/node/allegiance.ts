@@ -3,7 +3,7 @@
  * others have it from a leader. Does not know how it is kept, nor how it travels.
  */
 import { clusterName } from '../codec/data-directory.js'
-import type { ClusterId, ServerId } from '../raft/types.js'
+import type { ClusterId, Message, ServerId } from '../raft/types.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import type { RaftDriver } from './raft-driver.js'
 
@@ -16,9 +16,16 @@ export class Allegiance {
     this.#driver = driver
   }
 
-  /** When Raft has had a message of this peer. Who merely asks for a vote may be anybody. */
-  onHeard(id: ServerId, address: string, theirs: ClusterId | undefined): void {
-    if (theirs === undefined || this.#mark.id !== undefined) return
+  /** When Raft has had a message of this peer. */
+  onHeard(id: ServerId, address: string, message: Message, theirs: ClusterId | undefined): void {
+    if (theirs === undefined || theirs === this.#mark.id) return
+    if (this.#mark.id === undefined) this.#learn(id, address, theirs)
+    // Raft would not mind one of an earlier term, who never hears of ours.
+    else if (message.type === 'appendEntries') this.#driver.onClaimed()
+  }
+
+  /** Who merely asks for a vote may be anybody. */
+  #learn(id: ServerId, address: string, theirs: ClusterId): void {
     const leader = this.#driver.leader()
     if (leader?.id !== id || leader.address !== address) return
     // Raft names a leader before it has compared the logs.

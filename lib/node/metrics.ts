@@ -2,7 +2,6 @@
  * A node in figures: what its parts count while they work, put together with what can be looked up when somebody asks. Costs
  * the parts an addition where they work. What the figures mean is in codec/node-metrics.ts.
  */
-import { clusterName } from '../codec/data-directory.js'
 import type { Durations, NodeMetrics } from '../codec/node-metrics.js'
 import { type Engine, pageBytes } from '../engine/database.js'
 import type { Credentials } from '../network/credentials.js'
@@ -97,7 +96,7 @@ export function readMetrics(parts: MeasuredParts, withStatements: boolean): Node
     slowStatements: reporter.slowStatements,
     connections: gateways.connections,
     writersQueued: executor.writersQueued,
-    ...(directory.cluster.id !== undefined && { cluster: clusterName(directory.cluster.id) }),
+    ...(directory.cluster.name !== undefined && { cluster: directory.cluster.name }),
     diskWaitMs: driver.diskWaitMs,
     ...(parts.credentials && { certificate: parts.credentials.time }),
     uncommitted: driver.uncommitted,

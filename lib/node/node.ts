@@ -25,8 +25,8 @@ import type { Server, ServerId } from '../raft/types.js'
 import { crc32 } from '../storage/addon-storage.js'
 import { NodeDisk } from '../storage/disk.js'
 import { openDataDirectory, type OpenedDirectory } from '../storage/open.js'
-import { Executor } from './executor.js'
 import { Allegiance } from './allegiance.js'
+import { Executor } from './executor.js'
 import { Fence } from './fence.js'
 import { Gateways } from './gateway.js'
 import { Handlers, type NodeMetadata } from './handlers.js'
@@ -246,7 +246,7 @@ export class Node {
         progressTimeoutMs: limits.installSnapshotTimeoutMs,
         onMessage: (from, address, message, cluster) => {
           driver.onMessage(from, address, message)
-          allegiance.onHeard(from, address, cluster)
+          allegiance.onHeard(from, address, message, cluster)
         },
         arriving: { everyMs: limits.heartbeatMs, tell: (...whose) => driver.onArriving(...whose) },
         onSnapshot: (from, address, message, contentBytes, content) =>
@@ -373,6 +373,14 @@ export class Node {
    */
   get isVoterFull(): boolean {
     return this.#driver.isVoterFull
+  }
+
+  /**
+   * As in its metrics.
+   * @internal
+   */
+  get cluster(): string | undefined {
+    return this.#directory.cluster.name
   }
 
   /**

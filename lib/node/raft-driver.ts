@@ -312,6 +312,11 @@ export class RaftDriver implements Replicator {
     this.#step({ type: 'receive', from, address, message })
   }
 
+  /** By the leader of another cluster. */
+  onClaimed(): void {
+    if (this.#raft.decidesAlone) this.#fail(otherCluster(this.#options.directory.dir))
+  }
+
   onUnreachable(to: ServerId): void {
     this.#step({ type: 'unreachable', to })
   }

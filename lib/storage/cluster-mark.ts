@@ -1,11 +1,16 @@
 /**
- * Of which cluster the log in a data directory is (decision 36): the name of an empty file of ours, as in member-mark.ts. No mark is
- * always right, and a wrong one would shut a member out: so in doubt there is none. Does not know who is refused for it.
+ * Of which cluster the log in a data directory is (decision 36): the name of an empty file of ours, as in member-mark.ts. There need
+ * be none, and a wrong one shuts a member out. Does not know who is refused for it.
  */
 import path from 'node:path'
-import { clusterMarkName } from '../codec/data-directory.js'
+import { clusterMarkName, clusterName } from '../codec/data-directory.js'
+import { DqliteError } from '../errors.js'
 import type { ClusterId } from '../raft/types.js'
 import { type Disk, diskFailed, tidy } from './disk.js'
+
+export const ofSeveralClusters = (dir: string, clusters: readonly ClusterId[]): string =>
+  `${dir} has the marks of several clusters (${clusters.map(clusterMarkName).join(', ')}): one directory was copied into another, and a log ` +
+  'that runs in the wrong cluster loses data. Copy the one that is meant into an empty directory instead'
 
 export class ClusterMark {
   readonly #disk: Disk
@@ -14,7 +19,7 @@ export class ClusterMark {
   #id: ClusterId | undefined
   #writing: Promise<void> = Promise.resolve()
 
-  /** Marks without a log have outlived it; several are there where one directory was copied into another. Those go. */
+  /** Marks without a log have outlived it, and go. Throws BAD_OPTION for several beside one. */
   static async open(
     disk: Disk,
     dir: string,
@@ -22,7 +27,8 @@ export class ClusterMark {
     onWarning: (text: string) => void,
   ): Promise<ClusterMark> {
     const { clusters, hasLog } = found
-    if (clusters.length <= (hasLog ? 1 : 0)) return new ClusterMark(disk, dir, clusters[0], onWarning)
+    if (hasLog && clusters.length > 1) throw new DqliteError('BAD_OPTION', ofSeveralClusters(dir, clusters))
+    if (hasLog || clusters.length === 0) return new ClusterMark(disk, dir, clusters[0], onWarning)
     try {
       for (const id of clusters) await disk.unlink(path.join(dir, clusterMarkName(id)))
       await disk.syncDirectory(dir)
@@ -41,6 +47,11 @@ export class ClusterMark {
 
   get id(): ClusterId | undefined {
     return this.#id
+  }
+
+  /** As it is shown. */
+  get name(): string | undefined {
+    return this.#id === undefined ? undefined : clusterName(this.#id)
   }
 
   /** Unless it has one. It counts at once; a file that cannot be made is a warning, and the next start has none. Never rejects. */

@@ -8,6 +8,7 @@ import { appFiles, clusterFile, infoFile, wasOnlyMember } from '../codec/app-fil
 import {
   type FileName,
   closedSegmentName,
+  clustersAmong,
   corruptPrefix,
   lockFileName,
   parseFileName,
@@ -17,6 +18,7 @@ import {
 import { DqliteError } from '../errors.js'
 import { bootstrapIds } from '../options.js'
 import type { Server, ServerId } from '../raft/types.js'
+import { ofSeveralClusters } from './cluster-mark.js'
 import { type Disk, NodeDisk, diskFailed } from './disk.js'
 import {
   type DirectoryContent,
@@ -40,6 +42,8 @@ export type DirectoryVerdict =
   | 'noEntries'
   /** The log ends before the snapshot: right while one was being installed, and nothing here says whether it was. */
   | 'shortLog'
+  /** Files of one cluster were copied over those of another. */
+  | 'twoClusters'
   /** A start sets right what an interrupted stop left; nothing is lost. */
   | 'startRepairs'
   /** A start fetches what was lost from the other members. */
@@ -147,6 +151,9 @@ type Owner = Pick<DiagnosisOptions, 'id' | 'members'>
 
 function judge(dir: string, found: Examination, names: readonly string[], owner: Owner): Judgement {
   const { content, refusal, forgotten } = found
+  const clusters = clustersAmong(names)
+  if (clusters.length > 1 && (content?.last.index !== 0 || forgotten !== undefined))
+    return { verdict: 'twoClusters', advice: `${ofSeveralClusters(dir, clusters)}.`, repair: undefined }
   // Also where that was interrupted, and files without entries are left.
   const wasEmptied = found.metadata.length === 0 && names.some((name) => name.startsWith(quarantinePrefix))
   if (content !== undefined && forgotten !== undefined && !wasEmptied)
@@ -477,6 +484,7 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       case 'healthy':
       case 'noEntries':
       case 'shortLog':
+      case 'twoClusters':
       case 'catchingUp':
       case 'onlyCopy':
       case 'membersUnknown':

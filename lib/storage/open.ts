@@ -67,7 +67,7 @@ export interface OpenedDirectory {
   readonly marked: readonly ServerId[]
   /** From now on it is this member's. */
   mark(id: ServerId): Promise<void>
-  readonly cluster: Pick<ClusterMark, 'id' | 'adopt'>
+  readonly cluster: Pick<ClusterMark, 'id' | 'name' | 'adopt'>
   /** Who is not listened to since a recovery. */
   readonly leftOut: Pick<LeftOut, 'whyNot' | 'admit'>
   /** Raft has its own list: empties `restored.entries`, whose data keep whole segments in memory. */
@@ -107,9 +107,9 @@ export async function openDataDirectory(options: OpenOptions): Promise<OpenedDir
       )
       return read()
     })
-    await findings.repair()
     const hasLog = findings.next > 1 || findings.forgotten !== undefined
     const cluster = await ClusterMark.open(disk, dir, { clusters: findings.clusters, hasLog }, onWarning)
+    await findings.repair()
     device = await disk.appendWriter(dir).catch((cause: unknown) => {
       throw diskFailed(`write to ${dir}`, cause)
     })

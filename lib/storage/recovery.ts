@@ -6,7 +6,7 @@
  * found-snapshots.ts and found-log.ts.
  */
 import {
-  parseFileName,
+  clustersAmong,
   idsAmong,
   type Metadata,
   type SnapshotName,
@@ -100,7 +100,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
     olderSnapshots: choice.older,
     forgotten,
     marked: idsAmong(names, 'memberMark'),
-    clusters: names.map(parseFileName).flatMap((name) => (name?.kind === 'clusterMark' ? [name.cluster] : [])),
+    clusters: clustersAmong(names),
     leftOut,
     repair: () => repair.run(),
   }

@@ -33,6 +33,7 @@ const membershipOf = (client: Partial<Client>, options: Partial<MembershipOption
     isLeading: () => true,
     isSomebodySilent: () => false,
     isVoterFull: () => false,
+    cluster: () => undefined,
     hears: () => false,
     findStrangers: () => Promise.resolve([]),
     declineRoles: () => undefined,

@@ -9,6 +9,7 @@ import { dial } from '../../lib/network/dial.js'
 import { Node } from '../../lib/node/node.js'
 import type { AppendEntries, RequestVote } from '../../lib/raft/types.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
+import { diagnoseDirectory } from '../../lib/storage/diagnosis.js'
 import { readSurvivor, recover } from '../../lib/storage/offline.js'
 import { freeAddresses, temporaryRoot } from '../app/support.js'
 import { append, barrier } from '../raft/support.js'
@@ -83,15 +84,18 @@ test.serial(
 )
 
 test.serial(
-  'members have the id of their founder, whatever mark was left in an emptied directory, or copied beside theirs',
+  'members have the id of their founder, whatever mark was left in an emptied directory; two beside a log are refused',
   async (t) => {
-    const { found, mark, marksOf, start, warnings } = await machines(t)
+    const { dirOf, found, mark, marksOf, start, warnings } = await machines(t)
     for (const id of [1, 2]) mark(id)
     const nodes = await found([1, 2, 3], 't')
     const id = clusterOf(nodes[0]!)!
     t.regex(id, /^(?!0000abcd)[0-9a-f]{8}$/)
     await nodes[2]!.close()
     mark(3)
+    await t.throwsAsync(start(3), { code: 'BAD_OPTION', message: /marks of several clusters.*0000abcd/ })
+    t.like(await diagnoseDirectory(dirOf(3)), { verdict: 'twoClusters', repair: undefined })
+    for (const name of marksOf(3)) rmSync(path.join(dirOf(3), name))
     const again = await start(3)
     await until(() => clusterOf(again) === id)
     await Promise.all([again, ...nodes].map((node) => node.close()))
@@ -143,3 +147,22 @@ test.serial(
     })
   },
 )
+
+test.serial('an only voter stops for a foreign leader, also of an earlier term, but not for a candidate', async (t) => {
+  const { dirOf, start } = await machines(t)
+  const founder = await start(1)
+  await founder.close()
+  await recover(dirOf(1), [{ id: 1, address: founder.address, role: 'voter' }])
+  const node = await start(1)
+  await until(() => node.status.state === 'leader' && node.status.commitIndex === node.status.lastIndex)
+  await tell(node, 0xa, {
+    type: 'requestVote',
+    term: 3,
+    last: { index: 9, term: 2 },
+    preVote: true,
+    disruptLeader: false,
+  })
+  t.is(node.status.state, 'leader')
+  await tell(node, 0xa, append(3, [9, 2]))
+  t.is(node.status.state, 'follower')
+})
