@@ -40,7 +40,8 @@ target_compile_definitions(vendor PRIVATE
   SQLITE_MAX_WORKER_THREADS=0 # PRAGMA threads: what those would take is counted for nobody (native/sql_memory.h)
   SQLITE_USE_URI=0
   SQLITE_OMIT_DEPRECATED
-  SQLITE_ENABLE_FTS5
+  SQLITE_SOUNDEX
+  SQLITE_ENABLE_FTS5 # not FTS3 and FTS4: docs/compatibility.md
   SQLITE_ENABLE_RTREE
   SQLITE_ENABLE_SNAPSHOT
   SQLITE_ENABLE_SESSION

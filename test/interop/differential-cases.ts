@@ -700,10 +700,11 @@ const surface: Sequence[] = [
     Q("SELECT a FROM f WHERE f MATCH '\"'"),
   ),
   sql(
-    'R-tree and JSON',
+    'R-tree, JSON and soundex',
     E('CREATE VIRTUAL TABLE r USING rtree(id, a, b)'),
     E('INSERT INTO r VALUES (1, 2, 3)'),
     Q('SELECT * FROM r'),
+    Q("SELECT soundex('Robert')"),
     Q("SELECT json_extract('{\"a\": [1, 2]}', '$.a[1]')"),
     Q('SELECT key, value FROM json_each(\'[1, 2.5, "x", null]\')'),
   ),
