@@ -2,10 +2,10 @@
  * What the answers of a cluster's members mean: one verdict, one paragraph that says why and what to do. Pure. Knows what
  * Raft needs to have a leader and to store a write; does not know how members are asked, nor how it is printed.
  */
+import { lastCopyHint } from '../codec/data-directory.js'
 import type { FollowerMetrics, NodeMetrics } from '../codec/node-metrics.js'
 import { majorityOf } from '../raft/configuration.js'
 import type { Index, Server, ServerId, Term } from '../raft/types.js'
-import { lastCopyHint } from '../storage/refetch.js'
 
 /** What a member says of itself, as far as it is needed here. */
 export type Figures = Pick<

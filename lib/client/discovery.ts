@@ -10,7 +10,7 @@
  *          ▲                                  │ nobody
  *          └────────── back off ◄─────────────┘      until the caller's deadline: NO_LEADER, with what each one said
  */
-import { areOtherClusters, decodeNodeMetrics } from '../codec/node-metrics.js'
+import { decodeNodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, messageOf } from '../errors.js'
 import type { Wire } from '../network/dial.js'
 import { bootstrapIds } from '../options.js'
@@ -57,6 +57,10 @@ export interface DiscoveryOptions {
   /** Default: a search begins at once. */
   readonly searches?: SearchLine | undefined
 }
+
+/** Known to be, by the `cluster` in the metrics of each. */
+export const areOtherClusters = (one: string | undefined, other: string | undefined): boolean =>
+  one !== undefined && other !== undefined && one !== other
 
 /** A member in the same process, by the name that the cluster has for it. */
 export interface Neighbour {

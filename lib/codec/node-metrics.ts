@@ -238,7 +238,3 @@ export function decodeNodeMetrics(json: string): NodeMetrics {
     if (!isObject(value) || !isOfKind(value[name], kind)) throw new DqliteError('MALFORMED', `metrics have no ${name}`)
   return value as NodeMetrics
 }
-
-/** Known to be, by the `cluster` of each. */
-export const areOtherClusters = (one: string | undefined, other: string | undefined): boolean =>
-  one !== undefined && other !== undefined && one !== other

@@ -10,6 +10,7 @@ import {
   closedSegmentName,
   clustersAmong,
   corruptPrefix,
+  lastCopyHint,
   lockFileName,
   parseFileName,
   setAsidePrefix,
@@ -31,7 +32,7 @@ import {
 import { listingOf } from './listing.js'
 import { giveBack, takeLock } from './open.js'
 import { readDirectory } from './recovery.js'
-import { asSentence, findingOf, planRefetch, prepareRefetch, sayBound, lastCopyHint } from './refetch.js'
+import { asSentence, findingOf, planRefetch, prepareRefetch, sayBound } from './refetch.js'
 import { reserveFileName } from './room.js'
 
 export type DirectoryVerdict =

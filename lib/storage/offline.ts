@@ -8,6 +8,7 @@ import {
   batchHeaderBytes,
   batchPreambleBytes,
   closedSegmentName,
+  lastCopyHint,
   lockFileName,
   segmentHeaderBytes,
   writeBatchPreamble,
@@ -37,7 +38,7 @@ import { endLeavingOut, leaveOut } from './left-out.js'
 import { unmark } from './member-mark.js'
 import { giveBack, refuseOtherWriter, takeLock } from './open.js'
 import { type Findings, readDirectory } from './recovery.js'
-import { endRefetch, lastCopyHint } from './refetch.js'
+import { endRefetch } from './refetch.js'
 import { Repair } from './repair.js'
 
 /** For `lastEntry` and `recover`. */

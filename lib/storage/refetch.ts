@@ -224,6 +224,3 @@ export async function endRefetch(disk: Disk, dir: string): Promise<void> {
     throw diskFailed(`delete ${catchUpFileName}`, cause)
   }
 }
-
-export const lastCopyHint =
-  'If all other members are lost for good, the files corrupt-… in its directory are the only copy: see "A member that lost entries" in docs/operations.md'
