@@ -132,6 +132,7 @@ test('a cluster is well, loses a member, loses its majority; then a directory is
   const rescuing = promisify(execFile)('bash', ['-ec', script], { cwd: dir, env: withCommand(dir) })
   await t.throwsAsync(rescuing, { message: new RegExp(`dqlite: ${segment} is damaged`) })
   t.deepEqual(readFileSync(path.join(dir, 'rescued', segment)), bytes)
+  t.regex(readdirSync(path.join(dir, 'rescued')).join(), /dqlite-cluster-/)
 })
 
 test('a recovery that leaves out the application whose directory it is says its id', async (t) => {
