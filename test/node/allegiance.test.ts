@@ -12,7 +12,7 @@ import { crc32 } from '../../lib/storage/addon-storage.js'
 import { diagnoseDirectory } from '../../lib/storage/diagnosis.js'
 import { readSurvivor, recover } from '../../lib/storage/offline.js'
 import { freeAddresses, temporaryRoot } from '../app/support.js'
-import { append, barrier } from '../raft/support.js'
+import { append, barrier, requestVote } from '../raft/support.js'
 import { until } from '../support/wire.js'
 
 async function machines(t: ExecutionContext) {
@@ -106,13 +106,7 @@ test.serial(
 
 test.serial('only a leader gives the id; then another cluster is not heard, and who names none still is', async (t) => {
   const node = await (await machines(t)).start(2)
-  await tell(node, 0xa, {
-    type: 'requestVote',
-    term: 3,
-    last: { index: 1, term: 1 },
-    preVote: false,
-    disruptLeader: true,
-  })
+  await tell(node, 0xa, requestVote(3, [1, 1], { disruptLeader: true }))
   await tell(node, 0, append(4, [0, 0]))
   t.deepEqual([node.status.term, clusterOf(node)], [4, undefined])
   await tell(node, 0xffff_ffff, append(5, [0, 0]))
@@ -155,13 +149,7 @@ test.serial('an only voter stops for a foreign leader, also of an earlier term, 
   await recover(dirOf(1), [{ id: 1, address: founder.address, role: 'voter' }])
   const node = await start(1)
   await until(() => node.status.state === 'leader' && node.status.commitIndex === node.status.lastIndex)
-  await tell(node, 0xa, {
-    type: 'requestVote',
-    term: 3,
-    last: { index: 9, term: 2 },
-    preVote: true,
-    disruptLeader: false,
-  })
+  await tell(node, 0xa, requestVote(3, [9, 2], { preVote: true }))
   t.is(node.status.state, 'leader')
   await tell(node, 0xa, append(3, [9, 2]))
   t.is(node.status.state, 'follower')
