@@ -41,7 +41,9 @@ target_compile_definitions(vendor PRIVATE
   SQLITE_USE_URI=0
   SQLITE_OMIT_DEPRECATED
   SQLITE_SOUNDEX
-  SQLITE_ENABLE_FTS5 # not FTS3 and FTS4: docs/compatibility.md
+  SQLITE_ENABLE_FTS3
+  SQLITE_ENABLE_FTS3_PARENTHESIS
+  SQLITE_ENABLE_FTS5
   SQLITE_ENABLE_RTREE
   SQLITE_ENABLE_SNAPSHOT
   SQLITE_ENABLE_SESSION
@@ -116,6 +118,7 @@ if(DQLITE_NATIVE_TEST)
     native/test_extensions.cc
     native/test_direct_requests.cc
     native/test_memory.cc
+    native/test_inner_statements.cc
     native/test_statement_costs.cc
     native/test_worker_pool.cc
     native/test_storage.cc

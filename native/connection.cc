@@ -33,7 +33,8 @@ extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
 extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
 extern "C" int dqlite_replace_substr(sqlite3* db);
-extern "C" void dqlite_mend_fts5(sqlite3* db);
+extern "C" int dqlite_is_connecting(sqlite3* db);
+extern "C" int dqlite_mend_full_text(sqlite3* db);
 extern "C" void dqlite_limit_searches();
 
 namespace engine {
@@ -107,7 +108,7 @@ std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std:
   int rc = connection->vfs_->Connect(*connection->slot_, &connection->db_);
   sqlite3* db = connection->db_;
   if (db != nullptr) connection->slot_->connections++;  // until Close; without memory there may be nothing to close
-  if (rc == SQLITE_OK) dqlite_mend_fts5(db);
+  if (rc == SQLITE_OK) rc = dqlite_mend_full_text(db);
   if (rc == SQLITE_OK) rc = dqlite_replace_substr(db);
   if (rc == SQLITE_OK && install) {
     const std::string problem = install(db, connection.get());
@@ -179,7 +180,8 @@ std::shared_ptr<void> Connection::Close() {
 // client-protocol §10: what a replicated database refuses (23 "not authorized").
 int Connection::Authorize(void* self, int action, const char* a, const char* b, const char* schema, const char*) {
   Connection* const connection = static_cast<Connection*>(self);
-  uint32_t& kind = connection->prepared_kind_;
+  uint32_t of_module = 0;  // FTS3 runs a PRAGMA, R-Tree prepares its writes
+  uint32_t& kind = dqlite_is_connecting(connection->db_) != 0 ? of_module : connection->prepared_kind_;
   if (schema != nullptr && std::strcmp(schema, "temp") == 0) kind |= kTemporary;
   switch (action) {
     case SQLITE_PRAGMA:

@@ -1,5 +1,6 @@
 // The targets of native_fuzz: parameters, requests, FRAMES commands, restored images, snapshot frames, and SQL against plain SQLite.
 #include <algorithm>
+#include <array>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
@@ -374,7 +375,7 @@ class Program {
       case 31: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY, k REFERENCES " + Table() + " DEFERRABLE INITIALLY DEFERRED, v CHECK(k IS NOT " + Number() + "))";
       case 32: return "CREATE TRIGGER r" + std::to_string(Next(3)) + " AFTER INSERT ON " + table + " WHEN new.k % 7 = 3 BEGIN SELECT RAISE(" + (Next(2) == 0 ? "FAIL" : "ABORT") + ", 'no'); END";
       case 33: return "INSERT INTO " + table + "(k, v) VALUES(" + Number() + ", 1), (" + Value() + ", " + Value() + ")";
-      case 34: return "CREATE VIRTUAL TABLE " + table + " USING " + (Next(2) == 0 ? "fts5" : "rtree_i32") + "(id, k, v)";
+      case 34: return "CREATE VIRTUAL TABLE " + table + " USING " + std::array{"fts5", "rtree_i32", "fts4", "rtree_i32"}[Next(4)] + "(id, k, v)";
       default: return "INSERT INTO " + table + "(k, v) VALUES(" + Value() + ", " + Value() + ")";
     }
   }

@@ -43,7 +43,12 @@ const fileOf = ({ platform, libc }) => path.join(platform, `dqlite.uv1.${libc}.n
 function digest() {
   const hash = createHash('sha256')
   const sources = readdirSync(at('native')).filter((n) => /\.(cc|h)$/.test(n) && !/^(native_test|test_|fuzz)/.test(n))
-  const others = ['native/sqlite/sqlite.c', 'native/sqlite/sources.json', 'CMakeLists.txt']
+  const others = [
+    ...readdirSync(at('native/sqlite'))
+      .sort()
+      .map((n) => `native/sqlite/${n}`),
+    'CMakeLists.txt',
+  ]
   for (const file of [...sources.sort().map((n) => `native/${n}`), ...others])
     hash.update(file).update(readFileSync(at(file)))
   return hash.digest('hex')

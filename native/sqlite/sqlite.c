@@ -21,8 +21,36 @@ static int LoadStatistics(int* callers_rc, struct sqlite3* db, int schema);
 #define DQLITE_SCHEMA_sqlite3 (sqlite3InitOne)(sqlite3
 #define DQLITE_SCHEMA_db LoadSchema(db
 static int LoadSchema(struct sqlite3* db, int schema, char** message, unsigned flags);
+// And for inner_statements.c. The one caller of sqlite3VdbeExec that says `v` reads a blob.
+#define sqlite3VdbeExec(...) DQLITE_EXECUTE_##__VA_ARGS__)
+#define DQLITE_EXECUTE_Vdbe (sqlite3VdbeExec)(Vdbe
+#define DQLITE_EXECUTE_p Execute(p
+#define DQLITE_EXECUTE_v Execute(v
+#define sqlite3VdbeHalt(...) DQLITE_HALT_##__VA_ARGS__)
+#define DQLITE_HALT_Vdbe (sqlite3VdbeHalt)(Vdbe
+#define DQLITE_HALT_p Halt(p
+#define sqlite3LockAndPrepare(...) DQLITE_PREPARE_##__VA_ARGS__)
+#define DQLITE_PREPARE_sqlite3 (sqlite3LockAndPrepare)(sqlite3
+#define DQLITE_PREPARE_db Prepare(db
+#define sqlite3VtabSync(...) DQLITE_SYNC_##__VA_ARGS__)
+#define DQLITE_SYNC_sqlite3 (sqlite3VtabSync)(sqlite3
+#define DQLITE_SYNC_db SyncModules(db
+#define sqlite3VtabSavepoint(...) DQLITE_SAVEPOINT_##__VA_ARGS__)
+#define DQLITE_SAVEPOINT_sqlite3 (sqlite3VtabSavepoint)(sqlite3
+#define DQLITE_SAVEPOINT_db TellModulesOfSavepoint(db
+struct Vdbe;
+struct sqlite3_stmt;
+static int Execute(struct Vdbe* program);
+static int Halt(struct Vdbe* program);
+static int Prepare(struct sqlite3* db, const char* sql, int bytes, unsigned flags, struct Vdbe* old, struct sqlite3_stmt** statement,
+                   const char** tail);
+static int SyncModules(struct sqlite3* db, struct Vdbe* program);
+static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoint);
 
 #include "sqlite3.c"
+
+#include "full_text.c"
+#include "inner_statements.c"
 
 typedef struct {
   int (*handler)(void*);
@@ -258,6 +286,9 @@ int dqlite_is_compiling(sqlite3* db) {
          sqlite3ParseToplevel(db->pParse)->zTail != 0;
 }
 
+// What is prepared now is a statement of a virtual table's own, which the client's has named for the first time.
+int dqlite_is_connecting(sqlite3* db) { return db->pVtabCtx != 0; }
+
 int dqlite_has_savepoint(sqlite3* db) { return db->pSavepoint != 0; }
 
 // What a statement that has stopped at a row keeps of values: its parameters, and all that it has read or made on the way.
@@ -311,34 +342,6 @@ int dqlite_replace_substr(sqlite3* db) {
   const int flags = SQLITE_UTF8 | SQLITE_DETERMINISTIC | SQLITE_INNOCUOUS;
   const int rc = sqlite3_create_function(db, "substr", 2, flags, 0, SubstrWithoutLength, 0, 0);
   return rc != SQLITE_OK ? rc : sqlite3_create_function(db, "substring", 2, flags, 0, SubstrWithoutLength, 0, 0);
-}
-
-// FTS5 asks whether another connection has written before it reads or writes, but not before PRAGMA integrity_check: it would
-// compare the rows with the index as it remembers it, and call that damaged.
-static int CheckCurrentIndex(sqlite3_vtab* table, const char* schema, const char* name, int is_quick, char** problem) {
-  const int rc = fts5NewTransaction((Fts5FullTable*)table);
-  return rc != SQLITE_OK ? rc : fts5IntegrityMethod(table, schema, name, is_quick, problem);
-}
-
-// Without memory to read its totals, FTS5 may remember zeros for them beyond the rollback. The next write would store those.
-static int BeginWithoutTotals(sqlite3_vtab* table) {
-  ((Fts5FullTable*)table)->pStorage->bTotalsValid = 0;
-  return fts5BeginMethod(table);
-}
-
-// Before the connection's first statement.
-void dqlite_mend_fts5(sqlite3* db) {
-  static sqlite3_module methods;  // SQLite's own are constant
-  Module* const fts5 = sqlite3HashFind(&db->aModule, "fts5");
-  sqlite3_mutex* const mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_STATIC_APP1);
-  sqlite3_mutex_enter(mutex);
-  if (methods.xIntegrity == 0) {
-    methods = *fts5->pModule;
-    methods.xIntegrity = CheckCurrentIndex;
-    methods.xBegin = BeginWithoutTotals;
-  }
-  sqlite3_mutex_leave(mutex);
-  fts5->pModule = &methods;
 }
 
 // To look for a pattern in a text may take the product of their lengths, in one step. Above the first, hundreds of rows

@@ -282,6 +282,7 @@ for (const inParts of [false, true])
       CREATE VIEW found AS SELECT rowid AS id, hex(body) AS bytes FROM "the ""index"('word');
       INSERT INTO doc (rowid, body) VALUES (7, 'word ' || CAST(x'00ff' AS TEXT)), (9, 'other');
       CREATE VIRTUAL TABLE bare USING fts5(a, content = ''); INSERT INTO bare (rowid, a) VALUES (3, 'only indexed');
+      CREATE VIRTUAL TABLE older USING fts4(a); INSERT INTO older VALUES ('one word'), ('other');
       CREATE VIRTUAL TABLE terms USING fts5vocab(bare, row);
       CREATE VIRTUAL TABLE box USING rtree(id, low, high, +note);
       WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 500)
@@ -300,6 +301,7 @@ for (const inParts of [false, true])
       ['SELECT * FROM found', 2],
       ["SELECT rowid FROM bare('indexed')", 1],
       ['SELECT * FROM terms', 2],
+      ["SELECT offsets(older) FROM older WHERE a MATCH 'word'", 1],
       ['SELECT id, length(note) FROM box WHERE low <= 100 AND high >= 100', 2],
       ['PRAGMA integrity_check', 1],
     ] as const) {

@@ -699,6 +699,20 @@ const surface: Sequence[] = [
     Q("SELECT a FROM f WHERE f MATCH 'two' ORDER BY rowid"),
     Q("SELECT a FROM f WHERE f MATCH '\"'"),
   ),
+  ...['fts3', 'fts4'].map((module) =>
+    sql(
+      `full text by ${module}`,
+      E(`CREATE VIRTUAL TABLE f USING ${module}(a, tokenize=porter)`),
+      E("INSERT INTO f VALUES ('one two'), ('two threes')"),
+      E('BEGIN'),
+      E("INSERT INTO f (docid, a) VALUES (7, 'three')"),
+      E('SAVEPOINT s'),
+      Q('SELECT last_insert_rowid()'),
+      E('COMMIT'),
+      on(1, Q("SELECT snippet(f), offsets(f), matchinfo(f) FROM f WHERE f MATCH 'two AND (one OR three)'")),
+      Q("SELECT a FROM f WHERE f MATCH '\"'"),
+    ),
+  ),
   sql(
     'R-tree, JSON and soundex',
     E('CREATE VIRTUAL TABLE r USING rtree(id, a, b)'),

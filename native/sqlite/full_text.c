@@ -1,0 +1,62 @@
+// What is changed of SQLite's modules for full-text search. FTS3 and FTS4 are one module, and here because C dqlite on Debian has
+// them. A part of sqlite.c: knows SQLite's inside, and nothing of ours.
+
+// FTS5 asks whether another connection has written before it reads or writes, but not before PRAGMA integrity_check: it would
+// compare the rows with the index as it remembers it, and call that damaged.
+static int CheckCurrentIndex(sqlite3_vtab* table, const char* schema, const char* name, int is_quick, char** problem) {
+  const int rc = fts5NewTransaction((Fts5FullTable*)table);
+  return rc != SQLITE_OK ? rc : fts5IntegrityMethod(table, schema, name, is_quick, problem);
+}
+
+// Without memory to read its totals, FTS5 may remember zeros for them beyond the rollback. The next write would store those.
+static int BeginWithoutTotals(sqlite3_vtab* table) {
+  ((Fts5FullTable*)table)->pStorage->bTotalsValid = 0;
+  return fts5BeginMethod(table);
+}
+
+// FTS3 writes what it has kept in memory, by an INSERT of which the client would be told in the place of its own.
+static int SavepointWithoutTrace(sqlite3_vtab* table, int savepoint) {
+  sqlite3* const db = ((Fts3Table*)table)->db;
+  const i64 rowid = db->lastRowid, changes = db->nChange;
+  const int rc = fts3SavepointMethod(table, savepoint);
+  db->lastRowid = rowid;
+  db->nChange = changes;
+  return rc;
+}
+
+static void RefuseOptimize(sqlite3_context* context, int count, sqlite3_value** values) {
+  sqlite3_result_error(context, "a query cannot write: in place of optimize(t), run INSERT INTO t(t) VALUES('optimize')", -1);
+}
+
+typedef void (*SqlFunction)(sqlite3_context*, int, sqlite3_value**);
+
+static int FindReadingFunction(sqlite3_vtab* table, int count, const char* name, SqlFunction* function, void** data) {
+  const int is_found = fts3FindFunctionMethod(table, count, name, function, data);
+  if (is_found && *function == fts3OptimizeFunc) *function = RefuseOptimize;
+  return is_found;
+}
+
+static Module* ModuleOf(sqlite3* db, const char* name) { return sqlite3HashFind(&db->aModule, name); }
+
+// Before the connection's first statement.
+int dqlite_mend_full_text(sqlite3* db) {
+  static sqlite3_module fts3, fts5;  // SQLite's own are constant
+  sqlite3_mutex* const mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_STATIC_APP1);
+  sqlite3_mutex_enter(mutex);
+  if (fts5.xIntegrity == 0) {
+    fts3 = fts3Module;
+    fts3.xSavepoint = SavepointWithoutTrace;
+    fts3.xFindFunction = FindReadingFunction;
+    fts5 = *ModuleOf(db, "fts5")->pModule;
+    fts5.xIntegrity = CheckCurrentIndex;
+    fts5.xBegin = BeginWithoutTotals;
+  }
+  sqlite3_mutex_leave(mutex);
+  ModuleOf(db, "fts3")->pModule = ModuleOf(db, "fts4")->pModule = &fts3;
+  ModuleOf(db, "fts5")->pModule = &fts5;
+  // It tells addresses of this process, and takes any parameter for the address of code.
+  int rc = SQLITE_OK;
+  for (int count = 1; rc == SQLITE_OK && count <= 2; count++)
+    rc = sqlite3_create_function(db, "fts3_tokenizer", count, SQLITE_UTF8, 0, 0, 0, 0);
+  return rc;
+}

@@ -1,0 +1,94 @@
+// A virtual table, or a function of an extension, runs statements of its own within the client's. Some do not ask what became of
+// them, and go on with half a result, or after the transaction was rolled back. Elsewhere that takes a failing disk; here each
+// long statement is interrupted once (decision 5). So what ends an inner statement from outside ends the one around it, too.
+// A part of sqlite.c, which has SQLite call these in place of its own: knows SQLite's inside, and no module.
+
+// One step of a program, on the stack of the thread that makes it.
+typedef struct Run {
+  Vdbe* program;
+  struct Run* outer;  // of the same connection
+  int failure;        // the first that has come from outside to a statement within it
+} Run;
+
+static _Thread_local Run* innermost;
+
+static Run* RunOn(const sqlite3* db) { return innermost != 0 && innermost->program->db == db ? innermost : 0; }
+// None while it is reset.
+static Run* RunOf(const Vdbe* program) { return innermost != 0 && innermost->program == program ? innermost : 0; }
+
+// It says nothing about the statement or the data, unlike a constraint or a missing table, which a module may well expect.
+static int IsFromOutside(const sqlite3* db, int rc) {
+  switch (rc & 0xff) {
+    case SQLITE_INTERRUPT:
+    case SQLITE_NOMEM:
+    case SQLITE_IOERR:
+    case SQLITE_FULL:
+      return 1;
+    case SQLITE_TOOBIG:
+      return db->aLimit[SQLITE_LIMIT_LENGTH] != SQLITE_MAX_LENGTH;  // dqlite_with_short_values
+    default:
+      return 0;
+  }
+}
+
+// Of an inner statement that has ended.
+static void PassOn(sqlite3* db, int rc) {
+  if (!IsFromOutside(db, rc)) return;
+  for (Run* run = RunOn(db); run != 0; run = run->outer) {
+    if (run->failure == SQLITE_OK) run->failure = rc;
+    // Its transaction may be gone. SQLite has made its cursors fail; this keeps it from opening others.
+    if (!run->program->readOnly) run->program->expired = 1;
+  }
+}
+
+// What a module has said, or what it should have.
+static int OrFailure(const sqlite3* db, int rc) {
+  const Run* const run = RunOn(db);
+  return run == 0 || run->failure == SQLITE_OK || IsFromOutside(db, rc) ? rc : run->failure;
+}
+
+// Where SQLite commits a statement, or undoes it.
+static int Halt(Vdbe* program) {
+  if (RunOf(program) != 0 && innermost->failure != SQLITE_OK) {
+    const int rc = OrFailure(program->db, program->rc);
+    if (rc != program->rc) sqlite3VdbeError(program, "%s", sqlite3ErrStr(rc));
+    program->rc = rc;
+    // A module that has failed at SAVEPOINT or RELEASE has lost what earlier statements gave it.
+    program->errorAction = program->aOp[1].opcode == OP_Savepoint ? OE_Rollback : OE_Abort;
+  }
+  return (sqlite3VdbeHalt)(program);
+}
+
+static int Execute(Vdbe* program) {
+  Run* const before = innermost;
+  Run run = {program, RunOn(program->db), SQLITE_OK};
+  // After a rollback a write might be a transaction of its own. RELEASE and the like are none: a module may clean up.
+  for (const Run* outer = run.outer; outer != 0 && !program->readOnly; outer = outer->outer) run.failure = outer->failure;
+  innermost = &run;
+  int rc = run.failure == SQLITE_OK ? (sqlite3VdbeExec)(program) : SQLITE_ERROR;
+  if (run.failure != SQLITE_OK && program->eVdbeState == VDBE_RUN_STATE) {  // not begun, or at a row
+    Halt(program);
+    rc = SQLITE_ERROR;
+  }
+  innermost = before;
+  if (rc == SQLITE_ERROR) PassOn(program->db, program->rc);
+  return rc;
+}
+
+static int Prepare(sqlite3* db, const char* sql, int bytes, unsigned flags, Vdbe* old, sqlite3_stmt** statement, const char** tail) {
+  const int rc = (sqlite3LockAndPrepare)(db, sql, bytes, flags, old, statement, tail);
+  PassOn(db, rc);
+  return rc;
+}
+
+// Modules write also within Halt: before the commit, and when the statement's savepoint is released.
+static int SyncModules(sqlite3* db, Vdbe* program) {
+  const int rc = (sqlite3VtabSync)(db, program);
+  return RunOf(program) == 0 ? rc : OrFailure(db, rc);
+}
+
+static int TellModulesOfSavepoint(sqlite3* db, int operation, int savepoint) {
+  const int has_failed = OrFailure(db, SQLITE_OK) != SQLITE_OK;  // then it is being undone, which shall succeed
+  const int rc = (sqlite3VtabSavepoint)(db, operation, savepoint);
+  return has_failed ? rc : OrFailure(db, rc);
+}

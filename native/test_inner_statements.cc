@@ -1,0 +1,146 @@
+// Tests of sqlite/inner_statements.c and sqlite/full_text.c: who ignores the failure of its own statements does no harm.
+#include <utility>
+
+#include "test_engine_support.h"
+#include "test_fault_support.h"
+
+namespace {
+
+// Keeps the text that is inserted, and runs it at the next savepoint or commit, as FTS writes its index.
+struct LaterTable : sqlite3_vtab {
+  sqlite3* db;
+  std::string sql;
+
+  static int Flush(sqlite3_vtab* table) {
+    auto* const self = static_cast<LaterTable*>(table);
+    sqlite3_exec(self->db, std::exchange(self->sql, "").c_str(), nullptr, nullptr, nullptr);
+    return SQLITE_OK;
+  }
+
+  static sqlite3_module Methods() {
+    sqlite3_module methods{};
+    methods.iVersion = 2;
+    methods.xConnect = [](sqlite3* db, void*, int, const char* const*, sqlite3_vtab** table, char**) {
+      *table = new LaterTable{{}, db, {}};
+      return sqlite3_declare_vtab(db, "CREATE TABLE x(sql)");
+    };
+    methods.xDisconnect = [](sqlite3_vtab* table) {
+      delete static_cast<LaterTable*>(table);
+      return SQLITE_OK;
+    };
+    methods.xUpdate = [](sqlite3_vtab* table, int, sqlite3_value** values, sqlite3_int64*) {
+      static_cast<LaterTable*>(table)->sql = reinterpret_cast<const char*>(sqlite3_value_text(values[2]));
+      return SQLITE_OK;
+    };
+    methods.xBegin = [](sqlite3_vtab*) { return SQLITE_OK; };
+    methods.xSync = Flush;
+    methods.xSavepoint = methods.xRelease = [](sqlite3_vtab* table, int) { return Flush(table); };
+    return methods;
+  }
+};
+
+// That table as `later`. fail(code) fails so. careless(sql, …) runs each text, and is 1 whatever becomes of them.
+std::string InstallCareless(sqlite3* db, engine::Connection*) {
+  const auto fail = [](sqlite3_context* context, int, sqlite3_value** values) {
+    sqlite3_result_error_code(context, sqlite3_value_int(values[0]));
+  };
+  const auto careless = [](sqlite3_context* context, int count, sqlite3_value** values) {
+    for (int i = 0; i < count; i++) {
+      const char* const sql = reinterpret_cast<const char*>(sqlite3_value_text(values[i]));
+      sqlite3_exec(sqlite3_context_db_handle(context), sql, nullptr, nullptr, nullptr);
+    }
+    sqlite3_result_int(context, 1);
+  };
+  static const sqlite3_module later = LaterTable::Methods();
+  sqlite3_create_module(db, "later", &later, nullptr);
+  sqlite3_create_function(db, "fail", 1, SQLITE_UTF8, nullptr, fail, nullptr, nullptr);
+  sqlite3_create_function(db, "careless", -1, SQLITE_UTF8, nullptr, careless, nullptr, nullptr);
+  return {};
+}
+
+struct CarelessScene {
+  explicit CarelessScene(int budget_ms = 100000) : node(256u << 20, budget_ms) {
+    for (const char* sql : {"CREATE TABLE t(a)", "CREATE TABLE u(a)", "CREATE TABLE copies(a)",
+                            "CREATE TRIGGER r AFTER INSERT ON t BEGIN INSERT INTO copies VALUES(new.a); END"})
+      CHECK(ExecOnThread(*connection, sql).empty());
+    node.Commit();
+  }
+
+  std::string Rows() const {
+    node.Commit();
+    return QueryOnThread(*connection, "SELECT * FROM t UNION ALL SELECT * FROM u UNION ALL SELECT * FROM copies");
+  }
+
+  TestNode node;
+  std::shared_ptr<engine::Connection> connection = node.Connect(InstallCareless);
+};
+
+// A segment on the second level, too large to be moved down, and two on the first.
+const char kSegments[] =
+    "CREATE VIRTUAL TABLE f USING fts4(a); INSERT INTO f VALUES('one of a good many other words'); INSERT INTO f VALUES('two');"
+    "INSERT INTO f(f) VALUES('merge=9,2'); INSERT INTO f VALUES('one'); INSERT INTO f VALUES('two')";
+
+}  // namespace
+
+TEST(WhatEndsAnInnerStatementFromOutsideEndsTheOuterOne) {
+  for (const int code : {SQLITE_INTERRUPT, SQLITE_NOMEM, SQLITE_IOERR_WRITE, SQLITE_FULL}) {
+    for (const std::string inner : {"SELECT", "INSERT INTO u SELECT"}) {
+      for (const std::string outer : {"INSERT INTO t SELECT", "INSERT OR FAIL INTO u SELECT", "BEGIN; INSERT INTO t SELECT",
+                                      "BEGIN IMMEDIATE; SELECT"}) {
+        const CarelessScene scene;
+        const std::string failing = inner + " fail(" + std::to_string(code) + ")";
+        CHECK(Exec(*scene.connection, outer + " careless('" + failing + "', 'INSERT INTO u VALUES(2)')") == sqlite3_errstr(code));
+        CHECK(scene.connection->error().code == code);
+        if (scene.connection->in_transaction()) CHECK(Exec(*scene.connection, "COMMIT").empty());
+        CHECK(scene.node->is_idle() && scene.Rows().empty());
+      }
+    }
+  }
+}
+
+TEST(WhatAModuleCouldNotWriteLateEndsItsTransaction) {
+  for (const std::string inner : {"SELECT fail(9)", "INSERT INTO u SELECT fail(9)"}) {
+    const std::string insert = "INSERT INTO later VALUES('" + inner + "')";
+    const std::string begun = "BEGIN; INSERT INTO u VALUES(1); ";
+    for (const std::string& sql : {insert, begun + insert + "; COMMIT", begun + insert + "; SAVEPOINT s",
+                                   begun + "SAVEPOINT s; " + insert + "; RELEASE s", begun + insert + ", ('" + inner + "')"}) {
+      const CarelessScene scene;
+      CHECK(Exec(*scene.connection, sql) == "interrupted");
+      CHECK(!scene.connection->in_transaction() && scene.node->is_idle() && scene.Rows().empty());
+    }
+  }
+}
+
+TEST(OtherErrorsOfAnInnerStatementAreItsCallersToIgnore) {
+  const CarelessScene scene;
+  CHECK(Exec(*scene.connection, "INSERT INTO u SELECT careless('SELECT fail(19)', 'SELECT * FROM none', 'INSERT INTO u VALUES(2)')").empty());
+  CHECK(scene.Rows() == "2\n1\n");
+}
+
+TEST(AReadWhoseInnerStatementIsTooMuchForTheLoopMovesAndKeepsItsTransaction) {
+  const CarelessScene scene(1);
+  CHECK(Exec(*scene.connection, "BEGIN; INSERT INTO u VALUES(1)").empty());
+  for (const std::string inner : {"WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT max(i) FROM n", "SELECT randomblob(70000)"}) {
+    CHECK(Prepare(*scene.connection, "SELECT careless('" + inner + "') FROM u")->Rows(4096) == Outcome::kOverBudget);
+    CHECK(Prepare(*scene.connection, "SELECT a FROM u WHERE NOT careless('" + inner + "')")->Rows(4096) == Outcome::kOverBudget);
+  }
+  CHECK(Exec(*scene.connection, "COMMIT").empty());
+  CHECK(scene.Rows() == "1\n");
+}
+
+TEST(AMergeOfFts4IsInterruptedAnywhere) {
+  FailEach<Interruption>(kSegments, {{"INSERT INTO f(f) VALUES('merge=9,2')"}}, "SELECT rowid FROM f WHERE f MATCH 'one OR two'");
+}
+
+TEST(Fts3IsNoWayAroundTheEngine) {
+  const TestNode node;
+  CHECK(Exec(*node.Connect(), "CREATE TABLE t(a); CREATE VIRTUAL TABLE f USING fts3(a)").empty());
+  const auto connection = node.Connect();
+  CHECK(Prepare(*connection, "INSERT INTO f VALUES('one')")->changes_rows());  // though it connects the table by a PRAGMA
+  CHECK(Exec(*connection, "BEGIN; INSERT INTO f(rowid, a) VALUES(7, 'one'); DELETE FROM t; SAVEPOINT s; COMMIT").empty());
+  CHECK(connection->past().last_insert_rowid == 7 && connection->past().changes == 0);
+  node.Commit();
+  CHECK(Query(*connection, "SELECT optimize(f) FROM f").starts_with("error: a query cannot write"));
+  CHECK(Query(*connection, "SELECT fts3_tokenizer(?)") == "error: no such function: fts3_tokenizer");
+  CHECK(Query(*connection, "SELECT fts3_tokenizer(?, ?)") == "error: no such function: fts3_tokenizer");
+}
