@@ -38,6 +38,7 @@ target_compile_definitions(vendor PRIVATE
   SQLITE_DEFAULT_CACHE_SIZE=-2000
   SQLITE_DEFAULT_SYNCHRONOUS=0 # what SQLite writes itself is temporary
   SQLITE_MAX_WORKER_THREADS=0 # PRAGMA threads: what those would take is counted for nobody (native/sql_memory.h)
+  SQLITE_MAX_VARIABLE_NUMBER=250000 # as Debian's, and so C dqlite's
   SQLITE_USE_URI=0
   SQLITE_OMIT_DEPRECATED
   SQLITE_SOUNDEX

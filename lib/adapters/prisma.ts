@@ -32,7 +32,7 @@ export interface PrismaDqliteOptions {
   readonly timestampFormat?: 'iso8601' | 'unixepoch-ms'
 }
 
-/** SQLite's, for a statement; Prisma would assume 999. Beyond, it splits the query, or says P2029. */
+/** SQLite's default, which a leader of C dqlite may have; Prisma would assume 999. Beyond, it splits the query, or says P2029. */
 const valuesMax = 32766
 
 /** For `new PrismaClient({ adapter })`. */
