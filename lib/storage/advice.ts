@@ -3,45 +3,101 @@
  * there is one. Does not know which damage calls for which.
  */
 import path from 'node:path'
+import { parseFileName } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
 import type { Configuration, Index } from '../raft/types.js'
 
 export const corrupt = (name: string, problem: string, cause?: unknown): DqliteError =>
   new DqliteError('DATA_CORRUPT', `${name} is damaged: ${problem}`, cause === undefined ? {} : { cause })
 
+/** The word has no checksum. */
+export const newerFormat = (name: string, format: bigint): DqliteError =>
+  new DqliteError(
+    'DIRECTORY_FOREIGN',
+    `${name} has format ${format.toString()}: a newer dqlite wrote it. If none has run here, it is damaged in that number, ` +
+      'whose bytes were 01 00 00 00 00 00 00 00',
+  )
+
 export const refused = (error: DqliteError, advice: string): DqliteError =>
   new DqliteError('DATA_CORRUPT', `${error.message}. ${advice}.`, { cause: error })
 
 export const rejoin = 'remove this member from the cluster and let it join again with an empty directory and a new id'
 
+export const fromBackup = 'start it in an empty directory and restore a backup'
+
 /** Not a copy beside other members: it has forgotten votes and entries that they count on. */
 export const restoreAdvice = (dir: string): string =>
-  `If other members of the cluster hold its data, ${rejoin}. If it has no others, bring ${dir} back from a copy`
+  `If other members of the cluster hold its data, ${rejoin}. If it has no others, bring ${dir} back from a copy, or ${fromBackup}`
 
 /** `command` gives up the entries from `index` on. */
 export const doubtAdvice = (index: Index, command: string): string =>
   `Entries from ${index} on may have been acknowledged, so nothing was changed. If other members of the cluster hold ` +
   `them, ${rejoin}. To go on without them: ${command}`
 
+/** `command` cuts damage out that has hit nothing of use. */
+export const harmlessAdvice = (command: string): string => `${costsNothing}: ${command}`
+export const costsNothing = 'Every entry that is needed of it is whole, and this loses none'
+
 /** A word for a shell. */
 const quoted = (word: string): string => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`)
 
-const asideOf = (dir: string): string => quoted(`${dir.replace(/\/+$/, '')}.set-aside`)
+/** More segments than this are not named one by one: the shell finds them. */
+const filesNamedMax = 16
 
-const moveCommand = (dir: string, names: readonly string[]): string =>
-  `mv ${names.map((name) => quoted(path.join(dir, name))).join(' ')} ${asideOf(dir)}/`
-
-/** Moves files to a directory beside this one. */
-export const setAsideCommand = (dir: string, names: readonly string[]): string =>
-  `mkdir -p ${asideOf(dir)} && ${moveCommand(dir, names)}`
-
-/** Keeps a copy of the whole file there, too, and here the beginning of it. */
-export const cutCommand = (dir: string, name: string, goodBytes: number, after: readonly string[]): string => {
-  const file = quoted(path.join(dir, name))
-  const aside = asideOf(dir)
-  const later = after.length === 0 ? '' : ` && ${moveCommand(dir, after)}`
-  return `mkdir -p ${aside} && cp ${file} ${aside}/${later} && truncate -s ${goodBytes} ${file}`
+/**
+ * What the steps take goes to a new directory beside this one: nothing from an earlier day is overwritten, and a command that is
+ * run twice does nothing. It ends with a word that does no harm if the full stop is copied with it.
+ */
+function withAside(dir: string, steps: (aside: string) => readonly string[]): string {
+  const aside = quoted(`${path.resolve(dir)}.set-aside-${Date.now()}`)
+  return [`mkdir -m 700 ${aside}`, ...steps(aside), 'sync'].join(' && ')
 }
+
+const fileIn = (dir: string, name: string): string => quoted(path.join(dir, name))
+
+const move = (dir: string, names: readonly string[], aside: string): string[] =>
+  names.length === 0 ? [] : [`mv ${names.map((name) => fileIn(dir, name)).join(' ')} ${aside}/`]
+
+/** `end`: the last segments of the log, in order. Closed ones sort by their names, and before open ones. */
+function moveEnd(dir: string, end: readonly string[], aside: string): string[] {
+  if (end.length <= filesNamedMax || parseFileName(end[0]!)?.kind !== 'closedSegment') return move(dir, end, aside)
+  const names = `ls ${quoted(dir)} | awk -v from=${end[0]} '/^([0-9]+|open)-[0-9]+$/ && $0 >= from'`
+  return [`${names} | xargs -I{} mv ${fileIn(dir, '{}')} ${aside}/`]
+}
+
+/** Moves these files away, after those last segments. */
+export const setAsideCommand = (dir: string, names: readonly string[], end: readonly string[] = []): string =>
+  withAside(dir, (aside) => [...moveEnd(dir, end, aside), ...move(dir, names, aside)])
+
+/** A part of a segment that stays, up to or from `offset`, and the name of a file with only that. */
+interface Part {
+  readonly name: string
+  readonly offset: number
+  readonly newName: string
+}
+
+const rename = (dir: string, { name, newName }: Part): string[] =>
+  name === newName ? [] : [`mv ${fileIn(dir, name)} ${fileIn(dir, newName)}`]
+
+/** Keeps the beginning of a segment, and a copy of all of it. Until the last step a start is still refused. */
+export const cutCommand = (dir: string, part: Part, end: readonly string[]): string =>
+  withAside(dir, (aside) => [
+    `cp ${fileIn(dir, part.name)} ${aside}/`,
+    ...moveEnd(dir, end, aside),
+    `truncate -s ${part.offset} ${fileIn(dir, part.name)}`,
+    ...rename(dir, part),
+  ])
+
+/** Without a backslash, which a log in JSON would double. */
+const formatWord = 'AQAAAAAAAAA='
+
+/** As that for its end, behind a new format word. It stays the same file, of the same user. */
+export const keepEndCommand = (dir: string, part: Part): string =>
+  withAside(dir, (aside) => [
+    `cp ${fileIn(dir, part.name)} ${aside}/`,
+    ...rename(dir, part),
+    `{ echo ${formatWord} | base64 -d && tail -c +${part.offset + 1} ${aside}/${part.name}; } >${fileIn(dir, part.newName)}`,
+  ])
 
 /** With this member alone: the lost ones would be waited for. Which of several it is, a log does not say. */
 export const recoverCommand = (dir: string, { servers }: Configuration): string => {

@@ -19,6 +19,7 @@ import {
 import { DqliteError } from '../errors.js'
 import { bootstrapIds } from '../options.js'
 import type { Server, ServerId } from '../raft/types.js'
+import { costsNothing, fromBackup } from './advice.js'
 import { ofSeveralClusters } from './cluster-mark.js'
 import { type Disk, NodeDisk, diskFailed } from './disk.js'
 import {
@@ -232,7 +233,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
   if (refusal === undefined || refusal.code === 'DIRECTORY_FOREIGN')
     return {
       verdict: 'newerFormat',
-      advice: `${refusal?.message ?? 'It cannot be read'}. Start that version here.`,
+      advice: `${refusal?.message ?? 'It cannot be read'}. Otherwise start that version here.`,
       repair: undefined,
     }
   if (refusal.code !== 'DATA_CORRUPT') {
@@ -257,10 +258,10 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       repair: `set ${plan.files.length} files of the log and of snapshots aside (${corruptPrefix}…), so that the next start fetches them from the other members`,
     }
   if (plan.isOnlyCopy === true || plan.areMembersUnknown === true) {
-    // Which is proposed where nothing but term and vote are in doubt.
-    const way = refusal.message.includes('dqlite recover ')
+    // A recovery is proposed where nothing but term, vote or members are in doubt.
+    const way = ['dqlite recover ', costsNothing].some((words) => refusal.message.includes(words))
       ? 'That command costs nothing here.'
-      : 'Restore a backup; what the sentence before proposes costs entries.'
+      : 'Restore a backup; to go on without a file costs entries.'
     if (plan.areMembersUnknown === true)
       return {
         verdict: 'membersUnknown',
@@ -319,7 +320,7 @@ function judgeWithoutEntries(
   if (wasOnlyMember(id, members))
     return {
       verdict: 'onlyCopy',
-      advice: `${isEmpty} and ${proof}: it had entries. ${files} It was the only member, and nobody else has them: otherwise restore a backup.`,
+      advice: `${isEmpty} and ${proof}: it had entries. ${files} It was the only member, and nobody else has them: otherwise ${fromBackup}.`,
       repair: undefined,
     }
   return {

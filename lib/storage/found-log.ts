@@ -20,16 +20,23 @@
 import { type SnapshotName, closedSegmentName, formatOf } from '../codec/data-directory.js'
 import type { Configuration, Entry, EntryId, Index, Term } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
-import { corrupt, cutCommand, doubtAdvice, refused, restoreAdvice, setAsideCommand } from './advice.js'
+import {
+  corrupt,
+  cutCommand,
+  doubtAdvice,
+  harmlessAdvice,
+  keepEndCommand,
+  refused,
+  restoreAdvice,
+  setAsideCommand,
+} from './advice.js'
 import { type ClosedFile, type Listing, readListed } from './listing.js'
 import type { Reading } from './recovery.js'
-import { type Segment, entryAt, isAllZero, scanSegment } from './segment.js'
+import { type ScannedSegment, type Segment, entryAt, isAllZero, scanSegment, wholeEnd } from './segment.js'
 import type { StoredSnapshot } from './snapshot-store.js'
 
 /** Segments are 8 MiB, or as long as one huge entry; a file beyond is not read. */
 export const segmentBytesMax = 2 ** 32 - 2
-/** A command that would move more files than this says it in words. */
-const filesNamedMax = 16
 
 export interface Log {
   readonly snapshot: StoredSnapshot | undefined
@@ -75,30 +82,35 @@ export function checkFirstEntry(dir: string, { entries: [first], segments, openN
 
 export class LogReader {
   readonly #reading: Reading
+  readonly #snapshot: StoredSnapshot | undefined
+  readonly #snapshotIndex: Index
   /** Without those that are found to be left from a truncation. */
   readonly #closed: ClosedFile[]
   readonly #open: readonly string[]
   readonly #entries: EntryCache
   readonly #openNames = new Map<string, string>()
 
-  constructor(reading: Reading, listing: Listing) {
+  constructor(reading: Reading, listing: Listing, snapshot: StoredSnapshot | undefined) {
     this.#reading = reading
+    this.#snapshot = snapshot
+    this.#snapshotIndex = snapshot?.name.index ?? 0
     this.#closed = [...listing.closed]
     this.#open = listing.open.map(({ name }) => name)
     this.#entries = new EntryCache(reading.logCacheBytesMax)
   }
 
   /** `newestIndex`: of all snapshots, also those that cannot be read. */
-  async read(snapshot: StoredSnapshot | undefined, newestIndex: Index): Promise<FoundLog> {
+  async read(newestIndex: Index): Promise<FoundLog> {
     const { dir, autoRecovery, onWarning, repair } = this.#reading
-    const snapshotIndex = snapshot?.name.index ?? 0
-    const run = this.#contiguousRun(snapshotIndex)
+    const snapshot = this.#snapshot
+    const run = this.#contiguousRun()
     const stale = this.#closed.filter((file) => !run.includes(file)).map((file) => file.name)
     let segments: Segment[] = []
     const damaged: string[] = []
     for (const file of run) {
       const bytes = await readListed(this.#reading, file.name, segmentBytesMax)
-      const { segment, damage } = scanSegment(bytes, file.name, file.first, crc32)
+      const scanned = scanSegment(bytes, file.name, file.first, crc32)
+      const { segment, damage } = scanned
       const problem =
         damage !== undefined
           ? `${damage.problem}, at byte ${damage.offset}`
@@ -111,7 +123,7 @@ export class LogReader {
         continue
       }
       const error = corrupt(file.name, problem)
-      if (file.last > snapshotIndex) throw refused(error, this.#lossAdvice(file.name, segment.last + 1))
+      if (file.last > this.#snapshotIndex) throw refused(error, this.#closedAdvice(file, scanned, bytes))
       if (!autoRecovery)
         throw refused(
           error,
@@ -140,7 +152,8 @@ export class LogReader {
   }
 
   /** The closed segments that are the log: contiguous up to the last one. */
-  #contiguousRun(snapshotIndex: Index): ClosedFile[] {
+  #contiguousRun(): ClosedFile[] {
+    const snapshotIndex = this.#snapshotIndex
     const { dir, onWarning, repair } = this.#reading
     const files: ClosedFile[] = []
     /** What interrupted truncations wrote. */
@@ -164,7 +177,10 @@ export class LogReader {
         throw refused(
           corrupt(file.name, `${before.name} holds some of its entries too`),
           cut === undefined
-            ? this.#lossAdvice(file.name, file.first, file.last <= before.last)
+            ? doubtAdvice(
+                file.first,
+                setAsideCommand(dir, [], file.last <= before.last ? [file.name] : this.#endFrom(file.name)),
+              )
             : // Nothing follows a truncation that did not happen.
               `The log was cut after entry ${cut.last} (${cut.name}) and went on in ${file.name}, so that ${before.name} is ` +
                 `what the cut should have deleted: ${setAsideCommand(dir, [before.name])}`,
@@ -182,9 +198,7 @@ export class LogReader {
           run[0]!.name,
           `no file holds the entries from ${(files[from - 1]?.last ?? snapshotIndex) + 1} to ${first - 1}`,
         ),
-        from === 0 && snapshotIndex === 0
-          ? restoreAdvice(dir)
-          : this.#lossAdvice(run[0]!.name, (files[from - 1]?.last ?? snapshotIndex) + 1),
+        this.#lossAdvice(run[0]!.name, (files[from - 1]?.last ?? snapshotIndex) + 1),
       )
     return run
   }
@@ -210,14 +224,11 @@ export class LogReader {
       const scanned = scanSegment(bytes, name, next, crc32)
       const { segment, damage, goodBytes } = scanned
       if (damage?.kind === 'foreign')
-        throw refused(
-          corrupt(name, `${damage.problem}, at byte ${damage.offset}`),
-          this.#lossAdvice(name, segment.last + 1),
-        )
+        throw refused(corrupt(name, `${damage.problem}, at byte ${damage.offset}`), this.#cutAdvice(scanned))
       if (damage?.kind === 'durable')
         throw refused(
           corrupt(name, `${damage.problem}, at byte ${damage.offset}, and what was written later is whole`),
-          this.#cutAdvice(name, segment, goodBytes),
+          this.#cutAdvice(scanned),
         )
       if (goodBytes === 0) {
         // The first block was never written, but a later one was; or the block is damaged. Kept, in case of the latter.
@@ -270,24 +281,42 @@ export class LogReader {
     return { ...log, entries: [], segments: [], stale: [], first: index + 1, next: index + 1 }
   }
 
-  /** What to do when entries from `index` on are in doubt. The command moves `name` and, by default, all that follows. */
-  #lossAdvice(name: string, index: Index, isAlone = false): string {
-    const { dir } = this.#reading
-    const after = [...this.#closed.map((file) => file.name), ...this.#open]
-    const names = isAlone ? [name] : after.slice(after.indexOf(name))
-    return doubtAdvice(
-      index,
-      names.length <= filesNamedMax
-        ? setAsideCommand(dir, names)
-        : `move ${name} and every segment after it out of ${dir}`,
-    )
+  /** That segment, and all behind it. */
+  #endFrom(name: string): string[] {
+    const all = [...this.#closed.map((file) => file.name), ...this.#open]
+    return all.slice(all.indexOf(name))
   }
 
-  /** As `#lossAdvice`, of an open segment that is good up to here: that much of it can stay. */
-  #cutAdvice(name: string, { count, last }: Segment, goodBytes: number): string {
-    if (count === 0) return this.#lossAdvice(name, last + 1)
-    const after = this.#open.slice(this.#open.indexOf(name) + 1)
-    return doubtAdvice(last + 1, cutCommand(this.#reading.dir, name, goodBytes, after))
+  /** `command` ends the log before `index`. */
+  #doubtAdvice(index: Index, command: string): string {
+    const lost = Math.max(index, this.#snapshotIndex + 1)
+    return lost === 1 ? restoreAdvice(this.#reading.dir) : doubtAdvice(lost, command)
+  }
+
+  /** To do without that segment and all behind it, which leaves the entries before `index`. */
+  #lossAdvice(name: string, index: Index): string {
+    return this.#doubtAdvice(index, setAsideCommand(this.#reading.dir, [], this.#endFrom(name)))
+  }
+
+  /** As that, but what is good at its beginning stays. */
+  #cutAdvice({ segment: { name, first, last, count }, goodBytes }: ScannedSegment): string {
+    if (count === 0) return this.#lossAdvice(name, first)
+    const part = { name, offset: goodBytes, newName: this.#open.includes(name) ? name : closedSegmentName(first, last) }
+    return this.#doubtAdvice(last + 1, cutCommand(this.#reading.dir, part, this.#endFrom(name).slice(1)))
+  }
+
+  /** The name of a closed segment numbers its entries from both ends. */
+  #closedAdvice({ name, first, last }: ClosedFile, scanned: ScannedSegment, bytes: Buffer): string {
+    const { dir } = this.#reading
+    const { segment, goodBytes, damage } = scanned
+    if (segment.last > last) return this.#lossAdvice(name, first)
+    if (damage?.kind === 'foreign') return this.#cutAdvice(scanned)
+    if (segment.last === last) return harmlessAdvice(cutCommand(dir, { name, offset: goodBytes, newName: name }, []))
+    const { offset, entries } = wholeEnd(bytes, scanned, crc32)
+    const from = last - entries + 1
+    // With the snapshot's last entry, which shows that this is the log that goes on from it.
+    if (from <= segment.last || from > Math.max(first, this.#snapshotIndex)) return this.#cutAdvice(scanned)
+    return harmlessAdvice(keepEndCommand(dir, { name, offset, newName: closedSegmentName(from, last) }))
   }
 }
 

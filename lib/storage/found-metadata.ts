@@ -14,7 +14,7 @@ import {
   whyMisplaced,
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
-import { corrupt, recoverCommand, refused, rejoin } from './advice.js'
+import { corrupt, newerFormat, recoverCommand, refused, rejoin } from './advice.js'
 import { type Log, highestTerm, newestConfiguration } from './found-log.js'
 import { type Listing, readListed } from './listing.js'
 import type { Reading } from './recovery.js'
@@ -42,8 +42,7 @@ export async function readMetadata(reading: Reading, listing: Listing): Promise<
         continue
       }
       const format = formatOf(bytes)
-      if (isNewerFormat(format))
-        throw new DqliteError('DIRECTORY_FOREIGN', `${name} has format ${format.toString()}: a newer dqlite wrote it`)
+      if (isNewerFormat(format)) throw newerFormat(name, format)
       found.set(slot, decodeMetadata(bytes))
     } catch (cause) {
       if (!(cause instanceof DqliteError)) throw cause

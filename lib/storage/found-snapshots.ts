@@ -145,15 +145,16 @@ function isObsolete(orphan: Orphan, goodIndex: Index, forgotten: EntryId | undef
  * - Metadata without content, while the log that its installation would have removed is still there: C dqlite 1.11 has no
  *   temporary file while it compresses. Without that log it may have been installed and acknowledged.
  */
-export function setAsideNewer(reading: Reading, { snapshot, damaged, orphans }: Choice, log: FoundLog): void {
+export function setAsideNewer(reading: Reading, listing: Listing, choice: Choice, log: FoundLog): void {
+  const { snapshot, damaged, orphans } = choice
   const { dir, autoRecovery, onWarning, repair } = reading
   const goesOn = log.first <= (snapshot?.name.index ?? 0) + 1
   const isInLog = ({ index, term }: SnapshotName): boolean => goesOn && entryOf(log, index)?.term === term
   for (const one of damaged) {
-    const covers = isInLog(one.name)
-    if (!covers || !autoRecovery) throw damagedRefusal(dir, one, covers)
+    if (!isInLog(one.name)) throw damagedRefusal(dir, listing, choice)
+    if (!autoRecovery) throw coveredRefusal(dir, one)
     onWarning(`${one.error.message}; it is set aside, the log replaces it`)
-    repair.setAside([snapshotFileName(one.name), snapshotMetaFileName(one.name)])
+    repair.setAside(filesOf(one.name))
   }
   // An installation closes the log before it writes anything, and removes it before it is acknowledged (disk-format §7.1).
   const hasOldLog = goesOn && log.segments.length > 0 && log.openNames.size === 0
@@ -169,21 +170,44 @@ export function setAsideNewer(reading: Reading, { snapshot, damaged, orphans }: 
 }
 
 /** What to throw for a log that cannot be read: it may only seem damaged, because the snapshot that it goes on from is. */
-export function blameNewer(dir: string, { damaged, orphans }: Choice, error: unknown): unknown {
+export function blameNewer(dir: string, listing: Listing, choice: Choice, error: unknown): unknown {
   if (!(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') return error
-  if (damaged[0] !== undefined) return damagedRefusal(dir, damaged[0], false)
-  const orphan = orphans.at(-1)
+  if (choice.damaged.length > 0) return damagedRefusal(dir, listing, choice)
+  const orphan = choice.orphans.at(-1)
   return orphan === undefined ? error : orphanRefusal(dir, orphan, false)
 }
 
-/** `covers`: the log replaces it. */
-function damagedRefusal(dir: string, { name, error }: Damaged, covers: boolean): DqliteError {
-  if (!covers) return refused(error, `The log does not replace it. ${restoreAdvice(dir)}`)
-  const file = snapshotFileName(name)
+const filesOf = (name: SnapshotName): string[] => [snapshotFileName(name), snapshotMetaFileName(name)]
+
+function coveredRefusal(dir: string, { name, error }: Damaged): DqliteError {
   return refused(
     error,
     `An older snapshot and the log hold everything: start with autoRecovery (dqlite serve --auto-recovery 1), which ` +
-      `sets ${file} and its .meta aside, or do it: ${setAsideCommand(dir, [file, snapshotMetaFileName(name)])}`,
+      `sets ${snapshotFileName(name)} and its .meta aside, or do it: ${setAsideCommand(dir, filesOf(name))}`,
+  )
+}
+
+const metaAdvice =
+  'If nothing else is left of the cluster: a .meta only names the members, and dqlite recover --force writes a new one'
+
+/** Of the newest snapshot. The last resort is the good one, with the log if that begins early enough. */
+function damagedRefusal(dir: string, { closed, open }: Listing, { snapshot, damaged }: Choice): DqliteError {
+  const { name, error } = damaged[0]!
+  const advice = `The log does not replace it, or is damaged too. ${restoreAdvice(dir)}`
+  if (error.message.startsWith(snapshotMetaFileName(name))) return refused(error, `${advice}. ${metaAdvice}`)
+  const goodIndex = snapshot?.name.index ?? 0
+  const files = damaged.flatMap((one) => filesOf(one.name))
+  if ((closed[0]?.first ?? Infinity) <= goodIndex + 1)
+    return refused(error, `${advice}. To go on with only what the log has: ${setAsideCommand(dir, files)}`)
+  if (snapshot === undefined) return refused(error, advice)
+  const command = setAsideCommand(
+    dir,
+    files,
+    [...closed, ...open].map((segment) => segment.name),
+  )
+  return refused(
+    error,
+    `${advice}. To go back to the snapshot before, without the entries from ${goodIndex + 1} on: ${command}`,
   )
 }
 
@@ -196,6 +220,7 @@ function orphanRefusal(dir: string, orphan: Orphan, canGo: boolean): DqliteError
       `it is ${problem}, and the log does not replace ${snapshotFileName(orphan)}, the state of the entries up to ${index}`,
     ),
     `Bring ${lost} back from where ${dir} was copied. ${restoreAdvice(dir)}` +
+      (lost === snapshotMetaFileName(orphan) ? `. ${metaAdvice}` : '') +
       (canGo ? `. To go on without these entries: ${setAsideCommand(dir, files)}` : ''),
   )
 }

@@ -8,6 +8,7 @@ import {
   batchHeaderBytes,
   batchPreambleBytes,
   closedSegmentName,
+  clustersAmong,
   lastCopyHint,
   lockFileName,
   segmentHeaderBytes,
@@ -29,12 +30,14 @@ import {
   type Term,
 } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
+import { ofSeveralClusters } from './cluster-mark.js'
 import { refuseForeign } from './diagnosis.js'
 import { type Disk, NodeDisk, blockBytes, diskFailed, writeNew } from './disk.js'
 import { type Log, highestTerm, lastOf, newestConfiguration } from './found-log.js'
 import { DiskMetadataStore } from './metadata-store.js'
 import { whyStrangers } from './kinship.js'
 import { endLeavingOut, leaveOut } from './left-out.js'
+import { replaceLostMeta } from './lost-meta.js'
 import { unmark } from './member-mark.js'
 import { giveBack, refuseOtherWriter, takeLock } from './open.js'
 import { type Findings, readDirectory } from './recovery.js'
@@ -74,7 +77,7 @@ export interface RecoverOptions extends OfflineOptions {
    * compared. Default true.
    */
   readonly isCompared?: boolean
-  /** The choice is the operator's, whatever the others have. */
+  /** The choice is the operator's, whatever the others have. Before all else, a lost `.meta` of the newest snapshot is written anew. */
   readonly isForced?: boolean
 }
 
@@ -146,17 +149,18 @@ export async function recover(
   const configuration = encodedServers(members)
   const disk = options.disk ?? new NodeDisk()
   const onWarning = options.onWarning ?? (() => undefined)
-  await mustBeData(disk, dir)
+  const names = await mustBeData(disk, dir)
+  const clusters = clustersAmong(names)
+  if (clusters.length > 1) throw new DqliteError('BAD_OPTION', ofSeveralClusters(dir, clusters))
   const lock = await takeLock(disk, dir)
   let written = false
   try {
-    const findings = await readDirectory({
-      disk,
-      dir,
-      autoRecovery: true,
-      logCacheBytesMax: 0,
-      lostMetadata: 'accept',
-      onWarning,
+    const read = (): Promise<Findings> =>
+      readDirectory({ disk, dir, autoRecovery: true, logCacheBytesMax: 0, lostMetadata: 'accept', onWarning })
+    const findings = await read().catch(async (error: unknown) => {
+      if (options.isForced !== true || !(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') throw error
+      if (!(await replaceLostMeta({ disk, dir, onWarning }, names, members))) throw error
+      return read()
     })
     if (findings.next === 1) {
       const why =

@@ -79,12 +79,12 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
 
   const forgotten = names.includes(catchUpFileName) ? await readCatchUp(reading) : undefined
   const choice = await chooseSnapshot(reading, pairs, forgotten)
-  const log = await new LogReader(reading, listing)
-    .read(choice.snapshot, choice.newestIndex)
+  const log = await new LogReader(reading, listing, choice.snapshot)
+    .read(choice.newestIndex)
     .catch((error: unknown) => {
-      throw blameNewer(dir, choice, error)
+      throw blameNewer(dir, listing, choice, error)
     })
-  setAsideNewer(reading, choice, log)
+  setAsideNewer(reading, listing, choice, log)
   checkFirstEntry(dir, log)
   if (options.lostMetadata !== 'accept') checkMetadata(dir, found, log)
   let leftOut = idsAmong(names, 'leftOut')

@@ -18,8 +18,9 @@ import {
   segmentHeaderBytes,
 } from '../codec/data-directory.js'
 import { decodeConfiguration, entryFromParts, entryTypeCodes } from '../codec/log-entry.js'
-import { DqliteError, messageOf } from '../errors.js'
+import { messageOf } from '../errors.js'
 import type { Configuration, Entry, Index, Term } from '../raft/types.js'
+import { newerFormat } from './advice.js'
 
 export interface EntryPlace {
   readonly term: Term
@@ -218,6 +219,25 @@ export function configurationBehind(
   return newest
 }
 
+/** Behind damage: the whole batches that follow each other up to the last byte. Their number of entries may be 0. */
+export function wholeEnd(
+  bytes: Buffer,
+  { goodBytes }: ScannedSegment,
+  crc32: Crc32,
+): { readonly offset: number; readonly entries: number } {
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+  let offset = Math.max(goodBytes, segmentHeaderBytes)
+  let entries = 0
+  for (let at = offset; at < bytes.byteLength;) {
+    const batch = readBatchHeader(bytes, view, at, crc32)
+    const isWhole = !('problem' in batch) && crc32(bytes, batch.dataOffset, batch.end, 0) === batch.dataCrc
+    at = 'problem' in batch ? at + 8 : batch.end
+    if (isWhole) entries += batch.entries
+    else [offset, entries] = [at, 0]
+  }
+  return { offset, entries }
+}
+
 /** Throws DIRECTORY_FOREIGN if a newer dqlite wrote the segment. */
 export function scanSegment(bytes: Buffer, name: string, first: Index, crc32: Crc32): ScannedSegment {
   const segment = new Segment(name, first)
@@ -230,8 +250,7 @@ export function scanSegment(bytes: Buffer, name: string, first: Index, crc32: Cr
   }
   if (bytes.byteLength < segmentHeaderBytes) return torn(0, 'the file is too short for its format')
   const format = formatOf(bytes)
-  if (isNewerFormat(format))
-    throw new DqliteError('DIRECTORY_FOREIGN', `${name} has format ${format.toString()}: a newer dqlite wrote it`)
+  if (isNewerFormat(format)) throw newerFormat(name, format)
   if (format !== BigInt(diskFormat)) return torn(0, `the file begins with format ${format.toString()}`)
   let offset = segmentHeaderBytes
   let saysOtherPlace = false

@@ -21,6 +21,7 @@ import {
 import { DqliteError, messageOf } from '../errors.js'
 import type { SnapshotDescription } from '../raft/types.js'
 import { crc32, storageAddon } from './addon-storage.js'
+import { newerFormat } from './advice.js'
 import {
   type Disk,
   type DiskFile,
@@ -453,7 +454,7 @@ export async function readDescription(disk: Disk, dir: string, name: SnapshotNam
     throw diskFailed(`read ${metaName}`, cause)
   })
   if (metaBytes === undefined) throw damaged(metaName, 'it is missing')
-  if (metaBytes.byteLength >= 8 && isNewerFormat(formatOf(metaBytes))) throw newer(metaName)
+  if (metaBytes.byteLength >= 8 && isNewerFormat(formatOf(metaBytes))) throw newerFormat(metaName, formatOf(metaBytes))
   try {
     return { last: { index: name.index, term: name.term }, ...decodeSnapshotMeta(metaBytes, crc32) }
   } catch (cause) {
@@ -466,7 +467,14 @@ export async function readDescription(disk: Disk, dir: string, name: SnapshotNam
  * file, DIRECTORY_FOREIGN for a newer format.
  */
 export async function verifySnapshot(disk: Disk, dir: string, name: SnapshotName): Promise<VerifiedSnapshot> {
-  const description = await readDescription(disk, dir, name)
+  return { name, description: await readDescription(disk, dir, name), ...(await verifyContent(disk, dir, name)) }
+}
+
+export async function verifyContent(
+  disk: Disk,
+  dir: string,
+  name: SnapshotName,
+): Promise<Pick<VerifiedSnapshot, 'contentBytes' | 'databases'>> {
   const contentName = snapshotFileName(name)
   const file = await disk.open(path.join(dir, contentName), 'read').catch((cause: unknown) => {
     throw diskFailed(`open ${contentName}`, cause)
@@ -476,7 +484,8 @@ export async function verifySnapshot(disk: Disk, dir: string, name: SnapshotName
     const databases: { name: string; mainBytes: number; walBytes: number }[] = []
     let contentBytes = 0
     for await (const piece of decodeContent(file, contentName)) {
-      if (contentBytes === 0 && piece.byteLength >= 8 && isNewerFormat(formatOf(piece))) throw newer(contentName)
+      if (contentBytes === 0 && piece.byteLength >= 8 && isNewerFormat(formatOf(piece)))
+        throw newerFormat(contentName, formatOf(piece))
       contentBytes += piece.byteLength
       try {
         for (const part of structure.push(piece)) {
@@ -492,11 +501,8 @@ export async function verifySnapshot(disk: Disk, dir: string, name: SnapshotName
     } catch (cause) {
       throw damaged(contentName, messageOf(cause), cause)
     }
-    return { name, description, contentBytes, databases }
+    return { contentBytes, databases }
   } finally {
     await file.close()
   }
 }
-
-const newer = (name: string): DqliteError =>
-  new DqliteError('DIRECTORY_FOREIGN', `${name} has a newer format: a newer dqlite wrote it`)

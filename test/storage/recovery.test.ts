@@ -266,8 +266,8 @@ test('damage to any but the last write of an open segment is refused, and the co
   for (let at = 8; at < last; at++) {
     flip(disk, 'open-1', at)
     const error = await t.throwsAsync(open(disk), { code: 'DATA_CORRUPT', message: /later is whole/ }, `byte ${at}`)
-    const size = / && truncate -s (\d+) \/data\/open-1\./.exec(error.message)?.[1]
-    t.is(size === undefined, good(at) === 0, 'without a good entry the whole file is moved')
+    const size = / && truncate -s (\d+) \/data\/open-1 /.exec(error.message)?.[1]
+    t.is(size === undefined, good(at) === 0, 'without a good entry there is nothing to go on with')
     if (at % 16 === 0 && size !== undefined) {
       disk.poke(file('open-1'), disk.peek(file('open-1'))!.subarray(0, Number(size)))
       const opened = await open(disk)
@@ -398,19 +398,19 @@ test('damage before entries that were written later is refused', async (t) => {
   flip(disk, 'open-1', closed.first.byteLength - 1)
   await refuses(t, disk, {
     code: 'DATA_CORRUPT',
-    message: /open-1 .*checksum.*but open-2.*mv \/data\/open-2 \/data\.set-aside\/\./,
+    message: /open-1 .*checksum.*but open-2.*mv \/data\/open-2 \/data\.set-aside-\d+\/ && sync\./,
   })
   flip(disk, 'open-1', 5000)
   await refuses(t, disk, {
     code: 'DATA_CORRUPT',
     message:
-      /open-1 .*checksum.*later is whole.*mv \/data\/open-2 \/data\.set-aside\/ && truncate -s \d+ \/data\/open-1\./,
+      /open-1 .*checksum.*later is whole.*mv \/data\/open-2 \/data\.set-aside-\d+\/ && truncate -s \d+ \/data\/open-1 /,
   })
   disk.poke(file('open-1'), Buffer.alloc(segmentBytes))
   await refuses(t, disk, { code: 'DATA_CORRUPT', message: /open-1 .*nothing was written/ })
 })
 
-test('damage in a closed segment is refused, with and without autoRecovery, and says what resolves it', async (t) => {
+test('damage in a closed segment is refused, with and without autoRecovery', async (t) => {
   const { disk, entries } = await written({ last: 100, bytes: 400, stop: 'close' })
   const files = segments(disk)
   t.true(files.length >= 3)
@@ -425,10 +425,7 @@ test('damage in a closed segment is refused, with and without autoRecovery, and 
     ]
     for (const [how, bytes] of damages) {
       disk.poke(file(name), bytes)
-      const after = files.slice(files.indexOf(name)).map(file).join(' ')
-      const message = new RegExp(
-        `^${name} is damaged.*nothing was changed.*mkdir -p /data.set-aside && mv ${after} /data`,
-      )
+      const message = new RegExp(`^${name} is damaged`) // what is advised: advice.test.ts
       for (const autoRecovery of [true, false])
         await refuses(t, disk, { code: 'DATA_CORRUPT', message }, { autoRecovery })
       t.pass(how)
@@ -466,7 +463,7 @@ test('a segment with right checksums that means nothing is refused by name, with
       disk.poke(file(name), segmentOf([{ term: 1, typeCode: 3, data: first }], [{ ...entry, data }]))
       await refuses(t, disk, {
         code: 'DATA_CORRUPT',
-        message: (text) => text.startsWith(`${name} is damaged`) && problem.test(text) && text.includes('mkdir -p'),
+        message: (text) => text.startsWith(`${name} is damaged`) && problem.test(text) && text.includes('truncate'),
       })
     }
 })
@@ -477,7 +474,7 @@ test('a gap is refused', async (t) => {
   disk.poke(file(files[1]!), undefined)
   const after = files.slice(2).map(file).join(' ')
   const message = new RegExp(
-    `^${files[2]} .*no file holds the entries from \\d+ to \\d+.* && mv ${after} /data.set-aside/`,
+    `^${files[2]} .*no file holds the entries from \\d+ to \\d+.* && mv ${after} /data.set-aside-\\d+/`,
   )
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
   for (const name of files.slice(2)) disk.poke(file(name), undefined)
@@ -629,7 +626,7 @@ test('the result of an interrupted truncation beside the original: the original 
 test('segments that overlap otherwise are refused', async (t) => {
   const { disk } = await written({ last: 10, stop: 'close' })
   disk.poke(file('0000000000000005-0000000000000012'), disk.peek(file('0000000000000001-0000000000000010')))
-  const message = /^0+5-0+12 .*holds some of its entries too.* && mv \/data\/0+5-0+12 \/data\.set-aside\//
+  const message = /^0+5-0+12 .*holds some of its entries too.* && mv \/data\/0+5-0+12 \/data\.set-aside-\d+\//
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
   // The command it names resolves it.
   disk.poke(file('0000000000000005-0000000000000012'), undefined)
@@ -643,8 +640,7 @@ test('a segment inside another one is refused, and the command moves that one on
   const [first, second] = segments(disk)
   t.truthy(second)
   disk.poke(file('0000000000000003-0000000000000005'), disk.peek(file(first!)))
-  const message =
-    /^0+3-0+5 .*holds some of its entries too.*: mkdir -p \/data\.set-aside && mv \/data\/0+3-0+5 \/data\.set/
+  const message = /^0+3-0+5 .*holds some of its entries too.*: mkdir -m 700 \S+ && mv \/data\/0+3-0+5 \/data\.set/
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
 })
 
@@ -657,7 +653,8 @@ test('a log that went on after an interrupted truncation is refused, and the com
   await again.log.append(others)
   await again.close()
   disk.poke(file('0000000000000001-0000000000000010'), original)
-  const message = /^0+7-0+9 .*was cut after entry 6 .* went on in 0+7-0+9.* && mv \/data\/0+1-0+10 \/data\.set-aside\//
+  const message =
+    /^0+7-0+9 .*was cut after entry 6 .* went on in 0+7-0+9.* && mv \/data\/0+1-0+10 \/data\.set-aside-\d+\//
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
   disk.poke(file('0000000000000001-0000000000000010'), undefined)
   const third = await open(disk)
@@ -674,7 +671,7 @@ test('what a truncation of C dqlite left half done is refused by name: a cut seg
   await again.close()
   disk.poke(file(second!), later)
   const message = new RegExp(
-    `^${second} .*from 7 to ${Number(first!.split('-')[1])}.* && mv /data/${second} /data.set-aside/`,
+    `^${second} .*from 7 to ${Number(first!.split('-')[1])}.* && mv /data/${second} /data.set-aside-\\d+/`,
   )
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
   disk.poke(file(second!), undefined)
@@ -690,17 +687,6 @@ test('half a copied directory is refused: the content of a snapshot without its 
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
   for (const name of segments(disk)) disk.poke(file(name), undefined)
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
-})
-
-test('a directory with a space in its name gets a command that a shell understands', async (t) => {
-  const { disk } = await written({ last: 3, stop: 'close' })
-  const odd = "/my data/it's"
-  for (const name of names(disk)) disk.poke(path.join(odd, name), disk.peek(file(name)))
-  disk.poke(path.join(odd, '0000000000000001-0000000000000003'), Buffer.alloc(0))
-  await t.throwsAsync(openDataDirectory({ dir: odd, disk, autoRecovery: true, logCacheBytesMax: 0 }), {
-    code: 'DATA_CORRUPT',
-    message: /mkdir -p '\/my data\/it'\\''s\.set-aside' && mv '\/my data\/it'\\''s\/0+1-0+3' '/,
-  })
 })
 
 test('litter is removed, strangers are left alone', async (t) => {

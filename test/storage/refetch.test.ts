@@ -526,7 +526,7 @@ test('the doctor prepares a damaged directory for a refetch, and moves one witho
   t.is(await repairDirectory(dir, { disk: forgetful }), undefined)
   const { disk: holed } = await written({ configuration: configurationOf('voter') })
   holed.poke(file(closed(holed)[1]!), undefined)
-  await diagnosed(t, holed, 'membersUnknown', /Restore a backup; what the sentence before proposes costs entries/)
+  await diagnosed(t, holed, 'membersUnknown', /Restore a backup; to go on without a file costs entries/)
 })
 
 test('who can fetch what is lost is not told how to go on without it', async (t) => {

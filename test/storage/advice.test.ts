@@ -1,0 +1,177 @@
+/** The commands of a refused start, given to a shell: what is whole stays, and what is lost is what was said. */
+import { execFileSync } from 'node:child_process'
+import fs from 'node:fs'
+import { tmpdir } from 'node:os'
+import path from 'node:path'
+import test, { type ExecutionContext } from 'ava'
+import { clusterMarkName } from '../../lib/codec/data-directory.js'
+import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
+import { listingOf } from '../../lib/storage/listing.js'
+import { recover } from '../../lib/storage/offline.js'
+import { openDataDirectory } from '../../lib/storage/open.js'
+import { configuration, described, entriesBetween } from '../support/entries.js'
+import { inChunks, noLog, snapshotContent } from '../support/snapshot-content.js'
+
+const options = { autoRecovery: true, logCacheBytesMax: 1 << 20, segmentBytes: 16 * 1024 }
+const entryBytes = 400
+const batchBytes = 32 + entryBytes
+
+/** A stopped member with a batch for each entry, in segments that begin with 1, 39, 76, 113 and so on. */
+async function stopped(t: ExecutionContext, { last = 150, snapshots = [] as number[], compactTo = 0 } = {}) {
+  const home = fs.mkdtempSync(path.join(tmpdir(), 'dqlite-advice-'))
+  t.teardown(() => fs.rmSync(home, { recursive: true }))
+  const dir = path.join(home, "it's mine")
+  const disk = new FaultyDisk({ seed: 1 })
+  const opened = await openDataDirectory({ ...options, dir, disk })
+  await opened.metadata.save({ term: 1, votedFor: undefined })
+  const entries = entriesBetween(1, last, entryBytes)
+  for (const entry of entries) await opened.log.append([entry])
+  for (const index of snapshots) {
+    const content = snapshotContent(4, index)
+    const description = { last: { index, term: 1 }, configuration, configurationIndex: 1 }
+    await opened.snapshots.take(description, content.byteLength, inChunks(content, 4096), noLog)
+  }
+  if (compactTo > 0) await opened.log.compact(compactTo)
+  await opened.close()
+  fs.mkdirSync(dir)
+  for (const file of disk.paths()) fs.writeFileSync(file, disk.peek(file)!)
+
+  const { closed, contents } = listingOf(fs.readdirSync(dir))
+  const segmentOf = (index: number) => closed.find((each) => each.last >= index)!
+  const refusal = async (): Promise<string> => (await t.throwsAsync(openDataDirectory({ ...options, dir }))).message
+  return {
+    dir,
+    refusal,
+    segment: (index: number) => path.join(dir, segmentOf(index).name),
+    snapshot: (index: number) => path.join(dir, [...contents].find(([, name]) => name.index === index)![0]),
+    /** That byte of its batch. */
+    damage(index: number, byte = 100): void {
+      flip(this.segment(index), byte - (segmentOf(index).last - index + 1) * batchBytes)
+    },
+    async follow(advice: RegExp): Promise<void> {
+      const text = await refusal()
+      t.regex(text, advice)
+      const run = () => execFileSync('sh', ['-c', /mkdir .* && sync/.exec(text)![0]], { stdio: 'pipe' })
+      const before = contentsOf(home)
+      run()
+      t.throws(run, { message: /exists/ })
+      const after = contentsOf(home)
+      t.true(
+        before.every((bytes) => after.includes(bytes)),
+        'every file is kept as it was',
+      )
+    },
+    async startsWith(first: number, end: number): Promise<void> {
+      const again = await openDataDirectory({ ...options, dir })
+      await again.close()
+      t.is(again.log.lastIndex, end)
+      t.deepEqual(again.restored.entries.map(described), entries.slice(first - 1, end).map(described))
+    },
+  }
+}
+
+const contentsOf = (home: string): string[] =>
+  fs
+    .readdirSync(home)
+    .flatMap((dir) =>
+      fs.readdirSync(path.join(home, dir)).map((name) => fs.readFileSync(path.join(home, dir, name), 'latin1')),
+    )
+
+/** Below 0: from the end. */
+function flip(file: string, offset: number): void {
+  const bytes = fs.readFileSync(file)
+  bytes[offset < 0 ? bytes.byteLength + offset : offset]! ^= 0x10
+  fs.writeFileSync(file, bytes)
+}
+
+for (const [last, index] of [
+  [20, 20],
+  [150, 2],
+  [150, 39],
+  [150, 60],
+  [800, 39],
+  [800, 60],
+] as const)
+  test(`damage to entry ${index} of ${last} costs none before it`, async (t) => {
+    const member = await stopped(t, { last })
+    member.damage(index)
+    await member.follow(new RegExp(`Entries from ${index} on`))
+    await member.startsWith(1, index - 1)
+  })
+
+for (const [where, byte] of [
+  ['header', 9],
+  ['data', 100],
+] as const)
+  test(`damage to the ${where} of entries that the snapshot holds costs nothing`, async (t) => {
+    const member = await stopped(t, { snapshots: [60] })
+    member.damage(45, byte)
+    member.damage(59, byte)
+    await member.follow(/loses none/)
+    await member.startsWith(60, 150)
+  })
+
+test('damage before the end of the snapshot and behind it leaves the snapshot', async (t) => {
+  const member = await stopped(t, { snapshots: [60] })
+  member.damage(45)
+  member.damage(70)
+  await member.follow(/Entries from 61 on/)
+  await member.startsWith(61, 60)
+})
+
+test('damage beside the entries of a segment costs nothing, also a second time', async (t) => {
+  const member = await stopped(t)
+  flip(member.segment(39), 5)
+  await member.follow(/loses none/)
+  fs.appendFileSync(member.segment(39), Buffer.alloc(4096))
+  await member.follow(/loses none/)
+  await member.startsWith(1, 150)
+})
+
+test('nobody is advised to go on with nothing', async (t) => {
+  const member = await stopped(t)
+  flip(member.segment(1), 50)
+  t.regex(await member.refusal(), /in an empty directory and restore a backup\.$/)
+})
+
+test('a damaged snapshot leads to the one before, with the log if that goes on from there', async (t) => {
+  const compacted = await stopped(t, { snapshots: [20, 100], compactTo: 90 })
+  flip(compacted.snapshot(100), 40)
+  await compacted.follow(/without the entries from 21 on/)
+  await compacted.startsWith(21, 20)
+
+  const whole = await stopped(t, { snapshots: [20, 100] })
+  flip(whole.snapshot(100), 40)
+  whole.damage(140)
+  await whole.follow(/only what the log has/)
+  await whole.follow(/Entries from 140 on/)
+  await whole.startsWith(1, 139)
+})
+
+const alone = [{ id: 7n, address: '127.0.0.1:7', role: 'voter' }] as const
+
+for (const [how, spoil] of [
+  ['missing', fs.rmSync],
+  ['damaged', (file: string) => flip(file, 20)],
+] as const)
+  test(`a recovery by force does without a .meta that is ${how}, but not without the content`, async (t) => {
+    const { dir, snapshot, refusal } = await stopped(t, { snapshots: [100], compactTo: 90 })
+    spoil(`${snapshot(100)}.meta`)
+    t.regex(await refusal(), /dqlite recover --force/)
+    const before = contentsOf(path.dirname(dir))
+    await t.throwsAsync(recover(dir, alone), { code: 'DATA_CORRUPT' })
+    flip(snapshot(100), 40)
+    await t.throwsAsync(recover(dir, alone, { isForced: true }), { code: 'DATA_CORRUPT' })
+    flip(snapshot(100), 40)
+    t.deepEqual(contentsOf(path.dirname(dir)), before)
+    t.like(await recover(dir, alone, { isForced: true }), { index: 151 })
+    const opened = await openDataDirectory({ ...options, dir })
+    await opened.close()
+    t.like(opened.restored.snapshot, { last: { index: 100 }, configuration: { servers: alone } })
+  })
+
+test('files of two clusters are not recovered', async (t) => {
+  const { dir } = await stopped(t)
+  for (const id of [1, 2]) fs.writeFileSync(path.join(dir, clusterMarkName(id)), '')
+  await t.throwsAsync(recover(dir, alone), { message: /marks of several clusters/ })
+})
