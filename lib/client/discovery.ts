@@ -335,8 +335,8 @@ export class Discovery {
     if (neighbour?.isLeftOut?.(leader.id) === true)
       throw new DqliteError('NO_LEADER', 'leads, but a recovery has left it out')
     const known = neighbour?.known?.() ?? []
-    // Whom it follows its node has checked.
-    const cluster = neighbour?.leader() === leader.address ? undefined : neighbour?.cluster?.()
+    // Also of whom its node follows: that may have been an earlier process at this address.
+    const cluster = neighbour?.address === leader.address ? undefined : neighbour?.cluster?.()
     const proves = (member: Pick<Member, 'id' | 'address'>): boolean =>
       isAmong(known, member) && (cluster === undefined || !bootstrapIds.includes(member.id))
     if (known.length === 0 || proves(leader)) return

@@ -47,3 +47,16 @@ test.serial('in the place of its namesake it loses the vote, and the status of t
   t.regex(stdout, /founded apart/)
   t.is(status, 2)
 })
+
+test.serial(
+  'a founder that is back without its directory gets no write from who still takes it for its leader',
+  async (t) => {
+    const { apps } = await openApps(t, 2, { handoverMs: 1, limits: { electionTimeoutMs: 60_000 } })
+    const [founder, survivor] = apps as [App, App]
+    await until(() => survivor.node.cluster !== undefined && survivor.members.length === 2, 'it follows')
+    await founder.node.close()
+    await founder.close()
+    await (await openApp(t, { dir: `${founder.dir}-anew`, address: founder.address, handoverMs: 1 })).ready()
+    await t.throwsAsync(survivor.db('t').exec('CREATE TABLE k (v)', [], { timeoutMs: 2000 }), { code: 'NO_LEADER' })
+  },
+)
