@@ -21,7 +21,7 @@ export type Figures = Pick<
   | 'unreached'
   | 'followers'
 > &
-  Partial<Pick<NodeMetrics, 'id' | 'address' | 'cluster'>>
+  Partial<Pick<NodeMetrics, 'id' | 'address' | 'cluster' | 'conflictIndex'>>
 
 export interface Answer {
   readonly address: string
@@ -99,6 +99,17 @@ interface Voter {
   readonly figures: Figures | undefined
 }
 
+/** The answers, sorted. */
+interface Survey {
+  readonly speaking: readonly Answer[]
+  /** Those of them that know members. */
+  readonly members: readonly Answer[]
+  readonly leaders: readonly Answer[]
+  /** The members, by who knows best. */
+  readonly view: readonly Server[]
+  readonly voters: readonly Server[]
+}
+
 /** At least one answer has no problem. */
 export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
   const speaking = answers.filter(({ problem }) => problem === undefined)
@@ -114,6 +125,7 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
   const missing = voters.filter((server) => answering(server) === undefined)
   const majority = majorityOf(voters.length)
   const orphans = orphansOf(leaders, members)
+  const survey = { speaking, members, leaders, view, voters }
   const found = {
     leader: leaders.length === 1 ? leaders[0]!.address : undefined,
     majority,
@@ -131,12 +143,12 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
       }
     }),
     // Orphans are not behind: the verdict says what they are.
-    remarks: remarksOf({ speaking, members: members.filter((one) => !orphans.includes(one)), view, voters, leaders }),
+    remarks: remarksOf({ ...survey, members: members.filter((one) => !orphans.includes(one)) }),
   }
   const judged = (verdict: ClusterVerdict, advice: string, mayPass = false): ClusterDiagnosis => ({
     ...found,
     verdict,
-    advice,
+    advice: (verdict === 'notOneCluster' ? '' : sayMisplaced(missing, speaking)) + advice,
     mayPass,
   })
   const count = `${here.length} of ${voters.length} voters answer`
@@ -152,41 +164,8 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
       'noMember',
       `${speaking.map(({ address }) => address).join(', ')} answers, but belongs to no cluster yet: it waits until a leader adds it (client: add).`,
     )
-  const strangers = members.filter(({ servers }) => !servers.some(({ id }) => view.some((server) => server.id === id)))
-  if (strangers.length > 0)
-    return judged(
-      'notOneCluster',
-      `${strangers.map(({ address }) => address).join(', ')} and ${members.find((one) => !strangers.includes(one))?.address ?? '-'} have no ` +
-        `member in common: they are different clusters. Ask about one of them at a time; a node that founded a cluster of its own by ` +
-        `mistake is stopped, and joins again with an empty directory.`,
-    )
-  if (orphans.length > 0)
-    return judged(
-      'notOneCluster',
-      `${found.leader} leads without ${orphans.map(({ address }) => address).join(', ')}, which ${orphans.length === 1 ? 'has a newer log and knows' : 'have newer logs and know'} it as a member: ` +
-        `these are two clusters. Either ${found.leader} had lost its directory and founded a new one instead of joining: then stop it, and start it with an ` +
-        `empty directory and a new id, so that it joins the others. Or it was recovered: then stop the others, which need empty directories to join it.`,
-    )
-  // Ids do not tell them apart: founders have the same one. But any two majorities of one cluster share a voter.
-  const followed = leaders.filter((leader) => hasMajority(leader, speaking))
-  if (followed.length > 1)
-    return judged(
-      'notOneCluster',
-      `${followed.map(({ address }) => address).join(' and ')} each lead a majority of the voters that they know: these are different clusters, and ` +
-        `each acknowledges writes that the other never gets. If they should be one, a node has founded a cluster of its own, or was recovered while ` +
-        `the others went on: take a backup of each, stop the members of one, and let them join the other with empty directories and new ids.`,
-    )
-  const clusters = [...new Set(speaking.flatMap(({ figures }) => figures?.cluster ?? []))]
-  if (clusters.length > 1) {
-    const addressesOf = (cluster: string): string[] =>
-      speaking.filter(({ figures }) => figures?.cluster === cluster).map(({ address }) => address)
-    return judged(
-      'notOneCluster',
-      `These were founded apart, and do not listen to each other: ${clusters.map((one) => `cluster ${one} at ${addressesOf(one).join(', ')}`).join('; ')}. ` +
-        `If one was founded anew in the place of the other, the survivors have the only copy of the old data: keep their directories (dqlite inspect shows ` +
-        `the rows). A member changes its cluster only with an empty directory and a new id.`,
-    )
-  }
+  const apart = whyNotOneCluster(survey)
+  if (apart !== undefined) return judged('notOneCluster', apart)
   if (leaders.length > 1) {
     const told = leaders.map(({ address, figures }) => `${address}${figures ? ` (term ${figures.term})` : ''}`)
     return judged(
@@ -300,10 +279,82 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
         ? `${named.join(', ')} is named as the leader and does not answer here: either it has just died, and the others elect another one within two ` +
           `election timeouts, or they reach it and this machine does not. `
         : '') +
-      whyNobodyWins(here, missing, majority) +
-      `Do not recover while a majority can come back.`,
+      whyNobodyWins(here, missing, majority),
     true,
   )
+}
+
+/** What is certain comes first: a guess may advise an empty directory for the only copy. */
+function whyNotOneCluster({ speaking, members, leaders, view }: Survey): string | undefined {
+  const clusters = [...new Set(speaking.flatMap(({ figures }) => figures?.cluster ?? []))]
+  if (clusters.length > 1) {
+    const addressesOf = (cluster: string): string[] =>
+      speaking.filter(({ figures }) => figures?.cluster === cluster).map(({ address }) => address)
+    return (
+      `These were founded apart, and do not listen to each other: ${clusters.map((one) => `cluster ${one} at ${addressesOf(one).join(', ')}`).join('; ')}. ` +
+      `If one was founded anew in the place of the other, the survivors have the only copy of the old data: keep their directories (dqlite inspect shows ` +
+      `the rows). A member changes its cluster only with an empty directory and a new id.`
+    )
+  }
+  const strangers = members.filter(({ servers }) => !servers.some(({ id }) => view.some((server) => server.id === id)))
+  if (strangers.length > 0)
+    return (
+      `${strangers.map(({ address }) => address).join(', ')} and ${members.find((one) => !strangers.includes(one))?.address ?? '-'} have no ` +
+      `member in common: they are different clusters. Ask about one of them at a time; a node that founded a cluster of its own by ` +
+      `mistake is stopped, and joins again with an empty directory.`
+    )
+  const orphans = orphansOf(leaders, members)
+  if (orphans.length > 0)
+    return (
+      `${leaders[0]!.address} leads without ${orphans.map(({ address }) => address).join(', ')}, which ${orphans.length === 1 ? 'has a newer log and knows' : 'have newer logs and know'} it as a member: ` +
+      `these are two clusters. Either ${leaders[0]!.address} had lost its directory and founded a new one instead of joining: then stop it, and start it with an ` +
+      `empty directory and a new id, so that it joins the others. Or it was recovered: then stop the others, which need empty directories to join it.`
+    )
+  // Ids do not tell them apart: founders have the same one. But any two majorities of one cluster share a voter.
+  const followed = leaders.filter((leader) => hasMajority(leader, speaking))
+  if (followed.length > 1)
+    return (
+      `${followed.map(({ address }) => address).join(' and ')} each lead a majority of the voters that they know: these are different clusters, and ` +
+      `each acknowledges writes that the other never gets. If they should be one, a node has founded a cluster of its own, or was recovered while ` +
+      `the others went on: take a backup of each, stop the members of one, and let them join the other with empty directories and new ids.`
+    )
+  return whyCopy(members) ?? whyContradicted(members, leaders)
+}
+
+/** By the addresses that they say of themselves: one node may answer under several names. */
+function whyCopy(members: readonly Answer[]): string | undefined {
+  const known = members.flatMap(({ figures }) => (figures?.id === undefined ? [] : [figures]))
+  for (const { id, address } of known) {
+    const twin = known.find((one) => one.id === id && one.address !== address)
+    if (twin !== undefined)
+      return (
+        `${address} and ${twin.address} both run as member ${id}, as with a copy of a directory or of a machine: its vote counts twice, and ` +
+        `acknowledged writes can be lost. Stop the one that this table does not name, now.`
+      )
+  }
+  return undefined
+}
+
+/** Not who has what the leader has: then it was another one that contradicted it. */
+function whyContradicted(members: readonly Answer[], [leader]: readonly Answer[]): string | undefined {
+  const lastTerm = leader?.figures?.lastTerm
+  const one = members.find(({ figures }) => figures?.conflictIndex !== undefined && figures.lastTerm !== lastTerm)
+  if (one === undefined || lastTerm === undefined) return undefined
+  return (
+    `${one.address} has a committed entry, ${one.figures!.conflictIndex}, that a leader contradicts: the others were started on older copies of ` +
+    `their directories, recovered, or founded anew. It may have the only copy of acknowledged writes, and loses them at its next start: ` +
+    `stop it, and copy its directory first (dqlite inspect shows the rows).`
+  )
+}
+
+/** What is said of missing members is not for these. */
+function sayMisplaced(missing: readonly Server[], speaking: readonly Answer[]): string {
+  const places = missing.flatMap((server) => {
+    const answer = speaking.find(({ figures }) => figures?.id === String(server.id))
+    const isTaken = speaking.some(({ address }) => address === server.address)
+    return answer !== undefined && isTaken ? [`${nameOf(server)} answers at ${answer.address}`] : []
+  })
+  return places.length === 0 ? '' : `First correct addresses or directories that were mixed up: ${places.join(', ')}. `
 }
 
 const serversOf = (voters: readonly Voter[]): Server[] => voters.map(({ server }) => server)
@@ -332,6 +383,8 @@ function noHelp(
   return { unheard, lost, behind, isProbed: behind.some((voter) => stateOf(voter) === 'probe') }
 }
 
+const noRecovery = 'Do not recover while a majority can come back.'
+
 type Known = Voter & { readonly figures: Figures }
 
 const isAsNew = (one: Figures, other: Figures): boolean =>
@@ -347,7 +400,7 @@ function whyNobodyWins(here: readonly Voter[], missing: readonly Server[], major
   if (known.length < able.length)
     return (
       `Either they do not reach each other (peers dial the addresses of this table: try them from each machine), or none has a log as new as ` +
-      `the others' and their votes. Members of C dqlite do not say which: dqlite doctor DIR on their machines shows term and last entry. `
+      `the others' and their votes. Members of C dqlite do not say which: dqlite doctor DIR on their machines shows term and last entry. ${noRecovery}`
     )
   const [lacking, whole] = [
     known.filter((one) => one.figures.isCatchingUp),
@@ -357,8 +410,8 @@ function whyNobodyWins(here: readonly Voter[], missing: readonly Server[], major
     return (
       `${names(serversOf(lacking))} lost entries, and votes only for a member that has them. ` +
       (missing.length > 0
-        ? `Start ${names(missing)} on the directory that it had. `
-        : `If no one is elected soon, nobody here can show that it has them: dqlite doctor DIR on each machine says what its files hold. `)
+        ? `Start ${names(missing)} on the directory that it had. ${noRecovery}`
+        : `If no one is elected soon, nobody here can show that it has them, and nobody will: then stop all, and dqlite recover the best copy. ${lastCopyHint}.`)
     )
   const newest = whole.reduce((best, one) => (isAsNew(best.figures, one.figures) ? best : one))
   const { lastIndex, lastTerm } = newest.figures
@@ -370,7 +423,8 @@ function whyNobodyWins(here: readonly Voter[], missing: readonly Server[], major
     `The newest log is that of ${nameOf(newest.server)}: entry ${lastIndex} of term ${lastTerm}. ` +
     (broken.length > 0
       ? `They do not reach each other: ${broken.join('; ')}. Peers dial the addresses of this table: look at names, firewalls and certificates between these machines. `
-      : `They can connect to each other, so an election is under way: ask again. If it does not end, messages are lost or take longer than an election timeout. `)
+      : `They can connect to each other, so an election is under way: ask again. If it does not end, messages are lost or take longer than an election timeout. `) +
+    noRecovery
   )
 }
 
@@ -441,14 +495,7 @@ const diskRemarks: Partial<Record<Figures['disk'], string>> = {
   slow: 'has a slow disk: it does not lead while another one can',
 }
 
-function remarksOf(found: {
-  readonly speaking: readonly Answer[]
-  readonly members: readonly Answer[]
-  readonly view: readonly Server[]
-  readonly voters: readonly Server[]
-  readonly leaders: readonly Answer[]
-}): string[] {
-  const { speaking, members, view, voters, leaders } = found
+function remarksOf({ speaking, members, view, voters, leaders }: Survey): string[] {
   const remarks: string[] = []
   for (const { address, servers } of members)
     if (keyOf(servers) !== keyOf(view) && !isSpareIn(view, address))

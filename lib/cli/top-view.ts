@@ -244,7 +244,7 @@ const verdictWords: Readonly<Record<ClusterVerdict, string>> = {
   noMajority: `too few for a leader; ${askDoctor}`,
   noLeader: `enough for a leader; ${askDoctor}`,
   twoLeaders: `two say that they lead; ${askDoctor}`,
-  notOneCluster: `they are different clusters; ${askDoctor}`,
+  notOneCluster: `they are not one cluster; ${askDoctor}`,
   noMember: `it belongs to no cluster yet; ${askDoctor}`,
 }
 

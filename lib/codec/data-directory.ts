@@ -32,7 +32,7 @@ export const corruptPrefix = 'corrupt-'
 export const setAsidePrefix = (nowMs: number): string => `${corruptPrefix}${nowMs}000000-`
 /** What tools say of a member that has set its log aside. */
 export const lastCopyHint =
-  'If all other members are lost for good, the files corrupt-… in its directory are the only copy: see "A member that lost entries" in docs/operations.md'
+  'If the other members are lost for good, or damaged too, the files corrupt-… in its directory may be the only copy: see "A member that lost entries" in docs/operations.md'
 /** Ours alone: C dqlite leaves it alone, and does not heed it. */
 export const catchUpFileName = 'catch-up'
 /** Ours alone, too. */

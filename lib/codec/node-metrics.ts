@@ -122,6 +122,8 @@ export interface NodeMetrics extends RaftStatus {
   readonly cluster?: string
   /** For how long entries have waited for its disk, which has stored none meanwhile. Older versions do not say. */
   readonly diskWaitMs?: number
+  /** A committed entry of its log that a leader has contradicted since it started: acknowledged writes may be only here. */
+  readonly conflictIndex?: Index
   /**
    * With TLS: for how long its certificate, and the authorities that it needs, are valid. Ending: in the last tenth of its life, 30
    * days at most, or over.
@@ -185,6 +187,7 @@ const kinds: Readonly<Record<keyof NodeMetrics, Kind>> = {
   writersQueued: 'number',
   cluster: optional('string'),
   diskWaitMs: optional('number'),
+  conflictIndex: optional('number'),
   certificate: optional({ leftMs: 'number', isEnding: 'boolean' }),
   uncommitted: { entries: 'number', bytes: 'number' },
   sendQueueBytes: 'number',

@@ -98,6 +98,7 @@ export function readMetrics(parts: MeasuredParts, withStatements: boolean): Node
     writersQueued: executor.writersQueued,
     ...(directory.cluster.name !== undefined && { cluster: directory.cluster.name }),
     diskWaitMs: driver.diskWaitMs,
+    ...(driver.conflictIndex !== undefined && { conflictIndex: driver.conflictIndex }),
     ...(parts.credentials && { certificate: parts.credentials.time }),
     uncommitted: driver.uncommitted,
     sendQueueBytes: transport.queuedBytes,

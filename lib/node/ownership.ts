@@ -89,7 +89,7 @@ async function bootstrap(
   room.onChange = () => void room.close()
   if (room.isFull) room.onChange()
   await metadata.save({ term: 1, votedFor: undefined })
-  await directory.cluster.adopt(clusterId ?? randomInt(1, 2 ** 32))
+  await directory.cluster.found(clusterId ?? randomInt(1, 2 ** 32))
   await log.append([entry])
   // Who has lost its log later is not taken for new: it would found a second cluster.
   await metadata.save(founded)

@@ -438,6 +438,10 @@ export class RaftDriver implements Replicator {
     return { state, term, commitIndex, lastIndex, lastTerm, lastApplied, lastPersisted, isCatchingUp, disk }
   }
 
+  get conflictIndex(): Index | undefined {
+    return this.#raft.conflictIndex
+  }
+
   get diskWaitMs(): number {
     return this.#disk.waitMs
   }
@@ -657,7 +661,7 @@ export class RaftDriver implements Replicator {
       this.#hasConflict = true
       if (this.#raft.decidesAlone) return this.#fail(otherCluster(this.#options.directory.dir))
       this.#options.onWarning(
-        `a leader contradicts the committed entry ${conflictIndex}: it belongs to another cluster, has lost its disk, or is an old ` +
+        `a leader contradicts the committed entry ${conflictIndex}: it belongs to another cluster, has lost its disk, runs on an older copy, or is an old ` +
           `member of one that was recovered. Copy ${this.#options.directory.dir} before this member starts again: then that leader may overwrite it`,
       )
     }

@@ -58,12 +58,23 @@ export class ClusterMark {
   adopt(id: ClusterId): Promise<void> {
     if (this.#id !== undefined) return this.#writing
     this.#id = id
-    const file = path.join(this.#dir, clusterMarkName(id))
-    return (this.#writing = tidy(`write ${file}`, this.#write(file), this.#onWarning))
+    return (this.#writing = tidy(`write ${this.#fileOf(id)}`, this.#write(id), this.#onWarning))
   }
 
-  async #write(file: string): Promise<void> {
-    await (await this.#disk.open(file, 'create')).close()
+  /** Of a new cluster. Rejects with DISK_FAILED: nobody could give it back to a founder. */
+  async found(id: ClusterId): Promise<void> {
+    await this.#write(id).catch((cause: unknown) => {
+      throw diskFailed(`write ${this.#fileOf(id)}`, cause)
+    })
+    this.#id = id
+  }
+
+  #fileOf(id: ClusterId): string {
+    return path.join(this.#dir, clusterMarkName(id))
+  }
+
+  async #write(id: ClusterId): Promise<void> {
+    await (await this.#disk.open(this.#fileOf(id), 'create')).close()
     await this.#disk.syncDirectory(this.#dir)
   }
 

@@ -67,7 +67,7 @@ export interface OpenedDirectory {
   readonly marked: readonly ServerId[]
   /** From now on it is this member's. */
   mark(id: ServerId): Promise<void>
-  readonly cluster: Pick<ClusterMark, 'id' | 'name' | 'adopt'>
+  readonly cluster: Pick<ClusterMark, 'id' | 'name' | 'adopt' | 'found'>
   /** Who is not listened to since a recovery. */
   readonly leftOut: Pick<LeftOut, 'whyNot' | 'admit'>
   /** Raft has its own list: empties `restored.entries`, whose data keep whole segments in memory. */

@@ -59,6 +59,46 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     'noMajority',
     /1 of 3 voters answer, 2 are needed\. Missing: 2 \(h2:1\), 3 \(h3:1\)/,
   ],
+  [
+    'a founder without its directory: the ids of the clusters say more than the logs',
+    withFigures([...answers(serversOf('voter'), [1]), nobody[1]!], [{ cluster: 'b', lastTerm: 1 }, { cluster: 'a' }]),
+    'notOneCluster',
+    /founded apart.*keep their directories/,
+  ],
+  ...(['copy:1', 'h2:1'] as const).map((address): [string, Answer[], ClusterVerdict, RegExp] => [
+    `member 2 answers at another address too, and calls itself ${address}`,
+    withFigures(
+      [...answers(three, [1, 1, 1]), { address: 'copy:1', servers: three }],
+      [{}, { id: '2', address: 'h2:1' }, {}, { id: '2', address }],
+    ),
+    ...(address === 'h2:1'
+      ? (['healthy', /Nothing to do/] as const)
+      : (['notOneCluster', /h2:1 and copy:1 both run as member 2/] as const)),
+  ]),
+  [
+    'two run on older copies, and contradict the third',
+    withFigures(answers(three, [1, 1, 1]), [{}, {}, { conflictIndex: 7, lastTerm: 2 }]),
+    'notOneCluster',
+    /h3:1 has a committed entry, 7, .*copy its directory first/,
+  ],
+  [
+    'one that was contradicted, but not by this leader',
+    withFigures(answers(three, [1, 1, 1]), [{}, {}, { conflictIndex: 7 }]),
+    'healthy',
+    /Nothing to do/,
+  ],
+  [
+    'two have changed places',
+    withFigures(nobody, [{}, { id: '3' }, { id: '2' }]),
+    'noMajority',
+    /^First correct .*: 2 \(h2:1\) answers at h3:1, 3 \(h3:1\) answers at h2:1/,
+  ],
+  [
+    'all answer, and two have lost entries',
+    withFigures(nobody, [{}, { isCatchingUp: true }, { isCatchingUp: true }]),
+    'noLeader',
+    /stop all, and dqlite recover the best copy(?!.*Do not recover)/,
+  ],
   ['no majority, and the dead one is named', answers(three, ['-', '-', 1]), 'noMajority', /h1:1 is still named/],
   [
     'a majority without a leader',

@@ -10,6 +10,7 @@ import { Node } from '../../lib/node/node.js'
 import type { AppendEntries, RequestVote } from '../../lib/raft/types.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { diagnoseDirectory } from '../../lib/storage/diagnosis.js'
+import { NodeDisk } from '../../lib/storage/disk.js'
 import { readSurvivor, recover } from '../../lib/storage/offline.js'
 import { freeAddresses, temporaryRoot } from '../app/support.js'
 import { append, barrier, requestVote } from '../raft/support.js'
@@ -153,4 +154,27 @@ test.serial('an only voter stops for a foreign leader, also of an earlier term, 
   t.is(node.status.state, 'leader')
   await tell(node, 0xa, append(3, [9, 2]))
   t.is(node.status.state, 'follower')
+})
+
+test.serial('no cluster is founded without its mark', async (t) => {
+  const { dirOf, marksOf, start } = await machines(t)
+  const disk = new (class extends NodeDisk {
+    override open(...[file, mode]: Parameters<NodeDisk['open']>): ReturnType<NodeDisk['open']> {
+      return super.open(file.replace('dqlite-cluster-', 'nowhere/'), mode)
+    }
+  })()
+  await t.throwsAsync(Node.start({ id: 1, address: '127.0.0.1:1', bind: false, dir: dirOf(1), disk }), {
+    code: 'DISK_FAILED',
+  })
+  const node = await start(1)
+  t.deepEqual(marksOf(1), [`dqlite-cluster-${clusterOf(node)}`])
+})
+
+test.serial('a member tells which of its committed entries a leader has contradicted', async (t) => {
+  const [kept, other] = (await (await machines(t)).found([1, 2], 't')) as [Node, Node]
+  await other.close()
+  t.is(kept.metrics().conflictIndex, undefined)
+  const { term, commitIndex } = kept.status
+  await tell(kept, 0, append(term + 1, [commitIndex, term + 1]))
+  t.is(kept.metrics().conflictIndex, commitIndex)
 })
