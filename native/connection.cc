@@ -28,6 +28,8 @@ extern "C" int dqlite_knows_schema(sqlite3* db, unsigned likely_cookie);
 extern "C" int dqlite_has_changed_schema(sqlite3* db);
 extern "C" void* dqlite_take_schema(sqlite3* db);
 extern "C" void dqlite_free_schema(void* schema);
+extern "C" int dqlite_close(sqlite3* db);
+extern "C" int dqlite_may_merge(sqlite3* db);
 extern "C" void dqlite_set_cache_kib(sqlite3* db, int kib);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
@@ -169,7 +171,7 @@ std::shared_ptr<void> Connection::Close() {
     sqlite3_finalize(handle);
   std::shared_ptr<void> schema;
   if (has_large_schema_) schema.reset(dqlite_take_schema(db_), dqlite_free_schema);
-  const int rc = sqlite3_close(db_);
+  const int rc = dqlite_close(db_);
   assert(rc == SQLITE_OK);
   (void)rc;
   db_ = nullptr;
@@ -481,6 +483,7 @@ bool Connection::is_writing() const { return db_ != nullptr && vfs::Vfs::HoldsWr
 bool Connection::HasWrittenMuch() const {
   assert(!busy_);
   if (!is_writing()) return false;
+  if (dqlite_may_merge(db_) != 0) return true;
   if (has_large_schema_ && dqlite_has_changed_schema(db_) != 0) return true;
   return database()->OpenFrames() + dqlite_dirty_pages(db_, kInlineTransactionPages) >= kInlineTransactionPages;
 }

@@ -15,6 +15,7 @@ extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_i
 extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" void dqlite_roll_back(sqlite3* db);
 extern "C" int dqlite_forget_old_schema(sqlite3* db);
+extern "C" int dqlite_may_merge(sqlite3* db);
 extern "C" int dqlite_needs_schema(sqlite3_stmt* statement);
 extern "C" int dqlite_is_expired(sqlite3_stmt* statement);
 extern "C" int dqlite_is_outdated(sqlite3_stmt* statement);
@@ -103,6 +104,7 @@ bool Statement::PrefersWorker() {
   if ((kind_ & (kRebuilds | kVacuum)) != 0) return true;
   if ((kind_ & (kTransaction | kAttach | kPragma)) != 0) return false;
   if (!read_only_ && connection_->in_transaction() && (LacksLargeSchema() || dqlite_is_outdated(handle_) != 0)) return true;
+  if (!read_only_ && dqlite_may_merge(connection_->db_) != 0) return true;
   return was_slow_ || (LookAtProgram() & (kLoops | kLongStep)) != 0;
 }
 
@@ -267,6 +269,13 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   }
   if (outcome == Outcome::kError && charge.has_stopped_compiling() && dqlite_is_expired(handle_) != 0)
     outcome = Outcome::kOverBudget;
+  // The COMMIT around it has no budget.
+  if (connection->budget_armed_ && around_ == Around::kWrite && outcome != Outcome::kError && dqlite_may_merge(connection->db_) != 0) {
+    sqlite3_reset(handle_);
+    outcome = Outcome::kOverBudget;
+  }
+  // Lack of memory looks like a long value, and takes the transaction with it: run again, the statement would be outside of that.
+  if (outcome == Outcome::kOverBudget && !own_transaction && sqlite3_get_autocommit(connection->db_)) outcome = Outcome::kError;
   // What has committed is not run again. OR FAIL does, also if a function finds the budget used up as the statement halts.
   if (outcome == Outcome::kOverBudget || outcome == Outcome::kError) {
     if (!read_only_ && connection->database()->speculative() > captured) {

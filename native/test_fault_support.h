@@ -10,7 +10,8 @@ using engine::Use;
 // SQLite's allocator for as long as it lives. No connection may be open at either end.
 class Shortage {
  public:
-  Shortage() {
+  explicit Shortage(bool lasts = true) {
+    lasts_ = lasts;
     sqlite3_shutdown();
     CHECK(sqlite3_config(SQLITE_CONFIG_GETMALLOC, &real_) == SQLITE_OK);
     sqlite3_mem_methods methods = real_;
@@ -41,11 +42,16 @@ class Shortage {
     CHECK(sqlite3_config(SQLITE_CONFIG_MALLOC, methods) == SQLITE_OK);
     CHECK(sqlite3_config(SQLITE_CONFIG_LOOKASIDE, 1200, lookaside_slots) == SQLITE_OK);
   }
-  static bool Fails() { return is_on_ && --left_ < 0; }
+  static bool Fails() { return is_on_ && (lasts_ ? --left_ < 0 : --left_ == -1); }
 
   static inline sqlite3_mem_methods real_;
   static inline int left_ = 0;
-  static inline bool is_on_ = false;
+  static inline bool is_on_ = false, lasts_ = true;
+};
+
+// Only one allocation fails.
+struct PassingShortage : Shortage {
+  PassingShortage() : Shortage(false) {}
 };
 
 // One of SQLite's looks at the budget ends the statement that makes it. The next ones do not, or they would hide who ignores that.

@@ -10,6 +10,7 @@ namespace {
 struct LaterTable : sqlite3_vtab {
   sqlite3* db;
   std::string sql;
+  sqlite3_stmt* kept = nullptr;  // of the first text, until its end
 
   static int Flush(sqlite3_vtab* table) {
     auto* const self = static_cast<LaterTable*>(table);
@@ -25,12 +26,14 @@ struct LaterTable : sqlite3_vtab {
       return sqlite3_declare_vtab(db, "CREATE TABLE x(sql)");
     };
     methods.xDisconnect = [](sqlite3_vtab* table) {
+      sqlite3_finalize(static_cast<LaterTable*>(table)->kept);
       delete static_cast<LaterTable*>(table);
       return SQLITE_OK;
     };
     methods.xUpdate = [](sqlite3_vtab* table, int, sqlite3_value** values, sqlite3_int64*) {
-      static_cast<LaterTable*>(table)->sql = reinterpret_cast<const char*>(sqlite3_value_text(values[2]));
-      return SQLITE_OK;
+      auto* const self = static_cast<LaterTable*>(table);
+      self->sql = reinterpret_cast<const char*>(sqlite3_value_text(values[2]));
+      return self->kept != nullptr ? SQLITE_OK : sqlite3_prepare_v2(self->db, self->sql.c_str(), -1, &self->kept, nullptr);
     };
     methods.xBegin = [](sqlite3_vtab*) { return SQLITE_OK; };
     methods.xSync = Flush;
@@ -143,4 +146,53 @@ TEST(Fts3IsNoWayAroundTheEngine) {
   CHECK(Query(*connection, "SELECT optimize(f) FROM f").starts_with("error: a query cannot write"));
   CHECK(Query(*connection, "SELECT fts3_tokenizer(?)") == "error: no such function: fts3_tokenizer");
   CHECK(Query(*connection, "SELECT fts3_tokenizer(?, ?)") == "error: no such function: fts3_tokenizer");
+}
+
+TEST(AConnectionClosesThoughItsVirtualTablesHoldEachOther) {
+  for (const std::string module : {"fts4", "fts5"}) {
+    const TestNode node;
+    const auto connection = node.Connect();
+    for (const std::string& table : {"g USING " + module + "(a, content=h)", "h USING " + module + "(a, content=g)"})
+      CHECK(Exec(*connection, "CREATE VIRTUAL TABLE " + table).empty());
+    node.Commit();
+    for (const std::string table : {"g", "h"}) CHECK(Query(*connection, "SELECT * FROM " + table + " WHERE rowid = 1").starts_with("error"));
+    connection->Close();
+    CHECK(node.slot()->connections == 0 && node->is_idle());
+  }
+}
+
+TEST(AConnectionClosesThoughAVirtualTableHoldsItselfByATrigger) {
+  const CarelessScene scene;
+  CHECK(Exec(*scene.connection, "CREATE TRIGGER back AFTER INSERT ON u BEGIN INSERT INTO later VALUES(''); END;"
+                                "BEGIN; INSERT INTO later VALUES('INSERT INTO u VALUES(1)')").empty());
+  scene.connection->Close();
+  CHECK(scene.node.slot()->connections == 0 && scene.node->is_idle());
+}
+
+TEST(WhatMayMergeFts4WithoutABudgetHasAWorker) {
+  const TestNode node;
+  const auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE TABLE t(a); CREATE VIRTUAL TABLE f USING fts4(a); BEGIN; INSERT INTO t VALUES(1)").empty());
+  const auto insert = Prepare(*connection, "INSERT INTO t VALUES(1), (2)");
+  CHECK(!connection->HasWrittenMuch() && !insert->PrefersWorker());
+  CHECK(Exec(*connection, "INSERT INTO f VALUES('one')").empty());
+  CHECK(connection->HasWrittenMuch() && insert->PrefersWorker());
+  CHECK(ExecOnThread(*connection, "COMMIT").empty());
+  const auto returning = Prepare(*connection, "INSERT INTO f VALUES('one') RETURNING a");
+  CHECK(returning->Rows(4096) == Outcome::kOverBudget && OnThread(*returning, Use::kRows) == Outcome::kDone);
+  node.Commit();
+  CHECK(Query(*connection, "SELECT rowid FROM f WHERE f MATCH 'one'") == "1\n2\n");
+}
+
+TEST(ASnippetOfManyMatchesIsNotMadeOnTheLoop) {
+  const TestNode node;
+  const auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES(replace(hex(zeroblob(150)), '0', 'a ') || 'b');"
+                          "CREATE VIRTUAL TABLE g USING fts4(a); INSERT INTO g SELECT a FROM f").empty());
+  node.Commit();
+  CHECK(Query(*connection, "SELECT snippet(f, 0, '[', ']', '', 1) FROM f('b')") == "[b]\n");
+  for (const char* sql : {"SELECT snippet(f, 0, '[', ']', '', 1) FROM f('a')", "SELECT snippet(g, '[', ']', '', 0, 1) FROM g WHERE g MATCH 'a'"}) {
+    CHECK(Prepare(*connection, sql)->Rows(4096) == Outcome::kOverBudget);
+    CHECK(QueryOnThread(*connection, sql) == "[a]\n");
+  }
 }

@@ -85,6 +85,10 @@ TEST(WithoutMemoryWhatFailsInATransactionDoesNotStay) {
   FailEach<Shortage>(kTable, {{"BEGIN"}, {kUpdate}, {kReturning}, {"SAVEPOINT s"}, {kUpdate}, {"ROLLBACK TO s"}, {"COMMIT"}}, kSelect);
 }
 
+TEST(AReadThatLackedMemoryOnceIsNotRunAgainOutsideOfItsTransaction) {
+  FailEach<PassingShortage>(kTable, {{"BEGIN"}, {kUpdate}, {"SELECT v + length(randomblob(5000)) FROM t", Use::kRows}, {"COMMIT"}}, kSelect);
+}
+
 TEST(WithoutMemoryFts5KeepsItsTotals) {
   FailEach<Shortage>("CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES('one')", {{"INSERT INTO f VALUES('one more')"}},
                      "SELECT rowid FROM f('one')");

@@ -94,6 +94,8 @@ export async function* sqlDump(target: Calls, signal: AbortSignal | undefined): 
     yield statement(sql)
     yield* rowsOf(name)
   }
+  // FTS4 may take its columns from one.
+  for (const { sql } of plain.filter(({ type }) => type === 'view')) yield statement(sql)
   // They make their shadow tables, which then get what was in them.
   for (const { sql } of virtual) yield statement(sql)
   for (const { sql } of schema.filter(({ type, name }) => type === 'table' && shadows.has(name)))
@@ -105,7 +107,7 @@ export async function* sqlDump(target: Calls, signal: AbortSignal | undefined): 
     yield `DELETE FROM ${quoted(name)};\n`
     yield* rowsOf(name)
   }
-  for (const { sql } of plain.filter(({ type }) => type !== 'table')) yield statement(sql)
+  for (const { sql } of plain.filter(({ type }) => type !== 'table' && type !== 'view')) yield statement(sql)
   for (const pragma of ['user_version', 'application_id']) {
     const [value] = await firstColumn<number>(`PRAGMA ${pragma}`)
     if (value !== 0) yield `PRAGMA ${pragma}=${value};\n`

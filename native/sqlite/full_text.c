@@ -14,6 +14,19 @@ static int BeginWithoutTotals(sqlite3_vtab* table) {
   return fts5BeginMethod(table);
 }
 
+// It compares each match in the row with each, which takes about as long as 16 bytes do.
+static void LimitedSnippet(const Fts5ExtensionApi* api, Fts5Context* row, sqlite3_context* context, int count, sqlite3_value** values) {
+  int matches = 0;
+  const int rc = api->xInstCount(row, &matches);
+  if (rc != SQLITE_OK) sqlite3_result_error_code(context, rc);
+  else if (MayCompare(context, 16 * (i64)matches * MIN(matches, DQLITE_COMPARISONS_MAX))) fts5SnippetFunction(api, row, context, count, values);
+}
+
+// FTS3 would call an index damaged that has no content, or only some rows of another table. FTS5 does not compare those either.
+static int CheckOwnContent(sqlite3_vtab* table, const char* schema, const char* name, int is_quick, char** problem) {
+  return ((Fts3Table*)table)->zContentTbl != 0 ? SQLITE_OK : fts3IntegrityMethod(table, schema, name, is_quick, problem);
+}
+
 // FTS3 writes what it has kept in memory, by an INSERT of which the client would be told in the place of its own.
 static int SavepointWithoutTrace(sqlite3_vtab* table, int savepoint) {
   sqlite3* const db = ((Fts3Table*)table)->db;
@@ -30,10 +43,24 @@ static void RefuseOptimize(sqlite3_context* context, int count, sqlite3_value** 
 
 typedef void (*SqlFunction)(sqlite3_context*, int, sqlite3_value**);
 
-static int FindReadingFunction(sqlite3_vtab* table, int count, const char* name, SqlFunction* function, void** data) {
-  const int is_found = fts3FindFunctionMethod(table, count, name, function, data);
-  if (is_found && *function == fts3OptimizeFunc) *function = RefuseOptimize;
-  return is_found;
+// Nothing tells beforehand how long snippet, offsets and matchinfo of FTS3 take.
+static void CallOffTheLoop(sqlite3_context* context, int count, sqlite3_value** values) {
+  if (MayCompare(context, LARGEST_INT64)) ((SqlFunction)sqlite3_user_data(context))(context, count, values);
+}
+
+static int FindFunction(sqlite3_vtab* table, int count, const char* name, SqlFunction* function, void** data) {
+  if (!fts3FindFunctionMethod(table, count, name, function, data)) return 0;
+  *data = (void*)*function;
+  *function = *function == fts3OptimizeFunc ? RefuseOptimize : CallOffTheLoop;
+  return 1;
+}
+
+// The open transaction has written to FTS3. Its next savepoint, a statement's too, or its commit may merge the whole index.
+int dqlite_may_merge(sqlite3* db) {
+  for (int i = 0; i < db->nVTrans; i++) {
+    if (db->aVTrans[i]->pMod->pModule->xSync == fts3SyncMethod) return 1;
+  }
+  return 0;
 }
 
 static Module* ModuleOf(sqlite3* db, const char* name) { return sqlite3HashFind(&db->aModule, name); }
@@ -46,7 +73,8 @@ int dqlite_mend_full_text(sqlite3* db) {
   if (fts5.xIntegrity == 0) {
     fts3 = fts3Module;
     fts3.xSavepoint = SavepointWithoutTrace;
-    fts3.xFindFunction = FindReadingFunction;
+    fts3.xFindFunction = FindFunction;
+    fts3.xIntegrity = CheckOwnContent;
     fts5 = *ModuleOf(db, "fts5")->pModule;
     fts5.xIntegrity = CheckCurrentIndex;
     fts5.xBegin = BeginWithoutTotals;
@@ -54,6 +82,9 @@ int dqlite_mend_full_text(sqlite3* db) {
   sqlite3_mutex_leave(mutex);
   ModuleOf(db, "fts3")->pModule = ModuleOf(db, "fts4")->pModule = &fts3;
   ModuleOf(db, "fts5")->pModule = &fts5;
+  for (Fts5Auxiliary* each = ((Fts5Global*)ModuleOf(db, "fts5")->pAux)->pAux; each != 0; each = each->pNext) {
+    if (each->xFunc == fts5SnippetFunction) each->xFunc = LimitedSnippet;
+  }
   // It tells addresses of this process, and takes any parameter for the address of code.
   int rc = SQLITE_OK;
   for (int count = 1; rc == SQLITE_OK && count <= 2; count++)

@@ -49,9 +49,6 @@ static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoi
 
 #include "sqlite3.c"
 
-#include "full_text.c"
-#include "inner_statements.c"
-
 typedef struct {
   int (*handler)(void*);
   void* argument;
@@ -256,6 +253,35 @@ void dqlite_free_schema(void* schema) {
   sqlite3_free(schema);
 }
 
+// Not 0: one of the steps held a virtual table, and no longer does. That may have ended any statement.
+static int ReleaseTable(VdbeOp* steps, int count) {
+  for (VdbeOp* step = steps; step < steps + count; step++) {
+    if (step->p4type != P4_VTAB) continue;
+    step->p4type = P4_NOTUSED;
+    sqlite3VtabUnlock(step->p4.pVtab);
+    return 1;
+  }
+  return 0;
+}
+
+static int ReleaseAnyTable(sqlite3* db) {
+  for (Vdbe* program = db->pVdbe; program != 0; program = program->pVNext) {
+    if (ReleaseTable(program->aOp, program->nOp)) return 1;
+    for (SubProgram* sub = program->pProgram; sub != 0; sub = sub->pNext) {
+      if (ReleaseTable(sub->aOp, sub->nOp)) return 1;
+    }
+  }
+  return 0;
+}
+
+// When all of our statements are finalized. SQLite would refuse for good where virtual tables hold each other by statements of
+// their own: two indexes of words, each with the other for its content.
+int dqlite_close(sqlite3* db) {
+  if (sqlite3_close(db) == SQLITE_OK) return SQLITE_OK;
+  while (ReleaseAnyTable(db)) continue;
+  return sqlite3_close(db);
+}
+
 // PRAGMA cache_size would read the schema.
 void dqlite_set_cache_kib(sqlite3* db, int kib) {
   db->aDb[0].pSchema->cache_size = -kib;
@@ -349,14 +375,17 @@ int dqlite_replace_substr(sqlite3* db) {
 enum { DQLITE_COMPARISONS_UNTIMED = 1 << 12, DQLITE_COMPARISONS_MAX = 1 << 20 };
 
 // Where values have to be short, on our loop, a long search fails as a long value does: a worker begins anew.
-static int MaySearch(sqlite3_context* context, sqlite3_value** values) {
+static int MayCompare(sqlite3_context* context, i64 comparisons) {
   sqlite3* const db = sqlite3_context_db_handle(context);
   if (db->aLimit[SQLITE_LIMIT_LENGTH] == SQLITE_MAX_LENGTH || db->xProgress == 0) return 1;
-  const i64 comparisons = (i64)sqlite3_value_bytes(values[0]) * sqlite3_value_bytes(values[1]);
   if (comparisons <= DQLITE_COMPARISONS_UNTIMED) return 1;
   if (comparisons <= DQLITE_COMPARISONS_MAX && db->xProgress(db->pProgressArg) == 0) return 1;
   sqlite3_result_error_toobig(context);
   return 0;
+}
+
+static int MaySearch(sqlite3_context* context, sqlite3_value** values) {
+  return MayCompare(context, (i64)sqlite3_value_bytes(values[0]) * sqlite3_value_bytes(values[1]));
 }
 
 #define DQLITE_LIMITED(name, function)                                             \
@@ -522,3 +551,6 @@ int dqlite_next_token(const char* sql, int* is_of_shape) {
   *is_of_shape = memchr(others, type, sizeof others) == 0;
   return bytes;
 }
+
+#include "full_text.c"
+#include "inner_statements.c"

@@ -283,6 +283,7 @@ for (const inParts of [false, true])
       INSERT INTO doc (rowid, body) VALUES (7, 'word ' || CAST(x'00ff' AS TEXT)), (9, 'other');
       CREATE VIRTUAL TABLE bare USING fts5(a, content = ''); INSERT INTO bare (rowid, a) VALUES (3, 'only indexed');
       CREATE VIRTUAL TABLE older USING fts4(a); INSERT INTO older VALUES ('one word'), ('other');
+      CREATE VIRTUAL TABLE older_bare USING fts4(a, content=''); CREATE VIRTUAL TABLE unfilled USING fts4(content=doc);
       CREATE VIRTUAL TABLE terms USING fts5vocab(bare, row);
       CREATE VIRTUAL TABLE box USING rtree(id, low, high, +note);
       WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 500)

@@ -180,6 +180,12 @@ test('a dump makes a table that is only named as those of an index of words are'
   t.is(await afterDump(t, 'content', script, "SELECT body FROM page('mine')"), 'body\nmine\n')
 })
 
+test('a dump makes a view before the index of words that takes its columns', async (t) => {
+  const script = `CREATE VIEW v AS SELECT 1 AS rowid, 'mine' AS body;
+    CREATE VIRTUAL TABLE page USING fts4(content=v); INSERT INTO page (page) VALUES ('rebuild')`
+  t.is(await afterDump(t, 'viewed', script, "SELECT body FROM page WHERE page MATCH 'mine'"), 'body\nmine\n')
+})
+
 test('a dump has a table of as many columns as SQLite allows', async (t) => {
   const columns = Array.from({ length: 2000 }, (_, i) => `c${i} DEFAULT ${i}`)
   const script = `CREATE TABLE wide (${columns.join()}); INSERT INTO wide (c1) VALUES ('x')`
@@ -222,7 +228,7 @@ test('a dump closes a comment that a view or an index has left open', async (t) 
   const { stdout } = await dqlite('shell', '-s', address, 'unclosed', '.dump')
   const script = `${stdout}SELECT name FROM sqlite_master`
   const loaded = await dqliteWith(script, 'shell', '-s', address, '--mode', 'csv', 'closed')
-  t.like(loaded, { stdout: 'name\nt\ni\nv\nw\n', stderr: '' })
+  t.like(loaded, { stdout: 'name\nt\nv\nw\ni\n', stderr: '' })
 })
 
 test('a file that is read reads no other, however it spells the command', async (t) => {
