@@ -3,37 +3,23 @@
  * Raft needs to have a leader and to store a write; does not know how members are asked, nor how it is printed.
  */
 import { lastCopyHint } from '../codec/data-directory.js'
-import type { FollowerMetrics, NodeMetrics } from '../codec/node-metrics.js'
-import { majorityOf } from '../raft/configuration.js'
-import type { Index, Server, ServerId, Term } from '../raft/types.js'
-
-/** What a member says of itself, as far as it is needed here. */
-export type Figures = Pick<
-  NodeMetrics,
-  | 'state'
-  | 'term'
-  | 'lastIndex'
-  | 'lastTerm'
-  | 'isCatchingUp'
-  | 'disk'
-  | 'diskWaitMs'
-  | 'certificate'
-  | 'unreached'
-  | 'followers'
-> &
-  Partial<Pick<NodeMetrics, 'id' | 'address' | 'cluster' | 'conflictIndex'>>
-
-export interface Answer {
-  readonly address: string
-  /** Why it did not answer. */
-  readonly problem?: string
-  /** Whom it takes for the leader; members without a vote name nobody. */
-  readonly leader?: { readonly id: ServerId; readonly address: string }
-  /** The members, as it knows them. */
-  readonly servers: readonly Server[]
-  /** Absent: it is a member of C dqlite, which cannot say. */
-  readonly figures?: Figures
-}
+import type { FollowerMetrics } from '../codec/node-metrics.js'
+import type { Index, Server, Term } from '../raft/types.js'
+import {
+  type Answer,
+  type Figures,
+  type Survey,
+  type Voter,
+  isAsNew,
+  isFrom,
+  isLeaders,
+  isSpareIn,
+  keyOf,
+  nameOf,
+  names,
+  sortAnswers,
+} from './answers.js'
+import { orphansOf, outsidersOf, whyNotOneCluster } from './strangers.js'
 
 export type ClusterVerdict =
   | 'healthy'
@@ -77,56 +63,13 @@ const diskWaitMsMax = 3000
 const standsStill = (figures: Figures | undefined): figures is Figures & { readonly diskWaitMs: number } =>
   (figures?.disk === 'good' || figures?.disk === 'slow') && (figures.diskWaitMs ?? 0) >= diskWaitMsMax
 
-/** It gets no log: what it says of members is what it knew when it had another role. */
-export const isSpareIn = (servers: readonly Server[], address: string): boolean =>
-  servers.some((server) => server.address === address && server.role === 'spare')
-
-export const isLeaders = ({ leader, address }: Answer): boolean => leader?.address === address
-/** The name of a member that is gone may lead to another one, which has got its IP address. One of C dqlite does not say who it is. */
-const isFrom = ({ id, address }: Server, answer: Answer): boolean =>
-  answer.address === address && (answer.figures?.id ?? String(id)) === String(id)
-const nameOf = ({ id, address }: Pick<Server, 'id' | 'address'>): string => `${id} (${address})`
-const names = (servers: readonly Server[]): string => servers.map(nameOf).join(', ')
-const keyOf = (servers: readonly Server[]): string =>
-  servers
-    .map(({ id, address, role }) => `${id} ${address} ${role}`)
-    .sort()
-    .join('\n')
-
-/** A voter that answers, and what it says of itself. */
-interface Voter {
-  readonly server: Server
-  readonly figures: Figures | undefined
-}
-
-/** The answers, sorted. */
-interface Survey {
-  readonly speaking: readonly Answer[]
-  /** Those of them that know members. */
-  readonly members: readonly Answer[]
-  readonly leaders: readonly Answer[]
-  /** The members, by who knows best. */
-  readonly view: readonly Server[]
-  readonly voters: readonly Server[]
-}
-
 /** At least one answer has no problem. */
 export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
-  const speaking = answers.filter(({ problem }) => problem === undefined)
-  const members = speaking.filter(({ servers }) => servers.length > 0)
-  const leaders = speaking.filter(isLeaders)
-  const view = chooseView(members, leaders)
-  const answering = (server: Server): Answer | undefined => speaking.find((answer) => isFrom(server, answer))
-  const voters = view.filter(({ role }) => role === 'voter')
-  const here = voters.flatMap((server): Voter[] => {
-    const answer = answering(server)
-    return answer === undefined ? [] : [{ server, figures: answer.figures }]
-  })
-  const missing = voters.filter((server) => answering(server) === undefined)
-  const majority = majorityOf(voters.length)
+  const survey = sortAnswers(answers)
+  const { speaking, members, leaders, view, answering, voters, here, missing, majority } = survey
   const orphans = orphansOf(leaders, members)
-  const survey = { speaking, members, leaders, view, voters }
-  const found = {
+  const { verdict, advice, mayPass } = judge(survey)
+  return {
     leader: leaders.length === 1 ? leaders[0]!.address : undefined,
     majority,
     voters: voters.length,
@@ -144,15 +87,21 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
     }),
     // Orphans are not behind: the verdict says what they are.
     remarks: remarksOf({ ...survey, members: members.filter((one) => !orphans.includes(one)) }),
-  }
-  const judged = (verdict: ClusterVerdict, advice: string, mayPass = false): ClusterDiagnosis => ({
-    ...found,
     verdict,
     advice: (verdict === 'notOneCluster' ? '' : sayMisplaced(missing, speaking)) + advice,
     mayPass,
-  })
-  const count = `${here.length} of ${voters.length} voters answer`
+  }
+}
 
+type Judgement = Pick<ClusterDiagnosis, 'verdict' | 'advice' | 'mayPass'>
+
+const judged = (verdict: ClusterVerdict, advice: string, mayPass = false): Judgement => ({ verdict, advice, mayPass })
+const sayCount = ({ here, voters }: Survey): string => `${here.length} of ${voters.length} voters answer`
+const withDisk = (voters: readonly Voter[], disk: Figures['disk']): Voter[] =>
+  voters.filter(({ figures }) => figures?.disk === disk)
+
+function judge(survey: Survey): Judgement {
+  const { speaking, members, leaders } = survey
   const emptied = speaking.filter(({ figures }) => figures?.isCatchingUp === true)
   if (members.length === 0 && emptied.length > 0)
     return judged(
@@ -175,96 +124,104 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
         `them is broken in one direction.`,
     )
   }
+  return leaders[0] === undefined ? judgeLeaderless(survey) : judgeLed(survey, leaders[0])
+}
+
+function judgeLed(survey: Survey, leader: Answer): Judgement {
+  const { answering, here, missing, majority } = survey
+  const { address } = leader
   // A member whose disk has failed takes no part, one without room stores nothing new: neither helps a write.
-  const full = here.filter(({ figures }) => figures?.disk === 'full')
-  const failed = here.filter(({ figures }) => figures?.disk === 'failed')
-  if (leaders.length === 1) {
-    const { address } = leaders[0]!
-    const isDeaf = ({ server }: Voter): boolean => answering(server)?.leader?.address !== address
-    const still = here.filter(({ figures }) => standsStill(figures))
-    const unable = [...full, ...failed, ...still]
-    const deaf = here.filter((voter) => isDeaf(voter) && !unable.includes(voter))
-    const left = here.length - unable.length - deaf.length - majority
-    if (full.length > 0 && (left < 0 || full.some(({ server }) => server.address === address)))
-      return judged(
-        'diskFull',
-        `${address} leads, and no write can be stored: ${full.length === 1 ? 'the disk' : 'the disks'} of ${names(serversOf(full))} ` +
-          `${full.length === 1 ? 'is' : 'are'} full. Reads go on and nothing is lost. Make room there: the nodes notice by themselves and take writes again.`,
-      )
-    const { unheard, lost, behind, isProbed } = noHelp(
-      here.filter((voter) => !unable.includes(voter) && !deaf.includes(voter)),
-      leaders[0]!,
-    )
-    const useless = unheard.length + lost.length + behind.length
-    if (missing.length + unable.length + deaf.length + useless === 0) {
-      const standbys = view.filter(({ role }) => role === 'standby')
-      const away = standbys.filter(
-        (one) => answering(one) === undefined || knownTo(leaders[0]!, one)?.isHeard === false,
-      )
-      const todo = outsidersOf(view, members).map(
-        (one) =>
-          `${one.address} takes itself for a member, and is none. Unless it was removed, keep its directory: if this cluster was founded anew, that may be the only copy of the old one's data.`,
-      )
-      if (away.length > 0)
-        todo.push(
-          `Standbys that do not answer, here or to the leader, could not replace a voter now: ${names(away)}. Start them, or read their warnings.`,
-        )
-      return judged('healthy', `${address} leads and all ${count}. ${todo.join(' ') || 'Nothing to do.'}`)
-    }
-    const lacking = [
-      ...(missing.length > 0 ? [`missing: ${names(missing)}`] : []),
-      ...(full.length > 0 ? [`with a full disk: ${names(serversOf(full))}`] : []),
-      ...(failed.length > 0 ? [`with a disk that has failed: ${names(serversOf(failed))}`] : []),
-      ...(still.length > 0 ? [`with a disk that stands still: ${names(serversOf(still))}`] : []),
-      ...(deaf.length > 0 ? [`without a word from the leader: ${names(serversOf(deaf))}`] : []),
-      ...(unheard.length > 0 ? [`not heard by the leader: ${names(serversOf(unheard))}`] : []),
-      ...(lost.length > 0 ? [`with lost entries: ${names(serversOf(lost))}`] : []),
-      ...(behind.length > 0 ? [`not yet taking new entries: ${names(serversOf(behind))}`] : []),
-    ]
+  const [full, failed] = [withDisk(here, 'full'), withDisk(here, 'failed')]
+  const isDeaf = ({ server }: Voter): boolean => answering(server)?.leader?.address !== address
+  const still = here.filter(({ figures }) => standsStill(figures))
+  const unable = [...full, ...failed, ...still]
+  const deaf = here.filter((voter) => isDeaf(voter) && !unable.includes(voter))
+  const left = here.length - unable.length - deaf.length - majority
+  if (full.length > 0 && (left < 0 || full.some(({ server }) => server.address === address)))
     return judged(
-      'degraded',
-      `${address} leads; ${count}, ${lacking.join('; ')}. ` +
-        (left > useless
-          ? `${left - useless} more may fail before writes stop. `
-          : left >= unheard.length + behind.length // who lost entries stores new ones
-            ? `One more that fails stops all writes. `
-            : left >= 0 || (still.length > 0 && missing.length === 0)
-              ? `No write can be stored now. `
-              : `The leader cannot have a majority for long, unless it reaches members that this machine does not. `) +
-        [
-          ...(missing.length > 0
-            ? [
-                `Start the missing ones, or look at why this machine does not reach them; one that does not come back is removed and replaced under a new id.`,
-              ]
-            : full.length + failed.length > 0
-              ? [`Make room on full disks; a node whose disk has failed is started again on a good one.`]
-              : []),
-          ...(still.length > 0
-            ? [`Look at a disk that stands still (dmesg, iostat); when it goes on, so does its member.`]
-            : []),
-          ...(deaf.length > 0
-            ? [
-                `Who hears nothing has just started, so ask again; or the leader does not reach it under the address of this table, or it was started with another id.`,
-              ]
-            : []),
-          ...(unheard.length > 0
-            ? [`Who is not heard does not reach the leader: look at names, firewalls and certificates on that way.`]
-            : []),
-          ...(lost.length > 0
-            ? [`Who lost entries fetches them; if it has them all and stays so, run dqlite cluster transfer.`]
-            : []),
-          ...(behind.length > 0
-            ? [`Who takes no new entries is being brought up; if it stays so, its warnings or the leader's say why.`]
-            : []),
-        ].join(' '),
-      missing.length + unable.length === 0 && (deaf.length + unheard.length > 0 || isProbed),
+      'diskFull',
+      `${address} leads, and no write can be stored: ${full.length === 1 ? 'the disk' : 'the disks'} of ${names(serversOf(full))} ` +
+        `${full.length === 1 ? 'is' : 'are'} full. Reads go on and nothing is lost. Make room there: the nodes notice by themselves and take writes again.`,
     )
-  }
+  const { unheard, lost, behind, isProbed } = noHelp(
+    here.filter((voter) => !unable.includes(voter) && !deaf.includes(voter)),
+    leader,
+  )
+  const useless = unheard.length + lost.length + behind.length
+  if (missing.length + unable.length + deaf.length + useless === 0) return judgeHealthy(survey, leader)
+  const lacking = [
+    ...(missing.length > 0 ? [`missing: ${names(missing)}`] : []),
+    ...(full.length > 0 ? [`with a full disk: ${names(serversOf(full))}`] : []),
+    ...(failed.length > 0 ? [`with a disk that has failed: ${names(serversOf(failed))}`] : []),
+    ...(still.length > 0 ? [`with a disk that stands still: ${names(serversOf(still))}`] : []),
+    ...(deaf.length > 0 ? [`without a word from the leader: ${names(serversOf(deaf))}`] : []),
+    ...(unheard.length > 0 ? [`not heard by the leader: ${names(serversOf(unheard))}`] : []),
+    ...(lost.length > 0 ? [`with lost entries: ${names(serversOf(lost))}`] : []),
+    ...(behind.length > 0 ? [`not yet taking new entries: ${names(serversOf(behind))}`] : []),
+  ]
+  return judged(
+    'degraded',
+    `${address} leads; ${sayCount(survey)}, ${lacking.join('; ')}. ` +
+      (left > useless
+        ? `${left - useless} more may fail before writes stop. `
+        : left >= unheard.length + behind.length // who lost entries stores new ones
+          ? `One more that fails stops all writes. `
+          : left >= 0 || (still.length > 0 && missing.length === 0)
+            ? `No write can be stored now. `
+            : `The leader cannot have a majority for long, unless it reaches members that this machine does not. `) +
+      [
+        ...(missing.length > 0
+          ? [
+              `Start the missing ones, or look at why this machine does not reach them; one that does not come back is removed and replaced under a new id.`,
+            ]
+          : full.length + failed.length > 0
+            ? [`Make room on full disks; a node whose disk has failed is started again on a good one.`]
+            : []),
+        ...(still.length > 0
+          ? [`Look at a disk that stands still (dmesg, iostat); when it goes on, so does its member.`]
+          : []),
+        ...(deaf.length > 0
+          ? [
+              `Who hears nothing has just started, so ask again; or the leader does not reach it under the address of this table, or it was started with another id.`,
+            ]
+          : []),
+        ...(unheard.length > 0
+          ? [`Who is not heard does not reach the leader: look at names, firewalls and certificates on that way.`]
+          : []),
+        ...(lost.length > 0
+          ? [`Who lost entries fetches them; if it has them all and stays so, run dqlite cluster transfer.`]
+          : []),
+        ...(behind.length > 0
+          ? [`Who takes no new entries is being brought up; if it stays so, its warnings or the leader's say why.`]
+          : []),
+      ].join(' '),
+    missing.length + unable.length === 0 && (deaf.length + unheard.length > 0 || isProbed),
+  )
+}
+
+function judgeHealthy(survey: Survey, leader: Answer): Judgement {
+  const { view, members, answering } = survey
+  const standbys = view.filter(({ role }) => role === 'standby')
+  const away = standbys.filter((one) => answering(one) === undefined || knownTo(leader, one)?.isHeard === false)
+  const todo = outsidersOf(view, members).map(
+    (one) =>
+      `${one.address} takes itself for a member, and is none. Unless it was removed, keep its directory: if this cluster was founded anew, that may be the only copy of the old one's data.`,
+  )
+  if (away.length > 0)
+    todo.push(
+      `Standbys that do not answer, here or to the leader, could not replace a voter now: ${names(away)}. Start them, or read their warnings.`,
+    )
+  return judged('healthy', `${leader.address} leads and all ${sayCount(survey)}. ${todo.join(' ') || 'Nothing to do.'}`)
+}
+
+function judgeLeaderless(survey: Survey): Judgement {
+  const { speaking, here, missing, majority } = survey
+  const failed = withDisk(here, 'failed')
   const named = [...new Set(speaking.flatMap(({ leader }) => (leader === undefined ? [] : [leader.address])))]
   if (here.length - failed.length < majority)
     return judged(
       'noMajority',
-      `There is no leader because no majority is there: ${count}, ${majority} are needed. ` +
+      `There is no leader because no majority is there: ${sayCount(survey)}, ${majority} are needed. ` +
         (missing.length > 0 ? `Missing: ${names(missing)}. ` : '') +
         (failed.length > 0 ? `Taking no part because their disks have failed: ${names(serversOf(failed))}. ` : '') +
         (named.length > 0 ? `${named.join(', ')} is still named as the leader, but does not answer. ` : '') +
@@ -274,76 +231,13 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
     )
   return judged(
     'noLeader',
-    `There is no leader although a majority answers (${count}, ${majority} are needed). ` +
+    `There is no leader although a majority answers (${sayCount(survey)}, ${majority} are needed). ` +
       (named.length > 0
         ? `${named.join(', ')} is named as the leader and does not answer here: either it has just died, and the others elect another one within two ` +
           `election timeouts, or they reach it and this machine does not. `
         : '') +
       whyNobodyWins(here, missing, majority),
     true,
-  )
-}
-
-/** What is certain comes first: a guess may advise an empty directory for the only copy. */
-function whyNotOneCluster({ speaking, members, leaders, view }: Survey): string | undefined {
-  const clusters = [...new Set(speaking.flatMap(({ figures }) => figures?.cluster ?? []))]
-  if (clusters.length > 1) {
-    const addressesOf = (cluster: string): string[] =>
-      speaking.filter(({ figures }) => figures?.cluster === cluster).map(({ address }) => address)
-    return (
-      `These were founded apart, and do not listen to each other: ${clusters.map((one) => `cluster ${one} at ${addressesOf(one).join(', ')}`).join('; ')}. ` +
-      `If one was founded anew in the place of the other, the survivors have the only copy of the old data: keep their directories (dqlite inspect shows ` +
-      `the rows). A member changes its cluster only with an empty directory and a new id.`
-    )
-  }
-  const strangers = members.filter(({ servers }) => !servers.some(({ id }) => view.some((server) => server.id === id)))
-  if (strangers.length > 0)
-    return (
-      `${strangers.map(({ address }) => address).join(', ')} and ${members.find((one) => !strangers.includes(one))?.address ?? '-'} have no ` +
-      `member in common: they are different clusters. Ask about one of them at a time; a node that founded a cluster of its own by ` +
-      `mistake is stopped, and joins again with an empty directory.`
-    )
-  const orphans = orphansOf(leaders, members)
-  if (orphans.length > 0)
-    return (
-      `${leaders[0]!.address} leads without ${orphans.map(({ address }) => address).join(', ')}, which ${orphans.length === 1 ? 'has a newer log and knows' : 'have newer logs and know'} it as a member: ` +
-      `these are two clusters. Either ${leaders[0]!.address} had lost its directory and founded a new one instead of joining: then stop it, and start it with an ` +
-      `empty directory and a new id, so that it joins the others. Or it was recovered: then stop the others, which need empty directories to join it.`
-    )
-  // Ids do not tell them apart: founders have the same one. But any two majorities of one cluster share a voter.
-  const followed = leaders.filter((leader) => hasMajority(leader, speaking))
-  if (followed.length > 1)
-    return (
-      `${followed.map(({ address }) => address).join(' and ')} each lead a majority of the voters that they know: these are different clusters, and ` +
-      `each acknowledges writes that the other never gets. If they should be one, a node has founded a cluster of its own, or was recovered while ` +
-      `the others went on: take a backup of each, stop the members of one, and let them join the other with empty directories and new ids.`
-    )
-  return whyCopy(members) ?? whyContradicted(members, leaders)
-}
-
-/** By the addresses that they say of themselves: one node may answer under several names. */
-function whyCopy(members: readonly Answer[]): string | undefined {
-  const known = members.flatMap(({ figures }) => (figures?.id === undefined ? [] : [figures]))
-  for (const { id, address } of known) {
-    const twin = known.find((one) => one.id === id && one.address !== address)
-    if (twin !== undefined)
-      return (
-        `${address} and ${twin.address} both run as member ${id}, as with a copy of a directory or of a machine: its vote counts twice, and ` +
-        `acknowledged writes can be lost. Stop the one that this table does not name, now.`
-      )
-  }
-  return undefined
-}
-
-/** Not who has what the leader has: then it was another one that contradicted it. */
-function whyContradicted(members: readonly Answer[], [leader]: readonly Answer[]): string | undefined {
-  const lastTerm = leader?.figures?.lastTerm
-  const one = members.find(({ figures }) => figures?.conflictIndex !== undefined && figures.lastTerm !== lastTerm)
-  if (one === undefined || lastTerm === undefined) return undefined
-  return (
-    `${one.address} has a committed entry, ${one.figures!.conflictIndex}, that a leader contradicts: the others were started on older copies of ` +
-    `their directories, recovered, or founded anew. It may have the only copy of acknowledged writes, and loses them at its next start: ` +
-    `stop it, and copy its directory first (dqlite inspect shows the rows).`
   )
 }
 
@@ -387,9 +281,6 @@ const noRecovery = 'Do not recover while a majority can come back.'
 
 type Known = Voter & { readonly figures: Figures }
 
-const isAsNew = (one: Figures, other: Figures): boolean =>
-  one.lastTerm > other.lastTerm || (one.lastTerm === other.lastTerm && one.lastIndex >= other.lastIndex)
-
 /**
  * Of a majority that answers and has no leader. Whoever wins has a log as new as those of a majority, and reaches it
  * (dissertation §3.4, §3.6.1); who lost entries votes for whoever has them, which does not show here (decision 14).
@@ -426,54 +317,6 @@ function whyNobodyWins(here: readonly Voter[], missing: readonly Server[], major
       : `They can connect to each other, so an election is under way: ask again. If it does not end, messages are lost or take longer than an election timeout. `) +
     noRecovery
   )
-}
-
-/**
- * Who has more than the only leader, and is no member to it, though it is one to them. Not a member that was removed: of that
- * the leader has all that it has, and its own removal.
- */
-function orphansOf(leaders: readonly Answer[], members: readonly Answer[]): readonly Answer[] {
-  const [leader] = leaders
-  if (leaders.length !== 1 || leader?.figures === undefined) return []
-  const { address, servers, figures } = leader
-  const self = servers.find((server) => server.address === address)
-  return members.filter(
-    (one) =>
-      one.figures !== undefined &&
-      !isAsNew(figures, one.figures) &&
-      !servers.some((server) => server.address === one.address) &&
-      one.servers.some(({ id }) => id === self?.id),
-  )
-}
-
-/** Removed without hearing of it; or an orphan, which no longer shows once the new cluster's log is the longer one. */
-function outsidersOf(view: readonly Server[], members: readonly Answer[]): readonly Answer[] {
-  const isIn = (servers: readonly Server[], { address }: Answer): boolean =>
-    servers.some((one) => one.address === address)
-  return members.filter((one) => isIn(one.servers, one) && !isIn(view, one))
-}
-
-/** Of the voters that it knows, most name it. It counts itself by its id: a copy of a directory leads under another address. */
-function hasMajority({ address, servers, leader }: Answer, speaking: readonly Answer[]): boolean {
-  const voters = servers.filter(({ role }) => role === 'voter')
-  const following = voters.filter(
-    (voter) => voter.id === leader?.id || speaking.some((one) => isFrom(voter, one) && one.leader?.address === address),
-  )
-  return following.length >= majorityOf(voters.length)
-}
-
-/** The leader's; or that of the newest log, as those who were made spares or removed keep an old one; or, beside C dqlite, the one that most have. */
-function chooseView(members: readonly Answer[], leaders: readonly Answer[]): readonly Server[] {
-  const leader = leaders.find(({ servers }) => servers.length > 0)
-  if (leader !== undefined) return leader.servers
-  if (members.length > 0 && members.every(({ figures }) => figures !== undefined))
-    return members.reduce((newest, one) => (isAsNew(newest.figures!, one.figures!) ? newest : one)).servers
-  const counts = new Map<string, { count: number; servers: readonly Server[] }>()
-  for (const { servers } of members) {
-    const key = keyOf(servers)
-    counts.set(key, { count: (counts.get(key)?.count ?? 0) + 1, servers })
-  }
-  return [...counts.values()].sort((a, b) => b.count - a.count)[0]?.servers ?? []
 }
 
 function saying(server: Server, answers: readonly Answer[]): string {

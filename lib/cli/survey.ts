@@ -11,7 +11,8 @@ import { dial, parseAddress, type Dial } from '../network/dial.js'
 import { Credentials } from '../network/credentials.js'
 import { tlsDial } from '../network/tls.js'
 import type { TlsOptions } from '../options.js'
-import { isLeaders, isSpareIn, judgeSurvey, type Answer, type ClusterDiagnosis } from './judgement.js'
+import { isLeaders, isSpareIn, type Answer } from './answers.js'
+import { judgeSurvey, type ClusterDiagnosis } from './judgement.js'
 
 export interface MemberAnswer extends Answer {
   readonly figures?: NodeMetrics

@@ -1,6 +1,7 @@
 /** What the answers of a cluster's members mean. */
 import test from 'ava'
-import { judgeSurvey, type Answer, type ClusterVerdict, type Figures } from '../../lib/cli/judgement.js'
+import type { Answer, Figures } from '../../lib/cli/answers.js'
+import { judgeSurvey, type ClusterVerdict } from '../../lib/cli/judgement.js'
 import { survivorFrom } from '../../lib/cli/directory.js'
 import type { Role, Server } from '../../lib/raft/types.js'
 
