@@ -335,17 +335,27 @@ export class Discovery {
     if (neighbour?.isLeftOut?.(leader.id) === true)
       throw new DqliteError('NO_LEADER', 'leads, but a recovery has left it out')
     const known = neighbour?.known?.() ?? []
-    // Also of whom its node follows: that may have been an earlier process at this address.
-    const cluster = neighbour?.address === leader.address ? undefined : neighbour?.cluster?.()
+    const cluster = neighbour?.cluster?.()
+    const isFounder = ({ id }: Pick<Member, 'id'>): boolean => bootstrapIds.includes(id)
+    // Also one that its node follows: that may have been an earlier process at this address. A spare knows no id of a cluster.
+    const doubtsFounder =
+      neighbour?.address !== leader.address &&
+      (cluster !== undefined || known.some((each) => !isFounder(each) && each.address !== neighbour?.address))
     const proves = (member: Pick<Member, 'id' | 'address'>): boolean =>
-      isAmong(known, member) && (cluster === undefined || !bootstrapIds.includes(member.id))
+      isAmong(known, member) && !(doubtsFounder && isFounder(member))
     if (known.length === 0 || proves(leader)) return
     const servers = await membersAt(session, deadline)
     if (servers.some(proves)) return
     if (![leader, ...servers].some((each) => isAmong(known, each)))
       throw new DqliteError('NO_LEADER', 'leads another cluster, of which this member knows nobody')
     const json = await session.metrics(deadline)
-    if (json !== undefined && areOtherClusters(decodeNodeMetrics(json).cluster, cluster))
+    const theirs = json === undefined ? undefined : decodeNodeMetrics(json).cluster
+    if (theirs !== undefined && cluster === undefined)
+      throw new DqliteError(
+        'NO_LEADER',
+        'leads without this member and all that it knows: it was founded anew, or they were removed',
+      )
+    if (areOtherClusters(theirs, cluster))
       throw new DqliteError('NO_LEADER', `leads another cluster than ${cluster}, which this member's directory is of`)
   }
 

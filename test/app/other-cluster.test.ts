@@ -60,3 +60,22 @@ test.serial(
     await t.throwsAsync(survivor.db('t').exec('CREATE TABLE k (v)', [], { timeoutMs: 2000 }), { code: 'NO_LEADER' })
   },
 )
+
+test.serial('nor from a spare, which has never heard the id of its cluster', async (t) => {
+  const { apps } = await openApps(t, 3, { handoverMs: 1, standbys: 0 })
+  await until(() => votersOf(apps[0]!).length === 3, 'three voters')
+  const address = (await freeAddresses(1))[0]!
+  const spare = await openApp(t, {
+    dir: `${apps[0]!.dir}-4`,
+    address,
+    cluster: [apps[0]!.address],
+    handoverMs: 1,
+    standbys: 0,
+  })
+  await spare.ready()
+  t.is(spare.node.cluster, undefined)
+  await Promise.all(apps.map((app) => app.node.close()))
+  await Promise.all(apps.map((app) => app.close()))
+  await (await openApp(t, { dir: `${apps[0]!.dir}-anew`, address: apps[0]!.address, handoverMs: 1 })).ready()
+  await t.throwsAsync(spare.db('t').exec('CREATE TABLE k (v)', [], { timeoutMs: 2000 }), { code: 'NO_LEADER' })
+})
