@@ -13,6 +13,8 @@ import {
   diagnoseDirectory,
   repairDirectory,
 } from '../storage/diagnosis.js'
+import { NodeDisk } from '../storage/disk.js'
+import { marksIn } from '../storage/member-mark.js'
 import { addressesFrom, millisecondsFrom } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { memberId, wholeNumber } from './flag-values.js'
@@ -47,7 +49,7 @@ const fine: ReadonlySet<DirectoryVerdict> = new Set(['empty', 'healthy', 'startR
 
 async function doctorDirectory(dir: string, { id, repair, json }: DoctorFlags): Promise<void> {
   if (dir === '') throw new DqliteError('BAD_OPTION', 'the data directory is ""; it must not be empty')
-  const options = { ...(await ownerOf(dir)), ...(id !== undefined && { id: memberId('--id', id) }) }
+  const options = { ...(await ownerOf(dir)), ...(id !== undefined && { id: await ownId(dir, id) }) }
   const onRejoin = (): Promise<void> => renewIdentity(dir)
   const done = repair === true ? await repairDirectory(dir, { ...options, onRejoin }) : undefined
   // A repair may have made it the directory of another member.
@@ -68,6 +70,15 @@ async function doctorDirectory(dir: string, { id, repair, json }: DoctorFlags): 
   if (repair === true) say(`\nrepair: ${done ?? 'nothing was done'}`)
   say(`\n${verdict}: ${advice}`)
   if (repair !== true && diagnosis.repair !== undefined) say(`--repair would ${diagnosis.repair}.`)
+}
+
+/** Under a wrong one its owner would count as another voter, from whom the only log could be fetched. */
+async function ownId(dir: string, flag: string): Promise<bigint> {
+  const id = memberId('--id', flag)
+  const marked = await marksIn(new NodeDisk(), dir)
+  if (marked.length > 0 && !marked.includes(id))
+    throw new DqliteError('BAD_OPTION', `--id is ${id}, but ${dir} is the directory of member ${marked.join(' or ')}`)
+  return id
 }
 
 /** A file of an application that keeps it from starting. */

@@ -50,7 +50,7 @@ const filesNamedMax = 16
  */
 function withAside(dir: string, steps: (aside: string) => readonly string[]): string {
   const aside = quoted(`${path.resolve(dir)}.set-aside-${Date.now()}`)
-  return [`mkdir -m 700 ${aside}`, ...steps(aside), 'sync'].join(' && ')
+  return [`mkdir -m 700 ${aside}`, ...steps(aside), 'sync', 'echo done'].join(' && ')
 }
 
 const fileIn = (dir: string, name: string): string => quoted(path.join(dir, name))
@@ -58,11 +58,16 @@ const fileIn = (dir: string, name: string): string => quoted(path.join(dir, name
 const move = (dir: string, names: readonly string[], aside: string): string[] =>
   names.length === 0 ? [] : [`mv ${names.map((name) => fileIn(dir, name)).join(' ')} ${aside}/`]
 
-/** `end`: the last segments of the log, in order. Closed ones sort by their names, and before open ones. */
+/**
+ * `end`: the last segments of the log, in order. The newest goes first, and nothing after a failure: an open one that stayed behind
+ * would be taken for those that are gone.
+ */
 function moveEnd(dir: string, end: readonly string[], aside: string): string[] {
-  if (end.length <= filesNamedMax || parseFileName(end[0]!)?.kind !== 'closedSegment') return move(dir, end, aside)
-  const names = `ls ${quoted(dir)} | awk -v from=${end[0]} '/^([0-9]+|open)-[0-9]+$/ && $0 >= from'`
-  return [`${names} | xargs -I{} mv ${fileIn(dir, '{}')} ${aside}/`]
+  if (end.length <= 1) return move(dir, end, aside)
+  const closed = end.filter((name) => parseFileName(name)?.kind === 'closedSegment')
+  const found = `$(ls -r ${quoted(dir)} | awk -v from=${closed[0]} '/^[0-9]+-[0-9]+$/ && $0 >= from')`
+  const names = closed.length > filesNamedMax ? [found, ...end.slice(closed.length)] : end
+  return [`(for name in ${names.toReversed().join(' ')}; do mv ${quoted(dir)}/$name ${aside}/ || exit; done)`]
 }
 
 /** Moves these files away, after those last segments. */
@@ -76,28 +81,30 @@ interface Part {
   readonly newName: string
 }
 
-const rename = (dir: string, { name, newName }: Part): string[] =>
-  name === newName ? [] : [`mv ${fileIn(dir, name)} ${fileIn(dir, newName)}`]
-
 /** Keeps the beginning of a segment, and a copy of all of it. Until the last step a start is still refused. */
 export const cutCommand = (dir: string, part: Part, end: readonly string[]): string =>
   withAside(dir, (aside) => [
     `cp ${fileIn(dir, part.name)} ${aside}/`,
     ...moveEnd(dir, end, aside),
     `truncate -s ${part.offset} ${fileIn(dir, part.name)}`,
-    ...rename(dir, part),
+    ...(part.name === part.newName ? [] : [`mv ${fileIn(dir, part.name)} ${fileIn(dir, part.newName)}`]),
   ])
 
 /** Without a backslash, which a log in JSON would double. */
-const formatWord = 'AQAAAAAAAAA='
+const sayFormatWord = 'echo AQAAAAAAAAA= | base64 -d'
 
-/** As that for its end, behind a new format word. It stays the same file, of the same user. */
-export const keepEndCommand = (dir: string, part: Part): string =>
-  withAside(dir, (aside) => [
-    `cp ${fileIn(dir, part.name)} ${aside}/`,
-    ...rename(dir, part),
-    `{ echo ${formatWord} | base64 -d && tail -c +${part.offset + 1} ${aside}/${part.name}; } >${fileIn(dir, part.newName)}`,
+/** Keeps its end, in a file of the same user. Until the last step a start is refused, and asks to take the new one away. */
+export function keepEndCommand(dir: string, { name, offset, newName }: Part): string {
+  const [old, rest] = [fileIn(dir, name), fileIn(dir, newName)]
+  return withAside(dir, (aside) => [
+    `cp -p ${old} ${rest}`,
+    `{ ${sayFormatWord} && tail -c +${offset + 1} ${old}; } >${rest}`,
+    ...move(dir, [name], aside),
   ])
+}
+
+export const formatWordCommand = (dir: string, name: string): string =>
+  withAside(dir, (aside) => [`cp ${fileIn(dir, name)} ${aside}/`, `${sayFormatWord} 1<>${fileIn(dir, name)}`])
 
 /** With this member alone: the lost ones would be waited for. Which of several it is, a log does not say. */
 export const recoverCommand = (dir: string, { servers }: Configuration): string => {

@@ -24,6 +24,7 @@ import {
   corrupt,
   cutCommand,
   doubtAdvice,
+  formatWordCommand,
   harmlessAdvice,
   keepEndCommand,
   refused,
@@ -312,10 +313,12 @@ export class LogReader {
     if (segment.last > last) return this.#lossAdvice(name, first)
     if (damage?.kind === 'foreign') return this.#cutAdvice(scanned)
     if (segment.last === last) return harmlessAdvice(cutCommand(dir, { name, offset: goodBytes, newName: name }, []))
-    const { offset, entries } = wholeEnd(bytes, scanned, crc32)
+    const { offset, entries, counted } = wholeEnd(bytes, scanned, crc32)
+    if (counted !== undefined && counted !== last - first + 1) return this.#cutAdvice(scanned)
+    if (entries === counted) return harmlessAdvice(formatWordCommand(dir, name))
     const from = last - entries + 1
     // With the snapshot's last entry, which shows that this is the log that goes on from it.
-    if (from <= segment.last || from > Math.max(first, this.#snapshotIndex)) return this.#cutAdvice(scanned)
+    if (from <= segment.last + 1 || from > this.#snapshotIndex) return this.#cutAdvice(scanned)
     return harmlessAdvice(keepEndCommand(dir, { name, offset, newName: closedSegmentName(from, last) }))
   }
 }

@@ -107,7 +107,9 @@ export async function chooseSnapshot(reading: Reading, pairs: Pairs, forgotten: 
   const damaged: Damaged[] = []
   for (const name of pairs.whole.slice(-snapshotsTried).reverse()) {
     try {
-      snapshot = await verifySnapshot(reading.disk, reading.dir, name)
+      const { disk, dir, described } = reading
+      const isDescribed = described !== undefined && compareSnapshotNames(described.name, name) === 0
+      snapshot = isDescribed ? described : await verifySnapshot(disk, dir, name)
       break
     } catch (error) {
       if (!(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') throw error
@@ -220,7 +222,10 @@ function orphanRefusal(dir: string, orphan: Orphan, canGo: boolean): DqliteError
       `it is ${problem}, and the log does not replace ${snapshotFileName(orphan)}, the state of the entries up to ${index}`,
     ),
     `Bring ${lost} back from where ${dir} was copied. ${restoreAdvice(dir)}` +
-      (lost === snapshotMetaFileName(orphan) ? `. ${metaAdvice}` : '') +
-      (canGo ? `. To go on without these entries: ${setAsideCommand(dir, files)}` : ''),
+      (lost === snapshotMetaFileName(orphan)
+        ? `. ${metaAdvice}`
+        : canGo
+          ? `. To go on without these entries: ${setAsideCommand(dir, files)}`
+          : ''),
   )
 }

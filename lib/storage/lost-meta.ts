@@ -9,32 +9,46 @@ import { crc32 } from './addon-storage.js'
 import { type Disk, diskFailed, writeNew } from './disk.js'
 import { listingOf } from './listing.js'
 import { Repair } from './repair.js'
-import { readDescription, verifyContent } from './snapshot-store.js'
+import { type StoredSnapshot, readDescription, verifyContent } from './snapshot-store.js'
 
-/** For the newest one among `names`. False: it needs none. Rejects with DATA_CORRUPT, having written nothing, if its content is damaged too. */
-export async function replaceLostMeta(
-  place: { readonly disk: Disk; readonly dir: string; readonly onWarning: (text: string) => void },
-  names: readonly string[],
+interface Place {
+  readonly disk: Disk
+  readonly dir: string
+  /** What is in it. */
+  readonly names: readonly string[]
+  readonly onWarning: (text: string) => void
+}
+
+/** The newest snapshot with these members; undefined: it has its own. Rejects with DATA_CORRUPT if its content is damaged too. */
+export async function describeAnew(
+  { disk, dir, names }: Place,
   servers: readonly Server[],
-): Promise<boolean> {
-  const { disk, dir, onWarning } = place
-  const newest = [...listingOf(names).contents.values()].sort(compareSnapshotNames).at(-1)
-  if (newest === undefined) return false
+): Promise<StoredSnapshot | undefined> {
+  const name = [...listingOf(names).contents.values()].sort(compareSnapshotNames).at(-1)
+  if (name === undefined) return undefined
   try {
-    await readDescription(disk, dir, newest)
-    return false
+    await readDescription(disk, dir, name)
+    return undefined
   } catch (error) {
     if (!(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') throw error
   }
-  await verifyContent(disk, dir, newest)
-  const name = snapshotMetaFileName(newest)
+  const description = {
+    last: { index: name.index, term: name.term },
+    configuration: { servers },
+    configurationIndex: 1,
+  }
+  return { name, description, ...(await verifyContent(disk, dir, name)) }
+}
+
+/** A damaged one is set aside. */
+export async function writeMeta(place: Place, snapshot: StoredSnapshot): Promise<void> {
+  const { disk, dir, names, onWarning } = place
+  const name = snapshotMetaFileName(snapshot.name)
   const repair = new Repair(place)
   repair.setAside(names.filter((each) => each === name))
   await repair.run()
-  const meta = encodeSnapshotMeta({ configuration: { servers }, configurationIndex: 1 }, crc32)
-  await writeNew(disk, dir, name, [meta]).catch((cause: unknown) => {
+  await writeNew(disk, dir, name, [encodeSnapshotMeta(snapshot.description, crc32)]).catch((cause: unknown) => {
     throw diskFailed(`write ${name}`, cause)
   })
   onWarning(`${name} is written anew. Members that only the old one named are not kept out: never start them again`)
-  return true
 }

@@ -37,7 +37,7 @@ import { type Log, highestTerm, lastOf, newestConfiguration } from './found-log.
 import { DiskMetadataStore } from './metadata-store.js'
 import { whyStrangers } from './kinship.js'
 import { endLeavingOut, leaveOut } from './left-out.js'
-import { replaceLostMeta } from './lost-meta.js'
+import { describeAnew, writeMeta } from './lost-meta.js'
 import { unmark } from './member-mark.js'
 import { giveBack, refuseOtherWriter, takeLock } from './open.js'
 import { type Findings, readDirectory } from './recovery.js'
@@ -77,7 +77,7 @@ export interface RecoverOptions extends OfflineOptions {
    * compared. Default true.
    */
   readonly isCompared?: boolean
-  /** The choice is the operator's, whatever the others have. Before all else, a lost `.meta` of the newest snapshot is written anew. */
+  /** The choice is the operator's, whatever the others have. A lost `.meta` of the newest snapshot is written anew. */
   readonly isForced?: boolean
 }
 
@@ -155,11 +155,22 @@ export async function recover(
   const lock = await takeLock(disk, dir)
   let written = false
   try {
+    const place = { disk, dir, names, onWarning }
+    let described: Findings['snapshot']
     const read = (): Promise<Findings> =>
-      readDirectory({ disk, dir, autoRecovery: true, logCacheBytesMax: 0, lostMetadata: 'accept', onWarning })
+      readDirectory({
+        disk,
+        dir,
+        autoRecovery: true,
+        logCacheBytesMax: 0,
+        lostMetadata: 'accept',
+        described,
+        onWarning,
+      })
     const findings = await read().catch(async (error: unknown) => {
       if (options.isForced !== true || !(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') throw error
-      if (!(await replaceLostMeta({ disk, dir, onWarning }, names, members))) throw error
+      described = await describeAnew(place, members)
+      if (described === undefined) throw error
       return read()
     })
     if (findings.next === 1) {
@@ -193,6 +204,8 @@ export async function recover(
     await writeNew(disk, dir, name, [encodeSegment(configuration)]).catch((cause: unknown) => {
       throw diskFailed(`write ${name}`, cause)
     })
+    // Not earlier: the new members would start in an old term.
+    if (described !== undefined) await writeMeta(place, described)
     // The configuration that was written makes this log the whole truth.
     if (findings.forgotten !== undefined) await endRefetch(disk, dir)
     const rest = new Repair({ disk, dir, onWarning })

@@ -15,6 +15,7 @@ import {
   decodeCatchUp,
   metadataFileName,
   recoveringFileName,
+  snapshotMetaFileName,
 } from '../codec/data-directory.js'
 import { messageOf } from '../errors.js'
 import type { ClusterId, EntryId, ServerId } from '../raft/types.js'
@@ -27,6 +28,7 @@ import { blameNewer, chooseSnapshot, pairSnapshots, setAsideNewer } from './foun
 import { endLeavingOut } from './left-out.js'
 import { listingOf, readListed } from './listing.js'
 import { Repair } from './repair.js'
+import type { StoredSnapshot } from './snapshot-store.js'
 
 export interface RecoveryOptions {
   readonly disk: Disk
@@ -35,6 +37,8 @@ export interface RecoveryOptions {
   readonly logCacheBytesMax: number
   /** `accept`: whoever reads makes sure that a forgotten term or vote does no harm. Default: refuse. */
   readonly lostMetadata?: 'refuse' | 'accept'
+  /** Counts as whole, whatever has become of its `.meta`; see lost-meta.ts. */
+  readonly described?: StoredSnapshot | undefined
   readonly onWarning: (text: string) => void
 }
 
@@ -61,13 +65,13 @@ export interface Findings extends FoundLog {
 }
 
 export async function readDirectory(options: RecoveryOptions): Promise<Findings> {
-  const { disk, dir } = options
+  const { disk, dir, described } = options
   const repair = new Repair(options)
   const reading = { ...options, repair }
   const names = await disk.list(dir).catch((cause: unknown) => {
     throw diskFailed(`list ${dir}`, cause)
   })
-  const listing = listingOf(names)
+  const listing = listingOf(described === undefined ? names : [...names, snapshotMetaFileName(described.name)])
   const pairs = await pairSnapshots(reading, listing)
   const found = await readMetadata(reading, listing)
   // Before the temporary files, which say that they are unfinished.

@@ -219,23 +219,28 @@ export function configurationBehind(
   return newest
 }
 
-/** Behind damage: the whole batches that follow each other up to the last byte. Their number of entries may be 0. */
+/**
+ * Behind damage: the whole batches that follow each other up to the last byte, whose `entries` may be 0. `counted`: the entries of the
+ * file, unless headers are lost.
+ */
 export function wholeEnd(
   bytes: Buffer,
-  { goodBytes }: ScannedSegment,
+  { segment, goodBytes }: ScannedSegment,
   crc32: Crc32,
-): { readonly offset: number; readonly entries: number } {
+): { readonly offset: number; readonly entries: number; readonly counted: number | undefined } {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   let offset = Math.max(goodBytes, segmentHeaderBytes)
   let entries = 0
+  let counted: number | undefined = segment.count
   for (let at = offset; at < bytes.byteLength;) {
     const batch = readBatchHeader(bytes, view, at, crc32)
-    const isWhole = !('problem' in batch) && crc32(bytes, batch.dataOffset, batch.end, 0) === batch.dataCrc
-    at = 'problem' in batch ? at + 8 : batch.end
-    if (isWhole) entries += batch.entries
+    const hasHeader = !('problem' in batch)
+    at = hasHeader ? batch.end : at + 8
+    counted = hasHeader && counted !== undefined ? counted + batch.entries : undefined
+    if (hasHeader && crc32(bytes, batch.dataOffset, batch.end, 0) === batch.dataCrc) entries += batch.entries
     else [offset, entries] = [at, 0]
   }
-  return { offset, entries }
+  return { offset, entries, counted }
 }
 
 /** Throws DIRECTORY_FOREIGN if a newer dqlite wrote the segment. */

@@ -14,6 +14,7 @@ import { NodeDisk } from '../../lib/storage/disk.js'
 import { readSurvivor, recover } from '../../lib/storage/offline.js'
 import { freeAddresses, temporaryRoot } from '../app/support.js'
 import { append, barrier, requestVote } from '../raft/support.js'
+import { dqlite } from '../support/command.js'
 import { until } from '../support/wire.js'
 
 async function machines(t: ExecutionContext) {
@@ -177,4 +178,11 @@ test.serial('a member tells which of its committed entries a leader has contradi
   const { term, commitIndex } = kept.status
   await tell(kept, 0, append(term + 1, [commitIndex, term + 1]))
   t.is(kept.metrics().conflictIndex, commitIndex)
+})
+
+test.serial('the doctor does not take a directory for that of another member', async (t) => {
+  const { dirOf, start } = await machines(t)
+  await (await start(1)).close()
+  t.regex((await dqlite('doctor', dirOf(1), '--id', '2')).stderr, /--id is 2, but .* of member 1/)
+  t.is((await dqlite('doctor', dirOf(1), '--id', '1')).status, 0)
 })

@@ -51,7 +51,7 @@ async function stopped(t: ExecutionContext, { last = 150, snapshots = [] as numb
     async follow(advice: RegExp): Promise<void> {
       const text = await refusal()
       t.regex(text, advice)
-      const run = () => execFileSync('sh', ['-c', /mkdir .* && sync/.exec(text)![0]], { stdio: 'pipe' })
+      const run = () => execFileSync('sh', ['-c', commandIn(text)], { stdio: 'pipe' })
       const before = contentsOf(home)
       run()
       t.throws(run, { message: /exists/ })
@@ -69,6 +69,9 @@ async function stopped(t: ExecutionContext, { last = 150, snapshots = [] as numb
     },
   }
 }
+
+/** With the full stop. */
+const commandIn = (text: string): string => /mkdir .* echo done\./.exec(text)![0]
 
 const contentsOf = (home: string): string[] =>
   fs
@@ -128,6 +131,24 @@ test('damage beside the entries of a segment costs nothing, also a second time',
   await member.startsWith(1, 150)
 })
 
+test('entries are not counted back from an end that is missing', async (t) => {
+  const member = await stopped(t, { snapshots: [60] })
+  member.damage(45)
+  fs.truncateSync(member.segment(45), 8 + 30 * batchBytes)
+  await member.follow(/Entries from 61 on/)
+})
+
+test('after a command that could not move an open segment the start is still refused for the same damage', async (t) => {
+  const member = await stopped(t, { last: 76 })
+  fs.renameSync(member.segment(76), path.join(member.dir, 'open-1')) // with one write it does not say where it belongs
+  member.damage(39)
+  const withoutRoom = 'mv() { for each; do case $each in */) ;; *open-1) return 1 ;; *) rm "$each" ;; esac; done; }'
+  const command = commandIn(await member.refusal())
+  t.throws(() => execFileSync('sh', ['-c', `${withoutRoom}; ${command}`]))
+  await member.follow(/Entries from 39 on/)
+  await member.startsWith(1, 38)
+})
+
 test('nobody is advised to go on with nothing', async (t) => {
   const member = await stopped(t)
   flip(member.segment(1), 50)
@@ -155,7 +176,7 @@ for (const [how, spoil] of [
   ['damaged', (file: string) => flip(file, 20)],
 ] as const)
   test(`a recovery by force does without a .meta that is ${how}, but not without the content`, async (t) => {
-    const { dir, snapshot, refusal } = await stopped(t, { snapshots: [100], compactTo: 90 })
+    const { dir, segment, snapshot, refusal } = await stopped(t, { snapshots: [100], compactTo: 90 })
     spoil(`${snapshot(100)}.meta`)
     t.regex(await refusal(), /dqlite recover --force/)
     const before = contentsOf(path.dirname(dir))
@@ -163,6 +184,9 @@ for (const [how, spoil] of [
     flip(snapshot(100), 40)
     await t.throwsAsync(recover(dir, alone, { isForced: true }), { code: 'DATA_CORRUPT' })
     flip(snapshot(100), 40)
+    flip(segment(140), 100)
+    await t.throwsAsync(recover(dir, alone, { isForced: true }), { message: /Entries from 113 on/ })
+    flip(segment(140), 100)
     t.deepEqual(contentsOf(path.dirname(dir)), before)
     t.like(await recover(dir, alone, { isForced: true }), { index: 151 })
     const opened = await openDataDirectory({ ...options, dir })

@@ -299,7 +299,7 @@ test('an open segment is refused when what was written before it is gone: a file
     message: (text) =>
       text.startsWith(
         `${firstOpen} is damaged: it does not begin with entry ${first}, so a file before it is gone, or it is another one, `,
-      ) && text.includes(`mv /data/${firstOpen} `),
+      ) && text.includes(` ${firstOpen}; do mv `),
   })
 
   // Zeros at the end of a segment are no damage, unless a later one says how many entries were there.
@@ -398,7 +398,7 @@ test('damage before entries that were written later is refused', async (t) => {
   flip(disk, 'open-1', closed.first.byteLength - 1)
   await refuses(t, disk, {
     code: 'DATA_CORRUPT',
-    message: /open-1 .*checksum.*but open-2.*mv \/data\/open-2 \/data\.set-aside-\d+\/ && sync\./,
+    message: /open-1 .*checksum.*but open-2.*mv \/data\/open-2 \/data\.set-aside-\d+\/ && sync/,
   })
   flip(disk, 'open-1', 5000)
   await refuses(t, disk, {
@@ -683,7 +683,7 @@ test('what a truncation of C dqlite left half done is refused by name: a cut seg
 test('half a copied directory is refused: the content of a snapshot without its metadata', async (t) => {
   const { disk } = await written({ last: 3, stop: 'close' })
   disk.poke(file('snapshot-1-80-17'), Buffer.alloc(8))
-  const message = /^snapshot-1-80-17\.meta is damaged: it is missing.*up to 80.* && mv \/data\/snapshot-1-80-17 \/data/
+  const message = /^snapshot-1-80-17\.meta is damaged: it is missing.*up to 80.*recover --force writes a new one\.$/
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
   for (const name of segments(disk)) disk.poke(file(name), undefined)
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
