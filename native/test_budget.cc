@@ -4,6 +4,7 @@
 #include <thread>
 
 #include "test_engine_support.h"
+#include "test_fault_support.h"
 #include "worker_pool.h"
 
 using engine::Outcome;
@@ -132,6 +133,19 @@ TEST(WhatHasBecomeLongToCompileIsOverItsBudget) {
     CHECK(Prepare(*connection, wide)->Rows(4096) == Outcome::kPart);
     CHECK(connection->in_transaction());
   }
+}
+
+TEST(ManyValuesAreNotEachComparedWithAllBefore) {
+  const Scene scene("CREATE TABLE t(a); INSERT INTO t VALUES(299)");
+  std::string sql = "SELECT CASE a";
+  for (int i = 0; i < 300; i++) sql += " WHEN " + std::to_string(i) + " THEN " + std::to_string(-i);
+  sql += " WHEN 'twice' THEN 0 WHEN 'twice' THEN 0 END FROM t";
+  CHECK(Query(*scene.connection, sql) == "-299\n");
+  const std::string program = Query(*scene.connection, "EXPLAIN " + sql);
+  CHECK(program.find("twice") != program.rfind("twice"));
+  // Names are, and that can be ended. This text does not get beyond the parser.
+  sqlite3_progress_handler(scene.db, 1, [](void*) { return 1; }, nullptr);
+  CHECK(Prepare(*scene.connection, "SELECT(:a,:b,:c") == nullptr && scene.connection->error().code == SQLITE_INTERRUPT);
 }
 
 TEST(AProgramIsLookedAtThoughItsDatabaseIsGone) {

@@ -1,4 +1,4 @@
-// Tests of sqlite/inner_statements.c and sqlite/full_text.c: who ignores the failure of its own statements does no harm.
+// Tests of sqlite/inner_statements.c and sqlite/modules.c: who ignores the failure of its own statements does no harm.
 #include <utility>
 
 #include "test_engine_support.h"
@@ -169,19 +169,21 @@ TEST(AConnectionClosesThoughAVirtualTableHoldsItselfByATrigger) {
   CHECK(scene.node.slot()->connections == 0 && scene.node->is_idle());
 }
 
-TEST(WhatMayMergeFts4WithoutABudgetHasAWorker) {
-  const TestNode node;
-  const auto connection = node.Connect();
-  CHECK(Exec(*connection, "CREATE TABLE t(a); CREATE VIRTUAL TABLE f USING fts4(a); BEGIN; INSERT INTO t VALUES(1)").empty());
-  const auto insert = Prepare(*connection, "INSERT INTO t VALUES(1), (2)");
-  CHECK(!connection->HasWrittenMuch() && !insert->PrefersWorker());
-  CHECK(Exec(*connection, "INSERT INTO f VALUES('one')").empty());
-  CHECK(connection->HasWrittenMuch() && insert->PrefersWorker());
-  CHECK(ExecOnThread(*connection, "COMMIT").empty());
-  const auto returning = Prepare(*connection, "INSERT INTO f VALUES('one') RETURNING a");
-  CHECK(returning->Rows(4096) == Outcome::kOverBudget && OnThread(*returning, Use::kRows) == Outcome::kDone);
-  node.Commit();
-  CHECK(Query(*connection, "SELECT rowid FROM f WHERE f MATCH 'one'") == "1\n2\n");
+TEST(WhatMayMergeAnIndexWithoutABudgetHasAWorker) {
+  for (const std::string module : {"fts4", "fts5"}) {
+    const TestNode node;
+    const auto connection = node.Connect();
+    CHECK(Exec(*connection, "CREATE TABLE t(a); CREATE VIRTUAL TABLE f USING " + module + "(a); BEGIN; INSERT INTO t VALUES(1)").empty());
+    const auto insert = Prepare(*connection, "INSERT INTO t VALUES(1), (2)");
+    CHECK(!connection->HasWrittenMuch() && !insert->PrefersWorker());
+    CHECK(Exec(*connection, "INSERT INTO f VALUES('one')").empty());
+    CHECK(connection->HasWrittenMuch() && insert->PrefersWorker());
+    CHECK(ExecOnThread(*connection, "COMMIT").empty());
+    const auto returning = Prepare(*connection, "INSERT INTO f VALUES('one') RETURNING a");
+    CHECK(returning->Rows(4096) == Outcome::kOverBudget && OnThread(*returning, Use::kRows) == Outcome::kDone);
+    node.Commit();
+    CHECK(Query(*connection, "SELECT rowid FROM f WHERE f MATCH 'one'") == "1\n2\n");
+  }
 }
 
 TEST(ASnippetOfManyMatchesIsNotMadeOnTheLoop) {
@@ -191,8 +193,16 @@ TEST(ASnippetOfManyMatchesIsNotMadeOnTheLoop) {
                           "CREATE VIRTUAL TABLE g USING fts4(a); INSERT INTO g SELECT a FROM f").empty());
   node.Commit();
   CHECK(Query(*connection, "SELECT snippet(f, 0, '[', ']', '', 1) FROM f('b')") == "[b]\n");
+  CHECK(Query(*connection, "SELECT rowid FROM f('a') ORDER BY rank") == "1\n");
+  CHECK(Prepare(*connection, "SELECT rowid FROM f(replace(hex(zeroblob(10)), '0', 'a ')) ORDER BY rank")->Rows(4096) == Outcome::kOverBudget);
   for (const char* sql : {"SELECT snippet(f, 0, '[', ']', '', 1) FROM f('a')", "SELECT snippet(g, '[', ']', '', 0, 1) FROM g WHERE g MATCH 'a'"}) {
     CHECK(Prepare(*connection, sql)->Rows(4096) == Outcome::kOverBudget);
     CHECK(QueryOnThread(*connection, sql) == "[a]\n");
   }
+}
+
+TEST(AnRTreeIsNotCheckedWhileItIsWritten) {
+  Scene scene("CREATE VIRTUAL TABLE f USING rtree(i, a, b); CREATE TRIGGER r AFTER INSERT ON f_node BEGIN SELECT rtreecheck('f'); END");
+  CHECK(scene.Run({"INSERT INTO f VALUES(1, 1, 2)"}) == kFailed);
+  CHECK(scene.Content("SELECT rtreecheck('f'), count(*) FROM f") == "ok|0\n");
 }

@@ -21,6 +21,12 @@ static int LoadStatistics(int* callers_rc, struct sqlite3* db, int schema);
 #define DQLITE_SCHEMA_sqlite3 (sqlite3InitOne)(sqlite3
 #define DQLITE_SCHEMA_db LoadSchema(db
 static int LoadSchema(struct sqlite3* db, int schema, char** message, unsigned flags);
+#define sqlite3ExprCodeRunJustOnce(...) DQLITE_CONSTANT_##__VA_ARGS__)
+#define DQLITE_CONSTANT_Parse (sqlite3ExprCodeRunJustOnce)(Parse
+#define DQLITE_CONSTANT_pParse CodeConstant(pParse
+struct Parse;
+struct Expr;
+static int CodeConstant(struct Parse* parse, struct Expr* constant, int target);
 // And for inner_statements.c. The one caller of sqlite3VdbeExec that says `v` reads a blob.
 #define sqlite3VdbeExec(...) DQLITE_EXECUTE_##__VA_ARGS__)
 #define DQLITE_EXECUTE_Vdbe (sqlite3VdbeExec)(Vdbe
@@ -88,6 +94,15 @@ static int LoadStatistics(int* callers_rc, sqlite3* db, int schema) {
   return rc;
 }
 
+// To save a register SQLite compares each constant and parameter with all before it, and nothing interrupts that: two seconds for
+// a CASE with 32,000, two minutes for 250,000. Beyond so many each gets its own.
+enum { DQLITE_SHARED_CONSTANTS_MAX = 200 };
+
+static int CodeConstant(Parse* parse, Expr* constant, int target) {
+  if (target < 0 && parse->pConstExpr != 0 && parse->pConstExpr->nExpr > DQLITE_SHARED_CONSTANTS_MAX) target = ++parse->nMem;
+  return (sqlite3ExprCodeRunJustOnce)(parse, constant, target);
+}
+
 // SQLite goes through an expression by recursion, and so limits its depth to 1,000. But it begins to count anew at COLLATE, at a
 // row value, at FILTER, OVER, FROM and more, and a text could exhaust the stack. This limit is for all of it together.
 enum { DQLITE_DEPTH_MAX = 2 * SQLITE_MAX_EXPR_DEPTH };
@@ -103,6 +118,7 @@ static void ParseToken(u16* depths, yyParser* parser, int type, Token token) {
   (sqlite3Parser)(parser, type, token);
   const ptrdiff_t top = parser->yytos - parser->yystack;  // the token
   if (top <= 0 || parser->pParse->rc != SQLITE_OK) return;
+  if (type == TK_VARIABLE) sqlite3ProgressCheck(parser->pParse);  // its name is looked for among all before it
   u16* const operand = &depths[top - 1];
   for (ptrdiff_t reduced = top; reduced <= before; reduced++) *operand = MAX(*operand, depths[reduced]);
   for (ptrdiff_t added = MIN(before + 1, top); added <= top; added++) depths[added] = 0;
@@ -552,5 +568,5 @@ int dqlite_next_token(const char* sql, int* is_of_shape) {
   return bytes;
 }
 
-#include "full_text.c"
+#include "modules.c"
 #include "inner_statements.c"

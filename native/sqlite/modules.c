@@ -1,4 +1,4 @@
-// What is changed of SQLite's modules for full-text search. FTS3 and FTS4 are one module, and here because C dqlite on Debian has
+// What is changed of SQLite's own virtual tables. FTS3 and FTS4 are one module, and here because C dqlite on Debian has
 // them. A part of sqlite.c: knows SQLite's inside, and nothing of ours.
 
 // FTS5 asks whether another connection has written before it reads or writes, but not before PRAGMA integrity_check: it would
@@ -14,12 +14,24 @@ static int BeginWithoutTotals(sqlite3_vtab* table) {
   return fts5BeginMethod(table);
 }
 
-// It compares each match in the row with each, which takes about as long as 16 bytes do.
-static void LimitedSnippet(const Fts5ExtensionApi* api, Fts5Context* row, sqlite3_context* context, int count, sqlite3_value** values) {
-  int matches = 0;
-  const int rc = api->xInstCount(row, &matches);
-  if (rc != SQLITE_OK) sqlite3_result_error_code(context, rc);
-  else if (MayCompare(context, 16 * (i64)matches * MIN(matches, DQLITE_COMPARISONS_MAX))) fts5SnippetFunction(api, row, context, count, values);
+// bm25, highlight and snippet of FTS5 compare each match in the row with each phrase, and snippet with each match. A match has a byte
+// or more in the index, and to compare it takes about as long as to compare 16.
+static void CallIfFewMatch(const Fts5ExtensionApi* api, Fts5Context* row, sqlite3_context* context, int count, sqlite3_value** values) {
+  const fts5_extension_function function = (fts5_extension_function)api->xUserData(row);
+  const int phrases = api->xPhraseCount(row);
+  i64 matches = 0;
+  for (int i = 0; i < phrases && matches < DQLITE_COMPARISONS_MAX; i++) {
+    const u8* positions = 0;
+    int bytes = 0;
+    const int rc = fts5CsrPoslist((Fts5Cursor*)row, i, &positions, &bytes);
+    if (rc != SQLITE_OK) {
+      sqlite3_result_error_code(context, rc);
+      return;
+    }
+    matches += MIN(bytes, DQLITE_COMPARISONS_MAX);
+  }
+  const i64 others = phrases + (function == fts5SnippetFunction ? matches : 0);
+  if (MayCompare(context, 16 * matches * others)) function(api, row, context, count, values);
 }
 
 // FTS3 would call an index damaged that has no content, or only some rows of another table. FTS5 does not compare those either.
@@ -55,18 +67,25 @@ static int FindFunction(sqlite3_vtab* table, int count, const char* name, SqlFun
   return 1;
 }
 
-// The open transaction has written to FTS3. Its next savepoint, a statement's too, or its commit may merge the whole index.
+// The open transaction has written to an index of words. Its next savepoint, a statement's too, or its commit may merge that.
 int dqlite_may_merge(sqlite3* db) {
   for (int i = 0; i < db->nVTrans; i++) {
-    if (db->aVTrans[i]->pMod->pModule->xSync == fts3SyncMethod) return 1;
+    const sqlite3_module* const methods = db->aVTrans[i]->pMod->pModule;
+    if (methods->xSync == fts3SyncMethod || methods->xSync == fts5SyncMethod) return 1;
   }
   return 0;
+}
+
+// Called by a trigger on one of R-Tree's own tables it frees the node that is being written.
+static void CheckRtreeInQuery(sqlite3_context* context, int count, sqlite3_value** values) {
+  if (context->pVdbe->readOnly && context->pVdbe->db->nVdbeExec == 1) rtreecheck(context, count, values);
+  else sqlite3_result_error(context, "rtreecheck() is only for queries", -1);
 }
 
 static Module* ModuleOf(sqlite3* db, const char* name) { return sqlite3HashFind(&db->aModule, name); }
 
 // Before the connection's first statement.
-int dqlite_mend_full_text(sqlite3* db) {
+int dqlite_mend_modules(sqlite3* db) {
   static sqlite3_module fts3, fts5;  // SQLite's own are constant
   sqlite3_mutex* const mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_STATIC_APP1);
   sqlite3_mutex_enter(mutex);
@@ -83,10 +102,12 @@ int dqlite_mend_full_text(sqlite3* db) {
   ModuleOf(db, "fts3")->pModule = ModuleOf(db, "fts4")->pModule = &fts3;
   ModuleOf(db, "fts5")->pModule = &fts5;
   for (Fts5Auxiliary* each = ((Fts5Global*)ModuleOf(db, "fts5")->pAux)->pAux; each != 0; each = each->pNext) {
-    if (each->xFunc == fts5SnippetFunction) each->xFunc = LimitedSnippet;
+    if (each->xFunc == fts5GetLocaleFunction) continue;
+    each->pUserData = (void*)each->xFunc;
+    each->xFunc = CallIfFewMatch;
   }
+  int rc = sqlite3_create_function(db, "rtreecheck", -1, SQLITE_UTF8, 0, CheckRtreeInQuery, 0, 0);
   // It tells addresses of this process, and takes any parameter for the address of code.
-  int rc = SQLITE_OK;
   for (int count = 1; rc == SQLITE_OK && count <= 2; count++)
     rc = sqlite3_create_function(db, "fts3_tokenizer", count, SQLITE_UTF8, 0, 0, 0, 0);
   return rc;
