@@ -22,6 +22,7 @@ extern "C" int dqlite_is_outdated(sqlite3_stmt* statement);
 extern "C" void dqlite_expire(sqlite3_stmt* statement);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, void (*run)(void*), void* argument);
+extern "C" int dqlite_count_steps(sqlite3_stmt* statement);
 extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
 
 namespace engine {
@@ -46,6 +47,8 @@ constexpr int kKeptBytesMax = 16 * 1024;
 constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4;  // of what dqlite_look_at_program finds
 // Of a database with fewer pages the loop may give back all, in two milliseconds, or count their rows, in five.
 constexpr uint64_t kInlineStepPages = 8192;
+// SQLite looks at the budget only where it jumps, and fills a list for IN without: so many steps are 4,000 values, and take 4 ms.
+constexpr int kInlineStepsMax = 12000;
 
 }  // namespace
 
@@ -123,9 +126,12 @@ bool Statement::MayWrite() {
   return sqlite3_txn_state(connection_->db_, nullptr) == SQLITE_TXN_WRITE && (LookAtProgram() & kVirtual) != 0;
 }
 
-bool Statement::may_have_long_step() const { return (kind_ & (kDeletes | kCounts)) != 0; }
+bool Statement::may_have_long_step() const {
+  return (kind_ & (kDeletes | kCounts)) != 0 || dqlite_count_steps(handle_) > kInlineStepsMax;
+}
 
 bool Statement::HasLongStep() {
+  if (dqlite_count_steps(handle_) > kInlineStepsMax) return true;
   return may_have_long_step() && (LookAtProgram() & kLongStep) != 0 &&
          connection_->database()->LivePages() > kInlineStepPages;
 }

@@ -148,6 +148,18 @@ TEST(ManyValuesAreNotEachComparedWithAllBefore) {
   CHECK(Prepare(*scene.connection, "SELECT(:a,:b,:c") == nullptr && scene.connection->error().code == SQLITE_INTERRUPT);
 }
 
+TEST(ALongListIsALongStep) {
+  const Scene scene("CREATE TABLE t(a)");
+  const auto select = [&](int values) {
+    std::string sql = "SELECT a FROM t WHERE a IN (?";
+    for (int i = 1; i < values; i++) sql += ",?";
+    return Prepare(*scene.connection, sql + ")");
+  };
+  CHECK(!select(1000)->HasLongStep());
+  CHECK(select(5000)->may_have_long_step() && select(5000)->HasLongStep());
+  CHECK(Prepare(*scene.connection, "SELECT ?250000") != nullptr && Prepare(*scene.connection, "SELECT ?250001") == nullptr);
+}
+
 TEST(AProgramIsLookedAtThoughItsDatabaseIsGone) {
   TestNode node(256u << 20, 1);
   auto connection = node.Connect();

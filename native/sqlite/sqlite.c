@@ -545,6 +545,8 @@ static int FiresMuch(Firing* firing, int depth, const VdbeOp* steps, int count, 
   return 0;
 }
 
+int dqlite_count_steps(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->nOp; }
+
 // What the program of a statement may do, with those of its triggers and foreign keys. EXPLAIN says it too, but prepares
 // the text again for that, and the plan of EXPLAIN QUERY PLAN leaves the triggers out.
 int dqlite_look_at_program(sqlite3_stmt* statement) {

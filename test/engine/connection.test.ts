@@ -640,7 +640,8 @@ for (const begin of ['', 'BEGIN'])
         replicate(database)
         const sql = `INSERT INTO t(k, v) SELECT 4 * i, zeroblob(14400) FROM (${count(rows)})`
         const insert = connection.prepare(Buffer.from(sql)).statement!
-        const outcome = isOnWorker ? await insert.executeOnWorker() : insert.execute()
+        let outcome = isOnWorker ? await insert.executeOnWorker() : insert.execute()
+        if (outcome.kind === 'overBudget') outcome = await insert.executeOnWorker() // for the COMMIT around it
         replicate(database)
         outcomes.add(outcome.kind === 'error' ? outcome.message.slice(0, 19) : outcome.kind)
         t.deepEqual(query(connection, 'SELECT count(*) FROM t'), [[BigInt(outcome.kind === 'done' ? rows : 0)]])

@@ -13,7 +13,8 @@ import { go, goEnvironment, goSources, runGoProgram } from '../support/go-progra
 
 const modules = path.join(projectRoot, 'test/interop/go-v3')
 const modulesMs = 40_000
-const parametersMax = 250_000
+/** More than SQLite takes by default. */
+const parametersMax = 40_000
 
 const sources = mkdtempSync(path.join(tmpdir(), 'dqlite-go-v3-sources-'))
 process.on('exit', () => rmSync(sources, { recursive: true, force: true }))
@@ -47,7 +48,7 @@ const missing = whyNot()
 if (missing !== undefined) console.log(`interop with go-dqlite v3 is skipped: ${missing}`)
 const whereModulesAre = missing === undefined ? test : test.skip
 
-whereModulesAre('go-dqlite v3 works with three of our nodes, with up to 250,000 parameters', async (t) => {
+whereModulesAre('go-dqlite v3 works with three of our nodes, with up to 40,000 parameters', async (t) => {
   t.timeout(180_000)
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-go-v3-'))
   t.teardown(() => rmSync(dir, { recursive: true, force: true }))

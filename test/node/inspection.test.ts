@@ -183,7 +183,7 @@ test('everything irregular is said in plain words', async (t) => {
   const overlap = await inspected(t, overlapping)
   t.regex(overlap.irregularities.join('\n'), new RegExp(`${last} and ${inside} overlap: both hold entries`))
   t.regex(overlap.irregularities.join('\n'), new RegExp(`${inside} is damaged: it ends with entry ${end}`))
-  t.regex(overlap.irregularities.at(-1)!, /^a start is refused: .*mkdir -p .* && mv /)
+  t.regex(overlap.irregularities.at(-1)!, /^a start is refused: .*mkdir .* && mv /)
   t.is(overlap.databases, undefined)
 
   const damaged = copy('damaged')

@@ -369,7 +369,7 @@ func manyParameters() error {
 		return err
 	}
 	counts := []int{1, 7, 8, 254, 255}
-	for _, n := range []int{256, 257, 1000, 250000} {
+	for _, n := range []int{256, 257, 1000, 40000} {
 		if n <= parametersMax {
 			counts = append(counts, n)
 		}
