@@ -36,6 +36,7 @@ extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
 extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
 extern "C" int dqlite_replace_substr(sqlite3* db);
 extern "C" int dqlite_is_connecting(sqlite3* db);
+extern "C" int dqlite_is_reading_schema(sqlite3* db);
 extern "C" int dqlite_mend_modules(sqlite3* db);
 extern "C" void dqlite_limit_searches();
 
@@ -252,6 +253,7 @@ int Connection::OnProgress(void* self) {
   if (connection->active_ != nullptr && !sqlite3_stmt_busy(connection->active_->handle_)) return 0;
   if (connection->cancelled_.load(std::memory_order_relaxed)) return 1;
   if (!connection->budget_armed_) return 0;
+  if (connection->is_compiling_ && dqlite_is_reading_schema(connection->db_) != 0) return 0;  // it is small: LacksLargeSchema
   const auto now = std::chrono::steady_clock::now();
   const auto before = std::exchange(connection->looked_at_, now);
   LoopTurn* const turn = connection->loop_turn_.get();
@@ -405,8 +407,10 @@ std::unique_ptr<Statement> Connection::Prepare(const char* sql, size_t bytes, bo
   return TakeCompiled(tail);
 }
 
-void Connection::LimitCompiling(sql_memory::Charge* charge) const {
-  charge->LimitCompiling(db_, budget_.count() * kCompilingBytesPerMs);
+void Connection::BeginBudget(bool has_budget, sql_memory::Charge* charge) {
+  budget_armed_ = has_budget;
+  budget_started_ = over_budget_ = false;
+  if (has_budget) charge->LimitCompiling(db_, budget_.count() * kCompilingBytesPerMs);
 }
 
 bool Connection::MeasureSchema() {
@@ -437,7 +441,9 @@ bool Connection::Compile(const char* sql, size_t bytes, bool terminated, bool ha
   const char* rest = sql + bytes;
   sql_memory::Charge charge(account_, !IsOwedMemory({sql, bytes}));
   if (lacked_schema_ && busy_) dqlite_forget_old_schema(db_);  // as for LearnSchemaOf
-  if (has_budget) LimitCompiling(&charge);
+  const bool was_in_transaction = !sqlite3_get_autocommit(db_);
+  BeginBudget(has_budget, &charge);  // of time, too: a virtual table runs statements when it is named first
+  is_compiling_ = true;
   const int length = terminated ? -1 : static_cast<int>(bytes);
   int rc = sqlite3_prepare_v3(db_, sql, length, 0, &compiled_, &rest);
   // No program will look whether these were made of the schema that there is now.
@@ -447,11 +453,14 @@ bool Connection::Compile(const char* sql, size_t bytes, bool terminated, bool ha
     sqlite3_finalize(compiled_);
     rc = sqlite3_prepare_v3(db_, sql, length, 0, &compiled_, &rest);
   }
+  is_compiling_ = budget_armed_ = false;
   if ((prepared_kind_ & (kPragmaSets | kAttach | kTemporary)) != 0) has_own_state_ = true;
   // What was refused besides may have ended the transaction, which has to be said.
-  if (charge.has_stopped_compiling() && charge.refusal() == sql_memory::Refusal::kNone) {
+  if (has_budget && (over_budget_ || charge.has_stopped_compiling()) && charge.refusal() == sql_memory::Refusal::kNone) {
     sqlite3_finalize(std::exchange(compiled_, nullptr));
-    return false;
+    if (!was_in_transaction || !sqlite3_get_autocommit(db_)) return false;
+    SetError(SQLITE_INTERRUPT, "interrupted");  // so may a virtual table that writes when it is named
+    return true;
   }
   if (rc != SQLITE_OK && !FailIfRefused(charge)) SetError(rc);
   if (compiled_ != nullptr) compiled_bytes_ = static_cast<size_t>(rest - sql);
@@ -482,8 +491,8 @@ bool Connection::is_writing() const { return db_ != nullptr && vfs::Vfs::HoldsWr
 
 bool Connection::HasWrittenMuch() const {
   assert(!busy_);
+  if (dqlite_may_merge(db_) != 0) return true;  // a temporary one, too
   if (!is_writing()) return false;
-  if (dqlite_may_merge(db_) != 0) return true;
   if (has_large_schema_ && dqlite_has_changed_schema(db_) != 0) return true;
   return database()->OpenFrames() + dqlite_dirty_pages(db_, kInlineTransactionPages) >= kInlineTransactionPages;
 }

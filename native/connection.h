@@ -144,7 +144,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool MeasureSchema();  // true: it is large
   bool LacksLargeSchema();
   bool IsOwedMemory(std::string_view sql) const;
-  void LimitCompiling(sql_memory::Charge* charge) const;
+  // For a run, too: its first step compiles it again after a change of the schema.
+  void BeginBudget(bool has_budget, sql_memory::Charge* charge);
   bool FailIfRefused(const sql_memory::Charge& charge);
   bool FailIfUnreadable(int code);
   void SetError(int code);
@@ -164,6 +165,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool around_ = false;                     // the open transaction is ours, not the client's
   bool busy_ = false;
   bool closing_ = false;
+  bool is_compiling_ = false;
   bool without_javascript_ = false;
   bool plain_nulls_ = false;
   bool has_own_state_ = false;
@@ -179,9 +181,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   uint32_t prepared_kind_ = 0;  // what the authorizer has seen of the statement being prepared
   sqlite3_stmt* compiled_ = nullptr;  // not taken yet
   size_t compiled_bytes_ = 0;
-  // The budget of an inline run.
+  // The budget of what runs, or is compiled, inline.
   std::chrono::milliseconds budget_{0};
-  bool budget_armed_ = false;  // with it comes a limit of the length of a value
+  bool budget_armed_ = false;  // for a run there comes with it a limit of the length of a value
   bool budget_started_ = false;
   bool over_budget_ = false;
   std::chrono::steady_clock::time_point deadline_, looked_at_;

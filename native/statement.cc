@@ -93,6 +93,13 @@ bool Statement::is_boundary() const { return (kind_ & kBoundary) != 0; }
 
 bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransaction | kAttach | kPragmaSets)) == 0; }
 
+// PRAGMA count_changes gives a column to each write, also to one that was prepared before. And what OR FAIL has kept in a
+// temporary table is captured by nobody: only the transaction around it lets it be run again after its budget.
+bool Statement::WritesWithRows() const {
+  return !read_only_ && (kind_ & (kPragma | kVacuum)) == 0 &&
+         (sqlite3_column_count(handle_) > 0 || (connection_->has_own_state_ && changes_rows()));
+}
+
 bool Statement::IsWorthKeeping() const {
   const sql_memory::Limit& limit = *connection_->vfs_->memory();
   return limit.bytes.load(std::memory_order_relaxed) <= limit.bytes_max / 4 || MemoryBytes() <= kKeptBytesMax;
@@ -184,10 +191,6 @@ bool Statement::Begin(Use use, bool on_worker) {
   rows_left_ = false;
   keeps_changes_ = false;
   around_ = Around::kNothing;
-  // PRAGMA count_changes gives a column to each write, also to one that was prepared before. And what OR FAIL has kept in a
-  // temporary table is captured by nobody: only the transaction around it lets it be run again after its budget.
-  const bool writes_with_rows = !read_only_ && (kind_ & (kPragma | kVacuum)) == 0 &&
-                                (sqlite3_column_count(handle_) > 0 || (connection->has_own_state_ && changes_rows()));
   int rc = SQLITE_OK;
   if (sqlite3_get_autocommit(connection->db_)) {
     if (ReadsCommitted()) {
@@ -198,7 +201,7 @@ bool Statement::Begin(Use use, bool on_worker) {
         if (rc == SQLITE_OK) rc = connection->OpenCommitted();
       }
     } else if (!read_only_ && (kind_ & (kVacuum | kPragma | kTransaction | kAttach)) == 0) {
-      if (on_worker || writes_with_rows) {
+      if (on_worker || WritesWithRows()) {
         around_ = Around::kWrite;
         connection->around_ = true;
         rc = connection->Control(&connection->begin_write_, "BEGIN IMMEDIATE");
@@ -210,12 +213,8 @@ bool Statement::Begin(Use use, bool on_worker) {
   } else {
     // Who has no write lock commits nothing, and End must not encode what another has.
     worker_commits_ = on_worker && is_transaction() && connection->is_writing();
-    if (writes_with_rows && use == Use::kExecute) {
-      around_ = Around::kSavepoint;
-      rc = connection->Control(&connection->savepoint_, "SAVEPOINT dqlite_statement");
-    }
     // What a worker has committed is in the speculative view before the loop has captured it and can wait for it.
-    if (rc == SQLITE_OK && ReadsCommitted() && connection->database()->MayHaveUnannounced() &&
+    if (ReadsCommitted() && connection->database()->MayHaveUnannounced() &&
         sqlite3_txn_state(connection->db_, "main") == SQLITE_TXN_NONE)
       rc = connection->OpenCommitted();
     // The view of a deferred transaction is that of its first read, which has to be here.
@@ -249,18 +248,20 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
     const bool changes_large_schema = ChangesLargeSchema();  // on a worker too: the connection remembers that it is large
     if (!on_worker && (connection->lacked_schema_ || changes_large_schema)) return Outcome::kOverBudget;
   }
+  // Not in Begin, which is the loop's: an index of words may be merged at a savepoint.
+  if (use_ == Use::kExecute && connection->in_transaction() && WritesWithRows()) {
+    if (connection->Control(&connection->savepoint_, "SAVEPOINT dqlite_statement") != SQLITE_OK) return Outcome::kError;
+    around_ = Around::kSavepoint;
+  }
   // What may be undone without a trace: a read of which nothing has gone out, or a write that is a transaction of its
   // own. An interrupted write rolls back the whole transaction it is in, so others have no budget.
   const bool own_transaction = around_ == Around::kWrite || sqlite3_get_autocommit(connection->db_);
-  connection->over_budget_ = false;
-  connection->budget_started_ = false;
   const bool may_be_undone = !rows_left_ && (kind_ & kTransaction) == 0 && (own_transaction || !MayWrite());
-  connection->budget_armed_ = !on_worker && may_be_undone;
-  const bool is_limited = connection->budget_armed_ && !connection->has_extensions_;
   const auto begun = std::chrono::steady_clock::now();
   const size_t captured = read_only_ ? 0 : connection->database()->speculative();
   sql_memory::Charge charge(connection->account_, !is_boundary());
-  if (connection->budget_armed_) connection->LimitCompiling(&charge);  // the first step does, after a change of the schema
+  connection->BeginBudget(!on_worker && may_be_undone, &charge);
+  const bool is_limited = connection->budget_armed_ && !connection->has_extensions_;
   if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
   if (!rows_left_) batch_bytes = is_quick_ && may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;
   Outcome outcome = Outcome::kError;
@@ -304,7 +305,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
 // The loop waits for Finish, and takes what was captured then.
 Outcome Statement::End(Outcome outcome) {
   if (outcome == Outcome::kPart) return outcome;
-  if (around_ == Around::kWrite) CloseAround(&outcome);
+  if (around_ == Around::kWrite || around_ == Around::kSavepoint) CloseAround(&outcome);
   if (worker_commits_) connection_->database()->EncodeCaptured(kInlineCommandBytes);
   return outcome;
 }

@@ -120,6 +120,7 @@ class Statement {
   Outcome RunRows(size_t batch_bytes, std::chrono::steady_clock::time_point since);
   Outcome Fail();  // takes SQLite's error and resets
   bool ReadsCommitted() const;
+  bool WritesWithRows() const;
   bool LacksLargeSchema();
   bool ChangesLargeSchema();
   int LookAtProgram();

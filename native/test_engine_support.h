@@ -22,12 +22,12 @@ inline int BindHex(engine::Statement& statement, const std::string& hex, int sch
   return statement.Bind(bytes.data(), bytes.size(), 0, schema, skip, values);
 }
 
-// As executeOnWorker of the binding: Run on another thread.
+// As executeOnWorker of the binding: Run and End on another thread.
 inline engine::Outcome OnThread(engine::Statement& statement, engine::Use use, size_t batch_bytes = 65536) {
   if (!statement.Begin(use, true)) return engine::Outcome::kError;
   statement.connection()->set_busy(true);
   engine::Outcome outcome = engine::Outcome::kError;
-  std::thread worker([&] { outcome = statement.Run(true, batch_bytes); });
+  std::thread worker([&] { outcome = statement.End(statement.Run(true, batch_bytes)); });
   worker.join();
   statement.connection()->set_busy(false);
   return statement.Finish(outcome);

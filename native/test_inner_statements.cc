@@ -186,6 +186,47 @@ TEST(WhatMayMergeAnIndexWithoutABudgetHasAWorker) {
   }
 }
 
+TEST(ATemporaryIndexOfWordsIsMergedByAWorkerToo) {
+  const TestNode node;
+  const auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE VIRTUAL TABLE temp.f USING fts5(a); BEGIN; INSERT INTO f VALUES('one')").empty());
+  CHECK(connection->HasWrittenMuch() && ExecOnThread(*connection, "COMMIT").empty());
+  CHECK(Query(*connection, "SELECT rowid FROM f('one')") == "1\n");
+}
+
+TEST(TheSavepointAroundAStatementIsMadeAndReleasedByItsWorker) {
+  const TestNode node;
+  const auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE VIRTUAL TABLE f USING fts5(a); BEGIN; INSERT INTO f VALUES('one'); PRAGMA cache_size = 9").empty());
+  const auto insert = Prepare(*connection, "INSERT INTO f VALUES('two')");
+  const auto writes = [&] { return connection->past().total_changes; };  // those of FTS5 too
+  const int64_t before = writes();
+  CHECK(insert->Begin(Use::kExecute, true) && writes() == before);
+  const Outcome outcome = insert->End(insert->Run(true, 0));
+  const int64_t after = writes();
+  CHECK(insert->Finish(outcome) == Outcome::kDone && writes() == after);
+  CHECK(Query(*connection, "SELECT rowid FROM f('one OR two')") == "1\n2\n");
+}
+
+TEST(WhatAVirtualTableRunsWhenItIsNamedFirstHasABudget) {
+  const std::string slow = "(WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 300000) SELECT max(i) FROM n)";
+  for (const auto& [module, own] : {std::pair<std::string, std::string>{"fts5(a)", "f_config"}, {"rtree(i, a, b)", "f_node"}}) {
+    const TestNode node(256u << 20, 1);
+    const auto writer = node.Connect();
+    for (const std::string& sql : std::vector<std::string>{"CREATE TABLE t(a)", "CREATE VIRTUAL TABLE f USING " + module,
+         "CREATE TABLE kept AS SELECT * FROM " + own, "DROP TABLE " + own, "CREATE VIEW " + own + " AS SELECT * FROM kept WHERE " + slow})
+      CHECK(ExecOnThread(*writer, sql).empty());
+    node.Commit();
+    for (const std::string sql : {"SELECT a FROM f", "PRAGMA table_list"}) {
+      const auto connection = node.Connect();
+      CHECK(Exec(*connection, "BEGIN; INSERT INTO t VALUES(1)").empty());
+      CHECK(!connection->Compile(sql.c_str(), sql.size(), true, true));
+      CHECK(connection->in_transaction() && Query(*connection, "SELECT a FROM t") == "1\n");
+      CHECK(Prepare(*connection, sql) != nullptr || own == "f_node");  // which has to be a table
+    }
+  }
+}
+
 TEST(ASnippetOfManyMatchesIsNotMadeOnTheLoop) {
   const TestNode node;
   const auto connection = node.Connect();

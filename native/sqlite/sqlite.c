@@ -331,6 +331,8 @@ int dqlite_is_compiling(sqlite3* db) {
 // What is prepared now is a statement of a virtual table's own, which the client's has named for the first time.
 int dqlite_is_connecting(sqlite3* db) { return db->pVtabCtx != 0; }
 
+int dqlite_is_reading_schema(sqlite3* db) { return db->init.busy; }
+
 int dqlite_has_savepoint(sqlite3* db) { return db->pSavepoint != 0; }
 
 // What a statement that has stopped at a row keeps of values: its parameters, and all that it has read or made on the way.
