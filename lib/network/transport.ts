@@ -34,6 +34,8 @@ export class Transport {
   readonly #options: TransportOptions
   readonly #outbound = new Map<ServerId, Outbound>()
   readonly #inbound = new Map<ServerId, Inbound>()
+  /** Where each came from, and the one that was still open then. */
+  readonly #origins = new WeakMap<Inbound, { readonly origin: string; readonly displaced: string | undefined }>()
   /** Everything that `close` waits for. */
   readonly #running = new Set<Promise<unknown>>()
   readonly #unreachable = new Set<ServerId>()
@@ -207,11 +209,26 @@ export class Transport {
     if (inbound.isDestroyed) return
     this.#outbound.get(id)?.heard()
     this.#outbound.get(id)?.onPeerConnected()
+    this.#noteOrigin(peer, inbound)
     // A peer has one connection to us; an older one is what a lost connection left behind.
     this.#inbound.get(id)?.destroy()
     this.#inbound.delete(id)
     if (this.#inbound.size >= this.#streamsMax) evictOldest(this.#inbound)
     this.#inbound.set(id, inbound)
+  }
+
+  /** A member that has moved displaces its old connection once. Two with one id do so to each other, and neither gets far. */
+  #noteOrigin({ id, address, socket: { remoteAddress } }: PeerConnection, inbound: Inbound): void {
+    const origin = remoteAddress === undefined ? address : `${address} (from ${remoteAddress})`
+    const older = this.#inbound.get(id)
+    const before = older && this.#origins.get(older)
+    this.#origins.set(inbound, { origin, displaced: before?.origin })
+    if (before?.displaced === origin && before.origin !== origin)
+      this.#warn(
+        id,
+        `server ${id.toString()} connects in turn as ${origin} and as ${before.origin}: if one runs on a copy of the ` +
+          "other's directory, stop the copy. Two with one id can vote twice",
+      )
   }
 
   #admits(peer: PeerConnection, cluster?: ClusterId): boolean {

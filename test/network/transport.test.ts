@@ -525,6 +525,21 @@ test.serial('a stream that does not decode is closed with one warning, and what 
   await a.close()
 })
 
+test.serial('two hosts that take one id from each other are warned of; a member that has moved is not', async (t) => {
+  const a = await member(1n)
+  t.teardown(() => a.close())
+  const connectFrom = async (localAddress: string): Promise<void> => {
+    const count = a.received.length
+    const socket = net.connect({ host: '127.0.0.1', port: Number(a.address.split(':')[1]), localAddress }).resume()
+    socket.write(Buffer.concat([encodeConnect(2n, 'x:1'), ...encodeMessage(vote(3) as never, 2n)]))
+    await until(() => a.received.length > count, 'message')
+  }
+  for (const host of [2, 2, 2, 3, 3, 4]) await connectFrom(`127.0.0.${host}`)
+  t.deepEqual(a.warnings, [])
+  await connectFrom('127.0.0.3')
+  t.regex(a.warnings.join(), /^server 2 connects in turn as x:1 \(from 127.0.0.3\) and as x:1 \(from 127.0.0.4\)/)
+})
+
 test.serial('a peer that connects again replaces its older connection', async (t) => {
   const a = await member(1n)
   const first = await connectTo(a.address)
