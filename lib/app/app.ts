@@ -207,6 +207,7 @@ export class App extends EventEmitter<AppEvents> {
         ...identity,
         dir,
         keepsIdentity: true,
+        membersSeen: seen,
         onEmpty: (founds) => {
           checkWasNotAlone(dir, identity, seen)
           if (founds) checkHasNoCluster(dir, identity, seen)

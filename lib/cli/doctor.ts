@@ -7,7 +7,6 @@ import { DqliteError } from '../errors.js'
 import { asLine } from '../logger.js'
 import { nodeLimits } from '../options.js'
 import {
-  type DiagnosisOptions,
   type DirectoryDiagnosis,
   type DirectoryVerdict,
   diagnoseDirectory,
@@ -15,6 +14,7 @@ import {
 } from '../storage/diagnosis.js'
 import { NodeDisk } from '../storage/disk.js'
 import { marksIn } from '../storage/member-mark.js'
+import type { Owner } from '../storage/refetch.js'
 import { addressesFrom, millisecondsFrom } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { memberId, wholeNumber } from './flag-values.js'
@@ -88,18 +88,18 @@ interface BrokenFile {
 }
 
 /** What an application has written beside the log of its member. */
-async function ownerOf(dir: string): Promise<Pick<DiagnosisOptions, 'id' | 'members'> & { broken?: BrokenFile }> {
+async function ownerOf(dir: string): Promise<Owner & { broken?: BrokenFile }> {
   let file = infoFile
   let known: Identity | undefined
   try {
     known = await readIdentity(dir)
     file = clusterFile
     const members = await readMembers(dir)
-    return known === undefined ? {} : { id: known.id, members }
+    return known === undefined ? {} : { ...known, members }
   } catch (error) {
     if (!(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') throw error
     // The log can be judged without it.
-    return { ...(known !== undefined && { id: known.id }), broken: { file, problem: error.message } }
+    return { ...known, broken: { file, problem: error.message } }
   }
 }
 

@@ -327,15 +327,19 @@ export function readBatchHeader(
 }
 
 /** Whether a batch at `offset`, whole or not, says of itself that it begins a write. */
-export const beginsWrite = (view: DataView, offset: number): boolean =>
-  view.getUint32(offset + batchPreambleBytes + 8, true) >>> 8 === writeMark(offset)
+export const beginsWrite = (view: DataView, offset: number): boolean => markAt(view, offset) === writeMark(offset)
+
+const markAt = (view: DataView, offset: number): number => view.getUint32(offset + batchPreambleBytes + 8, true) >>> 8
+
+/** Whether a segment, the headers of whose first batch are whole, says that it begins with this entry. */
+export const isPlaced = (view: DataView, first: Index): boolean => markAt(view, segmentHeaderBytes) === placeMark(first)
 
 /**
  * Whether a segment, the headers of whose first batch are whole, says that it begins with another entry than this one. To be
  * believed only if a later batch says that it begins a write: then it is ours, and no memory of a C node's.
  */
 export function isMisplaced(view: DataView, first: Index): boolean {
-  const mark = view.getUint32(segmentHeaderBytes + batchPreambleBytes + 8, true) >>> 8
+  const mark = markAt(view, segmentHeaderBytes)
   return mark - (mark % placeMarkCount) === placeMarkBits && mark !== placeMark(first)
 }
 

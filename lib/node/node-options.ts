@@ -18,7 +18,7 @@ import {
   type SnapshotStrategy,
   type TlsOptions,
 } from '../options.js'
-import type { ServerId } from '../raft/types.js'
+import type { Server, ServerId } from '../raft/types.js'
 import type { Disk } from '../storage/disk.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import type { MeasuredParts } from './metrics.js'
@@ -103,6 +103,11 @@ export interface NodeOptions {
    * @internal
    */
   readonly keepsIdentity?: boolean
+  /**
+   * As the caller has written them down last: a start that is refused can say whether others have its entries.
+   * @internal
+   */
+  readonly membersSeen?: readonly Server[]
   /** A sentence about something that went wrong and was dealt with. Default: nothing. */
   readonly onWarning?: (text: string) => void
   /** The node no longer takes part (its disk failed, or a database cannot be applied to). It still answers, until `close()`. */
@@ -166,6 +171,7 @@ export const nodeOptionNames: Readonly<Record<keyof NodeOptions, boolean>> = {
   seams: false,
   onEmpty: false,
   keepsIdentity: false,
+  membersSeen: false,
   onWarning: true,
   onFailure: true,
   onEvent: true,

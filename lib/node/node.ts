@@ -177,7 +177,9 @@ export class Node {
         disk: options.disk ?? new NodeDisk({ waitsForDescriptors, onWarning: warn }),
         autoRecovery: options.autoRecovery ?? true,
         logCacheBytesMax: limits.logCacheBytesMax,
-        ...((options.autoRecovery ?? true) && { refetch: checked.id }),
+        ...((options.autoRecovery ?? true) && {
+          refetch: { id, address: options.address, members: options.membersSeen ?? [] },
+        }),
         reserveBytes: limits.diskReserveBytes,
         retryMs: limits.diskRetryMs,
         snapshotBytesPerSecondMax: limits.snapshotBytesPerSecondMax,

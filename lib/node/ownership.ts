@@ -3,6 +3,7 @@
  * C dqlite leaves none, by the members in log and snapshot. Knows nothing of Raft's running.
  */
 import { randomInt } from 'node:crypto'
+import { infoFile } from '../codec/app-files.js'
 import { memberMarkName } from '../codec/data-directory.js'
 import { encodeConfiguration, entryFromParts, entryTypeCode } from '../codec/log-entry.js'
 import { DqliteError } from '../errors.js'
@@ -120,7 +121,8 @@ function checkWhose(
     )
     return 'in doubt'
   }
-  if (owner === undefined || owner.id === id) return self !== undefined || servers.length === 0 ? 'its own' : 'in doubt'
+  const isNew = servers.length === 0 && forgotten === undefined
+  if (owner === undefined || owner.id === id) return self !== undefined || isNew ? 'its own' : 'in doubt'
   const known = `${dir} belongs to a cluster that knows ${address} as member ${owner.id}`
   // Members may have changed places. Who took the place of one that was removed may not have the log up to there: not yet, then it
   // has never been asked for a vote, or not any more, then it knows that it fetches again what it had.
@@ -132,6 +134,6 @@ function checkWhose(
   }
   throw new DqliteError(
     'BAD_OPTION',
-    `option id is ${id}, but ${known}: start it with that id, or in an empty directory to join as a new member`,
+    `${keepsIdentity === true ? `the ID in ${infoFile}` : 'option id'} is ${id}, but ${known}: start it with that id, or in an empty directory to join as a new member`,
   )
 }

@@ -38,6 +38,11 @@ export const doubtAdvice = (index: Index, command: string): string =>
 export const harmlessAdvice = (command: string): string => `${costsNothing}: ${command}`
 export const costsNothing = 'Every entry that is needed of it is whole, and this loses none'
 
+/** As that, but only the name of the file numbers what `command` keeps. */
+export const uncountedAdvice = (command: string): string =>
+  'Its entries cannot be counted any more. Unless its end is missing too, this loses none; if it is, the databases are damaged ' +
+  `afterwards, so run PRAGMA integrity_check in each: ${command}`
+
 /** A word for a shell. */
 const quoted = (word: string): string => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`)
 

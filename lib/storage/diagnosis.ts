@@ -18,7 +18,6 @@ import {
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
 import { bootstrapIds } from '../options.js'
-import type { Server, ServerId } from '../raft/types.js'
 import { costsNothing, fromBackup } from './advice.js'
 import { ofSeveralClusters } from './cluster-mark.js'
 import { type Disk, NodeDisk, diskFailed } from './disk.js'
@@ -33,7 +32,7 @@ import {
 import { listingOf } from './listing.js'
 import { giveBack, takeLock } from './open.js'
 import { readDirectory } from './recovery.js'
-import { asSentence, findingOf, planRefetch, prepareRefetch, sayBound } from './refetch.js'
+import { type Owner, asSentence, findingOf, planRefetch, prepareRefetch, sayBound } from './refetch.js'
 import { reserveFileName } from './room.js'
 
 export type DirectoryVerdict =
@@ -58,7 +57,7 @@ export type DirectoryVerdict =
   | 'onlyCopy'
   /** One of these two: what would say whether it had others is lost. */
   | 'membersUnknown'
-  /** The log is well, but a file that an application keeps beside it is damaged: said by who reads those. */
+  /** The log is well, but a file that an application keeps beside it is damaged. */
   | 'appFiles'
   | 'newerFormat'
   /** The disk does not give a file. */
@@ -82,14 +81,10 @@ export interface DirectoryDiagnosis {
   readonly repair: string | undefined
 }
 
-export interface DiagnosisOptions {
+export interface DiagnosisOptions extends Owner {
   /** Called before a repair that makes room for another member: what else is in the directory must not name the old one. */
   readonly onRejoin?: () => Promise<void>
   readonly disk?: Disk
-  /** Whose directory it is: helps to say whether others hold its entries. */
-  readonly id?: ServerId
-  /** The members as they were last seen from here, if somebody wrote that down: helps where the log does not say it any more. */
-  readonly members?: readonly Server[]
 }
 
 const quarantinePrefix = 'quarantine-'
@@ -149,7 +144,6 @@ function judgeDirectory(
 }
 
 type Judgement = Pick<DirectoryDiagnosis, 'verdict' | 'advice' | 'repair'>
-type Owner = Pick<DiagnosisOptions, 'id' | 'members'>
 
 function judge(dir: string, found: Examination, names: readonly string[], owner: Owner): Judgement {
   const { content, refusal, forgotten } = found
@@ -193,6 +187,8 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
         repair: undefined,
       }
     if (content.last.index === 0 && content.term > 0) return judgeWithoutEntries(dir, content, owner)
+    const ofIdentity = judgeIdentity(content, owner)
+    if (ofIdentity !== undefined) return ofIdentity
     const end = Math.max(
       listingOf(names).closed.at(-1)?.last ?? 0,
       ...found.segments.map(({ entries, lastIndex }) => (entries > 0 ? lastIndex : 0)),
@@ -223,9 +219,13 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       damaged.length === 0
         ? 'Start the node: it puts right what is left of an interrupted stop.'
         : `Damaged: ${damaged.join(', ')}. A node starts all the same, from the other files. Look at the disk (dmesg, smartctl).`
+    const doubt =
+      content.unplaced === undefined
+        ? ''
+        : ` ${content.unplaced} does not say with which entry it begins: if the segment before it was deleted, a start damages the databases. Bring that one back first.`
     return {
       verdict: 'startRepairs',
-      advice: `${what} ${cost}`,
+      advice: `${what} ${cost}${doubt}`,
       repair:
         'do what a start does: close open segments, cut off interrupted writes, delete temporary files, set aside damage whose content is here twice',
     }
@@ -247,7 +247,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       repair: undefined,
     }
   }
-  const plan = planRefetch(found, names, owner.id, owner.members)
+  const plan = planRefetch(found, names, owner)
   if (!('because' in plan))
     return {
       verdict: 'refetch',
@@ -258,10 +258,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       repair: `set ${plan.files.length} files of the log and of snapshots aside (${corruptPrefix}…), so that the next start fetches them from the other members`,
     }
   if (plan.isOnlyCopy === true || plan.areMembersUnknown === true) {
-    // A recovery is proposed where nothing but term, vote or members are in doubt.
-    const way = ['dqlite recover ', costsNothing].some((words) => refusal.message.includes(words))
-      ? 'That command costs nothing here.'
-      : 'Restore a backup; to go on without a file costs entries.'
+    const way = sayCost(found, refusal)
     if (plan.areMembersUnknown === true)
       return {
         verdict: 'membersUnknown',
@@ -283,6 +280,29 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       `remove this member from the cluster, and add it again with an empty directory and a NEW id (not 1, which founds a cluster of its own). ` +
       `If this directory is the best that is left of the cluster: dqlite recover.`,
     repair: emptying(dir),
+  }
+}
+
+/** Of the command in a refusal, which is about the first damage only. */
+function sayCost({ segments }: Examination, { message }: DqliteError): string {
+  // A recovery is proposed where nothing but term, vote or members are in doubt.
+  if (!['dqlite recover ', costsNothing].some((words) => message.includes(words)))
+    return 'Restore a backup; to go on without a file costs entries.'
+  const other = segments.map(explainSegment).find(({ file, isBad }) => isBad && !message.startsWith(`${file} `))
+  return other === undefined
+    ? 'That command costs nothing here.'
+    : `${other.file} is damaged too, which may cost entries.`
+}
+
+/** As a start does, which lets one that has never voted take the address of a member that was removed. */
+function judgeIdentity({ configuration, votedFor }: DirectoryContent, { id, address }: Owner): Judgement | undefined {
+  const servers = configuration?.configuration.servers ?? []
+  const known = servers.find((server) => server.address === address)
+  if (known === undefined || votedFor === undefined || servers.some((server) => server.id === id)) return undefined
+  return {
+    verdict: 'appFiles',
+    advice: `An application does not start here: its id is ${id}, and the log knows ${address} as member ${known.id}. Correct the line "ID: …" in ${infoFile}.`,
+    repair: undefined,
   }
 }
 
@@ -468,12 +488,7 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       }
       case 'refetch': {
         hasChanged = true
-        const { prefix, plan } = await prepareRefetch({
-          disk,
-          dir,
-          cause: cause!,
-          ...(options.id !== undefined && { id: options.id }),
-        })
+        const { prefix, plan } = await prepareRefetch({ disk, dir, cause: cause!, owner: options })
         await (await readDirectory(read)).repair()
         return `set ${plan.files.length} files aside as ${prefix}…; start the node, and it fetches what it lost`
       }

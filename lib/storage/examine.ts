@@ -90,6 +90,8 @@ export interface DirectoryContent {
   readonly votedFor: ServerId | undefined
   readonly last: EntryId
   readonly configuration: { readonly index: Index; readonly configuration: Configuration } | undefined
+  /** See `FoundLog`. */
+  readonly unplaced: string | undefined
   /** The newest good snapshot's content, to be read once. */
   snapshot(): AsyncGenerator<Uint8Array> | undefined
   /** The entries behind the snapshot, all with data, in order. One segment in memory at a time. */
@@ -108,7 +110,7 @@ export interface Examination {
   readonly irregularities: readonly string[]
   /** Names of snapshots whose other half is not there. */
   readonly halves: readonly string[]
-  /** What those of them say that are a `.meta`. */
+  /** What a `.meta` says whose content is missing or damaged. */
   readonly withoutContent: readonly SnapshotDescription[]
   /** What was lost and must come back before this member counts (decision 14). */
   readonly forgotten: EntryId | undefined
@@ -250,11 +252,7 @@ class Examiner {
       } else if (parsed?.kind === 'snapshotMeta' && !names.includes(snapshotFileName(parsed.snapshot))) {
         this.#halves.push(name)
         this.#odd(`${name} has no content beside it: half a snapshot, which a start cannot use`)
-        try {
-          this.#withoutContent.push(await readDescription(this.#disk, this.#dir, parsed.snapshot))
-        } catch (cause) {
-          this.#odd(messageOf(cause))
-        }
+        await this.#metaAlone(parsed.snapshot)
       }
     }
     const reports: SnapshotReport[] = []
@@ -274,7 +272,16 @@ class Examiner {
     } catch (cause) {
       const problem = bytes === 0 ? 'it is empty: half a snapshot, which a start cannot use' : messageOf(cause)
       this.#odd(bytes === 0 ? `${file}: ${problem}` : problem)
+      await this.#metaAlone(name)
       return { ...report, problem }
+    }
+  }
+
+  async #metaAlone(name: SnapshotName): Promise<void> {
+    try {
+      this.#withoutContent.push(await readDescription(this.#disk, this.#dir, name))
+    } catch (cause) {
+      if (!this.#irregularities.includes(messageOf(cause))) this.#odd(messageOf(cause))
     }
   }
 
@@ -429,6 +436,7 @@ class Examiner {
       term: metadata.term,
       votedFor: metadata.votedFor,
       last: lastOf(findings),
+      unplaced: findings.unplaced,
       configuration:
         newest !== undefined
           ? { index: newest.index, configuration: newest.configuration }

@@ -9,7 +9,7 @@
  *   copy is kept: tails.ts.
  * - A segment that says that it begins with another entry than its place gives it: a file before an open one is gone, or the end
  *   of one, or a closed one has the name of another. With wrong numbers its entries would pass for others. C dqlite's do not say
- *   where they begin.
+ *   where they begin: there the gap shows only if the closed ones end before a snapshot.
  * - A damaged closed segment whose entries a good snapshot holds: with `autoRecovery` it is set aside. Nothing is lost.
  *   Without: refused.
  * - Any other damage may have hit entries that were acknowledged, and a member that forgets those can make the cluster
@@ -30,10 +30,20 @@ import {
   refused,
   restoreAdvice,
   setAsideCommand,
+  uncountedAdvice,
 } from './advice.js'
 import { type ClosedFile, type Listing, readListed } from './listing.js'
 import type { Reading } from './recovery.js'
-import { type ScannedSegment, type Segment, entryAt, isAllZero, scanSegment, wholeEnd } from './segment.js'
+import {
+  type ScannedSegment,
+  type Segment,
+  entryAt,
+  isAllZero,
+  isUnplaced,
+  lacksOnlyFormat,
+  scanSegment,
+  wholeEnd,
+} from './segment.js'
 import type { StoredSnapshot } from './snapshot-store.js'
 
 /** Segments are 8 MiB, or as long as one huge entry; a file beyond is not read. */
@@ -50,6 +60,8 @@ export interface FoundLog extends Log {
   readonly segments: readonly Segment[]
   /** Where those that were open are before the repair: their names now, by their names then. */
   readonly openNames: ReadonlyMap<string, string>
+  /** The first open one, if nothing but the files before it says where it begins. */
+  readonly unplaced: string | undefined
   /** Closed segments that no longer belong to the log. */
   readonly stale: readonly string[]
   /** Where it begins, also if it has no entry. */
@@ -90,6 +102,7 @@ export class LogReader {
   readonly #open: readonly string[]
   readonly #entries: EntryCache
   readonly #openNames = new Map<string, string>()
+  #unplaced: string | undefined
 
   constructor(reading: Reading, listing: Listing, snapshot: StoredSnapshot | undefined) {
     this.#reading = reading
@@ -141,14 +154,23 @@ export class LogReader {
     // Without a closed segment the log begins behind the newest snapshot, also if that one cannot be read.
     let next = (segments.at(-1)?.last ?? run.at(-1)?.last ?? newestIndex) + 1
     const first = segments[0]?.first ?? next
-    next = await this.#readOpenSegments(segments, next)
+    next = await this.#readOpenSegments(segments, next, newestIndex)
     // With which entry an open segment begins, only the closed one before it tells. So a damaged one stays until those behind it
     // have names of their own; and what is older goes first, or the next start would count from there.
     if (damaged.length > 0) {
       repair.unlink(stale.splice(0))
       repair.setAside(damaged)
     }
-    const log = { snapshot, entries: this.#entries.entries, segments, openNames: this.#openNames, stale, first, next }
+    const log = {
+      snapshot,
+      entries: this.#entries.entries,
+      segments,
+      openNames: this.#openNames,
+      unplaced: this.#unplaced,
+      stale,
+      first,
+      next,
+    }
     return snapshot === undefined ? log : this.#reconcile(log, snapshot.name)
   }
 
@@ -205,8 +227,8 @@ export class LogReader {
   }
 
   /** Continues the log through the open segments, which become closed ones. The index after the last entry. */
-  async #readOpenSegments(segments: Segment[], from: Index): Promise<Index> {
-    const { onWarning, repair } = this.#reading
+  async #readOpenSegments(segments: Segment[], from: Index, newestIndex: Index): Promise<Index> {
+    const { dir, onWarning, repair } = this.#reading
     let next = from
     /** An open segment that ended early: nothing written later may follow. */
     let ended: { name: string; problem: string } | undefined
@@ -224,6 +246,17 @@ export class LogReader {
         )
       const scanned = scanSegment(bytes, name, next, crc32)
       const { segment, damage, goodBytes } = scanned
+      if (lacksOnlyFormat(bytes, scanned, crc32))
+        throw refused(corrupt(name, damage!.problem), harmlessAdvice(formatWordCommand(dir, name)))
+      if (next === from && isUnplaced(bytes, scanned)) {
+        this.#unplaced = name
+        // Segments are closed before a snapshot is written (disk-format §7.1).
+        if (next <= newestIndex)
+          throw refused(
+            corrupt(name, `a file before it is gone, with the entries from ${next} to ${newestIndex} or further`),
+            this.#lossAdvice(name, next),
+          )
+      }
       if (damage?.kind === 'foreign')
         throw refused(corrupt(name, `${damage.problem}, at byte ${damage.offset}`), this.#cutAdvice(scanned))
       if (damage?.kind === 'durable')
@@ -319,7 +352,8 @@ export class LogReader {
     const from = last - entries + 1
     // With the snapshot's last entry, which shows that this is the log that goes on from it.
     if (from <= segment.last + 1 || from > this.#snapshotIndex) return this.#cutAdvice(scanned)
-    return harmlessAdvice(keepEndCommand(dir, { name, offset, newName: closedSegmentName(from, last) }))
+    const command = keepEndCommand(dir, { name, offset, newName: closedSegmentName(from, last) })
+    return counted === undefined ? uncountedAdvice(command) : harmlessAdvice(command)
   }
 }
 

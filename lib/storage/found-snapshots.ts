@@ -176,8 +176,12 @@ export function blameNewer(dir: string, listing: Listing, choice: Choice, error:
   if (!(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') return error
   if (choice.damaged.length > 0) return damagedRefusal(dir, listing, choice)
   const orphan = choice.orphans.at(-1)
-  return orphan === undefined ? error : orphanRefusal(dir, orphan, false)
+  return orphan === undefined ? error : orphanRefusal(dir, orphan, spans(listing, choice, orphan))
 }
+
+/** By their names, closed segments begin where the good snapshot ends or earlier, and end no earlier than this one. */
+const spans = ({ closed }: Listing, { snapshot }: Choice, { index }: SnapshotName): boolean =>
+  (closed[0]?.first ?? Infinity) <= (snapshot?.name.index ?? 0) + 1 && closed.at(-1)!.last >= index
 
 const filesOf = (name: SnapshotName): string[] => [snapshotFileName(name), snapshotMetaFileName(name)]
 
@@ -193,14 +197,26 @@ const metaAdvice =
   'If nothing else is left of the cluster: a .meta only names the members, and dqlite recover --force writes a new one'
 
 /** Of the newest snapshot. The last resort is the good one, with the log if that begins early enough. */
-function damagedRefusal(dir: string, { closed, open }: Listing, { snapshot, damaged }: Choice): DqliteError {
+function damagedRefusal(dir: string, listing: Listing, choice: Choice): DqliteError {
+  const { closed, open } = listing
+  const { snapshot, damaged } = choice
   const { name, error } = damaged[0]!
   const advice = `The log does not replace it, or is damaged too. ${restoreAdvice(dir)}`
   if (error.message.startsWith(snapshotMetaFileName(name))) return refused(error, `${advice}. ${metaAdvice}`)
   const goodIndex = snapshot?.name.index ?? 0
   const files = damaged.flatMap((one) => filesOf(one.name))
-  if ((closed[0]?.first ?? Infinity) <= goodIndex + 1)
+  if (spans(listing, choice, name))
     return refused(error, `${advice}. To go on with only what the log has: ${setAsideCommand(dir, files)}`)
+  if ((closed[0]?.first ?? Infinity) <= goodIndex + 1) {
+    // Only this snapshot shows that open segments do not follow the closed ones.
+    const command = setAsideCommand(
+      dir,
+      files,
+      open.map((segment) => segment.name),
+    )
+    const lost = Math.max(closed.at(-1)!.last, goodIndex) + 1
+    return refused(error, `${advice}. To go on without the entries from ${lost} on: ${command}`)
+  }
   if (snapshot === undefined) return refused(error, advice)
   const command = setAsideCommand(
     dir,

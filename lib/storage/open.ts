@@ -12,7 +12,7 @@ import { LeftOut } from './left-out.js'
 import { DiskLogStore, type LogStore } from './log-store.js'
 import { DiskMetadataStore, type MetadataStore } from './metadata-store.js'
 import { type Findings, readDirectory } from './recovery.js'
-import { endRefetch, findingOf, prepareRefetch, sayBound } from './refetch.js'
+import { type Owner, endRefetch, findingOf, prepareRefetch, sayBound } from './refetch.js'
 import { Room } from './room.js'
 import { DiskSnapshotStore, type SnapshotStore } from './snapshot-store.js'
 import { mark, marksIn } from './member-mark.js'
@@ -31,7 +31,7 @@ export interface OpenOptions {
   /** Command bytes in `restored.entries`: the newest ones. */
   readonly logCacheBytesMax: number
   /** Whose directory it is, if entries that were lost may be fetched from other members; see refetch.ts. Default: refuse. */
-  readonly refetch?: ServerId
+  readonly refetch?: Owner
   readonly segmentBytes?: number
   /** Room that is set aside for what must be written when the disk is full. Default none. */
   readonly reserveBytes?: number
@@ -96,11 +96,11 @@ export async function openDataDirectory(options: OpenOptions): Promise<OpenedDir
     const { autoRecovery, logCacheBytesMax } = options
     const read = (): Promise<Findings> => readDirectory({ disk, dir, autoRecovery, logCacheBytesMax, onWarning })
     const findings = await read().catch(async (cause: unknown) => {
-      const id = options.refetch
-      if (id === undefined || !(cause instanceof DqliteError) || cause.code !== 'DATA_CORRUPT') throw cause
+      const owner = options.refetch
+      if (owner === undefined || !(cause instanceof DqliteError) || cause.code !== 'DATA_CORRUPT') throw cause
       // Under a wrong id its owner would count as another voter, from whom the only log could be fetched.
-      if ((await marksIn(disk, dir)).some((marked) => marked !== id)) throw cause
-      const { prefix, plan } = await prepareRefetch({ disk, dir, id, cause })
+      if ((await marksIn(disk, dir)).some((marked) => marked !== owner.id)) throw cause
+      const { prefix, plan } = await prepareRefetch({ disk, dir, owner, cause })
       onWarning(
         `${findingOf(cause)} Its log and snapshots are set aside as ${prefix}… and fetched from the other members; until it has ` +
           `what it may have acknowledged (${sayBound(plan.forgotten)}) it does not campaign, and votes only for members that have it.`,

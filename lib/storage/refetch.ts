@@ -36,20 +36,23 @@ export interface RefetchObstacle {
   readonly areMembersUnknown?: true
 }
 
-/** `id`: the member whose directory it is; without it every other voter is doubted once. `members`: as they were last seen. */
-export function planRefetch(
-  found: Examination,
-  names: readonly string[],
-  id?: ServerId,
-  members: readonly Server[] = [],
-): RefetchPlan | RefetchObstacle {
+/** Whose a directory is, as far as that is known from elsewhere than its log. */
+export interface Owner {
+  /** Without it every other voter is doubted once. */
+  readonly id?: ServerId
+  readonly address?: string
+  /** As they were last seen from here, if somebody wrote that down: helps where the log does not say it any more. */
+  readonly members?: readonly Server[]
+}
+
+export function planRefetch(found: Examination, names: readonly string[], owner: Owner): RefetchPlan | RefetchObstacle {
   const { refusal, metadata, segments, snapshots } = found
   if (refusal?.code !== 'DATA_CORRUPT') return { because: 'its log is not damaged' }
   // Before anything else that would have it join again, with an empty directory. Who fetches already has others, though what
   // is left of its log may name none.
-  const others = otherVoters(found, id)
-  const isAlone = others === undefined ? wasOnlyMember(id, members) : others === 0
-  if (found.forgotten === undefined && isAlone) return whyAlone(found, names, id, members)
+  const others = otherVoters(found, owner)
+  const isAlone = others === undefined ? wasOnlyMember(owner.id, owner.members) : others === 0
+  if (found.forgotten === undefined && isAlone) return whyAlone(found, names, owner)
   if (names.includes(catchUpFileName) && found.forgotten === undefined)
     return { because: `${catchUpFileName} is damaged, which says what was lost before` }
   const state = metadata.reduce(
@@ -70,7 +73,7 @@ export function planRefetch(
 
   const end = endOfLog(found, names)
   // Who fetches already, damaged again or interrupted while files were set aside, goes on.
-  const because = found.forgotten === undefined ? whyNobodyHelps(found, end, id) : undefined
+  const because = found.forgotten === undefined ? whyNobodyHelps(found, end, owner) : undefined
   if (because !== undefined) return { because }
   return {
     forgotten: furthest({ term: state.term, index: end ?? Infinity }, found.forgotten),
@@ -84,27 +87,28 @@ export function planRefetch(
 const votersIn = ({ servers }: Configuration): Configuration['servers'] =>
   servers.filter(({ role }) => role === 'voter')
 
+/** Not by the id alone, which may be mistyped: nothing is fetched from its own address. */
+const isOther = (server: Server, { id, address }: Owner): boolean => server.id !== id && server.address !== address
+
 /** Undefined: no configuration is left. */
-function otherVoters(found: Examination, id: ServerId | undefined): number | undefined {
+function otherVoters(found: Examination, owner: Owner): number | undefined {
   const configuration = newestConfiguration(found)
   const voters = configuration && votersIn(configuration)
-  return id === undefined ? voters && voters.length - 1 : voters?.filter((server) => server.id !== id).length
+  return owner.id === undefined
+    ? voters && voters.length - 1
+    : voters?.filter((server) => isOther(server, owner)).length
 }
 
 /** Every founder's log begins with itself alone: that says nothing if what followed is lost. */
-function whyAlone(
-  found: Examination,
-  names: readonly string[],
-  id: ServerId | undefined,
-  members: readonly Server[],
-): RefetchObstacle {
+function whyAlone(found: Examination, names: readonly string[], owner: Owner): RefetchObstacle {
+  const { id, members = [] } = owner
   const isWhole =
     endOfLog(found, names) !== undefined &&
     [...found.segments, ...found.snapshots].every(({ problem }) => problem === undefined)
   if (isWhole || wasOnlyMember(id, members))
     return { because: 'it was the only voter, and nobody else has its entries', isOnlyCopy: true }
   const danger = 'do not go on with what is left here, which would lead a second cluster'
-  if (members.some((server) => server.role === 'voter' && server.id !== id && server.id !== 0n))
+  if (members.some((server) => server.role === 'voter' && isOther(server, owner) && server.id !== 0n))
     return { because: `its log no longer names the other voters that it last saw: ${danger}` }
   return {
     because:
@@ -114,8 +118,8 @@ function whyAlone(
   }
 }
 
-function whyNobodyHelps(found: Examination, end: Index | undefined, id: ServerId | undefined): string | undefined {
-  const others = otherVoters(found, id)
+function whyNobodyHelps(found: Examination, end: Index | undefined, owner: Owner): string | undefined {
+  const others = otherVoters(found, owner)
   if (others === undefined) return 'no configuration is left that names other members'
   // Only an election without this member can then show it that it has everything.
   if (end === undefined && others <= votersIn(newestConfiguration(found)!).length / 2)
@@ -162,6 +166,8 @@ function endOfLog({ segments, snapshots, halves }: Examination, names: readonly 
     if (!isNext && !isBehindSnapshot) return undefined
     end = last
   }
+  if (end > 0 && end < snapshotIndex && segments.some(({ kind, entries }) => kind === 'open' && entries > 0))
+    return undefined
   // After an installation the log begins behind the snapshot, which may be the one that is damaged.
   end = Math.max(end, snapshotIndex)
   let hasEnded = false
@@ -181,12 +187,12 @@ function endOfLog({ segments, snapshots, halves }: Examination, names: readonly 
 export async function prepareRefetch(options: {
   readonly disk: Disk
   readonly dir: string
-  readonly id?: ServerId
+  readonly owner: Owner
   readonly cause: DqliteError
 }): Promise<{ readonly plan: RefetchPlan; readonly prefix: string }> {
-  const { disk, dir, id, cause } = options
+  const { disk, dir, owner, cause } = options
   const names = await disk.list(dir)
-  const plan = planRefetch(await examineDirectory({ dir, disk }), names, id)
+  const plan = planRefetch(await examineDirectory({ dir, disk }), names, owner)
   if ('because' in plan)
     throw new DqliteError(
       'DATA_CORRUPT',

@@ -13,6 +13,7 @@ import {
   formatOf,
   isMisplaced,
   isNewerFormat,
+  isPlaced,
   readBatchHeader,
   readEntryHeader,
   segmentHeaderBytes,
@@ -151,6 +152,8 @@ export interface ScannedSegment {
 const zeros = Buffer.alloc(64 * 1024)
 const knownTypeCodes: ReadonlySet<number> = new Set(Object.values(entryTypeCodes))
 
+const viewOf = (bytes: Buffer): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+
 export function isAllZero(bytes: Buffer, from: number): boolean {
   for (let at = from; at < bytes.byteLength; at += zeros.byteLength) {
     const piece = bytes.subarray(at, at + zeros.byteLength)
@@ -176,14 +179,25 @@ function strangeness(
   }
 }
 
+function isWholeBatch(bytes: Buffer, offset: number, crc32: Crc32): boolean {
+  const batch = readBatchHeader(bytes, viewOf(bytes), offset, crc32)
+  return !('problem' in batch) && crc32(bytes, batch.dataOffset, batch.end, 0) === batch.dataCrc
+}
+
+/** No interrupted write leaves that: the first batch begins in the same sector. */
+export const lacksOnlyFormat = (bytes: Buffer, { goodBytes }: ScannedSegment, crc32: Crc32): boolean =>
+  goodBytes === 0 && isWholeBatch(bytes, segmentHeaderBytes, crc32)
+
+/** It has entries, and does not confirm their numbers, as none of C dqlite's does (decision 26). */
+export const isUnplaced = (bytes: Buffer, { segment }: ScannedSegment): boolean =>
+  segment.count > 0 && !isPlaced(viewOf(bytes), segment.first)
+
 /** Whether behind the bad batch at `offset` there is a whole one that was written after it was durable. */
 function isWrittenLater(bytes: Buffer, view: DataView, offset: number, crc32: Crc32): boolean {
   // The first batch is written with the format word.
   const from = Math.max(offset, segmentHeaderBytes) + 8
   for (let at = from; at + batchHeaderBytes(1) <= bytes.byteLength; at += 8) {
-    if (!beginsWrite(view, at)) continue
-    const batch = readBatchHeader(bytes, view, at, crc32)
-    if (!('problem' in batch) && crc32(bytes, batch.dataOffset, batch.end, 0) === batch.dataCrc) return true
+    if (beginsWrite(view, at) && isWholeBatch(bytes, at, crc32)) return true
   }
   return false
 }
@@ -197,7 +211,7 @@ export function configurationBehind(
   { segment, goodBytes }: ScannedSegment,
   crc32: Crc32,
 ): { readonly index: Index; readonly configuration: Configuration } | undefined {
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+  const view = viewOf(bytes)
   let newest: ReturnType<typeof configurationBehind>
   let index = segment.last
   for (let at = goodBytes; at < bytes.byteLength;) {
@@ -228,7 +242,7 @@ export function wholeEnd(
   { segment, goodBytes }: ScannedSegment,
   crc32: Crc32,
 ): { readonly offset: number; readonly entries: number; readonly counted: number | undefined } {
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+  const view = viewOf(bytes)
   let offset = Math.max(goodBytes, segmentHeaderBytes)
   let entries = 0
   let counted: number | undefined = segment.count
@@ -247,7 +261,7 @@ export function wholeEnd(
 export function scanSegment(bytes: Buffer, name: string, first: Index, crc32: Crc32): ScannedSegment {
   const segment = new Segment(name, first)
   let batches = 0
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+  const view = viewOf(bytes)
   const torn = (offset: number, problem: string): ScannedSegment => {
     const isTailZero = isAllZero(bytes, offset)
     const kind = !isTailZero && isWrittenLater(bytes, view, offset, crc32) ? 'durable' : 'torn'
@@ -303,7 +317,7 @@ export function cutSegment(
 ): { readonly pieces: Uint8Array[]; readonly segment: Segment } {
   const { last, name, crc32 } = options
   assert(last >= segment.first && last < segment.last)
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+  const view = viewOf(bytes)
   const kept = new Segment(name, segment.first)
   let offset = segmentHeaderBytes
   for (let index = segment.first; ;) {

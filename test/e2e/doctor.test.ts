@@ -215,6 +215,30 @@ for (const file of ['info.yaml', 'cluster.yaml'])
     t.regex(stdout, new RegExp(`! . ${file} .*is not YAML[^]*\\nappFiles: .*${file} is damaged`))
   })
 
+test('a wrong ID in info.yaml is named, and with damage besides the only log is not set aside to be fetched', async (t) => {
+  const { apps } = await openApps(t, 1)
+  const { dir, id } = apps[0]!
+  await apps[0]!.db('x').exec('CREATE TABLE t (a)')
+  await apps[0]!.close()
+  const file = path.join(dir, 'info.yaml')
+  const info = readFileSync(file, 'utf8')
+  writeFileSync(file, info.replace(String(id), '77'))
+  await t.throwsAsync(openApp(t, { dir }), { message: /the ID in info.yaml is 77, but/ })
+  t.regex((await doctor(dir)).stdout, new RegExp(`\\nappFiles: .* as member ${id}\\. Correct`))
+
+  const names = readdirSync(dir)
+  const segment = path.join(
+    dir,
+    names.findLast((name) => name.startsWith('0'))!,
+  )
+  writeFileSync(segment, readFileSync(segment).fill(7, 2000, 2008))
+  await t.throwsAsync(openApp(t, { dir }), { code: 'DATA_CORRUPT' })
+  await doctor(dir, '--repair')
+  t.deepEqual(readdirSync(dir), names)
+  writeFileSync(file, info)
+  await t.throwsAsync(openApp(t, { dir }), { message: /nobody else has its entries/ })
+})
+
 test('a broken cluster.yaml does not hide whose directory it is: a stand-by has not the only copy', async (t) => {
   const dir = temporaryDirectory(t)
   const members = [

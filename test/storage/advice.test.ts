@@ -6,6 +6,8 @@ import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { clusterMarkName } from '../../lib/codec/data-directory.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
+import { crc32 } from '../../lib/storage/addon-storage.js'
+import { diagnoseDirectory } from '../../lib/storage/diagnosis.js'
 import { listingOf } from '../../lib/storage/listing.js'
 import { recover } from '../../lib/storage/offline.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
@@ -47,6 +49,15 @@ async function stopped(t: ExecutionContext, { last = 150, snapshots = [] as numb
     /** That byte of its batch. */
     damage(index: number, byte = 100): void {
       flip(this.segment(index), byte - (segmentOf(index).last - index + 1) * batchBytes)
+    },
+    /** As C dqlite leaves it when it is killed: without the marks of decision 26. */
+    leaveOpen(index: number): string {
+      const [bytes, file] = [fs.readFileSync(this.segment(index)), path.join(dir, 'open-1')]
+      for (let at = 8; at < bytes.byteLength; at += batchBytes)
+        bytes.fill(0, at + 25, at + 28).writeUInt32LE(crc32(bytes, at + 8, at + 32, 0), at)
+      fs.writeFileSync(file, bytes)
+      fs.rmSync(this.segment(index))
+      return file
     },
     async follow(advice: RegExp): Promise<void> {
       const text = await refusal()
@@ -110,7 +121,9 @@ for (const [where, byte] of [
     const member = await stopped(t, { snapshots: [60] })
     member.damage(45, byte)
     member.damage(59, byte)
-    await member.follow(/loses none/)
+    await member.follow(
+      where === 'header' ? /Unless its end is missing too, this loses none/ : /whole, and this loses none/,
+    )
     await member.startsWith(60, 150)
   })
 
@@ -167,6 +180,56 @@ test('a damaged snapshot leads to the one before, with the log if that goes on f
   await whole.follow(/only what the log has/)
   await whole.follow(/Entries from 140 on/)
   await whole.startsWith(1, 139)
+})
+
+for (const last of [120, 149])
+  test(`an open segment of C dqlite, up to entry ${last}, is not taken for a lost one that ends with a snapshot`, async (t) => {
+    const member = await stopped(t, { last, snapshots: [112] })
+    member.leaveOpen(113)
+    t.regex((await diagnoseDirectory(member.dir)).advice, /open-1 does not say with which entry it begins/)
+    fs.rmSync(member.segment(112))
+    await member.follow(/^open-1 .* from 76 to 112 or further. Entries from 113 on/)
+    await member.startsWith(113, 112)
+  })
+
+test('nor is it when that snapshot is damaged and given up', async (t) => {
+  const member = await stopped(t, { last: 149, snapshots: [112] })
+  member.leaveOpen(113)
+  fs.rmSync(member.segment(112))
+  flip(member.snapshot(112), 40)
+  await member.follow(/without the entries from 76 on/)
+  await member.startsWith(1, 75)
+})
+
+for (const byte of [0, 0xee])
+  test(`an open segment whose first word has become bytes of ${byte} loses nothing`, async (t) => {
+    const member = await stopped(t, { last: 149 })
+    fs.writeFileSync(member.leaveOpen(113), Buffer.alloc(8, byte), { flag: 'r+' })
+    await member.follow(/loses none/)
+    await member.startsWith(1, 149)
+  })
+
+test('half a snapshot does not hide the way out of damage behind it', async (t) => {
+  const member = await stopped(t, { snapshots: [100] })
+  fs.rmSync(member.snapshot(100))
+  member.damage(140)
+  await member.follow(/it is missing/)
+  await member.follow(/Entries from 140 on/)
+  await member.startsWith(1, 139)
+})
+
+test('a remedy for one file is not said to cost nothing while another is damaged', async (t) => {
+  const member = await stopped(t)
+  flip(member.segment(39), 5)
+  t.regex((await diagnoseDirectory(member.dir)).advice, /costs nothing here\.$/)
+  member.damage(140)
+  t.regex((await diagnoseDirectory(member.dir)).advice, /149 is damaged too, which may cost entries\.$/)
+})
+
+test('an only voter is not told to join again while a .meta still names the members', async (t) => {
+  const member = await stopped(t, { snapshots: [100], compactTo: 90 })
+  flip(member.snapshot(100), 40)
+  t.like(await diagnoseDirectory(member.dir), { verdict: 'membersUnknown', repair: undefined })
 })
 
 const alone = [{ id: 7n, address: '127.0.0.1:7', role: 'voter' }] as const

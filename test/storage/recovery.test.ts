@@ -1062,9 +1062,13 @@ test('whichever renames a power loss keeps of a log that is set aside, entries o
     disk.poke(file('open-1'), segmentOf([asWritten(commandEntry(2))]).subarray(0, -8))
     disk.poke(file('open-2'), segmentOf([asWritten(commandEntry(3))]))
     disk.fault = () => (disk.peek(file('open-1')) === undefined ? 'crash' : undefined)
-    await t.throwsAsync(open(disk, { refetch: 1n }), { code: 'DISK_FAILED' })
+    await t.throwsAsync(open(disk, { refetch: { id: 1n } }), { code: 'DISK_FAILED' })
     disk.fault = undefined
     disk.crash()
-    t.deepEqual((await open(disk, { refetch: 1n })).restored.entries.slice(1).map(described), [], `seed ${seed}`)
+    t.deepEqual(
+      (await open(disk, { refetch: { id: 1n } })).restored.entries.slice(1).map(described),
+      [],
+      `seed ${seed}`,
+    )
   }
 })

@@ -27,7 +27,7 @@ const open = (disk: FaultyDisk, refetch?: bigint) =>
     autoRecovery: true,
     logCacheBytesMax: 1 << 20,
     segmentBytes: 16 * 1024,
-    ...(refetch !== undefined && { refetch }),
+    ...(refetch !== undefined && { refetch: { id: refetch } }),
   })
 
 const configurationOf = (...roles: Role[]): Configuration => ({
@@ -418,7 +418,7 @@ test('the bound is behind all that may have been there, and the newest members d
   const found = await examineDirectory({ dir, disk: await installed(100) })
   const { refusal } = await examineDirectory({ dir, disk: await damaged(threeVoters) })
   const plan = (change: Partial<Examination>, files: string[] = []) => {
-    const planned = planRefetch({ ...found, refusal, segments: [], ...change }, files, 1n)
+    const planned = planRefetch({ ...found, refusal, segments: [], ...change }, files, { id: 1n })
     return 'because' in planned ? planned.because : `${planned.forgotten.term}/${planned.forgotten.index}`
   }
   const snapshot = found.snapshots[0]!
