@@ -31,7 +31,8 @@ export class AbortReason extends DqliteError {}
 /** One listener for all calls of a signal: Node goes through its listeners for each that comes or goes, and warns of eleven. */
 const audiences = new WeakMap<AbortSignal, { readonly calls: Set<() => void>; readonly tell: () => void }>()
 
-function hear(signal: AbortSignal, onAbort: () => void): void {
+/** They are told in the order in which they came. */
+export function hear(signal: AbortSignal, onAbort: () => void): void {
   const known = audiences.get(signal)
   if (known !== undefined) return void known.calls.add(onAbort)
   const calls = new Set([onAbort])
@@ -40,7 +41,7 @@ function hear(signal: AbortSignal, onAbort: () => void): void {
   signal.addEventListener('abort', tell)
 }
 
-function stopHearing(signal: AbortSignal, onAbort: () => void): void {
+export function stopHearing(signal: AbortSignal, onAbort: () => void): void {
   const audience = audiences.get(signal)
   if (audience?.calls.delete(onAbort) !== true || audience.calls.size > 0) return
   audiences.delete(signal)

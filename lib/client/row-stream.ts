@@ -6,7 +6,7 @@ import type { SqlValue } from '../codec/tuple.js'
 import { toldToCaller } from '../errors.js'
 import { noting, type Act, type Executor } from './call-executor.js'
 import type { QueryOptions } from './call-options.js'
-import { afterSending, type Deadline } from './deadline.js'
+import { afterSending, hear, stopHearing, type Deadline } from './deadline.js'
 import { rowOptionsOf, shaper } from './row-shape.js'
 import {
   checkReplicated,
@@ -134,11 +134,11 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
         const arrived = { rows: batch.rows, shape: shaper(batch.columns, options.rowMode), deadline, given: 0 }
         deadline.pause()
         lease.rest(arrived)
-        call.signal?.addEventListener('abort', onAbort)
+        if (call.signal !== undefined) hear(call.signal, onAbort)
         try {
           yield arrived
         } finally {
-          call.signal?.removeEventListener('abort', onAbort)
+          if (call.signal !== undefined) stopHearing(call.signal, onAbort)
           lease.wake()
         }
         if (arrived.given < arrived.rows.length && deadline.error)

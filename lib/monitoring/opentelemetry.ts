@@ -22,7 +22,7 @@ type Attributes = Parameters<Span['setAttributes']>[0]
 
 /** The running transaction, and the span that was active when it began. */
 interface Enclosing {
-  readonly span: Span
+  readonly told: TransactionTrace
   readonly outer: Span | undefined
 }
 
@@ -52,7 +52,8 @@ export function instrument(options: InstrumentOptions = {}): () => void {
     const active = context.active()
     const transaction = enclosing.getStore()
     if (transaction === undefined || trace.getSpan(active) !== transaction.outer) return active
-    return trace.setSpan(active, transaction.span)
+    const span = spans.get(transaction.told) // a timer that it has set may outlive it
+    return span === undefined ? active : trace.setSpan(active, span)
   }
 
   const begin = (told: QueryTrace | TransactionTrace, operation: string, kind: SpanKind, more: Attributes): Span => {
@@ -124,12 +125,14 @@ export function instrument(options: InstrumentOptions = {}): () => void {
   transactionChannel.subscribe(transaction)
   transactionStart.bindStore(enclosing, (told) => {
     const outer = trace.getSpan(context.active())
-    return { outer, span: begin(told, 'TRANSACTION', SpanKind.INTERNAL, {}) }
+    begin(told, 'TRANSACTION', SpanKind.INTERNAL, {})
+    return { outer, told }
   })
   return () => {
     queryChannel.unsubscribe(query)
     transactionChannel.unsubscribe(transaction)
     transactionStart.unbindStore(enclosing)
+    enclosing.disable() // or each promise of the process would go on carrying it
     for (const told of spans.keys()) end(told)
   }
 }

@@ -15,6 +15,8 @@ import { DirectSocket } from './direct-socket.js'
 const silenceTimeoutMsDefault = 10_000
 /** TCP may hold an acknowledgement back for 40 ms, and the system counts the time since the last one in ticks of up to 10 ms. */
 const acknowledgementDelayMs = 60
+/** Nothing is sent to a member that was removed: only TCP's own questions notice that its machine is gone. */
+const keepAliveDelayMs = 60_000
 const backoffStartMs = 50
 /** While there is no connection only the newest messages wait: older ones are stale when it comes (C keeps 3). */
 const messagesWithoutConnectionMax = 8
@@ -301,6 +303,7 @@ export class Outbound {
   }
 
   #connected(connection: net.Socket): void {
+    connection.setKeepAlive?.(true, keepAliveDelayMs) // a dial may give any stream
     const socket: PeerWire = DirectSocket.over(connection)
     const state: OutboundState = {
       name: 'connected',

@@ -410,7 +410,10 @@ test('calls that have ended, in whichever way, listen to their signal no more', 
     (calls: Client | Transaction) => calls.exec('INSERT', [], options),
     (calls: Client | Transaction) => failure(t, calls.exec('FAILS', [], options)),
     async (calls: Client | Transaction) => {
-      for await (const row of calls.stream('SELECT 1', [], options)) t.truthy(row)
+      for await (const row of calls.stream('SELECT 1', [], options)) {
+        t.truthy(row)
+        t.is(getEventListeners(options.signal, 'abort').length, 1, 'Node warns of eleven')
+      }
     },
   ]) {
     await call(db)

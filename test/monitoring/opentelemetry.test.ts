@@ -8,6 +8,7 @@ import {
   SimpleSpanProcessor,
 } from '@opentelemetry/sdk-trace-base'
 import test from 'ava'
+import { AsyncResource } from 'node:async_hooks'
 import { instrument } from '../../lib/monitoring/opentelemetry.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 
@@ -47,6 +48,14 @@ test.serial('a call is a span with the attributes of the conventions, without va
   t.like(failed!.status, { code: SpanStatusCode.ERROR, message: 'no such column: missing' })
   t.like(failed!.attributes, { 'error.type': 'SQLITE_ERROR', 'db.response.status_code': '1' })
   t.like(batch!.attributes, { 'db.operation.name': 'BATCH', 'db.operation.batch.size': 2 })
+})
+
+test.serial('what a transaction has set going is no part of it once it has ended', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1), { database: 'later' })
+  t.teardown(instrument())
+  const later = await client.transaction(() => Promise.resolve(AsyncResource.bind(() => client.query('SELECT 1'))))
+  await later()
+  t.like(spansOf('later').at(-1), { name: 'SELECT later', parentSpanContext: undefined })
 })
 
 test.serial('calls belong to their transaction, and both to what the application does', async (t) => {

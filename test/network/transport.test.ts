@@ -1,5 +1,6 @@
 import test from 'ava'
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import net from 'node:net'
 import { runInNewContext } from 'node:vm'
 import {
@@ -538,6 +539,15 @@ test.serial('two hosts that take one id from each other are warned of; a member 
   t.deepEqual(a.warnings, [])
   await connectFrom('127.0.0.3')
   t.regex(a.warnings.join(), /^server 2 connects in turn as x:1 \(from 127.0.0.3\) and as x:1 \(from 127.0.0.4\)/)
+})
+
+test.serial('TCP asks after a peer to which nothing is sent any more', async (t) => {
+  const [a, b] = [await member(1n), await member(2n)]
+  t.teardown(async () => void (await Promise.all([a.close(), b.close()])))
+  a.transport.send([{ to: b.id, address: b.address, message: vote(3) }])
+  // Remote port, state "established", queues, and the timer of keepalive.
+  const line = new RegExp(`:${Number(b.address.split(':')[1]).toString(16)} 01 \\S+ 02:`, 'i')
+  await t.notThrowsAsync(until(() => line.test(readFileSync('/proc/net/tcp', 'utf8')), 'the timer'))
 })
 
 test.serial('a peer that connects again replaces its older connection', async (t) => {
