@@ -362,7 +362,9 @@ export class Lane {
     this.refuseQueued()
     this.#wakeWatchers()
     const tip = this.tip
-    void Promise.all([...this.handles].map((handle) => handle.abandonVoid())).then(() => {
+    const closed = Promise.all([...this.handles].map((handle) => handle.abandonVoid()))
+    this.replicator.refusesUntil(closed)
+    void closed.then(() => {
       this.replicator.hold(tip, (error) => {
         if (error === undefined) setImmediate(this.#dropVoidTail) // else the driver drops it
       })

@@ -367,12 +367,12 @@ export class RaftDriver implements Replicator {
   }
 
   get isLeader(): boolean {
-    return (
-      this.#leading !== undefined &&
-      !this.#raft.isTransferring &&
-      this.#abandoning === undefined &&
-      this.#failure === undefined
-    )
+    return this.#isInOffice && this.#abandoning === undefined
+  }
+
+  /** Also while connections of an earlier term keep it from serving. */
+  get #isInOffice(): boolean {
+    return this.#leading !== undefined && !this.#raft.isTransferring && this.#failure === undefined
   }
 
   /** It is the only voter, and nobody can have been elected without it. */
@@ -604,20 +604,24 @@ export class RaftDriver implements Replicator {
   }
 
   change(change: ConfigurationChange): Promise<void> {
-    return this.#request((request) => ({ type: 'change', request, change }))
+    return this.#request(this.isLeader, (request) => ({ type: 'change', request, change }))
   }
 
   transfer(to: ServerId | undefined): Promise<void> {
-    return this.#request((request) => ({ type: 'transfer', request, to }))
+    return this.#request(this.#isInOffice, (request) => ({ type: 'transfer', request, to }))
   }
 
   onLeadershipLost(listener: () => void | Promise<void>): void {
     this.#leadershipLostListeners.push(listener)
   }
 
-  #request(event: (request: number) => RaftEvent): Promise<void> {
+  refusesUntil(closed: Promise<unknown>): void {
+    this.#succession.refusesUntil(closed)
+  }
+
+  #request(leads: boolean, event: (request: number) => RaftEvent): Promise<void> {
     if (this.#stopped) return Promise.reject(shuttingDown())
-    if (!this.isLeader) return Promise.reject(new DqliteError('NOT_LEADER', 'server is not the leader'))
+    if (!leads) return Promise.reject(new DqliteError('NOT_LEADER', 'server is not the leader'))
     return this.#requests.ask(event, (asked) => this.#step(asked))
   }
 
@@ -644,6 +648,7 @@ export class RaftDriver implements Replicator {
     this.#isLoopBusy = this.#options.isLoopBusy()
     this.#noticeRole()
     this.#watchDisk(now)
+    if (this.#isInOffice) this.#succession.ifStuck(now)
     if (this.#flushDue === undefined) this.#flush()
   }
 
@@ -866,6 +871,7 @@ export class RaftDriver implements Replicator {
         if (this.#abandoning === abandoning) this.#abandoning = undefined
       })
     this.#abandoning = abandoning
+    this.refusesUntil(abandoning)
   }
 
   // -------------------------------------------------------------------------------------------- snapshots

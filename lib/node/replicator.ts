@@ -138,6 +138,12 @@ export interface Replicator {
   onLeadershipLost(listener: () => void | Promise<void>): void
 
   /**
+   * Clients are refused until connections have closed, and one step of a statement may keep them from that for minutes. After an
+   * election timeout somebody else shall lead. `closed` never rejects.
+   */
+  refusesUntil(closed: Promise<unknown>): void
+
+  /**
    * Why new writers are refused with SQLITE_FULL for now, in words for the client: the disk here is full, or those of so
    * many others that nothing can be committed. Reads and transactions that have begun go on.
    */

@@ -54,6 +54,8 @@ export class StateMachine {
   #captured: { readonly index: Index; readonly database: Database; readonly transactions: number }[] = []
   #capturedHead = 0
   readonly #names = new CommandDatabases()
+  /** Deleted by their last entry. One stays while it has connections, and may get new ones. */
+  readonly #deleted = new WeakSet<Database>()
 
   constructor(engine: Engine, options: { readonly checkpointFrames: number }) {
     this.#engine = engine
@@ -82,7 +84,7 @@ export class StateMachine {
     assert(entry.data !== undefined, 'evicted entries are read back before they are applied')
     const name = this.#names.of(entry.data)
     if (name === undefined) return
-    const database = this.#engine.replicated(name)
+    const database = this.#targetOf(name)
     database.isArriving = database.isLocal
     await database.applyInParts(entry.data)
     database.isArriving = false
@@ -93,6 +95,13 @@ export class StateMachine {
       if (progress !== 'more' && (progress !== 'readers' || frames <= 0)) return
       await new Promise(setImmediate)
     }
+  }
+
+  /** The next database of a name counts its schemas anew: who has seen it empty might never look again. */
+  #targetOf(name: string): Database {
+    const database = this.#engine.replicated(name)
+    if (this.#deleted.delete(database)) void this.readers.dismiss(database)
+    return database
   }
 
   #checkpoint(database: Database): CheckpointProgress {
@@ -147,9 +156,12 @@ export class StateMachine {
     const name = this.#names.of(entry.data)
     // OPEN, UNDO and CHECKPOINT come from old logs and mean nothing to this engine (raft-wire §5).
     if (name === undefined) return
-    const database = this.#engine.replicated(name)
+    const database = this.#targetOf(name)
     const { walFrames, isDeleted } = database.apply(entry.data)
-    if (isDeleted) void this.readers.dismiss(database)
+    if (isDeleted) {
+      this.#deleted.add(database)
+      void this.readers.dismiss(database)
+    }
     // A deleted database is forgotten with its last connection (raft-wire §5.2); here there is none.
     if (isDeleted && database.connections === 0) {
       this.#engine.drop(name)

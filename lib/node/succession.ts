@@ -1,5 +1,5 @@
 /**
- * Leadership on its way to another member: when this node gives it away (before it stops, because of its disk, or for a new term), to whom,
+ * Leadership on its way to another member: when this node gives it away (before it stops, because of its disk or a statement, or for a new term), to whom,
  * and how long requests wait for the next leader. Asks for a transfer as any client would; does not know how Raft carries it
  * out, nor the loop.
  */
@@ -43,6 +43,8 @@ export class Succession {
   #endsAtMs: number | undefined
   #waiting: (() => void)[] = []
   #onCampaignOver: (() => void) | undefined
+  /** Oldest first: when leadership is to be given away for it, and to whom it was the last time. */
+  readonly #refusals = new Set<{ dueMs: number; heir?: ServerId }>()
 
   constructor(options: SuccessionOptions) {
     this.#options = options
@@ -156,27 +158,52 @@ export class Succession {
   ifDiskIsBad(nowMs: number): void {
     const { replicator, raft, disk } = this.#options
     if (replicator.isLeader && disk.shouldNotLead(nowMs))
-      this.#handOver(raft.heir, `the disk of this one is ${disk.state}`, nowMs)
+      this.#handOverAndPause(raft.heir, `the disk of this one is ${disk.state}`, nowMs)
   }
 
   /** Decision 14. */
   ifTermIsNeeded(nowMs: number): void {
     const need = this.#options.raft.needOfTerm
     if (need !== undefined && this.#mayHandOver(nowMs))
-      this.#handOver(need.heir, `server ${need.voter} has lost entries, and votes again in a new term`, nowMs)
+      this.#handOverAndPause(need.heir, `server ${need.voter} has lost entries, and votes again in a new term`, nowMs)
   }
 
-  /** Another disk may give `behind` what ours does not. Not Raft's `heir`, who must do without us: we go on storing entries. */
+  /** Another disk may give `behind` what ours does not. */
   ifUnread(behind: ServerId): void {
-    const { raft, clock } = this.#options
-    const nowMs = clock()
-    if (!this.#mayHandOver(nowMs) || raft.isShortOfVotes) return
-    const heir = raft
+    const nowMs = this.#options.clock()
+    if (this.#mayHandOver(nowMs))
+      this.#handOverAndPause(this.#peerBesides(behind), 'the disk of this one is not readable', nowMs)
+  }
+
+  /** See `Replicator.refusesUntil`. */
+  refusesUntil(closed: Promise<unknown>): void {
+    const { clock, electionTimeoutMs } = this.#options
+    const wait = { dueMs: clock() + electionTimeoutMs }
+    this.#refusals.add(wait)
+    void closed.then(() => this.#refusals.delete(wait))
+  }
+
+  /** For who leads in Raft, and does not hand over yet. */
+  ifStuck(nowMs: number): void {
+    const [oldest] = this.#refusals
+    if (oldest === undefined || nowMs < oldest.dueMs) return
+    const heir = this.#peerBesides(oldest.heir) ?? this.#peerBesides() // the last one may be stuck too
+    if (heir === undefined) return
+    oldest.heir = heir
+    // Twice: other databases are served between two attempts that fail.
+    oldest.dueMs = nowMs + 2 * this.#options.electionTimeoutMs
+    this.#handOver(heir, 'this one waits for a statement that was interrupted, and does not end')
+  }
+
+  /** A voter that could lead now. Not Raft's `heir`, who must do without us: we go on storing entries. */
+  #peerBesides(unfit?: ServerId): ServerId | undefined {
+    const { raft } = this.#options
+    if (raft.isShortOfVotes) return undefined
+    return raft
       .progress()
-      .filter(({ id, isHeard }) => id !== behind && isVoter(raft.configuration, id) && isHeard)
+      .filter(({ id, isHeard }) => id !== unfit && isVoter(raft.configuration, id) && isHeard)
       .filter(({ hasFullDisk, isForgetful }) => !hasFullDisk && !isForgetful)
-      .find(({ matchIndex }) => matchIndex >= raft.commitIndex)
-    this.#handOver(heir?.id, 'the disk of this one is not readable', nowMs)
+      .find(({ matchIndex }) => matchIndex >= raft.commitIndex)?.id
   }
 
   #mayHandOver(nowMs: number): boolean {
@@ -184,10 +211,14 @@ export class Succession {
     return replicator.isLeader && disk.handoverPause.isOver(nowMs)
   }
 
-  #handOver(heir: ServerId | undefined, why: string, nowMs: number): void {
+  #handOverAndPause(heir: ServerId | undefined, why: string, nowMs: number): void {
     if (heir === undefined) return
-    const { replicator, disk, onWarning } = this.#options
-    disk.handoverPause.begin(nowMs)
+    this.#options.disk.handoverPause.begin(nowMs)
+    this.#handOver(heir, why)
+  }
+
+  #handOver(heir: ServerId, why: string): void {
+    const { replicator, onWarning } = this.#options
     onWarning(`leadership is handed over to server ${heir}: ${why}`)
     replicator.transfer(heir).catch((error: unknown) => this.#onFailed(error))
   }

@@ -185,6 +185,9 @@ export class LoopbackReplicator implements Replicator {
     this.#listeners.push(listener)
   }
 
+  /** Nobody else could lead. */
+  refusesUntil(): void {}
+
   /** In the order that `Replicator.onLeadershipLost` promises. */
   async loseLeadership(): Promise<void> {
     this.isLeader = false
