@@ -249,8 +249,9 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
 int Connection::OnProgress(void* self) {
   Connection* connection = static_cast<Connection*>(self);
   // SQLite also asks when a statement has halted, and committed. It would call that interrupted, and we would run it again.
-  // Nor may the COMMIT or ROLLBACK around it be ended.
-  if (connection->active_ != nullptr && !sqlite3_stmt_busy(connection->active_->handle_)) return 0;
+  // Nor may the COMMIT or ROLLBACK around it be ended. But it also rests while it is compiled again, and connects its tables.
+  const bool rests = connection->active_ != nullptr && !sqlite3_stmt_busy(connection->active_->handle_);
+  if (rests && dqlite_is_connecting(connection->db_) == 0) return 0;
   if (connection->cancelled_.load(std::memory_order_relaxed)) return 1;
   if (!connection->budget_armed_) return 0;
   if (connection->is_compiling_ && dqlite_is_reading_schema(connection->db_) != 0) return 0;  // it is small: LacksLargeSchema

@@ -213,10 +213,15 @@ TEST(WhatAVirtualTableRunsWhenItIsNamedFirstHasABudget) {
   for (const auto& [module, own] : {std::pair<std::string, std::string>{"fts5(a)", "f_config"}, {"rtree(i, a, b)", "f_node"}}) {
     const TestNode node(256u << 20, 1);
     const auto writer = node.Connect();
-    for (const std::string& sql : std::vector<std::string>{"CREATE TABLE t(a)", "CREATE VIRTUAL TABLE f USING " + module,
-         "CREATE TABLE kept AS SELECT * FROM " + own, "DROP TABLE " + own, "CREATE VIEW " + own + " AS SELECT * FROM kept WHERE " + slow})
+    CHECK(ExecOnThread(*writer, "CREATE TABLE t(a)").empty() && ExecOnThread(*writer, "CREATE VIRTUAL TABLE f USING " + module).empty());
+    node.Commit();
+    const auto read = Prepare(*node.Connect(), "SELECT a FROM f");
+    for (const std::string& sql : {"CREATE TABLE kept AS SELECT * FROM " + own, "DROP TABLE " + own,
+                                   "CREATE VIEW " + own + " AS SELECT * FROM kept WHERE " + slow})
       CHECK(ExecOnThread(*writer, sql).empty());
     node.Commit();
+    CHECK(read->Rows(4096) == Outcome::kOverBudget);
+    CHECK(OnThread(*read, Use::kRows) == Outcome::kDone || own == "f_node");
     for (const std::string sql : {"SELECT a FROM f", "PRAGMA table_list"}) {
       const auto connection = node.Connect();
       CHECK(Exec(*connection, "BEGIN; INSERT INTO t VALUES(1)").empty());
