@@ -222,7 +222,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
     const doubt =
       content.unplaced === undefined
         ? ''
-        : ` ${content.unplaced} does not say with which entry it begins: if the segment before it was deleted, a start damages the databases. Bring that one back first.`
+        : ` ${content.unplaced} does not say with which entry it begins: if you have deleted a segment, bring it back first, or a start may damage the databases.`
     return {
       verdict: 'startRepairs',
       advice: `${what} ${cost}${doubt}`,

@@ -17,7 +17,8 @@
  *   away is the operator's consent. C dqlite sets such files aside silently; we do not (disk-format §5,
  *   recommendations).
  */
-import { type SnapshotName, closedSegmentName, formatOf } from '../codec/data-directory.js'
+import { type SnapshotName, closedSegmentName, diskFormat, formatOf } from '../codec/data-directory.js'
+import type { DqliteError } from '../errors.js'
 import type { Configuration, Entry, EntryId, Index, Term } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import {
@@ -141,8 +142,9 @@ export class LogReader {
       if (!autoRecovery)
         throw refused(
           error,
-          `A snapshot holds its entries: start with autoRecovery (dqlite serve --auto-recovery 1), which sets it aside, ` +
-            `or do it: ${setAsideCommand(dir, [file.name])}`,
+          `A snapshot holds its entries: start with autoRecovery (dqlite serve --auto-recovery 1), which sets it aside` +
+            // Only its name says where the open ones begin.
+            (file === run.at(-1) && this.#open.length > 0 ? '' : `, or do it: ${setAsideCommand(dir, [file.name])}`),
         )
       onWarning(`${error.message}; it is set aside, a snapshot holds its entries`)
       damaged.push(file.name)
@@ -228,7 +230,7 @@ export class LogReader {
 
   /** Continues the log through the open segments, which become closed ones. The index after the last entry. */
   async #readOpenSegments(segments: Segment[], from: Index, newestIndex: Index): Promise<Index> {
-    const { dir, onWarning, repair } = this.#reading
+    const { onWarning, repair } = this.#reading
     let next = from
     /** An open segment that ended early: nothing written later may follow. */
     let ended: { name: string; problem: string } | undefined
@@ -247,15 +249,10 @@ export class LogReader {
       const scanned = scanSegment(bytes, name, next, crc32)
       const { segment, damage, goodBytes } = scanned
       if (lacksOnlyFormat(bytes, scanned, crc32))
-        throw refused(corrupt(name, damage!.problem), harmlessAdvice(formatWordCommand(dir, name)))
+        throw refused(corrupt(name, damage!.problem), this.#formatAdvice(segment, bytes))
       if (next === from && isUnplaced(bytes, scanned)) {
         this.#unplaced = name
-        // Segments are closed before a snapshot is written (disk-format §7.1).
-        if (next <= newestIndex)
-          throw refused(
-            corrupt(name, `a file before it is gone, with the entries from ${next} to ${newestIndex} or further`),
-            this.#lossAdvice(name, next),
-          )
+        if (next <= newestIndex) throw this.#gapRefusal(name, next, newestIndex)
       }
       if (damage?.kind === 'foreign')
         throw refused(corrupt(name, `${damage.problem}, at byte ${damage.offset}`), this.#cutAdvice(scanned))
@@ -315,6 +312,18 @@ export class LogReader {
     return { ...log, entries: [], segments: [], stale: [], first: index + 1, next: index + 1 }
   }
 
+  /**
+   * Segments are closed before a snapshot is written (disk-format §7.1), so an open one begins behind it. A file is gone, or C dqlite
+   * was killed while it installed the snapshot, and has gone on beside its old log.
+   */
+  #gapRefusal(name: string, from: Index, to: Index): DqliteError {
+    return refused(
+      corrupt(name, `it does not say where it begins, and no segment holds the entries from ${from} to ${to}`),
+      `It may begin right behind the snapshot, which no file can prove: to try that in a copy, move the closed segments away, and ` +
+        `run PRAGMA integrity_check in each database. ${this.#lossAdvice(name, from)}`,
+    )
+  }
+
   /** That segment, and all behind it. */
   #endFrom(name: string): string[] {
     const all = [...this.#closed.map((file) => file.name), ...this.#open]
@@ -337,6 +346,15 @@ export class LogReader {
     if (count === 0) return this.#lossAdvice(name, first)
     const part = { name, offset: goodBytes, newName: this.#open.includes(name) ? name : closedSegmentName(first, last) }
     return this.#doubtAdvice(last + 1, cutCommand(this.#reading.dir, part, this.#endFrom(name).slice(1)))
+  }
+
+  /** For an open segment with a bad first word, which hides whatever else is wrong. */
+  #formatAdvice({ name, first }: Segment, bytes: Buffer): string {
+    const mended = Buffer.from(bytes)
+    mended.writeBigUInt64LE(BigInt(diskFormat))
+    const { segment, isTailZero } = scanSegment(mended, name, first, crc32)
+    const command = formatWordCommand(this.#reading.dir, name)
+    return isTailZero ? harmlessAdvice(command) : this.#doubtAdvice(segment.last + 1, command)
   }
 
   /** The name of a closed segment numbers its entries from both ends. */

@@ -188,7 +188,7 @@ for (const last of [120, 149])
     member.leaveOpen(113)
     t.regex((await diagnoseDirectory(member.dir)).advice, /open-1 does not say with which entry it begins/)
     fs.rmSync(member.segment(112))
-    await member.follow(/^open-1 .* from 76 to 112 or further. Entries from 113 on/)
+    await member.follow(/^open-1 .* from 76 to 112\..* Entries from 113 on/)
     await member.startsWith(113, 112)
   })
 
@@ -208,6 +208,24 @@ for (const byte of [0, 0xee])
     await member.follow(/loses none/)
     await member.startsWith(1, 149)
   })
+
+test('with damage behind that word the loss is named', async (t) => {
+  const member = await stopped(t, { last: 149 })
+  member.damage(130)
+  flip(member.leaveOpen(113), 5)
+  await member.follow(/Entries from 130 on/)
+  await member.startsWith(1, 129)
+})
+
+test('nobody is told to move away the segment whose name numbers the open one', async (t) => {
+  const member = await stopped(t, { last: 149, snapshots: [112] })
+  member.leaveOpen(113)
+  member.damage(100)
+  await t.throwsAsync(openDataDirectory({ ...options, dir: member.dir, autoRecovery: false }), {
+    message: /which sets it aside\.$/,
+  })
+  await member.startsWith(113, 149)
+})
 
 test('half a snapshot does not hide the way out of damage behind it', async (t) => {
   const member = await stopped(t, { snapshots: [100] })
