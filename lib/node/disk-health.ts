@@ -14,7 +14,7 @@ import type { Index } from '../raft/types.js'
 import { isMissing } from '../storage/disk.js'
 
 /** So many times in a row, or once for so many times as long. */
-const lateMax = 3
+export const lateMax = 3
 /** In time again: below this part of the limit. In between nothing is concluded. */
 const inTimeFraction = 0.5
 /** A disk that was slow is believed to be for this long: a follower's cannot be compared. */

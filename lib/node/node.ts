@@ -23,7 +23,7 @@ import { Transport } from '../network/transport.js'
 import { checkedFlag, nodeOptions, ownOptions, refuseUnknown, type NodeLimits } from '../options.js'
 import type { Server, ServerId } from '../raft/types.js'
 import { crc32 } from '../storage/addon-storage.js'
-import { NodeDisk } from '../storage/disk.js'
+import { type Disk, NodeDisk } from '../storage/disk.js'
 import { openDataDirectory, type OpenedDirectory } from '../storage/open.js'
 import { Allegiance } from './allegiance.js'
 import { Executor } from './executor.js'
@@ -172,9 +172,10 @@ export class Node {
     // Neither a start nor a stop waits: the connections that hold the descriptors may be waiting for them.
     const waitsForDescriptors = (): boolean => rooms !== undefined && directory?.room.isClosed === false
     try {
+      const disk: Disk = options.disk ?? new NodeDisk({ waitsForDescriptors, onWarning: warn })
       directory = await openDataDirectory({
         dir,
-        disk: options.disk ?? new NodeDisk({ waitsForDescriptors, onWarning: warn }),
+        disk,
         autoRecovery: options.autoRecovery ?? true,
         logCacheBytesMax: limits.logCacheBytesMax,
         ...((options.autoRecovery ?? true) && {
@@ -205,6 +206,7 @@ export class Node {
         clock: seams.clock ?? bootTimeMs,
         random: Math.random,
         isLoopBusy: seams.isLoopBusy ?? watchLoop(),
+        lacksDescriptors: () => disk.lacksDescriptors?.() === true,
         ...(seams.createRaft !== undefined && { createRaft: seams.createRaft }),
         onFailure: reporter.failure,
         onWarning: warn,

@@ -47,6 +47,7 @@ import { SnapshotKeeper, type TakenSnapshot } from './snapshot-keeper.js'
 import type { StateMachine } from './state-machine.js'
 import { Succession } from './succession.js'
 import { Thrift } from './thrift.js'
+import { Watchdog } from './watchdog.js'
 
 export interface RaftDriverOptions {
   readonly id: ServerId
@@ -66,6 +67,8 @@ export interface RaftDriverOptions {
   readonly random: () => number
   /** Asked at every tick: has this thread had little time to spare since? */
   readonly isLoopBusy: () => boolean
+  /** This process could not open a file now. */
+  readonly lacksDescriptors: () => boolean
   /** Default: the core itself. A simulation watches what it is told and what it asks for. */
   readonly createRaft?: (options: RaftOptions, restored: RestoredState) => Raft
   /** The node cannot go on (its disk or its databases failed): it no longer acknowledges, votes or leads. */
@@ -140,6 +143,7 @@ export class RaftDriver implements Replicator {
   readonly #applier: Applier
   readonly #requests = new RaftRequests()
   readonly #succession: Succession
+  readonly #watchdog: Watchdog
 
   /** As told last. */
   #readsPermittedUntil = -Infinity
@@ -215,6 +219,7 @@ export class RaftDriver implements Replicator {
       clock: options.clock,
       onWarning: options.onWarning,
     })
+    this.#watchdog = new Watchdog({ ...options, raft: this.#raft, room })
     const isRunning = (): boolean => this.#isRunning()
     this.following = new Following({
       raft: this.#raft,
@@ -309,6 +314,7 @@ export class RaftDriver implements Replicator {
   onMessage(from: ServerId, address: string, message: Message): void {
     // It would stop amid the writes that it takes as the leader. Who asks turns to another one when this one is gone.
     if (this.#isAboutToStop && message.type === 'timeoutNow') return
+    if (message.type === 'timeoutNow') this.#succession.onAskedToTakeOver(from)
     this.#step({ type: 'receive', from, address, message })
   }
 
@@ -616,7 +622,7 @@ export class RaftDriver implements Replicator {
   }
 
   refusesUntil(closed: Promise<unknown>): void {
-    this.#succession.refusesUntil(closed)
+    this.#watchdog.refusesUntil(closed)
   }
 
   #request(leads: boolean, event: (request: number) => RaftEvent): Promise<void> {
@@ -648,8 +654,22 @@ export class RaftDriver implements Replicator {
     this.#isLoopBusy = this.#options.isLoopBusy()
     this.#noticeRole()
     this.#watchDisk(now)
-    if (this.#isInOffice) this.#succession.ifStuck(now)
+    this.#makeWayIfUnfit(now)
     if (this.#flushDue === undefined) this.#flush()
+  }
+
+  /** The others would wait for as long as they hear us. */
+  #makeWayIfUnfit(now: number): void {
+    const stuck = this.#watchdog.look(now)
+    if (!this.#isInOffice) return
+    const standsStill = this.#disk.waitMs > this.#watchdog.patienceMs && this.#disk.state !== 'full'
+    if (standsStill && this.#succession.isInTheWay((id) => this.#sender!.isHeldUp(id))) {
+      this.#options.onWarning(
+        `this member steps down: its disk has stored nothing for ${this.#disk.waitMs} ms, and others wait for it`,
+      )
+      this.#step({ type: 'stepDown' })
+    } else if (stuck !== undefined) this.#succession.onStuck(stuck, now)
+    else if (this.#watchdog.locksClientsOut(now)) this.#succession.onNoDescriptors(now)
   }
 
   /** Notices a change of role at once (nobody may act on an old one) and asks for a Ready at the end of the turn. */

@@ -68,6 +68,11 @@ export class Sender {
     if (fast.length > 0) this.#options.transport.send(fast)
   }
 
+  /** Even heartbeats to that member wait for something that is read or summed. */
+  isHeldUp(to: ServerId): boolean {
+    return this.#slowPeers.has(to)
+  }
+
   /** Waits for what is being read. Snapshots that are on their way end here. */
   async close(): Promise<void> {
     this.#isClosed = true

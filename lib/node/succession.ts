@@ -1,9 +1,9 @@
 /**
- * Leadership on its way to another member: when this node gives it away (before it stops, because of its disk or a statement, or for a new term), to whom,
+ * Leadership on its way to another member: when this node gives it away (before it stops, because of its disk, when it is stuck, or for a new term), to whom,
  * and how long requests wait for the next leader. Asks for a transfer as any client would; does not know how Raft carries it
  * out, nor the loop.
  */
-import { findServer, isOnlyVoter, isVoter } from '../raft/configuration.js'
+import { findServer, isOnlyVoter, isVoter, majorityOf, voterCount } from '../raft/configuration.js'
 import type { Raft } from '../raft/raft.js'
 import type { ServerId } from '../raft/types.js'
 import type { DiskHealth } from './disk-health.js'
@@ -43,8 +43,9 @@ export class Succession {
   #endsAtMs: number | undefined
   #waiting: (() => void)[] = []
   #onCampaignOver: (() => void) | undefined
-  /** Oldest first: when leadership is to be given away for it, and to whom it was the last time. */
-  readonly #refusals = new Set<{ dueMs: number; heir?: ServerId }>()
+  /** Who has given us leadership, or was offered it because we are stuck: they may be stuck too, or stopping. */
+  readonly #tried = new Set<ServerId>()
+  #nextOfferMs = -Infinity
 
   constructor(options: SuccessionOptions) {
     this.#options = options
@@ -175,33 +176,54 @@ export class Succession {
       this.#handOverAndPause(this.#peerBesides(behind), 'the disk of this one is not readable', nowMs)
   }
 
-  /** See `Replicator.refusesUntil`. */
-  refusesUntil(closed: Promise<unknown>): void {
-    const { clock, electionTimeoutMs } = this.#options
-    const wait = { dueMs: clock() + electionTimeoutMs }
-    this.#refusals.add(wait)
-    void closed.then(() => this.#refusals.delete(wait))
+  /** With a pause that grows: the clients that have used them up may follow. */
+  onNoDescriptors(nowMs: number): void {
+    if (this.#mayHandOver(nowMs))
+      this.#handOverAndPause(this.#peerBesides(), 'this one has no file descriptor left', nowMs)
   }
 
-  /** For who leads in Raft, and does not hand over yet. */
-  ifStuck(nowMs: number): void {
-    const [oldest] = this.#refusals
-    if (oldest === undefined || nowMs < oldest.dueMs) return
-    const heir = this.#peerBesides(oldest.heir) ?? this.#peerBesides() // the last one may be stuck too
+  onAskedToTakeOver(by: ServerId): void {
+    this.#tried.add(by)
+    for (const id of this.#tried) if (!isVoter(this.#options.raft.configuration, id)) this.#tried.delete(id)
+  }
+
+  /** For who leads in Raft, and does not hand over yet. `stuck`: as the watchdog says. */
+  onStuck(stuck: string, nowMs: number): void {
+    if (nowMs < this.#nextOfferMs) return
+    if (this.#peerBesides(...this.#tried) === undefined) this.#tried.clear()
+    const heir = this.#peerBesides(...this.#tried)
     if (heir === undefined) return
-    oldest.heir = heir
     // Twice: other databases are served between two attempts that fail.
-    oldest.dueMs = nowMs + 2 * this.#options.electionTimeoutMs
-    this.#handOver(heir, 'this one waits for a statement that was interrupted, and does not end')
+    this.#nextOfferMs = nowMs + 2 * this.#options.electionTimeoutMs
+    this.#tried.add(heir)
+    this.#handOver(heir, `this one ${stuck}`)
+  }
+
+  /**
+   * Of a leader whose disk stands still. Nothing is committed, so nothing can be handed over; but another voter has more than
+   * is committed, and could make a majority with those who wait for what is read from it.
+   */
+  isInTheWay(waitsForDisk: (id: ServerId) => boolean): boolean {
+    const { raft } = this.#options
+    const voters = raft
+      .progress()
+      .filter(({ id, hasFullDisk, isForgetful }) => isVoter(raft.configuration, id) && !hasFullDisk && !isForgetful)
+    const ahead = voters.filter(({ isHeard, matchIndex }) => isHeard && matchIndex > raft.commitIndex)
+    const waiting = voters.filter((voter) => !ahead.includes(voter) && waitsForDisk(voter.id))
+    return (
+      ahead.length > 0 &&
+      waiting.length > 0 &&
+      ahead.length + waiting.length >= majorityOf(voterCount(raft.configuration))
+    )
   }
 
   /** A voter that could lead now. Not Raft's `heir`, who must do without us: we go on storing entries. */
-  #peerBesides(unfit?: ServerId): ServerId | undefined {
+  #peerBesides(...unfit: ServerId[]): ServerId | undefined {
     const { raft } = this.#options
     if (raft.isShortOfVotes) return undefined
     return raft
       .progress()
-      .filter(({ id, isHeard }) => id !== unfit && isVoter(raft.configuration, id) && isHeard)
+      .filter(({ id, isHeard }) => !unfit.includes(id) && isVoter(raft.configuration, id) && isHeard)
       .filter(({ hasFullDisk, isForgetful }) => !hasFullDisk && !isForgetful)
       .find(({ matchIndex }) => matchIndex >= raft.commitIndex)?.id
   }

@@ -23,6 +23,7 @@ import { Core, type Peer, type RaftOptions, type RestoredState } from './core.js
 import {
   acceptAppend,
   appendResult,
+  becomeFollower,
   followerPersisted,
   followerPersistFailed,
   handleAppendEntries,
@@ -126,6 +127,9 @@ export class Raft {
       case 'disk':
         core.isDiskFull = event.isFull
         core.isDiskSlow = event.isSlow
+        return undefined
+      case 'stepDown':
+        if (core.state === 'leader') becomeFollower(core, core.term)
         return undefined
       case 'applied':
         applied(core, event.index)

@@ -159,6 +159,8 @@ export type RaftEvent =
   | { readonly type: 'persistFailed'; readonly first: Index }
   /** What our disk is like now. It says nothing about what it holds: that is `persisted`. */
   | { readonly type: 'disk'; readonly isFull: boolean; readonly isSlow: boolean }
+  /** A leader becomes a follower without a successor, as when it hears no majority. */
+  | { readonly type: 'stepDown' }
   | { readonly type: 'applied'; readonly index: Index }
   /** A local snapshot is on disk: the log may be trimmed, keeping `trailing` entries before it. */
   | { readonly type: 'snapshotTaken'; readonly snapshot: SnapshotDescription; readonly trailing: number }

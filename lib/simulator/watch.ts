@@ -352,6 +352,7 @@ export class Watch {
       case 'propose':
       case 'share':
       case 'tellCommit':
+      case 'stepDown':
       case 'disk':
       case 'persistFailed':
       case 'snapshotFailed':

@@ -76,6 +76,8 @@ export interface Disk {
   isLocked(path: string): Promise<boolean>
   /** Where there are processes: another one that writes the log there, with the lock or without. Never rejects. */
   otherWriter?(dir: string): Promise<number | undefined>
+  /** Where there are descriptors: this process would get none now. Touches no disk. */
+  lacksDescriptors?(): boolean
   /** Probes the directory with a temporary file. */
   appendWriter(dir: string): Promise<AppendWriter>
   alignedBuffer(bytes: number): Buffer
@@ -108,6 +110,9 @@ export function isNoRoom(error: unknown): boolean {
 
 const errorNames = new Map(Object.entries(osConstants.errno).map(([name, number]) => [number, name]))
 const errorWords = getSystemErrorMap()
+
+const isNoDescriptor = (error: unknown): boolean =>
+  ['EMFILE', 'ENFILE'].includes((error as NodeJS.ErrnoException).code ?? '')
 
 /** The error that -errno stands for, worded as by node:fs. */
 export function systemError(result: number, call: string, ...paths: string[]): NodeJS.ErrnoException {
@@ -440,8 +445,7 @@ export class NodeDisk implements Disk {
       try {
         return await NodeFile.open(file, flags)
       } catch (error) {
-        const { code } = error as NodeJS.ErrnoException
-        if ((code !== 'EMFILE' && code !== 'ENFILE') || waitsForDescriptors?.() !== true) throw error
+        if (!isNoDescriptor(error) || waitsForDescriptors?.() !== true) throw error
       }
       if (this.#descriptorWarning.isDue(this.monotonicMs())) {
         onWarning?.(
@@ -501,6 +505,15 @@ export class NodeDisk implements Disk {
       return !(await tryFlock(handle))
     } finally {
       await handle.close()
+    }
+  }
+
+  lacksDescriptors(): boolean {
+    try {
+      fs.closeSync(fs.openSync('/dev/null', 'r'))
+      return false
+    } catch (error) {
+      return isNoDescriptor(error) // a sandbox may lack that file, or forbid it
     }
   }
 

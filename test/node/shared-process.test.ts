@@ -40,6 +40,20 @@ for (const [title, onWarning, printed] of [
     t.is(stdout, printed)
   })
 
+test('a leader that needs no file still says that it has no descriptor for new clients', async (t) => {
+  const leaking = `
+    import fs from 'node:fs'
+    import { Node } from ${library}
+    const [dir, address] = process.argv.slice(1)
+    const onWarning = (text) => { if (text.includes('for new connections')) process.exit() }
+    await Node.start({ id: 1, address, dir, onWarning })
+    setInterval(() => { try { for (;;) fs.openSync('/dev/null') } catch {} }, 10)`
+  const node = [process.execPath, '--input-type=module', '-e', leaking, temporaryRoot(t), ...(await freeAddresses(1))]
+  await t.notThrowsAsync(
+    promisify(execFile)('sh', ['-c', 'ulimit -n 256; exec "$@"', 'sh', ...node], { timeout: 60_000 }),
+  )
+})
+
 const withLimits = spawnSync('prlimit', ['--version']).status === 0 ? test : test.skip
 
 withLimits(

@@ -29,17 +29,20 @@ async function start(t: ExecutionContext, size: number, limits: NodeOptions['lim
 }
 
 test.serial(
-  'members that are elected while they wait for one hand over until a third leads, and catch up afterwards',
+  'members that are elected while they wait for one hand over until another leads, and catch up afterwards',
   async (t) => {
-    const { nodes, parts, client, stick, warnings } = await start(t, 3, impatient)
+    const { nodes, parts, client, stick, warnings } = await start(t, 4, impatient)
     const first = stick(1)
     await client.transfer(2n)
     await client.exec('INSERT INTO t VALUES (1)')
     stick(2)
-    await parts[1]!.driver.transfer(1n)
+    await client.transfer(3n)
+    await client.query('SELECT 1')
+    stick(3)
+    await parts[2]!.driver.transfer(1n)
     await client.exec('INSERT INTO t VALUES (2)')
-    t.is(nodes[2]!.status.state, 'leader')
-    t.regex(warnings.join(), /handed over to server 3: this one waits for a statement/)
+    t.is(nodes[3]!.status.state, 'leader')
+    t.regex(warnings.join(), /handed over to server 4: this one waits for a statement/)
     first.end()
     await client.transfer(1n)
     t.like(await client.query('SELECT sum(n) AS n FROM t'), [{ n: 3 }])

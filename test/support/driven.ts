@@ -129,6 +129,7 @@ export function driven(
     clock: () => seen.nowMs,
     random: () => 0,
     isLoopBusy: () => false,
+    lacksDescriptors: () => false,
     createRaft: () => core,
     onFailure: (error: DqliteError) => seen.failures.push(error),
     onWarning: (text: string) => seen.warnings.push(text),
