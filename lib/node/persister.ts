@@ -24,6 +24,7 @@ export class Persister {
   readonly #options: PersisterOptions
   #tail: Promise<void> = Promise.resolve()
   #waiting = 0
+  #unsavedVotes = 0
   #isBroken = false
 
   constructor(options: PersisterOptions) {
@@ -33,6 +34,11 @@ export class Persister {
   /** Everything that was asked for is done, but for entries: those are with the log, whose `close` waits. */
   get settled(): Promise<void> {
     return this.#tail
+  }
+
+  /** Term or vote of an earlier Ready are not durable yet. */
+  get isSavingVote(): boolean {
+    return this.#unsavedVotes > 0
   }
 
   /** Behind what was asked for. `work` must not reject. */
@@ -46,6 +52,7 @@ export class Persister {
     const { directory, takeReceived, install, hasFailed, onFailure } = this.#options
     const received = snapshot === undefined ? undefined : takeReceived(snapshot)
     this.#waiting += 1
+    if (vote !== undefined) this.#unsavedVotes += 1
     this.#tail = this.#tail
       .then(async () => {
         const { metadata, log } = directory
@@ -65,6 +72,7 @@ export class Persister {
       })
       .finally(() => {
         this.#waiting -= 1
+        if (vote !== undefined) this.#unsavedVotes -= 1
       })
   }
 

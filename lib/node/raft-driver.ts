@@ -661,11 +661,14 @@ export class RaftDriver implements Replicator {
   /** The others would wait for as long as they hear us. */
   #makeWayIfUnfit(now: number): void {
     const stuck = this.#watchdog.look(now)
+    const isWaitedFor = this.#raft.commitIndex < this.#raft.lastIndex || this.#disk.outOfRoom !== undefined
+    const isInTheWay = this.#watchdog.lastsWithoutCommit(
+      isWaitedFor && this.#succession.isInTheWay((id) => this.#sender!.isHeldUp(id)),
+    )
     if (!this.#isInOffice) return
-    const standsStill = this.#disk.waitMs > this.#watchdog.patienceMs && this.#disk.state !== 'full'
-    if (standsStill && this.#succession.isInTheWay((id) => this.#sender!.isHeldUp(id))) {
+    if (isInTheWay) {
       this.#options.onWarning(
-        `this member steps down: its disk has stored nothing for ${this.#disk.waitMs} ms, and others wait for it`,
+        'this member steps down: nothing is committed, and voters wait for what it should read from its disk',
       )
       this.#step({ type: 'stepDown' })
     } else if (stuck !== undefined) this.#succession.onStuck(stuck, now)
@@ -775,7 +778,7 @@ export class RaftDriver implements Replicator {
 
   #handle(ready: Ready): void {
     // Beside the disk write: a follower's copy counts even if ours is late (dissertation §10.2.1).
-    this.#send(ready.messages)
+    this.#send(this.#persister.isSavingVote ? ready.messages.filter(leadsToNoVote) : ready.messages)
     // What a failed disk was to hold is promised to nobody.
     if (this.#dying === undefined) this.#persister.persist(ready)
     if (ready.committed.length > 0) this.#applier.apply(ready.committed)
@@ -915,6 +918,13 @@ export class RaftDriver implements Replicator {
     }
   }
 }
+
+/**
+ * Who cannot store a vote must neither ask for a pre-vote nor grant one. That would be won again and again, and the vote never; each
+ * time the term rises, which puts off the campaigns of those who could win: for good, if their timeouts are longer.
+ */
+const leadsToNoVote = ({ message }: Envelope): boolean =>
+  message.type !== 'requestVote' && !(message.type === 'requestVoteResult' && message.granted)
 
 /** Two clusters would answer the same clients, and the logs of both begin alike: they must not be mixed. */
 const otherCluster = (dir: string): DqliteError =>

@@ -21,6 +21,7 @@ export interface SuccessionOptions {
     Raft,
     | 'configuration'
     | 'commitIndex'
+    | 'lastIndex'
     | 'heir'
     | 'needOfTerm'
     | 'isShortOfVotes'
@@ -200,21 +201,19 @@ export class Succession {
   }
 
   /**
-   * Of a leader whose disk stands still. Nothing is committed, so nothing can be handed over; but another voter has more than
-   * is committed, and could make a majority with those who wait for what is read from it.
+   * Of a leader that can commit nothing, and so hand nothing over: voters that are well would make a majority with those who have
+   * fallen silent behind something that it reads for them.
    */
   isInTheWay(waitsForDisk: (id: ServerId) => boolean): boolean {
     const { raft } = this.#options
-    const voters = raft
-      .progress()
-      .filter(({ id, hasFullDisk, isForgetful }) => isVoter(raft.configuration, id) && !hasFullDisk && !isForgetful)
-    const ahead = voters.filter(({ isHeard, matchIndex }) => isHeard && matchIndex > raft.commitIndex)
-    const waiting = voters.filter((voter) => !ahead.includes(voter) && waitsForDisk(voter.id))
-    return (
-      ahead.length > 0 &&
-      waiting.length > 0 &&
-      ahead.length + waiting.length >= majorityOf(voterCount(raft.configuration))
-    )
+    const voters = raft.progress().filter(({ id }) => isVoter(raft.configuration, id))
+    const well = voters
+      .filter(({ isHeard, hasFullDisk, isForgetful }) => isHeard && !hasFullDisk && !isForgetful)
+      .filter(({ matchIndex }) => matchIndex >= Math.min(raft.commitIndex + 1, raft.lastIndex))
+    // What they have said last of their disks may be long out of date.
+    const waiting = voters.filter(({ id, isHeard }) => !isHeard && waitsForDisk(id))
+    const majority = majorityOf(voterCount(raft.configuration))
+    return well.length > 0 && waiting.length > 0 && well.length + waiting.length >= majority
   }
 
   /** A voter that could lead now. Not Raft's `heir`, who must do without us: we go on storing entries. */

@@ -24,7 +24,7 @@ export interface WatchdogOptions {
 
 export class Watchdog {
   /** With whatever needs the disk. */
-  readonly patienceMs: number
+  readonly #patienceMs: number
   readonly #options: WatchdogOptions
   readonly #warnings = { stuck: new Seldom(), descriptors: new Seldom() }
   /** Time in which this process has run: one that was stopped has had no chance. */
@@ -33,12 +33,14 @@ export class Watchdog {
   /** Oldest first. */
   readonly #refusals = new Set<{ readonly sinceMs: number }>()
   #applying: { readonly lastApplied: Index; readonly sinceMs: number } | undefined
+  #commitIndex: Index = 0
+  #lastsSinceMs = 0
   #descriptorsDueMs = 0
   #looksWithoutDescriptor = 0
 
   constructor(options: WatchdogOptions) {
     this.#options = options
-    this.patienceMs = Math.max(options.limits.electionTimeoutMs, lateMax * options.limits.slowDiskMs)
+    this.#patienceMs = Math.max(options.limits.electionTimeoutMs, lateMax * options.limits.slowDiskMs)
   }
 
   /** See `Replicator.refusesUntil`. */
@@ -73,9 +75,17 @@ export class Watchdog {
     if (lastApplied >= raft.commitIndex || raft.installingSnapshot !== undefined || room.isFull)
       this.#applying = undefined
     else if (this.#applying?.lastApplied !== lastApplied) this.#applying = { lastApplied, sinceMs: this.#ranMs }
-    else if (this.#ranMs - this.#applying.sinceMs >= this.patienceMs)
+    else if (this.#ranMs - this.#applying.sinceMs >= this.#patienceMs)
       return `does not get entry ${lastApplied + 1} applied, as when its disk does not answer`
     return undefined
+  }
+
+  /** After each `look`: it has been so at every tick, for longer than a disk is waited for. */
+  lastsWithoutCommit(isSo: boolean): boolean {
+    const { commitIndex } = this.#options.raft
+    if (!isSo || commitIndex !== this.#commitIndex) this.#lastsSinceMs = this.#ranMs
+    this.#commitIndex = commitIndex
+    return this.#ranMs - this.#lastsSinceMs > this.#patienceMs
   }
 
   /** At every tick of a leader. Nothing else would tell: libuv closes the connections that it has no descriptor for. */

@@ -30,6 +30,29 @@ test('only standing still counts: not slow progress, a stopped process, a full d
   )
 })
 
+test('a leader is in the way only if that lasts, and nothing is committed meanwhile', (t) => {
+  const raft = { lastApplied: 9, commitIndex: 0, installingSnapshot: undefined }
+  const watchdog = new Watchdog({
+    raft,
+    room: { isFull: false },
+    limits,
+    lacksDescriptors: () => false,
+    onWarning: t.fail,
+  })
+  let nowMs = 0
+  const tick = (isSo = true): boolean => {
+    watchdog.look((nowMs += 100))
+    return watchdog.lastsWithoutCommit(isSo)
+  }
+  const inTwoSeconds = (): boolean => Array.from({ length: 20 }, () => tick()).includes(true)
+  t.false(inTwoSeconds())
+  raft.commitIndex++
+  t.false(inTwoSeconds())
+  tick(false)
+  t.false(inTwoSeconds())
+  t.true(inTwoSeconds())
+})
+
 /** Three voters that keep next to nothing of their logs in memory. */
 async function start(t: ExecutionContext) {
   const parts: MeasuredParts[] = []
