@@ -178,4 +178,29 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'without a further write no checkpoint came, and pages that had been replaced stayed in memory',
       pinnedBy: 'executor.test.ts',
     },
+    {
+      run: { seed: 1900002405, brief: true },
+      found: 'a candidate whose disk stood still raised the term again and again, and nobody else came to campaign',
+      pinnedBy: 'simulator.test.ts',
+    },
+    {
+      run: { seed: 1920003863, damage: true, brief: true },
+      found: 'so did one to whom such a member promised its vote',
+      pinnedBy: 'simulator.test.ts',
+    },
+    {
+      run: { seed: 1920005096, damage: true, brief: true },
+      found: 'a leader whose disk was full and stood still kept a voter waiting, and so had no heir',
+      pinnedBy: 'simulator.test.ts',
+    },
+    {
+      run: { seed: 1930016572, brief: true },
+      found: 'a leader whose disk stood still believed for good that the disk of the voter who waited for it was full',
+      pinnedBy: 'simulator.test.ts',
+    },
+    {
+      run: { seed: 1960002375, brief: true, window: '1' },
+      found: 'one that had nothing to write did not notice that its reads stood still',
+      pinnedBy: 'simulator.test.ts',
+    },
   ]

@@ -39,8 +39,8 @@ export type FaultKind = Fault['kind']
 
 /** Who is away when the calm begins: as many voters as a cluster can do without. */
 export interface Absence {
-  /** Not started, or not heard, hearing nobody, or both. */
-  readonly how: 'crashed' | 'in' | 'out' | 'both'
+  /** Not started, or not heard, hearing nobody, or both; or heard, with a disk that stands still. */
+  readonly how: 'crashed' | 'in' | 'out' | 'both' | 'frozen'
   /** The leader first; then the others, from this one on. */
   readonly takesLeader: boolean
   readonly first: number
@@ -328,6 +328,7 @@ const drawAbsence = (random: Random): Absence => ({
   how: random.pick(['crashed', 'crashed', 'in', 'out', 'both']),
   takesLeader: random.chance(0.5),
   first: random.below(7),
+  ...(random.chance(0.3) && { how: 'frozen' }),
 })
 
 /** A leader that is cut off does not know at once that there is another one. */

@@ -610,9 +610,10 @@ export class Cluster {
   async #serveWithout(absent: readonly Machine[], { how }: Absence): Promise<void> {
     const names = absent.map(({ name }) => name).join(' and ')
     this.world.trace(`without ${names} (${how})`)
-    const links = how === 'crashed' ? [] : absent.flatMap((one) => linksOf(one, this.machines, how))
+    const links = how === 'crashed' || how === 'frozen' ? [] : absent.flatMap((one) => linksOf(one, this.machines, how))
     for (const [a, b] of links) this.network.cut(a.station.address, b.station.address)
     if (how === 'crashed') for (const machine of absent) this.crash(machine, false)
+    if (how === 'frozen') for (const { slow } of absent) slow.freeze()
     for (const machine of this.machines) this.start(machine)
     const isServed = this.#serve('majority')
     if (await this.world.run(calmMs, isServed)) this.watch.counts.absences++
@@ -622,6 +623,7 @@ export class Cluster {
       )
     this.world.trace(`${names} come back`)
     this.#absent = []
+    for (const { slow } of absent) slow.thaw()
     for (const [a, b] of links) this.network.heal(a.station.address, b.station.address)
   }
 

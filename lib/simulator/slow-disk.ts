@@ -19,6 +19,8 @@ export class SlowDisk implements Disk {
   readonly #random: Random
   timing: DiskTiming
   #process: Process | undefined
+  /** While it is frozen: what would have been done. */
+  #frozen: (() => void)[] | undefined
 
   constructor(random: Random, timing: DiskTiming) {
     this.#random = random.fork()
@@ -37,7 +39,20 @@ export class SlowDisk implements Disk {
 
   #after(meanMs: number, complete: () => void): void {
     const process = this.#process!
-    process.world.after(process, meanMs * (0.5 + this.#random.next()), complete)
+    process.world.after(process, meanMs * (0.5 + this.#random.next()), () => {
+      if (this.#frozen === undefined) complete()
+      else this.#frozen.push(() => process.world.after(process, 0, complete))
+    })
+  }
+
+  /** No operation ends, and none fails, until `thaw`. */
+  freeze(): void {
+    this.#frozen ??= []
+  }
+
+  thaw(): void {
+    for (const goOn of this.#frozen ?? []) goOn()
+    this.#frozen = undefined
   }
 
   #wait(meanMs: number): Promise<void> {

@@ -151,7 +151,7 @@ test('more in memory than the limits allow is noticed, and what stays when all i
   t.throws(() => checkIdle('n1', long, limits), { message: /frames in its WAL/ })
 })
 
-for (const how of ['crashed', 'in', 'out', 'both'] as const)
+for (const how of ['crashed', 'in', 'out', 'both', 'frozen'] as const)
   test.serial(`a majority serves clients while the leader is away (${how}), and then everybody agrees`, async (t) => {
     const cluster = new Cluster({ ...planWith(3), absence: { how, takesLeader: true, first: 0 } })
     const { counts } = await cluster.run()
