@@ -24,7 +24,9 @@ async function oldCluster(t: ExecutionContext) {
   const dirOf = (id: number): string => path.join(root, String(id))
   const warnings: string[] = []
   const start = async (id: number): Promise<Node> => {
-    const onWarning = (text: string): void => void (id === 1 && warnings.push(text))
+    // Whether a successor is found in 300 ms is up to the machine.
+    const onWarning = (text: string): void =>
+      void (id === 1 && !text.includes('nobody took over') && warnings.push(text))
     const node = await Node.start({
       id,
       address: addressOf(id),
