@@ -5,7 +5,7 @@
  */
 import { findServer, isOnlyVoter, isVoter, majorityOf, voterCount } from '../raft/configuration.js'
 import type { Raft } from '../raft/raft.js'
-import type { ServerId } from '../raft/types.js'
+import type { Index, ServerId } from '../raft/types.js'
 import type { DiskHealth } from './disk-health.js'
 import type { Pipeline, Release } from './pipeline.js'
 import type { Replicator } from './replicator.js'
@@ -206,12 +206,11 @@ export class Succession {
    */
   isInTheWay(waitsForDisk: (id: ServerId) => boolean): boolean {
     const { raft } = this.#options
-    const voters = raft.progress().filter(({ id }) => isVoter(raft.configuration, id))
-    const well = voters
-      .filter(({ isHeard, hasFullDisk, isForgetful }) => isHeard && !hasFullDisk && !isForgetful)
-      .filter(({ matchIndex }) => matchIndex >= Math.min(raft.commitIndex + 1, raft.lastIndex))
+    const well = this.#wellVotersWith(Math.min(raft.commitIndex + 1, raft.lastIndex))
     // What they have said last of their disks may be long out of date.
-    const waiting = voters.filter(({ id, isHeard }) => !isHeard && waitsForDisk(id))
+    const waiting = raft
+      .progress()
+      .filter(({ id, isHeard }) => isVoter(raft.configuration, id) && !isHeard && waitsForDisk(id))
     const majority = majorityOf(voterCount(raft.configuration))
     return well.length > 0 && waiting.length > 0 && well.length + waiting.length >= majority
   }
@@ -220,11 +219,16 @@ export class Succession {
   #peerBesides(...unfit: ServerId[]): ServerId | undefined {
     const { raft } = this.#options
     if (raft.isShortOfVotes) return undefined
+    return this.#wellVotersWith(raft.commitIndex).find((id) => !unfit.includes(id))
+  }
+
+  #wellVotersWith(index: Index): ServerId[] {
+    const { raft } = this.#options
     return raft
       .progress()
-      .filter(({ id, isHeard }) => !unfit.includes(id) && isVoter(raft.configuration, id) && isHeard)
-      .filter(({ hasFullDisk, isForgetful }) => !hasFullDisk && !isForgetful)
-      .find(({ matchIndex }) => matchIndex >= raft.commitIndex)?.id
+      .filter(({ id, matchIndex }) => isVoter(raft.configuration, id) && matchIndex >= index)
+      .filter(({ isHeard, hasFullDisk, isForgetful }) => isHeard && !hasFullDisk && !isForgetful)
+      .map(({ id }) => id)
   }
 
   #mayHandOver(nowMs: number): boolean {

@@ -37,7 +37,7 @@ import type { Entry, Index } from '../raft/types.js'
 import { TurnwiseCrc } from '../turnwise-crc.js'
 import { crc32 } from './addon-storage.js'
 import { type DiskFile, blockBytes, diskFailed, isNoRoom, systemError, tidy } from './disk.js'
-import { Segment } from './segment.js'
+import { Segment, viewOf } from './segment.js'
 import { SparePool, type SparePoolOptions } from './spare-pool.js'
 
 /** Memory of one write. At it, what is appended goes to a further write. */
@@ -575,7 +575,6 @@ export class SegmentWriter {
 
 const floorToBlock = (bytes: number): number => bytes - (bytes % blockBytes)
 const ceilToBlock = (bytes: number): number => Math.ceil(bytes / blockBytes) * blockBytes
-const viewOf = (bytes: Buffer): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 
 function deferred(): { promise: Promise<void>; waiter: Waiter } {
   let resolve!: () => void

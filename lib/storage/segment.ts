@@ -152,7 +152,7 @@ export interface ScannedSegment {
 const zeros = Buffer.alloc(64 * 1024)
 const knownTypeCodes: ReadonlySet<number> = new Set(Object.values(entryTypeCodes))
 
-const viewOf = (bytes: Buffer): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+export const viewOf = (bytes: Buffer): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 
 export function isAllZero(bytes: Buffer, from: number): boolean {
   for (let at = from; at < bytes.byteLength; at += zeros.byteLength) {
