@@ -160,6 +160,16 @@ for (const how of ['crashed', 'in', 'out', 'both', 'frozen'] as const)
     if (how !== 'frozen') t.true(counts.elections > 1)
   })
 
+test.serial('a leader that is away with a frozen disk has not stored what the others have served', async (t) => {
+  const cluster = new Cluster({ ...planWith(3), absence: { how: 'frozen', takesLeader: true, first: 0 } })
+  const stored: number[] = []
+  cluster.world.onTrace = (line) => {
+    if (/without n1|n1 come back/.test(line)) stored.push(cluster.machines[0]!.raft!.lastPersisted)
+  }
+  await cluster.run()
+  t.deepEqual(stored, [stored[0], stored[0]])
+})
+
 test.serial('a machine without power sends nothing, and what it would have had to send again is lost', async (t) => {
   const world = new World(1)
   const options = { ...faultless, latencyMinMs: 20, latencyMaxMs: 20, splitting: 0, windowBytes: 1e6 }
