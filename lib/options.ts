@@ -309,7 +309,7 @@ export const nodeOptions = {
     'ms',
     10,
     3_600_000,
-    "How far a leader's disk may lag behind a majority of the others; three times in a row, and it hands over.",
+    "How far a leader's disk may lag behind a majority of the others; three times in a row, and it hands over. Any disk that does not answer for ten times as long has stalled.",
   ),
   slowStatementMs: number(
     500,

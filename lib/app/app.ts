@@ -142,7 +142,7 @@ export class App extends EventEmitter<AppEvents> {
       isLeading: () => node.status.state === 'leader',
       isSomebodySilent: () => node.isSomebodySilent,
       cluster: () => node.cluster,
-      isVoterFull: () => node.isVoterFull,
+      isSomeDiskBad: () => node.isSomeDiskBad,
       hears: (id) => node.hears(id),
       findStrangers: (signal) => this.#findStrangers(signal),
       declineRoles: (why) => node.declineRoles(this.#failure ?? why),

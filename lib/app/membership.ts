@@ -35,7 +35,7 @@ export interface MembershipOptions {
   /** While we lead: a member with a role does not answer the node. */
   readonly isSomebodySilent: () => boolean
   /** While we lead: another voter tells the node that its disk is full. */
-  readonly isVoterFull: () => boolean
+  readonly isSomeDiskBad: () => boolean
   /** While we lead: this member has a role, and answers the node. */
   readonly hears: (id: ServerId) => boolean
   /** The addresses of the option `cluster` at which a cluster answers that does not know this member. */
@@ -177,7 +177,7 @@ export class Membership {
     return new Promise((resolve) => {
       const timer = setTimeout(() => this.#wake?.(), ms)
       const watch = setInterval(() => {
-        if (this.#options.isSomebodySilent() || this.#options.isVoterFull()) this.#wake?.()
+        if (this.#options.isSomebodySilent() || this.#options.isSomeDiskBad()) this.#wake?.()
       }, watchMs)
       this.#wake = () => {
         clearTimeout(timer)
@@ -380,9 +380,9 @@ export class Membership {
 
   /** Whether there is nothing to do, whatever the members' metrics say: those only rule candidates out, unless a voter is full. */
   #isSettled(states: readonly MemberState[]): boolean {
-    const { identity, targets, isVoterFull } = this.#options
+    const { identity, targets, isSomeDiskBad } = this.#options
     const domain = states.find(({ id }) => id === identity.id)?.metadata?.failureDomain
-    if (isVoterFull() || (targets.leaderDomain !== undefined && targets.leaderDomain !== domain)) return false
+    if (isSomeDiskBad() || (targets.leaderDomain !== undefined && targets.leaderDomain !== domain)) return false
     return adjustment(targets, this.#lenient(states), identity.id) === undefined
   }
 

@@ -5,6 +5,7 @@
  * voters that are gone are given up without a replacement where the cluster then survives more, and votes go from full
  * disks to those with room. Does not know how a member is asked, nor how a role is given.
  */
+import type { DiskState } from '../codec/node-metrics.js'
 import type { Role, ServerId } from '../raft/types.js'
 
 export interface RoleTargets {
@@ -28,7 +29,8 @@ export interface MemberState {
 
 /** Of a member's metrics. */
 export interface Health {
-  readonly disk: 'good' | 'full' | 'slow' | 'failed'
+  readonly disk: DiskState
+  readonly diskWaitMs?: number
   readonly isCatchingUp: boolean
   readonly uptimeMs: number
   readonly commitIndex: number

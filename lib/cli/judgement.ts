@@ -3,7 +3,7 @@
  * Raft needs to have a leader and to store a write; does not know how members are asked, nor how it is printed.
  */
 import { lastCopyHint } from '../codec/data-directory.js'
-import type { FollowerMetrics } from '../codec/node-metrics.js'
+import { standsStill, type FollowerMetrics } from '../codec/node-metrics.js'
 import type { Index, Server, Term } from '../raft/types.js'
 import {
   type Answer,
@@ -55,13 +55,6 @@ export interface ClusterDiagnosis {
   /** An election, or a member that has just started, may end it by itself: worth asking again. */
   readonly mayPass: boolean
 }
-
-/** A disk that has stored nothing for so long, while entries wait, helps no write. */
-const diskWaitMsMax = 3000
-
-/** One that is full, or has failed, is called that. */
-const standsStill = (figures: Figures | undefined): figures is Figures & { readonly diskWaitMs: number } =>
-  (figures?.disk === 'good' || figures?.disk === 'slow') && (figures.diskWaitMs ?? 0) >= diskWaitMsMax
 
 /** At least one answer has no problem. */
 export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
@@ -211,6 +204,12 @@ function judgeHealthy(survey: Survey, leader: Answer): Judgement {
     todo.push(
       `Standbys that do not answer, here or to the leader, could not replace a voter now: ${names(away)}. Start them, or read their warnings.`,
     )
+  const unable = standbys.filter((one) => {
+    const figures = answering(one)?.figures
+    return figures?.disk === 'full' || standsStill(figures)
+  })
+  if (unable.length > 0)
+    todo.push(`Standbys whose disks are full or stand still could not replace a voter now: ${names(unable)}.`)
   return judged('healthy', `${leader.address} leads and all ${sayCount(survey)}. ${todo.join(' ') || 'Nothing to do.'}`)
 }
 
@@ -325,8 +324,11 @@ function saying(server: Server, answers: readonly Answer[]): string {
   if (answer.problem !== undefined) return answer.problem
   if (!isFrom(server, answer)) return `this address leads to another node, with id ${answer.figures?.id}`
   if (answer.figures?.disk === 'failed') return 'takes no part: its disk has failed'
-  if (standsStill(answer.figures))
-    return `${isLeaders(answer) ? 'leads, but ' : ''}its disk has stored nothing for ${Math.floor(answer.figures.diskWaitMs / 1000)} s`
+  if (standsStill(answer.figures)) {
+    const seconds = Math.floor((answer.figures?.diskWaitMs ?? 0) / 1000)
+    const what = seconds === 0 ? 'stalled' : `stored nothing for ${seconds} s`
+    return `${isLeaders(answer) ? 'leads, but ' : ''}its disk has ${what}`
+  }
   if (isLeaders(answer)) return 'leads'
   if (answer.leader !== undefined) return `follows ${answer.leader.address}`
   if (server.role !== 'voter') return ''

@@ -88,7 +88,7 @@ const series: Readonly<Record<string, Series>> = {
     ofFollowers(({ isHeard }) => Number(isHeard)),
   ),
   dqlite_disk_state: gauges('What the disk is like (1).', ['state'], ({ disk }) =>
-    oneOf('state', ['good', 'slow', 'full', 'failed'], disk),
+    oneOf('state', ['good', 'slow', 'stalled', 'full', 'failed'], disk),
   ),
   dqlite_certificate_left_seconds: gauge(
     'For how long the certificate of this member, and the authorities that it needs, are valid; +Inf without TLS.',

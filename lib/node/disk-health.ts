@@ -5,13 +5,16 @@
  *
  * A leader's disk is compared with those of the others, not with a stopwatch: what a majority of the others has stored and
  * acknowledged, over the same network and the same busy event loop, ours has at most `slowDiskMs` later. A machine that is
- * merely busy is late with both; then the acknowledgements wait in the same queue as our own completions.
+ * merely busy is late with both; then the acknowledgements wait in the same queue as our own completions. Only a disk that does not
+ * answer at all is judged by a stopwatch (decision 37).
  */
 import type { DiskState } from '../codec/node-metrics.js'
 import { DqliteError } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
 import { isMissing } from '../storage/disk.js'
+import type { DiskCall } from '../storage/watched-disk.js'
+import { Standstill } from './standstill.js'
 
 /** So many times in a row, or once for so many times as long. */
 export const lateMax = 3
@@ -21,6 +24,10 @@ const inTimeFraction = 0.5
 const slowForMs = 10 * 60_000
 /** A tick that comes so many ticks late, and half the limit, says that the process stood still, and nothing about the disk. */
 const lateTicks = 3
+
+/** A disk that has not answered for so long has stalled. Far more than a slow one is given: all members may be as late. */
+export const stallMsOf = (limits: Pick<NodeLimits, 'slowDiskMs' | 'electionTimeoutMs'>): number =>
+  Math.max(10 * limits.slowDiskMs, limits.electionTimeoutMs)
 
 /** A snapshot that found no room, own or received: the next attempt. */
 const snapshotPauseMinMs = 2000
@@ -59,6 +66,11 @@ export class GrowingPause {
     this.#nextMs = this.#leastMs
     this.#untilMs = -Infinity
   }
+}
+
+export function pauseBetweenHandovers(electionTimeoutMs: number): GrowingPause {
+  const leastMs = electionTimeoutMs * handoverPauseMinTimeouts
+  return new GrowingPause(leastMs, Math.max(leastMs, handoverPauseMaxMs))
 }
 
 export class SlowDiskDetector {
@@ -131,7 +143,7 @@ export interface LeaderView {
 export interface DiskHealthOptions {
   readonly dir: string
   readonly room: { readonly isFull: boolean }
-  readonly limits: Pick<NodeLimits, 'slowDiskMs' | 'electionTimeoutMs'>
+  readonly limits: Pick<NodeLimits, 'slowDiskMs' | 'electionTimeoutMs' | 'heartbeatMs'>
   readonly tickMs: number
   readonly onWarning: (text: string) => void
 }
@@ -143,9 +155,8 @@ export class DiskHealth {
   readonly handoverPause: GrowingPause
   /** Why new writers are refused, in words for a client. */
   outOfRoom: string | undefined
-  /** For how long entries had waited at the last tick, with none stored meanwhile. */
-  waitMs = 0
-  #waiting: { readonly lastPersisted: Index; readonly sinceMs: number } | undefined
+  readonly #log: Standstill
+  readonly #call: Standstill
   readonly #options: DiskHealthOptions
   readonly #slowDisk: SlowDiskDetector
   /** Why the last received snapshot was not stored. */
@@ -157,11 +168,27 @@ export class DiskHealth {
     const { limits, tickMs } = options
     this.#options = options
     this.#slowDisk = new SlowDiskDetector({ slowDiskMs: limits.slowDiskMs, tickMs })
-    const leastMs = limits.electionTimeoutMs * handoverPauseMinTimeouts
-    this.handoverPause = new GrowingPause(leastMs, Math.max(leastMs, handoverPauseMaxMs))
+    this.handoverPause = pauseBetweenHandovers(limits.electionTimeoutMs)
+    this.#log = new Standstill(limits.heartbeatMs)
+    this.#call = new Standstill(limits.heartbeatMs)
+  }
+
+  /** For how long entries had waited at the last tick, with none stored meanwhile, and not for room. */
+  get waitMs(): number {
+    return Math.round(this.#log.ms)
+  }
+
+  /** That, or for how long any other call had. */
+  get longestWaitMs(): number {
+    return Math.max(this.#log.ms, this.#call.ms)
+  }
+
+  get isStalled(): boolean {
+    return this.longestWaitMs >= stallMsOf(this.#options.limits)
   }
 
   get state(): DiskState {
+    if (this.isStalled) return 'stalled'
     // Also without room for a snapshot that it needs: it stores nothing then, and the others are told so.
     if (this.#options.room.isFull || (this.#saysFull && this.#lackedRoom)) return 'full'
     return this.#saysSlow ? 'slow' : 'good'
@@ -184,11 +211,22 @@ export class DiskHealth {
     return this.#options.room.isFull || !this.receivePause.isOver(nowMs)
   }
 
-  /** At every tick. Only told to who asks: a follower whose disk stands still answers heartbeats like any other. */
-  measureWait(nowMs: number, { lastIndex, lastPersisted }: { lastIndex: Index; lastPersisted: Index }): void {
-    if (lastPersisted >= lastIndex) this.#waiting = undefined
-    else if (this.#waiting?.lastPersisted !== lastPersisted) this.#waiting = { lastPersisted, sinceMs: nowMs }
-    this.waitMs = Math.round(nowMs - (this.#waiting?.sinceMs ?? nowMs))
+  /** At every tick, before `look`: a member whose disk stands still answers heartbeats like any other. */
+  measureWait(
+    nowMs: number,
+    { lastIndex, lastPersisted }: { lastIndex: Index; lastPersisted: Index },
+    oldestCall: DiskCall | undefined,
+  ): void {
+    const { dir, room, limits, onWarning } = this.#options
+    const wasStalled = this.isStalled
+    this.#log.look(nowMs, lastPersisted < lastIndex && !room.isFull ? lastPersisted : undefined)
+    this.#call.look(nowMs, oldestCall)
+    if (this.isStalled === wasStalled) return
+    if (wasStalled) return onWarning(`the disk of ${dir} answers again`)
+    const what = this.#call.ms >= this.#log.ms ? oldestCall!.what : `write its log in ${dir}`
+    onWarning(
+      `the disk has stalled: this member has waited ${stallMsOf(limits)} ms to ${what}. Look at dmesg and iostat`,
+    )
   }
 
   /** At every tick; `leader`: what it knows, if we lead. What the others are to be told, if that has changed. */
@@ -203,7 +241,7 @@ export class DiskHealth {
     this.outOfRoom = this.#whyOutOfRoom(leader)
     // A snapshot that found no room is not to be sent again at once.
     const isFull = this.refusesSnapshots(nowMs)
-    const isSlow = this.#slowDisk.isSlow(nowMs)
+    const isSlow = this.isStalled || this.#slowDisk.isSlow(nowMs)
     if (isFull === this.#saysFull && isSlow === this.#saysSlow) return undefined
     this.#saysFull = isFull
     this.#saysSlow = isSlow

@@ -26,6 +26,7 @@ import { crc32 } from '../storage/addon-storage.js'
 import { type Disk, NodeDisk } from '../storage/disk.js'
 import { openDataDirectory, type OpenedDirectory } from '../storage/open.js'
 import { Allegiance } from './allegiance.js'
+import { stallMsOf } from './disk-health.js'
 import { Executor } from './executor.js'
 import { Fence } from './fence.js'
 import { Gateways } from './gateway.js'
@@ -372,11 +373,11 @@ export class Node {
   }
 
   /**
-   * Whether another voter says that its disk is full. Only a leader knows.
+   * Whether another member says of its disk what may cost it its role. Only a leader knows.
    * @internal
    */
-  get isVoterFull(): boolean {
-    return this.#driver.isVoterFull
+  get isSomeDiskBad(): boolean {
+    return this.#driver.isSomeDiskBad
   }
 
   /**
@@ -435,6 +436,21 @@ export class Node {
     await this.#handOver()
     await this.#listener.close()
     await this.#driver.finishAlone(this.#handoverMs)
+    // The driver, which would tell of a disk that has stalled, looks no more.
+    const late = setTimeout(() => this.#warnLate(), stallMsOf(this.#limits)).unref()
+    await this.#closeRooms().finally(() => clearTimeout(late))
+    this.#reporter.stopped()
+  }
+
+  #warnLate(): void {
+    const call = this.#directory.oldestCall()
+    this.#reporter.warning(
+      `this member has not closed yet: it waits ${call === undefined ? 'for its disk or a statement' : `to ${call.what}`}. ` +
+        'To kill its process loses nothing that was acknowledged',
+    )
+  }
+
+  async #closeRooms(): Promise<void> {
     await this.#driver.stop()
     await this.#gateways.closeAll()
     await this.#executor.close()
@@ -442,7 +458,6 @@ export class Node {
     await this.#driver.whenSnapshotsAreDropped()
     await this.#engine.close()
     await this.#directory.close()
-    this.#reporter.stopped()
   }
 
   get #handoverMs(): number {

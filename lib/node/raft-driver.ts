@@ -13,7 +13,7 @@ import type { Database } from '../engine/database.js'
 import { DqliteError, errorKinds } from '../errors.js'
 import type { NodeLimits, ReadConsistency, SnapshotStrategy } from '../options.js'
 import type { Transport } from '../network/transport.js'
-import { isVoter } from '../raft/configuration.js'
+import { findServer } from '../raft/configuration.js'
 import { Raft, type RaftOptions, type RestoredState } from '../raft/raft.js'
 import type {
   Configuration,
@@ -209,17 +209,20 @@ export class RaftDriver implements Replicator {
       onPassed: (ticks, nowMs) => this.#count(ticks, nowMs),
       onDue: (ticks, nowMs) => this.#tick(ticks, nowMs),
     })
+    this.#watchdog = new Watchdog({ ...options, raft: this.#raft, disk: this.#disk })
     this.#succession = new Succession({
       replicator: this,
       raft: this.#raft,
       pipeline: this.#pipeline,
       disk: this.#disk,
+      watchdog: this.#watchdog,
+      isHeldUp: (id) => this.#sender!.isHeldUp(id),
+      stepDown: () => this.#step({ type: 'stepDown' }),
       electionTimeoutMs: limits.electionTimeoutMs,
       isLed: () => this.#leading !== undefined || this.leader() !== undefined,
       clock: options.clock,
       onWarning: options.onWarning,
     })
-    this.#watchdog = new Watchdog({ ...options, raft: this.#raft, room })
     const isRunning = (): boolean => this.#isRunning()
     this.following = new Following({
       raft: this.#raft,
@@ -472,11 +475,14 @@ export class RaftDriver implements Replicator {
     })
   }
 
-  /** Another one, as a leader was told. */
-  get isVoterFull(): boolean {
+  /** As a leader was told: that of another voter is full, or that of anybody with a role is slow or has stalled. */
+  get isSomeDiskBad(): boolean {
     if (!this.#isRunning()) return false
     const { configuration } = this.#raft
-    return this.#raft.progress().some(({ id, hasFullDisk }) => isVoter(configuration, id) && hasFullDisk)
+    return this.#raft.progress().some(({ id, hasFullDisk, hasGoodDisk }) => {
+      const role = findServer(configuration, id)?.role
+      return hasFullDisk ? role === 'voter' : !hasGoodDisk && role !== 'spare'
+    })
   }
 
   get #diskState(): DiskState {
@@ -654,25 +660,8 @@ export class RaftDriver implements Replicator {
     this.#isLoopBusy = this.#options.isLoopBusy()
     this.#noticeRole()
     this.#watchDisk(now)
-    this.#makeWayIfUnfit(now)
+    this.#succession.ifUnfit(now, this.#isInOffice)
     if (this.#flushDue === undefined) this.#flush()
-  }
-
-  /** The others would wait for as long as they hear us. */
-  #makeWayIfUnfit(now: number): void {
-    const stuck = this.#watchdog.look(now)
-    const isWaitedFor = this.#raft.commitIndex < this.#raft.lastIndex || this.#disk.outOfRoom !== undefined
-    const isInTheWay = this.#watchdog.lastsWithoutCommit(
-      isWaitedFor && this.#succession.isInTheWay((id) => this.#sender!.isHeldUp(id)),
-    )
-    if (!this.#isInOffice) return
-    if (isInTheWay) {
-      this.#options.onWarning(
-        'this member steps down: nothing is committed, and voters wait for what it should read from its disk',
-      )
-      this.#step({ type: 'stepDown' })
-    } else if (stuck !== undefined) this.#succession.onStuck(stuck, now)
-    else if (this.#watchdog.locksClientsOut(now)) this.#succession.onNoDescriptors(now)
   }
 
   /** Notices a change of role at once (nobody may act on an old one) and asks for a Ready at the end of the turn. */
@@ -810,7 +799,7 @@ export class RaftDriver implements Replicator {
     const failure = this.#options.pages?.look()
     if (failure !== undefined) return this.#leaveOffice(failure)
     const raft = this.#raft
-    this.#disk.measureWait(now, raft)
+    this.#disk.measureWait(now, raft, this.#options.directory.oldestCall())
     const news = this.#disk.look(now, this.#leading === undefined ? undefined : raft)
     if (news !== undefined) this.#step({ type: 'disk', ...news })
     this.#succession.ifDiskIsBad(now)

@@ -6,9 +6,10 @@
 import { findServer, isOnlyVoter, isVoter, majorityOf, voterCount } from '../raft/configuration.js'
 import type { Raft } from '../raft/raft.js'
 import type { Index, ServerId } from '../raft/types.js'
-import type { DiskHealth } from './disk-health.js'
+import { pauseBetweenHandovers, type DiskHealth, type GrowingPause } from './disk-health.js'
 import type { Pipeline, Release } from './pipeline.js'
 import type { Replicator } from './replicator.js'
+import type { Watchdog } from './watchdog.js'
 
 /** So often a leader that stops looks whether its successor is there at all; a lost connection is back sooner. */
 const successorLookMs = 500
@@ -31,6 +32,10 @@ export interface SuccessionOptions {
   >
   readonly pipeline: Pick<Pipeline, 'shut' | 'lastIndex' | 'hold'>
   readonly disk: DiskHealth
+  readonly watchdog: Watchdog
+  /** Even heartbeats to that member wait for something that is read for it. */
+  readonly isHeldUp: (id: ServerId) => boolean
+  readonly stepDown: () => void
   readonly electionTimeoutMs: number
   /** This node leads, or knows who does. */
   readonly isLed: () => boolean
@@ -44,12 +49,15 @@ export class Succession {
   #endsAtMs: number | undefined
   #waiting: (() => void)[] = []
   #onCampaignOver: (() => void) | undefined
-  /** Who has given us leadership, or was offered it because we are stuck: they may be stuck too, or stopping. */
+  /** Who has given us leadership, or was offered it because we are unfit: they may be unfit too, or stopping. */
   readonly #tried = new Set<ServerId>()
   #nextOfferMs = -Infinity
+  /** It grows: the clients that have used the descriptors up may follow. */
+  readonly #descriptorPause: GrowingPause
 
   constructor(options: SuccessionOptions) {
     this.#options = options
+    this.#descriptorPause = pauseBetweenHandovers(options.electionTimeoutMs)
   }
 
   // -------------------------------------------------------------------------------------------- while it lasts
@@ -156,7 +164,7 @@ export class Succession {
     clearTimeout(timer)
   }
 
-  /** A leader's disk is full or slow. */
+  /** A leader's disk is full, slow or has stalled. */
   ifDiskIsBad(nowMs: number): void {
     const { replicator, raft, disk } = this.#options
     if (replicator.isLeader && disk.shouldNotLead(nowMs))
@@ -174,13 +182,7 @@ export class Succession {
   ifUnread(behind: ServerId): void {
     const nowMs = this.#options.clock()
     if (this.#mayHandOver(nowMs))
-      this.#handOverAndPause(this.#peerBesides(behind), 'the disk of this one is not readable', nowMs)
-  }
-
-  /** With a pause that grows: the clients that have used them up may follow. */
-  onNoDescriptors(nowMs: number): void {
-    if (this.#mayHandOver(nowMs))
-      this.#handOverAndPause(this.#peerBesides(), 'this one has no file descriptor left', nowMs)
+      this.#handOverAndPause(this.#nextPeer(behind), 'the disk of this one is not readable', nowMs)
   }
 
   onAskedToTakeOver(by: ServerId): void {
@@ -188,46 +190,78 @@ export class Succession {
     for (const id of this.#tried) if (!isVoter(this.#options.raft.configuration, id)) this.#tried.delete(id)
   }
 
-  /** For who leads in Raft, and does not hand over yet. `stuck`: as the watchdog says. */
-  onStuck(stuck: string, nowMs: number): void {
-    if (nowMs < this.#nextOfferMs) return
-    if (this.#peerBesides(...this.#tried) === undefined) this.#tried.clear()
-    const heir = this.#peerBesides(...this.#tried)
+  /** At every tick. The others would wait for as long as they hear us. `isInOffice`: it leads in Raft, and does not hand over yet. */
+  ifUnfit(nowMs: number, isInOffice: boolean): void {
+    const { watchdog, disk, stepDown, onWarning } = this.#options
+    const stuck = watchdog.look(nowMs)
+    const isInTheWay = watchdog.lastsWithoutCommit(nowMs, this.#isInTheWay)
+    const locksClientsOut = watchdog.locksClientsOut(nowMs, isInOffice)
+    if (!isInOffice) return
+    const starving = disk.isStalled ? this.#starving[0] : undefined
+    if (isInTheWay) {
+      onWarning('this member steps down: nothing is committed, and voters wait for what it should read from its disk')
+      stepDown()
+    } else if (stuck !== undefined) this.#onStuck(stuck, nowMs)
+    else if (locksClientsOut) this.#onNoDescriptors(nowMs)
+    else if (starving !== undefined) this.ifUnread(starving)
+  }
+
+  #onStuck(stuck: string, nowMs: number): void {
+    const heir = nowMs < this.#nextOfferMs ? undefined : this.#nextPeer()
     if (heir === undefined) return
     // Twice: other databases are served between two attempts that fail.
     this.#nextOfferMs = nowMs + 2 * this.#options.electionTimeoutMs
-    this.#tried.add(heir)
     this.#handOver(heir, `this one ${stuck}`)
   }
 
-  /**
-   * Of a leader that can commit nothing, and so hand nothing over: voters that are well would make a majority with those who have
-   * fallen silent behind something that it reads for them.
-   */
-  isInTheWay(waitsForDisk: (id: ServerId) => boolean): boolean {
-    const { raft } = this.#options
-    const well = this.#wellVotersWith(Math.min(raft.commitIndex + 1, raft.lastIndex))
-    // What they have said last of their disks may be long out of date.
-    const waiting = raft
-      .progress()
-      .filter(({ id, isHeard }) => isVoter(raft.configuration, id) && !isHeard && waitsForDisk(id))
-    const majority = majorityOf(voterCount(raft.configuration))
-    return well.length > 0 && waiting.length > 0 && well.length + waiting.length >= majority
+  #onNoDescriptors(nowMs: number): void {
+    // The others must do without our vote: to store it may need a descriptor.
+    if (!this.#descriptorPause.isOver(nowMs) || this.#wellVotersWith(1).length < this.#majority) return
+    const heir = this.#nextPeer()
+    if (heir === undefined) return
+    this.#descriptorPause.begin(nowMs)
+    this.#handOver(heir, 'this one has no file descriptor left')
   }
 
-  /** A voter that could lead now. Not Raft's `heir`, who must do without us: we go on storing entries. */
-  #peerBesides(...unfit: ServerId[]): ServerId | undefined {
+  /** Of a leader that can commit nothing, and so hand nothing over: voters that are well would make a majority with the starving. */
+  get #isInTheWay(): boolean {
+    const { raft, disk } = this.#options
+    if (raft.commitIndex >= raft.lastIndex && disk.outOfRoom === undefined) return false
+    const well = this.#wellVotersWith(Math.min(raft.commitIndex + 1, raft.lastIndex)).length
+    // What they have said last of their disks may be long out of date.
+    const starving = this.#starving.filter((id) => isVoter(raft.configuration, id)).length
+    return well > 0 && starving > 0 && well + starving >= this.#majority
+  }
+
+  /** Those who have fallen silent behind something that is read for them. */
+  get #starving(): ServerId[] {
+    const { raft, isHeldUp } = this.#options
+    return raft.progress().flatMap(({ id, isHeard }) => (!isHeard && isHeldUp(id) ? [id] : []))
+  }
+
+  get #majority(): number {
+    return majorityOf(voterCount(this.#options.raft.configuration))
+  }
+
+  /** A voter that could lead now, each in its turn. Not Raft's `heir`, who must do without us: we go on storing entries. */
+  #nextPeer(except?: ServerId): ServerId | undefined {
     const { raft } = this.#options
     if (raft.isShortOfVotes) return undefined
-    return this.#wellVotersWith(raft.commitIndex).find((id) => !unfit.includes(id))
+    const peers = this.#wellVotersWith(raft.commitIndex).filter((id) => id !== except)
+    if (peers.every((id) => this.#tried.has(id))) this.#tried.clear()
+    const next = peers.find((id) => !this.#tried.has(id))
+    if (next !== undefined) this.#tried.add(next)
+    return next
   }
 
+  /** Slow disks last. */
   #wellVotersWith(index: Index): ServerId[] {
     const { raft } = this.#options
     return raft
       .progress()
       .filter(({ id, matchIndex }) => isVoter(raft.configuration, id) && matchIndex >= index)
       .filter(({ isHeard, hasFullDisk, isForgetful }) => isHeard && !hasFullDisk && !isForgetful)
+      .sort((a, b) => Number(b.hasGoodDisk) - Number(a.hasGoodDisk))
       .map(({ id }) => id)
   }
 

@@ -78,7 +78,10 @@ export type { RaftOptions, RestoredState } from './core.js'
 const nothing: readonly never[] = []
 
 type FollowerView = Readonly<
-  Pick<Progress, 'id' | 'matchIndex' | 'nextIndex' | 'state' | 'isHeard' | 'mayBeC' | 'hasFullDisk' | 'isForgetful'>
+  Pick<
+    Progress,
+    'id' | 'matchIndex' | 'nextIndex' | 'state' | 'isHeard' | 'mayBeC' | 'hasFullDisk' | 'hasGoodDisk' | 'isForgetful'
+  >
 >
 
 export class Raft {
@@ -414,7 +417,7 @@ export class Raft {
   /** Leader: what is known of every other server; else empty. */
   progress(): readonly FollowerView[] {
     return [...(this.#core.leadership?.others.values() ?? [])].map(
-      ({ id, matchIndex, nextIndex, state, isHeard, mayBeC, hasFullDisk, isForgetful }) => ({
+      ({ id, matchIndex, nextIndex, state, isHeard, mayBeC, hasFullDisk, hasGoodDisk, isForgetful }) => ({
         id,
         matchIndex,
         nextIndex,
@@ -422,6 +425,7 @@ export class Raft {
         isHeard,
         mayBeC,
         hasFullDisk,
+        hasGoodDisk,
         isForgetful,
       }),
     )

@@ -17,6 +17,7 @@ import { Room } from './room.js'
 import { DiskSnapshotStore, type SnapshotStore } from './snapshot-store.js'
 import { mark, marksIn } from './member-mark.js'
 import { keepVoteSilence } from './vote-silence.js'
+import { type DiskCall, watchDisk } from './watched-disk.js'
 
 export const defaultSegmentBytes = 8 * 1024 * 1024
 
@@ -61,6 +62,8 @@ export interface OpenedDirectory {
     Room,
     'isFull' | 'isClosed' | 'onChange' | 'close' | 'declareFull' | 'relieve' | 'addPreparer' | 'whenNotFull'
   >
+  /** Of those to the disk that have not ended, but for writes of the log. */
+  readonly oldestCall: () => DiskCall | undefined
   /** What was found and repaired, and what went wrong in the background since: the first ones. */
   readonly warnings: readonly string[]
   /** Who had run here before; see member-mark.ts. */
@@ -165,7 +168,8 @@ function openStores(parts: {
   warnings: readonly string[]
   onWarning: (text: string) => void
 }): OpenedDirectory {
-  const { options, disk, device, lock, findings, cluster, warnings, onWarning } = parts
+  const { options, device, lock, findings, cluster, warnings, onWarning } = parts
+  const disk = watchDisk(parts.disk)
   const { dir } = options
   const { reserveBytes = 0, retryMs = 1000 } = options
   const room = new Room({ disk, dir, reserveBytes, retryMs, onWarning })
@@ -209,6 +213,7 @@ function openStores(parts: {
     log,
     metadata,
     snapshots,
+    oldestCall: () => disk.oldestCall(),
     warnings,
     marked: findings.marked,
     mark: (id) => mark(disk, dir, id, findings.marked, onWarning),

@@ -32,7 +32,7 @@ const membershipOf = (client: Partial<Client>, options: Partial<MembershipOption
     offlineAfterMs,
     isLeading: () => true,
     isSomebodySilent: () => false,
-    isVoterFull: () => false,
+    isSomeDiskBad: () => false,
     cluster: () => undefined,
     hears: () => false,
     findStrangers: () => Promise.resolve([]),
@@ -262,7 +262,7 @@ test.serial('a voter is replaced when its disk has been full at every look for o
       known = known.map((each) => (each.id === id ? { ...each, role } : each))
     },
   }
-  const membership = membershipOf(client, { dir: temporaryRoot(t), isVoterFull: () => disk === 'full' })
+  const membership = membershipOf(client, { dir: temporaryRoot(t), isSomeDiskBad: () => disk === 'full' })
   t.teardown(() => membership.stop())
   const someLooks = (before = looks): Promise<void> => until(() => looks > before + 4, 'some looks')
   membership.start(() => undefined)

@@ -43,6 +43,22 @@ const third = (known: Partial<Figures['followers'][number]>): Partial<Figures> =
 const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
   ['a leader and everybody', answers(three, [1, 1, 1]), 'healthy', /h1:1 leads and all 3 of 3/],
   [
+    'a voter has stalled',
+    withFigures(answers(three, [1, 1, 1]), [{}, {}, { disk: 'stalled' }]),
+    'degraded',
+    /stands still: 3/,
+  ],
+  [
+    'standbys store nothing',
+    withFigures(answers(serversOf('voter', 'standby', 'standby'), [1, 1, 1]), [
+      {},
+      { disk: 'full' },
+      { diskWaitMs: 3000 },
+    ]),
+    'healthy',
+    /could not replace a voter now: 2 .*3 /,
+  ],
+  [
     'a voter is missing',
     answers(three, [1, 1, '-']),
     'degraded',

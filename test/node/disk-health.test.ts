@@ -102,7 +102,7 @@ test('a pause grows from the least to the most, and begins anew after a reset', 
 
 test('a full disk takes no snapshot, and gives leadership away after each pause; room ends the pause', (t) => {
   const room = { isFull: true }
-  const limits = { slowDiskMs, electionTimeoutMs: 1000 }
+  const limits = { slowDiskMs, electionTimeoutMs: 1000, heartbeatMs: 100 }
   const disk = new DiskHealth({ dir: '/data', room, limits, tickMs, onWarning: (text) => t.fail(text) })
   t.true(disk.refusesSnapshots(0) && disk.shouldNotLead(0))
   disk.handoverPause.begin(0)

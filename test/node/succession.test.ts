@@ -3,6 +3,7 @@ import test from 'ava'
 import { DiskHealth } from '../../lib/node/disk-health.js'
 import { Pipeline } from '../../lib/node/pipeline.js'
 import { Succession } from '../../lib/node/succession.js'
+import { Watchdog } from '../../lib/node/watchdog.js'
 import { featureForgetful, featureVoteSilence } from '../../lib/raft/core.js'
 import { questionBase } from '../../lib/raft/questions.js'
 import {
@@ -23,7 +24,8 @@ function afterLoss(...voters: readonly string[]) {
   cluster.loseLog(2n)
   cluster.tick(electionTimeoutTicks)
   let nowMs = 0
-  const limits = { slowDiskMs: 1000, electionTimeoutMs: electionTimeoutTicks }
+  const limits = { slowDiskMs: 1000, electionTimeoutMs: electionTimeoutTicks, heartbeatMs: 1 }
+  const disk = new DiskHealth({ dir: '/data', room: { isFull: false }, limits, tickMs: 1, onWarning: () => {} })
   const succession = new Succession({
     replicator: {
       id: raft.id,
@@ -37,7 +39,10 @@ function afterLoss(...voters: readonly string[]) {
     },
     raft,
     pipeline: new Pipeline({ pipelineEntriesMax: 1, pipelineBytesMax: 1 }),
-    disk: new DiskHealth({ dir: '/data', room: { isFull: false }, limits, tickMs: 1, onWarning: () => {} }),
+    disk,
+    watchdog: new Watchdog({ raft, disk, limits, lacksDescriptors: () => false, onWarning: () => {} }),
+    isHeldUp: () => false,
+    stepDown: () => raft.step({ type: 'stepDown' }),
     electionTimeoutMs: electionTimeoutTicks,
     isLed: () => raft.leader !== undefined,
     clock: () => nowMs,

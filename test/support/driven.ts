@@ -72,6 +72,7 @@ export function driven(
   }
   const directory = {
     dir: '/data',
+    oldestCall: () => undefined,
     remembered: () => work('remembered'),
     room: { isFull: false, onChange: undefined as (() => void) | undefined, close: () => Promise.resolve() },
     metadata: { save: () => work('vote') },

@@ -5,6 +5,8 @@ import { NodeDisk, type AppendWriter, type DiskFile } from '../../lib/storage/di
 export class StoppingDisk extends NodeDisk {
   #waiting: (() => void)[] = []
   isStopped = false
+  /** Whoever opens one of these waits, too. */
+  stoppedFiles: RegExp | undefined
 
   get waiting(): number {
     return this.#waiting.length
@@ -12,7 +14,13 @@ export class StoppingDisk extends NodeDisk {
 
   goOn(): void {
     this.isStopped = false
+    this.stoppedFiles = undefined
     for (const write of this.#waiting.splice(0)) write()
+  }
+
+  override async open(...[name, mode]: Parameters<NodeDisk['open']>): ReturnType<NodeDisk['open']> {
+    if (this.stoppedFiles?.test(name) === true) await new Promise<void>((resolve) => this.#waiting.push(resolve))
+    return super.open(name, mode)
   }
 
   override async appendWriter(dir: string): Promise<AppendWriter> {
