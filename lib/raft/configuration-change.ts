@@ -86,13 +86,15 @@ export function awaitsPromotion(core: Core): boolean {
 }
 
 function assign(core: Core, leadership: Leadership, request: number, id: ServerId, role: Role): void {
-  const { lastIndex } = core.log
   const progress = leadership.others.get(id)
-  if (role !== 'voter' || progress === undefined || (progress.matchIndex === lastIndex && progress.isReached)) {
+  if (role !== 'voter' || progress === undefined) {
     appendConfiguration(core, leadership, request, withRole(core.configuration, id, role))
     return
   }
-  // Dissertation §4.2.1: a new voter that is far behind would stop commits. So would one that has all, and is away.
+  // Dissertation §4.2.1: a new voter that is far behind would stop commits. So would one that has all, and has gone
+  // away since, or whose disk has failed with nothing to write: it must store something now.
+  if (progress.matchIndex === core.log.lastIndex) appendEntry(core, { type: 'barrier' })
+  const { lastIndex } = core.log
   leadership.promotion = { request, id, round: 1, targetIndex: lastIndex, ticks: 0, silentTicks: 0, hasAnswered: false }
   leadership.isSendDue = true
 }
@@ -108,7 +110,7 @@ function appendConfiguration(core: Core, leadership: Leadership, request: number
 
 /** It has acknowledged something: has it caught up, or does another round begin? */
 export function advancePromotion(core: Core, leadership: Leadership, promotion: Promotion, progress: Progress): void {
-  if (!promotion.hasAnswered || progress.matchIndex < promotion.targetIndex) return
+  if (progress.matchIndex < promotion.targetIndex) return
   const { lastIndex } = core.log
   const isFast = promotion.ticks < core.options.electionTimeoutTicks
   // A transfer hands over the log as it is: the change waits.

@@ -103,10 +103,12 @@ test('a change waits for the majority of the new configuration (dissertation §4
   const raft = leader({ configuration: members('1', '2', '3', '4s') })
   assign(raft, 4n, 'voter')
   settle(raft)
-  receive(raft, 2n, appended(2, 3))
-  t.is(raft.commitIndex, 2)
   receive(raft, 4n, appended(2, 3))
+  settle(raft)
+  receive(raft, 2n, appended(2, 4))
   t.is(raft.commitIndex, 3)
+  receive(raft, 4n, appended(2, 4))
+  t.is(raft.commitIndex, 4)
 })
 
 test('entries that the smaller majority already has are committed with the change (dissertation §4.1)', (t) => {
@@ -146,9 +148,13 @@ test('of a server that is removed and added again nothing is known: it catches u
 
 // ------------------------------------------------------------------------------------------------ promotion
 
-test('a standby that has everything becomes voter at once (raft-wire §6.7)', (t) => {
+test('a standby that has everything becomes voter when it has stored one more entry', (t) => {
   const raft = leader({ configuration: members('1', '2', '3', '4s') })
   t.is(assign(raft, 4n, 'voter'), undefined)
+  settle(raft)
+  receive(raft, 4n, appended(2, 2))
+  t.is(rolesOf(raft)[3], '4 standby')
+  receive(raft, 4n, appended(2, 3))
   t.is(rolesOf(raft)[3], '4 voter')
 })
 
@@ -471,15 +477,17 @@ test('a promoted voter counts from the moment that the leader has appended it (d
   settle(raft)
   receive(raft, 2n, appended(1, 1))
   assign(raft, 2n, 'voter')
-  take(raft)
-  persist(raft, 2, 1)
-  t.is(raft.commitIndex, 1)
-  take(raft)
+  settle(raft)
   receive(raft, 2n, appended(1, 2))
+  take(raft)
+  persist(raft, 3, 1)
   t.is(raft.commitIndex, 2)
+  take(raft)
+  receive(raft, 2n, appended(1, 3))
+  t.is(raft.commitIndex, 3)
   propose(raft, bytes())
   settle(raft)
-  t.is(raft.commitIndex, 2)
+  t.is(raft.commitIndex, 3)
 })
 
 test('a leader keeps its vote while those who answer could elect nobody after it (decision 14)', (t) => {
