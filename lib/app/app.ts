@@ -9,7 +9,7 @@ import { EventEmitter } from 'node:events'
 import type { Duplex } from 'node:stream'
 import { callOptionNames, type CallOptions } from '../client/call-options.js'
 import { Client, type ClientOptions, type SlowCall } from '../client/client.js'
-import { Deadline, Latch } from '../client/deadline.js'
+import { Deadline, forAWhile, Latch } from '../client/deadline.js'
 import { isAmong, SearchLine } from '../client/discovery.js'
 import { fixedPath } from '../directories.js'
 import { DqliteError, ifAnswered } from '../errors.js'
@@ -464,6 +464,7 @@ export class App extends EventEmitter<AppEvents> {
     await databases
     await this.cluster.close(options)
     await this.node.close()
+    await this.#membership.whenEnded()
   }
 
   get #clients(): readonly Client[] {
@@ -499,11 +500,7 @@ export class App extends EventEmitter<AppEvents> {
 }
 
 /** For a while: the cluster does not wait for those that take long. */
-async function ownCalls(ended: Promise<unknown>): Promise<void> {
-  const own = new Deadline({ timeoutMs: ownCallsMs, what: 'ending calls' })
-  await own.race(ended).catch(() => undefined)
-  own.dispose()
-}
+const ownCalls = (ended: Promise<unknown>): Promise<void> => forAWhile(ended, ownCallsMs)
 
 /** The cluster has another address for this member, and nobody but it votes. */
 function mustRename(node: Node, { id, address }: files.Identity): boolean {

@@ -10,12 +10,14 @@
 import type { CallOptions } from '../client/call-options.js'
 import type { Client } from '../client/client.js'
 import type { LeaderInfo } from '../client/client-options.js'
-import { AbortReason } from '../client/deadline.js'
+import { AbortReason, forAWhile } from '../client/deadline.js'
 import { areOtherClusters, listOf } from '../client/discovery.js'
+import { standsStill } from '../codec/node-metrics.js'
 import { DqliteError, ifAnswered, messageOf } from '../errors.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { isJoining, markJoining, unmarkJoining, writeMembers, type Identity } from './identity.js'
 import { Placement } from './placement.js'
+import { Presence } from './presence.js'
 import { adjustment, isFull, isNowhere, isWanting, placedLeaders, roleAtStart, successors } from './roles.js'
 import type { MemberState, RoleChange, RoleTargets } from './roles.js'
 
@@ -34,7 +36,7 @@ export interface MembershipOptions {
   readonly isLeading: () => boolean
   /** While we lead: a member with a role does not answer the node. */
   readonly isSomebodySilent: () => boolean
-  /** While we lead: another voter tells the node that its disk is full. */
+  /** While we lead: a member tells the node of its disk what may cost it its role. */
   readonly isSomeDiskBad: () => boolean
   /** While we lead: this member has a role, and answers the node. */
   readonly hears: (id: ServerId) => boolean
@@ -51,6 +53,8 @@ export interface MembershipOptions {
 const findLeaderMs = 5000
 /** For one member to say how it is. */
 export const probeTimeoutMs = 2000
+/** For a file; then roles are looked after, and handed over, meanwhile. */
+const diskWaitMsMax = 2000
 /** Between two tries of something that failed. */
 const retryMs = { first: 50, max: 1000 }
 /** Between two looks while a member with a role is away. */
@@ -82,13 +86,10 @@ export class Membership {
   #wake: (() => void) | undefined
   /** Something has changed since the last look began. */
   #isDue = false
-  /** Since when members do not answer, and what they said before. */
-  readonly #silentSinceMs = new Map<ServerId, number>()
-  readonly #metadata = new Map<ServerId, NonNullable<MemberState['metadata']>>()
-  /** Since when disks have been full at every look. */
-  #fullSinceMs = new Map<ServerId, number>()
+  readonly #presence: Presence
   readonly #placement: Placement
   #written = ''
+  #writing: Promise<void> | undefined
   #told: { readonly role: Role | undefined } | undefined
   #members: readonly Server[] = []
   #leader: LeaderInfo | undefined
@@ -98,6 +99,7 @@ export class Membership {
 
   constructor(options: MembershipOptions) {
     this.#options = options
+    this.#presence = new Presence({ ...options, self: options.identity.id })
     this.#placement = new Placement(options.offlineAfterMs)
   }
 
@@ -114,6 +116,12 @@ export class Membership {
   /** Who leads, by what this member was told last. */
   get leader(): LeaderInfo | undefined {
     return this.#leader
+  }
+
+  /** After `stop`: nothing is written to the directory any more. */
+  async whenEnded(): Promise<void> {
+    await this.#running
+    await this.#writing
   }
 
   /** The node has heard of another leader, or of none any more. */
@@ -139,7 +147,7 @@ export class Membership {
     this.#stop.abort(new AbortReason('CLOSED', 'the app is closing'))
     this.#office?.abort()
     this.#wake?.()
-    await this.#running
+    if (this.#running !== undefined) await forAWhile(this.#running, diskWaitMsMax)
     // Or the leader gives back the role that is handed over next, and others that leave choose us for theirs.
     this.#options.declineRoles('the member is leaving')
   }
@@ -171,7 +179,7 @@ export class Membership {
     return this.#stop.signal.aborted
   }
 
-  /** Who falls silent or runs out of room meanwhile is looked at soon: only then does the time begin after which its role goes. */
+  /** Who falls silent meanwhile, or has a bad disk, is looked at soon: only then does the time begin after which its role goes. */
   #sleep(ms: number): Promise<void> {
     if (this.#isDue || this.#isStopping()) return Promise.resolve()
     return new Promise((resolve) => {
@@ -223,8 +231,7 @@ export class Membership {
     }
     if (isLeading() && this.#members.length === 1) await this.#checkIsMeantAlone()
     if (isLeading()) return this.#adjust()
-    this.#silentSinceMs.clear() // who comes and goes from now on, we do not see
-    this.#fullSinceMs.clear()
+    this.#presence.lookAway()
     return this.#told?.role === 'spare' ? Math.min(rolesAdjustmentMs, spareLookMsMax) : rolesAdjustmentMs
   }
 
@@ -250,16 +257,15 @@ export class Membership {
     return members
   }
 
-  /** The file only helps a later start to find the others: a failure stops nothing, and the next look tries again. */
+  /** The file only helps a later start to find the others: a disk that fails or hangs stops nothing, and the next look tries again. */
   async #write(members: readonly Server[]): Promise<void> {
     const text = members.map(({ id, address, role }) => `${id} ${address} ${role}`).join('\n')
-    if (members.length === 0 || text === this.#written) return
-    try {
-      await writeMembers(this.#options.dir, members)
-      this.#written = text
-    } catch (error) {
-      this.#warn(error)
-    }
+    if (members.length === 0 || text === this.#written || this.#writing !== undefined) return
+    this.#writing = writeMembers(this.#options.dir, members)
+      .then(() => void (this.#written = text))
+      .catch((error: unknown) => this.#warn(error))
+      .finally(() => (this.#writing = undefined))
+    await forAWhile(this.#writing, diskWaitMsMax)
   }
 
   /** The members, of whom we are one by the address that we have. */
@@ -356,14 +362,14 @@ export class Membership {
     for (let changes = 0; changes < changesMax && isLeading() && !this.#isStopping(); changes++) {
       const members = await this.#askMembers()
       await this.#write(members)
-      const described = await this.#withoutMistaken(members, await this.#states(members))
+      const described = this.#presence.withoutMute(await this.#withoutMistaken(members, await this.#states(members)))
       const pauseMs = isWanting(described) ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
       if (this.#isSettled(described)) {
-        this.#fullSinceMs.clear()
+        this.#presence.onNobodyFull()
         return pauseMs
       }
       const states = await this.#withHealth(members, described)
-      const lenient = this.#lenient(this.#withFullness(states))
+      const lenient = this.#presence.lenient(this.#presence.withFullness(states))
       const change = adjustment(targets, lenient, identity.id)
       if (change === undefined) return Math.min(await this.#place(states, signal), pauseMs)
       this.#placement.lookAway()
@@ -378,12 +384,12 @@ export class Membership {
     return rolesAdjustmentMs
   }
 
-  /** Whether there is nothing to do, whatever the members' metrics say: those only rule candidates out, unless a voter is full. */
+  /** Whether there is nothing to do, whatever the members' metrics say: those only rule candidates out, unless a disk is bad. */
   #isSettled(states: readonly MemberState[]): boolean {
     const { identity, targets, isSomeDiskBad } = this.#options
     const domain = states.find(({ id }) => id === identity.id)?.metadata?.failureDomain
     if (isSomeDiskBad() || (targets.leaderDomain !== undefined && targets.leaderDomain !== domain)) return false
-    return adjustment(targets, this.#lenient(states), identity.id) === undefined
+    return adjustment(targets, this.#presence.lenient(states), identity.id) === undefined
   }
 
   /** One step of leadership towards its domain, if one is due. Gives the time after which to look again, at the latest. */
@@ -440,7 +446,10 @@ export class Membership {
         const isAnother =
           health !== undefined &&
           (health.id !== String(state.id) || areOtherClusters(health.cluster, this.#options.cluster()))
-        return isAnother ? { ...state, metadata: undefined } : { ...state, health }
+        if (isAnother) return { ...state, metadata: undefined }
+        // It stores neither entries nor a vote, whatever it answers.
+        const isUseless = standsStill(health) && state.id !== this.#options.identity.id
+        return { ...state, health, ...(isUseless && { metadata: undefined }) }
       }),
     )
   }
@@ -451,41 +460,6 @@ export class Membership {
     const isDoubtful = ({ id, role, metadata }: MemberState): boolean =>
       metadata !== undefined && role !== 'spare' && id !== identity.id && !hears(id)
     return isSomebodySilent() && states.some(isDoubtful) ? this.#withHealth(members, states) : states
-  }
-
-  /** A disk that is full for a moment, until a snapshot has been given up or a log rotated, costs no vote. */
-  #withFullness(states: readonly MemberState[]): MemberState[] {
-    const nowMs = performance.now()
-    const before = this.#fullSinceMs
-    this.#fullSinceMs = new Map(states.filter(isFull).map(({ id }) => [id, before.get(id) ?? nowMs]))
-    return states.map((state) => {
-      const sinceMs = this.#fullSinceMs.get(state.id) ?? Infinity
-      return { ...state, staysFull: nowMs - sinceMs >= this.#options.offlineAfterMs }
-    })
-  }
-
-  /**
-   * A member that is away for a moment, because it restarts, keeps its role. So does one that the node hears: what it catches up
-   * with may fill its link, so that no new connection is in time.
-   */
-  #lenient(states: readonly MemberState[]): MemberState[] {
-    const nowMs = performance.now()
-    const known = new Set(states.map(({ id }) => id))
-    for (const each of [this.#silentSinceMs, this.#metadata])
-      for (const id of each.keys()) if (!known.has(id)) each.delete(id)
-    return states.map((state) => {
-      if (state.metadata !== undefined) {
-        this.#silentSinceMs.delete(state.id)
-        this.#metadata.set(state.id, state.metadata)
-        return state
-      }
-      // It has none to keep, and as the best candidate it would stand in the way of every other change.
-      if (state.role === 'spare') return state
-      const sinceMs = this.#silentSinceMs.get(state.id) ?? nowMs
-      this.#silentSinceMs.set(state.id, sinceMs)
-      if (nowMs - sinceMs >= this.#options.offlineAfterMs && !this.#options.hears(state.id)) return state
-      return { ...state, metadata: this.#metadata.get(state.id) ?? { failureDomain: 0n, weight: 0n } }
-    })
   }
 
   // ------------------------------------------------------------------------------------------------ leaving

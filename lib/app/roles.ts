@@ -19,7 +19,7 @@ export interface RoleTargets {
 export interface MemberState {
   readonly id: ServerId
   readonly role: Role
-  /** What the member says of itself; absent: it does not answer. */
+  /** What the member says of itself; absent: it does not answer, or is of no more use than one that does not. */
   readonly metadata?: { readonly failureDomain: bigint; readonly weight: bigint } | undefined
   /** Absent: it does not say, as no member of C does. */
   readonly health?: Health | undefined
@@ -113,6 +113,15 @@ function survivesAnyDomain(voters: readonly Online[]): boolean {
   return [...domainsOf(voters)].every((domain) => spareVoters(outside(domain), voters.length) >= 0)
 }
 
+/** If of enough voters some share a failure domain: who would bring another one, the best first. */
+function inNewDomains(targets: RoleTargets, online: readonly Online[]): Online[] {
+  const voters = online.filter(({ role }) => role === 'voter')
+  const domains = domainsOf(voters)
+  if (voters.length !== targets.voters || domains.size === voters.length) return []
+  const others = bestFirst(withRoom(online), domains).filter(({ metadata }) => !domains.has(metadata.failureDomain))
+  return [...others.filter(({ role }) => role === 'standby'), ...others.filter(({ role }) => role === 'spare')]
+}
+
 /** The next change that the leader should make; undefined: all is well, or as well as it can be. */
 export function adjustment(
   targets: RoleTargets,
@@ -135,19 +144,12 @@ export function adjustment(
       [...voters, ...spares].filter(({ id }) => id !== leader),
     )
 
-  const domains = domainsOf(voters)
-  const allDomains = domainsOf(online)
-  if (domains.size < allDomains.size && domains.size < voters.length && voters.length === targets.voters) {
-    const isElsewhere = (each: Online): boolean => !domains.has(each.metadata.failureDomain)
-    const others = [
-      ...bestFirst(withRoom(standbys).filter(isElsewhere), domains),
-      ...bestFirst(withRoom(spares).filter(isElsewhere), domains),
-    ]
-    if (others.length > 0) return change('voter', others)
-  }
+  // Those that are gone go first: a candidate that fails again and again would keep them their votes.
+  const spreading = offlineVoters.length === 0 ? change('voter', inNewDomains(targets, online)) : undefined
+  if (spreading !== undefined) return spreading
 
   if (voters.length < targets.voters) {
-    const candidates = bestFirst(withRoom([...standbys, ...spares]), domains)
+    const candidates = bestFirst(withRoom([...standbys, ...spares]), domainsOf(voters))
     if (candidates.length > 0) return change('voter', candidates)
     // Nobody can replace them. Given up, they no longer count for the majority; back, they are candidates.
     const all = voters.length + offlineVoters.length
@@ -218,7 +220,9 @@ export function roleAtStart(targets: RoleTargets, members: readonly MemberState[
   const online = members.filter(isOnline)
   const count = (role: Role): number => online.filter((each) => each.role === role).length
   if (count('voter') < targets.voters && !isFull(member)) return 'voter'
-  return count('standby') < targets.standbys ? 'standby' : undefined
+  if (count('standby') >= targets.standbys) return undefined
+  // The leader is about to give it a vote, and to take another one's for it. To ask for less would take this one's, too.
+  return inNewDomains(targets, online).some(({ id }) => id === self) ? 'voter' : 'standby'
 }
 
 /** Who takes over the role of a member that leaves; undefined: nobody can, or there is nothing to take over. */

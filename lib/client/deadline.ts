@@ -275,3 +275,10 @@ export function backoffMs(attempt: number, { firstMs, maxMs }: { firstMs: number
   const ms = Math.min(maxMs, firstMs * 2 ** Math.min(attempt, 20))
   return ms * (0.5 + Math.random() / 2)
 }
+
+/** Until it has ended, however, or the time is up. */
+export async function forAWhile(ended: Promise<unknown>, timeoutMs: number): Promise<void> {
+  const own = new Deadline({ timeoutMs, what: 'waiting' })
+  await Promise.allSettled([own.race(ended)])
+  own.dispose()
+}

@@ -7,9 +7,10 @@ import { mock } from 'node:test'
 import { readMembers } from '../../lib/app/identity.js'
 import { Membership, type MembershipOptions } from '../../lib/app/membership.js'
 import type { Client } from '../../lib/client/client.js'
-import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
+import type { DiskState, NodeMetrics } from '../../lib/codec/node-metrics.js'
 import { DqliteError } from '../../lib/errors.js'
 import type { Role, Server, ServerId } from '../../lib/raft/types.js'
+import { NodeDisk } from '../../lib/storage/disk.js'
 import { temporaryRoot, until } from './support.js'
 
 const members = (['voter', 'voter', 'voter', 'spare', 'spare'] as const).map((role, i) => ({
@@ -278,6 +279,75 @@ test.serial('a voter is replaced when its disk has been full at every look for o
   await someLooks()
   t.deepEqual(asked, ['4 voter', '3 spare'])
 })
+
+/** The third voter answers questions with these metrics; the fourth member is the only one left. */
+function withThird(t: ExecutionContext, third: Partial<NodeMetrics> | undefined, options: Partial<MembershipOptions>) {
+  let [nowMs, looks] = [0, 0]
+  const now = mock.method(performance, 'now', () => nowMs)
+  t.teardown(() => now.mock.restore())
+  let known: Server[] = [...members.slice(0, 3), { ...members[3]!, role: 'standby' }]
+  const asked: string[] = []
+  const client: Partial<Client> = {
+    members: () => Promise.resolve(known).finally(() => looks++),
+    leader: () => Promise.resolve(members[0]!),
+    describe: () => Promise.resolve({ failureDomain: 0n, weight: 0n }),
+    metrics: async ({ address } = {}) =>
+      third && ({ id: idAt(address), disk: 'good', ...(idAt(address) === '3' && third) } as NodeMetrics),
+    assign: async (id: ServerId | number, role: Role) => {
+      asked.push(`${id} ${role}`)
+      known = known.map((each) => (each.id === id ? { ...each, role } : each))
+    },
+  }
+  const membership = membershipOf(client, { dir: temporaryRoot(t), targets: { voters: 3, standbys: 1 }, ...options })
+  t.teardown(() => membership.stop())
+  membership.start(() => undefined)
+  const someLooks = (before = looks): Promise<void> => until(() => looks > before + 6, 'some looks')
+  /** What is asked for when so much time has passed. */
+  return async (ms: number): Promise<string[]> => {
+    await someLooks()
+    nowMs += ms
+    await someLooks()
+    return asked.splice(0)
+  }
+}
+
+test.serial('a voter whose disk has stalled is replaced, and has no role until that is over', async (t) => {
+  const third = { disk: 'stalled' as DiskState }
+  const after = withThird(t, third, { hears: () => true, isSomeDiskBad: () => true })
+  t.deepEqual(await after(offlineAfterMs - 1), [])
+  t.deepEqual(await after(1), ['4 voter', '3 spare'])
+  third.disk = 'good'
+  t.deepEqual(await after(0), ['3 standby'])
+})
+
+const unheard = { hears: (id: ServerId) => id !== 3n, isSomebodySilent: () => true }
+
+test.serial('a voter that answers questions, and not the node, is replaced, and tried again much later', async (t) => {
+  const after = withThird(t, {}, unheard)
+  t.deepEqual(await after(offlineAfterMs + 1), [])
+  t.deepEqual(await after(offlineAfterMs), ['4 voter', '3 spare'])
+  t.deepEqual(await after(11 * offlineAfterMs), [])
+  t.deepEqual(await after(offlineAfterMs), ['3 standby'])
+})
+
+test.serial('not so one of C, which is silent while it gets a snapshot', async (t) => {
+  const after = withThird(t, undefined, unheard)
+  for (let i = 0; i < 3; i++) t.deepEqual(await after(offlineAfterMs + 1), [])
+})
+
+test.serial(
+  'a cluster.yaml that never gets written keeps no leader from giving roles, nor from stopping',
+  async (t) => {
+    let goOn = (): void => undefined
+    const rename = mock.method(NodeDisk.prototype, 'rename', () => new Promise<void>((resolve) => (goOn = resolve)))
+    t.teardown(() => {
+      rename.mock.restore()
+      goOn()
+    })
+    t.deepEqual(await adjust(t, 2, { members: fiveVoters }), ['2 spare', '3 spare'])
+    t.is(rename.mock.callCount(), 1)
+  },
+)
 
 test.serial(
   'for leaderDomain nobody is handed leadership whom the node does not hear, and a failure is not repeated at once',

@@ -43,6 +43,7 @@ function members(...words: string[]): MemberState[] {
 }
 
 const examples: [title: string, state: string[], expected: [Role, ...bigint[]] | undefined][] = [
+  ['a voter that is gone goes before a failure domain is gained', ['v', 'v', 'v-', 'v', 's1'], ['spare', 3n]],
   ['one member is left alone', ['v'], undefined],
   ['of two members only the leader votes', ['v', 'v'], ['standby', 2n]],
   ['the other has the data', ['v', 'p'], ['standby', 2n]],
@@ -101,6 +102,7 @@ test('a member that starts becomes a voter, else a stand-by, else nothing', (t) 
   t.is(roleAtStart(targets, members('v', 'p', 'p'), 3n), 'voter')
   t.is(roleAtStart(targets, members('v', 'v', 'v-', 'p'), 4n), 'voter')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 'p'), 4n), 'standby')
+  t.is(roleAtStart(targets, members('v', 'v', 'v', 'p1'), 4n), 'voter', 'as the leader wants, for its domain')
   t.is(roleAtStart(targets, members('v', 'v', 'pf'), 3n), 'standby', 'its disk is full')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 's', 's', 's', 'p'), 7n), undefined)
   t.is(roleAtStart(targets, members('v', 'v', 's'), 3n), undefined, 'the leader promotes it')
