@@ -33,7 +33,7 @@ import {
   type AppOptions,
 } from './app-options.js'
 import * as files from './identity.js'
-import { Membership, probeTimeoutMs } from './membership.js'
+import { askingNode, Membership, probeTimeoutMs } from './membership.js'
 import { leaveOnSignals } from './signals.js'
 import { checkHasLeft, checkHasNoCluster, checkIsNobodys, checkWasNotAlone, checkWasNoVoter } from './start-checks.js'
 
@@ -139,11 +139,7 @@ export class App extends EventEmitter<AppEvents> {
       },
       rolesAdjustmentMs: limits.rolesAdjustmentMs,
       offlineAfterMs: limits.offlineAfterMs,
-      isLeading: () => node.status.state === 'leader',
-      isSomebodySilent: () => node.isSomebodySilent,
-      cluster: () => node.cluster,
-      isSomeDiskBad: () => node.isSomeDiskBad,
-      hears: (id) => node.hears(id),
+      ...askingNode(node),
       findStrangers: (signal) => this.#findStrangers(signal),
       declineRoles: (why) => node.declineRoles(this.#failure ?? why),
       onRole: () => this.#tellRole(),

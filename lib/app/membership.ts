@@ -14,16 +14,22 @@ import { AbortReason, forAWhile } from '../client/deadline.js'
 import { areOtherClusters, listOf } from '../client/discovery.js'
 import { standsStill } from '../codec/node-metrics.js'
 import { DqliteError, ifAnswered, messageOf } from '../errors.js'
+import type { Node } from '../node/node.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
-import { isJoining, markJoining, unmarkJoining, writeMembers, type Identity } from './identity.js'
+import * as identityFiles from './identity.js'
+import type { Identity } from './identity.js'
 import { Placement } from './placement.js'
 import { Presence } from './presence.js'
 import { adjustment, isFull, isNowhere, isWanting, placedLeaders, roleAtStart, successors } from './roles.js'
 import type { MemberState, RoleChange, RoleTargets } from './roles.js'
 
+type Files = Pick<typeof identityFiles, 'isJoining' | 'markJoining' | 'unmarkJoining' | 'writeMembers'>
+
 export interface MembershipOptions {
   readonly identity: Identity
   readonly dir: string
+  /** Default: those in `dir`. A simulation has its own. */
+  readonly files?: Files
   /** Asks the cluster, and single members of it. Not closed here. */
   readonly client: Client
   readonly targets: RoleTargets
@@ -48,6 +54,16 @@ export interface MembershipOptions {
   readonly onRole: () => void
   readonly onWarning: (text: string) => void
 }
+
+/** Those of the options that a node answers. */
+export const askingNode = (node: Node) =>
+  ({
+    isLeading: () => node.status.state === 'leader',
+    isSomebodySilent: () => node.isSomebodySilent,
+    cluster: () => node.cluster,
+    isSomeDiskBad: () => node.isSomeDiskBad,
+    hears: (id) => node.hears(id),
+  }) satisfies Partial<MembershipOptions>
 
 /** To find a leader in one look: longer than an election as a rule. */
 const findLeaderMs = 5000
@@ -78,6 +94,7 @@ const unknownMember = ({ id, address }: Identity): DqliteError =>
 
 export class Membership {
   readonly #options: MembershipOptions
+  readonly #files: Files
   readonly #stop = new AbortController()
   /** Ends with the leadership in which roles are given: the client would take a change to the next leader, a minute late. */
   #office: AbortController | undefined
@@ -99,6 +116,7 @@ export class Membership {
 
   constructor(options: MembershipOptions) {
     this.#options = options
+    this.#files = options.files ?? identityFiles
     this.#presence = new Presence({ ...options, self: options.identity.id })
     this.#placement = new Placement(options.offlineAfterMs)
   }
@@ -214,7 +232,7 @@ export class Membership {
   /** Until when to sleep if nothing happens. */
   async #look(onReady: () => void): Promise<number> {
     const { rolesAdjustmentMs, isLeading } = this.#options
-    if (!this.#isReady || isLeading() || (await isJoining(this.#options.dir))) {
+    if (!this.#isReady || isLeading() || (await this.#files.isJoining(this.#options.dir))) {
       const members = await this.#belong()
       await this.#write(members)
       if (!this.#isReady) {
@@ -261,7 +279,8 @@ export class Membership {
   async #write(members: readonly Server[]): Promise<void> {
     const text = members.map(({ id, address, role }) => `${id} ${address} ${role}`).join('\n')
     if (members.length === 0 || text === this.#written || this.#writing !== undefined) return
-    this.#writing = writeMembers(this.#options.dir, members)
+    this.#writing = this.#files
+      .writeMembers(this.#options.dir, members)
       .then(() => void (this.#written = text))
       .catch((error: unknown) => this.#warn(error))
       .finally(() => (this.#writing = undefined))
@@ -278,10 +297,10 @@ export class Membership {
     const other = members.find((each) => each.address === address && each.id !== id)
     // Members are asked by address: our answers would keep the role of one that is gone.
     this.#options.declineRoles(other && `member ${other.id} is not here: this is ${id}`)
-    const isNew = await isJoining(dir)
+    const isNew = await this.#files.isJoining(dir)
     if (self?.address === address) {
       // Also when the answer to an earlier ADD was lost.
-      if (isNew) await unmarkJoining(dir)
+      if (isNew) await this.#files.unmarkJoining(dir)
       return members
     }
     if (self === undefined && !isNew) throw unknownMember(identity)
@@ -294,11 +313,11 @@ export class Membership {
     // Another leader does not reach us at the old address, so it has its majority without us.
     if (self?.role === 'voter' && this.#options.isLeading()) await this.#checkOthersSuffice(members)
     // Written first: half-way through we are no member, and must be let in again.
-    if (!isNew) await markJoining(dir)
+    if (!isNew) await this.#files.markJoining(dir)
     if (self !== undefined) await client.remove(id, { signal })
     // A spare that has moved may know none of the present members.
     await client.add({ id, address, role: 'spare' }, { signal, force: true })
-    await unmarkJoining(dir)
+    await this.#files.unmarkJoining(dir)
     return this.#askMembers()
   }
 
