@@ -305,10 +305,11 @@ program
   .option('--keep <numbers>', 'with --seed: of its faults only these, separated by commas')
   .option(
     '--without <habits>',
-    'with --seed: leave out some of loss, splitting, refusal, corruption, drift, transactions, padding, tiny, timing, rivals, absence, ageing, narrow, compaction, duplication, reordering, followers, watcher, paging, crowds, separated by commas',
+    'with --seed: leave out some of loss, splitting, refusal, corruption, drift, transactions, padding, tiny, timing, rivals, absence, ageing, narrow, compaction, duplication, reordering, followers, watcher, paging, crowds, ailments, separated by commas',
   )
   .option('--damage', 'disks lose logs and snapshots all the time')
   .option('--crowds', 'in every seed some faults meet many callers at once')
+  .option('--apps', 'members join and give each other roles as apps do, and must replace those that are of no use')
   .option('--brief', 'each seed a sixth as long, with faults three times as often')
   .option('--window <size>', 'leaders have 1 entry in flight, or as many as the options allow: max')
   .option('--crash', 'start a node on everything that a power loss may leave, at every change of every disk')

@@ -26,6 +26,7 @@ export interface SimFlags {
   readonly without?: string
   readonly damage?: boolean
   readonly crowds?: boolean
+  readonly apps?: boolean
   readonly brief?: boolean
   readonly window?: string
   readonly crash?: boolean
@@ -54,7 +55,7 @@ interface Seeds extends Many {
 }
 
 /** Of every fresh seed. */
-type Manner = Pick<RunOptions, 'damage' | 'crowds' | 'brief' | 'window'>
+type Manner = Pick<RunOptions, 'damage' | 'crowds' | 'apps' | 'brief' | 'window'>
 
 type Plan =
   | { readonly kind: 'one'; readonly run: RunOptions }
@@ -63,15 +64,15 @@ type Plan =
 
 /** What goes with what; the others would be ignored. */
 const companions = {
-  one: ['seed', 'keep', 'without', 'damage', 'crowds', 'brief', 'window'],
-  many: ['seeds', 'from', 'minutes', 'damage', 'crowds', 'brief', 'window', 'long'],
+  one: ['seed', 'keep', 'without', 'damage', 'crowds', 'apps', 'brief', 'window'],
+  many: ['seeds', 'from', 'minutes', 'damage', 'crowds', 'apps', 'brief', 'window', 'long'],
   crashes: ['crash', 'from', 'minutes', 'states', 'long'],
 } as const satisfies Record<Plan['kind'], readonly (keyof SimFlags)[]>
 
-function mannerOf({ damage = false, crowds = false, brief = false, window: text }: SimFlags): Manner {
+function mannerOf({ damage = false, crowds = false, apps = false, brief = false, window: text }: SimFlags): Manner {
   const window = windows.find((each) => each === text)
   if (text !== undefined && window === undefined) throw badFlag('--window', text, windows.join(' or '))
-  return { damage, crowds, brief, ...(window !== undefined && { window }) }
+  return { damage, crowds, apps, brief, ...(window !== undefined && { window }) }
 }
 
 /** Checks every flag before anything runs. Throws BAD_OPTION that names the flag. */

@@ -221,11 +221,7 @@ export class Faults {
 }
 
 /** Between this one and all others: into it, out of it, or both. */
-export function linksOf(
-  machine: Machine,
-  machines: readonly Machine[],
-  way: 'in' | 'out' | 'both',
-): [Machine, Machine][] {
+function linksOf(machine: Machine, machines: readonly Machine[], way: 'in' | 'out' | 'both'): [Machine, Machine][] {
   const links: [Machine, Machine][] = []
   for (const other of machines) {
     if (other === machine) continue

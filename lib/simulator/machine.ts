@@ -7,6 +7,7 @@ import type { MeasuredParts } from '../node/metrics.js'
 import type { Node } from '../node/node.js'
 import type { NodeLimits } from '../options.js'
 import type { ServerId } from '../raft/types.js'
+import type { SimulatedApp } from './simulated-app.js'
 import type { Network, Station } from './simulated-network.js'
 import type { SlowDisk } from './slow-disk.js'
 import { Promised, type Watched } from './watch.js'
@@ -30,6 +31,9 @@ export class Machine implements Watched {
   life: Life = 'down'
   process: Process | undefined
   node: Node | undefined
+  app: SimulatedApp | undefined
+  /** The file `join` of its app is there. */
+  isJoining: boolean
   parts: MeasuredParts | undefined
   isDamaged = false
   isVoteDamaged = false
@@ -55,6 +59,7 @@ export class Machine implements Watched {
     this.name = `n${number + 1}`
     this.station = network.station(addressOf(number))
     this.slow = slow
+    this.isJoining = number > 0
     this.limits = limits
   }
   get clockMs(): number {
@@ -65,4 +70,4 @@ export class Machine implements Watched {
   }
 }
 
-const addressOf = (number: number): string => `10.0.0.${number + 1}:9001`
+export const addressOf = (number: number): string => `10.0.0.${number + 1}:9001`

@@ -158,48 +158,48 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'discovery.test.ts',
     },
     {
-      run: { seed: 1798441882, brief: true, keep: [], without: ['paging', 'crowds'] },
+      run: { seed: 1798441882, brief: true, keep: [], without: ['paging', 'crowds', 'ailments'] },
       found: 'the simulator asked two rival leaders for a table that it had not made yet',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 201000962, crowds: true, brief: true },
+      run: { seed: 201000962, crowds: true, brief: true, without: ['ailments'] },
       found: 'the simulator compared databases that had been closed',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1798493414, brief: true },
+      run: { seed: 1798493414, brief: true, without: ['ailments'] },
       found:
         'a client heard of no member that was added while its sessions lasted, and lost the cluster with the others',
       pinnedBy: 'discovery.test.ts',
     },
     {
-      run: { seed: 1800003411, brief: true },
+      run: { seed: 1800003411, brief: true, without: ['ailments'] },
       found: 'without a further write no checkpoint came, and pages that had been replaced stayed in memory',
       pinnedBy: 'executor.test.ts',
     },
     {
-      run: { seed: 1900002405, brief: true },
+      run: { seed: 1900002405, brief: true, without: ['ailments'] },
       found: 'a candidate whose disk stood still raised the term again and again, and nobody else came to campaign',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1920003863, damage: true, brief: true },
+      run: { seed: 1920003863, damage: true, brief: true, without: ['ailments'] },
       found: 'so did one to whom such a member promised its vote',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1920005096, damage: true, brief: true },
+      run: { seed: 1920005096, damage: true, brief: true, without: ['ailments'] },
       found: 'a leader whose disk was full and stood still kept a voter waiting, and so had no heir',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1930016572, brief: true },
+      run: { seed: 1930016572, brief: true, without: ['ailments'] },
       found: 'a leader whose disk stood still believed for good that the disk of the voter who waited for it was full',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1960002375, brief: true, window: '1' },
+      run: { seed: 1960002375, brief: true, window: '1', without: ['ailments'] },
       found: 'one that had nothing to write did not notice that its reads stood still',
       pinnedBy: 'simulator.test.ts',
     },

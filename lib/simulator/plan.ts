@@ -4,6 +4,7 @@
  * is frequent and the others are off finds what a mixture hides. A list can be shortened, so a failing seed can be shrunk:
  * each fault and each habit has a name by which it can be left out without moving the others.
  */
+import type { RoleTargets } from '../app/roles.js'
 import type { NodeLimits, ReadConsistency } from '../options.js'
 import { Random } from './random.js'
 import type { NetworkOptions } from './simulated-network.js'
@@ -37,13 +38,40 @@ export type Fault = { readonly at: number; readonly rush?: number } & (
 
 export type FaultKind = Fault['kind']
 
+/** See ailments.ts. `in`, `out`, `both`: those of its links are cut. */
+export const ailments = [
+  'crashed',
+  'in',
+  'out',
+  'both',
+  'some links',
+  'flapping',
+  'resets',
+  'far',
+  'stuttering',
+  'crashing',
+  'restarting',
+  'frozen',
+  'crawling',
+  'full',
+  'failing',
+] as const
+export type Ailment = (typeof ailments)[number]
+
 /** Who is away when the calm begins: as many voters as a cluster can do without. */
 export interface Absence {
-  /** Not started, or not heard, hearing nobody, or both; or heard, with a disk that stands still. */
-  readonly how: 'crashed' | 'in' | 'out' | 'both' | 'frozen'
+  readonly how: Ailment
   /** The leader first; then the others, from this one on. */
   readonly takesLeader: boolean
   readonly first: number
+}
+
+/** Members that join, and give each other their roles, as those of `App` do. */
+export interface Apps {
+  readonly targets: RoleTargets
+  readonly offlineAfterMs: number
+  /** By member. */
+  readonly places: readonly { readonly failureDomain: bigint; readonly weight: bigint }[]
 }
 
 export interface Plan {
@@ -71,6 +99,7 @@ export interface Plan {
   /** For members with pages on disk: one in memory counts as so many. Else no database here would ever have too many. */
   readonly pageWeight: number
   readonly absence: Absence | undefined
+  readonly apps: Apps | undefined
   readonly faults: readonly Fault[]
 }
 
@@ -96,18 +125,29 @@ export const habits = [
   'watcher',
   'paging',
   'crowds',
+  'ailments',
 ] as const
 export type Habit = (typeof habits)[number]
 
 /** No lower seed has pages on disk: tests and planted faults count on what happens in those. Fresh seeds are far higher. */
 export const pagingSeedMin = 100_000_000
-/** The same for crowds. */
+/** The same for crowds, and most ailments. */
 const crowdSeedMin = 200_000_000
 
 const target = (random: Random): Target =>
   random.pick<Target>(['leader', 'leader', 'follower', 'follower', random.below(7)])
 
-const operations = ['append', 'sync', 'syncDirectory', 'create', 'rename', 'unlink', 'write', 'read', 'truncate']
+export const diskOperations = [
+  'append',
+  'sync',
+  'syncDirectory',
+  'create',
+  'rename',
+  'unlink',
+  'write',
+  'read',
+  'truncate',
+]
 
 function drawFault(random: Random, kind: FaultKind, at: number): Fault {
   const long = (): number => random.interval(random.pick([300, 3000, 8000]))
@@ -132,7 +172,7 @@ function drawFault(random: Random, kind: FaultKind, at: number): Fault {
     case 'slow disk':
       return { at, kind, target: target(random), factor: random.pick([10, 100, 1000]), forMs: long() }
     case 'disk error':
-      return { at, kind, target: target(random), operation: random.pick(operations) }
+      return { at, kind, target: target(random), operation: random.pick(diskOperations) }
     case 'full disk':
       return { at, kind, target: target(random), forMs: long() }
     case 'damage':
@@ -256,6 +296,10 @@ export function drawPlan(
     for (const own of limits) Object.assign(own, { snapshotThreshold: 4, snapshotTrailing: 4 })
   const rushes = random.fork()
   const hasCrowds = ((rushes.chance(0.1) && seed >= crowdSeedMin) || crowds) && !without.has('crowds')
+  const ailing = random.fork()
+  const ailment = ailing.chance(0.5) &&
+    seed >= crowdSeedMin &&
+    !without.has('ailments') && { how: ailing.pick(ailments) }
   // Narrow links are a habit, with a stream of their own.
   const kinds = faultKinds
     .filter((kind) => kind !== 'narrow link')
@@ -302,7 +346,8 @@ export function drawPlan(
     readsFollowers: readers.chance(0.4) && !without.has('followers'),
     hasWatcher: readers.chance(0.15) && !without.has('watcher'),
     pageWeight: isPaging ? paging.pick([1, 2 ** 12, 2 ** 15]) : 1,
-    absence: calm.chance(0.5) && !without.has('absence') ? drawAbsence(calm) : undefined,
+    absence: calm.chance(0.5) && !without.has('absence') ? { ...drawAbsence(calm), ...ailment } : undefined,
+    apps: undefined,
     faults: [
       ...list
         .filter((fault) => !damage || fault.kind !== 'damage' || fault.zone !== 'metadata')
@@ -314,6 +359,28 @@ export function drawPlan(
       ...Array.from({ length: isPaging ? 3 : 0 }, () => drawFault(paging, 'full disk', paging.below(safetyMs))),
       ...Array.from({ length: hasCrowds ? Math.ceil(safetyMs / 6000) : 0 }, () => drawRush(rushes, safetyMs)),
     ],
+  }
+}
+
+/** The same run among apps. They ask each other as clients do, without checksums; and have ailments of their own. */
+export function amongApps(plan: Plan): Plan {
+  const random = new Random(plan.seed ^ 0x61707073)
+  const domains = random.pick([1, 2, 3, 7])
+  const targets = {
+    voters: random.pick([3, 3, 3, 5]),
+    standbys: random.below(4),
+    leaderDomain: random.chance(0.2) ? 0n : undefined,
+  }
+  const places = plan.limits.map(() => ({
+    failureDomain: BigInt(random.below(domains)),
+    weight: BigInt(random.below(3)),
+  }))
+  return {
+    ...plan,
+    members: random.between(3, 6),
+    network: { ...plan.network, corruption: 0 },
+    absence: undefined,
+    apps: { targets, offlineAfterMs: random.pick([2000, 10_000]), places },
   }
 }
 

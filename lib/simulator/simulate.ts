@@ -3,7 +3,7 @@
  */
 import { messageOf } from '../errors.js'
 import { Cluster, type Result } from './simulated-cluster.js'
-import { drawPlan, type Habit } from './plan.js'
+import { amongApps, drawPlan, type Habit } from './plan.js'
 import { limitsOf, type Window } from './window.js'
 
 export interface RunOptions {
@@ -15,6 +15,8 @@ export interface RunOptions {
   readonly damage?: boolean
   /** Some faults meet many callers at once. */
   readonly crowds?: boolean
+  /** Members look after their roles themselves. */
+  readonly apps?: boolean
   /** Shorter, with faults in quicker succession. */
   readonly brief?: boolean
   /** Whatever the seed says about it. */
@@ -27,10 +29,11 @@ export class SimulationFailure extends Error {
 }
 
 /** The command that repeats a run. */
-export function commandOf({ seed, keep, without, damage, crowds, brief, window }: RunOptions): string {
+export function commandOf({ seed, keep, without, damage, crowds, apps, brief, window }: RunOptions): string {
   const parts = [`dqlite sim --seed=${seed}`]
   if (damage === true) parts.push('--damage')
   if (crowds === true) parts.push('--crowds')
+  if (apps === true) parts.push('--apps')
   if (brief === true) parts.push('--brief')
   if (window !== undefined) parts.push(`--window=${window}`)
   if (keep !== undefined) parts.push(`--keep=${keep.join(',')}`)
@@ -44,12 +47,13 @@ export function planOf({
   without,
   damage = false,
   crowds = false,
+  apps = false,
   brief = false,
   window,
 }: RunOptions): ReturnType<typeof drawPlan> {
   const plan = drawPlan(seed, new Set(without), { damage, crowds, brief })
   return {
-    ...plan,
+    ...(apps ? amongApps(plan) : plan),
     ...(keep !== undefined && { faults: plan.faults.filter((_, i) => keep.includes(i)) }),
     ...(window !== undefined && { limits: plan.limits.map((limits) => ({ ...limits, ...limitsOf(window) })) }),
   }

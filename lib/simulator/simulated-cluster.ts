@@ -8,23 +8,21 @@ import type { ReadFrom } from '../client/followers.js'
 import { DqliteError } from '../errors.js'
 import { nodeLimits } from '../options.js'
 import { Node } from '../node/node.js'
-import type { Raft } from '../raft/raft.js'
 import { isNoRoom } from '../storage/disk.js'
-import { checkBounds, checkIdle } from './bounds.js'
+import { checkBounds } from './bounds.js'
+import { Calm, type Served } from './calm.js'
 import { callersMax, Crowd, crowdDatabases } from './crowd.js'
-import { Faults, linksOf } from './faults.js'
-import { checkHistory } from './history.js'
+import { Faults } from './faults.js'
 import { dir, Machine } from './machine.js'
 import { Operations, schemaSql } from './operations.js'
-import type { Absence, Fault, FaultKind, Plan } from './plan.js'
+import type { Fault, FaultKind, Plan } from './plan.js'
 import { SentMessages } from './sent-messages.js'
-import { faultless, Network, type SimSocket } from './simulated-network.js'
+import { SimulatedApp } from './simulated-app.js'
+import { Network, type SimSocket } from './simulated-network.js'
 import { SimulatedPageFile } from './simulated-page-file.js'
 import { SlowDisk } from './slow-disk.js'
 import { check, Promised, Violation, Watch } from './watch.js'
 import { Process, World } from './world.js'
-
-const calmMs = 120_000
 
 export interface Result {
   readonly hash: number
@@ -35,7 +33,7 @@ export interface Result {
   readonly counts: Watch['counts'] & Network['counts']
 }
 
-export class Cluster {
+export class Cluster implements Served {
   readonly plan: Plan
   readonly world: World
   readonly network: Network
@@ -43,6 +41,7 @@ export class Cluster {
   readonly machines: Machine[] = []
   readonly operations: Operations
   readonly #faults = new Faults(this)
+  readonly #calm = new Calm(this)
   readonly #crowd: Crowd
   readonly #sent: SentMessages
   readonly #byProcess = new Map<Process, Machine>()
@@ -56,8 +55,6 @@ export class Cluster {
   /** Each has another id for a cluster: one that is founded twice must show. */
   #starts = 0
   #isCalm = false
-  /** Those that the calm begins without. */
-  #absent: readonly Machine[] = []
 
   constructor(plan: Plan, seams: { readonly onMachine?: (machine: Machine, cluster: Cluster) => void } = {}) {
     this.plan = plan
@@ -73,7 +70,8 @@ export class Cluster {
     this.world.afterEvent = (ran) => {
       const machine = this.#byProcess.get(ran)
       if (machine === undefined || machine.process !== ran) return
-      if (machine.parts !== undefined) checkBounds(machine.name, machine.parts, this.network.socketsOf(ran))
+      if (machine.parts !== undefined)
+        checkBounds(machine.name, machine.parts, this.network.socketsOf(ran) + (machine.app?.links ?? 0))
       this.#pageFiles.get(ran)?.look()
       const { elections } = this.watch.counts
       this.watch.look(machine)
@@ -100,7 +98,7 @@ export class Cluster {
 
   start(machine: Machine): void {
     machine.wantsStart = true
-    if (machine.life !== 'down' || this.#isKeptDown(machine)) return
+    if (machine.life !== 'down' || this.#calm.isKeptDown(machine)) return
     machine.life = 'starting'
     machine.station.isPowered = true
     machine.failure = undefined
@@ -126,6 +124,8 @@ export class Cluster {
         dial: (address, { signal }) => this.network.dial(process, machine.station.address, address, signal),
         onWarning: (text) => this.#onWarning(machine, text),
         onFailure: (error) => this.#onFailure(machine, error),
+        ...this.plan.apps?.places[machine.number],
+        onEvent: (event) => machine.app?.onEvent(event),
         seams: {
           usesWorkers: false,
           clusterId: ++this.#starts,
@@ -178,6 +178,7 @@ export class Cluster {
       machine.life = 'up'
       this.world.trace(`${machine.name} is up`)
       machine.station.listener = { process, accept: (socket) => node.accept(socket) }
+      if (this.plan.apps !== undefined) machine.app = new SimulatedApp(this, machine, this.plan.apps)
       if (machine.raft !== undefined) this.watch.compareDatabases(machine)
     } catch (error) {
       this.#onRefused(machine, error)
@@ -220,6 +221,7 @@ export class Cluster {
   #onFailure(machine: Machine, error: DqliteError): void {
     this.world.trace(`${machine.name} stops taking part: ${error.message}`)
     machine.failure = error
+    machine.app?.onFailure(error)
     if (isNoRoom(error.cause) || isNoRoom(error)) {
       this.world.fail(new Violation(`${machine.name} stops because its disk is full: ${error.message}`))
       return
@@ -241,6 +243,7 @@ export class Cluster {
     if (process === undefined) return
     machine.process = undefined
     machine.node = undefined
+    machine.app = undefined
     machine.parts = undefined
     machine.raft = undefined
     machine.engine = undefined
@@ -290,7 +293,8 @@ export class Cluster {
     }
     this.world.trace(`${machine.name} stops`)
     this.world.after(process, 0, () => {
-      node.close().then(
+      const closed = machine.app?.leave().then(() => node.close()) ?? node.close()
+      closed.then(
         () => {
           if (machine.process !== process) return
           this.#end(machine)
@@ -340,17 +344,19 @@ export class Cluster {
           this.#replace(machine)
         })
       default:
-        // A newcomer.
-        if (this.machines.length >= 7) return
-        {
-          const fresh = this.#addMachine(this.machines.length)
-          this.start(fresh)
-          this.#join(fresh)
-        }
+        return this.addNewcomer()
     }
   }
 
+  addNewcomer(): void {
+    if (this.machines.length >= 7) return
+    const fresh = this.#addMachine(this.machines.length)
+    this.start(fresh)
+    this.#join(fresh)
+  }
+
   #join({ id, station }: Machine): void {
+    if (this.plan.apps !== undefined) return // by itself
     this.#admin((client) =>
       client.add({ id, address: station.address, role: 'voter' }, { timeoutMs: 5000, force: true }),
     )
@@ -365,6 +371,7 @@ export class Cluster {
       if (machine.life !== 'down' && machine.life !== 'refused') return this.#replace(machine)
       for (const path of machine.disk.paths()) machine.disk.poke(path, undefined)
       machine.id += 100n
+      machine.isJoining = true
       this.watch.add(machine)
       machine.promised = new Promised()
       machine.isDamaged = machine.isVoteDamaged = false
@@ -496,7 +503,9 @@ export class Cluster {
         world.after(process, 0, () => void this.operations.watch(client))
       }
       await world.run(plan.safetyMs)
-      await this.#calm()
+      world.trace('calm')
+      this.#isCalm = true
+      await this.#calm.run(() => this.#faults.undoAll())
       return {
         hash: world.hash,
         virtualMs: world.now,
@@ -520,7 +529,7 @@ export class Cluster {
     const { client, process } = this.#adminClient
     this.world.after(process, 0, () => {
       const form = async (): Promise<void> => {
-        for (const { id, station } of this.machines.slice(1))
+        for (const { id, station } of this.plan.apps === undefined ? this.machines.slice(1) : [])
           for (let done = false; !done;) {
             await client
               .add({ id, address: station.address }, { timeoutMs: 20_000, force: true })
@@ -548,87 +557,7 @@ export class Cluster {
     check(ok, () => 'liveness: no cluster was formed within two minutes')
   }
 
-  /**
-   * Nothing fails any more: a majority that is healthy serves clients, without the others too, which may be away at first.
-   * Then everybody is there, and all members agree.
-   */
-  async #calm(): Promise<void> {
-    this.world.trace('calm')
-    this.#isCalm = true
-    if (this.plan.absence !== undefined) this.#absent = this.#minority(this.plan.absence)
-    this.#faults.undoAll()
-    this.network.options = { ...this.network.options, ...faultless }
-    for (const machine of this.machines) {
-      machine.disk.fault = undefined
-      machine.disk.capacityBytes = Infinity
-    }
-    if (this.#absent.length > 0) await this.#serveWithout(this.#absent, this.plan.absence!)
-    for (const machine of this.machines) this.start(machine)
-    await this.#agree()
-    // What was under way ends, one way or the other.
-    const agreedAt = this.world.events
-    await this.world.run(20_000)
-    // Not what began since: without a majority the last reader asks for ever.
-    const open = this.operations.history.find(({ outcome, began }) => outcome === 'running' && began <= agreedAt)
-    check(open === undefined, () => `liveness: a call of ${open!.client} has not ended, long after its time was up`)
-    for (const machine of this.machines) {
-      this.watch.compareDatabases(machine)
-      this.watch.compareConfigurations(machine)
-      const { name, limits, node } = machine
-      if (node !== undefined) checkIdle(name, node.metrics(), limits)
-    }
-    checkHistory(this.operations.history)
-    if (this.plan.hasWatcher && !this.#hasLostMajority() && this.#hasFirstMember()) this.operations.checkWatcher()
-  }
-
-  /** Of those whose addresses the first clients were given: of others they may never have heard. A spare need know nobody. */
-  #hasFirstMember(): boolean {
-    const given = this.machines.slice(0, this.plan.members).map(({ station }) => station.address)
-    const servers = newestOf(this.machines)?.configuration.servers ?? []
-    return servers.some(({ address, role }) => role !== 'spare' && given.includes(address))
-  }
-
-  /** As many voters as the others can do without, with those among them whose disks have lost something. */
-  #minority({ takesLeader, first }: Absence): readonly Machine[] {
-    const newest = newestOf(this.machines)
-    const voters = newest?.configuration.servers.filter(({ role }) => role === 'voter') ?? []
-    const machines = this.machines.filter(({ id }) => voters.some((voter) => voter.id === id))
-    const isWell = ({ life, isDamaged, raft }: Machine): boolean =>
-      life !== 'refused' && !isDamaged && raft?.forgotten === undefined
-    const well = machines.filter(isWell)
-    const { leader } = this
-    const order = [...well.slice(first % (well.length || 1)), ...well.slice(0, first % (well.length || 1))]
-    if (takesLeader && leader !== undefined) order.sort((a, b) => Number(b === leader) - Number(a === leader))
-    const majority = Math.floor(voters.length / 2) + 1
-    return order.slice(0, Math.max(0, well.length - majority))
-  }
-
-  #isKeptDown(machine: Machine): boolean {
-    return this.plan.absence?.how === 'crashed' && this.#absent.includes(machine)
-  }
-
-  async #serveWithout(absent: readonly Machine[], { how }: Absence): Promise<void> {
-    const names = absent.map(({ name }) => name).join(' and ')
-    this.world.trace(`without ${names} (${how})`)
-    const links = how === 'crashed' || how === 'frozen' ? [] : absent.flatMap((one) => linksOf(one, this.machines, how))
-    for (const [a, b] of links) this.network.cut(a.station.address, b.station.address)
-    if (how === 'crashed') for (const machine of absent) this.crash(machine, false)
-    if (how === 'frozen') for (const { slow } of absent) slow.freeze()
-    for (const machine of this.machines) this.start(machine)
-    const isServed = this.#serve('majority')
-    if (await this.world.run(calmMs, isServed)) this.watch.counts.absences++
-    else if (!this.#hasLostMajority())
-      throw new Violation(
-        `liveness: after ${calmMs / 1000} calm seconds without ${names} (${how}) no client is served: ${this.#lives}`,
-      )
-    this.world.trace(`${names} come back`)
-    this.#absent = []
-    for (const { slow } of absent) slow.thaw()
-    for (const [a, b] of links) this.network.heal(a.station.address, b.station.address)
-  }
-
-  /** A new client writes and reads until everything that it asks for in a row is done. */
-  #serve(name: string): () => boolean {
+  serve(name: string): () => boolean {
     const { client, process } = this.#client(name)
     const others =
       this.#crowdClients === undefined ? [] : crowdDatabases.map((database) => this.#clientIn(process, { database }))
@@ -648,58 +577,8 @@ export class Cluster {
     })
     return () => isServed
   }
-
-  get #lives(): string {
-    return this.machines
-      .map(
-        ({ name, life, raft, failure }) =>
-          `${name} ${life} ${raft === undefined ? '' : `${raft.state} t${raft.term} ${raft.lastApplied}/${raft.commitIndex}/${raft.lastIndex}`} ${failure?.message ?? ''}`,
-      )
-      .join('; ')
-  }
-
-  async #agree(): Promise<void> {
-    const isServed = this.#serve('reader')
-    const isEverybody = (): boolean => {
-      const leader = this.leader
-      if (!isServed() || leader?.raft === undefined) return false
-      const { servers } = leader.raft.configuration
-      return this.machines.every(({ id, life, raft }) => {
-        const role = servers.find((server) => server.id === id)?.role
-        if (role === undefined || role === 'spare' || life === 'refused') return true
-        return raft?.lastApplied === leader.raft!.lastIndex
-      })
-    }
-    if (!(await this.world.run(calmMs, isEverybody)) && !this.#hasLostMajority())
-      throw new Violation(
-        `liveness: after ${calmMs / 1000} calm seconds ${isServed() ? 'not all agree' : 'no client is served'}: ${this.#lives}`,
-      )
-  }
-
-  /**
-   * Members that refuse to start with a damaged disk count as dead, and so do those that lack what they acknowledged, are
-   * away, or were replaced since. Of the living who has the newest log knows who votes: whom it must win, if it can be won.
-   */
-  #hasLostMajority(): boolean {
-    const present = this.machines.filter((machine) => !this.#absent.includes(machine))
-    const newest = newestOf(present)
-    // Who runs has no log: all who have one must have said why they do not run.
-    if (newest === undefined) return present.every(({ life, raft }) => life === 'refused' || raft !== undefined)
-    const voters = newest.configuration.servers.filter(({ role }) => role === 'voter')
-    const isAlive = (machine: Machine): boolean => machine.life !== 'refused' && machine.raft?.forgotten === undefined
-    const dead = voters.filter(({ id }) => !present.some((one) => one.id === id && isAlive(one)))
-    return voters.length > 0 && dead.length * 2 >= voters.length
-  }
 }
 
 /** The code does not tell: a failed assertion ends a node with DISK_FAILED too. */
 const isOfDiskError = ({ hasDiskTrouble }: Machine, { message }: DqliteError): boolean =>
   hasDiskTrouble && message.includes('EIO')
-
-/** Of the logs of those that run; none: nobody runs who has one. */
-const newestOf = (machines: readonly Machine[]): Raft | undefined =>
-  machines
-    .flatMap(({ raft }) => (raft === undefined || raft.lastIndex === 0 ? [] : [raft]))
-    .sort((a, b) => lastTermOf(b) - lastTermOf(a) || b.lastIndex - a.lastIndex)[0]
-
-const lastTermOf = (raft: Pick<Raft, 'lastIndex' | 'termAt'>): number => raft.termAt(raft.lastIndex) ?? 0

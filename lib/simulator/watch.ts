@@ -129,6 +129,8 @@ export type Counts = {
   rivalries: number
   /** Calms in which a majority served clients while all others were away. */
   absences: number
+  /** Times that apps had to find their roles by themselves, and did. */
+  rolesSettled: number
   /** Times that a client has asked a follower to reach a position. */
   readsAtFollowers: number
   changesWatched: number
@@ -166,6 +168,7 @@ export class Watch {
     handoversForDisks: 0,
     rivalries: 0,
     absences: 0,
+    rolesSettled: 0,
     readsAtFollowers: 0,
     changesWatched: 0,
     callsOfCrowds: 0,

@@ -20,6 +20,7 @@ const triesMax: Readonly<Record<Tool, number>> = {
   sim: 600,
   paging: 600,
   crowds: 600,
+  apps: 300,
   core: 1500,
   crash: 8,
   torture: 10,

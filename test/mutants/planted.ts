@@ -6,7 +6,7 @@
 import type { Profile } from '../simulation/swarm.js'
 
 /** What each does: probe.ts. */
-export const tools = ['sim', 'paging', 'crowds', 'core', 'crash', 'torture', 'reads', 'fuzz', 'direct'] as const
+export const tools = ['sim', 'paging', 'crowds', 'apps', 'core', 'crash', 'torture', 'reads', 'fuzz', 'direct'] as const
 export type Tool = (typeof tools)[number]
 
 export interface PlantedFault {
@@ -684,6 +684,40 @@ const planted: readonly PlantedFault[] = [
     by: '',
     tool: 'crowds',
     notices: /twice|before it appended/,
+  },
+
+  // ---------------------------------------------------------------------------------------------------- roles
+  {
+    name: 'gives a vote to who has everything, without a look at its disk',
+    file: 'raft/configuration-change.ts',
+    replace: 'if (progress.matchIndex === core.log.lastIndex) appendEntry',
+    by: 'if (progress.matchIndex < 0) appendEntry',
+    tool: 'apps',
+    notices: /no client is served/,
+  },
+  {
+    name: 'counts on a voter whose disk has stalled',
+    file: 'app/membership.ts',
+    replace: 'standsStill(health) && state.id !==',
+    by: 'standsStill(undefined) && state.id !==',
+    tool: 'apps',
+    notices: /voters are not those wanted/,
+  },
+  {
+    name: 'does not tell the leader that its disk has stalled',
+    file: 'node/disk-health.ts',
+    replace: 'const isSlow = this.isStalled || ',
+    by: 'const isSlow = ',
+    tool: 'apps',
+    notices: /voters are not those wanted/,
+  },
+  {
+    name: 'gives roles to and fro',
+    file: 'app/roles.ts',
+    replace: 'standbys.length > targets.standbys',
+    by: 'standbys.length >= targets.standbys',
+    tool: 'apps',
+    notices: /no rest/,
   },
 
   // ---------------------------------------------------------------------------------------------------- network

@@ -33,6 +33,8 @@ const probes: Readonly<Record<Tool, Probe>> = {
   paging: { run: (seed) => simulateNodes({ seed: pagingSeedMin + seed }) },
   /** The same, with many callers at once. */
   crowds: { run: (seed) => simulateNodes({ seed, crowds: true }) },
+  /** The same, as apps that give each other their roles. */
+  apps: { run: (seed) => simulateNodes({ seed, apps: true, brief: true }) },
   /** The Raft core alone. */
   core: { run: (seed) => simulate({ seed, swarm: (drawn) => ({ ...drawn, ...profiles[profile as Profile] }) }) },
   /** Enumeration of power losses. */

@@ -6,7 +6,7 @@ import { encodeMetadata } from '../../lib/codec/data-directory.js'
 import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
 import type { MeasuredParts } from '../../lib/node/metrics.js'
 import { checkBounds, checkIdle } from '../../lib/simulator/bounds.js'
-import { drawPlan, type Fault, habits } from '../../lib/simulator/plan.js'
+import { ailments, drawPlan, type Fault, habits } from '../../lib/simulator/plan.js'
 import { Random } from '../../lib/simulator/random.js'
 import type { Machine } from '../../lib/simulator/machine.js'
 import { Cluster } from '../../lib/simulator/simulated-cluster.js'
@@ -159,6 +159,19 @@ for (const how of ['crashed', 'in', 'out', 'both', 'frozen'] as const)
     // A leader commits without its own disk.
     if (how !== 'frozen') t.true(counts.elections > 1)
   })
+
+test.serial('every other ailment is borne, too, and changes the course of a run', async (t) => {
+  const hashes = new Set<number>()
+  for (const how of ailments) {
+    const cluster = new Cluster({ ...planWith(3), safetyMs: 2000, absence: { how, takesLeader: true, first: 0 } })
+    // The hash is to be of events alone, and not of the name.
+    cluster.world.trace = () => undefined
+    const { counts, hash } = await cluster.run()
+    t.is(counts.absences, 1, how)
+    t.false(hashes.has(hash), how)
+    hashes.add(hash)
+  }
+})
 
 test.serial('a leader that is away with a frozen disk has not stored what the others have served', async (t) => {
   const cluster = new Cluster({ ...planWith(3), absence: { how: 'frozen', takesLeader: true, first: 0 } })

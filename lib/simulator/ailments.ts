@@ -1,0 +1,106 @@
+/**
+ * What is wrong with a minority for good, while the others must serve. A fault passes, and a cluster may sit it out; an ailment it
+ * must get around. Does not know who has one, nor what must hold meanwhile.
+ */
+import type { Victims } from './faults.js'
+import { addressOf, type Machine } from './machine.js'
+import { type Ailment, diskOperations } from './plan.js'
+import { Random } from './random.js'
+
+type Cure = () => void
+type Link = readonly [from: string, to: string]
+
+/** To be served at its very beginning would prove little. */
+export const needsTime = (how: Ailment): boolean => !['crashed', 'in', 'out', 'both', 'frozen'].includes(how)
+
+/** `draw`: decides how bad it is. */
+export function afflict(cluster: Victims, machine: Machine, how: Ailment, draw: number): Cure {
+  const { network, plan } = cluster
+  const { slow, disk, station } = machine
+  const random = new Random(draw)
+  // Also with machines that are yet to come.
+  const others = plan.limits.map((_, number) => addressOf(number)).filter((each) => each !== station.address)
+  const inward = others.map((other): Link => [other, station.address])
+  const outward = others.map((other): Link => [station.address, other])
+  const links = [...inward, ...outward]
+  const cut = (which: readonly Link[]): Cure => {
+    for (const link of which) network.cut(...link)
+    return () => which.forEach((link) => network.heal(...link))
+  }
+  switch (how) {
+    case 'crashed':
+      cluster.crash(machine, false)
+      return () => cluster.start(machine)
+    case 'in':
+      return cut(inward)
+    case 'out':
+      return cut(outward)
+    case 'both':
+      return cut(links)
+    case 'some links':
+      return cut(links.filter(() => random.chance(0.4)))
+    case 'flapping':
+      return inFits(cluster, random, () => cut(links))
+    case 'resets':
+      return inFits(cluster, random, () => {
+        network.breakConnections(station.address, 1)
+        return () => undefined
+      })
+    case 'far': {
+      // Not in between, where a leader keeps its office and no client has the patience (decision 37).
+      const clog = (ms: number): void => links.forEach((link) => network.clog(...link, ms))
+      clog(random.pick([300, 10_000]))
+      return () => clog(0)
+    }
+    case 'stuttering':
+      return inFits(cluster, random, () => {
+        const { process } = machine
+        process?.pause()
+        return () => process?.resume()
+      })
+    case 'crashing':
+    case 'restarting':
+      return inFits(cluster, random, () => {
+        if (how === 'crashing') cluster.crash(machine, random.chance(0.5))
+        else cluster.stop(machine)
+        return () => cluster.start(machine)
+      })
+    case 'frozen':
+      slow.freeze()
+      return () => slow.thaw()
+    case 'crawling': {
+      const ms = random.pick([300, 2000, 10_000])
+      slow.timing = {
+        ...plan.disk,
+        ...random.pick([{ readMs: ms }, { syncMs: ms }, { readMs: ms, writeMs: ms, syncMs: ms }]),
+      }
+      return () => void (slow.timing = plan.disk)
+    }
+    case 'full':
+      disk.capacityBytes = random.pick([0, disk.usedBytes])
+      return () => void (disk.capacityBytes = Infinity)
+    case 'failing': {
+      const operation = random.pick(diskOperations)
+      machine.hasDiskTrouble = true
+      disk.fault = ({ kind }) => (kind === operation ? 'EIO' : undefined)
+      return () => void (disk.fault = undefined)
+    }
+  }
+}
+
+/** Again and again, with a respite after each. */
+function inFits(cluster: Victims, random: Random, fit: () => Cure): Cure {
+  const [fitMs, respiteMs] = [random.pick([100, 1000, 5000]), random.pick([100, 1000, 5000])]
+  let isCured = false
+  let end: Cure | undefined
+  const turn = (): void => {
+    if (isCured) return
+    end = end === undefined ? fit() : void end()
+    cluster.later(random.interval(end === undefined ? respiteMs : fitMs), turn)
+  }
+  turn()
+  return () => {
+    isCured = true
+    end?.()
+  }
+}

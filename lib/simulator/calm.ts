@@ -1,0 +1,169 @@
+/**
+ * The end of a run, when nothing more goes wrong: a majority that is healthy serves clients, without the others too, which may be
+ * ailing at first. Then everybody is there, and all members agree. Does not know what has gone wrong before.
+ */
+import type { Raft } from '../raft/raft.js'
+import { afflict, needsTime } from './ailments.js'
+import { checkIdle } from './bounds.js'
+import type { Victims } from './faults.js'
+import { checkHistory } from './history.js'
+import type { Machine } from './machine.js'
+import type { Operations } from './operations.js'
+import type { Absence } from './plan.js'
+import { tryRoles } from './role-trial.js'
+import { faultless } from './simulated-network.js'
+import { check, Violation, type Watch } from './watch.js'
+
+const calmMs = 120_000
+/** For several fits, or until a disk is taken for stalled. */
+const ailingMs = 15_000
+
+export interface Served extends Victims {
+  readonly watch: Watch
+  readonly operations: Operations
+  /** A new client writes and reads until everything that it asks for in a row is done. Gives whether it is. */
+  serve(name: string): () => boolean
+  /** If there is a machine left. */
+  addNewcomer(): void
+}
+
+export class Calm {
+  readonly #cluster: Served
+  /** Those that it begins without. */
+  #absent: readonly Machine[] = []
+
+  constructor(cluster: Served) {
+    this.#cluster = cluster
+  }
+
+  async run(undoFaults: () => void): Promise<void> {
+    const { absence, apps } = this.#cluster.plan
+    if (absence !== undefined) this.#absent = this.#minority(absence)
+    undoFaults()
+    this.#cluster.network.options = { ...this.#cluster.network.options, ...faultless }
+    for (const machine of this.#cluster.machines) {
+      machine.disk.fault = undefined
+      machine.disk.capacityBytes = Infinity
+    }
+    if (this.#absent.length > 0) await this.#serveWithout(this.#absent, absence!)
+    for (const machine of this.#cluster.machines) this.#cluster.start(machine)
+    await this.#agree()
+    if (apps !== undefined && !this.#hasLostMajority()) {
+      await tryRoles(this.#cluster, apps)
+      await this.#agree()
+    }
+    // What was under way ends, one way or the other.
+    const agreedAt = this.#cluster.world.events
+    await this.#cluster.world.run(20_000)
+    // Not what began since: without a majority the last reader asks for ever.
+    const open = this.#cluster.operations.history.find(
+      ({ outcome, began }) => outcome === 'running' && began <= agreedAt,
+    )
+    check(open === undefined, () => `liveness: a call of ${open!.client} has not ended, long after its time was up`)
+    for (const machine of this.#cluster.machines) {
+      this.#cluster.watch.compareDatabases(machine)
+      this.#cluster.watch.compareConfigurations(machine)
+      const { name, limits, node } = machine
+      if (node !== undefined) checkIdle(name, node.metrics(), limits)
+    }
+    checkHistory(this.#cluster.operations.history)
+    if (this.#cluster.plan.hasWatcher && !this.#hasLostMajority() && this.#hasFirstMember())
+      this.#cluster.operations.checkWatcher()
+  }
+
+  /** Of those whose addresses the first clients were given: of others they may never have heard. A spare need know nobody. */
+  #hasFirstMember(): boolean {
+    const given = this.#cluster.machines.slice(0, this.#cluster.plan.members).map(({ station }) => station.address)
+    const servers = newestOf(this.#cluster.machines)?.configuration.servers ?? []
+    return servers.some(({ address, role }) => role !== 'spare' && given.includes(address))
+  }
+
+  /** As many voters as the others can do without, with those among them whose disks have lost something. */
+  #minority({ takesLeader, first }: Absence): readonly Machine[] {
+    const newest = newestOf(this.#cluster.machines)
+    const voters = newest?.configuration.servers.filter(({ role }) => role === 'voter') ?? []
+    const machines = this.#cluster.machines.filter(({ id }) => voters.some((voter) => voter.id === id))
+    const isWell = ({ life, isDamaged, raft }: Machine): boolean =>
+      life !== 'refused' && !isDamaged && raft?.forgotten === undefined
+    const well = machines.filter(isWell)
+    const { leader } = this.#cluster
+    const order = [...well.slice(first % (well.length || 1)), ...well.slice(0, first % (well.length || 1))]
+    if (takesLeader && leader !== undefined) order.sort((a, b) => Number(b === leader) - Number(a === leader))
+    const majority = Math.floor(voters.length / 2) + 1
+    return order.slice(0, Math.max(0, well.length - majority))
+  }
+
+  isKeptDown(machine: Machine): boolean {
+    return this.#cluster.plan.absence?.how === 'crashed' && this.#absent.includes(machine)
+  }
+
+  async #serveWithout(absent: readonly Machine[], { how }: Absence): Promise<void> {
+    const names = absent.map(({ name }) => name).join(' and ')
+    this.#cluster.world.trace(`without ${names} (${how})`)
+    const cures = absent.map((one) => afflict(this.#cluster, one, how, this.#cluster.plan.seed + one.number))
+    for (const machine of this.#cluster.machines) this.#cluster.start(machine)
+    if (needsTime(how)) {
+      this.#cluster.serve('early')
+      await this.#cluster.world.run(ailingMs)
+    }
+    const isServed = this.#cluster.serve('majority')
+    if (await this.#cluster.world.run(calmMs, isServed)) this.#cluster.watch.counts.absences++
+    else if (!this.#hasLostMajority())
+      throw new Violation(
+        `liveness: after ${calmMs / 1000} calm seconds without ${names} (${how}) no client is served: ${this.#lives}`,
+      )
+    this.#cluster.world.trace(`${names} come back`)
+    this.#absent = []
+    for (const cure of cures) cure()
+  }
+
+  get #lives(): string {
+    return this.#cluster.machines
+      .map(
+        ({ name, life, raft, failure }) =>
+          `${name} ${life} ${raft === undefined ? '' : `${raft.state} t${raft.term} ${raft.lastApplied}/${raft.commitIndex}/${raft.lastIndex}`} ${failure?.message ?? ''}`,
+      )
+      .join('; ')
+  }
+
+  async #agree(): Promise<void> {
+    const isServed = this.#cluster.serve('reader')
+    const isEverybody = (): boolean => {
+      const leader = this.#cluster.leader
+      if (!isServed() || leader?.raft === undefined) return false
+      const { servers } = leader.raft.configuration
+      return this.#cluster.machines.every(({ id, life, raft }) => {
+        const role = servers.find((server) => server.id === id)?.role
+        if (role === undefined || role === 'spare' || life === 'refused') return true
+        return raft?.lastApplied === leader.raft!.lastIndex
+      })
+    }
+    if (!(await this.#cluster.world.run(calmMs, isEverybody)) && !this.#hasLostMajority())
+      throw new Violation(
+        `liveness: after ${calmMs / 1000} calm seconds ${isServed() ? 'not all agree' : 'no client is served'}: ${this.#lives}`,
+      )
+  }
+
+  /**
+   * Members that refuse to start with a damaged disk count as dead, and so do those that lack what they acknowledged, are
+   * away, or were replaced since. Of the living who has the newest log knows who votes: whom it must win, if it can be won.
+   */
+  #hasLostMajority(): boolean {
+    const present = this.#cluster.machines.filter((machine) => !this.#absent.includes(machine))
+    const newest = newestOf(present)
+    // Who runs has no log: all who have one must have said why they do not run.
+    if (newest === undefined) return present.every(({ life, raft }) => life === 'refused' || raft !== undefined)
+    const voters = newest.configuration.servers.filter(({ role }) => role === 'voter')
+    const isAlive = (machine: Machine): boolean => machine.life !== 'refused' && machine.raft?.forgotten === undefined
+    const dead = voters.filter(({ id }) => !present.some((one) => one.id === id && isAlive(one)))
+    return voters.length > 0 && dead.length * 2 >= voters.length
+  }
+}
+
+/** Of the logs of those that run; none: nobody runs who has one. */
+const newestOf = (machines: readonly Machine[]): Raft | undefined =>
+  machines
+    .flatMap(({ raft }) => (raft === undefined || raft.lastIndex === 0 ? [] : [raft]))
+    .sort((a, b) => lastTermOf(b) - lastTermOf(a) || b.lastIndex - a.lastIndex)[0]
+
+const lastTermOf = (raft: Pick<Raft, 'lastIndex' | 'termAt'>): number => raft.termAt(raft.lastIndex) ?? 0
