@@ -99,18 +99,27 @@ function testSanitizedAddon(given) {
   })
   const tests = args.length > 0 ? args : addonTests.map((name) => `dist/test/${name}.test.js`)
   run(process.execPath, ['node_modules/ava/entrypoints/cli.mjs', ...tests])
-  failAtRaces(reports)
+  failAtRaces(reports, path.join(dir, 'build', 'Release', 'dqlite.node'))
 }
 
 // It sees neither libuv's `close` nor our `fcntl`, and takes a descriptor for an earlier one of that number. SQLite reads the
 // two headers of a wal-index without a lock, and compares them. V8 ends jobs of its own also in JavaScript that the addon has called.
 const noRaces = /Location is file descriptor|#[12] (walIndexTryHdr|walTryBeginRead) |#1 v8::platform::DefaultJobState::/
 
+/** In some processes TSan names none of the addon's functions. Without addr2line they stay unnamed, and the report counts. */
+function withNames(report, addon) {
+  return report.replaceAll(/(?<=#[12] )<null>(?= <null> \(dqlite\.node\+(0x\w+)\))/g, (unnamed, offset) => {
+    const { status, stdout } = spawnSync('addr2line', ['-fCe', addon, offset], { encoding: 'utf8' })
+    return status === 0 ? stdout.split('\n')[0] : unnamed
+  })
+}
+
 /** TSan does not see how Node's own threads agree, and reports them. A race counts if the addon has made one of its accesses. */
-function failAtRaces(dir) {
+function failAtRaces(dir, addon) {
   const ours = readdirSync(dir)
     .flatMap((name) => readFileSync(path.join(dir, name), 'utf8').split('==================\n'))
     .filter((report) => report.split('\n\n', 2).some((access) => access.includes('dqlite.node')))
+    .map((report) => withNames(report, addon))
     .filter((report) => !noRaces.test(report))
   if (ours.length > 0) throw new Error(`${ours[0]}dqlite: TSan has ${ours.length} reports about the addon in ${dir}`)
 }
