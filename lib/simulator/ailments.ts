@@ -47,9 +47,9 @@ export function afflict(cluster: Victims, machine: Machine, how: Ailment, draw: 
         return () => undefined
       })
     case 'far': {
-      // Not in between, where a leader keeps its office and no client has the patience (decision 37).
+      // Not in between, where it is known to keep the others from serving (decision 37).
       const clog = (ms: number): void => links.forEach((link) => network.clog(...link, ms))
-      clog(random.pick([300, 10_000]))
+      clog(random.pick([Math.min(300, machine.limits.electionTimeoutMs / 4), 10_000]))
       return () => clog(0)
     }
     case 'stuttering':
