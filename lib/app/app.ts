@@ -459,8 +459,8 @@ export class App extends EventEmitter<AppEvents> {
     if (!hasLeft) await this.#handOver()
     await databases
     await this.cluster.close(options)
-    await this.node.close()
     await this.#membership.whenEnded()
+    await this.node.close()
   }
 
   get #clients(): readonly Client[] {

@@ -46,6 +46,8 @@ export interface MembershipOptions {
   readonly isSomeDiskBad: () => boolean
   /** While we lead: this member has a role, and answers the node. */
   readonly hears: (id: ServerId) => boolean
+  /** While we lead: its disk, as the node knows. */
+  readonly hasStalled: (id: ServerId) => boolean
   /** The addresses of the option `cluster` at which a cluster answers that does not know this member. */
   readonly findStrangers: (signal: AbortSignal) => Promise<readonly string[]>
   /** Others are to take the member at our address for offline, and why; undefined: not any more. */
@@ -63,6 +65,7 @@ export const askingNode = (node: Node) =>
     cluster: () => node.cluster,
     isSomeDiskBad: () => node.isSomeDiskBad,
     hears: (id) => node.hears(id),
+    hasStalled: (id) => node.hasStalled(id),
   }) satisfies Partial<MembershipOptions>
 
 /** To find a leader in one look: longer than an election as a rule. */
@@ -138,8 +141,14 @@ export class Membership {
 
   /** After `stop`: nothing is written to the directory any more. */
   async whenEnded(): Promise<void> {
+    const { dir, onWarning } = this.#options
+    const late = setTimeout(
+      () => onWarning(`this member has not closed yet: it waits for the disk of ${dir}`),
+      diskWaitMsMax,
+    )
     await this.#running
     await this.#writing
+    clearTimeout(late)
   }
 
   /** The node has heard of another leader, or of none any more. */

@@ -2,18 +2,19 @@
  * Whom a leader still counts on. What a member is at one look costs it no role; what it is at every look for `offlineAfterMs` does.
  * Knows since when; does not know how a member is asked, nor who gets which role.
  */
-import { standsStill } from '../codec/node-metrics.js'
 import type { ServerId } from '../raft/types.js'
-import { isFull, type MemberState } from './roles.js'
+import { isFull, type MemberState, type RoleTargets } from './roles.js'
 
 /** Whether a spare would be heard shows only when it has a role again: after so many times `offlineAfterMs`. */
 const muteRestTimes = 12
 
 export interface PresenceOptions {
   readonly self: ServerId
+  readonly targets: RoleTargets
   readonly offlineAfterMs: number
   /** This member has a role, and answers the node. */
   readonly hears: (id: ServerId) => boolean
+  readonly hasStalled: (id: ServerId) => boolean
 }
 
 export class Presence {
@@ -42,11 +43,11 @@ export class Presence {
    * told its health: a member of C is silent while a snapshot arrives.
    */
   withoutMute(states: readonly MemberState[]): MemberState[] {
-    const { self, offlineAfterMs, hears } = this.#options
+    const { self, targets, offlineAfterMs, hears } = this.#options
     const nowMs = performance.now()
     const before = this.#mute
     this.#mute = new Map()
-    return states.map((state) => {
+    const judged = states.map((state) => {
       const { id, role, health } = state
       let mute = before.get(id)
       if (role !== 'spare') {
@@ -56,6 +57,9 @@ export class Presence {
       this.#mute.set(id, mute)
       return mute.untilMs - mute.sinceMs > offlineAfterMs ? { ...state, metadata: undefined } : state
     })
+    // Better than none: who is still mute gets no vote.
+    const isShort = judged.filter(({ metadata }) => metadata !== undefined).length < targets.voters
+    return judged.map((state, i) => (isShort && state.role === 'spare' ? states[i]! : state))
   }
 
   /** A disk that is full for a moment, until a snapshot has been given up or a log rotated, costs no vote. */
@@ -74,6 +78,7 @@ export class Presence {
    * with may fill its link, so that no new connection is in time.
    */
   lenient(states: readonly MemberState[]): MemberState[] {
+    const { self, offlineAfterMs, hears, hasStalled } = this.#options
     const nowMs = performance.now()
     const known = new Set(states.map(({ id }) => id))
     for (const each of [this.#silentSinceMs, this.#metadata])
@@ -86,10 +91,12 @@ export class Presence {
       }
       // It has none to keep, and as the best candidate it would stand in the way of every other change.
       if (state.role === 'spare') return state
+      // Disks that have stalled together do not come back at the same moment.
+      if (hasStalled(self) && hasStalled(state.id)) this.#silentSinceMs.delete(state.id)
       const sinceMs = this.#silentSinceMs.get(state.id) ?? nowMs
       this.#silentSinceMs.set(state.id, sinceMs)
-      const isOfUse = this.#options.hears(state.id) && !standsStill(state.health)
-      if (nowMs - sinceMs >= this.#options.offlineAfterMs && !isOfUse) return state
+      const isOfUse = hears(state.id) && !hasStalled(state.id)
+      if (nowMs - sinceMs >= offlineAfterMs && !isOfUse) return state
       return { ...state, metadata: this.#metadata.get(state.id) ?? { failureDomain: 0n, weight: 0n } }
     })
   }

@@ -83,7 +83,7 @@ const statusTable = (members: readonly MemberStatus[]): string =>
     ]),
   )
 
-/** Status 2: a member does not answer, or nobody leads. */
+/** Status 2: a member does not answer, a voter is of no help, or nobody leads. */
 export const status = (flags: MembershipFlags): Promise<void> =>
   withClient(flags, async (client) => {
     // Each member for itself: without a majority there is no leader to ask.
@@ -95,7 +95,9 @@ export const status = (flags: MembershipFlags): Promise<void> =>
       ...tlsFromFlags(flags),
     })
     const members = await Promise.all(diagnosis.members.map((member) => statusOf(client, member)))
-    const isAmiss = diagnosis.leader === undefined || diagnosis.verdict === 'notOneCluster'
+    // A voter that answers, and helps no write, does not show in the table.
+    const isHidden = diagnosis.verdict === 'degraded' && !diagnosis.mayPass && members.every(({ answers }) => answers)
+    const isAmiss = isHidden || diagnosis.leader === undefined || diagnosis.verdict === 'notOneCluster'
     if (flags.json === true) say(plainJson(members))
     else {
       say(statusTable(members))

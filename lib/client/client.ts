@@ -469,12 +469,18 @@ export class Client extends Calls {
     return this.#askCluster((cluster) => cluster.assign(id, role, options))
   }
 
-  /** Takes a member out of the cluster. It may be gone for good; if it runs, stop it afterwards. BAD_PARAMETER for the only voter. */
+  /**
+   * Takes a member out of the cluster. It may be gone for good; if it runs, stop it afterwards. BAD_PARAMETER for the only voter;
+   * SQLITE_ERROR, from a leader of ours, for one without whom too few voters are known to work.
+   */
   remove(id: ServerId | number, options: CallOptions = {}): Promise<void> {
     return this.#askCluster((cluster) => cluster.remove(id, options))
   }
 
-  /** Hands leadership to this voter, or to one that the leader picks. Calls of clients wait meanwhile. */
+  /**
+   * Hands leadership to this voter, or to one that the leader picks. Calls of clients wait meanwhile.
+   * Resolves when the old leader has left its office: should the successor fail just then, another one is elected, as `leader()` tells.
+   */
   transfer(id?: ServerId | number, options: CallOptions = {}): Promise<void> {
     return this.#askCluster((cluster) => cluster.transfer(id, options))
   }

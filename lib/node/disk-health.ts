@@ -163,6 +163,7 @@ export class DiskHealth {
   #lackedRoom = false
   #saysFull = false
   #saysSlow = false
+  #saysStalled = false
 
   constructor(options: DiskHealthOptions) {
     const { limits, tickMs } = options
@@ -173,7 +174,7 @@ export class DiskHealth {
     this.#call = new Standstill(limits.heartbeatMs)
   }
 
-  /** For how long entries had waited at the last tick, with none stored meanwhile, and not for room. */
+  /** For how long entries had waited at the last tick, with nothing written meanwhile, and not for room. */
   get waitMs(): number {
     return Math.round(this.#log.ms)
   }
@@ -215,22 +216,25 @@ export class DiskHealth {
   measureWait(
     nowMs: number,
     { lastIndex, lastPersisted }: { lastIndex: Index; lastPersisted: Index },
-    oldestCall: DiskCall | undefined,
+    { oldestCall, logWrites }: { oldestCall: DiskCall | undefined; logWrites: number },
   ): void {
     const { dir, room, limits, onWarning } = this.#options
     const wasStalled = this.isStalled
-    this.#log.look(nowMs, lastPersisted < lastIndex && !room.isFull ? lastPersisted : undefined)
+    this.#log.look(nowMs, lastPersisted < lastIndex && !room.isFull ? logWrites : undefined)
     this.#call.look(nowMs, oldestCall)
     if (this.isStalled === wasStalled) return
     if (wasStalled) return onWarning(`the disk of ${dir} answers again`)
     const what = this.#call.ms >= this.#log.ms ? oldestCall!.what : `write its log in ${dir}`
     onWarning(
-      `the disk has stalled: this member has waited ${stallMsOf(limits)} ms to ${what}. Look at dmesg and iostat`,
+      `the disk has stalled: this member has waited ${stallMsOf(limits)} ms to ${what}. Unless it lacks file descriptors, look at dmesg and iostat`,
     )
   }
 
   /** At every tick; `leader`: what it knows, if we lead. What the others are to be told, if that has changed. */
-  look(nowMs: number, leader: LeaderView | undefined): { isFull: boolean; isSlow: boolean } | undefined {
+  look(
+    nowMs: number,
+    leader: LeaderView | undefined,
+  ): { isFull: boolean; isSlow: boolean; isStalled: boolean } | undefined {
     const { dir, limits, onWarning } = this.#options
     if (leader === undefined) this.#slowDisk.rest()
     else if (this.#slowDisk.observe(nowMs, leader))
@@ -241,11 +245,13 @@ export class DiskHealth {
     this.outOfRoom = this.#whyOutOfRoom(leader)
     // A snapshot that found no room is not to be sent again at once.
     const isFull = this.refusesSnapshots(nowMs)
-    const isSlow = this.isStalled || this.#slowDisk.isSlow(nowMs)
-    if (isFull === this.#saysFull && isSlow === this.#saysSlow) return undefined
+    const { isStalled } = this
+    const isSlow = isStalled || this.#slowDisk.isSlow(nowMs)
+    if (isFull === this.#saysFull && isSlow === this.#saysSlow && isStalled === this.#saysStalled) return undefined
     this.#saysFull = isFull
     this.#saysSlow = isSlow
-    return { isFull, isSlow }
+    this.#saysStalled = isStalled
+    return { isFull, isSlow, isStalled }
   }
 
   shouldNotLead(nowMs: number): boolean {

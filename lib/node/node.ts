@@ -381,6 +381,14 @@ export class Node {
   }
 
   /**
+   * Whether the disk of this member has stalled. Of others only a leader knows.
+   * @internal
+   */
+  hasStalled(member: ServerId): boolean {
+    return this.#driver.hasStalled(member)
+  }
+
+  /**
    * As in its metrics.
    * @internal
    */

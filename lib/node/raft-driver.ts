@@ -475,14 +475,20 @@ export class RaftDriver implements Replicator {
     })
   }
 
-  /** As a leader was told: that of another voter is full, or that of anybody with a role is slow or has stalled. */
+  /** As a leader was told: that of another voter is full, or that of anybody with a role has stalled. */
   get isSomeDiskBad(): boolean {
     if (!this.#isRunning()) return false
     const { configuration } = this.#raft
-    return this.#raft.progress().some(({ id, hasFullDisk, hasGoodDisk }) => {
+    return this.#raft.progress().some(({ id, hasFullDisk, hasStalledDisk }) => {
       const role = findServer(configuration, id)?.role
-      return hasFullDisk ? role === 'voter' : !hasGoodDisk && role !== 'spare'
+      return (hasFullDisk && role === 'voter') || (hasStalledDisk && role !== 'spare')
     })
+  }
+
+  /** Our own disk, or that of another member as a leader was told last. */
+  hasStalled(member: ServerId): boolean {
+    if (member === this.id) return this.#disk.isStalled
+    return this.#raft.progress().some(({ id, hasStalledDisk }) => id === member && hasStalledDisk)
   }
 
   get #diskState(): DiskState {
@@ -799,7 +805,8 @@ export class RaftDriver implements Replicator {
     const failure = this.#options.pages?.look()
     if (failure !== undefined) return this.#leaveOffice(failure)
     const raft = this.#raft
-    this.#disk.measureWait(now, raft, this.#options.directory.oldestCall())
+    const { oldestCall, log } = this.#options.directory
+    this.#disk.measureWait(now, raft, { oldestCall: oldestCall(), logWrites: log.writes })
     const news = this.#disk.look(now, this.#leading === undefined ? undefined : raft)
     if (news !== undefined) this.#step({ type: 'disk', ...news })
     this.#succession.ifDiskIsBad(now)

@@ -116,6 +116,14 @@ function refusalError(refusal: Refusal, event: RaftEvent): DqliteError {
       return new DqliteError('SQLITE_ERROR', 'server ID is not valid')
     case 'tooFewVotes':
       return tooFewVotes()
+    case 'noMajorityLeft':
+      return new DqliteError(
+        'SQLITE_ERROR',
+        'without this vote the cluster would stop, for too many other voters do not answer or have stalled disks: ' +
+          'bring them back, or remove those first (dqlite doctor names them)',
+      )
+    case 'stalledTarget':
+      return new DqliteError('SQLITE_ERROR', "leadership transfer failed: the successor's disk has stalled")
     case 'pipelineFull':
       return new DqliteError('BUSY', "operation can't be performed at this time")
   }

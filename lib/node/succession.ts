@@ -260,7 +260,7 @@ export class Succession {
     return raft
       .progress()
       .filter(({ id, matchIndex }) => isVoter(raft.configuration, id) && matchIndex >= index)
-      .filter(({ isHeard, hasFullDisk, isForgetful }) => isHeard && !hasFullDisk && !isForgetful)
+      .filter((one) => one.isHeard && !one.hasFullDisk && !one.hasStalledDisk && !one.isForgetful)
       .sort((a, b) => Number(b.hasGoodDisk) - Number(a.hasGoodDisk))
       .map(({ id }) => id)
   }

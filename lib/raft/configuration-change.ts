@@ -2,7 +2,16 @@
  * Changes of the configuration, one server at a time: added, removed, or given another role, a voter's not before it has
  * caught up. That a change is in force as soon as it is in the log, and ends when it is committed, is leader.ts.
  */
-import { findServer, isOnlyVoter, isVoter, withRole, withServer, withoutServer } from './configuration.js'
+import {
+  findServer,
+  isOnlyVoter,
+  isVoter,
+  majorityOf,
+  voterCount,
+  withRole,
+  withServer,
+  withoutServer,
+} from './configuration.js'
 import type { Core } from './core.js'
 import { canElect, hasForgetfulVoter } from './electors.js'
 import { advanceCommit, appendEntry } from './leader.js'
@@ -31,6 +40,7 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
   if (refusal !== undefined) return refusal
   const next = changed(configuration, wish)
   if (endsElections(core, leadership, next)) return 'tooFewVotes'
+  if (isVoter(configuration, wish.id) && !couldCommit(core, leadership, next)) return 'noMajorityLeft'
   if (promotion !== undefined) giveUp(core, leadership, promotion)
   if (wish.type === 'assign') assign(core, leadership, request, wish.id, wish.role)
   else appendConfiguration(core, leadership, request, next)
@@ -69,6 +79,20 @@ function endsElections(core: Core, leadership: Leadership, next: Configuration):
   // Without our vote the next election is now, and a commit by such a voter says nothing of those who would have to vote.
   if (!isVoter(next, core.id) && hasForgetfulVoter(leadership, next)) return true
   return canElect(leadership, core.configuration) && !canElect(leadership, next)
+}
+
+/**
+ * For all that is known. A change is in force before it is committed, and no other one can follow: to take the vote of the wrong
+ * member would stop a cluster that works, until the one that is away comes back.
+ */
+function couldCommit(core: Core, { others }: Leadership, next: Configuration): boolean {
+  const able = next.servers.filter(({ id, role }) => {
+    if (role !== 'voter') return false
+    if (id === core.id) return !core.isDiskStalled
+    const { isHeard, isGone, hasStalledDisk } = others.get(id)!
+    return isHeard && !isGone && !hasStalledDisk
+  })
+  return able.length >= majorityOf(voterCount(next))
 }
 
 /** The part of a round's time for which other changes wait for a server that says nothing. */
@@ -137,12 +161,16 @@ export function tickPromotion(core: Core, leadership: Leadership): void {
   // A C member says nothing while a snapshot arrives.
   if (progress.state !== 'snapshot' || !progress.mayBeC) promotion.silentTicks++
   const isLastRoundSlow = promotion.round >= maxCatchUpRounds && promotion.ticks > electionTimeoutTicks
-  if (isLastRoundSlow || promotion.ticks > catchUpRoundTimeoutTicks) giveUp(core, leadership, promotion)
+  // What a spare has said before is long out of date.
+  const isStalled = promotion.hasAnswered && progress.hasStalledDisk
+  if (isStalled || isLastRoundSlow || promotion.ticks > catchUpRoundTimeoutTicks) giveUp(core, leadership, promotion)
 }
 
 /** Nobody listens where it did: other changes need not wait for it. One that has not answered yet may be about to start. */
-export function promotedGone(core: Core, id: ServerId): void {
+export function serverGone(core: Core, id: ServerId): void {
   const { leadership } = core
+  const progress = leadership?.others.get(id)
+  if (progress !== undefined) progress.isGone = true
   const promotion = leadership?.promotion
   if (promotion?.id === id && promotion.hasAnswered) giveUp(core, leadership!, promotion)
 }

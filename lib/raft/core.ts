@@ -96,12 +96,14 @@ export interface Peer {
  *   bit 1: its disk is full: it takes entries only if nobody else can, and no snapshot
  *   bit 2: its disk is slow: it should not lead
  *   bit 3: it has lost entries: it does not campaign, and may vote for nobody of this term (decision 14)
+ *   bit 4: its disk has stalled; with bit 2
  *   bits 8–31: for how long, in the unit of `now`; 0: it does not say
  */
 export const featureVoteSilence = 1
 export const featureDiskFull = 2
 export const featureDiskSlow = 4
 export const featureForgetful = 8
+export const featureDiskStalled = 16
 const silenceUnit = 2 ** 8
 const silenceMax = 2 ** 24 - 1
 
@@ -186,6 +188,7 @@ export class Core {
   readonly #features: number
   isDiskFull = false
   isDiskSlow = false
+  isDiskStalled = false
   /** Since we last heard a leader. A promise about time: no change of term or state takes it back. */
   ticksSinceLeader = Infinity
   /** Nobody listens where the leader did. A hint that makes us ask earlier, and gets us no vote. */
@@ -268,7 +271,10 @@ export class Core {
 
   /** Of an answer that leaves when our disk holds the log up to `persisted`. */
   featuresAt(persisted: Index): number {
-    const disk = (this.isDiskFull ? featureDiskFull : 0) + (this.isDiskSlow ? featureDiskSlow : 0)
+    const disk =
+      (this.isDiskFull ? featureDiskFull : 0) +
+      (this.isDiskSlow ? featureDiskSlow : 0) +
+      (this.isDiskStalled ? featureDiskStalled : 0)
     return this.#features + disk + (this.#isForgetfulAt(persisted) ? featureForgetful : 0)
   }
 

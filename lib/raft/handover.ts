@@ -21,6 +21,7 @@ export function transfer(core: Core, request: number, to: ServerId | undefined):
   const target = to ?? furthestVoter(core, leadership)?.id
   if (target === undefined) return 'noTarget'
   if (target === core.id || !isVoter(core.configuration, target)) return 'badTarget'
+  if (leadership.others.get(target)!.hasStalledDisk) return 'stalledTarget'
   if (leadership.hasVote && hasForgetfulVoter(leadership, core.configuration)) {
     // Who was heard may have died since, or have a disk that stands still. Attempts must not fill a log that commits nothing.
     if (leadership.barrierIndex <= core.commitIndex) {
@@ -121,6 +122,7 @@ function furthestVoter(core: Core, leadership: Leadership, except?: ServerId): P
 function isBetterHeir(one: Progress, other: Progress): boolean {
   if (one.isForgetful !== other.isForgetful) return other.isForgetful
   if (one.isReached !== other.isReached) return one.isReached
+  if (one.hasStalledDisk !== other.hasStalledDisk) return other.hasStalledDisk
   if (one.hasGoodDisk !== other.hasGoodDisk) return one.hasGoodDisk
   if (one.matchIndex !== other.matchIndex) return one.matchIndex > other.matchIndex
   if (one.confirmedQuestion !== other.confirmedQuestion) return one.confirmedQuestion > other.confirmedQuestion

@@ -460,6 +460,7 @@ export function handleAppendEntriesResult(core: Core, from: Peer, message: Appen
   const progress = leadership?.others.get(from.id)
   if (leadership === undefined || progress === undefined || message.term < core.term) return
   progress.isActive = true
+  progress.isGone = false
   progress.unansweredProbes = 0
   if (leadership.promotion?.id === from.id) {
     leadership.promotion.hasAnswered = true

@@ -3,7 +3,14 @@
  * Arithmetic only; what to send, and what an answer means, is leader.ts.
  */
 import assert from 'node:assert/strict'
-import { featureDiskFull, featureDiskSlow, featureForgetful, featureVoteSilence, type RaftOptions } from './core.js'
+import {
+  featureDiskFull,
+  featureDiskSlow,
+  featureDiskStalled,
+  featureForgetful,
+  featureVoteSilence,
+  type RaftOptions,
+} from './core.js'
 import type { Entry, Index, ServerId } from './types.js'
 
 //                    success                       window full: wait
@@ -31,6 +38,8 @@ export class Progress {
   isActive = false
   /** The same in the period before; who has had no time to answer yet is not taken for silent. */
   wasActive = true
+  /** Since its last answer it was found that nobody listens at its address. */
+  isGone = false
   /** Probes sent since its last answer: beyond the first they carry no entries. */
   unansweredProbes = 0
   /** A probe is under way: the next one waits for the answer or for the heartbeat. */
@@ -57,6 +66,10 @@ export class Progress {
   /** Nothing that it says speaks against it as a leader. C members say nothing. */
   get hasGoodDisk(): boolean {
     return (this.features & (featureDiskFull | featureDiskSlow)) === 0
+  }
+
+  get hasStalledDisk(): boolean {
+    return (this.features & featureDiskStalled) !== 0
   }
 
   get isForgetful(): boolean {

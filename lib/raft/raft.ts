@@ -35,7 +35,7 @@ import {
   started,
   tickFollower,
 } from './follower.js'
-import { awaitsPromotion, change, promotedGone } from './configuration-change.js'
+import { awaitsPromotion, change, serverGone } from './configuration-change.js'
 import { isShortOfVotes } from './electors.js'
 import { abdicateIfDue, heir, isLeaving, needOfTerm, targetGone, transfer } from './handover.js'
 import {
@@ -80,7 +80,16 @@ const nothing: readonly never[] = []
 type FollowerView = Readonly<
   Pick<
     Progress,
-    'id' | 'matchIndex' | 'nextIndex' | 'state' | 'isHeard' | 'mayBeC' | 'hasFullDisk' | 'hasGoodDisk' | 'isForgetful'
+    | 'id'
+    | 'matchIndex'
+    | 'nextIndex'
+    | 'state'
+    | 'isHeard'
+    | 'mayBeC'
+    | 'hasFullDisk'
+    | 'hasGoodDisk'
+    | 'hasStalledDisk'
+    | 'isForgetful'
   >
 >
 
@@ -130,6 +139,7 @@ export class Raft {
       case 'disk':
         core.isDiskFull = event.isFull
         core.isDiskSlow = event.isSlow
+        core.isDiskStalled = event.isStalled
         return undefined
       case 'stepDown':
         if (core.state === 'leader') becomeFollower(core, core.term)
@@ -151,7 +161,7 @@ export class Raft {
         return undefined
       case 'gone':
         leaderGone(core, event.server)
-        promotedGone(core, event.server)
+        serverGone(core, event.server)
         targetGone(core, event.server)
         return undefined
       case 'readIndex':
@@ -417,7 +427,7 @@ export class Raft {
   /** Leader: what is known of every other server; else empty. */
   progress(): readonly FollowerView[] {
     return [...(this.#core.leadership?.others.values() ?? [])].map(
-      ({ id, matchIndex, nextIndex, state, isHeard, mayBeC, hasFullDisk, hasGoodDisk, isForgetful }) => ({
+      ({
         id,
         matchIndex,
         nextIndex,
@@ -426,6 +436,18 @@ export class Raft {
         mayBeC,
         hasFullDisk,
         hasGoodDisk,
+        hasStalledDisk,
+        isForgetful,
+      }) => ({
+        id,
+        matchIndex,
+        nextIndex,
+        state,
+        isHeard,
+        mayBeC,
+        hasFullDisk,
+        hasGoodDisk,
+        hasStalledDisk,
         isForgetful,
       }),
     )

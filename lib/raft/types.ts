@@ -158,7 +158,7 @@ export type RaftEvent =
   /** Our disk failed to store entries from `first` on: they are not ours any more, a leader steps down. */
   | { readonly type: 'persistFailed'; readonly first: Index }
   /** What our disk is like now. It says nothing about what it holds: that is `persisted`. */
-  | { readonly type: 'disk'; readonly isFull: boolean; readonly isSlow: boolean }
+  | { readonly type: 'disk'; readonly isFull: boolean; readonly isSlow: boolean; readonly isStalled: boolean }
   /** A leader becomes a follower without a successor, as when it hears no majority. */
   | { readonly type: 'stepDown' }
   | { readonly type: 'applied'; readonly index: Index }
@@ -189,6 +189,9 @@ export type Refusal =
   | 'noTarget'
   /** After this change the election of a leader may need the vote of a server that has lost entries. */
   | 'tooFewVotes'
+  /** Too few of the voters that would be left could store this very change. */
+  | 'noMajorityLeft'
+  | 'stalledTarget'
   /** A bounded number of entries or bytes waits to be committed; try again when the commit index has moved. */
   | 'pipelineFull'
 

@@ -35,6 +35,8 @@ export interface LogStore {
   /** On disk, and what they take there. */
   readonly entries: number
   readonly bytes: number
+  /** That the disk has answered; a large entry takes many. */
+  readonly writes: number
 }
 
 export interface LogStoreOptions {
@@ -108,6 +110,10 @@ export class DiskLogStore implements LogStore {
 
   get entries(): number {
     return this.#segments.reduce((sum, segment) => sum + segment.count, 0)
+  }
+
+  get writes(): number {
+    return this.#writer.writes
   }
 
   get bytes(): number {

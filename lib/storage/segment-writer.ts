@@ -108,6 +108,8 @@ export interface SegmentWriterOptions extends SparePoolOptions {
 }
 
 export class SegmentWriter {
+  /** That have ended. */
+  writes = 0
   readonly #options: SegmentWriterOptions
   readonly #spares: SparePool
   /** What fits into a segment, and the partial block before it. */
@@ -475,6 +477,7 @@ export class SegmentWriter {
   /** One write, continued where the disk took less than asked. */
   #submit(write: PendingWrite, slab: Buffer, length: number, position: number, done: (cause?: Error) => void): void {
     this.#options.device.write(write.open.file!, slab, length, position, (result) => {
+      this.writes++
       if (result >= length) return done()
       const written = result < 0 ? 0 : floorToBlock(result)
       if (written > 0) return this.#submit(write, slab.subarray(written), length - written, position + written, done)

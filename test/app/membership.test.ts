@@ -36,6 +36,7 @@ const membershipOf = (client: Partial<Client>, options: Partial<MembershipOption
     isSomeDiskBad: () => false,
     cluster: () => undefined,
     hears: () => false,
+    hasStalled: () => false,
     findStrangers: () => Promise.resolve([]),
     declineRoles: () => undefined,
     onRole: () => undefined,
@@ -313,7 +314,7 @@ function withThird(t: ExecutionContext, third: Partial<NodeMetrics> | undefined,
 
 test.serial('a voter whose disk has stalled is replaced, and has no role until that is over', async (t) => {
   const third = { disk: 'stalled' as DiskState }
-  const after = withThird(t, third, { hears: () => true, isSomeDiskBad: () => true })
+  const after = withThird(t, third, { hears: () => true, isSomeDiskBad: () => true, hasStalled: (id) => id === 3n })
   t.deepEqual(await after(offlineAfterMs - 1), [])
   t.deepEqual(await after(1), ['4 voter', '3 spare'])
   third.disk = 'good'
@@ -335,19 +336,16 @@ test.serial('not so one of C, which is silent while it gets a snapshot', async (
   for (let i = 0; i < 3; i++) t.deepEqual(await after(offlineAfterMs + 1), [])
 })
 
-test.serial(
-  'a cluster.yaml that never gets written keeps no leader from giving roles, nor from stopping',
-  async (t) => {
-    let goOn = (): void => undefined
-    const rename = mock.method(NodeDisk.prototype, 'rename', () => new Promise<void>((resolve) => (goOn = resolve)))
-    t.teardown(() => {
-      rename.mock.restore()
-      goOn()
-    })
-    t.deepEqual(await adjust(t, 2, { members: fiveVoters }), ['2 spare', '3 spare'])
-    t.is(rename.mock.callCount(), 1)
-  },
-)
+test.serial('a cluster.yaml that never gets written keeps no leader from giving roles', async (t) => {
+  let goOn = (): void => undefined
+  const rename = mock.method(NodeDisk.prototype, 'rename', () => new Promise<void>((resolve) => (goOn = resolve)))
+  t.teardown(() => {
+    rename.mock.restore()
+    goOn()
+  })
+  t.deepEqual(await adjust(t, 2, { members: fiveVoters }), ['2 spare', '3 spare'])
+  t.is(rename.mock.callCount(), 1)
+})
 
 test.serial(
   'for leaderDomain nobody is handed leadership whom the node does not hear, and a failure is not repeated at once',
@@ -467,4 +465,21 @@ test('a leader with a new address does not remove itself while the other voters 
   await new Promise<void>((resolve) => membership.start(resolve))
   t.regex(asked[0]!, /no majority: 3 \(127\.0\.0\.1:3\)/)
   t.deepEqual(asked.slice(1, 3), ['remove', 'add'])
+})
+
+test.serial('who stops while cluster.yaml hangs may hand over, but has not ended, and says so', async (t) => {
+  let goOn = (): void => undefined
+  const rename = mock.method(NodeDisk.prototype, 'rename', () => new Promise<void>((resolve) => (goOn = resolve)))
+  t.teardown(() => rename.mock.restore())
+  const told: string[] = []
+  const onWarning = (text: string): void => {
+    told.push(text)
+    goOn()
+  }
+  const membership = membershipOf({ members: async () => members }, { dir: temporaryRoot(t), onWarning })
+  membership.start(() => undefined)
+  await until(() => rename.mock.callCount() > 0, 'the write')
+  await membership.stop()
+  await membership.whenEnded()
+  t.regex(told.join(), /has not closed yet/)
 })

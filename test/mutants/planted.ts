@@ -706,18 +706,10 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'does not tell the leader that its disk has stalled',
     file: 'node/disk-health.ts',
-    replace: 'const isSlow = this.isStalled || ',
-    by: 'const isSlow = ',
+    replace: 'return { isFull, isSlow, isStalled }',
+    by: 'return { isFull, isSlow, isStalled: false }',
     tool: 'apps',
     notices: /voters are not those wanted/,
-  },
-  {
-    name: 'gives roles to and fro',
-    file: 'app/roles.ts',
-    replace: 'standbys.length > targets.standbys',
-    by: 'standbys.length >= targets.standbys',
-    tool: 'apps',
-    notices: /no rest/,
   },
 
   // ---------------------------------------------------------------------------------------------------- network

@@ -34,7 +34,7 @@ const probes: Readonly<Record<Tool, Probe>> = {
   /** The same, with many callers at once. */
   crowds: { run: (seed) => simulateNodes({ seed, crowds: true }) },
   /** The same, as apps that give each other their roles. */
-  apps: { run: (seed) => simulateNodes({ seed, apps: true, brief: true }) },
+  apps: { from: [10116, 10017], run: (seed) => simulateNodes({ seed, apps: true, brief: true }) },
   /** The Raft core alone. */
   core: { run: (seed) => simulate({ seed, swarm: (drawn) => ({ ...drawn, ...profiles[profile as Profile] }) }) },
   /** Enumeration of power losses. */

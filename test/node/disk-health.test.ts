@@ -112,3 +112,18 @@ test('a full disk takes no snapshot, and gives leadership away after each pause;
   disk.onRoomChange()
   t.deepEqual([disk.handoverPause.isOver(0), disk.refusesSnapshots(0), disk.shouldNotLead(0)], [true, false, false])
 })
+
+test('a large entry has not stalled while its writes end, nor has one that waits for room', (t) => {
+  const room = { isFull: false }
+  const limits = { slowDiskMs: 100, electionTimeoutMs: 1000, heartbeatMs: 100 }
+  const disk = new DiskHealth({ dir: '/data', room, limits, tickMs, onWarning: () => undefined })
+  let nowMs = 0
+  const after = (ticks: number, logWrites: number): string => {
+    for (let i = 0; i < ticks; i++)
+      disk.measureWait((nowMs += 100), { lastIndex: 2, lastPersisted: 1 }, { oldestCall: undefined, logWrites })
+    return disk.state
+  }
+  t.deepEqual([after(10, 1), after(10, 2), after(1, 2)], ['good', 'good', 'stalled'])
+  room.isFull = true
+  t.is(after(20, 2), 'full')
+})

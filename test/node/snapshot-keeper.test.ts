@@ -180,7 +180,7 @@ test.serial(
     }
     await install(noRoom)
     t.deepEqual(steps.slice(-2), [
-      { type: 'disk', isFull: true, isSlow: false },
+      { type: 'disk', isFull: true, isSlow: false, isStalled: false },
       { type: 'snapshotFailed', last: snapshotAt(30).last },
     ])
     await arrive(snapshotAt(30))
@@ -189,7 +189,11 @@ test.serial(
     pass(pauseMs)
     await install(new SnapshotGivenUp('DISK_FAILED', 'its file is gone'))
     t.deepEqual([steps.at(-1)?.type, seen.failures], ['snapshotFailed', []])
-    t.deepEqual(steps.at(-2), { type: 'disk', isFull: true, isSlow: false }, 'the leader waits with the next one')
+    t.deepEqual(
+      steps.at(-2),
+      { type: 'disk', isFull: true, isSlow: false, isStalled: false },
+      'the leader waits with the next one',
+    )
     t.is(driver.status.disk, 'good', 'to make room would not help')
     pass(2 * pauseMs)
     await install(new Error('EIO'))

@@ -1,5 +1,8 @@
 /** A leader that is heard and cannot serve makes way. For statements see stuck-statement.test.ts. */
 import test, { type ExecutionContext } from 'ava'
+import { execFile } from 'node:child_process'
+import { promisify } from 'node:util'
+import { cliPath } from '../../lib/cli/node-process.js'
 import type { MeasuredParts } from '../../lib/node/metrics.js'
 import type { NodeOptions } from '../../lib/node/node-options.js'
 import { Watchdog } from '../../lib/node/watchdog.js'
@@ -119,12 +122,15 @@ test.serial('a snapshot that never gets written is told of, and costs the leader
 })
 
 test.serial('a follower whose log has stalled says so: to its leader, and when it is to close', async (t) => {
-  const { nodes, disks, write, warned } = await start(t)
+  const { nodes, disks, client, write, warned } = await start(t)
   disks[2].isStopped = true
   await write()
   await warned(/has stalled: .* to write its log/)
   t.is(nodes[2]!.status.disk, 'stalled')
   await until(() => nodes[0]!.isSomeDiskBad)
+  const status = promisify(execFile)(process.execPath, [cliPath, 'cluster', 'status', '-s', nodes[0]!.address])
+  t.like(await t.throwsAsync(status), { code: 2 })
+  await t.throwsAsync(client.remove(2n), { message: /without this vote the cluster would stop/ })
   const closed = nodes[2]!.close()
   await warned(/has not closed yet: it waits for its disk/)
   disks[2].goOn()

@@ -23,7 +23,8 @@ import type { ServerId } from '../../lib/raft/types.js'
 
 const full = 1 + 2
 const slow = 1 + 4
-const disk = (raft: Raft, isFull: boolean, isSlow = false) => raft.step({ type: 'disk', isFull, isSlow })
+const disk = (raft: Raft, isFull: boolean, isSlow = false) =>
+  raft.step({ type: 'disk', isFull, isSlow, isStalled: false })
 const says = (raft: Raft, from: ServerId, features: number) =>
   receive(raft, from, appended(raft.term, raft.lastIndex, features))
 

@@ -512,3 +512,42 @@ test('and while a voter has lost entries that could commit the change in place o
   t.is(cluster.leaders.length, 1)
   t.is(refusal, 'tooFewVotes')
 })
+
+const stalled = { type: 'disk', isFull: false, isSlow: true, isStalled: true } as const
+
+for (const [name, befall] of Object.entries<(cluster: Cluster) => unknown>({
+  'is silent': (cluster) => [cluster.cut.add(3n), cluster.tick(2 * electionTimeoutTicks)],
+  'has just ended': (cluster) => [cluster.cut.add(3n), cluster.step(1n, { type: 'gone', server: 3n })],
+  'has stalled': (cluster) => [cluster.step(3n, stalled), cluster.tick(electionTimeoutTicks)],
+}))
+  test(`while one voter of three ${name}, only its own vote can be taken (decision 37)`, (t) => {
+    const cluster = new Cluster(members('1', '2', '3'))
+    const raft = cluster.elect()
+    befall(cluster)
+    for (const id of [1n, 2n]) {
+      t.is(ask(raft, { type: 'remove', id }), 'noMajorityLeft')
+      t.is(assign(raft, id, 'standby'), 'noMajorityLeft')
+    }
+    t.is(ask(raft, { type: 'remove', id: 3n }), undefined)
+  })
+
+test('one that was gone counts again when it answers', (t) => {
+  const cluster = new Cluster(members('1', '2', '3'))
+  const raft = cluster.elect()
+  cluster.step(1n, { type: 'gone', server: 3n })
+  cluster.tick(electionTimeoutTicks)
+  t.is(ask(raft, { type: 'remove', id: 2n }), undefined)
+})
+
+test('who has stalled is not waited for: neither for a vote, nor for the leadership', (t) => {
+  const cluster = new Cluster(members('1', '2', '3', '4s'))
+  const raft = cluster.elect()
+  cluster.get(4n).isDiskStuck = true
+  assign(raft, 4n, 'voter')
+  cluster.tick(electionTimeoutTicks)
+  t.true(raft.isPromoting)
+  for (const id of [3n, 4n]) cluster.step(id, stalled)
+  cluster.tick(electionTimeoutTicks)
+  t.like(cluster.get(1n).outcomes, [{ result: 'noConnection' }])
+  t.is(raft.step({ type: 'transfer', request: 1, to: 3n }), 'stalledTarget')
+})

@@ -312,7 +312,7 @@ test('a leader with a slow disk has no heir who needs its vote in place of one w
   const old = cluster.elect()
   cluster.loseLog(2n)
   cluster.tick(electionTimeoutTicks)
-  cluster.step(old.id, { type: 'disk', isFull: false, isSlow: true })
+  cluster.step(old.id, { type: 'disk', isFull: false, isSlow: true, isStalled: false })
   t.is(old.heir, undefined)
 })
 
@@ -344,11 +344,11 @@ test('but not while a write is under way, whose fate would be unknown, nor on a 
   const only = cluster.elect()
   const { term } = only
   cluster.loseLog(2n)
-  cluster.step(only.id, { type: 'disk', isFull: true, isSlow: false })
+  cluster.step(only.id, { type: 'disk', isFull: true, isSlow: false, isStalled: false })
   cluster.tick(2 * electionTimeoutTicks)
   cluster.get(only.id).isDiskStuck = true
   cluster.propose()
-  cluster.step(only.id, { type: 'disk', isFull: false, isSlow: false })
+  cluster.step(only.id, { type: 'disk', isFull: false, isSlow: false, isStalled: false })
   cluster.tick(2 * electionTimeoutTicks)
   t.is(only.term, term)
   cluster.resumeDisk(only.id)
