@@ -39,7 +39,7 @@ export class Presence {
   }
 
   /**
-   * Who answers us for long, and not the node, is as good as away: it answers that on a connection of its own making. Only who has
+   * Who answers us for long, and not the node, is as good as away: to answer the node it must make a connection itself. Only who has
    * told its health: a member of C is silent while a snapshot arrives.
    */
   withoutMute(states: readonly MemberState[]): MemberState[] {
@@ -74,7 +74,7 @@ export class Presence {
   }
 
   /**
-   * A member that is away for a moment, because it restarts, keeps its role. So does one that the node hears: what it catches up
+   * A member that is away for a moment, because it restarts, keeps its role. So does one that the node hears, unless it has stalled: what it catches up
    * with may fill its link, so that no new connection is in time.
    */
   lenient(states: readonly MemberState[]): MemberState[] {

@@ -37,44 +37,43 @@ export class Calm {
   }
 
   async run(undoFaults: () => void): Promise<void> {
-    const { absence, apps } = this.#cluster.plan
+    const { plan, network, machines, world, operations, watch } = this.#cluster
+    const { absence, apps } = plan
     if (absence !== undefined) this.#absent = this.#minority(absence)
     undoFaults()
-    this.#cluster.network.options = { ...this.#cluster.network.options, ...faultless }
-    for (const machine of this.#cluster.machines) {
+    network.options = { ...network.options, ...faultless }
+    for (const machine of machines) {
       machine.disk.fault = undefined
       machine.disk.capacityBytes = Infinity
     }
     if (this.#absent.length > 0) await this.#serveWithout(this.#absent, absence!)
-    for (const machine of this.#cluster.machines) this.#cluster.start(machine)
+    for (const machine of machines) this.#cluster.start(machine)
     await this.#agree()
     if (apps !== undefined && !this.#hasLostMajority()) {
       await tryRoles(this.#cluster, apps)
       await this.#agree()
     }
     // What was under way ends, one way or the other.
-    const agreedAt = this.#cluster.world.events
-    await this.#cluster.world.run(20_000)
+    const agreedAt = world.events
+    await world.run(20_000)
     // Not what began since: without a majority the last reader asks for ever.
-    const open = this.#cluster.operations.history.find(
-      ({ outcome, began }) => outcome === 'running' && began <= agreedAt,
-    )
+    const open = operations.history.find(({ outcome, began }) => outcome === 'running' && began <= agreedAt)
     check(open === undefined, () => `liveness: a call of ${open!.client} has not ended, long after its time was up`)
-    for (const machine of this.#cluster.machines) {
-      this.#cluster.watch.compareDatabases(machine)
-      this.#cluster.watch.compareConfigurations(machine)
+    for (const machine of machines) {
+      watch.compareDatabases(machine)
+      watch.compareConfigurations(machine)
       const { name, limits, node } = machine
       if (node !== undefined) checkIdle(name, node.metrics(), limits)
     }
-    checkHistory(this.#cluster.operations.history)
-    if (this.#cluster.plan.hasWatcher && !this.#hasLostMajority() && this.#hasFirstMember())
-      this.#cluster.operations.checkWatcher()
+    checkHistory(operations.history)
+    if (plan.hasWatcher && !this.#hasLostMajority() && this.#hasFirstMember()) operations.checkWatcher()
   }
 
   /** Of those whose addresses the first clients were given: of others they may never have heard. A spare need know nobody. */
   #hasFirstMember(): boolean {
-    const given = this.#cluster.machines.slice(0, this.#cluster.plan.members).map(({ station }) => station.address)
-    const servers = newestOf(this.#cluster.machines)?.configuration.servers ?? []
+    const { machines, plan } = this.#cluster
+    const given = machines.slice(0, plan.members).map(({ station }) => station.address)
+    const servers = newestOf(machines)?.configuration.servers ?? []
     return servers.some(({ address, role }) => role !== 'spare' && given.includes(address))
   }
 
@@ -98,21 +97,22 @@ export class Calm {
   }
 
   async #serveWithout(absent: readonly Machine[], { how }: Absence): Promise<void> {
+    const { world, plan, machines, watch } = this.#cluster
     const names = absent.map(({ name }) => name).join(' and ')
-    this.#cluster.world.trace(`without ${names} (${how})`)
-    const cures = absent.map((one) => afflict(this.#cluster, one, how, this.#cluster.plan.seed + one.number))
-    for (const machine of this.#cluster.machines) this.#cluster.start(machine)
+    world.trace(`without ${names} (${how})`)
+    const cures = absent.map((one) => afflict(this.#cluster, one, how, plan.seed + one.number))
+    for (const machine of machines) this.#cluster.start(machine)
     if (needsTime(how)) {
       this.#cluster.serve('early')
-      await this.#cluster.world.run(ailingMs)
+      await world.run(ailingMs)
     }
     const isServed = this.#cluster.serve('majority')
-    if (await this.#cluster.world.run(calmMs, isServed)) this.#cluster.watch.counts.absences++
+    if (await world.run(calmMs, isServed)) watch.counts.absences++
     else if (!this.#hasLostMajority())
       throw new Violation(
         `liveness: after ${calmMs / 1000} calm seconds without ${names} (${how}) no client is served: ${this.#lives}`,
       )
-    this.#cluster.world.trace(`${names} come back`)
+    world.trace(`${names} come back`)
     this.#absent = []
     for (const cure of cures) cure()
   }
