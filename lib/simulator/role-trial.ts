@@ -19,6 +19,8 @@ const blowsMax = 3
 /** Each useless candidate may be waited for, for most of a minute. */
 const settleMsMax = 300_000
 const restMs = 2.5 * rolesAdjustmentMs
+/** In that time. Changes without a pause are not followed to the end of `settleMsMax`, which would take very long. */
+const commitsMax = 1000
 
 export async function tryRoles(cluster: Served, apps: Apps): Promise<void> {
   const { world, machines, plan, watch } = cluster
@@ -55,7 +57,9 @@ export async function tryRoles(cluster: Served, apps: Apps): Promise<void> {
       )
       await serve(after)
       const before = course()
-      await world.run(restMs)
+      const { commits } = watch.counts
+      const isRestless = await world.run(restMs, () => watch.counts.commits > commits + commitsMax)
+      check(!isRestless, sayNot(after, 'roles come to no rest'))
       isAtRest = isAsWanted() && course() === before
       world.trace(`roles: ${sayRoles()}`)
     }

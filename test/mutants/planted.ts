@@ -711,6 +711,14 @@ const planted: readonly PlantedFault[] = [
     tool: 'apps',
     notices: /voters are not those wanted/,
   },
+  {
+    name: 'gives roles to and fro',
+    file: 'app/roles.ts',
+    replace: 'standbys.length > targets.standbys',
+    by: 'standbys.length >= targets.standbys',
+    tool: 'apps',
+    notices: /no rest/,
+  },
 
   // ---------------------------------------------------------------------------------------------------- network
   {
