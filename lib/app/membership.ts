@@ -12,7 +12,6 @@ import type { Client } from '../client/client.js'
 import type { LeaderInfo } from '../client/client-options.js'
 import { AbortReason, forAWhile } from '../client/deadline.js'
 import { areOtherClusters, listOf } from '../client/discovery.js'
-import { standsStill } from '../codec/node-metrics.js'
 import { DqliteError, ifAnswered, messageOf } from '../errors.js'
 import type { Node } from '../node/node.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
@@ -20,7 +19,16 @@ import * as identityFiles from './identity.js'
 import type { Identity } from './identity.js'
 import { Placement } from './placement.js'
 import { Presence } from './presence.js'
-import { adjustment, isFull, isNowhere, isWanting, placedLeaders, roleAtStart, successors } from './roles.js'
+import {
+  adjustment,
+  isFull,
+  isNowhere,
+  isWanting,
+  placedLeaders,
+  roleAtStart,
+  standsStill,
+  successors,
+} from './roles.js'
 import type { MemberState, RoleChange, RoleTargets } from './roles.js'
 
 type Files = Pick<typeof identityFiles, 'isJoining' | 'markJoining' | 'unmarkJoining' | 'writeMembers'>

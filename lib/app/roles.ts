@@ -5,7 +5,6 @@
  * voters that are gone are given up without a replacement where the cluster then survives more, and votes go from full
  * disks to those with room. Does not know how a member is asked, nor how a role is given.
  */
-import type { DiskState } from '../codec/node-metrics.js'
 import type { Role, ServerId } from '../raft/types.js'
 
 export interface RoleTargets {
@@ -29,7 +28,7 @@ export interface MemberState {
 
 /** Of a member's metrics. */
 export interface Health {
-  readonly disk: DiskState
+  readonly disk: 'good' | 'full' | 'slow' | 'stalled' | 'failed'
   readonly diskWaitMs?: number
   readonly isCatchingUp: boolean
   readonly uptimeMs: number
@@ -46,6 +45,12 @@ export interface RoleChange {
 
 /** With fewer members the loss of any voter stops the cluster: a second one has the data, and no vote. */
 const membersMin = 3
+
+/** Who has stored nothing for so long is no candidate, and the first of a surplus. Its role goes only when it has stalled. */
+const candidateWaitMsMax = 3000
+
+export const standsStill = (health: Health | undefined): boolean =>
+  health?.disk === 'stalled' || (health?.diskWaitMs ?? 0) >= candidateWaitMsMax
 
 interface Online extends MemberState {
   readonly metadata: NonNullable<MemberState['metadata']>

@@ -3,7 +3,7 @@
  * Raft needs to have a leader and to store a write; does not know how members are asked, nor how it is printed.
  */
 import { lastCopyHint } from '../codec/data-directory.js'
-import { standsStill, type FollowerMetrics } from '../codec/node-metrics.js'
+import type { FollowerMetrics } from '../codec/node-metrics.js'
 import type { Index, Server, Term } from '../raft/types.js'
 import {
   type Answer,
@@ -54,6 +54,15 @@ export interface ClusterDiagnosis {
   readonly advice: string
   /** An election, or a member that has just started, may end it by itself: worth asking again. */
   readonly mayPass: boolean
+}
+
+/** A disk that has stored nothing for so long, while entries wait, helps no write. */
+const diskWaitMsMax = 3000
+
+/** Sooner than its member calls it stalled. One that is full, or has failed, is called that. */
+function standsStill(figures: Figures | undefined): boolean {
+  if (figures === undefined || figures.disk === 'full' || figures.disk === 'failed') return false
+  return figures.disk === 'stalled' || (figures.diskWaitMs ?? 0) >= diskWaitMsMax
 }
 
 /** At least one answer has no problem. */

@@ -77,15 +77,6 @@ export interface RaftStatus {
 
 export type DiskState = 'good' | 'full' | 'slow' | 'stalled' | 'failed'
 
-/** A disk that has stored nothing for so long, while entries wait, helps no write. */
-const diskWaitMsMax = 3000
-
-/** Sooner than its member calls it stalled. One that is full, or has failed, is called that. */
-export function standsStill(figures: Pick<NodeMetrics, 'disk' | 'diskWaitMs'> | undefined): boolean {
-  if (figures === undefined || figures.disk === 'full' || figures.disk === 'failed') return false
-  return figures.disk === 'stalled' || (figures.diskWaitMs ?? 0) >= diskWaitMsMax
-}
-
 /**
  * All that a node says of itself. JSON takes it as it is, so ids are texts of decimal digits. Counts begin with 0 when the
  * node starts and only grow.
