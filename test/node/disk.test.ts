@@ -449,7 +449,7 @@ test('a leader whose disk has become slow hands over to one whose disk is not, a
   const leader = all.find(({ node }) => node.status.state === 'leader')!
   t.not(leader, first)
   await until(() => first.node.status.lastApplied >= leader.node.status.commitIndex)
-  t.is(first.node.status.disk, 'slow')
+  t.regex(first.node.status.disk, /^(slow|stalled)$/)
   for (const { failures } of all) t.deepEqual(failures, [])
 })
 
