@@ -143,6 +143,8 @@ export class Cluster implements Served {
           },
           onOpened: ({ engine, directory: { room } }) => {
             machine.engine = engine
+            // The addon times them by the real clock, and apps send them to each other with their metrics.
+            if (this.plan.apps !== undefined) engine.heaviestStatements = () => []
             // Its databases are empty then, perhaps within the event that has applied an entry.
             const close = engine.close.bind(engine)
             engine.close = () => {

@@ -17,6 +17,7 @@ const real = {
   now: performance.now.bind(performance),
   dateNow: Date.now.bind(Date),
   random: Math.random.bind(Math),
+  rss: process.memoryUsage.rss.bind(process.memoryUsage),
 }
 
 export const realNowMs = (): number => real.now()
@@ -278,7 +279,10 @@ export class World {
     performance.now = () => this.current?.clockMs ?? real.now()
     Date.now = () => (this.current === undefined ? real.dateNow() : Math.floor(epochMs + this.current.clockMs))
     Math.random = () => (this.current === undefined ? real.random() : this.current.random.next())
+    // It is in the metrics that members send, whose length would depend on it.
+    process.memoryUsage.rss = () => (this.current === undefined ? real.rss() : 0)
     return () => {
+      process.memoryUsage.rss = real.rss
       Object.assign(globals, before)
       performance.now = real.now
       Date.now = real.dateNow

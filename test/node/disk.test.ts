@@ -449,7 +449,9 @@ test('a leader whose disk has become slow hands over to one whose disk is not, a
   const leader = all.find(({ node }) => node.status.state === 'leader')!
   t.not(leader, first)
   await until(() => first.node.status.lastApplied >= leader.node.status.commitIndex)
-  t.regex(first.node.status.disk, /^(slow|stalled)$/)
+  // It may have stalled meanwhile, which ends with its next tick.
+  await until(() => first.node.status.disk !== 'stalled')
+  t.is(first.node.status.disk, 'slow')
   for (const { failures } of all) t.deepEqual(failures, [])
 })
 
