@@ -40,7 +40,10 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
   if (refusal !== undefined) return refusal
   const next = changed(configuration, wish)
   if (endsElections(core, leadership, next)) return 'tooFewVotes'
-  if (isVoter(configuration, wish.id) && !couldCommit(core, leadership, next)) return 'noMajorityLeft'
+  // Without the vote of one that is away a commit is no harder than before.
+  const isCountedOn =
+    isVoter(configuration, wish.id) && (wish.id === core.id || isThere(leadership.others.get(wish.id)!))
+  if (isCountedOn && !couldCommit(core, leadership, next)) return 'noMajorityLeft'
   if (promotion !== undefined) giveUp(core, leadership, promotion)
   if (wish.type === 'assign') assign(core, leadership, request, wish.id, wish.role)
   else appendConfiguration(core, leadership, request, next)
@@ -81,6 +84,8 @@ function endsElections(core: Core, leadership: Leadership, next: Configuration):
   return canElect(leadership, core.configuration) && !canElect(leadership, next)
 }
 
+const isThere = ({ isHeard, isGone }: Progress): boolean => isHeard && !isGone
+
 /**
  * For all that is known. A change is in force before it is committed, and no other one can follow: to take the vote of the wrong
  * member would stop a cluster that works, until the one that is away comes back.
@@ -89,8 +94,8 @@ function couldCommit(core: Core, { others }: Leadership, next: Configuration): b
   const able = next.servers.filter(({ id, role }) => {
     if (role !== 'voter') return false
     if (id === core.id) return !core.isDiskStalled
-    const { isHeard, isGone, hasStalledDisk } = others.get(id)!
-    return isHeard && !isGone && !hasStalledDisk
+    const progress = others.get(id)!
+    return isThere(progress) && !progress.hasStalledDisk
   })
   return able.length >= majorityOf(voterCount(next))
 }

@@ -531,6 +531,16 @@ for (const [name, befall] of Object.entries<(cluster: Cluster) => unknown>({
     t.is(ask(raft, { type: 'remove', id: 3n }), undefined)
   })
 
+test('the vote of one that is gone can always be taken: the last follower may store entries, though a call of its disk hangs', (t) => {
+  const cluster = new Cluster(members('1', '2', '3'))
+  const raft = cluster.elect()
+  cluster.cut.add(3n)
+  cluster.step(2n, stalled)
+  cluster.tick(3 * electionTimeoutTicks)
+  t.is(ask(raft, { type: 'remove', id: 2n }), 'noMajorityLeft')
+  t.is(ask(raft, { type: 'remove', id: 3n }), undefined)
+})
+
 test('one that was gone counts again when it answers', (t) => {
   const cluster = new Cluster(members('1', '2', '3'))
   const raft = cluster.elect()
