@@ -25,7 +25,8 @@ export const errorKinds = {
   BUSY: {
     wire: 5,
     retry: 'safe',
-    meaning: 'a writer, a query that needs a thread or a configuration change did not get its turn in time',
+    meaning:
+      'a writer, a query that needs a thread, a call that needs a session or a configuration change did not get its turn in time',
   },
   BUSY_SNAPSHOT: { wire: 517, retry: 'safe', meaning: 'a read transaction tried to write after somebody else had' },
   IO_ERROR: { wire: 10, retry: 'unknown', meaning: 'the node could not see the request through' },

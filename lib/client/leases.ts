@@ -150,7 +150,7 @@ export class Leases {
           return new HeldSession(value, session, deadline, call, use, isWhole, this.#pool)
         } catch (cause) {
           const { error, verdict } = judge(cause, session, call, this.#pool)
-          this.#pool.release(session, use)
+          this.#pool.release(session, use, deadline)
           if (!(error instanceof DqliteError) || verdict === 'no' || (verdict === 'busy' && !retryBusy)) throw error
           previous = error
           doubt.note(error)
@@ -192,7 +192,7 @@ export class Leases {
       const error = session === undefined ? knownNotSent(cause) : judge(cause, session, call, this.#pool).error
       // Without a session BUSY is of this client's own.
       const isToBlame = session === undefined ? (error as Partial<DqliteError>).code !== 'BUSY' : !session.isUsable
-      if (session !== undefined) this.#pool.release(session, use)
+      if (session !== undefined) this.#pool.release(session, use, deadline)
       if (!(error instanceof DqliteError)) throw error
       if (deadline.error !== undefined || error.code === 'ABORTED') throw error // also by a client that closes
       if (address !== undefined && isToBlame) followers.onFailed(address)

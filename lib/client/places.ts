@@ -19,11 +19,14 @@ type Placed = 'hold' | 'write' | 'read'
 interface Waiter {
   /** Grows with every one who comes. */
   readonly number: number
+  readonly deadline: Deadline
   readonly enter: () => void
   readonly refuse: (error: DqliteError) => void
 }
 
 const uses = ['hold', 'write', 'read'] as const
+
+const isLate = ({ remainingMs, timeoutMs }: Deadline): boolean => remainingMs < timeoutMs / 2
 
 export class Places {
   readonly #sessionsMax: number
@@ -34,6 +37,13 @@ export class Places {
   readonly #waiters: Readonly<Record<Placed, Set<Waiter>>> = { hold: new Set(), write: new Set(), read: new Set() }
   #waiting = 0
   #came = 0
+  /** Of the calls that got their place with less than half of their time. */
+  readonly #late = new WeakSet<Deadline>()
+  /**
+   * One of those has run out of time, and the line has not been empty since. If more come than are served, it grows until each gets its
+   * place just before its end, and loses its session with it: none would succeed any more (decision 39).
+   */
+  #isOverrun = false
 
   constructor({ sessionsMax, waitersMax }: { readonly sessionsMax: number; readonly waitersMax: number }) {
     this.#sessionsMax = sessionsMax
@@ -63,11 +73,12 @@ export class Places {
     return new Promise((resolve, reject) => {
       const end = (): void => {
         this.#waiters[use].delete(waiter)
-        this.#waiting--
+        if (--this.#waiting === 0) this.#isOverrun = false
         deadline.unlisten()
       }
       const waiter: Waiter = {
         number: this.#came++,
+        deadline,
         enter: () => {
           end()
           this.#taken[use]++
@@ -84,10 +95,22 @@ export class Places {
     })
   }
 
-  leave(use: Use): void {
+  /** `failed`: of the call, if that has failed on its session. */
+  leave(use: Use, failed?: Deadline): void {
     if (use === 'beside') return
     this.#taken[use]--
-    if (this.#waiting > 0) this.#next()?.enter()
+    if (this.#waiting === 0) return
+    if (failed?.error?.code === 'TIMEOUT' && this.#late.has(failed)) this.#isOverrun = true
+    for (let next = this.#next(); next !== undefined; next = this.#next()) {
+      if (isLate(next.deadline)) {
+        if (this.#isOverrun) {
+          next.refuse(this.#tooMany(next.deadline))
+          continue
+        }
+        this.#late.add(next.deadline)
+      }
+      return next.enter()
+    }
   }
 
   refuseWaiters(error: DqliteError): void {
@@ -109,6 +132,14 @@ export class Places {
       if (first && this.#hasRoom(use) && !(next && next.number < first.number)) next = first
     }
     return next
+  }
+
+  #tooMany({ what, timeoutMs }: Deadline): DqliteError {
+    return new DqliteError(
+      'BUSY',
+      `more calls come than ${this.#sessionsMax} sessions (sessionsMax) get done: ${what} has waited for more than half of its ` +
+        `${timeoutMs} ms, and was not sent`,
+    )
   }
 
   #tooLong({ what, timeoutMs }: Deadline): DqliteError {

@@ -107,12 +107,13 @@ export class Pool {
     }
   }
 
-  release(session: Session, use: Use): void {
+  /** `failed`: of the call, if that has failed. */
+  release(session: Session, use: Use, failed?: Deadline): void {
     assert(this.#busy.delete(session))
     const isAsNew = this.#options.keepsSettings || !session.hasSettings
     if (session.isUsable && isAsNew && !this.#isDestroyed) this.#keep(session)
     else session.close()
-    this.#places.leave(use)
+    this.#places.leave(use, failed)
   }
 
   /** Until `wake` nothing is expected on it. If the program gets no further either, closing does not wait for it. */

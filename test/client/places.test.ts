@@ -78,3 +78,29 @@ test('who has waited too long is told who holds the sessions', async (t) => {
   places.leave('hold')
   t.true(places.take('hold'), 'nobody waits any more')
 })
+
+test('those who have waited for half of their time are refused only after one of them has run out of it, until the line is empty', async (t) => {
+  const places = new Places({ sessionsMax: 1, waitersMax: 10 })
+  const late = (): Deadline => {
+    const deadline = unlimited()
+    deadline.restart(20_000)
+    deadline.pause()
+    return deadline
+  }
+  const runOut = async (deadline: Deadline): Promise<Deadline> => {
+    deadline.restart(0)
+    await failure(t, deadline.sleep(60_000))
+    return deadline
+  }
+  const [first, second] = [unlimited(), late()]
+  t.true(places.take('write'))
+  const waits = [second, late(), unlimited()].map((deadline) => places.wait('write', deadline))
+  places.leave('write', await runOut(first))
+  await t.notThrowsAsync(waits[0]!, 'the line was not to blame')
+  places.leave('write', await runOut(second))
+  t.like(await failure(t, waits[1]!), { code: 'BUSY', outcome: 'none' })
+  await waits[2]
+  const afterwards = places.wait('write', late())
+  places.leave('write')
+  await t.notThrowsAsync(afterwards)
+})
