@@ -225,6 +225,13 @@ export const nodeOptions = {
     1 * GiB,
     'Uncommitted bytes of a leader; at it, new writers wait.',
   ),
+  pipelineMsMax: number(
+    5000,
+    'ms',
+    100,
+    86_400_000,
+    'When commits take longer, fewer writers are let in at once, and the others wait; a leader whose own links are the cause hands over. Keep it well below the timeoutMs of clients.',
+  ),
   committedBytesMax: number(
     1 * MiB,
     'bytes',

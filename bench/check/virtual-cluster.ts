@@ -17,7 +17,7 @@ const seed = 1
 const network = { ...faultless, latencyMinMs: 0.1, latencyMaxMs: 0.1, splitting: 0, windowBytes: 1024 * 1024 }
 const diskTiming = { readMs: 0.05, writeMs: 0.02, syncMs: 0.05 }
 /** Of virtual time, for any step. */
-const stepMsMax = 600_000
+const stepMsMax = 1_800_000
 
 export class VirtualCluster {
   readonly world = new World(seed)
@@ -65,7 +65,7 @@ export class VirtualCluster {
 
   async start(
     member: number,
-    { limits, seams }: Pick<NodeOptions, 'limits' | 'seams'>,
+    { limits, seams, ...more }: Pick<NodeOptions, 'limits' | 'seams' | 'onWarning'>,
     onDisk?: (disk: SlowDisk) => void,
   ): Promise<Node> {
     const address = addressOf(member)
@@ -74,6 +74,7 @@ export class VirtualCluster {
     disk.attach(process)
     onDisk?.(disk)
     const options: NodeOptions = {
+      ...more,
       id: member,
       address,
       dir: '/data',

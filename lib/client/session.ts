@@ -710,7 +710,7 @@ export class Result {
 }
 
 export const lockHint =
-  'another transaction has the write lock. In the callback of a transaction use its tx, not the client'
+  'another transaction has the write lock, or commits are behind. In the callback of a transaction use its tx, not the client'
 
 /** What servers say in as few words as C dqlite does, and what it means to who called. */
 const hints: ReadonlyMap<string, string> = new Map([

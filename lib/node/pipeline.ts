@@ -6,6 +6,7 @@
 import type { Database } from '../engine/database.js'
 import type { DqliteError } from '../errors.js'
 import type { Index } from '../raft/types.js'
+import { CommitWindow } from './commit-window.js'
 
 /** One entry of captured transactions, of one database. */
 export interface CapturedEntry {
@@ -14,6 +15,8 @@ export interface CapturedEntry {
   transactions: number
   /** At most; those that share it write some pages more than once. */
   bytes: number
+  /** Its own, and those that were uncommitted before it. */
+  backlogBytes: number
   readonly mayBeShared: boolean
   readonly capturedMs: number
 }
@@ -23,6 +26,7 @@ export type Release = (error: DqliteError | undefined) => void
 export interface PipelineLimits {
   readonly pipelineEntriesMax: number
   readonly pipelineBytesMax: number
+  readonly pipelineMsMax: number
 }
 
 /** Transactions that together have more bytes do not share an entry: a follower applies it in one turn of the loop. */
@@ -50,10 +54,15 @@ export class Pipeline {
   /** By ascending index. */
   #held: { readonly index: Index; readonly release: Release }[] = []
   #roomWaiters: (() => void)[] = []
+  #window: CommitWindow
+  /** The oldest entry is late: what got in behind it would be later. */
+  #isOverdue = false
   #isShut = false
+  #isPaused = false
 
   constructor(limits: PipelineLimits) {
     this.#limits = limits
+    this.#window = new CommitWindow(limits)
   }
 
   get entries(): number {
@@ -66,9 +75,14 @@ export class Pipeline {
 
   /** New writers wait. */
   get isFull(): boolean {
-    if (this.#isShut) return true
-    const { pipelineEntriesMax, pipelineBytesMax } = this.#limits
-    return this.#uncommitted.length >= pipelineEntriesMax || this.#uncommittedBytes >= pipelineBytesMax
+    if (this.#isShut || this.#isPaused || this.#isOverdue) return true
+    return this.#uncommitted.length >= this.#limits.pipelineEntriesMax || this.#uncommittedBytes >= this.#window.bytes
+  }
+
+  /** At every tick, so that no writer pays for a look at the clock. */
+  lookAtOldest(): void {
+    const oldest = this.#uncommitted[0]
+    this.#isOverdue = oldest !== undefined && performance.now() - oldest.capturedMs > this.#limits.pipelineMsMax
   }
 
   /** Of the newest entry that is not committed. */
@@ -79,6 +93,16 @@ export class Pipeline {
   /** There is no room any more, for good: the node stops. */
   shut(): void {
     this.#isShut = true
+  }
+
+  /** There is no room until `resume`: what is under way runs out. */
+  pause(): void {
+    this.#isPaused = true
+  }
+
+  resume(): void {
+    this.#isPaused = false
+    if (!this.isFull) this.#wakeRoomWaiters()
   }
 
   /** What is gathered should not wait for the end of the turn. */
@@ -113,10 +137,12 @@ export class Pipeline {
     if (newest?.mayBeShared === true && mayBeShared && newest.bytes + bytes <= sharedEntryBytesMax) {
       newest.transactions += 1
       newest.bytes += bytes
+      newest.backlogBytes += bytes
       return newest.index
     }
     const index = lastIndex + this.#gathered.length + 1
-    const entry = { index, database, transactions: 1, bytes, mayBeShared, capturedMs: performance.now() }
+    const backlogBytes = this.#uncommittedBytes
+    const entry = { index, database, transactions: 1, bytes, backlogBytes, mayBeShared, capturedMs: performance.now() }
     this.#gathered.push(entry)
     this.#uncommitted.push(entry)
     return index
@@ -143,6 +169,7 @@ export class Pipeline {
   /** Everything up to `index` is applied: answers leave, writers get room. Returns what of ours is committed by it. */
   applied(index: Index): readonly CapturedEntry[] {
     const uncommitted = this.#uncommitted
+    const bytesBefore = this.#uncommittedBytes
     let count = 0
     while (count < uncommitted.length && uncommitted[count]!.index <= index) {
       this.#uncommittedBytes -= uncommitted[count]!.bytes
@@ -150,7 +177,12 @@ export class Pipeline {
       count += 1
     }
     const committed = count > 0 ? uncommitted.splice(0, count) : noEntries
-    if (count > 0) this.#writers = Math.max(this.#writers - 1, this.#uncommittedTransactions)
+    if (count > 0) {
+      this.#writers = Math.max(this.#writers - 1, this.#uncommittedTransactions)
+      const { backlogBytes, capturedMs } = committed.at(-1)!
+      this.#window.onCommitted(bytesBefore - this.#uncommittedBytes, backlogBytes, performance.now() - capturedMs)
+      if (this.#isOverdue) this.lookAtOldest()
+    }
     const held = this.#held
     let due = 0
     while (due < held.length && held[due]!.index <= index) due += 1
@@ -172,6 +204,8 @@ export class Pipeline {
     this.#uncommitted = []
     this.#uncommittedBytes = 0
     this.#uncommittedTransactions = 0
+    this.#window = new CommitWindow(this.#limits)
+    this.#isOverdue = false
     this.takeGathered()
     for (const { release } of held) release(error())
     this.#wakeRoomWaiters()

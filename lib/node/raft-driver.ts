@@ -100,6 +100,12 @@ const clockDriftMax = 0.1
 /** Entries of so many bytes are worth a message and a write to everybody: they wait for no more. */
 const thriftyBytesMax = 256 * 1024
 
+/** Longer than others wait with the default timing. No longer: after a fault that met all members, all may be resting. */
+const restMsMax = 12_000
+
+/** Five small commits a second. With less to a majority, and more to send, a leader makes way (decision 38). */
+const linkBytesPerMsMin = 40
+
 /** Room for configurations and barriers beside the transactions that are under way. */
 const configurationsBytesMax = 64 * 1024
 
@@ -197,6 +203,12 @@ export class RaftDriver implements Replicator {
         pipelineBytesMax: this.#uncommittedBytesMax + configurationsBytesMax,
         logCacheBytesMax: limits.logCacheBytesMax,
         committedBytesMax: limits.committedBytesMax,
+        restTicksMax: ticks(restMsMax),
+        link: {
+          // Well below the time to which the pipeline holds its commits, or a narrow link would never be seen to be full.
+          roundTripTicksMax: ticks(Math.max(limits.electionTimeoutMs / 2, limits.pipelineMsMax / 4)),
+          bytesPerTickMin: linkBytesPerMsMin * this.#tickMs,
+        },
         lease: { tickLength: this.#tickMs, fraction: 1 - clockDriftMax },
       },
       restored,
@@ -219,6 +231,7 @@ export class RaftDriver implements Replicator {
       isHeldUp: (id) => this.#sender!.isHeldUp(id),
       stepDown: () => this.#step({ type: 'stepDown' }),
       electionTimeoutMs: limits.electionTimeoutMs,
+      pipelineMsMax: limits.pipelineMsMax,
       isLed: () => this.#leading !== undefined || this.leader() !== undefined,
       clock: options.clock,
       onWarning: options.onWarning,
@@ -664,6 +677,7 @@ export class RaftDriver implements Replicator {
     this.#appendGathered()
     this.#count(ticks, now)
     this.#isLoopBusy = this.#options.isLoopBusy()
+    this.#pipeline.lookAtOldest()
     this.#noticeRole()
     this.#watchDisk(now)
     this.#succession.ifUnfit(now, this.#isInOffice)

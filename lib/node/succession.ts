@@ -1,6 +1,6 @@
 /**
- * Leadership on its way to another member: when this node gives it away (before it stops, because of its disk, when it is stuck, or for a new term), to whom,
- * and how long requests wait for the next leader. Asks for a transfer as any client would; does not know how Raft carries it
+ * Leadership on its way to another member: when this node gives it away (before it stops, because of its disk, when it is stuck or far away, or for a new
+ * term), to whom, and how long requests wait for the next leader. Asks for a transfer as any client would; does not know how Raft carries it
  * out, nor the loop.
  */
 import { findServer, isOnlyVoter, isVoter, majorityOf, voterCount } from '../raft/configuration.js'
@@ -17,7 +17,7 @@ const successorLookMs = 500
 const takeOverMsMax = 500
 
 export interface SuccessionOptions {
-  readonly replicator: Pick<Replicator, 'id' | 'isLeader' | 'isTransferring' | 'transfer'>
+  readonly replicator: Pick<Replicator, 'id' | 'isLeader' | 'isTransferring' | 'transfer' | 'confirm'>
   readonly raft: Pick<
     Raft,
     | 'configuration'
@@ -25,18 +25,20 @@ export interface SuccessionOptions {
     | 'lastIndex'
     | 'heir'
     | 'needOfTerm'
+    | 'isFar'
     | 'isShortOfVotes'
     | 'isSuccessorAway'
     | 'isTakingOver'
     | 'progress'
   >
-  readonly pipeline: Pick<Pipeline, 'shut' | 'lastIndex' | 'hold'>
+  readonly pipeline: Pick<Pipeline, 'shut' | 'pause' | 'resume' | 'lastIndex' | 'hold'>
   readonly disk: DiskHealth
   readonly watchdog: Watchdog
   /** Even heartbeats to that member wait for something that is read for it. */
   readonly isHeldUp: (id: ServerId) => boolean
   readonly stepDown: () => void
   readonly electionTimeoutMs: number
+  readonly pipelineMsMax: number
   /** This node leads, or knows who does. */
   readonly isLed: () => boolean
   readonly clock: () => number
@@ -54,10 +56,14 @@ export class Succession {
   #nextOfferMs = -Infinity
   /** It grows: the clients that have used the descriptors up may follow. */
   readonly #descriptorPause: GrowingPause
+  /** So does this one: everybody's links may be as bad. */
+  readonly #distancePause: GrowingPause
+  #isTryingLinks = false
 
   constructor(options: SuccessionOptions) {
     this.#options = options
     this.#descriptorPause = pauseBetweenHandovers(options.electionTimeoutMs)
+    this.#distancePause = pauseBetweenHandovers(options.electionTimeoutMs)
   }
 
   // -------------------------------------------------------------------------------------------- while it lasts
@@ -133,13 +139,8 @@ export class Succession {
 
   /** Its term has deposed the leader: without a winner everybody would wait for an election timeout. */
   async #finishCampaign(): Promise<void> {
-    let timer: NodeJS.Timeout | undefined
-    await new Promise<void>((resolve) => {
-      this.#onCampaignOver = resolve
-      timer = setTimeout(resolve, takeOverMsMax)
-    })
+    await within(takeOverMsMax, new Promise<void>((resolve) => (this.#onCampaignOver = resolve)))
     this.#onCampaignOver = undefined
-    clearTimeout(timer)
   }
 
   /**
@@ -150,18 +151,7 @@ export class Succession {
     const { replicator, raft, pipeline } = this.#options
     if (!replicator.isLeader || !isOnlyVoter(raft.configuration, replicator.id)) return
     pipeline.shut()
-    let timer: NodeJS.Timeout | undefined
-    await new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, timeoutMs)
-      // A transaction that had its turn already may be added.
-      const look: Release = (error) => {
-        const { lastIndex } = pipeline
-        if (error !== undefined || lastIndex === undefined) resolve()
-        else pipeline.hold(lastIndex, look)
-      }
-      look(undefined)
-    })
-    clearTimeout(timer)
+    await within(timeoutMs, this.#whenCommitted())
   }
 
   /** A leader's disk is full, slow or has stalled. */
@@ -192,10 +182,11 @@ export class Succession {
 
   /** At every tick. The others would wait for as long as they hear us. `isInOffice`: it leads in Raft, and does not hand over yet. */
   ifUnfit(nowMs: number, isInOffice: boolean): void {
-    const { watchdog, disk, stepDown, onWarning } = this.#options
+    const { raft, watchdog, disk, stepDown, onWarning } = this.#options
     const stuck = watchdog.look(nowMs)
     const isInTheWay = watchdog.lastsWithoutCommit(nowMs, this.#isInTheWay)
     const locksClientsOut = watchdog.locksClientsOut(nowMs, isInOffice)
+    const staysFar = watchdog.staysFar(nowMs, raft.isFar)
     if (!isInOffice) return
     const starving = disk.isStalled ? this.#starving[0] : undefined
     if (isInTheWay) {
@@ -204,6 +195,7 @@ export class Succession {
     } else if (stuck !== undefined) this.#onStuck(stuck, nowMs)
     else if (locksClientsOut) this.#onNoDescriptors(nowMs)
     else if (starving !== undefined) this.ifUnread(starving)
+    else if (staysFar) this.#onFar(nowMs)
   }
 
   #onStuck(stuck: string, nowMs: number): void {
@@ -211,16 +203,71 @@ export class Succession {
     if (heir === undefined) return
     // Twice: other databases are served between two attempts that fail.
     this.#nextOfferMs = nowMs + 2 * this.#options.electionTimeoutMs
-    this.#handOver(heir, `this one ${stuck}`)
+    void this.#handOver(heir, `this one ${stuck}`)
   }
 
   #onNoDescriptors(nowMs: number): void {
     // The others must do without our vote: to store it may need a descriptor.
-    if (!this.#descriptorPause.isOver(nowMs) || this.#wellVotersWith(1).length < this.#majority) return
+    if (!this.#descriptorPause.isOver(nowMs) || !this.#othersSuffice) return
     const heir = this.#nextPeer()
     if (heir === undefined) return
     this.#descriptorPause.begin(nowMs)
-    this.#handOver(heir, 'this one has no file descriptor left')
+    void this.#handOver(heir, 'this one has no file descriptor left')
+  }
+
+  /** Decision 38. */
+  #onFar(nowMs: number): void {
+    const { pipeline, clock, onWarning } = this.#options
+    if (this.#isTryingLinks || !this.#distancePause.isOver(nowMs) || !this.#othersSuffice) return
+    onWarning(
+      'the other voters answer this member late: new writes wait until its links are empty. ' +
+        'Look at its network; if the members say so in turn, raise pipelineMsMax',
+    )
+    this.#isTryingLinks = true
+    pipeline.pause()
+    void this.#leaveSlowLinks().finally(() => {
+      this.#isTryingLinks = false
+      this.#distancePause.begin(clock())
+      pipeline.resume()
+    })
+  }
+
+  /** Every step ends with the leadership, if not before. */
+  async #leaveSlowLinks(): Promise<void> {
+    const { replicator, raft, electionTimeoutMs, pipelineMsMax, clock } = this.#options
+    const roundTrip = (): Promise<unknown> => new Promise((resolve) => replicator.confirm(resolve))
+    await this.#whenCommitted()
+    const askedMs = clock()
+    const isAnswered = await within(Math.max(pipelineMsMax, electionTimeoutMs), roundTrip())
+    // Should all links be as long, nobody else would be elected. That is risked only where hardly a client is served in time.
+    if (isAnswered && clock() - askedMs > electionTimeoutMs / 2) return
+    // A transfer has one election timeout, and a transaction that was open may have come since.
+    await this.#whenCommitted()
+    if (!replicator.isLeader || !this.#othersSuffice) return
+    // Raft's own knows whose link is the emptiest, but takes nobody with a slow disk.
+    const heir = raft.heir ?? this.#nextPeer()
+    if (heir === undefined) return
+    await this.#handOver(heir, 'the links of this one are too slow')
+    // If that has timed out, the news of the next term may be on its way, and would put new writes in doubt.
+    await roundTrip()
+  }
+
+  /** Voters that are well make a majority without us. */
+  get #othersSuffice(): boolean {
+    return this.#wellVotersWith(1).length >= this.#majority
+  }
+
+  /** All that is captured, or leadership is lost. A transaction that had its turn already may be added meanwhile. */
+  #whenCommitted(): Promise<void> {
+    const { pipeline } = this.#options
+    return new Promise((resolve) => {
+      const look: Release = (error) => {
+        const { lastIndex } = pipeline
+        if (error !== undefined || lastIndex === undefined) resolve()
+        else pipeline.hold(lastIndex, look)
+      }
+      look(undefined)
+    })
   }
 
   /** Of a leader that can commit nothing, and so hand nothing over: voters that are well would make a majority with the starving. */
@@ -273,16 +320,26 @@ export class Succession {
   #handOverAndPause(heir: ServerId | undefined, why: string, nowMs: number): void {
     if (heir === undefined) return
     this.#options.disk.handoverPause.begin(nowMs)
-    this.#handOver(heir, why)
+    void this.#handOver(heir, why)
   }
 
-  #handOver(heir: ServerId, why: string): void {
+  /** Never rejects. */
+  #handOver(heir: ServerId, why: string): Promise<void> {
     const { replicator, onWarning } = this.#options
     onWarning(`leadership is handed over to server ${heir}: ${why}`)
-    replicator.transfer(heir).catch((error: unknown) => this.#onFailed(error))
+    return replicator.transfer(heir).catch((error: unknown) => this.#onFailed(error))
   }
 
   #onFailed(error: unknown): void {
     this.#options.onWarning(`leadership was not handed over: ${(error as Error).message}`)
   }
+}
+
+/** Until it is resolved, or the time is up: then false. */
+async function within(timeoutMs: number, awaited: Promise<unknown>): Promise<boolean> {
+  let timer: NodeJS.Timeout | undefined
+  const late = new Promise<boolean>((resolve) => (timer = setTimeout(resolve, timeoutMs, false)))
+  const isInTime = await Promise.race([awaited.then(() => true), late])
+  clearTimeout(timer)
+  return isInTime
 }

@@ -31,6 +31,7 @@ export class Watchdog {
   readonly #refusing: Standstill
   readonly #applying: Standstill
   readonly #committing: Standstill
+  readonly #distance: Standstill
   #descriptorsDueMs = 0
   #looksWithoutDescriptor = 0
 
@@ -41,6 +42,7 @@ export class Watchdog {
     this.#refusing = new Standstill(heartbeatMs)
     this.#applying = new Standstill(heartbeatMs)
     this.#committing = new Standstill(heartbeatMs)
+    this.#distance = new Standstill(heartbeatMs)
   }
 
   /** See `Replicator.refusesUntil`. */
@@ -71,6 +73,11 @@ export class Watchdog {
   /** At every tick: it has been so at each, for longer than a disk is waited for. */
   lastsWithoutCommit(nowMs: number, isSo: boolean): boolean {
     return this.#committing.look(nowMs, isSo ? this.#options.raft.commitIndex : undefined) > this.#patienceMs
+  }
+
+  /** At every tick: it has been so at each, for longer than a hiccup. */
+  staysFar(nowMs: number, isFar: boolean): boolean {
+    return this.#distance.look(nowMs, isFar || undefined) > this.#patienceMs
   }
 
   /** At every tick. Nothing else would tell: libuv closes the connections that it has no descriptor for. */

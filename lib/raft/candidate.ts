@@ -52,6 +52,7 @@ function stand(core: Core, election: Campaign): void {
   core.isLeaderGone = false
   core.adoptTerm(core.term + (election.hasUnmarked ? 2 : 1))
   core.vote(core.id)
+  core.backoff.onTermBegun(core.ticksSinceStart)
   core.resetElectionTimer()
   election.isPreVote = false
   election.granted = new Set([core.id])
@@ -98,7 +99,7 @@ function onWon(core: Core, election: Campaign): void {
 
 export function tickCandidate(core: Core): void {
   core.electionElapsedTicks++
-  if (core.electionElapsedTicks < core.electionTimeoutTicks) return
+  if (core.ticksUntilTimeout > 0) return
   if (core.canCampaign) campaign(core)
   else becomeFollower(core, core.term)
 }

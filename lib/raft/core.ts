@@ -3,10 +3,12 @@
  * indexes; does not know why they change: follower.ts, candidate.ts and leader.ts decide.
  */
 import assert from 'node:assert/strict'
+import { Backoff } from './backoff.js'
 import type { Campaign } from './candidate.js'
 import { ConfigurationHistory, isOnlyVoter, isVoter, voterCount } from './configuration.js'
 import type { Leadership } from './leadership.js'
 import { Log } from './log.js'
+import type { LinkOptions } from './sounding.js'
 import type {
   Configuration,
   Entry,
@@ -49,6 +51,10 @@ export interface RaftOptions {
   readonly committedBytesMax: number
   /** Silence on votes after start; as long as `voteSilenceTicks` by default, 0: none. */
   readonly quietTicks?: number
+  /** Up to this the rest of `Backoff` doubles. Default: it does not. */
+  readonly restTicksMax?: number
+  /** Without it, or without `lease`, whose questions are timed, no leader takes itself for far. */
+  readonly link?: LinkOptions
   /** Without it a leader has no lease (unless it is the only voter), and this server promises none. */
   readonly lease?: LeaseOptions
 }
@@ -182,6 +188,7 @@ export class Core {
   ticksSinceStart = 0
   electionElapsedTicks = 0
   electionTimeoutTicks = 0
+  readonly backoff: Backoff
   readonly silenceTicks: number
   /** Silence on votes after start. */
   readonly quietTicks: number
@@ -220,6 +227,7 @@ export class Core {
     restored: RestoredState,
   ) {
     this.id = options.id
+    this.backoff = new Backoff(options)
     this.log = new Log(options.logCacheBytesMax, restored.snapshot, restored.entries)
     // A metadata file older than the log would let us vote twice in the log's last term.
     this.term = Math.max(restored.term, this.log.lastTerm)
@@ -259,6 +267,14 @@ export class Core {
     const { electionTimeoutTicks, random } = this.options
     this.electionTimeoutTicks = electionTimeoutTicks + Math.floor(random() * electionTimeoutTicks)
     this.electionElapsedTicks = 0
+  }
+
+  /** Of one that does not lead. 0 or less: its time is up. */
+  get ticksUntilTimeout(): number {
+    return Math.max(
+      this.electionTimeoutTicks - this.electionElapsedTicks,
+      this.backoff.untilTick - this.ticksSinceStart,
+    )
   }
 
   /**

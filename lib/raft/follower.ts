@@ -37,7 +37,7 @@ export function becomeFollower(core: Core, term: Term): void {
 /** Dissertation §3.4: who hears nothing from a leader for an election timeout asks to become one. */
 export function tickFollower(core: Core): void {
   core.electionElapsedTicks++
-  if (core.electionElapsedTicks < core.electionTimeoutTicks) return
+  if (core.ticksUntilTimeout > 0) return
   // Its leader is owed the news of the snapshot, also by a spare that gets no heartbeats any more.
   if (core.installing !== undefined) core.resetElectionTimer()
   else if (!core.canCampaign) {
@@ -209,7 +209,9 @@ function placeInLine(core: Core, id: ServerId | undefined): number {
 /** A follower applies what is committed once its own disk has it (raft-wire §6.5). */
 function commitPersisted(core: Core): void {
   const index = Math.min(core.knownCommitIndex, core.lastPersisted)
-  if (index > core.commitIndex) core.commitIndex = index
+  if (index <= core.commitIndex) return
+  core.commitIndex = index
+  core.backoff.reset()
 }
 
 export function followerPersisted(core: Core): void {

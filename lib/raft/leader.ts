@@ -486,6 +486,7 @@ export function handleAppendEntriesResult(core: Core, from: Peer, message: Appen
     noticeDroppedSnapshot(leadership, progress, question, message.lastLogIndex)
   } else if (message.rejected !== 0) onRejection(core, leadership, progress, message)
   else onSuccess(core, leadership, progress, message.lastLogIndex)
+  progress.sounding.onHeard(progress.confirmedQuestion, core.ticksSinceStart)
 }
 
 function onRejection(core: Core, leadership: Leadership, progress: Progress, message: AppendEntriesResult): void {

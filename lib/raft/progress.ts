@@ -11,6 +11,7 @@ import {
   featureVoteSilence,
   type RaftOptions,
 } from './core.js'
+import { Sounding } from './sounding.js'
 import type { Entry, Index, ServerId } from './types.js'
 
 //                    success                       window full: wait
@@ -108,6 +109,7 @@ export class Progress {
   confirmedQuestion = 0
   /** By our clock it grants no vote before this, not even after a restart. */
   silentUntil = -Infinity
+  readonly sounding = new Sounding()
 
   // The messages with entries under way, oldest first, from #firstInflight on.
   #inflight: { readonly last: Index; readonly bytes: number }[] = []
@@ -157,6 +159,7 @@ export class Progress {
   becomeSnapshot(index: Index, question: number): void {
     this.state = 'snapshot'
     this.doubt = undefined
+    this.sounding.onSent(Infinity)
     this.snapshotIndex = index
     this.endAfterSnapshot = 0
     this.snapshotQuestion = question
@@ -171,6 +174,7 @@ export class Progress {
     this.nextIndex += entries.length
     this.#inflight.push({ last: this.nextIndex - 1, bytes })
     this.#inflightBytes += bytes
+    this.sounding.onSent(bytes)
   }
 
   /** It holds everything up to `index`. */

@@ -1,6 +1,6 @@
 /**
  * Questions with a number on them: how a leader learns that somebody has heard it since. On them rest the lease, reads
- * without a lease, and what it believes of a C member's log and snapshot. Does not know entries.
+ * without a lease, the sounding of links, and what it believes of a C member's log and snapshot. Does not know entries.
  */
 import { majorityOf, voterCount } from './configuration.js'
 import { promisedSilence, type Core } from './core.js'
@@ -87,13 +87,29 @@ export function askForLease(core: Core, leadership: Leadership): void {
   if (!leadership.isLeaseQuestionDue || core.options.lease === undefined || core.now === undefined) return
   leadership.isLeaseQuestionDue = false
   leadership.ticksSinceLeaseQuestion = 0
+  const { link } = core.options
   let question: number | undefined
   for (const { id, role } of core.configuration.servers) {
     const progress = leadership.others.get(id)
     if (role !== 'voter' || progress === undefined || promisedSilence(progress.features) === 0) continue
     question ??= newQuestion(core, leadership)
     ask(core, progress, question)
+    if (link !== undefined) progress.sounding.onAsked(question, core.ticksSinceStart, link)
   }
+}
+
+/** Without the voters whose answers come too late, a leader would hear no majority. */
+export function isFar({ id: self, leadership, configuration }: Core): boolean {
+  if (leadership === undefined) return false
+  let [near, far] = [0, 0]
+  for (const { id, role } of configuration.servers) {
+    const progress = leadership.others.get(id)
+    if (role !== 'voter' || (id !== self && progress?.isHeard !== true)) continue
+    if (progress?.sounding.isLate === true) far++
+    // Until a snapshot has arrived nothing tells, and its receiver helps no commit.
+    else if (progress?.state !== 'snapshot') near++
+  }
+  return far > 0 && near < majorityOf(voterCount(configuration))
 }
 
 function extendLease(core: Core, leadership: Leadership, progress: Progress, question: number): void {

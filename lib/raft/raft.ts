@@ -55,7 +55,7 @@ import {
 } from './leader.js'
 import { hasCommittedInTerm } from './leadership.js'
 import type { Progress } from './progress.js'
-import { readIndex } from './questions.js'
+import { isFar, readIndex } from './questions.js'
 import type {
   Configuration,
   Entry,
@@ -288,7 +288,7 @@ export class Raft {
   get nextTickThatMatters(): number {
     const core = this.#core
     if (core.state === 'leader') return nextTickOfLeader(core)
-    return Math.max(1, core.electionTimeoutTicks - core.electionElapsedTicks)
+    return Math.max(1, core.ticksUntilTimeout)
   }
 
   /** It leads, or follows somebody. */
@@ -376,6 +376,10 @@ export class Raft {
   /** Leader: who should lead instead if our disk is not good; `undefined`: nobody is better. */
   get heir(): ServerId | undefined {
     return heir(this.#core)
+  }
+  /** Leader: a majority is heard, but only late: its links are too long, or too narrow for what it sends. */
+  get isFar(): boolean {
+    return isFar(this.#core)
   }
   /** Leader: no successor would be elected now, for want of the votes of those who have lost entries. */
   get isShortOfVotes(): boolean {

@@ -47,10 +47,21 @@ export function afflict(cluster: Victims, machine: Machine, how: Ailment, draw: 
         return () => undefined
       })
     case 'far': {
-      // Not in between, where it is known to keep the others from serving (decision 37).
       const clog = (ms: number): void => links.forEach((link) => network.clog(...link, ms))
-      clog(random.pick([Math.min(300, machine.limits.electionTimeoutMs / 4), 10_000]))
+      clog(random.pick([100, 300, 1000, 2500, 10_000]))
       return () => clog(0)
+    }
+    case 'narrow': {
+      const narrow = (bytesPerMs: number): void => links.forEach((link) => network.narrowLink(...link, bytesPerMs))
+      // Heartbeats fit, and a write takes seconds: a leader commits what it has begun before it makes way, if need be for minutes (decision 38).
+      const isEnough = (bytesPerMs: number): boolean =>
+        bytesPerMs * machine.limits.heartbeatMs >= 250 && bytesPerMs * 10_000 >= plan.padBytes
+      narrow(random.pick([1, 3, 10].filter(isEnough)))
+      return () => {
+        narrow(Infinity)
+        // Or what is under way would keep its pace.
+        network.breakConnections(station.address, 1)
+      }
     }
     case 'stuttering':
       return inFits(cluster, random, () => {

@@ -55,6 +55,7 @@ export const ailments = [
   'crawling',
   'full',
   'failing',
+  'narrow',
 ] as const
 export type Ailment = (typeof ailments)[number]
 

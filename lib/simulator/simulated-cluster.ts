@@ -6,7 +6,7 @@
 import { Client, type ClientOptions } from '../client/client.js'
 import type { ReadFrom } from '../client/followers.js'
 import { DqliteError } from '../errors.js'
-import { nodeLimits } from '../options.js'
+import { clientOptions, nodeLimits } from '../options.js'
 import { Node } from '../node/node.js'
 import { isNoRoom } from '../storage/disk.js'
 import { checkBounds } from './bounds.js'
@@ -560,9 +560,14 @@ export class Cluster implements Served {
   }
 
   serve(name: string): () => boolean {
-    const { client, process } = this.#client(name)
+    const process = this.#process(name)
+    // A round trip may rightly take an election timeout then, and a call several of them.
+    const patience = this.network.hasSlowLinks && { timeoutMs: clientOptions.timeoutMs.default }
+    const client = this.#clientIn(process, { ...patience })
     const others =
-      this.#crowdClients === undefined ? [] : crowdDatabases.map((database) => this.#clientIn(process, { database }))
+      this.#crowdClients === undefined
+        ? []
+        : crowdDatabases.map((database) => this.#clientIn(process, { ...patience, database }))
     let isServed = false
     const { keys } = this.plan
     this.world.after(process, 0, () => {

@@ -59,6 +59,8 @@ export class Network {
   readonly #cuts = new Map<string, number>()
   /** Extra delay by link. */
   readonly #clogs = new Map<string, number>()
+  /** Bytes per millisecond by link. */
+  readonly #narrowLinks = new Map<string, number>()
   readonly #held = new Map<string, (() => void)[]>()
   /** The open ones, by whose they are. */
   readonly #sockets = new Map<Process, Set<SimSocket>>()
@@ -132,8 +134,18 @@ export class Network {
     this.station(to).bytesPerMs = bytesPerMs
   }
 
-  bytesPerMs(to: string): number {
-    return this.#stations.get(to)?.bytesPerMs ?? Infinity
+  narrowLink(from: string, to: string, bytesPerMs: number): void {
+    if (bytesPerMs === Infinity) this.#narrowLinks.delete(`${from}>${to}`)
+    else this.#narrowLinks.set(`${from}>${to}`, bytesPerMs)
+  }
+
+  bytesPerMs(from: string, to: string): number {
+    const ofLink = this.#narrowLinks.size > 0 ? this.#narrowLinks.get(`${from}>${to}`) : undefined
+    return ofLink ?? this.#stations.get(to)?.bytesPerMs ?? Infinity
+  }
+
+  get hasSlowLinks(): boolean {
+    return this.#clogs.size + this.#narrowLinks.size > 0
   }
 
   isCut(from: string, to: string): boolean {
@@ -380,7 +392,7 @@ export class SimSocket extends net.Socket {
       if (bytes !== null) this.onReset(this.#network.latencyMs(this.remoteName, this.localName))
       return
     }
-    const bytesPerMs = this.#network.bytesPerMs(this.remoteName)
+    const bytesPerMs = this.#network.bytesPerMs(this.localName, this.remoteName)
     if (bytes !== null && bytesPerMs < Infinity) return this.#trickle(bytes, bytesPerMs)
     const first = bytes === null ? 0 : this.#network.split(bytes.length)
     if (bytes === null || first === bytes.length) this.#enqueue(bytes)

@@ -300,7 +300,7 @@ test('BUSY is thrown, or waited out where the caller asks for it', async (t) => 
   const db = clientOf(t, [server])
   const error = await failure(t, db.exec('INSERT'))
   const locked =
-    'database is locked: another transaction has the write lock. In the callback of a transaction use its tx, not the client'
+    'database is locked: another transaction has the write lock, or commits are behind. In the callback of a transaction use its tx, not the client'
   t.deepEqual([error.code, error.wire, error.message, error.retryable], ['BUSY', 5, locked, true])
   await db.exec('INSERT', [], { retryBusy: true })
   t.is(server.asked('INSERT'), 4)

@@ -22,7 +22,7 @@ const entry = (index: number, data: Uint8Array | undefined): CommandEntry => ({
 })
 
 test('an answer is released once: with its entry, in whatever order it was held, or with the leadership', (t) => {
-  const pipeline = new Pipeline({ pipelineEntriesMax: 9, pipelineBytesMax: 99 })
+  const pipeline = new Pipeline({ pipelineEntriesMax: 9, pipelineBytesMax: 99, pipelineMsMax: Infinity })
   const released: string[] = []
   for (const index of [3, 1, 4, 2]) pipeline.hold(index, (error) => released.push(`${index} ${error?.code ?? 'ok'}`))
   pipeline.applied(2)
@@ -32,10 +32,33 @@ test('an answer is released once: with its entry, in whatever order it was held,
   t.deepEqual(released, ['3 LEADERSHIP_LOST', '4 LEADERSHIP_LOST'])
 })
 
+test('nobody gets in behind an entry that is overdue, until that is committed or given up; nor during a pause', async (t) => {
+  const pipeline = new Pipeline({ pipelineEntriesMax: 9, pipelineBytesMax: 99, pipelineMsMax: 1 })
+  const beOverdue = async (): Promise<void> => {
+    pipeline.gather(database, -8, 0)
+    t.false(pipeline.isFull)
+    await until(() => (pipeline.lookAtOldest(), pipeline.isFull))
+  }
+  const abandon = () => pipeline.abandon(lost)
+  for (const [shut, open] of [
+    [beOverdue, () => pipeline.applied(1)],
+    [beOverdue, abandon],
+    [() => pipeline.pause(), () => pipeline.resume()],
+  ] as const) {
+    pipeline.takeGathered()
+    await shut()
+    t.true(pipeline.isFull)
+    const room = pipeline.whenRoom()
+    open()
+    await room
+    t.false(pipeline.isFull)
+  }
+})
+
 test('a pipeline that is full of entries or of bytes has room again after a commit, and for the next leadership', async (t) => {
   for (const limits of [
-    { pipelineEntriesMax: 2, pipelineBytesMax: 99 },
-    { pipelineEntriesMax: 9, pipelineBytesMax: 16 },
+    { pipelineEntriesMax: 2, pipelineBytesMax: 99, pipelineMsMax: Infinity },
+    { pipelineEntriesMax: 9, pipelineBytesMax: 16, pipelineMsMax: Infinity },
   ]) {
     const pipeline = new Pipeline(limits)
     const unshared = -8
@@ -53,7 +76,7 @@ test('a pipeline that is full of entries or of bytes has room again after a comm
 })
 
 test('transactions share an entry if both may, and up to a size', (t) => {
-  const pipeline = new Pipeline({ pipelineEntriesMax: 9, pipelineBytesMax: Infinity })
+  const pipeline = new Pipeline({ pipelineEntriesMax: 9, pipelineBytesMax: Infinity, pipelineMsMax: Infinity })
   const indexes = [8, 8, -8, 400_000, 400_000, 400_000].map((bytes) => pipeline.gather(database, bytes, 0))
   t.deepEqual(indexes, [1, 1, 2, 3, 3, 4])
 })

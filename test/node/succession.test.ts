@@ -35,15 +35,17 @@ function afterLoss(...voters: readonly string[]) {
       get isTransferring() {
         return raft.isTransferring
       },
+      confirm: () => undefined,
       transfer: (to) => Promise.resolve(void raft.step({ type: 'transfer', request: 1, to })),
     },
     raft,
-    pipeline: new Pipeline({ pipelineEntriesMax: 1, pipelineBytesMax: 1 }),
+    pipeline: new Pipeline({ pipelineEntriesMax: 1, pipelineBytesMax: 1, pipelineMsMax: 1 }),
     disk,
     watchdog: new Watchdog({ raft, disk, limits, lacksDescriptors: () => false, onWarning: () => {} }),
     isHeldUp: () => false,
     stepDown: () => raft.step({ type: 'stepDown' }),
     electionTimeoutMs: electionTimeoutTicks,
+    pipelineMsMax: 1,
     isLed: () => raft.leader !== undefined,
     clock: () => nowMs,
     onWarning: () => {},

@@ -1,0 +1,33 @@
+/**
+ * The rest of a server that begins term after term, while nobody else gets to lead (decision 38). Each of its terms makes the others
+ * wait anew; if its timeouts are shorter than theirs, and than its way to them, none of them ever comes to campaign. Does not know why its
+ * terms end.
+ */
+
+/** Votes are split now and then: so many terms in a row mean nothing. */
+const termsWithoutRest = 2
+/** In election timeouts: twice the longest wait of a server that is set like this one. */
+const firstRestTimeouts = 4
+
+export class Backoff {
+  /** No campaign before this tick. From the beginning of the last term: who has led for longer owes nothing. */
+  untilTick = 0
+  readonly #firstTicks: number
+  readonly #ticksMax: number
+  #terms = 0
+
+  constructor({ electionTimeoutTicks, restTicksMax = 0 }: { electionTimeoutTicks: number; restTicksMax?: number }) {
+    this.#firstTicks = firstRestTimeouts * electionTimeoutTicks
+    this.#ticksMax = Math.max(restTicksMax, this.#firstTicks)
+  }
+
+  onTermBegun(tick: number): void {
+    const excess = ++this.#terms - termsWithoutRest
+    if (excess > 0) this.untilTick = tick + Math.min(2 ** (excess - 1) * this.#firstTicks, this.#ticksMax)
+  }
+
+  /** Another one leads, and commits. */
+  reset(): void {
+    this.untilTick = this.#terms = 0
+  }
+}

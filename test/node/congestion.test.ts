@@ -1,0 +1,153 @@
+/** More writes than the links between members carry (decisions 38 and 39). In virtual time, with the default limits. */
+import test from 'ava'
+import { addressOf, members, VirtualCluster } from '../../bench/check/virtual-cluster.js'
+import { Client } from '../../lib/client/client.js'
+import type { DqliteError } from '../../lib/errors.js'
+import type { Node } from '../../lib/node/node.js'
+
+const writers = 24
+const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
+
+interface Scene {
+  readonly nodes: readonly Node[]
+  readonly warnings: readonly string[]
+  /** Does something to both ways between these and all others. */
+  readonly links: (of: readonly number[], act: (from: string, to: string) => void) => void
+  readonly network: VirtualCluster['network']
+  /** How the writes ended that did within so long. */
+  readonly outcomesIn: (ms: number) => Promise<Record<'done' | 'none' | 'unknown', number>>
+}
+
+/** Three voters, of which the first leads, and writers who try on whatever comes of it. */
+async function underLoad(
+  story: (scene: Scene) => Promise<void>,
+  { rowBytes = 50_000, count = writers } = {},
+): Promise<void> {
+  const cluster = new VirtualCluster()
+  const nodes: Node[] = []
+  const warnings: string[] = []
+  await cluster.run(async () => {
+    for (const member of members) nodes.push(await cluster.start(member, { onWarning: (text) => warnings.push(text) }))
+    await cluster.do(async () => {
+      await using db = new Client({ ...cluster.reach, database: 'app', sessionsMax: writers })
+      for (const id of [2, 3]) await db.add({ id, address: addressOf(id) })
+      await db.exec('CREATE TABLE t (x)')
+      let outcomes = { done: 0, none: 0, unknown: 0 }
+      let isOver = false
+      const write = async (): Promise<void> => {
+        for (await sleep(1000); !isOver; await sleep(2000)) {
+          const outcome = await db.exec('INSERT INTO t VALUES (zeroblob(?))', [rowBytes]).then(
+            () => 'done' as const,
+            (error: unknown) => (error as DqliteError).outcome,
+          )
+          outcomes[outcome]++
+        }
+      }
+      const writing = Promise.all(Array.from({ length: count }, write))
+      await story({
+        nodes,
+        warnings,
+        network: cluster.network,
+        links: (of, act) => {
+          for (const from of members)
+            for (const to of members)
+              if (from !== to && (of.includes(from) || of.includes(to))) act(addressOf(from), addressOf(to))
+        },
+        outcomesIn: async (ms) => {
+          outcomes = { done: 0, none: 0, unknown: 0 }
+          await sleep(ms)
+          return { ...outcomes }
+        },
+      })
+      isOver = true
+      await writing
+    })
+  })
+}
+
+const handovers = (warnings: readonly string[]): number => warnings.filter((text) => text.includes('too slow')).length
+
+test.serial('links that carry a part of the writes commit that part, and the rest is refused', (t) =>
+  underLoad(async ({ nodes, links, network, outcomesIn }) => {
+    links(members, (from, to) => network.narrowLink(from, to, 50))
+    await outcomesIn(60_000)
+    const { done, none, unknown } = await outcomesIn(60_000)
+    // 3 MB in a minute, of which a write takes some 60 kB.
+    t.true(done > 35, `${done}`)
+    t.true(none > 0)
+    t.is(unknown, 0)
+    t.like(nodes[0]!.status, { state: 'leader', term: 1 })
+    links(members, (from, to) => network.narrowLink(from, to, Infinity))
+    await outcomesIn(15_000)
+    t.like(await outcomesIn(6000), { done: 3 * writers, none: 0 })
+  }),
+)
+
+test.serial('a leader behind a narrow link commits what it has begun, and hands over', (t) =>
+  underLoad(async ({ nodes, warnings, links, network, outcomesIn }) => {
+    links([1], (from, to) => network.narrowLink(from, to, 20))
+    let lastIndex = 0
+    while (nodes[0]!.status.state === 'leader') {
+      ;({ lastIndex } = nodes[0]!.status)
+      await sleep(1)
+    }
+    t.is(nodes[0]!.status.commitIndex, lastIndex)
+    await outcomesIn(15_000)
+    t.like(await outcomesIn(6000), { done: 3 * writers, none: 0, unknown: 0 })
+    t.regex(warnings.join(), /answer this member late.*handed over to server \d: the links of this one are too slow/)
+    t.is(handovers(warnings), 1)
+  }),
+)
+
+for (const [title, far, delaysMs, leaves] of [
+  ['so does one whose way to the others has become very long by and by', [1], [1000, 2000, 3000], true],
+  ['where all ways are longer than an election can bear, it stays', members, [1000, 2000], false],
+] as const)
+  test.serial(title, (t) =>
+    underLoad(
+      async ({ nodes, warnings, links, network, outcomesIn }) => {
+        for (const ms of delaysMs) {
+          t.is(nodes[0]!.status.state, 'leader')
+          links(far, (from, to) => network.clog(from, to, ms))
+          t.like(await outcomesIn(ms === delaysMs.at(-1) ? 120_000 : 10_000), { unknown: 0 })
+        }
+        t.is(handovers(warnings), leaves ? 1 : 0)
+        t.is(nodes[0]!.status.state !== 'leader', leaves)
+        t.true((await outcomesIn(30_000)).done > 2)
+      },
+      { rowBytes: 10, count: 1 },
+    ),
+  )
+
+test.serial('where no other leader does better, they try less and less often, and writes go on', (t) =>
+  underLoad(
+    async ({ warnings, links, network, outcomesIn }) => {
+      links(members, (from, to) => network.narrowLink(from, to, 10))
+      const counts: number[] = []
+      for (let period = 0; period < 3; period++) {
+        const before = handovers(warnings)
+        const { done } = await outcomesIn(500_000)
+        // Of 5 MB.
+        t.true(done > 200, `${done}`)
+        counts.push(handovers(warnings) - before)
+      }
+      t.true(counts[2]! < counts[0]!, counts.join())
+    },
+    { rowBytes: 10_000, count: 12 },
+  ),
+)
+
+for (const [what, narrow, cut] of [
+  ['one follower is behind a narrow link', [3], []],
+  ['the only other voter that answers is', [2], [3]],
+] as const)
+  test.serial(`a leader stays if ${what}`, (t) =>
+    underLoad(async ({ nodes, warnings, links, network, outcomesIn }) => {
+      links(cut, (from, to) => network.cut(from, to))
+      links(narrow, (from, to) => network.narrowLink(from, to, 20))
+      await outcomesIn(cut.length > 0 ? 150_000 : 15_000)
+      t.true((await outcomesIn(20_000)).done > 0)
+      t.like(nodes[0]!.status, { state: 'leader', term: 1 })
+      t.notRegex(warnings.join(), /late/)
+    }),
+  )
