@@ -49,7 +49,8 @@ const membersMin = 3
 /** Who has stored nothing for so long is no candidate, and the first of a surplus. Its role goes only when it has stalled. */
 const candidateWaitMsMax = 3000
 
-export const standsStill = (health: Health | undefined): boolean =>
+/** Sooner than its member calls it stalled. */
+export const standsStill = (health: Pick<Health, 'disk' | 'diskWaitMs'> | undefined): boolean =>
   health?.disk === 'stalled' || (health?.diskWaitMs ?? 0) >= candidateWaitMsMax
 
 interface Online extends MemberState {

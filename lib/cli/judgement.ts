@@ -2,6 +2,7 @@
  * What the answers of a cluster's members mean: one verdict, one paragraph that says why and what to do. Pure. Knows what
  * Raft needs to have a leader and to store a write; does not know how members are asked, nor how it is printed.
  */
+import { standsStill } from '../app/roles.js'
 import { lastCopyHint } from '../codec/data-directory.js'
 import type { FollowerMetrics } from '../codec/node-metrics.js'
 import type { Index, Server, Term } from '../raft/types.js'
@@ -56,14 +57,9 @@ export interface ClusterDiagnosis {
   readonly mayPass: boolean
 }
 
-/** A disk that has stored nothing for so long, while entries wait, helps no write. */
-const diskWaitMsMax = 3000
-
-/** Sooner than its member calls it stalled. One that is full, or has failed, is called that. */
-function standsStill(figures: Figures | undefined): boolean {
-  if (figures === undefined || figures.disk === 'full' || figures.disk === 'failed') return false
-  return figures.disk === 'stalled' || (figures.diskWaitMs ?? 0) >= diskWaitMsMax
-}
+/** One that is full, or has failed, is called that. */
+const onlyStandsStill = (figures: Figures | undefined): boolean =>
+  standsStill(figures) && figures?.disk !== 'full' && figures?.disk !== 'failed'
 
 /** At least one answer has no problem. */
 export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
@@ -135,7 +131,7 @@ function judgeLed(survey: Survey, leader: Answer): Judgement {
   // A member whose disk has failed takes no part, one without room stores nothing new: neither helps a write.
   const [full, failed] = [withDisk(here, 'full'), withDisk(here, 'failed')]
   const isDeaf = ({ server }: Voter): boolean => answering(server)?.leader?.address !== address
-  const still = here.filter(({ figures }) => standsStill(figures))
+  const still = here.filter(({ figures }) => onlyStandsStill(figures))
   const unable = [...full, ...failed, ...still]
   const deaf = here.filter((voter) => isDeaf(voter) && !unable.includes(voter))
   const left = here.length - unable.length - deaf.length - majority
@@ -215,7 +211,7 @@ function judgeHealthy(survey: Survey, leader: Answer): Judgement {
     )
   const unable = standbys.filter((one) => {
     const figures = answering(one)?.figures
-    return figures?.disk === 'full' || standsStill(figures)
+    return figures?.disk === 'full' || onlyStandsStill(figures)
   })
   if (unable.length > 0)
     todo.push(`Standbys whose disks are full or stand still could not replace a voter now: ${names(unable)}.`)
@@ -333,7 +329,7 @@ function saying(server: Server, answers: readonly Answer[]): string {
   if (answer.problem !== undefined) return answer.problem
   if (!isFrom(server, answer)) return `this address leads to another node, with id ${answer.figures?.id}`
   if (answer.figures?.disk === 'failed') return 'takes no part: its disk has failed'
-  if (standsStill(answer.figures)) {
+  if (onlyStandsStill(answer.figures)) {
     const seconds = Math.floor((answer.figures?.diskWaitMs ?? 0) / 1000)
     const what = seconds === 0 ? 'stalled' : `stored nothing for ${seconds} s`
     return `${isLeaders(answer) ? 'leads, but ' : ''}its disk has ${what}`

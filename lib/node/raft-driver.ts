@@ -41,6 +41,7 @@ import type { PageKeeper } from './page-keeper.js'
 import { Persister } from './persister.js'
 import { Pipeline, type CapturedEntry, type Release } from './pipeline.js'
 import { RaftClock } from './raft-clock.js'
+import { raftOptionsOf, tickMsOf, ticksPerHeartbeat, uncommittedBytesMaxOf } from './raft-options.js'
 import { notLeader, RaftRequests } from './raft-requests.js'
 import { Sender } from './sender.js'
 import { SnapshotKeeper, type TakenSnapshot } from './snapshot-keeper.js'
@@ -91,23 +92,8 @@ export type NodeEvent =
   | { readonly type: 'configuration'; readonly servers: Configuration['servers'] }
   | { readonly type: 'snapshot'; readonly index: Index; readonly contentBytes: number; readonly durationMs: number }
 
-/** Five ticks a heartbeat: timeouts are noticed a fifth of a heartbeat late at most (C dqlite: a whole one). */
-const ticksPerHeartbeat = 5
-
-/** How much faster than ours another member's clock may run before its promises are no basis for a lease. */
-const clockDriftMax = 0.1
-
 /** Entries of so many bytes are worth a message and a write to everybody: they wait for no more. */
 const thriftyBytesMax = 256 * 1024
-
-/** Longer than others wait with the default timing. No longer: after a fault that met all members, all may be resting. */
-const restMsMax = 12_000
-
-/** Five small commits a second. With less to a majority, and more to send, a leader makes way (decision 38). */
-const linkBytesPerMsMin = 40
-
-/** Room for configurations and barriers beside the transactions that are under way. */
-const configurationsBytesMax = 64 * 1024
 
 export class RaftDriver implements Replicator {
   readonly id: ServerId
@@ -168,10 +154,9 @@ export class RaftDriver implements Replicator {
     this.id = options.id
     this.address = options.address
     this.#options = options
-    this.#tickMs = Math.max(1, Math.floor(limits.heartbeatMs / ticksPerHeartbeat))
+    this.#tickMs = tickMsOf(limits)
     const { dir, room } = options.directory
     this.#disk = new DiskHealth({ dir, room, limits, tickMs: this.#tickMs, onWarning: options.onWarning })
-    const ticks = (ms: number): number => Math.max(1, Math.ceil(ms / this.#tickMs))
     this.#pipeline = new Pipeline(limits)
     this.#thrift = new Thrift({
       delayMsMax: limits.minorityDelayMsMax,
@@ -180,39 +165,10 @@ export class RaftDriver implements Replicator {
       clock: options.clock,
       onDue: () => this.#step({ type: 'share' }),
     })
-    this.#uncommittedBytesMax = limits.pipelineBytesMax + limits.transactionBytesMax
+    this.#uncommittedBytesMax = uncommittedBytesMaxOf(limits)
     this.#isForgetful = restored.forgotten !== undefined
     const createRaft = options.createRaft ?? ((core, state) => new Raft(core, state))
-    this.#raft = createRaft(
-      {
-        id: options.id,
-        random: options.random,
-        electionTimeoutTicks: ticks(limits.electionTimeoutMs),
-        heartbeatTicks: ticks(limits.heartbeatMs),
-        installSnapshotTimeoutTicks: ticks(limits.installSnapshotTimeoutMs),
-        maxCatchUpRounds: limits.catchUpRoundsMax,
-        catchUpRoundTimeoutTicks: ticks(limits.catchUpRoundTimeoutMs),
-        appendEntriesMax: limits.appendEntriesMax,
-        appendBytesMax: limits.appendBytesMax,
-        inflightAppendsMax: limits.inflightAppendsMax,
-        // What the queue drops leaves a hole, behind which everything is sent in vain.
-        inflightBytesMax: limits.sendQueueBytesMax / 2,
-        // The driver asks writers to wait at the limit (pipelineFull); a commit that is under way must not be refused.
-        pipelineEntriesMax: Number.MAX_SAFE_INTEGER,
-        // Finite all the same: a follower bounds by it what waits for its disk. `propose` stays below.
-        pipelineBytesMax: this.#uncommittedBytesMax + configurationsBytesMax,
-        logCacheBytesMax: limits.logCacheBytesMax,
-        committedBytesMax: limits.committedBytesMax,
-        restTicksMax: ticks(restMsMax),
-        link: {
-          // Well below the time to which the pipeline holds its commits, or a narrow link would never be seen to be full.
-          roundTripTicksMax: ticks(Math.max(limits.electionTimeoutMs / 2, limits.pipelineMsMax / 4)),
-          bytesPerTickMin: linkBytesPerMsMin * this.#tickMs,
-        },
-        lease: { tickLength: this.#tickMs, fraction: 1 - clockDriftMax },
-      },
-      restored,
-    )
+    this.#raft = createRaft({ id: options.id, random: options.random, ...raftOptionsOf(limits) }, restored)
     this.#time = new RaftClock({
       tickMs: this.#tickMs,
       togetherMax: ticksPerHeartbeat,
