@@ -481,6 +481,8 @@ export class App extends EventEmitter<AppEvents> {
     this.#leaving ??= (async () => {
       await this.#membership.stop()
       await this.#handOver()
+      // Before its client is held, in which it would wait for ever.
+      await this.#membership.whenEnded()
       this.#isHeld = true
       const clients = [...this.#clients, this.cluster]
       await ownCalls(Promise.all(clients.map((client) => client.hold())))

@@ -11,7 +11,7 @@ import type { DiskState, NodeMetrics } from '../../lib/codec/node-metrics.js'
 import { DqliteError } from '../../lib/errors.js'
 import type { Role, Server, ServerId } from '../../lib/raft/types.js'
 import { NodeDisk } from '../../lib/storage/disk.js'
-import { temporaryRoot, until } from './support.js'
+import { freeAddresses, openApp, temporaryRoot, until } from './support.js'
 
 const members = (['voter', 'voter', 'voter', 'spare', 'spare'] as const).map((role, i) => ({
   id: BigInt(i + 1),
@@ -482,4 +482,25 @@ test.serial('who stops while cluster.yaml hangs may hand over, but has not ended
   await membership.stop()
   await membership.whenEnded()
   t.regex(told.join(), /has not closed yet/)
+})
+
+test.serial('nor does an app that leaves at a signal give up its directory meanwhile', async (t) => {
+  const dir = temporaryRoot(t)
+  const [address, other] = await freeAddresses(2)
+  const app = await openApp(t, { dir, address: address!, signals: ['SIGUSR2'] })
+  await app.ready()
+  let goOn = (): void => undefined
+  const rename = mock.method(NodeDisk.prototype, 'rename', () => new Promise<void>((resolve) => (goOn = resolve)))
+  await app.cluster.add({ id: 2, address: other!, role: 'spare' })
+  await until(() => rename.mock.callCount() > 0, 'the write')
+  rename.mock.restore()
+  const told: string[] = []
+  app.on('warning', (text) => told.push(text))
+  // Who listens decides that the process goes on.
+  process.once('SIGUSR2', () => undefined)
+  process.emit('SIGUSR2', 'SIGUSR2')
+  await until(() => told.some((text) => text.includes('has not closed yet')), 'the warning')
+  const { state } = app.node.status
+  goOn()
+  t.is(state, 'leader', 'its node has not stopped')
 })
