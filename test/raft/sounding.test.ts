@@ -1,6 +1,10 @@
 /** Decision 38: when the way to a server counts as too slow. */
 import test from 'ava'
+import type { Core } from '../../lib/raft/core.js'
+import { Progress } from '../../lib/raft/progress.js'
+import { isFar } from '../../lib/raft/questions.js'
 import { Sounding } from '../../lib/raft/sounding.js'
+import { three } from './support.js'
 
 const link = { roundTripTicksMax: 10, bytesPerTickMin: 100 }
 
@@ -43,4 +47,25 @@ test('what is sent behind a question counts for the next one', (t) => {
   sounding.onAsked(2, 20, link)
   sounding.onHeard(2, 40)
   t.false(sounding.isLate)
+})
+
+test('a leader is far if somebody is late, and those in time are no majority: not who is silent, or waits for a snapshot', (t) => {
+  const ways: Record<string, (progress: Progress) => unknown> = {
+    near: () => undefined,
+    late: ({ sounding }) => (sounding.isLate = true),
+    silent: (progress) => (progress.wasActive = false),
+    snapshot: (progress) => progress.becomeSnapshot(1, 1),
+  }
+  const isFarWith = (other: string, third: string): boolean => {
+    const others = new Map([2n, 3n].map((id) => [id, new Progress(id, '', 1)]))
+    ways[other]!(others.get(2n)!)
+    ways[third]!(others.get(3n)!)
+    return isFar({ id: 1n, configuration: three, leadership: { others } } as Core)
+  }
+  const names = Object.keys(ways)
+  t.deepEqual(
+    names.filter((name) => isFarWith('late', name)),
+    ['late', 'silent', 'snapshot'],
+  )
+  t.false(isFarWith('silent', 'snapshot'))
 })

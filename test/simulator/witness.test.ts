@@ -162,8 +162,11 @@ for (const how of ['crashed', 'in', 'out', 'both', 'frozen'] as const)
 
 test.serial('every other ailment is borne, too, and changes the course of a run', async (t) => {
   const hashes = new Set<number>()
-  for (const how of ailments) {
+  for (const name of ['idle', ...ailments] as const) {
+    const how = name === 'idle' ? 'far' : name
     const cluster = new Cluster({ ...planWith(3), safetyMs: 2000, absence: { how, takesLeader: true, first: 0 } })
+    // What one that does nothing would be like.
+    if (name === 'idle') cluster.network.clog = () => undefined
     // The hash is to be of events alone, and not of the name.
     cluster.world.trace = () => undefined
     const { counts, hash } = await cluster.run()

@@ -8,7 +8,7 @@ import { Worker } from 'node:worker_threads'
 import test, { type ExecutionContext } from 'ava'
 import { diskFailure } from '../../lib/node/disk-health.js'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
-import { NodeDisk, blockBytes, isNoRoom, logWriterMethods } from '../../lib/storage/disk.js'
+import { NodeDisk, blockBytes, isNoRoom, logWriterMethods, readFully, type DiskFile } from '../../lib/storage/disk.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { isAllZero } from '../../lib/storage/segment.js'
 import { UsedFiles } from '../../lib/storage/used-files.js'
@@ -394,4 +394,19 @@ test('a lock whose file its holder takes away is taken on a new file', async (t)
   const lock = await second
   t.true(await disk.isLocked(file))
   await lock!.release()
+})
+
+test('a long read is several calls, none of which would pass for one that hangs', async (t) => {
+  const MiB = 1024 * 1024
+  const calls: number[][] = []
+  const read = (part: Uint8Array, position: number): Promise<number> => {
+    calls.push([position, part.byteLength / MiB])
+    return Promise.resolve(part.byteLength)
+  }
+  t.is(await readFully({ read } as DiskFile, new Uint8Array(17 * MiB), 5), 17 * MiB)
+  t.deepEqual(calls, [
+    [5, 8],
+    [5 + 8 * MiB, 8],
+    [5 + 16 * MiB, 1],
+  ])
 })
