@@ -428,9 +428,33 @@ export class Raft {
     return this.#core.log.countWithin(last, countMax, bytesMax)
   }
 
-  /** Leader: what is known of every other server, which changes with the next step; else empty. */
+  /** Leader: what is known of every other server, as copies, which can be compared with later ones; else empty. */
   progress(): readonly FollowerView[] {
-    return [...(this.#core.leadership?.others.values() ?? [])]
+    return [...(this.#core.leadership?.others.values() ?? [])].map(
+      ({
+        id,
+        matchIndex,
+        nextIndex,
+        state,
+        isHeard,
+        mayBeC,
+        hasFullDisk,
+        hasGoodDisk,
+        hasStalledDisk,
+        isForgetful,
+      }) => ({
+        id,
+        matchIndex,
+        nextIndex,
+        state,
+        isHeard,
+        mayBeC,
+        hasFullDisk,
+        hasGoodDisk,
+        hasStalledDisk,
+        isForgetful,
+      }),
+    )
   }
 }
 
