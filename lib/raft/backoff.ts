@@ -21,9 +21,10 @@ export class Backoff {
     this.#ticksMax = Math.max(restTicksMax, this.#firstTicks)
   }
 
-  onTermBegun(tick: number): void {
+  /** `chanceTicks`: or two that have split the vote would rest, and split it, in step. */
+  onTermBegun(tick: number, chanceTicks: number): void {
     const excess = ++this.#terms - termsWithoutRest
-    if (excess > 0) this.untilTick = tick + Math.min(2 ** (excess - 1) * this.#firstTicks, this.#ticksMax)
+    if (excess > 0) this.untilTick = tick + chanceTicks + Math.min(2 ** (excess - 1) * this.#firstTicks, this.#ticksMax)
   }
 
   /** Another one leads, and commits. */

@@ -52,8 +52,8 @@ function stand(core: Core, election: Campaign): void {
   core.isLeaderGone = false
   core.adoptTerm(core.term + (election.hasUnmarked ? 2 : 1))
   core.vote(core.id)
-  core.backoff.onTermBegun(core.ticksSinceStart)
   core.resetElectionTimer()
+  core.backoff.onTermBegun(core.ticksSinceStart, core.electionTimeoutTicks - core.options.electionTimeoutTicks)
   election.isPreVote = false
   election.granted = new Set([core.id])
 }

@@ -36,6 +36,11 @@ test('after three terms in a row the rest doubles, up to its limit', (t) => {
   t.deepEqual(beginTerms(server({ restTicksMax }), 10).slice(1), [1, 1, 4, 8, 16, 32, 64, 64, 64])
 })
 
+test('chance has its part in a rest: two that have split the vote do not come back together', (t) => {
+  const rests = [0, 0.5].map((chance) => beginTerms(server({ random: () => chance }), 4).at(-1))
+  t.deepEqual(rests, [4, 4.5])
+})
+
 test('a vote that comes during the rest counts', (t) => {
   const raft = server({ restTicksMax })
   beginTerms(raft, 3)

@@ -62,4 +62,9 @@ export const regressions: readonly {
     found: '(of the checker) a term that a restarted leader no longer knows was taken for term 0',
     pinnedBy: 'simulation.test.ts',
   },
+  {
+    seed: 2600160,
+    found: 'two candidates that had split the vote rested equally long, and split it for ever',
+    pinnedBy: 'backoff.test.ts',
+  },
 ]
