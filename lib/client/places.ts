@@ -40,10 +40,10 @@ export class Places {
   /** Of the calls that got their place with less than half of their time. */
   readonly #late = new WeakSet<Deadline>()
   /**
-   * One of those has run out of time, and the line has not been empty since. If more come than are served, it grows until each gets its
-   * place just before its end, and loses its session with it: none would succeed any more (decision 39).
+   * The longest time limit that one of those has run out of since the line was empty. If more come than are served, it grows until each
+   * gets its place just before its end, and loses its session with it: none would succeed any more (decision 39).
    */
-  #isOverrun = false
+  #overrunMs = 0
 
   constructor({ sessionsMax, waitersMax }: { readonly sessionsMax: number; readonly waitersMax: number }) {
     this.#sessionsMax = sessionsMax
@@ -73,7 +73,7 @@ export class Places {
     return new Promise((resolve, reject) => {
       const end = (): void => {
         this.#waiters[use].delete(waiter)
-        if (--this.#waiting === 0) this.#isOverrun = false
+        if (--this.#waiting === 0) this.#overrunMs = 0
         deadline.unlisten()
       }
       const waiter: Waiter = {
@@ -100,10 +100,11 @@ export class Places {
     if (use === 'beside') return
     this.#taken[use]--
     if (this.#waiting === 0) return
-    if (failed?.error?.code === 'TIMEOUT' && this.#late.has(failed)) this.#isOverrun = true
+    if (failed?.error?.code === 'TIMEOUT' && this.#late.has(failed))
+      this.#overrunMs = Math.max(this.#overrunMs, failed.timeoutMs)
     for (let next = this.#next(); next !== undefined; next = this.#next()) {
       if (isLate(next.deadline)) {
-        if (this.#isOverrun) {
+        if (next.deadline.timeoutMs <= this.#overrunMs) {
           next.refuse(this.#tooMany(next.deadline))
           continue
         }

@@ -7,7 +7,7 @@ import type { DqliteError } from '../../lib/errors.js'
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
 /** Two sessions, of which writes get both; each write takes 200 ms. Gives how the writes ended, in the order in which they were made. */
-async function outcomes(count: number, everyMs: number): Promise<string[]> {
+async function outcomes(count: number, everyMs: number, timeoutsMs: Record<number, number> = {}): Promise<string[]> {
   const cluster = new VirtualCluster()
   return cluster.run(async () => {
     await cluster.start(1, {})
@@ -18,7 +18,9 @@ async function outcomes(count: number, everyMs: number): Promise<string[]> {
       const ends: Promise<string>[] = []
       for (let i = 0; i < count; i++) {
         const failed = (error: unknown) => `${(error as DqliteError).code} ${(error as DqliteError).outcome}`
-        ends.push(db.exec('INSERT INTO t VALUES (1)').then(() => 'done', failed))
+        ends.push(
+          db.exec('INSERT INTO t VALUES (1)', [], { timeoutMs: timeoutsMs[i] ?? 15_000 }).then(() => 'done', failed),
+        )
         if (everyMs > 0) await sleep(everyMs)
       }
       return await Promise.all(ends)
@@ -33,6 +35,11 @@ test.serial('as many succeed as the sessions can carry, and the others are known
   t.true(ends.filter((end) => end === 'done').length >= 190)
 })
 
-test.serial('calls that are made together may wait for nearly all of their time', async (t) => {
-  t.deepEqual([...new Set(await outcomes(130, 0))], ['done'])
-})
+test.serial(
+  'calls that are made together may wait for nearly all of their time, also beside one that has little',
+  async (t) => {
+    const ends = await outcomes(130, 0, { 8: 1100 })
+    t.deepEqual(ends.splice(8, 1), ['TIMEOUT unknown'])
+    t.deepEqual([...new Set(ends)], ['done'])
+  },
+)
