@@ -53,9 +53,10 @@ export function afflict(cluster: Victims, machine: Machine, how: Ailment, draw: 
     }
     case 'narrow': {
       const narrow = (bytesPerMs: number): void => links.forEach((link) => network.narrowLink(...link, bytesPerMs))
-      // Heartbeats fit, and a write takes seconds: a leader commits what it has begun before it makes way, if need be for minutes (decision 38).
+      // Heartbeats fit, and what is under way takes seconds: a leader commits what it has begun before it makes way, if need be for minutes (decision 38).
+      const underWayBytes = plan.faults.some(({ rush }) => rush !== undefined) ? 100_000 : plan.padBytes
       const isEnough = (bytesPerMs: number): boolean =>
-        bytesPerMs * machine.limits.heartbeatMs >= 250 && bytesPerMs * 10_000 >= plan.padBytes
+        bytesPerMs * machine.limits.heartbeatMs >= 250 && bytesPerMs * 10_000 >= underWayBytes
       narrow(random.pick([1, 3, 10].filter(isEnough)))
       return () => {
         narrow(Infinity)

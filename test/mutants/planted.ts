@@ -339,8 +339,9 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'takes writes without end',
     file: 'node/pipeline.ts',
-    replace: 'return this.#uncommitted.length >= pipelineEntriesMax || this.#uncommittedBytes >= pipelineBytesMax',
-    by: 'return pipelineEntriesMax + pipelineBytesMax < 0',
+    replace:
+      'this.#uncommitted.length >= this.#limits.pipelineEntriesMax || this.#uncommittedBytes >= this.#window.bytes',
+    by: 'this.#window.bytes < 0',
     tool: 'sim',
     notices: /leads with \d+ uncommitted entries/,
   },
