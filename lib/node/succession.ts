@@ -17,7 +17,7 @@ const successorLookMs = 500
 const takeOverMsMax = 500
 
 export interface SuccessionOptions {
-  readonly replicator: Pick<Replicator, 'id' | 'isLeader' | 'isTransferring' | 'transfer' | 'confirm'>
+  readonly replicator: Pick<Replicator, 'id' | 'isLeader' | 'isTransferring' | 'transfer' | 'confirm' | 'hold'>
   readonly raft: Pick<
     Raft,
     | 'configuration'
@@ -236,6 +236,8 @@ export class Succession {
   async #leaveSlowLinks(): Promise<void> {
     const { replicator, raft, electionTimeoutMs, pipelineMsMax, clock } = this.#options
     const roundTrip = (): Promise<unknown> => new Promise((resolve) => replicator.confirm(resolve))
+    // The pipeline does not know of what a former leader has left.
+    await new Promise((resolve) => replicator.hold(raft.lastIndex, resolve))
     await this.#whenCommitted()
     const askedMs = clock()
     const isAnswered = await within(Math.max(pipelineMsMax, electionTimeoutMs), roundTrip())

@@ -203,4 +203,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'one that had nothing to write did not notice that its reads stood still',
       pinnedBy: 'simulator.test.ts',
     },
+    {
+      run: { seed: 2800059450, brief: true, window: '1' },
+      found: 'a new leader behind a narrow link tried to hand over before its barrier was committed',
+      pinnedBy: 'simulator.test.ts',
+    },
   ]

@@ -36,6 +36,7 @@ function afterLoss(...voters: readonly string[]) {
         return raft.isTransferring
       },
       confirm: () => undefined,
+      hold: () => undefined,
       transfer: (to) => Promise.resolve(void raft.step({ type: 'transfer', request: 1, to })),
     },
     raft,
