@@ -3,14 +3,16 @@ import test, { type ExecutionContext } from 'ava'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { addressOf, members, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { freePorts } from '../../lib/cli/node-process.js'
-import { connect, type Client } from '../../lib/client/client.js'
+import { Client, connect } from '../../lib/client/client.js'
 import { encodeInstallSnapshotHeader } from '../../lib/codec/peer-protocol.js'
 import { DqliteError } from '../../lib/errors.js'
 import type { NodeOptions } from '../../lib/node/node-options.js'
 import { Node } from '../../lib/node/node.js'
 import type { NodeLimits } from '../../lib/options.js'
 import { FaultyDisk, type DiskOperation, type Fault } from '../../lib/simulator/faulty-disk.js'
+import type { SlowDisk } from '../../lib/simulator/slow-disk.js'
 import { barrier } from '../raft/support.js'
 import { configurationEntry } from '../support/entries.js'
 import { FakeMember } from '../support/fake-member.js'
@@ -437,23 +439,34 @@ test('a snapshot whose temporary file somebody deletes is given up, and the node
   await insert(client, -1)
 })
 
-test('a leader whose disk has become slow hands over to one whose disk is not, and does not come back at once', async (t) => {
-  const { all, client } = await cluster(t, 3, { slowDiskMs: 50 })
-  const [first] = all as [Member]
-  await insert(client, 0)
-  first.disk.isStopped = true
-  for (let a = 1; first.node.status.state === 'leader'; a++) await insert(client, a)
-  t.true(first.warnings.some((text) => text.includes('is slow')))
-  t.is(first.warnings.filter((text) => text.includes('leadership is handed over')).length, 1)
-  first.disk.goOn()
-  const leader = all.find(({ node }) => node.status.state === 'leader')!
-  t.not(leader, first)
-  await until(() => first.node.status.lastApplied >= leader.node.status.commitIndex)
-  // It may have stalled meanwhile, which ends with its next tick.
-  await until(() => first.node.status.disk !== 'stalled')
-  t.is(first.node.status.disk, 'slow')
-  for (const { failures } of all) t.deepEqual(failures, [])
-})
+// In virtual time: a loop that is late says nothing about a slow disk, so on a busy machine this one would stall first.
+test.serial(
+  'a leader whose disk has become slow hands over to one whose disk is not, and does not come back at once',
+  async (t) => {
+    const virtual = new VirtualCluster()
+    await virtual.run(async () => {
+      const [nodes, disks, warnings]: [Node[], SlowDisk[], string[]] = [[], [], []]
+      for (const member of members)
+        nodes.push(
+          await virtual.start(member, { onWarning: (text) => warnings.push(text) }, (disk) => disks.push(disk)),
+        )
+      const [first, disk] = [nodes[0]!, disks[0]!]
+      await virtual.do(async () => {
+        await using client = new Client({ ...virtual.reach, database: 'app' })
+        for (const id of [2, 3]) await client.add({ id, address: addressOf(id) })
+        await client.exec('CREATE TABLE t (a INTEGER PRIMARY KEY, b BLOB)')
+        disk.freeze()
+        await insert(client, 0)
+      })
+      await virtual.until(() => first.status.state !== 'leader')
+      disk.thaw()
+      await virtual.world.run(60_000)
+      const leader = nodes.find(({ status }) => status.state === 'leader')!
+      t.like(first.status, { state: 'follower', term: 2, disk: 'slow', lastApplied: leader.status.commitIndex })
+      t.regex(warnings.join('\n'), /^the disk of \/data is slow: .*\nleadership is handed over .* is slow$/)
+    })
+  },
+)
 
 test('a leader whose disk is always behind those of the others takes snapshots all the same', async (t) => {
   const { all, client } = await cluster(t, 3, { snapshotThreshold: 20, snapshotLogBytesMin: 0, slowDiskMs: 60_000 })
