@@ -78,6 +78,7 @@ add_library(core OBJECT
   native/direct_requests.cc
   native/direct_writes.cc
   native/shared_connections.cc
+  native/admission.cc
   native/worker_pool.cc
   native/crc32.cc
   native/log_writer.cc
@@ -121,6 +122,7 @@ if(DQLITE_NATIVE_TEST)
     native/test_memory.cc
     native/test_inner_statements.cc
     native/test_statement_costs.cc
+    native/test_admission.cc
     native/test_worker_pool.cc
     native/test_storage.cc
     native/test_support.cc)

@@ -91,7 +91,7 @@ export const nodeOptions = {
     'threads',
     1,
     1024,
-    'Heavy statements at once; more wait for a thread, for busyTimeoutMs but a second at least; then BUSY. As many again are compiled at once; more wait.',
+    'Queries on threads at once, of which few may be heavy; more wait, for busyTimeoutMs but a second at least; then BUSY. As many again are compiled at once; more wait.',
   ),
   requestBytesMax: number(
     256 * MiB,

@@ -34,7 +34,7 @@ EngineCore::~EngineCore() {
   napi_release_threadsafe_function(tell_loop_, napi_tsfn_abort);
 }
 
-napi_value EngineCore::RunOnWorker(Job described, Kind kind) {
+napi_value EngineCore::RunOnWorker(Job described, Kind kind, Admission::Shape shape) {
   napi_value promise = nullptr;
   auto job = std::make_unique<Job>(std::move(described));
   napi_create_promise(env, &job->deferred, &promise);
@@ -57,7 +57,7 @@ napi_value EngineCore::RunOnWorker(Job described, Kind kind) {
     if (tell) doorbell_->Ring();
   };
   WorkerPool& pool = kind == Kind::kUrgent ? urgent_pool_ : kind == Kind::kCompiling ? compiling_pool_ : pool_;
-  if (!pool.Submit(run, raw->connection.get())) {
+  if (!pool.Submit(run, raw->connection.get(), shape)) {
     const std::lock_guard guard(mutex_);
     raw->connection->Interrupt();  // what runs, here, then only says so
     raw->run();

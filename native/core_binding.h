@@ -42,7 +42,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   // A job waits only for those of its kind. One that is urgent waits for none, and has the priority of the loop.
   enum class Kind { kQuery, kCompiling, kUrgent };
   // Returns the promise.
-  napi_value RunOnWorker(Job described, Kind kind);
+  napi_value RunOnWorker(Job described, Kind kind, Admission::Shape shape = Admission::kNeverHeavy);
   // A job that waits for a thread ends here, as interrupted. False: there is none, or it has one.
   bool Withdraw(engine::Connection* connection);
   // Withdraws it if it can: the queries before one that waits may never end, and it keeps its view.

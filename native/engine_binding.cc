@@ -678,12 +678,14 @@ napi_value OnWorker(const Call& call, engine::Use use, size_t batch_bytes) {
   const std::shared_ptr<engine::Statement>& statement = object->statement;
   if (!statement->Begin(use, true)) return call.FromInt(Encode(*statement, Outcome::kError));
   const bool writes = !statement->is_read_only() || statement->is_transaction() || statement->connection()->is_writing();
+  // Who has got rows is not held back for the rest: work that is begun would be lost with a BUSY.
+  const Admission::Shape shape = writes || statement->has_given_rows() ? Admission::kNeverHeavy : statement->Shape();
   auto outcome = std::make_shared<Outcome>(Outcome::kError);
   return object->core->RunOnWorker(
       {statement->connection()->shared_from_this(),
        [statement, batch_bytes, outcome] { *outcome = statement->End(statement->Run(true, batch_bytes)); },
        [statement, outcome] { return Encode(*statement, statement->Finish(*outcome)); }},
-      writes ? EngineCore::Kind::kUrgent : EngineCore::Kind::kQuery);
+      writes ? EngineCore::Kind::kUrgent : EngineCore::Kind::kQuery, shape);
 }
 
 // executeOnWorker(), rowsOnWorker(batchBytes) → a promise of the outcome, or at once the outcome "error"

@@ -99,6 +99,7 @@ class Statement {
   Outcome Run(bool on_worker, size_t batch_bytes);
   Outcome End(Outcome outcome);  // worker, after Run: commits or rolls back what is around it
   Outcome Finish(Outcome outcome);
+  bool has_given_rows() const { return rows_left_; }  // after Begin: this is a further batch
   bool is_transaction() const;  // BEGIN, COMMIT and the like: go to a worker if the transaction is large
   bool is_boundary() const;     // one of those, and not about a savepoint
 

@@ -79,6 +79,25 @@ TEST(NoJobWaitsForTheEndOfALongOne) {
   pool.Stop();
 }
 
+TEST(AJobOvertakesThoseThatMayNotStartYet) {
+  WorkerPool pool(64, 1, std::chrono::milliseconds(1));
+  std::atomic<int> started{0};
+  std::atomic<bool> may_end{false};
+  const auto heavy = [&] {
+    started++;
+    may_end.wait(false);
+  };
+  const auto release = [&] {
+    may_end = true;
+    may_end.notify_all();
+  };
+  for (int i = 0; i < 100; i++) CHECK(pool.Submit(heavy, nullptr, 1));
+  while (started < 4) std::this_thread::yield();
+  CHECK(pool.Submit(release, nullptr, 2));
+  while (started < 100) std::this_thread::yield();
+  pool.Stop();
+}
+
 TEST(AWorkerHasStackForADeepPatternWhereThreadsGetLittle) {
   pthread_attr_t usual, as_musl;
   CHECK(pthread_getattr_default_np(&usual) == 0 && pthread_attr_init(&as_musl) == 0);

@@ -34,20 +34,27 @@ static bool Start(pthread_t* thread, std::function<void()> work) {
   return is_started;
 }
 
-WorkerPool::WorkerPool(size_t threads_max, size_t young_max, Clock::duration youth)
-    : threads_max_(threads_max), young_max_(std::max<size_t>(young_max, 1)), youth_(youth) {
+static std::chrono::nanoseconds ProcessorTimeOfThread() {
+  timespec time{};
+  clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time);
+  return std::chrono::seconds(time.tv_sec) + std::chrono::nanoseconds(time.tv_nsec);
+}
+
+WorkerPool::WorkerPool(size_t threads_max, size_t processors, Clock::duration youth)
+    : threads_max_(threads_max), admission_(processors, youth) {
   sem_init(&wakes_, 0, 0);
 }
 
 WorkerPool::WorkerPool(Urgent, size_t threads_max) : WorkerPool(threads_max, threads_max, {}) { is_urgent_ = true; }
 
-bool WorkerPool::Submit(std::function<void()> job, const void* owner) {
+bool WorkerPool::Submit(std::function<void()> job, const void* owner, Admission::Shape shape) {
   std::unique_lock lock(mutex_);
   if (stopping_) return false;
   JoinEnded(&lock);
-  jobs_.push_back({std::move(job), owner});
+  jobs_.push_back({std::move(job), owner, shape});
   // Who takes a job summons a thread for the one behind it.
-  if (jobs_.size() > 1 || !NeedsThread() || Summon(&lock)) return true;
+  const Next next = NextJob();
+  if (next.place + 1 < jobs_.size() || !NeedsThread(next) || Summon(&lock)) return true;
   jobs_.pop_back();
   return false;
 }
@@ -61,12 +68,19 @@ std::function<void()> WorkerPool::Withdraw(const void* owner) {
   return job;
 }
 
-WorkerPool::Clock::time_point WorkerPool::NextStart() const {
-  if (starts_.size() < young_max_) return {};
-  return *std::prev(starts_.end(), static_cast<ptrdiff_t>(young_max_)) + youth_;
+WorkerPool::Next WorkerPool::NextJob() const {
+  const Clock::time_point now = Clock::now();
+  const auto wait_of = [&](Admission::Shape shape) { return std::max(admission_.EarliestStart(shape), now) - now; };
+  const Clock::duration least = wait_of(Admission::kNeverHeavy);
+  Next next{0, Clock::duration::max()};
+  for (size_t place = 0; place < jobs_.size() && next.wait > least; place++) {
+    const Clock::duration wait = wait_of(jobs_[place].shape);
+    if (wait < next.wait) next = {place, wait};
+  }
+  return next;
 }
 
-bool WorkerPool::NeedsThread() const { return !jobs_.empty() && (!is_watched_ || NextStart() <= Clock::now()); }
+bool WorkerPool::NeedsThread(const Next& next) const { return !jobs_.empty() && (!is_watched_ || next.wait.count() == 0); }
 
 // May unlock.
 bool WorkerPool::Summon(std::unique_lock<std::mutex>* lock) {
@@ -89,13 +103,13 @@ void WorkerPool::Work(std::list<pthread_t>::iterator self) {
   if (!is_urgent_) setpriority(PRIO_PROCESS, static_cast<id_t>(gettid()), kNice);
   std::unique_lock lock(mutex_);
   for (bool is_wanted = true; !stopping_;) {
-    const bool is_needed = NeedsThread();
-    const Clock::time_point next_start = NextStart();
-    if (is_needed && next_start <= Clock::now()) {
-      RunNext(&lock);
-    } else if (is_needed) {
+    const Next next = NextJob();
+    if (next.wait.count() == 0) {
+      Run(next.place, &lock);
+    } else if (NeedsThread(next)) {
       is_watched_ = true;
-      stops_.wait_until(lock, next_start, [this] { return stopping_; });
+      // Nobody tells this thread of a job that comes meanwhile and may start sooner.
+      stops_.wait_for(lock, std::min(next.wait, admission_.youth()), [this] { return stopping_; });
       is_watched_ = false;
     } else if (is_wanted) {
       is_wanted = Sleep(&lock);
@@ -106,16 +120,20 @@ void WorkerPool::Work(std::list<pthread_t>::iterator self) {
   }
 }
 
-void WorkerPool::RunNext(std::unique_lock<std::mutex>* lock) {
-  std::function<void()> job = std::move(jobs_.front().job);
-  jobs_.pop_front();
-  const auto start = starts_.insert(starts_.end(), Clock::now());
-  if (NeedsThread()) Summon(lock);
+void WorkerPool::Run(size_t place, std::unique_lock<std::mutex>* lock) {
+  std::function<void()> job = std::move(jobs_[place].job);
+  const Admission::Ticket ticket = admission_.Start(jobs_[place].shape, Clock::now());
+  jobs_.erase(jobs_.begin() + static_cast<ptrdiff_t>(place));
+  if (NeedsThread(NextJob())) Summon(lock);
   if (lock->owns_lock()) lock->unlock();
+  // To ask is a system call.
+  const auto used = [&ticket] { return ticket.shape == Admission::kNeverHeavy ? Clock::duration() : ProcessorTimeOfThread(); };
+  const Clock::duration before = used();
   job();
   job = nullptr;
+  const Clock::duration processor_time = used() - before;
   lock->lock();
-  starts_.erase(start);
+  admission_.End(ticket, processor_time);
 }
 
 bool WorkerPool::Sleep(std::unique_lock<std::mutex>* lock) {

@@ -1,9 +1,7 @@
 // Threads for what would hold the loop: statements, calls on files. Elastic: a thread starts when a job waits and none is idle, up to a
-// limit; beyond it jobs queue, first come first served. An idle thread ends after a while. Knows nothing of what a job does.
+// limit. Of the jobs that may start (admission.h) the first that came does. An idle thread ends after a while. Knows nothing of
+// what a job does.
 // Not libuv's pool: a long query there would stop file and DNS work of the whole process, and its work would stop ours.
-//
-// No more young jobs run at once than there are processors. Short ones would end no sooner, and one of sixty that is pushed
-// aside with a lock (malloc's, a database's) keeps the loop waiting until it has its next turn. Long ones soon cease to count.
 #pragma once
 
 #include <pthread.h>
@@ -18,12 +16,14 @@
 #include <mutex>
 #include <thread>
 
+#include "admission.h"
+
 class WorkerPool {
  public:
-  using Clock = std::chrono::steady_clock;
+  using Clock = Admission::Clock;
 
   // For what nobody else waits for: its threads have a processor when the loop needs none.
-  explicit WorkerPool(size_t threads_max, size_t young_max = std::thread::hardware_concurrency(),
+  explicit WorkerPool(size_t threads_max, size_t processors = std::thread::hardware_concurrency(),
                       Clock::duration youth = std::chrono::milliseconds(10));
   // For what others wait for: no job waits for another below `threads_max`, and each has as much right to a processor as the loop.
   struct Urgent {};
@@ -37,7 +37,7 @@ class WorkerPool {
 
   // Loop thread. The queue holds at most one job per connection, and connections are limited.
   // False: no thread can be had, the job is forgotten.
-  bool Submit(std::function<void()> job, const void* owner = nullptr);
+  bool Submit(std::function<void()> job, const void* owner = nullptr, Admission::Shape shape = Admission::kNeverHeavy);
   // Takes back the job of `owner` if it has not started. Else the function is empty.
   std::function<void()> Withdraw(const void* owner);
   // Waits for running jobs, forgets queued ones, joins every thread. The owner interrupts what runs before. Final.
@@ -47,27 +47,30 @@ class WorkerPool {
   struct Queued {
     std::function<void()> job;
     const void* owner;
+    Admission::Shape shape;
+  };
+  struct Next {
+    size_t place;          // in the queue
+    Clock::duration wait;  // until it may start; zero: now
   };
 
-  Clock::time_point NextStart() const;  // of a job
-  bool NeedsThread() const;             // to start one, or to wait until it may
+  Next NextJob() const;
+  bool NeedsThread(const Next& next) const;  // to start it, or to wait until it may
   bool Summon(std::unique_lock<std::mutex>* lock);  // false: there is no thread, and none can be had
-  void RunNext(std::unique_lock<std::mutex>* lock);
+  void Run(size_t place, std::unique_lock<std::mutex>* lock);
   void Work(std::list<pthread_t>::iterator self);
   bool Sleep(std::unique_lock<std::mutex>* lock);  // false: nobody has asked for a long time
   void JoinEnded(std::unique_lock<std::mutex>* lock);
 
   const size_t threads_max_;
-  const size_t young_max_;
-  const Clock::duration youth_;
   bool is_urgent_ = false;
   std::mutex mutex_;
   // No condition variable: who signals one of glibc may have to wait until those who were woken before have run.
   sem_t wakes_;
-  std::condition_variable stops_;  // for the thread that waits for NextStart; only Stop signals it, which waits anyway
+  std::condition_variable stops_;  // for the thread that waits for NextJob; only Stop signals it, which waits anyway
   std::deque<Queued> jobs_;
-  std::list<Clock::time_point> starts_;  // of the jobs that run, the oldest first
-  bool is_watched_ = false;              // a thread waits for NextStart
+  Admission admission_;
+  bool is_watched_ = false;  // a thread waits for NextJob
   std::list<pthread_t> threads_;
   std::list<pthread_t> ended_;  // have left Work, not joined yet
   size_t idle_ = 0;  // asleep, and no post is on its way for them

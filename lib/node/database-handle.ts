@@ -108,7 +108,7 @@ const dismissed =
 const noThread = {
   kind: 'error',
   code: errorKinds.BUSY.wire,
-  message: 'no thread was free for the query: as many others run as workerThreadsMax allows',
+  message: 'no thread was free for the query: too many heavy ones run; try again later, or raise busyTimeoutMs',
 } as const
 
 export class DatabaseHandle {

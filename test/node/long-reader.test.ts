@@ -1,4 +1,5 @@
 /** What queries that take long, or never end, do to the write-ahead log and to those who write. */
+import { cpus } from 'node:os'
 import test, { type ExecutionContext } from 'ava'
 import { startServer, until, WireClient, type TestServer } from '../support/wire.js'
 
@@ -380,5 +381,19 @@ test('large values leave and arrive unharmed, inline or not', async (t) => {
   t.is(await writer.value('SELECT length(y) FROM a WHERE x = 3'), 3_000_000)
   t.is(await writer.exec('BEGIN; DELETE FROM a; INSERT INTO a SELECT 4, zeroblob(9000000); ROLLBACK'), '4/1')
   t.is(await writer.value('SELECT count(*) FROM a'), 3)
+  t.deepEqual(server.internalErrors, [])
+})
+
+// It would take hours until so many heavy ones have started.
+const crowdThreads = 12 * cpus().length
+const withFewProcessors = crowdThreads <= 256 ? test : test.skip
+
+withFewProcessors('a crowd of heavy queries leaves threads for a light one, and is told BUSY', async (t) => {
+  const server = await startServer({ busyTimeoutMs: 0 }, { workerThreadsMax: crowdThreads })
+  t.teardown(() => server.close())
+  const client = await filled(server)
+  const crowd = await Promise.all(Array.from({ length: crowdThreads + 1 }, () => WireClient.open(server)))
+  t.regex(await Promise.any(crowd.map((reader) => reader.exec(endless))), /^5 no thread was free for the query/)
+  t.is(await client.value('SELECT length(zeroblob(100000))'), 100_000) // too long for the loop
   t.deepEqual(server.internalErrors, [])
 })
