@@ -643,14 +643,15 @@ napi_value StatementIsWorthKeeping(const Call& call) { return call.FromBool(Stat
 napi_value StatementShape(const Call& call) { return call.FromNumber(static_cast<double>(StatementOf(call)->Shape())); }
 napi_value StatementHasLongStep(const Call& call) { return call.FromBool(StatementOf(call)->HasLongStep()); }
 
-// bind(body, offset, schema, skip) → values in the tuple; -1: it does not decode; -2: SQLite refuses, see errorCode()
+// bind(body, offset, schema, skip, bytesMax) → 2 × values in the tuple, + 1 if they are left to a worker; -1: it does not decode;
+// -2: SQLite refuses, see errorCode()
 napi_value StatementBind(const Call& call) {
   const Bytes body = call.GetBytes(0);
   uint32_t values = 0;
   const int rc = StatementOf(call)->Bind(body.data, body.size, call.Size(1), static_cast<int>(call.Number(2)),
-                                         static_cast<uint32_t>(call.Number(3)), &values);
+                                         static_cast<uint32_t>(call.Number(3)), &values, call.Size(4));
   if (rc == tuple::kMalformed) return call.FromInt(-1);
-  return rc == SQLITE_OK ? call.FromNumber(values) : call.FromInt(-2);
+  return rc == SQLITE_OK || rc == tuple::kUnbound ? call.FromNumber(2.0 * values + (rc == tuple::kUnbound)) : call.FromInt(-2);
 }
 
 // Outcomes are as Encode gives them, here and below.
@@ -673,7 +674,24 @@ napi_value StatementRows(const Call& call) {
   return call.FromNumber(static_cast<double>(bytes) * 16 + Encode(*statement, outcome));
 }
 
-napi_value OnWorker(const Call& call, engine::Use use, size_t batch_bytes) {
+// The arguments of a bind that has left its values to a worker. The body stays where it is, whoever has forgotten it meanwhile.
+struct Unbound {
+  Unbound(const Call& call, int first)
+      : held(call.env, call.Value(first)),
+        body(call.GetBytes(first)),
+        offset(call.Size(first + 1)),
+        schema(static_cast<int>(call.Number(first + 2))),
+        skip(static_cast<uint32_t>(call.Number(first + 3))) {}
+  bool BindTo(engine::Statement* statement) const { return statement->BindOnWorker(body.data, body.size, offset, schema, skip); }
+
+  const Reference held;  // a job is freed on the loop
+  const Bytes body;
+  const size_t offset;
+  const int schema;
+  const uint32_t skip;
+};
+
+napi_value OnWorker(const Call& call, engine::Use use, size_t batch_bytes, int unbound_at) {
   const StatementObject* object = call.Self<StatementObject>();
   const std::shared_ptr<engine::Statement>& statement = object->statement;
   if (!statement->Begin(use, true)) return call.FromInt(Encode(*statement, Outcome::kError));
@@ -681,16 +699,20 @@ napi_value OnWorker(const Call& call, engine::Use use, size_t batch_bytes) {
   // Who has got rows is not held back for the rest: work that is begun would be lost with a BUSY.
   const Admission::Shape shape = writes || statement->has_given_rows() ? Admission::kNeverHeavy : statement->Shape();
   auto outcome = std::make_shared<Outcome>(Outcome::kError);
+  const auto unbound = Napi::Value(call.env, call.Value(unbound_at)).IsUndefined() ? nullptr : std::make_shared<Unbound>(call, unbound_at);
+  const auto run = [statement, unbound, batch_bytes, outcome] {
+    const bool is_bound = unbound == nullptr || unbound->BindTo(statement.get());
+    *outcome = statement->End(is_bound ? statement->Run(true, batch_bytes) : Outcome::kError);
+  };
   return object->core->RunOnWorker(
-      {statement->connection()->shared_from_this(),
-       [statement, batch_bytes, outcome] { *outcome = statement->End(statement->Run(true, batch_bytes)); },
+      {statement->connection()->shared_from_this(), run,
        [statement, outcome] { return Encode(*statement, statement->Finish(*outcome)); }},
       writes ? EngineCore::Kind::kUrgent : EngineCore::Kind::kQuery, shape);
 }
 
-// executeOnWorker(), rowsOnWorker(batchBytes) → a promise of the outcome, or at once the outcome "error"
-napi_value StatementExecuteOnWorker(const Call& call) { return OnWorker(call, engine::Use::kExecute, 0); }
-napi_value StatementRowsOnWorker(const Call& call) { return OnWorker(call, engine::Use::kRows, call.Size(0)); }
+// executeOnWorker(…unbound), rowsOnWorker(batchBytes, …unbound) → a promise of the outcome, or at once the outcome "error"
+napi_value StatementExecuteOnWorker(const Call& call) { return OnWorker(call, engine::Use::kExecute, 0, 0); }
+napi_value StatementRowsOnWorker(const Call& call) { return OnWorker(call, engine::Use::kRows, call.Size(0), 1); }
 
 napi_value StatementReset(const Call& call) {
   engine::Statement* statement = StatementOf(call);

@@ -326,6 +326,12 @@ class Program {
       default: return Number();
     }
   }
+  // For a single row. Some are too long for the loop, where the one in the text becomes NULL.
+  std::string AnyValue() {
+    const std::string value = Value();
+    if (value.starts_with("9223")) return "x'" + std::string(140000, '0') + "'";
+    return value.starts_with("-") ? "zeroblob(70000)" : value;
+  }
   std::string Rows(uint32_t most) {
     return "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT " + std::to_string(1 + Next(most)) +
            ") SELECT i * " + std::to_string(1 + Next(9)) + " AS i, " + Value() + " AS v FROM n";
@@ -333,7 +339,10 @@ class Program {
   std::string Where() {
     switch (Next(4)) {
       case 0: return " WHERE id % " + std::to_string(2 + Next(7)) + " = 1";
-      case 1: return " WHERE id < " + Number();
+      case 1: {
+        const uint32_t id = Next(250);
+        return id % 2 == 0 ? " WHERE id < " + std::to_string(id) : " WHERE id = " + std::to_string(id % 5);
+      }
       case 2: return " WHERE k = " + Value();
       default: return "";
     }
@@ -354,10 +363,10 @@ class Program {
       case 10: return "UPDATE " + table + " SET v = " + Value() + Where();
       case 11: return "UPDATE OR REPLACE " + table + " SET k = " + Value() + Where();
       case 12: return "UPDATE OR IGNORE " + table + " SET id = id + " + Number() + Where();
-      case 13: return "INSERT OR REPLACE INTO " + table + "(id, k, v) VALUES(" + Number() + ", " + Value() + ", " + Value() + ")";
+      case 13: return "INSERT OR REPLACE INTO " + table + "(id, k, v) VALUES(" + Number() + ", " + Value() + ", " + AnyValue() + ")";
       case 14: return "INSERT OR IGNORE INTO " + table + "(k, v) SELECT k, v FROM " + Table() + Where();
       case 15: return "INSERT OR FAIL INTO " + table + "(k, v) " + Rows(60);
-      case 16: return "INSERT OR ROLLBACK INTO " + table + "(id, k, v) VALUES(1, " + Value() + ", NULL)";
+      case 16: return "INSERT OR ROLLBACK INTO " + table + "(id, k, v) VALUES(1, " + AnyValue() + ", NULL)";
       case 17: return "INSERT INTO " + table + "(k, v) " + Rows(250);
       case 18: return "INSERT INTO " + table + "(id, k, v) VALUES(" + Number() + ", " + Value() + ", 1) ON CONFLICT DO UPDATE SET v = v + 1";
       case 19: return "BEGIN";
@@ -374,9 +383,9 @@ class Program {
       case 30: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY, k INT, v ANY) STRICT";
       case 31: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY, k REFERENCES " + Table() + " DEFERRABLE INITIALLY DEFERRED, v CHECK(k IS NOT " + Number() + "))";
       case 32: return "CREATE TRIGGER r" + std::to_string(Next(3)) + " AFTER INSERT ON " + table + " WHEN new.k % 7 = 3 BEGIN SELECT RAISE(" + (Next(2) == 0 ? "FAIL" : "ABORT") + ", 'no'); END";
-      case 33: return "INSERT INTO " + table + "(k, v) VALUES(" + Number() + ", 1), (" + Value() + ", " + Value() + ")";
+      case 33: return "INSERT INTO " + table + "(k, v) VALUES(" + Number() + ", 1), (" + Value() + ", " + AnyValue() + ")";
       case 34: return "CREATE VIRTUAL TABLE " + table + " USING " + std::array{"fts5", "rtree_i32", "fts4", "rtree_i32"}[Next(4)] + "(id, k, v)";
-      default: return "INSERT INTO " + table + "(k, v) VALUES(" + Value() + ", " + Value() + ")";
+      default: return "INSERT INTO " + table + "(k, v) VALUES(" + Value() + ", " + AnyValue() + ")";
     }
   }
 

@@ -21,7 +21,9 @@ extern "C" int dqlite_is_expired(sqlite3_stmt* statement);
 extern "C" int dqlite_is_outdated(sqlite3_stmt* statement);
 extern "C" void dqlite_expire(sqlite3_stmt* statement);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
-extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, void (*run)(void*), void* argument);
+extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, int ends_at_change, void (*run)(void*), void* argument);
+extern "C" int dqlite_has_short_values(const sqlite3* db);
+extern "C" int dqlite_has_written_to_module(const sqlite3* db);
 extern "C" int dqlite_count_steps(sqlite3_stmt* statement);
 extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
 
@@ -133,6 +135,11 @@ bool Statement::MayWrite() {
   return sqlite3_txn_state(connection_->db_, nullptr) == SQLITE_TXN_WRITE && (LookAtProgram() & kVirtual) != 0;
 }
 
+// A write within a transaction that leaves no trace before it inserts or deletes a row (sqlite/short_values.c).
+bool Statement::BeginsAsRead() {
+  return !rows_left_ && changes_rows() && LookAtProgram() == 0 && dqlite_has_written_to_module(connection_->db_) == 0;
+}
+
 bool Statement::may_have_long_step() const {
   return (kind_ & (kDeletes | kCounts)) != 0 || dqlite_count_steps(handle_) > kInlineStepsMax;
 }
@@ -153,15 +160,34 @@ int Statement::LookAtProgram() {
   return program_;
 }
 
-int Statement::Bind(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip, uint32_t* values) {
+int Statement::Bind(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip, uint32_t* values, size_t bytes_max) {
   if (active_) Reset();
   has_large_values_ = bytes > offset + kInlineValueBytesMax;
   sql_memory::Charge charge(connection_->account_);
-  const int rc = tuple::Bind(handle_, body, bytes, offset, schema, skip, values, &connection_->bound_);
-  if (rc == SQLITE_OK || rc == tuple::kMalformed) return rc;
-  if (!connection_->FailIfRefused(charge)) connection_->SetError(rc);
-  sqlite3_clear_bindings(handle_);
+  const int rc = tuple::Bind(handle_, body, bytes, offset, schema, skip, values, &connection_->bound_, bytes_max);
+  if (rc == SQLITE_OK || rc == tuple::kMalformed || rc == tuple::kUnbound) return rc;
+  FailToBind(rc, charge);
   return connection_->error_.code;
+}
+
+bool Statement::BindOnWorker(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip) {
+  // A job that is withdrawn ends on the loop. Run says why.
+  if (connection_->cancelled_.load(std::memory_order_relaxed)) return true;
+  sql_memory::Charge charge(connection_->account_);
+  uint32_t values = 0;
+  const int rc = tuple::Bind(handle_, body, bytes, offset, schema, skip, &values, &connection_->bound_, SIZE_MAX);
+  assert(rc != tuple::kMalformed);
+  if (rc != SQLITE_OK) FailToBind(rc, charge);
+  return rc == SQLITE_OK;
+}
+
+void Statement::FailToBind(int code, const sql_memory::Charge& charge) {
+  if (!connection_->FailIfRefused(charge)) connection_->SetError(code);
+  sqlite3_clear_bindings(handle_);
+}
+
+void Statement::FreeLargeValues() {
+  if (std::exchange(has_large_values_, false)) sqlite3_clear_bindings(handle_);
 }
 
 Outcome Statement::Execute() {
@@ -261,7 +287,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   const size_t captured = read_only_ ? 0 : connection->database()->speculative();
   sql_memory::Charge charge(connection->account_, !is_boundary());
   connection->BeginBudget(!on_worker && may_be_undone, &charge);
-  const bool is_limited = connection->budget_armed_ && !connection->has_extensions_;
+  const bool is_limited = !on_worker && !connection->has_extensions_ && (may_be_undone || BeginsAsRead());
   if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
   if (!rows_left_) batch_bytes = is_quick_ && may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;
   Outcome outcome = Outcome::kError;
@@ -269,7 +295,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   const auto call = [](void* function) { (*static_cast<decltype(run)*>(function))(); };
   if (!is_limited) {
     run();
-  } else if (dqlite_with_short_values(connection->db_, kInlineValueBytesMax, call, &run) != 0) {
+  } else if (dqlite_with_short_values(connection->db_, kInlineValueBytesMax, !may_be_undone, call, &run) != 0) {
     sqlite3_reset(handle_);
     // A read that has failed looks the same there, and has taken the transaction with it.
     outcome = connection->error_.message == Connection::kFailedRead ? Outcome::kError : Outcome::kOverBudget;
@@ -305,6 +331,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
 // The loop waits for Finish, and takes what was captured then.
 Outcome Statement::End(Outcome outcome) {
   if (outcome == Outcome::kPart) return outcome;
+  if (outcome != Outcome::kOverBudget) FreeLargeValues();
   if (around_ == Around::kWrite || around_ == Around::kSavepoint) CloseAround(&outcome);
   if (worker_commits_) connection_->database()->EncodeCaptured(kInlineCommandBytes);
   return outcome;
@@ -314,8 +341,8 @@ Outcome Statement::Fail() {
   Connection* connection = connection_.get();
   const int code = sqlite3_extended_errcode(connection->db_);
   // Too long for us here, not for SQLite.
-  if (connection->budget_armed_ && code == SQLITE_TOOBIG && !vfs::Vfs::IsTooBig(connection->db_))
-    connection->over_budget_ = true;
+  const bool may_move = connection->budget_armed_ || dqlite_has_short_values(connection->db_) != 0;
+  if (may_move && code == SQLITE_TOOBIG && !vfs::Vfs::IsTooBig(connection->db_)) connection->over_budget_ = true;
   connection->SetError(code);
   keeps_changes_ = dqlite_keeps_changes(handle_) != 0;
   sqlite3_reset(handle_);
@@ -411,7 +438,7 @@ Outcome Statement::Finish(Outcome outcome) {
     connection->rows_.Shrink(kFirstBatchBytes);
   }
   if (outcome == Outcome::kOverBudget || outcome == Outcome::kRow) connection->set_past(past_);  // it was undone
-  if (has_large_values_ && outcome != Outcome::kOverBudget) sqlite3_clear_bindings(handle_);
+  if (outcome != Outcome::kOverBudget) FreeLargeValues();
   CountCost(outcome);
   return outcome;
 }

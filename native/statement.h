@@ -85,8 +85,10 @@ class Statement {
   bool HasLongStep();
   bool may_have_long_step() const;  // worth asking
 
-  // SQLITE_OK, tuple::kMalformed or SQLite's code. Resets the statement first.
-  int Bind(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip, uint32_t* values);
+  // As tuple::Bind. Resets the statement first.
+  int Bind(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip, uint32_t* values, size_t bytes_max = SIZE_MAX);
+  // Worker, between Begin and Run: what Bind has left unbound. False: failed, see Connection::error(); End follows without Run.
+  bool BindOnWorker(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip);
 
   // Inline: Begin, Run and Finish in one.
   Outcome Execute();
@@ -115,6 +117,8 @@ class Statement {
   friend class Connection;
   enum class Around { kNothing, kSnapshot, kWrite, kSavepoint };
 
+  void FailToBind(int code, const sql_memory::Charge& charge);
+  void FreeLargeValues();
   void CloseAround(Outcome* outcome);
   void CountCost(Outcome outcome);
   Outcome RunExecute();
@@ -122,6 +126,7 @@ class Statement {
   Outcome Fail();  // takes SQLite's error and resets
   bool ReadsCommitted() const;
   bool WritesWithRows() const;
+  bool BeginsAsRead();
   bool LacksLargeSchema();
   bool ChangesLargeSchema();
   int LookAtProgram();

@@ -177,8 +177,9 @@ TEST(AWriteWithoutBudgetStartsWhereItBelongedTheLastTime) {
   TestNode node(256u << 20, 1);
   auto connection = node.Connect();
   CHECK(Exec(*connection, "CREATE TABLE t(a); BEGIN").empty());
-  // Nothing in its program says how long the value is.
-  auto insert = Prepare(*connection, "INSERT INTO t VALUES(length(hex(zeroblob(?))))");
+  // Nothing in its program says how long the value is, and the row is written by then.
+  CHECK(Exec(*connection, "CREATE TRIGGER r AFTER INSERT ON t BEGIN SELECT length(hex(zeroblob(new.a))); END").empty());
+  auto insert = Prepare(*connection, "INSERT INTO t VALUES(?)");
   const auto run = [&](const char* bytes, bool on_worker) {
     uint32_t values = 0;
     CHECK(BindHex(*insert, std::string("0101000000000000") + bytes, 0, 0, &values) == SQLITE_OK);
@@ -194,6 +195,13 @@ TEST(AWriteWithoutBudgetStartsWhereItBelongedTheLastTime) {
   for (int tries = 0; tries < 1000 && insert->PrefersWorker(); tries++) run("0100000000000000", true);
   CHECK(!insert->PrefersWorker());
   CHECK(Exec(*connection, "ROLLBACK").empty());
+}
+
+TEST(AWriteThatIsCompiledAgainInATransactionRunsOnce) {
+  const Scene scene("CREATE TABLE t(a); CREATE TABLE u(a); INSERT INTO u VALUES(1)");
+  const auto insert = Prepare(*scene.connection, "INSERT INTO t VALUES(70000)");
+  CHECK(Exec(*scene.connection, "BEGIN; CREATE TRIGGER r BEFORE INSERT ON t BEGIN DELETE FROM u; SELECT zeroblob(new.a); END").empty());
+  CHECK(insert->Execute() == Outcome::kDone);
 }
 
 TEST(TheLimitOfTheLoopChangesNoResult) {

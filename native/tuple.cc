@@ -75,10 +75,63 @@ void Buffer::AppendBlob(const void* blob, size_t bytes) {
 
 // ------------------------------------------------------------------------------------------------- parameters
 
+namespace {
+
+struct Extent {
+  size_t bytes = SIZE_MAX;  // in the tuple; more than are left: it is malformed
+  size_t length = 0;        // of a text or a blob
+};
+
+Extent ExtentOf(uint8_t code, const uint8_t* value, size_t left) {
+  if (left < 8) return {};  // every value takes at least a word
+  switch (code) {
+    case kInteger:
+    case kBoolean:
+    case kFloat:
+    case kNull:
+      return {8};
+    case kText:
+    case kIso8601: {
+      const size_t length = strnlen(reinterpret_cast<const char*>(value), left);
+      return {Pad8(length + 1), length};
+    }
+    case kBlob: {
+      const uint64_t length = GetWord(value);
+      return length > left ? Extent{} : Extent{8 + Pad8(length), length};
+    }
+    default:
+      return {};  // UNIXTIME is for answers only
+  }
+}
+
+int BindValue(sqlite3_stmt* statement, int index, uint8_t code, const uint8_t* value, size_t length) {
+  const uint64_t word = GetWord(value);
+  switch (code) {
+    case kInteger:
+      return sqlite3_bind_int64(statement, index, static_cast<sqlite3_int64>(word));
+    case kBoolean:
+      return sqlite3_bind_int64(statement, index, word != 0);
+    case kFloat: {
+      double real;
+      std::memcpy(&real, &word, 8);
+      return sqlite3_bind_double(statement, index, real);
+    }
+    case kText:
+    case kIso8601:
+      return sqlite3_bind_text64(statement, index, reinterpret_cast<const char*>(value), length, SQLITE_TRANSIENT, SQLITE_UTF8);
+    case kBlob:
+      return sqlite3_bind_blob64(statement, index, value + 8, length, SQLITE_TRANSIENT);
+    default:
+      return SQLITE_OK;  // NULL: bindings were cleared
+  }
+}
+
+}  // namespace
+
 // Schema 0: 0 count, uint8 · 1 codes, one byte each · zeros to 8 · values.
 // Schema 1: 0 count, uint32 · 4 codes · zeros to 8 · values.
 int Bind(sqlite3_stmt* statement, const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip,
-         uint32_t* values, Position* position) {
+         uint32_t* values, Position* position, size_t bytes_max) {
   const Position before = std::exchange(*position, {});
   *values = 0;
   if (offset > bytes) return kMalformed;
@@ -104,64 +157,27 @@ int Bind(sqlite3_stmt* statement, const uint8_t* body, size_t bytes, size_t offs
   if (goes_on) next = before;
   p += next.bytes;
   left -= next.bytes;
+  size_t own_bytes = 0;
   for (uint32_t i = next.values; i < count; i++) {
-    // Every value takes at least a word.
-    if (left < 8) return kMalformed;
-    size_t size = 8;
-    const uint64_t word = GetWord(p);
     const bool wanted = i >= skip && i - skip < static_cast<uint32_t>(parameters);
     if (goes_on && !wanted) break;
-    const int index = static_cast<int>(i - skip) + 1;
-    int rc = SQLITE_OK;
-    switch (codes[i]) {
-      case kInteger:
-        if (wanted) rc = sqlite3_bind_int64(statement, index, static_cast<sqlite3_int64>(word));
-        break;
-      case kBoolean:
-        if (wanted) rc = sqlite3_bind_int64(statement, index, word != 0);
-        break;
-      case kFloat: {
-        double value;
-        std::memcpy(&value, &word, 8);
-        if (wanted) rc = sqlite3_bind_double(statement, index, value);
-        break;
-      }
-      case kText:
-      case kIso8601: {
-        const void* nul = std::memchr(p, 0, left);
-        if (nul == nullptr) return kMalformed;
-        const size_t length = static_cast<size_t>(static_cast<const uint8_t*>(nul) - p);
-        size = Pad8(length + 1);
-        if (size > left) return kMalformed;
-        if (wanted)
-          rc = sqlite3_bind_text64(statement, index, reinterpret_cast<const char*>(p), length, SQLITE_TRANSIENT,
-                                   SQLITE_UTF8);
-        break;
-      }
-      case kBlob: {
-        if (word > left - 8) return kMalformed;
-        const size_t length = static_cast<size_t>(word);
-        size = 8 + Pad8(length);
-        if (size > left) return kMalformed;
-        if (wanted) rc = sqlite3_bind_blob64(statement, index, p + 8, length, SQLITE_TRANSIENT);
-        break;
-      }
-      case kNull:
-        break;  // bindings were cleared
-      default:
-        return kMalformed;  // UNIXTIME is for answers only
+    const Extent extent = ExtentOf(codes[i], p, left);
+    if (extent.bytes > left) return kMalformed;
+    if (wanted && (own_bytes += extent.bytes) <= bytes_max) {
+      const int rc = BindValue(statement, static_cast<int>(i - skip) + 1, codes[i], p, extent.length);
+      if (rc != SQLITE_OK) return rc;
     }
-    if (rc != SQLITE_OK) return rc;
-    p += size;
-    left -= size;
+    p += extent.bytes;
+    left -= extent.bytes;
     if (wanted) {
       next.values = i + 1;
       next.bytes = next.tuple_bytes - left;
     }
   }
-  *position = next;
+  const bool is_bound = own_bytes <= bytes_max;
+  *position = is_bound ? next : before;
   *values = count;
-  return SQLITE_OK;
+  return is_bound ? SQLITE_OK : kUnbound;
 }
 
 // ------------------------------------------------------------------------------------------------- rows

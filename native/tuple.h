@@ -79,10 +79,11 @@ struct Position {
 // Binds the tuple at `offset` of a request's body (§4.2); offset == bytes: there is none. The first `skip` values belong
 // to earlier statements; parameters without a value become NULL; values without a parameter are ignored.
 // `position`: as the call before has left it; the first for a request skips nothing.
-// Returns SQLITE_OK with the number of values in the tuple, kMalformed, or SQLite's error.
-inline constexpr int kMalformed = -1;
+// Returns SQLITE_OK with the number of values in the tuple, kMalformed, or SQLite's error. Or kUnbound, also with that number: the
+// statement's values have more than `bytes_max`, and the call is to be made again by who has the time to copy them.
+inline constexpr int kMalformed = -1, kUnbound = -2;
 int Bind(sqlite3_stmt* statement, const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip,
-         uint32_t* values, Position* position);
+         uint32_t* values, Position* position, size_t bytes_max);
 
 // What does not change between the rows of a result.
 class Columns {

@@ -61,6 +61,15 @@ export const loopCases: readonly { readonly title: string; readonly before?: Wor
       for await (const row of client.stream('SELECT * FROM kv')) void row
     },
   },
+  {
+    title: 'a value of 30 MB is sent, changed and deleted in a transaction',
+    work: (client) =>
+      client.transaction(async (tx) => {
+        await tx.exec("INSERT INTO kv (key, value) VALUES ('huge', ?)", [Buffer.alloc(30e6, 'a')])
+        await tx.exec("UPDATE kv SET value = upper(value) WHERE key = 'huge'")
+        await tx.exec("DELETE FROM kv WHERE key = 'huge'")
+      }),
+  },
   { title: 'a dump', work: (client) => client.dump() },
   {
     title: 'a snapshot is sent and restored',

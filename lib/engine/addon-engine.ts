@@ -11,6 +11,9 @@ export const nativeInTransaction = 8
 /** Of a checkpoint, in the order of native/vfs.h. */
 export const nativeProgress = ['done', 'more', 'speculative', 'readers'] as const
 
+/** The arguments of a `bind` that has left its values to a worker, or none. */
+export type Unbound = readonly [body: Uint8Array, offset: number, schema: 0 | 1, skip: number] | readonly []
+
 export interface NativeStatement {
   /**
    * Bit 0 read-only · 1 VACUUM · 2 may be cached · 3 BEGIN, COMMIT … · 4 may empty a table · 5 as 3, but not of a
@@ -23,14 +26,14 @@ export interface NativeStatement {
   hasLongStep(): boolean
   isWorthKeeping(): boolean
   shape(): number
-  /** Number of values in the tuple; -1: it does not decode; -2: SQLite refuses it. */
-  bind(body: Uint8Array, offset: number, schema: number, skip: number): number
+  /** 2 × values in the tuple, + 1 if they are left to a worker; -1: it does not decode; -2: SQLite refuses it. */
+  bind(body: Uint8Array, offset: number, schema: number, skip: number, bytesMax: number): number
   execute(): number
   /** A number at once is the outcome `error`: it did not begin. */
-  executeOnWorker(): number | Promise<number>
+  executeOnWorker(...unbound: Unbound): number | Promise<number>
   /** The message is in `target` if it fits behind `offset`, else `takeRows` has it. */
   rows(target: Uint8Array, offset: number, batchBytes: number): number
-  rowsOnWorker(batchBytes: number): number | Promise<number>
+  rowsOnWorker(batchBytes: number, ...unbound: Unbound): number | Promise<number>
   reset(): number
   finalize(): void
 }

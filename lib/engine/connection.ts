@@ -10,7 +10,7 @@
 import assert from 'node:assert/strict'
 import { DqliteError, errorFromWire } from '../errors.js'
 import { nativeInTransaction, nativeOutcome } from './addon-engine.js'
-import type { NativeConnection, NativeStatement } from './addon-engine.js'
+import type { NativeConnection, NativeStatement, Unbound } from './addon-engine.js'
 import { StatementCache } from './statement-cache.js'
 
 export type StepOutcome =
@@ -344,6 +344,8 @@ export class Statement {
   #isRemembered = false
   /** `mayWrite` when it went to a worker: SQLite cannot be asked while it is there. */
   mayWriteOnWorker = false
+  /** By the last `bind`. */
+  isBound = true
 
   constructor(connection: Connection, native: NativeStatement) {
     this.#connection = connection
@@ -409,14 +411,16 @@ export class Statement {
 
   /**
    * Binds from wire bytes, at `params` of `message` (client-protocol §4.2), without the first `skip` values; parameters
-   * without a value are NULL. Returns how many values the tuple has.
+   * without a value are NULL. Returns how many values the tuple has. If its own have more than `bytesMax` they are only checked:
+   * then it is not `isBound`, and must start on a worker, with the other arguments.
    */
-  bind(message: Uint8Array, params: number, schema: 0 | 1, skip: number): number {
+  bind(message: Uint8Array, params: number, schema: 0 | 1, skip: number, bytesMax = message.length): number {
     this.#connection.assertIdle()
     if (this.#isHalfway) this.reset()
-    const values = this.#native.bind(message, params, schema, skip)
-    if (values >= 0) return values
-    if (values === -1) throw new DqliteError('SQLITE_ERROR', 'bind parameters')
+    const packed = this.#native.bind(message, params, schema, skip, bytesMax)
+    this.isBound = packed % 2 === 0
+    if (packed >= 0) return Math.floor(packed / 2)
+    if (packed === -1) throw new DqliteError('SQLITE_ERROR', 'bind parameters')
     throw this.#connection.error()
   }
 
@@ -426,10 +430,10 @@ export class Statement {
     return this.#connection.outcome(this.#native.execute())
   }
 
-  async executeOnWorker(): Promise<StepOutcome> {
+  async executeOnWorker(unbound: Unbound = []): Promise<StepOutcome> {
     this.#connection.assertIdle()
     this.mayWriteOnWorker = this.mayWrite
-    return this.#connection.outcome(await this.#connection.during(this.#native.executeOnWorker()))
+    return this.#connection.outcome(await this.#connection.during(this.#native.executeOnWorker(...unbound)))
   }
 
   /** QUERY: the next batch as a whole ROWS message, in `target`. After an error, and after `overBudget`, there is none. */
@@ -443,10 +447,10 @@ export class Statement {
     return this.#ended(code)
   }
 
-  async rowsOnWorker(target: RowsBuffer): Promise<StepOutcome> {
+  async rowsOnWorker(target: RowsBuffer, unbound: Unbound = []): Promise<StepOutcome> {
     this.#connection.assertIdle()
     this.mayWriteOnWorker = this.mayWrite
-    const outcome = this.#ended(await this.#connection.during(this.#native.rowsOnWorker(target.batchBytes)))
+    const outcome = this.#ended(await this.#connection.during(this.#native.rowsOnWorker(target.batchBytes, ...unbound)))
     if (outcome.kind === 'done' || outcome.kind === 'part') this.#connection.takeRows(target)
     return outcome
   }

@@ -609,8 +609,7 @@ export class DatabaseHandle {
   /** It could not be interrupted and started again on a worker: SQLite would roll the client's transaction back. */
   #startsOnWorker(statement: Statement): boolean {
     if (!this.#executor.usesWorkers) return false
-    if (statement.isVacuum) return true
-    if (statement.hasLongStep) return true
+    if (!statement.isBound || statement.isVacuum || statement.hasLongStep) return true
     if (this.#executor.isTurnSpent && statement.prefersWorker) return true
     if (!this.#inTransaction) return false
     if (statement.isTransaction) return this.connection.hasWrittenMuch
@@ -641,7 +640,7 @@ export class DatabaseHandle {
     switch (outcome.kind) {
       case 'overBudget':
         this.#executor.spendTurn()
-        this.#awaitStatement(this.#statement.executeOnWorker(), this.#onExecutedByWorker)
+        this.#awaitStatement(this.#statement.executeOnWorker(this.#cursor.takeUnbound()), this.#onExecutedByWorker)
         return false
       case 'done': {
         const wasInTransaction = this.#inTransaction
@@ -678,7 +677,7 @@ export class DatabaseHandle {
     const statement = this.#statement
     while (!this.#onWorker) if (!this.#onRows(statement.rows(rows), rows)) return
     const target = this.#executor.takeWorkerRows()
-    this.#awaitStatement(statement.rowsOnWorker(target), (outcome) => {
+    this.#awaitStatement(statement.rowsOnWorker(target, this.#cursor.takeUnbound()), (outcome) => {
       const goesOn = this.#onRows(outcome, target)
       this.#executor.giveWorkerRows(target)
       if (goesOn) this.#produce()

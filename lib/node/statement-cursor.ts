@@ -2,11 +2,15 @@
  * Where a request stands in its text and in its values. Knows how the next statement is compiled, on the loop or by a worker,
  * which values are its own, and to whom it goes back. Does not know when it may run, or what is answered.
  */
+import type { Unbound } from '../engine/addon-engine.js'
 import type { Connection, Prepared, Statement } from '../engine/connection.js'
 import { hasStatementAfter, isLongStatement } from './sql-bytes.js'
 
 /** SQLite compiles a longer statement on a worker, which takes milliseconds for some hundred KiB. */
 const inlineSqlBytes = 32 * 1024
+
+/** A worker binds more: to copy them takes a millisecond for a megabyte, or for some thousand small ones. */
+const inlineBoundBytes = 256 * 1024
 
 const noBytes = new Uint8Array(0)
 
@@ -29,6 +33,7 @@ export class StatementCursor {
   #params = 0
   #schema: 0 | 1 = 0
   #valuesConsumed = 0
+  #unbound: Unbound | undefined
 
   constructor(connection: Connection, usesWorkers: boolean) {
     this.#connection = connection
@@ -118,9 +123,18 @@ export class StatementCursor {
   /** The statement takes as many of the values as it has parameters. Returns how many are left; throws if they do not decode. */
   bind(): number {
     const statement = this.#statement!
-    const values = statement.bind(this.#message, this.#params, this.#schema, this.#valuesConsumed)
+    const bytesMax = this.#usesWorkers ? inlineBoundBytes : undefined
+    const values = statement.bind(this.#message, this.#params, this.#schema, this.#valuesConsumed, bytesMax)
+    if (!statement.isBound) this.#unbound = [this.#message, this.#params, this.#schema, this.#valuesConsumed]
     this.#valuesConsumed = Math.min(values, this.#valuesConsumed + statement.parameterCount)
     return values - this.#valuesConsumed
+  }
+
+  /** For the statement's first job on a worker: what `bind` has left to it. */
+  takeUnbound(): Unbound | undefined {
+    const unbound = this.#unbound
+    this.#unbound = undefined
+    return unbound
   }
 
   /** As `Connection.remember`. */
@@ -143,5 +157,6 @@ export class StatementCursor {
   /** They may be megabytes, and the next request far away. */
   forgetBytes(): void {
     this.#sql = this.#message = noBytes
+    this.#unbound = undefined
   }
 }

@@ -25,7 +25,7 @@ static int IsFromOutside(const sqlite3* db, int rc) {
     case SQLITE_FULL:
       return 1;
     case SQLITE_TOOBIG:
-      return db->aLimit[SQLITE_LIMIT_LENGTH] != SQLITE_MAX_LENGTH;  // dqlite_with_short_values
+      return dqlite_has_short_values(db);
     default:
       return 0;
   }
@@ -56,6 +56,7 @@ static int Halt(Vdbe* program) {
     // A module that has failed at SAVEPOINT or RELEASE has lost what earlier statements gave it.
     program->errorAction = program->aOp[1].opcode == OP_Savepoint ? OE_Rollback : OE_Abort;
   }
+  if (IsGivenUp(program->db)) program->errorAction = OE_Abort;  // not OR ROLLBACK, for a NULL that is none
   return (sqlite3VdbeHalt)(program);
 }
 
@@ -76,7 +77,9 @@ static int Execute(Vdbe* program) {
 }
 
 static int Prepare(sqlite3* db, const char* sql, int bytes, unsigned flags, Vdbe* old, sqlite3_stmt** statement, const char** tail) {
-  const int rc = (sqlite3LockAndPrepare)(db, sql, bytes, flags, old, statement, tail);
+  *statement = 0;
+  int rc = BeforeChange(db);  // nobody has looked at what this program does
+  if (rc == SQLITE_OK) rc = (sqlite3LockAndPrepare)(db, sql, bytes, flags, old, statement, tail);
   PassOn(db, rc);
   return rc;
 }

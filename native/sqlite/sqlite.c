@@ -52,6 +52,18 @@ static int Prepare(struct sqlite3* db, const char* sql, int bytes, unsigned flag
                    const char** tail);
 static int SyncModules(struct sqlite3* db, struct Vdbe* program);
 static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoint);
+// And for short_values.c.
+#define sqlite3BtreeInsert(...) DQLITE_INSERT_##__VA_ARGS__)
+#define DQLITE_INSERT_BtCursor (sqlite3BtreeInsert)(BtCursor
+#define DQLITE_INSERT_pC InsertIntoTree(pC
+#define sqlite3BtreeDelete(...) DQLITE_DELETE_##__VA_ARGS__)
+#define DQLITE_DELETE_BtCursor (sqlite3BtreeDelete)(BtCursor
+#define DQLITE_DELETE_pC DeleteFromTree(pC
+#define DQLITE_DELETE_pCrsr DeleteFromTree(pCrsr
+struct BtCursor;
+struct BtreePayload;
+static int InsertIntoTree(struct BtCursor* cursor, const struct BtreePayload* row, int flags, int seek_result);
+static int DeleteFromTree(struct BtCursor* cursor, unsigned char flags);
 
 #include "sqlite3.c"
 
@@ -354,83 +366,6 @@ int dqlite_dirty_pages(sqlite3* db, int most) {
   return count;
 }
 
-static int HasLostValue(void* witness) { return ((const Parse*)witness)->nErr != 0; }
-
-// Calls `run` while no value may be longer than `bytes_max`. Not every longer one is an error: for a blob in the text, and for
-// what FTS5 and R-Tree bind to their own statements, SQLite goes on with NULL and tells only the parser that is at work. So
-// here is one that listens. Not 0: that has happened, nothing was committed since, and no result counts.
-int dqlite_with_short_values(sqlite3* db, int bytes_max, void (*run)(void*), void* argument) {
-  Parse witness;
-  sqlite3ParseObjectInit(&witness, db);
-  sqlite3_commit_hook(db, HasLostValue, &witness);
-  const int before = sqlite3_limit(db, SQLITE_LIMIT_LENGTH, bytes_max);
-  run(argument);
-  sqlite3_limit(db, SQLITE_LIMIT_LENGTH, before);
-  sqlite3_commit_hook(db, 0, 0);
-  sqlite3DbFree(db, witness.zErrMsg);
-  sqlite3ParseObjectReset(&witness);
-  return HasLostValue(&witness);
-}
-
-// substr(x, y) takes the longest value that there may be for the length that it was not given. On our loop that is a small
-// number (statement.cc), and substr('abc', -100000) would be empty.
-static void SubstrWithoutLength(sqlite3_context* context, int count, sqlite3_value** values) {
-  int* const limit = &sqlite3_context_db_handle(context)->aLimit[SQLITE_LIMIT_LENGTH];
-  const int limited = *limit;
-  *limit = SQLITE_MAX_LENGTH;
-  substrFunc(context, count, values);  // its result is no longer than x
-  *limit = limited;
-}
-
-int dqlite_replace_substr(sqlite3* db) {
-  const int flags = SQLITE_UTF8 | SQLITE_DETERMINISTIC | SQLITE_INNOCUOUS;
-  const int rc = sqlite3_create_function(db, "substr", 2, flags, 0, SubstrWithoutLength, 0, 0);
-  return rc != SQLITE_OK ? rc : sqlite3_create_function(db, "substring", 2, flags, 0, SubstrWithoutLength, 0, 0);
-}
-
-// To look for a pattern in a text may take the product of their lengths, in one step. Above the first, hundreds of rows
-// are too many between two looks at the budget; above the second one call may take milliseconds.
-enum { DQLITE_COMPARISONS_UNTIMED = 1 << 12, DQLITE_COMPARISONS_MAX = 1 << 20 };
-
-// Where values have to be short, on our loop, a long search fails as a long value does: a worker begins anew.
-static int MayCompare(sqlite3_context* context, i64 comparisons) {
-  sqlite3* const db = sqlite3_context_db_handle(context);
-  if (db->aLimit[SQLITE_LIMIT_LENGTH] == SQLITE_MAX_LENGTH || db->xProgress == 0) return 1;
-  if (comparisons <= DQLITE_COMPARISONS_UNTIMED) return 1;
-  if (comparisons <= DQLITE_COMPARISONS_MAX && db->xProgress(db->pProgressArg) == 0) return 1;
-  sqlite3_result_error_toobig(context);
-  return 0;
-}
-
-static int MaySearch(sqlite3_context* context, sqlite3_value** values) {
-  return MayCompare(context, (i64)sqlite3_value_bytes(values[0]) * sqlite3_value_bytes(values[1]));
-}
-
-#define DQLITE_LIMITED(name, function)                                             \
-  static void name(sqlite3_context* context, int count, sqlite3_value** values) {  \
-    if (count < 2 || MaySearch(context, values)) function(context, count, values); \
-  }
-DQLITE_LIMITED(LimitedLike, likeFunc)
-DQLITE_LIMITED(LimitedTrim, trimFunc)
-DQLITE_LIMITED(LimitedInstr, instrFunc)
-DQLITE_LIMITED(LimitedReplace, replaceFunc)
-DQLITE_LIMITED(LimitedUnhex, unhexFunc)
-
-// Once, when SQLite is initialized. In its own table of functions: for a LIKE that was added it would use no index.
-void dqlite_limit_searches(void) {
-  for (int i = 0; i < SQLITE_FUNC_HASH_SZ; i++) {
-    for (FuncDef* named = sqlite3BuiltinFunctions.a[i]; named != 0; named = named->u.pHash) {
-      for (FuncDef* each = named; each != 0; each = each->pNext) {
-        if (each->xSFunc == likeFunc) each->xSFunc = LimitedLike;
-        if (each->xSFunc == trimFunc) each->xSFunc = LimitedTrim;
-        if (each->xSFunc == instrFunc) each->xSFunc = LimitedInstr;
-        if (each->xSFunc == replaceFunc) each->xSFunc = LimitedReplace;
-        if (each->xSFunc == unhexFunc) each->xSFunc = LimitedUnhex;
-      }
-    }
-  }
-}
-
 // The step that has opened the cursor of steps[at]; 0: it comes later, as for the rows of RETURNING.
 static const VdbeOp* OpeningOf(const VdbeOp* steps, int at) {
   for (const VdbeOp* step = steps + at - 1; step >= steps; step--) {
@@ -572,5 +507,6 @@ int dqlite_next_token(const char* sql, int* is_of_shape) {
   return bytes;
 }
 
+#include "short_values.c"
 #include "modules.c"
 #include "inner_statements.c"

@@ -359,8 +359,9 @@ for (const [far, sql] of [
   // The page leaves the cache before the commit, whose size is right again.
   [
     0xf0000000,
-    'PRAGMA cache_size = 1; BEGIN; UPDATE t SET v = randomblob(11000); INSERT INTO t VALUES(zeroblob(200000)); ' +
-      'DELETE FROM t WHERE rowid = 2; COMMIT',
+    'PRAGMA cache_size = 1; BEGIN; UPDATE t SET v = randomblob(11000); ' +
+      'INSERT INTO t VALUES(zeroblob(50000)); '.repeat(4) +
+      'DELETE FROM t WHERE rowid > 1; COMMIT',
   ],
 ] as const)
   test(`a damaged row that goes on in page ${far}, behind the end of the database, is not written`, (t) => {

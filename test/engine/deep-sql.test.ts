@@ -93,7 +93,8 @@ test.serial('what is wide, or as deep as SQLite allows an expression to be, is n
     `CREATE TRIGGER g AFTER INSERT ON t BEGIN ${each(3000, () => 'SELECT * FROM t WHERE NOT x = 1; ')} END`,
     each(500, () => 'SELECT * FROM t WHERE x + 1 + 1 + 1 + 1 > 1', ' UNION '),
     chain(500, 'x + 1'),
-    `INSERT INTO t VALUES ('${'a'.repeat(25_000)}' LIKE '${'%a'.repeat(25_000)}')`,
+    // Behind a first row, so that it does not move to a larger stack.
+    `INSERT INTO t VALUES (1), ('${'a'.repeat(25_000)}' LIKE '${'%a'.repeat(25_000)}')`,
   ]
   t.deepEqual(
     await inWorker(texts),

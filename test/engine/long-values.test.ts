@@ -216,3 +216,77 @@ for (const name of Object.keys(stories('')))
     }
     t.true(moved > 0)
   })
+
+const tables = [
+  'CREATE TABLE parent(id INTEGER PRIMARY KEY)',
+  'CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, k UNIQUE, p REFERENCES parent DEFERRABLE INITIALLY DEFERRED, v NOT NULL)',
+  'CREATE TABLE child(p REFERENCES parent, v, w)',
+  'CREATE TABLE plain(v)',
+  'CREATE TABLE keyed(k PRIMARY KEY, v) WITHOUT ROWID',
+  `INSERT INTO t VALUES (1, 'long', NULL, ${text(beyond)}), (2, 'short', NULL, 0)`,
+  'INSERT INTO plain SELECT v FROM t',
+  'INSERT INTO keyed SELECT k, v FROM t',
+]
+
+/** Statements behind `→` move to a worker. */
+const movedInTransaction: Record<string, string[]> = {
+  'changes a long row': ["→ UPDATE t SET k = 'other' WHERE id = 1"],
+  'copies one': ['→ INSERT INTO t(v) SELECT v FROM t WHERE id IN (1, 5, 6) RETURNING id'],
+  'deletes one': ["→ DELETE FROM t WHERE k = 'long'"],
+  'deletes one without a rowid': ["→ DELETE FROM keyed WHERE k = 'long'"],
+  'replaces one': ["→ REPLACE INTO t(k, v) VALUES ('long', 1)"],
+  'overwrites one': ['→ UPDATE plain SET v = 1 WHERE rowid = 1'],
+  'makes a long value': [`→ INSERT INTO plain VALUES (zeroblob(${beyond}))`],
+  'has one in its text': [`→ INSERT INTO plain VALUES (${blob(beyond)})`],
+  'would roll back without it': [`→ INSERT OR ROLLBACK INTO t(v) VALUES (${blob(beyond)})`],
+  'would do nothing without it': [`→ INSERT OR IGNORE INTO t(v) VALUES (${blob(beyond)})`],
+  'searches for long': [`→ INSERT INTO plain VALUES (instr(${text(nearly)}, ${text(100, 'ab')}))`],
+  'breaks a deferred key': [
+    `→ INSERT INTO t(p, v) VALUES (7, coalesce(${blob(beyond)}, 1))`,
+    'INSERT INTO parent VALUES (7)',
+  ],
+  'mends one of two': [
+    '→ UPDATE t SET p = 7 WHERE id = 1',
+    'UPDATE t SET p = 7 WHERE id = 2',
+    "→ DELETE FROM t WHERE k = 'long'",
+  ],
+  'breaks a key that a PRAGMA defers': [
+    'PRAGMA defer_foreign_keys = 1',
+    `→ INSERT INTO child VALUES (7, ${blob(beyond)}, 0)`,
+    'INSERT INTO parent VALUES (7)',
+  ],
+}
+const keptInTransaction: Record<string, string[]> = {
+  'meets it in its second row': [`INSERT INTO plain VALUES (1), (${blob(beyond)}), (3)`],
+  'meets it in a later trigger': [
+    'CREATE TRIGGER r AFTER INSERT ON plain BEGIN DELETE FROM t WHERE id = 1; END',
+    'INSERT INTO plain VALUES (1)',
+  ],
+  'has only a long neighbour': ['INSERT INTO plain(rowid, v) VALUES (0, 1)'],
+  'empties a table first': [
+    `CREATE TRIGGER r BEFORE INSERT ON plain WHEN EXISTS (SELECT 1 FROM keyed WHERE k = 'long') BEGIN DELETE FROM keyed; INSERT INTO child(v) VALUES (zeroblob(${beyond})); END`,
+    'INSERT INTO plain VALUES (1)',
+  ],
+  'follows a write to a virtual table': [
+    'CREATE VIRTUAL TABLE f USING fts5(a)',
+    'INSERT INTO f VALUES (1)',
+    `INSERT INTO t(v) VALUES (${blob(beyond)}), (1)`,
+  ],
+}
+
+async function inTransaction(t: ExecutionContext, statements: readonly string[]): Promise<void> {
+  const { loop, compare } = twins(t)
+  for (const sql of [...tables, 'BEGIN', 'INSERT INTO parent VALUES (1)']) await compare(sql)
+  for (const sql of statements) {
+    const before = loop.moved
+    t.true(Array.isArray(await compare(sql.replace('→', ''))), short(sql))
+    t.is(loop.moved - before, Number(sql.startsWith('→')), short(sql))
+    await compare('SELECT changes(), total_changes(), last_insert_rowid()')
+  }
+  await compare('COMMIT')
+}
+
+for (const [what, statements] of Object.entries(movedInTransaction))
+  test(`a write in a transaction begins anew, without a trace, if it ${what}`, inTransaction, statements)
+for (const [what, statements] of Object.entries(keptInTransaction))
+  test(`a write in a transaction runs once, whatever the length of a value, if it ${what}`, inTransaction, statements)

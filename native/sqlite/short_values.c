@@ -1,0 +1,159 @@
+// To make, read or remove a long value is one step of SQLite's, in which it looks at no budget. So on the loop values have to be
+// short, and what needs a longer one begins anew on a worker (decision 5). A part of sqlite.c, which has SQLite call some of these in
+// place of its own: knows SQLite's inside, and neither loop nor workers.
+
+typedef struct {
+  // Not every longer value is an error: for a blob in the text, and for what FTS5 and R-Tree bind to their own statements, SQLite
+  // goes on with NULL and tells only the parser that is at work. So here is one that listens.
+  Parse witness;
+  int ends_at_change;
+} ShortValues;
+
+static int HasLostValue(void* given);
+
+// An extension may have a limit and a hook of its own.
+int dqlite_has_short_values(const sqlite3* db) {
+  return db->xCommitCallback == HasLostValue && db->aLimit[SQLITE_LIMIT_LENGTH] != SQLITE_MAX_LENGTH;
+}
+
+static const ShortValues* ShortValuesOf(const sqlite3* db) { return dqlite_has_short_values(db) ? db->pCommitArg : 0; }
+
+static int HasLostValue(void* given) {
+  const ShortValues* const values = given;
+  return values->witness.nErr != 0 && dqlite_has_short_values(values->witness.db);
+}
+
+// Calls `run` while no value may be longer than `bytes_max`. Not 0: one was lost, nothing was committed since, and no result counts.
+//
+// `ends_at_change` is for a write within a transaction, which SQLite may not be able to undo. It is as good as a read until it
+// inserts or deletes something, which must be its only ways to write; from there on values may have any length.
+int dqlite_with_short_values(sqlite3* db, int bytes_max, int ends_at_change, void (*run)(void*), void* argument) {
+  ShortValues values;
+  sqlite3ParseObjectInit(&values.witness, db);
+  values.ends_at_change = ends_at_change;
+  sqlite3_commit_hook(db, HasLostValue, &values);
+  sqlite3_limit(db, SQLITE_LIMIT_LENGTH, bytes_max);
+  const i64 violations[] = {db->nDeferredCons, db->nDeferredImmCons};
+  run(argument);
+  // Those of foreign keys are counted before the change that makes them, or mends them.
+  if (ends_at_change && dqlite_has_short_values(db) && !db->autoCommit) {
+    db->nDeferredCons = violations[0];
+    db->nDeferredImmCons = violations[1];
+  }
+  const int has_lost = HasLostValue(&values);
+  sqlite3_limit(db, SQLITE_LIMIT_LENGTH, SQLITE_MAX_LENGTH);
+  sqlite3_commit_hook(db, 0, 0);
+  sqlite3DbFree(db, values.witness.zErrMsg);
+  sqlite3ParseObjectReset(&values.witness);
+  return has_lost;
+}
+
+// Such a one may write when any statement begins, by statements of its own.
+int dqlite_has_written_to_module(const sqlite3* db) { return db->nVTrans > 0; }
+
+// A write within a transaction has gone on with a wrong NULL, and has changed nothing yet.
+static int IsGivenUp(const sqlite3* db) {
+  const ShortValues* const values = ShortValuesOf(db);
+  return values != 0 && values->ends_at_change && values->witness.nErr != 0;
+}
+
+// Not SQLITE_OK: it must not happen.
+static int BeforeChange(sqlite3* db) {
+  if (IsGivenUp(db)) return SQLITE_TOOBIG;
+  const ShortValues* const values = ShortValuesOf(db);
+  if (values != 0 && values->ends_at_change) sqlite3_limit(db, SQLITE_LIMIT_LENGTH, SQLITE_MAX_LENGTH);
+  return SQLITE_OK;
+}
+
+// To remove it SQLite follows the chain of its pages. `rowid`: and has this one; 0: any. Leaves the cursor as it is.
+static int IsAtLongRow(const BtCursor* cursor, const i64* rowid) {
+  MemPage* const page = cursor->pPage;
+  if (cursor->eState != CURSOR_VALID || cursor->ix >= page->nCell) return 0;
+  CellInfo cell;
+  page->xParseCell(page, findCell(page, cursor->ix), &cell);
+  return cell.nPayload > (u32)cursor->pBtree->db->aLimit[SQLITE_LIMIT_LENGTH] && (rowid == 0 || cell.nKey == *rowid);
+}
+
+// Not one that a statement has opened for itself.
+static int IsWatched(const BtCursor* cursor) {
+  return dqlite_has_short_values(cursor->pBtree->db) && (cursor->pBt->openFlags & BTREE_SINGLE) == 0;
+}
+
+static int InsertIntoTree(BtCursor* cursor, const BtreePayload* row, int flags, int seek_result) {
+  int rc = SQLITE_OK;
+  if (IsWatched(cursor)) rc = cursor->curIntKey && IsAtLongRow(cursor, &row->nKey) ? SQLITE_TOOBIG : BeforeChange(cursor->pBtree->db);
+  return rc != SQLITE_OK ? rc : (sqlite3BtreeInsert)(cursor, row, flags, seek_result);
+}
+
+// A row leaves its indexes first, while another cursor is at it.
+static int IsAnyWriterAtLongRow(const BtShared* trees) {
+  for (const BtCursor* cursor = trees->pCursor; cursor != 0; cursor = cursor->pNext) {
+    if ((cursor->curFlags & BTCF_WriteFlag) != 0 && IsAtLongRow(cursor, 0)) return 1;
+  }
+  return 0;
+}
+
+static int DeleteFromTree(BtCursor* cursor, u8 flags) {
+  int rc = SQLITE_OK;
+  if (IsWatched(cursor)) rc = IsAnyWriterAtLongRow(cursor->pBt) ? SQLITE_TOOBIG : BeforeChange(cursor->pBtree->db);
+  return rc != SQLITE_OK ? rc : (sqlite3BtreeDelete)(cursor, flags);
+}
+
+// substr(x, y) takes the longest value that there may be for the length that it was not given. On our loop that is a small
+// number (statement.cc), and substr('abc', -100000) would be empty.
+static void SubstrWithoutLength(sqlite3_context* context, int count, sqlite3_value** values) {
+  int* const limit = &sqlite3_context_db_handle(context)->aLimit[SQLITE_LIMIT_LENGTH];
+  const int limited = *limit;
+  *limit = SQLITE_MAX_LENGTH;
+  substrFunc(context, count, values);  // its result is no longer than x
+  *limit = limited;
+}
+
+int dqlite_replace_substr(sqlite3* db) {
+  const int flags = SQLITE_UTF8 | SQLITE_DETERMINISTIC | SQLITE_INNOCUOUS;
+  const int rc = sqlite3_create_function(db, "substr", 2, flags, 0, SubstrWithoutLength, 0, 0);
+  return rc != SQLITE_OK ? rc : sqlite3_create_function(db, "substring", 2, flags, 0, SubstrWithoutLength, 0, 0);
+}
+
+// To look for a pattern in a text may take the product of their lengths, in one step. Above the first, hundreds of rows
+// are too many between two looks at the budget; above the second one call may take milliseconds.
+enum { DQLITE_COMPARISONS_UNTIMED = 1 << 12, DQLITE_COMPARISONS_MAX = 1 << 20 };
+
+// Where values have to be short, on our loop, a long search fails as a long value does: a worker begins anew.
+static int MayCompare(sqlite3_context* context, i64 comparisons) {
+  sqlite3* const db = sqlite3_context_db_handle(context);
+  if (!dqlite_has_short_values(db) || db->xProgress == 0) return 1;
+  if (comparisons <= DQLITE_COMPARISONS_UNTIMED) return 1;
+  if (comparisons <= DQLITE_COMPARISONS_MAX && db->xProgress(db->pProgressArg) == 0) return 1;
+  sqlite3_result_error_toobig(context);
+  return 0;
+}
+
+static int MaySearch(sqlite3_context* context, sqlite3_value** values) {
+  return MayCompare(context, (i64)sqlite3_value_bytes(values[0]) * sqlite3_value_bytes(values[1]));
+}
+
+#define DQLITE_LIMITED(name, function)                                             \
+  static void name(sqlite3_context* context, int count, sqlite3_value** values) {  \
+    if (count < 2 || MaySearch(context, values)) function(context, count, values); \
+  }
+DQLITE_LIMITED(LimitedLike, likeFunc)
+DQLITE_LIMITED(LimitedTrim, trimFunc)
+DQLITE_LIMITED(LimitedInstr, instrFunc)
+DQLITE_LIMITED(LimitedReplace, replaceFunc)
+DQLITE_LIMITED(LimitedUnhex, unhexFunc)
+
+// Once, when SQLite is initialized. In its own table of functions: for a LIKE that was added it would use no index.
+void dqlite_limit_searches(void) {
+  for (int i = 0; i < SQLITE_FUNC_HASH_SZ; i++) {
+    for (FuncDef* named = sqlite3BuiltinFunctions.a[i]; named != 0; named = named->u.pHash) {
+      for (FuncDef* each = named; each != 0; each = each->pNext) {
+        if (each->xSFunc == likeFunc) each->xSFunc = LimitedLike;
+        if (each->xSFunc == trimFunc) each->xSFunc = LimitedTrim;
+        if (each->xSFunc == instrFunc) each->xSFunc = LimitedInstr;
+        if (each->xSFunc == replaceFunc) each->xSFunc = LimitedReplace;
+        if (each->xSFunc == unhexFunc) each->xSFunc = LimitedUnhex;
+      }
+    }
+  }
+}
