@@ -29,7 +29,7 @@ export class Allegiance {
     const leader = this.#driver.leader()
     if (leader?.id !== id || leader.address !== address) return
     // Raft names a leader before it has compared the logs.
-    const { term, lastIndex, lastTerm } = this.#driver.status
+    const { term, lastIndex, lastTerm } = this.#driver.report.status
     if (lastIndex === 0 || lastTerm === term) void this.#mark.adopt(theirs)
   }
 

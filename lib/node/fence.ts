@@ -32,7 +32,7 @@ export class Fence {
 
   admitMembers(): void {
     const driver = this.#driver
-    if (epochOf(driver.lastPersistedTerm) === epochOf(driver.status.term))
+    if (epochOf(driver.report.lastPersistedTerm) === epochOf(driver.report.status.term))
       this.#leftOut.admit(driver.configuration().servers)
   }
 }

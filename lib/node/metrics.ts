@@ -74,13 +74,13 @@ function processBytes(): number {
 
 export function readMetrics(parts: MeasuredParts, withStatements: boolean): NodeMetrics {
   const { reporter, directory, engine, driver, executor, transport, gateways } = parts
-  const { counters } = driver
+  const { counters } = driver.report
   const { servers } = driver.configuration()
   const leader = driver.leader()
   return {
     ...reporter.node,
     role: servers.find((server) => server.id === driver.id)?.role,
-    ...driver.status,
+    ...driver.report.status,
     leader: leader && { id: String(leader.id), address: leader.address },
     unreached: transport.unreached.filter((peer) => servers.some(({ id }) => id === peer)).map(String),
     leaderChanges: counters.leaderChanges,
@@ -97,10 +97,10 @@ export function readMetrics(parts: MeasuredParts, withStatements: boolean): Node
     connections: gateways.connections,
     writersQueued: executor.writersQueued,
     ...(directory.cluster.name !== undefined && { cluster: directory.cluster.name }),
-    diskWaitMs: driver.diskWaitMs,
-    ...(driver.conflictIndex !== undefined && { conflictIndex: driver.conflictIndex }),
+    diskWaitMs: driver.report.diskWaitMs,
+    ...(driver.report.conflictIndex !== undefined && { conflictIndex: driver.report.conflictIndex }),
     ...(parts.credentials && { certificate: parts.credentials.time }),
-    uncommitted: driver.uncommitted,
+    uncommitted: driver.report.uncommitted,
     sendQueueBytes: transport.queuedBytes,
     requestBytesMax: parts.limits.requestBytesMax,
     databases: engine.databases().map(({ name, livePages, pagesOnDisk, walFrames, connections }) => ({
@@ -116,6 +116,6 @@ export function readMetrics(parts: MeasuredParts, withStatements: boolean): Node
         sql: reporter.withoutValues(statement.sql, statement.database),
       })),
     }),
-    followers: driver.followers().map((follower) => ({ ...follower, id: String(follower.id) })),
+    followers: driver.report.followers().map((follower) => ({ ...follower, id: String(follower.id) })),
   }
 }

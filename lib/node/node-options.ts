@@ -23,7 +23,8 @@ import type { Disk } from '../storage/disk.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import type { MeasuredParts } from './metrics.js'
 import type { KeptFile } from './page-keeper.js'
-import type { NodeEvent, RaftDriverOptions } from './raft-driver.js'
+import type { RaftDriverOptions } from './raft-driver.js'
+import type { NodeEvent } from './raft-report.js'
 import type { SqlFunctions } from './sql-functions.js'
 
 /** An unknown or impossible value is refused with BAD_OPTION before anything is written. */

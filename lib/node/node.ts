@@ -354,7 +354,7 @@ export class Node {
     // Copies: Raft counts its majority by its own.
     const leader = this.#driver.leader()
     return {
-      ...this.#driver.status,
+      ...this.#driver.report.status,
       id: this.id,
       leader: leader && { ...leader },
       servers: this.#driver.configuration().servers.map((server) => ({ ...server })),
@@ -367,7 +367,7 @@ export class Node {
    */
   get isSomebodySilent(): boolean {
     const { unreached } = this.#transport
-    return this.#driver
+    return this.#driver.report
       .followers()
       .some(({ id, role, isHeard }) => role !== 'spare' && (!isHeard || unreached.includes(id)))
   }
@@ -377,7 +377,7 @@ export class Node {
    * @internal
    */
   get isSomeDiskBad(): boolean {
-    return this.#driver.isSomeDiskBad
+    return this.#driver.report.isSomeDiskBad
   }
 
   /**
@@ -385,7 +385,7 @@ export class Node {
    * @internal
    */
   hasStalled(member: ServerId): boolean {
-    return this.#driver.hasStalled(member)
+    return this.#driver.report.hasStalled(member)
   }
 
   /**
@@ -410,7 +410,7 @@ export class Node {
    */
   hears(member: ServerId): boolean {
     if (this.#transport.unreached.includes(member)) return false
-    return this.#driver.followers().some(({ id, role, isHeard }) => id === member && role !== 'spare' && isHeard)
+    return this.#driver.report.followers().some(({ id, role, isHeard }) => id === member && role !== 'spare' && isHeard)
   }
 
   /**
@@ -523,5 +523,5 @@ async function restore(directory: OpenedDirectory, stateMachine: StateMachine, p
 function certainMembers(driver: RaftDriver): { readonly id: ServerId; readonly address: string }[] {
   const leader = driver.leader()
   const { servers } = driver.configuration()
-  return leader === undefined || driver.status.disk === 'full' || servers.length < 2 ? [] : [...servers, leader]
+  return leader === undefined || driver.report.status.disk === 'full' || servers.length < 2 ? [] : [...servers, leader]
 }

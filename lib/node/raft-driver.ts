@@ -6,14 +6,12 @@
  */
 import { strict as assert } from 'node:assert'
 
-import { nodeChannels, type NodeName } from '../channels.js'
+import type { NodeName } from '../channels.js'
 import type { Position } from '../codec/client-protocol.js'
-import type { DiskState, FollowerMetrics, RaftStatus } from '../codec/node-metrics.js'
 import type { Database } from '../engine/database.js'
 import { DqliteError, errorKinds } from '../errors.js'
 import type { NodeLimits, ReadConsistency, SnapshotStrategy } from '../options.js'
 import type { Transport } from '../network/transport.js'
-import { findServer } from '../raft/configuration.js'
 import { Raft, type RaftOptions, type RestoredState } from '../raft/raft.js'
 import type {
   Configuration,
@@ -24,7 +22,6 @@ import type {
   InstallSnapshot,
   Message,
   RaftEvent,
-  RaftState,
   Ready,
   Refusal,
   ServerId,
@@ -35,13 +32,13 @@ import type { ReceivedSnapshot } from '../storage/snapshot-store.js'
 import { Applier } from './applier.js'
 import { DiskHealth, diskFailure } from './disk-health.js'
 import { Following } from './following.js'
-import { RaftCounters } from './metrics.js'
 import type { Replicator } from './replicator.js'
 import type { PageKeeper } from './page-keeper.js'
 import { Persister } from './persister.js'
-import { Pipeline, type CapturedEntry, type Release } from './pipeline.js'
+import { Pipeline, type Release } from './pipeline.js'
 import { RaftClock } from './raft-clock.js'
 import { raftOptionsOf, tickMsOf, ticksPerHeartbeat, uncommittedBytesMaxOf } from './raft-options.js'
+import { RaftReport, type NodeEvent } from './raft-report.js'
 import { notLeader, RaftRequests } from './raft-requests.js'
 import { Sender } from './sender.js'
 import { SnapshotKeeper, type TakenSnapshot } from './snapshot-keeper.js'
@@ -81,24 +78,13 @@ export interface RaftDriverOptions {
   readonly onReadsPermitted: (untilMs: number) => void
 }
 
-/** What changes while a node runs, as the node sees it. Told in a turn of its own. */
-export type NodeEvent =
-  | {
-      readonly type: 'leader'
-      readonly term: Term
-      readonly leader: { readonly id: ServerId; readonly address: string } | undefined
-    }
-  /** The configuration, committed or not, as Raft uses it. */
-  | { readonly type: 'configuration'; readonly servers: Configuration['servers'] }
-  | { readonly type: 'snapshot'; readonly index: Index; readonly contentBytes: number; readonly durationMs: number }
-
 /** Entries of so many bytes are worth a message and a write to everybody: they wait for no more. */
 const thriftyBytesMax = 256 * 1024
 
 export class RaftDriver implements Replicator {
   readonly id: ServerId
   readonly address: string
-  readonly counters = new RaftCounters()
+  readonly report: RaftReport
   readonly following: Following
   readonly #options: RaftDriverOptions
   readonly #raft: Raft
@@ -143,11 +129,6 @@ export class RaftDriver implements Replicator {
   #hasConflict = false
   /** The disk says that entries are missing which may have been acknowledged. */
   #isForgetful: boolean
-  /** What was told last. */
-  #toldLeader: ServerId | undefined
-  #toldTerm: Term = 0
-  #toldState: RaftState | undefined
-  #toldConfiguration: Configuration | undefined
 
   constructor(options: RaftDriverOptions) {
     const { limits, restored } = options
@@ -193,6 +174,15 @@ export class RaftDriver implements Replicator {
       onWarning: options.onWarning,
     })
     const isRunning = (): boolean => this.#isRunning()
+    this.report = new RaftReport({
+      ...options,
+      raft: this.#raft,
+      disk: this.#disk,
+      pipeline: this.#pipeline,
+      isRunning,
+      hasDiskFailed: () => this.#hasFailed() || this.#dying !== undefined,
+      leader: () => this.leader(),
+    })
     this.following = new Following({
       raft: this.#raft,
       isSound: () => isRunning() && this.#abandoning === undefined,
@@ -401,67 +391,6 @@ export class RaftDriver implements Replicator {
 
   get lastApplied(): Index {
     return this.#raft.lastApplied
-  }
-
-  get lastPersistedTerm(): Term {
-    return this.#raft.termAt(this.#raft.lastPersisted) ?? 0
-  }
-
-  get status(): RaftStatus {
-    const { term, commitIndex, lastIndex, lastApplied, lastPersisted, forgotten } = this.#raft
-    const state = this.#isRunning() ? this.#raft.state : 'follower'
-    const isCatchingUp = forgotten !== undefined
-    const lastTerm = this.#raft.termAt(lastIndex) ?? 0
-    const disk = this.#diskState
-    return { state, term, commitIndex, lastIndex, lastTerm, lastApplied, lastPersisted, isCatchingUp, disk }
-  }
-
-  get conflictIndex(): Index | undefined {
-    return this.#raft.conflictIndex
-  }
-
-  get diskWaitMs(): number {
-    return this.#disk.waitMs
-  }
-
-  /** Captured and not yet committed. */
-  get uncommitted(): { readonly entries: number; readonly bytes: number } {
-    const { entries, bytes } = this.#pipeline
-    return { entries, bytes }
-  }
-
-  /** The other members, as a leader knows them; else none. */
-  followers(): (Omit<FollowerMetrics, 'id'> & { readonly id: ServerId })[] {
-    if (!this.#isRunning()) return []
-    const { lastIndex, configuration } = this.#raft
-    const progress = new Map(this.#raft.progress().map((each) => [each.id, each]))
-    return configuration.servers.flatMap(({ id, address, role }) => {
-      const known = progress.get(id)
-      if (known === undefined) return []
-      const { matchIndex, state, isHeard } = known
-      const lag = matchIndex === 0 ? {} : { lagEntries: lastIndex - matchIndex }
-      return [{ id, address, role, ...lag, state, isHeard }]
-    })
-  }
-
-  /** As a leader was told: that of another voter is full, or that of anybody with a role has stalled. */
-  get isSomeDiskBad(): boolean {
-    if (!this.#isRunning()) return false
-    const { configuration } = this.#raft
-    return this.#raft.progress().some(({ id, hasFullDisk, hasStalledDisk }) => {
-      const role = findServer(configuration, id)?.role
-      return (hasFullDisk && role === 'voter') || (hasStalledDisk && role !== 'spare')
-    })
-  }
-
-  /** Our own disk, or that of another member as a leader was told last. */
-  hasStalled(member: ServerId): boolean {
-    if (member === this.id) return this.#disk.isStalled
-    return this.#raft.progress().some(({ id, hasStalledDisk }) => id === member && hasStalledDisk)
-  }
-
-  get #diskState(): DiskState {
-    return this.#failure !== undefined || this.#dying !== undefined ? 'failed' : this.#disk.state
   }
 
   get outOfRoom(): string | undefined {
@@ -701,7 +630,7 @@ export class RaftDriver implements Replicator {
     if (this.#leading !== undefined)
       this.#leading.shownIndex = Math.max(this.#leading.shownIndex, this.#raft.commitIndex)
     this.#permitReads()
-    this.#tellChanges()
+    this.report.tellChanges()
   }
 
   /** With it a leader that has given up its vote may step down. */
@@ -709,32 +638,6 @@ export class RaftDriver implements Replicator {
     const ready = this.#raft.ready()
     if (this.#leading !== undefined && this.#raft.state !== 'leader') this.#noticeRole()
     return ready
-  }
-
-  #tellChanges(): void {
-    const { state, term, hasLeader } = this.#raft
-    // A known leader does not change within a term, but for our own losing it: most turns ask no further.
-    const isOld = hasLeader && this.#toldLeader !== undefined && term === this.#toldTerm && state === this.#toldState
-    if (!isOld) {
-      this.#toldTerm = term
-      this.#toldState = state
-      const leader = this.leader()
-      if (leader?.id !== this.#toldLeader) {
-        this.#toldLeader = leader?.id
-        if (leader !== undefined) this.counters.leaderChanges += 1
-        this.#tell({ type: 'leader', term, leader: leader && { ...leader } })
-      }
-    }
-    const { configuration } = this.#raft
-    if (configuration !== this.#toldConfiguration) {
-      this.#toldConfiguration = configuration
-      this.#tell({ type: 'configuration', servers: configuration.servers.map((server) => ({ ...server })) })
-    }
-  }
-
-  /** Whoever listens may call us, and change what it gets. */
-  #tell(event: NodeEvent): void {
-    setImmediate(() => this.#options.onEvent(event))
   }
 
   #hasFailed(): boolean {
@@ -754,9 +657,7 @@ export class RaftDriver implements Replicator {
 
   #onAppended(entries: readonly Entry[], durationMs: number): void {
     const { index, term } = entries.at(-1)!
-    this.counters.appendDurations.add(durationMs)
-    if (nodeChannels.append.hasSubscribers)
-      nodeChannels.append.publish({ node: this.#options.node, index, entries: entries.length, durationMs })
+    this.report.onAppended(index, entries.length, durationMs)
     this.#step({ type: 'persisted', last: { index, term } })
   }
 
@@ -828,18 +729,8 @@ export class RaftDriver implements Replicator {
   #onApplied(index: Index, bytes: number): void {
     this.#snapshots.countApplied(bytes)
     this.#step({ type: 'applied', index })
-    this.#countCommitted(this.#pipeline.applied(index))
-    if (nodeChannels.commit.hasSubscribers) nodeChannels.commit.publish({ node: this.#options.node, index })
+    this.report.onApplied(index, this.#pipeline.applied(index))
     if (this.#dying === undefined) this.#snapshots.takeIfDue(index)
-  }
-
-  #countCommitted(entries: readonly CapturedEntry[]): void {
-    if (entries.length === 0) return
-    const nowMs = performance.now()
-    for (const { transactions, capturedMs } of entries) {
-      this.counters.transactions += transactions
-      this.counters.commitDurations.add(nowMs - capturedMs, transactions)
-    }
   }
 
   /** Everything that depended on leading ends here; entries may yet be committed by the next leader. */
@@ -865,10 +756,9 @@ export class RaftDriver implements Replicator {
 
   // -------------------------------------------------------------------------------------------- snapshots
 
-  #onSnapshotTaken({ snapshot, trailing, contentBytes, durationMs }: TakenSnapshot): void {
-    this.#step({ type: 'snapshotTaken', snapshot, trailing })
-    this.counters.snapshotsTaken += 1
-    this.#tell({ type: 'snapshot', index: snapshot.last.index, contentBytes, durationMs })
+  #onSnapshotTaken(taken: TakenSnapshot): void {
+    this.#step({ type: 'snapshotTaken', snapshot: taken.snapshot, trailing: taken.trailing })
+    this.report.onSnapshotTaken(taken)
   }
 
   async #install(received: ReceivedSnapshot): Promise<void> {
@@ -876,7 +766,7 @@ export class RaftDriver implements Replicator {
     await this.#abandoning
     assert(this.#applier.isIdle, 'Raft hands out a snapshot when all before it is applied')
     if (await this.#snapshots.install(received)) {
-      this.counters.snapshotsInstalled += 1
+      this.report.counters.snapshotsInstalled += 1
       this.#step({ type: 'snapshotInstalled', last })
     } else {
       this.#watchDisk(this.#options.clock())

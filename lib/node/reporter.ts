@@ -8,7 +8,7 @@ import type { DqliteError } from '../errors.js'
 import { asLine, Log, type Logger } from '../logger.js'
 import type { ServerId } from '../raft/types.js'
 import { withoutValues } from '../redact.js'
-import type { NodeEvent } from './raft-driver.js'
+import type { NodeEvent } from './raft-report.js'
 
 export interface ReporterOptions {
   readonly id: ServerId

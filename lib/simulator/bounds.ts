@@ -15,12 +15,12 @@ const pageBytes = 4096
 export function checkBounds(name: string, parts: MeasuredParts, sockets: number): void {
   const { limits, driver, executor, transport, gateways } = parts
   // The last one in may be large.
-  below(name, 'uncommitted bytes', driver.uncommitted.bytes, limits.pipelineBytesMax + transactionBytesMax)
+  below(name, 'uncommitted bytes', driver.report.uncommitted.bytes, limits.pipelineBytesMax + transactionBytesMax)
   below(name, 'writers waiting', executor.writersQueued, limits.writersQueuedMax)
   // The largest message does not count.
   const queueBytesMax = limits.sendQueueBytesMax + limits.appendBytesMax + transactionBytesMax
   // A leader has a queue for each follower. Who these are is dear to ask after every event.
-  const queues = transport.queuedBytes > queueBytesMax ? Math.max(1, driver.followers().length) : 1
+  const queues = transport.queuedBytes > queueBytesMax ? Math.max(1, driver.report.followers().length) : 1
   below(name, 'bytes waiting for peers', transport.queuedBytes, queueBytesMax * queues)
   below(name, 'clients', gateways.connections, sockets)
 }

@@ -83,7 +83,7 @@ test.serial(
     hand({ ...stored(6), messages: to('heir'), committed: [commandEntry(5)] })
     t.deepEqual(await did(), ['send heir', 'apply'])
     t.is(steps.filter(({ type }) => type === 'transfer').length, 1)
-    t.deepEqual([driver.status.disk, seen.failures], ['failed', []])
+    t.deepEqual([driver.report.status.disk, seen.failures], ['failed', []])
     become({ state: 'follower', term: 2 })
     t.is(seen.failures.length, 1)
   },

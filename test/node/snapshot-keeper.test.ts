@@ -185,7 +185,7 @@ test.serial(
     ])
     await arrive(snapshotAt(30))
     t.deepEqual([await did(), seen.failures], [['give up 30'], []])
-    t.is(driver.status.disk, 'full')
+    t.is(driver.report.status.disk, 'full')
     pass(pauseMs)
     await install(new SnapshotGivenUp('DISK_FAILED', 'its file is gone'))
     t.deepEqual([steps.at(-1)?.type, seen.failures], ['snapshotFailed', []])
@@ -194,7 +194,7 @@ test.serial(
       { type: 'disk', isFull: true, isSlow: false, isStalled: false },
       'the leader waits with the next one',
     )
-    t.is(driver.status.disk, 'good', 'to make room would not help')
+    t.is(driver.report.status.disk, 'good', 'to make room would not help')
     pass(2 * pauseMs)
     await install(new Error('EIO'))
     t.is(seen.failures.length, 1)
