@@ -16,7 +16,7 @@ struct Machine {
   Admission admission{2, 10ms};
   Admission::Clock::time_point now{1h};
 
-  Duration WaitOf(Admission::Shape shape) const { return std::max(admission.EarliestStart(shape), now) - now; }
+  Duration WaitOf(Admission::Shape shape) const { return std::max(admission.EarliestStart(shape, now), now) - now; }
   Admission::Ticket Start(Admission::Shape shape) { return admission.Start(shape, now += WaitOf(shape)); }
   // Until so many have started, of which none ends.
   Duration TimeToStart(int count, Admission::Shape shape) {
@@ -42,11 +42,23 @@ TEST(OnlyAJobOfAShapeThatRunsAndIsNotKnownToBeLightWaitsForHeavyOnes) {
   const Admission::Ticket first = machine.Start(kOther);
   CHECK(machine.WaitOf(kOther) > 10s);
   machine.admission.End(first, Admission::kLightMax);
-  CHECK(machine.TimeToStart(20, kOther) == 90ms);
-  // Its table has grown.
-  machine.admission.End(machine.Start(kOther), Admission::kLightMax + 1ms);
-  machine.Start(kOther);
+  const Admission::Ticket second = machine.Start(kOther);
+  CHECK(machine.TimeToStart(4, kOther) == 20ms);
+  machine.admission.End(second, Admission::kLightMax + 1ms);  // its table has grown
   CHECK(machine.WaitOf(kOther) > 10s);
+}
+
+TEST(ALightShapeIsHeavyWhileOneOfItRunsLong) {
+  Machine machine;
+  machine.admission.End(machine.Start(kReport), 1ms);
+  CHECK(machine.TimeToStart(20, kReport) == 90ms);
+  CHECK(machine.TimeToStart(6, kReport) > 10s);
+}
+
+TEST(JobsThatNeedNotWaitPutOffNoneThatMust) {
+  Machine machine;
+  for (Admission::Shape shape = kReport; shape <= 20; shape++) machine.Start(shape);
+  CHECK(machine.WaitOf(kReport) == 10ms);
 }
 
 TEST(UnderAnyDemandHeavyJobsEndSoonAndNoProcessorIsIdle) {

@@ -70,7 +70,7 @@ std::function<void()> WorkerPool::Withdraw(const void* owner) {
 
 WorkerPool::Next WorkerPool::NextJob() const {
   const Clock::time_point now = Clock::now();
-  const auto wait_of = [&](Admission::Shape shape) { return std::max(admission_.EarliestStart(shape), now) - now; };
+  const auto wait_of = [&](Admission::Shape shape) { return std::max(admission_.EarliestStart(shape, now), now) - now; };
   const Clock::duration least = wait_of(Admission::kNeverHeavy);
   Next next{0, Clock::duration::max()};
   for (size_t place = 0; place < jobs_.size() && next.wait > least; place++) {
