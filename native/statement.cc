@@ -135,9 +135,11 @@ bool Statement::MayWrite() {
   return sqlite3_txn_state(connection_->db_, nullptr) == SQLITE_TXN_WRITE && (LookAtProgram() & kVirtual) != 0;
 }
 
-// A write within a transaction that leaves no trace before it inserts or deletes a row (sqlite/short_values.c).
+// A write within a transaction that leaves no trace before it inserts or deletes a row (sqlite/short_values.c). Not one that does
+// without `main`: on a worker it would get a view of that, which a later write might find too old.
 bool Statement::BeginsAsRead() {
-  return !rows_left_ && changes_rows() && LookAtProgram() == 0 && dqlite_has_written_to_module(connection_->db_) == 0;
+  return !rows_left_ && changes_rows() && LookAtProgram() == 0 && dqlite_needs_schema(handle_) != 0 &&
+         dqlite_has_written_to_module(connection_->db_) == 0;
 }
 
 bool Statement::may_have_long_step() const {

@@ -134,7 +134,7 @@ TEST(ATransactionWithoutTheWriteLockCommitsNothingOnAWorker) {
   Large large;
   engine::Connection& connection = *large.connection;
   CHECK(Exec(connection, "BEGIN; CREATE TEMP TABLE m(x)").empty() && !connection.HasWrittenMuch());
-  CHECK(Exec(*large.other, "BEGIN; INSERT INTO t VALUES(zeroblob(1000000)); COMMIT").empty());
+  CHECK(Exec(*large.other, "BEGIN; INSERT INTO t VALUES(1), (zeroblob(1000000)); COMMIT").empty());
   auto commit = Prepare(connection, "COMMIT");
   CHECK(commit->Begin(Use::kExecute, true) && commit->Finish(commit->End(commit->Run(true, 0))) == Outcome::kDone);
   CHECK(large.node->TakeEncoded().bytes == nullptr);

@@ -262,6 +262,7 @@ const keptInTransaction: Record<string, string[]> = {
     'CREATE TRIGGER r AFTER INSERT ON plain BEGIN DELETE FROM t WHERE id = 1; END',
     'INSERT INTO plain VALUES (1)',
   ],
+  'needs no view of the database': ['CREATE TEMP TABLE own(v)', `INSERT INTO own VALUES (zeroblob(${beyond}))`],
   'has only a long neighbour': ['INSERT INTO plain(rowid, v) VALUES (0, 1)'],
   'empties a table first': [
     `CREATE TRIGGER r BEFORE INSERT ON plain WHEN EXISTS (SELECT 1 FROM keyed WHERE k = 'long') BEGIN DELETE FROM keyed; INSERT INTO child(v) VALUES (zeroblob(${beyond})); END`,
