@@ -127,7 +127,7 @@ void WriteHex(const std::vector<std::string>& inputs, const char* path) {
   }
 }
 
-std::string FromHex(const std::string& hex) {
+std::string InputOfHex(const std::string& hex) {
   std::string bytes;
   for (size_t i = 0; i + 1 < hex.size(); i += 2) bytes += static_cast<char>(std::stoi(hex.substr(i, 2), nullptr, 16));
   return bytes;
@@ -191,7 +191,7 @@ int Fuzz(const FuzzTarget& target, uint64_t seed, double seconds, uint64_t runs_
   const size_t seeds = pool.size();
   std::ifstream file(corpus);
   for (std::string line; std::getline(file, line);) {
-    if (line.empty() || line[0] != '#') pool.push_back(FromHex(line));
+    if (line.empty() || line[0] != '#') pool.push_back(InputOfHex(line));
   }
   const size_t given = pool.size();
   uint64_t runs = 0;
@@ -247,7 +247,7 @@ int main(int argc, char** argv) {
   std::signal(SIGABRT, OnAbort);
   __sanitizer_set_death_callback(PrintRunning);
   if (std::strcmp(argv[2], "input") == 0) {
-    Run(*target, FromHex(argv[3]));
+    Run(*target, InputOfHex(argv[3]));
     std::printf("passed\n");
     return 0;
   }

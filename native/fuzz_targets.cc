@@ -12,6 +12,7 @@
 #include "direct_requests.h"
 #include "fuzz.h"
 #include "snapshot_frame.h"
+#include "test_engine_support.h"
 #include "test_vfs_support.h"
 
 // sqlite/sqlite.c
@@ -414,7 +415,8 @@ std::string AsText(const std::string& sql) {
 void CompareContent(const char* who, engine::Connection& ours, PlainConnection& plain) {
   for (const char* sql : kContent) {
     const std::string query = AsText(sql);
-    const std::string mine = Query(ours, query);
+    std::string mine = Query(ours, query);
+    if (mine.ends_with("string or blob too big")) mine = QueryOnThread(ours, query);  // for the loop
     const std::string theirs = plain.Query(query);
     if (mine == theirs) continue;
     std::fprintf(stderr, "%s sees something else than plain SQLite's: %s\nours:\n%s\nplain:\n%s\n", who, query.c_str(),
@@ -553,7 +555,9 @@ void RunSql(const uint8_t* bytes, size_t size) {
   PlainDatabase plain;
   auto connection = leader.Connect();
   auto reader = std::make_unique<Reader>(leader, follower, plain);
-  while (!program.done()) {
+  // Any step may read all pages, several times. A long program on a large database ends early, or it would be taken for a hang.
+  constexpr uint64_t kPageStepsMax = 100000;
+  for (uint64_t page_steps = 0; !program.done() && page_steps < kPageStepsMax; page_steps += leader->LivePages()) {
     RunBoth(&program, *connection, plain.writer());
     reader->Follow();
     const bool open = connection->in_transaction();

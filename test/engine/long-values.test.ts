@@ -232,7 +232,7 @@ const tables = [
 const movedInTransaction: Record<string, string[]> = {
   'changes a long row': ["→ UPDATE t SET k = 'other' WHERE id = 1"],
   'copies one': ['→ INSERT INTO t(v) SELECT v FROM t WHERE id IN (1, 5, 6) RETURNING id'],
-  'deletes one': ["→ DELETE FROM t WHERE k = 'long'"],
+  'deletes one, from an index first': ['→ DELETE FROM t WHERE id = 1'],
   'deletes one without a rowid': ["→ DELETE FROM keyed WHERE k = 'long'"],
   'replaces one': ["→ REPLACE INTO t(k, v) VALUES ('long', 1)"],
   'overwrites one': ['→ UPDATE plain SET v = 1 WHERE rowid = 1'],
@@ -271,7 +271,7 @@ const keptInTransaction: Record<string, string[]> = {
   'follows a write to a virtual table': [
     'CREATE VIRTUAL TABLE f USING fts5(a)',
     'INSERT INTO f VALUES (1)',
-    `INSERT INTO t(v) VALUES (${blob(beyond)}), (1)`,
+    `INSERT INTO plain VALUES (${blob(beyond)})`,
   ],
 }
 
