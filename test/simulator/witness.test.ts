@@ -121,10 +121,10 @@ test('more in memory than the limits allow is noticed, and what stays when all i
     writersQueued: 0,
     databases: [database],
   } as unknown as NodeMetrics
-  const driver = { uncommitted: { bytes: 0 }, followers: (): number[] => [] }
+  const report = { uncommitted: { bytes: 0 }, followers: (): number[] => [] }
   const quiet = {
     limits,
-    driver,
+    driver: { report },
     executor: { writersQueued: 0 },
     transport: { queuedBytes: 0 },
     gateways: { connections: 1 },
@@ -140,11 +140,12 @@ test('more in memory than the limits allow is noticed, and what stays when all i
   noticed({ executor: { writersQueued: limits.writersQueuedMax + 1 } }, /writers waiting/)
   // Only a leader has more to say than fits into one queue.
   const queuedBytes = limits.sendQueueBytesMax + 2 * limits.appendBytesMax
-  const leader = { ...driver, followers: () => [2, 3] }
+  const leader = { report: { ...report, followers: () => [2, 3] } }
   noticed({ transport: { queuedBytes } }, /bytes waiting for peers/)
   look({ driver: leader, transport: { queuedBytes } })()
   noticed({ driver: leader, transport: { queuedBytes: 2 * queuedBytes } }, /bytes waiting for peers/)
-  noticed({ driver: { ...driver, uncommitted: { bytes: 2 * limits.pipelineBytesMax } } }, /uncommitted bytes/)
+  const uncommitted = { bytes: 2 * limits.pipelineBytesMax }
+  noticed({ driver: { report: { ...report, uncommitted } } }, /uncommitted bytes/)
   t.throws(() => checkIdle('n1', { ...metrics, writersQueued: 1 }, limits), { message: /^n1 is idle, and has/ })
   const walFrames = 17 * limits.checkpointFrames + 64
   const long = { ...metrics, databases: [{ ...database, walFrames }] }
