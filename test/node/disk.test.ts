@@ -463,6 +463,7 @@ test.serial(
       await virtual.world.run(60_000)
       const leader = nodes.find(({ status }) => status.state === 'leader')!
       t.like(first.status, { state: 'follower', term: 2, disk: 'slow', lastApplied: leader.status.commitIndex })
+      for (const { status } of nodes.slice(1)) t.is(status.disk, 'good', 'no member has failed')
       t.regex(warnings.join('\n'), /^the disk of \/data is slow: .*\nleadership is handed over .* is slow$/)
     })
   },
