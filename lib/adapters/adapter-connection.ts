@@ -186,7 +186,7 @@ export class Connection {
     const pragma = aboutForeignKeys(sql)
     if (pragma !== undefined) return this.#foreignKeysAnswer(pragma) as Answer<R>
     if (!this.isInTransaction) this.#refuseUnheardSwitch(sql)
-    const run = (calls: Client | Transaction) => execute<R>(calls, sql, parameters, { ...this.#rowOptions, signal })
+    const run = (calls: Client | Transaction) => execute<R>(calls, sql, parameters, { signal, ...this.#rowOptions })
     // Only a transaction is without foreign keys, which are nothing to a read: it would wait for the write lock.
     if (this.#foreignKeys || this.isInTransaction || onlyReads(sql)) return run(this.calls)
     checkSelfContained(sql)
@@ -198,7 +198,7 @@ export class Connection {
     // Only a transaction is without foreign keys. The rows of what writes are all in memory either way.
     if (this.#beginning !== undefined || (!this.#foreignKeys && writesRows(sql)))
       return this.streamAtOnce(sql, parameters, signal)
-    return this.calls.stream(sql, valuesOf(parameters), { ...this.#rowOptions, signal })
+    return this.calls.stream(sql, valuesOf(parameters), { signal, ...this.#rowOptions })
   }
 
   /** The statement is over before the first row is given. It begins now: when that is asked for, its transaction may be over. */

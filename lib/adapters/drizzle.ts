@@ -143,7 +143,7 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
     return async (sql, parameters: unknown[], method) => {
       refuseLoneForeignKeysOff(this.#calls, sql, '$client.exec')
       const rowMode = isMapped || method === 'values' ? 'array' : 'object'
-      const answer = await execute<Row>(this.#calls, sql, parameters, { ...raw, rowMode })
+      const answer = await execute<Row>(this.#calls, sql, parameters, { rowMode, ...raw })
       if (method === 'run') return runResult(sql, answer) as unknown as { rows: never[] }
       return { rows: plain(answer.rows) }
     }
@@ -163,7 +163,7 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
       const { sql, params } = each.getQuery()
       return [sql, valuesOf(params)] as const
     })
-    const results = await this.#calls.batch<unknown[]>(items, { ...raw, rowMode: 'array' })
+    const results = await this.#calls.batch<unknown[]>(items, { rowMode: 'array', ...raw })
     return results.map((result, i) => {
       const { rows } = result
       const each = prepared[i]!

@@ -103,8 +103,9 @@ export async function batchOn<R>(
         cause: answer,
         retry: 'unknown',
       })
-    if ('rows' in answer) return { ...noChanges, rows: listOf<R>(answer, options.rowMode) }
-    return { ...execResult(answer, rowOptions), rows: listOf<R>(noRows, options.rowMode) }
+    if ('rows' in answer) return onlyRows(listOf<R>(answer, options.rowMode))
+    const { lastInsertRowid, changes } = execResult(answer, rowOptions)
+    return { lastInsertRowid, changes, rows: listOf<R>(noRows, options.rowMode) }
   })
 }
 
@@ -123,12 +124,12 @@ export async function batchIn<R>(
       const call = { signal, timeoutMs: Math.max(1, whole.remainingMs) }
       if (isQuery) {
         const rows = await tx.query<R>(sql, parameters, {
-          ...call,
           rowMode,
+          ...call,
           ...(integers && { integers }),
           ...(dates && { dates }),
         })
-        results.push({ ...noChanges, rows })
+        results.push(onlyRows(rows))
       } else {
         const { changes, lastInsertRowid: rowid } = await tx.exec(sql, parameters, call)
         const lastInsertRowid = integers === undefined ? rowid : rowidAs(BigInt(rowid), { integers })
@@ -141,7 +142,7 @@ export async function batchIn<R>(
   }
 }
 
-const noChanges = { changes: 0, lastInsertRowid: 0 } as const
+const onlyRows = <R>(rows: RowList<R>): BatchResult<R> => ({ changes: 0, lastInsertRowid: 0, rows })
 const noRows: Pick<Rows, 'columns' | 'rows'> = { columns: [], rows: [] }
 
 function listOf<R>({ columns, rows }: Pick<Rows, 'columns' | 'rows'>, rowMode: BatchOptions['rowMode']): RowList<R> {

@@ -61,7 +61,7 @@ export abstract class Calls {
     const values = copyOf(parameters)
     const { rowDefaults } = this.executor
     const tidy = this.sharesSessions && mayOpenTransaction(sql)
-    const call = { ...execCall(sql, options), isSeveral: mayBeSeveralStatements(sql) }
+    const call = execCall(sql, options, { isSeveral: mayBeSeveralStatements(sql) })
     return run(this.executor, call, (session, deadline) =>
       (tidy ? execAndTidy : execOn)(session, sql, values, rowDefaults, deadline),
     )
@@ -164,7 +164,7 @@ export class Statement {
     refuseUnknown('exec of a statement', options, statementOptionNames)
     const { rowDefaults } = this.#executor
     const values = copyOf(parameters)
-    return run(this.#executor, execCall(this.sql, options), (session, deadline) =>
+    return run(this.#executor, execCall(this.sql, options, { isSeveral: false }), (session, deadline) =>
       execOn(session, this.#text, values, rowDefaults, deadline),
     )
   }
@@ -232,14 +232,16 @@ function queryWith<R>(
   })
 }
 
-function execCall(sql: string, options: ExecOptions): Call {
+function execCall(sql: string, options: ExecOptions, { isSeveral }: { isSeveral: boolean }): Call {
   return {
     what: 'the statement',
     sql,
     isRead: false,
     isRepeatable: checkedFlag('idempotent', options.idempotent) === true,
     retryBusy: checkedFlag('retryBusy', options.retryBusy),
-    ...callOptions(options),
+    isSeveral,
+    timeoutMs: options.timeoutMs,
+    signal: options.signal,
   }
 }
 

@@ -224,7 +224,7 @@ export class Client extends Calls {
     return this.#settled(
       doubt,
       options,
-      (left) => this.#transaction(lend, once, { ...options, ...left, mode }),
+      (left) => this.#transaction(lend, once, Object.assign({}, options, left, { mode })),
       (error) => error === thrown,
     )
   }
@@ -365,7 +365,7 @@ export class Client extends Calls {
     const act = (): Promise<ExecResult> =>
       this.#leases.inSteps((steps) =>
         execOnce(
-          (statements, batchOptions) => this.#batch(steps, statements, { ...batchOptions, retryBusy }),
+          (statements, batchOptions) => this.#batch(steps, statements, Object.assign({}, batchOptions, { retryBusy })),
           this.#keyExpiry,
           { key, sql, parameters, timeoutMs, signal },
           this.executor.rowDefaults,

@@ -83,7 +83,7 @@ export class Followers {
 
   #ask(): Promise<Position> {
     const times = { askedMs: performance.now(), askedDateMs: Date.now() }
-    const question: Question = { ...times, answer: this.#options.ask(), isOutdated: false }
+    const question: Question = { answer: this.#options.ask(), isOutdated: false, ...times }
     this.#open = question
     question.answer.then(
       (position) => {

@@ -150,7 +150,7 @@ export async function execOnce(
     for (let tries = 1; ; tries++) {
       try {
         // Its key makes it harmless to repeat.
-        const results = await batch([...creation, ...statements], { ...left(), idempotent: true })
+        const results = await batch([...creation, ...statements], { idempotent: true, ...left() })
         if (expires) expiry.onDeleted(results[creation.length]!)
         const { lastInsertRowid, changes } = results.at(keyedWriteIndex)!
         return { lastInsertRowid, changes }

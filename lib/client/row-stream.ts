@@ -109,7 +109,7 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
     options: QueryOptions,
   ): AsyncGenerator<Arrived, undefined, undefined> {
     const rowOptions = rowOptionsOf(executor, options)
-    const call = { ...queryCall(command, options), holdsSession: true }
+    const call = { holdsSession: true, ...queryCall(command, options) }
     const traced = queryChannel.hasSubscribers ? tracedStream(executor.database, call) : undefined
     const start: Act<Awaited<ReturnType<typeof startQuery>>> = (session, deadline) => {
       checkReplicated(executor, session, command)

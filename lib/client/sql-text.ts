@@ -199,9 +199,14 @@ export function setsConnection(sql: string): boolean {
 /** A quote or a comment, in which a `?` is no parameter. */
 const mayHide = /['"`[]|--|\/\*/
 const mayBeNamed = /[$:@#]|\?\d/
-const countMarks = (text: string): number => text.split('?').length - 1
 /** And a plain parameter, or a quote without an end. */
 const opaqueOrMark = new RegExp(`${opaque.source}|[?'"\`]`, 'g')
+
+function countMarks(text: string): number {
+  let count = 0
+  for (let at = text.indexOf('?'); at >= 0; at = text.indexOf('?', at + 1)) count++
+  return count
+}
 
 /**
  * How many values this text takes, if that is certainly not the number given. It is not certain where the text may be several

@@ -489,9 +489,11 @@ export function decodeRequest(message: RawMessage): Request {
 
 /** A whole message. Throws BAD_PARAMETER for a text with NUL: the protocol would cut it there. */
 export function encodeRequest(request: ClientRequest): Buffer {
-  for (const value of Object.values(request))
+  for (const key in request) {
+    const value: unknown = request[key as keyof ClientRequest]
     if (typeof value === 'string' && value.includes('\0'))
       throw new DqliteError('BAD_PARAMETER', 'a text sent to the server cannot contain NUL')
+  }
   return writeMessage(requests[request.type], request, 'schema' in request ? request.schema : 0)
 }
 

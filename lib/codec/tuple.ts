@@ -66,7 +66,8 @@ function writeValue(writer: ByteWriter, value: SqlValue | Real, position: number
   if (typeof value === 'number') {
     // Negative zero is only a FLOAT; NaN is bound as NULL by SQLite.
     if (Number.isSafeInteger(value) && !Object.is(value, -0)) {
-      writer.i64(BigInt(value))
+      if (value >= 0) writer.u64(value) // the same bytes, without a BigInt
+      else writer.i64(BigInt(value))
       return valueTypes.integer
     }
     writer.f64(value)

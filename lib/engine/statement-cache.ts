@@ -64,10 +64,8 @@ export class StatementCache<S extends Cacheable> {
     for (let i = 0; i < places.length; i++) {
       const place = places[i]!
       if (!isEqual(place.sql, sql)) continue
-      if (i > 0) {
-        places.copyWithin(1, 0, i)
-        places[0] = place
-      }
+      for (let to = i; to > 0; to--) places[to] = places[to - 1]! // V8 has no quick `copyWithin` for arrays
+      places[0] = place
       return place
     }
     return undefined

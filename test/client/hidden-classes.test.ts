@@ -1,0 +1,39 @@
+/**
+ * In Node 20 `{ ...some, more }` makes a new hidden class each time it runs, if `some` lacks `more`, and whoever reads the object
+ * then misses its cache. No profile of JavaScript shows it; V8's log does. `{ more, ...some }` makes none.
+ */
+import test, { type ExecutionContext } from 'ava'
+import { execFile } from 'node:child_process'
+import { mkdtemp, readFile, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import path from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
+
+const calls = 200
+
+/** The properties that gave an object a new hidden class for half of the calls, with their places in the compiled code. */
+async function addedAnew(t: ExecutionContext, ...program: string[]): Promise<string[]> {
+  const cwd = await mkdtemp(path.join(tmpdir(), 'dqlite-maps-'))
+  t.teardown(() => rm(cwd, { recursive: true }))
+  const flags = ['--log-maps', '--no-log-maps-details', '--no-logfile-per-isolate']
+  await promisify(execFile)(process.execPath, [...flags, ...program], { cwd })
+  const log = await readFile(path.join(cwd, 'v8.log'), 'latin1')
+  const counts = new Map<string, number>()
+  // map,Transition,time,from,to,code,line,column,reason,property
+  for (const [, line, property] of log.matchAll(/^map,Transition,(?:[^,]*,){4}(\d+),\d+,[^,]*,(\w+)$/gm)) {
+    const place = `${property} in line ${line}`
+    counts.set(place, (counts.get(place) ?? 0) + 1)
+  }
+  return [...counts].filter(([, count]) => count >= calls / 2).map(([place]) => place)
+}
+
+test('no kind of call makes a hidden class each time, in the client or in the node', async (t) => {
+  const program = fileURLToPath(new URL('../../bench/calls.js', import.meta.url))
+  t.deepEqual(await addedAnew(t, program, String(calls), '1'), [])
+})
+
+test('a program that does is found', async (t) => {
+  const program = `for (let i = 0; i < ${calls}; i++) new (class {})().more = i`
+  t.deepEqual(await addedAnew(t, '-e', program), ['more in line 1'])
+})
