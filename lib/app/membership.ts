@@ -10,7 +10,7 @@
 import type { CallOptions } from '../client/call-options.js'
 import type { Client } from '../client/client.js'
 import type { LeaderInfo } from '../client/client-options.js'
-import { AbortReason, forAWhile } from '../client/deadline.js'
+import { AbortReason, forAWhile, hear, stopHearing } from '../client/deadline.js'
 import { areOtherClusters, listOf } from '../client/discovery.js'
 import { DqliteError, ifAnswered, messageOf } from '../errors.js'
 import type { Node } from '../node/node.js'
@@ -32,6 +32,8 @@ import {
 import type { MemberState, RoleChange, RoleTargets } from './roles.js'
 
 type Files = Pick<typeof identityFiles, 'isJoining' | 'markJoining' | 'unmarkJoining' | 'writeMembers'>
+
+type Assigned = 'given' | 'hadIt' | 'failed'
 
 export interface MembershipOptions {
   readonly identity: Identity
@@ -80,6 +82,8 @@ export const askingNode = (node: Node) =>
 const findLeaderMs = 5000
 /** For one member to say how it is. */
 export const probeTimeoutMs = 2000
+/** A candidate that has missed so many in a row is not waited for any longer. */
+const missedProbesMax = 3
 /** For a file; then roles are looked after, and handed over, meanwhile. */
 const diskWaitMsMax = 2000
 /** Between two tries of something that failed. */
@@ -373,13 +377,42 @@ export class Membership {
 
   /** True if one of them has the role now. */
   async #assignFirst(role: Role, candidates: readonly ServerId[], signal: AbortSignal): Promise<boolean> {
-    for (const id of candidates)
-      if (!signal.aborted && (await this.#assign(id, role, { signal })) !== 'failed') return true
+    for (const id of candidates) {
+      if (signal.aborted) break
+      const outcome = await (role === 'voter' ? this.#promote(id, signal) : this.#assign(id, role, { signal }))
+      if (outcome !== 'failed') return true
+    }
     return false
   }
 
+  /**
+   * For as long as it answers. The leader gives a silent one all of `catchUpRoundTimeoutMs`, unless another change is asked for:
+   * and that would be ours. If it gets the vote after all, there is a voter too many, as after any lost answer.
+   */
+  async #promote(id: ServerId, signal: AbortSignal): Promise<Assigned> {
+    const { address } = this.#members.find((each) => each.id === id)!
+    const call = new AbortController()
+    const end = (): void => call.abort()
+    hear(signal, end)
+    try {
+      const assigned = this.#assign(id, 'voter', { signal: call.signal }).finally(end)
+      const probe = { address, timeoutMs: probeTimeoutMs, signal: call.signal }
+      for (let missed = 0; missed < missedProbesMax;) {
+        await forAWhile(assigned, watchMs)
+        const answer = call.signal.aborted ? undefined : await ifAnswered(this.#options.client.describe(probe))
+        if (call.signal.aborted) return await assigned
+        missed = answer === undefined ? missed + 1 : 0
+      }
+      this.#warn(`member ${id} is not waited for to become voter: it has stopped answering`)
+      return 'failed'
+    } finally {
+      end()
+      stopHearing(signal, end)
+    }
+  }
+
   /** Who cannot take the role says why in a warning. */
-  async #assign(id: ServerId, role: Role, call: CallOptions): Promise<'given' | 'hadIt' | 'failed'> {
+  async #assign(id: ServerId, role: Role, call: CallOptions): Promise<Assigned> {
     try {
       await this.#options.client.assign(id, role, call)
       return 'given'
