@@ -19,13 +19,14 @@ void DeleteContext(napi_env, void* data, void*) { delete static_cast<std::weak_p
 
 }  // namespace
 
-EngineCore::EngineCore(napi_env env, Environment* environment, const vfs::Options& options, size_t threads_max, int budget_ms)
+EngineCore::EngineCore(napi_env env, Environment* environment, const vfs::Options& options, size_t threads_max,
+                       size_t processors, int budget_ms)
     : env(env),
       environment(environment),
       vfs(std::make_shared<vfs::Vfs>(options)),
       budget_ms(budget_ms),
-      pool_(threads_max),
-      compiling_pool_(threads_max) {}
+      pool_(threads_max, processors),
+      compiling_pool_(threads_max, processors) {}
 
 EngineCore::~EngineCore() {
   Stop();

@@ -36,7 +36,8 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
     napi_deferred deferred = nullptr;
   };
 
-  EngineCore(napi_env env, Environment* environment, const vfs::Options& options, size_t threads_max, int budget_ms);
+  EngineCore(napi_env env, Environment* environment, const vfs::Options& options, size_t threads_max, size_t processors,
+             int budget_ms);
   ~EngineCore();
 
   // A job waits only for those of its kind. One that is urgent waits for none, and has the priority of the loop.

@@ -119,14 +119,14 @@ napi_value Adopt(napi_env env, napi_callback_info info) {
 
 // ------------------------------------------------------------------------------------------------- Engine
 
-// new Engine(workerThreadsMax, statementBudgetMs, transactionBytesMax, sqlMemoryBytesMax)
+// new Engine(workerThreadsMax, statementBudgetMs, transactionBytesMax, sqlMemoryBytesMax, processors)
 napi_value NewEngine(const Call& call) {
   vfs::Options options;
   options.command_bytes_max = static_cast<uint64_t>(call.Number(2));
   options.sql_memory_bytes_max = static_cast<int64_t>(call.Number(3));
   auto object = std::make_unique<EngineObject>();
   object->core = std::make_shared<EngineCore>(call.env, static_cast<Environment*>(call.data), options, call.Size(0),
-                                              static_cast<int>(call.Number(1)));
+                                              call.Size(4), static_cast<int>(call.Number(1)));
   Wrap(call.env, call.self, &object);
   return call.self;
 }

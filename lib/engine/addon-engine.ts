@@ -197,6 +197,7 @@ export interface EngineAddon {
     statementBudgetMs: number,
     transactionBytesMax: number,
     sqlMemoryBytesMax: number,
+    processors: number,
   ) => NativeEngine
 }
 

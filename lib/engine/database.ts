@@ -13,6 +13,7 @@ import { DqliteError, errorFromWire } from '../errors.js'
 import { type NodeLimits, nodeLimits, nodeOptions } from '../options.js'
 import { engineAddon, nativeProgress } from './addon-engine.js'
 import { Connection } from './connection.js'
+import { usableProcessors } from './processors.js'
 import { Reclaimer } from './reclaimer.js'
 import type {
   NativeConnection,
@@ -110,7 +111,13 @@ export class Engine {
     const limits = { ...nodeLimits(), ...given }
     const { workerThreadsMax, statementBudgetMs, transactionBytesMax, sqlMemoryBytesMax, functionMsMax } = limits
     assert(workerThreadsMax >= 1 && statementBudgetMs >= 1 && transactionBytesMax >= 1)
-    const native = new engineAddon.Engine(workerThreadsMax, statementBudgetMs, transactionBytesMax, sqlMemoryBytesMax)
+    const native = new engineAddon.Engine(
+      workerThreadsMax,
+      statementBudgetMs,
+      transactionBytesMax,
+      sqlMemoryBytesMax,
+      usableProcessors(),
+    )
     for (const { path, entryPoint = '' } of extensions) {
       const problem = native.addExtension(path, entryPoint)
       if (problem !== undefined)
