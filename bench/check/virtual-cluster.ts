@@ -65,7 +65,7 @@ export class VirtualCluster {
 
   async start(
     member: number,
-    { limits, seams, ...more }: Pick<NodeOptions, 'limits' | 'seams' | 'onWarning'>,
+    { limits, seams, ...more }: Pick<NodeOptions, 'limits' | 'seams' | 'onWarning' | 'failureDomain'>,
     onDisk?: (disk: SlowDisk) => void,
   ): Promise<Node> {
     const address = addressOf(member)

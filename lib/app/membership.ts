@@ -480,7 +480,7 @@ export class Membership {
         // The end of our leadership is what was asked for.
         if (!signal.aborted) this.#warn(`leadership was not handed over: ${(error as Error).message}`)
       })
-    } else if (chosen !== undefined) await this.#assign(chosen.id, 'voter', { signal })
+    } else if (chosen !== undefined) await this.#promote(chosen.id, signal)
     // Also for one that the node does not hear: just back, it answers us first.
     return fit.length > 0 ? Math.max(watchMs, this.#placement.restMs(performance.now())) : Infinity
   }

@@ -1,4 +1,4 @@
-/** A voter is gone, and the member that is to replace it is in trouble itself: whole nodes, in virtual time. */
+/** The member that is to get a vote is in trouble: whole nodes, in virtual time. */
 import test from 'ava'
 import { addressOf, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { askingNode, Membership } from '../../lib/app/membership.js'
@@ -18,16 +18,31 @@ function cutOff({ network }: VirtualCluster, member: number): void {
   }
 }
 
-/** 3 is gone, 4 and 5 are spares. The trouble of 4 begins when it has been chosen. Gives the voters afterwards. */
-function replaceVoter(trouble: Trouble): Promise<{ voters: bigint[]; warnings: string[] }> {
+interface Story {
+  /** Begins for 4 when it has been chosen. */
+  readonly trouble: Trouble
+  readonly gone?: number
+  /** That of a member is its number. */
+  readonly leaderDomain?: bigint
+  readonly isOver: (seen: Seen) => boolean
+}
+
+interface Seen {
+  readonly voters: bigint[]
+  readonly warnings: string[]
+}
+
+/** 1 leads, 2 and 3 vote, 4 and 5 are spares. */
+function tell({ trouble, gone, leaderDomain, isOver }: Story): Promise<Seen> {
   const cluster = new VirtualCluster()
   return cluster.run(async () => {
     const [nodes, disks, warnings]: [Node[], SlowDisk[], string[]] = [[], [], []]
-    for (let id = 1; id <= 5; id++) nodes.push(await cluster.start(id, { limits }, (disk) => disks.push(disk)))
+    for (let id = 1; id <= 5; id++)
+      nodes.push(await cluster.start(id, { limits, failureDomain: id }, (disk) => disks.push(disk)))
     const client = new Client(cluster.reach)
     for (let id = 2; id <= 5; id++)
       await cluster.do(() => client.add({ id, address: addressOf(id), role: id <= 3 ? 'voter' : 'spare' }))
-    cutOff(cluster, 3)
+    if (gone !== undefined) cutOff(cluster, gone)
     const assign = client.assign.bind(client)
     client.assign = (id, role, options) => {
       if (id === 4n && role === 'voter') trouble(cluster, disks[3]!)
@@ -39,7 +54,7 @@ function replaceVoter(trouble: Trouble): Promise<{ voters: bigint[]; warnings: s
       dir: '/data',
       files: { isJoining: async () => false, markJoining: nothing, unmarkJoining: nothing, writeMembers: nothing },
       client,
-      targets: { voters: 3, standbys: 0 },
+      targets: { voters: 3, standbys: 0, ...(leaderDomain !== undefined && { leaderDomain }) },
       rolesAdjustmentMs: 1000,
       offlineAfterMs: 1000,
       ...askingNode(nodes[0]!),
@@ -49,17 +64,30 @@ function replaceVoter(trouble: Trouble): Promise<{ voters: bigint[]; warnings: s
       onWarning: (text) => warnings.push(text),
     })
     await cluster.do(async () => membership.start(() => undefined))
-    await cluster.until(() => membership.members.some(({ id, role }) => id === 3n && role === 'spare'))
-    await cluster.do(() => membership.stop().then(() => client.close()))
-    return { voters: membership.members.filter(({ role }) => role === 'voter').map(({ id }) => id), warnings }
+    const seen = (): Seen => ({
+      voters: membership.members.filter(({ role }) => role === 'voter').map(({ id }) => id),
+      warnings,
+    })
+    await cluster.until(() => isOver(seen()))
+    await cluster.do(async () => {
+      await membership.stop()
+      await membership.whenEnded()
+      await client.close()
+    })
+    return seen()
   })
 }
+
+const replaceVoter = (trouble: Trouble): Promise<Seen> =>
+  tell({ trouble, gone: 3, isOver: ({ voters }) => voters.length > 0 && !voters.includes(3n) })
+
+const givenUp = 'member 4 is not waited for to become voter: it has stopped answering'
 
 // Serial: a simulation has the timers of the whole process for itself.
 test.serial('a candidate that falls silent is not waited for: the next one gets the vote', async (t) => {
   t.deepEqual(await replaceVoter((cluster) => cutOff(cluster, 4)), {
     voters: [1n, 2n, 5n],
-    warnings: ['member 4 is not waited for to become voter: it has stopped answering'],
+    warnings: [givenUp],
   })
 })
 
@@ -69,4 +97,22 @@ test.serial('one that answers is, though it takes long to catch up', async (t) =
     setTimeout(() => disk.thaw(), 30_000)
   })
   t.deepEqual(replaced, { voters: [1n, 2n, 4n], warnings: [] })
+})
+
+test.serial('a silent one is given up too if it is to vote for the sake of leaderDomain', async (t) => {
+  const seen = await tell({
+    trouble: (cluster) => cutOff(cluster, 4),
+    leaderDomain: 4n,
+    isOver: ({ warnings }) => warnings.length > 0,
+  })
+  t.deepEqual(seen, { voters: [1n, 2n, 3n], warnings: [givenUp] })
+})
+
+test.serial('a member that stops waits for no candidate, tries no other, and blames nobody', async (t) => {
+  let isProbing = false
+  const trouble: Trouble = (cluster) => {
+    cutOff(cluster, 4)
+    setTimeout(() => (isProbing = true), 1500)
+  }
+  t.deepEqual(await tell({ trouble, gone: 3, isOver: () => isProbing }), { voters: [1n, 2n, 3n], warnings: [] })
 })
