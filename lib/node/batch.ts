@@ -6,7 +6,8 @@
 import { responseCodes, type BatchStatement } from '../codec/client-protocol.js'
 import { DqliteError, errorKinds } from '../errors.js'
 import type { DatabaseHandle } from './database-handle.js'
-import type { Responder } from './responder.js'
+import { failures } from './request-failures.js'
+import { type Responder, tell } from './responder.js'
 import type { Client } from './handlers.js'
 
 /** Answers of one batch, which are in memory until it is committed; one with more is rolled back. */
@@ -105,8 +106,7 @@ export class Batch implements Responder {
     // Leadership is lost, or the connection: whoever closed the handle has rolled back.
     if (handle.isClosed) {
       if (this.#stage === 'rollback') this.#conclude(this.#refusal)
-      else if (this.#stage !== 'over')
-        this.#conclude(() => this.#client.failure(errorKinds.NOT_LEADER.wire, 'not leader'))
+      else if (this.#stage !== 'over') this.#conclude(() => tell(this.#client, failures.notLeader))
       return
     }
     switch (this.#stage) {
@@ -165,7 +165,7 @@ export class Batch implements Responder {
     // A read is told this, and a COMMIT of nothing. Of a batch it would mean that it may be committed.
     const hasDoneNothing = this.#stage === 'statements' || (this.#stage === 'commit' && !this.#handle.hasAppended)
     if (code === errorKinds.LEADERSHIP_LOST.wire && hasDoneNothing)
-      return this.#refuse(() => this.#client.failure(errorKinds.NOT_LEADER.wire, 'not leader'))
+      return this.#refuse(() => tell(this.#client, failures.notLeader))
     const which = `statement ${this.#next + 1} of ${this.#statements.length}: `
     switch (this.#stage) {
       case 'begin':

@@ -2,114 +2,37 @@
  * One client's open database: its SQLite connection, its prepared statements and the one request that runs on it
  * (client-protocol §9.1: all session state lives here). Knows the steps of a request from barrier to held response.
  * Does not know sockets, message headers of requests, how the turn of writers is handed on (`Lane` does), what a
- * statement sees (`ViewKeeper`), how a text becomes statements (`StatementCursor`), or what a held response waits for
- * (`AnswerGate`).
+ * statement sees (`ViewKeeper`), how a text becomes statements (`StatementCursor`), what may run on the loop (`LoopShare`),
+ * what a client knows of its transaction (`ClientTransaction`), or what a held response waits for (`AnswerGate`).
  */
 import assert from 'node:assert/strict'
 import { encodeResponse, messageHeader, responseCodes, statementCodes } from '../codec/client-protocol.js'
 import type { Connection, Prepared, RowsBuffer, Statement, StepOutcome } from '../engine/connection.js'
 import { DqliteError, errorKinds } from '../errors.js'
-import { Lifecycle, type Moves } from '../lifecycle.js'
+import { Lifecycle } from '../lifecycle.js'
 import { AnswerGate } from './answer-gate.js'
+import { ClientTransaction } from './client-transaction.js'
 import type { Work } from './drain.js'
 import type { Executor } from './executor.js'
 import type { Lane } from './lane.js'
-import { onlyEmpty, type Responder } from './responder.js'
+import { LoopShare } from './loop-share.js'
+import { afterCommits, type Failure, failures } from './request-failures.js'
+import { moves, type RequestState } from './request-states.js'
+import { onlyEmpty, type Responder, tell } from './responder.js'
 import { hasStatementAfter } from './sql-bytes.js'
 import { StatementCursor } from './statement-cursor.js'
 import { StatementTable } from './statement-table.js'
 import { ViewKeeper } from './view-keeper.js'
 
-//                    ┌────────── interrupt, time limit ───────────┐
-//  idle → barrier → queued → running ⇄ worker → holding → idle    │   room: waits for the pipeline
-//                     ↑        ↓ ↑                                │   sending: a batch is in the socket
-//                    room    sending / holdingPart / pausing ─────┘   pausing: other work first; every state → closed
-//                            compiling                                compiling: a worker prepares a long text
-//                                                                     barrier: also a BEGIN during a drain
-type RunState =
-  | 'idle'
-  | 'barrier'
-  | 'queued'
-  | 'room'
-  | 'running'
-  | 'worker'
-  | 'compiling'
-  | 'pausing'
-  | 'sending'
-  | 'holdingPart'
-  | 'holding'
-  | 'closed'
-
-const moves: Moves<RunState> = {
-  idle: ['running', 'barrier', 'closed'],
-  pausing: ['running', 'closed'],
-  barrier: ['running', 'idle', 'closed'],
-  queued: ['running', 'pausing', 'room', 'idle', 'closed'],
-  room: ['running', 'idle', 'closed'],
-  running: [
-    'barrier',
-    'queued',
-    'room',
-    'worker',
-    'compiling',
-    'pausing',
-    'sending',
-    'holdingPart',
-    'holding',
-    'idle',
-    'closed',
-  ],
-  worker: ['running', 'closed'],
-  compiling: ['running', 'closed'],
-  sending: ['running', 'idle', 'closed'],
-  holdingPart: ['running', 'closed'],
-  holding: ['idle', 'closed'],
-  closed: [],
-}
-
 type Kind = 'prepare' | 'exec' | 'execSql' | 'query' | 'querySql'
 
 const noBytes = new Uint8Array(0)
-const rollbackSql = Buffer.from('ROLLBACK')
 
 const resultBodyBytes = 16
 const resultHeader = messageHeader(responseCodes.result, resultBodyBytes)
 const resultMessageBytes = resultHeader.length + resultBodyBytes
 
-/** Rows, or the statements of a text, are executed for this long before other work of the loop gets its turn. */
-const sliceMs = 4
-const notStarted = Infinity
-
-// SQLite's own codes, which have no line in `errorKinds`. That of success is on the FAILURE for an empty text, as in C dqlite.
-const sqliteOk = 0
-const sqliteReadOnly = 8
-const sqliteInterrupt = 9
-
-/**
- * Refusals that mean "nothing has happened" to clients, who then send the whole request again; and what to say instead once
- * the first statements of a text are committed.
- */
-const refusals: ReadonlyMap<number, string> = new Map([
-  [errorKinds.BUSY.wire, 'another client held the database for too long'],
-  [errorKinds.BUSY_SNAPSHOT.wire, 'another client had written meanwhile'],
-  [errorKinds.NOT_LEADER.wire, 'another member leads'],
-])
-
-/** Text and values of a statement that is written inline where its budget cannot be kept. */
-const inlineValuesBytes = 1024 * 1024
-
-const failedBefore = 'interrupted: the statement before had failed, and its transaction is rolled back'
-const endedReading =
-  'interrupted: the query, or its transaction, held back the write-ahead log, which has reached walFramesMax'
-
-const dismissed =
-  'this member has stopped answering queries: it leads now, gets a snapshot or stops, or the database is deleted'
-
-const noThread = {
-  kind: 'error',
-  code: errorKinds.BUSY.wire,
-  message: 'no thread was free for the query: too many heavy ones run; try again later, or raise busyTimeoutMs',
-} as const
+const noThread: StepOutcome = { kind: 'error', ...failures.noThread }
 
 export class DatabaseHandle {
   readonly lane: Lane
@@ -121,14 +44,13 @@ export class DatabaseHandle {
   readonly statements: StatementTable
 
   readonly #executor: Executor
-  readonly #life = new Lifecycle<RunState>(moves, 'idle')
+  readonly #life = new Lifecycle<RequestState>(moves, 'idle')
   #closing: Promise<void> | undefined
   /** Settles after the worker's outcome was looked at, also when the handle has been closed meanwhile. */
   #working: Promise<void> | undefined
   /** The chain that this connection has seen is void: nothing captured here may be appended any more (C1.3). */
   #abandoned = false
-  /** As SQLite's autocommit flag says after the last statement. */
-  #inTransaction = false
+  readonly #transaction: ClientTransaction
   readonly #view: ViewKeeper
   /** The drain knows of a transaction, a text of several statements or an answer of several parts here. */
   #holdsDrain = false
@@ -146,17 +68,11 @@ export class DatabaseHandle {
   #interrupted = false
   #batchSent = false
   readonly #gate: AnswerGate
-  #heldMessage: Uint8Array | undefined
-  #heldCode = 0
-  #heldText = ''
-  #sliceEndMs = notStarted
+  /** What waits at the gate. */
+  #held: Uint8Array | Failure = noBytes
+  readonly #share: LoopShare
   /** The query on a worker has been interrupted for the sake of the WAL. */
   #isEndingRead = false
-  /**
-   * The client's transaction has been rolled back since its last request began. Unless an answer has told it so, the next
-   * request is refused with `text`: it is meant for that transaction, and would be committed by itself.
-   */
-  #rolledBack: { readonly text: string; isTold: boolean } | undefined
 
   constructor(executor: Executor, lane: Lane, connection: Connection, statementsMax: number, isAtFollower: boolean) {
     this.isAtFollower = isAtFollower
@@ -165,6 +81,8 @@ export class DatabaseHandle {
     this.connection = connection
     this.statements = new StatementTable(statementsMax)
     this.#cursor = new StatementCursor(connection, executor.usesWorkers)
+    this.#transaction = new ClientTransaction(connection)
+    this.#share = new LoopShare(executor, connection)
     this.#gate = new AnswerGate(lane, isAtFollower)
     this.#view = new ViewKeeper(this, this.#gate)
   }
@@ -184,12 +102,12 @@ export class DatabaseHandle {
 
   /** Others may be waiting for its lock, also that of a write whose rows are still being read. */
   get mayHoldOthersUp(): boolean {
-    return this.#inTransaction || this.lane.holder === this
+    return this.#transaction.isOpen || this.lane.holder === this
   }
 
   /** A write that is a transaction of its own ends with its last row: until then every other writer waits. */
   get writesAlone(): boolean {
-    return !this.#inTransaction && this.lane.holder === this
+    return !this.#transaction.isOpen && this.lane.holder === this
   }
 
   /** Of a request that has come so far. */
@@ -197,10 +115,13 @@ export class DatabaseHandle {
     return this.#cursor.statement!
   }
 
+  get #wantsRows(): boolean {
+    return this.#kind === 'query' || this.#kind === 'querySql'
+  }
+
   /** Between two requests: the next one may be one that the addon can answer. */
   offer(socket: { offer(answerer: object): void }): void {
-    if (this.#rolledBack !== undefined) return // the next one has to come here
-    if (this.#life.is('idle') && !this.#inTransaction) this.connection.offer(socket)
+    if (this.#life.is('idle') && this.#transaction.isOver) this.connection.offer(socket)
   }
 
   // ------------------------------------------------------------------------------------------ requests
@@ -242,15 +163,11 @@ export class DatabaseHandle {
     this.#isEndingRead = false
     this.#batchSent = false
     this.#gate.reset()
-    this.#sliceEndMs = notStarted
+    this.#share.renewSlice()
     const replicator = this.lane.replicator
-    const rolledBack = this.#rolledBack
-    this.#rolledBack = undefined
-    if (rolledBack?.isTold === false) {
-      this.#rolledBack = { text: rolledBack.text, isTold: true } // this answer may be skipped, too
-      return this.#end()?.failure(sqliteInterrupt, rolledBack.text)
-    }
-    if (this.#inTransaction) return this.#goOn(this.#start)
+    const refusal = this.#transaction.takeRefusal()
+    if (refusal !== undefined) return tell(this.#end(), refusal)
+    if (this.#transaction.isOpen) return this.#goOn(this.#start)
     // §9.4: a fresh leader's state machine may lag behind what the previous leader acknowledged.
     const barrier = replicator.needsBarrier ? replicator.barrier() : this.lane.checkpointer.restarting
     if (barrier === undefined) return this.#goOn(this.#start)
@@ -325,10 +242,11 @@ export class DatabaseHandle {
     } catch (second) {
       this.lane.onInternalError(second)
     }
-    if (error instanceof DqliteError && error.wire !== undefined) this.#failure(error.wire, error.message)
+    if (error instanceof DqliteError && error.wire !== undefined)
+      this.#failure({ code: error.wire, message: error.message })
     else {
       this.lane.onInternalError(error)
-      this.#failure(errorKinds.IO_ERROR.wire, 'leader exec failed')
+      this.#failure(failures.internal)
     }
   }
 
@@ -351,18 +269,17 @@ export class DatabaseHandle {
   }
 
   #prepareForClient(): void {
-    if (this.statements.isFull)
-      return this.#failure(errorKinds.TOO_BIG.wire, 'too many prepared statements on this connection')
+    if (this.statements.isFull) return this.#failure(failures.tooManyStatements)
     const { sql, schema } = this.#cursor
     const prepared = this.#prepareNext(false)
     if (prepared === undefined) return
     if (this.lane.isSchemaCommitted) this.#gate.forgetLook() // it shows no rows
     this.#gate.needsProof = false // only "no such table" and its like say what there is now
     const { statement, tail } = prepared
-    if (statement === undefined) return this.#failure(sqliteOk, 'empty statement')
+    if (statement === undefined) return this.#failure(failures.emptyStatement)
     if (schema === 0 && hasStatementAfter(sql, tail)) {
       statement.finalize()
-      return this.#failure(errorKinds.SQLITE_ERROR.wire, 'nonempty statement tail')
+      return this.#failure(failures.statementTail)
     }
     const id = this.statements.add(statement, sql.subarray(0, tail))
     const message = encodeResponse.stmt({
@@ -385,7 +302,7 @@ export class DatabaseHandle {
       if (!this.#enter()) return
       // It ran to its end at once: go on here rather than deeper in the stack.
       if (!this.#cursor.hasMore) return this.#finish(this.#result())
-      if (this.#isSliceOver()) return this.#pause(this.#start)
+      if (this.#share.isSliceOver()) return this.#pause(this.#start)
     }
   }
 
@@ -415,25 +332,18 @@ export class DatabaseHandle {
     this.#life.move('pausing')
     this.#responder!.later(() => {
       if (!this.#life.is('pausing')) return
-      this.#sliceEndMs = notStarted
+      this.#share.renewSlice()
       this.#goOn(step)
     })
-  }
-
-  /** The slice begins with the first question: most requests are over before, and ask no clock. */
-  #isSliceOver(): boolean {
-    const nowMs = performance.now()
-    if (this.#sliceEndMs === notStarted) this.#sliceEndMs = nowMs + sliceMs
-    return nowMs > this.#sliceEndMs
   }
 
   #onlyStatement(): void {
     const prepared = this.#prepareNext(true)
     if (prepared === undefined) return
     const { statement, tail } = prepared
-    if (statement === undefined) return this.#failure(sqliteOk, 'empty statement')
+    if (statement === undefined) return this.#failure(failures.emptyStatement)
     this.#cursor.advance(statement, tail)
-    if (this.#cursor.hasMore) return this.#failure(errorKinds.SQLITE_ERROR.wire, 'nonempty statement tail')
+    if (this.#cursor.hasMore) return this.#failure(failures.statementTail)
     this.#gate.forgetLook()
     this.#enter()
   }
@@ -451,11 +361,11 @@ export class DatabaseHandle {
     const lane = this.lane
     // A write lock would stop the member at the next entry, and a transaction its checkpoints.
     if (this.isAtFollower && (!statement.isReadOnly || !statement.isCacheable || statement.isTransaction)) {
-      this.#failure(sqliteReadOnly, 'a member that does not lead answers only queries')
+      this.#failure(failures.onlyQueries)
       return false
     }
     if (statement.isBoundary && this.#responder?.isInBatch === true) {
-      this.#failure(errorKinds.SQLITE_ERROR.wire, 'a batch is one transaction: it takes no BEGIN, COMMIT or ROLLBACK')
+      this.#failure(failures.boundaryInBatch)
       return false
     }
     if (lane.holder === this) {
@@ -469,31 +379,20 @@ export class DatabaseHandle {
     }
     if (!statement.needsWriteTurn) {
       // It looks at the committed view, where what its own text has seen or written must be by then.
-      const wouldGoBack = this.#gate.isAhead && !this.#inTransaction && !statement.isTransaction
+      const wouldGoBack = this.#gate.isAhead && !this.#transaction.isOpen && !statement.isTransaction
       return wouldGoBack ? this.#waitForCommits() : this.#run()
     }
     this.#view.forecast.onTurnAsked()
     const { nameClash } = lane
     if (nameClash !== undefined) {
-      this.#failure(errorKinds.CANNOT_OPEN.wire, nameClash)
+      this.#failure({ code: errorKinds.CANNOT_OPEN.wire, message: nameClash })
       return false
     }
-    switch (lane.acquire(this)) {
-      case 'taken':
-        return statement.isVacuum ? this.#waitForCommits() : this.#run()
-      case 'queued':
-        this.#life.move('queued')
-        return false
-      case 'refused':
-        this.#failure(errorKinds.BUSY.wire, 'database is locked')
-        return false
-      case 'notLeader':
-        this.#failure(errorKinds.NOT_LEADER.wire, 'not leader')
-        return false
-      case 'full':
-        this.#failure(errorKinds.DATABASE_FULL.wire, lane.replicator.outOfRoom ?? 'database or disk is full')
-        return false
-    }
+    const admission = lane.acquire(this)
+    if (admission === 'taken') return statement.isVacuum ? this.#waitForCommits() : this.#run()
+    if (admission === 'queued') this.#life.move('queued')
+    else this.#failure(admission)
+    return false
   }
 
   /** The lane says: the turn is ours. A read only has it reserved. */
@@ -517,15 +416,15 @@ export class DatabaseHandle {
   }
 
   /** The lane says: not in time, or not any more. Nothing has happened. */
-  refuseTurn(code: number, text: string): void {
+  refuseTurn(failure: Failure): void {
     if (this.#gate.hasAppended) {
       // Earlier statements of this text are in flight: the refusal of a later one must not overtake their commit.
       this.#life.move('running')
-      return this.#failure(code, text)
+      return this.#failure(failure)
     }
     this.#life.move('idle')
     this.#cursor.giveBack()
-    this.#end()?.failure(code, text)
+    tell(this.#end(), failure)
   }
 
   #waitForRoom(): boolean {
@@ -539,7 +438,7 @@ export class DatabaseHandle {
     this.#goOn(() => {
       if (!this.lane.replicator.isLeader) {
         this.#refreshTransaction() // VACUUM has taken the turn without one
-        this.#failure(errorKinds.NOT_LEADER.wire, 'not leader')
+        this.#failure(failures.notLeader)
       } else if (this.lane.replicator.pipelineFull) this.#waitForRoom()
       else this.#onTurn()
     })
@@ -595,25 +494,15 @@ export class DatabaseHandle {
     this.#view.beforeStatement(statement)
     if (statement.mayChangeSchema) this.lane.beforeSchemaChange()
     if (!this.#bind()) return false
-    if (this.#kind === 'query' || this.#kind === 'querySql') {
-      this.#onWorker = this.#startsOnWorker(statement)
+    this.#onWorker = this.#share.startsOnWorker(statement, this.#cursor.inputBytes, this.#transaction.isOpen)
+    if (this.#wantsRows) {
       this.#produce()
       return false
     }
-    if (this.#startsOnWorker(statement)) return this.#onExecuted({ kind: 'overBudget' })
+    if (this.#onWorker) return this.#onExecuted({ kind: 'overBudget' })
     const outcome = statement.execute()
-    if (outcome.kind === 'done' && this.#cursor.isOnlyStatement && !this.#inTransaction) this.#remember()
+    if (outcome.kind === 'done' && this.#cursor.isOnlyStatement && !this.#transaction.isOpen) this.#remember()
     return this.#onExecuted(outcome)
-  }
-
-  /** It could not be interrupted and started again on a worker: SQLite would roll the client's transaction back. */
-  #startsOnWorker(statement: Statement): boolean {
-    if (!this.#executor.usesWorkers) return false
-    if (!statement.isBound || statement.isVacuum || statement.hasLongStep) return true
-    if (this.#executor.isTurnSpent && statement.prefersWorker) return true
-    if (!this.#inTransaction) return false
-    if (statement.isTransaction) return this.connection.hasWrittenMuch
-    return statement.mayWrite && (this.#cursor.inputBytes > inlineValuesBytes || statement.prefersWorker)
   }
 
   #bind(): boolean {
@@ -623,12 +512,12 @@ export class DatabaseHandle {
     } catch (error) {
       // Nothing was executed; a text that does not decode is worded by the protocol, not by SQLite (§8.3).
       if (!(error instanceof DqliteError) || error.wire === undefined) throw error
-      this.#onFailed(error.wire, error.message)
+      this.#onFailed({ code: error.wire, message: error.message })
       return false
     }
-    if (valuesLeft > 0 && this.#kind !== 'exec' && this.#kind !== 'execSql') {
+    if (valuesLeft > 0 && this.#wantsRows) {
       this.#afterStatement()
-      this.#failure(errorKinds.SQLITE_ERROR.wire, 'bind parameters')
+      this.#failure(failures.valuesLeft)
       return false
     }
     return true
@@ -643,10 +532,10 @@ export class DatabaseHandle {
         this.#awaitStatement(this.#statement.executeOnWorker(this.#cursor.takeUnbound()), this.#onExecutedByWorker)
         return false
       case 'done': {
-        const wasInTransaction = this.#inTransaction
+        const wasInTransaction = this.#transaction.isOpen
         if (!this.#afterStatement()) return false
         // BEGIN has shown nothing of the speculative view: its answer does not wait.
-        if (!wasInTransaction && this.#inTransaction) this.#gate.forgetLook()
+        if (!wasInTransaction && this.#transaction.isOpen) this.#gate.forgetLook()
         if (this.#interrupted || this.#kind === 'exec') {
           this.#finish(this.#result())
           return false
@@ -656,10 +545,10 @@ export class DatabaseHandle {
       }
       case 'row':
         if (!this.#afterStatement()) return false
-        this.#failure(errorKinds.SQLITE_ERROR.wire, 'rows yielded when none expected for EXEC request')
+        this.#failure(failures.rowsForExec)
         return false
       case 'error':
-        this.#onFailed(outcome.code, outcome.message)
+        this.#onFailed(outcome)
         return false
       case 'part':
         return assert.fail('EXEC produces no batches')
@@ -701,12 +590,12 @@ export class DatabaseHandle {
         if (this.#executor.usesWorkers && this.#statement.isReadOnly) this.#onWorker = true
         return this.#sendPart(target.take())
       case 'done':
-        if (!this.#batchSent && !this.#onWorker && !this.#inTransaction) this.#remember()
+        if (!this.#batchSent && !this.#onWorker && !this.#transaction.isOpen) this.#remember()
         if (this.#afterStatement()) this.#finish(target.take())
         return false
       case 'error':
         // The batch that was begun is forgotten: a clean FAILURE, not one behind rows (§7.6).
-        this.#onFailed(outcome.code, outcome.message)
+        this.#onFailed(outcome)
         return false
       case 'row':
         return assert.fail('QUERY yields batches')
@@ -719,8 +608,7 @@ export class DatabaseHandle {
    */
   #remember(): void {
     if (this.#responder?.sendsMessages !== true || this.#kind === 'prepare' || this.isAtFollower) return
-    const wantsRows = this.#kind === 'query' || this.#kind === 'querySql'
-    if (wantsRows !== this.#statement.isReadOnly) return
+    if (this.#wantsRows !== this.#statement.isReadOnly) return
     this.#cursor.remember(statementCodes[this.#kind])
   }
 
@@ -730,7 +618,7 @@ export class DatabaseHandle {
     const refused = this.#holdDrain('request')
     const over = this.#statement.isReadOnly ? refused : undefined
     if (over === undefined && this.#mayPass()) return this.#passPart(message)
-    this.#heldMessage = message
+    this.#held = message
     this.#life.move('holdingPart')
     if (over === undefined) this.#gate.wait(this.#onPartReleased)
     else void over.then(this.#onLeaderStays)
@@ -739,8 +627,7 @@ export class DatabaseHandle {
 
   readonly #onLeaderStays = (): void => {
     if (this.isClosed) return
-    const message = this.#heldMessage!
-    this.#heldMessage = undefined
+    const message = this.#takeHeld() as Uint8Array
     this.#goOn(() => {
       if (this.#interrupted) this.#stop()
       else if (this.#sendPart(message)) this.#produce()
@@ -752,15 +639,14 @@ export class DatabaseHandle {
       if (this.#life.is('running')) this.#life.move('sending') // the socket may have failed and closed this handle
       return false
     }
-    if (!this.#isSliceOver()) return true
+    if (!this.#share.isSliceOver()) return true
     this.#life.move('sending')
     setImmediate(this.#resume)
     return false
   }
 
   readonly #onPartReleased = (error: DqliteError | undefined): void => {
-    const message = this.#heldMessage!
-    this.#heldMessage = undefined
+    const message = this.#takeHeld() as Uint8Array
     this.#life.move('running')
     if (error !== undefined) {
       // Only closing undoes a write that has begun to yield rows.
@@ -769,7 +655,7 @@ export class DatabaseHandle {
       responder?.fail(error)
       return
     }
-    this.#sliceEndMs = -Infinity // at most this one batch inside the driver's release; the rest in a turn of its own
+    this.#share.endSlice() // at most this one batch inside the driver's release; the rest in a turn of its own
     if (this.#interrupted) {
       this.#life.move('sending')
       setImmediate(this.#resume)
@@ -778,7 +664,7 @@ export class DatabaseHandle {
 
   readonly #resume = (): void => {
     if (!this.#life.is('sending')) return
-    this.#sliceEndMs = notStarted
+    this.#share.renewSlice()
     this.#goOn(() => (this.#interrupted ? this.#stop() : this.#produce()))
   }
 
@@ -788,24 +674,24 @@ export class DatabaseHandle {
    */
   #stop(): void {
     const outcome = this.#statement.reset()
-    if (outcome.kind === 'error') this.#onFailed(outcome.code, outcome.message) // it may have ended the transaction
+    if (outcome.kind === 'error') this.#onFailed(outcome) // it may have ended the transaction
     else if (this.#afterStatement()) this.#finish(noBytes)
   }
 
   // ------------------------------------------------------------------------------------------ the end of a request
 
-  #onFailed(code: number, text: string): void {
-    if (code === errorKinds.BUSY_SNAPSHOT.wire) this.#view.forecast.onWrite()
-    if (this.#afterFailure(text)) this.#failure(code, text)
+  #onFailed(failure: Failure): void {
+    if (failure.code === errorKinds.BUSY_SNAPSHOT.wire) this.#view.forecast.onWrite()
+    if (this.#afterFailure(failure.message)) this.#failure(failure)
   }
 
   /** SQLite may have rolled everything back, also for a read: one that needs room in the cache writes what was there. */
   #afterFailure(text: string): boolean {
-    const wasInTransaction = this.#inTransaction
+    const wasInTransaction = this.#transaction.isOpen
     if (!this.#afterStatement()) return false
     // What follows a batch is not meant for its transaction.
-    if (wasInTransaction && !this.#inTransaction && this.#responder?.isInBatch !== true)
-      this.#rolledBack = { text: `${failedBefore}: ${text}`, isTold: !this.#interrupted }
+    if (wasInTransaction && !this.#transaction.isOpen && this.#responder?.isInBatch !== true)
+      this.#transaction.onLost(failures.failedBefore(text), !this.#interrupted)
     return true
   }
 
@@ -819,8 +705,7 @@ export class DatabaseHandle {
       this.#cursor.giveBack()
       const responder = this.#end()
       this.lane.voidTail()
-      if (appended) responder?.failure(errorKinds.LEADERSHIP_LOST.wire, 'leadership lost')
-      else responder?.failure(errorKinds.NOT_LEADER.wire, 'not leader')
+      tell(responder, appended ? failures.leadershipLost : failures.notLeader)
       return false
     }
     this.#refreshTransaction()
@@ -843,9 +728,9 @@ export class DatabaseHandle {
   }
 
   #refreshTransaction(): void {
-    this.#inTransaction = this.connection.inTransaction
+    this.#transaction.refresh()
     const lane = this.lane
-    if (lane.holder === this && !(this.#inTransaction && this.connection.isWriting)) lane.release(this)
+    if (lane.holder === this && !(this.#transaction.isOpen && this.connection.isWriting)) lane.release(this)
     this.#view.afterStatement()
   }
 
@@ -862,46 +747,32 @@ export class DatabaseHandle {
 
   #finish(message: Uint8Array): void {
     this.#cursor.giveBack()
-    if (this.#mayPass()) {
-      this.#life.move('idle')
-      this.#end()?.answer(message)
-    } else {
-      this.#heldMessage = message
-      this.#holdAnswer()
-    }
+    this.#conclude(message, this.#mayPass())
   }
 
-  #holdAnswer(): void {
-    this.#life.move('holding')
-    this.#gate.wait(this.#onReleased)
-  }
-
-  #failure(code: number, text: string): void {
-    const reason = this.#gate.hasAppended ? refusals.get(code) : undefined
-    if (reason !== undefined) {
-      code = errorKinds.INCOMPLETE.wire
-      text = `the first statements of the text are committed, the rest is not: ${text === noThread.message ? text : reason}`
-    }
+  #failure(failure: Failure): void {
     this.#cursor.giveBack()
-    if (this.#gate.mayLeave()) {
-      this.#life.move('idle')
-      this.#end()?.failure(code, text)
-    } else {
-      this.#heldMessage = undefined
-      this.#heldCode = code
-      this.#heldText = text
-      this.#holdAnswer()
-    }
+    this.#conclude(this.#gate.hasAppended ? afterCommits(failure) : failure, this.#gate.mayLeave())
+  }
+
+  #conclude(answer: Uint8Array | Failure, mayLeave: boolean): void {
+    this.#life.move(mayLeave ? 'idle' : 'holding')
+    if (mayLeave) return tell(this.#end(), answer)
+    this.#held = answer
+    this.#gate.wait(this.#onReleased)
   }
 
   readonly #onReleased = (error: DqliteError | undefined): void => {
     if (!this.isClosed) this.#life.move('idle') // see `abandonVoid`
-    const message = this.#heldMessage
-    this.#heldMessage = undefined
-    const responder = this.#end()
-    if (error !== undefined) responder?.fail(error)
-    else if (message !== undefined) responder?.answer(message)
-    else responder?.failure(this.#heldCode, this.#heldText)
+    const answer = this.#takeHeld()
+    if (error === undefined) tell(this.#end(), answer)
+    else this.#end()?.fail(error)
+  }
+
+  #takeHeld(): Uint8Array | Failure {
+    const held = this.#held
+    this.#held = noBytes
+    return held
   }
 
   /** Forgets the request; its responder is asked for an answer by the caller, last of all. */
@@ -909,7 +780,7 @@ export class DatabaseHandle {
     const responder = this.#responder
     this.#responder = undefined
     this.#cursor.forgetBytes()
-    if (!this.#inTransaction) this.#releaseDrain()
+    if (!this.#transaction.isOpen) this.#releaseDrain()
     return responder !== undefined && this.#interrupted ? onlyEmpty(responder) : responder
   }
 
@@ -931,7 +802,7 @@ export class DatabaseHandle {
         return false
       case 'compiling':
         // In a transaction it may be what is not stopped on a worker either.
-        if (this.#gate.hasAppended || (this.#inTransaction && this.#kind !== 'prepare')) return false
+        if (this.#gate.hasAppended || (this.#transaction.isOpen && this.#kind !== 'prepare')) return false
         this.#interrupted = true
         this.connection.interrupt()
         return true
@@ -951,10 +822,10 @@ export class DatabaseHandle {
         return true
       case 'worker':
         // SQLite would roll the client's whole transaction back: let a write in it end by itself, and a COMMIT.
-        if (this.#inTransaction && (!this.#statement.isReadOnly || this.#statement.isTransaction)) return false
+        if (this.#transaction.isOpen && (!this.#statement.isReadOnly || this.#statement.isTransaction)) return false
         this.#interrupted = true
         // So it would for a read that FTS5 writes for: that one is only stopped after this batch.
-        if (this.#inTransaction && this.#statement.mayWriteOnWorker) return true
+        if (this.#transaction.isOpen && this.#statement.mayWriteOnWorker) return true
         // A write that has yielded rows keeps its changes: it is only stopped after this batch.
         if (!this.#batchSent || this.#statement.isReadOnly) this.connection.interrupt()
         return true
@@ -984,12 +855,12 @@ export class DatabaseHandle {
         return
       case 'idle':
       case 'queued':
-        if (!this.#inTransaction || !this.connection.isReading) return
+        if (!this.#transaction.isOpen || !this.connection.isReading) return
         this.#rollBack()
-        this.#rolledBack = { text: endedReading, isTold: this.#life.is('queued') }
+        this.#transaction.onLost(failures.endedReading, this.#life.is('queued'))
         if (this.#life.is('idle')) return this.#releaseDrain()
         this.lane.forget(this)
-        this.refuseTurn(sqliteInterrupt, endedReading)
+        this.refuseTurn(failures.endedReading)
         return
       case 'closed':
       case 'barrier':
@@ -1004,21 +875,9 @@ export class DatabaseHandle {
   }
 
   #rollBack(): void {
-    if (!this.#inTransaction) return
-    const statement = this.#prepareRollback()
-    statement?.execute()
-    statement?.finalize()
+    if (!this.#transaction.isOpen) return
+    this.#transaction.rollBack()
     this.#refreshTransaction()
-  }
-
-  /** `undefined`: it was refused the memory, and that has rolled the transaction back. */
-  #prepareRollback(): Statement | undefined {
-    try {
-      return this.connection.prepare(rollbackSql).statement
-    } catch (error) {
-      if (this.connection.inTransaction) throw error
-      return undefined
-    }
   }
 
   /** It had come to its end before it could be interrupted; else that is answered here. */
@@ -1029,17 +888,17 @@ export class DatabaseHandle {
   }
 
   readonly #failEnded = (): void => {
-    const wasInTransaction = this.#inTransaction // the query may have failed by itself, and ended it
+    const wasInTransaction = this.#transaction.isOpen // the query may have failed by itself, and ended it
     this.#statement.reset()
     if (!this.#afterStatement()) return
-    if (wasInTransaction) this.#rolledBack = { text: endedReading, isTold: !this.#interrupted }
+    if (wasInTransaction) this.#transaction.onLost(failures.endedReading, !this.#interrupted)
     this.#rollBack()
-    this.#failure(sqliteInterrupt, endedReading)
+    this.#failure(failures.endedReading)
   }
 
-  /** Who sends INTERRUPT discards all up to EMPTY (§9.7), also the news of a rollback. */
+  /** As `ClientTransaction.onAnswerSkipped`. */
   onAnswerSkipped(): void {
-    if (this.#rolledBack !== undefined) this.#rolledBack.isTold = false
+    this.#transaction.onAnswerSkipped()
   }
 
   /**
@@ -1047,23 +906,22 @@ export class DatabaseHandle {
    * the connection, and appends nothing any more.
    */
   abandon(): Promise<void> {
-    if (!this.#life.is('closed')) {
-      this.#abandoned = true
-      const state = this.#life.state
-      const { statement } = this.#cursor
-      // SQLite calls a COMMIT read-only.
-      const wasReading = statement?.isReadOnly === true && !statement.isTransaction
-      const wasHeld = this.#isHeldForLog
-      const responder = this.#end()
-      const closing = this.close()
-      if (this.isAtFollower) responder?.failure(errorKinds.NOT_LEADER.wire, dismissed)
-      else if (this.#gate.hasAppended || ((state === 'worker' || state === 'sending') && wasReading) || wasHeld)
-        responder?.failure(errorKinds.LEADERSHIP_LOST.wire, 'leadership lost')
-      else responder?.failure(errorKinds.NOT_LEADER.wire, 'not leader')
-      return closing
-    }
     this.#abandoned = true
-    return this.close()
+    if (this.isClosed) return this.close()
+    const failure = this.#failureIfAbandoned()
+    const responder = this.#end()
+    const closing = this.close()
+    tell(responder, failure)
+    return closing
+  }
+
+  #failureIfAbandoned(): Failure {
+    if (this.isAtFollower) return failures.dismissed
+    const { statement } = this.#cursor
+    // SQLite calls a COMMIT read-only.
+    const isQuery = statement?.isReadOnly === true && !statement.isTransaction
+    const isReading = isQuery && (this.#life.is('worker') || this.#life.is('sending'))
+    return this.#gate.hasAppended || isReading || this.#isHeldForLog ? failures.leadershipLost : failures.notLeader
   }
 
   /**
@@ -1083,7 +941,7 @@ export class DatabaseHandle {
     if (this.#closing !== undefined) return this.#closing
     this.#gate.close()
     this.#end()
-    this.#heldMessage = undefined
+    this.#held = noBytes
     return this.#endSession()
   }
 
@@ -1098,14 +956,9 @@ export class DatabaseHandle {
     return this.#closing
   }
 
-  async #rollBackOnWorker(): Promise<void> {
-    this.#cursor.statement?.reset()
-    await this.#prepareRollback()?.executeOnWorker()
-  }
-
   async #closeConnection(): Promise<void> {
     if (this.#executor.usesWorkers && this.connection.inTransaction && this.connection.hasWrittenMuch)
-      await this.#rollBackOnWorker().catch(this.lane.onInternalError)
+      await this.#transaction.rollBackOnWorker(this.#cursor.statement).catch(this.lane.onInternalError)
     try {
       // Closing frees the statements and undoes what is half done, a statement that yields rows included.
       this.#cursor.forgetStatement()

@@ -9,13 +9,14 @@ import assert from 'node:assert/strict'
 import type { SlowStatement } from '../channels.js'
 import { encodeResponse } from '../codec/client-protocol.js'
 import type { Database, Engine } from '../engine/database.js'
-import { type DqliteError, errorKinds } from '../errors.js'
+import type { DqliteError } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
 import { Checkpointer, type CheckpointLimits } from './checkpointer.js'
 import type { DatabaseHandle } from './database-handle.js'
 import { Forecast, Habits } from './forecast.js'
 import type { Replicator } from './replicator.js'
+import { type Failure, failures } from './request-failures.js'
 import { Reservation } from './reservation.js'
 
 export interface LaneOptions {
@@ -41,7 +42,7 @@ const writersSliceMs = 4
 /** With busyTimeoutMs 0 nobody waits for another writer; the node's own pauses (pipeline, checkpoint) are not BUSY at once. */
 const pauseMsMax = 1000
 
-type Admission = 'taken' | 'queued' | 'refused' | 'notLeader' | 'full'
+type Admission = 'taken' | 'queued' | Failure
 
 export class Lane {
   readonly database: Database
@@ -119,15 +120,15 @@ export class Lane {
   acquire(handle: DatabaseHandle): Admission {
     const wasReserved = this.#reservation.end(handle)
     // Who has begun goes on: what is prepared is for that, and half a request could not be answered truly.
-    if (this.#outOfRoom !== undefined && !handle.hasAppended) return 'full'
+    if (this.#outOfRoom !== undefined && !handle.hasAppended) return failures.full(this.#outOfRoom)
     if ((this.#queue.size === 0 || handle.hasAppended || wasReserved) && this.#admits()) {
       this.holder = handle
       return 'taken'
     }
-    if (!this.#mayLead() || this.#isVoid) return 'notLeader'
+    if (!this.#mayLead() || this.#isVoid) return failures.notLeader
     this.wantedAtMs = performance.now()
-    if (this.#limits.busyTimeoutMs === 0 && this.holder !== undefined) return 'refused'
-    if (this.writersQueued >= this.#limits.writersQueuedMax) return 'refused'
+    if (this.#limits.busyTimeoutMs === 0 && this.holder !== undefined) return failures.locked
+    if (this.writersQueued >= this.#limits.writersQueuedMax) return failures.locked
     this.#enqueue(handle, this.wantedAtMs)
     return 'queued'
   }
@@ -168,10 +169,10 @@ export class Lane {
   }
 
   /** A read needs no turn. */
-  #refuse(handle: DatabaseHandle, code: number, text: string): void {
+  #refuse(handle: DatabaseHandle, failure: Failure): void {
     this.#queue.delete(handle)
     if (this.#reservation.stopWaiting(handle)) handle.readWithoutTurn()
-    else handle.refuseTurn(code, text)
+    else handle.refuseTurn(failure)
   }
 
   /** The holder's transaction is over. The caller calls `advance` once its own request is in order. */
@@ -293,7 +294,7 @@ export class Lane {
   /** Not leader any more: nothing of theirs has happened. */
   refuseQueued(): void {
     // Not over a copy: a refusal may come back here and refuse the rest.
-    for (const handle of this.#queue) this.#refuse(handle, errorKinds.NOT_LEADER.wire, 'not leader')
+    for (const handle of this.#queue) this.#refuse(handle, failures.notLeader)
   }
 
   /** While leadership is handed over everybody waits for the next leader, who may have room. */
@@ -302,7 +303,7 @@ export class Lane {
   }
 
   #refuseNew(text: string): void {
-    for (const handle of this.#queue) if (!handle.hasAppended) this.#refuse(handle, errorKinds.DATABASE_FULL.wire, text)
+    for (const handle of this.#queue) if (!handle.hasAppended) this.#refuse(handle, failures.full(text))
   }
 
   #armTimer(): void {
@@ -319,7 +320,7 @@ export class Lane {
     const now = performance.now()
     for (const handle of this.#queue) {
       if (handle.queuedUntilMs > now) break
-      this.#refuse(handle, errorKinds.BUSY.wire, 'database is locked')
+      this.#refuse(handle, failures.locked)
     }
     this.#armTimer()
   }

@@ -3,6 +3,7 @@
  */
 import assert from 'node:assert/strict'
 import { encodeResponse } from '../codec/client-protocol.js'
+import type { Failure } from './request-failures.js'
 
 /** Where the answer of a request goes. Exactly one of `answer`, `failure`, `fail` ends a request. */
 export interface Responder {
@@ -27,6 +28,12 @@ export interface Responder {
   part(message: Uint8Array, resume: () => void): boolean
   /** The request has had its slice of this turn of the loop: `resume` is called when other clients have had theirs. */
   later(resume: () => void): void
+}
+
+/** Ends a request, if somebody still waits for that. */
+export function tell(responder: Responder | undefined, answer: Uint8Array | Failure): void {
+  if (ArrayBuffer.isView(answer)) responder?.answer(answer)
+  else responder?.failure(answer.code, answer.message)
 }
 
 /** Whatever an interrupted request would have been answered, it is owed one EMPTY (§9.7). */
