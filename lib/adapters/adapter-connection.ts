@@ -11,7 +11,6 @@ import type { RowOptions, SqlValue } from '../codec/tuple.js'
 import type { Row, RowList } from '../client/row-shape.js'
 import type { Parameters } from '../client/session-commands.js'
 import type { Client } from '../client/client.js'
-import { isRefusedAsQuery } from '../client/session.js'
 import { checkSelfContained, switchesOfForeignKeys } from '../client/session-state.js'
 import { aboutForeignKeys, countsChanges, onlyInserts, onlyReads, writesRows, yieldsRows } from '../client/sql-text.js'
 import { Transaction, type TransactionMode } from '../client/transaction.js'
@@ -98,12 +97,8 @@ export async function execute<R = Row>(
 ): Promise<Answer<R>> {
   const values = valuesOf(parameters)
   if (yieldsRows(sql)) {
-    try {
-      const rows = (await calls.query(sql, values, options)) as unknown as RowList<R>
-      return { rows, changes: undefined, lastInsertRowid: undefined }
-    } catch (error) {
-      if (!isRefusedAsQuery(error)) throw error
-    }
+    const rows = (await calls.query(sql, values, options)) as unknown as RowList<R>
+    return { rows, changes: undefined, lastInsertRowid: undefined }
   }
   const { changes, lastInsertRowid } = await calls.exec(sql, values, { signal: options.signal })
   return {

@@ -8,7 +8,7 @@ import { DqliteError } from '../errors.js'
 import { checkedFlag } from '../options.js'
 import { checkCount, checkText, type CallOptions } from './call-options.js'
 import { copyOf } from './own-values.js'
-import { shaper, type Row, type RowList } from './row-shape.js'
+import { rowList, shaper, type Row, type RowList } from './row-shape.js'
 import { execResult, rowidAs, type ExecResult, type Parameters } from './session-commands.js'
 import { Deadline } from './deadline.js'
 import type { Session } from './session.js'
@@ -105,7 +105,7 @@ export async function batchOn<R>(
       })
     if ('rows' in answer) return onlyRows(listOf<R>(answer, options.rowMode))
     const { lastInsertRowid, changes } = execResult(answer, rowOptions)
-    return { lastInsertRowid, changes, rows: listOf<R>(noRows, options.rowMode) }
+    return { lastInsertRowid, changes, rows: rowList<R>([], []) }
   })
 }
 
@@ -133,7 +133,7 @@ export async function batchIn<R>(
       } else {
         const { changes, lastInsertRowid: rowid } = await tx.exec(sql, parameters, call)
         const lastInsertRowid = integers === undefined ? rowid : rowidAs(BigInt(rowid), { integers })
-        results.push({ changes, lastInsertRowid, rows: listOf<R>(noRows, rowMode) })
+        results.push({ changes, lastInsertRowid, rows: rowList<R>([], []) })
       }
     }
     return results
@@ -143,11 +143,9 @@ export async function batchIn<R>(
 }
 
 const onlyRows = <R>(rows: RowList<R>): BatchResult<R> => ({ changes: 0, lastInsertRowid: 0, rows })
-const noRows: Pick<Rows, 'columns' | 'rows'> = { columns: [], rows: [] }
 
 function listOf<R>({ columns, rows }: Pick<Rows, 'columns' | 'rows'>, rowMode: BatchOptions['rowMode']): RowList<R> {
   const shape = shaper(columns, rowMode)
   const list = rows.map((row: SqlValue[]) => shape(row))
-  Object.defineProperty(list, 'columns', { value: columns })
-  return list as RowList<R>
+  return rowList(list, columns)
 }

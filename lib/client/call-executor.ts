@@ -5,7 +5,6 @@
 import { queryChannel, type QueryTrace } from '../channels.js'
 import type { RowOptions } from '../codec/tuple.js'
 import { DqliteError, toldToCaller } from '../errors.js'
-import type { CallOptions } from './call-options.js'
 import type { Calls } from './calls.js'
 import { nothingHappened, outcomeUnknown, type Deadline } from './deadline.js'
 import type { PreparedText, Session } from './session.js'
@@ -80,8 +79,8 @@ export interface Executor {
   remember(text: PreparedText): void
   /** A statement was closed: sessions need not keep it. */
   forget(text: PreparedText): void
-  /** Runs `act` in a transaction, as it has met with `refusal` outside. Where one is open already there is no need to. */
-  transact?<T>(act: (tx: Calls) => Promise<T>, options: CallOptions, refusal: DqliteError): Promise<T>
+  /** As `run`; if `act` is refused with PARSE, `instead` runs in a transaction. Absent where one is open already. */
+  transact?<T>(call: Call, act: Act<T>, instead: (tx: Calls) => Promise<T>): Promise<T>
 }
 
 export async function run<T>(

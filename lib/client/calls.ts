@@ -5,7 +5,7 @@
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { checkedFlag, ownOptions, refuseUnknown } from '../options.js'
-import { run, type Call, type Executor } from './call-executor.js'
+import { run, type Act, type Call, type Executor } from './call-executor.js'
 import {
   callOptionNames,
   checkCount,
@@ -21,8 +21,8 @@ import { copyOf } from './own-values.js'
 import { rowOptionsOf, type Row, type RowList } from './row-shape.js'
 import { RowStream } from './row-stream.js'
 import {
-  checkReplicated,
   collect,
+  collectAtC,
   execAndTidy,
   execOn,
   queryCall,
@@ -221,15 +221,12 @@ function queryWith<R>(
 ): Promise<RowList<R>> {
   const rowOptions = rowOptionsOf(executor, options)
   const call = queryCall(command, options)
-  const answer = run(executor, call, (session, deadline) => {
-    checkReplicated(executor, session, command)
-    return collect<R>(session, command, parameters, options, rowOptions, deadline)
-  })
-  if (call.isRead) return answer
-  return answer.catch((error: unknown) => {
-    if (!(error instanceof DqliteError && error.code === 'PARSE') || executor.transact === undefined) throw error
-    return executor.transact((tx) => tx.query<R>(call.sql, parameters, options), callOptions(options), error)
-  })
+  const act: Act<RowList<R>> = (session, deadline) =>
+    call.isRead || session.replicatesQueries
+      ? collect(session, command, parameters, options, rowOptions, deadline)
+      : collectAtC(executor, session, command, parameters, options, rowOptions, deadline)
+  if (call.isRead || executor.transact === undefined) return run(executor, call, act)
+  return executor.transact(call, act, (tx) => tx.query<R>(call.sql, parameters, options))
 }
 
 function execCall(sql: string, options: ExecOptions, { isSeveral }: { isSeveral: boolean }): Call {

@@ -31,7 +31,7 @@ import {
   type BatchResult,
   type BatchStatement,
 } from './batch-call.js'
-import { run, type Call, type Executor, type Lease } from './call-executor.js'
+import { run, type Act, type Call, type Executor, type Lease } from './call-executor.js'
 import type { CallOptions, ExecOptions } from './call-options.js'
 import { Calls } from './calls.js'
 import { rowOptionsOf, type Row, type RowList } from './row-shape.js'
@@ -161,8 +161,12 @@ export class Client extends Calls {
       database,
       rowDefaults: { integers, dates },
       lease: this.#forSql(this.#leases.whole),
-      transact: (act, options, refusal) =>
-        this.#leases.inSteps(({ lend }) => this.#transaction(lend, act, limitsOf(options)), refusal),
+      transact: (call, act, instead) =>
+        this.#leases.inSteps(({ lend }) =>
+          this.#runOrElse(lend, call, act, (timeoutMs) =>
+            this.#transaction(lend, instead, { timeoutMs, signal: call.signal }),
+          ),
+        ),
       remember: () => undefined,
       forget: (text) => {
         this.#pool.forEach((session) => {
@@ -224,6 +228,7 @@ export class Client extends Calls {
     return this.#settled(
       doubt,
       options,
+      // Not a spread with more behind it, here and below: in Node 20 each makes a hidden class of its own.
       (left) => this.#transaction(lend, once, Object.assign({}, options, left, { mode })),
       (error) => error === thrown,
     )
@@ -332,19 +337,25 @@ export class Client extends Calls {
       timeoutMs: options.timeoutMs,
       signal: options.signal,
     }
-    const startMs = performance.now()
-    try {
-      return await run({ database: this.executor.database, lease: this.#forSql(lend) }, call, (session, deadline) =>
-        batchOn<R>(session, statements, options, rowOptions, deadline),
-      )
-    } catch (error) {
-      if (!(error instanceof DqliteError && error.code === 'PARSE')) throw error
-      const spentMs = performance.now() - startMs
-      const rest = { ...options, timeoutMs: Math.max(1, (options.timeoutMs ?? this.#limits.timeoutMs) - spentMs) }
+    const inOneRequest: Act<BatchResult<R>[]> = (session, deadline) =>
+      batchOn(session, statements, options, rowOptions, deadline)
+    return await this.#runOrElse(lend, call, inOneRequest, (timeoutMs) => {
+      const rest = { ...options, timeoutMs }
       const lendToBegin: Lend = (begin, act) => lend({ ...begin, retryBusy: call.retryBusy }, act)
       const once = (more: { timeoutMs?: number }): Promise<BatchResult<R>[]> =>
         this.#transaction(lendToBegin, (tx) => batchIn<R>(tx, statements, rest), { ...limitsOf(rest), ...more })
       return call.isRepeatable ? this.#settled(doubt, rest, once) : once({})
+    })
+  }
+
+  /** `instead` gets the rest of the call's time where the server cannot do `act`, which says so by PARSE. */
+  async #runOrElse<T>(lend: Lend, call: Call, act: Act<T>, instead: (timeoutMs: number) => Promise<T>): Promise<T> {
+    const startMs = performance.now()
+    try {
+      return await run({ database: this.executor.database, lease: this.#forSql(lend) }, call, act)
+    } catch (error) {
+      if (!(error instanceof DqliteError && error.code === 'PARSE')) throw error
+      return instead(Math.max(1, (call.timeoutMs ?? this.#limits.timeoutMs) - (performance.now() - startMs)))
     }
   }
 

@@ -80,13 +80,9 @@ export class Leases {
   /** For a call of one step. */
   readonly whole: Lend = (call, act, onEnded) => this.#lease(call, act, onEnded, undefined)
 
-  /**
-   * A call of several steps is let in once: they are done also while the client closes, which waits for the last. `earlier`: how it
-   * has failed in another way before.
-   */
-  async inSteps<T>(act: (steps: Steps) => Promise<T>, earlier?: DqliteError): Promise<T> {
+  /** A call of several steps is let in once: they are done also while the client closes, which waits for the last. */
+  async inSteps<T>(act: (steps: Steps) => Promise<T>): Promise<T> {
     const doubt = new Doubt()
-    doubt.note(earlier)
     try {
       const held = this.#pool.admit()
       if (held !== undefined) await held

@@ -55,7 +55,7 @@ export class Pool {
     this.#options = options
     this.#places = new Places(options)
     this.#silence = new Silence({
-      sessions: this.#busy,
+      sessions: () => this.#inUse(),
       silenceMs: options.silenceMs,
       onSilence: async (address) => void (await Promise.all([this.#ifReplaced(address), this.#ifGone(address)])),
     })
@@ -137,26 +137,30 @@ export class Pool {
     for (const session of this.#idleAtFollower.filter((idle) => idle.address === address)) session.close()
   }
 
-  #busyAt(address: string, isAtFollower: boolean): Session[] {
-    return [...this.#busy].filter((session) => session.address === address && session.isAtFollower === isAtFollower)
+  #inUse(): Session[] {
+    return [...this.#opening, ...this.#busy]
+  }
+
+  #inUseAt(address: string, isAtFollower: boolean): Session[] {
+    return this.#inUse().filter((session) => session.address === address && session.isAtFollower === isAtFollower)
   }
 
   /** Whoever leads now, the answers that `address` owes can no longer tell what has happened. */
   async #ifReplaced(address: string): Promise<void> {
-    if (this.#busyAt(address, false).length === 0) return
+    if (this.#inUseAt(address, false).length === 0) return
     const successor = await this.#options.discovery.successorOf(address)
     if (successor === undefined) return
     this.dropServer(address)
     const reason = `${address} does not answer any more, and ${successor} leads now`
-    for (const session of this.#busyAt(address, false)) session.close(new DqliteError('CONNECTION_LOST', reason))
+    for (const session of this.#inUseAt(address, false)) session.close(new DqliteError('CONNECTION_LOST', reason))
   }
 
   /** A follower is replaced by nobody: it only has to be there. */
   async #ifGone(address: string): Promise<void> {
-    if (this.#busyAt(address, true).length === 0 || (await this.#options.discovery.isThere(address))) return
+    if (this.#inUseAt(address, true).length === 0 || (await this.#options.discovery.isThere(address))) return
     this.#followerLosses++
     const reason = `${address} does not answer any more`
-    for (const session of this.#busyAt(address, true)) session.close(new DqliteError('CONNECTION_LOST', reason))
+    for (const session of this.#inUseAt(address, true)) session.close(new DqliteError('CONNECTION_LOST', reason))
   }
 
   /** For every session there is: a statement is forgotten. */
@@ -238,6 +242,7 @@ export class Pool {
       : discovery.connectTo(follower, deadline))
     session.isAtFollower = follower !== undefined
     this.#opening.add(session)
+    this.#silence.watch()
     try {
       if (this.#isDestroyed) throw closed()
       await this.#options.prepare(session, deadline)

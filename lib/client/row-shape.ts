@@ -52,3 +52,7 @@ export function rowOptionsOf(executor: Executor, options: RowOptions): RowOption
 function pick({ integers, dates }: RowOptions): RowOptions {
   return { ...(integers && { integers }), ...(dates && { dates }) }
 }
+
+/** `columns` is not enumerable: the list is its rows. */
+export const rowList = <R>(rows: unknown[], columns: readonly string[]): RowList<R> =>
+  Object.defineProperty(rows, 'columns', { value: columns }) as RowList<R>

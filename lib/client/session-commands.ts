@@ -9,15 +9,18 @@ import { checkedFlag } from '../options.js'
 import type { Call, Executor } from './call-executor.js'
 import { wrongCount, type QueryOptions } from './call-options.js'
 import { knownNotSent, outcomeUnknown, type Deadline } from './deadline.js'
-import { shaper, type RowList } from './row-shape.js'
-import type { Prepared, PreparedText, Result, Session } from './session.js'
+import { rowList, shaper, type RowList } from './row-shape.js'
+import { isRefusedAsQuery, type Prepared, type PreparedText, type Result, type Session } from './session.js'
 import {
   anyOpensTransaction,
   anyReturnsRows,
+  firstWord,
+  mayBeSeveralStatements,
   mayLeaveTransactionOpen,
   onlyReads,
   withoutTail,
   writesRows,
+  writesWithoutRows,
 } from './sql-text.js'
 
 /** What came of a write. */
@@ -174,8 +177,35 @@ export async function endQuietly(result: Result): Promise<void> {
  * is sent.
  */
 export function checkReplicated(executor: Executor, session: Session, command: Command): void {
-  if (executor.transact !== undefined && !session.replicatesQueries && writesRows(textOf(command)))
+  if (executor.transact === undefined || session.replicatesQueries) return
+  // An ALTER that checks the rows has a column, and so passes for a query.
+  if (writesRows(textOf(command)) || firstWord(textOf(command)) === 'alter')
     throw new DqliteError('PARSE', 'C dqlite does not replicate what a query writes outside of a transaction')
+}
+
+/** As `collect`, at a server of C. Before 1.18.2 it takes for a query only what has columns: the rest goes by EXEC. */
+export async function collectAtC<R>(
+  executor: Executor,
+  session: Session,
+  command: Command,
+  parameters: Parameters,
+  options: QueryOptions,
+  rowOptions: RowOptions,
+  deadline: Deadline,
+): Promise<RowList<R>> {
+  const sql = textOf(command)
+  const isSingle = !mayBeSeveralStatements(sql)
+  if (!isSingle || !writesWithoutRows(sql)) {
+    checkReplicated(executor, session, command)
+    try {
+      return await collect<R>(session, command, parameters, options, rowOptions, deadline)
+    } catch (error) {
+      // Only the server knows which of these have columns.
+      if (!(isSingle && firstWord(sql) === 'pragma' && isRefusedAsQuery(error))) throw error
+    }
+  }
+  await execOn(session, command, parameters, rowOptions, deadline)
+  return rowList([], [])
 }
 
 export async function collect<R>(
@@ -194,9 +224,7 @@ export async function collect<R>(
       const batch = await result.next()
       const shape = shaper(batch.columns, options.rowMode)
       for (const row of batch.rows) rows.push(shape(row))
-      if (!batch.done) continue
-      Object.defineProperty(rows, 'columns', { value: batch.columns }) // not enumerable: the list is its rows
-      return rows as RowList<R>
+      if (batch.done) return rowList(rows, batch.columns)
     }
   } catch (error) {
     await endQuietly(result)

@@ -7,7 +7,7 @@ import type { Session } from './session.js'
 
 export interface SilenceOptions {
   /** Those in use. */
-  readonly sessions: ReadonlySet<Session>
+  readonly sessions: () => readonly Session[]
   /** An answer is overdue when nothing has come for this long, and up to twice as long. */
   readonly silenceMs: number
   /** Called with the address of a server that owes an answer, again and again while it does. */
@@ -34,7 +34,7 @@ export class Silence {
     const before = this.#waiting
     this.#waiting = new Map()
     const silent = new Set<string>()
-    for (const session of sessions) {
+    for (const session of sessions()) {
       const { exchanges } = session
       if (exchanges === undefined) continue
       this.#waiting.set(session, exchanges)
@@ -42,7 +42,7 @@ export class Silence {
     }
     void Promise.all([...silent].map(onSilence)).then(() => {
       this.#timer = undefined
-      if (sessions.size > 0) this.watch()
+      if (sessions().length > 0) this.watch()
     })
   }
 }

@@ -103,7 +103,7 @@ export class Pinned {
         value,
         session: this.session,
         deadline,
-        drainMs: timeoutMs,
+        drainMs: deadline.timeoutMs,
         judge: (error) => tx.noted(this.#judgeCall(error, call)),
         // The transaction is not over while nobody reads.
         rest: () => undefined,

@@ -80,7 +80,7 @@ test('"nonempty statement tail" for a single statement is how 1.18.7 says BUSY',
   await db.transaction((tx) => tx.query(returning), { mode: 'deferred' })
   t.is(server.asked(returning), 2)
   server.script = (_request, connection, sql) => (sql ? connection.fail(1, 'nonempty statement tail') : undefined)
-  t.like(await failure(t, db.query('CREATE TABLE t (a);')), { code: 'BUSY', retryable: true })
+  t.like(await failure(t, db.query('PRAGMA user_version = 1;')), { code: 'BUSY', retryable: true })
   t.is((await failure(t, db.query('CREATE TABLE t (a); SELECT 1'))).code, 'SQLITE_ERROR')
 })
 
@@ -97,4 +97,22 @@ test('"interrupted" is how 1.18.7 says that it has lost the lead; ours mean what
   const ours = await fakeServer(t, failsOnce('SELECT', 9, 'interrupted'))
   ours.isOurs = true
   t.like(await failure(t, clientOf(t, [ours]).query('SELECT 1')), { code: 'SQLITE', wire: 9 })
+})
+
+test('a query that writes and has no rows goes to C dqlite by EXEC, and to ours as it is', async (t) => {
+  const texts = ['INSERT INTO t VALUES (1)', 'ALTER TABLE t ADD b CHECK (b > 0)', 'DROP TABLE t;']
+  for (const isOurs of [false, true]) {
+    const server = await fakeServer(t)
+    server.isOurs = isOurs
+    const db = clientOf(t, [server])
+    for (const sql of texts) await db.query(sql)
+    t.deepEqual([server.asked('execSql'), server.asked('querySql')], isOurs ? [0, 3] : [3, 0])
+  }
+})
+
+test('a query that needs a transaction at C dqlite ends, though the client is closed behind it', async (t) => {
+  const server = await fakeServer(t)
+  const db = clientOf(t, [server])
+  const [rows] = await Promise.all([db.query(returning), db.close()])
+  t.deepEqual([rows.length, server.asked('COMMIT')], [1, 1])
 })

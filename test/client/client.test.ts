@@ -390,7 +390,7 @@ test('a statement is prepared once per session, again with a new leader, and fin
   first.leader = second.leader = second.address
   first.script = (request, connection) => (request.type === 'exec' ? notLeader(connection) : undefined)
   t.is((await statement.exec([3])).changes, 1)
-  t.deepEqual([...(await statement.query([3]))], [{ n: 1 }])
+  t.deepEqual([...(await statement.query([3]))], [])
   t.is(second.asked('prepare'), 1)
   t.is((await failure(t, statement.exec([]))).code, 'BAD_PARAMETER')
   await statement.close()

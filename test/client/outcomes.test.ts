@@ -51,7 +51,7 @@ function aborting(): { signal: AbortSignal; abort: () => 'answered' } {
 
 for (const [what, type, call] of [
   ['batch', 'batch', (db: Client) => db.batch(['UPDATE'], { idempotent: true })],
-  ['writing query', 'querySql', (db: Client) => db.query('UPDATE', [], { idempotent: true })],
+  ['writing query', 'querySql', (db: Client) => db.query('UPDATE RETURNING', [], { idempotent: true })],
 ] as const)
   test(`a ${what} that was lost with a leader of ours stays in doubt when it fails with one of C dqlite`, async (t) => {
     const replaced: Answer = (connection) => {
@@ -65,16 +65,16 @@ for (const [what, type, call] of [
     t.is(await told(t, call(db)), 'DATABASE_FULL none')
   })
 
-test('a writing query that was lost stays in doubt when the client closes before it goes on with C dqlite', async (t) => {
+test('a writing query that was lost stays in doubt when the client closes, and it fails with C dqlite', async (t) => {
   const replaced: Answer = (connection) => {
     server.isOurs = false
     void db.close()
     return connection.close()
   }
-  const server = await answering(t, { querySql: [replaced] })
+  const server = await answering(t, { querySql: [replaced], BEGIN: [diskFull] })
   server.isOurs = true
   const db = clientOf(t, [server])
-  t.is(await told(t, db.query('UPDATE', [], { idempotent: true })), 'CLOSED unknown')
+  t.is(await told(t, db.query('UPDATE RETURNING', [], { idempotent: true })), 'DATABASE_FULL unknown')
 })
 
 test('a write with a key stays in doubt when the table of keys is made behind a try that may still arrive', async (t) => {

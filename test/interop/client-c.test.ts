@@ -45,3 +45,24 @@ test('a C dqlite node is not asked to let its only voter go, and goes on leading
   await db.exec('CREATE TABLE t (a)')
   t.deepEqual(await db.members(), [{ id: 1n, address: cluster.addresses[0], role: 'voter' }])
 })
+
+test('what has no rows may be a query at a C dqlite node as at ours, and the node survives it', async (t) => {
+  if (!hasCNode()) {
+    t.log(`skipped: there is no C dqlite node at ${cNodeProgram} (PEERS_BIN says where)`)
+    t.pass()
+    return
+  }
+  t.timeout(120_000)
+  const cluster = await startCCluster(1)
+  t.teardown(() => cluster.stop())
+  await using db = await connect({ addresses: cluster.addresses, database: 'app' })
+  await db.sql`CREATE TABLE t (a)`
+  await db.sql`ALTER TABLE t ADD b CHECK (b > 0)`
+  await t.throwsAsync(db.stream('ALTER TABLE t ADD c CHECK (c > 0)').next(), {
+    message: /^C dqlite does not replicate/,
+  })
+  await db.sql`INSERT INTO t VALUES (${1}, ${2})`
+  await db.batch(['INSERT INTO t VALUES (3, 4)', 'PRAGMA user_version = 3'])
+  t.deepEqual([...(await db.query('SELECT sum(b) AS sum FROM t'))], [{ sum: 6 }])
+  t.deepEqual([...(await db.query('PRAGMA user_version'))], [{ user_version: 3 }])
+})
