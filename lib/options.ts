@@ -274,7 +274,7 @@ export const nodeOptions = {
     'bytes',
     0,
     64 * GiB,
-    'Log since the last snapshot below which none is taken; 0 where snapshotThreshold is given.',
+    'Log since the last snapshot below which none is taken, unless room on the disk is short; 0 where snapshotThreshold is given.',
   ),
   snapshotLogBytesMax: number(
     4 * GiB,
@@ -295,7 +295,7 @@ export const nodeOptions = {
     'entries',
     4,
     1_000_000_000,
-    'Entries kept before a snapshot, so that slow followers need none; fewer where they are more than the log between two snapshots.',
+    'Entries kept before a snapshot, so that slow followers need none; fewer where they are more than the log between two snapshots, or room on the disk is short.',
   ),
   diskReserveBytes: number(
     16 * MiB,

@@ -3,6 +3,7 @@
 #include <fcntl.h>
 #include <linux/falloc.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include <cassert>
@@ -227,6 +228,17 @@ napi_value Unlink(const Call& call) {
   return ThreadsOf(call)->Run([path = PathOf(call, 0)] { return unlink(path.c_str()); });
 }
 
+// freeBytes(path). What a user without privileges may still write to that file system.
+napi_value FreeBytes(const Call& call) {
+  return ThreadsOf(call)->Run([path = PathOf(call, 0)]() -> int64_t {
+    struct statvfs status;
+    if (statvfs(path.c_str(), &status) != 0) return -1;
+    if (status.f_blocks > 0) return static_cast<int64_t>(status.f_bavail * status.f_frsize);
+    errno = ENOSYS;  // one that does not count, as ramfs, says 0 of 0
+    return -1;
+  });
+}
+
 }  // namespace
 
 void InitFiles(Napi::Env env, Napi::Object exports) {
@@ -245,5 +257,6 @@ void InitFiles(Napi::Env env, Napi::Object exports) {
   AddFunction(files, "uncache", Export<Uncache>, threads);
   AddFunction(files, "rename", Export<Rename>, threads);
   AddFunction(files, "unlink", Export<Unlink>, threads);
+  AddFunction(files, "freeBytes", Export<FreeBytes>, threads);
   exports.Set("files", files);
 }

@@ -41,7 +41,7 @@ import { raftOptionsOf, tickMsOf, ticksPerHeartbeat, uncommittedBytesMaxOf } fro
 import { RaftReport, type NodeEvent } from './raft-report.js'
 import { notLeader, RaftRequests } from './raft-requests.js'
 import { Sender } from './sender.js'
-import { SnapshotKeeper, type TakenSnapshot } from './snapshot-keeper.js'
+import { SnapshotKeeper } from './snapshot-keeper.js'
 import type { StateMachine } from './state-machine.js'
 import { Succession } from './succession.js'
 import { Thrift } from './thrift.js'
@@ -221,7 +221,8 @@ export class RaftDriver implements Replicator {
       clock: options.clock,
       random: options.random,
       isRunning,
-      onTaken: (taken) => this.#onSnapshotTaken(taken),
+      trimLog: (snapshot, trailing) => this.#step({ type: 'snapshotTaken', snapshot, trailing }),
+      onTaken: (taken) => this.report.onSnapshotTaken(taken),
       onFailure: (error) => this.#leaveOffice(error),
       onWarning: options.onWarning,
     })
@@ -755,11 +756,6 @@ export class RaftDriver implements Replicator {
   }
 
   // -------------------------------------------------------------------------------------------- snapshots
-
-  #onSnapshotTaken(taken: TakenSnapshot): void {
-    this.#step({ type: 'snapshotTaken', snapshot: taken.snapshot, trailing: taken.trailing })
-    this.report.onSnapshotTaken(taken)
-  }
 
   async #install(received: ReceivedSnapshot): Promise<void> {
     const { last } = received.description

@@ -13,6 +13,7 @@ import { isNoRoom } from '../storage/disk.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import { SnapshotGivenUp, type ReceivedSnapshot } from '../storage/snapshot-store.js'
 import type { DiskHealth } from './disk-health.js'
+import { Headroom } from './headroom.js'
 import type { PageKeeper } from './page-keeper.js'
 import type { StateMachine } from './state-machine.js'
 
@@ -31,8 +32,6 @@ const isHarmless = (error: unknown): error is Error => isNoRoom(error) || error 
 
 export interface TakenSnapshot {
   readonly snapshot: SnapshotDescription
-  /** Entries before its end that the log keeps for those who lag. */
-  readonly trailing: number
   readonly contentBytes: number
   readonly durationMs: number
 }
@@ -53,6 +52,8 @@ export interface SnapshotKeeperOptions {
   readonly random: () => number
   /** The node has neither stopped nor failed. */
   readonly isRunning: () => boolean
+  /** Raft is to forget the entries that this snapshot holds, but for the last `trailing`. */
+  readonly trimLog: (snapshot: SnapshotDescription, trailing: number) => void
   readonly onTaken: (taken: TakenSnapshot) => void
   /** The disk has failed. */
   readonly onFailure: (error: unknown) => void
@@ -69,13 +70,19 @@ export class SnapshotKeeper {
   #growth: number
   /** One found no room, or was given up. */
   #isOwed = false
+  /** Or the log is being cut. */
   #taking: Promise<void> | undefined
+  readonly #headroom: Headroom
+  /** End of the newest whose trailing entries have gone for lack of room. */
+  #cutAt: Index = 0
+  #hasWarnedOfRoom = false
   #received: ReceivedSnapshot | undefined
   /** A peer may send what cannot be stored as fast as it likes. */
   readonly #notStoredWarning = new Seldom()
 
   constructor(options: SnapshotKeeperOptions) {
     this.#options = options
+    this.#headroom = new Headroom(options.directory, options.stateMachine)
     this.#lastIndex = options.newest?.last.index ?? 0
     this.#growth = this.#drawGrowth()
   }
@@ -89,6 +96,25 @@ export class SnapshotKeeper {
   /** So many bytes of entries were applied. */
   countApplied(bytes: number): void {
     this.#bytesSince += bytes
+    this.#headroom.countApplied(bytes)
+  }
+
+  /** Between two applies. */
+  takeIfDue(applied: Index): void {
+    const { directory, disk, clock, isRunning } = this.#options
+    if (this.#taking !== undefined || !isRunning()) return
+    if (this.#headroom.isShort && this.#cutAt < this.#lastIndex) return this.#begin(this.#cutTrailing())
+    const entries = applied - this.#lastIndex
+    if (entries <= 0 || !(this.#isDue(entries) || this.#headroom.callsForSnapshot(this.#bytesSince))) return
+    // A leader's disk may be behind the others' at every apply. It is enough that the log has been given the entry: a snapshot
+    // gets its name when all of that is in closed segments.
+    if (applied > directory.log.lastIndex || !disk.takePause.isOver(clock())) return
+    const snapshot = this.#describe(applied)
+    if (snapshot !== undefined) this.#begin(this.#take(snapshot))
+  }
+
+  #begin(work: Promise<void>): void {
+    this.#taking = work.finally(() => (this.#taking = undefined))
   }
 
   /**
@@ -96,21 +122,10 @@ export class SnapshotKeeper {
    * grown by several times what the last snapshot was large: a large database under load would be written over and over,
    * a small one in a hurry as well. The room for the log is bounded all the same.
    */
-  takeIfDue(applied: Index): void {
-    const { limits, directory, disk, clock, isRunning } = this.#options
-    const entries = applied - this.#lastIndex
+  #isDue(entries: number): boolean {
+    const { limits } = this.#options
     const isMuch = this.#bytesSince >= Math.min(manyEntriesBytes, limits.snapshotLogBytesMax)
-    if (entries <= 0 || (entries < limits.snapshotThreshold && !isMuch)) return
-    // A leader's disk may be behind the others' at every apply. It is enough that the log has been given the entry: a snapshot
-    // gets its name when all of that is in closed segments.
-    if (applied > directory.log.lastIndex) return
-    if (this.#bytesSince < this.#logBytes && !this.#isOwed) return
-    if (this.#taking !== undefined || !isRunning() || !disk.takePause.isOver(clock())) return
-    const snapshot = this.#describe(applied)
-    if (snapshot === undefined) return
-    this.#taking = this.#take(snapshot).finally(() => {
-      this.#taking = undefined
-    })
+    return (entries >= limits.snapshotThreshold || isMuch) && (this.#bytesSince >= this.#logBytes || this.#isOwed)
   }
 
   /** Of log between two snapshots. */
@@ -144,7 +159,10 @@ export class SnapshotKeeper {
       this.#contentBytes = contentBytes
       this.#growth = this.#drawGrowth()
       try {
-        await directory.snapshots.take(snapshot, contentBytes, image.content(), () => this.#bytesSince)
+        if (this.#deservesReserve(contentBytes, logBytes)) await directory.room.relieve({ withReserve: true })
+        // Where room is short it is not paced: the log must not get there first.
+        const grownBytes = (): number => (this.#headroom.isShort ? Infinity : this.#bytesSince)
+        await directory.snapshots.take(snapshot, contentBytes, image.content(), grownBytes)
       } finally {
         image.close()
       }
@@ -154,7 +172,8 @@ export class SnapshotKeeper {
       this.#lastIndex = applied
       const trailing = this.#trailing(applied, logBytes)
       const used = this.#usedOf(trailing, applied, contentBytes)
-      this.#options.onTaken({ snapshot, trailing: used, contentBytes, durationMs: performance.now() - beganMs })
+      this.#options.trimLog(snapshot, used)
+      this.#options.onTaken({ snapshot, contentBytes, durationMs: performance.now() - beganMs })
       if (applied > trailing) await directory.log.compact(applied - trailing + 1)
     } catch (error) {
       if (!isHarmless(error)) return this.#options.onFailure(error)
@@ -162,6 +181,34 @@ export class SnapshotKeeper {
       this.#bytesSince += logBytes
       this.#isOwed = true
       if (isRunning()) this.#postpone(error)
+    }
+  }
+
+  /** On a full disk: the snapshot fits into it, and the log that goes then gives it back. */
+  #deservesReserve(contentBytes: number, logBytes: number): boolean {
+    const { directory, limits } = this.#options
+    return directory.room.isFull && contentBytes <= limits.diskReserveBytes && logBytes > 2 * limits.diskReserveBytes
+  }
+
+  /** What the log keeps before the newest snapshot is for others, and for bad luck: without room there is no next snapshot. */
+  async #cutTrailing(): Promise<void> {
+    const { directory, trimLog, isRunning, onFailure, onWarning } = this.#options
+    const { log, room, snapshots, dir } = directory
+    const trailing = nodeOptions.snapshotTrailing.min
+    this.#cutAt = this.#lastIndex
+    try {
+      trimLog(snapshots.newest!, trailing)
+      if (!this.#hasWarnedOfRoom)
+        onWarning(
+          `room is short in ${dir}: while that lasts snapshots come sooner, and the log before them is not kept; free some`,
+        )
+      this.#hasWarnedOfRoom = true
+      await log.compact(this.#cutAt - trailing + 1)
+      await room.relieve({ withReserve: false })
+      if (isRunning()) await this.#headroom.measure()
+    } catch (error) {
+      if (isNoRoom(error)) onWarning(messageOf(error))
+      else onFailure(error)
     }
   }
 

@@ -203,6 +203,11 @@ export class StateMachine {
     return { contentBytes, content, close: () => images.forEach(({ image }) => image.close()) }
   }
 
+  /** Of all pages, with those of the WALs: an image has no more. */
+  get bytes(): number {
+    return this.#engine.databases().reduce((pages, { livePages }) => pages + livePages, 0) * pageBytes
+  }
+
   /** Replaces everything by the content of a snapshot. Databases that it does not name are dropped. */
   async restore(content: AsyncIterable<Uint8Array>): Promise<void> {
     await this.readers.dismiss()

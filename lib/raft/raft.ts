@@ -545,7 +545,7 @@ function evict(core: Core): void {
 function snapshotTaken(core: Core, snapshot: SnapshotDescription, trailing: number): void {
   const { last } = snapshot
   assert(last.index <= core.lastApplied, 'a snapshot of what is not applied')
-  if (core.snapshot !== undefined && last.index <= core.snapshot.last.index) return
+  if (core.snapshot !== undefined && last.index < core.snapshot.last.index) return
   core.snapshot = snapshot
   // Nothing that the disk has yet to write may go.
   core.log.trim(Math.min(last.index - trailing, core.lastPersisted))

@@ -162,7 +162,7 @@ export type RaftEvent =
   /** A leader becomes a follower without a successor, as when it hears no majority. */
   | { readonly type: 'stepDown' }
   | { readonly type: 'applied'; readonly index: Index }
-  /** A local snapshot is on disk: the log may be trimmed, keeping `trailing` entries before it. */
+  /** A local snapshot is on disk: the log may be trimmed, keeping `trailing` entries before it. It may come again, with fewer. */
   | { readonly type: 'snapshotTaken'; readonly snapshot: SnapshotDescription; readonly trailing: number }
   /** The snapshot that a Ready asked for is on disk and in the state machine; or it could not be installed. */
   | { readonly type: 'snapshotInstalled'; readonly last: EntryId }

@@ -393,6 +393,10 @@ export class FaultyDisk implements Disk {
     return this.#totalBytes()
   }
 
+  freeBytes(): Promise<number> {
+    return Promise.resolve(Math.max(0, this.capacityBytes - this.usedBytes))
+  }
+
   #totalBytes(): number {
     let total = 0
     for (const content of new Set(this.#names.values())) total += content.current.byteLength

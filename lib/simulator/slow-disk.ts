@@ -86,6 +86,9 @@ export class SlowDisk implements Disk {
   unlink(path: string): Promise<void> {
     return this.#slow(this.timing.writeMs, () => this.platters.unlink(path))
   }
+  freeBytes(): Promise<number> {
+    return this.platters.freeBytes()
+  }
   lock(path: string): Promise<DiskLock | undefined> {
     return this.platters.lock(path)
   }

@@ -331,8 +331,8 @@ export class Watch {
       }
       case 'snapshotTaken':
         member.logFrom = event.snapshot.last.index - event.trailing
+        if (event.snapshot.last.index > promised.snapshot) this.counts.snapshotsTaken++
         promised.snapshot = Math.max(promised.snapshot, event.snapshot.last.index)
-        this.counts.snapshotsTaken++
         return
       case 'snapshotInstalled':
         promised.snapshot = event.last.index

@@ -37,6 +37,8 @@ export interface NativeFiles {
   fsync(fd: number): Promise<number>
   fdatasync(fd: number): Promise<number>
   size(fd: number): Promise<number>
+  /** On the file system of this path. */
+  freeBytes(path: string): Promise<number>
   /** How many names the file has. */
   links(fd: number): Promise<number>
   ftruncate(fd: number, bytes: number): Promise<number>

@@ -70,6 +70,8 @@ export interface Disk {
   unlink(path: string): Promise<void>
   /** Where there are hard links: whether the file has one, or may have. Never rejects. */
   hasOtherNames?(path: string): Promise<boolean>
+  /** What may still be written there; Infinity where the system does not say. Never rejects. */
+  freeBytes?(dir: string): Promise<number>
   /** Creates the file if it is missing. `undefined`: somebody else holds the lock. */
   lock(path: string): Promise<DiskLock | undefined>
   /** Whether somebody holds the lock now. Creates nothing; who asks for the lock in this very moment is refused. */
@@ -465,6 +467,11 @@ export class NodeDisk implements Disk {
 
   async unlink(file: string): Promise<void> {
     checked(await files.unlink(file), 'unlink', file)
+  }
+
+  async freeBytes(dir: string): Promise<number> {
+    const bytes = await files.freeBytes(dir)
+    return bytes >= 0 ? bytes : Infinity
   }
 
   async hasOtherNames(file: string): Promise<boolean> {

@@ -62,6 +62,10 @@ export interface OpenedDirectory {
     Room,
     'isFull' | 'isClosed' | 'onChange' | 'close' | 'declareFull' | 'relieve' | 'addPreparer' | 'whenNotFull'
   >
+  /** As `Disk.freeBytes`. */
+  readonly freeBytes: () => Promise<number>
+  /** The log takes room, and gives it back, in pieces of this. */
+  readonly segmentBytes: number
   /** Of those to the disk that have not ended, but for writes of the log. */
   readonly oldestCall: () => DiskCall | undefined
   /** What was found and repaired, and what went wrong in the background since: the first ones. */
@@ -171,13 +175,13 @@ function openStores(parts: {
   const { options, device, lock, findings, cluster, warnings, onWarning } = parts
   const disk = watchDisk(parts.disk)
   const { dir } = options
-  const { reserveBytes = 0, retryMs = 1000 } = options
+  const { reserveBytes = 0, retryMs = 1000, segmentBytes = defaultSegmentBytes } = options
   const room = new Room({ disk, dir, reserveBytes, retryMs, onWarning })
   const log = new DiskLogStore({
     disk,
     dir,
     device,
-    segmentBytes: options.segmentBytes ?? defaultSegmentBytes,
+    segmentBytes,
     segments: findings.segments,
     stale: findings.stale,
     next: findings.next,
@@ -203,6 +207,8 @@ function openStores(parts: {
   return {
     dir,
     room,
+    freeBytes: () => disk.freeBytes(dir),
+    segmentBytes,
     restored: {
       term: findings.metadata.term,
       votedFor: findings.metadata.votedFor,

@@ -12,6 +12,7 @@ export interface DiskCall {
 export interface WatchedDisk extends Disk {
   /** The same object for as long as that call lasts. */
   oldestCall(): DiskCall | undefined
+  freeBytes(dir: string): Promise<number>
 }
 
 export function watchDisk(disk: Disk): WatchedDisk {
@@ -41,6 +42,7 @@ export function watchDisk(disk: Disk): WatchedDisk {
     rename: (from, to) => watch(`rename ${from}`, disk.rename(from, to)),
     unlink: (name) => watch(`remove ${name}`, disk.unlink(name)),
     hasOtherNames: (name) => watch(`open ${name}`, disk.hasOtherNames?.(name) ?? Promise.resolve(false)),
+    freeBytes: (dir) => watch(`measure ${dir}`, disk.freeBytes?.(dir) ?? Promise.resolve(Infinity)),
     createDirectory: (dir) => disk.createDirectory(dir),
     lock: (name) => disk.lock(name),
     isLocked: (name) => disk.isLocked(name),

@@ -410,3 +410,11 @@ test('a long read is several calls, none of which would pass for one that hangs'
     [5 + 16 * MiB, 1],
   ])
 })
+
+test('free room is that of the file system, and has no bound where that does not tell', async (t) => {
+  const [disk, dir] = [new NodeDisk(), scratch(t)]
+  const { bavail, bsize } = fs.statfsSync(dir)
+  const ratio = (await disk.freeBytes(dir)) / (bavail * bsize)
+  t.true(ratio > 0.5 && ratio < 2, 'others write meanwhile')
+  t.deepEqual([await disk.freeBytes('/proc'), await disk.freeBytes(path.join(dir, 'missing'))], [Infinity, Infinity])
+})

@@ -73,6 +73,7 @@ export function driven(
   const directory = {
     dir: '/data',
     oldestCall: () => undefined,
+    segmentBytes: Infinity,
     remembered: () => work('remembered'),
     room: { isFull: false, onChange: undefined as (() => void) | undefined, close: () => Promise.resolve() },
     metadata: { save: () => work('vote') },

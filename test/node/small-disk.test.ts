@@ -1,0 +1,78 @@
+/** Disks that have room for the databases, and not for all the log that a member likes to keep: whole nodes, in virtual time. */
+import test from 'ava'
+import { addressOf, VirtualCluster } from '../../bench/check/virtual-cluster.js'
+import { Client } from '../../lib/client/client.js'
+import type { Node } from '../../lib/node/node.js'
+import type { NodeLimits } from '../../lib/options.js'
+import type { SlowDisk } from '../../lib/simulator/slow-disk.js'
+
+const KiB = 1024
+const segmentBytes = 64 * KiB
+
+/** A database of `rows` times 16 KiB, which do not compress. */
+async function started(cluster: VirtualCluster, size: number, rows: number, more: Partial<NodeLimits> = {}) {
+  const [nodes, disks, warnings]: [Node[], SlowDisk[], string[]] = [[], [], []]
+  const options = {
+    // All is as small as the segments: so must be what a follower gets at once.
+    limits: { diskReserveBytes: segmentBytes, checkpointFrames: 16, minorityDelayMsMax: 0, ...more },
+    seams: { segmentBytes },
+    onWarning: (text: string) => warnings.push(text.replace(/[:,].*/, '')),
+  }
+  const client = new Client({ ...cluster.reach, database: 'app' })
+  for (let id = 1; id <= size; id++) {
+    nodes.push(await cluster.start(id, options, (disk) => disks.push(disk)))
+    if (id > 1) await cluster.do(() => client.add({ id, address: addressOf(id) }))
+  }
+  await cluster.do(() => client.exec('CREATE TABLE t (a INTEGER PRIMARY KEY, b)'))
+  let written = 0
+  const writeOne = () => client.exec('REPLACE INTO t VALUES (?, randomblob(16000))', [written++ % rows])
+  const write = (times: number) =>
+    cluster.do(async () => {
+      for (let i = 0; i < times; i++) await writeOne()
+    })
+  const untilFull = async (): Promise<void> => {
+    while (nodes[0]!.status.disk !== 'full') await write(1)
+  }
+  return { nodes, disks, warnings, write, untilFull }
+}
+
+// Serial: a simulation has the timers of the whole process for itself.
+for (const size of [1, 3])
+  test.serial(`${size} of them take several times their size in writes, and refuse none`, async (t) => {
+    const cluster = new VirtualCluster()
+    await cluster.run(async () => {
+      const { disks, warnings, write } = await started(cluster, size, 20)
+      for (const { platters } of disks) platters.capacityBytes = 2500 * KiB
+      await write(500)
+      t.deepEqual(warnings, Array(size).fill('room is short in /data'))
+    })
+  })
+
+test.serial('with room to spare no snapshot comes sooner', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { disks, warnings, write } = await started(cluster, 1, 20)
+    const { platters } = disks[0]!
+    platters.capacityBytes = 5000 * KiB
+    await write(100)
+    t.deepEqual([warnings, (await platters.list('/data')).filter((name) => name.startsWith('snapshot'))], [[], []])
+  })
+})
+
+for (const [source, limits] of [
+  ['the log that a snapshot holds', { snapshotThreshold: 200 }],
+  ['a snapshot in its reserve', { diskReserveBytes: 512 * KiB }],
+] as const)
+  test.serial(`a disk that is full without warning gets room from ${source}`, async (t) => {
+    const cluster = new VirtualCluster()
+    await cluster.run(async () => {
+      const { nodes, disks, write, untilFull } = await started(cluster, 1, 20, limits)
+      const disk = disks[0]!
+      disk.freeBytes = async () => Infinity // as under a quota
+      await write(220)
+      disk.platters.capacityBytes = disk.platters.usedBytes
+      await untilFull()
+      await cluster.until(() => nodes[0]!.status.disk === 'good')
+      await t.notThrowsAsync(write(100))
+    })
+  })
