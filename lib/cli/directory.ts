@@ -15,6 +15,7 @@ import {
   type RecoveredServer,
   type Survivor,
 } from '../storage/offline.js'
+import { warnOfRootsFiles } from './file-owners.js'
 import { type Cell, plainJson, say, sayTable, tell } from './output.js'
 
 export interface DirectoryFlags {
@@ -57,6 +58,7 @@ export async function recover(flags: RecoverFlags): Promise<void> {
   const { index, term } = await recoverDirectory(dir, servers, options)
   for (const { address } of servers) warnOfAddress(address)
   await warnOfOwner(dir, servers)
+  warnOfRootsFiles(dir)
   say(`${index} ${term}`)
 }
 

@@ -17,6 +17,7 @@ import { marksIn } from '../storage/member-mark.js'
 import type { Owner } from '../storage/refetch.js'
 import { addressesFrom, millisecondsFrom } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
+import { warnOfRootsFiles } from './file-owners.js'
 import { memberId, wholeNumber } from './flag-values.js'
 import { plainJson, say, sayTable } from './output.js'
 import { surveyCluster } from './survey.js'
@@ -56,6 +57,7 @@ async function doctorDirectory(dir: string, { id, repair, json }: DoctorFlags): 
   const ofLog = await diagnoseDirectory(dir, { ...options, ...(done !== undefined && (await ownerOf(dir))) })
   const diagnosis = options.broken === undefined ? ofLog : withBroken(ofLog, options.broken)
   if (!fine.has(diagnosis.verdict)) process.exitCode = attention
+  if (diagnosis.verdict !== 'unreadable') warnOfRootsFiles(dir)
   if (json === true) {
     say(plainJson({ ...diagnosis, ...(repair === true && { repaired: done ?? null }) }))
     return

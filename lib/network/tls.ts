@@ -106,7 +106,8 @@ const explanations: Readonly<Record<string, string>> = {
   CERT_HAS_EXPIRED: 'its certificate has expired',
   CERT_NOT_YET_VALID: 'its certificate is not valid yet',
   CERT_REVOKED: 'its certificate is revoked',
-  INVALID_PURPOSE: 'its certificate is not meant for a TLS server',
+  INVALID_PURPOSE:
+    'its certificate is not meant for a TLS server, or for a client if it has dialled (see its key usage)',
   DEPTH_ZERO_SELF_SIGNED_CERT: 'its certificate is not from an authority in tls.ca',
   SELF_SIGNED_CERT_IN_CHAIN: 'its certificate is not from an authority in tls.ca',
   UNABLE_TO_GET_ISSUER_CERT: 'its certificate is not from an authority in tls.ca',

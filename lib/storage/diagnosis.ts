@@ -88,6 +88,7 @@ export interface DiagnosisOptions extends Owner {
 }
 
 const quarantinePrefix = 'quarantine-'
+const ofEveryVolume = 'lost+found'
 
 /** Rejects with DISK_FAILED if the directory cannot be read, with DIRECTORY_FOREIGN if it is nobody's. */
 export async function diagnoseDirectory(dir: string, options: DiagnosisOptions = {}): Promise<DirectoryDiagnosis> {
@@ -118,7 +119,11 @@ function judgeDirectory(
   owner: Owner = {},
 ): DirectoryDiagnosis {
   // The files of an app may be all that is left.
-  if (owner.members === undefined) refuseForeign(dir, names)
+  if (owner.members === undefined)
+    refuseForeign(
+      dir,
+      names.filter((name) => name !== ofEveryVolume),
+    )
   const { content, isInUse, forgotten } = found
   const files = explainFiles(found, names)
   const configuration = content?.configuration?.configuration
@@ -258,13 +263,15 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       repair: `set ${plan.files.length} files of the log and of snapshots aside (${corruptPrefix}…), so that the next start fetches them from the other members`,
     }
   if (plan.isOnlyCopy === true || plan.areMembersUnknown === true) {
-    const way = sayCost(found, refusal)
+    const standbys = plan.standbys?.map(({ id, address }) => `${id} (${address})`).join(', ')
+    const atStandby = `Before you give up entries, look at standby ${standbys}: dqlite recover in its directory keeps all that it has got. `
+    const way = (standbys ? atStandby : '') + sayCost(found, refusal)
     if (plan.areMembersUnknown === true)
       return {
         verdict: 'membersUnknown',
         advice:
           `${asSentence(refusal.message)} It cannot fetch anything, because ${plan.because}: remove this member, and add it again ` +
-          `with an empty directory and a NEW id (not 1). If there are none, nobody else has its entries. ${way}`,
+          `with an empty directory and a NEW id (not 1). If there are none, no other voter has its entries. ${way}`,
         repair: undefined,
       }
     return {
@@ -429,7 +436,10 @@ function explainOther(
   if (halves.includes(file))
     return { isBad: true, means: `half a snapshot: its ${file.endsWith('.meta') ? 'content' : '.meta'} is missing` }
   if (file.startsWith(corruptPrefix) && forgotten !== undefined)
-    return { isBad: false, means: 'was set aside; keep it until this member has caught up' }
+    return {
+      isBad: false,
+      means: 'was set aside; keep it until this member has caught up, on another disk if this one lacks room',
+    }
   if (file.startsWith(corruptPrefix))
     return { isBad: false, means: 'was set aside, is never read; delete it when nobody needs it' }
   if (file.startsWith(quarantinePrefix))

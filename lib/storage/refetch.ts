@@ -8,17 +8,19 @@ import { wasOnlyMember } from '../codec/app-files.js'
 import {
   catchUpFileName,
   encodeCatchUp,
+  idsAmong,
   metadataFileName,
   metadataSlot,
   parseFileName,
   setAsidePrefix,
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
-import type { Configuration, EntryId, Index, Server, ServerId } from '../raft/types.js'
+import type { Configuration, EntryId, Index, Role, Server, ServerId } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { type Disk, diskFailed, writeNew } from './disk.js'
 import { examineDirectory, type Examination } from './examine.js'
 import { listingOf } from './listing.js'
+import { reserveFileName } from './room.js'
 
 export interface RefetchPlan {
   /** No lost entry was behind this one; the index is Infinity if the end of the log is not to be believed. */
@@ -30,15 +32,17 @@ export interface RefetchPlan {
 /** What stands in the way, as the end of a sentence that begins with "because". */
 export interface RefetchObstacle {
   readonly because: string
-  /** Nobody else has these entries. */
+  /** No other voter has these entries. */
   readonly isOnlyCopy?: true
   /** It was alone once, and what is lost may have changed that. */
   readonly areMembersUnknown?: true
+  /** Of an only voter: they may have its entries, but cannot lead. */
+  readonly standbys?: readonly Server[]
 }
 
 /** Whose a directory is, as far as that is known from elsewhere than its log. */
 export interface Owner {
-  /** Without it every other voter is doubted once. */
+  /** Without it, or the member's mark, every other voter is doubted once. */
   readonly id?: ServerId
   readonly address?: string
   /** As they were last seen from here, if somebody wrote that down: helps where the log does not say it any more. */
@@ -50,7 +54,7 @@ export function planRefetch(found: Examination, names: readonly string[], owner:
   if (refusal?.code !== 'DATA_CORRUPT') return { because: 'its log is not damaged' }
   // Before anything else that would have it join again, with an empty directory. Who fetches already has others, though what
   // is left of its log may name none.
-  const others = otherVoters(found, owner)
+  const others = otherVoters(found, names, owner)
   const isAlone = others === undefined ? wasOnlyMember(owner.id, owner.members) : others === 0
   if (found.forgotten === undefined && isAlone) return whyAlone(found, names, owner)
   if (names.includes(catchUpFileName) && found.forgotten === undefined)
@@ -73,7 +77,7 @@ export function planRefetch(found: Examination, names: readonly string[], owner:
 
   const end = endOfLog(found, names)
   // Who fetches already, damaged again or interrupted while files were set aside, goes on.
-  const because = found.forgotten === undefined ? whyNobodyHelps(found, end, owner) : undefined
+  const because = found.forgotten === undefined ? whyNobodyHelps(found, end, others) : undefined
   if (because !== undefined) return { because }
   return {
     forgotten: furthest({ term: state.term, index: end ?? Infinity }, found.forgotten),
@@ -90,13 +94,18 @@ const votersIn = ({ servers }: Configuration): Configuration['servers'] =>
 /** Not by the id alone, which may be mistyped: nothing is fetched from its own address. */
 const isOther = (server: Server, { id, address }: Owner): boolean => server.id !== id && server.address !== address
 
-/** Undefined: no configuration is left. */
-function otherVoters(found: Examination, owner: Owner): number | undefined {
-  const configuration = newestConfiguration(found)
-  const voters = configuration && votersIn(configuration)
-  return owner.id === undefined
-    ? voters && voters.length - 1
-    : voters?.filter((server) => isOther(server, owner)).length
+/** Not those that a recovery has left out, whose entry may be the damaged one. Undefined: no configuration is left. */
+function membersWith(role: Role, found: Examination, names: readonly string[]): Server[] | undefined {
+  const leftOut = idsAmong(names, 'leftOut')
+  return newestConfiguration(found)?.servers.filter((server) => server.role === role && !leftOut.includes(server.id))
+}
+
+function otherVoters(found: Examination, names: readonly string[], owner: Owner): number | undefined {
+  const voters = membersWith('voter', found, names)
+  const marked = idsAmong(names, 'memberMark')
+  const id = owner.id ?? (marked.length === 1 ? marked[0] : undefined)
+  if (id === undefined) return voters && Math.max(0, voters.length - 1)
+  return voters?.filter((server) => isOther(server, { ...owner, id })).length
 }
 
 /** Every founder's log begins with itself alone: that says nothing if what followed is lost. */
@@ -105,8 +114,11 @@ function whyAlone(found: Examination, names: readonly string[], owner: Owner): R
   const isWhole =
     endOfLog(found, names) !== undefined &&
     [...found.segments, ...found.snapshots].every(({ problem }) => problem === undefined)
-  if (isWhole || wasOnlyMember(id, members))
-    return { because: 'it was the only voter, and nobody else has its entries', isOnlyCopy: true }
+  const standbys = membersWith('standby', found, names)?.filter((server) => isOther(server, owner)) ?? []
+  if (isWhole || wasOnlyMember(id, members)) {
+    const because = `it was the only voter${standbys.length === 0 ? ', and nobody else has its entries' : ''}`
+    return { because, isOnlyCopy: true, standbys }
+  }
   const danger = 'do not go on with what is left here, which would lead a second cluster'
   if (members.some((server) => server.role === 'voter' && isOther(server, owner) && server.id !== 0n))
     return { because: `its log no longer names the other voters that it last saw: ${danger}` }
@@ -115,11 +127,11 @@ function whyAlone(found: Examination, names: readonly string[], owner: Owner): R
       `its members are unknown: it was the only voter as far as its log can be read, but lost entries may have added others. ` +
       `If there are any (dqlite doctor -s ADDRESS), ${danger}`,
     areMembersUnknown: true,
+    standbys,
   }
 }
 
-function whyNobodyHelps(found: Examination, end: Index | undefined, owner: Owner): string | undefined {
-  const others = otherVoters(found, owner)
+function whyNobodyHelps(found: Examination, end: Index | undefined, others: number | undefined): string | undefined {
   if (others === undefined) return 'no configuration is left that names other members'
   // Only an election without this member can then show it that it has everything.
   if (end === undefined && others <= votersIn(newestConfiguration(found)!).length / 2)
@@ -203,6 +215,8 @@ export async function prepareRefetch(options: {
     )
   const prefix = setAsidePrefix(Date.now())
   try {
+    // The disk may be full as well. A start would delete it, but later.
+    if (names.includes(reserveFileName)) await disk.unlink(path.join(dir, reserveFileName))
     await writeNew(disk, dir, catchUpFileName, [encodeCatchUp(plan.forgotten, crc32)])
     // From the end, and snapshots last: an open segment has its place from what is before it, and would be another log alone.
     for (const kind of ['openSegment', 'closedSegment', 'snapshot', 'snapshotMeta'] as const) {

@@ -1,7 +1,16 @@
 /** `dqlite doctor` as operators meet it: processes, statuses, one line per refusal. */
 import test, { type ExecutionContext } from 'ava'
 import { execFile } from 'node:child_process'
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  chownSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { promisify } from 'node:util'
@@ -296,3 +305,27 @@ for (const [who, at, what, message] of [
     await app.ready()
     t.is((await app.cluster.members()).length, 3)
   })
+
+test('the root of a fresh volume is an empty directory', async (t) => {
+  const dir = temporaryDirectory(t)
+  mkdirSync(path.join(dir, 'lost+found'))
+  const { status, stdout } = await doctor(dir)
+  t.is(status, 0)
+  t.regex(stdout, /^empty: /m)
+})
+
+test('root is told of the files that its recovery leaves among those of a user', async (t) => {
+  if (process.getuid?.() !== 0) {
+    t.log('skipped: only root can give files away')
+    t.pass()
+    return
+  }
+  const dir = temporaryDirectory(t)
+  const address = `127.0.0.1:${(await freePorts(1))[0]}`
+  await (await NodeProcess.start({ id: 1n, address, dir })).kill('SIGTERM')
+  for (const name of readdirSync(dir)) chownSync(path.join(dir, name), 65534, 65534)
+  t.is((await doctor(dir)).stderr, '')
+  const cluster = JSON.stringify([{ id: 1, address, role: 0 }])
+  for (const { stderr } of [await dqlite('recover', '--dir', dir, '--cluster', cluster), await doctor(dir)])
+    t.regex(stderr, /belongs to root, .*\(chown -R 65534\)/)
+})

@@ -695,3 +695,32 @@ test('a directory that lacks what it acknowledged is not recovered unless forced
   await recover(dir, servers, { disk, isForced: true })
   t.false(names(disk).includes('catch-up'))
 })
+
+test('who has lost the entry of its recovery does not fetch from those that were left out', async (t) => {
+  const { disk } = await written()
+  await recover(dir, threeVoters.servers.slice(0, 1), { disk })
+  flip(disk, closed(disk).at(-1)!, 50)
+  await diagnosed(t, disk, 'membersUnknown', /only voter/)
+  await t.throwsAsync(open(disk, 1n), { code: 'DATA_CORRUPT', message: /only voter/ })
+  t.false(names(disk).some((name) => name.startsWith('corrupt-')))
+})
+
+test('a damaged log is set aside on a full disk too, by its reserve', async (t) => {
+  const { disk } = await written({ stop: 'kill' })
+  disk.poke(file('tmp-reserve'), Buffer.alloc(64 * 1024))
+  disk.capacityBytes = disk.usedBytes
+  flip(disk, closed(disk)[1]!)
+  await refetches(t, disk, { term: 3, index: 120 })
+})
+
+test('the doctor tells a standby from the only voter by its mark, and tells that voter of the standby', async (t) => {
+  for (const [id, verdict, advice] of [
+    [1, 'membersUnknown', /look at standby 2 \(10\.0\.0\.2:9001\)/],
+    [2, 'refetch', /Other voters hold/],
+  ] as const) {
+    const { disk } = await written({ configuration: configurationOf('voter', 'standby') })
+    disk.poke(file(`dqlite-member-${id}`), Buffer.alloc(0))
+    flip(disk, closed(disk)[1]!)
+    await diagnosed(t, disk, verdict, advice)
+  }
+})
