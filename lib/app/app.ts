@@ -10,7 +10,7 @@ import type { Duplex } from 'node:stream'
 import { callOptionNames, type CallOptions } from '../client/call-options.js'
 import { Client, type ClientOptions, type SlowCall } from '../client/client.js'
 import { Deadline, forAWhile, Latch } from '../client/deadline.js'
-import { isAmong, SearchLine } from '../client/discovery.js'
+import { addressesToAsk, isAmong, SearchLine } from '../client/discovery.js'
 import { fixedPath } from '../directories.js'
 import { DqliteError, ifAnswered } from '../errors.js'
 import { Log } from '../logger.js'
@@ -245,7 +245,7 @@ export class App extends EventEmitter<AppEvents> {
         )
       }
       if (known?.address !== address) await files.writeIdentity(dir, identity)
-      const addresses = [...new Set([address, ...seen.map((each) => each.address), ...cluster])]
+      const addresses = [...new Set([address, ...addressesToAsk(seen), ...cluster])]
       // go-dqlite writes its files before it founds the cluster, and may have got no further: nothing tells which it is.
       if (isFoundedAgain)
         early.push(() =>
@@ -351,7 +351,7 @@ export class App extends EventEmitter<AppEvents> {
           address: this.address,
           connect: () => this.node.connectLocally(),
           leader: () => this.#followed,
-          members: () => this.#membership.members.map(({ address }) => address),
+          members: () => addressesToAsk(this.#membership.members),
           known: () => {
             const known = [...this.members, ...this.#membership.members]
             return known.length === 0 ? [] : [...known, { id: this.id, address: this.address }]

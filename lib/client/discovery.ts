@@ -41,6 +41,12 @@ export const isAmong = (
   one: Pick<Member, 'id' | 'address'>,
 ): boolean => members.some(({ id, address }) => id === one.id && address === one.address)
 
+const rank = { voter: 0, standby: 1, spare: 2 } as const
+
+/** Voters first: machines that were replaced stay in the list as spares, at its top, and each may take its time not to answer. */
+export const addressesToAsk = (members: readonly Pick<Member, 'address' | 'role'>[]): string[] =>
+  members.toSorted((a, b) => rank[a.role] - rank[b.role]).map(({ address }) => address)
+
 /** For messages. */
 export const listOf = (members: readonly Pick<Member, 'id' | 'address'>[]): string =>
   members.map(({ id, address }) => `${id} (${address})`).join(', ')
@@ -109,6 +115,8 @@ export class Discovery {
   /** Whoever it was that disappointed last. */
   #former: string | undefined
   #search: Search | undefined
+  /** Asked since a leader was last found, and without an answer; the longest ago first. */
+  readonly #unanswered = new Set<string>()
   #searchMsMax: number | undefined
   readonly #closed = new AbortController()
 
@@ -190,10 +198,8 @@ export class Discovery {
 
   /** Addresses to ask: members, voters first, then the neighbour's, then the caller's. */
   get addresses(): string[] {
-    const rank = { voter: 0, standby: 1, spare: 2 } as const
-    const members = [...this.#members].sort((a, b) => rank[a.role] - rank[b.role])
     const { neighbour, addresses } = this.#options
-    return [...new Set([...members.map((member) => member.address), ...(neighbour?.members() ?? []), ...addresses])]
+    return [...new Set([...addressesToAsk(this.#members), ...(neighbour?.members() ?? []), ...addresses])]
   }
 
   /** A new session with the leader, verified by its own word. */
@@ -368,16 +374,19 @@ export class Discovery {
     const isPatient = this.#members.length > 0
     const listsFromMs = performance.now() + (isPatient ? listsAfterMs : 0)
     return new Search({
-      addresses: () => [...new Set([...this.addresses, ...listed])],
+      addresses: () => this.#unansweredLast(new Set([...this.addresses, ...listed])),
       isPatient,
       line: this.#options.searches,
       likely: () => this.own,
       ask: async (address, probe, known) => {
+        this.#unanswered.delete(address)
+        if (this.#unanswered.size < membersMax) this.#unanswered.add(address)
         const asked = await this.#ask(address, probe, known)
+        this.#unanswered.delete(address)
         if (asked.leader !== undefined || performance.now() < listsFromMs) return asked
         try {
           const servers = await membersAt(asked.session, probe)
-          for (const each of servers) if (listed.size < membersMax) listed.add(each.address)
+          for (const each of addressesToAsk(servers)) if (listed.size < membersMax) listed.add(each)
           // A spare knows nobody. If the address is a load balancer's, a new connection may lead to one who does.
           if (servers.length === 0) asked.session.close()
           return asked
@@ -389,9 +398,16 @@ export class Discovery {
       probeTimeoutMs: this.#options.probeTimeoutMs,
       onFound: (leader) => {
         this.#leader = leader
+        this.#unanswered.clear()
         this.#search = undefined
       },
     })
+  }
+
+  /** Or short searches would each end among the same silent ones, and never come to the rest. */
+  #unansweredLast(addresses: Set<string>): string[] {
+    if (addresses.size > probesMax) for (const each of this.#unanswered) if (addresses.delete(each)) addresses.add(each)
+    return [...addresses]
   }
 
   /** Waits for the search. One of those who wait gets the session; the others find the leader remembered. */

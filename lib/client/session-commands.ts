@@ -15,9 +15,9 @@ import {
   anyOpensTransaction,
   anyReturnsRows,
   firstWord,
-  mayBeSeveralStatements,
   mayLeaveTransactionOpen,
   onlyReads,
+  statementsOf,
   withoutTail,
   writesRows,
   writesWithoutRows,
@@ -194,7 +194,7 @@ export async function collectAtC<R>(
   deadline: Deadline,
 ): Promise<RowList<R>> {
   const sql = textOf(command)
-  const isSingle = !mayBeSeveralStatements(sql)
+  const isSingle = [...statementsOf(sql)].length === 1
   if (!isSingle || !writesWithoutRows(sql)) {
     checkReplicated(executor, session, command)
     try {

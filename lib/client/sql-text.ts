@@ -68,9 +68,9 @@ export function countsChanges(sql: string): boolean {
   return writingWords.has(firstWord(sql)) && !yieldsRows(sql)
 }
 
-/** Does this single statement change rows or the schema, and answer with no rows? */
+/** Does this single statement write, and answer with no rows? */
 export const writesWithoutRows = (sql: string): boolean =>
-  /^(?:create|alter|drop)$/.test(firstWord(sql)) || countsChanges(sql)
+  /^(?:create|alter|drop|analyze|reindex)$/.test(firstWord(sql)) || countsChanges(sql)
 
 /** Does this single statement insert each row that it changes? An upsert may not. */
 export function onlyInserts(sql: string): boolean {

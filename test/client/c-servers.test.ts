@@ -100,7 +100,11 @@ test('"interrupted" is how 1.18.7 says that it has lost the lead; ours mean what
 })
 
 test('a query that writes and has no rows goes to C dqlite by EXEC, and to ours as it is', async (t) => {
-  const texts = ['INSERT INTO t VALUES (1)', 'ALTER TABLE t ADD b CHECK (b > 0)', 'DROP TABLE t;']
+  const texts = [
+    'INSERT INTO t VALUES (1)',
+    'ALTER TABLE t ADD b CHECK (b > 0)',
+    'CREATE TRIGGER g INSERT ON t BEGIN SELECT 1; END;',
+  ]
   for (const isOurs of [false, true]) {
     const server = await fakeServer(t)
     server.isOurs = isOurs

@@ -420,3 +420,30 @@ test('options are checked by name', (t) => {
   t.regex(message({ addresses: ['a:1'], integers: 'text' }), /integers/)
   t.regex(message({ addresses: ['a:1'], sessionsMax: 0 }), /sessionsMax/)
 })
+
+const gone = Array.from({ length: 30 }, (_, i) => `gone-${i}:9001`)
+/** Those say nothing, and are not given up. */
+const besideGone = (onGone = (): void => undefined): Pick<ClientOptions, 'dial' | 'probeTimeoutMs'> => ({
+  dial: (address, options) => (gone.includes(address) ? new Promise(() => onGone()) : dial(address, options)),
+  probeTimeoutMs: 600_000,
+})
+
+test('of the members that a standby lists the voters are asked first', async (t) => {
+  const [standby, leader] = [await fakeServer(t), await fakeServer(t)]
+  standby.leader = undefined
+  standby.members = gone.map((address, i) => ({ id: BigInt(i + 2), address, role: 'spare' }))
+  standby.members.push({ id: 1n, address: leader.address, role: 'voter' })
+  t.is((await clientOf(t, [standby], besideGone()).leader()).address, leader.address)
+})
+
+test('a search goes on where the one before has ended', async (t) => {
+  const leader = await fakeServer(t)
+  let call = new AbortController()
+  let dialled = 0
+  const endAtEachTenth = (): void =>
+    void (++dialled % 10 === 0 && dialled <= gone.length && setImmediate(() => call.abort()))
+  await using client = new Client({ addresses: [...gone, leader.address], ...besideGone(endAtEachTenth) })
+  for (let searches = 0; searches < 3; searches++, call = new AbortController())
+    await t.throwsAsync(client.leader({ signal: call.signal }), { code: 'ABORTED' })
+  t.is((await client.leader()).address, leader.address)
+})
