@@ -274,7 +274,7 @@ export const nodeOptions = {
     'bytes',
     0,
     64 * GiB,
-    'Log since the last snapshot below which none is taken, unless room on the disk is short; 0 where snapshotThreshold is given.',
+    'Log since the last snapshot below which none is taken, unless one is needed to make room; 0 where snapshotThreshold is given.',
   ),
   snapshotLogBytesMax: number(
     4 * GiB,

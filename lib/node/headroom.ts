@@ -1,6 +1,6 @@
 /**
  * Whether the disk still has room for the next snapshot, and for the log that comes while that is written (decision 41). A log
- * that has taken this room can never be cut. Knows sizes; does not know what is done about it.
+ * that has taken this room can never be cut. Knows sizes, and stops writes before that; does not know how room is made.
  */
 import type { OpenedDirectory } from '../storage/open.js'
 
@@ -10,7 +10,7 @@ const marginSegments = 4
 /** However short room is, snapshots write at most so many times what the log does. */
 const amplificationMax = 4
 
-type Directory = Pick<OpenedDirectory, 'room' | 'freeBytes' | 'segmentBytes'>
+type Directory = Pick<OpenedDirectory, 'room' | 'log' | 'freeBytes' | 'segmentBytes'>
 
 export class Headroom {
   readonly #directory: Directory
@@ -20,10 +20,13 @@ export class Headroom {
   /** At the last measurement; and what the log could then grow by, beside a snapshot. */
   #databaseBytes = 0
   #slackBytes = Infinity
+  /** While a snapshot is written: the size of the log at which it begins to take that one's room. */
+  #logBytesMax = Infinity
 
   constructor(directory: Directory, databases: { readonly bytes: number }) {
     this.#directory = directory
     this.#databases = databases
+    directory.room.addPreparer(() => Promise.resolve(!this.#isOutrun))
   }
 
   /**
@@ -43,10 +46,31 @@ export class Headroom {
     )
   }
 
+  /** Should the log grow faster than `snapshot` is written, the disk counts as full until that is done. */
+  async keepFor(snapshot: Promise<void>): Promise<void> {
+    const { log, segmentBytes } = this.#directory
+    this.#logBytesMax = log.bytes + Math.max(this.#slackBytes, segmentBytes)
+    try {
+      await snapshot
+    } finally {
+      this.#logBytesMax = Infinity
+    }
+  }
+
+  get #isOutrun(): boolean {
+    return this.#slackBytes < 0 && this.#directory.log.bytes > this.#logBytesMax
+  }
+
+  /** A leader's snapshot has not fitted, which may be far larger than our databases. Counts until the next measurement. */
+  onNoRoom(): void {
+    this.#slackBytes = -Infinity
+  }
+
   /** Measures once for each segment. */
   countApplied(bytes: number): void {
     this.#unmeasuredBytes += bytes
     if (this.#unmeasuredBytes >= this.#directory.segmentBytes && !this.#isMeasuring) void this.measure()
+    if (this.#isOutrun) this.#directory.room.declareFull('let the log grow before a snapshot is done')
   }
 
   /** Never rejects. */

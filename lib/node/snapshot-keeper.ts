@@ -27,6 +27,13 @@ const growthMax = 12
 /** Few large entries fill a disk as many small ones do: so much log counts as `snapshotThreshold` entries. */
 const manyEntriesBytes = 128 * 1024 * 1024
 
+/** Databases of this size that lose half of it get a snapshot: a start and a new member would need room for what is gone. */
+const shrinkingBytesMin = 32 * 1024 * 1024
+const shrinkLookPauseMs = 1000
+
+const ifNoRoomComes =
+  'If its own log takes the room, remove this member, and add it with a new id and an empty directory'
+
 /** All is as before the snapshot; any other error ends the node. */
 const isHarmless = (error: unknown): error is Error => isNoRoom(error) || error instanceof SnapshotGivenUp
 
@@ -73,9 +80,14 @@ export class SnapshotKeeper {
   /** Or the log is being cut. */
   #taking: Promise<void> | undefined
   readonly #headroom: Headroom
-  /** End of the newest whose trailing entries have gone for lack of room. */
+  /** End of the newest whose trailing entries have gone. */
   #cutAt: Index = 0
   #hasWarnedOfRoom = false
+  /** At the start, or after the last cut. */
+  #isFragmented: boolean
+  /** At the newest one. */
+  #databaseBytes: number
+  #shrinkLookAtMs = -Infinity
   #received: ReceivedSnapshot | undefined
   /** A peer may send what cannot be stored as fast as it likes. */
   readonly #notStoredWarning = new Seldom()
@@ -83,6 +95,8 @@ export class SnapshotKeeper {
   constructor(options: SnapshotKeeperOptions) {
     this.#options = options
     this.#headroom = new Headroom(options.directory, options.stateMachine)
+    this.#isFragmented = options.directory.log.isFragmented
+    this.#databaseBytes = options.directory.snapshots.newestBytes
     this.#lastIndex = options.newest?.last.index ?? 0
     this.#growth = this.#drawGrowth()
   }
@@ -103,14 +117,15 @@ export class SnapshotKeeper {
   takeIfDue(applied: Index): void {
     const { directory, disk, clock, isRunning } = this.#options
     if (this.#taking !== undefined || !isRunning()) return
-    if (this.#headroom.isShort && this.#cutAt < this.#lastIndex) return this.#begin(this.#cutTrailing())
+    const needsCut = this.#headroom.isShort || this.#isFragmented
+    if (needsCut && this.#cutAt < this.#lastIndex) return this.#begin(this.#cutTrailing())
     const entries = applied - this.#lastIndex
-    if (entries <= 0 || !(this.#isDue(entries) || this.#headroom.callsForSnapshot(this.#bytesSince))) return
+    if (entries <= 0 || !(this.#isDue(entries) || this.#isDueSooner())) return
     // A leader's disk may be behind the others' at every apply. It is enough that the log has been given the entry: a snapshot
     // gets its name when all of that is in closed segments.
     if (applied > directory.log.lastIndex || !disk.takePause.isOver(clock())) return
     const snapshot = this.#describe(applied)
-    if (snapshot !== undefined) this.#begin(this.#take(snapshot))
+    if (snapshot !== undefined) this.#begin(this.#headroom.keepFor(this.#take(snapshot)))
   }
 
   #begin(work: Promise<void>): void {
@@ -126,6 +141,18 @@ export class SnapshotKeeper {
     const { limits } = this.#options
     const isMuch = this.#bytesSince >= Math.min(manyEntriesBytes, limits.snapshotLogBytesMax)
     return (entries >= limits.snapshotThreshold || isMuch) && (this.#bytesSince >= this.#logBytes || this.#isOwed)
+  }
+
+  /** Whatever the options say (decision 41). */
+  #isDueSooner(): boolean {
+    return this.#isFragmented || this.#headroom.callsForSnapshot(this.#bytesSince) || this.#hasShrunk()
+  }
+
+  #hasShrunk(): boolean {
+    const { clock, stateMachine } = this.#options
+    if (this.#databaseBytes < shrinkingBytesMin || clock() < this.#shrinkLookAtMs) return false
+    this.#shrinkLookAtMs = clock() + shrinkLookPauseMs
+    return stateMachine.bytes < this.#databaseBytes / 2
   }
 
   /** Of log between two snapshots. */
@@ -155,6 +182,7 @@ export class SnapshotKeeper {
       // Exactly the state at `applied`, never the speculative view (vfs constraint 20).
       const image = stateMachine.openImage()
       const { contentBytes } = image
+      const databaseBytes = Math.min(contentBytes, stateMachine.bytes) // a page that was never written is only in the image
       this.#bytesSince = 0
       this.#contentBytes = contentBytes
       this.#growth = this.#drawGrowth()
@@ -168,6 +196,7 @@ export class SnapshotKeeper {
       }
       disk.takePause.reset()
       this.#isOwed = false
+      this.#databaseBytes = databaseBytes
       if (!isRunning() || this.#lastIndex >= applied) return
       this.#lastIndex = applied
       const trailing = this.#trailing(applied, logBytes)
@@ -198,13 +227,15 @@ export class SnapshotKeeper {
     this.#cutAt = this.#lastIndex
     try {
       trimLog(snapshots.newest!, trailing)
-      if (!this.#hasWarnedOfRoom)
+      if (this.#headroom.isShort && !this.#hasWarnedOfRoom) {
+        this.#hasWarnedOfRoom = true
         onWarning(
           `room is short in ${dir}: while that lasts snapshots come sooner, and the log before them is not kept; free some`,
         )
-      this.#hasWarnedOfRoom = true
+      }
       await log.compact(this.#cutAt - trailing + 1)
-      await room.relieve({ withReserve: false })
+      this.#isFragmented = log.isFragmented
+      await room.sweep()
       if (isRunning()) await this.#headroom.measure()
     } catch (error) {
       if (isNoRoom(error)) onWarning(messageOf(error))
@@ -268,9 +299,11 @@ export class SnapshotKeeper {
       // The connection broke or the disk is full: the leader sends it again.
       if (!this.#notStoredWarning.isDue(clock()) && !isNoRoom(error)) return
       const why = messageOf(error)
-      const again = isNoRoom(error) ? `; the next one is taken in ${disk.receivePause.nextMs} ms` : ''
+      const again = isNoRoom(error) ? `; the next one is taken in ${disk.receivePause.nextMs} ms. ${ifNoRoomComes}` : ''
       onWarning(`snapshot ${snapshot.last.index} from ${from} was not stored: ${why}${again}`)
-      if (isNoRoom(error)) disk.pauseReceiving(clock(), { lackedRoom: true })
+      if (!isNoRoom(error)) return
+      disk.pauseReceiving(clock(), { lackedRoom: true })
+      this.#headroom.onNoRoom()
       return
     }
     if (!isRunning() || this.#hasReceived()) {
@@ -324,6 +357,9 @@ export class SnapshotKeeper {
       await stored.close()
     }
     this.#lastIndex = index
+    this.#databaseBytes = stored.contentBytes
+    this.#bytesSince = 0
+    void this.#headroom.measure()
     return true
   }
 

@@ -203,7 +203,7 @@ export class StateMachine {
     return { contentBytes, content, close: () => images.forEach(({ image }) => image.close()) }
   }
 
-  /** Of all pages, with those of the WALs: an image has no more. */
+  /** Of all pages, with those of the WALs. */
   get bytes(): number {
     return this.#engine.databases().reduce((pages, { livePages }) => pages + livePages, 0) * pageBytes
   }

@@ -35,9 +35,14 @@ export interface LogStore {
   /** On disk, and what they take there. */
   readonly entries: number
   readonly bytes: number
+  /** It is in far more files than its size needs: each run that has written leaves one, and a start reads them all. */
+  readonly isFragmented: boolean
   /** That the disk has answered; a large entry takes many. */
   readonly writes: number
 }
+
+/** Beyond it the log is fragmented. */
+const smallSegmentsMax = 500
 
 export interface LogStoreOptions {
   readonly disk: Disk
@@ -86,7 +91,7 @@ export class DiskLogStore implements LogStore {
     this.#segmentBytes = options.segmentBytes
     this.#room = options.room
     this.#usedSegments = new UsedFiles({ ...options, kind: 'old-segment', filesMax: usedSegmentsMax })
-    this.#room.addReliever(() => this.#usedSegments.giveUp())
+    this.#room.addSweeper(() => this.#usedSegments.giveUp())
     this.#writer = new SegmentWriter({
       ...options,
       usedSegments: this.#usedSegments,
@@ -118,6 +123,10 @@ export class DiskLogStore implements LogStore {
 
   get bytes(): number {
     return this.#segments.reduce((sum, segment) => sum + segment.bytes, 0)
+  }
+
+  get isFragmented(): boolean {
+    return this.#segments.filter(({ bytes }) => bytes < this.#segmentBytes / 16).length > smallSegmentsMax
   }
 
   append(entries: readonly Entry[]): Promise<void> {

@@ -60,7 +60,7 @@ export interface OpenedDirectory {
   /** Whether there is any; whoever stops closes it first, so that nothing waits for it any more. */
   readonly room: Pick<
     Room,
-    'isFull' | 'isClosed' | 'onChange' | 'close' | 'declareFull' | 'relieve' | 'addPreparer' | 'whenNotFull'
+    'isFull' | 'isClosed' | 'onChange' | 'close' | 'declareFull' | 'relieve' | 'sweep' | 'addPreparer' | 'whenNotFull'
   >
   /** As `Disk.freeBytes`. */
   readonly freeBytes: () => Promise<number>

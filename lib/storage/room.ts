@@ -29,6 +29,8 @@ export interface RoomOptions {
 export class Room {
   readonly #options: RoomOptions
   readonly #reservePath: string
+  /** Delete files that nobody misses; true if there were any. */
+  readonly #sweepers: (() => Promise<boolean>)[] = []
   /** Give back what is not needed; true if something was. The reserve comes after all of them. */
   readonly #relievers: (() => Promise<boolean>)[] = []
   /** Prepare what should be there; true if it is. */
@@ -57,6 +59,12 @@ export class Room {
 
   get isClosed(): boolean {
     return this.#isClosed
+  }
+
+  /** It is a reliever, too. */
+  addSweeper(sweep: () => Promise<boolean>): void {
+    this.#sweepers.push(sweep)
+    this.addReliever(sweep)
   }
 
   addReliever(relieve: () => Promise<boolean>): void {
@@ -97,6 +105,11 @@ export class Room {
   /** Or the directory is closed. */
   async whenNotFull(): Promise<void> {
     if (this.#isFull && !this.#isClosed) await new Promise<void>((resolve) => this.#untilNotFull.push(resolve))
+  }
+
+  /** As `relieve`, but disturbs nothing that is being written. */
+  async sweep(): Promise<void> {
+    for (const sweep of this.#sweepers) await this.#inTurn(sweep)
   }
 
   /** Gives back whatever is not needed now. True: try again at once. */

@@ -141,7 +141,7 @@ export class DiskSnapshotStore implements SnapshotStore {
     this.#barrier = options.barrier
     this.#bytesPerSecondMax = options.bytesPerSecondMax
     this.#onWarning = options.onWarning
-    options.room.addReliever(() => this.#usedContent.giveUp())
+    options.room.addSweeper(() => this.#usedContent.giveUp())
     options.room.addReliever(() => this.#yield())
     this.#newest = options.snapshots.at(-1)
     this.#names = [...options.older, ...options.snapshots.map((s) => s.name)]

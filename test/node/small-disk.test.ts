@@ -76,3 +76,22 @@ for (const [source, limits] of [
       await t.notThrowsAsync(write(100))
     })
   })
+
+test.serial('writes stop before the log has taken the room of a slow snapshot, and go on after it', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { nodes, disks, write, untilFull } = await started(cluster, 1, 20)
+    const disk = disks[0]!
+    disk.platters.capacityBytes = 2500 * KiB
+    const open = disk.open.bind(disk)
+    disk.open = async (name, mode) => {
+      if (name.includes('snapshot-content')) await new Promise((resolve) => setTimeout(resolve, 5000))
+      return open(name, mode)
+    }
+    for (let round = 0; round < 4; round++) {
+      await untilFull()
+      await cluster.until(() => nodes[0]!.status.disk === 'good')
+    }
+    await t.notThrowsAsync(write(1))
+  })
+})

@@ -245,3 +245,17 @@ test.serial('those that are not stored are told of once a minute, however many a
   }
   t.deepEqual(seen.warnings, Array(2).fill('snapshot 20 from there was not stored: no snapshot'))
 })
+
+test.serial("where a leader's has found no room, the log before our own goes", async (t) => {
+  const { apply, arrive, hold, did, pass, directory } = keeping(t)
+  await apply(10)
+  directory.snapshots.newest = snapshotAt(10)
+  const end = hold('receive 30')
+  const arrived = arrive(snapshotAt(30))
+  await did()
+  end(noRoom)
+  await arrived
+  await did()
+  pass(tickMs)
+  t.deepEqual(await did(), ['compact 7'])
+})

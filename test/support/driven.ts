@@ -73,9 +73,16 @@ export function driven(
   const directory = {
     dir: '/data',
     oldestCall: () => undefined,
-    segmentBytes: Infinity,
+    segmentBytes: 2 ** 40,
+    freeBytes: async () => Infinity,
     remembered: () => work('remembered'),
-    room: { isFull: false, onChange: undefined as (() => void) | undefined, close: () => Promise.resolve() },
+    room: {
+      isFull: false,
+      addPreparer: () => undefined,
+      sweep: async () => undefined,
+      onChange: undefined as (() => void) | undefined,
+      close: () => Promise.resolve(),
+    },
     metadata: { save: () => work('vote') },
     log: {
       lastIndex: Infinity,
@@ -86,6 +93,7 @@ export function driven(
     },
     snapshots: {
       newest: undefined as SnapshotDescription | undefined,
+      newestBytes: 0,
       hurry: () => undefined,
       take: ({ last }: SnapshotDescription) => work(`take ${last.index}`),
       receive: async (description: SnapshotDescription) => {
@@ -105,6 +113,7 @@ export function driven(
     },
   }
   const stateMachine = {
+    bytes: 0,
     isLarge: ({ byteLength }: { byteLength: number }) => byteLength > 1024,
     bytesToApply: () => 0,
     captured: () => undefined,
