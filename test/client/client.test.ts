@@ -382,7 +382,7 @@ test('a statement is prepared once per session, again with a new leader, and fin
   const servers = await twoServers(t)
   const [first, second] = servers
   const db = clientOf(t, servers, { sessionsMax: 1 })
-  const statement = await db.prepare('INSERT ?')
+  const statement = await db.prepare('SELECT ?')
   t.is(statement.parameterCount, 1)
   await statement.exec([1])
   await statement.exec([2])
@@ -390,7 +390,7 @@ test('a statement is prepared once per session, again with a new leader, and fin
   first.leader = second.leader = second.address
   first.script = (request, connection) => (request.type === 'exec' ? notLeader(connection) : undefined)
   t.is((await statement.exec([3])).changes, 1)
-  t.deepEqual([...(await statement.query([3]))], [])
+  t.deepEqual([...(await statement.query([3]))], [{ n: 1 }])
   t.is(second.asked('prepare'), 1)
   t.is((await failure(t, statement.exec([]))).code, 'BAD_PARAMETER')
   await statement.close()
