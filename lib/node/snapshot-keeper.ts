@@ -32,7 +32,7 @@ const shrinkingBytesMin = 32 * 1024 * 1024
 const shrinkLookPauseMs = 1000
 
 const ifNoRoomComes =
-  'If its own log takes the room, remove this member, and add it with a new id and an empty directory'
+  'If this repeats, free some; failing that, and if the other members are well, remove this one, and add it with a new id and an empty directory'
 
 /** All is as before the snapshot; any other error ends the node. */
 const isHarmless = (error: unknown): error is Error => isNoRoom(error) || error instanceof SnapshotGivenUp
