@@ -126,9 +126,9 @@ function explain(cause: Error): string {
   return words ?? cause.message.replace(/^[0-9A-F]+:error:/, '').trim()
 }
 
-/** `ERR_SSL_TLSV1_ALERT_UNKNOWN_CA`: what the other end says of us. */
+/** `ERR_SSL_TLSV1_ALERT_UNKNOWN_CA`: what the other end says of us. What stands before `ALERT` changes with OpenSSL's version. */
 function alertOf(code: string): string | undefined {
-  const match = /^ERR_SSL_(?:SSLV3|TLSV1|TLSV13)_ALERT_(.*)$/.exec(code)
+  const match = /^ERR_SSL_(?:SSL|TLS).*?_ALERT_(.*)$/.exec(code)
   return match === null ? undefined : `it refused us: ${match[1]!.toLowerCase().replaceAll('_', ' ')}`
 }
 

@@ -247,6 +247,19 @@ test.serial('dialling: the environment cannot switch the check of certificates o
   await t.throwsAsync(secure(address, { timeoutMs: 5000 }), { message: /not from an authority in tls\.ca/ })
 })
 
+// RFC 8446 §6. Newer versions of Node have another code for the first than Node 20.
+for (const [alert, words] of [
+  [42, 'bad certificate'],
+  [48, 'unknown ca'],
+  [116, 'certificate required'],
+] as const)
+  test(`who answers with the alert "${words}" is not worth another try`, async (t) => {
+    const server = await rawServer((socket) => void socket.write(Uint8Array.of(21, 3, 3, 0, 2, 2, alert)))
+    t.teardown(() => server.close())
+    const error = await t.throwsAsync(secure(server.address, { timeoutMs: 60_000 }))
+    t.like(error, { retry: 'no', message: `no TLS connection to ${server.address}: it refused us: ${words}` })
+  })
+
 test('dialling who does not speak TLS fails with a sentence: who closes, who answers, and who says nothing', async (t) => {
   const plain = await listen(t)
   const noTls = await Listener.listen({
