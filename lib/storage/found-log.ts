@@ -119,7 +119,8 @@ export class LogReader {
     const { dir, autoRecovery, onWarning, repair } = this.#reading
     const snapshot = this.#snapshot
     const run = this.#contiguousRun()
-    const stale = this.#closed.filter((file) => !run.includes(file)).map((file) => file.name)
+    const inRun = new Set(run)
+    const stale = this.#closed.filter((file) => !inRun.has(file)).map((file) => file.name)
     let segments: Segment[] = []
     const damaged: string[] = []
     for (const file of run) {
