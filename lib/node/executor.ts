@@ -5,12 +5,12 @@
 import assert from 'node:assert/strict'
 import { type Connection, RowsBuffer } from '../engine/connection.js'
 import type { Database } from '../engine/database.js'
-import { DqliteError } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import { ClientLine } from './client-line.js'
 import { DatabaseHandle } from './database-handle.js'
 import { Drain } from './drain.js'
 import { Lane, type LaneOptions } from './lane.js'
+import { notLeader } from './request-failures.js'
 import type { Readers } from './state-machine.js'
 
 export interface ExecutorOptions extends LaneOptions {
@@ -73,7 +73,7 @@ export class Executor implements Readers {
    * leads. Throws CANNOT_OPEN, NOT_LEADER.
    */
   open(name: string, isAtFollower = false): DatabaseHandle {
-    if (this.isStopping) throw new DqliteError('NOT_LEADER', 'not leader')
+    if (this.isStopping) throw notLeader()
     const database = this.#options.engine.database(name)
     let lane = this.#lanes.get(name)
     if (lane?.database !== database) {
@@ -81,7 +81,7 @@ export class Executor implements Readers {
       lane = new Lane(this, database, this.#options)
       this.#lanes.set(name, lane)
     }
-    if (lane.isVoid) throw new DqliteError('NOT_LEADER', 'not leader')
+    if (lane.isVoid) throw notLeader()
     const handle = new DatabaseHandle(this, lane, database.connect(), this.#options.limits.statementsMax, isAtFollower)
     database.serveWrites(lane.takeWrite)
     lane.handles.add(handle)

@@ -27,6 +27,7 @@ import { Seldom } from '../seldom.js'
 import { ClientLine } from './client-line.js'
 import type { DatabaseHandle } from './database-handle.js'
 import type { Client, Handlers } from './handlers.js'
+import { failures } from './request-failures.js'
 import { UnsentAnswers } from './unsent-answers.js'
 
 /** A connection as the listener hands it over: every byte after the protocol word is in `rest` or still to come. */
@@ -475,7 +476,7 @@ class Gateway implements Client {
   fail(error: unknown): void {
     if (error instanceof DqliteError && error.wire !== undefined) return this.failure(error.wire, error.message)
     this.#options.onInternalError(error)
-    this.failure(errorKinds.IO_ERROR.wire, 'leader exec failed')
+    this.failure(failures.internal.code, failures.internal.message)
   }
 
   part(message: Uint8Array, resume: () => void): boolean {

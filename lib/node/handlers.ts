@@ -25,6 +25,7 @@ import type { DatabaseHandle } from './database-handle.js'
 import type { Responder } from './responder.js'
 import type { Executor } from './executor.js'
 import type { Replicator } from './replicator.js'
+import { failures } from './request-failures.js'
 
 /** What handlers see of a client connection. */
 export interface Client extends Responder {
@@ -69,7 +70,8 @@ const dumpPieceBytes = 256 * 1024
 const watchMsMax = 60_000
 
 const notFollowing = 'this member answers no queries now: it leads, gets a snapshot, or has another term'
-const sayNotLeader = (client: Client, text = 'not leader'): void => client.failure(errorKinds.NOT_LEADER.wire, text)
+const sayNotLeader = (client: Client, text = failures.notLeader.message): void =>
+  client.failure(errorKinds.NOT_LEADER.wire, text)
 
 type Served = Exclude<Request, { type: 'connect' }>
 

@@ -39,7 +39,8 @@ import { Pipeline, type Release } from './pipeline.js'
 import { RaftClock } from './raft-clock.js'
 import { raftOptionsOf, tickMsOf, ticksPerHeartbeat, uncommittedBytesMaxOf } from './raft-options.js'
 import { RaftReport, type NodeEvent } from './raft-report.js'
-import { notLeader, RaftRequests } from './raft-requests.js'
+import { RaftRequests } from './raft-requests.js'
+import { leadershipLost, notLeader } from './request-failures.js'
 import { Sender } from './sender.js'
 import { SnapshotKeeper } from './snapshot-keeper.js'
 import type { StateMachine } from './state-machine.js'
@@ -788,6 +789,5 @@ const otherCluster = (dir: string): DqliteError =>
       'they need empty directories',
   )
 
-const leadershipLost = (): DqliteError => new DqliteError('LEADERSHIP_LOST', 'leadership lost')
 const shuttingDown = (): DqliteError =>
   new DqliteError('CLOSED', 'server is shutting down', { wire: errorKinds.SQLITE_ERROR.wire })

@@ -5,6 +5,7 @@
 import { DqliteError } from '../errors.js'
 import type { Outcome, RaftEvent, Refusal } from '../raft/types.js'
 import type { Release } from './pipeline.js'
+import { notLeader } from './request-failures.js'
 
 interface Request {
   readonly resolve: () => void
@@ -83,8 +84,6 @@ export class RaftRequests {
     for (const release of releases) release(notLeader())
   }
 }
-
-export const notLeader = (): DqliteError => new DqliteError('NOT_LEADER', 'not leader')
 
 const tooFewVotes = (): DqliteError =>
   new DqliteError(

@@ -2,7 +2,7 @@
  * What the node itself says when a request for SQL fails, and what that promises a client. Where C dqlite has the same failure,
  * code and text are the same (client-protocol §8.3). Does not know when which one is due.
  */
-import { errorKinds } from '../errors.js'
+import { DqliteError, errorKinds } from '../errors.js'
 
 /** The body of a FAILURE. */
 export interface Failure {
@@ -49,6 +49,10 @@ export const failures = {
     ),
   full: (why: string) => failure(errorKinds.DATABASE_FULL.wire, why),
 } as const
+
+// The same, for who throws or rejects.
+export const notLeader = (): DqliteError => new DqliteError('NOT_LEADER', failures.notLeader.message)
+export const leadershipLost = (): DqliteError => new DqliteError('LEADERSHIP_LOST', failures.leadershipLost.message)
 
 /** These mean "nothing has happened" to clients, who then send the whole request again. */
 const refusals: ReadonlyMap<number, string> = new Map([
