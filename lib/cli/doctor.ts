@@ -2,6 +2,7 @@
  * `dqlite doctor`: explains a data directory or a running cluster, and says what to do. Knows flags, how to print, and exit
  * statuses: 0 nothing to do, 1 it could not look, 2 something is wrong. What it means is diagnosis.ts's and judgement.ts's.
  */
+import { access, constants } from 'node:fs/promises'
 import { clusterFile, type Identity, infoFile, readIdentity, readMembers, renewIdentity } from '../app/identity.js'
 import { DqliteError } from '../errors.js'
 import { asLine } from '../logger.js'
@@ -55,7 +56,7 @@ async function doctorDirectory(dir: string, { id, repair, json }: DoctorFlags): 
   const done = repair === true ? await repairDirectory(dir, { ...options, onRejoin }) : undefined
   // A repair may have made it the directory of another member.
   const ofLog = await diagnoseDirectory(dir, { ...options, ...(done !== undefined && (await ownerOf(dir))) })
-  const diagnosis = options.broken === undefined ? ofLog : withBroken(ofLog, options.broken)
+  const diagnosis = await withMount(options.broken === undefined ? ofLog : withBroken(ofLog, options.broken))
   if (!fine.has(diagnosis.verdict)) process.exitCode = attention
   if (diagnosis.verdict !== 'unreadable') warnOfRootsFiles(dir)
   if (json === true) {
@@ -115,6 +116,22 @@ function withBroken(diagnosis: DirectoryDiagnosis, { file, problem }: BrokenFile
       : 'Put back a copy, or delete it: it is written again'
   const advice = `An application does not start here, because its ${file} is damaged. ${remedy}; then ask again.`
   return { ...diagnosis, files, verdict: 'appFiles', advice }
+}
+
+/** Only where nothing else is wrong. A node that runs there may have it by another mount, as in a container. */
+async function withMount(diagnosis: DirectoryDiagnosis): Promise<DirectoryDiagnosis> {
+  const { dir, verdict, isInUse } = diagnosis
+  if (!fine.has(verdict) || isInUse) return diagnosis
+  // That this user may not write says nothing of the member's.
+  const isReadOnly = await access(dir, constants.W_OK).then(
+    () => false,
+    ({ code }: NodeJS.ErrnoException) => code === 'EROFS',
+  )
+  if (!isReadOnly) return diagnosis
+  const advice =
+    `No node starts here, because the file system is mounted read-only. If you have not asked for that, the kernel may have done it ` +
+    `after an error: look at the disk (dmesg, fsck). By its files alone it is ${verdict}: ${diagnosis.advice}`
+  return { ...diagnosis, verdict: 'readOnly', advice, repair: undefined }
 }
 
 // ------------------------------------------------------------------------------------------------------ cluster

@@ -62,6 +62,8 @@ export type DirectoryVerdict =
   | 'newerFormat'
   /** The disk does not give a file. */
   | 'unreadable'
+  /** Its files would do, but their file system takes no writes. */
+  | 'readOnly'
 
 export interface FileDiagnosis {
   readonly file: string

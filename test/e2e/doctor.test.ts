@@ -1,6 +1,6 @@
 /** `dqlite doctor` as operators meet it: processes, statuses, one line per refusal. */
 import test, { type ExecutionContext } from 'ava'
-import { execFile } from 'node:child_process'
+import { execFile, spawnSync } from 'node:child_process'
 import {
   chownSync,
   existsSync,
@@ -15,7 +15,7 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { promisify } from 'node:util'
 import { readIdentity, readMembers, writeIdentity } from '../../lib/app/identity.js'
-import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
+import { cliPath, freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { closedSegmentName } from '../../lib/codec/data-directory.js'
 import { connect, recover } from '../../lib/index.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
@@ -24,6 +24,7 @@ import { dqlite, dqliteIn, type CommandRun } from '../support/command.js'
 import { blocksOf, withCommand } from '../support/document-program.js'
 import { entriesBetween } from '../support/entries.js'
 import { projectRoot } from '../support/readme-tables.js'
+import { unless } from '../support/unless.js'
 
 function temporaryDirectory(t: ExecutionContext): string {
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-doctor-'))
@@ -314,12 +315,8 @@ test('the root of a fresh volume is an empty directory', async (t) => {
   t.regex(stdout, /^empty: /m)
 })
 
-test('root is told of the files that its recovery leaves among those of a user', async (t) => {
-  if (process.getuid?.() !== 0) {
-    t.log('skipped: only root can give files away')
-    t.pass()
-    return
-  }
+const asRoot = unless(process.getuid?.() === 0 ? undefined : 'only root can give files away')
+asRoot('root is told of the files that its recovery leaves among those of a user', async (t) => {
   const dir = temporaryDirectory(t)
   const address = `127.0.0.1:${(await freePorts(1))[0]}`
   await (await NodeProcess.start({ id: 1n, address, dir })).kill('SIGTERM')
@@ -328,4 +325,18 @@ test('root is told of the files that its recovery leaves among those of a user',
   const cluster = JSON.stringify([{ id: 1, address, role: 0 }])
   for (const { stderr } of [await dqlite('recover', '--dir', dir, '--cluster', cluster), await doctor(dir)])
     t.regex(stderr, /belongs to root, .*\(chown -R 65534\)/)
+})
+
+/** For `unshare`: the command that follows sees `dir` as read-only. */
+const readOnly = (dir: string) => ['-rm', 'sh', '-c', 'mount --bind -o ro "$0" "$0" && exec "$@"', dir]
+const mayMount = spawnSync('unshare', [...readOnly(tmpdir()), 'true']).status === 0
+
+unless(mayMount ? undefined : 'nothing can be mounted here')('a read-only mount is not healthy', async (t) => {
+  const dir = temporaryDirectory(t)
+  await (await NodeProcess.start({ id: 1n, address: `127.0.0.1:${(await freePorts(1))[0]}`, dir })).kill('SIGTERM')
+  const { code, stdout } = await t.throwsAsync<Error & { code: number; stdout: string }>(
+    promisify(execFile)('unshare', [...readOnly(dir), process.execPath, cliPath, 'doctor', dir]),
+  )
+  t.is(code, 2)
+  t.regex(stdout, /^readOnly: No node starts here, .* By its files alone it is healthy/m)
 })
