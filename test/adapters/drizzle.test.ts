@@ -10,7 +10,7 @@ import type { Duplex } from 'node:stream'
 import { Connection } from '../../lib/adapters/adapter-connection.js'
 import { drizzle, migrate, type DqliteDatabase } from '../../lib/adapters/drizzle.js'
 import { dial } from '../../lib/network/dial.js'
-import { betterSqlite, codeOf, lossyNetwork, notCompiled, withCluster } from './setup.js'
+import { betterSqlite, codeOf, lossyNetwork, withCluster, withSqlite } from './setup.js'
 
 const test = anyTest.serial
 const open = withCluster(anyTest, 3)
@@ -160,13 +160,8 @@ test('Drizzle: inserts, ids, returning, column types, joins, relations, prepared
   t.deepEqual(await program(await database('program')), { ...expected, updated })
 })
 
-test('Drizzle: its own driver for SQLite gives the same', async (t) => {
-  const Database = betterSqlite()
-  if (Database === undefined) {
-    t.log(notCompiled)
-    t.pass()
-    return
-  }
+withSqlite('Drizzle: its own driver for SQLite gives the same', async (t) => {
+  const Database = betterSqlite()!
   const db = betterDrizzle(new Database(':memory:') as never, { schema })
   // SQLite's last rowid is also that of a statement that inserted nothing.
   t.deepEqual(await program(db), { ...expected, updated: { changes: 1, lastInsertRowid: 3 } })

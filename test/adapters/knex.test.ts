@@ -8,7 +8,7 @@ import { dqlite } from '../../lib/adapters/knex.js'
 import { DqliteError } from '../../lib/errors.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { until } from '../support/wire.js'
-import { betterSqlite, codeOf, notCompiled, withCluster } from './setup.js'
+import { codeOf, withCluster, withSqlite } from './setup.js'
 
 const makeKnex = knexModule.knex
 const test = anyTest.serial
@@ -157,12 +157,7 @@ test('Knex: inserts, ids, returning, joins, streams, transactions, savepoints, s
   t.deepEqual(await program(await knex(t, 'program')), expected)
 })
 
-test('Knex: its own client for SQLite gives the same', async (t) => {
-  if (betterSqlite() === undefined) {
-    t.log(notCompiled)
-    t.pass()
-    return
-  }
+withSqlite('Knex: its own client for SQLite gives the same', async (t) => {
   const db = makeKnex({
     client: 'better-sqlite3',
     connection: { filename: ':memory:' },

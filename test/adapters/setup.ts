@@ -8,6 +8,7 @@ import { connect, type Client, type ClientOptions } from '../../lib/client/clien
 import type { Dial } from '../../lib/client/session.js'
 import { DqliteError, type ErrorCode } from '../../lib/errors.js'
 import { startOwnCluster, type TestCluster } from '../support/cluster.js'
+import { unless } from '../support/unless.js'
 
 let cluster: TestCluster | undefined
 const clients: Client[] = []
@@ -44,7 +45,8 @@ export function betterSqlite(): BetterSqlite | undefined {
   }
 }
 
-export const notCompiled = 'better-sqlite3 is not compiled: not compared with SQLite itself'
+const notCompiled = 'better-sqlite3 is not compiled: not compared with SQLite itself'
+export const withSqlite = unless(betterSqlite() === undefined ? notCompiled : undefined)
 
 /** What a library promises of any database: a sentence, what is done in an empty one, and what must come of it. */
 export type Expectation<Database> = readonly [

@@ -30,7 +30,13 @@ async function addedAnew(t: ExecutionContext, ...program: string[]): Promise<str
 
 test('no kind of call makes a hidden class each time, in the client or in the node', async (t) => {
   const program = fileURLToPath(new URL('../../bench/calls.js', import.meta.url))
-  t.deepEqual(await addedAnew(t, program, String(calls), '1'), [])
+  // Node 26 makes one for each module that it loads.
+  const atStart = await addedAnew(t, program, '1', '1')
+  const all = await addedAnew(t, program, String(calls), '1')
+  t.deepEqual(
+    all.filter((place) => !atStart.includes(place)),
+    [],
+  )
 })
 
 test('a program that does is found', async (t) => {

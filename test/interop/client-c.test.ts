@@ -1,15 +1,13 @@
 /** Our client with a cluster of real C dqlite nodes. */
-import test from 'ava'
+import anyTest from 'ava'
 import { exerciseClient } from '../support/client-suite.js'
 import { connect } from '../../lib/index.js'
-import { cNodeProgram, freeAddress, hasCNode, isCSince, startCCluster } from '../support/cluster.js'
+import { freeAddress, isCSince, startCCluster } from '../support/cluster.js'
+import { cMissing } from '../support/members.js'
+
+const test = cMissing === undefined ? anyTest : anyTest.skip
 
 test('the client works with a cluster of C dqlite nodes, through two changes of leader', async (t) => {
-  if (!hasCNode()) {
-    t.log(`skipped: there is no C dqlite node at ${cNodeProgram} (PEERS_BIN says where)`)
-    t.pass()
-    return
-  }
   t.timeout(120_000)
   const cluster = await startCCluster(3)
   t.teardown(() => cluster.stop())
@@ -29,11 +27,6 @@ test('the client works with a cluster of C dqlite nodes, through two changes of 
 })
 
 test('a C dqlite node is not asked to let its only voter go, and goes on leading', async (t) => {
-  if (!hasCNode()) {
-    t.log(`skipped: there is no C dqlite node at ${cNodeProgram} (PEERS_BIN says where)`)
-    t.pass()
-    return
-  }
   t.timeout(120_000)
   const cluster = await startCCluster(1)
   t.teardown(() => cluster.stop())
@@ -47,11 +40,6 @@ test('a C dqlite node is not asked to let its only voter go, and goes on leading
 })
 
 test('what has no rows may be a query at a C dqlite node as at ours, and the node survives it', async (t) => {
-  if (!hasCNode()) {
-    t.log(`skipped: there is no C dqlite node at ${cNodeProgram} (PEERS_BIN says where)`)
-    t.pass()
-    return
-  }
   t.timeout(120_000)
   const cluster = await startCCluster(1)
   t.teardown(() => cluster.stop())

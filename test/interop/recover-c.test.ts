@@ -5,18 +5,15 @@ import { cpSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import os from 'node:os'
 import path from 'node:path'
-import test from 'ava'
+import anyTest from 'ava'
 import { connect, inspect, lastEntry, Node, recover } from '../../lib/index.js'
 import { freeAddresses, temporaryRoot } from '../app/support.js'
-import { cNodeProgram, freeAddress, hasCNode, startCCluster } from '../support/cluster.js'
+import { cNodeProgram, freeAddress, startCCluster } from '../support/cluster.js'
 import { cMissing, MemberProcess } from '../support/members.js'
 
+const test = cMissing === undefined ? anyTest : anyTest.skip
+
 test('after the loss of two of three C nodes the third goes on alone, in C and in Node', async (t) => {
-  if (!hasCNode()) {
-    t.log(`skipped: there is no C dqlite node at ${cNodeProgram} (PEERS_BIN says where)`)
-    t.pass()
-    return
-  }
   t.timeout(120_000)
   const root = await mkdtemp(path.join(os.tmpdir(), 'dqlite-recover-'))
   t.teardown(() => rm(root, { recursive: true, force: true }))
@@ -69,10 +66,6 @@ test('after the loss of two of three C nodes the third goes on alone, in C and i
 })
 
 test('a member of ours that was recovered by itself gets from a leader of C the entry in the place of its recovery', async (t) => {
-  if (cMissing !== undefined) {
-    t.pass()
-    return
-  }
   t.timeout(120_000)
   const root = temporaryRoot(t)
   const addresses = await freeAddresses(3)

@@ -1,5 +1,5 @@
 /** A member of ours whose log is damaged, in a cluster that a C node leads. */
-import test from 'ava'
+import anyTest from 'ava'
 import { mkdtempSync, readdirSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
@@ -7,11 +7,9 @@ import { freePorts } from '../../lib/cli/node-process.js'
 import { Client } from '../../lib/client/client.js'
 import { cMissing, eventually, MemberProcess } from '../support/members.js'
 
+const test = cMissing === undefined ? anyTest : anyTest.skip
+
 test('under a leader of C it fetches what it lost', async (t) => {
-  if (cMissing !== undefined) {
-    t.pass()
-    return
-  }
   const root = mkdtempSync(path.join(os.tmpdir(), 'dqlite-refetch-c-'))
   t.teardown(() => rmSync(root, { recursive: true, force: true }))
   const ports = await freePorts(3)

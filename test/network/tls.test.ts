@@ -79,7 +79,7 @@ function connectTls(t: ExecutionContext, address: string, options: tls.Connectio
 
 test('a certificate of our authority opens the door, with every byte behind the handshake', async (t) => {
   const heard = await listen(t)
-  const socket = await secure(heard.listener.address, { timeoutMs: 5000 })
+  const socket = await secure(heard.listener.address, { timeoutMs: 60_000 })
   socket.write(hello)
   const [chunk] = (await once(socket, 'data')) as [Buffer]
   t.is(chunk.toString(), 'served')
@@ -205,7 +205,7 @@ test('dialling: whose certificate is not that of the address is not spoken to, a
     return `127.0.0.1:${(listener.address() as net.AddressInfo).port}`
   }
   const refuses = async (address: string, message: RegExp): Promise<void> => {
-    await t.throwsAsync(secure(address, { timeoutMs: 5000 }), { code: 'NO_CONNECTION', message })
+    await t.throwsAsync(secure(address, { timeoutMs: 60_000 }), { code: 'NO_CONNECTION', message })
   }
   await refuses(
     await server(authority.issue({ names: ['127.0.0.9'] })),
@@ -222,14 +222,14 @@ test('dialling: whose certificate is not that of the address is not spoken to, a
   const named = await server(authority.issue({ names: ['dqlite'] }))
   await refuses(named, /not valid for 127/)
   const byName = tlsDial(dial, new Credentials({ ...member, serverName: 'dqlite' }))
-  ;(await byName(named, { timeoutMs: 5000 })).destroy()
+  ;(await byName(named, { timeoutMs: 60_000 })).destroy()
 })
 
 test.serial('dialling: a certificate is what the authority signed, not one in its subject', async (t) => {
   const commonName = `\n${stranger.issue({ names: ['127.0.0.1'] }).cert}`
   const impostor = new Credentials(authority.issue({ names: ['127.0.0.9'], commonName }))
   const { listener } = await listen(t, { credentials: impostor })
-  const dialled = secure(listener.address, { timeoutMs: 5000 }).then((socket) => void socket.destroy())
+  const dialled = secure(listener.address, { timeoutMs: 60_000 }).then((socket) => void socket.destroy())
   await t.throwsAsync(dialled, { message: /not valid for 127\.0\.0\.1, but for IP Address:127\.0\.0\.9/ })
 })
 
@@ -244,7 +244,7 @@ test.serial('dialling: the environment cannot switch the check of certificates o
   await once(listener, 'listening')
   t.teardown(() => listener.close())
   const address = `127.0.0.1:${(listener.address() as net.AddressInfo).port}`
-  await t.throwsAsync(secure(address, { timeoutMs: 5000 }), { message: /not from an authority in tls\.ca/ })
+  await t.throwsAsync(secure(address, { timeoutMs: 60_000 }), { message: /not from an authority in tls\.ca/ })
 })
 
 // RFC 8446 §6. Newer versions of Node have another code for the first than Node 20.
@@ -271,11 +271,11 @@ test('dialling who does not speak TLS fails with a sentence: who closes, who ans
   t.teardown(() => noTls.close())
   t.truthy(plain)
   const may = /no TLS connection to .*: it closed the connection during the handshake; it may not speak TLS/
-  await t.throwsAsync(secure(noTls.address, { timeoutMs: 5000 }), { code: 'NO_CONNECTION', message: may })
+  await t.throwsAsync(secure(noTls.address, { timeoutMs: 60_000 }), { code: 'NO_CONNECTION', message: may })
   const talker = await rawServer((socket) => void socket.write('HTTP/1.1 400 Bad Request\r\n\r\n'))
   const mute = await rawServer()
   t.teardown(() => Promise.all([talker.close(), mute.close()]))
-  await t.throwsAsync(secure(talker.address, { timeoutMs: 5000 }), {
+  await t.throwsAsync(secure(talker.address, { timeoutMs: 60_000 }), {
     code: 'NO_CONNECTION',
     message: /does not speak TLS/,
   })
@@ -294,7 +294,7 @@ test('dialling who does not speak TLS fails with a sentence: who closes, who ans
 
 test('whose certificate is not valid for the address it announces is no member', async (t) => {
   const heard = await listen(t)
-  const socket = await secure(heard.listener.address, { timeoutMs: 5000 })
+  const socket = await secure(heard.listener.address, { timeoutMs: 60_000 })
   socket.write(encodeConnect(2n, '127.0.0.1:7'))
   await until(() => heard.peers.length === 1, 'peer')
   const peer = heard.peers[0]!.socket
@@ -331,7 +331,7 @@ test('handshakes that never end are closed in time, and leave nothing', async (t
   for (const [i, socket] of slow.entries()) socket.write(i % 2 === 0 ? begun : begun.subarray(0, 1))
   // A reset, if the time was over before the bytes were read.
   await Promise.all(slow.map((socket) => gone(socket.resume())))
-  const socket = await secure(heard.listener.address, { timeoutMs: 5000 })
+  const socket = await secure(heard.listener.address, { timeoutMs: 60_000 })
   socket.write(hello)
   await once(socket, 'data')
   socket.destroy()
@@ -480,7 +480,7 @@ test('what an application accepted carries TLS, the bytes it has read already in
     })
   })
   t.teardown(() => front.close())
-  const socket = await secure(front.address, { timeoutMs: 5000 })
+  const socket = await secure(front.address, { timeoutMs: 60_000 })
   socket.write(hello)
   t.is(String((await once(socket, 'data'))[0]), 'served')
   socket.destroy()

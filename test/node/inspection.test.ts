@@ -18,6 +18,7 @@ import test, { type ExecutionContext } from 'ava'
 import { connect, inspect, Node } from '../../lib/index.js'
 import { goldenMissing, unpackGolden } from '../support/golden.js'
 import { pageFileOf } from '../support/page-file.js'
+import { unless } from '../support/unless.js'
 
 function temporaryDirectory(t: ExecutionContext): string {
   const dir = mkdtempSync(path.join(os.tmpdir(), 'dqlite-inspect-'))
@@ -210,13 +211,8 @@ const golden = [
   { name: 'q1', last: 1580, databases: { 'test.db': { t: 1607, u: 0 } } },
   { name: 's1', last: 126, databases: { 'test.db': { t: 120 } } },
 ]
-test('directories that C dqlite wrote show their rows', async (t) => {
-  const missing = goldenMissing()
-  if (missing !== undefined) {
-    t.log(`skipped: ${missing}`)
-    t.pass()
-    return
-  }
+const goldenTest = unless(goldenMissing())
+goldenTest('directories that C dqlite wrote show their rows', async (t) => {
   const dir = temporaryDirectory(t)
   unpackGolden(dir)
   for (const { name, last, databases } of golden) {

@@ -14,6 +14,7 @@ import { diagnoseDirectory, repairDirectory } from '../../lib/storage/diagnosis.
 import { goldenMissing, independentReport, parserProgram, unpackGolden } from '../support/golden.js'
 import { noLog } from '../support/snapshot-content.js'
 import { commandEntry, described } from '../support/entries.js'
+import { unless } from '../support/unless.js'
 
 interface Golden {
   readonly name: string
@@ -34,6 +35,8 @@ const goldens: readonly Golden[] = [
 ]
 
 const missing = goldenMissing()
+const goldenTest = unless(missing)
+const withParser = unless(fs.existsSync(parserProgram) ? undefined : 'the reader is not here')
 /** Nobody changes these. */
 const originals = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-golden-'))
 test.before(() => {
@@ -42,12 +45,7 @@ test.before(() => {
 test.after.always(() => fs.rmSync(originals, { recursive: true, force: true }))
 
 /** Of one directory, or of the folder with all. */
-function copyOf(t: ExecutionContext, name = '.'): string | undefined {
-  if (missing !== undefined) {
-    t.log(`skipped: ${missing}`)
-    t.pass()
-    return undefined
-  }
+function copyOf(t: ExecutionContext, name = '.'): string {
   const home = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-golden-'))
   t.teardown(() => fs.rmSync(home, { recursive: true, force: true }))
   const dir = path.join(home, 'copy')
@@ -58,9 +56,8 @@ function copyOf(t: ExecutionContext, name = '.'): string | undefined {
 const judged = (dir: string): string => independentReport(dir, '--replay', `${dir}-replayed`)
 
 for (const golden of goldens) {
-  test(`${golden.name}, as C dqlite left it, is taken over and given back`, async (t) => {
+  goldenTest(`${golden.name}, as C dqlite left it, is taken over and given back`, async (t) => {
     const dir = copyOf(t, golden.name)
-    if (dir === undefined) return
     const options = { dir, autoRecovery: true, logCacheBytesMax: 100_000 }
     const opened = await openDataDirectory(options)
     const { restored, log, snapshots } = opened
@@ -90,9 +87,8 @@ for (const golden of goldens) {
   })
 }
 
-test('what we write into a directory of C dqlite is read by an independent reader', async (t) => {
+goldenTest('what we write into a directory of C dqlite is read by an independent reader', async (t) => {
   const dir = copyOf(t, 'q1')
-  if (dir === undefined) return
   const opened = await openDataDirectory({ dir, autoRecovery: true, logCacheBytesMax: 0 })
   const { log, metadata, snapshots } = opened
   const [last] = await log.read(log.lastIndex, log.lastIndex, 1)
@@ -120,12 +116,7 @@ test('what we write into a directory of C dqlite is read by an independent reade
   t.false(report.includes('!!'))
 })
 
-test('a directory of ours that was killed in the middle is read by an independent reader', async (t) => {
-  if (!fs.existsSync(parserProgram)) {
-    t.log(`skipped: ${parserProgram} is not here`)
-    t.pass()
-    return
-  }
+withParser('a directory of ours that was killed in the middle is read by an independent reader', async (t) => {
   const home = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-golden-'))
   t.teardown(() => fs.rmSync(home, { recursive: true, force: true }))
   const dir = path.join(home, 'data')
@@ -150,9 +141,8 @@ function checkpoint(index: number) {
   return { ...commandEntry(index, 16), data }
 }
 
-test('the doctor finds nothing wrong with what C dqlite wrote', async (t) => {
+goldenTest('the doctor finds nothing wrong with what C dqlite wrote', async (t) => {
   const root = copyOf(t)
-  if (root === undefined) return
   for (const name of fs.readdirSync(root)) {
     const { verdict, files, summary } = await diagnoseDirectory(path.join(root, name))
     t.true(verdict === 'healthy' || verdict === 'startRepairs', `${name}: ${verdict}`)

@@ -15,6 +15,7 @@ import { UsedFiles } from '../../lib/storage/used-files.js'
 import { configuration, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { inChunks, noLog, snapshotContent } from '../support/snapshot-content.js'
 import { until } from '../support/wire.js'
+import { unless } from '../support/unless.js'
 
 function scratch(t: ExecutionContext): string {
   const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-storage-'))
@@ -33,20 +34,22 @@ function descriptorsOf(file: string): number {
 const options = { autoRecovery: true, logCacheBytesMax: 1 << 20 }
 const openModule = path.resolve(fileURLToPath(import.meta.url), '../../../lib/storage/open.js')
 
+/** Containers may forbid them; the thread is always there. */
+const refusals = new Map<string, string>()
+for (const logWriter of logWriterMethods.filter((method) => method !== 'thread')) {
+  const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-storage-'))
+  try {
+    await (await new NodeDisk({ logWriter }).appendWriter(dir)).close()
+  } catch (error) {
+    refusals.set(logWriter, String(error))
+  }
+  fs.rmSync(dir, { recursive: true })
+}
+
 for (const logWriter of logWriterMethods) {
-  test(`a log written by ${logWriter} is read back`, async (t) => {
+  unless(refusals.get(logWriter))(`a log written by ${logWriter} is read back`, async (t) => {
     const dir = scratch(t)
-    let disk: NodeDisk
-    try {
-      disk = new NodeDisk({ logWriter })
-      await (await disk.appendWriter(dir)).close()
-    } catch (error) {
-      // Containers may forbid it; the thread is always there.
-      t.not(logWriter, 'thread')
-      t.log(`${logWriter} is not offered here: ${String(error)}`)
-      t.pass()
-      return
-    }
+    const disk = new NodeDisk({ logWriter })
     const traces: string[] = []
     const opened = await openDataDirectory({ ...options, dir, disk, trace: (text) => traces.push(text) })
     t.regex(traces.join(), new RegExp(`log written by ${logWriter}`))
@@ -156,13 +159,9 @@ test('a path that is not a directory is refused', async (t) => {
   await t.throwsAsync(openDataDirectory({ ...options, dir: file }), { code: 'DISK_FAILED' })
 })
 
-test('file systems without direct writes work too', async (t) => {
-  const shm = '/dev/shm'
-  if (!fs.existsSync(shm)) {
-    t.log('no /dev/shm here')
-    t.pass()
-    return
-  }
+const shm = '/dev/shm'
+const withShm = unless(fs.existsSync(shm) ? undefined : `no ${shm} here`)
+withShm('file systems without direct writes work too', async (t) => {
   const dir = fs.mkdtempSync(path.join(shm, 'dqlite-storage-'))
   t.teardown(() => fs.rmSync(dir, { recursive: true, force: true }))
   const opened = await openDataDirectory({ ...options, dir })

@@ -8,21 +8,25 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { DqliteError } from '../../lib/errors.js'
-import { findCapabilities, type Capabilities } from '../../lib/torture/campaign.js'
+import { findCapabilities } from '../../lib/torture/campaign.js'
 import { Chance } from '../../lib/torture/chance.js'
 import { FaultyNetwork, type NetworkCounts } from '../../lib/torture/faulty-network.js'
 import { isPossibleOn, nemeses, nemesisNames, type NemesisName } from '../../lib/torture/nemeses.js'
 import { SmallDisk } from '../../lib/torture/surroundings.js'
 import { TortureCluster, type Member } from '../../lib/torture/torture-cluster.js'
 import { until } from '../support/wire.js'
+import { unless } from '../support/unless.js'
 
 const hourMs = 3_600_000
+const probed = await mkdtemp(path.join(tmpdir(), 'dqlite-nemeses-'))
+const { missing: lacking } = await findCapabilities(probed).finally(() => rm(probed, { recursive: true }))
+const withDisks = unless(lacking.get('full-disk'), test.serial)
+const withClocks = unless(lacking.get('clock'), test.serial)
 const tried = new Set<NemesisName>()
 
 async function startCluster(nodes: number) {
   const dir = await mkdtemp(path.join(tmpdir(), 'dqlite-nemeses-'))
-  const capabilities = await findCapabilities(dir)
-  const { clocks, canMount } = capabilities
+  const { clocks, canMount } = await findCapabilities(dir)
   const network = new FaultyNetwork(dir, new Chance(nodes))
   const cluster = await TortureCluster.start({
     dir,
@@ -36,7 +40,7 @@ async function startCluster(nodes: number) {
     await cluster.stop()
     await rm(dir, { recursive: true })
   }
-  return { cluster, network, capabilities, stop }
+  return { cluster, network, stop }
 }
 
 let three: Awaited<ReturnType<typeof startCluster>>
@@ -184,17 +188,7 @@ test.serial('what the terminal says to all processes does not reach members', (t
   for (const one of three.cluster.members) t.is(statOf(one)[2], String(one.node!.pid))
 })
 
-const lacks = (t: ExecutionContext, { missing }: Capabilities, name: NemesisName): boolean => {
-  const why = missing.get(name)
-  if (why === undefined) return false
-  tried.add(name)
-  t.log(`not tried here: ${why}`)
-  t.pass()
-  return true
-}
-
-test.serial('full-disk leaves no room, and gives it back', async (t) => {
-  if (lacks(t, three.capabilities, 'full-disk')) return
+withDisks('full-disk leaves no room, and gives it back', async (t) => {
   const fault = await begin(t, 'full-disk')
   const { disk, dir } = member(fault.text)
   t.is(await disk!.freeBytes(), 0)
@@ -204,8 +198,7 @@ test.serial('full-disk leaves no room, and gives it back', async (t) => {
   await three.cluster.heal()
 })
 
-test.serial('a disk that was full excuses nobody once the cluster is whole again', async (t) => {
-  if (lacks(t, three.capabilities, 'full-disk')) return
+withDisks('a disk that was full excuses nobody once the cluster is whole again', async (t) => {
   const { cluster } = three
   const fault = await begin(t, 'full-disk')
   await fault.end()
@@ -233,8 +226,7 @@ test.serial('neither a full disk nor a kill that comes too late excuses a crash'
   t.deepEqual(deaths, [`${full.name} ended with SIGALRM`, `${killed.name} ended with SIGALRM`])
 })
 
-test.serial('a lone member on a full disk stops to acknowledge, and goes on when there is room', async (t) => {
-  if (lacks(t, three.capabilities, 'full-disk')) return
+withDisks('a lone member on a full disk stops to acknowledge, and goes on when there is room', async (t) => {
   const { cluster, stop } = await startCluster(1)
   try {
     const client = await cluster.client({ database: 'full', timeoutMs: 5000 })
@@ -260,8 +252,7 @@ test.serial('a lone member on a full disk stops to acknowledge, and goes on when
   }
 })
 
-test.serial('clock sets the time of day of a member', async (t) => {
-  if (lacks(t, three.capabilities, 'clock')) return
+withClocks('clock sets the time of day of a member', async (t) => {
   const { cluster } = three
   const leader = (await cluster.leader())!
   const offsetMs = async () => {
@@ -288,5 +279,8 @@ test('a clock that a process would not look at is missed', async (t) => {
 
 test.serial('every nemesis was tried', (t) => {
   // Those that need the kernel's network are tried in kernel-network.test.ts.
-  t.deepEqual([...tried].sort(), nemesisNames.filter((name) => isPossibleOn('proxy', name)).sort())
+  t.deepEqual(
+    [...tried].sort(),
+    nemesisNames.filter((name) => isPossibleOn('proxy', name) && !lacking.has(name)).sort(),
+  )
 })

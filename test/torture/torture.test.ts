@@ -14,6 +14,9 @@ import { nemesisNames } from '../../lib/torture/nemeses.js'
 import { workloadNames } from '../../lib/torture/workloads.js'
 import { until } from '../app/support.js'
 import { dqliteIn } from '../support/command.js'
+import { unless } from '../support/unless.js'
+
+const inNamespaces = unless(await whyNoNamespaces(), test.serial)
 
 const torture = (...args: readonly string[]) =>
   spawnSync(process.execPath, [cliPath, 'torture', ...args], { encoding: 'utf8', timeout: 100_000 })
@@ -105,11 +108,7 @@ const statesIn = (dir: string): string[] =>
       }
     })
 
-test.serial('a tool that is killed while a member is paused takes all processes with it', async (t) => {
-  const why = await whyNoNamespaces()
-  t.log(why === undefined ? 'in namespaces' : `not tried here: ${why}`)
-  t.pass()
-  if (why !== undefined) return
+inNamespaces('a tool that is killed while a member is paused takes all processes with it', async (t) => {
   const dir = await mkdtemp(path.join(tmpdir(), 'dqlite-killed-'))
   t.teardown(() => rm(dir, { recursive: true, force: true }))
   const { pid } = start(t, ...'--workload ids --nemesis pause --network proxy --dir'.split(' '), dir)
