@@ -6,7 +6,7 @@ import type { Raft } from '../raft/raft.js'
 import type { Index, Term } from '../raft/types.js'
 
 export interface FollowingOptions {
-  readonly raft: Pick<Raft, 'state' | 'term' | 'lastApplied' | 'installingSnapshot'>
+  readonly raft: Pick<Raft, 'state' | 'term' | 'lastApplied' | 'installingSnapshot' | 'conflictIndex'>
   /** The node runs, and its databases hold nothing but what is committed. */
   readonly isSound: () => boolean
   /** Never rejects. */
@@ -30,10 +30,12 @@ export class Following {
     this.#options = options
   }
 
-  /** Also during an election: what was committed stays so. */
+  /** Also during an election: what was committed stays so. Not once a leader has contradicted it: its positions are of another log. */
   get #mayRead(): boolean {
     const { raft, isSound } = this.#options
-    return raft.state !== 'leader' && raft.installingSnapshot === undefined && isSound()
+    return (
+      raft.state !== 'leader' && raft.installingSnapshot === undefined && raft.conflictIndex === undefined && isSound()
+    )
   }
 
   /** True: the caller may open a connection for queries. It is closed when that is no longer so. */

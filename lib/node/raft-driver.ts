@@ -585,7 +585,7 @@ export class RaftDriver implements Replicator {
       this.#hasConflict = true
       if (this.#raft.decidesAlone) return this.#fail(otherCluster(this.#options.directory.dir))
       this.#options.onWarning(
-        `a leader contradicts the committed entry ${conflictIndex}: it belongs to another cluster, has lost its disk, runs on an older copy, or is an old ` +
+        `a leader contradicts the committed entry ${conflictIndex}: it belongs to another cluster, has lost entries, runs on an older copy, or is an old ` +
           `member of one that was recovered. Copy ${this.#options.directory.dir} before this member starts again: then that leader may overwrite it`,
       )
     }
@@ -786,7 +786,8 @@ const otherCluster = (dir: string): DqliteError =>
     'this member is a cluster of its own, and another cluster takes it for one of its members. It takes no part any more; ' +
       `${dir} keeps what was written here. If this one had lost its directory, and founded a new cluster instead of joining, it ` +
       'needs an empty directory, a new id, and to join (`cluster`). If it was recovered, stop the old members and start it again: ' +
-      'they need empty directories',
+      'they need empty directories. If neither, the other leader may have lost the end of its log, or run on an older copy: stop that one, ' +
+      'keep this directory, and start this member again',
   )
 
 const shuttingDown = (): DqliteError =>

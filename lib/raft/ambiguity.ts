@@ -11,7 +11,7 @@
  */
 import { isSameConfiguration } from './configuration.js'
 import type { Core } from './core.js'
-import { epochOf, type Entry, type Index } from './types.js'
+import type { Entry, Index, Term } from './types.js'
 
 const mayBeRecovery = ({ type, term, index }: Entry): boolean => term === 1 && type === 'configuration' && index > 1
 
@@ -26,13 +26,14 @@ export function lastUnambiguous({ log, term }: Core, index: Index, knownIndex: I
   return last
 }
 
-/** No entry of this log, compacted or not, is of a later one. Infinity: all that is left of it may be recoveries. */
-export function latestEpoch({ log, snapshot }: Core): number {
-  for (let index = log.lastIndex; index >= log.firstIndex; index--)
-    if (!mayBeRecovery(log.at(index))) return epochOf(log.at(index).term)
+/** No compacted entry is of a later term. Infinity: all that is left of the log may be recoveries. */
+export function compactedTermMax({ log, snapshot }: Core): Term {
   if (snapshot === undefined) return Infinity
   const { last, configurationIndex } = snapshot
-  return last.term === 1 && configurationIndex === last.index ? Infinity : epochOf(last.term)
+  if (last.term > 1 || configurationIndex !== last.index) return last.term
+  for (let index = log.firstIndex; index <= log.lastIndex; index++)
+    if (!mayBeRecovery(log.at(index))) return log.at(index).term
+  return Infinity
 }
 
 /** Of two entries with one index. */

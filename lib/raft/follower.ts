@@ -3,13 +3,12 @@
  * Does not campaign (candidate.ts) beyond noticing that it is time to.
  */
 import assert from 'node:assert/strict'
-import { isSameEntry, lastUnambiguous, latestEpoch } from './ambiguity.js'
+import { compactedTermMax, isSameEntry, lastUnambiguous } from './ambiguity.js'
 import { campaign, isOwnLogPersisted } from './candidate.js'
 import { isVoter, voterCount } from './configuration.js'
 import { endLeadership } from './leader.js'
 import { questionBase } from './questions.js'
 import type { Core, Peer } from './core.js'
-import { epochOf } from './types.js'
 import type {
   AppendEntries,
   AppendEntriesResult,
@@ -124,12 +123,12 @@ function holds(core: Core, entry: Entry): boolean {
 }
 
 /**
- * Of what is compacted at most a term is left to compare, and else the epoch: a member from before a recovery would acknowledge
- * what it never stores (decision 32).
+ * Of what is compacted at most a term is left to compare, and else a bound: a member from before a recovery, or ahead of an only
+ * voter that has lost entries, would acknowledge what it never stores (decisions 32 and 42).
  */
 function mayHold(core: Core, { index, term }: EntryId): boolean {
   const ownTerm = core.log.termAt(index)
-  return ownTerm === undefined ? epochOf(term) <= latestEpoch(core) : ownTerm === term
+  return ownTerm === undefined ? term <= compactedTermMax(core) : ownTerm === term
 }
 
 /** raft-wire §6.5: success says that the disk holds it. One answer serves all that became durable together. */

@@ -97,8 +97,8 @@ export function needOfTerm(core: Core): { readonly voter: ServerId; readonly hei
 }
 
 /**
- * The same need of one who has no vote. The only voter has no heir, and keeps its term even when it starts again: that one could
- * never become the second voter, nor be recovered from. So it succeeds itself, at a moment when no answer is owed.
+ * The same need of one who has no vote. The only voter has no heir, and keeps its term while it runs: that one could
+ * not become the second voter, nor be recovered from. So it succeeds itself, at a moment when no answer is owed.
  */
 export function succeedItself(core: Core, leadership: Leadership): void {
   if (!isOnlyVoter(core.configuration, core.id) || core.isDiskFull) return

@@ -246,7 +246,7 @@ export function replicate(core: Core): void {
   const leadership = leadershipOf(core)
   if (!leadership.isSendDue) return
   leadership.isSendDue = false
-  // A lone voter that restarts leads again in the same term (raft-wire §6.3): what leaves must be what it will find.
+  // A lone voter that restarts may lead again in the same term (raft-wire §6.3): what leaves must be what it will find.
   // Alone by the newest configuration or by the one on disk. This delays hardly a commit: most need the same disk.
   const isAlone =
     isOnlyVoter(core.configuration, core.id) ||

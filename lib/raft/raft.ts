@@ -469,8 +469,13 @@ function leadAlone(core: Core): void {
   const bootstrap = configurations.at(1).configuration
   const madeIn = core.log.termAt(configurations.newest.index) ?? core.snapshot?.last.term ?? term
   const isOurs = madeIn < term || (term === 1 && isOnlyVoter(bootstrap, id))
-  if (isOurs && (votedFor === undefined || votedFor === id)) becomeLeader(core, { isStart: true })
-  else campaign(core)
+  if (!isOurs || (votedFor !== undefined && votedFor !== id)) return campaign(core)
+  // Unlike C: another member may hold entries that our disk has lost, and would take the next ones for those (decision 42).
+  if (core.configuration.servers.length > 1) {
+    core.adoptTerm(term + 1)
+    core.vote(id)
+  }
+  becomeLeader(core, { isStart: true })
 }
 
 function tick(core: Core): void {

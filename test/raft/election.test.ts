@@ -278,8 +278,8 @@ test('a follower does not campaign while a write is under way, but does as soon 
   t.is(raft.state, 'candidate')
 })
 
-test('the only voter leads at start, in its term, and all it has stored is committed (raft-wire §6.3)', (t) => {
-  const raft = server({ configuration: members('1', '2s'), log: [1, 1] })
+test('the only member leads at start, in its term, and all it has stored is committed (raft-wire §6.3)', (t) => {
+  const raft = server({ configuration: members('1'), log: [1, 1] })
   t.is(raft.state, 'leader')
   t.is(raft.term, 1)
   t.is(raft.commitIndex, 3)
@@ -294,6 +294,13 @@ test('the only voter leads at start, in its term, and all it has stored is commi
   const later = server({ configuration: members('1'), term: 6, log: [3, 6] })
   t.is(later.state, 'leader')
   t.is(later.term, 6)
+})
+
+test('beside other members the only voter begins a term at start, and needs no entry for that (decision 42)', (t) => {
+  const raft = server({ configuration: members('1', '2s'), log: [1, 1] })
+  t.like(raft, { state: 'leader', term: 2, commitIndex: 3, hasCommittedInTerm: true })
+  const { vote, entries } = settle(raft)
+  t.deepEqual([vote, entries], [{ term: 2, votedFor: 1n }, []])
 })
 
 test('a server left alone by a change of the running term leads in a new one: the term may have another leader (dissertation §3.4)', (t) => {
@@ -316,12 +323,18 @@ test('a server left alone by a change of the running term leads in a new one: th
     ],
   })
   t.is(second.term, 2)
-  const first = server({ entries: [...logOf(members('1')), configurationEntry(2, 1, members('1', '2s'))] })
+  const first = server({
+    entries: [
+      ...logOf(members('1')),
+      configurationEntry(2, 1, members('1', '2s')),
+      configurationEntry(3, 1, members('1')),
+    ],
+  })
   t.is(first.term, 1)
 
   // One that was to be demoted may have led, with our vote, to bring the change about.
   const voted = server({ configuration: members('1', '2s'), term: 6, votedFor: 2n, log: [3] })
-  t.is(voted.term, 7)
+  t.like(voted, { term: 7, hasCommittedInTerm: false })
 
   const fromSnapshot = server({
     term: 5,

@@ -518,15 +518,15 @@ test('a C follower of which too much was believed is probed again, further down 
 
 // ------------------------------------------------------------------------------------------------ lone voter
 
-test('a lone voter sends only what its disk holds: after a crash it leads again in the same term (raft-wire §6.3)', (t) => {
+test('a lone voter sends only what its disk holds: after a crash it may lead again in the same term (raft-wire §6.3)', (t) => {
   const raft = server({ configuration: members('1', '2s') })
   settle(raft)
-  receive(raft, 2n, appended(1, 1))
+  receive(raft, 2n, appended(2, 1))
   settle(raft)
   propose(raft)
   t.deepEqual(take(raft).messages, [])
   t.is(raft.commitIndex, 1)
-  persist(raft, 2, 1)
+  persist(raft, 2, 2)
   t.is(raft.commitIndex, 2)
   t.deepEqual(appendsTo(take(raft).messages, 2n), [[1, 2]])
 })
@@ -534,34 +534,34 @@ test('a lone voter sends only what its disk holds: after a crash it leads again 
 test('a lone voter on disk is a lone voter, whomever it is about to promote (raft-wire §6.3)', (t) => {
   const raft = server({ configuration: members('1', '2s') })
   settle(raft)
-  receive(raft, 2n, appended(1, 1))
+  receive(raft, 2n, appended(2, 1))
   settle(raft)
   raft.step({ type: 'change', request: 1, change: { type: 'assign', id: 2n, role: 'voter' } })
   settle(raft)
-  receive(raft, 2n, appended(1, 2))
+  receive(raft, 2n, appended(2, 2))
   propose(raft)
   t.is(raft.configuration.servers[1]!.role, 'voter')
   t.deepEqual(take(raft).messages, [])
-  persist(raft, 4, 1)
+  persist(raft, 4, 2)
   t.deepEqual(appendsTo(take(raft).messages, 2n), [[2, 3, 4]])
   propose(raft)
   t.deepEqual(appendsTo(take(raft).messages, 2n), [[4, 5]], 'from now on a restart cannot lead in this term')
 })
 
-test('so is one that has just demoted the other voter, in the term of its bootstrap (raft-wire §6.3)', (t) => {
+test('so is one that has just demoted the other voter (raft-wire §6.3)', (t) => {
   const raft = server({ configuration: members('1', '2s') })
   settle(raft)
-  receive(raft, 2n, appended(1, 1))
+  receive(raft, 2n, appended(2, 1))
   raft.step({ type: 'change', request: 1, change: { type: 'assign', id: 2n, role: 'voter' } })
   settle(raft)
-  receive(raft, 2n, appended(1, 2))
+  receive(raft, 2n, appended(2, 2))
   settle(raft)
-  receive(raft, 2n, appended(1, 3))
+  receive(raft, 2n, appended(2, 3))
   raft.step({ type: 'change', request: 2, change: { type: 'assign', id: 2n, role: 'standby' } })
   t.is(raft.configuration.servers[1]!.role, 'standby')
   propose(raft)
   t.deepEqual(take(raft).messages, [])
-  persist(raft, 5, 1)
+  persist(raft, 5, 2)
   t.deepEqual(appendsTo(take(raft).messages, 2n), [[3, 4, 5]])
 })
 

@@ -197,13 +197,13 @@ test('the only voter has a lease without end: nobody is elected without it', (t)
   t.is(raft.leaseUntil, Infinity)
 })
 
-test('a lone voter that leads again in its term counts its questions from elsewhere: old answers mean nothing', (t) => {
+test('a lone voter that starts counts its questions from elsewhere: old answers mean nothing', (t) => {
   const question = (random: number) => {
     const raft = server({ configuration: members('1', '2s'), random: () => random, lease })
     settle(raft)
     raft.step({ type: 'change', request: 1, change: { type: 'assign', id: 2n, role: 'voter' } })
     settle(raft)
-    receive(raft, 2n, appended(1, 1, silent))
+    receive(raft, 2n, appended(2, 1, silent))
     settle(raft)
     return questionsAt(raft, 1000).at(-1)!.index
   }

@@ -194,7 +194,7 @@ test('a new voter that has not heard of its promotion is enough to elect the onl
   cluster.elect()
   cluster.propose()
   const { disk } = cluster.get(1n)
-  disk.entries.push(configurationEntry(disk.entries.length + 1, 1, members('1', '2')))
+  disk.entries.push(configurationEntry(disk.entries.length + 1, disk.term, members('1', '2')))
   cluster.restart(1n)
   t.is(cluster.elect().id, 1n)
   cluster.propose()
