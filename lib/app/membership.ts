@@ -21,6 +21,7 @@ import { Placement } from './placement.js'
 import { Presence } from './presence.js'
 import {
   adjustment,
+  hasSurplusVote,
   isFull,
   isNowhere,
   isWanting,
@@ -551,7 +552,8 @@ export class Membership {
       const isVoter = (each: MemberState): boolean => each.role === 'voter' && each.id !== identity.id
       if (isLeading() && (isReplaced || states.some((each) => isVoter(each) && each.metadata !== undefined)))
         await client.transfer(undefined, { timeoutMs: left() })
-      if (isReplaced) await client.assign(identity.id, 'spare', { timeoutMs: left() })
+      if (isReplaced || hasSurplusVote(states, identity.id))
+        await client.assign(identity.id, 'spare', { timeoutMs: left() })
     } catch (error) {
       // The next leader has seen a voter too many, and made us a spare before we asked.
       if ((error as Error).message === hasRoleText) return

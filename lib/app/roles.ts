@@ -242,6 +242,13 @@ export function successors(members: readonly MemberState[], self: ServerId): Rol
   return change(member.role, withRoom([...standbys, ...bestFirst(withRole('spare'), domains)]))
 }
 
+/** Of two members both vote, as after the removal of a third: one that left with its vote would take the majority along. */
+export function hasSurplusVote(members: readonly MemberState[], self: ServerId): boolean {
+  if (members.length >= membersMin || members.some(({ role }) => role !== 'voter')) return false
+  const others = members.filter(({ id }) => id !== self)
+  return others.length === 1 && withRoom(others.filter(isOnline)).length === 1
+}
+
 /** What `adjustment` may leave to be desired, though it has nothing to suggest: worth another look soon. */
 export function isWanting(members: readonly MemberState[]): boolean {
   return members.length >= membersMin && members.some((each) => !isOnline(each) && each.role !== 'spare')

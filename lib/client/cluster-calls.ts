@@ -289,7 +289,7 @@ async function refuseOnlyVoter(id: ServerId, session: Session, deadline: Deadlin
   const [voter, ...others] = servers.filter(({ role }) => role === 'voter')
   if (voter?.id !== id || others.length > 0) return
   await stillLeads(session, deadline) // the list of who does not may be old
-  const text = `${voter.address} is the only voter, and a cluster needs one: make another member a voter first`
+  const text = `${voter.address} is the only voter, and a cluster needs one: make another member a voter first (of two Apps: close this one, which hands over, and ask the other)`
   throw new DqliteError('BAD_PARAMETER', text)
 }
 
