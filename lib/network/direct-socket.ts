@@ -187,6 +187,12 @@ export class DirectSocket extends EventEmitter implements ServerWire {
     this.destroy()
   }
 
+  /** Told later, as by any socket. After ENOBUFS the system would take the next bytes, and the stream would have a hole. */
+  #failToSend(errno: number): void {
+    this.#native.end()
+    setImmediate(() => this.#fail(errno))
+  }
+
   pause(): this {
     this.#isPaused = true
     if (!this.destroyed) this.#native.read(false)
@@ -228,8 +234,7 @@ export class DirectSocket extends EventEmitter implements ServerWire {
     }
     const sent = this.#native.write(chunk, sendBytesMax)
     if (sent < 0) {
-      // Not within the call, as with any socket.
-      setImmediate(() => this.#fail(-sent))
+      this.#failToSend(-sent)
       if (done !== undefined) setImmediate(done, new Error('the connection failed'))
       return false
     }
@@ -296,7 +301,7 @@ export class DirectSocket extends EventEmitter implements ServerWire {
   #writeAll(chunks: readonly Uint8Array[]): void {
     if (this.destroyed || this.#endsWhenSent) return
     let sent = this.#unsent.length > 0 ? 0 : this.#native.writeAll(chunks, sendBytesMax)
-    if (sent < 0) return void setImmediate(() => this.#fail(-sent))
+    if (sent < 0) return this.#failToSend(-sent)
     for (const chunk of chunks) {
       const rest = chunk.byteLength - sent
       if (rest > 0) this.#keep(sent === 0 ? chunk : chunk.subarray(sent), undefined)
