@@ -153,7 +153,8 @@ function judgeDirectory(
 type Judgement = Pick<DirectoryDiagnosis, 'verdict' | 'advice' | 'repair'>
 
 function judge(dir: string, found: Examination, names: readonly string[], owner: Owner): Judgement {
-  const { content, refusal, forgotten } = found
+  const { content, refusal, forgotten, readFailure } = found
+  if (readFailure !== undefined) return judgeUnreadable(readFailure)
   const clusters = clustersAmong(names)
   if (clusters.length > 1 && (content?.last.index !== 0 || forgotten !== undefined))
     return { verdict: 'twoClusters', advice: `${ofSeveralClusters(dir, clusters)}.`, repair: undefined }
@@ -243,17 +244,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       advice: `${refusal?.message ?? 'It cannot be read'}. Otherwise start that version here.`,
       repair: undefined,
     }
-  if (refusal.code !== 'DATA_CORRUPT') {
-    const remedy =
-      (refusal.cause as NodeJS.ErrnoException | undefined)?.code === 'EACCES'
-        ? 'This user may not, which says nothing of damage: all files must belong to the user of the node (chown -R). Ask again as that one.'
-        : 'Look at the disk first; then ask again.'
-    return {
-      verdict: 'unreadable',
-      advice: `A file cannot be read: ${asSentence(refusal.message)} ${remedy}`,
-      repair: undefined,
-    }
-  }
+  if (refusal.code !== 'DATA_CORRUPT') return judgeUnreadable(refusal)
   const plan = planRefetch(found, names, owner)
   if (!('because' in plan))
     return {
@@ -266,8 +257,8 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
     }
   if (plan.isOnlyCopy === true || plan.areMembersUnknown === true) {
     const standbys = plan.standbys?.map(({ id, address }) => `${id} (${address})`).join(', ')
-    const atStandby = `Before you give up entries, look at standby ${standbys}: dqlite recover in its directory keeps all that it has got. `
-    const way = (standbys ? atStandby : '') + sayCost(found, refusal)
+    const atStandby = ` Before you give up entries, look at standby ${standbys}: dqlite recover in its directory keeps all that it has got.`
+    const way = sayCost(found, refusal) + (standbys ? atStandby : '')
     if (plan.areMembersUnknown === true)
       return {
         verdict: 'membersUnknown',
@@ -289,6 +280,18 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       `remove this member from the cluster, and add it again with an empty directory and a NEW id (not 1, which founds a cluster of its own). ` +
       `If this directory is the best that is left of the cluster: dqlite recover.`,
     repair: emptying(dir),
+  }
+}
+
+function judgeUnreadable(failure: DqliteError): Judgement {
+  const remedy =
+    (failure.cause as NodeJS.ErrnoException | undefined)?.code === 'EACCES'
+      ? 'This user may not, which says nothing of damage: all files must belong to the user of the node (chown -R). Ask again as that one.'
+      : 'Look at the disk first; then ask again.'
+  return {
+    verdict: 'unreadable',
+    advice: `A file cannot be read: ${asSentence(failure.message)} ${remedy}`,
+    repair: undefined,
   }
 }
 
@@ -520,6 +523,7 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       case 'appFiles':
       case 'newerFormat':
       case 'unreadable':
+      case 'readOnly':
     }
     return undefined
   } finally {

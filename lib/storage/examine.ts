@@ -25,7 +25,7 @@ import { entryTypeCodes } from '../codec/log-entry.js'
 import { DqliteError, messageOf } from '../errors.js'
 import type { Configuration, Entry, EntryId, Index, ServerId, SnapshotDescription, Term } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
-import { type Disk, NodeDisk, diskFailed, readFully, readWhole } from './disk.js'
+import { type Disk, NodeDisk, diskFailed, isMissing, readFully, readWhole } from './disk.js'
 import { lastOf, segmentBytesMax } from './found-log.js'
 import { isUnfinished } from './found-snapshots.js'
 import { type ClosedFile, listingOf } from './listing.js'
@@ -117,6 +117,8 @@ export interface Examination {
   /** Undefined: a start is refused, see `refusal`. */
   readonly content: DirectoryContent | undefined
   readonly refusal: DqliteError | undefined
+  /** The system has not given a file, perhaps only this once: then a `problem` need not be damage, and nothing may be done about it. */
+  readonly readFailure: DqliteError | undefined
 }
 
 export interface ExamineOptions {
@@ -144,6 +146,7 @@ class Examiner {
   readonly #halves: string[] = []
   readonly #withoutContent: SnapshotDescription[] = []
   #refusal: DqliteError | undefined
+  #readFailure: DqliteError | undefined
 
   constructor(disk: Disk, dir: string) {
     this.#disk = disk
@@ -175,11 +178,18 @@ class Examiner {
       forgotten,
       content,
       refusal: this.#refusal,
+      readFailure: this.#readFailure,
     }
   }
 
   #odd(text: string): void {
     this.#irregularities.push(text)
+  }
+
+  /** Not for what is missing: beside a running node files come and go. */
+  #noteFailure(name: string, cause: unknown): void {
+    const error = diskFailed(`read ${name}`, cause)
+    if (error.code === 'DISK_FAILED' && !isMissing(error.cause)) this.#readFailure ??= error
   }
 
   /** A file's bytes, or why not. */
@@ -189,6 +199,7 @@ class Examiner {
       if (bytes === undefined) return { bytes: Buffer.alloc(0), problem: 'it vanished while the directory was read' }
       return bytes.byteLength > bytesMax ? { bytes, problem: `it is longer than ${bytesMax} bytes` } : { bytes }
     } catch (cause) {
+      this.#noteFailure(name, cause)
       return { bytes: Buffer.alloc(0), problem: messageOf(cause) }
     }
   }
@@ -202,6 +213,7 @@ class Examiner {
         await file.close()
       }
     } catch (cause) {
+      this.#noteFailure(name, cause)
       this.#odd(`${name} cannot be read: ${messageOf(cause)}`)
       return 0
     }
@@ -270,6 +282,7 @@ class Examiner {
       const { configuration, configurationIndex } = description
       return { ...report, contentBytes, configurationIndex, configuration, databases }
     } catch (cause) {
+      this.#noteFailure(file, cause)
       const problem = bytes === 0 ? 'it is empty: half a snapshot, which a start cannot use' : messageOf(cause)
       this.#odd(bytes === 0 ? `${file}: ${problem}` : problem)
       await this.#metaAlone(name)
@@ -281,6 +294,7 @@ class Examiner {
     try {
       this.#withoutContent.push(await readDescription(this.#disk, this.#dir, name))
     } catch (cause) {
+      this.#noteFailure(snapshotMetaFileName(name), cause)
       if (!this.#irregularities.includes(messageOf(cause))) this.#odd(messageOf(cause))
     }
   }

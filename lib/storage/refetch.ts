@@ -18,7 +18,7 @@ import { DqliteError } from '../errors.js'
 import type { Configuration, EntryId, Index, Role, Server, ServerId } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { type Disk, diskFailed, writeNew } from './disk.js'
-import { examineDirectory, type Examination } from './examine.js'
+import { examineDirectory, type Examination, type SegmentReport } from './examine.js'
 import { listingOf } from './listing.js'
 import { reserveFileName } from './room.js'
 
@@ -55,8 +55,8 @@ export function planRefetch(found: Examination, names: readonly string[], owner:
   // Before anything else that would have it join again, with an empty directory. Who fetches already has others, though what
   // is left of its log may name none.
   const others = otherVoters(found, names, owner)
-  const isAlone = others === undefined ? wasOnlyMember(owner.id, owner.members) : others === 0
-  if (found.forgotten === undefined && isAlone) return whyAlone(found, names, owner)
+  const mayBeAlone = others === 0 || (wasSeenAsOnlyVoter(owner) && mayHaveLostChange(found, names))
+  if (found.forgotten === undefined && mayBeAlone) return whyAlone(found, names, owner)
   if (names.includes(catchUpFileName) && found.forgotten === undefined)
     return { because: `${catchUpFileName} is damaged, which says what was lost before` }
   const state = metadata.reduce(
@@ -97,7 +97,9 @@ const isOther = (server: Server, { id, address }: Owner): boolean => server.id !
 /** Not those that a recovery has left out, whose entry may be the damaged one. Undefined: no configuration is left. */
 function membersWith(role: Role, found: Examination, names: readonly string[]): Server[] | undefined {
   const leftOut = idsAmong(names, 'leftOut')
-  return newestConfiguration(found)?.servers.filter((server) => server.role === role && !leftOut.includes(server.id))
+  return newestConfiguration(found)?.configuration.servers.filter(
+    (server) => server.role === role && !leftOut.includes(server.id),
+  )
 }
 
 function otherVoters(found: Examination, names: readonly string[], owner: Owner): number | undefined {
@@ -106,6 +108,25 @@ function otherVoters(found: Examination, names: readonly string[], owner: Owner)
   const id = owner.id ?? (marked.length === 1 ? marked[0] : undefined)
   if (id === undefined) return voters && Math.max(0, voters.length - 1)
   return voters?.filter((server) => isOther(server, { ...owner, id })).length
+}
+
+/** No proof: the list is not written any more when it hands over. */
+const wasSeenAsOnlyVoter = ({ id, members = [] }: Owner): boolean =>
+  wasOnlyMember(id, members) || wasOnlyMember(id, votersIn({ servers: members }))
+
+/** Entries are missing or damaged behind the newest configuration that can be read. */
+function mayHaveLostChange(found: Examination, names: readonly string[]): boolean {
+  const newest = newestConfiguration(found)
+  if (newest === undefined) return true
+  const known = Math.max(
+    newest.index,
+    ...found.snapshots.filter(({ problem }) => problem === undefined).map(({ index }) => index),
+    ...found.withoutContent.map(({ last }) => last.index),
+  )
+  return (
+    found.segments.some(({ problem, lastIndex }) => problem !== undefined && lastIndex >= known) ||
+    listingOf(names).closed.some(({ first }, i, all) => first > Math.max(known, all[i - 1]?.last ?? 0) + 1)
+  )
 }
 
 /** Every founder's log begins with itself alone: that says nothing if what followed is lost. */
@@ -124,8 +145,8 @@ function whyAlone(found: Examination, names: readonly string[], owner: Owner): R
     return { because: `its log no longer names the other voters that it last saw: ${danger}` }
   return {
     because:
-      `its members are unknown: it was the only voter as far as its log can be read, but lost entries may have added others. ` +
-      `If there are any (dqlite doctor -s ADDRESS), ${danger}`,
+      `its members are unknown: it was the only voter as far as can be told, but lost entries may have added others. ` +
+      `If there are other voters (dqlite doctor -s ADDRESS; standbys and spares are none), ${danger}`,
     areMembersUnknown: true,
     standbys,
   }
@@ -134,7 +155,7 @@ function whyAlone(found: Examination, names: readonly string[], owner: Owner): R
 function whyNobodyHelps(found: Examination, end: Index | undefined, others: number | undefined): string | undefined {
   if (others === undefined) return 'no configuration is left that names other members'
   // Only an election without this member can then show it that it has everything.
-  if (end === undefined && others <= votersIn(newestConfiguration(found)!).length / 2)
+  if (end === undefined && others <= votersIn(newestConfiguration(found)!.configuration).length / 2)
     return 'the end of its log is missing, and the other voters are no majority without it'
   return undefined
 }
@@ -154,14 +175,14 @@ function furthest(one: EntryId, other: EntryId | undefined): EntryId {
   return other.term > one.term || other.index > one.index ? other : one
 }
 
-function newestConfiguration({ segments, snapshots, withoutContent }: Examination): Configuration | undefined {
-  let newest: { readonly index: Index; readonly configuration: Configuration } | undefined
+function newestConfiguration({ segments, snapshots, withoutContent }: Examination): SegmentReport['configuration'] {
+  let newest: SegmentReport['configuration']
   for (const { configurationIndex: index, configuration } of [...snapshots, ...withoutContent])
     if (configuration !== undefined && index !== undefined && index >= (newest?.index ?? 0))
       newest = { index, configuration }
   for (const { configuration } of segments)
     if (configuration !== undefined && configuration.index >= (newest?.index ?? 0)) newest = configuration
-  return newest?.configuration
+  return newest
 }
 
 /**
@@ -204,7 +225,10 @@ export async function prepareRefetch(options: {
 }): Promise<{ readonly plan: RefetchPlan; readonly prefix: string }> {
   const { disk, dir, owner, cause } = options
   const names = await disk.list(dir)
-  const plan = planRefetch(await examineDirectory({ dir, disk }), names, owner)
+  const found = await examineDirectory({ dir, disk })
+  if (found.readFailure !== undefined) throw found.readFailure
+  if (found.refusal?.code === 'DISK_FAILED') throw found.refusal
+  const plan = planRefetch(found, names, owner)
   if ('because' in plan)
     throw new DqliteError(
       'DATA_CORRUPT',

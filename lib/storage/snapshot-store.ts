@@ -356,16 +356,9 @@ export class DiskSnapshotStore implements SnapshotStore {
         await this.#disk.syncDirectory(this.#dir)
       } catch (cause) {
         // Back the way it came, from wherever it is by now: either half alone would look like the rest of something lost.
-        for (const undo of [
-          () => this.#disk.rename(content, waiting),
-          () => this.#disk.unlink(content),
-          () => this.#disk.syncDirectory(this.#dir),
-          () => this.#disk.unlink(path.join(this.#dir, snapshotMetaFileName(name))),
-          () => this.#disk.syncDirectory(this.#dir),
-          () => this.#disk.unlink(waiting),
-          () => this.#disk.unlink(temporary),
-        ])
-          await Promise.allSettled([undo()])
+        await Promise.allSettled([this.#disk.rename(content, waiting)])
+        await this.#removeInOrder([content, path.join(this.#dir, snapshotMetaFileName(name)), waiting])
+        await Promise.allSettled([this.#disk.unlink(temporary)])
         const error = diskFailed(`write ${snapshotFileName(name)}`, cause)
         // Somebody has made room with a temporary file. Should it be the whole directory, the next one cannot be created.
         throw isMissing(cause) ? new SnapshotGivenUp(error.code, error.message, { cause }) : error
@@ -376,6 +369,15 @@ export class DiskSnapshotStore implements SnapshotStore {
     })
     this.#turn = published.catch(() => undefined) // told to who asked
     return published
+  }
+
+  /** After a failure, which is the one to tell. Each stays as long as the one before it does. */
+  async #removeInOrder(files: readonly string[]): Promise<void> {
+    for (const [i, file] of files.entries()) {
+      if (i > 0) await Promise.allSettled([this.#disk.syncDirectory(this.#dir)])
+      const isGone = await this.#disk.unlink(file).then(() => true, isMissing)
+      if (!isGone) return
+    }
   }
 
   async #removeOld(): Promise<void> {
@@ -421,7 +423,7 @@ export async function* decodeContent(file: DiskFile, name: string): AsyncGenerat
         reader ??= new storageAddon.SnapshotFrameReader(source.subarray(0, Math.min(n, headBytes)))
         reader.update(source.subarray(at, n), target, step)
       } catch (cause) {
-        throw damaged(name, messageOf(cause), cause)
+        throw notDecoded(name, cause)
       }
       at += step[0]!
       if (step[1]! > 0) yield target.subarray(0, step[1])
@@ -437,7 +439,7 @@ export async function* decodeContent(file: DiskFile, name: string): AsyncGenerat
     try {
       reader.update(source.subarray(0, 0), target, step)
     } catch (cause) {
-      throw damaged(name, messageOf(cause), cause)
+      throw notDecoded(name, cause)
     }
     if (step[1] === 0) throw damaged(name, 'the frame ends early')
     yield target.subarray(0, step[1])
@@ -446,6 +448,12 @@ export async function* decodeContent(file: DiskFile, name: string): AsyncGenerat
 
 const damaged = (name: string, why: string, cause?: unknown): DqliteError =>
   new DqliteError('DATA_CORRUPT', `${name} is damaged: ${why}`, cause === undefined ? {} : { cause })
+
+/** LZ4 asks for memory, too. To get none says nothing of the file, which must not be set aside for it. */
+const notDecoded = (name: string, cause: unknown): DqliteError =>
+  messageOf(cause) === 'ERROR_allocation_failed'
+    ? diskFailed(`read ${name}`, systemError(osConstants.errno.ENOMEM, 'decompress'))
+    : damaged(name, messageOf(cause), cause)
 
 /** What its metadata says. Throws as `verifySnapshot`. */
 export async function readDescription(disk: Disk, dir: string, name: SnapshotName): Promise<SnapshotDescription> {
@@ -503,6 +511,8 @@ export async function verifyContent(
     }
     return { contentBytes, databases }
   } finally {
-    await file.close()
+    await file.close().catch((cause: unknown) => {
+      throw diskFailed(`close ${contentName}`, cause)
+    })
   }
 }

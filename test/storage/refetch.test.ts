@@ -724,3 +724,53 @@ test('the doctor tells a standby from the only voter by its mark, and tells that
     await diagnosed(t, disk, verdict, advice)
   }
 })
+
+for (const loss of ['damaged', 'missing'])
+  test(`an App that was left as the only voter keeps its log when the entry that says so is ${loss}`, async (t) => {
+    for (const [later, verdict] of [
+      [configurationOf('voter'), 'onlyCopy'],
+      [configurationOf('voter', 'spare'), 'membersUnknown'],
+    ] as const) {
+      const { disk } = await written({ later })
+      const again = await open(disk)
+      await again.log.append([commandEntry(121, 400, 3)])
+      await again.close()
+      const offsetIn = (name: string): number => disk.peek(file(name))!.indexOf('10.0.0.1:9001')
+      const segment = closed(disk).findLast((name) => offsetIn(name) >= 0)!
+      if (loss === 'damaged') flip(disk, segment, offsetIn(segment))
+      else disk.poke(file(segment), undefined)
+      t.like(await diagnoseDirectory(dir, { disk, id: 1n, members: later.servers }), { verdict, repair: undefined })
+    }
+  })
+
+test('an App that has handed its only vote over fetches its log, though its list of members is from before', async (t) => {
+  const configuration = configurationOf('voter', 'standby')
+  const { disk } = await written({ configuration, later: configurationOf('spare', 'voter') })
+  flip(disk, closed(disk)[1]!)
+  t.like(await diagnoseDirectory(dir, { disk, id: 1n, members: configuration.servers }), { verdict: 'refetch' })
+})
+
+/** The file that is opened for reading as the `nth` from now on is not given, this once. */
+function refuseOnce(disk: FaultyDisk, nth: number): { hasRefused: boolean } {
+  const state = { hasRefused: false }
+  const openFile = disk.open.bind(disk)
+  disk.open = (name, mode) => {
+    if (mode !== 'read' || --nth !== 0) return openFile(name, mode)
+    state.hasRefused = true
+    return Promise.reject(systemError(constants.errno.ENFILE, 'open', name))
+  }
+  return state
+}
+
+test('a file that cannot be opened for a moment is not taken for a damaged one', async (t) => {
+  for (let nth = 1; ; nth++) {
+    const { disk } = await written()
+    flip(disk, closed(disk)[1]!)
+    const state = refuseOnce(disk, nth)
+    const diagnosis = await diagnoseDirectory(dir, { disk })
+    if (!state.hasRefused) break
+    t.like(diagnosis, { verdict: 'unreadable', repair: undefined })
+    refuseOnce(disk, nth)
+    await t.throwsAsync(open(disk, 1n), { code: 'DISK_FAILED' })
+  }
+})

@@ -435,3 +435,35 @@ test('warnings that come again and again are all passed on, and not all kept', a
   t.deepEqual([told, opened.warnings.length], [110, 100])
   await opened.close()
 })
+
+test.serial('a snapshot for which LZ4 gets no memory is not taken for a damaged one', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  await take(opened, 7, snapshotContent(1))
+  await opened.close()
+  const { SnapshotFrameReader } = storageAddon
+  class WithoutMemory extends SnapshotFrameReader {
+    override update(): never {
+      throw new Error('ERROR_allocation_failed')
+    }
+  }
+  Object.assign(storageAddon, { SnapshotFrameReader: WithoutMemory })
+  t.teardown(() => void Object.assign(storageAddon, { SnapshotFrameReader }))
+  await t.throwsAsync(open(disk), { code: 'DISK_FAILED', message: /^cannot read snapshot-.*ENOMEM/ })
+  t.is(snapshots(disk).length, 2)
+})
+
+test('a disk that fails several times in a row during an installation is left with no half of a snapshot', async (t) => {
+  const content = snapshotContent(1)
+  for (let failures = 1; failures <= 6; failures++)
+    for (let first = 0, hasFailed = true; hasFailed; first++) {
+      const { disk, opened } = await withEntries(10)
+      const received = await opened.snapshots.receive(at(50), content.byteLength, inChunks(content, 4096))
+      let calls = 0
+      disk.fault = () => (++calls > first && calls <= first + failures ? 'EIO' : undefined)
+      await Promise.allSettled([received.install()])
+      hasFailed = calls > first
+      disk.fault = undefined
+      await Promise.allSettled([opened.close()])
+      await t.notThrowsAsync(async () => (await open(disk)).close(), `${failures} failures behind call ${first}`)
+    }
+})
