@@ -300,7 +300,7 @@ async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work:
     return sha256
   } catch (cause) {
     const isOfAnother = isInSeries && (cause as NodeJS.ErrnoException).code === 'EEXIST'
-    if (!isOfAnother) for (const each of [partial, partialSum]) await rm(each, { force: true })
+    if (!isOfAnother) await Promise.allSettled([partial, partialSum].map((each) => rm(each, { force: true })))
     if (cause instanceof DqliteError || work.signal.aborted) throw cause
     throw cannotWrite(file, cause)
   }

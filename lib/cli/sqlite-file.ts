@@ -170,7 +170,10 @@ export class SqliteFile {
 export async function logBeside(file: string): Promise<string | undefined> {
   const real = await realpath(file).catch(() => file) // who needs the file says why it is not there
   for (const log of [`${real}-wal`, `${real}-journal`]) {
-    const found = await stat(log).catch(() => undefined)
+    const found = await stat(log).catch((cause: NodeJS.ErrnoException) => {
+      if (['ENOENT', 'ENOTDIR', 'ENAMETOOLONG'].includes(cause.code ?? '')) return undefined
+      throw new DqliteError('DISK_FAILED', `cannot tell whether there is a ${log}: ${cause.message}`, { cause })
+    })
     if (found !== undefined && found.size > 0) return log
   }
   return undefined
