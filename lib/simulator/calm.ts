@@ -23,6 +23,8 @@ export interface Served extends Victims {
   readonly operations: Operations
   /** A new client writes and reads until everything that it asks for in a row is done. Gives whether it is. */
   serve(name: string): () => boolean
+  /** The same for those that have been through the faults. */
+  serveVeterans(): () => boolean
   /** If there is a machine left. */
   addNewcomer(): void
 }
@@ -52,6 +54,11 @@ export class Calm {
     if (apps !== undefined && !this.#hasLostMajority()) {
       await tryRoles(this.#cluster, apps)
       await this.#agree()
+    }
+    if (this.#hasLostMajority()) watch.counts.majoritiesLost++
+    else if (this.#hasFirstMember()) {
+      const areServed = await world.run(calmMs, this.#cluster.serveVeterans())
+      check(areServed, () => 'liveness: a new client is served, and one that has been through the faults is not')
     }
     // What was under way ends, one way or the other.
     const agreedAt = world.events

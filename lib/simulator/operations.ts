@@ -8,7 +8,7 @@ import { isInexplicable } from '../torture/workloads.js'
 import type { Access, Operation } from './history.js'
 import type { Plan } from './plan.js'
 import type { Random } from './random.js'
-import { tokenOf, Violation, type Watch } from './watch.js'
+import { check, tokenOf, Violation, type Watch } from './watch.js'
 import type { World } from './world.js'
 
 export class Operations {
@@ -65,10 +65,18 @@ export class Operations {
 
   /** When nothing has been written for long. */
   checkWatcher(): void {
+    const watched = this.#watched
     for (const { outcome, accesses } of this.history)
-      for (const access of outcome === 'done' ? accesses : [])
-        if (access.type === 'append' && access.key === 0 && !this.#watched.includes(access.value))
-          throw new Violation(`liveness: the watcher has not heard of ${access.value}`)
+      for (const access of outcome === 'done' ? accesses : []) {
+        if (access.key !== 0) continue
+        if (access.type === 'append')
+          check(watched.includes(access.value), () => `liveness: the watcher has not heard of ${access.value}`)
+        else
+          check(
+            access.values.slice(0, watched.length).every((value, at) => watched[at] === value),
+            () => `the watcher sees [${watched.join()}], and a reader [${access.values.join()}]`,
+          )
+      }
   }
 
   /** One operation of the history; `act` may add to its accesses. True: it was done. */
@@ -127,7 +135,7 @@ export class Operations {
   async read(client: Client, name: string, key: number): Promise<boolean> {
     const accesses: Access[] = []
     return this.operate(name, accesses, async () => {
-      accesses.push({ type: 'read', key, values: await readList(client, key) })
+      accesses.push({ type: 'read', key, values: await readList(client, key).catch(refuseDoubt) })
     })
   }
 
@@ -163,6 +171,12 @@ export class Operations {
       this.#judge(error)
     }
   }
+}
+
+/** Only a write may be in doubt: the checkers ask nothing of such a call. */
+function refuseDoubt(error: unknown): never {
+  const isInDoubt = error instanceof DqliteError && error.outcome === 'unknown'
+  throw isInDoubt ? new Violation(`the outcome of a read is said to be unknown: ${error.message}`) : error
 }
 
 export const schemaSql =

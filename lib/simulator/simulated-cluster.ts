@@ -568,21 +568,33 @@ export class Cluster implements Served {
       this.#crowdClients === undefined
         ? []
         : crowdDatabases.map((database) => this.#clientIn(process, { ...patience, database }))
-    let isServed = false
-    const { keys } = this.plan
-    this.world.after(process, 0, () => {
-      const serve = async (): Promise<void> => {
-        for (;;) {
-          let all = await this.operations.append(client, name, 0)
-          for (let key = 0; key < keys; key++) all &&= await this.operations.read(client, name, key)
-          if (all && (await this.#crowd.readAll(others))) break
-          await new Promise((resolve) => setTimeout(resolve, 200))
-        }
-        isServed = true
-      }
-      serve().catch((error: unknown) => this.world.fail(error))
+    return this.#insist(process, async () => {
+      let all = await this.operations.append(client, name, 0)
+      for (let key = 0; key < this.plan.keys; key++) all &&= await this.operations.read(client, name, key)
+      return all && this.#crowd.readAll(others)
     })
-    return () => isServed
+  }
+
+  serveVeterans(): () => boolean {
+    const { operations } = this
+    const each = this.#clients.map(({ client, process }) =>
+      this.#insist(
+        process,
+        async () => (await operations.append(client, process.name, 0)) && operations.read(client, process.name, 0),
+      ),
+    )
+    return () => each.every((isServed) => isServed())
+  }
+
+  /** Tries until it succeeds. Gives whether it has. */
+  #insist(process: Process, attempt: () => Promise<boolean>): () => boolean {
+    let isDone = false
+    const repeat = async (): Promise<void> => {
+      while (!(await attempt())) await new Promise((resolve) => setTimeout(resolve, 200))
+      isDone = true
+    }
+    this.world.after(process, 0, () => void repeat().catch((error: unknown) => this.world.fail(error)))
+    return () => isDone
   }
 }
 

@@ -30,6 +30,7 @@ export class Promised {
     copy.votedFor = this.votedFor
     copy.snapshot = this.snapshot
     copy.last = this.last
+    copy.hasLost = this.hasLost
     for (const [index, term] of this.entries) if (index > this.snapshot) copy.entries.set(index, term)
     return copy
   }
@@ -40,6 +41,8 @@ export class Promised {
   /** Terms of the entries, by index. */
   readonly entries = new Map<Index, Term>()
   last: Index = 0
+  /** It has lost entries to damage once. The file that says so may outlive their return. */
+  hasLost = false
 
   truncate(after: Index): void {
     for (let index = this.last; index > after; index--) this.entries.delete(index)
@@ -47,7 +50,7 @@ export class Promised {
   }
 }
 
-type Restored = Pick<RestoredState, 'term' | 'votedFor' | 'snapshot' | 'entries'>
+type Restored = Pick<RestoredState, 'term' | 'votedFor' | 'snapshot' | 'entries' | 'forgotten'>
 
 /** A node that starts has everything that it promised in earlier lives. */
 export function checkPromised(name: string, promised: Promised, restored: Restored): void {
@@ -58,6 +61,11 @@ export function checkPromised(name: string, promised: Promised, restored: Restor
     () => `${name} starts with term ${restored.term}; it had promised term ${promised.term}`,
   )
   check(snapshot >= promised.snapshot, () => `${name} starts with snapshot ${snapshot}, had ${promised.snapshot}`)
+  // The calm takes its word, and expects nothing of it.
+  check(
+    restored.forgotten === undefined || promised.hasLost,
+    () => `${name} says that it has lost entries, without damage`,
+  )
   checkEntries(name, promised, restored)
 }
 
@@ -74,6 +82,15 @@ function checkEntries(name: string, promised: Promised, restored: Restored): voi
         `${name} had acknowledged entry ${index}/t${term} and starts with ${found === undefined ? 'none' : `t${found}`}`,
     )
   }
+}
+
+/** Decision 14. A follower applies only what its disk has. */
+function checkStillLacks(name: string, raft: Raft, bound: EntryId): void {
+  const term = raft.termAt(raft.lastApplied) ?? 0
+  check(
+    term < bound.term || (term === bound.term && raft.lastApplied < bound.index),
+    () => `${name} has applied entry ${raft.lastApplied}/t${term}, and still says that it lacks entries`,
+  )
 }
 
 export interface Watched {
@@ -129,6 +146,8 @@ export type Counts = {
   rivalries: number
   /** Calms in which a majority served clients while all others were away. */
   absences: number
+  /** Runs that ended without a majority, for damage: nobody had to be served, or to read everything at the end. */
+  majoritiesLost: number
   /** Times that apps had to find their roles by themselves, and did. */
   rolesSettled: number
   /** Times that a client has asked a follower to reach a position. */
@@ -168,6 +187,7 @@ export class Watch {
     handoversForDisks: 0,
     rivalries: 0,
     absences: 0,
+    majoritiesLost: 0,
     rolesSettled: 0,
     readsAtFollowers: 0,
     changesWatched: 0,
@@ -255,7 +275,9 @@ export class Watch {
       before = entry
     }
     this.counts.restarts++
-    if (restored.forgotten !== undefined) this.counts.refetches++
+    if (restored.forgotten === undefined) return
+    promised.hasLost = true
+    this.counts.refetches++
   }
 
   /** An entry on a disk is one that somebody has made. */
@@ -524,6 +546,7 @@ export class Watch {
     const { raft, name } = member
     if (raft === undefined) return
     if (raft.forgotten === undefined) member.isDamaged = false
+    else checkStillLacks(name, raft, raft.forgotten)
     const { state, term } = raft
     if (state === 'leader' && this.#leaders.get(term) !== member.id) {
       const other = this.#leaders.get(term)

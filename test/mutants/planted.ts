@@ -6,7 +6,19 @@
 import type { Profile } from '../simulation/swarm.js'
 
 /** What each does: probe.ts. */
-export const tools = ['sim', 'paging', 'crowds', 'apps', 'core', 'crash', 'torture', 'reads', 'fuzz', 'direct'] as const
+export const tools = [
+  'sim',
+  'paging',
+  'damage',
+  'crowds',
+  'apps',
+  'core',
+  'crash',
+  'torture',
+  'reads',
+  'fuzz',
+  'direct',
+] as const
 export type Tool = (typeof tools)[number]
 
 export interface PlantedFault {
@@ -737,6 +749,31 @@ const planted: readonly PlantedFault[] = [
     by: 'else if (header.length < 0)',
     tool: 'sim',
     notices: /has not sent/,
+  },
+  // ---------------------------------------------------------------------------------- what would excuse itself
+  {
+    name: 'says at every start that it has lost entries',
+    file: 'storage/open.ts',
+    replace: 'forgotten: findings.forgotten,',
+    by: 'forgotten: findings.next > 1 ? { term: findings.metadata.term, index: Infinity } : undefined,',
+    tool: 'sim',
+    notices: /has lost entries, without damage/,
+  },
+  {
+    name: 'never notices that it has got lost entries back',
+    file: 'raft/core.ts',
+    replace: 'if (!this.#isForgetfulAt(this.lastPersisted)) this.forgotten = undefined',
+    by: '',
+    tool: 'damage',
+    notices: /still says that it lacks entries/,
+  },
+  {
+    name: 'a client keeps the place of a session that has broken',
+    file: 'client/pool.ts',
+    replace: 'this.#places.leave(use, failed)',
+    by: 'if (failed === undefined || session.isUsable) this.#places.leave(use, failed)',
+    tool: 'sim',
+    notices: /one that has been through the faults is not/,
   },
 ]
 

@@ -31,6 +31,8 @@ const probes: Readonly<Record<Tool, Probe>> = {
   sim: { from: [174, 136, 22, 84, 228, 504439], run: (seed) => simulateNodes({ seed }) },
   /** The same, among the seeds of which some have pages on disk. */
   paging: { run: (seed) => simulateNodes({ seed: pagingSeedMin + seed }) },
+  /** The same, with disks that lose and spoil files. */
+  damage: { run: (seed) => simulateNodes({ seed, damage: true }) },
   /** The same, with many callers at once. */
   crowds: { run: (seed) => simulateNodes({ seed, crowds: true }) },
   /** The same, as apps that give each other their roles. */

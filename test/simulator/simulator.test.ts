@@ -47,6 +47,7 @@ test.serial(`no schedule among ${seedCount} seeds breaks a promise of whole node
   if (seedCount < 60) return
   // Damage that costs entries is rare here; the next test is about it.
   delete totals['refetches']
+  delete totals['majoritiesLost']
   // Only seeds from `pagingSeedMin` on have these.
   delete totals['pagesOut']
   delete totals['pageOverflows']
