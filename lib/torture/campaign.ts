@@ -28,6 +28,8 @@ const pairs = 0.4
 const shownMax = 8
 /** For what a workload does while nothing fails. At it the run goes on without it, or it could not even be asked to end. */
 const patienceMsDefault = 90_000
+/** For a call of a worker once all is well again; then the cluster counts as unavailable. */
+const pulseMsMax = 30_000
 
 export interface CampaignOptions {
   readonly dir: string
@@ -190,9 +192,10 @@ export class Campaign {
     const found: Anomaly[] = []
     const faults: string[] = []
     const stopping = new AbortController()
+    let hasRecovered = false
     const work = async (number: number): Promise<void> => {
       try {
-        await this.#work(cluster, played, number, stopping.signal)
+        await this.#work(cluster, played, number, stopping.signal, () => hasRecovered)
       } catch (error) {
         found.push(anomalyOf(error))
         // There is no use in more of the same.
@@ -200,7 +203,6 @@ export class Campaign {
       }
     }
     let running: Promise<void>[] = []
-    let hasRecovered = false
     try {
       const first = await cluster.client({ database })
       await this.#inTime('the setup', workload.setUp(first))
@@ -272,6 +274,7 @@ export class Campaign {
     { workload, database }: Played,
     number: number,
     signal: AbortSignal,
+    hasRecovered: () => boolean,
   ): Promise<void> {
     const chance = this.#chance.fork()
     const timeoutMs = callTimeoutsMs[number % callTimeoutsMs.length]!
@@ -284,6 +287,8 @@ export class Campaign {
         // A pace, so that histories stay short enough to be judged; nothing is waited for.
         await sleep(chance.between(0, thinkMsMax))
       }
+      // The verdict has a new client, which would not show what the faults have done to this one.
+      if (hasRecovered()) await feelPulse(client, { timeoutMs: pulseMsMax })
     } finally {
       await client.close({ timeoutMs: 0 })
     }
@@ -329,8 +334,7 @@ export class Campaign {
       if (check?.[0] !== 'ok')
         found.push({ name: 'damaged', text: `SQLite's integrity check says ${String(check?.[0])}` })
       // Who only reads does not notice that nobody can write any more.
-      await client.exec('CREATE TABLE IF NOT EXISTS torture_pulse (beat INTEGER PRIMARY KEY)', [], { idempotent: true })
-      await client.exec('INSERT OR REPLACE INTO torture_pulse VALUES (1)', [], { idempotent: true })
+      await feelPulse(client)
       const copies = await convergedCopies(cluster.addresses, database)
       if (!areIdentical(copies))
         found.push({
@@ -364,6 +368,14 @@ export class Campaign {
     await writeFile(file, workload.calls.map((call) => `${JSON.stringify(call, plain)}\n`).join(''))
     this.#files.push(file)
   }
+}
+
+/** Rejects unless this client can write and read. */
+async function feelPulse(client: Worker['client'], limit: { readonly timeoutMs?: number } = {}): Promise<void> {
+  const write = { idempotent: true, ...limit }
+  await client.exec('CREATE TABLE IF NOT EXISTS torture_pulse (beat INTEGER PRIMARY KEY)', [], write)
+  await client.exec('INSERT INTO torture_pulse VALUES (NULL)', [], write)
+  await client.query('SELECT max(beat) FROM torture_pulse', [], limit)
 }
 
 export const inWords = ({ calls, ok, failed, unknown }: Tally): string =>

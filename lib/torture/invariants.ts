@@ -97,7 +97,8 @@ export function checkSet(calls: readonly SetCall[]): Anomaly[] {
         misses.set(element, `${element} was there at ${since}, and ${client} did not see it at ${began}`)
     for (const element of seen) {
       const add = adds.get(element)
-      if (add === undefined) found.push({ name: 'unwritten', text: `${client} saw ${element}, which nobody added` })
+      if (add === undefined || add.began > ended!)
+        found.push({ name: 'unwritten', text: `${client} saw ${element}, which nobody had added` })
       else if (add.outcome === 'none')
         found.push({ name: 'G1a', text: `${client} saw ${element}, whose addition by ${add.client} failed` })
       thereSince.set(element, Math.min(thereSince.get(element) ?? Infinity, ended!))

@@ -9,6 +9,7 @@ import { FaultyNetwork } from './faulty-network.js'
 import { KernelNetwork } from './kernel-network.js'
 import { clientPlaces, type LinkFault, type NetworkName } from './network.js'
 import type { Member, TortureCluster } from './torture-cluster.js'
+import { isInexplicable } from './workloads.js'
 
 export interface Fault {
   readonly text: string
@@ -242,7 +243,12 @@ async function attempt<T>(change: () => Promise<T>): Promise<(T extends void ? t
   try {
     return ((await change()) ?? true) as T extends void ? true : T
   } catch (error) {
-    if (error instanceof DqliteError) return undefined
+    // The two codes of a change that is refused.
+    if (
+      error instanceof DqliteError &&
+      (['SQLITE_ERROR', 'BAD_PARAMETER'].includes(error.code) || !isInexplicable(error))
+    )
+      return undefined
     throw error
   }
 }

@@ -27,23 +27,26 @@ export interface TortureWorkload {
   judge(worker: Worker): Promise<Anomaly[]>
 }
 
-/** Errors that no fault of ours explains, with those of SQLite: the statements are right, the tables exist. */
-const inexplicable: ReadonlySet<string> = new Set([
-  'PROTOCOL',
-  'PARSE',
-  'TOO_BIG',
-  'NOT_AUTHORIZED',
-  'UNKNOWN_DATABASE',
-  'CANNOT_OPEN',
-  'BAD_PARAMETER',
-  'UNSAFE_INTEGER',
-  'BAD_OPTION',
-  'DATA_CORRUPT',
-  'IO_ERROR', // what a client sees of an internal error
-  'BAD_RESPONSE', // no bit turns on the way to a client
-])
+/** The statements are right, the tables exist, and no bit turns on the way to a client: any other error is a defect. */
+const explainedByFaults: ReadonlySet<DqliteError['code']> = new Set([
+  'BUSY',
+  'BUSY_SNAPSHOT',
+  'INCOMPLETE',
+  'DATABASE_FULL',
+  'NOT_LEADER',
+  'LEADERSHIP_LOST',
+  'NO_LEADER',
+  'NO_CONNECTION',
+  'CONNECTION_LOST',
+  'TIMEOUT',
+  'ABORTED',
+  'CLOSED',
+] as const)
 
-export const isInexplicable = ({ code }: DqliteError): boolean => inexplicable.has(code) || code.startsWith('SQLITE')
+export const isInexplicable = ({ code }: DqliteError): boolean => !explainedByFaults.has(code)
+
+/** At the end of a phase in which only reads have succeeded. If none of these writes either, that is an anomaly. */
+const lateStepsMax = 40
 
 /** Moments of all histories: every beginning and every end is one. */
 let moment = 0
@@ -52,6 +55,8 @@ export abstract class Recording<Call extends Span> {
   readonly calls: Call[] = []
   readonly errors = new Map<string, number>()
   readonly #inexplicable: Anomaly[] = []
+  #hasRead = false
+  #hasWritten = false
 
   /** `isRead`: whatever became of it, nothing has happened. */
   protected async record(call: Call, isRead: boolean, act: () => Promise<void>): Promise<void> {
@@ -59,6 +64,8 @@ export abstract class Recording<Call extends Span> {
     try {
       await act()
       call.outcome = 'done'
+      if (isRead) this.#hasRead = true
+      else this.#hasWritten = true
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error
       call.outcome = isRead ? 'none' : error.outcome
@@ -78,13 +85,16 @@ export abstract class Recording<Call extends Span> {
   }
 
   async judge(worker: Worker): Promise<Anomaly[]> {
+    for (let steps = 0; this.#hasRead && !this.#hasWritten && steps < lateStepsMax; steps++) await this.step(worker)
     const before = this.calls.length
     const found = [...this.#inexplicable, ...(await this.judgeHistory(worker))]
     const refused = this.calls.slice(before).filter(({ outcome }) => outcome !== 'done').length
     if (refused > 0) found.push({ name: 'unavailable', text: `${refused} reads failed although nothing else does` })
+    if (this.#hasRead && !this.#hasWritten) found.push({ name: 'unavailable', text: 'not one write succeeded' })
     return found
   }
 
+  abstract step(worker: Worker): Promise<void>
   protected abstract judgeHistory(worker: Worker): Promise<Anomaly[]>
 }
 
@@ -222,13 +232,15 @@ class RegisterWorkload extends Recording<RegisterCall> implements TortureWorkloa
 // ------------------------------------------------------------------------------------------------ bank
 
 const bank = { accounts: 8, total: 80 }
+const unbookedSql = `SELECT number FROM account WHERE balance != ${bank.total / bank.accounts} +
+  (SELECT total(moved * ((payee = account.number) - (payer = account.number))) FROM ledger)`
 
 class BankWorkload extends Recording<BankCall> implements TortureWorkload {
   #nextNumber = 1
 
   async setUp(client: Client): Promise<void> {
     await client.exec('CREATE TABLE account (number INTEGER PRIMARY KEY, balance INTEGER NOT NULL)')
-    await client.exec('CREATE TABLE ledger (number INTEGER PRIMARY KEY)')
+    await client.exec('CREATE TABLE ledger (number INTEGER PRIMARY KEY, payer, payee, moved)')
     for (let number = 0; number < bank.accounts; number++)
       await client.exec('INSERT INTO account VALUES (?, ?)', [number, bank.total / bank.accounts])
   }
@@ -245,7 +257,7 @@ class BankWorkload extends Recording<BankCall> implements TortureWorkload {
         const moved = Math.min(amount, Number(row?.[0]))
         await tx.exec('UPDATE account SET balance = balance - ? WHERE number = ?', [moved, from])
         await tx.exec('UPDATE account SET balance = balance + ? WHERE number = ?', [moved, to])
-        await tx.exec('INSERT INTO ledger VALUES (?)', [number])
+        await tx.exec('INSERT INTO ledger VALUES (?, ?, ?, ?)', [number, from, to, moved])
       }),
     )
   }
@@ -261,7 +273,10 @@ class BankWorkload extends Recording<BankCall> implements TortureWorkload {
   protected async judgeHistory(worker: Worker): Promise<Anomaly[]> {
     await this.#look(worker)
     const rows = await worker.client.query('SELECT number FROM ledger', [], { rowMode: 'array' })
-    return checkBank(this.calls, bank, new Set(rows.map(([number]) => Number(number))))
+    const found = checkBank(this.calls, bank, new Set(rows.map(([number]) => Number(number))))
+    for (const [number] of await worker.client.query<[number]>(unbookedSql, [], { rowMode: 'array' }))
+      found.push({ name: 'wrong-balance', text: `the balance of account ${number} is not what the ledger says` })
+    return found
   }
 }
 

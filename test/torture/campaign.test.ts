@@ -155,7 +155,7 @@ test.serial('an internal error is an anomaly, though the member goes on and no c
   t.regex(report.anomalies[0]!.text, /^n1: TypeError: a mistake/)
 })
 
-for (const code of ['BAD_RESPONSE', 'IO_ERROR'] as const)
+for (const code of ['BAD_RESPONSE', 'IO_ERROR', 'MALFORMED'] as const)
   test.serial(`no fault explains ${code}`, async (t) => {
     const workload = workloads.ids()
     const step = workload.step.bind(workload)
@@ -166,3 +166,36 @@ for (const code of ['BAD_RESPONSE', 'IO_ERROR'] as const)
     const { report } = await run(t, ['ids', () => workload])
     t.true(names(report).includes('unexpected-error'))
   })
+
+test.serial('a client that the faults have left of no use is noticed, though new ones are served', async (t) => {
+  const workload = workloads.ids()
+  const step = workload.step.bind(workload)
+  workload.step = (worker) => {
+    if (worker.name === 'w2') worker.client.exec = () => Promise.reject(new DqliteError('TIMEOUT', 'planted'))
+    return step(worker)
+  }
+  const { report } = await run(t, ['ids', () => workload])
+  t.deepEqual(report.anomalies, [{ name: 'unavailable', text: 'planted' }])
+})
+
+test.serial('a history of reads alone proves nothing', async (t) => {
+  const workload = workloads.bank()
+  const step = workload.step.bind(workload)
+  workload.step = (worker) => {
+    worker.client.transaction = () => Promise.reject(new DqliteError('BUSY', 'planted'))
+    return step(worker)
+  }
+  const { report } = await run(t, ['bank', () => workload])
+  t.deepEqual(report.anomalies, [{ name: 'unavailable', text: 'not one write succeeded' }])
+})
+
+test.serial('a transfer that is in the ledger and has moved nothing is an anomaly', async (t) => {
+  const workload = workloads.bank()
+  const setUp = workload.setUp.bind(workload)
+  workload.setUp = async (client) => {
+    await setUp(client)
+    await client.exec('INSERT INTO ledger VALUES (0, 1, 2, 5)')
+  }
+  const { report } = await run(t, ['bank', () => workload])
+  t.deepEqual(names(report), ['wrong-balance', 'wrong-balance'])
+})

@@ -77,6 +77,7 @@ test('what a set does wrong has a name', (t) => {
   ])
   t.deepEqual(setNames(add(span(1, 2, 'unknown'), 1), elements(span(3, 4), 1), elements(span(5, 6))), ['lost-element'])
   t.deepEqual(setNames(elements(span(1, 2), 1)), ['unwritten'])
+  t.deepEqual(setNames(elements(span(1, 2), 1), add(span(3, 4), 1)), ['unwritten'])
   t.deepEqual(setNames(add(span(1, 2, 'none'), 1), elements(span(3, 4), 1)), ['G1a'])
   t.deepEqual(setNames(add(span(1, 2), 1), elements(span(3, 4), 1, 1)), ['duplicate'])
 })
