@@ -6,6 +6,9 @@ import { formatFigure, medianRatio, spread } from './statistics.js'
 /** Whom the others are compared with. */
 export const yardstick = 'C dqlite'
 
+/** Shown of the worst round: a median would hide the one that went wrong. */
+const failureKeys: ReadonlySet<string> = new Set(['errors', 'failed'])
+
 /** The head and the cells of a group; the title of a question stands in its first row only. */
 export function rowsOf(group: Group): { readonly head: string[]; readonly rows: string[][] } {
   const [main] = group.columns
@@ -17,7 +20,7 @@ export function rowsOf(group: Group): { readonly head: string[]; readonly rows: 
         const known = rounds.flatMap((figures) => figures[key] ?? [])
         if (known.length === 0) return ''
         const { median, min, max } = spread(known)
-        const middle = formatFigure(median, unit)
+        const middle = formatFigure(failureKeys.has(key) ? max : median, unit)
         return i > 0 || known.length === 1
           ? middle
           : `${middle} (${formatFigure(min, unit)}–${formatFigure(max, unit)})`

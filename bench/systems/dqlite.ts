@@ -1,4 +1,5 @@
 /** Ours and C dqlite's under load, by the Go generator, the light one, or our own client. */
+import { Client } from '../../lib/client/client.js'
 import { DqliteCluster, type DqliteSystem } from './dqlite-cluster.js'
 import { goLoad, lightLoad } from './generator.js'
 import { ownLoad, setUpTable, type OwnLoad } from './own-load.js'
@@ -47,6 +48,17 @@ export class RunningDqlite implements RunningSystem {
 
   async runLight(program: string, options: LoadOptions): Promise<LoadResult> {
     return lightLoad(program, (await this.cluster.leader()).options.address, options)
+  }
+
+  async rowsIn(databases: readonly string[]): Promise<number> {
+    let rows = 0
+    for (const database of databases) {
+      await using client = new Client({ ...this.cluster.way, database })
+      // None is ever deleted, and to count them would read them all.
+      const [last] = await client.query('SELECT max(rowid) AS rows FROM kv')
+      rows += Number(last!['rows'])
+    }
+    return rows
   }
 
   stop(): Promise<void> {

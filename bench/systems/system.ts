@@ -35,5 +35,7 @@ export interface RunningSystem {
   /** An empty table with rows to select. */
   setUp(): Promise<void>
   run(options: LoadOptions): Promise<LoadResult>
+  /** In the tables of these databases. Absent: what it stores is not checked. */
+  rowsIn?(databases: readonly string[]): Promise<number>
   stop(): Promise<void>
 }

@@ -13,5 +13,5 @@ export const databasesTitle = (databases: number, clients: number) =>
 export async function measureDatabases(system: RunningDqlite, count: number, options: LoadOptions): Promise<Figures> {
   const databases = Array.from({ length: count }, (_, i) => `bench${i}`)
   for (const database of databases) await setUpTable(system.cluster.way, database)
-  return measureLoad(system, options, (each) => system.runOwn(each, databases))
+  return measureLoad(system, options, (each) => system.runOwn(each, databases), databases)
 }

@@ -93,6 +93,8 @@ export async function measureHandover(cluster: DqliteCluster, how: Handover): Pr
     while (written < untilWritten && performance.now() < limit) await sleep(10)
     isRunning = false
     await writing
+    // One that has not ended counts, too.
+    gapMs = Math.max(gapMs, performance.now() - lastMs)
   } finally {
     isRunning = false
     await client.close()

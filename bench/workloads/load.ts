@@ -2,7 +2,14 @@
 import { costsOf, cpuSecondsOfEndedChildren, processorSeconds, threadSeconds } from '../process-costs.js'
 import type { Shares } from '../report/limit.js'
 import type { Column, Figures } from '../report/measurement.js'
-import type { LoadKind, LoadOptions, LoadResult, RunningSystem } from '../systems/system.js'
+import {
+  readPercent,
+  statementsPerTransaction,
+  type LoadKind,
+  type LoadOptions,
+  type LoadResult,
+  type RunningSystem,
+} from '../systems/system.js'
 
 export const loadColumns: readonly Column[] = [
   { key: 'opsPerSecond', title: 'per second', unit: 'count' },
@@ -18,12 +25,24 @@ export const loadColumns: readonly Column[] = [
   { key: 'diskKiB', title: 'disk KiB / op', unit: 'KiB' },
 ]
 
-/** One round: a fresh table, warm-up, load. */
+/** At least. Of the mix half of what is likely: chance decides. */
+const rowsPerRequest: Record<LoadKind, number> = {
+  insert: 1,
+  select: 0,
+  mixed: (100 - readPercent) / 200,
+  transaction: statementsPerTransaction,
+  batch: statementsPerTransaction,
+  deferred: 1,
+}
+
+/** One round: warm-up, load. Throws if fewer rows were stored than its figures claim. */
 export async function measureLoad(
   system: RunningSystem,
   options: LoadOptions,
   run: (options: LoadOptions) => Promise<LoadResult> = (each) => system.run(each),
+  databases: readonly string[] = ['bench'],
 ): Promise<Figures> {
+  const rowsBefore = await system.rowsIn?.(databases)
   const each = () => Promise.all(system.pids.map((pid) => costsOf([pid])))
   const threads = () => Promise.all(system.pids.map(threadSeconds))
   const before = await each()
@@ -39,6 +58,13 @@ export async function measureLoad(
     ),
   )
   const load = told ?? (await cpuSecondsOfEndedChildren()) - generatorBefore
+  if (rowsBefore !== undefined) {
+    const added = (await system.rowsIn!(databases)) - rowsBefore
+    const requests = Math.round(opsPerSecond * options.seconds)
+    // One of each client is counted unseen (generator.ts).
+    if (added < Math.floor((requests - options.clients) * rowsPerRequest[options.kind]))
+      throw new Error(`${system.name}, ${titleOf(options)}: ${requests} requests have added ${added} rows`)
+  }
   const cpu = after.map(({ cpuSeconds }, i) => cpuSeconds - before[i]!.cpuSeconds)
   const nodes = cpu.reduce((sum, seconds) => sum + seconds, 0)
   const diskBytes = after.reduce((sum, costs, i) => sum + costs.diskBytes - before[i]!.diskBytes, 0)

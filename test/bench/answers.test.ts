@@ -3,6 +3,7 @@ import test from 'ava'
 import type { RunningDqlite } from '../../bench/systems/dqlite.js'
 import { readChecked, type CheckedRead } from '../../bench/systems/own-load.js'
 import { measureReads } from '../../bench/workloads/followers.js'
+import { measureLoad } from '../../bench/workloads/load.js'
 import { measurePaging, pagingSystems } from '../../bench/workloads/paging.js'
 import type { Client } from '../../lib/client/client.js'
 
@@ -50,11 +51,10 @@ test('nine reads of ten must have run where their row says, all on some node, an
   await t.throwsAsync(measure('leader', [0, 100], { laterTerm: 2 }), { message: /an election/ })
 })
 
-test("every node's pages must be where their row says, and every insert must have added a row", async (t) => {
+test("every node's pages must be where their row says", async (t) => {
   const [inMemory, limited] = pagingSystems.map(({ name }) => name) as [string, string]
-  const measure = (name: string, onDisk: number[], { answered = 100, added = 100 } = {}) => {
-    const system = standIn(name, answered, (isOver) => ({
-      connect: () => ({ query: async () => [{ rows: 1000 + (isOver() ? added : 0) }], close: async () => undefined }),
+  const measure = (name: string, onDisk: number[], { answered = 100 } = {}) => {
+    const system = standIn(name, answered, () => ({
       metrics: async () =>
         onDisk.map((diskBytes) => ({ processBytes: 1e8, databases: [{ name: 'bench', bytes: 3e7, diskBytes }] })),
     }))
@@ -64,6 +64,24 @@ test("every node's pages must be where their row says, and every insert must hav
   t.like(await measure(inMemory, [0, 0]), { pagesMB: 30, onDiskMB: 0 })
   await t.throwsAsync(measure(limited, [1e8, 6e7]), { message: /and 60000000 on disk/ })
   await t.throwsAsync(measure(inMemory, [0, 4096]), { message: /and 4096 on disk/ })
-  await t.throwsAsync(measure(inMemory, [0], { added: 99 }), { message: /100 inserts have added 99 rows/ })
   await t.throwsAsync(measure(inMemory, [0], { answered: 0 }), { message: /no request was answered/ })
+})
+
+test('the writes that a figure counts must have added their rows', async (t) => {
+  for (const [kind, rows] of [
+    ['insert', 100],
+    ['mixed', 5],
+    ['batch', 1000],
+  ] as const) {
+    const measure = (added: number) => {
+      const counts = [7, 7 + added]
+      const system = Object.assign(
+        standIn('ours', 101, () => ({})),
+        { rowsIn: async () => counts.shift()! },
+      )
+      return measureLoad(system, { ...oneSecond, kind }, (load) => system.runOwn(load, []))
+    }
+    await measure(rows)
+    await t.throwsAsync(measure(rows - 1), { message: /101 requests have added \d+ rows/ })
+  }
 })

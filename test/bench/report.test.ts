@@ -69,6 +69,12 @@ test('a table names a question once, shows the range, and the ratio of all but t
   ])
 })
 
+test('errors of a single round are shown', (t) => {
+  const some = group({ ours: [0, 50, 0].map((errors) => ({ opsPerSecond: 1, errors })) })
+  const { rows } = rowsOf({ ...some, columns: [some.columns[0]!, { key: 'errors', title: 'errors', unit: 'count' }] })
+  t.is(rows[0]![3], '50')
+})
+
 test('a rate is limited by whoever has no processor time left, else by waiting', (t) => {
   const idle = { busyNode: 0.4, busyLoad: 0.3, busyAll: 0.6, busyStrangers: 0.05, writes: 0 }
   const limit = (shares: Partial<typeof idle>) => limitOf([{ ...idle, ...shares }])
