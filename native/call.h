@@ -125,14 +125,14 @@ class Call {
   napi_value arguments_[kArgumentsMax] = {};
 };
 
-// A JavaScript function of a C++ one. Memory that cannot be had becomes an exception.
+// A JavaScript function of a C++ one. Without memory for `new` the process ends, as for V8's own: the exception has left
+// the VFS, or SQLite, in the middle of a change. Pages and what SQL takes are asked for in ways that may fail.
 template <napi_value (*function)(const Call&)>
 napi_value Export(napi_env env, napi_callback_info info) {
   try {
     return function(Call(env, info));
   } catch (const std::bad_alloc&) {
-    napi_throw_error(env, nullptr, "out of memory");
-    return nullptr;
+    napi_fatal_error("dqlite", NAPI_AUTO_LENGTH, "out of memory", NAPI_AUTO_LENGTH);
   } catch (const EnvironmentEnds&) {
     return nullptr;
   }

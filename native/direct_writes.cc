@@ -61,6 +61,7 @@ void DirectWrites::Deliver(const Held& held) {
     message_.AppendText(held.error.message.data(), held.error.message.size());
     tuple::EndMessage(&message_, tuple::kFailureType);
   }
+  assert(!message_.failed() && "out of memory");  // or its client would wait for ever
   held.asker->Deliver({message_.data(), message_.size()});
 }
 

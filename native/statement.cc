@@ -416,6 +416,8 @@ Outcome Statement::RunRows(size_t batch_bytes, std::chrono::steady_clock::time_p
   } else {
     connection_->SetError(SQLITE_NOMEM, "out of memory");
   }
+  // SQLite has seen no error, and keeps what the statement wrote.
+  if (begun && !read_only_ && connection_->in_transaction()) dqlite_roll_back(connection_->db_);
   return Outcome::kError;
 }
 

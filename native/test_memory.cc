@@ -93,3 +93,15 @@ TEST(WithoutMemoryFts5KeepsItsTotals) {
   FailEach<Shortage>("CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES('one')", {{"INSERT INTO f VALUES('one more')"}},
                      "SELECT rowid FROM f('one')");
 }
+
+TEST(AWriteWhoseRowsFindNoRoomDoesNotStayInItsTransaction) {
+  const Scene scene(kTable);
+  CHECK(Exec(*scene.connection, "BEGIN").empty());
+  const auto overfill = [](void* rows, int, const char*, const char*, sqlite3_int64) {
+    static_cast<tuple::Buffer*>(rows)->Extend(tuple::Buffer::kBytesMax);
+  };
+  sqlite3_update_hook(scene.db, overfill, &scene.connection->rows());
+  CHECK(Scene::Run(*Prepare(*scene.connection, kReturning), Use::kRows, false) == Outcome::kError);
+  CHECK(!scene.connection->in_transaction());
+  CHECK(Query(*scene.connection, kSelect) == "1\n2\n");
+}

@@ -247,12 +247,9 @@ export class Engine {
   async #close(): Promise<void> {
     this.#reclaimer.stop()
     await Promise.all(this.databases().map((database) => database.closeConnections()))
-    try {
-      // Not left to the collector: it does not know how large they are, and the application may keep its closed node.
-      for (const { name, isHalfApplied } of this.databases()) if (!isHalfApplied) this.#native.drop(encodeKey(name))
-    } finally {
-      this.#native.stop() // a drop may find no memory
-    }
+    // Not left to the collector: it does not know how large they are, and the application may keep its closed node.
+    for (const { name, isHalfApplied } of this.databases()) if (!isHalfApplied) this.#native.drop(encodeKey(name))
+    this.#native.stop()
   }
 }
 

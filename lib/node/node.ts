@@ -464,7 +464,8 @@ export class Node {
     await this.#executor.close()
     await this.#transport.close()
     await this.#driver.whenSnapshotsAreDropped()
-    await this.#engine.close().finally(() => this.#directory.close())
+    await this.#engine.close()
+    await this.#directory.close()
   }
 
   get #handoverMs(): number {
