@@ -84,7 +84,14 @@ export class DirectSocket extends EventEmitter implements ServerWire {
     super()
     this.#socket = socket
     this.#handle = handle
-    this.#native = new Native(handle.fd!, (event, value) => this.#onEvent(event, value))
+    this.#native = new Native(handle.fd!, (event, value) => {
+      try {
+        this.#onEvent(event, value)
+      } catch (error) {
+        this.destroy() // bytes may be lost, and an application may survive this
+        throw error
+      }
+    })
     // The stream goes on believing that it reads: it would begin again.
     handle.reading = true
     handle.readStop!()

@@ -180,12 +180,12 @@ export class Inbound {
     try {
       return this.#stream.next()
     } catch (cause) {
-      if (!(cause instanceof DqliteError)) throw cause
       const { id, address, socket } = this.#peer
+      socket.destroy()
+      if (!(cause instanceof DqliteError)) throw cause
       this.#options.onWarning?.(
         `the connection from server ${id.toString()} at ${address} was closed: ${cause.message}`,
       )
-      socket.destroy()
       return undefined
     }
   }

@@ -421,6 +421,8 @@ class Gateway implements Client {
       else this.#handOver(next.request.id, next.request.address)
     } catch (error) {
       if (error instanceof DqliteError && error.code === 'MALFORMED') this.#hangUp()
+      // No memory for it: it may be in the stream still, and a second answer would pass for that of the next request.
+      else if (next.request === undefined && !(error instanceof DqliteError)) this.abort(error)
       else this.fail(error)
     }
   }
