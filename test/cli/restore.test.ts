@@ -237,6 +237,15 @@ test('the log of a file is found behind a link; no backup is put beside a log th
   t.false(existsSync(other))
 })
 
+test('a log that cannot be looked at is not taken for none', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('CREATE TABLE t (a)')
+  const file = await fileOf(source, dir)
+  symlinkSync(`${file}-wal`, `${file}-wal`)
+  t.regex(await failureOf(address, file, 'copy'), /cannot tell whether there is a .*-wal: ELOOP/)
+})
+
 test('a checksum that cannot be read is not taken for none', async (t) => {
   const { dir, address } = await start(t)
   await using source = await connect({ addresses: [address], database: 'source' })

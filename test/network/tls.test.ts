@@ -257,7 +257,7 @@ for (const [alert, words] of [
     const server = await rawServer((socket) => void socket.write(Uint8Array.of(21, 3, 3, 0, 2, 2, alert)))
     t.teardown(() => server.close())
     const error = await t.throwsAsync(secure(server.address, { timeoutMs: 60_000 }))
-    t.like(error, { retry: 'no', message: `no TLS connection to ${server.address}: it refused us: ${words}` })
+    t.like(error, { retryable: false, message: `no TLS connection to ${server.address}: it refused us: ${words}` })
   })
 
 test('dialling who does not speak TLS fails with a sentence: who closes, who answers, and who says nothing', async (t) => {

@@ -8,7 +8,16 @@ import { Worker } from 'node:worker_threads'
 import test, { type ExecutionContext } from 'ava'
 import { diskFailure } from '../../lib/node/disk-health.js'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
-import { NodeDisk, blockBytes, isNoRoom, logWriterMethods, readFully, type DiskFile } from '../../lib/storage/disk.js'
+import {
+  NodeDisk,
+  blockBytes,
+  diskFailed,
+  isNoRoom,
+  logWriterMethods,
+  readFully,
+  systemError,
+  type DiskFile,
+} from '../../lib/storage/disk.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { isAllZero } from '../../lib/storage/segment.js'
 import { UsedFiles } from '../../lib/storage/used-files.js'
@@ -416,4 +425,9 @@ test('free room is that of the file system, and has no bound where that does not
   const ratio = (await disk.freeBytes(dir)) / (bavail * bsize)
   t.true(ratio > 0.5 && ratio < 2, 'others write meanwhile')
   t.deepEqual([await disk.freeBytes('/proc'), await disk.freeBytes(path.join(dir, 'missing'))], [Infinity, Infinity])
+})
+
+test('a limit on the size of files is not blamed on the disk', (t) => {
+  const error = diskFailed('write to open-1', systemError(os.constants.errno.EFBIG, 'write'))
+  t.regex(diskFailure(error, '/data').message, /EFBIG.*\(ulimit -f, LimitFSIZE\)$/)
 })
