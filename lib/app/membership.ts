@@ -550,6 +550,8 @@ export class Membership {
       const plan = successors(states, identity.id)
       const isReplaced = plan !== undefined && (await this.#passRole(plan, endMs - timeoutMs * leadershipPart))
       const isVoter = (each: MemberState): boolean => each.role === 'voter' && each.id !== identity.id
+      // Or, should our log be damaged, the file would say that nobody else has it. `whenEnded` waits for it.
+      if (isReplaced && !states.some(isVoter)) void this.#write(await client.members({ timeoutMs: left() }))
       if (isLeading() && (isReplaced || states.some((each) => isVoter(each) && each.metadata !== undefined)))
         await client.transfer(undefined, { timeoutMs: left() })
       if (isReplaced || hasSurplusVote(states, identity.id))

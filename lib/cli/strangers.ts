@@ -64,7 +64,7 @@ function whyContradicted(members: readonly Answer[], [leader]: readonly Answer[]
   if (one === undefined || lastTerm === undefined) return undefined
   return (
     `${one.address} has a committed entry, ${one.figures!.conflictIndex}, that a leader contradicts: the others were started on older copies of ` +
-    `their directories, recovered, or founded anew. It may have the only copy of acknowledged writes, and loses them at its next start: ` +
+    `their directories, recovered, founded anew, or have lost entries. It may have the only copy of acknowledged writes, and loses them at its next start, or by a snapshot: ` +
     `stop it, and copy its directory first (dqlite inspect shows the rows).`
   )
 }

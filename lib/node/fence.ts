@@ -5,7 +5,7 @@
  */
 import { epochOf, type ServerId } from '../raft/types.js'
 import type { OpenedDirectory } from '../storage/open.js'
-import { endsWithRecovery } from './ownership.js'
+import { endsWithRecovery, lastLedTerm } from './ownership.js'
 import type { RaftDriver } from './raft-driver.js'
 
 export class Fence {
@@ -17,9 +17,7 @@ export class Fence {
     this.#leftOut = leftOut
     this.#driver = driver
     // A further recovery by C dqlite, which begins no epoch, and leaves who was left out as it is.
-    const { entries, snapshot, term } = restored
-    const led = entries.findLast((entry) => entry.term > 1) ?? snapshot?.last
-    if (endsWithRecovery(restored) && epochOf(led?.term ?? 1) === epochOf(term))
+    if (endsWithRecovery(restored) && epochOf(lastLedTerm(restored)) === epochOf(restored.term))
       leftOut.admit(driver.configuration().servers)
   }
 

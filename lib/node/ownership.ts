@@ -8,7 +8,7 @@ import { memberMarkName } from '../codec/data-directory.js'
 import { encodeConfiguration, entryFromParts, entryTypeCode } from '../codec/log-entry.js'
 import { DqliteError } from '../errors.js'
 import { bootstrapIds } from '../options.js'
-import type { ClusterId, Configuration, ServerId } from '../raft/types.js'
+import { epochOf, type ClusterId, type Configuration, type ServerId, type Term } from '../raft/types.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import type { NodeOptions } from './node-options.js'
 
@@ -43,8 +43,9 @@ export async function takePossession(
 function checkMark({ marked, restored }: OpenedDirectory, { id, dir }: Claimant): void {
   const other = marked.find((each) => each !== id)
   if (other === undefined || restored.term === 0) return
-  // All members start with copies of that directory.
-  if (endsWithRecovery(restored)) return
+  // All members start with copies of that directory. But in the first epoch a log that is all of term 1 may end
+  // with a change by the founder, who has only started again since (decision 42).
+  if (endsWithRecovery(restored) && (lastLedTerm(restored) > 1 || epochOf(restored.term) > 0)) return
   throw new DqliteError(
     'BAD_OPTION',
     `this member has the id ${id}, but ${dir} is the directory of member ${other}, and with another's log and vote acknowledged writes ` +
@@ -57,6 +58,10 @@ export function endsWithRecovery({ entries, term }: Restored): boolean {
   const last = entries.at(-1)
   return last?.type === 'configuration' && last.term === 1 && term > 1
 }
+
+/** Of its last entry but for those of recoveries. */
+export const lastLedTerm = ({ entries, snapshot }: Restored): Term =>
+  (entries.findLast(({ term }) => term > 1) ?? snapshot?.last)?.term ?? 1
 
 /** Not because it has set them aside to fetch them again. */
 const isWithoutEntries = ({ snapshot, entries, forgotten }: Restored): boolean =>

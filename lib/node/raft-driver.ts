@@ -581,12 +581,13 @@ export class RaftDriver implements Replicator {
     // The core of a node that has failed in this very step may still lead.
     if (this.#failure !== undefined) return
     const { state, term, conflictIndex } = this.#raft
-    if (conflictIndex !== undefined && !this.#hasConflict) {
+    if (conflictIndex === undefined) this.#hasConflict = false
+    else if (!this.#hasConflict) {
       this.#hasConflict = true
       if (this.#raft.decidesAlone) return this.#fail(otherCluster(this.#options.directory.dir))
       this.#options.onWarning(
         `a leader contradicts the committed entry ${conflictIndex}: it belongs to another cluster, has lost entries, runs on an older copy, or is an old ` +
-          `member of one that was recovered. Copy ${this.#options.directory.dir} before this member starts again: then that leader may overwrite it`,
+          `member of one that was recovered. Stop this member, and copy ${this.#options.directory.dir}: that leader may overwrite it, by a snapshot or after a restart`,
       )
     }
     if (this.#isForgetful && this.#raft.forgotten === undefined) this.#remember()

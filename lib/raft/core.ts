@@ -433,6 +433,7 @@ export class Core {
     const { last } = snapshot
     this.log.reset(last)
     this.configurations.reset(snapshot)
+    this.conflictIndex = undefined
     this.snapshot = snapshot
     this.commitIndex = last.index
     this.knownCommitIndex = last.index

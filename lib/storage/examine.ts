@@ -268,7 +268,14 @@ class Examiner {
       }
     }
     const reports: SnapshotReport[] = []
-    for (const name of found.sort(compareSnapshotNames)) reports.push(await this.#snapshot(name))
+    for (const name of found.sort(compareSnapshotNames).reverse()) {
+      const isReplaced = reports.some(({ problem }) => problem === undefined)
+      const before = this.#readFailure
+      reports.unshift(await this.#snapshot(name))
+      // A bad sector in one that no start reads must not keep a member from being mended.
+      const { code } = (this.#readFailure?.cause ?? {}) as NodeJS.ErrnoException
+      if (isReplaced && code === 'EIO') this.#readFailure = before
+    }
     return reports
   }
 

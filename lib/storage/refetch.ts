@@ -110,7 +110,7 @@ function otherVoters(found: Examination, names: readonly string[], owner: Owner)
   return voters?.filter((server) => isOther(server, { ...owner, id })).length
 }
 
-/** No proof: the list is not written any more when it hands over. */
+/** No proof: the list is written after a change, if at all. */
 const wasSeenAsOnlyVoter = ({ id, members = [] }: Owner): boolean =>
   wasOnlyMember(id, members) || wasOnlyMember(id, votersIn({ servers: members }))
 

@@ -2,6 +2,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { readdirSync, rmSync } from 'node:fs'
 import path from 'node:path'
+import { readMembers } from '../../lib/app/identity.js'
 import { connect, Node } from '../../lib/index.js'
 import { allSee, freeAddresses, openApps, quick, temporaryRoot, until } from './support.js'
 
@@ -16,8 +17,18 @@ for (const who of ['leader', 'follower'])
     await t.notThrowsAsync(staying.db('t').exec('CREATE TABLE t (a)'))
   })
 
+test('the voter that hands over notes that it is not the only one any more', async (t) => {
+  const { apps, root } = await openApps(t, 2, { networkLatencyNs: 200_000_000 })
+  await apps[0]!.close()
+  const members = await readMembers(path.join(root, '1'))
+  t.like(
+    members.find(({ id }) => id === apps[1]!.id),
+    { role: 'voter' },
+  )
+})
+
 /** The standby has applied the row 'lost', which the voter's disk has lost; then 'later' was acknowledged. */
-async function afterLostEnd(t: ExecutionContext) {
+async function afterLostEnd(t: ExecutionContext, readFrom: 'leader' | 'follower') {
   const root = temporaryRoot(t)
   const addresses = await freeAddresses(2)
   const warnings: string[] = []
@@ -44,14 +55,14 @@ async function afterLostEnd(t: ExecutionContext) {
   const segments = readdirSync(path.join(root, '1')).filter((name) => /^\d+-\d+$/.test(name))
   rmSync(path.join(root, '1', segments.sort().at(-1)!))
   await start(1)
-  const db = await connect({ addresses, database: 't', readFrom: 'follower' })
+  const db = await connect({ addresses, database: 't', readFrom })
   t.teardown(() => db.close())
   await db.exec("INSERT INTO t VALUES ('later')")
   return { db, standby, start, warnings }
 }
 
 test('what the only voter acknowledges after it has lost the end of its log is there when its standby leads', async (t) => {
-  const { db, standby, start } = await afterLostEnd(t)
+  const { db, standby, start } = await afterLostEnd(t, 'leader')
   await standby.close()
   await start(2)
   await db.assign(2, 'voter')
@@ -59,8 +70,8 @@ test('what the only voter acknowledges after it has lost the end of its log is t
   t.deepEqual([...(await db.query('SELECT a FROM t'))], [{ a: 'later' }])
 })
 
-test('a standby that runs on says that it differs, and answers no queries', async (t) => {
-  const { db, warnings } = await afterLostEnd(t)
+test('a standby that runs on says that it differs, and its lost row is not read', async (t) => {
+  const { db, warnings } = await afterLostEnd(t, 'follower')
   await until(() => warnings.some((text) => text.includes('contradicts the committed entry')), 'the warning')
   t.deepEqual([...(await db.query('SELECT a FROM t'))], [{ a: 'later' }])
 })

@@ -38,6 +38,14 @@ async function twoMembers(t: ExecutionContext) {
   return { root, addresses, warnings, start, first, client, marksOf }
 }
 
+test('a founder that has started again behind a change of members does not pass for a recovered one', async (t) => {
+  const { root, addresses, first, start } = await twoMembers(t)
+  await first.close()
+  await (await start(1, 1)).close()
+  const swapped = { id: 2, address: addresses[1], dir: path.join(root, '1') }
+  await t.throwsAsync(Node.start(swapped), { message: /is the directory of member 1/ })
+})
+
 test('the directory of one member is refused to another, whichever address that has, until its mark is deleted', async (t) => {
   const { root, addresses, first, marksOf } = await twoMembers(t)
   await first.close()

@@ -2,7 +2,7 @@
 import test from 'ava'
 import fc from 'fast-check'
 import assert from 'node:assert/strict'
-import { Cluster, members, snapshotOf, testOptions } from '../raft/support.js'
+import { Cluster, installSnapshot, members, receive, settle, snapshotOf, testOptions } from '../raft/support.js'
 
 const two = members('1', '2s')
 const count = fc.integer({ min: 1, max: 5 })
@@ -32,6 +32,9 @@ test('a standby acknowledges no entry in whose place it holds one that the only 
       // It has applied them.
       assert(matchIndex < index)
       assert(cluster.raft(2n).conflictIndex! >= index)
+      receive(cluster.raft(2n), 1n, installSnapshot(leader.term, [100, leader.term], two))
+      settle(cluster.raft(2n))
+      assert.equal(cluster.raft(2n).conflictIndex, undefined, 'a later snapshot replaces them')
     }
   })
   t.notThrows(() => fc.assert(property, { numRuns: 500, includeErrorInReport: true }))

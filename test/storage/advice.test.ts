@@ -239,9 +239,12 @@ test('half a snapshot does not hide the way out of damage behind it', async (t) 
 test('a remedy for one file is not said to cost nothing while another is damaged', async (t) => {
   const member = await stopped(t)
   flip(member.segment(39), 5)
-  t.regex((await diagnoseDirectory(member.dir)).advice, /costs nothing here\.$/)
+  t.regex((await diagnoseDirectory(member.dir)).advice, /costs nothing here\. Before you give up/)
   member.damage(140)
-  t.regex((await diagnoseDirectory(member.dir)).advice, /149 is damaged too, which may cost entries\.$/)
+  t.regex(
+    (await diagnoseDirectory(member.dir)).advice,
+    /149 is damaged too, which may cost entries\. Before you give up/,
+  )
 })
 
 test('an only voter is not told to join again while a .meta still names the members', async (t) => {

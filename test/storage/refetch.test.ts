@@ -774,3 +774,22 @@ test('a file that cannot be opened for a moment is not taken for a damaged one',
     await t.throwsAsync(open(disk, 1n), { code: 'DISK_FAILED' })
   }
 })
+
+test('a bad sector in the older snapshot keeps nobody from fetching a damaged log', async (t) => {
+  const { disk } = await written()
+  const opened = await open(disk)
+  const content = snapshotContent(1)
+  for (const index of [5, 9]) {
+    const description = { last: { index, term: 3 }, configuration: threeVoters, configurationIndex: 1 }
+    await opened.snapshots.take(description, content.byteLength, inChunks(content, 4096), () => 0)
+  }
+  await opened.close()
+  flip(disk, closed(disk)[1]!)
+  const openFile = disk.open.bind(disk)
+  disk.open = async (name, mode) => {
+    const handle = await openFile(name, mode)
+    if (name.includes('snapshot-3-5-')) handle.read = () => Promise.reject(systemError(constants.errno.EIO, 'read'))
+    return handle
+  }
+  await refetches(t, disk, { term: 3, index: 120 })
+})
