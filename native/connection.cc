@@ -17,6 +17,7 @@ extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_i
 extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" void dqlite_roll_back(sqlite3* db);
 extern "C" void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema);
+extern "C" void dqlite_journal_if_recursive(sqlite3* db, const char* name, const char* schema);
 extern "C" void dqlite_journal_call(sqlite3* db);
 extern "C" void dqlite_journal_if_virtual(sqlite3* db, const char* name, const char* schema);
 extern "C" void dqlite_journal_if_keys_are_computed(sqlite3* db, const char* name, const char* schema);
@@ -217,6 +218,7 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
     case SQLITE_UPDATE:
       kind |= OneOf(a, {"sqlite_master", "sqlite_temp_master"}) ? kSchema : kRows;
       dqlite_journal_if_strict(connection->db_, a, schema);
+      dqlite_journal_if_recursive(connection->db_, a, schema);
       dqlite_journal_if_keys_are_computed(connection->db_, a, schema);
       break;
     case SQLITE_READ:

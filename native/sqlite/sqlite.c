@@ -182,6 +182,15 @@ void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema)
 // aggregate, be it the application's or sum().
 void dqlite_journal_call(sqlite3* db) { sqlite3MayAbort(db->pParse); }
 
+// For a table that is written by what a write to it has set off, a foreign key or triggers: that fails at a depth of 1,000. Not
+// for every write: the journal of a large one is a file as large.
+void dqlite_journal_if_recursive(sqlite3* db, const char* name, const char* schema) {
+  const Table* const table = sqlite3FindTable(db, name, schema);
+  for (const Parse* parse = db->pParse; parse != 0 && parse->pToplevel != 0; parse = parse->pOuterParse) {
+    if (parse->pTriggerTab == table) sqlite3MayAbort(db->pParse);
+  }
+}
+
 // For a table that is read: json_each fails at a text that is no JSON, FTS5 at a malformed query. The first is in no schema.
 void dqlite_journal_if_virtual(sqlite3* db, const char* name, const char* schema) {
   const Table* const table = sqlite3FindTable(db, name, schema);

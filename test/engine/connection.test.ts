@@ -553,6 +553,21 @@ test('a failure of an aggregate, a virtual table or the key of an index undoes i
   }
 })
 
+for (const [how, schema] of Object.entries({
+  'a foreign key': 'CREATE TABLE t(id INTEGER PRIMARY KEY, parent REFERENCES t ON DELETE CASCADE)',
+  'two triggers': `PRAGMA recursive_triggers = ON; CREATE TABLE t(id INTEGER PRIMARY KEY, parent); CREATE TABLE gone(id);
+    CREATE TRIGGER there AFTER DELETE ON t BEGIN INSERT INTO gone VALUES (old.id); END;
+    CREATE TRIGGER back AFTER INSERT ON gone BEGIN DELETE FROM t WHERE parent = new.id; END`,
+}))
+  test(`a cascade by ${how} that goes too deep is undone within a transaction`, (t) => {
+    const { engine, connection } = open()
+    t.teardown(() => engine.close())
+    exec(connection, `BEGIN; ${schema}; INSERT INTO t VALUES (1, NULL)`)
+    for (let id = 2; id <= 1200; id++) exec(connection, `INSERT INTO t VALUES (${id}, ${id - 1})`)
+    t.throws(() => exec(connection, 'DELETE FROM t WHERE id = 1'), { message: /too many levels/ })
+    t.deepEqual(query(connection, 'SELECT count(*) FROM t'), [[1200n]])
+  })
+
 test('when OR FAIL cannot commit the rows before the conflict, the error says that', async (t) => {
   const { engine, connection } = open()
   t.teardown(() => engine.close())
