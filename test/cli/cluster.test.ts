@@ -43,7 +43,7 @@ test('what is so already succeeds, and what cannot be is said once and in words'
   const nobody = await run('transfer')
   t.is(nobody.status, 1)
   t.regex(nobody.stderr, /nobody to hand over to/)
-  const isLast = `dqlite: ${address} is the only voter, and a cluster needs one: make another member a voter first\n`
+  const isLast = `dqlite: ${address} is the only voter, and a cluster needs one: make another member a voter first (of two Apps: close this one, which hands over, and ask the other)\n`
   t.is((await run('remove', '1')).stderr, isLast)
   t.is((await run('assign', '1', 'spare')).stderr, isLast)
   const [port] = await freePorts(1)

@@ -321,7 +321,7 @@ test('a leader that would let its only voter go is not asked to', async (t) => {
     t.like(await failure(t, call()), {
       code: 'BAD_PARAMETER',
       outcome: 'none',
-      message: `${address} is the only voter, and a cluster needs one: make another member a voter first`,
+      message: `${address} is the only voter, and a cluster needs one: make another member a voter first (of two Apps: close this one, which hands over, and ask the other)`,
     })
   t.is(server.asked('remove') + server.asked('assign'), 0)
   await db.remove(2)

@@ -117,7 +117,7 @@ inNamespaces('a tool that is killed while a member is paused takes all processes
     until(() => sleep(100).then(() => isSo(statesIn(dir))), what)
   await seen((states) => states.includes('T'), 'a paused member')
   process.kill(pid, 'SIGKILL')
-  await seen((states) => states.length === 0, 'no process')
+  await t.notThrowsAsync(seen((states) => states.length === 0, 'no process'))
 })
 
 test('the help names every nemesis and every workload', (t) => {
