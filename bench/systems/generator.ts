@@ -49,5 +49,5 @@ function resultOf(
 ): LoadResult {
   const { ops_per_s, p50_ms, p99_ms, busy, errors } = numbers as Record<string, number>
   const opsPerSecond = ops_per_s === 0 ? 0 : ops_per_s! + clients / seconds
-  return { opsPerSecond, p50Ms: p50_ms!, p99Ms: p99_ms!, busy: busy!, errors: errors!, threads }
+  return { opsPerSecond, p50Ms: p50_ms!, p99Ms: p99_ms!, busy: busy!, errors: errors!, unseen: clients, threads }
 }

@@ -16,6 +16,8 @@ export interface LoadResult {
   /** Refusals with BUSY; each was repeated. */
   readonly busy: number
   readonly errors: number
+  /** Requests in the rate whose end the generator has not seen. Default: none. */
+  readonly unseen?: number
   /** On how many processors the generator can work at once. */
   readonly threads: number
   /** Of a generator whose process lives on; the system tells of one that has ended. */

@@ -49,7 +49,8 @@ export async function measureLoad(
   const threadsBefore = await threads()
   const processorsBefore = await processorSeconds()
   const generatorBefore = await cpuSecondsOfEndedChildren()
-  const { opsPerSecond, p50Ms, p99Ms, busy, errors, threads: loadThreads, cpuSeconds: told } = await run(options)
+  const result = await run(options)
+  const { opsPerSecond, p50Ms, p99Ms, busy, errors, unseen = 0, threads: loadThreads, cpuSeconds: told } = result
   const processors = await processorSeconds()
   const after = await each()
   const busiestThread = Math.max(
@@ -61,8 +62,7 @@ export async function measureLoad(
   if (rowsBefore !== undefined) {
     const added = (await system.rowsIn!(databases)) - rowsBefore
     const requests = Math.round(opsPerSecond * options.seconds)
-    // One of each client is counted unseen (generator.ts).
-    if (added < Math.floor((requests - options.clients) * rowsPerRequest[options.kind]))
+    if (added < Math.floor((requests - unseen) * rowsPerRequest[options.kind]))
       throw new Error(`${system.name}, ${titleOf(options)}: ${requests} requests have added ${added} rows`)
   }
   const cpu = after.map(({ cpuSeconds }, i) => cpuSeconds - before[i]!.cpuSeconds)

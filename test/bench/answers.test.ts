@@ -76,12 +76,12 @@ test('the writes that a figure counts must have added their rows', async (t) => 
     const measure = (added: number) => {
       const counts = [7, 7 + added]
       const system = Object.assign(
-        standIn('ours', 101, () => ({})),
+        standIn('ours', 100, () => ({})),
         { rowsIn: async () => counts.shift()! },
       )
       return measureLoad(system, { ...oneSecond, kind }, (load) => system.runOwn(load, []))
     }
     await measure(rows)
-    await t.throwsAsync(measure(rows - 1), { message: /101 requests have added \d+ rows/ })
+    await t.throwsAsync(measure(rows - 1), { message: /100 requests have added \d+ rows/ })
   }
 })
