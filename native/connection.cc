@@ -16,10 +16,6 @@
 extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes);
 extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" void dqlite_roll_back(sqlite3* db);
-extern "C" void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema);
-extern "C" void dqlite_journal_if_recursive(sqlite3* db, const char* name, const char* schema);
-extern "C" void dqlite_journal_call(sqlite3* db);
-extern "C" void dqlite_journal_if_virtual(sqlite3* db, const char* name, const char* schema);
 extern "C" void dqlite_journal_if_keys_are_computed(sqlite3* db, const char* name, const char* schema);
 extern "C" int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement);
 extern "C" int dqlite_forget_old_schema(sqlite3* db);
@@ -217,16 +213,10 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
     case SQLITE_INSERT:
     case SQLITE_UPDATE:
       kind |= OneOf(a, {"sqlite_master", "sqlite_temp_master"}) ? kSchema : kRows;
-      dqlite_journal_if_strict(connection->db_, a, schema);
-      dqlite_journal_if_recursive(connection->db_, a, schema);
       dqlite_journal_if_keys_are_computed(connection->db_, a, schema);
-      break;
-    case SQLITE_READ:
-      dqlite_journal_if_virtual(connection->db_, a, schema);
       break;
     case SQLITE_FUNCTION:
       if (OneOf(b, {"count"})) kind |= kCounts;
-      dqlite_journal_call(connection->db_);
       break;
     case SQLITE_TRANSACTION:
       kind |= kBoundary;

@@ -15,10 +15,6 @@
 #include "test_engine_support.h"
 #include "test_vfs_support.h"
 
-// sqlite/sqlite.c
-extern "C" void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema);
-extern "C" void dqlite_journal_if_recursive(sqlite3* db, const char* name, const char* schema);
-
 using engine::Outcome;
 
 namespace {
@@ -288,14 +284,6 @@ class PlainDatabase {
   std::unique_ptr<PlainConnection> Connect() const {
     auto connection = std::make_unique<PlainConnection>(path_);
     CHECK(connection->Exec("PRAGMA foreign_keys=1; PRAGMA synchronous=0") == "");
-    // The defects of SQLite's that we have mended and that programs meet.
-    const auto authorize = [](void* db, int action, const char* table, const char*, const char* schema, const char*) {
-      if (action == SQLITE_INSERT || action == SQLITE_UPDATE) dqlite_journal_if_strict(static_cast<sqlite3*>(db), table, schema);
-      if (action == SQLITE_INSERT || action == SQLITE_UPDATE || action == SQLITE_DELETE)
-        dqlite_journal_if_recursive(static_cast<sqlite3*>(db), table, schema);
-      return SQLITE_OK;
-    };
-    sqlite3_set_authorizer(connection->db(), authorize, connection->db());
     return connection;
   }
   // Goes on from an image, as a client that has dumped it. Nobody else is connected.

@@ -21,6 +21,7 @@ extern "C" int dqlite_is_expired(sqlite3_stmt* statement);
 extern "C" int dqlite_is_outdated(sqlite3_stmt* statement);
 extern "C" void dqlite_expire(sqlite3_stmt* statement);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
+extern "C" void dqlite_spare_journal(sqlite3_stmt* statement);
 extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, int ends_at_change, void (*run)(void*), void* argument);
 extern "C" int dqlite_has_short_values(const sqlite3* db);
 extern "C" int dqlite_has_written_to_module(const sqlite3* db);
@@ -295,7 +296,11 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   Outcome outcome = Outcome::kError;
   auto run = [&] { outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes, begun); };
   const auto call = [](void* function) { (*static_cast<decltype(run)*>(function))(); };
-  if (!is_limited) {
+  if (on_worker && around_ == Around::kWrite) {
+    dqlite_spare_journal(handle_);
+    run();
+    dqlite_spare_journal(nullptr);
+  } else if (!is_limited) {
     run();
   } else if (dqlite_with_short_values(connection->db_, kInlineValueBytesMax, !may_be_undone, call, &run) != 0) {
     sqlite3_reset(handle_);
@@ -475,7 +480,7 @@ void Statement::CloseAround(Outcome* result) {
     case Around::kSnapshot:
     case Around::kWrite: {
       const Error error = connection->error_;
-      // As in autocommit. An error alone may have undone nothing: for a rowid of a wrong type SQLite has no journal.
+      // As in autocommit. An error alone may have undone nothing: on a worker the statement has no journal.
       const bool keep = around == Around::kSnapshot || outcome == Outcome::kDone ||
                         (outcome == Outcome::kError && keeps_changes_);
       const bool open = !sqlite3_get_autocommit(connection->db_);

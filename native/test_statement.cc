@@ -270,6 +270,22 @@ TEST(WithoutADirectoryForTemporaryFilesAStatementSaysSo) {
   CHECK(Exec(*connection, "CREATE TEMP TABLE copy AS SELECT a FROM t") == "");
 }
 
+TEST(ALargeWriteNeedsATemporaryFileOnlyIfItMayHaveToBeUndoneAlone) {
+  TestNode node;
+  auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE TABLE t AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) "
+                          "SELECT n, zeroblob(900) AS a FROM c") == "");
+  node.Commit();
+  sqlite3_vfs* const host = sqlite3_vfs_find("unix");
+  int (*const refuse)(const char*, int) = [](const char*, int) { return -1; };
+  CHECK(host->xSetSystemCall(host, "access", reinterpret_cast<sqlite3_syscall_ptr>(refuse)) == SQLITE_OK);
+  CHECK(ExecOnThread(*connection, "UPDATE t SET n = abs(n) + 1") == "");
+  node.Commit();
+  CHECK(Exec(*connection, "BEGIN; DELETE FROM t WHERE n % 2") == "");
+  CHECK(Exec(*connection, "UPDATE t SET n = n || 'may be too long'").ends_with("SQLITE_TMPDIR"));
+  host->xSetSystemCall(host, "access", nullptr);
+}
+
 TEST(WithoutRoomForATemporaryFileAStatementSaysWhichDiskIsFull) {
   TestNode node;
   auto connection = node.Connect();

@@ -60,7 +60,15 @@ static int Halt(Vdbe* program) {
   return (sqlite3VdbeHalt)(program);
 }
 
+static _Thread_local const Vdbe* without_journal;
+
+// Until it is called with 0, for a statement whose failure ends its transaction. Its journal would be a file with a copy of every
+// page that it changes.
+void dqlite_spare_journal(sqlite3_stmt* statement) { without_journal = (const Vdbe*)statement; }
+
 static int Execute(Vdbe* program) {
+  const unsigned uses_journal = program->usesStmtJournal;  // here, as each step may compile it again
+  if (program == without_journal) program->usesStmtJournal = 0;
   Run* const before = innermost;
   Run run = {program, RunOn(program->db), SQLITE_OK};
   // After a rollback a write might be a transaction of its own. RELEASE and the like are none: a module may clean up.
@@ -72,6 +80,7 @@ static int Execute(Vdbe* program) {
     rc = SQLITE_ERROR;
   }
   innermost = before;
+  program->usesStmtJournal = uses_journal;
   if (rc == SQLITE_ERROR) PassOn(program->db, program->rc);
   return rc;
 }

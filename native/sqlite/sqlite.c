@@ -27,6 +27,11 @@ static int LoadSchema(struct sqlite3* db, int schema, char** message, unsigned f
 struct Parse;
 struct Expr;
 static int CodeConstant(struct Parse* parse, struct Expr* constant, int target);
+#define sqlite3VdbeMakeReady(...) DQLITE_FINISH_##__VA_ARGS__)
+#define DQLITE_FINISH_Vdbe (sqlite3VdbeMakeReady)(Vdbe
+#define DQLITE_FINISH_v FinishProgram(v
+struct Vdbe;
+static void FinishProgram(struct Vdbe* program, struct Parse* parse);
 // And for inner_statements.c. The one caller of sqlite3VdbeExec that says `v` reads a blob.
 #define sqlite3VdbeExec(...) DQLITE_EXECUTE_##__VA_ARGS__)
 #define DQLITE_EXECUTE_Vdbe (sqlite3VdbeExec)(Vdbe
@@ -44,7 +49,6 @@ static int CodeConstant(struct Parse* parse, struct Expr* constant, int target);
 #define sqlite3VtabSavepoint(...) DQLITE_SAVEPOINT_##__VA_ARGS__)
 #define DQLITE_SAVEPOINT_sqlite3 (sqlite3VtabSavepoint)(sqlite3
 #define DQLITE_SAVEPOINT_db TellModulesOfSavepoint(db
-struct Vdbe;
 struct sqlite3_stmt;
 static int Execute(struct Vdbe* program);
 static int Halt(struct Vdbe* program);
@@ -170,35 +174,34 @@ void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_
 // Of a statement that has failed and is not reset yet: OR FAIL, or RAISE(FAIL), keeps what came before.
 int dqlite_keeps_changes(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->errorAction == OE_Fail; }
 
-// From the authorizer, for a table that is written. Within a transaction SQLite can undo only a statement of which it has noted
-// that it may fail, and it forgets to note that for the types of a STRICT table. The rows before the wrong one would stay, and a
-// REPLACE would leave its old row out of the indexes. Not for every table: FTS5 must get no savepoint from its own statements.
-void dqlite_journal_if_strict(sqlite3* db, const char* name, const char* schema) {
-  const Table* const table = sqlite3FindTable(db, name, schema);
-  if (table != 0 && (table->tabFlags & TF_Strict) != 0) sqlite3MayAbort(db->pParse);
-}
-
-// More such notes, from the authorizer. For a function that is called: SQLite notes that a scalar one may fail, but not an
-// aggregate, be it the application's or sum().
-void dqlite_journal_call(sqlite3* db) { sqlite3MayAbort(db->pParse); }
-
-// For a table that is written by what a write to it has set off, a foreign key or triggers: that fails at a depth of 1,000. Not
-// for every write: the journal of a large one is a file as large.
-void dqlite_journal_if_recursive(sqlite3* db, const char* name, const char* schema) {
-  const Table* const table = sqlite3FindTable(db, name, schema);
-  for (const Parse* parse = db->pParse; parse != 0 && parse->pToplevel != 0; parse = parse->pOuterParse) {
-    if (parse->pTriggerTab == table) sqlite3MayAbort(db->pParse);
+// Those steps that fail for what the data are like, and of which SQLite does not note it.
+static int MayFail(const VdbeOp* steps, int count, int is_of_trigger) {
+  for (const VdbeOp* step = steps; step < steps + count; step++) {
+    switch (step->opcode) {
+      case OP_TypeCheck:  // of a STRICT table
+      case OP_AggStep:    // sum(), or the application's
+      case OP_VFilter:    // json_each at a text that is no JSON, FTS5 at a malformed query
+      case OP_Concat:     // too long
+        return 1;
+      case OP_Program:  // triggers and foreign keys end at a depth of 1,000
+        if (is_of_trigger) return 1;
+    }
   }
+  return 0;
 }
 
-// For a table that is read: json_each fails at a text that is no JSON, FTS5 at a malformed query. The first is in no schema.
-void dqlite_journal_if_virtual(sqlite3* db, const char* name, const char* schema) {
-  const Table* const table = sqlite3FindTable(db, name, schema);
-  if (table == 0 || IsVirtual(table)) sqlite3MayAbort(db->pParse);
+// Within a transaction SQLite keeps a journal to undo a statement only if it has noted that it writes more than once, and that it
+// may fail. Not every one gets that note: with a journal a large DELETE takes up to twice as long, and a file as large.
+static void FinishProgram(Vdbe* program, Parse* parse) {
+  if (parse->isMultiWrite) {
+    parse->mayAbort |= MayFail(program->aOp, program->nOp, 0);
+    for (const SubProgram* sub = program->pProgram; sub != 0; sub = sub->pNext) parse->mayAbort |= MayFail(sub->aOp, sub->nOp, 1);
+  }
+  (sqlite3VdbeMakeReady)(program, parse);
 }
 
-// For a table that is written. SQLite takes the change of one row for one write, which needs no undoing; but it computes the key
-// for an index when it has taken the row out of others, or deleted one that is replaced.
+// From the authorizer, for a table that is written. SQLite takes the change of one row for one write, which needs no undoing; but
+// it computes the key for an index when it has taken the row out of others, or deleted one that is replaced.
 void dqlite_journal_if_keys_are_computed(sqlite3* db, const char* name, const char* schema) {
   const Table* const table = sqlite3FindTable(db, name, schema);
   for (const Index* index = table == 0 ? 0 : table->pIndex; index != 0; index = index->pNext) {

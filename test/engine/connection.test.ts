@@ -494,6 +494,23 @@ test('a write that fails leaves nothing, also where SQLite keeps no journal for 
   t.is(replicate(database), 0)
 })
 
+test('a write that fails on a worker is undone, as a transaction of its own and then within another', async (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(
+    connection,
+    `CREATE TABLE t(n CHECK (n <= 101), pad); INSERT INTO t SELECT i, zeroblob(3000) FROM (${count(100)})`,
+  )
+  replicate(database)
+  const statement = prepared(connection, 'UPDATE t SET n = n + 1')
+  t.is((await statement.executeOnWorker()).kind, 'done')
+  replicate(database)
+  t.like(await statement.executeOnWorker(), { code: 275 })
+  exec(connection, 'BEGIN')
+  t.like(await statement.executeOnWorker(), { code: 275 })
+  t.deepEqual(query(connection, 'SELECT min(n) FROM t'), [[2n]])
+})
+
 for (const schema of ['main', 'temp'])
   for (const write of [
     "REPLACE INTO t VALUES (1, 'z', 'x')",
@@ -543,6 +560,7 @@ test('a failure of an aggregate, a virtual table or the key of an index undoes i
     ['INSERT INTO t SELECT 3, value FROM source, json_each(text)', /malformed JSON/],
     ['INSERT INTO t SELECT 3, 3 FROM source, json_each(text)', /malformed JSON/],
     ['INSERT INTO t SELECT 3, words.text FROM source CROSS JOIN words(source.text)', /unterminated string/],
+    ['INSERT INTO t SELECT 3, 3 FROM source CROSS JOIN words(source.text) USING (text)', /unterminated string/],
     ["REPLACE INTO keyed VALUES (1, 'no JSON')", /malformed JSON/],
     ["UPDATE OR REPLACE keyed SET id = 1, doc = 'no JSON' WHERE rowid = 2", /malformed JSON/],
   ] as const) {
