@@ -4,7 +4,7 @@
  * by who owns this.
  */
 import assert from 'node:assert/strict'
-import { messageOf } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import { nodeOptions, type NodeLimits, type SnapshotStrategy } from '../options.js'
 import type { Raft } from '../raft/raft.js'
 import type { Index, SnapshotDescription } from '../raft/types.js'
@@ -296,6 +296,8 @@ export class SnapshotKeeper {
     } catch (error) {
       // It may not have been begun to read: then nothing else of this leader would be.
       await content[Symbol.asyncIterator]().return?.()
+      if (error instanceof DqliteError && error.code === 'DISK_FAILED' && !isHarmless(error))
+        return this.#options.onFailure(error)
       // The connection broke or the disk is full: the leader sends it again.
       if (!this.#notStoredWarning.isDue(clock()) && !isNoRoom(error)) return
       const why = messageOf(error)

@@ -234,6 +234,15 @@ test.serial('one that is not wanted and cannot be deleted is a warning, and no i
   t.deepEqual([seen.warnings, seen.failures], [['cannot delete it: EIO'], []])
 })
 
+test.serial('a disk that cannot store a received one has failed, as for one of our own', async (t) => {
+  const { arrive, hold, seen } = keeping(t)
+  const end = hold('receive 20')
+  const arrived = arrive(snapshotAt(20))
+  end(new DqliteError('DISK_FAILED', 'cannot write a snapshot: EIO'))
+  await arrived
+  t.regex(String(seen.failures), /EIO\. This node takes no part any more/)
+})
+
 test.serial('those that are not stored are told of once a minute, however many a peer sends', async (t) => {
   const { arrive, hold, seen } = keeping(t)
   for (const afterMs of [0, 1, 1, 60_000]) {
