@@ -130,7 +130,7 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
     let batch = value.first
     try {
       for (;;) {
-        this.#columns = batch.columns
+        this.#columns = [...batch.columns] // the caller's, who may sort them
         const arrived = { rows: batch.rows, shape: shaper(batch.columns, options.rowMode), deadline, given: 0 }
         deadline.pause()
         lease.rest(arrived)

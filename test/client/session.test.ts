@@ -190,7 +190,9 @@ test('a stream yields the rows of all batches and gives its session back', async
   const db = clientOf(t, [server], { sessionsMax: 1 })
   const stream = db.stream<{ n: number }>('SELECT n')
   const seen: number[] = []
-  for await (const { n } of stream) seen.push(n)
+  for await (const { n } of stream) {
+    if (seen.push(n) === 1) t.deepEqual((stream.columns as string[]).splice(0, 1, 'changed by the caller'), ['n'])
+  }
   t.deepEqual(seen, [0, 1, 2, 3, 4, 5])
   t.deepEqual(stream.columns, ['n'])
   t.is((await db.query('SELECT n')).length, 6)
