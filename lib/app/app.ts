@@ -103,6 +103,7 @@ export class App extends EventEmitter<AppEvents> {
   readonly #forgetSignals: () => void
   #servers: readonly Server[] = []
   #toldRole: Role | undefined
+  #toldLeader: ServerId | undefined
   /** Address of the leader that this member's node has now. */
   #followed: string | undefined
   #leaving: Promise<void> | undefined
@@ -142,7 +143,7 @@ export class App extends EventEmitter<AppEvents> {
       ...askingNode(node),
       findStrangers: (signal) => this.#findStrangers(signal),
       declineRoles: (why) => node.declineRoles(this.#failure ?? why),
-      onRole: () => this.#tellRole(),
+      onTold: () => this.#onTold(),
       onWarning: (text) => {
         this.#hindrance = text
         this.#warn(text)
@@ -401,7 +402,7 @@ export class App extends EventEmitter<AppEvents> {
       case 'leader':
         this.#followed = event.leader?.address
         this.#membership.onLeader(event.leader)
-        this.#announce('leader', structuredClone(event.leader))
+        this.#tellLeader(event.leader)
         break
       case 'configuration':
         this.#onConfiguration(event.servers)
@@ -425,6 +426,18 @@ export class App extends EventEmitter<AppEvents> {
       this.#announce('member', { id, before: was, after: structuredClone(is) })
     }
     this.#tellRole()
+  }
+
+  /** The cluster has been asked. A spare hears of leaders in no other way; for others the answer may be old by now. */
+  #onTold(): void {
+    this.#tellRole()
+    if (this.role === 'spare' && this.leader?.id !== this.id) this.#tellLeader(this.leader)
+  }
+
+  #tellLeader(leader: App['leader']): void {
+    if (leader?.id === this.#toldLeader) return
+    this.#toldLeader = leader?.id
+    this.#announce('leader', structuredClone(leader))
   }
 
   #tellRole(): void {

@@ -63,8 +63,8 @@ export interface MembershipOptions {
   readonly findStrangers: (signal: AbortSignal) => Promise<readonly string[]>
   /** Others are to take the member at our address for offline, and why; undefined: not any more. */
   readonly declineRoles: (why: string | undefined) => void
-  /** The leader has said which role this member has. */
-  readonly onRole: () => void
+  /** The cluster has said which role this member has, or who leads. */
+  readonly onTold: () => void
   readonly onWarning: (text: string) => void
 }
 
@@ -287,13 +287,14 @@ export class Membership {
 
   async #askLeader(): Promise<void> {
     this.#leader = await this.#options.client.leader({ signal: this.#stop.signal })
+    this.#options.onTold()
   }
 
   async #askMembers(): Promise<readonly Server[]> {
     const members = await this.#options.client.members({ signal: this.#stop.signal, timeoutMs: findLeaderMs })
     this.#members = members
     this.#told = { role: members.find(({ id }) => id === this.#options.identity.id)?.role }
-    this.#options.onRole()
+    this.#options.onTold()
     return members
   }
 

@@ -262,6 +262,7 @@ export class RaftDriver implements Replicator {
     const refused = this.#succession.stop()
     this.following.notice()
     this.#loseLeadership()
+    this.report.tellEnd()
     await this.#abandoning
     await refused
     this.#requests.fail(shuttingDown)
@@ -717,6 +718,7 @@ export class RaftDriver implements Replicator {
     this.#succession.end()
     this.following.notice()
     this.#loseLeadership()
+    this.report.tellEnd()
     this.#requests.fail(leadershipLost)
     this.#options.onFailure(failure)
   }

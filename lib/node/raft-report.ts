@@ -158,6 +158,13 @@ export class RaftReport {
     }
   }
 
+  /** It has stopped or failed, and no turn follows. Who was told that it leads would go on believing that. */
+  tellEnd(): void {
+    if (this.#toldLeader !== this.#options.id) return
+    this.#toldLeader = undefined
+    this.#tell({ type: 'leader', term: this.#raft.term, leader: undefined })
+  }
+
   /** Whoever listens may call us, and change what it gets. */
   #tell(event: NodeEvent): void {
     setImmediate(() => this.#options.onEvent(event))

@@ -63,7 +63,7 @@ export class SimulatedApp {
       ...askingNode(node),
       findStrangers: async () => [],
       declineRoles: (why) => node.declineRoles(this.#failure ?? why),
-      onRole: () => undefined,
+      onTold: () => undefined,
       onWarning: (text) => world.trace(`the app of ${name} warns: ${text}`),
     })
     this.#membership.start(() => world.trace(`the app of ${name} is ready`))

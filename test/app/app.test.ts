@@ -174,6 +174,26 @@ test('when the leader is gone without a word, another member leads, and its app 
   t.pass()
 })
 
+test('a leader that closes without a successor says that it leads no more', async (t) => {
+  const [app] = (await openApps(t, 1)).apps as [App]
+  const leaders: unknown[] = []
+  app.on('leader', (each) => leaders.push(each?.id ?? 'none'))
+  await app.close()
+  t.deepEqual([leaders.at(-1), app.leader], ['none', undefined])
+})
+
+test('a spare tells of a new leader, too', async (t) => {
+  const { apps } = await openApps(t, 4, { standbys: 0, rolesAdjustmentMs: 100 })
+  await until(() => apps.filter((app) => app.role === 'voter').length === 3, 'three voters')
+  const spare = apps.find((app) => app.role === 'spare')!
+  const next = apps.find((app) => app !== spare && app.node.status.state !== 'leader')!
+  const leaders: unknown[] = []
+  spare.on('leader', (each) => leaders.push(each?.id))
+  await next.cluster.transfer(next.id)
+  await until(() => leaders.includes(next.id), 'the event')
+  t.true(leaders.every((id, i) => i === 0 || id !== leaders[i - 1]))
+})
+
 test('a fourth member becomes a stand-by and takes the place of a voter that is lost', async (t) => {
   const { apps } = await openApps(t, 4)
   await allSee(apps, 'standby,voter,voter,voter')
@@ -567,9 +587,12 @@ test('a founder that has lost its directory and founds again is stopped by the o
   const founder = await openApp(t, { dir: path.join(root, 'wiped'), address: addresses[0]! })
   const failure = new Promise<DqliteError>((resolve) => founder.once('failure', resolve))
   await founder.db('t').exec('CREATE TABLE young (v)')
+  let isToldOfNone = false
+  founder.on('leader', (leader) => (isToldOfNone = leader === undefined))
   const others = await Promise.all(['2', '3'].map((dir) => openApp(t, { dir: path.join(root, dir) })))
   t.is((await failure).code, 'OTHER_CLUSTER')
   t.is(founder.leader, undefined)
+  await until(() => isToldOfNone, 'the end of its leadership')
   const tables = await others[0]!.db('t').query<{ name: string }>('SELECT name FROM sqlite_schema')
   t.deepEqual([...tables], [{ name: 'old' }])
   await t.throwsAsync(founder.db('t').query('SELECT 1', [], { timeoutMs: 1000 }), { code: 'NO_LEADER' })

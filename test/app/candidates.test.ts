@@ -60,7 +60,7 @@ function tell({ trouble, gone, leaderDomain, isOver }: Story): Promise<Seen> {
       ...askingNode(nodes[0]!),
       findStrangers: async () => [],
       declineRoles: () => undefined,
-      onRole: () => undefined,
+      onTold: () => undefined,
       onWarning: (text) => warnings.push(text),
     })
     await cluster.do(async () => membership.start(() => undefined))

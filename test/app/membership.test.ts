@@ -39,7 +39,7 @@ const membershipOf = (client: Partial<Client>, options: Partial<MembershipOption
     hasStalled: () => false,
     findStrangers: () => Promise.resolve([]),
     declineRoles: () => undefined,
-    onRole: () => undefined,
+    onTold: () => undefined,
     onWarning: () => undefined,
     ...options,
   })
