@@ -274,9 +274,9 @@ void Connection::SetError(int code) {
   } else if (vfs::Vfs::TakeDeleteRefused(db_)) {
     SetError(code, "PRAGMA delete_database must be the only change of its transaction, rolled back");
   } else if (code == SQLITE_IOERR_GETTEMPPATH) {
-    // A container whose root is read-only. Not as an error of the disk: after one of those clients doubt what has happened.
-    SetError(SQLITE_ERROR, "the statement needs a temporary file, and the node can write neither /var/tmp nor /tmp: give it "
-                           "a directory in SQLITE_TMPDIR");
+    // As where the root is read-only. Not as an error of the disk: after one of those clients doubt what has happened.
+    SetError(SQLITE_ERROR, "the statement needs a temporary file, and the node cannot create one: unless it lacks file "
+                           "descriptors (ulimit -n), give it a directory with room in SQLITE_TMPDIR");
   } else if (code == SQLITE_FULL && charge != nullptr && charge->lacked_room()) {
     // SQLite's words alone send the operator to the data directory, where there is room.
     SetError(code, "database or disk is full: no room for a temporary file of the statement; free some in the temporary "

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cassert>
+#include <cerrno>
 #include <cstdlib>
 #include <new>
 #include <utility>
@@ -152,7 +153,7 @@ namespace {
 
 // ------------------------------------------------------------------------------------------------- temporary files
 
-// Behind the host's file, whose methods are these: its own, but for those that change the length.
+// Behind the host's file, whose methods are these: its own, but for those that change the length or fail misleadingly.
 struct TemporaryFile {
   // After SQLITE_FULL SQLite would roll a temporary database back, and shorten it, only when that is used the next time.
   static constexpr int kRefused = SQLITE_NOMEM;
@@ -177,7 +178,14 @@ struct TemporaryFile {
   }
 
   static int Write(sqlite3_file* file, const void* data, int count, sqlite3_int64 offset) {
-    return Of(file)->Reach(offset + count) ? Books::Noted(Of(file)->host->xWrite(file, data, count, offset)) : kRefused;
+    if (!Of(file)->Reach(offset + count)) return kRefused;
+    const int rc = Of(file)->host->xWrite(file, data, count, offset);
+    return Books::Noted(rc == SQLITE_IOERR_WRITE && errno == EDQUOT ? SQLITE_FULL : rc);
+  }
+  // Of its code for EIO SQLite makes a malformed database, and clients a lost leadership, whose number it once was.
+  static int Read(sqlite3_file* file, void* data, int count, sqlite3_int64 offset) {
+    const int rc = Of(file)->host->xRead(file, data, count, offset);
+    return rc == SQLITE_IOERR_CORRUPTFS ? SQLITE_IOERR_READ : rc;
   }
   static int Truncate(sqlite3_file* file, sqlite3_int64 length) {
     const int rc = Of(file)->host->xTruncate(file, length);
@@ -201,8 +209,11 @@ int TemporaryFileBytes(const sqlite3_vfs* host) { return host->szOsFile + static
 
 int OpenTemporaryFile(sqlite3_vfs* host, Limit* limit, sqlite3_file* file, int flags, int* out_flags) {
   const int rc = host->xOpen(host, nullptr, file, flags, out_flags);
-  if (rc != SQLITE_OK) return rc;
+  // It is opened when it is first needed, in the middle of a change to a tree. After SQLITE_CANTOPEN SQLite would leave that half
+  // done, for a COMMIT to keep; after an error of input or output it rolls the transaction back.
+  if (rc != SQLITE_OK) return rc == SQLITE_NOMEM ? rc : SQLITE_IOERR_GETTEMPPATH;
   auto* const self = new (reinterpret_cast<char*>(file) + host->szOsFile) TemporaryFile{*file->pMethods, file->pMethods, limit, 0};
+  self->methods.xRead = TemporaryFile::Read;
   self->methods.xWrite = TemporaryFile::Write;
   self->methods.xTruncate = TemporaryFile::Truncate;
   self->methods.xFileControl = TemporaryFile::Control;

@@ -1,8 +1,12 @@
 // Tests of connections and statements: what is refused, what a statement leaves behind, and which view it sees.
 // client-protocol §7.4–7.6, §10.
+#include <fcntl.h>
+#include <unistd.h>
+
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
+#include <optional>
 #include <thread>
 
 #include "test_engine_support.h"
@@ -255,17 +259,52 @@ TEST(ATransactionMayWriteSeveralTemporaryDatabases) {
   CHECK(Exec(*connection, "ATTACH '' AS p; ATTACH '' AS q; BEGIN; CREATE TABLE p.t(x); CREATE TABLE q.t(x); CREATE TABLE t(x); COMMIT").empty());
 }
 
+namespace {
+
+// While it lives, SQLite's system calls of this name fail, but for the first `spared` ones.
+class FailingCall {
+ public:
+  FailingCall(const char* name, int error, int spared = 0) {
+    error_ = error;
+    spared_ = spared;
+    Replace(name, "access", +[](const char* path, int mode) { return Fails() ? -1 : access(path, mode); });
+    Replace(name, "open", +[](const char* path, int flags, int mode) { return Fails() ? -1 : open(path, flags, mode); });
+    Replace(name, "pread", +[](int fd, void* to, size_t bytes, off_t at) { return Fails() ? -1 : pread(fd, to, bytes, at); });
+    Replace(name, "pwrite", +[](int fd, const void* from, size_t bytes, off_t at) { return Fails() ? -1 : pwrite(fd, from, bytes, at); });
+  }
+  ~FailingCall() { host_->xSetSystemCall(host_, nullptr, nullptr); }
+  bool has_failed() const { return spared_ < 0; }
+
+ private:
+  static bool Fails() {
+    if (spared_-- > 0) return false;
+    errno = error_;
+    return true;
+  }
+  void Replace(const char* wanted, const std::string& name, auto* call) {
+    if (name != wanted) return;
+    // SQLite is compiled with one of them.
+    for (const std::string& each : {name, name + "64"}) {
+      if (host_->xGetSystemCall(host_, each.c_str()) != nullptr)
+        host_->xSetSystemCall(host_, each.c_str(), reinterpret_cast<sqlite3_syscall_ptr>(call));
+    }
+  }
+
+  sqlite3_vfs* const host_ = sqlite3_vfs_find("unix");
+  static inline int error_, spared_;
+};
+
+}  // namespace
+
 TEST(WithoutADirectoryForTemporaryFilesAStatementSaysSo) {
   TestNode node;
   auto connection = node.Connect();
   CHECK(Exec(*connection, "CREATE TABLE t AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) "
                           "SELECT zeroblob(9000) AS a FROM c") == "");
   node.Commit();
-  sqlite3_vfs* const host = sqlite3_vfs_find("unix");
-  int (*const refuse)(const char*, int) = [](const char*, int) { return -1; };
-  CHECK(host->xSetSystemCall(host, "access", reinterpret_cast<sqlite3_syscall_ptr>(refuse)) == SQLITE_OK);
+  std::optional<FailingCall> failing(std::in_place, "access", EROFS);
   const std::string said = Exec(*connection, "CREATE TEMP TABLE copy AS SELECT a FROM t");
-  host->xSetSystemCall(host, "access", nullptr);
+  failing.reset();
   CHECK(said.ends_with("SQLITE_TMPDIR") && connection->error().code == SQLITE_ERROR);
   CHECK(Exec(*connection, "CREATE TEMP TABLE copy AS SELECT a FROM t") == "");
 }
@@ -276,14 +315,11 @@ TEST(ALargeWriteNeedsATemporaryFileOnlyIfItMayHaveToBeUndoneAlone) {
   CHECK(Exec(*connection, "CREATE TABLE t AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) "
                           "SELECT n, zeroblob(900) AS a FROM c") == "");
   node.Commit();
-  sqlite3_vfs* const host = sqlite3_vfs_find("unix");
-  int (*const refuse)(const char*, int) = [](const char*, int) { return -1; };
-  CHECK(host->xSetSystemCall(host, "access", reinterpret_cast<sqlite3_syscall_ptr>(refuse)) == SQLITE_OK);
+  std::optional<FailingCall> failing(std::in_place, "access", EROFS);
   CHECK(ExecOnThread(*connection, "UPDATE t SET n = abs(n) + 1") == "");
   node.Commit();
   CHECK(Exec(*connection, "BEGIN; DELETE FROM t WHERE n % 2") == "");
   CHECK(Exec(*connection, "UPDATE t SET n = n || 'may be too long'").ends_with("SQLITE_TMPDIR"));
-  host->xSetSystemCall(host, "access", nullptr);
 }
 
 TEST(WithoutRoomForATemporaryFileAStatementSaysWhichDiskIsFull) {
@@ -292,18 +328,52 @@ TEST(WithoutRoomForATemporaryFileAStatementSaysWhichDiskIsFull) {
   CHECK(Exec(*connection, "CREATE TABLE t AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) "
                           "SELECT zeroblob(9000) AS a FROM c") == "");
   node.Commit();
-  sqlite3_vfs* const host = sqlite3_vfs_find("unix");
-  ssize_t (*const refuse)(int, const void*, size_t, off_t) = [](int, const void*, size_t, off_t) -> ssize_t {
-    errno = ENOSPC;
-    return -1;
-  };
-  // SQLite is compiled with one of them.
-  const auto calls = {"pwrite", "pwrite64"};
-  for (const char* call : calls) host->xSetSystemCall(host, call, reinterpret_cast<sqlite3_syscall_ptr>(refuse));
+  std::optional<FailingCall> failing(std::in_place, "pwrite", ENOSPC);
   const std::string said = Exec(*connection, "CREATE INDEX i ON t (a)");
-  for (const char* call : calls) host->xSetSystemCall(host, call, nullptr);
+  failing.reset();
   CHECK(said.ends_with("SQLITE_TMPDIR") && connection->error().code == SQLITE_FULL);
   CHECK(Exec(*connection, "CREATE INDEX i ON t (a)") == "");
+}
+
+TEST(ATemporaryFileThatFailsLeavesNoHalfStatementInATransaction) {
+  TestNode node;
+  auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE TABLE t AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) "
+                          "SELECT n, zeroblob(3000) AS a FROM c; CREATE INDEX n ON t (n)") == "");
+  node.Commit();
+  const char* const state = "SELECT sum(n), (SELECT * FROM pragma_integrity_check) FROM t NOT INDEXED";
+  const auto before = Query(*connection, state);
+  const struct {
+    const char* call;
+    int error, code;
+  } faults[] = {{"open", EMFILE, SQLITE_ERROR},
+                {"pwrite", ENOSPC, SQLITE_FULL},
+                {"pwrite", EDQUOT, SQLITE_FULL},
+                {"pwrite", EIO, SQLITE_IOERR_WRITE},
+                {"pread", EIO, SQLITE_IOERR_READ}};
+  for (const auto& [call, error, code] : faults) {
+    int failures = 0;
+    // A journal, a table of the statement's own, a sorter.
+    for (const char* write : {"SAVEPOINT s; UPDATE t SET n = n + 1", "INSERT INTO t SELECT DISTINCT n, a FROM t",
+                              "INSERT INTO t SELECT n, a FROM t ORDER BY -n"}) {
+      for (int spared = 0;; spared = 6 * spared + 1) {
+        CHECK(Exec(*connection, "BEGIN") == "");
+        std::optional<FailingCall> failing(std::in_place, call, error, spared);
+        const bool is_refused = Exec(*connection, write) != "";
+        const bool has_failed = failing->has_failed();
+        failing.reset();
+        if (is_refused) {
+          failures++;
+          const int said = connection->error().code;
+          CHECK(Query(*connection, state) == before);
+          CHECK(said == code);
+        }
+        if (connection->in_transaction()) CHECK(Exec(*connection, "ROLLBACK") == "");
+        if (!has_failed) break;
+      }
+    }
+    CHECK(failures > 0);
+  }
 }
 
 // ------------------------------------------------------------------------------------------------- views
