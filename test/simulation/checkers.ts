@@ -252,6 +252,9 @@ export class Checker {
       const entry = server.mirrorAt(at)
       if (entry?.type === 'configuration') previous = entry
     }
+    previous ??= this.committed
+      .slice(0, server.mirrorBase.index)
+      .findLast(({ entry }) => entry.type === 'configuration')?.entry
     if (previous?.type === 'configuration') {
       const { index: previousIndex, configuration } = previous
       check(
