@@ -122,7 +122,8 @@ function assign(core: Core, leadership: Leadership, request: number, id: ServerI
   }
   // Dissertation §4.2.1: a new voter that is far behind would stop commits. So would one that has all, and has gone
   // away since, or whose disk has failed with nothing to write: it must store something now.
-  if (progress.matchIndex === core.log.lastIndex) appendEntry(core, { type: 'barrier' })
+  if (progress.matchIndex === core.log.lastIndex || core.log.lastIndex < leadership.firstOwnIndex)
+    appendEntry(core, { type: 'barrier' })
   const { lastIndex } = core.log
   leadership.promotion = { request, id, round: 1, targetIndex: lastIndex, ticks: 0, silentTicks: 0, hasAnswered: false }
   leadership.isSendDue = true
@@ -139,7 +140,8 @@ function appendConfiguration(core: Core, leadership: Leadership, request: number
 
 /** It has acknowledged something: has it caught up, or does another round begin? */
 export function advancePromotion(core: Core, leadership: Leadership, promotion: Promotion, progress: Progress): void {
-  if (progress.matchIndex < promotion.targetIndex) return
+  // A stale tail may pass for what is committed. If that one cannot give it up, it would be a voter that never learns it.
+  if (progress.matchIndex < promotion.targetIndex || !progress.isBelieved) return
   const { lastIndex } = core.log
   const isFast = promotion.ticks < core.options.electionTimeoutTicks
   // A transfer hands over the log as it is: the change waits.

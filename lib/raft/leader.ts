@@ -42,7 +42,8 @@ export function becomeLeader(core: Core, { isStart = false } = {}): void {
   core.electionElapsedTicks = 0
   const leadership = new Leadership()
   core.leadership = leadership
-  leadership.termStartIndex = isStart ? core.log.lastIndex : core.log.lastIndex + 1
+  leadership.firstOwnIndex = core.log.lastIndex + 1
+  leadership.termStartIndex = isStart ? core.log.lastIndex : leadership.firstOwnIndex
   leadership.question = firstQuestion(core, isStart)
   core.configuration = core.configurations.newest.configuration
   leadership.onConfiguration(core)
@@ -325,7 +326,7 @@ function replicateTo(core: Core, leadership: Leadership, progress: Progress, lim
         !isAfterAmbiguity(core, progress)
       )
         progress.sent(sendAppend(core, progress, progress.nextIndex - 1, limit))
-      if (!isBelieved(progress) && progress.nextIndex > leadership.termStartIndex)
+      if (!progress.isBelieved && progress.nextIndex > leadership.firstOwnIndex)
         askForBarrier(core, leadership, progress)
       else if (progress.isHeartbeatDue) sendHeartbeat(core, progress)
       break
@@ -387,7 +388,7 @@ function sendAppend(core: Core, progress: Progress, prevIndex: Index, limit: Ind
   progress.isHeartbeatDue = false
   if (covered > progress.sentIndex) progress.sentIndex = covered
   // It may have had the barrier in memory only, and be back from a crash with its stale tail, for which it answers this.
-  if (covered < leadershipOf(core).termStartIndex) progress.holdsBarrier = false
+  if (covered < leadershipOf(core).firstOwnIndex) progress.holdsBarrier = false
   return entries
 }
 
@@ -503,7 +504,7 @@ function onRejection(core: Core, leadership: Leadership, progress: Progress, mes
       return
     case 'replicate':
       // Late news, unless it has lost what it once had, or we believed too much: then the probe finds out.
-      if (isBelieved(progress)) {
+      if (progress.isBelieved) {
         if (rejected < progress.matchIndex) return
         if (rejected === progress.matchIndex && lastLogIndex >= progress.matchIndex) return
       }
@@ -515,7 +516,7 @@ function onRejection(core: Core, leadership: Leadership, progress: Progress, mes
     case 'probe':
       if (rejected !== progress.nextIndex - 1) return
       probeFurther(core, progress, message)
-      if (progress.matchIndex < leadership.termStartIndex) progress.holdsBarrier = false
+      if (progress.matchIndex < leadership.firstOwnIndex) progress.holdsBarrier = false
       return
   }
 }
@@ -533,15 +534,6 @@ function probeFurther(core: Core, progress: Progress, { rejected, lastLogIndex }
     progress.matchIndex = 0
     progress.nextIndex = Math.min(lastLogIndex, core.log.lastIndex) + 1
   } else progress.backTo(Math.min(rejected, Math.max(progress.mayBeC ? 2 : 1, lastLogIndex + 1)))
-}
-
-/**
- * A C member answers with all that it has stored, a stale tail included (raft-wire §6.4, safety remark). Our barrier cuts
- * such a tail, so once it is known to hold the barrier its word is good. Before, its word moves only what cannot commit
- * anything: its own match, up to what is committed or below the barrier.
- */
-function isBelieved(progress: Progress): boolean {
-  return !progress.mayBeC || progress.holdsBarrier
 }
 
 /**
@@ -574,7 +566,7 @@ function onSuccess(core: Core, leadership: Leadership, progress: Progress, lastL
   const claimed = Math.min(lastLogIndex, progress.sentIndex)
   if (progress.doubt?.hasAnswered === true) progress.doubt.said = claimed
   const harmless = Math.max(leadership.termStartIndex - 1, core.commitIndex)
-  const index = isBelieved(progress) ? claimed : Math.min(claimed, harmless)
+  const index = progress.isBelieved ? claimed : Math.min(claimed, harmless)
   const isNews = index > progress.matchIndex
   switch (progress.state) {
     case 'probe':

@@ -44,6 +44,8 @@ export class Leadership {
   readonly others = new Map<ServerId, Progress>()
   /** Once this is committed, everything before our term is (dissertation §3.6.2). */
   termStartIndex: Index = 0
+  /** Of our first entry, which cuts a stale tail. The same, but for an only voter at its start: then it is still to come. */
+  firstOwnIndex: Index = 0
   uncommittedBytes = 0
   /** The number of the last question. */
   question = 0

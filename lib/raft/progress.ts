@@ -96,6 +96,15 @@ export class Progress {
   /** Being found out, by this question and the next one. `said`: its success since it has answered the first. */
   doubt: { readonly question: number; hasAnswered: boolean; said: Index | undefined } | undefined
 
+  /**
+   * A C member answers with all that it has stored, a stale tail included (raft-wire §6.4, safety remark). Our barrier cuts
+   * such a tail, so once it is known to hold the barrier its word is good. Before, its word moves only what cannot commit
+   * anything: its own match, up to what is committed or below the barrier.
+   */
+  get isBelieved(): boolean {
+    return !this.mayBeC || this.holdsBarrier
+  }
+
   snapshotIndex: Index = 0
   /** Where its log ends, by its last refusal since that snapshot was sent. */
   endAfterSnapshot: Index = 0

@@ -203,8 +203,10 @@ test('a lone voter that starts counts its questions from elsewhere: old answers 
     settle(raft)
     raft.step({ type: 'change', request: 1, change: { type: 'assign', id: 2n, role: 'voter' } })
     settle(raft)
-    receive(raft, 2n, appended(2, 1, silent))
-    settle(raft)
+    for (const index of [1, 2]) {
+      receive(raft, 2n, appended(2, index, silent))
+      settle(raft)
+    }
     return questionsAt(raft, 1000).at(-1)!.index
   }
   t.true(Math.abs(question(0.3) - question(0.7)) > 2 ** 30)

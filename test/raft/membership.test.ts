@@ -401,6 +401,7 @@ test('who has lost entries can be removed, and does not become the second voter 
 test('nor does a spare, of which the leader learns that only while it catches up (decision 14)', (t) => {
   const cluster = new Cluster(members('1', '2x'))
   const { leader } = cluster
+  cluster.get(2n).disk.term = leader.term // an entry of a later term would end its doubt
   cluster.loseLog(2n)
   t.is(assign(leader, 2n, 'voter'), undefined)
   cluster.tick(electionTimeoutTicks)
@@ -561,3 +562,25 @@ test('who has stalled is not waited for: neither for a vote, nor for the leaders
   t.like(cluster.get(1n).outcomes, [{ result: 'noConnection' }])
   t.is(raft.step({ type: 'transfer', request: 1, to: 3n }), 'stalledTarget')
 })
+
+for (const holdsBarrier of [true, false])
+  test(`an only voter gives a C member the vote once it is known to hold an entry of the term: ${holdsBarrier}`, (t) => {
+    const raft = server({ configuration: members('1', '2s'), log: [2, 2] })
+    /** Its log ends at 4, where the voter has lost an entry. Unless it gives that up it is silent about the new one. */
+    const converse = (): void => {
+      for (let round = 0; round < 6; round++) {
+        tick(raft)
+        const { messages, messagesAfterPersist } = settle(raft)
+        for (const { prev, entries } of ofType([...messages, ...messagesAfterPersist], 'appendEntries')) {
+          if (prev.index > 5) receive(raft, 2n, refused(raft.term, prev.index, 4, 0))
+          else if (holdsBarrier || prev.index + entries.length < 4) receive(raft, 2n, appended(raft.term, 4, 0))
+        }
+      }
+    }
+    converse()
+    t.is(assign(raft, 2n, 'voter'), undefined)
+    settle(raft)
+    receive(raft, 2n, appended(raft.term, 4, 0)) // to an earlier heartbeat
+    converse()
+    t.deepEqual(rolesOf(raft), ['1 voter', holdsBarrier ? '2 voter' : '2 standby'])
+  })
