@@ -355,9 +355,10 @@ void Connection::LetGo() {
 
 // What SQLite leaves of a transaction that it has rolled back by itself: its view, if R-Tree had a page open, and the next
 // statement would read the past; or, after a RELEASE that could not commit, an empty transaction that nobody knows of.
-void Connection::EndRolledBack() {
+void Connection::EndRolledBack(bool was_writing) {
   const bool is_open = !sqlite3_get_autocommit(db_);
-  const bool ends_all = error_.message == kFailedTooBig || error_.message == kFailedRead;
+  const bool has_lost_writes = was_writing && sqlite3_txn_state(db_, nullptr) != SQLITE_TXN_WRITE;
+  const bool ends_all = has_lost_writes || error_.message == kFailedTooBig || error_.message == kFailedRead;
   if (is_open ? !ends_all : sqlite3_txn_state(db_, "main") == SQLITE_TXN_NONE) return;
   dqlite_roll_back(db_);
 }

@@ -139,7 +139,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   Connection() = default;
   int Step(sqlite3_stmt* handle);  // of BEGIN and the like: to the end
   int Control(sqlite3_stmt** cached, const char* sql);
-  void EndRolledBack();
+  void EndRolledBack(bool was_writing);
   bool RequestDeletion();  // false: refused, see error()
   bool MeasureSchema();  // true: it is large
   bool LacksLargeSchema();

@@ -219,6 +219,7 @@ bool Statement::Begin(Use use, bool on_worker) {
   part_.time_of_run = {};
   rows_left_ = false;
   keeps_changes_ = false;
+  follows_writes_ = is_transaction() && sqlite3_txn_state(connection->db_, nullptr) == SQLITE_TXN_WRITE;
   around_ = Around::kNothing;
   int rc = SQLITE_OK;
   if (sqlite3_get_autocommit(connection->db_)) {
@@ -439,7 +440,7 @@ Outcome Statement::Finish(Outcome outcome) {
   connection->reads_only_ = false;
   dqlite_clear_interrupt(connection->db_);
   CloseAround(&outcome);
-  if (outcome == Outcome::kError || outcome == Outcome::kOverBudget) connection->EndRolledBack();
+  if (outcome == Outcome::kError || outcome == Outcome::kOverBudget) connection->EndRolledBack(follows_writes_);
   if (worker_commits_) connection->database()->EndWorkerCommits();
   worker_commits_ = false;
   if (outcome == Outcome::kError) {

@@ -147,6 +147,7 @@ class Statement {
   bool active_ = false;
   bool rows_left_ = false;  // a batch has gone out: it cannot be undone any more
   bool keeps_changes_ = false;  // it has failed by OR FAIL
+  bool follows_writes_ = false;  // RELEASE or its like, in a transaction that has written
   Use use_ = Use::kExecute;
   Around around_ = Around::kNothing;
   bool worker_commits_ = false;

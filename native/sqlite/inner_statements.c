@@ -8,6 +8,7 @@ typedef struct Run {
   Vdbe* program;
   struct Run* outer;  // of the same connection
   int failure;        // the first that has come from outside to a statement within it
+  int has_changed;    // a table, itself or by such a statement
 } Run;
 
 static _Thread_local Run* innermost;
@@ -47,6 +48,20 @@ static int OrFailure(const sqlite3* db, int rc) {
   return run == 0 || run->failure == SQLITE_OK || IsFromOutside(db, rc) ? rc : run->failure;
 }
 
+static void NoteChange(const BtCursor* cursor) {
+  Run* const run = RunOn(cursor->pBtree->db);
+  if (run != 0 && (cursor->pBt->openFlags & BTREE_SINGLE) == 0) run->has_changed = 1;
+}
+
+// A client's write has failed, and has no journal to undo its changes with: as one row for a module, which may rebuild a whole index.
+// Before a constraint is violated a module has at most written what it kept in memory. Of a wrong type clients say "unknown".
+static int IsHalfDone(const Vdbe* program) {
+  const Run* const run = RunOf(program);
+  const int rc = program->rc & 0xff;
+  if (rc == SQLITE_OK || rc == SQLITE_CONSTRAINT || rc == SQLITE_MISMATCH) return 0;
+  return run != 0 && run->outer == 0 && run->has_changed && !program->readOnly && program->iStatement == 0;
+}
+
 // Where SQLite commits a statement, or undoes it.
 static int Halt(Vdbe* program) {
   if (RunOf(program) != 0 && innermost->failure != SQLITE_OK) {
@@ -56,6 +71,7 @@ static int Halt(Vdbe* program) {
     // A module that has failed at SAVEPOINT or RELEASE has lost what earlier statements gave it.
     program->errorAction = program->aOp[1].opcode == OP_Savepoint ? OE_Rollback : OE_Abort;
   }
+  if (IsHalfDone(program)) program->errorAction = OE_Rollback;
   if (IsGivenUp(program->db)) program->errorAction = OE_Abort;  // not OR ROLLBACK, for a NULL that is none
   return (sqlite3VdbeHalt)(program);
 }
@@ -70,7 +86,7 @@ static int Execute(Vdbe* program) {
   const unsigned uses_journal = program->usesStmtJournal;  // here, as each step may compile it again
   if (program == without_journal) program->usesStmtJournal = 0;
   Run* const before = innermost;
-  Run run = {program, RunOn(program->db), SQLITE_OK};
+  Run run = {program, RunOn(program->db), SQLITE_OK, 0};
   // After a rollback a write might be a transaction of its own. RELEASE and the like are none: a module may clean up.
   for (const Run* outer = run.outer; outer != 0 && !program->readOnly; outer = outer->outer) run.failure = outer->failure;
   innermost = &run;
@@ -81,6 +97,8 @@ static int Execute(Vdbe* program) {
   }
   innermost = before;
   program->usesStmtJournal = uses_journal;
+  // A table that is emptied at once shows only in the count.
+  if (run.outer != 0) run.outer->has_changed |= run.has_changed || (rc == SQLITE_DONE && program->changeCntOn && program->db->nChange > 0);
   if (rc == SQLITE_ERROR) PassOn(program->db, program->rc);
   return rc;
 }

@@ -79,10 +79,14 @@ static int IsWatched(const BtCursor* cursor) {
   return dqlite_has_short_values(cursor->pBtree->db) && (cursor->pBt->openFlags & BTREE_SINGLE) == 0;
 }
 
+static void NoteChange(const BtCursor* cursor);  // inner_statements.c
+
 static int InsertIntoTree(BtCursor* cursor, const BtreePayload* row, int flags, int seek_result) {
   int rc = SQLITE_OK;
   if (IsWatched(cursor)) rc = cursor->curIntKey && IsAtLongRow(cursor, &row->nKey) ? SQLITE_TOOBIG : BeforeChange(cursor->pBtree->db);
-  return rc != SQLITE_OK ? rc : (sqlite3BtreeInsert)(cursor, row, flags, seek_result);
+  if (rc != SQLITE_OK) return rc;
+  NoteChange(cursor);
+  return (sqlite3BtreeInsert)(cursor, row, flags, seek_result);
 }
 
 // A row leaves its indexes first, while another cursor is at it.
@@ -96,7 +100,9 @@ static int IsAnyWriterAtLongRow(const BtShared* trees) {
 static int DeleteFromTree(BtCursor* cursor, u8 flags) {
   int rc = SQLITE_OK;
   if (IsWatched(cursor)) rc = IsAnyWriterAtLongRow(cursor->pBt) ? SQLITE_TOOBIG : BeforeChange(cursor->pBtree->db);
-  return rc != SQLITE_OK ? rc : (sqlite3BtreeDelete)(cursor, flags);
+  if (rc != SQLITE_OK) return rc;
+  NoteChange(cursor);
+  return (sqlite3BtreeDelete)(cursor, flags);
 }
 
 // substr(x, y) takes the longest value that there may be for the length that it was not given. On our loop that is a small

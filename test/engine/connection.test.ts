@@ -586,6 +586,44 @@ for (const [how, schema] of Object.entries({
     t.deepEqual(query(connection, 'SELECT count(*) FROM t'), [[1200n]])
   })
 
+const withoutContent = (module: string): string =>
+  `CREATE TABLE s(a); INSERT INTO s VALUES ('w'); CREATE VIRTUAL TABLE f USING ${module}(a, content=s);
+   INSERT INTO f(f) VALUES ('rebuild'); ALTER TABLE s RENAME a TO b`
+const onlyJson = `CREATE VIRTUAL TABLE f USING fts4(a, compress=json, uncompress=trim); INSERT INTO f VALUES ('"w"')`
+
+test('a write to a virtual table that fails half done takes its transaction with it, and no other does', (t) => {
+  for (const [schema, write, goesOn] of [
+    [withoutContent('fts4'), "INSERT INTO f(f) VALUES ('rebuild')", false],
+    [withoutContent('fts5'), "INSERT INTO f(f) VALUES ('rebuild')", false],
+    [onlyJson, "UPDATE f SET a = '{' WHERE rowid = 1", false],
+    [onlyJson, "REPLACE INTO f(rowid, docid, a) VALUES (1, 1, '1')", false],
+    [withoutContent('fts5'), "INSERT INTO f(f) SELECT 'rebuild'", true],
+    [withoutContent('fts5'), "INSERT INTO f(f) VALUES ('no command')", true],
+    [onlyJson, "INSERT INTO f VALUES ('{')", true],
+    [onlyJson, "INSERT INTO f VALUES ('2'); INSERT INTO f(docid, a) VALUES (1, '1')", true],
+  ] as const) {
+    const { engine, database, connection } = open()
+    t.teardown(() => engine.close())
+    exec(connection, schema)
+    replicate(database)
+    t.throws(() => exec(connection, `BEGIN; ${write}`))
+    t.deepEqual(query(connection, "SELECT count(*) FROM f WHERE f MATCH 'w'"), [[1n]], write)
+    t.is(connection.inTransaction, goesOn, write)
+  }
+})
+
+test('a RELEASE that cannot commit leaves no empty transaction for later writes', (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE VIRTUAL TABLE f USING fts5(a)')
+  replicate(database)
+  query(connection, 'PRAGMA max_page_count = 20')
+  const words = Array.from({ length: 7000 }, (_, i) => `w${i}`).join(' ')
+  exec(connection, `SAVEPOINT a; INSERT INTO f VALUES ('${words}')`)
+  t.throws(() => exec(connection, 'RELEASE a'), { message: /full/ })
+  t.false(connection.inTransaction)
+})
+
 test('when OR FAIL cannot commit the rows before the conflict, the error says that', async (t) => {
   const { engine, connection } = open()
   t.teardown(() => engine.close())
