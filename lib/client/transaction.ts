@@ -29,6 +29,7 @@ import { Deadline, nothingHappened } from './deadline.js'
 import { refuseForeignKeysOff } from './session-state.js'
 import { leaderLost } from './pool.js'
 import { sqliteRow, type PreparedText, type Session } from './session.js'
+import { firstWord } from './sql-text.js'
 
 /** SQLite's: when the write lock is taken. `immediate`: at BEGIN. `deferred`: at the first write. */
 export type TransactionMode = 'deferred' | 'immediate' | 'exclusive'
@@ -272,6 +273,11 @@ export class Pinned {
   #judgeCall(cause: unknown, call: Call): unknown {
     const error = this.#judge(cause)
     if (this.failure || !(error instanceof DqliteError) || call.sql === undefined) return error
+    // Query builders nest by these, and go on if they fail: what was to be undone would be committed. Not for a wrong name.
+    if (error.code !== 'SQLITE_ERROR' && ['rollback', 'release'].includes(firstWord(call.sql)))
+      this.failure = new DqliteError('SQLITE_ERROR', `a nested transaction could not be ended: ${error.message}`, {
+        cause: error,
+      })
     const shown = withOutcome(isWrongType(error) || error.wire === sqliteRow ? doneInPart(error) : error, call)
     if (shown.outcome === 'unknown') this.#doubts.set(shown, nothingHappened(error))
     return shown

@@ -261,6 +261,19 @@ test('a transaction in a transaction is a savepoint', async (t) => {
   ])
 })
 
+for (const end of ['ROLLBACK TO SAVEPOINT trx2', 'RELEASE SAVEPOINT trx2'])
+  test(`nothing is committed after a query builder's ${end} has failed, unless there is no such savepoint`, async (t) => {
+    const server = await fakeServer(t)
+    const db = clientOf(t, [server])
+    const goOn = () => db.transaction((tx) => failure(t, tx.exec(end)))
+    failing(server, end, 1, (connection) => connection.fail(5, 'no thread could be started'))
+    t.regex((await failure(t, goOn())).message, /could not be ended: no thread/)
+    t.is(server.asked('COMMIT'), 0)
+    failing(server, end, 1, (connection) => connection.fail(1, 'no such savepoint: trx2'))
+    await goOn()
+    t.is(server.asked('COMMIT'), 1)
+  })
+
 test('the outer transaction is refused while an inner one is open: no deadlock, no surprise', async (t) => {
   const db = clientOf(t, [await fakeServer(t)])
   await db.transaction(async (tx) => {
