@@ -47,6 +47,12 @@ const headBytes = 19
 /** Nothing has come of a snapshot, and nothing is wrong with the disk: another one may be tried. */
 export class SnapshotGivenUp extends DqliteError {}
 
+/** NFS and others say only at an fsync that they are full. Here that is no worse than at a write: the file is thrown away. */
+function contentFailed(cause: unknown): DqliteError {
+  if (cause instanceof Error && 'syscall' in cause) cause.syscall = 'write' // for `isNoRoom`
+  return diskFailed('write a snapshot', cause)
+}
+
 export interface ReceivedSnapshot {
   readonly description: SnapshotDescription
   /** Makes it the newest one. The caller then resets the log to the entry after it. */
@@ -280,14 +286,14 @@ export class DiskSnapshotStore implements SnapshotStore {
           if (this.#yields !== yields) throw systemError(osConstants.errno.ENOSPC, 'make room for the log')
           await writeAll(file, target.subarray(0, bytes), position)
         } catch (cause) {
-          throw diskFailed('write a snapshot', cause)
+          throw contentFailed(cause)
         }
         position += bytes
         // In small portions: a disk that is handed a whole snapshot at its end has no time for the log meanwhile.
         if (position - synced < portionBytes) return
         synced = position
         await file.dataSync().catch((cause: unknown) => {
-          throw diskFailed('write a snapshot', cause)
+          throw contentFailed(cause)
         })
         // The databases are in memory already. The next portion gets the same pages, which costs less than fresh ones.
         await file.uncache?.()
@@ -310,7 +316,7 @@ export class DiskSnapshotStore implements SnapshotStore {
         await file.sync()
         await file.close()
       } catch (cause) {
-        throw diskFailed('write a snapshot', cause)
+        throw contentFailed(cause)
       }
     } catch (error) {
       await abandon(this.#disk, file, temporary)

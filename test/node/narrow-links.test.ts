@@ -153,7 +153,7 @@ test.serial('a member is heard while it throws away a snapshot that it could not
       disk.open = (path, mode) => {
         if (hasFailed || !path.includes('snapshot')) return open(path, mode)
         hasFailed = true
-        return Promise.reject(Object.assign(new Error('input/output error'), { code: 'EIO' }))
+        return Promise.reject(Object.assign(new Error('no space left on device'), { code: 'ENOSPC' }))
       }
     })
     await cluster.do(async () => {

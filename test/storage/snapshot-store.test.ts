@@ -3,6 +3,7 @@ import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { SnapshotDescription } from '../../lib/raft/types.js'
+import { isNoRoom } from '../../lib/storage/disk.js'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
 import { type OpenedDirectory, openDataDirectory } from '../../lib/storage/open.js'
 import { SnapshotGivenUp } from '../../lib/storage/snapshot-store.js'
@@ -177,6 +178,15 @@ test('a full disk fails the snapshot and not the log', async (t) => {
   await opened.log.append(entriesBetween(11, 12))
   await opened.snapshots.take(at(6), good.byteLength, inChunks(good, 4096), noLog)
   t.deepEqual(opened.snapshots.newest, at(6))
+  await opened.close()
+})
+
+test('a snapshot has merely found no room, also if only its fsync says so', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  const content = snapshotContent(20)
+  disk.fault = ({ kind, path: file }) => (/sync/i.test(kind) && file.includes('tmp-snapshot') ? 'ENOSPC' : undefined)
+  t.true(isNoRoom(await t.throwsAsync(opened.snapshots.receive(at(5), content.byteLength, inChunks(content, 4096)))))
+  t.false(names(disk).some((name) => name.startsWith('tmp-snapshot')))
   await opened.close()
 })
 
