@@ -58,6 +58,9 @@ const sqliteMismatch = 20
 const isWrongType = ({ wire }: DqliteError): boolean =>
   wire === sqliteMismatch || wire === errorKinds.SQLITE_CONSTRAINT_DATATYPE.wire
 
+/** A savepoint that is not there, or a later statement of the same text. */
+const isOfText = ({ code }: DqliteError): boolean => code === 'SQLITE_ERROR' || code.startsWith('SQLITE_CONSTRAINT')
+
 /** The session of a running transaction, shared by the transactions nested in it. */
 export class Pinned {
   readonly options: PinnedOptions
@@ -273,8 +276,8 @@ export class Pinned {
   #judgeCall(cause: unknown, call: Call): unknown {
     const error = this.#judge(cause)
     if (this.failure || !(error instanceof DqliteError) || call.sql === undefined) return error
-    // Query builders nest by these, and go on if they fail: what was to be undone would be committed. Not for a wrong name.
-    if (error.code !== 'SQLITE_ERROR' && ['rollback', 'release'].includes(firstWord(call.sql)))
+    // Query builders nest by these, and go on if they fail: what was to be undone would be committed.
+    if (!isOfText(error) && ['rollback', 'release'].includes(firstWord(call.sql)))
       this.failure = new DqliteError('SQLITE_ERROR', `a nested transaction could not be ended: ${error.message}`, {
         cause: error,
       })
