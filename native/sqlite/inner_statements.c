@@ -54,7 +54,7 @@ static void NoteChange(const BtCursor* cursor) {
 }
 
 // A client's write has failed, and has no journal to undo its changes with: as one row for a module, which may rebuild a whole index.
-// Before a constraint is violated a module has at most written what it kept in memory. Of a wrong type clients say "unknown".
+// Before a constraint is violated a module has, as a rule, only written what it kept in memory. Of a wrong type clients say "unknown".
 static int IsHalfDone(const Vdbe* program) {
   const Run* const run = RunOf(program);
   const int rc = program->rc & 0xff;
@@ -74,6 +74,14 @@ static int Halt(Vdbe* program) {
   if (IsHalfDone(program)) program->errorAction = OE_Rollback;
   if (IsGivenUp(program->db)) program->errorAction = OE_Abort;  // not OR ROLLBACK, for a NULL that is none
   return (sqlite3VdbeHalt)(program);
+}
+
+// After an ALTER that has failed SQLite forgets the schema, and that it has to do so again at a rollback. A module that is connected
+// anew meanwhile hears of none, and FTS5 would go on writing to an index that is gone.
+static void RememberSchemaChange(const Vdbe* failed) {
+  sqlite3* const db = failed->db;
+  if (!db->autoCommit && !failed->readOnly && failed->rc != SQLITE_SCHEMA && !DbHasProperty(db, 0, DB_SchemaLoaded))
+    db->mDbFlags |= DBFLAG_SchemaChange;
 }
 
 static _Thread_local const Vdbe* without_journal;
@@ -99,7 +107,9 @@ static int Execute(Vdbe* program) {
   program->usesStmtJournal = uses_journal;
   // A table that is emptied at once shows only in the count.
   if (run.outer != 0) run.outer->has_changed |= run.has_changed || (rc == SQLITE_DONE && program->changeCntOn && program->db->nChange > 0);
-  if (rc == SQLITE_ERROR) PassOn(program->db, program->rc);
+  if (rc != SQLITE_ERROR) return rc;
+  PassOn(program->db, program->rc);
+  RememberSchemaChange(program);
   return rc;
 }
 

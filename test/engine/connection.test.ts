@@ -591,7 +591,7 @@ const withoutContent = (module: string): string =>
    INSERT INTO f(f) VALUES ('rebuild'); ALTER TABLE s RENAME a TO b`
 const onlyJson = `CREATE VIRTUAL TABLE f USING fts4(a, compress=json, uncompress=trim); INSERT INTO f VALUES ('"w"')`
 
-test('a write to a virtual table that fails half done takes its transaction with it, and no other does', (t) => {
+test('a write to a virtual table that fails half done takes its transaction with it, unless it can be undone alone', (t) => {
   for (const [schema, write, goesOn] of [
     [withoutContent('fts4'), "INSERT INTO f(f) VALUES ('rebuild')", false],
     [withoutContent('fts5'), "INSERT INTO f(f) VALUES ('rebuild')", false],
@@ -611,6 +611,21 @@ test('a write to a virtual table that fails half done takes its transaction with
     t.is(connection.inTransaction, goesOn, write)
   }
 })
+
+for (const undo of ['ROLLBACK; BEGIN', 'ROLLBACK TO s'])
+  test(`FTS5 forgets what is rolled back after an ALTER that has failed: ${undo}`, (t) => {
+    const { engine, database, connection } = open()
+    t.teardown(() => engine.close())
+    exec(connection, 'CREATE VIRTUAL TABLE f USING fts5(a); CREATE TABLE z(a, b)')
+    replicate(database)
+    const found = "SELECT count(*) FROM f WHERE f MATCH 'w'"
+    exec(connection, "BEGIN; SAVEPOINT s; INSERT INTO f VALUES ('w')")
+    t.throws(() => exec(connection, 'ALTER TABLE z RENAME b TO a'), { message: /duplicate column/ })
+    t.deepEqual(query(connection, found), [[1n]])
+    exec(connection, `${undo}; INSERT INTO f VALUES ('w'); COMMIT`)
+    replicate(database)
+    t.deepEqual(query(database.connect(), found), [[1n]])
+  })
 
 test('a RELEASE that cannot commit leaves no empty transaction for later writes', (t) => {
   const { engine, database, connection } = open()
