@@ -176,8 +176,8 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'believes a C member that speaks of its stale tail',
-    file: 'raft/leader.ts',
-    replace: '!progress.mayBeC || progress.holdsBarrier',
+    file: 'raft/progress.ts',
+    replace: '!this.mayBeC || this.holdsBarrier',
     by: 'true',
     tool: 'core',
     profile: 'members like C',
@@ -703,8 +703,8 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'gives a vote to who has everything, without a look at its disk',
     file: 'raft/configuration-change.ts',
-    replace: 'if (progress.matchIndex === core.log.lastIndex) appendEntry',
-    by: 'if (progress.matchIndex < 0) appendEntry',
+    replace: 'if (progress.matchIndex === core.log.lastIndex ||',
+    by: 'if (progress.matchIndex < 0 ||',
     tool: 'apps',
     notices: /no client is served/,
   },
