@@ -448,7 +448,9 @@ std::unique_ptr<AdaptiveLogWriter> AdaptiveLogWriter::Probe(int event_fd, int pr
 }
 
 AdaptiveLogWriter::AdaptiveLogWriter(int event_fd, std::unique_ptr<LogWriter> primary, bool forced)
-    : event_fd_(event_fd), primary_(std::move(primary)), forced_(forced) {}
+    : event_fd_(event_fd), primary_(std::move(primary)), forced_(forced) {
+  Thread();  // now: io_uring gives up where the process may have no further thread, and then none can be started
+}
 
 AdaptiveLogWriter::~AdaptiveLogWriter() = default;  // each of the two waits for its write
 

@@ -85,7 +85,7 @@ class AdaptiveLogWriter final : public LogWriter {
 
  private:
   AdaptiveLogWriter(int event_fd, std::unique_ptr<LogWriter> primary, bool forced);
-  LogWriter* Thread();  // opened when first needed; nullptr when there is none to be had
+  LogWriter* Thread();  // nullptr when there is none to be had
 
   const int event_fd_;
   const std::unique_ptr<LogWriter> primary_;

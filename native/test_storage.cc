@@ -185,12 +185,12 @@ TEST(TheProbeFindsAMethodAndHonoursAForcedOne) {
   CHECK(untried != nullptr && untried->method() == LogWriteMethod::kThread);
 }
 
-// As Docker does. For the calling thread, and those that it starts.
-void ForbidIoUring() {
+// For the calling thread, and those that it starts.
+void Forbid(uint32_t system_call, uint32_t error) {
   sock_filter steps[] = {
       BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(seccomp_data, nr)),
-      BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, __NR_io_uring_setup, 0, 1),
-      BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | EPERM),
+      BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, system_call, 0, 1),
+      BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | error),
       BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
   };
   const sock_fprog program{std::size(steps), steps};
@@ -200,13 +200,26 @@ void ForbidIoUring() {
 
 TEST(WhereIoUringIsForbiddenTheThreadWrites) {
   std::thread([] {
-    ForbidIoUring();
+    Forbid(__NR_io_uring_setup, EPERM);  // as Docker does
     Scratch scratch;
     AlignedBytes block = Aligned(4096, 9);
     int error = 0;
     auto writer = AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, block.get(), nullptr, &error);
     CHECK(writer != nullptr && writer->method() == LogWriteMethod::kThread);
     CHECK(scratch.ByteAt(4095) == 9);
+  }).join();
+}
+
+TEST(TheLogIsWrittenWhenNoFurtherThreadCanBeStarted) {
+  std::thread([] {
+    Scratch scratch;
+    AlignedBytes block = Aligned(4096, 9);
+    int error = 0;
+    auto writer = AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, block.get(), nullptr, &error);
+    constexpr int kClone3 = 435;  // on every processor; older headers lack it
+    for (const int call : {__NR_clone, kClone3, __NR_io_uring_enter}) Forbid(static_cast<uint32_t>(call), EAGAIN);
+    CHECK(WriteAndWait(*writer, scratch.event_fd, {scratch.fd, block.get(), 4096, 4096}, 10000) == 4096);
+    CHECK(scratch.ByteAt(8191) == 9);
   }).join();
 }
 
