@@ -9,7 +9,7 @@ import { nodeOptions, type NodeLimits, type SnapshotStrategy } from '../options.
 import type { Raft } from '../raft/raft.js'
 import type { Index, SnapshotDescription } from '../raft/types.js'
 import { Seldom } from '../seldom.js'
-import { isNoRoom } from '../storage/disk.js'
+import { isFull, isNoRoom } from '../storage/disk.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import { SnapshotGivenUp, type ReceivedSnapshot } from '../storage/snapshot-store.js'
 import type { DiskHealth } from './disk-health.js'
@@ -245,7 +245,7 @@ export class SnapshotKeeper {
 
   #postpone(error: Error): void {
     const { disk, directory, clock, onWarning } = this.#options
-    const fate = isNoRoom(error) ? 'found no room' : 'was given up'
+    const fate = isFull(error) ? 'found no room' : 'was given up'
     onWarning(
       `a snapshot of ${this.#contentBytes} bytes ${fate} in ${directory.dir}, so the log is not cut: ` +
         `${error.message}; the next attempt comes in ${disk.takePause.nextMs} ms`,
@@ -299,11 +299,11 @@ export class SnapshotKeeper {
       if (error instanceof DqliteError && error.code === 'DISK_FAILED' && !isHarmless(error))
         return this.#options.onFailure(error)
       // The connection broke or the disk is full: the leader sends it again.
-      if (!this.#notStoredWarning.isDue(clock()) && !isNoRoom(error)) return
+      if (!this.#notStoredWarning.isDue(clock()) && !isFull(error)) return
       const why = messageOf(error)
-      const again = isNoRoom(error) ? `; the next one is taken in ${disk.receivePause.nextMs} ms. ${ifNoRoomComes}` : ''
+      const again = isFull(error) ? `; the next one is taken in ${disk.receivePause.nextMs} ms. ${ifNoRoomComes}` : ''
       onWarning(`snapshot ${snapshot.last.index} from ${from} was not stored: ${why}${again}`)
-      if (!isNoRoom(error)) return
+      if (!isFull(error)) return
       disk.pauseReceiving(clock(), { lackedRoom: true })
       this.#headroom.onNoRoom()
       return
@@ -346,7 +346,7 @@ export class SnapshotKeeper {
     } catch (error) {
       if (!isHarmless(error) || !isRunning()) throw error
       onWarning(`snapshot ${index} was not installed: ${error.message}`)
-      disk.pauseReceiving(clock(), { lackedRoom: isNoRoom(error) })
+      disk.pauseReceiving(clock(), { lackedRoom: isFull(error) })
       return false
     }
     disk.receivePause.reset()

@@ -98,17 +98,22 @@ export function diskFailed(what: string, cause: unknown): DqliteError {
 
 export const isMissing = (error: unknown): boolean => (error as NodeJS.ErrnoException | null)?.code === 'ENOENT'
 
-/**
- * The disk, or what this user may have of it, is full, and so nothing has happened. Not so if an fsync says it: what it
- * was to make durable may be lost, and the next one would not say it again.
- */
-export function isNoRoom(error: unknown): boolean {
-  const cause = error instanceof DqliteError ? error.cause : error
-  const { code, errno, syscall } = (cause ?? {}) as NodeJS.ErrnoException
-  // By number, too: node:fs calls it "Unknown system error".
-  const isOverQuota = code === 'EDQUOT' || errno === -osConstants.errno.EDQUOT
-  return (code === 'ENOSPC' || isOverQuota) && !/sync/i.test(syscall ?? '')
+function systemErrorIn(error: unknown): Partial<NodeJS.ErrnoException> {
+  return (error instanceof DqliteError ? error.cause : error) ?? {}
 }
+
+/** The disk, or what this user may have of it. */
+export function isFull(error: unknown): boolean {
+  const { code, errno } = systemErrorIn(error)
+  // By number, too: node:fs calls it "Unknown system error".
+  return code === 'ENOSPC' || code === 'EDQUOT' || errno === -osConstants.errno.EDQUOT
+}
+
+/**
+ * It is full, and so nothing has happened. Not so if an fsync says it: what it was to make durable may be lost, and the next one
+ * would not say it again.
+ */
+export const isNoRoom = (error: unknown): boolean => isFull(error) && !/sync/i.test(systemErrorIn(error).syscall ?? '')
 
 const errorNames = new Map(Object.entries(osConstants.errno).map(([name, number]) => [number, name]))
 const errorWords = getSystemErrorMap()

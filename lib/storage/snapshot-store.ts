@@ -27,6 +27,7 @@ import {
   type DiskFile,
   abandon,
   diskFailed,
+  isFull,
   isMissing,
   readFully,
   readWhole,
@@ -49,8 +50,8 @@ export class SnapshotGivenUp extends DqliteError {}
 
 /** NFS and others say only at an fsync that they are full. Here that is no worse than at a write: the file is thrown away. */
 function contentFailed(cause: unknown): DqliteError {
-  if (cause instanceof Error && 'syscall' in cause) cause.syscall = 'write' // for `isNoRoom`
-  return diskFailed('write a snapshot', cause)
+  const error = diskFailed('write a snapshot', cause)
+  return isFull(cause) ? new SnapshotGivenUp(error.code, error.message, { cause }) : error
 }
 
 export interface ReceivedSnapshot {

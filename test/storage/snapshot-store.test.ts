@@ -3,7 +3,7 @@ import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { SnapshotDescription } from '../../lib/raft/types.js'
-import { isNoRoom } from '../../lib/storage/disk.js'
+import { isFull } from '../../lib/storage/disk.js'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
 import { type OpenedDirectory, openDataDirectory } from '../../lib/storage/open.js'
 import { SnapshotGivenUp } from '../../lib/storage/snapshot-store.js'
@@ -185,7 +185,8 @@ test('a snapshot has merely found no room, also if only its fsync says so', asyn
   const { disk, opened } = await withEntries(10)
   const content = snapshotContent(20)
   disk.fault = ({ kind, path: file }) => (/sync/i.test(kind) && file.includes('tmp-snapshot') ? 'ENOSPC' : undefined)
-  t.true(isNoRoom(await t.throwsAsync(opened.snapshots.receive(at(5), content.byteLength, inChunks(content, 4096)))))
+  const received = opened.snapshots.receive(at(5), content.byteLength, inChunks(content, 4096))
+  t.true(isFull(await t.throwsAsync(received, { instanceOf: SnapshotGivenUp })))
   t.false(names(disk).some((name) => name.startsWith('tmp-snapshot')))
   await opened.close()
 })
