@@ -10,6 +10,7 @@ import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
 import { Chance } from './chance.js'
 import { FaultyNetwork } from './faulty-network.js'
+import { refusingFollowers } from './follower-reads.js'
 import { KernelNetwork } from './kernel-network.js'
 import type { Anomaly } from './list-append.js'
 import { isPossibleOn, nemeses, nemesisNames, type Fault, type NemesisName } from './nemeses.js'
@@ -341,6 +342,8 @@ export class Campaign {
           name: 'different-copies',
           text: copies.map(({ address, byteLength, sha256 }) => `${address} ${byteLength} ${sha256}`).join(', '),
         })
+      for (const member of await refusingFollowers(cluster, database))
+        found.push({ name: 'unavailable', text: `${member} answers no query as a follower` })
     } catch (error) {
       const { name, text } = anomalyOf(error)
       found.push({ name, text: `although nothing fails: ${text}` })

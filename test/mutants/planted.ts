@@ -316,6 +316,14 @@ const planted: readonly PlantedFault[] = [
     notices: /no serial order|is lost|the watcher/,
   },
   {
+    name: 'answers no read as a follower after the first elections',
+    file: 'node/following.ts',
+    replace: 'if (!this.#mayRead) return false',
+    by: 'if (!this.#mayRead || this.#options.raft.term > 2) return false',
+    tool: 'torture',
+    notices: /answers no query as a follower/,
+  },
+  {
     name: 'tells a watcher of a change before it is committed',
     file: 'node/handlers.ts',
     replace: 'this.#replicator.hold(tip, (error)',
