@@ -78,7 +78,7 @@ export class Pinned {
   /** Errors that came from the session, not from the callback's own logic. */
   readonly #own: WeakSet<DqliteError>
   /** Errors of calls that may have left something in the transaction, and what they are once that is undone. */
-  readonly #doubts = new WeakMap<DqliteError, DqliteError>()
+  readonly #doubts = new WeakMap<DqliteError, { certain: DqliteError; reword: (text: string) => string }>()
 
   constructor(options: PinnedOptions, own = new WeakSet<DqliteError>()) {
     this.#own = own
@@ -91,7 +91,12 @@ export class Pinned {
     call: Call,
     act: (session: Session, deadline: Deadline) => Promise<T>,
   ): Promise<Lease<T>> {
-    this.check(tx)
+    try {
+      this.check(tx)
+    } catch (error) {
+      if (this.open.includes(tx)) this.#doomIfEndsNested(call, error as DqliteError)
+      throw error
+    }
     const timeoutMs = call.timeoutMs ?? this.options.timeoutMs
     const deadline = new Deadline({ timeoutMs, signals: [call.signal], what: call.what })
     let leave: (() => void) | undefined
@@ -167,11 +172,11 @@ export class Pinned {
   /** What a callback has thrown, after its rollback: nothing is left of a call that was done in part. */
   undone(error: unknown): unknown {
     if (!(error instanceof DqliteError)) return error
-    const certain = this.#doubts.get(error)
-    if (certain === undefined) return error
-    // This stack leads to who called.
-    certain.stack = String(error.stack).replace(error.message, () => certain.message)
-    return certain
+    const doubt = this.#doubts.get(error)
+    if (doubt === undefined) return error
+    // What the callback has added stays, and the stack that leads to who called.
+    const { certain, reword } = doubt
+    return Object.assign(certain, error, { message: reword(error.message), stack: reword(String(error.stack)) })
   }
 
   /** True if running the callback again may help, and nothing that it did was committed. */
@@ -276,14 +281,20 @@ export class Pinned {
   #judgeCall(cause: unknown, call: Call): unknown {
     const error = this.#judge(cause)
     if (this.failure || !(error instanceof DqliteError) || call.sql === undefined) return error
-    // Query builders nest by these, and go on if they fail: what was to be undone would be committed.
-    if (!isOfText(error) && ['rollback', 'release'].includes(firstWord(call.sql)))
-      this.failure = new DqliteError('SQLITE_ERROR', `a nested transaction could not be ended: ${error.message}`, {
-        cause: error,
-      })
+    if (!isOfText(error)) this.#doomIfEndsNested(call, error)
     const shown = withOutcome(isWrongType(error) || error.wire === sqliteRow ? doneInPart(error) : error, call)
-    if (shown.outcome === 'unknown') this.#doubts.set(shown, nothingHappened(error))
+    if (shown.outcome !== 'unknown') return shown
+    const [doubtful, plain] = [shown.message, error.message]
+    this.#doubts.set(shown, { certain: nothingHappened(error), reword: (text) => text.replace(doubtful, () => plain) })
     return shown
+  }
+
+  /** Query builders nest by these, and go on if they fail: what was to be undone would be committed. */
+  #doomIfEndsNested({ sql = '' }: Call, cause: DqliteError): void {
+    if (['rollback', 'release'].includes(firstWord(sql)))
+      this.failure ??= new DqliteError('SQLITE_ERROR', `a nested transaction could not be ended: ${cause.message}`, {
+        cause,
+      })
   }
 
   #judge(error: unknown): unknown {

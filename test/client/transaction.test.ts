@@ -272,7 +272,36 @@ for (const end of ['ROLLBACK TO SAVEPOINT trx2', 'RELEASE SAVEPOINT trx2'])
     failing(server, end, 1, (connection) => connection.fail(1, 'no such savepoint: trx2'))
     await goOn()
     t.is(server.asked('COMMIT'), 1)
+    const text = `${end}; INSERT`
+    failing(server, text, 1, (connection) => connection.fail(2067, 'UNIQUE constraint failed'))
+    await db.transaction((tx) => failure(t, tx.exec(text)))
+    t.is(server.asked('COMMIT'), 2, 'or it is a later statement that has failed')
   })
+
+test('nothing is committed after a ROLLBACK TO that was refused for an open stream', async (t) => {
+  const server = await fakeServer(t, (request, connection) =>
+    request.type === 'querySql' ? connection.send(rowsMessage(['n'], [[1]], { done: false })) : undefined,
+  )
+  const done = clientOf(t, [server]).transaction(async (tx) => {
+    const rows = tx.stream('SELECT n')[Symbol.asyncIterator]()
+    await rows.next()
+    await failure(t, tx.exec('ROLLBACK TO s'))
+    await rows.return?.()
+  })
+  t.regex((await failure(t, done)).message, /could not be ended: a stream/)
+  t.is(server.asked('COMMIT'), 0)
+})
+
+test('what a callback adds to an error stays when the rollback makes its outcome certain', async (t) => {
+  const server = await fakeServer(t)
+  failing(server, 'INSERT a; INSERT b', 1, (connection) => connection.fail(2067, 'not unique'))
+  const done = clientOf(t, [server]).transaction(async (tx) => {
+    const error = await failure(t, tx.exec('INSERT a; INSERT b'))
+    t.is(error.outcome, 'unknown')
+    throw Object.assign(error, { message: `order 7: ${error.message}`, status: 409 })
+  })
+  t.like(await failure(t, done), { outcome: 'none', message: 'order 7: not unique', status: 409 })
+})
 
 test('the outer transaction is refused while an inner one is open: no deadlock, no surprise', async (t) => {
   const db = clientOf(t, [await fakeServer(t)])
