@@ -150,7 +150,13 @@ export function errorFromWire(wire: number, message: string): DqliteError {
 }
 
 /** Of whatever was thrown. */
-export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
+export function messageOf(error: unknown): string {
+  try {
+    return String(error instanceof Error ? error.message : error)
+  } catch {
+    return 'something that has no text' // as an object without a prototype
+  }
+}
 
 /** For a question that may well go unanswered. Undefined: it has failed with an error of ours. */
 export async function ifAnswered<T>(answer: Promise<T>): Promise<T | undefined> {

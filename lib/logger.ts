@@ -3,7 +3,7 @@
  * levels and what becomes of a logger that fails. Does not know what is said.
  */
 import { types } from 'node:util'
-import { DqliteError } from './errors.js'
+import { DqliteError, messageOf } from './errors.js'
 
 /** As pino's; `console` will do. Fields first, then the sentence. */
 export interface Logger {
@@ -104,7 +104,7 @@ export class Log {
 
   #onFailure(error: unknown): void {
     if (!this.#hasFailed)
-      process.emitWarning(`the logger of dqlite throws, and lines are lost: ${String(error)}`, 'DqliteWarning')
+      process.emitWarning(`the logger of dqlite throws, and lines are lost: ${messageOf(error)}`, 'DqliteWarning')
     this.#hasFailed = true
   }
 }

@@ -175,7 +175,7 @@ test('the process is told once of a logger that throws', async (t) => {
   await new Promise(setImmediate)
   t.deepEqual(
     warned.filter((text) => text.includes('this one')),
-    ['the logger of dqlite throws, and lines are lost: Error: this one'],
+    ['the logger of dqlite throws, and lines are lost: this one'],
   )
 })
 

@@ -3,7 +3,7 @@
  * again. Does not know when a single request is sent again (leases.ts), nor bytes or sockets.
  */
 import type { SqlValue } from '../codec/tuple.js'
-import { DqliteError, toldToCaller } from '../errors.js'
+import { DqliteError, messageOf, toldToCaller } from '../errors.js'
 import type { NodeMetrics } from '../codec/node-metrics.js'
 import { queryChannel, transactionChannel } from '../channels.js'
 import { Log } from '../logger.js'
@@ -636,7 +636,7 @@ export class Client extends Calls {
     // What is wrong with a listener, at once or later, says nothing of the call.
     new Promise((resolve) => resolve(this.#options.onSlow?.({ database, sql, durationMs, error }))).catch(
       (cause: unknown) => {
-        process.emitWarning(`onSlow of a dqlite client throws: ${String(cause)}`, 'DqliteWarning')
+        process.emitWarning(`onSlow of a dqlite client throws: ${messageOf(cause)}`, 'DqliteWarning')
       },
     )
   }

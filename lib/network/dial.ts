@@ -4,7 +4,7 @@
  */
 import dns from 'node:dns'
 import net from 'node:net'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 
 export const defaultPort = 8080
 
@@ -200,7 +200,7 @@ export function guarded(custom: Dial): Dial {
         signal?.removeEventListener('abort', onAbort)
         if (socket !== undefined) return resolve(socket)
         attempt.abort(error)
-        reject(error instanceof Error ? error : new Error(String(error)))
+        reject(error instanceof Error ? error : new Error(messageOf(error)))
       }
       const onAbort = (): void => settle(aborted(address, signal!))
       const timer = setTimeout(

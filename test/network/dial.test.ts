@@ -117,6 +117,7 @@ test("an application's dial may throw, reject with anything, or give something e
   await t.throwsAsync(throwing(new TypeError('no'))('a:1', options), { instanceOf: TypeError, message: 'no' })
   // eslint-disable-next-line @typescript-eslint/prefer-promise-reject-errors -- an application may
   await t.throwsAsync(guarded(() => Promise.reject('text'))('a:1', options), { message: 'text' })
+  await t.throwsAsync(throwing(Object.create(null))('a:1', options), { message: /has no text/ })
   const something = guarded(() => Promise.resolve({} as net.Socket))
   await t.throwsAsync(something('a:1', options), { code: 'BAD_OPTION', message: /not a net\.Socket/ })
 })
