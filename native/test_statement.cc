@@ -296,12 +296,18 @@ class FailingCall {
 
 }  // namespace
 
-TEST(WithoutADirectoryForTemporaryFilesAStatementSaysSo) {
-  TestNode node;
+// In a table t (n, a).
+static std::shared_ptr<engine::Connection> WithThousandRows(const TestNode& node, int blob_bytes) {
   auto connection = node.Connect();
   CHECK(Exec(*connection, "CREATE TABLE t AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) "
-                          "SELECT zeroblob(9000) AS a FROM c") == "");
+                          "SELECT n, zeroblob(" + std::to_string(blob_bytes) + ") AS a FROM c") == "");
   node.Commit();
+  return connection;
+}
+
+TEST(WithoutADirectoryForTemporaryFilesAStatementSaysSo) {
+  TestNode node;
+  auto connection = WithThousandRows(node, 9000);
   std::optional<FailingCall> failing(std::in_place, "access", EROFS);
   const std::string said = Exec(*connection, "CREATE TEMP TABLE copy AS SELECT a FROM t");
   failing.reset();
@@ -311,10 +317,7 @@ TEST(WithoutADirectoryForTemporaryFilesAStatementSaysSo) {
 
 TEST(ALargeWriteNeedsATemporaryFileOnlyIfItMayHaveToBeUndoneAlone) {
   TestNode node;
-  auto connection = node.Connect();
-  CHECK(Exec(*connection, "CREATE TABLE t AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) "
-                          "SELECT n, zeroblob(900) AS a FROM c") == "");
-  node.Commit();
+  auto connection = WithThousandRows(node, 900);
   std::optional<FailingCall> failing(std::in_place, "access", EROFS);
   CHECK(ExecOnThread(*connection, "UPDATE t SET n = abs(n) + 1") == "");
   node.Commit();
@@ -324,10 +327,7 @@ TEST(ALargeWriteNeedsATemporaryFileOnlyIfItMayHaveToBeUndoneAlone) {
 
 TEST(WithoutRoomForATemporaryFileAStatementSaysWhichDiskIsFull) {
   TestNode node;
-  auto connection = node.Connect();
-  CHECK(Exec(*connection, "CREATE TABLE t AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) "
-                          "SELECT zeroblob(9000) AS a FROM c") == "");
-  node.Commit();
+  auto connection = WithThousandRows(node, 9000);
   std::optional<FailingCall> failing(std::in_place, "pwrite", ENOSPC);
   const std::string said = Exec(*connection, "CREATE INDEX i ON t (a)");
   failing.reset();
@@ -337,9 +337,8 @@ TEST(WithoutRoomForATemporaryFileAStatementSaysWhichDiskIsFull) {
 
 TEST(ATemporaryFileThatFailsLeavesNoHalfStatementInATransaction) {
   TestNode node;
-  auto connection = node.Connect();
-  CHECK(Exec(*connection, "CREATE TABLE t AS WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 1000) "
-                          "SELECT n, zeroblob(3000) AS a FROM c; CREATE INDEX n ON t (n)") == "");
+  auto connection = WithThousandRows(node, 3000);
+  CHECK(Exec(*connection, "CREATE INDEX n ON t (n)") == "");
   node.Commit();
   const char* const state = "SELECT sum(n), (SELECT * FROM pragma_integrity_check) FROM t NOT INDEXED";
   const auto before = Query(*connection, state);

@@ -1,6 +1,7 @@
 // A virtual table, or a function of an extension, runs statements of its own within the client's. Some do not ask what became of
 // them, and go on with half a result, or after the transaction was rolled back. Elsewhere that takes a failing disk; here each
 // long statement is interrupted once (decision 5). So what ends an inner statement from outside ends the one around it, too.
+// As it sees each statement end, it also decides which failed write takes its transaction along (docs/consistency.md).
 // A part of sqlite.c, which has SQLite call these in place of its own: knows SQLite's inside, and no module.
 
 // One step of a program, on the stack of the thread that makes it.
