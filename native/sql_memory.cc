@@ -162,6 +162,7 @@ struct TemporaryFile {
   const sqlite3_io_methods* host;
   Limit* limit;
   int64_t bytes;
+  int64_t written_bytes = 0;  // so long it is for certain; `bytes` may only have been asked for
 
   static TemporaryFile* Of(sqlite3_file* file) {
     return reinterpret_cast<TemporaryFile*>(const_cast<sqlite3_io_methods*>(file->pMethods));
@@ -180,15 +181,19 @@ struct TemporaryFile {
   static int Write(sqlite3_file* file, const void* data, int count, sqlite3_int64 offset) {
     if (!Of(file)->Reach(offset + count)) return kRefused;
     const int rc = Of(file)->host->xWrite(file, data, count, offset);
+    if (rc == SQLITE_OK) Of(file)->written_bytes = std::max<int64_t>(Of(file)->written_bytes, offset + count);
     return Books::Noted(rc == SQLITE_IOERR_WRITE && errno == EDQUOT ? SQLITE_FULL : rc);
   }
   // Of its code for EIO SQLite makes a malformed database, and clients a lost leadership, whose number it once was.
   static int Read(sqlite3_file* file, void* data, int count, sqlite3_int64 offset) {
     const int rc = Of(file)->host->xRead(file, data, count, offset);
-    return rc == SQLITE_IOERR_CORRUPTFS ? SQLITE_IOERR_READ : rc;
+    // It would take what is missing for zeros, and VACUUM would give those to every member.
+    const bool is_lost = rc == SQLITE_IOERR_SHORT_READ && offset + count <= Of(file)->written_bytes;
+    return is_lost || rc == SQLITE_IOERR_CORRUPTFS ? SQLITE_IOERR_READ : rc;
   }
   static int Truncate(sqlite3_file* file, sqlite3_int64 length) {
     const int rc = Of(file)->host->xTruncate(file, length);
+    Of(file)->written_bytes = std::min<int64_t>(Of(file)->written_bytes, length);
     if (rc == SQLITE_OK) Of(file)->SetLength(length);
     return rc;
   }

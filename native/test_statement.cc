@@ -261,7 +261,7 @@ TEST(ATransactionMayWriteSeveralTemporaryDatabases) {
 
 namespace {
 
-// While it lives, SQLite's system calls of this name fail, but for the first `spared` ones.
+// While it lives, SQLite's system calls of this name fail, but for the first `spared` ones. Without an error a file seems to end.
 class FailingCall {
  public:
   FailingCall(const char* name, int error, int spared = 0) {
@@ -269,7 +269,7 @@ class FailingCall {
     spared_ = spared;
     Replace(name, "access", +[](const char* path, int mode) { return Fails() ? -1 : access(path, mode); });
     Replace(name, "open", +[](const char* path, int flags, int mode) { return Fails() ? -1 : open(path, flags, mode); });
-    Replace(name, "pread", +[](int fd, void* to, size_t bytes, off_t at) { return Fails() ? -1 : pread(fd, to, bytes, at); });
+    Replace(name, "pread", +[](int fd, void* to, size_t bytes, off_t at) { return Fails() ? -(error_ != 0) : pread(fd, to, bytes, at); });
     Replace(name, "pwrite", +[](int fd, const void* from, size_t bytes, off_t at) { return Fails() ? -1 : pwrite(fd, from, bytes, at); });
   }
   ~FailingCall() { host_->xSetSystemCall(host_, nullptr, nullptr); }
@@ -373,6 +373,33 @@ TEST(ATemporaryFileThatFailsLeavesNoHalfStatementInATransaction) {
     }
     CHECK(failures > 0);
   }
+}
+
+TEST(ACommitThatFailsForATemporaryTableCommitsNothing) {
+  for (const std::string schema : {"temp", "attached"}) {
+    TestNode node;
+    auto connection = WithThousandRows(node, 4000);
+    CHECK(Exec(*connection, "ATTACH '' AS attached; CREATE TABLE " + schema + ".copy (n, a)") == "");
+    const std::string move = "BEGIN; INSERT INTO copy SELECT * FROM t; DELETE FROM t WHERE n > 1";
+    const char* const counts = "SELECT (SELECT count(*) FROM t), count(*) FROM copy";
+    CHECK(Exec(*connection, move) == "");
+    std::optional<FailingCall> failing(std::in_place, "pwrite", ENOSPC);
+    CHECK(Exec(*connection, "COMMIT") != "" && connection->error().code == SQLITE_FULL);
+    failing.reset();
+    CHECK(node->speculative() == 0);
+    CHECK(Query(*connection, counts) == "1000|0\n");
+    CHECK(Exec(*connection, move + "; COMMIT") == "");
+    node.Commit();
+    CHECK(Query(*connection, counts) == "1|1000\n");
+  }
+}
+
+TEST(VacuumDoesNotTakeWhatItsTemporaryFileHasLostForZeros) {
+  TestNode node;
+  auto connection = WithThousandRows(node, 9000);
+  const FailingCall failing("pread", 0, 100);
+  CHECK(ExecOnThread(*connection, "VACUUM") != "" && connection->error().code == SQLITE_IOERR_READ);
+  CHECK(node->speculative() == 0);
 }
 
 // ------------------------------------------------------------------------------------------------- views

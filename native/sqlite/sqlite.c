@@ -32,6 +32,13 @@ static int CodeConstant(struct Parse* parse, struct Expr* constant, int target);
 #define DQLITE_FINISH_v FinishProgram(v
 struct Vdbe;
 static void FinishProgram(struct Vdbe* program, struct Parse* parse);
+// Those that say `pBt` commit all databases of a connection in turn.
+#define sqlite3BtreeCommitPhaseOne(...) DQLITE_COMMIT_##__VA_ARGS__)
+#define DQLITE_COMMIT_Btree (sqlite3BtreeCommitPhaseOne)(Btree
+#define DQLITE_COMMIT_p (sqlite3BtreeCommitPhaseOne)(p
+#define DQLITE_COMMIT_pBt CommitMainLast(pBt
+struct Btree;
+static int CommitMainLast(struct Btree* database, const char* super_journal);
 // And for inner_statements.c. The one caller of sqlite3VdbeExec that says `v` reads a blob.
 #define sqlite3VdbeExec(...) DQLITE_EXECUTE_##__VA_ARGS__)
 #define DQLITE_EXECUTE_Vdbe (sqlite3VdbeExec)(Vdbe
@@ -70,6 +77,19 @@ static int InsertIntoTree(struct BtCursor* cursor, const struct BtreePayload* ro
 static int DeleteFromTree(struct BtCursor* cursor, unsigned char flags);
 
 #include "sqlite3.c"
+
+// With a WAL the first phase of a commit is final, and SQLite begins with the main database. If a temporary one found no room for
+// its pages after that, COMMIT would fail and be replicated all the same.
+static int CommitMainLast(Btree* database, const char* super_journal) {
+  const sqlite3* const db = database->db;
+  if (db->aDb[0].pBt->inTrans != TRANS_WRITE) return (sqlite3BtreeCommitPhaseOne)(database, super_journal);
+  if (database != db->aDb[0].pBt) return SQLITE_OK;  // it has had its turn
+  int rc = SQLITE_OK;
+  for (int i = db->nDb - 1; i >= 0 && rc == SQLITE_OK; i--) {
+    if (db->aDb[i].pBt != 0) rc = (sqlite3BtreeCommitPhaseOne)(db->aDb[i].pBt, super_journal);
+  }
+  return rc;
+}
 
 typedef struct {
   int (*handler)(void*);
