@@ -19,6 +19,7 @@ interface KnexTransaction {
   readonly readOnly?: boolean
   query(connection: Connection, sql: string): Promise<unknown>
   begin(connection: Connection): Promise<unknown>
+  savepoint(connection: Connection): Promise<unknown>
   readonly transactor: Knex.Transaction
 }
 interface SqliteClient extends Knex.Client {
@@ -144,11 +145,15 @@ export function dqlite(database: Client): typeof Knex.Client {
     /** What only reads need not wait for writers; isolation is always the highest. */
     override transaction(...args: unknown[]): ReturnType<SqliteClient['transaction']> {
       const transaction = super.transaction(...args)
-      transaction.begin = async (connection) => {
-        await transaction.query(connection, transaction.readOnly === true ? 'BEGIN DEFERRED' : 'BEGIN IMMEDIATE')
+      const begun = async (statement: Promise<unknown>): Promise<void> => {
+        await statement
         // Knex has rejected it with the reason, and would hand it out all the same, before that is heard.
         if (transaction.isCompleted()) throw new DqliteError('CLOSED', 'the transaction has not begun')
       }
+      const savepoint = (transaction as KnexTransaction).savepoint.bind(transaction)
+      Object.assign(transaction, { savepoint: (connection: Connection) => begun(savepoint(connection)) })
+      transaction.begin = (connection) =>
+        begun(transaction.query(connection, transaction.readOnly === true ? 'BEGIN DEFERRED' : 'BEGIN IMMEDIATE'))
       if (isResolver(args[0])) tellOfFailedCommit(transaction)
       return transaction
     }

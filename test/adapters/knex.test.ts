@@ -463,6 +463,16 @@ test('Knex: a transaction that cannot begin says why, and its callback does not 
   t.is(await codeOf(db.transaction(async () => t.fail())), 'CLOSED')
 })
 
+test('Knex: so does a nested one', async (t) => {
+  const client = await open('unbegun-nested')
+  const db = makeKnex({ client: dqlite(client), log })
+  t.teardown(() => db.destroy())
+  const trx = await db.transaction()
+  await client.close({ timeoutMs: 0 })
+  t.is(await codeOf(trx.transaction()), 'CLOSED')
+  await trx.rollback()
+})
+
 test('Knex: who commits by himself hears that it has failed', async (t) => {
   const client = await open('controlled')
   const db = makeKnex({ client: dqlite(client), log })
