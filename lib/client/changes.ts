@@ -11,7 +11,7 @@ import type { Calls } from './calls.js'
 import { copyOf } from './own-values.js'
 import { checkRowOptions, type RowList } from './row-shape.js'
 import type { Parameters } from './session-commands.js'
-import { AbortReason, Deadline } from './deadline.js'
+import { AbortReason, Deadline, untilAny } from './deadline.js'
 import { Leases } from './leases.js'
 import { Pool, type PoolOptions } from './pool.js'
 import type { Session } from './session.js'
@@ -74,7 +74,8 @@ export class Changes {
     checkedNumber('pauseMs', pauseMsRange, pauseMs)
     const values = copyOf(parameters)
     const left = new AbortController()
-    const query = (): Promise<RowList<R>> => calls.query<R>(sql, values, { ...queryOptions, idempotent: true })
+    const query = (signal: AbortSignal): Promise<RowList<R>> =>
+      calls.query<R>(sql, values, { ...queryOptions, signal, idempotent: true })
     const results = this.#results(query, pauseMs, options.signal, left.signal)
     return leavable(results, left)
   }
@@ -86,21 +87,22 @@ export class Changes {
     this.#pool.destroy(reason)
   }
 
-  async *#results<T>(
-    query: () => Promise<T>,
+  async *#results<T extends RowList<unknown>>(
+    query: (signal: AbortSignal) => Promise<T>,
     pauseMs: number,
     signal: AbortSignal | undefined,
     left: AbortSignal,
   ): AsyncGenerator<T, void> {
     let seen = 0
     let notBeforeMs = -Infinity
-    let before: T | undefined
+    let before: unknown
+    const signals = [signal, left, this.#closed.signal]
     try {
       for (;;) {
-        seen = await this.#countAbove(seen, notBeforeMs, [signal, left, this.#closed.signal])
-        const rows = await query()
+        seen = await this.#countAbove(seen, notBeforeMs, signals)
+        const rows = await untilAny(signals, query)
         notBeforeMs = performance.now() + pauseMs
-        const copy = structuredClone(rows) // the program may change what it gets
+        const copy = structuredClone([rows, rows.columns]) // the program may change what it gets
         if (isDeepStrictEqual(copy, before)) continue
         before = copy
         yield rows

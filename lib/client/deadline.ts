@@ -48,6 +48,26 @@ export function stopHearing(signal: AbortSignal, onAbort: () => void): void {
   signal.removeEventListener('abort', audience.tell)
 }
 
+/** `act` gets a signal that follows these until it has ended. One of `AbortSignal.any` would stay in their memory (Node 20). */
+export async function untilAny<T>(
+  signals: readonly (AbortSignal | undefined)[],
+  act: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const given = signals.filter((signal) => signal !== undefined)
+  const any = new AbortController()
+  const follow = (): void => {
+    const first = given.find(({ aborted }) => aborted)
+    if (first !== undefined) any.abort(first.reason)
+  }
+  follow()
+  for (const signal of given) hear(signal, follow)
+  try {
+    return await act(any.signal)
+  } finally {
+    for (const signal of given) stopHearing(signal, follow)
+  }
+}
+
 export class Deadline {
   readonly what: string
   readonly timeoutMs: number

@@ -131,6 +131,28 @@ test('it can be left while its next rows are waited for, as a stream of Node doe
   await until(() => stream.closed)
 })
 
+for (const how of ['it is left', 'its client closes'])
+  test(`its query is ended when ${how}`, async (t) => {
+    let isRunning = false
+    const functions = { running: () => Number((isRunning = true)) }
+    const db = clientOf(t, await startNodes(t, 1, { functions }), { timeoutMs: 3_600_000 })
+    const results = db.watch('WITH RECURSIVE c(n) AS (SELECT running() UNION ALL SELECT n FROM c) SELECT max(n) FROM c')
+    const coming = results.next()
+    await until(() => isRunning)
+    let isLeft = false
+    void (how === 'it is left' ? results.return() : db.close()).then(() => (isLeft = true))
+    await until(() => isLeft)
+    t.like(await coming, { done: true })
+  })
+
+test('rows come again when only the name of a column is another', async (t) => {
+  const { db, writer } = await start(t)
+  const results = db.watch('SELECT * FROM t', [], { rowMode: 'array', signal: AbortSignal.timeout(60_000) })
+  await results.next()
+  await writer.exec('ALTER TABLE t RENAME n TO m')
+  t.deepEqual((await results.next()).value?.columns, ['m'])
+})
+
 test('without a leader it says so, instead of letting old rows pass for new ones', async (t) => {
   const { nodes, db } = await start(t, 1, { probeTimeoutMs: 100, timeoutMs: 1000 })
   let next = watched(db)
