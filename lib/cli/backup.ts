@@ -103,6 +103,7 @@ export async function backup(database: string, target: string, flags: BackupFlag
     flags.keep === undefined
       ? await save(database, target, flags)
       : await saveInSeries(database, target, wholeNumber('--keep', flags.keep, 1), flags)
+  process.exitCode = undefined // a signal may have come when all was there
   const { file, bytes, sha256, from, removed = [] } = saved
   const sentence = `${database} of ${from} is in ${file}: ${bytes} bytes, checked, SHA-256 ${sha256}`
   say(flags.json === true ? JSON.stringify(saved) : [sentence, ...removed.map((each) => `removed ${each}`)].join('\n'))
@@ -291,18 +292,30 @@ async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work:
     await writeFile(partialSum, checksumLine(sha256, path.basename(file)), { mode: 0o600, flush: true })
     await checkName(file, flags) // minutes may have passed
     work.signal.throwIfAborted()
-    // At no moment a sum stands beside a file that is not its own.
-    await rm(checksumFile(file), { force: true })
-    await rename(partial, file)
-    await rename(partialSum, checksumFile(file))
-    const directory = await open(path.dirname(path.resolve(file)), 'r')
-    await sync(directory).finally(() => directory.close())
+    await putInPlace(partial, file)
     return sha256
   } catch (cause) {
     const isOfAnother = isInSeries && (cause as NodeJS.ErrnoException).code === 'EEXIST'
     if (!isOfAnother) await Promise.allSettled([partial, partialSum].map((each) => rm(each, { force: true })))
     if (cause instanceof DqliteError || work.signal.aborted) throw cause
     throw cannotWrite(file, cause)
+  }
+}
+
+/** With its sum, which at no moment stands beside a file that is not its own. A failure says what is there now. */
+async function putInPlace(partial: string, file: string): Promise<void> {
+  const sum = checksumFile(file)
+  await rm(sum, { force: true })
+  let state = `cannot write ${file}; an earlier one of that name is unchanged, but without ${sum}`
+  try {
+    await rename(partial, file)
+    state = `${file} is the new backup, but without ${sum}, and a power loss may take it`
+    await rename(checksumFile(partial), sum)
+    state = `${file} is the new backup, but a power loss may take it`
+    const directory = await open(path.dirname(path.resolve(file)), 'r')
+    await sync(directory).finally(() => directory.close())
+  } catch (cause) {
+    throw new DqliteError('DISK_FAILED', `${state}: ${(cause as Error).message}`, { cause })
   }
 }
 

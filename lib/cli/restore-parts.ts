@@ -10,7 +10,15 @@ import { quoted } from '../client/sql-text.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { tell } from './output.js'
-import { copyRows, finish, storedRows, type RestorePlan, type RestoreWork, type RowTarget } from './restore-plan.js'
+import {
+  copyRows,
+  finish,
+  inEmptyTarget,
+  storedRows,
+  type RestorePlan,
+  type RestoreWork,
+  type RowTarget,
+} from './restore-plan.js'
 import type { SqliteFile } from './sqlite-file.js'
 
 const partPrefix = 'dqlite_restore_'
@@ -26,8 +34,13 @@ export async function restoreInParts(
   source: SqliteFile,
   plan: RestorePlan,
   client: Client,
-  { signal, checkTarget, onRow, onFinished }: RestoreWork,
+  work: RestoreWork,
 ): Promise<void> {
+  const { signal, onRow, onFinished } = work
+  const define = (...statements: string[]): Promise<void> =>
+    inEmptyTarget(client, work, async (tx) => {
+      for (const sql of statements) await tx.exec(sql, [], { timeoutMs: indexMs })
+    })
   // A second restore drops these tables as leftovers: its own, which may be half filled, must not pass for them.
   const run = randomBytes(4).toString('hex')
   const parts = new Map(plan.tables.map((table, i) => [table.name, `${partPrefix}${i + 1}_${run}`]))
@@ -36,15 +49,14 @@ export async function restoreInParts(
     for (const table of plan.tables) {
       const part = parts.get(table.name)!
       await withoutForeignKeys(client)
-      await client.batch([table.sql, rename(table.name, part)], { signal })
+      await define(table.sql, rename(table.name, part))
       await copyRows(source, table, target, onRow, part)
     }
     for (const { sql, table } of plan.indexes) {
       const part = parts.get(table)!
-      await client.batch([rename(part, table), sql, rename(table, part)], { timeoutMs: indexMs, signal }).catch(tooBig)
+      await define(rename(part, table), sql, rename(table, part)).catch(tooBig)
     }
-    await client.transaction(async (tx) => {
-      await checkTarget(tx)
+    await inEmptyTarget(client, work, async (tx) => {
       for (const [table, part] of parts) await tx.exec(rename(part, table))
       await finish(plan, tx)
       onFinished()

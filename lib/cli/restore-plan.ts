@@ -6,6 +6,7 @@ import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import type { Calls } from '../client/calls.js'
 import { leaderLost } from '../client/pool.js'
+import type { Client } from '../client/client.js'
 import { quoted, statementsOf } from '../client/sql-text.js'
 import type { Transaction } from '../client/transaction.js'
 import type { SqlValue } from '../codec/tuple.js'
@@ -148,11 +149,34 @@ async function orderOfKey(source: SqliteFile, tableText: string): Promise<string
 /** Who waits is told of each row, and may end every call but a COMMIT. */
 export interface RestoreWork {
   readonly signal: AbortSignal
-  /** First in the transaction that gives tables their names: until it has the lock, others may fill the database. */
+  /** Rejects if others have filled the database. */
   readonly checkTarget: (tx: Transaction) => Promise<void>
   readonly onRow: () => void
   /** Only the last COMMIT is left to do. */
   readonly onFinished: () => void
+}
+
+/** A transaction in which tables have their real names: until it has the lock, others may make what has these, or refers to them. */
+export async function inEmptyTarget(
+  client: Client,
+  { signal, checkTarget }: RestoreWork,
+  act: (tx: Transaction) => Promise<void>,
+): Promise<void> {
+  const beforeCommit = new AbortController()
+  const abort = (): void => beforeCommit.abort(signal.reason)
+  const listen = (): void => {
+    signal.throwIfAborted()
+    signal.addEventListener('abort', abort)
+  }
+  const stopListening = (): void => signal.removeEventListener('abort', abort)
+  const run = async (tx: Transaction): Promise<void> => {
+    listen() // again, after a COMMIT that was refused
+    await checkTarget(tx)
+    await act(tx)
+    stopListening()
+  }
+  listen()
+  await client.transaction(run, { signal: beforeCommit.signal }).finally(stopListening)
 }
 
 // ---------------------------------------------------------------------------------------------------- rows
@@ -179,6 +203,7 @@ export async function finish(plan: RestorePlan, tx: Transaction): Promise<void> 
   for (const pair of plan.sequences) await tx.exec('INSERT INTO sqlite_sequence (name, seq) VALUES (?, ?)', pair)
   if (plan.virtualTables.length > 0) await declareVirtualTables(plan, tx)
   for (const sql of plan.afterwards) await tx.exec(sql)
+  await probeVirtualTables(plan, tx)
   for (const { name, value } of plan.pragmas) await tx.exec(`PRAGMA ${name} = ${value}`)
 }
 
@@ -198,7 +223,10 @@ async function declareVirtualTables({ virtualTables }: RestorePlan, tx: Transact
       sql,
     ])
   await tx.exec('PRAGMA writable_schema = RESET')
-  // Without its module it could not even be dropped.
+}
+
+/** Without its module one could not even be dropped. It may take its columns from a view. */
+async function probeVirtualTables({ virtualTables }: RestorePlan, tx: Transaction): Promise<void> {
   for (const { name, sql } of virtualTables)
     await tx.query(probeOf(quoted(name), sql)).catch((cause: unknown) => {
       if (!(cause instanceof DqliteError) || cause.code !== 'SQLITE_ERROR') throw cause

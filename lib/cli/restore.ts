@@ -20,6 +20,7 @@ import {
   finish,
   hasSamePragmas,
   hasSameRows,
+  inEmptyTarget,
   planOf,
   storedRows,
   type RestorePlan,
@@ -220,22 +221,21 @@ async function settle(source: SqliteFile, plan: RestorePlan, client: Client, err
 
 /** In one transaction: the cluster has all of it or nothing, and nobody sees a part. */
 async function copyWhole(source: SqliteFile, plan: RestorePlan, client: Client, work: RestoreWork): Promise<void> {
-  const { signal, onRow, onFinished } = work
+  const { onRow, onFinished } = work
   // A table may refer to one that comes later, or to an index, which do.
   await withoutForeignKeys(client)
-  return client.transaction(async (tx) => {
-    await work.checkTarget(tx)
+  return inEmptyTarget(client, work, async (tx) => {
     const target: RowTarget = {
       statementBytesMax: 1024 * 1024,
       ...(tx.isWithOurs && { valuesMax }),
-      exec: (sql, values) => tx.exec(sql, values, { signal }),
-      stream: (sql) => tx.stream<readonly SqlValue[]>(sql, [], { ...storedRows, signal }),
+      exec: (sql, values) => tx.exec(sql, values),
+      stream: (sql) => tx.stream<readonly SqlValue[]>(sql, [], storedRows),
     }
     for (const table of plan.tables) {
-      await tx.exec(table.sql, [], { signal })
+      await tx.exec(table.sql)
       await copyRows(source, table, target, onRow)
     }
-    for (const { sql } of plan.indexes) await tx.exec(sql, [], { signal })
+    for (const { sql } of plan.indexes) await tx.exec(sql)
     await finish(plan, tx)
     onFinished()
   })

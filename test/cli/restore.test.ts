@@ -26,7 +26,7 @@ import type { SqlValue } from '../../lib/codec/tuple.js'
 import type { NodeOptions } from '../../lib/node/node-options.js'
 import { Node } from '../../lib/node/node.js'
 import { startOwnCluster } from '../support/cluster.js'
-import { dqlite } from '../support/command.js'
+import { dqlite, dqliteIn } from '../support/command.js'
 import { startNodes } from '../support/nodes.js'
 
 // Members and restores are in this process: all at once they keep its loop from answering within the time limits.
@@ -334,6 +334,13 @@ test('a virtual table that stores nothing comes alone; one whose module the memb
   t.like(await copy.query('SELECT name FROM sizes'), [{ name: 'sqlite_schema' }])
 })
 
+test('an index of words comes back that takes its columns from a view', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec("CREATE VIEW v AS SELECT 1 AS rowid, 'tea' AS a; CREATE VIRTUAL TABLE f USING fts4(content=v)")
+  t.is(await failureOf(address, await fileOf(source, dir), 'copy'), '')
+})
+
 test('nothing is called restored that lacks its tokenizer, or hides a statement in its schema', async (t) => {
   const { dir, address } = await start(t)
   await using source = await connect({ addresses: [address], database: 'source' })
@@ -614,6 +621,25 @@ test('a backup does not replace a file that has appeared while it ran', async (t
   t.false(readdirSync(dir).some((name) => name.startsWith('source.db.')))
 })
 
+test('a backup says what is there when its last steps fail, or a signal comes too late', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('CREATE TABLE t (a)')
+  const [file, preload] = [path.join(dir, 'source.db'), path.join(dir, 'preload.cjs')]
+  for (const [atRename, status, said, isNew] of [
+    ['throw new Error()', 1, /an earlier one of that name is unchanged, but without/, false],
+    ["if (to.endsWith('sha256')) throw new Error()", 1, /is the new backup, but without/, true],
+    ["process.emit('SIGTERM', 'SIGTERM')", 0, /^$/, true],
+  ] as const) {
+    writeFileSync(file, 'earlier')
+    const patch = `fs.rename = async (from, to) => { ${atRename}; await rename(from, to) }`
+    writeFileSync(preload, `const fs = require('fs/promises'), { rename } = fs; ${patch}`)
+    const run = await dqliteIn({ NODE_OPTIONS: `-r "${preload}"` }, 'backup', '--force', '-s', address, 'source', file)
+    t.regex(run.stderr, said)
+    t.deepEqual([run.status, readFileSync(file, 'utf8') !== 'earlier'], [status, isNew])
+  }
+})
+
 const small = { transactionBytesMax: 1_000_000 }
 
 /** Too large for one transaction of a member with these limits. */
@@ -642,7 +668,7 @@ test('a restore in parts does not take the half-filled tables of a second one fo
     })
     return child
   }
-  const first = await restoreUntil(/RENAME[^]*CREATE INDEX/, 'SIGSTOP', 'arrives')
+  const first = await restoreUntil(/FROM "dqlite_restore/, 'SIGSTOP', 'arrives')
   await restoreUntil(/INSERT INTO "dqlite_restore/, 'SIGKILL', 'is kept')
   first.kill('SIGCONT')
   t.deepEqual(await once(first, 'close'), [1, null])
@@ -683,6 +709,37 @@ for (const [how, limits, request] of [
     t.regex(failure, /copy is not empty/)
     const names = "SELECT name FROM sqlite_master WHERE name NOT GLOB 'sqlite_*'"
     t.deepEqual([...(await other.query(names))], [{ name: 'theirs' }])
+  })
+
+for (const request of ['PRAGMA foreign_keys', 'FROM "dqlite_restore'])
+  test(`a restore in parts renames nothing in what somebody has made before its ${request}`, async (t) => {
+    const { dir, address, gate } = await startBehindGate(t, small)
+    const file = await largeFile(dir, address)
+    await using other = await connect({ addresses: [address], database: 'copy' })
+    const sql = 'CREATE TABLE theirs (a REFERENCES t)'
+    let hasTriedWhole = false
+    gate.onRequest = (bytes) => {
+      hasTriedWhole ||= bytes.includes('CREATE TABLE t')
+      if (!hasTriedWhole || !bytes.includes(request)) return 'arrives'
+      gate.onRequest = () => 'arrives'
+      return other.exec(sql)
+    }
+    t.regex(await failureOf(address, file, 'copy'), /copy is not empty/)
+    t.deepEqual([...(await other.query('SELECT sql FROM sqlite_master'))], [{ sql }])
+  })
+
+for (const request of ['BEGIN', 'PRAGMA user_version'])
+  test(`a restore is ended by its signal while it waits for ${request}`, async (t) => {
+    t.timeout(60_000)
+    const { dir, address, gate } = await startBehindGate(t)
+    const file = await largeFile(dir, address)
+    const stop = new AbortController()
+    gate.onRequest = (bytes) => {
+      if (!bytes.includes(request)) return 'arrives'
+      stop.abort(new Error('enough'))
+      return 'is kept'
+    }
+    await t.throwsAsync(restoreFile(file, 'copy', { addresses: address }, stop.signal), { message: 'enough' })
   })
 
 test('a restore in parts reads a table anew if its leader is lost amid the rows, but not for ever', async (t) => {
