@@ -243,14 +243,18 @@ export class Client extends Calls {
   ): Promise<T> {
     const timeoutMs = options.timeoutMs ?? this.#limits.timeoutMs
     const whole = new Deadline({ timeoutMs, signals: [options.signal], what: 'settling the outcome' })
+    // Without a limit of its own the first run may take as long as it likes.
+    const beginsWithDoubt = options.timeoutMs === undefined
+    if (beginsWithDoubt) whole.pause()
     try {
       for (let tries = 0; ; tries++) {
         try {
-          return await act(options.timeoutMs === undefined ? {} : { timeoutMs: Math.max(1, whole.remainingMs) })
+          return await act(beginsWithDoubt ? {} : { timeoutMs: Math.max(1, whole.remainingMs) })
         } catch (error) {
           if (isFinal?.(error) === true) throw error
           doubt.note(error)
           if (!(error instanceof DqliteError) || error.outcome !== 'unknown' || whole.error) throw error
+          if (beginsWithDoubt && tries === 0) whole.restart()
           try {
             await whole.sleep(backoffMs(tries, rerunBackoff))
           } catch {

@@ -195,6 +195,18 @@ test('a transaction with a key that cannot find out what became of it does not s
   t.is(error.outcome, 'unknown', error.message)
 })
 
+test("a transaction with a key finds out what became of it, though its first run has taken all of a call's time", async (t) => {
+  const server = await fakeServer(t, (request, connection, sql) => {
+    const commits: number = server.asked('COMMIT')
+    if (request.type === 'querySql')
+      return connection.send(rowsMessage(['write', 'value'], commits === 0 ? [] : [['transaction', null]]))
+    return sql === 'COMMIT' && commits === 1 ? connection.send(new Uint8Array()) : undefined
+  })
+  let runs = 0
+  await clientOf(t, [server], { timeoutMs: 5000 }).transaction(async () => void runs++, { key: 'a' })
+  t.deepEqual([runs, server.asked('BEGIN IMMEDIATE')], [1, 2])
+})
+
 test('a COMMIT that was refused did not happen: the callback runs again', async (t) => {
   for (const wire of [5, 10250]) {
     const server = await fakeServer(t)
