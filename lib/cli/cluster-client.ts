@@ -5,6 +5,7 @@
 import { X509Certificate } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { Client, type ClientOptions } from '../client/client.js'
+import type { InternalOptions } from '../client/client-options.js'
 import { DqliteError } from '../errors.js'
 import { timeoutMsDefault, type ClusterFlags, type GoTlsFlags } from './cluster-flags.js'
 import { wholeNumber } from './flag-values.js'
@@ -16,13 +17,17 @@ const storePrefix = 'file://'
 export async function clientFromFlags(
   flags: ClusterFlags & GoTlsFlags,
   more: Partial<ClientOptions> = {},
+  internal: Pick<InternalOptions, 'onSession'> = {},
 ): Promise<Client> {
   const timeoutMs = millisecondsFrom(flags.timeout)
   const addresses = await addressesFrom(flags)
   const tls = (await tlsOfGo(flags)) ?? tlsFromFlags(flags)
   // One person's, or one command's: a dump that begins with PRAGMA foreign_keys=OFF means all that follows, and a schema may be
   // from a time when texts stood in double quotes.
-  return new Client({ addresses, timeoutMs, ...tls, ...more }, { keepsSettings: true, allowsQuotedTexts: true })
+  return new Client(
+    { addresses, timeoutMs, ...tls, ...more },
+    { keepsSettings: true, allowsQuotedTexts: true, ...internal },
+  )
 }
 
 /** Behind what failed. Whoever types a write again would have it twice. */

@@ -3,7 +3,7 @@
  * §14.1), the others as SQLite's own. Does not know how a line is read.
  */
 import { createReadStream } from 'node:fs'
-import { writeFile } from 'node:fs/promises'
+import { rename, rm, writeFile } from 'node:fs/promises'
 import type { Calls } from '../client/calls.js'
 import type { Member } from '../client/discovery.js'
 import { DqliteError } from '../errors.js'
@@ -100,8 +100,7 @@ const commands: Readonly<Record<string, Command>> = {
       // C members answer so for a database that they do not have.
       if (main.length === 0)
         throw new DqliteError('UNKNOWN_DATABASE', `${address} has no database ${file}, or nothing is in it`)
-      await writeFile(file, main, { mode: 0o600 })
-      await writeFile(`${file}-wal`, wal, { mode: 0o600 })
+      await writeDump(file, main, wal)
       shell.write('OK\n')
     },
   },
@@ -141,7 +140,7 @@ const commands: Readonly<Record<string, Command>> = {
     act: async (shell, [file, table], signal) => {
       // The decoder drops the mark of the byte order.
       const rows = parseCsv(new TextDecoder().decode(Buffer.concat(await readPieces(file!))))
-      const count = await importRows(shell.target, table!, rows, signal)
+      const count = await shell.memory.during('INSERT', () => importRows(shell.target, table!, rows, signal))
       if (shell.isChatty) shell.write(`${count} ${count === 1 ? 'row' : 'rows'} imported\n`)
     },
   },
@@ -236,5 +235,19 @@ async function readPieces(file: string): Promise<Buffer[]> {
     return await piecesOf(createReadStream(file), 'it')
   } catch (cause) {
     throw new DqliteError('BAD_PARAMETER', `cannot read ${file}: ${(cause as Error).message}`, { cause })
+  }
+}
+
+/** An earlier one stays until all is written, and its log never stands beside the new file. */
+async function writeDump(file: string, main: Uint8Array, wal: Uint8Array): Promise<void> {
+  const partial = `dump.${process.pid}.partial`
+  try {
+    await writeFile(partial, main, { mode: 0o600, flush: true })
+    await writeFile(`${partial}-wal`, wal, { mode: 0o600, flush: true })
+    await rm(`${file}-wal`, { force: true })
+    await rename(partial, file)
+    await rename(`${partial}-wal`, `${file}-wal`)
+  } finally {
+    await Promise.allSettled([rm(partial), rm(`${partial}-wal`)])
   }
 }

@@ -5,6 +5,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Calls } from '../client/calls.js'
 import type { Client } from '../client/client.js'
+import { untilAny } from '../client/deadline.js'
 import {
   countsChanges,
   firstWord,
@@ -19,9 +20,12 @@ import { DqliteError } from '../errors.js'
 import { rendered, type Mode } from './render.js'
 import type { ScriptItem } from './script.js'
 import { runCommand } from './shell-commands.js'
+import type { ShellMemory } from './shell-memory.js'
 
 export interface ShellOptions {
   readonly client: Client
+  /** It hears of that client's connections. */
+  readonly memory: ShellMemory
   readonly database: string
   readonly mode: Mode
   /** `.cluster` and `.describe` as JSON. */
@@ -40,6 +44,7 @@ const control = /^(?:begin(?:\s+(?:deferred|immediate|exclusive))?|commit|end|ro
 
 export class ShellSession {
   readonly client: Client
+  readonly memory: ShellMemory
   readonly database: string
   readonly write: ShellOptions['write']
   readonly #drained: ShellOptions['drained']
@@ -52,8 +57,9 @@ export class ShellSession {
   isOver = false
   #open: OpenTransaction | undefined
 
-  constructor({ client, database, mode, isJson, write, drained, columns }: ShellOptions) {
+  constructor({ client, memory, database, mode, isJson, write, drained, columns }: ShellOptions) {
     this.client = client
+    this.memory = memory
     this.database = database
     this.mode = mode
     this.isJson = isJson
@@ -74,7 +80,7 @@ export class ShellSession {
   async run({ kind, text }: ScriptItem, signal?: AbortSignal): Promise<void> {
     try {
       if (kind === 'command') await runCommand(this, text, signal)
-      else await this.#sql(text, signal)
+      else await this.memory.during(text, () => this.#sql(text, signal))
     } catch (error) {
       // With its connection a transaction is gone, and with some failures.
       if (this.#open !== undefined && !(await this.#open.isAlive())) await this.#end('rollback')
@@ -144,15 +150,7 @@ export class ShellSession {
     if (this.#open !== undefined) throw new DqliteError('SQLITE_ERROR', 'a transaction is open already')
     const mode = /\b(immediate|exclusive)\b/i.exec(sql)?.[1]?.toLowerCase() as TransactionMode | undefined
     // The signal ends the wait for the lock, not the transaction, which outlives this statement.
-    const waiting = new AbortController()
-    const abort = (): void => waiting.abort(signal?.reason)
-    if (signal?.aborted === true) abort()
-    signal?.addEventListener('abort', abort)
-    try {
-      this.#open = await OpenTransaction.begin(this.client, mode ?? 'deferred', waiting.signal)
-    } finally {
-      signal?.removeEventListener('abort', abort)
-    }
+    this.#open = await untilAny([signal], (waiting) => OpenTransaction.begin(this.client, mode ?? 'deferred', waiting))
   }
 
   async #end(how: 'commit' | 'rollback'): Promise<void> {

@@ -10,6 +10,7 @@ import type { ClusterFlags, GoTlsFlags } from './cluster-flags.js'
 import { printable } from '../logger.js'
 import { isMode, modes, type Mode } from './render.js'
 import { itemsOf, piecesOf } from './script.js'
+import { ShellMemory } from './shell-memory.js'
 import { ShellSession } from './shell-session.js'
 
 export interface ShellFlags extends ClusterFlags, GoTlsFlags {
@@ -30,11 +31,13 @@ export async function shell(database: string, command: string | undefined, flags
   // A script gets what go-dqlite's shell gives it.
   const mode: Mode = flags.json === true ? 'json' : (flags.mode ?? (isInteractive ? 'table' : 'tabular'))
   const isJson = mode === 'json' || flags.format === 'json'
-  const client = await clientFromFlags(flags, { database })
+  const memory = new ShellMemory()
+  const client = await clientFromFlags(flags, { database }, { onSession: memory.onConnection })
   const { stdout } = process
   let interrupted: AbortSignal | undefined
   const session = new ShellSession({
     client,
+    memory,
     database,
     mode,
     isJson,

@@ -71,6 +71,8 @@ export interface InternalOptions {
    * the call, or after the transaction.
    */
   readonly keepsSettings?: boolean
+  /** Before each call or transaction, with what stands for its connection. What it throws ends both. */
+  readonly onSession?: (session: object) => void
   /** A name in double quotes that nothing has is a text, as SQLite itself has it. Default false: it is an error. */
   readonly allowsQuotedTexts?: boolean
   /** Called once, when `close` has come to its end. */

@@ -116,7 +116,7 @@ export class Client extends Calls {
     super()
     options = ownOptions('a client', options, clientOptionNames)
     checkOptions(options)
-    const { neighbour, keepsSettings = false, allowsQuotedTexts = false } = internal
+    const { neighbour, onSession, keepsSettings = false, allowsQuotedTexts = false } = internal
     this.#onClosed = internal.onClosed
     this.#options = options
     this.#limits = clientLimits(options)
@@ -145,7 +145,15 @@ export class Client extends Calls {
       await this.#prepareSession(session, allowsQuotedTexts, deadline)
       if (this.#isWithoutForeignKeys) await execOn(session, foreignKeysOff, [], {}, deadline)
     }
-    this.#pool = new Pool({ discovery, prepare, sessionsMax, waitersMax, silenceMs: probeTimeoutMs, keepsSettings })
+    this.#pool = new Pool({
+      discovery,
+      prepare,
+      sessionsMax,
+      waitersMax,
+      silenceMs: probeTimeoutMs,
+      keepsSettings,
+      onSession,
+    })
     const { database, logger, onSlow } = options
     this.#log = logger && new Log({ database }, logger)
     if (onSlow !== undefined || logger !== undefined) this.#onEnded = this.#tellIfSlow.bind(this)

@@ -28,6 +28,8 @@ export interface PoolOptions {
   readonly silenceMs: number
   /** A session with settings or temporary tables is used again, not closed: nobody else would be surprised. */
   readonly keepsSettings: boolean
+  /** See `InternalOptions`. */
+  readonly onSession?: ((session: Session) => void) | undefined
 }
 
 export class Pool {
@@ -93,9 +95,12 @@ export class Pool {
         follower === undefined
           ? (takeIdle(this.#idle, discovery.own) ?? (await this.#open(deadline)))
           : (takeIdle(this.#idleAtFollower, follower) ?? (await this.#openAtFollower(deadline, follower)))
-      if (this.#isDestroyed) {
+      try {
+        if (this.#isDestroyed) throw closed()
+        this.#options.onSession?.(session)
+      } catch (error) {
         session.close()
-        throw closed()
+        throw error
       }
       this.#busy.add(session)
       this.#silence.watch()

@@ -10,7 +10,7 @@ export const foreignKeysOff = 'PRAGMA foreign_keys = OFF'
 const foreignKeysOption = "the client's transaction() has the option foreignKeys: false"
 
 /** Off at first; when on, they change what statements do to data. One that only makes them quicker may be lost. */
-const switches = new Set([
+export const switches = new Set([
   'query_only',
   'case_sensitive_like',
   'recursive_triggers',
@@ -56,9 +56,15 @@ export function checkSelfContained(sql: string): void {
   if (aboutForeignKeys(last) === 'off') refuseLoneSetting(last)
 }
 
+/** The function by which a statement asks for the last write of its connection. */
+export function lookBackOf(statement: string): string | undefined {
+  const name = ofLastWrite.exec(statement)?.[1]
+  return name !== undefined && (onlyReads(statement) || writesRows(statement)) ? name : undefined
+}
+
 function refuseLookBack(first: string): void {
-  const name = ofLastWrite.exec(first)?.[1]
-  if (name !== undefined && (onlyReads(first) || writesRows(first)))
+  const name = lookBackOf(first)
+  if (name !== undefined)
     throw refusal(
       `${name}() would tell of anybody's write, for calls share connections: use the result of exec, RETURNING, or a transaction`,
     )

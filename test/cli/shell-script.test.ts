@@ -2,7 +2,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { Readable } from 'node:stream'
@@ -11,6 +11,7 @@ import { clientFromFlags } from '../../lib/cli/cluster-client.js'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { piecesOf } from '../../lib/cli/script.js'
 import { runScript } from '../../lib/cli/shell.js'
+import { ShellMemory } from '../../lib/cli/shell-memory.js'
 import { ShellSession } from '../../lib/cli/shell-session.js'
 import { DqliteError } from '../../lib/errors.js'
 import { hasCNode, startCCluster, startOwnCluster, type TestCluster } from '../support/cluster.js'
@@ -113,19 +114,64 @@ test('a dump keeps the bytes of a text that is not UTF-8', async (t) => {
   t.regex(stdout, /text4DFC27üX'FF'/)
 })
 
-/** What a script gives as CSV, and the words of its failure. Without a process, whose start costs far more than a script. */
-async function runHere(database: string, script: string): Promise<{ output: string; failure: string }> {
-  const client = await clientFromFlags({ servers: cluster.addresses[0]!, timeout: '120000' }, { database })
-  let output = ''
-  const session = new ShellSession({
+async function sessionOf(servers: string, database: string, write: (part: string) => void): Promise<ShellSession> {
+  const memory = new ShellMemory()
+  const client = await clientFromFlags({ servers, timeout: '120000' }, { database }, { onSession: memory.onConnection })
+  const nothing = (): undefined => undefined
+  return new ShellSession({
     client,
+    memory,
     database,
     mode: 'csv',
     isJson: false,
-    write: (part) => void (output += part),
-    drained: () => undefined,
-    columns: () => undefined,
+    write,
+    drained: nothing,
+    columns: nothing,
   })
+}
+
+test('a statement is not run at the next leader without what the connection had for it', async (t) => {
+  const servers = (await startNodes(t, 2)).map(({ address }) => address).join()
+  const session = await sessionOf(servers, 'app', () => undefined)
+  t.teardown(() => session.close())
+  const run = (script: string): Promise<void> => runScript(session, [Buffer.from(script)])
+  await run('CREATE TABLE t (a); CREATE TABLE u (a); INSERT INTO t VALUES (7)')
+  for (const [before, after, message] of [
+    ['CREATE TEMP TABLE t (a)', 'DELETE FROM t', /lacks what was temporary$/],
+    ['CREATE TABLE "temp".t (a)', '.tables\nBEGIN; DELETE FROM t; COMMIT', /lacks what was temporary$/],
+    ['PRAGMA query_only = ON', 'DELETE FROM t RETURNING a', /lacks PRAGMA query_only$/],
+    ['INSERT INTO u VALUES (1)', 'DELETE FROM u; UPDATE t SET a = last_insert_rowid()', /last_insert_rowid\(\)$/],
+    ['DELETE FROM u', 'UPDATE t SET a = changes()', /changes\(\)$/],
+    [
+      'PRAGMA query_only = ON; PRAGMA query_only = OFF',
+      "INSERT INTO u VALUES ('changes()'); SELECT last_insert_rowid()",
+    ],
+  ] as const) {
+    await run(before)
+    await session.client.transfer()
+    await (message === undefined ? run(after) : t.throwsAsync(run(after), { message }))
+    t.deepEqual([...(await session.client.query('SELECT a FROM t'))], [{ a: 7 }], before)
+  }
+  await t.notThrowsAsync(run('CREATE TEMP TABLE kept (a); BEGIN; .cluster\nCOMMIT; DELETE FROM kept'))
+})
+
+test('files that cannot be dumped leave the earlier ones as they were', async (t) => {
+  const cwd = mkdtempSync(path.join(tmpdir(), 'dqlite-dump-'))
+  t.teardown(() => rmSync(cwd, { recursive: true }))
+  await runHere('files', 'CREATE TABLE t (a)')
+  writeFileSync(path.join(cwd, 'files'), 'earlier')
+  const address = cluster.addresses[0]!
+  const dump = [process.execPath, cliPath, 'shell', '-s', address, 'files', `.dump ${address} files`]
+  const child = spawn('sh', ['-c', 'ulimit -f 1; exec "$@"', 'sh', ...dump], { cwd })
+  t.regex(await text(child.stderr), /EFBIG/)
+  t.deepEqual(readdirSync(cwd), ['files'])
+  t.is(readFileSync(path.join(cwd, 'files'), 'utf8'), 'earlier')
+})
+
+/** What a script gives as CSV, and the words of its failure. Without a process, whose start costs far more than a script. */
+async function runHere(database: string, script: string): Promise<{ output: string; failure: string }> {
+  let output = ''
+  const session = await sessionOf(cluster.addresses[0]!, database, (part) => void (output += part))
   try {
     await runScript(session, await piecesOf(Readable.from([Buffer.from(script)]), 'the script'))
     return { output, failure: '' }
