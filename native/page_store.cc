@@ -53,9 +53,8 @@ class Spares {
 };
 Spares spares;
 
-// With any content. nullptr: no memory.
-void* Allocate() {
-  if (void* spare = spares.Take()) return spare;
+// A fresh one. nullptr: no memory.
+void* Map() {
   // Just enough to hold an aligned one. Mappings grow downwards, so that joins the one before: a process may have only 65,530.
   const size_t more = kBytes - static_cast<size_t>(getpagesize());
   void* const mapped = mmap(nullptr, kBytes + more, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
@@ -86,7 +85,7 @@ class MemoryPageStore final : public PageStore {
   PageRef Add(const uint8_t* image) override {
     if (partial_ == nullptr && !AddSlab()) return kNoPage;
     Slab* slab = partial_;
-    uint8_t* const page = slab->Page(slab->freed > 0 ? slab->free[--slab->freed] : 1 + slab->used);
+    uint8_t* const page = slab->freed > 0 ? slab->Page(slab->free[--slab->freed]) : slab->UnusedPage();
     slab->trimmed = std::min(slab->trimmed, slab->freed);
     if (++slab->used == kSlabPages) Unlink(slab);
     std::memcpy(page, image, kPageBytes);
@@ -143,9 +142,19 @@ class MemoryPageStore final : public PageStore {
   struct Slab {
     uint8_t* Page(size_t number) { return reinterpret_cast<uint8_t*>(this) + number * kPageBytes; }
 
+    // While none is freed. A fault for each took 5.4 µs a page, sixteen at once 3.3. Refused, before Linux 5.14: then by faults.
+    uint8_t* UnusedPage() {
+      constexpr size_t kPagesAtOnce = 16;
+      constexpr int kPopulateWrite = 23;  // older headers lack MADV_POPULATE_WRITE
+      const size_t number = 1 + used;
+      if (touches_ahead && number % kPagesAtOnce == 0) madvise(Page(number), kPagesAtOnce * kPageBytes, kPopulateWrite);
+      return Page(number);
+    }
+
     uint32_t used;
     uint32_t freed;    // so many numbers are in `free`; pages beyond used + freed were never handed out
     uint32_t trimmed;  // so many of them, from the first on, take no memory
+    bool touches_ahead;
     Slab* next;  // among those with room
     Slab* previous;
     uint8_t free[kSlabPages];
@@ -153,9 +162,11 @@ class MemoryPageStore final : public PageStore {
   static_assert(kSlabPages <= UINT8_MAX);
 
   bool AddSlab() {
-    void* memory = slabs::Allocate();
+    void* const spare = slabs::spares.Take();
+    void* const memory = spare != nullptr ? spare : slabs::Map();
     if (memory == nullptr) return false;
     Slab* slab = new (memory) Slab{};
+    slab->touches_ahead = spare == nullptr && !slabs_.empty();  // there may be thousands of small databases
     slabs_.insert(slab);
     Link(slab);
     return true;
