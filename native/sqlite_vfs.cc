@@ -8,6 +8,8 @@
 #include <new>
 #include <utility>
 
+extern "C" const char dqlite_vfs_prefix[];  // sqlite/sqlite.c
+
 namespace vfs {
 
 using wal::kPageBytes;
@@ -192,7 +194,7 @@ Vfs::Vfs(const Options& options)
       memory_(std::make_shared<sql_memory::Limit>(options.sql_memory_bytes_max)),
       unix_(sqlite3_vfs_find("unix")) {
   static std::atomic<uint64_t> instances{0};
-  registered_name_ = "dqlite-" + std::to_string(++instances);
+  registered_name_ = dqlite_vfs_prefix + std::to_string(++instances);
   methods_.iVersion = 2;
   methods_.szOsFile = std::max(static_cast<int>(sizeof(File)), sql_memory::TemporaryFileBytes(unix_));
   methods_.mxPathname = 1024;

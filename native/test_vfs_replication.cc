@@ -303,3 +303,29 @@ TEST(AWriteToADeletedDatabaseIsNoDeletion) {
   Replicate(leader, follower);
   CheckImage(follower.Image());
 }
+
+TEST(ACacheTellsADroppedTransactionFromOneOfTheSamePages) {
+  TestNode node;
+  auto first = node.Connect();
+  CHECK(Exec(*first, "CREATE TABLE t AS SELECT 0 AS a").empty());
+  node.Commit();
+  CHECK(Exec(*first, "UPDATE t SET a = 1").empty());
+  CHECK(node->DropSpeculative());
+  CHECK(Exec(*node.Connect(), "UPDATE t SET a = 2").empty());
+  node.Commit();
+  CHECK(Query(*first, "SELECT a FROM t") == "2\n");
+}
+
+TEST(AFileThatAnExtensionOpensIsRecoveredFromItsLog) {
+  char path[] = "/tmp/dqlite-own-XXXXXX";
+  close(mkstemp(path));
+  sqlite3* db = nullptr;
+  CHECK(sqlite3_open(path, &db) == SQLITE_OK);
+  sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, nullptr);
+  CHECK(sqlite3_exec(db, "PRAGMA journal_mode = WAL; CREATE TABLE t (a)", nullptr, nullptr, nullptr) == SQLITE_OK);
+  sqlite3_close(db);
+  CHECK(sqlite3_open(path, &db) == SQLITE_OK);
+  CHECK(sqlite3_exec(db, "SELECT a FROM t", nullptr, nullptr, nullptr) == SQLITE_OK);
+  sqlite3_close(db);
+  unlink(path);
+}

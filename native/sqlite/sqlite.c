@@ -39,6 +39,12 @@ static void FinishProgram(struct Vdbe* program, struct Parse* parse);
 #define DQLITE_COMMIT_pBt CommitMainLast(pBt
 struct Btree;
 static int CommitMainLast(struct Btree* database, const char* super_journal);
+#define walEncodeFrame(...) DQLITE_FRAME_##__VA_ARGS__)
+#define DQLITE_FRAME_Wal (walEncodeFrame)(Wal
+#define DQLITE_FRAME_p EncodeFrame(p
+#define DQLITE_FRAME_pWal EncodeFrame(pWal
+struct Wal;
+static void EncodeFrame(struct Wal* wal, unsigned page_number, unsigned size_pages, unsigned char* image, unsigned char* header);
 // And for inner_statements.c. The one caller of sqlite3VdbeExec that says `v` reads a blob.
 #define sqlite3VdbeExec(...) DQLITE_EXECUTE_##__VA_ARGS__)
 #define DQLITE_EXECUTE_Vdbe (sqlite3VdbeExec)(Vdbe
@@ -77,6 +83,27 @@ static int InsertIntoTree(struct BtCursor* cursor, const struct BtreePayload* ro
 static int DeleteFromTree(struct BtCursor* cursor, unsigned char flags);
 
 #include "sqlite3.c"
+
+// The name of each VFS of ours begins with it. An extension may open files of its own.
+const char dqlite_vfs_prefix[] = "dqlite-";
+
+// The header of a frame (wal.h). Its checksum was a quarter of a small commit's instructions, and a WAL in memory is never recovered.
+// But by that of the last frame a page cache tells a dropped transaction from the next one: in its place stands a number that is
+// never given twice.
+static void EncodeFrame(Wal* wal, unsigned page_number, unsigned size_pages, unsigned char* image, unsigned char* header) {
+  if (strncmp(wal->pVfs->zName, dqlite_vfs_prefix, sizeof dqlite_vfs_prefix - 1) != 0) {
+    (walEncodeFrame)(wal, page_number, size_pages, image, header);
+    return;
+  }
+  static _Atomic u64 frames;
+  const u64 number = ++frames;
+  memcpy(wal->hdr.aFrameCksum, &number, sizeof number);
+  wal->iReCksum = 0;  // nor need frames be read again for it, after one was overwritten
+  sqlite3Put4byte(header, page_number);
+  sqlite3Put4byte(header + 4, size_pages);
+  memcpy(header + 8, wal->hdr.aSalt, 8);
+  memcpy(header + 16, &number, 8);
+}
 
 // With a WAL the first phase of a commit is final, and SQLite begins with the main database. If a temporary one found no room for
 // its pages after that, COMMIT would fail and be replicated all the same.
