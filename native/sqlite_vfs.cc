@@ -8,7 +8,7 @@
 #include <new>
 #include <utility>
 
-extern "C" const char dqlite_vfs_prefix[];  // sqlite/sqlite.c
+extern "C" const char dqlite_vfs_prefix[];  // sqlite/commits.c
 
 namespace vfs {
 

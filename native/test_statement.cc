@@ -394,6 +394,19 @@ TEST(ACommitThatFailsForATemporaryTableCommitsNothing) {
   }
 }
 
+TEST(AVacuumThatFindsNoRoomFailsOnlyIfItHasDoneNothing) {
+  TestNode node;
+  auto connection = WithThousandRows(node, 300);
+  CHECK(Exec(*connection, "PRAGMA cache_size = 30") == "");
+  int spared = 0;
+  for (;; spared += 5) {
+    const FailingCall failing("pwrite", ENOSPC, spared);
+    if (ExecOnThread(*connection, "VACUUM") == "") break;
+    CHECK(node->speculative() == 0);
+  }
+  CHECK(spared > 0 && node->speculative() == 1);
+}
+
 TEST(VacuumDoesNotTakeWhatItsTemporaryFileHasLostForZeros) {
   TestNode node;
   auto connection = WithThousandRows(node, 9000);

@@ -32,7 +32,14 @@ static int CodeConstant(struct Parse* parse, struct Expr* constant, int target);
 #define DQLITE_FINISH_v FinishProgram(v
 struct Vdbe;
 static void FinishProgram(struct Vdbe* program, struct Parse* parse);
-// Those that say `pBt` commit all databases of a connection in turn.
+// When VACUUM has committed the database it would still write the rest of its copy, which is thrown away, and fail if that did.
+// `pOut` is the file of VACUUM INTO.
+#define sqlite3BtreeCommit(...) DQLITE_END_##__VA_ARGS__)
+#define DQLITE_END_Btree (sqlite3BtreeCommit)(Btree
+#define DQLITE_END_pDb (sqlite3BtreeCommit)(pDb
+#define DQLITE_END_pBt (sqlite3BtreeCommit)(pBt
+#define DQLITE_END_pTemp pOut == 0 ? SQLITE_OK : (sqlite3BtreeCommit)(pTemp
+// And for commits.c. Those that say `pBt` commit all databases of a connection in turn.
 #define sqlite3BtreeCommitPhaseOne(...) DQLITE_COMMIT_##__VA_ARGS__)
 #define DQLITE_COMMIT_Btree (sqlite3BtreeCommitPhaseOne)(Btree
 #define DQLITE_COMMIT_p (sqlite3BtreeCommitPhaseOne)(p
@@ -83,40 +90,7 @@ static int InsertIntoTree(struct BtCursor* cursor, const struct BtreePayload* ro
 static int DeleteFromTree(struct BtCursor* cursor, unsigned char flags);
 
 #include "sqlite3.c"
-
-// The name of each VFS of ours begins with it. An extension may open files of its own.
-const char dqlite_vfs_prefix[] = "dqlite-";
-
-// The header of a frame (wal.h). Its checksum was a quarter of a small commit's instructions, and a WAL in memory is never recovered.
-// But by that of the last frame a page cache tells a dropped transaction from the next one: in its place stands a number that is
-// never given twice.
-static void EncodeFrame(Wal* wal, unsigned page_number, unsigned size_pages, unsigned char* image, unsigned char* header) {
-  if (strncmp(wal->pVfs->zName, dqlite_vfs_prefix, sizeof dqlite_vfs_prefix - 1) != 0) {
-    (walEncodeFrame)(wal, page_number, size_pages, image, header);
-    return;
-  }
-  static _Atomic u64 frames;
-  const u64 number = ++frames;
-  memcpy(wal->hdr.aFrameCksum, &number, sizeof number);
-  wal->iReCksum = 0;  // nor need frames be read again for it, after one was overwritten
-  sqlite3Put4byte(header, page_number);
-  sqlite3Put4byte(header + 4, size_pages);
-  memcpy(header + 8, wal->hdr.aSalt, 8);
-  memcpy(header + 16, &number, 8);
-}
-
-// With a WAL the first phase of a commit is final, and SQLite begins with the main database. If a temporary one found no room for
-// its pages after that, COMMIT would fail and be replicated all the same.
-static int CommitMainLast(Btree* database, const char* super_journal) {
-  const sqlite3* const db = database->db;
-  if (db->aDb[0].pBt->inTrans != TRANS_WRITE) return (sqlite3BtreeCommitPhaseOne)(database, super_journal);
-  if (database != db->aDb[0].pBt) return SQLITE_OK;  // it has had its turn
-  int rc = SQLITE_OK;
-  for (int i = db->nDb - 1; i >= 0 && rc == SQLITE_OK; i--) {
-    if (db->aDb[i].pBt != 0) rc = (sqlite3BtreeCommitPhaseOne)(db->aDb[i].pBt, super_journal);
-  }
-  return rc;
-}
+#undef sqlite3BtreeCommit
 
 typedef struct {
   int (*handler)(void*);
@@ -569,3 +543,4 @@ int dqlite_next_token(const char* sql, int* is_of_shape) {
 #include "short_values.c"
 #include "modules.c"
 #include "inner_statements.c"
+#include "commits.c"

@@ -1,0 +1,36 @@
+// How SQLite writes a transaction where the WAL is in memory, and replicated. A part of sqlite.c, which has SQLite call these in
+// place of its own: knows SQLite's inside, and nothing of what becomes of the frames.
+
+// The name of each VFS of ours begins with it. An extension may open files of its own.
+const char dqlite_vfs_prefix[] = "dqlite-";
+
+// The header of a frame (wal.h). Its checksum was a quarter of a small commit's instructions, and a WAL in memory is never recovered.
+// But by that of the last frame a page cache tells a dropped transaction from the next one: in its place stands a number that is
+// never given twice.
+static void EncodeFrame(Wal* wal, unsigned page_number, unsigned size_pages, unsigned char* image, unsigned char* header) {
+  if (strncmp(wal->pVfs->zName, dqlite_vfs_prefix, sizeof dqlite_vfs_prefix - 1) != 0) {
+    (walEncodeFrame)(wal, page_number, size_pages, image, header);
+    return;
+  }
+  static _Atomic u64 frames;
+  const u64 number = ++frames;
+  memcpy(wal->hdr.aFrameCksum, &number, sizeof number);
+  wal->iReCksum = 0;  // nor need frames be read again for it, after one was overwritten
+  sqlite3Put4byte(header, page_number);
+  sqlite3Put4byte(header + 4, size_pages);
+  memcpy(header + 8, wal->hdr.aSalt, 8);
+  memcpy(header + 16, &number, 8);
+}
+
+// With a WAL the first phase of a commit is final, and SQLite begins with the main database. If a temporary one found no room for
+// its pages after that, COMMIT would fail and be replicated all the same.
+static int CommitMainLast(Btree* database, const char* super_journal) {
+  const sqlite3* const db = database->db;
+  if (db->aDb[0].pBt->inTrans != TRANS_WRITE) return (sqlite3BtreeCommitPhaseOne)(database, super_journal);
+  if (database != db->aDb[0].pBt) return SQLITE_OK;  // it has had its turn
+  int rc = SQLITE_OK;
+  for (int i = db->nDb - 1; i >= 0 && rc == SQLITE_OK; i--) {
+    if (db->aDb[i].pBt != 0) rc = (sqlite3BtreeCommitPhaseOne)(db->aDb[i].pBt, super_journal);
+  }
+  return rc;
+}
