@@ -3,12 +3,9 @@
  * that went on would then empty the table that a temporary one hid, or store 0 for `last_insert_rowid()`. Knows texts; does not
  * know why a connection has ended.
  */
-import { lookBackOf, switches } from '../client/session-state.js'
-import { firstWord, onlyInserts, pragmaOf, statementsOf, withoutComments, writesRows } from '../client/sql-text.js'
+import { switches } from '../client/session-state.js'
+import { createsTemporary, lookBackOf, onlyInserts, pragmaOf, writesRows } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
-
-const createsTemporary =
-  /^\s*create\s+(?:temp(?:orary)?\b|(?:virtual\s+)?\w+\s+(?:if\s+not\s+exists\s+)?\W?temp\W?\s*\.)/i
 
 export class ShellMemory {
   /** In words. */
@@ -40,14 +37,12 @@ export class ShellMemory {
 
   #checkLookBack(sql: string): void {
     if (![...this.#hasLastWrite.values()].includes(false)) return
-    const [first] = statementsOf(sql)
-    const name = lookBackOf(first?.statement ?? '')?.toLowerCase()
+    const name = lookBackOf(sql)
     if (name !== undefined && this.#hasLastWrite.get(name) === false) throw lacking(`the value of ${name}()`)
   }
 
   #note(sql: string): void {
-    if (firstWord(sql) === 'create' && createsTemporary.test(withoutComments(sql)))
-      this.#settings.add('what was temporary')
+    if (createsTemporary(sql)) this.#settings.add('what was temporary')
     const pragma = pragmaOf(sql)
     if (pragma?.says === 'on' && switches.has(pragma.name)) this.#settings.add(`PRAGMA ${pragma.name}`)
     if (pragma?.says === 'off') this.#settings.delete(`PRAGMA ${pragma.name}`)

@@ -57,7 +57,7 @@ import { Leases, type Lend, type OnEnded, type Steps } from './leases.js'
 import { checkKey, execOnce, KeyExpiry, onceIn } from './once.js'
 import { Pool } from './pool.js'
 import { checkedDial, lockHint, type Session } from './session.js'
-import { foreignKeysOff, refuseForeignKeysOff, checkSelfContained } from './session-state.js'
+import { foreignKeysOff, refuseForeignKeysOff, checkBatchSelfContained, checkSelfContained } from './session-state.js'
 import { aboutForeignKeys, onlyReads } from './sql-text.js'
 import { tracedTransaction, tracedWhole } from './tracing.js'
 import { checkCallback, Pinned, Transaction, type TransactionMode } from './transaction.js'
@@ -327,6 +327,7 @@ export class Client extends Calls {
   async batch<R = Row>(items: readonly BatchItem[], options: BatchOptions = {}): Promise<BatchResult<R>[]> {
     options = ownOptions('batch', options, batchOptionNames)
     const statements = batchStatements(items, options)
+    if (!this.#keepsSettings) checkBatchSelfContained(statements)
     return this.#leases.inSteps((steps) => this.#batch(steps, statements, options))
   }
 

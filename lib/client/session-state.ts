@@ -4,7 +4,17 @@
  * know what is set on a session.
  */
 import { DqliteError } from '../errors.js'
-import { aboutForeignKeys, Nesting, onlyReads, pragmaOf, statementsOf, writesRows, type Outlined } from './sql-text.js'
+import {
+  aboutForeignKeys,
+  createsTemporary,
+  firstWord,
+  lookBackOf,
+  Nesting,
+  pragmaOf,
+  statementsOf,
+  writesRows,
+  type Outlined,
+} from './sql-text.js'
 
 export const foreignKeysOff = 'PRAGMA foreign_keys = OFF'
 const foreignKeysOption = "the client's transaction() has the option foreignKeys: false"
@@ -18,9 +28,6 @@ export const switches = new Set([
   'secure_delete',
   'max_page_count',
 ])
-const createsTemporary = /^\s*create\s+temp(?:orary)?\b/i
-/** The first of them counts: behind RETURNING the statement has written itself. */
-const ofLastWrite = /\breturning\b|\b(last_insert_rowid|changes)\s*\(\s*\)/i
 
 const refusal = (text: string): DqliteError => new DqliteError('BAD_PARAMETER', text)
 
@@ -48,22 +55,30 @@ export function refuseForeignKeysOff(sql: string): void {
 export function checkSelfContained(sql: string): void {
   if (!/\b(?:pragma|create|last_insert_rowid|changes)\b/i.test(sql)) return
   const statements = [...statementsOf(sql)]
-  refuseLookBack(statements[0]?.statement ?? '')
+  for (const { statement } of statements) {
+    refuseLookBack(statement)
+    if (writesRows(statement)) break
+  }
   if (/foreign_keys/i.test(sql)) refuseLateOff(statements)
-  if (statements.every(({ word, statement }) => word === 'pragma' || createsTemporary.test(statement)))
-    for (const { statement } of statements) refuseLoneSetting(statement)
+  refuseOnlySettings(statements)
   const last = statements.at(-1)?.statement ?? ''
   if (aboutForeignKeys(last) === 'off') refuseLoneSetting(last)
 }
 
-/** The function by which a statement asks for the last write of its connection. */
-export function lookBackOf(statement: string): string | undefined {
-  const name = ofLastWrite.exec(statement)?.[1]
-  return name !== undefined && (onlyReads(statement) || writesRows(statement)) ? name : undefined
+/** For a batch that gets any session. */
+export function checkBatchSelfContained(batch: readonly { readonly sql: string }[]): void {
+  if (batch.every(({ sql }) => isSetting(sql))) refuseOnlySettings(batch.flatMap(({ sql }) => [...statementsOf(sql)]))
 }
 
-function refuseLookBack(first: string): void {
-  const name = lookBackOf(first)
+const isSetting = (sql: string): boolean => firstWord(sql) === 'pragma' || createsTemporary(sql)
+
+function refuseOnlySettings(statements: readonly Outlined[]): void {
+  if (statements.every(({ statement }) => isSetting(statement)))
+    for (const { statement } of statements) refuseLoneSetting(statement)
+}
+
+function refuseLookBack(statement: string): void {
+  const name = lookBackOf(statement)
   if (name !== undefined)
     throw refusal(
       `${name}() would tell of anybody's write, for calls share connections: use the result of exec, RETURNING, or a transaction`,
@@ -85,7 +100,7 @@ function refuseLateOff(statements: readonly Outlined[]): void {
 function refuseLoneSetting(statement: string): void {
   const gone = (what: string, remedy = 'put it into one transaction or batch with what needs it'): DqliteError =>
     refusal(`${what} would be gone with its call, for calls share connections: ${remedy}`)
-  if (createsTemporary.test(statement)) throw gone('what is temporary')
+  if (createsTemporary(statement)) throw gone('what is temporary')
   if (aboutForeignKeys(statement) === 'off') throw gone(foreignKeysOff, foreignKeysOption)
   const pragma = pragmaOf(statement)
   if (pragma?.says === 'on' && switches.has(pragma.name)) throw gone(`PRAGMA ${pragma.name}`)

@@ -160,16 +160,23 @@ export function mayLeaveTransactionOpen(sql: string): boolean {
   return nesting.mayBeOpen
 }
 
-const plainPragma = /^[\s;]*pragma\s+(?:\w+\s*\.\s*)?(?<name>\w+)\s*(?:[=(]\s*(?<value>\w+)(?:\s*\))?[\s;]*|;[\s;]*)?$/i
+const plainPragma =
+  /^[\s;]*pragma\s+(?:\w+\s*\.\s*)?(?<name>\w+)\s*(?:(?:==?|\()\s*(?:\+\s*)?(?<value>(?:-\s*)?[\w.][\w.+-]*|'[^']*'|"[^"]*")(?:\s*\))?[\s;]*|;[\s;]*)?$/i
 
 type Switch = 'asks' | 'on' | 'off'
 
-/** Undefined: this is no single PRAGMA, or its value is no word. */
+/** As SQLite reads a switch: of a number only the last byte of its whole part counts, and what it does not know is off. */
+function isOn(name: string, value: string): boolean {
+  const number = Number(/^['"]?(0x[\da-f]+|\d+)/i.exec(value)?.[1] ?? /^(?:on|true|yes)$/i.test(value))
+  return name === 'max_page_count' ? number > 0 : number < 2 ** 31 && number % 256 > 0
+}
+
+/** Undefined: this is no single PRAGMA. */
 export function pragmaOf(sql: string): { readonly name: string; readonly says: Switch } | undefined {
   if (firstWord(sql) !== 'pragma') return undefined
   const { name, value } = plainPragma.exec(withoutComments(sql).replace(quotedWord, ' $2$3 '))?.groups ?? {}
   if (name === undefined) return undefined
-  const says = value === undefined ? 'asks' : /^(?:0*[1-9]\d*|on|true|yes)$/i.test(value) ? 'on' : 'off'
+  const says = value === undefined ? 'asks' : isOn(name.toLowerCase(), value) ? 'on' : 'off'
   return { name: name.toLowerCase(), says }
 }
 
@@ -188,14 +195,29 @@ const harmlessPragmas = new Set(
 )
 
 /** Tables that only their connection sees, and that hide others of the same name. A quoted schema may be `temp`. */
-const createsTemporary = /\bcreate\s+(?:temp(?:orary)?\b|[^;(]*?(?:\btemp|'')\s*\.)/i
+const mayCreateTemporary = /\bcreate\s+(?:temp(?:orary)?\b|[^;(]*?(?:\btemp|'')\s*\.)/i
+const writesTemporary = /\b(?:analyze\b\s*(?:temp\b|'')|pragma\s+temp\s*\.)/i
 const attaches = /(?:^|;)\s*attach\b/i
+
+const createsInTemp =
+  /^\s*create\s+(?:temp(?:orary)?\b|(?:virtual\s+|unique\s+)?\w+\s+(?:if\s+not\s+exists\s+)?temp\s*\.)/i
+
+/** Of a single statement, for certain. */
+export const createsTemporary = (sql: string): boolean =>
+  firstWord(sql) === 'create' && createsInTemp.test(withoutComments(sql).replace(quotedWord, ' $2$3 '))
+
+/** The first of them counts: behind RETURNING the statement has written itself. */
+const ofLastWrite = /\breturning\b|\b(last_insert_rowid|changes)\s*\(\s*\)/i
+
+/** The function by which this single statement asks for the last write of its connection. */
+export const lookBackOf = (sql: string): string | undefined =>
+  onlyReads(sql) || writesRows(sql) ? ofLastWrite.exec(outline(sql))?.[1]?.toLowerCase() : undefined
 
 /** Does it leave its connection other than it was: foreign keys not enforced, a temporary table, …? In doubt it does. */
 export function setsConnection(sql: string): boolean {
-  if (!/\b(?:pragma|create|attach)\b/i.test(sql)) return false
+  if (!/\b(?:pragma|create|attach|analyze)\b/i.test(sql)) return false
   const text = outline(sql)
-  if (createsTemporary.test(text) || attaches.test(text)) return true
+  if (mayCreateTemporary.test(text) || writesTemporary.test(text) || attaches.test(text)) return true
   for (const [, name] of text.matchAll(pragmaWithValue)) if (!harmlessPragmas.has(name!.toLowerCase())) return true
   return false
 }

@@ -379,7 +379,7 @@ test('no later call finds what a batch has set on its session, nor a transaction
   const server = await answering(t, { batch: [(connection) => connection.send(encodeResponse.result(0n, 0))] })
   server.isOurs = true
   const db = clientOf(t, [server])
-  await db.batch(['CREATE TEMP TABLE k (v)'])
+  await db.batch(['CREATE TEMP TABLE k (v); DELETE FROM k'])
   await closed(server.connections[0]!)
   t.throws(() => db.stream('BEGIN'), { message: /use transaction/ })
 })

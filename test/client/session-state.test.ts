@@ -1,6 +1,7 @@
 /** Recipes for a connection of one's own, in the forms that a program may give them: they work, or they are refused. */
 import anyTest from 'ava'
 import type { Client } from '../../lib/client/client.js'
+import { pragmaOf } from '../../lib/client/sql-text.js'
 import type { Transaction } from '../../lib/client/transaction.js'
 import { withCluster } from '../adapters/setup.js'
 
@@ -70,13 +71,35 @@ test('a setting or a temporary thing that nothing in its call uses is refused', 
     'PRAGMA query_only = ON',
     "pragma cache_size = 9; pragma main.Recursive_Triggers('yes');",
     'CREATE TEMPORARY TABLE child (p)',
+    'CREATE TABLE IF NOT EXISTS"temp" . child (p)',
+    'CREATE VIRTUAL TABLE temp.child USING fts5(p)',
+    'PRAGMA max_page_count = 1024',
     trigger,
   ])
-    await t.throwsAsync(db.exec(sql), { code: 'BAD_PARAMETER', message: /gone with its call/ }, sql)
+    for (const call of [() => db.exec(sql), () => db.batch([sql])])
+      await t.throwsAsync(call, { code: 'BAD_PARAMETER', message: /gone with its call/ }, sql)
   await db.exec('PRAGMA query_only = OFF; PRAGMA cache_size = 9; PRAGMA user_version = 1')
   await db.exec(`${trigger}; INSERT INTO parent VALUES (2)`)
   await db.batch([trigger, 'INSERT INTO parent VALUES (3)'])
   t.is((await db.query('SELECT * FROM child')).length, 3)
+})
+
+test('a switch is read as SQLite reads it', async (t) => {
+  const db = await open('spellings')
+  const values = `=OFF|=on|+0|+ 1|-1|0.0|1.5|.5|1e-3|''|'1x'|"1.0"|'o n'|255|256|0x1|0x100|4294967297|full|TRUE`
+  for (const value of values.split('|')) {
+    const sql = `PRAGMA recursive_triggers=${value}`
+    const [, asked] = await db.batch<[number]>([sql, 'SELECT * FROM pragma_recursive_triggers'], { rowMode: 'array' })
+    t.is(pragmaOf(sql)?.says, asked!.rows[0]![0] === 1 ? 'on' : 'off', sql)
+  }
+})
+
+test('no later call finds what ANALYZE or a PRAGMA has written to the temporary database', async (t) => {
+  const db = await open('analyzed')
+  await db.exec('ANALYZE temp')
+  t.is((await db.query('SELECT * FROM temp.sqlite_master')).length, 0)
+  await db.exec('PRAGMA temp.user_version = 9')
+  t.like(await db.query('PRAGMA temp.user_version'), [{ user_version: 0 }])
 })
 
 test('what asks for the last write of a connection is refused where that may be of anybody', async (t) => {
@@ -84,6 +107,8 @@ test('what asks for the last write of a connection is refused where that may be 
   const [parent, child] = ['INSERT INTO parent VALUES (NULL)', 'INSERT INTO child VALUES (last_insert_rowid())']
   for (const call of [() => db.query('; select CHANGES ( )'), () => db.exec(child), () => db.prepare(child)])
     await t.throwsAsync(call, { code: 'BAD_PARAMETER', message: /anybody's write/ })
+  for (const sql of [`BEGIN; ${child}; COMMIT`, "SELECT 'returning', changes()"])
+    await t.throwsAsync(db.exec(sql), { message: /anybody's write/ })
   await db.exec(`${parent}; ${child}`)
   await db.transaction((tx) => tx.exec(parent).then(() => tx.exec(child)))
   await db.exec(`CREATE TRIGGER g AFTER INSERT ON parent BEGIN ${child}; END`)
