@@ -11,7 +11,7 @@ import type { Role, ServerId } from '../raft/types.js'
 import { run, type Call, type Executor } from './call-executor.js'
 import { callOptionNames, memberCallOptionNames, type CallOptions } from './call-options.js'
 import type { AddOptions, DumpedDatabase, LeaderInfo, MemberCallOptions } from './client-options.js'
-import { checkedTimeout, Deadline, knownNotSent, nothingHappened, outcomeUnknown } from './deadline.js'
+import { checkedTimeout, Deadline, knownNotSent, nothingHappened } from './deadline.js'
 import { isAmong, listOf, membersAt, membersOf, type Discovery, type Member } from './discovery.js'
 import type { Lend } from './leases.js'
 import { leaderLost, type Pool } from './pool.js'
@@ -84,7 +84,11 @@ export class ClusterCalls {
       if (role !== 'spare') await this.assign(id, role, options)
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error
-      throw toldToCaller(outcomeUnknown(error, 'it has been added as a spare'))
+      const { code, message, wire } = error
+      const text = `${message}; it has been added as a spare, and assign goes on from there`
+      throw toldToCaller(
+        new DqliteError(code, text, { cause: error, retry: 'unknown', ...(wire !== undefined && { wire }) }),
+      )
     }
     this.#reach.discovery.learnOne({ id, address, role })
   }
@@ -95,8 +99,9 @@ export class ClusterCalls {
    */
   async #checkNewcomer(id: ServerId, address: string, options: CallOptions): Promise<void> {
     const timeoutMs = Math.min(newcomerAnswerMsMax, checkedTimeout(options.timeoutMs ?? this.#reach.timeoutMs))
-    const call = { ...options, address, timeoutMs }
-    const [figures, theirs = []] = await Promise.all([ifAnswered(this.metrics(call)), ifAnswered(this.members(call))])
+    const said = await this.#askNewcomer({ ...options, address, timeoutMs })
+    if (said === undefined) return
+    const [figures, theirs] = said
     const ours = theirs.length === 0 ? [] : await this.members(options)
     if (theirs.length > 0 && !theirs.some((each) => isAmong(ours, each)))
       throw new DqliteError(
@@ -114,6 +119,16 @@ export class ClusterCalls {
           'If this cluster was founded anew or recovered since, keep the old one: it may be the only copy of the data. ' +
           'Only if the node was merely removed from here, option force (--force) adds it as it is',
       )
+  }
+
+  /** Undefined: it does not answer. Who answers one question must answer both: a lost answer would pass for "no log". */
+  async #askNewcomer(call: MemberCallOptions): Promise<[NodeMetrics | undefined, Member[]] | undefined> {
+    const [figures, theirs] = await Promise.all([
+      ifAnswered(this.metrics(call).then((value) => ({ value }))), // C dqlite's answer is that it has none
+      ifAnswered(this.members(call)),
+    ])
+    if (figures === undefined && theirs === undefined) return undefined
+    return [figures === undefined ? await this.metrics(call) : figures.value, theirs ?? (await this.members(call))]
   }
 
   assign(id: ServerId | number, role: Role, options: CallOptions): Promise<void> {

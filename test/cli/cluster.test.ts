@@ -2,6 +2,7 @@
 import test from 'ava'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { Client } from '../../lib/client/client.js'
+import { dial } from '../../lib/network/dial.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
 
@@ -63,6 +64,18 @@ test('a node with another id, or of another cluster, is not added; one with a lo
   const foreign = await add(theirs.addresses[1]!, '2', 'standby')
   t.regex(foreign.stderr, /^dqlite: the node at .* belongs to another cluster/)
   t.regex((await add(ours.addresses[1]!, '2', 'standby')).stderr, /has a log already.*--force/)
+  // Each of the two questions has its connection.
+  for (const [lost, id, message] of [
+    [1, 3, /has the id 2/],
+    [2, 2, /has a log/],
+  ] as const) {
+    let dials = 0
+    const address = ours.addresses[1]!
+    const lossy: typeof dial = (to, options) =>
+      to === address && ++dials === lost ? Promise.reject(new Error('lost')) : dial(to, options)
+    await using unlucky = new Client({ addresses: [ours.addresses[0]!], dial: lossy })
+    await t.throwsAsync(unlucky.add({ id, address, role: 'spare' }), { message })
+  }
   t.is((await client.members()).length, 1)
   t.is((await add(ours.addresses[1]!, '2', 'standby', '--force')).status, 0)
 })

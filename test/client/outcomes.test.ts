@@ -209,13 +209,15 @@ test('a change of the cluster whose answer is lost has an unknown outcome; only 
 })
 
 test('a member that was added and did not get its role is not said to be nothing', async (t) => {
-  const server = await answering(t, {
-    add: [(connection) => connection.send(encodeResponse.empty())],
-    assign: [diskFull],
-  })
-  const error = await failure(t, clientOf(t, [server]).add({ id: 2, address: '127.0.0.1:1' }))
-  t.is(error.outcome, 'unknown')
-  t.regex(error.message, /has been added as a spare/)
+  for (const answer of [diskFull, (connection) => connection.close()] satisfies Answer[]) {
+    const server = await answering(t, {
+      add: [(connection) => connection.send(encodeResponse.empty())],
+      assign: [answer],
+    })
+    const error = await failure(t, clientOf(t, [server]).add({ id: 2, address: '127.0.0.1:1' }))
+    t.is(error.outcome, 'unknown')
+    t.regex(error.message, /has been added as a spare/)
+  }
 })
 
 test('a member that names another leader on an old session is not taken at its word', async (t) => {
