@@ -127,8 +127,12 @@ export const remove = (member: string, flags: MembershipFlags): Promise<void> =>
 export const assign = (member: string, word: string, flags: MembershipFlags): Promise<void> =>
   changing(flags, async (client) => {
     const role = roleFrom(word)
-    const { id, address, role: before } = await find(client, member)
-    if (role !== before) await client.assign(id, role, limitOf(flags))
+    const { id, address } = await find(client, member)
+    // Also if it is listed so: that may not be committed, or a promotion be under way. A leader refuses only when all is settled.
+    await client.assign(id, role, limitOf(flags)).catch(async (error: unknown) => {
+      const isRefused = error instanceof DqliteError && error.code === 'SQLITE_ERROR'
+      if (!isRefused || (await find(client, member)).role !== role) throw error
+    })
     done(flags, { id, address, role }, `${address} is ${role} now`)
   })
 

@@ -36,7 +36,9 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
     !hasCommittedInTerm(core)
   if (isBusy) return 'changeInProgress'
   const { configuration } = core
-  const refusal = whyImpossible(configuration, wish)
+  // The role that it still has takes its promotion back. Were that refused, it would vote once it answers.
+  const isOfPromoted = wish.type === 'assign' && wish.id === promotion?.id
+  const refusal = isOfPromoted ? undefined : whyImpossible(configuration, wish)
   if (refusal !== undefined) return refusal
   const next = changed(configuration, wish)
   if (endsElections(core, leadership, next)) return 'tooFewVotes'

@@ -55,6 +55,16 @@ test('Ctrl-C ends a statement, and a change of the cluster, and says that they m
   t.deepEqual(await dqliteInterrupted(isWriting, ...add), expected)
 })
 
+test('a role that is listed, and not committed, is not said to hold', async (t) => {
+  const { node, client, disk, isWriting } = await withStoppedDisk(t)
+  const added = client.add({ id: 2, address: '127.0.0.1:1', role: 'spare' }, { timeoutMs: 120_000 })
+  await isWriting()
+  const assign = () => dqlite('cluster', 'assign', '-s', node.address, '--timeout', '3000', '2', 'spare')
+  t.like(await assign(), { status: 1, stdout: '' })
+  disk.goOn()
+  await added
+})
+
 test('Ctrl-C ends what waits for a node that does not answer, and the look at a cluster', async (t) => {
   const { node } = await withStoppedDisk(t)
   const nobody = new Server()

@@ -281,6 +281,16 @@ test('a server that does not catch up can be removed at once, and no other', (t)
   t.deepEqual(settle(raft).outcomes, [])
 })
 
+test('the promotion of a silent server is taken back by the role that it has', (t) => {
+  const raft = promoting()
+  keepAlive(raft, testOptions.catchUpRoundTimeoutTicks - 1)
+  t.is(assign(raft, 4n, 'spare'), undefined)
+  t.deepEqual(settle(raft).outcomes, [{ request: t0, result: 'noConnection' }])
+  for (const id of [2n, 4n]) receive(raft, id, appended(2, raft.lastIndex))
+  t.deepEqual(settle(raft).outcomes, [{ request: nextRequest - 1, result: 'done' }])
+  t.is(rolesOf(raft)[3], '4 spare')
+})
+
 test('a server that answers while it catches up gives way to no other change, however slow it is', (t) => {
   const raft = promoting()
   keepAlive(raft, electionTimeoutTicks)
