@@ -4,12 +4,13 @@
  */
 import { readdirSync, statSync } from 'node:fs'
 import path from 'node:path'
+import { appFiles } from '../codec/app-files.js'
 import { lockFileName, parseFileName } from '../codec/data-directory.js'
 import { tell } from './output.js'
 
 export function warnOfRootsFiles(dir: string): void {
   const files = readdirSync(dir)
-    .filter((name) => name === lockFileName || parseFileName(name) !== undefined)
+    .filter((name) => name === lockFileName || appFiles.includes(name) || parseFileName(name) !== undefined)
     // Beside a running node they come and go.
     .map((name) => ({ name, uid: statSync(path.join(dir, name), { throwIfNoEntry: false })?.uid }))
   const roots = files.find(({ uid }) => uid === 0)

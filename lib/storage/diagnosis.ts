@@ -484,7 +484,7 @@ function explainOther(
  */
 export async function repairDirectory(dir: string, options: DiagnosisOptions = {}): Promise<string | undefined> {
   const disk = options.disk ?? new NodeDisk()
-  await diagnoseDirectory(dir, { ...options, disk })
+  const before = await diagnoseDirectory(dir, { ...options, disk })
   const lock = await takeLock(disk, dir)
   let hasChanged = false
   try {
@@ -512,6 +512,10 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
         await options.onRejoin?.()
         return `moved the files to ${await quarantine(disk, dir, names)}; add this machine as a member with a new id`
       }
+      case 'unreadable':
+        // A failure that comes and goes would be in no diagnosis.
+        if (before.verdict !== 'unreadable') throw found.readFailure ?? cause!
+        break
       case 'empty':
       case 'healthy':
       case 'noEntries':
@@ -522,7 +526,6 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       case 'membersUnknown':
       case 'appFiles':
       case 'newerFormat':
-      case 'unreadable':
       case 'readOnly':
     }
     return undefined

@@ -12,6 +12,7 @@ import {
   metadataFileName,
   metadataSlot,
   parseFileName,
+  recoveringFileName,
   setAsidePrefix,
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
@@ -52,6 +53,9 @@ export interface Owner {
 export function planRefetch(found: Examination, names: readonly string[], owner: Owner): RefetchPlan | RefetchObstacle {
   const { refusal, metadata, segments, snapshots } = found
   if (refusal?.code !== 'DATA_CORRUPT') return { because: 'its log is not damaged' }
+  // The voters that its log may name by now are waiting for copies of it.
+  if (names.includes(recoveringFileName))
+    return { because: 'its recovery was interrupted: run dqlite recover again, as before', isOnlyCopy: true }
   // Before anything else that would have it join again, with an empty directory. Who fetches already has others, though what
   // is left of its log may name none.
   const others = otherVoters(found, names, owner)

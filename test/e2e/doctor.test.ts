@@ -325,6 +325,9 @@ asRoot('root is told of the files that its recovery leaves among those of a user
   const cluster = JSON.stringify([{ id: 1, address, role: 0 }])
   for (const { stderr } of [await dqlite('recover', '--dir', dir, '--cluster', cluster), await doctor(dir)])
     t.regex(stderr, /belongs to root, .*\(chown -R 65534\)/)
+  for (const name of readdirSync(dir)) chownSync(path.join(dir, name), 65534, 65534)
+  writeFileSync(path.join(dir, 'join'), '')
+  t.regex((await doctor(dir)).stderr, /join in .* belongs to root/)
 })
 
 /** For `unshare`: the command that follows sees `dir` as read-only. */

@@ -184,3 +184,31 @@ for (const [kind, make] of Object.entries(toRepair))
       check(await found(disk), files)
     }
   })
+
+test('a last copy whose recovery was interrupted is not set aside, to be fetched from those who wait for it', async (t) => {
+  const tool = (disk: FaultyDisk) => recover(dir, servers, { disk, isForced: true })
+  const original = await killed('a snapshot')
+  original.poke(
+    original.paths().find((name) => name.endsWith('.meta'))!,
+    undefined,
+  )
+  const { verdict } = await diagnoseDirectory(dir, { disk: original })
+  const verdicts = new Set([verdict])
+  for await (const disk of interrupted(original, tool)) verdicts.add((await diagnoseDirectory(dir, { disk })).verdict)
+  t.false(verdicts.has('refetch'))
+  t.true(verdicts.has('onlyCopy'))
+})
+
+test('a repair that could not read says so, though the next read succeeds', async (t) => {
+  const disk = await killed()
+  let reads = 0
+  disk.fault = ({ kind }) => void (reads += Number(kind === 'read'))
+  await diagnoseDirectory(dir, { disk })
+  // It looks twice, the second time under the lock.
+  for (let at = reads; at < 2 * reads; at++) {
+    const copy = copyOf(disk)
+    let left = at
+    copy.fault = ({ kind }) => (kind === 'read' && left-- === 0 ? 'EIO' : undefined)
+    await t.throwsAsync(repairDirectory(dir, { disk: copy }), { message: /EIO/ })
+  }
+})
