@@ -29,6 +29,9 @@ export const isPart = (table: string): boolean => partName.test(table)
 const transactionBytesMax = 8 * 1024 * 1024
 /** An index of a large table is one statement. */
 const indexMs = 3_600_000
+/** By an overflow, as RAISE is only for triggers. A RENAME would rewrite what others have made meanwhile, too. */
+const failUnlessEmpty = `SELECT 0 < abs(-9223372036854775807 - EXISTS (
+  SELECT 1 FROM sqlite_master WHERE name NOT GLOB 'sqlite_*' AND tbl_name NOT GLOB '${partPrefix}*'))`
 
 export async function restoreInParts(
   source: SqliteFile,
@@ -37,9 +40,10 @@ export async function restoreInParts(
   work: RestoreWork,
 ): Promise<void> {
   const { signal, onRow, onFinished } = work
-  const define = (...statements: string[]): Promise<void> =>
-    inEmptyTarget(client, work, async (tx) => {
-      for (const sql of statements) await tx.exec(sql, [], { timeoutMs: indexMs })
+  const define = (statements: readonly string[], timeoutMs?: number): Promise<unknown> =>
+    client.batch([failUnlessEmpty, ...statements], { timeoutMs, signal }).catch(async (error: unknown) => {
+      if (error instanceof DqliteError && error.code === 'SQLITE_ERROR') await work.checkTarget(client) // in its words
+      throw error
     })
   // A second restore drops these tables as leftovers: its own, which may be half filled, must not pass for them.
   const run = randomBytes(4).toString('hex')
@@ -49,12 +53,12 @@ export async function restoreInParts(
     for (const table of plan.tables) {
       const part = parts.get(table.name)!
       await withoutForeignKeys(client)
-      await define(table.sql, rename(table.name, part))
+      await define([table.sql, rename(table.name, part)])
       await copyRows(source, table, target, onRow, part)
     }
     for (const { sql, table } of plan.indexes) {
       const part = parts.get(table)!
-      await define(rename(part, table), sql, rename(table, part)).catch(tooBig)
+      await define([rename(part, table), sql, rename(table, part)], indexMs).catch(tooBig)
     }
     await inEmptyTarget(client, work, async (tx) => {
       for (const [table, part] of parts) await tx.exec(rename(part, table))

@@ -150,13 +150,13 @@ async function orderOfKey(source: SqliteFile, tableText: string): Promise<string
 export interface RestoreWork {
   readonly signal: AbortSignal
   /** Rejects if others have filled the database. */
-  readonly checkTarget: (tx: Transaction) => Promise<void>
+  readonly checkTarget: (target: Client | Transaction) => Promise<void>
   readonly onRow: () => void
   /** Only the last COMMIT is left to do. */
   readonly onFinished: () => void
 }
 
-/** A transaction in which tables have their real names: until it has the lock, others may make what has these, or refers to them. */
+/** The transaction that gives tables their names: until it has the lock, others may fill the database. */
 export async function inEmptyTarget(
   client: Client,
   { signal, checkTarget }: RestoreWork,

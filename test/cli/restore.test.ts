@@ -668,7 +668,7 @@ test('a restore in parts does not take the half-filled tables of a second one fo
     })
     return child
   }
-  const first = await restoreUntil(/FROM "dqlite_restore/, 'SIGSTOP', 'arrives')
+  const first = await restoreUntil(/RENAME[^]*CREATE INDEX/, 'SIGSTOP', 'arrives')
   await restoreUntil(/INSERT INTO "dqlite_restore/, 'SIGKILL', 'is kept')
   first.kill('SIGCONT')
   t.deepEqual(await once(first, 'close'), [1, null])
