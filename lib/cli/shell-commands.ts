@@ -140,7 +140,9 @@ const commands: Readonly<Record<string, Command>> = {
     act: async (shell, [file, table], signal) => {
       // The decoder drops the mark of the byte order.
       const rows = parseCsv(new TextDecoder().decode(Buffer.concat(await readPieces(file!))))
-      const count = await shell.memory.during('INSERT', () => importRows(shell.target, table!, rows, signal))
+      const count = await shell.memory.during('INSERT', shell.target, () =>
+        importRows(shell.target, table!, rows, signal),
+      )
       if (shell.isChatty) shell.write(`${count} ${count === 1 ? 'row' : 'rows'} imported\n`)
     },
   },

@@ -3,59 +3,69 @@
  * that went on would then empty the table that a temporary one hid, or store 0 for `last_insert_rowid()`. Knows texts; does not
  * know why a connection has ended.
  */
+import type { Calls } from '../client/calls.js'
 import { switches } from '../client/session-state.js'
-import { createsTemporary, lookBackOf, onlyInserts, pragmaOf, writesRows } from '../client/sql-text.js'
+import { createsTemporary, firstWord, lookBackOf, pragmaOf, writesRows } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 
 export class ShellMemory {
   /** In words. */
   readonly #settings = new Set<string>()
-  /** By the function that tells of it: whether the last write was on this connection. */
-  readonly #hasLastWrite = new Map<string, boolean>()
-  #running: string | undefined
   #connection: object | undefined
+  #hasWrittenHere = false
+  #hasWrittenElsewhere = false
+  #running: string | undefined
 
-  /** Throws if the running statement must not go there. Commands that only ask may have any connection. */
+  /** Throws CLOSED if the running statement must not go there. Commands that only ask may have any connection. */
   readonly onConnection = (connection: object): void => {
     if (this.#running === undefined || connection === this.#connection) return
     this.#connection = connection
-    for (const name of this.#hasLastWrite.keys()) this.#hasLastWrite.set(name, false)
+    this.#hasWrittenElsewhere ||= this.#hasWrittenHere
+    this.#hasWrittenHere = false
     const lost = [...this.#settings]
     this.#settings.clear()
     if (lost.length > 0) throw lacking(lost.join(' and '))
-    this.#checkLookBack(this.#running)
+    const name = this.#doubtfulIn(this.#running)
+    if (name !== undefined) throw lacking(`the value of ${name}()`)
   }
 
-  /** `act` runs one statement. */
-  async during<T>(sql: string, act: () => Promise<T>): Promise<T> {
-    this.#checkLookBack(sql)
+  /** `act` runs this one statement at `target`. */
+  async during<T>(sql: string, target: Calls, act: () => Promise<T>): Promise<T> {
     this.#running = sql
-    const result = await act().finally(() => (this.#running = undefined))
-    this.#note(sql)
-    return result
+    try {
+      const name = this.#doubtfulIn(sql)
+      if (name !== undefined && !(await this.#knows(name, target))) throw lacking(`the value of ${name}()`)
+      const result = await act()
+      this.#note(sql)
+      return result
+    } finally {
+      this.#running = undefined
+    }
   }
 
-  #checkLookBack(sql: string): void {
-    if (![...this.#hasLastWrite.values()].includes(false)) return
-    const name = lookBackOf(sql)
-    if (name !== undefined && this.#hasLastWrite.get(name) === false) throw lacking(`the value of ${name}()`)
+  /** The function by which it may be asking for a write of an earlier connection. */
+  #doubtfulIn(sql: string): string | undefined {
+    return this.#hasWrittenElsewhere ? lookBackOf(sql) : undefined
+  }
+
+  async #knows(name: string, target: Calls): Promise<boolean> {
+    // No text says whether it has made a rowid.
+    return name === 'changes'
+      ? this.#hasWrittenHere
+      : (await target.query('SELECT 1 WHERE last_insert_rowid()')).length > 0
   }
 
   #note(sql: string): void {
-    if (createsTemporary(sql)) this.#settings.add('what was temporary')
+    if (createsTemporary(sql) || firstWord(sql) === 'attach') this.#settings.add('what was temporary')
     const pragma = pragmaOf(sql)
     if (pragma?.says === 'on' && switches.has(pragma.name)) this.#settings.add(`PRAGMA ${pragma.name}`)
     if (pragma?.says === 'off') this.#settings.delete(`PRAGMA ${pragma.name}`)
-    if (!writesRows(sql)) return
-    this.#hasLastWrite.set('changes', true)
-    // An upsert may leave it as it was: lost, too.
-    if (onlyInserts(sql) || !this.#hasLastWrite.has('last_insert_rowid'))
-      this.#hasLastWrite.set('last_insert_rowid', true)
+    this.#hasWrittenHere ||= writesRows(sql)
   }
 }
 
 const lacking = (what: string): DqliteError =>
   new DqliteError(
-    'SQLITE_ERROR',
+    'CLOSED',
     `the statement was not run: the connection is a new one, as after a change of the leader, and lacks ${what}`,
   )

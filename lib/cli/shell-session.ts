@@ -80,7 +80,7 @@ export class ShellSession {
   async run({ kind, text }: ScriptItem, signal?: AbortSignal): Promise<void> {
     try {
       if (kind === 'command') await runCommand(this, text, signal)
-      else await this.memory.during(text, () => this.#sql(text, signal))
+      else await this.memory.during(text, this.target, () => this.#sql(text, signal))
     } catch (error) {
       // With its connection a transaction is gone, and with some failures.
       if (this.#open !== undefined && !(await this.#open.isAlive())) await this.#end('rollback')

@@ -166,7 +166,8 @@ class Conversation {
       // statement whose beginning is forgotten with this line: the body of a trigger.
       const wantsTransaction = hadTransaction || items.slice(done).some(({ text }) => opensTransaction(text))
       const isTorn = rest !== '' || (wantsTransaction && !this.#session.inTransaction)
-      if (isTorn && this.#lines.length > 0) {
+      const hasLostState = error instanceof DqliteError && error.code === 'CLOSED' // see `ShellMemory`
+      if ((isTorn || hasLostState) && this.#lines.length > 0) {
         this.#lines.length = 0
         this.#session.write('The lines that were typed ahead are not run\n')
       }

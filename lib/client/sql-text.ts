@@ -167,6 +167,7 @@ type Switch = 'asks' | 'on' | 'off'
 
 /** As SQLite reads a switch: of a number only the last byte of its whole part counts, and what it does not know is off. */
 function isOn(name: string, value: string): boolean {
+  if (name === 'secure_delete' && /^fast$/i.test(value)) return true
   const number = Number(/^['"]?(0x[\da-f]+|\d+)/i.exec(value)?.[1] ?? /^(?:on|true|yes)$/i.test(value))
   return name === 'max_page_count' ? number > 0 : number < 2 ** 31 && number % 256 > 0
 }
@@ -208,10 +209,14 @@ export const createsTemporary = (sql: string): boolean =>
 
 /** The first of them counts: behind RETURNING the statement has written itself. */
 const ofLastWrite = /\breturning\b|\b(last_insert_rowid|changes)\s*\(\s*\)/i
+const createsFromQuery = /^\s*create\s+(?:\w+\s+)?table\b[^(]*\bas\b/i
 
 /** The function by which this single statement asks for the last write of its connection. */
-export const lookBackOf = (sql: string): string | undefined =>
-  onlyReads(sql) || writesRows(sql) ? ofLastWrite.exec(outline(sql))?.[1]?.toLowerCase() : undefined
+export function lookBackOf(sql: string): string | undefined {
+  const text = outline(sql)
+  const runsNow = onlyReads(sql) || writesRows(sql) || createsFromQuery.test(text)
+  return runsNow ? ofLastWrite.exec(text)?.[1]?.toLowerCase() : undefined
+}
 
 /** Does it leave its connection other than it was: foreign keys not enforced, a temporary table, …? In doubt it does. */
 export function setsConnection(sql: string): boolean {

@@ -10,7 +10,7 @@
  *                  └─ connection or leadership lost, time limit, abort ─► the server rolls back, nothing happened
  */
 import type { RowOptions } from '../codec/tuple.js'
-import { DqliteError, errorKinds } from '../errors.js'
+import { DqliteError, errorKinds, messageOf } from '../errors.js'
 import { ownOptions } from '../options.js'
 import {
   batchIn,
@@ -176,7 +176,7 @@ export class Pinned {
     if (doubt === undefined) return error
     // What the callback has added stays, and the stack that leads to who called.
     const { certain, reword } = doubt
-    return Object.assign(certain, error, { message: reword(error.message), stack: reword(String(error.stack)) })
+    return Object.assign(certain, error, { message: reword(messageOf(error)), stack: reword(String(error.stack)) })
   }
 
   /** True if running the callback again may help, and nothing that it did was committed. */

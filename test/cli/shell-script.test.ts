@@ -141,6 +141,9 @@ test('a statement is not run at the next leader without what the connection had 
     ['CREATE TABLE "temp".t (a)', '.tables\nBEGIN; DELETE FROM t; COMMIT', /lacks what was temporary$/],
     ['PRAGMA query_only = ON', 'DELETE FROM t RETURNING a', /lacks PRAGMA query_only$/],
     ['INSERT INTO u VALUES (1)', 'DELETE FROM u; UPDATE t SET a = last_insert_rowid()', /last_insert_rowid\(\)$/],
+    ["ATTACH '' AS other", 'DELETE FROM t', /lacks what was temporary$/],
+    ['PRAGMA secure_delete = FAST', 'DELETE FROM t', /lacks PRAGMA secure_delete$/],
+    ['', 'INSERT INTO u SELECT 1 WHERE 0; CREATE TABLE v AS SELECT last_insert_rowid()', /last_insert_rowid\(\)$/],
     ['DELETE FROM u', 'UPDATE t SET a = changes()', /changes\(\)$/],
     [
       'PRAGMA query_only = ON; PRAGMA query_only = OFF',

@@ -75,6 +75,22 @@ atPty('the pasted rest of a transaction that is gone is not run', async (t) => {
   t.regex(output, /0 are there/)
 })
 
+atPty('what is pasted for a temporary table that is gone is not run', async (t) => {
+  const output = await converse(
+    t,
+    ['dqlite> ', 'CREATE TABLE hidden AS SELECT 1 AS a; CREATE TEMP TABLE hidden (a); BEGIN;\r'],
+    ['dqlite(transaction)> ', 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT i FROM n;\r'],
+    ['│ 1 ', ctrlC],
+    ['was rolled back', ''],
+    ['dqlite> ', 'SELECT 1;\rDELETE FROM hidden;\r'],
+    ['lacks what was temporary', ''],
+    ['dqlite> ', "SELECT count(*) || ' are' || ' there' FROM hidden;\r"],
+    ['are there', ''],
+    ['dqlite> ', ctrlD],
+  )
+  t.regex(output, /1 are there/)
+})
+
 atPty('the pasted rest of what began behind a failure, in its line, is not run', async (t) => {
   const output = await converse(
     t,
