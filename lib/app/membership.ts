@@ -321,11 +321,8 @@ export class Membership {
     // Members are asked by address: our answers would keep the role of one that is gone.
     this.#options.declineRoles(other && `member ${other.id} is not here: this is ${id}`)
     const isNew = await this.#files.isJoining(dir)
-    if (self?.address === address) {
-      // Also when the answer to an earlier ADD was lost.
-      if (isNew) await this.#files.unmarkJoining(dir)
-      return members
-    }
+    const isListed = self?.address === address
+    if (isListed && !isNew) return members
     if (self === undefined && !isNew) throw unknownMember(identity)
     if (other !== undefined)
       throw new DqliteError(
@@ -334,12 +331,15 @@ export class Membership {
           "If two members have got each other's directories, stop both and change them back",
       )
     // Another leader does not reach us at the old address, so it has its majority without us.
-    if (self?.role === 'voter' && this.#options.isLeading()) await this.#checkOthersSuffice(members)
+    if (!isListed && self?.role === 'voter' && this.#options.isLeading()) await this.#checkOthersSuffice(members)
     // Written first: half-way through we are no member, and must be let in again.
     if (!isNew) await this.#files.markJoining(dir)
-    if (self !== undefined) await client.remove(id, { signal })
+    if (!isListed && self !== undefined) await client.remove(id, { signal })
     // A spare that has moved may know none of the present members.
-    await client.add({ id, address, role: 'spare' }, { signal, force: true })
+    await client.add({ id, address, role: 'spare' }, { signal, force: true }).catch((error: unknown) => {
+      // The answer to an earlier one was lost. A leader lists also what the next may drop, and says this only once it is committed.
+      if (!isListed || messageOf(error) !== 'server ID already in use') throw error
+    })
     await this.#files.unmarkJoining(dir)
     return this.#askMembers()
   }
@@ -497,7 +497,9 @@ export class Membership {
   #states(members: readonly Server[], timeoutMs?: number): Promise<MemberState[]> {
     return Promise.all(
       members.map(async ({ id, address, role }) => {
-        const metadata = await ifAnswered(this.#options.client.describe({ address, ...this.#probe(timeoutMs) }))
+        const ask = (ms?: number) => this.#options.client.describe({ address, ...this.#probe(ms) })
+        // The loop will look again; who leaves will not.
+        const metadata = await (timeoutMs === undefined ? ifAnswered(ask()) : askTwice(timeoutMs, ask))
         return { id, role, metadata }
       }),
     )
@@ -572,4 +574,12 @@ export class Membership {
     }
     return false
   }
+}
+
+/** As `ifAnswered`, where much depends on one look: a second try gets what the first has left of the time. */
+export async function askTwice<T>(timeoutMs: number, ask: (timeoutMs: number) => Promise<T>): Promise<T | undefined> {
+  const endMs = performance.now() + timeoutMs
+  const answer = await ifAnswered(ask(timeoutMs))
+  const leftMs = endMs - performance.now()
+  return answer === undefined && leftMs >= 1 ? ifAnswered(ask(leftMs)) : answer
 }

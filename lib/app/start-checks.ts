@@ -4,12 +4,12 @@
  */
 import { Client } from '../client/client.js'
 import { wasOnlyMember } from '../codec/app-files.js'
-import { DqliteError, ifAnswered } from '../errors.js'
+import { DqliteError } from '../errors.js'
 import type { Node } from '../node/node.js'
 import type { Server } from '../raft/types.js'
 import type { AppOptions } from './app-options.js'
 import * as files from './identity.js'
-import { probeTimeoutMs } from './membership.js'
+import { askTwice, probeTimeoutMs } from './membership.js'
 
 /** Where no file tells its id, the one that we have made up must not take a member's directory over, as that of a C node. */
 export function checkIsNobodys(dir: string, node: Node, { id, address }: files.Identity): void {
@@ -47,12 +47,12 @@ export async function checkHasLeft(
     ...(dial !== undefined && { dial }),
     ...(tls !== undefined && { tls }),
   })
-  const call = { address: was.address, timeoutMs: probeTimeoutMs }
-  if ((await ifAnswered(client.metrics(call)))?.id !== String(was.id)) return
-  // The founder of any cluster has this id.
+  const figures = await askTwice(probeTimeoutMs, (timeoutMs) => client.metrics({ address: was.address, timeoutMs }))
+  if (figures?.id !== String(was.id)) return
+  // The founder of any cluster has this id. One that does not say of which may be ours.
   if (was.id === files.founderId) {
-    const members = (await ifAnswered(client.members(call))) ?? []
-    if (!members.some(({ id }) => id !== was.id && seen.some((each) => each.id === id))) return
+    const members = await askTwice(probeTimeoutMs, (timeoutMs) => client.members({ address: was.address, timeoutMs }))
+    if (members?.some(({ id }) => id !== was.id && seen.some((each) => each.id === id)) === false) return
   }
   throw new DqliteError(
     'DIRECTORY_LOCKED',
