@@ -70,7 +70,11 @@ export function checkBatchSelfContained(batch: readonly { readonly sql: string }
   if (batch.every(({ sql }) => isSetting(sql))) refuseOnlySettings(batch.flatMap(({ sql }) => [...statementsOf(sql)]))
 }
 
-const isSetting = (sql: string): boolean => firstWord(sql) === 'pragma' || createsTemporary(sql)
+/** They go through the data, so a setting may be meant for them. */
+const workingPragmas = new Set(['incremental_vacuum', 'optimize', 'integrity_check', 'quick_check'])
+
+const isSetting = (sql: string): boolean =>
+  firstWord(sql) === 'pragma' ? !workingPragmas.has(pragmaOf(sql)?.name ?? '') : createsTemporary(sql)
 
 function refuseOnlySettings(statements: readonly Outlined[]): void {
   if (statements.every(({ statement }) => isSetting(statement)))

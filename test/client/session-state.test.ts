@@ -80,6 +80,7 @@ test('a setting or a temporary thing that nothing in its call uses is refused', 
       await t.throwsAsync(call, { code: 'BAD_PARAMETER', message: /gone with its call/ }, sql)
   await db.exec('PRAGMA query_only = OFF; PRAGMA cache_size = 9; PRAGMA user_version = 1')
   await db.exec(`${trigger}; INSERT INTO parent VALUES (2)`)
+  await db.batch(['PRAGMA secure_delete = ON', 'PRAGMA incremental_vacuum'])
   await db.batch([trigger, 'INSERT INTO parent VALUES (3)'])
   t.is((await db.query('SELECT * FROM child')).length, 3)
 })
