@@ -55,7 +55,10 @@ export function planRefetch(found: Examination, names: readonly string[], owner:
   if (refusal?.code !== 'DATA_CORRUPT') return { because: 'its log is not damaged' }
   // The voters that its log may name by now are waiting for copies of it.
   if (names.includes(recoveringFileName))
-    return { because: 'its recovery was interrupted: run dqlite recover again, as before', isOnlyCopy: true }
+    return {
+      because: `its recovery was interrupted: run dqlite recover again, as before; or, if that was given up and the other voters are well, delete ${recoveringFileName}`,
+      isOnlyCopy: true,
+    }
   // Before anything else that would have it join again, with an empty directory. Who fetches already has others, though what
   // is left of its log may name none.
   const others = otherVoters(found, names, owner)
