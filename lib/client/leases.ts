@@ -134,8 +134,9 @@ export class Leases {
         } catch (cause) {
           const error = knownNotSent(cause)
           if (!(error instanceof DqliteError)) throw error
-          // "busy" says more than "took too long".
-          if (!leaderLost.has(error.code)) throw previous && error.code === 'TIMEOUT' ? previous : error
+          // "busy" says more than "took too long"; "no database opened" says less, and that it is no use to try again.
+          const telling = error.code === 'TIMEOUT' && previous?.code !== 'NOT_FOUND' ? previous : undefined
+          if (!leaderLost.has(error.code)) throw telling ?? error
           // Whoever led a moment ago did not open the database any more: the next one is looked for.
           previous = error
           continue

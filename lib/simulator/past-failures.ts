@@ -208,4 +208,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'a new leader behind a narrow link tried to hand over before its barrier was committed',
       pinnedBy: 'simulator.test.ts',
     },
+    {
+      run: { seed: 1798774209, brief: true },
+      found: 'a call whose time ended after its database had gone with a leadership said NOT_FOUND',
+      pinnedBy: 'client.test.ts',
+    },
   ]

@@ -292,6 +292,18 @@ test('a database handle that went with a lost leadership is opened again', async
   t.deepEqual([server.asked('open'), server.asked('INSERT')], [2, 2])
 })
 
+test('if the time ends before it is open again, the call says that and may be repeated', async (t) => {
+  let isLost = false
+  const server = await fakeServer(t, (request, connection, sql) => {
+    if (isLost && ['open', 'cluster'].includes(request.type)) return connection.send(new Uint8Array())
+    isLost ||= sql === 'INSERT'
+    return sql === 'INSERT' ? connection.fail(12, 'no database opened') : undefined
+  })
+  const db = clientOf(t, [server])
+  await db.connect()
+  t.like(await failure(t, db.exec('INSERT', [], { timeoutMs: 5000 })), { code: 'TIMEOUT', retryable: true })
+})
+
 test('BUSY is thrown, or waited out where the caller asks for it', async (t) => {
   let times = 3
   const server = await fakeServer(t, (_request, connection, sql) =>
