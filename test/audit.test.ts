@@ -1,9 +1,9 @@
 /** `npm run audit` with registries that find nothing, find something, and do not answer. */
 import test from 'ava'
 import { spawnSync } from 'node:child_process'
-import { mkdtemp, rm, symlink, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { symlink, writeFile } from 'node:fs/promises'
 import path from 'node:path'
+import { temporaryDirectory } from './support/temporary.js'
 
 const script = path.resolve(import.meta.dirname, '../../scripts/audit.mjs')
 
@@ -25,8 +25,7 @@ const cases: readonly (readonly [string, string, number, RegExp])[] = [
 ]
 for (const [name, answer, expected, words] of cases)
   test(`known vulnerabilities: ${name}`, async (t) => {
-    const dir = await mkdtemp(path.join(tmpdir(), 'dqlite-audit-'))
-    t.teardown(() => rm(dir, { recursive: true }))
+    const dir = temporaryDirectory(t)
     // An npm that says what this registry would make it say.
     await writeFile(path.join(dir, 'npm'), `#!${process.execPath}\nprocess.stdout.write(${JSON.stringify(answer)})\n`, {
       mode: 0o755,

@@ -1,11 +1,10 @@
 /** Directories are made with their parents, or refused: also where Node's own way never ends. */
-import test, { type ExecutionContext } from 'ava'
+import test from 'ava'
 import {
   chmodSync,
   closeSync,
   existsSync,
   mkdirSync,
-  mkdtempSync,
   openSync,
   realpathSync,
   rmSync,
@@ -13,15 +12,9 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
-import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { fixedPath, makeDirectories } from '../lib/directories.js'
-
-function temporaryDirectory(t: ExecutionContext): string {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-directories-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  return dir
-}
+import { temporaryDirectory } from './support/temporary.js'
 
 test('what is missing is made, for its owner alone, and its first part is told', async (t) => {
   const dir = temporaryDirectory(t)

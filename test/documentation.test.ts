@@ -4,12 +4,12 @@
  */
 import test from 'ava'
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import path from 'node:path'
 import { apiFolder, writeApiReference } from './support/api-reference.js'
 import { blocksOf, runsAsItSays, shellErrors, typeErrors } from './support/document-program.js'
 import { projectRoot } from './support/readme-tables.js'
+import { temporaryDirectory } from './support/temporary.js'
 
 const markdownIn = (folder: string): string[] =>
   readdirSync(folder, { recursive: true, encoding: 'utf8' })
@@ -76,8 +76,7 @@ test('every page of docs/ is in its index', (t) => {
 })
 
 test('the API reference is that of the docstrings', async (t) => {
-  const folder = mkdtempSync(path.join(tmpdir(), 'dqlite-api-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+  const folder = temporaryDirectory(t)
   await writeApiReference(folder)
   const fresh = markdownIn(folder)
   t.deepEqual(markdownIn(apiFolder), fresh)

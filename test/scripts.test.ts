@@ -15,6 +15,7 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { removeDirectory } from './support/temporary.js'
 
 const ours = path.resolve(import.meta.dirname, '../..')
 
@@ -22,7 +23,7 @@ class Project {
   readonly root = realpathSync(mkdtempSync(path.join(tmpdir(), 'dqlite-scripts-')))
 
   constructor(t: ExecutionContext, ...copied: string[]) {
-    t.teardown(() => rmSync(this.root, { recursive: true }))
+    t.teardown(() => removeDirectory(this.root))
     for (const name of copied) cpSync(path.join(ours, name), this.at(name), { recursive: true })
   }
 

@@ -4,8 +4,7 @@
  */
 import test, { type ExecutionContext } from 'ava'
 import { spawn, spawnSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { text as textOf } from 'node:stream/consumers'
 import { freePorts } from '../lib/cli/node-process.js'
@@ -13,6 +12,7 @@ import { Authority } from './support/certificates.js'
 import { blocksOf } from './support/document-program.js'
 import { generatePrismaProject } from './support/prisma-project.js'
 import { projectRoot } from './support/readme-tables.js'
+import { temporaryDirectory } from './support/temporary.js'
 
 interface Place {
   /** Where it runs. */
@@ -230,11 +230,10 @@ const shown: readonly Shown[] = [
 const insidePackage = path.join(projectRoot, 'dist', 'documentation')
 
 async function runs(t: ExecutionContext, block: string, one: Shown): Promise<void> {
-  const cwd = mkdtempSync(path.join(tmpdir(), 'dqlite-shown-'))
+  const cwd = temporaryDirectory(t)
   const name = path.basename(cwd)
   mkdirSync(insidePackage, { recursive: true })
   t.teardown(() => {
-    rmSync(cwd, { recursive: true, force: true })
     for (const file of readdirSync(insidePackage).filter((each) => each.startsWith(name)))
       rmSync(path.join(insidePackage, file))
   })

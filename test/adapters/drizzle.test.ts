@@ -10,6 +10,7 @@ import type { Duplex } from 'node:stream'
 import { Connection } from '../../lib/adapters/adapter-connection.js'
 import { drizzle, migrate, type DqliteDatabase } from '../../lib/adapters/drizzle.js'
 import { dial } from '../../lib/network/dial.js'
+import { removeDirectory } from '../support/temporary.js'
 import { betterSqlite, codeOf, lossyNetwork, withCluster, withSqlite } from './setup.js'
 
 const test = anyTest.serial
@@ -437,7 +438,7 @@ test('Drizzle: two migrators at once run each migration once, and a rebuilt tabl
 test('Drizzle: migrations that lose their leader run again at the new one', async (t) => {
   const rows = "INSERT INTO person (name) VALUES ('Ada'); INSERT INTO pet (owner) VALUES (1)"
   const folder = migrationsFolder([...tables, rows, rebuild])
-  t.teardown(() => rmSync(folder, { recursive: true }))
+  t.teardown(() => removeDirectory(folder))
   const client = await open('migrations-handover')
   const admin = await open('migrations-handover')
   let transferred: Promise<void> | undefined
@@ -452,7 +453,7 @@ test('Drizzle: migrations that lose their leader run again at the new one', asyn
 test('Drizzle: so do those whose connection breaks, although they rebuild a table', async (t) => {
   const rows = "INSERT INTO person (name) VALUES ('Ada'); INSERT INTO pet (owner) VALUES (1)"
   const folder = migrationsFolder([...tables, rows, rebuild])
-  t.teardown(() => rmSync(folder, { recursive: true }))
+  t.teardown(() => removeDirectory(folder))
   const sockets: Duplex[] = []
   const client = await open('migrations-broken', {
     dial: async (address, options) => {
@@ -473,7 +474,7 @@ test('Drizzle: migrations whose COMMIT has no answer are found done, with and wi
   const { dial, cutAfter } = lossyNetwork()
   for (const more of [[], [rebuild]]) {
     const folder = migrationsFolder([...tables, "INSERT INTO person (name) VALUES ('Ada')", ...more])
-    t.teardown(() => rmSync(folder, { recursive: true }))
+    t.teardown(() => removeDirectory(folder))
     const client = await open(`migrations-unanswered-${more.length}`, { dial })
     cutAfter('COMMIT')
     await migrate(drizzle(client), { migrationsFolder: folder })
@@ -523,7 +524,7 @@ test('Drizzle: migrations that orphan rows, or fail, leave everything as it was'
 test('Drizzle: a rebuilt table keeps its children however the migration spells off', async (t) => {
   const rows = "insert into person (name) values ('Ada'); insert into pet (owner) values (1);"
   const folder = migrationsFolder([...tables, rows, rebuild.replace('=OFF', ' = false')])
-  t.teardown(() => rmSync(folder, { recursive: true }))
+  t.teardown(() => removeDirectory(folder))
   const db = await database('spelled')
   await migrate(db, { migrationsFolder: folder })
   t.deepEqual(await db.select().from(pet), [rex])

@@ -6,7 +6,8 @@ import { App } from '../../lib/app/app.js'
 import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { Node } from '../../lib/node/node.js'
-import { allSee, freeAddresses, openApp, openApps, quick, temporaryRoot } from './support.js'
+import { temporaryDirectory } from '../support/temporary.js'
+import { allSee, freeAddresses, openApp, openApps, quick } from './support.js'
 
 const spoil = (member: object | undefined): unknown => Object.assign(member ?? {}, { address: 'spoilt' })
 
@@ -37,7 +38,7 @@ test('nor are those that a node tells of', async (t) => {
   const node = await Node.start({
     id: 1n,
     address: address!,
-    dir: temporaryRoot(t),
+    dir: temporaryDirectory(t),
     onEvent: (event) => {
       if (event.type !== 'configuration' || event.servers.length < 2) return
       event.servers.forEach(spoil)
@@ -63,7 +64,7 @@ test('a client finds the next leader whatever became of the members that it has 
 })
 
 test('one object of options opens several apps', async (t) => {
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   const addresses = await freeAddresses(2)
   const options = { ...quick, dir: '', address: '', cluster: [] as string[] }
   const opening = addresses.map((address, i) => {
@@ -121,7 +122,7 @@ test('a call keeps the options and the values with which it was made', async (t)
 test('an app has the functions that were given when it was opened', async (t) => {
   const [address] = await freeAddresses(1)
   const functions = { who: () => 'ada' }
-  const opening = App.open({ ...quick, dir: temporaryRoot(t), address: address!, functions })
+  const opening = App.open({ ...quick, dir: temporaryDirectory(t), address: address!, functions })
   functions.who = () => 'bob'
   await using app = await opening
   t.deepEqual((await app.db('app').query('SELECT who() AS who'))[0], { who: 'ada' })

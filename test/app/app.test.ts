@@ -14,10 +14,11 @@ import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
 import { recover } from '../../lib/storage/offline.js'
 import { abortedCall, isKept } from '../support/garbage.js'
-import { allSee, freeAddresses, openApp, openApps, quick, temporaryRoot, until } from './support.js'
+import { temporaryDirectory } from '../support/temporary.js'
+import { allSee, freeAddresses, openApp, openApps, quick, until } from './support.js'
 
 test('a single member is ready at once, and finds its data again', async (t) => {
-  const dir = path.join(temporaryRoot(t), 'not', 'there', 'yet')
+  const dir = path.join(temporaryDirectory(t), 'not', 'there', 'yet')
   const [address] = await freeAddresses(1)
   {
     const app = await openApp(t, { dir, address: address! })
@@ -44,7 +45,7 @@ test('a single member is ready at once, and finds its data again', async (t) => 
 })
 
 test('two apps cannot share a directory, and the one that came too late leaves it alone', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const [first, second] = await freeAddresses(2)
   const app = await openApp(t, { dir, address: first! })
   await app.ready()
@@ -259,7 +260,7 @@ test('a voter that closes gives its vote to another member', async (t) => {
 })
 
 test('leadership goes to leaderDomain, whose only member has to get a vote first', async (t) => {
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   const addresses = await freeAddresses(4)
   const apps: App[] = []
   for (const [i, address] of addresses.entries()) {
@@ -458,7 +459,7 @@ test('an only member of which the yaml files are left does not begin anew unaske
 })
 
 test('a founder of go-dqlite that got no further than its yaml files starts, and says that it has nothing', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const [address] = (await freeAddresses(1)) as [string]
   await writeIdentity(dir, { id: founderId, address })
   await writeMembers(dir, [{ id: 0n, address, role: 'voter' }])
@@ -510,7 +511,7 @@ test('a member that was removed is not among those that are not reached', async 
 })
 
 test('the only member may change its address', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const [first, second] = await freeAddresses(2)
   const app = await openApp(t, { dir, address: first! })
   await app.ready()
@@ -633,14 +634,14 @@ test('a member that is ready knows who leads, whatever its role', async (t) => {
 })
 
 test('an option that no member can be reached by, or joined by, is refused', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const [own] = await freeAddresses(1)
   await t.throwsAsync(App.open({ ...quick, dir, address: own!, cluster: [own!] }), { code: 'BAD_OPTION' })
   await t.throwsAsync(App.open({ ...quick, dir, address: '127.0.0.1:0' }), { code: 'BAD_OPTION' })
 })
 
 test('a member that has founded a cluster, and is opened with `cluster` later, says that it has not joined', async (t) => {
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   const [first, second] = (await freeAddresses(2)) as [string, string]
   await openApp(t, { dir: path.join(root, '1'), address: first })
   const options = { dir: path.join(root, '2'), address: second }
@@ -683,7 +684,7 @@ test('a voter that has lost its directory is replaced, though another app answer
 })
 
 test('closing does not wait for a cluster that is not there', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const [address, nobody] = await freeAddresses(2)
   const app = await openApp(t, { dir, address: address!, cluster: [nobody!] })
   const refused = t.throwsAsync(app.ready(), { code: 'CLOSED' })
@@ -693,7 +694,7 @@ test('closing does not wait for a cluster that is not there', async (t) => {
 
 test('an app that is not ready keeps nothing of those who have stopped waiting for that', async (t) => {
   const [address, nobody] = await freeAddresses(2)
-  const app = await openApp(t, { dir: temporaryRoot(t), address: address!, cluster: [nobody!] })
+  const app = await openApp(t, { dir: temporaryDirectory(t), address: address!, cluster: [nobody!] })
   t.false(await isKept(await abortedCall((signal) => app.ready({ signal }))))
 })
 
@@ -721,7 +722,7 @@ test('only so many databases of an app look for the leader at once; the others f
   const [address, silent] = await freeAddresses(2)
   const dialled: AbortSignal[] = []
   const app = await openApp(t, {
-    dir: temporaryRoot(t),
+    dir: temporaryDirectory(t),
     address: address!,
     cluster: [silent!],
     dial: (_address, { signal }) => new Promise(() => dialled.push(signal!)),
@@ -798,7 +799,7 @@ const refusals: [options: Record<string, unknown>, text: string][] = [
 ]
 for (const [options, text] of refusals)
   test(`refused before anything is made: ${JSON.stringify(options)}`, async (t) => {
-    const dir = path.join(temporaryRoot(t), 'd')
+    const dir = path.join(temporaryDirectory(t), 'd')
     const given = { ...options, ...('dir' in options && { dir }) }
     const error = await t.throwsAsync<DqliteError>(App.open(given as AppOptions), { code: 'BAD_OPTION' })
     t.true(error.message.includes(text), error.message)
@@ -806,7 +807,7 @@ for (const [options, text] of refusals)
   })
 
 test('a founder of go-dqlite that got no further than its yaml files starts', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const address = (await freeAddresses(1))[0]!
   await writeIdentity(dir, { id: founderId, address })
   await writeMembers(dir, [{ id: 0n, address, role: 'voter' }])
@@ -839,7 +840,7 @@ test('a member that follows keeps its role, though no new connection gets throug
 
 test.serial('what has happened while an app opened is told before what happens next', async (t) => {
   const [address, other] = (await freeAddresses(2)) as [string, string]
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const immediates = mock.method(globalThis, 'setImmediate')
   const app = await App.open({ ...quick, dir, address }).finally(() => immediates.mock.restore())
   t.teardown(() => app.close())
@@ -856,7 +857,7 @@ test.serial('what has happened while an app opened is told before what happens n
 
 test.serial('without a limit the wait for being ready outlasts the longest timer', async (t) => {
   const [address, nobody] = (await freeAddresses(2)) as [string, string]
-  const app = await openApp(t, { dir: temporaryRoot(t), address, cluster: [nobody] })
+  const app = await openApp(t, { dir: temporaryDirectory(t), address, cluster: [nobody] })
   mock.timers.enable({ apis: ['setTimeout'] })
   const ready = app.ready()
   mock.timers.tick(2 ** 31)

@@ -7,7 +7,8 @@ import { fileURLToPath } from 'node:url'
 import { NodeProcess } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/client/client.js'
 import { dqlite } from '../support/command.js'
-import { allSee, freeAddresses, openApp, openApps, temporaryRoot } from './support.js'
+import { temporaryDirectory } from '../support/temporary.js'
+import { allSee, freeAddresses, openApp, openApps } from './support.js'
 
 const native = path.join(path.dirname(fileURLToPath(import.meta.url)), '..', '..', '..', 'native')
 const hasCompiler = spawnSync('cc', ['--version']).status === 0
@@ -15,7 +16,7 @@ if (!hasCompiler) console.log('skipped: there is no C compiler (cc) for the exte
 const compiled = hasCompiler ? test : test.skip
 
 function compile(t: ExecutionContext): string {
-  const file = path.join(temporaryRoot(t), 'loud.so')
+  const file = path.join(temporaryDirectory(t), 'loud.so')
   const source = path.join(native, 'test_extension.c')
   const { status, stderr } = spawnSync(
     'cc',
@@ -49,7 +50,7 @@ compiled(
 
 compiled('what cannot be loaded is refused by name, before anything starts', async (t) => {
   const file = compile(t)
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const foreign = path.join(dir, 'foreign.so')
   writeFileSync(foreign, 'not of this machine')
   const [address] = await freeAddresses(1)

@@ -7,7 +7,8 @@ import type { AppOptions } from '../../lib/app/app-options.js'
 import { SqliteFile } from '../../lib/cli/sqlite-file.js'
 import type { Client } from '../../lib/client/client.js'
 import type { SqlFunctions } from '../../lib/node/sql-functions.js'
-import { allSee, freeAddresses, openApp, temporaryRoot } from './support.js'
+import { temporaryDirectory } from '../support/temporary.js'
+import { allSee, freeAddresses, openApp } from './support.js'
 
 async function databaseWith(
   t: Parameters<typeof openApp>[0],
@@ -15,7 +16,7 @@ async function databaseWith(
   limits: AppOptions['limits'] = {},
 ): Promise<Client> {
   const [address] = await freeAddresses(1)
-  const app = await openApp(t, { dir: temporaryRoot(t), address: address!, functions, limits, handoverMs: 1 })
+  const app = await openApp(t, { dir: temporaryDirectory(t), address: address!, functions, limits, handoverMs: 1 })
   await app.ready()
   return app.db('t')
 }
@@ -282,7 +283,7 @@ test('an app closes while its functions are called', async (t) => {
   const [address] = await freeAddresses(1)
   const functions = { same: (n: number) => n }
   const limits = { statementBudgetMs: 1 }
-  const app = await openApp(t, { dir: temporaryRoot(t), address: address!, functions, limits, handoverMs: 1 })
+  const app = await openApp(t, { dir: temporaryDirectory(t), address: address!, functions, limits, handoverMs: 1 })
   await app.ready()
   const endless = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT same(i) + 1 FROM n) SELECT count(*) FROM n'
   const clients = [app.db('t'), app.db('t', { timeoutMs: 5000 })]
@@ -294,7 +295,7 @@ test('an app closes while its functions are called', async (t) => {
 })
 
 test('a leader without the functions of a schema serves what does not need them', async (t) => {
-  const home = temporaryRoot(t)
+  const home = temporaryDirectory(t)
   const addresses = await freeAddresses(3)
   const functions = { slug: { call: (text: string) => text.toLowerCase(), deterministic: true } }
   const knowing = await openApp(t, { dir: path.join(home, '0'), address: addresses[0]!, functions })
@@ -346,7 +347,7 @@ test('a leader without the functions of a schema serves what does not need them'
 })
 
 test('definitions that cannot be are refused by name, before anything starts', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const [address] = await freeAddresses(1)
   const refused = (functions: unknown, message: RegExp): Promise<unknown> =>
     t.throwsAsync(openApp(t, { dir, address: address!, functions: functions as SqlFunctions }), {

@@ -14,10 +14,11 @@ import {
   writeMembers,
 } from '../../lib/app/identity.js'
 import { addressesFrom } from '../../lib/cli/cluster-client.js'
-import { freeAddresses, openApp, temporaryRoot } from './support.js'
+import { temporaryDirectory } from '../support/temporary.js'
+import { freeAddresses, openApp } from './support.js'
 
 test('an identity is three lines, its id 64 bits, its file nobody else’s business', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   t.is(await readIdentity(dir), undefined)
   const identity = { id: 18446744073709551615n, address: '10.0.0.1:9000' }
   await writeIdentity(dir, identity)
@@ -29,19 +30,19 @@ test('an identity is three lines, its id 64 bits, its file nobody else’s busin
 })
 
 test('an identity is read in any order of its keys, with an address in quotes', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   writeFileSync(path.join(dir, 'info.yaml'), "Role: 0\nAddress: '@node'\nID: 3297041220608546238\n")
   t.deepEqual(await readIdentity(dir), { id: 3297041220608546238n, address: '@node' })
 })
 
 test('members are read as an editor of Windows saves them', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   writeFileSync(path.join(dir, 'cluster.yaml'), '\ufeff- ID: 7\r\n  Address: a:1\r\n  Role: 1\r\n')
   t.deepEqual(await readMembers(dir), [{ id: 7n, address: 'a:1', role: 'standby' }])
 })
 
 test('a CR alone ends a line of YAML, and a comment', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   writeFileSync(path.join(dir, 'cluster.yaml'), '- ID: 7\n  Address: a:1 # first\r- ID: 8\r  Address: b:1\r')
   t.deepEqual(
     (await readMembers(dir)).map(({ address }) => address),
@@ -50,7 +51,7 @@ test('a CR alone ends a line of YAML, and a comment', async (t) => {
 })
 
 test('a list of members that cannot be read says why, and only that of a directory that it may be deleted', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const file = path.join(dir, 'cluster.yaml')
   const first = '- ID: 1\n  Address: a:1\n'
   for (const [content, why] of [
@@ -70,7 +71,7 @@ test('a list of members that cannot be read says why, and only that of a directo
 })
 
 test('members are a list with the numbers of go-dqlite for roles', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   t.deepEqual(await readMembers(dir), [])
   const members = [
     { id: 3297041220608546238n, address: '10.0.0.1:9000', role: 'voter' },
@@ -96,7 +97,7 @@ for (const [title, file, text] of [
   ['a role that does not exist', 'cluster.yaml', '- ID: 1\n  Address: a:1\n  Role: 3\n'],
 ] as const)
   test(`a damaged file is named, with what to do: ${title} in ${file}`, async (t) => {
-    const dir = temporaryRoot(t)
+    const dir = temporaryDirectory(t)
     writeFileSync(path.join(dir, file), text)
     const error = await t.throwsAsync(file === 'info.yaml' ? readIdentity(dir) : readMembers(dir), {
       code: 'DATA_CORRUPT',
@@ -105,7 +106,7 @@ for (const [title, file, text] of [
   })
 
 test('the flag of a member that has yet to join is an empty file', async (t) => {
-  const dir = path.join(temporaryRoot(t), 'data')
+  const dir = path.join(temporaryDirectory(t), 'data')
   mkdirSync(dir)
   t.false(await isJoining(dir))
   await markJoining(dir)
@@ -122,11 +123,11 @@ test('ids are those that go-dqlite generates for an address and a moment', (t) =
 })
 
 test('a directory that cannot be synced is a failure of the disk, as a file is', async (t) => {
-  await t.throwsAsync(unmarkJoining(path.join(temporaryRoot(t), 'gone')), { code: 'DISK_FAILED' })
+  await t.throwsAsync(unmarkJoining(path.join(temporaryDirectory(t), 'gone')), { code: 'DISK_FAILED' })
 })
 
 test('what a crash has left of these files is removed by the next app, and nothing of anybody else', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const [address] = await freeAddresses(1)
   const others = ['cluster.yaml.old.tmp', 'my-info.yaml.17.tmp', 'notes.17.tmp']
   for (const name of ['info.yaml.17.tmp', 'cluster.yaml.18.tmp', 'join.19.tmp', ...others])
@@ -137,7 +138,7 @@ test('what a crash has left of these files is removed by the next app, and nothi
 })
 
 test.serial('a member starts where file handles cannot sync, as under Yarn’s Plug’n’Play', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const handle = await open(dir)
   await handle.close()
   const prototype = Object.getPrototypeOf(handle) as FileHandle

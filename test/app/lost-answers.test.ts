@@ -6,7 +6,8 @@ import type { App } from '../../lib/app/app.js'
 import { dial, type Dial } from '../../lib/network/dial.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
-import { allSee, freeAddresses, openApp, openApps, temporaryRoot, until } from './support.js'
+import { temporaryDirectory } from '../support/temporary.js'
+import { allSee, freeAddresses, openApp, openApps, until } from './support.js'
 
 // A member that does not answer within two seconds is taken to have left.
 const test = anyTest.serial
@@ -66,7 +67,7 @@ test('a newcomer that is listed has yet to join until that is committed', async 
     }
     return socket
   }
-  const [dir, [address]] = [temporaryRoot(t), await freeAddresses(1)]
+  const [dir, [address]] = [temporaryDirectory(t), await freeAddresses(1)]
   const app = await openApp(t, { dir, address: address!, cluster: [nodes[0]!.address], dial: cutting })
   const isJoining = (): boolean => existsSync(path.join(dir, 'join'))
   await until(() => adds > 2 || !isJoining(), 'it has been told to wait')

@@ -11,7 +11,8 @@ import type { DiskState, NodeMetrics } from '../../lib/codec/node-metrics.js'
 import { DqliteError } from '../../lib/errors.js'
 import type { Role, Server, ServerId } from '../../lib/raft/types.js'
 import { NodeDisk } from '../../lib/storage/disk.js'
-import { freeAddresses, openApp, temporaryRoot, until } from './support.js'
+import { temporaryDirectory } from '../support/temporary.js'
+import { freeAddresses, openApp, until } from './support.js'
 
 const members = (['voter', 'voter', 'voter', 'spare', 'spare'] as const).map((role, i) => ({
   id: BigInt(i + 1),
@@ -117,7 +118,7 @@ async function adjust(
     },
   }
   const membership = membershipOf(client, {
-    dir: temporaryRoot(t),
+    dir: temporaryDirectory(t),
     targets: { voters: 3, standbys: 1 },
   })
   t.teardown(() => membership.stop())
@@ -154,7 +155,7 @@ test('who no longer leads does not go on asking for a role: the next leader woul
     },
   }
   const membership = membershipOf(client, {
-    dir: temporaryRoot(t),
+    dir: temporaryDirectory(t),
     targets: { voters: 3, standbys: 1 },
     isLeading: () => isLeading,
     onWarning: (text) => warnings.push(text),
@@ -185,7 +186,7 @@ test.serial('who leads again does not count a silence from the time before', asy
         : Promise.resolve({ failureDomain: 0n, weight: 0n }),
     assign: (id: ServerId | number, role: Role) => Promise.resolve(void asked.push(`${id} ${role}`)),
   }
-  const membership = membershipOf(client, { dir: temporaryRoot(t), isLeading: () => isLeading })
+  const membership = membershipOf(client, { dir: temporaryDirectory(t), isLeading: () => isLeading })
   t.teardown(() => membership.stop())
   const someLooks = (before = looks): Promise<void> => until(() => looks > before + 4, 'some looks')
   membership.start(() => undefined)
@@ -217,7 +218,7 @@ test('a voter at whose address another member answers is replaced, and gets no r
     },
   }
   const membership = membershipOf(client, {
-    dir: temporaryRoot(t),
+    dir: temporaryDirectory(t),
     targets: { voters: 3, standbys: 1 },
     offlineAfterMs: 0,
     isSomebodySilent: () => known[2]!.role !== 'spare',
@@ -240,7 +241,7 @@ test('nobody is asked for metrics at looks that have nothing to decide, as while
         : Promise.resolve({ failureDomain: 0n, weight: 0n }),
     metrics: () => Promise.resolve(void asked++),
   }
-  const membership = membershipOf(client, { dir: temporaryRoot(t), offlineAfterMs: 0 })
+  const membership = membershipOf(client, { dir: temporaryDirectory(t), offlineAfterMs: 0 })
   t.teardown(() => membership.stop())
   await new Promise<void>((resolve) => membership.start(() => resolve(void (asked = 0))))
   await until(() => looks > 6, 'some looks')
@@ -264,7 +265,7 @@ test.serial('a voter is replaced when its disk has been full at every look for o
       known = known.map((each) => (each.id === id ? { ...each, role } : each))
     },
   }
-  const membership = membershipOf(client, { dir: temporaryRoot(t), isSomeDiskBad: () => disk === 'full' })
+  const membership = membershipOf(client, { dir: temporaryDirectory(t), isSomeDiskBad: () => disk === 'full' })
   t.teardown(() => membership.stop())
   const someLooks = (before = looks): Promise<void> => until(() => looks > before + 4, 'some looks')
   membership.start(() => undefined)
@@ -299,7 +300,11 @@ function withThird(t: ExecutionContext, third: Partial<NodeMetrics> | undefined,
       known = known.map((each) => (each.id === id ? { ...each, role } : each))
     },
   }
-  const membership = membershipOf(client, { dir: temporaryRoot(t), targets: { voters: 3, standbys: 1 }, ...options })
+  const membership = membershipOf(client, {
+    dir: temporaryDirectory(t),
+    targets: { voters: 3, standbys: 1 },
+    ...options,
+  })
   t.teardown(() => membership.stop())
   membership.start(() => undefined)
   const someLooks = (before = looks): Promise<void> => until(() => looks > before + 6, 'some looks')
@@ -364,7 +369,7 @@ test.serial(
       transfer: (id) => Promise.reject(new DqliteError('TIMEOUT', `${id} did not take over`)),
     }
     const membership = membershipOf(client, {
-      dir: temporaryRoot(t),
+      dir: temporaryDirectory(t),
       targets: { voters: 3, standbys: 0, leaderDomain: 7n },
       hears: () => isHeard,
       onWarning: (text) => told.push(text),
@@ -391,7 +396,7 @@ test.serial(
 )
 
 test('a leader that cannot write cluster.yaml is ready, gives roles, says so once, and writes it later', async (t) => {
-  const dir = path.join(temporaryRoot(t), 'not yet')
+  const dir = path.join(temporaryDirectory(t), 'not yet')
   let known: { id: ServerId; address: string; role: Role }[] = members.map((each) =>
     each.id === 3n ? { ...each, role: 'spare' as const } : each,
   )
@@ -429,7 +434,7 @@ test('a problem is told once while it lasts, and again when it comes back', asyn
   }
   const warnings: string[] = []
   const membership = membershipOf(client, {
-    dir: temporaryRoot(t),
+    dir: temporaryDirectory(t),
     isLeading: () => false,
     onWarning: (text) => warnings.push(text),
   })
@@ -455,7 +460,7 @@ test('a leader with a new address does not remove itself while the other voters 
   }
   const membership = membershipOf(client, {
     identity,
-    dir: temporaryRoot(t),
+    dir: temporaryDirectory(t),
     onWarning: (text) => {
       asked.push(text)
       away = undefined
@@ -476,7 +481,7 @@ test.serial('who stops while cluster.yaml hangs may hand over, but has not ended
     told.push(text)
     goOn()
   }
-  const membership = membershipOf({ members: async () => members }, { dir: temporaryRoot(t), onWarning })
+  const membership = membershipOf({ members: async () => members }, { dir: temporaryDirectory(t), onWarning })
   membership.start(() => undefined)
   await until(() => rename.mock.callCount() > 0, 'the write')
   await membership.stop()
@@ -485,7 +490,7 @@ test.serial('who stops while cluster.yaml hangs may hand over, but has not ended
 })
 
 test.serial('nor does an app that leaves at a signal give up its directory meanwhile', async (t) => {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const [address, other] = await freeAddresses(2)
   const app = await openApp(t, { dir, address: address!, signals: ['SIGUSR2'] })
   await app.ready()

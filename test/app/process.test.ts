@@ -8,7 +8,8 @@ import path from 'node:path'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { Authority } from '../support/certificates.js'
 import { projectRoot } from '../support/readme-tables.js'
-import { freeAddresses, openApps, temporaryRoot, until } from './support.js'
+import { temporaryDirectory } from '../support/temporary.js'
+import { freeAddresses, openApps, until } from './support.js'
 
 let programs = 0
 
@@ -46,7 +47,7 @@ test('a program with one member, in plain JavaScript, runs and ends by itself', 
      await db.exec('INSERT INTO k VALUES (?)', [42])
      console.log(JSON.stringify(await db.query('SELECT v FROM k')))
      await app.close()`,
-    path.join(temporaryRoot(t), 'data'),
+    path.join(temporaryDirectory(t), 'data'),
     address!,
   )
   const [status] = (await once(child, 'close')) as [number | null]
@@ -68,7 +69,7 @@ test('a member stays in its directory when the program goes to another', async (
        await (await opening).close()
      }
      console.log(readdirSync('data'))`,
-    temporaryRoot(t),
+    temporaryDirectory(t),
     address!,
   )
   const [status] = (await once(child, 'close')) as [number | null]
@@ -77,7 +78,7 @@ test('a member stays in its directory when the program goes to another', async (
 
 test('it finds the files of tls there too, for a reload and for a database that it opens later', async (t) => {
   const [address] = await freeAddresses(1)
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   for (const [name, pem] of Object.entries(new Authority().issue({ names: ['127.0.0.1'] })))
     writeFileSync(path.join(root, name), pem)
   const { child, output } = start(
@@ -112,7 +113,7 @@ test('a program goes on when nobody reads its traces any more', async (t) => {
      await app.db('t').exec('CREATE TABLE k(v)')
      await app.close()
      console.log('closed')`,
-    temporaryRoot(t),
+    temporaryDirectory(t),
     address!,
   )
   child.stderr!.destroy()
@@ -144,7 +145,7 @@ inContainer(
     await App.open({ dir: process.argv[1], address: process.argv[2] })
     console.log('open')
     setInterval(() => undefined, 1000)`
-    const endProgram = await begin('--input-type=module', '-e', program, temporaryRoot(t), address!)
+    const endProgram = await begin('--input-type=module', '-e', program, temporaryDirectory(t), address!)
     const endless = 'SELECT 1; WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c) SELECT count(*) FROM c'
     const endShell = await begin(cliPath, 'shell', '-s', address!, '--timeout', '3600000', 'app', endless)
     t.deepEqual([await endShell(), await endProgram()], [143, 143])
@@ -244,7 +245,7 @@ for (const [title, act, printed] of [
       const app = await App.open({ dir, address })
       await app.ready()
       ${act}`
-    const { child, output } = start(t, text, path.join(temporaryRoot(t), 'data'), address!)
+    const { child, output } = start(t, text, path.join(temporaryDirectory(t), 'data'), address!)
     const closed = once(child, 'close')
     await until(() => output().includes('now'), 'the program is at work')
     child.kill('SIGTERM')
@@ -280,7 +281,7 @@ test('a listener that throws, in a program that goes on, keeps its member neithe
 test('SIGTERM ends a program that waits for a cluster which is not there', async (t) => {
   const [address, nobody] = await freeAddresses(2)
   const text = member.replace('await app.ready()', "console.log('waits'); await app.ready()")
-  const { child, output } = start(t, text, path.join(temporaryRoot(t), 'data'), address!, nobody!)
+  const { child, output } = start(t, text, path.join(temporaryDirectory(t), 'data'), address!, nobody!)
   await until(() => output().includes('waits'), 'the program waits')
   const closed = once(child, 'close')
   child.kill('SIGTERM')
@@ -299,7 +300,7 @@ for (const [title, listener, end] of [
       const app = await App.open({ dir, address })
       setInterval(() => undefined, 1000)
       process.kill(process.pid, 'SIGTERM')`
-    const { child, output } = start(t, text, temporaryRoot(t), ...(await freeAddresses(1)))
+    const { child, output } = start(t, text, temporaryDirectory(t), ...(await freeAddresses(1)))
     t.deepEqual((await once(child, 'close')).slice(0, 2), [...end], output())
   })
 
@@ -312,7 +313,7 @@ test('SIGTERM ends a program in which another app opens while the first one leav
       process.kill(process.pid, 'SIGTERM')
       await App.open({ dir: dir + '/2', address: second })
     })`
-  const { child, output } = start(t, text, temporaryRoot(t), ...(await freeAddresses(2)))
+  const { child, output } = start(t, text, temporaryDirectory(t), ...(await freeAddresses(2)))
   t.deepEqual((await once(child, 'close')).slice(0, 2), [null, 'SIGTERM'], output())
 })
 
@@ -324,7 +325,7 @@ test('SIGTERM ends a program in which signal-exit listens, which leaves the end 
     await App.open({ dir, address })
     setTimeout(() => process.exit(7), 20_000)
     process.kill(process.pid, 'SIGTERM')`
-  const { child, output } = start(t, text, temporaryRoot(t), ...(await freeAddresses(1)))
+  const { child, output } = start(t, text, temporaryDirectory(t), ...(await freeAddresses(1)))
   t.deepEqual((await once(child, 'close')).slice(0, 2), [null, 'SIGTERM'], output())
   t.is(output(), 'SIGTERM\n')
 })
@@ -344,7 +345,7 @@ test('a member stays in its directory when a link on the way to it is changed, a
       await (await opening).close()
     }
     console.log(readdirSync('new/data'))`
-  const { child, output } = start(t, text, temporaryRoot(t), ...(await freeAddresses(1)))
+  const { child, output } = start(t, text, temporaryDirectory(t), ...(await freeAddresses(1)))
   t.deepEqual([(await once(child, 'close'))[0], output()], [0, '[]\n'])
 })
 
@@ -358,7 +359,7 @@ test('a program may replace Promise, add to the prototype of objects, and freeze
     const db = app.db('a', { readFrom: 'follower' })
     console.log(JSON.stringify(await db.query('SELECT 1 AS constructor', [], {})))
     await app.close()`
-  const { child, output } = start(t, text, temporaryRoot(t), ...(await freeAddresses(1)))
+  const { child, output } = start(t, text, temporaryDirectory(t), ...(await freeAddresses(1)))
   t.deepEqual([(await once(child, 'close'))[0], output()], [0, '[{"constructor":1}]\n'])
 })
 

@@ -1,11 +1,10 @@
 /** Apps for tests: in this process, with short elections, each in a directory that goes with the test. */
 import type { ExecutionContext } from 'ava'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import path from 'node:path'
 import type { AppOptions } from '../../lib/app/app-options.js'
 import { App } from '../../lib/app/app.js'
 import { freePorts } from '../../lib/cli/node-process.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 export const until = async (condition: () => boolean | Promise<boolean>, what: string): Promise<void> => {
   const endMs = performance.now() + 60_000
@@ -13,12 +12,6 @@ export const until = async (condition: () => boolean | Promise<boolean>, what: s
     if (performance.now() > endMs) throw new Error(`not within a minute: ${what}`)
     await new Promise((resolve) => setTimeout(resolve, 10))
   }
-}
-
-export function temporaryRoot(t: ExecutionContext): string {
-  const root = mkdtempSync(path.join(tmpdir(), 'dqlite-app-'))
-  t.teardown(() => rmSync(root, { recursive: true, force: true }))
-  return root
 }
 
 export async function freeAddresses(count: number): Promise<string[]> {
@@ -46,7 +39,7 @@ export async function openApps(
   count: number,
   options: Partial<AppOptions> = {},
 ): Promise<TestApps> {
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   const addresses = await freeAddresses(count)
   const apps = await Promise.all(
     addresses.map((address, i) =>

@@ -9,8 +9,9 @@ import type { ExecutionContext } from 'ava'
 import type { App } from '../../lib/app/app.js'
 import { Client } from '../../lib/client/client.js'
 import type { NodeOptions } from '../../lib/node/node-options.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { testCertificate as cert, testKey as key } from '../support/test-certificate.js'
-import { openApp, openApps, temporaryRoot, until } from './support.js'
+import { openApp, openApps, until } from './support.js'
 
 const protocol = 'dqlite'
 
@@ -65,7 +66,7 @@ async function startDaemon(t: ExecutionContext, dir: string, cluster: readonly s
 }
 
 test('members are carried over the HTTPS servers of their daemons', async (t) => {
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   const first = await startDaemon(t, path.join(root, '1'), [])
   const others = await Promise.all(['2', '3'].map((name) => startDaemon(t, path.join(root, name), [first.address])))
   const apps = [first, ...others]
@@ -85,7 +86,7 @@ test('members and their databases speak TLS with each other', async (t) => {
 })
 
 test('while the files of tls are half replaced a database is opened with what was read before', async (t) => {
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   const tls = { cert: path.join(root, 'cert'), key: path.join(root, 'key'), ca: cert }
   writeFileSync(tls.cert, cert)
   writeFileSync(tls.key, key)

@@ -4,7 +4,8 @@ import { readdirSync, rmSync } from 'node:fs'
 import path from 'node:path'
 import { readMembers } from '../../lib/app/identity.js'
 import { connect, Node } from '../../lib/index.js'
-import { allSee, freeAddresses, openApps, quick, temporaryRoot, until } from './support.js'
+import { temporaryDirectory } from '../support/temporary.js'
+import { allSee, freeAddresses, openApps, quick, until } from './support.js'
 
 for (const who of ['leader', 'follower'])
   test(`the ${who} that closes right after the removal of the third leaves one that can write`, async (t) => {
@@ -29,7 +30,7 @@ test('the voter that hands over notes that it is not the only one any more', asy
 
 /** The standby has applied the row 'lost', which the voter's disk has lost; then 'later' was acknowledged. */
 async function afterLostEnd(t: ExecutionContext, readFrom: 'leader' | 'follower') {
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   const addresses = await freeAddresses(2)
   const warnings: string[] = []
   const start = async (id: number): Promise<Node> => {

@@ -2,18 +2,8 @@
 import anyTest, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import net from 'node:net'
-import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { text } from 'node:stream/consumers'
 import { cliPath, freePorts } from '../../lib/cli/node-process.js'
@@ -28,6 +18,7 @@ import { Node } from '../../lib/node/node.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite, dqliteIn } from '../support/command.js'
 import { startNodes } from '../support/nodes.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 // Members and restores are in this process: all at once they keep its loop from answering within the time limits.
 const test = anyTest.serial
@@ -60,8 +51,7 @@ const strictColumns = ['v ANY', 'v REAL']
 
 /** One member, and a directory for files. */
 async function start(t: ExecutionContext): Promise<{ dir: string; address: string }> {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const cluster = await startOwnCluster(1)
   t.teardown(() => cluster.stop())
   const [address] = cluster.addresses as [string]
@@ -159,8 +149,7 @@ test('a table without rowid comes back, though an index has all its columns in a
 })
 
 test('a table comes back in parts whose CHECK and partial index call it by its name', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
   const address = `127.0.0.1:${port}`
   const node = await Node.start({ id: 1, address, dir, limits: { transactionBytesMax: 1_000_000 } })
@@ -378,8 +367,7 @@ test('a file is not called damaged for a collation or a tokenizer that only the 
 })
 
 test("nor for a function of theirs that has the name of one of SQLite's", async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
   const address = `127.0.0.1:${port}`
   const functions = {
@@ -504,8 +492,7 @@ async function startBehindGate(
   t: ExecutionContext,
   limits: NodeOptions['limits'] = {},
 ): Promise<{ dir: string; address: string; gate: Gate }> {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const [port, behind] = (await freePorts(2)) as [number, number]
   const address = `127.0.0.1:${port}`
   const gate = new Gate(port, behind)
@@ -516,8 +503,7 @@ async function startBehindGate(
 }
 
 test('a restore says whether it took place, also if nobody has answered its COMMIT, and after a signal', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const [port, behind] = (await freePorts(2)) as [number, number]
   const address = `127.0.0.1:${port}`
   const gate = new Gate(port, behind)
@@ -798,8 +784,7 @@ test('small rows do not cost a round trip for every hundred', async (t) => {
 })
 
 test('a restore keeps to the requests that the members take, and names their limit if one row is beyond it', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-restore-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const [port] = (await freePorts(1)) as [number]
   const address = `127.0.0.1:${port}`
   const node = await Node.start({ id: 1, address, dir, limits: { requestBytesMax: 65536 } })

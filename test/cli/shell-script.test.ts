@@ -2,8 +2,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
@@ -17,6 +16,7 @@ import { DqliteError } from '../../lib/errors.js'
 import { hasCNode, startCCluster, startOwnCluster, type TestCluster } from '../support/cluster.js'
 import { dqlite, dqliteWith } from '../support/command.js'
 import { startNodes } from '../support/nodes.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 let cluster: TestCluster
 test.before(async () => {
@@ -25,8 +25,7 @@ test.before(async () => {
 test.after.always(() => cluster.stop())
 
 test('a row that is refused names its line of the CSV file, and no row stays', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-import-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const file = path.join(dir, 'a.csv')
   writeFileSync(file, 'id,name\n1,"two\nlines"\n2,x\n1,y\n')
   const [address] = cluster.addresses as [string]
@@ -99,8 +98,7 @@ test('a script that leaves by .exit has failed if that rolls its transaction bac
 })
 
 test('a file that is not UTF-8 is refused', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-import-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const file = path.join(dir, 'a.csv')
   writeFileSync(file, 'name\nMüller\n', 'latin1')
   t.regex((await dqlite('shell', '-s', cluster.addresses[0]!, 'latin', `.import ${file} t`)).stderr, /is not UTF-8/)
@@ -159,8 +157,7 @@ test('a statement is not run at the next leader without what the connection had 
 })
 
 test('files that cannot be dumped leave the earlier ones as they were', async (t) => {
-  const cwd = mkdtempSync(path.join(tmpdir(), 'dqlite-dump-'))
-  t.teardown(() => rmSync(cwd, { recursive: true }))
+  const cwd = temporaryDirectory(t)
   await runHere('files', 'CREATE TABLE t (a)')
   writeFileSync(path.join(cwd, 'files'), 'earlier')
   const address = cluster.addresses[0]!
@@ -247,8 +244,7 @@ test('a dump can be read that has a large value, and letters beyond Latin-1', as
 })
 
 test('a CSV file that names a column twice is refused: SQLite would drop the values of one', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-import-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const file = path.join(dir, 'a.csv')
   writeFileSync(file, 'name,Name\nAda,Lovelace\n')
   const script = `CREATE TABLE t (name); .import ${file} t`
@@ -281,8 +277,7 @@ test('a dump closes a comment that a view or an index has left open', async (t) 
 })
 
 test('a file that is read reads no other, however it spells the command', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-read-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const [outer, inner] = [path.join(dir, 'outer.sql'), path.join(dir, 'inner.sql')]
   writeFileSync(outer, `.READ ${inner}`)
   writeFileSync(inner, '')
@@ -304,8 +299,7 @@ async function withFile(
   content: string | Buffer,
   script: string,
 ): Promise<string> {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-import-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const file = path.join(dir, 'a')
   writeFileSync(file, content)
   const { output, failure } = await runHere(database, script.replace('FILE', file))

@@ -1,8 +1,7 @@
 /** The shell's parts that need no cluster: where statements end, how rows look, CSV, a log that is merged. */
 import test from 'ava'
 import { spawnSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { Readable } from 'node:stream'
 import { parseCsv } from '../../lib/cli/csv.js'
@@ -12,6 +11,7 @@ import { cutScript, itemsOf, piecesOf } from '../../lib/cli/script.js'
 import { mergeWal } from '../../lib/cli/wal-merge.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
 import { DqliteError } from '../../lib/errors.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const texts = (script: string): string[] => cutScript(script).items.map(({ text }) => text)
 
@@ -181,8 +181,7 @@ const withSqlite = hasSqlite ? test : test.skip
 withSqlite(
   "a member's log is merged up to its last whole transaction, a torn one is left out, a damaged one refused",
   (t) => {
-    const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-wal-'))
-    t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+    const dir = temporaryDirectory(t)
     const file = path.join(dir, 'source')
     const made = python(
       `c = sqlite3.connect(sys.argv[1], isolation_level=None)

@@ -4,18 +4,17 @@
  */
 import test, { type ExecutionContext } from 'ava'
 import { execFile } from 'node:child_process'
-import { mkdtemp, readFile, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { readFile } from 'node:fs/promises'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const calls = 200
 
 /** The properties that gave an object a new hidden class for half of the calls, with their places in the compiled code. */
 async function addedAnew(t: ExecutionContext, ...program: string[]): Promise<string[]> {
-  const cwd = await mkdtemp(path.join(tmpdir(), 'dqlite-maps-'))
-  t.teardown(() => rm(cwd, { recursive: true }))
+  const cwd = temporaryDirectory(t)
   const flags = ['--log-maps', '--no-log-maps-details', '--no-logfile-per-isolate']
   await promisify(execFile)(process.execPath, [...flags, ...program], { cwd })
   const log = await readFile(path.join(cwd, 'v8.log'), 'latin1')

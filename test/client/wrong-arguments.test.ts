@@ -8,8 +8,9 @@ import { connect, type Client } from '../../lib/client/client.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { instrument } from '../../lib/monitoring/opentelemetry.js'
 import { collectMetrics } from '../../lib/monitoring/prometheus.js'
-import { freeAddresses, openApp, quick, temporaryRoot } from '../app/support.js'
+import { freeAddresses, openApp, quick } from '../app/support.js'
 import { clientOf, startNodes } from '../support/nodes.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 /** As somebody without types would write it. */
 const any = (value: unknown): never => value as never
@@ -90,7 +91,7 @@ test('a close that was refused can be said again', async (t) => {
 })
 
 test('an app that cannot join says to who waits what is in its way', async (t) => {
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   const [own, other] = (await freeAddresses(2)) as [string, string]
   const app = await openApp(t, { dir: root, address: own, cluster: [other], ...quick })
   t.is((await t.throwsAsync<DqliteError>(app.ready(any({ timeout: 5 })))).code, 'BAD_OPTION')
@@ -102,7 +103,7 @@ test('an app that cannot join says to who waits what is in its way', async (t) =
 
 test('adapters and monitoring take what they need, and say at once when it is something else', async (t) => {
   const [address] = (await freeAddresses(1)) as [string]
-  const app: App = await openApp(t, { dir: temporaryRoot(t), address })
+  const app: App = await openApp(t, { dir: temporaryDirectory(t), address })
   const database: Client = app.db('app')
   const cases: [RegExp, () => unknown][] = [
     [/did you mean database|has no option db/, () => new DqliteDialect(any({ db: database }))],

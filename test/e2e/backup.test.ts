@@ -3,18 +3,7 @@ import test from 'ava'
 import { spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import {
-  existsSync,
-  mkdtempSync,
-  readFileSync,
-  readdirSync,
-  rmSync,
-  symlinkSync,
-  utimesSync,
-  watch,
-  writeFileSync,
-} from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, readFileSync, readdirSync, symlinkSync, utimesSync, watch, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
@@ -28,12 +17,7 @@ import type { SqlValue } from '../../lib/codec/tuple.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
 import { FakeServer } from '../support/fake-server.js'
-
-function temporaryDirectory(t: ExecutionContext): string {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-backup-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  return dir
-}
+import { temporaryDirectory } from '../support/temporary.js'
 
 async function oneLine(t: ExecutionContext, words: RegExp, ...args: string[]): Promise<void> {
   const { status, stdout, stderr } = await dqlite(...args)

@@ -1,16 +1,7 @@
 /** `dqlite doctor` as operators meet it: processes, statuses, one line per refusal. */
-import test, { type ExecutionContext } from 'ava'
+import test from 'ava'
 import { execFile, spawnSync } from 'node:child_process'
-import {
-  chownSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs'
+import { chownSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { promisify } from 'node:util'
@@ -24,13 +15,8 @@ import { dqlite, dqliteIn, type CommandRun } from '../support/command.js'
 import { blocksOf, withCommand } from '../support/document-program.js'
 import { entriesBetween } from '../support/entries.js'
 import { projectRoot } from '../support/readme-tables.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { unless } from '../support/unless.js'
-
-function temporaryDirectory(t: ExecutionContext): string {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-doctor-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  return dir
-}
 
 const doctor = (...args: string[]): Promise<CommandRun> => dqlite('doctor', ...args)
 

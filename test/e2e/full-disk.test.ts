@@ -22,9 +22,10 @@ import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { surveyCluster } from '../../lib/cli/survey.js'
 import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
-import { allSee, freeAddresses, openApp, quick, temporaryRoot } from '../app/support.js'
+import { allSee, freeAddresses, openApp, quick } from '../app/support.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
 
 const patience = { answerTimeoutMs: 10_000, electionMs: 60_000 }
@@ -105,8 +106,7 @@ class Disk {
 
 async function cluster(t: ExecutionContext, size: number) {
   t.timeout(180_000)
-  const root = mkdtempSync(path.join(tmpdir(), 'dqlite-full-disk-'))
-  t.teardown(() => rmSync(root, { recursive: true, force: true }))
+  const root = temporaryDirectory(t)
   const addresses = (await freePorts(size)).map((port) => `127.0.0.1:${port}`)
   const members: { process: NodeProcess; readonly disk: Disk; restart: () => Promise<void> }[] = []
   for (const [i, address] of addresses.entries()) {
@@ -241,8 +241,7 @@ for (const lacking of ['block', 'block and no name'])
   )
 
 mounted('an app becomes ready where no block is free', async (t) => {
-  const root = mkdtempSync(path.join(tmpdir(), 'dqlite-full-disk-'))
-  t.teardown(() => rmSync(root, { recursive: true, force: true }))
+  const root = temporaryDirectory(t)
   const disk = new Disk(path.join(root, 'disk'))
   t.teardown(mountDisk(disk.dir))
   const [port] = await freePorts(1)
@@ -259,7 +258,7 @@ mounted('an app becomes ready where no block is free', async (t) => {
 })
 
 mounted('an app whose disk stays full loses its vote to a stand-by, and stands by itself', async (t) => {
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   const disk = new Disk(path.join(root, 'disk'))
   t.teardown(mountDisk(disk.dir))
   const addresses = await freeAddresses(4)
@@ -290,8 +289,7 @@ mounted('an app whose disk stays full loses its vote to a stand-by, and stands b
 })
 
 mounted('a backup that has room for the file, but not for its checksum, fails and leaves nothing', async (t) => {
-  const root = mkdtempSync(path.join(tmpdir(), 'dqlite-full-'))
-  t.teardown(() => rmSync(root, { recursive: true, force: true }))
+  const root = temporaryDirectory(t)
   const disk = new Disk(path.join(root, 'disk'))
   t.teardown(mountDisk(disk.dir))
   const cluster = await startOwnCluster(1)

@@ -3,20 +3,14 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { readdirSync } from 'node:fs'
 import net from 'node:net'
-import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { cliPath, NodeProcess } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/index.js'
 import { freeAddresses, openApps, until } from '../app/support.js'
 import { dqlite } from '../support/command.js'
-
-function temporary(t: ExecutionContext): string {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-programs-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  return dir
-}
+import { temporaryDirectory } from '../support/temporary.js'
 
 /** Resolves once it has said that it is ready. */
 async function start(t: ExecutionContext, tool: string, dir: string, ...flags: string[]): Promise<NodeProcess> {
@@ -41,7 +35,7 @@ async function refused(t: ExecutionContext, words: RegExp, ...args: string[]): P
 
 test('three demos: what one was told the others answer, also after the leader was asked to end', async (t) => {
   t.timeout(180_000)
-  const dir = temporary(t)
+  const dir = temporaryDirectory(t)
   const apis = await freeAddresses(3)
   const members = await freeAddresses(3)
   const demos: NodeProcess[] = []
@@ -78,7 +72,7 @@ test('a demo that is told BUSY, as a leader of C dqlite does at once, tries agai
   const { apps, addresses } = await openApps(t, 1, { limits: { busyTimeoutMs: 200 } })
   const db = apps[0]!.db('demo')
   const [api, own] = (await freeAddresses(2)) as [string, string]
-  const starting = start(t, 'demo', temporary(t), '-a', api, '-d', own, '-j', addresses[0]!)
+  const starting = start(t, 'demo', temporaryDirectory(t), '-a', api, '-d', own, '-j', addresses[0]!)
   await db.transaction(async (tx) => {
     await tx.exec('CREATE TABLE other (v)')
     await until(() => apps[0]!.node.metrics().writersQueued > 0, 'the demo waits')
@@ -92,7 +86,18 @@ test('a demo that is told BUSY, as a leader of C dqlite does at once, tries agai
 
 test('a demo that finds nobody to join says which flag founds a cluster', async (t) => {
   const [api, own, nobody] = (await freeAddresses(3)) as [string, string, string]
-  const child = spawn(process.execPath, [cliPath, 'demo', '-D', temporary(t), '-a', api, '-d', own, '-j', nobody])
+  const child = spawn(process.execPath, [
+    cliPath,
+    'demo',
+    '-D',
+    temporaryDirectory(t),
+    '-a',
+    api,
+    '-d',
+    own,
+    '-j',
+    nobody,
+  ])
   t.teardown(() => child.kill('SIGKILL'))
   let said = ''
   child.stderr.setEncoding('utf8').on('data', (text: string) => (said += text))
@@ -105,7 +110,7 @@ test('a demo that finds nobody to join says which flag founds a cluster', async 
 
 test('a benchmark waits for its members, and writes what it has when it is interrupted', async (t) => {
   t.timeout(180_000)
-  const dir = temporary(t)
+  const dir = temporaryDirectory(t)
   const [first, second, nobody] = (await freeAddresses(3)) as [string, string, string]
   const benchmark = (...flags: string[]): { child: ChildProcess; output: () => string } => {
     const child = spawn(process.execPath, [cliPath, 'benchmark', '-D', dir, ...flags], { stdio: ['ignore', 'pipe', 2] })

@@ -1,21 +1,15 @@
 /** `dqlite serve --metrics` and `--slow-log`: scraped over HTTP, and refused where it cannot be. */
-import test, { type ExecutionContext } from 'ava'
+import test from 'ava'
 import { once } from 'node:events'
-import { cpSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { cpSync, mkdirSync } from 'node:fs'
 import net from 'node:net'
-import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { cliPath, freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { Client } from '../../lib/client/client.js'
-
-function directory(t: ExecutionContext): string {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-metrics-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  return dir
-}
+import { temporaryDirectory } from '../support/temporary.js'
 
 test('Prometheus finds the node and its process there, and nothing else', async (t) => {
-  const dir = directory(t)
+  const dir = temporaryDirectory(t)
   const [port, metricsPort] = await freePorts(2)
   const address = `127.0.0.1:${port}`
   const start = (id: bigint, more: string): Promise<NodeProcess> =>
@@ -52,7 +46,7 @@ test('Prometheus finds the node and its process there, and nothing else', async 
 
 test('without prom-client it says what to install, and starts nothing', async (t) => {
   // The package as it is installed, with the packages that it depends on and no optional one.
-  const root = directory(t)
+  const root = temporaryDirectory(t)
   const project = path.resolve(path.dirname(cliPath), '..', '..', '..')
   const copy = (name: string): void => cpSync(path.join(project, name), path.join(root, name), { recursive: true })
   for (const name of ['package.json', 'dist/lib', 'build/Release/dqlite.node']) copy(name)
@@ -70,7 +64,7 @@ test('without prom-client it says what to install, and starts nothing', async (t
 test('slow statements are on standard error, without their values', async (t) => {
   const [port] = await freePorts(1)
   const address = `127.0.0.1:${port}`
-  const node = await NodeProcess.start({ id: 1n, address, dir: directory(t), flags: ['--slow-log', '5'] })
+  const node = await NodeProcess.start({ id: 1n, address, dir: temporaryDirectory(t), flags: ['--slow-log', '5'] })
   t.teardown(() => node.kill('SIGKILL'))
   await using client = new Client({ addresses: [address], database: 'app', timeoutMs: 30_000 })
   await client.query(

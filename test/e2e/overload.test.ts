@@ -5,16 +5,15 @@
  */
 import test, { type ExecutionContext } from 'ava'
 import { once } from 'node:events'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import net from 'node:net'
-import { tmpdir } from 'node:os'
-import path from 'node:path'
 import { setImmediate as turn } from 'node:timers/promises'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { Client } from '../../lib/client/client.js'
 import { encodeHandshake, encodeRequest, protocolVersion } from '../../lib/codec/client-protocol.js'
 import { encodeParameters } from '../../lib/codec/tuple.js'
 import { DqliteError } from '../../lib/errors.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const MiB = 1024 * 1024
 const connections = 1000
@@ -28,12 +27,11 @@ const rssBytes = (pid: number): number =>
   Number(/VmRSS:\s+(\d+) kB/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))![1]) * 1024
 
 async function startNode(t: ExecutionContext, flags: readonly string[] = []): Promise<NodeProcess> {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-overload-'))
+  const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
   const node = await NodeProcess.start({ id: 1n, address: `127.0.0.1:${port!}`, dir, flags })
   t.teardown(async () => {
     await node.kill('SIGKILL')
-    rmSync(dir, { recursive: true, force: true })
   })
   return node
 }

@@ -2,13 +2,13 @@
 import test, { type ExecutionContext } from 'ava'
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import tls from 'node:tls'
 import { cliPath, freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/index.js'
 import { Authority } from '../support/certificates.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
 
 const authority = new Authority()
@@ -19,8 +19,7 @@ function files(t: ExecutionContext): {
   flags: string[]
   write: (pem: Record<'cert' | 'key' | 'ca', string>) => void
 } {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-serve-tls-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const each = ['cert', 'key', 'ca'] as const
   return {
     dir,

@@ -5,13 +5,14 @@
 import test, { type ExecutionContext } from 'ava'
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { connect } from '../../lib/client/client.js'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { blocksOf, withCommand } from '../support/document-program.js'
 import { projectRoot } from '../support/readme-tables.js'
+import { removeDirectory } from '../support/temporary.js'
 
 interface Shown {
   readonly command: string
@@ -89,7 +90,7 @@ async function machine(t: ExecutionContext, names: readonly string[]): Promise<M
   const here = new Machine([...addresses, ['/var/lib/dqlite/', './data/'], ['/var/backups/dqlite', '.']])
   t.teardown(async () => {
     await here.stop()
-    rmSync(here.folder, { recursive: true, force: true })
+    await removeDirectory(here.folder)
   })
   return here
 }

@@ -2,15 +2,16 @@
 import test, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { cliPath } from '../../lib/cli/node-process.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 function start(t: ExecutionContext, ...flags: string[]) {
   t.timeout(120_000)
-  const parent = mkdtempSync(path.join(tmpdir(), 'dqlite-start-test-'))
+  const parent = temporaryDirectory(t)
   const dir = path.join(parent, 'cluster')
   const child = spawn(process.execPath, [cliPath, 'start', '--seconds', '2', '--dir', dir, ...flags], {
     stdio: ['ignore', 'pipe', 'pipe'],
@@ -18,7 +19,6 @@ function start(t: ExecutionContext, ...flags: string[]) {
   })
   t.teardown(() => {
     child.kill('SIGKILL')
-    rmSync(parent, { recursive: true, force: true })
   })
   let stdout = ''
   let stderr = ''

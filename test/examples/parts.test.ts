@@ -6,8 +6,9 @@ import type { AddressInfo } from 'node:net'
 import path from 'node:path'
 import { pathToFileURL } from 'node:url'
 import type { App, Client, SlowCall } from '../../lib/index.js'
-import { allSee, freeAddresses, openApp, openApps, temporaryRoot, until } from '../app/support.js'
+import { allSee, freeAddresses, openApp, openApps, until } from '../app/support.js'
 import { projectRoot } from '../support/readme-tables.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 interface Instances {
   prepare(): Promise<void>
@@ -46,7 +47,7 @@ async function follow(t: ExecutionContext, watch: Watch): Promise<{ text: () => 
 
 test('a member that starts while nothing can be written waits until it can', async (t) => {
   const [address] = await freeAddresses(1)
-  const app = await openApp(t, { dir: temporaryRoot(t), address: address!, slowMs: 50 })
+  const app = await openApp(t, { dir: temporaryDirectory(t), address: address!, slowMs: 50 })
   const instances = new Instances(app.db('service', { timeoutMs: 100 }))
   const hasFailed = new Promise<void>((resolve) =>
     app.on('slow', ({ error }: SlowCall) => {
@@ -65,7 +66,7 @@ test('a member that starts while nothing can be written waits until it can', asy
 
 test('who watches before anything has happened misses nothing, however much happens between two looks', async (t) => {
   const [address] = await freeAddresses(1)
-  const app = await openApp(t, { dir: temporaryRoot(t), address: address! })
+  const app = await openApp(t, { dir: temporaryDirectory(t), address: address! })
   const instances = new Instances(app.db('service'))
   await instances.prepare()
   const names = Array.from({ length: 25 }, (_, i) => `web${i}`)

@@ -2,12 +2,12 @@
 import anyTest from 'ava'
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs'
 import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { until } from '../app/support.js'
 import { projectRoot } from '../support/readme-tables.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const missing = ['openssl', 'curl'].find((tool) => spawnSync(tool, ['version']).error !== undefined)
 if (missing !== undefined) console.log(`skipped: the README of examples/daemon needs ${missing}`)
@@ -15,8 +15,7 @@ const test = missing === undefined ? anyTest : anyTest.skip
 
 test('its commands start three daemons, and an instance', async (t) => {
   t.timeout(180_000)
-  const folder = mkdtempSync(path.join(tmpdir(), 'dqlite-example-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+  const folder = temporaryDirectory(t)
   cpSync(path.join(projectRoot, 'examples', 'daemon'), folder, { recursive: true })
   mkdirSync(path.join(folder, 'node_modules'))
   symlinkSync(projectRoot, path.join(folder, 'node_modules', 'dqlite'))

@@ -2,15 +2,15 @@
 import type { ExecutionContext } from 'ava'
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import type { IncomingMessage } from 'node:http'
 import https from 'node:https'
-import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { text } from 'node:stream/consumers'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { Authority } from '../support/certificates.js'
 import { projectRoot } from '../support/readme-tables.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const authority = new Authority()
 /** As the example's `certificates.sh` makes them. */
@@ -72,8 +72,7 @@ export class Daemon {
 
 /** A folder with certificates and nothing else. */
 export function makeFolder(t: ExecutionContext): string {
-  const folder = mkdtempSync(path.join(tmpdir(), 'dqlite-example-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+  const folder = temporaryDirectory(t)
   writeCertificates(path.join(folder, 'certificates'), member)
   return folder
 }

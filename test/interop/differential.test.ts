@@ -3,13 +3,11 @@
  * lists with their reasons; differences.ts is that list.
  */
 import anyTest, { type ExecutionContext } from 'ava'
-import { mkdtempSync, rmSync } from 'node:fs'
-import os from 'node:os'
-import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { cVersion, isCSince } from '../support/cluster.js'
 import { play, type Step } from '../support/exchange.js'
 import { cMissing, interopSeconds, MemberProcess } from '../support/members.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { deadly, fixed, generated, type Sequence } from './differential-cases.js'
 import { differencesToNew, differencesToOld } from './differences.js'
 
@@ -24,8 +22,7 @@ const listedTest = isListed ? test : anyTest.serial.skip
 const seeds = interopSeconds > 10 ? 2000 : 150
 
 async function start(t: ExecutionContext, kind: 'ours' | 'C'): Promise<MemberProcess> {
-  const dir = mkdtempSync(path.join(os.tmpdir(), 'dqlite-differential-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
   // C refuses a second writer at once.
   const flags = ['--set', 'busyTimeoutMs=0']

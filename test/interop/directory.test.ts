@@ -4,8 +4,7 @@
  * snapshot of either form.
  */
 import anyTest, { type ExecutionContext } from 'ava'
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import os from 'node:os'
+import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { Client } from '../../lib/client/client.js'
 import { freePorts } from '../../lib/cli/node-process.js'
@@ -14,6 +13,7 @@ import { DqliteError } from '../../lib/errors.js'
 import { defaultSegmentBytes, openDataDirectory } from '../../lib/storage/open.js'
 import { commandEntry, configurationEntry } from '../support/entries.js'
 import { cMissing, eventually, interopSeconds, MemberProcess, snapshotsIn, type Kind } from '../support/members.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const test = cMissing === undefined ? anyTest : anyTest.skip
 
@@ -63,8 +63,7 @@ async function passAround(
   t: ExecutionContext,
   { kinds, end, flags }: { kinds: readonly Kind[]; end: 'kill' | 'stop'; flags: readonly string[] },
 ): Promise<void> {
-  const dir = mkdtempSync(path.join(os.tmpdir(), 'dqlite-directory-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
   const options = { id: 1, address: `127.0.0.1:${port!}`, dir: path.join(dir, '1'), flags }
   const book = new Book()
@@ -115,8 +114,7 @@ whereThereIsTime('a directory of C is taken over without a snapshot of ours, and
 })
 
 test('C starts beside what ours has kept of a torn write, and leaves it there', async (t) => {
-  const dir = mkdtempSync(path.join(os.tmpdir(), 'dqlite-directory-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
   const options = { id: 1, address: `127.0.0.1:${port!}`, dir, flags }
   const live = async (kind: Kind, sql: string): Promise<void> => {
@@ -139,8 +137,7 @@ for (const [what, ends] of [
   ['a block beyond a segment', [defaultSegmentBytes + 4096 - 8]],
 ] as const)
   test(`C starts after a kill when the last entry ends one word before the end of ${what}`, async (t) => {
-    const root = mkdtempSync(path.join(os.tmpdir(), 'dqlite-directory-'))
-    t.teardown(() => rmSync(root, { recursive: true, force: true }))
+    const root = temporaryDirectory(t)
     const [ours, dir] = [path.join(root, 'ours'), path.join(root, 'killed')]
     const options = { dir: ours, autoRecovery: false, logCacheBytesMax: 0 }
     const first = await openDataDirectory(options)

@@ -14,6 +14,7 @@ import { projectRoot } from '../../bench/machine.js'
 import { App } from '../../lib/app/app.js'
 import { freeAddresses, quick, until } from '../app/support.js'
 import { cgoEnvironment, go } from '../support/go-program.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const goPath = '/usr/share/gocode'
 const program = path.join(mkdtempSync(path.join(tmpdir(), 'dqlite-go-app-')), 'go-app')
@@ -73,16 +74,10 @@ async function startGo(t: ExecutionContext, dir: string, address: string, ...mem
   }
 }
 
-function temporary(t: ExecutionContext): string {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-go-app-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  return dir
-}
-
 wherePossible('a directory of go-dqlite’s app is opened by ours, and goes back', async (t) => {
   t.timeout(180_000)
   build(t)
-  const dir = path.join(temporary(t), 'data')
+  const dir = path.join(temporaryDirectory(t), 'data')
   const [address] = await freeAddresses(1)
   const first = await startGo(t, dir, address!)
   await first.ask('CREATE TABLE k (v TEXT)')
@@ -106,7 +101,7 @@ wherePossible('a directory of go-dqlite’s app is opened by ours, and goes back
 wherePossible('a directory of our app is opened by go-dqlite’s', async (t) => {
   t.timeout(180_000)
   build(t)
-  const dir = path.join(temporary(t), 'data')
+  const dir = path.join(temporaryDirectory(t), 'data')
   const [address] = await freeAddresses(1)
   const app = await App.open({ ...quick, dir, address: address! })
   await app.ready()
@@ -121,7 +116,7 @@ wherePossible('a directory of our app is opened by go-dqlite’s', async (t) => 
 wherePossible('apps of both kinds are members of one cluster and look after each other’s roles', async (t) => {
   t.timeout(180_000)
   build(t)
-  const root = temporary(t)
+  const root = temporaryDirectory(t)
   const [a, b, c] = await freeAddresses(3)
   const theirs = await startGo(t, path.join(root, 'a'), a!)
   await theirs.ask('CREATE TABLE k (v)')

@@ -4,10 +4,10 @@
  */
 import test from 'ava'
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync } from 'node:fs'
 import path from 'node:path'
 import { go, goEnvironment, goSources, runGoProgram } from '../support/go-program.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const goPath = '/usr/share/gocode'
 const packageFolder = path.join(goPath, 'src/github.com/canonical/go-dqlite/driver')
@@ -21,8 +21,7 @@ const parametersMax = 255
 
 whereGoIs("go-dqlite's client and driver work with three of our nodes, through a change of leaders", async (t) => {
   t.timeout(180_000)
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-go-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
 
   const program = path.join(dir, 'go-client')
   const build = spawnSync(go!, ['build', '-o', program, 'main.go'], {

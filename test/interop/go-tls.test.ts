@@ -5,13 +5,13 @@
 import test from 'ava'
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { projectRoot } from '../../bench/machine.js'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { Authority } from '../support/certificates.js'
 import { go, goEnvironment } from '../support/go-program.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const goPath = '/usr/share/gocode'
 const missing =
@@ -25,8 +25,7 @@ const whereGoIs = missing === undefined ? test : test.skip
 
 whereGoIs("go-dqlite's client and driver speak TLS with our nodes, and members share one certificate", async (t) => {
   t.timeout(180_000)
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-go-tls-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const program = path.join(dir, 'go-tls')
   const build = spawnSync(go!, ['build', '-o', program, 'main.go'], {
     cwd: path.join(projectRoot, 'test/interop/go-tls'),

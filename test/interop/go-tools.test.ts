@@ -14,6 +14,7 @@ import { projectRoot } from '../../bench/machine.js'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { freeAddresses, until } from '../app/support.js'
 import { cgoEnvironment, go } from '../support/go-program.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 type Tool = 'demo' | 'benchmark'
 /** The program and its first words. */
@@ -52,12 +53,6 @@ function both(title: string, tool: Tool, check: (t: ExecutionContext, command: C
   whereBuilt(`${title}: go-dqlite's`, check, [path.join(built, `dqlite-${tool}`)])
 }
 
-function temporary(t: ExecutionContext): string {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-tools-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  return dir
-}
-
 // ------------------------------------------------------------------------------------------------------ demo
 
 /** Request, status, answer; in this order. */
@@ -90,7 +85,7 @@ async function ask(api: string, method: string, url: string, body: string): Prom
 both('a demo answers, and ends with status 0 when asked to', 'demo', async (t, [program, ...words]) => {
   t.timeout(120_000)
   const [api, db] = (await freeAddresses(2)) as [string, string]
-  const dir = temporary(t)
+  const dir = temporaryDirectory(t)
   const child = spawn(program, [...words, '-a', api, '-d', db, '-D', dir], { stdio: ['ignore', 'pipe', 'pipe'] })
   t.teardown(() => child.kill('SIGKILL'))
   const isUp = (): Promise<boolean> =>
@@ -114,7 +109,7 @@ const resultFile =
 both('a benchmark writes its results', 'benchmark', async (t, [program, ...words]) => {
   t.timeout(120_000)
   const [db] = (await freeAddresses(1)) as [string]
-  const dir = temporary(t)
+  const dir = temporaryDirectory(t)
   const flags = ['--driver', '-c', db, '--duration', '3', '--workers', '2', '-w', 'kvreadwrite', '--value-size', '100']
   const child = spawn(program, [...words, '-d', db, '-D', dir, ...flags], { stdio: ['ignore', 'pipe', 'pipe'] })
   t.teardown(() => child.kill('SIGKILL'))

@@ -10,6 +10,7 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { projectRoot } from '../../bench/machine.js'
 import { go, goEnvironment, goSources, runGoProgram } from '../support/go-program.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const modules = path.join(projectRoot, 'test/interop/go-v3')
 const modulesMs = 40_000
@@ -50,8 +51,7 @@ const whereModulesAre = missing === undefined ? test : test.skip
 
 whereModulesAre('go-dqlite v3 works with three of our nodes, with up to 40,000 parameters', async (t) => {
   t.timeout(180_000)
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-go-v3-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const program = path.join(dir, 'go-client')
   const build = runGo('build', '-o', program, '.')
   t.is(build.status, 0, build.stderr)

@@ -3,7 +3,7 @@
  * (client-protocol §1.2). Each sends every request under every schema; only the answer to LEADER may differ.
  */
 import test from 'ava'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
@@ -15,6 +15,7 @@ import {
   type Schema,
 } from '../../lib/codec/client-protocol.js'
 import { encodeParameters } from '../../lib/codec/tuple.js'
+import { removeDirectory } from '../support/temporary.js'
 import { WireClient, words } from '../support/wire.js'
 
 const anotherAddress = '127.0.0.1:1'
@@ -139,7 +140,7 @@ test('every request under every schema is answered alike after the legacy word a
   const { node, port, dir } = await startNode()
   t.teardown(async () => {
     await node.kill('SIGKILL')
-    rmSync(dir, { recursive: true, force: true })
+    await removeDirectory(dir)
   })
   const told: string[][] = []
   for (const [word, database] of [
@@ -174,7 +175,7 @@ test('LEADER alone differs after the legacy word: the address without the id', a
   const { node, port, dir } = await startNode()
   t.teardown(async () => {
     await node.kill('SIGKILL')
-    rmSync(dir, { recursive: true, force: true })
+    await removeDirectory(dir)
   })
   const address = Buffer.alloc(16)
   address.write(`127.0.0.1:${port}`)

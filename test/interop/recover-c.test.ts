@@ -2,21 +2,19 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync } from 'node:fs'
-import { mkdtemp, rm } from 'node:fs/promises'
-import os from 'node:os'
 import path from 'node:path'
 import anyTest from 'ava'
 import { connect, inspect, lastEntry, Node, recover } from '../../lib/index.js'
-import { freeAddresses, temporaryRoot } from '../app/support.js'
+import { freeAddresses } from '../app/support.js'
 import { cNodeProgram, freeAddress, startCCluster } from '../support/cluster.js'
 import { cMissing, MemberProcess } from '../support/members.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const test = cMissing === undefined ? anyTest : anyTest.skip
 
 test('after the loss of two of three C nodes the third goes on alone, in C and in Node', async (t) => {
   t.timeout(120_000)
-  const root = await mkdtemp(path.join(os.tmpdir(), 'dqlite-recover-'))
-  t.teardown(() => rm(root, { recursive: true, force: true }))
+  const root = temporaryDirectory(t)
   const cluster = await startCCluster(3)
   const survivor = path.join(root, 'survivor')
   try {
@@ -67,7 +65,7 @@ test('after the loss of two of three C nodes the third goes on alone, in C and i
 
 test('a member of ours that was recovered by itself gets from a leader of C the entry in the place of its recovery', async (t) => {
   t.timeout(120_000)
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   const addresses = await freeAddresses(3)
   const members: MemberProcess[] = []
   for (const [i, address] of addresses.entries()) {

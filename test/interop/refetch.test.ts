@@ -1,17 +1,16 @@
 /** A member of ours whose log is damaged, in a cluster that a C node leads. */
 import anyTest from 'ava'
-import { mkdtempSync, readdirSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs'
-import os from 'node:os'
+import { readdirSync, readFileSync, watch, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { Client } from '../../lib/client/client.js'
 import { cMissing, eventually, MemberProcess } from '../support/members.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const test = cMissing === undefined ? anyTest : anyTest.skip
 
 test('under a leader of C it fetches what it lost', async (t) => {
-  const root = mkdtempSync(path.join(os.tmpdir(), 'dqlite-refetch-c-'))
-  t.teardown(() => rmSync(root, { recursive: true, force: true }))
+  const root = temporaryDirectory(t)
   const ports = await freePorts(3)
   const members: MemberProcess[] = []
   for (const id of [1, 2, 3]) {

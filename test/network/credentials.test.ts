@@ -1,12 +1,12 @@
 import test from 'ava'
 import { X509Certificate } from 'node:crypto'
-import { mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { renameSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { mock } from 'node:test'
 import { DqliteError } from '../../lib/errors.js'
 import { Credentials } from '../../lib/network/credentials.js'
 import type { TlsOptions } from '../../lib/options.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
 import { Authority } from '../support/certificates.js'
 
@@ -150,8 +150,7 @@ test.serial(
 )
 
 test.serial('a certificate that is replaced by one that is ending as well is warned of at once', (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-tls-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const files = { cert: path.join(dir, 'crt'), key: path.join(dir, 'key'), ca: good.ca }
   const write = (commonName: string, minutes: number): void => {
     const { cert, key } = authority.issue({ commonName, notAfter: new Date(Date.now() + minutes * 60_000) })
@@ -181,8 +180,7 @@ test('certificates are read as editors leave them: with a mark, CRLF, and one ta
 })
 
 test('a file in UTF-16 is refused with its name and its encoding', (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-tls-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   for (const name of ['cert', 'key', 'ca'] as const) {
     const file = path.join(dir, name)
     const littleEndian = Buffer.from(`\ufeff${good[name]}`, 'utf16le')
@@ -204,8 +202,7 @@ test('no key is ever part of a message, whatever was passed for its path', (t) =
 })
 
 test('files that change are read again, a link that changes too; what cannot be used changes nothing and is said once', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-tls-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const files = { cert: path.join(dir, 'crt'), key: path.join(dir, 'key'), ca: path.join(dir, 'ca') }
   const write = (pem: { cert: string; key: string; ca: string }): void => {
     for (const name of ['cert', 'key', 'ca'] as const) {

@@ -13,6 +13,7 @@ import {
   type ListenerOptions,
   type PeerConnection,
 } from '../../lib/network/listener.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { closed, connectTo, until } from './sockets.js'
 
 interface Heard {
@@ -467,8 +468,7 @@ test('what others accepted counts, is limited in time, and is closed after the e
 })
 
 test('a file at the path of a Unix socket is not taken for a dead socket', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-listener-'))
-  t.teardown(() => rmSync(dir, { recursive: true }))
+  const dir = temporaryDirectory(t)
   const bind = path.join(dir, 'app.db')
   writeFileSync(bind, 'rows')
   await t.throwsAsync(listen(t, { bind }), { code: 'ADDRESS_IN_USE' })

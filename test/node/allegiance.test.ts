@@ -12,13 +12,14 @@ import { crc32 } from '../../lib/storage/addon-storage.js'
 import { diagnoseDirectory } from '../../lib/storage/diagnosis.js'
 import { NodeDisk } from '../../lib/storage/disk.js'
 import { readSurvivor, recover } from '../../lib/storage/offline.js'
-import { freeAddresses, temporaryRoot } from '../app/support.js'
+import { freeAddresses } from '../app/support.js'
 import { append, barrier, requestVote } from '../raft/support.js'
 import { dqlite } from '../support/command.js'
+import { removeDirectory, temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
 
 async function machines(t: ExecutionContext) {
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   const addresses = await freeAddresses(3)
   const dirOf = (id: number): string => path.join(root, String(id))
   const warnings: string[] = []
@@ -71,7 +72,7 @@ test.serial(
     for (let n = 0; n < 20; n++) await db.exec('INSERT INTO old VALUES (1)')
     await until(() => old[2]!.status.lastPersisted >= 20)
     await Promise.all(old.map((node) => node.close()))
-    for (const id of [1, 2]) rmSync(dirOf(id), { recursive: true })
+    for (const id of [1, 2]) await removeDirectory(dirOf(id))
     const anew = await found([1, 2], 'anew')
     for (const node of anew.toReversed()) await node.close()
 

@@ -1,25 +1,20 @@
 /** How a node that catches up with its own log shares the loop. */
 import test from 'ava'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import path from 'node:path'
 import { connect } from '../../lib/client/client.js'
 import { type Applied, Database } from '../../lib/engine/database.js'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { Node } from '../../lib/node/node.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const KiB = 1024
 
 test('what is applied in one turn of the loop is bounded, however much is committed', async (t) => {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-apply-'))
+  const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
   const address = `127.0.0.1:${port!}`
   const committedBytesMax = 256 * KiB
   const options = { id: 1n, address, dir, limits: { committedBytesMax } }
   const rows = 100
-  t.teardown(() => {
-    rmSync(dir, { recursive: true, force: true })
-  })
   let node = await Node.start(options)
   let client = await connect({ addresses: [address], database: 'app' })
   await client.exec('CREATE TABLE a (x)')

@@ -1,15 +1,14 @@
 // Clusters whose connections are the application's: over its HTTPS server with client certificates, over bare TLS. The
 // nodes listen nowhere themselves.
 import { once } from 'node:events'
-import { mkdtemp, rm } from 'node:fs/promises'
 import type http from 'node:http'
 import https from 'node:https'
 import net from 'node:net'
-import os from 'node:os'
 import path from 'node:path'
 import { PassThrough } from 'node:stream'
 import tls from 'node:tls'
 import test, { type ExecutionContext } from 'ava'
+import { temporaryDirectory } from '../support/temporary.js'
 
 import { connect, Node, type NodeOptions } from '../../lib/index.js'
 import { until } from '../network/sockets.js'
@@ -120,14 +119,8 @@ async function member(
   return { address, node, server, stop }
 }
 
-async function temporaryDirectory(t: ExecutionContext): Promise<string> {
-  const dir = await mkdtemp(path.join(os.tmpdir(), 'dqlite-transport-'))
-  t.teardown(() => rm(dir, { recursive: true, force: true }))
-  return dir
-}
-
 test('three nodes behind HTTPS servers with client certificates replicate, fail over and catch up by snapshot', async (t) => {
-  const dir = await temporaryDirectory(t)
+  const dir = temporaryDirectory(t)
   const limits = { snapshotThreshold: 16, snapshotTrailing: 16 }
   const members: Member[] = []
   for (const id of [1, 2, 3]) members.push(await member(t, id, dir, 'https', { limits }))
@@ -160,7 +153,7 @@ test('three nodes behind HTTPS servers with client certificates replicate, fail 
 })
 
 test('without a certificate there is no connection', async (t) => {
-  const dir = await temporaryDirectory(t)
+  const dir = temporaryDirectory(t)
   const { address } = await member(t, 1, dir, 'https')
   const stranger = (to: string, options: DialOptions) => dialHttps(to, options, { ca: testCertificate })
   await t.throwsAsync(connect({ addresses: [address], database: 'app', dial: stranger, timeoutMs: 1000 }), {
@@ -169,7 +162,7 @@ test('without a certificate there is no connection', async (t) => {
 })
 
 test('nodes behind bare TLS replicate, and stop with connections open', async (t) => {
-  const dir = await temporaryDirectory(t)
+  const dir = temporaryDirectory(t)
   const one = await member(t, 1, dir, 'tls')
   const two = await member(t, 2, dir, 'tls')
   const dial = async (to: string): Promise<net.Socket> => {
@@ -188,7 +181,7 @@ test('nodes behind bare TLS replicate, and stop with connections open', async (t
 })
 
 test('what is no socket is refused, and a stopped node closes what it is given', async (t) => {
-  const dir = await temporaryDirectory(t)
+  const dir = temporaryDirectory(t)
   const address = `@dqlite-transport-${process.pid}-${Math.random()}`
   const node = await Node.start({ id: 1, address, dir, bind: false })
   t.throws(() => node.accept(new PassThrough()), { code: 'BAD_OPTION', message: /net\.Socket/ })

@@ -1,7 +1,5 @@
 /** Whole nodes on disks that are full for a while, slow, or broken: what clients, the others and the operator see. */
 import test, { type ExecutionContext } from 'ava'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { addressOf, members, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { freePorts } from '../../lib/cli/node-process.js'
@@ -55,8 +53,6 @@ interface Member {
 }
 
 async function cluster(t: ExecutionContext, size: number, limits: Partial<Record<keyof NodeLimits, number>> = {}) {
-  const root = mkdtempSync(path.join(tmpdir(), 'dqlite-disk-'))
-  t.teardown(() => rmSync(root, { recursive: true, force: true }))
   const addresses = (await freePorts(size)).map((port) => `127.0.0.1:${port}`)
   const all: Member[] = []
   for (const [i, address] of addresses.entries()) {

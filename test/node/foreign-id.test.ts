@@ -1,7 +1,6 @@
 /** A data directory that is started under an id that is not its own. */
 import test, { type ExecutionContext } from 'ava'
-import { cpSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { App } from '../../lib/app/app.js'
 import { connect } from '../../lib/client/client.js'
@@ -11,12 +10,12 @@ import type { DqliteError } from '../../lib/errors.js'
 import { Node } from '../../lib/node/node.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { recover } from '../../lib/storage/offline.js'
+import { removeDirectory, temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
 
 /** Member 1 leads and runs; member 2, a stand-by that has its log, is stopped. Directories and addresses go by these numbers. */
 async function twoMembers(t: ExecutionContext) {
-  const root = mkdtempSync(path.join(tmpdir(), 'dqlite-id-'))
-  t.teardown(() => rmSync(root, { recursive: true, force: true }))
+  const root = temporaryDirectory(t)
   const addresses = (await freePorts(2)).map((port) => `127.0.0.1:${port}`) as [string, string]
   const warnings: string[] = []
   const start = (id: number, member: 1 | 2) =>
@@ -90,7 +89,7 @@ test('a copy of a recovered directory, and one in which nothing has happened, be
   const { root, addresses, start, first, marksOf } = await twoMembers(t)
   await first.close()
   const [survivor, copy] = [path.join(root, '1'), path.join(root, '2')]
-  rmSync(copy, { recursive: true })
+  await removeDirectory(copy)
   await (await start(7, 2)).close()
   await (await start(2, 2)).close()
   t.deepEqual(marksOf(2), ['dqlite-member-2'])
@@ -179,7 +178,7 @@ test('a client adds no node that has another id, or is of another cluster, unles
 test('the survivor of a cluster is not added to the one that its founder has founded anew', async (t) => {
   const { first, start, client, root } = await twoMembers(t)
   await first.close()
-  rmSync(path.join(root, '1'), { recursive: true })
+  await removeDirectory(path.join(root, '1'))
   await using founder = await start(1, 1)
   await using survivor = await start(2, 2)
   const adding = client.add({ id: 2, address: survivor.address })

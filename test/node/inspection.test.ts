@@ -1,30 +1,15 @@
 // `inspect`: what is said about directories of ours and of C dqlite, and that nothing in them changes.
 import { createHash } from 'node:crypto'
-import {
-  cpSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  truncateSync,
-  writeFileSync,
-} from 'node:fs'
+import { cpSync, mkdirSync, readdirSync, readFileSync, statSync, truncateSync, writeFileSync } from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
+import { temporaryDirectory } from '../support/temporary.js'
 
 import { connect, inspect, Node } from '../../lib/index.js'
 import { goldenMissing, unpackGolden } from '../support/golden.js'
 import { pageFileOf } from '../support/page-file.js'
 import { unless } from '../support/unless.js'
-
-function temporaryDirectory(t: ExecutionContext): string {
-  const dir = mkdtempSync(path.join(os.tmpdir(), 'dqlite-inspect-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  return dir
-}
 
 /** Names, contents, and the times of the last changes. */
 function photograph(dir: string): Record<string, string> {

@@ -1,6 +1,6 @@
 /** Mistakes around a recovery: members that it took for lost come back, or it is done on each survivor. */
 import test, { type ExecutionContext } from 'ava'
-import { readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { readFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { constants } from 'node:os'
 import path from 'node:path'
 import { connect } from '../../lib/client/client.js'
@@ -11,14 +11,15 @@ import { limitsOf } from '../../lib/simulator/window.js'
 import { NodeDisk, systemError } from '../../lib/storage/disk.js'
 import { recover, type RecoveredServer } from '../../lib/storage/offline.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
-import { freeAddresses, temporaryRoot } from '../app/support.js'
+import { freeAddresses } from '../app/support.js'
 import { barrier } from '../raft/support.js'
 import { FakeMember } from '../support/fake-member.js'
+import { removeDirectory, temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
 
 /** Voters 1, 2 and 3 run, and have the same log. */
 async function oldCluster(t: ExecutionContext) {
-  const root = temporaryRoot(t)
+  const root = temporaryDirectory(t)
   const addresses = await freeAddresses(4)
   const addressOf = (id: number): string => addresses[id - 1]!
   const dirOf = (id: number): string => path.join(root, String(id))
@@ -88,7 +89,7 @@ test('an old majority that comes back neither stops a recovered member nor overw
 test('who is added again under such an id takes part, and is no longer noted', async (t) => {
   const { survivor, client, start, addressOf, dirOf, warnings, leftOut } = await recovered(t)
   t.deepEqual(leftOut(), ['dqlite-left-out-2', 'dqlite-left-out-3'])
-  rmSync(dirOf(2), { recursive: true })
+  await removeDirectory(dirOf(2))
   await start(2)
   await client.add({ id: 2, address: addressOf(2), role: 'voter' })
   await client.exec('INSERT INTO t VALUES (1)')
@@ -99,7 +100,7 @@ test('who is added again under such an id takes part, and is no longer noted', a
 
 test('a member that fetches its log again admits who was added since the recovery, not who was a member before it', async (t) => {
   const { survivor, client, start, addressOf, dirOf, leftOut } = await recovered(t)
-  rmSync(dirOf(2), { recursive: true })
+  await removeDirectory(dirOf(2))
   const [second] = await Promise.all([2, 4].map(start))
   for (const id of [4, 2]) await client.add({ id, address: addressOf(id), role: 'voter' })
   await second!.close()
@@ -184,7 +185,7 @@ const configurationOf = (index: number, term: number, servers: readonly Server[]
 
 /** Member 2 of three had two entries when it was recovered without 3. The test speaks for 1. */
 async function ledByHand(t: ExecutionContext) {
-  const dir = temporaryRoot(t)
+  const dir = temporaryDirectory(t)
   const [address, lost] = (await freeAddresses(2)) as [string, string]
   const leader = await FakeMember.start(1n, address)
   t.teardown(() => leader.stop())

@@ -2,11 +2,12 @@
 import test from 'ava'
 import { mock } from 'node:test'
 import { connect, Node } from '../../lib/index.js'
-import { freeAddresses, temporaryRoot } from '../app/support.js'
+import { freeAddresses } from '../app/support.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 test('a request for which there is no memory is not answered twice: the next call gets its own rows', async (t) => {
   const addresses = await freeAddresses(1)
-  const node = await Node.start({ id: 1, address: addresses[0]!, dir: temporaryRoot(t), onWarning: t.log })
+  const node = await Node.start({ id: 1, address: addresses[0]!, dir: temporaryDirectory(t), onWarning: t.log })
   t.teardown(() => node.close())
   await using db = await connect({ addresses, database: 't', sessionsMax: 1 })
   const allocate = Buffer.allocUnsafeSlow.bind(Buffer)

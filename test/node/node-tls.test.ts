@@ -1,10 +1,10 @@
 // Clusters with mutual TLS: they replicate, know their members by their certificates, and change certificates while they run.
 import { once } from 'node:events'
-import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import os from 'node:os'
+import { readdirSync, statSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import tls from 'node:tls'
 import test, { type ExecutionContext } from 'ava'
+import { temporaryDirectory } from '../support/temporary.js'
 
 import { freePorts } from '../../lib/cli/node-process.js'
 import { encodeConnect, encodeMessage } from '../../lib/codec/peer-protocol.js'
@@ -17,12 +17,6 @@ const authority = new Authority()
 const memberTls = authority.issue({ names: ['127.0.0.1'] })
 /** Good for clients, and for no member. */
 const clientTls = authority.issue({ usages: ['client'] })
-
-function temporaryDirectory(t: ExecutionContext): string {
-  const dir = mkdtempSync(path.join(os.tmpdir(), 'dqlite-tls-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  return dir
-}
 
 interface Cluster {
   readonly nodes: readonly Node[]

@@ -1,12 +1,12 @@
 // Whole nodes: every room, real sockets, some on a disk that fails.
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
-import os from 'node:os'
+import { mkdir, writeFile } from 'node:fs/promises'
 import path from 'node:path'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Worker } from 'node:worker_threads'
 import test, { type ExecutionContext } from 'ava'
+import { temporaryDirectory } from '../support/temporary.js'
 
 import { freePorts } from '../../lib/cli/node-process.js'
 import { connect, type Client } from '../../lib/client/client.js'
@@ -26,14 +26,8 @@ async function freeAddress(): Promise<string> {
   return `127.0.0.1:${port}`
 }
 
-async function directory(t: ExecutionContext): Promise<string> {
-  const dir = await mkdtemp(path.join(os.tmpdir(), 'dqlite-node-'))
-  t.teardown(() => rm(dir, { recursive: true, force: true }))
-  return dir
-}
-
 async function start(t: ExecutionContext, id: number, options: Partial<NodeOptions> = {}): Promise<Node> {
-  const dir = options.dir ?? (await directory(t))
+  const dir = options.dir ?? temporaryDirectory(t)
   const node = await Node.start({ id, address: await freeAddress(), networkLatencyNs, ...options, dir })
   t.teardown(() => node.close())
   return node
@@ -60,7 +54,7 @@ async function copies(t: ExecutionContext, nodes: readonly Node[]): Promise<stri
 }
 
 test('transactions of one turn share an entry, those of another database and what shrinks have their own', async (t) => {
-  const dir = await directory(t)
+  const dir = temporaryDirectory(t)
   const node = await start(t, 1, { dir })
   const one = await client(t, [node])
   const inserts = (count: number): string => 'INSERT INTO a VALUES (zeroblob(500));'.repeat(count)
@@ -90,7 +84,7 @@ test('transactions of one turn share an entry, those of another database and wha
 })
 
 test('a member that starts again with shorter timing sits out what it has promised before, one with longer does not', async (t) => {
-  const dir = await directory(t)
+  const dir = temporaryDirectory(t)
   const promised = (): number => parseInt(readFileSync(path.join(dir, 'vote-silence'), 'utf8'))
   const warnings: string[] = []
   const run = async (latencyMs: number): Promise<number> => {
@@ -112,7 +106,7 @@ test('a member that starts again with shorter timing sits out what it has promis
 })
 
 test('a node runs in a worker thread, which may be ended at any time, and loses nothing', async (t) => {
-  const dir = await directory(t)
+  const dir = temporaryDirectory(t)
   const address = await freeAddress()
   const source = `
     import { parentPort } from 'node:worker_threads'
@@ -142,7 +136,7 @@ test('a node runs in a worker thread, which may be ended at any time, and loses 
 })
 
 test('a snapshot is due when the log has reached its limit, however large the last one was', async (t) => {
-  const dir = await directory(t)
+  const dir = temporaryDirectory(t)
   const limits = { snapshotThreshold: 8, snapshotTrailing: 8, snapshotLogBytesMax: 1024 * 1024 }
   const db = await client(t, [await start(t, 1, { dir, limits })])
   const newest = (): number =>
@@ -159,7 +153,7 @@ test('a snapshot is due when the log has reached its limit, however large the la
 })
 
 test('few large entries are as good a reason for a snapshot as many small ones, and what two snapshots need stays', async (t) => {
-  const dir = await directory(t)
+  const dir = temporaryDirectory(t)
   const address = await freeAddress()
   const limits = { snapshotLogBytesMax: 1024 * 1024 }
   const node = await start(t, 1, { dir, address, limits })
@@ -193,7 +187,7 @@ test('few large entries are as good a reason for a snapshot as many small ones, 
 
 test('a node that is restarted has what was acknowledged, from its log alone and from its snapshots', async (t) => {
   for (const limits of [{}, { snapshotThreshold: 8, snapshotTrailing: 8, checkpointFrames: 5 }]) {
-    const dir = await directory(t)
+    const dir = temporaryDirectory(t)
     const address = await freeAddress()
     const node = await start(t, 1, { dir, address, limits })
     const db = await client(t, [node])
@@ -209,7 +203,7 @@ test('a node that is restarted has what was acknowledged, from its log alone and
 })
 
 test('what a start has read of the log does not stay in memory when nobody needs it any more', async (t) => {
-  const own = { dir: await directory(t), address: await freeAddress() }
+  const own = { dir: temporaryDirectory(t), address: await freeAddress() }
   const first = await start(t, 1, own)
   // A smaller file would be read into Node's pool, which others keep.
   await (await client(t, [first])).exec(`CREATE TABLE t AS SELECT zeroblob(${Buffer.poolSize})`)
@@ -361,7 +355,7 @@ test('several databases commit side by side, and each member has them all', asyn
 })
 
 test('what cannot be is refused by name before anything is written or listened to', async (t) => {
-  const dir = await directory(t)
+  const dir = temporaryDirectory(t)
   const good = { id: 1, address: '127.0.0.1:0', dir }
   const refused = async (options: Partial<NodeOptions>, code: ErrorCode, text: RegExp): Promise<void> => {
     const error = await t.throwsAsync<DqliteError>(Node.start({ ...good, ...options }))
@@ -471,7 +465,7 @@ test('a standby tells that it knows no leader any more', async (t) => {
 })
 
 test('a name that is only opened, or deleted, is in no snapshot', async (t) => {
-  const options = { dir: await directory(t), address: await freeAddress(), limits: { snapshotThreshold: 4 } }
+  const options = { dir: temporaryDirectory(t), address: await freeAddress(), limits: { snapshotThreshold: 4 } }
   let hasSnapshot = false
   const node = await start(t, 1, { ...options, onEvent: ({ type }) => (hasSnapshot ||= type === 'snapshot') })
   await client(t, [node], 'open')
@@ -488,7 +482,7 @@ test('a name that is only opened, or deleted, is in no snapshot', async (t) => {
 })
 
 test('a leader of hundreds of members gives up no connection for the sake of another', async (t) => {
-  const dir = await directory(t)
+  const dir = temporaryDirectory(t)
   const founder = await start(t, 1, { dir })
   const { address } = founder
   await founder.close()

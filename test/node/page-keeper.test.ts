@@ -1,8 +1,6 @@
 /** Databases with their pages on disk: whole nodes, and what waits while there is no room. The file itself: native/test_page_file.cc. */
-import test, { type ExecutionContext } from 'ava'
-import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import path from 'node:path'
+import test from 'ava'
+import { statSync, writeFileSync } from 'node:fs'
 import { freePorts } from '../../lib/cli/node-process.js'
 import type { Client } from '../../lib/client/client.js'
 import type { Transaction } from '../../lib/client/transaction.js'
@@ -16,16 +14,11 @@ import { StateMachine } from '../../lib/node/state-machine.js'
 import { NodeDisk } from '../../lib/storage/disk.js'
 import { Room } from '../../lib/storage/room.js'
 import { clientOf } from '../support/nodes.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { settled, until } from '../support/wire.js'
 import { pageFileOf } from '../support/page-file.js'
 
 const onDisk = { databaseMemoryBytesMax: 0, checkpointFrames: 10 }
-
-function directory(t: ExecutionContext): string {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-pages-'))
-  t.teardown(() => rmSync(dir, { recursive: true, force: true }))
-  return dir
-}
 
 /** 4 MB: twice what a connection keeps in its cache. */
 async function fill(client: Client): Promise<void> {
@@ -36,7 +29,7 @@ async function fill(client: Client): Promise<void> {
 
 test('members with pages on disk have the bytes of one in memory: by entries, by a snapshot, after a restart', async (t) => {
   const addresses = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
-  const dirs = addresses.map(() => directory(t))
+  const dirs = addresses.map(() => temporaryDirectory(t))
   const start = async (i: number): Promise<Node> => {
     const limits = { snapshotThreshold: 4, snapshotTrailing: 4, snapshotLogBytesMax: 1 << 20, ...(i !== 1 && onDisk) }
     const node = await Node.start({ id: i + 1, address: addresses[i]!, dir: dirs[i]!, limits })
@@ -70,7 +63,7 @@ test('members with pages on disk have the bytes of one in memory: by entries, by
 test('a large transaction leaves the memory of its leader though no other follows, also beside a reader', async (t) => {
   const [port] = await freePorts(1)
   const limits = { databaseMemoryBytesMax: 0 }
-  const node = await Node.start({ id: 1, address: `127.0.0.1:${port}`, dir: directory(t), limits })
+  const node = await Node.start({ id: 1, address: `127.0.0.1:${port}`, dir: temporaryDirectory(t), limits })
   t.teardown(() => node.close())
   const client = clientOf(t, [node])
   await client.exec('CREATE TABLE t (b)')
@@ -87,7 +80,7 @@ test('a large transaction leaves the memory of its leader though no other follow
 test('a page that comes back changed reaches nobody: the node fails, and a restart has everything', async (t) => {
   const [port] = await freePorts(1)
   const failures: DqliteError[] = []
-  const dir = directory(t)
+  const dir = temporaryDirectory(t)
   const options = { id: 1, address: `127.0.0.1:${port}`, dir, limits: onDisk }
   const node = await Node.start({ ...options, onFailure: (error) => failures.push(error) })
   t.teardown(() => node.close())
@@ -107,7 +100,7 @@ test('a page that comes back changed reaches nobody: the node fails, and a resta
 })
 
 test('on a full disk only so many pages stay in memory: then entries and snapshots wait, and a start is refused', async (t) => {
-  const dir = directory(t)
+  const dir = temporaryDirectory(t)
   const engine = Engine.create()
   t.teardown(() => engine.close())
   const room = new Room({ disk: new NodeDisk(), dir, reserveBytes: 0, retryMs: 1, onWarning: () => undefined })

@@ -1,12 +1,11 @@
 // Whole nodes: a member whose log is damaged comes back by itself.
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { mkdtemp, rm } from 'node:fs/promises'
-import os from 'node:os'
 import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/client/client.js'
 import { Node } from '../../lib/node/node.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
 
 const closedSegments = (dir: string): string[] =>
@@ -16,8 +15,7 @@ const closedSegments = (dir: string): string[] =>
 
 /** Three voters, of which the first leads. `dir` is that of the third. */
 async function threeVoters(t: ExecutionContext) {
-  const root = await mkdtemp(path.join(os.tmpdir(), 'dqlite-refetch-'))
-  t.teardown(() => rm(root, { recursive: true, force: true }))
+  const root = temporaryDirectory(t)
   const ports = await freePorts(4)
   const addressOf = (id: number): string => `127.0.0.1:${ports[id - 1]}`
   const warnings: string[] = []

@@ -2,7 +2,8 @@
 import test from 'ava'
 import { execFile, spawnSync } from 'node:child_process'
 import { promisify } from 'node:util'
-import { freeAddresses, quick, temporaryRoot } from '../app/support.js'
+import { freeAddresses, quick } from '../app/support.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const library = JSON.stringify(new URL('../../lib/index.js', import.meta.url))
 
@@ -35,7 +36,7 @@ for (const [title, onWarning, printed] of [
 ] as const)
   test(`a node without a free file descriptor waits, and ${title}`, async (t) => {
     const node = [process.execPath, '--input-type=module', '-e', program(onWarning)]
-    const parameters = [temporaryRoot(t), ...(await freeAddresses(1))]
+    const parameters = [temporaryDirectory(t), ...(await freeAddresses(1))]
     const { stdout } = await promisify(execFile)('sh', ['-c', 'ulimit -n 256; exec "$@"', 'sh', ...node, ...parameters])
     t.is(stdout, printed)
   })
@@ -48,7 +49,14 @@ test('a leader that needs no file still says that it has no descriptor for new c
     const onWarning = (text) => { if (text.includes('for new connections')) process.exit() }
     await Node.start({ id: 1, address, dir, onWarning })
     setInterval(() => { try { for (;;) fs.openSync('/dev/null') } catch {} }, 10)`
-  const node = [process.execPath, '--input-type=module', '-e', leaking, temporaryRoot(t), ...(await freeAddresses(1))]
+  const node = [
+    process.execPath,
+    '--input-type=module',
+    '-e',
+    leaking,
+    temporaryDirectory(t),
+    ...(await freeAddresses(1)),
+  ]
   await t.notThrowsAsync(
     promisify(execFile)('sh', ['-c', 'ulimit -n 256; exec "$@"', 'sh', ...node], { timeout: 60_000 }),
   )
@@ -79,7 +87,7 @@ withLimits(
     await tell(db.query('SELECT zeroblob(200000)'))
     console.log((await db.query('SELECT a FROM t')).map(({ a }) => a).join())
     process.exit()`
-    const parameters = ['--input-type=module', '-e', limited, temporaryRoot(t), ...(await freeAddresses(1))]
+    const parameters = ['--input-type=module', '-e', limited, temporaryDirectory(t), ...(await freeAddresses(1))]
     const { stdout } = await promisify(execFile)(process.execPath, parameters)
     t.regex(stdout, /^(BUSY none .*no thread could be started.*\n){2}1,2\n$/)
   },
@@ -112,7 +120,7 @@ test("while the application keeps all of libuv's threads, members write, elect, 
     for (const app of apps) await app.close()
     console.log('stopped')
     fs.writeSync(pipe, 'x')`
-  const parameters = ['--input-type=module', '-e', busy, temporaryRoot(t), ...(await freeAddresses(4))]
+  const parameters = ['--input-type=module', '-e', busy, temporaryDirectory(t), ...(await freeAddresses(4))]
   const env = { ...process.env, UV_THREADPOOL_SIZE: '1' }
   const { stdout } = await promisify(execFile)(process.execPath, parameters, { env, timeout: 120_000 })
   t.is(stdout, 'fetched true\nstopped\n')
@@ -128,7 +136,7 @@ test('where the application has frozen what JavaScript brings along, errors are 
   const node = ['--frozen-intrinsics', '--input-type=module', '-e', frozen]
   const { stdout } = await promisify(execFile)(process.execPath, [
     ...node,
-    temporaryRoot(t),
+    temporaryDirectory(t),
     ...(await freeAddresses(1)),
   ])
   t.is(stdout, 'SQLITE_ERROR\n')

@@ -1,18 +1,17 @@
 /** A follower whose disk has stopped, and a leader that goes on: what waits there is bounded, and catches up. */
 import test from 'ava'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { connect } from '../../lib/client/client.js'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { Node } from '../../lib/node/node.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
 
 const MiB = 1024 * 1024
 
 test('what waits for the disk of a follower is bounded, and is all there when the disk goes on', async (t) => {
-  const root = mkdtempSync(path.join(tmpdir(), 'dqlite-slow-disk-'))
+  const root = temporaryDirectory(t)
   const ports = await freePorts(3)
   const addresses = ports.map((port) => `127.0.0.1:${port}`)
   const disk = new StoppingDisk()
@@ -22,7 +21,6 @@ test('what waits for the disk of a follower is bounded, and is all there when th
   t.teardown(async () => {
     disk.goOn()
     await Promise.all(nodes.map((node) => node.close()))
-    rmSync(root, { recursive: true, force: true })
   })
   for (const [i, address] of addresses.entries())
     nodes.push(

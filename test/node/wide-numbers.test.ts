@@ -6,14 +6,15 @@ import * as format from '../../lib/codec/data-directory.js'
 import { inspect } from '../../lib/node/inspection.js'
 import { Node } from '../../lib/node/node.js'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
-import { freeAddresses, temporaryRoot } from '../app/support.js'
+import { freeAddresses } from '../app/support.js'
 import { clientOf } from '../support/nodes.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
 
 for (const bits of [31, 32])
   test(`indexes and terms pass 2^${bits}`, async (t) => {
     const edge = 2 ** bits
-    const root = temporaryRoot(t)
+    const root = temporaryDirectory(t)
     const dirOf = (i: number) => path.join(root, String(i))
     const addresses = await freeAddresses(3)
     const last = { term: edge - 1, index: edge - 20, timestampMs: 1 }

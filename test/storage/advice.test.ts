@@ -1,7 +1,6 @@
 /** The commands of a refused start, given to a shell: what is whole stays, and what is lost is what was said. */
 import { execFileSync } from 'node:child_process'
 import fs from 'node:fs'
-import { tmpdir } from 'node:os'
 import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { clusterMarkName } from '../../lib/codec/data-directory.js'
@@ -13,6 +12,7 @@ import { recover } from '../../lib/storage/offline.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { configuration, described, entriesBetween } from '../support/entries.js'
 import { inChunks, noLog, snapshotContent } from '../support/snapshot-content.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const options = { autoRecovery: true, logCacheBytesMax: 1 << 20, segmentBytes: 16 * 1024 }
 const entryBytes = 400
@@ -20,8 +20,7 @@ const batchBytes = 32 + entryBytes
 
 /** A stopped member with a batch for each entry, in segments that begin with 1, 39, 76, 113 and so on. */
 async function stopped(t: ExecutionContext, { last = 150, snapshots = [] as number[], compactTo = 0 } = {}) {
-  const home = fs.mkdtempSync(path.join(tmpdir(), 'dqlite-advice-'))
-  t.teardown(() => fs.rmSync(home, { recursive: true }))
+  const home = temporaryDirectory(t)
   const dir = path.join(home, "it's mine")
   const disk = new FaultyDisk({ seed: 1 })
   const opened = await openDataDirectory({ ...options, dir, disk })

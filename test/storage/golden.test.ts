@@ -14,6 +14,7 @@ import { diagnoseDirectory, repairDirectory } from '../../lib/storage/diagnosis.
 import { goldenMissing, independentReport, parserProgram, unpackGolden } from '../support/golden.js'
 import { noLog } from '../support/snapshot-content.js'
 import { commandEntry, described } from '../support/entries.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { unless } from '../support/unless.js'
 
 interface Golden {
@@ -46,8 +47,7 @@ test.after.always(() => fs.rmSync(originals, { recursive: true, force: true }))
 
 /** Of one directory, or of the folder with all. */
 function copyOf(t: ExecutionContext, name = '.'): string {
-  const home = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-golden-'))
-  t.teardown(() => fs.rmSync(home, { recursive: true, force: true }))
+  const home = temporaryDirectory(t)
   const dir = path.join(home, 'copy')
   fs.cpSync(path.join(originals, name), dir, { recursive: true })
   return dir
@@ -117,8 +117,7 @@ goldenTest('what we write into a directory of C dqlite is read by an independent
 })
 
 withParser('a directory of ours that was killed in the middle is read by an independent reader', async (t) => {
-  const home = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-golden-'))
-  t.teardown(() => fs.rmSync(home, { recursive: true, force: true }))
+  const home = temporaryDirectory(t)
   const dir = path.join(home, 'data')
   fs.mkdirSync(dir)
   const opened = await openDataDirectory({ dir, autoRecovery: true, logCacheBytesMax: 0 })

@@ -23,14 +23,10 @@ import { isAllZero } from '../../lib/storage/segment.js'
 import { UsedFiles } from '../../lib/storage/used-files.js'
 import { configuration, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { inChunks, noLog, snapshotContent } from '../support/snapshot-content.js'
+import { removeDirectory, temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
 import { unless } from '../support/unless.js'
 
-function scratch(t: ExecutionContext): string {
-  const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-storage-'))
-  t.teardown(() => fs.rmSync(dir, { recursive: true, force: true }))
-  return dir
-}
 /** How often this process has it open. */
 function descriptorsOf(file: string): number {
   const { ino, dev } = fs.statSync(file)
@@ -57,7 +53,7 @@ for (const logWriter of logWriterMethods.filter((method) => method !== 'thread')
 
 for (const logWriter of logWriterMethods) {
   unless(refusals.get(logWriter))(`a log written by ${logWriter} is read back`, async (t) => {
-    const dir = scratch(t)
+    const dir = temporaryDirectory(t)
     const disk = new NodeDisk({ logWriter })
     const traces: string[] = []
     const opened = await openDataDirectory({ ...options, dir, disk, trace: (text) => traces.push(text) })
@@ -84,7 +80,7 @@ for (const logWriter of logWriterMethods) {
 }
 
 test('spare segments are preallocated at full size and zero', async (t) => {
-  const dir = scratch(t)
+  const dir = temporaryDirectory(t)
   const opened = await openDataDirectory({ ...options, dir })
   await opened.metadata.save({ term: 1, votedFor: undefined })
   await opened.log.append([configurationEntry(1)])
@@ -101,7 +97,7 @@ const seesPageCache = fs.statfsSync(os.tmpdir()).type === ext4Type && spawnSync(
 const withPageCache = seesPageCache ? test : test.skip
 
 withPageCache('a snapshot does not stay in the page cache (needs ext4 and fincore)', async (t) => {
-  const dir = scratch(t)
+  const dir = temporaryDirectory(t)
   const opened = await openDataDirectory({ dir, ...options })
   await opened.log.append([configurationEntry(1)])
   const content = randomFillSync(snapshotContent(6000), 8192)
@@ -118,7 +114,7 @@ test('an unknown log writer is refused', (t) => {
 })
 
 test('a directory is opened once at a time, in this process and others', async (t) => {
-  const dir = scratch(t)
+  const dir = temporaryDirectory(t)
   const first = await openDataDirectory({ ...options, dir })
   await t.throwsAsync(openDataDirectory({ ...options, dir }), { code: 'DIRECTORY_LOCKED' })
   const script = `import(${JSON.stringify(openModule)}).then((m) => m.openDataDirectory({ dir: ${JSON.stringify(dir)}, autoRecovery: true, logCacheBytesMax: 0 }))
@@ -133,7 +129,7 @@ test('a directory is opened once at a time, in this process and others', async (
 })
 
 test('a lock that is given up a moment later is waited for', async (t) => {
-  const file = path.join(scratch(t), 'lock')
+  const file = path.join(temporaryDirectory(t), 'lock')
   const disk = new NodeDisk()
   const first = await disk.lock(file)
   const second = disk.lock(file)
@@ -143,7 +139,7 @@ test('a lock that is given up a moment later is waited for', async (t) => {
 })
 
 test('of many processes that want the directory one gets it', async (t) => {
-  const dir = scratch(t)
+  const dir = temporaryDirectory(t)
   const file = path.join(dir, 'child.mjs')
   fs.writeFileSync(
     file,
@@ -162,7 +158,7 @@ test('of many processes that want the directory one gets it', async (t) => {
 })
 
 test('a path that is not a directory is refused', async (t) => {
-  const dir = scratch(t)
+  const dir = temporaryDirectory(t)
   const file = path.join(dir, 'file')
   fs.writeFileSync(file, '')
   await t.throwsAsync(openDataDirectory({ ...options, dir: file }), { code: 'DISK_FAILED' })
@@ -172,7 +168,7 @@ const shm = '/dev/shm'
 const withShm = unless(fs.existsSync(shm) ? undefined : `no ${shm} here`)
 withShm('file systems without direct writes work too', async (t) => {
   const dir = fs.mkdtempSync(path.join(shm, 'dqlite-storage-'))
-  t.teardown(() => fs.rmSync(dir, { recursive: true, force: true }))
+  t.teardown(() => removeDirectory(dir))
   const opened = await openDataDirectory({ ...options, dir })
   await opened.metadata.save({ term: 1, votedFor: undefined })
   const entries = entriesBetween(1, 50, 4000)
@@ -184,7 +180,7 @@ withShm('file systems without direct writes work too', async (t) => {
 })
 
 test('a write in flight does not outlive its worker thread', async (t) => {
-  const dir = scratch(t)
+  const dir = temporaryDirectory(t)
   const script = `
     const { workerData } = require('node:worker_threads')
     Promise.all([import(workerData.openModule), import(workerData.entriesModule)]).then(async ([m, e]) => {
@@ -209,7 +205,7 @@ test('a write in flight does not outlive its worker thread', async (t) => {
 })
 
 test('a worker thread that ends in the middle of its calls leaves no file open, and no lock', async (t) => {
-  const dir = scratch(t)
+  const dir = temporaryDirectory(t)
   // More calls than threads: some run, some wait, and nobody hears of the others.
   const script = `
     const { workerData: { dir, diskModule } } = require('node:worker_threads')
@@ -236,7 +232,7 @@ test('a worker thread that ends in the middle of its calls leaves no file open, 
 })
 
 test('what the system refuses is said as node:fs says it', async (t) => {
-  const dir = scratch(t)
+  const dir = temporaryDirectory(t)
   const [missing, other] = [path.join(dir, 'missing'), path.join(dir, 'other')]
   const disk = new NodeDisk()
   const [ours, theirs] = [await disk.open(dir, 'read'), await fs.promises.open(dir)]
@@ -260,7 +256,7 @@ test('what the system refuses is said as node:fs says it', async (t) => {
 })
 
 test('places beyond 4 GiB are written and read', async (t) => {
-  const name = path.join(scratch(t), 'sparse')
+  const name = path.join(temporaryDirectory(t), 'sparse')
   fs.writeFileSync(name, '')
   const file = await new NodeDisk().open(name, 'write')
   t.teardown(() => file.close())
@@ -272,7 +268,7 @@ test('places beyond 4 GiB are written and read', async (t) => {
 })
 
 test('what is written to a log whose directory was removed is not durable', async (t) => {
-  const dir = scratch(t)
+  const dir = temporaryDirectory(t)
   const opened = await openDataDirectory({ ...options, dir })
   t.teardown(() => opened.close())
   // The last of those that are prepared.
@@ -283,7 +279,7 @@ test('what is written to a log whose directory was removed is not durable', asyn
 })
 
 async function openAndMove(t: ExecutionContext) {
-  const root = scratch(t)
+  const root = temporaryDirectory(t)
   const [dir, moved] = [path.join(root, 'data'), path.join(root, 'moved')]
   const opened = await openDataDirectory({ ...options, dir, segmentBytes: 4 * blockBytes })
   t.teardown(() => opened.close())
@@ -311,7 +307,7 @@ test('it is if a link leads from the old place to the new one', async (t) => {
 })
 
 test('an old file that is also part of a copy by hard links is neither written again nor cut', async (t) => {
-  const dir = scratch(t)
+  const dir = temporaryDirectory(t)
   const [linked, own, copy] = [path.join(dir, 'linked'), path.join(dir, 'own'), path.join(dir, 'copy')]
   for (const file of [linked, own]) fs.writeFileSync(file, file)
   fs.linkSync(linked, copy)
@@ -324,7 +320,7 @@ test('an old file that is also part of a copy by hard links is neither written a
 })
 
 test('a process may exit with a write in flight', (t) => {
-  const dir = scratch(t)
+  const dir = temporaryDirectory(t)
   const entriesModule = path.resolve(fileURLToPath(import.meta.url), '../../support/entries.js')
   for (const logWriter of ['', 'thread']) {
     const script = `
@@ -342,7 +338,7 @@ test('a process may exit with a write in flight', (t) => {
 })
 
 test('the collector may run while a write is in flight', async (t) => {
-  const dir = scratch(t)
+  const dir = temporaryDirectory(t)
   const disk = new NodeDisk()
   const device = await disk.appendWriter(dir)
   const file = await device.create(path.join(dir, 'file'))
@@ -366,7 +362,7 @@ test('a probe whose file cannot be removed leaves no descriptor open', (t) => {
     const disk = new NodeDisk()
     disk.unlink = async (file) => { fs.unlinkSync(file); throw systemError(5, 'unlink') }
     const count = async () => {
-      const code = await disk.appendWriter(${JSON.stringify(scratch(t))}).catch((error) => error.code)
+      const code = await disk.appendWriter(${JSON.stringify(temporaryDirectory(t))}).catch((error) => error.code)
       // The loop gives the last one back at the end of its turn.
       await new Promise(setImmediate).then(() => new Promise(setImmediate))
       return [code, fs.readdirSync('/proc/self/fd').length]
@@ -392,7 +388,7 @@ test('a quota that is used up is no room, though node:fs has no name for it', (t
 })
 
 test('a lock whose file its holder takes away is taken on a new file', async (t) => {
-  const file = path.join(scratch(t), 'lock')
+  const file = path.join(temporaryDirectory(t), 'lock')
   const disk = new NodeDisk()
   const first = await disk.lock(file)
   const second = disk.lock(file)
@@ -420,7 +416,7 @@ test('a long read is several calls, none of which would pass for one that hangs'
 })
 
 test('free room is that of the file system, and has no bound where that does not tell', async (t) => {
-  const [disk, dir] = [new NodeDisk(), scratch(t)]
+  const [disk, dir] = [new NodeDisk(), temporaryDirectory(t)]
   const { bavail, bsize } = fs.statfsSync(dir)
   const ratio = (await disk.freeBytes(dir)) / (bavail * bsize)
   t.true(ratio > 0.5 && ratio < 2, 'others write meanwhile')

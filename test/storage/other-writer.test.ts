@@ -2,18 +2,17 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import fs from 'node:fs'
-import os from 'node:os'
 import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { Node, inspect, lastEntry, recover } from '../../lib/index.js'
 import { diagnoseDirectory, repairDirectory } from '../../lib/storage/diagnosis.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 const start = (dir: string): Promise<Node> => Node.start({ id: 1, address: '127.0.0.1:9001', bind: false, dir })
 
 /** A directory as C dqlite has it: an open segment, and no file for the lock. */
 async function directory(t: ExecutionContext): Promise<string> {
-  const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-writer-'))
-  t.teardown(() => fs.rmSync(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   await (await start(dir)).close()
   fs.rmSync(path.join(dir, 'dqlite-lock'))
   fs.writeFileSync(path.join(dir, 'open-1'), Buffer.alloc(4096))

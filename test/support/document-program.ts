@@ -13,11 +13,11 @@ import type { ExecutionContext } from 'ava'
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { cliPath, freePorts } from '../../lib/cli/node-process.js'
 import { dqlite } from './command.js'
 import { projectRoot } from './readme-tables.js'
+import { temporaryDirectory } from './temporary.js'
 
 export type Language = 'js' | 'bash' | 'ts' | 'sh'
 
@@ -51,11 +51,10 @@ export async function runsAsItSays(t: ExecutionContext, page: string, language: 
   const promised = [...program.matchAll(/(?:\/\/|#) → (.*)$/gm)].map(([, text]) => text!)
   t.true(promised.length > 0)
 
-  const cwd = mkdtempSync(path.join(tmpdir(), 'dqlite-documentation-'))
+  const cwd = temporaryDirectory(t)
   mkdirSync(insidePackage, { recursive: true })
   const file = path.join(insidePackage, `${path.basename(cwd)}.mjs`)
   t.teardown(() => {
-    rmSync(cwd, { recursive: true, force: true })
     rmSync(file)
   })
   // Job control: what runs in the background keeps its standard input, as at a terminal.

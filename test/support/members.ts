@@ -4,8 +4,7 @@
  * written. Ends everything that it started.
  */
 import type { ExecutionContext } from 'ava'
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
-import os from 'node:os'
+import { readdirSync } from 'node:fs'
 import path from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { gatherEvidence, imageOf, judge } from '../../lib/cli/evidence.js'
@@ -14,6 +13,7 @@ import { Workload, workloadDatabase } from '../../lib/cli/workload.js'
 import { Client, type ClientOptions } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { cNodeProgram, hasCNode } from './cluster.js'
+import { removeDirectory, temporaryDirectory } from './temporary.js'
 import { windowFlags } from './window.js'
 
 export type Kind = 'ours' | 'C'
@@ -173,12 +173,11 @@ export class MixedCluster {
     kinds: readonly Kind[],
     { flags = [], joins = true }: { readonly flags?: readonly string[]; readonly joins?: boolean } = {},
   ): Promise<MixedCluster> {
-    const dir = mkdtempSync(path.join(os.tmpdir(), 'dqlite-interop-'))
+    const dir = temporaryDirectory(t)
     const cluster = new MixedCluster(t, dir)
     t.teardown(async () => {
       // A stopped process must be able to die.
       await Promise.all(cluster.members.map((member) => member.kill()))
-      rmSync(dir, { recursive: true, force: true })
     })
     for (const kind of kinds) await cluster.launch(kind, flags)
     if (joins) for (const member of cluster.members.slice(1)) await cluster.add(member)
@@ -204,7 +203,7 @@ export class MixedCluster {
     await this.with((client) => client.remove(member.id), { retryBusy: true })
     await member.stop()
     this.members.splice(this.members.indexOf(member), 1)
-    rmSync(member.options.dir, { recursive: true })
+    await removeDirectory(member.options.dir)
   }
 
   get running(): MemberProcess[] {

@@ -3,13 +3,11 @@
  * long as the test lasts. Knows nothing of what is tested.
  */
 import type { ExecutionContext } from 'ava'
-import { mkdtemp, rm } from 'node:fs/promises'
-import os from 'node:os'
-import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { Client, type ClientOptions } from '../../lib/client/client.js'
 import type { NodeOptions } from '../../lib/node/node-options.js'
 import { Node } from '../../lib/node/node.js'
+import { temporaryDirectory } from './temporary.js'
 import { windowLimits } from './window.js'
 
 /** Node 1 founds the cluster, the others are its voters. `options` are those of each. */
@@ -22,8 +20,7 @@ export async function startNodes(
   const ports = await freePorts(size)
   for (const [i, port] of ports.entries()) {
     const id = i + 1
-    const dir = await mkdtemp(path.join(os.tmpdir(), 'dqlite-nodes-'))
-    t.teardown(() => rm(dir, { recursive: true, force: true }))
+    const dir = temporaryDirectory(t)
     const own = typeof options === 'function' ? options(id) : options
     const limits = { ...windowLimits(), ...own.limits }
     const node = await Node.start({ id, address: `127.0.0.1:${port}`, dir, ...own, limits })

@@ -4,12 +4,11 @@
  */
 import test, { type ExecutionContext } from 'ava'
 import { existsSync, readFileSync } from 'node:fs'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { DqliteError } from '../../lib/errors.js'
 import { Campaign, type CampaignOptions, type Report } from '../../lib/torture/campaign.js'
 import { workloads, type TortureWorkload } from '../../lib/torture/workloads.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 /** One member, to which nothing is done; each workload has one phase. */
 const run = (t: ExecutionContext, ...named: Named[]) => runWith(t, {}, named)
@@ -17,8 +16,7 @@ const run = (t: ExecutionContext, ...named: Named[]) => runWith(t, {}, named)
 type Named = readonly [string, () => TortureWorkload]
 
 async function runWith(t: ExecutionContext, seams: Pick<CampaignOptions, 'patienceMs'>, named: readonly Named[]) {
-  const dir = await mkdtemp(path.join(tmpdir(), 'dqlite-campaign-'))
-  t.teardown(() => rm(dir, { recursive: true }))
+  const dir = temporaryDirectory(t)
   const said: string[] = []
   const options = { dir, seed: 1, nodes: 1, length: { seconds: 0.2 * named.length }, phases: named.length, flags: [] }
   const report: Report = await new Campaign(

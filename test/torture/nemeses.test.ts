@@ -14,6 +14,7 @@ import { FaultyNetwork, type NetworkCounts } from '../../lib/torture/faulty-netw
 import { isPossibleOn, nemeses, nemesisNames, type NemesisName } from '../../lib/torture/nemeses.js'
 import { SmallDisk } from '../../lib/torture/surroundings.js'
 import { TortureCluster, type Member } from '../../lib/torture/torture-cluster.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
 import { unless } from '../support/unless.js'
 
@@ -266,8 +267,7 @@ withClocks('clock sets the time of day of a member', async (t) => {
 })
 
 test('a clock that a process would not look at is missed', async (t) => {
-  const parent = await mkdtemp(path.join(tmpdir(), 'dqlite-nemeses-'))
-  t.teardown(() => rm(parent, { recursive: true }))
+  const parent = temporaryDirectory(t)
   // The dynamic linker takes what is before the space for the name of one library, and the rest for another.
   const dir = path.join(parent, 'two words')
   await mkdir(dir)

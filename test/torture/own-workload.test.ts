@@ -1,16 +1,15 @@
 /** `dqlite torture --workload FILE`: a user's invariants decide the run, and what is no workload is refused. */
 import test, { type ExecutionContext } from 'ava'
 import { execFileSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { dqliteIn } from '../support/command.js'
 import { blocksOf } from '../support/document-program.js'
 import { projectRoot } from '../support/readme-tables.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 async function torture(t: ExecutionContext, source: string | undefined, name = 'mine.mjs') {
-  const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-own-'))
-  t.teardown(() => rmSync(dir, { recursive: true }))
+  const dir = temporaryDirectory(t)
   const file = path.join(dir, name)
   if (source !== undefined) writeFileSync(file, source)
   const brief = '--seconds 1 --nodes 1 --nemesis none --network proxy'.split(' ')
@@ -19,8 +18,7 @@ async function torture(t: ExecutionContext, source: string | undefined, name = '
 
 /** By the compiler of the build: the one that has an API takes seconds to load. */
 function withoutTypes(t: ExecutionContext, source: string): string {
-  const cwd = mkdtempSync(path.join(tmpdir(), 'dqlite-own-'))
-  t.teardown(() => rmSync(cwd, { recursive: true }))
+  const cwd = temporaryDirectory(t)
   writeFileSync(path.join(cwd, 'shown.mts'), source)
   const compiler = path.join(projectRoot, 'node_modules', 'typescript-7', 'bin', 'tsc')
   execFileSync(process.execPath, [compiler, '--noCheck', '--lib', 'ES5', '--target', 'ES2022', 'shown.mts'], { cwd })

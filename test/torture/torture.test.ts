@@ -3,7 +3,7 @@ import test, { type ExecutionContext } from 'ava'
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
-import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
+import { mkdtemp, readdir, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -14,6 +14,7 @@ import { nemesisNames } from '../../lib/torture/nemeses.js'
 import { workloadNames } from '../../lib/torture/workloads.js'
 import { until } from '../app/support.js'
 import { dqliteIn } from '../support/command.js'
+import { temporaryDirectory } from '../support/temporary.js'
 import { unless } from '../support/unless.js'
 
 const inNamespaces = unless(await whyNoNamespaces(), test.serial)
@@ -38,8 +39,7 @@ test('a short run reports each phase and a summary, and leaves nothing behind', 
 })
 
 test('without a compiler it says that clocks cannot be wrong, and what is missing', async (t) => {
-  const empty = await mkdtemp(path.join(tmpdir(), 'dqlite-path-'))
-  t.teardown(() => rm(empty, { recursive: true }))
+  const empty = temporaryDirectory(t)
   const args = ['torture', '--nemesis', 'clock', '--network', 'proxy']
   const { status, stderr } = await dqliteIn({ PATH: empty }, ...args)
   t.is(status, 1)
@@ -79,8 +79,7 @@ test.serial('a run that has tested nothing says so', async (t) => {
 test.serial(
   'a run that nobody reads any more ends as if it had been asked to, and leaves nothing behind',
   async (t) => {
-    const dir = await mkdtemp(path.join(tmpdir(), 'dqlite-unread-'))
-    t.teardown(() => rm(dir, { recursive: true, force: true }))
+    const dir = temporaryDirectory(t)
     const args = ['torture', ...'--nodes 1 --nemesis none --network proxy --dir'.split(' '), dir]
     const child = spawn(process.execPath, [cliPath, ...args], { stdio: ['ignore', 'pipe', 'ignore'] })
     child.stdout.destroy()
@@ -109,8 +108,7 @@ const statesIn = (dir: string): string[] =>
     })
 
 inNamespaces('a tool that is killed while a member is paused takes all processes with it', async (t) => {
-  const dir = await mkdtemp(path.join(tmpdir(), 'dqlite-killed-'))
-  t.teardown(() => rm(dir, { recursive: true, force: true }))
+  const dir = temporaryDirectory(t)
   const { pid } = start(t, ...'--workload ids --nemesis pause --network proxy --dir'.split(' '), dir)
   // A look at all processes is dear, and a pause lasts half a second at least.
   const seen = (isSo: (states: string[]) => boolean, what: string) =>
@@ -164,8 +162,7 @@ test('a place for temporary files that is too deep for sockets is refused in one
 })
 
 test('a directory that is not empty is left alone', async (t) => {
-  const dir = await mkdtemp(path.join(tmpdir(), 'dqlite-full-'))
-  t.teardown(() => rm(dir, { recursive: true }))
+  const dir = temporaryDirectory(t)
   await writeFile(path.join(dir, 'mine'), '')
   const { status, stderr } = torture('--dir', dir)
   t.is(status, 1)
