@@ -21,6 +21,7 @@
 #include "bindings.h"
 #include "call.h"
 #include "doorbell.h"
+#include "log_writer.h"
 #include "worker_pool.h"
 
 namespace {
@@ -199,6 +200,11 @@ napi_value Links(const Call& call) {
   });
 }
 
+// honoursDsync(fd). 1 or 0.
+napi_value AskDsync(const Call& call) {
+  return ThreadsOf(call)->Run([fd = IntOf(call, 0)] { return HonoursDsync(fd) ? 1 : 0; });
+}
+
 // ftruncate(fd, bytes)
 napi_value Truncate(const Call& call) {
   return ThreadsOf(call)->Run([fd = IntOf(call, 0), bytes = OffsetOf(call, 1)] { return ftruncate(fd, bytes); });
@@ -252,6 +258,7 @@ void InitFiles(Napi::Env env, Napi::Object exports) {
   AddFunction(files, "fdatasync", Export<Sync<fdatasync>>, threads);
   AddFunction(files, "size", Export<Size>, threads);
   AddFunction(files, "links", Export<Links>, threads);
+  AddFunction(files, "honoursDsync", Export<AskDsync>, threads);
   AddFunction(files, "ftruncate", Export<Truncate>, threads);
   AddFunction(files, "fallocate", Export<Allocate>, threads);
   AddFunction(files, "uncache", Export<Uncache>, threads);

@@ -37,18 +37,11 @@ uint64_t NowNs() {
   return static_cast<uint64_t>(now.tv_sec) * 1000000000u + static_cast<uint64_t>(now.tv_nsec);
 }
 
-// Waits until the eventfd is readable and empties it. False: the time passed.
-bool WaitForEvent(int event_fd, int timeout_ms) {
+// Waits until the eventfd is readable, a second at most, and empties it.
+void WaitForEvent(int event_fd) {
   pollfd poll_fd{event_fd, POLLIN, 0};
-  for (;;) {
-    const int n = poll(&poll_fd, 1, timeout_ms);
-    if (n < 0 && errno == EINTR) continue;
-    if (n <= 0) return false;
-    uint64_t count;
-    const ssize_t got = read(event_fd, &count, sizeof count);
-    (void)got;  // EAGAIN: somebody emptied it before us; Reap tells
-    return true;
-  }
+  eventfd_t count;
+  if (poll(&poll_fd, 1, 1000) > 0) eventfd_read(event_fd, &count);  // EAGAIN: somebody emptied it before us; Reap tells
 }
 
 // ------------------------------------------------------------------------------------------------------- io_uring
@@ -343,18 +336,6 @@ class ThreadLogWriter final : public LogWriter {
   bool in_flight_ = false;   // the owner's
 };
 
-constexpr size_t kBlockBytes = 4096;
-constexpr int kProbeTimeoutMs = 5000;
-
-// The kernel only passes RWF_DSYNC on, and a file system may drop it without a word: fuse-overlayfs and mergerfs do, and a power
-// loss then takes what was acknowledged. So only these are believed. Not overlayfs, which does not say what is below it.
-bool HonoursDsync(int fd) {
-  struct statfs file_system;
-  if (fstatfs(fd, &file_system) != 0) return false;
-  const auto type = static_cast<uint32_t>(file_system.f_type);
-  return type == EXT4_SUPER_MAGIC || type == XFS_SUPER_MAGIC || type == BTRFS_SUPER_MAGIC || type == TMPFS_MAGIC;
-}
-
 bool IsTransient(int64_t result) {
   // An asynchronous method gives up where it would have to block or its helper was interrupted.
   return result == -EAGAIN || result == -EINTR || result == -ECANCELED;
@@ -387,14 +368,13 @@ std::unique_ptr<LogWriter> OpenLogWriter(LogWriteMethod method, int event_fd, in
   return nullptr;
 }
 
-int64_t WriteAndWait(LogWriter& writer, int event_fd, const LogWrite& write, int timeout_ms) {
-  const int refused = writer.Submit(write);
-  if (refused != 0) return refused;
-  int64_t result;
-  while (!writer.Reap(&result))
-    if (!WaitForEvent(event_fd, timeout_ms)) return -ETIMEDOUT;
-  WaitForEvent(event_fd, 0);  // what the write added, if Reap was faster
-  return result;
+// The kernel only passes RWF_DSYNC on, and a file system may drop it without a word: fuse-overlayfs and mergerfs do, and a power
+// loss then takes what was acknowledged. So only these are believed. Not overlayfs, which does not say what is below it.
+bool HonoursDsync(int fd) {
+  struct statfs file_system;
+  if (fstatfs(fd, &file_system) != 0) return false;
+  const auto type = static_cast<uint32_t>(file_system.f_type);
+  return type == EXT4_SUPER_MAGIC || type == XFS_SUPER_MAGIC || type == BTRFS_SUPER_MAGIC || type == TMPFS_MAGIC;
 }
 
 // -------------------------------------------------------------------------------------------------------- chooser
@@ -427,26 +407,6 @@ void LogWriteChooser::Observe(double latency_us) {
 
 // ------------------------------------------------------------------------------------------------------- adaptive
 
-std::unique_ptr<AdaptiveLogWriter> AdaptiveLogWriter::Probe(int event_fd, int probe_fd, const void* block,
-                                                            const LogWriteMethod* forced, int* error) {
-  for (const LogWriteMethod method : {LogWriteMethod::kIoUring, LogWriteMethod::kAio, LogWriteMethod::kThread}) {
-    if (forced != nullptr ? *forced != method : method == LogWriteMethod::kAio) continue;
-    if (method != LogWriteMethod::kThread && !HonoursDsync(probe_fd)) {
-      *error = EOPNOTSUPP;
-      continue;
-    }
-    std::unique_ptr<LogWriter> writer = OpenLogWriter(method, event_fd, error);
-    if (writer == nullptr) continue;
-    const int64_t result =
-        probe_fd == kNoRoom ? -ENOSPC : WriteAndWait(*writer, event_fd, {probe_fd, block, kBlockBytes, 0}, kProbeTimeoutMs);
-    // "No room" is the file system's answer, so the method has reached it: a node starts on a full disk (decision 13).
-    if (result == static_cast<int64_t>(kBlockBytes) || result == -ENOSPC || result == -EDQUOT)
-      return std::unique_ptr<AdaptiveLogWriter>(new AdaptiveLogWriter(event_fd, std::move(writer), forced != nullptr));
-    *error = result < 0 ? static_cast<int>(-result) : EIO;
-  }
-  return nullptr;
-}
-
 AdaptiveLogWriter::AdaptiveLogWriter(int event_fd, std::unique_ptr<LogWriter> primary, bool forced)
     : event_fd_(event_fd), primary_(std::move(primary)), forced_(forced) {
   Thread();  // now: io_uring gives up where the process may have no further thread, and then none can be started
@@ -463,6 +423,10 @@ LogWriter* AdaptiveLogWriter::Thread() {
   return thread_.get();
 }
 
+bool AdaptiveLogWriter::HasWayOut(const LogWriter& failed) {
+  return is_tried_ && failed.method() != LogWriteMethod::kThread && Thread() != nullptr;
+}
+
 int AdaptiveLogWriter::Submit(const LogWrite& write) {
   assert(busy_ == nullptr);
   const bool wants_thread = !forced_ && chooser_.use_thread() && Thread() != nullptr;
@@ -470,7 +434,7 @@ int AdaptiveLogWriter::Submit(const LogWrite& write) {
   started_ns_ = NowNs();
   chosen_ = wants_thread == chooser_.use_thread();
   int refused = writer->Submit(write);
-  if (refused != 0 && writer->method() != LogWriteMethod::kThread && Thread() != nullptr) {
+  if (refused != 0 && HasWayOut(*writer)) {
     writer = Thread();
     chosen_ = false;
     refused = writer->Submit(write);
@@ -483,7 +447,7 @@ int AdaptiveLogWriter::Submit(const LogWrite& write) {
 
 bool AdaptiveLogWriter::Reap(int64_t* result) {
   if (busy_ == nullptr || !busy_->Reap(result)) return false;
-  if (IsTransient(*result) && busy_->method() != LogWriteMethod::kThread && Thread() != nullptr) {
+  if (IsTransient(*result) && HasWayOut(*busy_)) {
     chosen_ = false;
     if (Thread()->Submit(write_) == 0) {
       busy_ = Thread();
@@ -491,6 +455,7 @@ bool AdaptiveLogWriter::Reap(int64_t* result) {
     }
   }
   busy_ = nullptr;
+  is_tried_ = true;
   const bool watched = chosen_ && !forced_ && primary_->method() != LogWriteMethod::kThread;
   if (watched && write_.bytes <= LogWriteChooser::kWatchedBytesMax)
     chooser_.Observe(static_cast<double>(NowNs() - started_ns_) / 1000);
@@ -499,5 +464,5 @@ bool AdaptiveLogWriter::Reap(int64_t* result) {
 
 void AdaptiveLogWriter::Drain() {
   int64_t ignored;
-  while (busy_ != nullptr && !Reap(&ignored)) WaitForEvent(event_fd_, 1000);
+  while (busy_ != nullptr && !Reap(&ignored)) WaitForEvent(event_fd_);
 }

@@ -39,9 +39,8 @@ class LogWriter {
 // nullptr with *error = errno when this machine or container does not offer the method. `event_fd`: non-blocking.
 std::unique_ptr<LogWriter> OpenLogWriter(LogWriteMethod method, int event_fd, int* error);
 
-// Blocks until the write has ended or `timeout_ms` passed (-ETIMEDOUT; the write is still in flight then).
-// For the probe and for tests.
-int64_t WriteAndWait(LogWriter& writer, int event_fd, const LogWrite& write, int timeout_ms);
+// Whether another method than the thread may write to this file. Any thread, but not the loop: it asks the file system.
+bool HonoursDsync(int fd);
 
 // Decides between an asynchronous method and the thread by the latencies it is told. io_uring and AIO complete a
 // synchronous direct write through a kernel worker that does not get its turn while user code saturates the processors:
@@ -68,14 +67,11 @@ class LogWriteChooser {
   double previous_us_ = 0;                        // the other method's median when the trial began
 };
 
-// What the addon uses: the best method that a trial write to `probe_fd` proved, with the thread beside it as the way out
-// when a submission is refused or the latency calls for it. `forced`: only this method, and no switching.
+// What the addon uses: a method with the thread beside it, as the way out when a submission is refused or the latency calls
+// for it. The first write is the owner's trial of that method, and has no way out. `forced`: latency changes nothing.
 class AdaptiveLogWriter final : public LogWriter {
  public:
-  static constexpr int kNoRoom = -1;  // as `probe_fd`: not even an empty file could be made. The thread, without a trial.
-  // nullptr with *error when no method works (or the forced one does not). `block` are 4096 aligned bytes to write.
-  static std::unique_ptr<AdaptiveLogWriter> Probe(int event_fd, int probe_fd, const void* block,
-                                                  const LogWriteMethod* forced, int* error);
+  AdaptiveLogWriter(int event_fd, std::unique_ptr<LogWriter> primary, bool forced);
   ~AdaptiveLogWriter() override;
   int Submit(const LogWrite& write) override;
   bool Reap(int64_t* result) override;
@@ -84,13 +80,14 @@ class AdaptiveLogWriter final : public LogWriter {
   void Drain();
 
  private:
-  AdaptiveLogWriter(int event_fd, std::unique_ptr<LogWriter> primary, bool forced);
+  bool HasWayOut(const LogWriter& failed);
   LogWriter* Thread();  // nullptr when there is none to be had
 
   const int event_fd_;
   const std::unique_ptr<LogWriter> primary_;
   std::unique_ptr<LogWriter> thread_;
   const bool forced_;
+  bool is_tried_ = false;
   LogWriteChooser chooser_;
   LogWriter* busy_ = nullptr;  // who has the write in flight
   LogWrite write_{};

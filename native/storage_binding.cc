@@ -172,7 +172,7 @@ void CloseState(LogWriterState* state) {
 #endif
 }
 
-// new LogWriter(probeFd, forced: '' | 'io_uring' | 'aio' | 'thread', block: aligned Buffer, onDone(result))
+// new LogWriter(method: 'io_uring' | 'aio' | 'thread', isForced, onDone(result))
 //   .method: string
 //   .write(fd, bytes: Buffer, length, position): 0 or -errno; onDone comes once for each 0
 //   .close(): waits for the write in flight, whose onDone does not come any more
@@ -188,18 +188,14 @@ class LogWriterBinding final : public Napi::ObjectWrap<LogWriterBinding> {
 
   explicit LogWriterBinding(const Napi::CallbackInfo& info) : ObjectWrap(info) {
     const Napi::Env env = info.Env();
-    const int probe_fd = static_cast<int>(NumberOf(env, info[0]));
-    const std::string forced_name = info[1].As<Napi::String>();
-    const View block = ViewOf(env, info[2]);
-    assert(block.bytes >= kBlockBytes);
-    LogWriteMethod forced = LogWriteMethod::kThread;
-    if (forced_name == "io_uring") forced = LogWriteMethod::kIoUring;
-    if (forced_name == "aio") forced = LogWriteMethod::kAio;
+    const std::string name = info[0].As<Napi::String>();
+    const bool forced = info[1].As<Napi::Boolean>();
+    LogWriteMethod method = LogWriteMethod::kThread;
+    if (name == "io_uring") method = LogWriteMethod::kIoUring;
+    if (name == "aio") method = LogWriteMethod::kAio;
     const int event_fd = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
     int error = event_fd < 0 ? errno : 0;
-    std::unique_ptr<AdaptiveLogWriter> writer;
-    if (event_fd >= 0)
-      writer = AdaptiveLogWriter::Probe(event_fd, probe_fd, block.data, forced_name.empty() ? nullptr : &forced, &error);
+    std::unique_ptr<LogWriter> writer = event_fd < 0 ? nullptr : OpenLogWriter(method, event_fd, &error);
     if (writer == nullptr) {
       if (event_fd >= 0) close(event_fd);
       Napi::Error failure = Napi::Error::New(env, std::string("no way to write the log: ") + strerror(error));
@@ -208,9 +204,9 @@ class LogWriterBinding final : public Napi::ObjectWrap<LogWriterBinding> {
     }
     method_ = LogWriteMethodName(writer->method());
     state_ = new LogWriterState(env);
-    state_->writer = std::move(writer);
+    state_->writer = std::make_unique<AdaptiveLogWriter>(event_fd, std::move(writer), forced);
     state_->event_fd = event_fd;
-    napi_create_reference(env, info[3], 1, &state_->on_done);
+    napi_create_reference(env, info[2], 1, &state_->on_done);
     napi_async_init(env, nullptr, Napi::String::New(env, "dqlite:log"), &state_->context);
     Listen(env);
     // The environment waits for the hook's handle to be removed, so nothing of ours outlives it.

@@ -115,6 +115,19 @@ class Scratch {
 
 constexpr LogWriteMethod kMethods[] = {LogWriteMethod::kIoUring, LogWriteMethod::kAio, LogWriteMethod::kThread};
 
+// The result of the write; -ETIMEDOUT if its end is not told.
+int64_t WriteAndWait(LogWriter& writer, int event_fd, const LogWrite& write) {
+  if (const int refused = writer.Submit(write); refused != 0) return refused;
+  int64_t result;
+  do {
+    pollfd told{event_fd, POLLIN, 0};
+    if (poll(&told, 1, 60000) == 0) return -ETIMEDOUT;
+    eventfd_t count;
+    eventfd_read(event_fd, &count);
+  } while (!writer.Reap(&result));
+  return result;
+}
+
 TEST(EachLogWriteMethodWritesWhereItShould) {
   for (const LogWriteMethod method : kMethods) {
     Scratch scratch;
@@ -133,7 +146,7 @@ TEST(EachLogWriteMethodWritesWhereItShould) {
       AlignedBytes block = Aligned(bytes, static_cast<uint8_t>(i + 1));
       const uint64_t offset = 4096u * i;
       const LogWrite write{scratch.fd, block.get(), bytes, offset};
-      CHECK(WriteAndWait(*writer, scratch.event_fd, write, 10000) == static_cast<int64_t>(bytes));
+      CHECK(WriteAndWait(*writer, scratch.event_fd, write) == static_cast<int64_t>(bytes));
       CHECK(scratch.ByteAt(static_cast<off_t>(offset + bytes - 1)) == i + 1);
     }
   }
@@ -146,9 +159,9 @@ TEST(EachLogWriteMethodReportsAnError) {
     std::unique_ptr<LogWriter> writer = OpenLogWriter(method, scratch.event_fd, &error);
     if (writer == nullptr) continue;
     AlignedBytes block = Aligned(4096, 1);
-    CHECK(WriteAndWait(*writer, scratch.event_fd, {-1, block.get(), 4096, 0}, 10000) == -EBADF);
+    CHECK(WriteAndWait(*writer, scratch.event_fd, {-1, block.get(), 4096, 0}) == -EBADF);
     // And works afterwards.
-    CHECK(WriteAndWait(*writer, scratch.event_fd, {scratch.fd, block.get(), 4096, 0}, 10000) == 4096);
+    CHECK(WriteAndWait(*writer, scratch.event_fd, {scratch.fd, block.get(), 4096, 0}) == 4096);
   }
 }
 
@@ -165,24 +178,12 @@ TEST(EachLogWriteMethodCanBeClosedWithAWriteInFlight) {
   }
 }
 
-TEST(TheProbeFindsAMethodAndHonoursAForcedOne) {
-  Scratch scratch;
-  AlignedBytes block = Aligned(4096, 9);
+// By io_uring, where that is offered.
+AdaptiveLogWriter Adaptive(int event_fd) {
   int error = 0;
-  auto best = AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, block.get(), nullptr, &error);
-  CHECK(best != nullptr);
-  CHECK(scratch.ByteAt(4095) == 9);
-  const LogWriteMethod thread = LogWriteMethod::kThread;
-  auto forced = AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, block.get(), &thread, &error);
-  CHECK(forced != nullptr);
-  CHECK(forced->method() == LogWriteMethod::kThread);
-  // A file that cannot be written: no method works, and the reason is told.
-  const int read_only = open("/dev/null", O_RDONLY);
-  CHECK(AdaptiveLogWriter::Probe(scratch.event_fd, read_only, block.get(), nullptr, &error) == nullptr);
-  CHECK(error == EBADF);
-  close(read_only);
-  auto untried = AdaptiveLogWriter::Probe(scratch.event_fd, AdaptiveLogWriter::kNoRoom, block.get(), nullptr, &error);
-  CHECK(untried != nullptr && untried->method() == LogWriteMethod::kThread);
+  std::unique_ptr<LogWriter> primary = OpenLogWriter(LogWriteMethod::kIoUring, event_fd, &error);
+  if (primary == nullptr) primary = OpenLogWriter(LogWriteMethod::kThread, event_fd, &error);
+  return {event_fd, std::move(primary), false};
 }
 
 // For the calling thread, and those that it starts.
@@ -198,15 +199,14 @@ void Forbid(uint32_t system_call, uint32_t error) {
   CHECK(prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) == 0);
 }
 
-TEST(WhereIoUringIsForbiddenTheThreadWrites) {
+TEST(TheThreadDoesNotPassTheTrialOfAnotherMethod) {
   std::thread([] {
-    Forbid(__NR_io_uring_setup, EPERM);  // as Docker does
+    Forbid(__NR_io_uring_enter, EPERM);
     Scratch scratch;
     AlignedBytes block = Aligned(4096, 9);
-    int error = 0;
-    auto writer = AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, block.get(), nullptr, &error);
-    CHECK(writer != nullptr && writer->method() == LogWriteMethod::kThread);
-    CHECK(scratch.ByteAt(4095) == 9);
+    AdaptiveLogWriter writer = Adaptive(scratch.event_fd);
+    const int64_t expected = writer.method() == LogWriteMethod::kIoUring ? -EPERM : 4096;
+    CHECK(WriteAndWait(writer, scratch.event_fd, {scratch.fd, block.get(), 4096, 0}) == expected);
   }).join();
 }
 
@@ -214,11 +214,11 @@ TEST(TheLogIsWrittenWhenNoFurtherThreadCanBeStarted) {
   std::thread([] {
     Scratch scratch;
     AlignedBytes block = Aligned(4096, 9);
-    int error = 0;
-    auto writer = AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, block.get(), nullptr, &error);
+    AdaptiveLogWriter writer = Adaptive(scratch.event_fd);
+    CHECK(WriteAndWait(writer, scratch.event_fd, {scratch.fd, block.get(), 4096, 0}) == 4096);
     constexpr int kClone3 = 435;  // on every processor; older headers lack it
     for (const int call : {__NR_clone, kClone3, __NR_io_uring_enter}) Forbid(static_cast<uint32_t>(call), EAGAIN);
-    CHECK(WriteAndWait(*writer, scratch.event_fd, {scratch.fd, block.get(), 4096, 4096}, 10000) == 4096);
+    CHECK(WriteAndWait(writer, scratch.event_fd, {scratch.fd, block.get(), 4096, 4096}) == 4096);
     CHECK(scratch.ByteAt(8191) == 9);
   }).join();
 }
@@ -228,12 +228,11 @@ TEST(ARefusedSubmissionGoesToTheThread) {
   // writer must end with an error, not without an end.
   Scratch scratch;
   AlignedBytes block = Aligned(4096, 9);
-  int error = 0;
-  auto writer = AdaptiveLogWriter::Probe(scratch.event_fd, scratch.fd, block.get(), nullptr, &error);
-  CHECK(writer != nullptr);
-  CHECK(WriteAndWait(*writer, scratch.event_fd, {-1, block.get(), 4096, 0}, 10000) == -EBADF);
-  CHECK(writer->Submit({scratch.fd, block.get(), 4096, 4096}) == 0);
-  writer->Drain();
+  AdaptiveLogWriter writer = Adaptive(scratch.event_fd);
+  CHECK(WriteAndWait(writer, scratch.event_fd, {scratch.fd, block.get(), 4096, 0}) == 4096);
+  CHECK(WriteAndWait(writer, scratch.event_fd, {-1, block.get(), 4096, 0}) == -EBADF);
+  CHECK(writer.Submit({scratch.fd, block.get(), 4096, 4096}) == 0);
+  writer.Drain();
   CHECK(scratch.ByteAt(8191) == 9);
 }
 

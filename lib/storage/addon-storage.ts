@@ -41,6 +41,8 @@ export interface NativeFiles {
   freeBytes(path: string): Promise<number>
   /** How many names the file has. */
   links(fd: number): Promise<number>
+  /** 1: its file system is known to make a write durable for a flag, which is all that io_uring and AIO can give it. */
+  honoursDsync(fd: number): Promise<number>
   ftruncate(fd: number, bytes: number): Promise<number>
   /** `zeroes`: what the file holds there becomes zero. */
   fallocate(fd: number, bytes: number, zeroes: boolean): Promise<number>
@@ -58,10 +60,9 @@ export interface StorageAddon {
   flock(fd: number): number
   readonly files: NativeFiles
   readonly LogWriter: new (
-    /** -1: there is no room for one, and nothing is tried. */
-    probeFd: number,
-    forced: '' | 'io_uring' | 'aio' | 'thread',
-    block: Uint8Array,
+    method: 'io_uring' | 'aio' | 'thread',
+    /** It stays with the method, however slow that is. */
+    isForced: boolean,
     onDone: (result: number) => void,
   ) => NativeLogWriter
   readonly SnapshotFrameWriter: { new (contentBytes: number): NativeFrameWriter; bound(bytes: number): number }

@@ -329,6 +329,15 @@ function directoryOf(fd: number): string | undefined {
   }
 }
 
+interface WayOfWriting {
+  readonly method: LogWriterMethod
+  readonly isForced: boolean
+  /** For opening files. */
+  readonly flags: number
+  /** A file system in user space may say of every file that it has no name. */
+  readonly countsNames: boolean
+}
+
 class NodeAppendWriter implements AppendWriter {
   readonly #native: NativeLogWriter
   readonly #flags: number
@@ -339,20 +348,25 @@ class NodeAppendWriter implements AppendWriter {
   #directory: string | undefined
   #nextLookMs = -Infinity
 
-  constructor(
-    open: (onDone: (result: number) => void) => NativeLogWriter,
-    flags: number,
-    openFile: OpenFile,
-    countsNames: boolean,
-  ) {
+  constructor({ method, isForced, flags, countsNames }: WayOfWriting, openFile: OpenFile) {
     this.#countsNames = countsNames
-    this.#native = open((result) => this.#onDone(result))
+    this.#native = new storageAddon.LogWriter(method, isForced, (result) => this.#onDone(result))
     this.#flags = flags
     this.#open = openFile
   }
 
   get method(): string {
     return this.#native.method
+  }
+
+  /** Before anything else. Rejects if this way does not work here; the disk may take its time. */
+  async tryOn({ fd }: NodeFile): Promise<void> {
+    const refused = this.#native.write(fd, storageAddon.alignedBuffer(blockBytes), blockBytes, 0)
+    const result = refused === 0 ? await new Promise<number>((resolve) => (this.#done = resolve)) : refused
+    if (result === blockBytes) return
+    const error = systemError(result < 0 ? result : osConstants.errno.EIO, 'write')
+    // "No room" is the file system's answer, so the method has reached it: a node starts on a full disk (decision 13).
+    if (!isNoRoom(error)) throw error
   }
 
   async create(file: string): Promise<DiskFile> {
@@ -538,7 +552,6 @@ export class NodeDisk implements Disk {
 
   async appendWriter(dir: string): Promise<AppendWriter> {
     const probe = path.join(dir, 'tmp-probe')
-    const block = this.alignedBuffer(blockBytes)
     // Direct writes keep the log out of the page cache, and the asynchronous methods need them to be asynchronous.
     // Not every file system has them (disk-format §4.4).
     let failure: unknown
@@ -548,14 +561,7 @@ export class NodeDisk implements Disk {
       try {
         const file = await NodeFile.open(probe, flags | O_CREAT | O_EXCL)
         try {
-          // A file system in user space may say of every file that it has no name.
-          const countsNames = (await files.links(file.fd)) > 0
-          writer = new NodeAppendWriter(
-            (onDone) => new storageAddon.LogWriter(file.fd, this.#forced, block, onDone),
-            flags,
-            this.#openFile,
-            countsNames,
-          )
+          writer = await this.#firstThatWrites(file, flags)
         } finally {
           await file.close()
         }
@@ -573,11 +579,30 @@ export class NodeDisk implements Disk {
     if (!isNoRoom(failure)) throw failure
     // No room even for an empty file, so nothing can be tried here: what every file system takes, until the next start.
     return new NodeAppendWriter(
-      (onDone) => new storageAddon.LogWriter(-1, 'thread', block, onDone),
-      O_WRONLY,
+      { method: 'thread', isForced: true, flags: O_WRONLY, countsNames: false },
       this.#openFile,
-      false,
     )
+  }
+
+  /** Decision 6. Rejects with what was wrong with the last method. */
+  async #firstThatWrites(probe: NodeFile, flags: number): Promise<AppendWriter> {
+    const countsNames = (await files.links(probe.fd)) > 0
+    const honoursDsync = (await files.honoursDsync(probe.fd)) === 1
+    const methods: LogWriterMethod[] = this.#forced === '' ? ['io_uring', 'thread'] : [this.#forced]
+    let failure: unknown
+    for (const method of methods) {
+      let writer: NodeAppendWriter | undefined
+      try {
+        if (method !== 'thread' && !honoursDsync) throw new Error(`${method} is not supported on this file system`)
+        writer = new NodeAppendWriter({ method, isForced: this.#forced !== '', flags, countsNames }, this.#openFile)
+        await writer.tryOn(probe)
+        return writer
+      } catch (error) {
+        await writer?.close()
+        failure = error
+      }
+    }
+    throw failure
   }
 
   alignedBuffer(bytes: number): Buffer {
