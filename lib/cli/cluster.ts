@@ -3,6 +3,7 @@
  * is done. Knows flags and tables; the client and the survey do the rest.
  */
 import { setTimeout as pause } from 'node:timers/promises'
+import { generateId } from '../app/identity.js'
 import type { CallOptions } from '../client/call-options.js'
 import type { Client } from '../client/client.js'
 import { listOf, type Member } from '../client/discovery.js'
@@ -14,7 +15,7 @@ import { addressesFrom, clientFromFlags, millisecondsFrom, runOnce } from './clu
 import type { ClusterFlags } from './cluster-flags.js'
 import { memberId } from './flag-values.js'
 import type { DiagnosedMember } from './judgement.js'
-import { plainJson, say, tableOf } from './output.js'
+import { plainJson, say, tableOf, tell } from './output.js'
 import { surveyCluster } from './survey.js'
 import { tlsFromFlags } from './tls-flags.js'
 
@@ -119,10 +120,24 @@ export const add = (address: string, flags: AddFlags): Promise<void> =>
 
 export const remove = (member: string, flags: MembershipFlags): Promise<void> =>
   changing(flags, async (client) => {
+    if (!(await client.members()).some(isCalled(member))) await listHolds(client, member)
     const { id, address } = await find(client, member)
     await client.remove(id)
     done(flags, { id, address }, `${address} is no member any more`)
   })
+
+/**
+ * Who is told "no member" may wipe the machine, but a removal shows before it is committed, and the next leader may not know of it. No
+ * request asks for that. A leader refuses to remove a stranger only when all is settled.
+ */
+async function listHolds(client: Client, member: string): Promise<void> {
+  await client.remove(generateId(member)).catch((cause: unknown) => {
+    if (!(cause instanceof DqliteError)) throw cause
+    if (cause.code === 'SQLITE_ERROR') return
+    const text = `${JSON.stringify(member)} is not listed, but the list may not be committed yet (${cause.message}): ask again, and keep its directory until then`
+    throw new DqliteError(cause.code, text, { retry: 'safe' })
+  })
+}
 
 export const assign = (member: string, word: string, flags: MembershipFlags): Promise<void> =>
   changing(flags, async (client) => {
@@ -139,8 +154,12 @@ export const assign = (member: string, word: string, flags: MembershipFlags): Pr
 export const transfer = (member: string | undefined, flags: MembershipFlags): Promise<void> =>
   changing(flags, async (client) => {
     const to = member === undefined ? undefined : (await find(client, member)).id
-    if (to === undefined || to !== (await client.leader()).id) await client.transfer(to)
-    const { id, address } = await client.leader()
+    const isNeeded = to === undefined || to !== (await client.leader()).id
+    if (isNeeded) await client.transfer(to)
+    const { id, address } = await client.leader().catch((error: unknown) => {
+      if (isNeeded) tell('leadership was handed over, but who leads now was not found out')
+      throw error
+    })
     done(flags, { id, address }, `${address} leads now`)
   })
 
@@ -169,9 +188,14 @@ function done(flags: MembershipFlags, outcome: object, sentence: string): void {
 }
 
 /** By id or by address. */
+const isCalled =
+  (word: string) =>
+  ({ id, address }: Member): boolean =>
+    String(id) === word || address === word
+
 async function find(client: Client, word: string): Promise<Member> {
   const members = await client.members()
-  const member = members.find(({ id, address }) => String(id) === word || address === word)
+  const member = members.find(isCalled(word))
   if (member === undefined) {
     const known = listOf(members)
     throw new DqliteError(

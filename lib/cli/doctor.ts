@@ -54,6 +54,8 @@ async function doctorDirectory(dir: string, { id, repair, json }: DoctorFlags): 
   const options = { ...(await ownerOf(dir)), ...(id !== undefined && { id: await ownId(dir, id) }) }
   const onRejoin = (): Promise<void> => renewIdentity(dir)
   const done = repair === true ? await repairDirectory(dir, { ...options, onRejoin }) : undefined
+  // Now: the second look may fail.
+  if (repair === true && json !== true) say(`repair: ${done ?? 'nothing was done'}\n`)
   // A repair may have made it the directory of another member.
   const ofLog = await diagnoseDirectory(dir, { ...options, ...(done !== undefined && (await ownerOf(dir))) })
   const diagnosis = await withMount(options.broken === undefined ? ofLog : withBroken(ofLog, options.broken))
@@ -70,7 +72,6 @@ async function doctorDirectory(dir: string, { id, repair, json }: DoctorFlags): 
     ['', 'file', 'means'],
     files.map(({ file, isBad, means }) => [isBad ? '!' : '', file, means]),
   )
-  if (repair === true) say(`\nrepair: ${done ?? 'nothing was done'}`)
   say(`\n${verdict}: ${advice}`)
   if (repair !== true && diagnosis.repair !== undefined) say(`--repair would ${diagnosis.repair}.`)
 }
@@ -109,11 +110,19 @@ async function ownerOf(dir: string): Promise<Owner & { broken?: BrokenFile }> {
 /** What is wrong with the log comes first. */
 function withBroken(diagnosis: DirectoryDiagnosis, { file, problem }: BrokenFile): DirectoryDiagnosis {
   const files = diagnosis.files.map((each) => (each.file === file ? { file, isBad: true, means: problem } : each))
-  if (!fine.has(diagnosis.verdict)) return { ...diagnosis, files }
   const remedy =
     file === infoFile
       ? 'Put back a copy, or write it with the lines "ID: …" and "Address: …" of this member (dqlite inspect lists the members)'
       : 'Put back a copy, or delete it: it is written again'
+  // That repair writes a new id beside the address in it.
+  if (diagnosis.verdict === 'rejoin' && file === infoFile)
+    return {
+      ...diagnosis,
+      files,
+      repair: undefined,
+      advice: `${diagnosis.advice} For --repair, ${file} must be whole. ${remedy}.`,
+    }
+  if (!fine.has(diagnosis.verdict)) return { ...diagnosis, files }
   const advice = `An application does not start here, because its ${file} is damaged. ${remedy}; then ask again.`
   return { ...diagnosis, files, verdict: 'appFiles', advice }
 }

@@ -247,9 +247,18 @@ async function writeDump(file: string, main: Uint8Array, wal: Uint8Array): Promi
     await writeFile(partial, main, { mode: 0o600, flush: true })
     await writeFile(`${partial}-wal`, wal, { mode: 0o600, flush: true })
     await rm(`${file}-wal`, { force: true })
-    await rename(partial, file)
-    await rename(`${partial}-wal`, `${file}-wal`)
-  } finally {
+  } catch (error) {
     await Promise.allSettled([rm(partial), rm(`${partial}-wal`)])
+    throw error
+  }
+  // The earlier one is not whole any more, so the new one stays whatever happens.
+  let name = partial
+  try {
+    await rename(partial, file)
+    name = file
+    await rename(`${partial}-wal`, `${file}-wal`)
+  } catch (cause) {
+    const text = `${file} has no log now, and may lack rows; the dump is ${name} with ${partial}-wal: ${(cause as Error).message}`
+    throw new DqliteError('DISK_FAILED', text, { cause })
   }
 }

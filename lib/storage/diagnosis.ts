@@ -13,6 +13,7 @@ import {
   lastCopyHint,
   lockFileName,
   parseFileName,
+  recoveringFileName,
   setAsidePrefix,
   temporaryPrefix,
 } from '../codec/data-directory.js'
@@ -436,6 +437,11 @@ function explainOther(
   if (file === lockFileName)
     return { isBad: false, means: isInUse ? 'the lock, held by a running node' : 'the lock, free' }
   if (file === reserveFileName) return { isBad: false, means: 'room that is kept for the day of a full disk' }
+  if (file === recoveringFileName)
+    return {
+      isBad: true,
+      means: 'dqlite recover was interrupted here: unless that was given up, run it again, as before',
+    }
   if (appFiles.includes(file))
     return { isBad: false, means: 'of an application: who this member is, whom it knows, or that it has yet to join' }
   if (halves.includes(file))
@@ -529,6 +535,10 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       case 'readOnly':
     }
     return undefined
+  } catch (cause) {
+    if (!hasChanged || !(cause instanceof DqliteError) || cause.code !== 'DISK_FAILED') throw cause
+    const text = `${cause.message}; a part of the repair may be done: run it again before you start the node`
+    throw new DqliteError(cause.code, text, { cause: cause.cause })
   } finally {
     if (hasChanged) await lock.release()
     else await giveBack(disk, dir, lock)

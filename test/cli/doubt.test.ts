@@ -3,7 +3,9 @@ import test, { type ExecutionContext } from 'ava'
 import { once } from 'node:events'
 import { Server, type AddressInfo } from 'node:net'
 import type { Node } from '../../lib/node/node.js'
+import { fakeServer } from '../support/client-setup.js'
 import { dqlite, dqliteInterrupted } from '../support/command.js'
+import type { FakeServer } from '../support/fake-server.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
 import { until } from '../support/wire.js'
@@ -63,6 +65,36 @@ test('a role that is listed, and not committed, is not said to hold', async (t) 
   t.like(await assign(), { status: 1, stdout: '' })
   disk.goOn()
   await added
+})
+
+test('a removal that is listed, and not committed, is not said to hold', async (t) => {
+  const { node, client, disk, isWriting } = await withStoppedDisk(t)
+  disk.goOn()
+  await client.add({ id: 2, address: '127.0.0.1:1', role: 'spare' })
+  disk.isStopped = true
+  const removed = client.remove(2, { timeoutMs: 120_000 })
+  await isWriting()
+  const { stderr } = await dqlite('cluster', 'remove', '-s', node.address, '--timeout', '3000', '2')
+  t.regex(stderr, /"2" is not listed, but the list may not be committed yet .* until then\n$/)
+  disk.goOn()
+  await removed
+})
+
+test('Ctrl-C after a handover says that it has happened', async (t) => {
+  let isLookedFor = false
+  const server: FakeServer = await fakeServer(t, ({ type }, connection) => {
+    if (type === 'transfer') return undefined
+    isLookedFor = server.asked('transfer') > 0
+    return isLookedFor ? connection.send(new Uint8Array()) : undefined
+  })
+  const { stderr } = await dqliteInterrupted(
+    () => until(() => isLookedFor),
+    'cluster',
+    'transfer',
+    '-s',
+    server.address,
+  )
+  t.regex(stderr, /leadership was handed over.*\n.*ended by Ctrl-C\n$/)
 })
 
 test('Ctrl-C ends what waits for a node that does not answer, and the look at a cluster', async (t) => {

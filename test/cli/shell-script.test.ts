@@ -2,7 +2,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
@@ -166,6 +166,16 @@ test('files that cannot be dumped leave the earlier ones as they were', async (t
   t.regex(await text(child.stderr), /EFBIG/)
   t.deepEqual(readdirSync(cwd), ['files'])
   t.is(readFileSync(path.join(cwd, 'files'), 'utf8'), 'earlier')
+})
+
+test('a dump that cannot get its name is kept, and named', async (t) => {
+  const cwd = temporaryDirectory(t)
+  await runHere('taken', 'CREATE TABLE t (a)')
+  mkdirSync(path.join(cwd, 'taken'))
+  const address = cluster.addresses[0]!
+  const child = spawn(process.execPath, [cliPath, 'shell', '-s', address, 'taken', `.dump ${address} taken`], { cwd })
+  const [, ...named] = /the dump is (\S+) with (\S+): EISDIR/.exec(await text(child.stderr)) ?? ['', 'none']
+  t.deepEqual(readdirSync(cwd), [...named, 'taken'])
 })
 
 /** What a script gives as CSV, and the words of its failure. Without a process, whose start costs far more than a script. */

@@ -211,6 +211,15 @@ for (const file of ['info.yaml', 'cluster.yaml'])
     t.regex(stdout, new RegExp(`! . ${file} .*is not YAML[^]*\\nappFiles: .*${file} is damaged`))
   })
 
+test('a repair that a broken info.yaml prevents is not offered', async (t) => {
+  const dir = temporaryDirectory(t)
+  const opened = await openDataDirectory({ dir, autoRecovery: true, logCacheBytesMax: 0 })
+  await opened.metadata.save({ term: 1, votedFor: 2n })
+  await opened.close()
+  writeFileSync(path.join(dir, 'info.yaml'), 'ID: [')
+  t.regex((await doctor(dir)).stdout, /\nrejoin: .* For --repair, info.yaml must be whole\..*\n$/)
+})
+
 test('a wrong ID in info.yaml is named, and with damage besides the only log is not set aside to be fetched', async (t) => {
   const { apps } = await openApps(t, 1)
   const { dir, id } = apps[0]!

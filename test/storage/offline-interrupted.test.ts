@@ -212,3 +212,16 @@ test('a repair that could not read says so, though the next read succeeds', asyn
     await t.throwsAsync(repairDirectory(dir, { disk: copy }), { message: /EIO/ })
   }
 })
+
+test('a repair that fails on its way says that it has begun', async (t) => {
+  const disk = await killed()
+  disk.fault = ({ kind }) => (kind === 'rename' ? 'EIO' : undefined)
+  await t.throwsAsync(repairDirectory(dir, { disk }), { message: /EIO.*; a part of the repair may be done/ })
+})
+
+test('the mark of an interrupted recovery does not pass for litter', async (t) => {
+  const disk = await killed()
+  await (await disk.open(`${dir}/tmp-recovering`, 'create')).close()
+  const { files } = await diagnoseDirectory(dir, { disk })
+  t.regex(files.find(({ file }) => file === 'tmp-recovering')!.means, /recover was interrupted/)
+})
