@@ -317,7 +317,7 @@ TEST(WithoutADirectoryForTemporaryFilesAStatementSaysSo) {
 
 TEST(ALargeWriteNeedsATemporaryFileOnlyIfItMayHaveToBeUndoneAlone) {
   TestNode node;
-  auto connection = WithThousandRows(node, 900);
+  auto connection = WithThousandRows(node, 9000);
   std::optional<FailingCall> failing(std::in_place, "access", EROFS);
   CHECK(ExecOnThread(*connection, "UPDATE t SET n = abs(n) + 1") == "");
   node.Commit();
@@ -333,6 +333,22 @@ TEST(WithoutRoomForATemporaryFileAStatementSaysWhichDiskIsFull) {
   failing.reset();
   CHECK(said.ends_with("SQLITE_TMPDIR") && connection->error().code == SQLITE_FULL);
   CHECK(Exec(*connection, "CREATE INDEX i ON t (a)") == "");
+}
+
+TEST(AJournalIsInMemoryAtFirstAndUndoesAllOnEitherSideOfThat) {
+  TestNode node;
+  auto connection = WithThousandRows(node, 3000);  // a page each
+  const auto before = Query(*connection, "SELECT sum(n) FROM t");
+  for (const int pages : {15, 16, 17, 400, 511, 512, 513, 1000}) {
+    std::optional<FailingCall> failing;
+    if (pages <= 400) failing.emplace("open", EMFILE);
+    CHECK(Exec(*connection, "BEGIN; SAVEPOINT s; UPDATE t SET n = n + 1 WHERE rowid <= " + std::to_string(pages)) == "");
+    CHECK(Exec(*connection, "ROLLBACK TO s") == "");
+    CHECK(Query(*connection, "SELECT sum(n) FROM t") == before);
+    CHECK(Exec(*connection, "ROLLBACK") == "");
+  }
+  const FailingCall failing("open", EMFILE);
+  CHECK(Exec(*connection, "BEGIN; SAVEPOINT s; UPDATE t SET n = n + 1") != "");
 }
 
 TEST(ATemporaryFileThatFailsLeavesNoHalfStatementInATransaction) {

@@ -32,6 +32,14 @@ static int CodeConstant(struct Parse* parse, struct Expr* constant, int target);
 #define DQLITE_FINISH_v FinishProgram(v
 struct Vdbe;
 static void FinishProgram(struct Vdbe* program, struct Parse* parse);
+#define sqlite3JournalOpen(...) DQLITE_JOURNAL_##__VA_ARGS__)
+#define DQLITE_JOURNAL_sqlite3_vfs (sqlite3JournalOpen)(sqlite3_vfs
+#define DQLITE_JOURNAL_0 (sqlite3JournalOpen)(0
+#define DQLITE_JOURNAL_pVfs (sqlite3JournalOpen)(pVfs
+#define DQLITE_JOURNAL_pPager OpenStatementJournal(pPager
+struct sqlite3_vfs;
+struct sqlite3_file;
+static int OpenStatementJournal(struct sqlite3_vfs* vfs, const char* name, struct sqlite3_file* file, int flags, int spill_bytes);
 // When VACUUM has committed the database it would still write the rest of its copy, which is thrown away, and fail if that did.
 // `pOut` is the file of VACUUM INTO.
 #define sqlite3BtreeCommit(...) DQLITE_END_##__VA_ARGS__)
@@ -219,6 +227,16 @@ static void FinishProgram(Vdbe* program, Parse* parse) {
     for (const SubProgram* sub = program->pProgram; sub != 0; sub = sub->pNext) parse->mayAbort |= MayFail(sub->aOp, sub->nOp, 1);
   }
   (sqlite3VdbeMakeReady)(program, parse);
+}
+
+// A longer journal goes to a file. At SQLite's 64 KiB an insert of ten rows has the loop make one, and takes twice as long.
+enum { DQLITE_JOURNAL_MEMORY_BYTES_MAX = 2 << 20 };
+
+// Not by SQLITE_STMTJRNL_SPILL: that is also the size of a piece, and the system's VFS writes none of 128 KiB or more.
+static int OpenStatementJournal(sqlite3_vfs* vfs, const char* name, sqlite3_file* file, int flags, int spill_bytes) {
+  const int rc = (sqlite3JournalOpen)(vfs, name, file, flags, spill_bytes);
+  if (spill_bytes > 0) ((MemJournal*)file)->nSpill = DQLITE_JOURNAL_MEMORY_BYTES_MAX;
+  return rc;
 }
 
 // From the authorizer, for a table that is written. SQLite takes the change of one row for one write, which needs no undoing; but
