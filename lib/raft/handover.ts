@@ -138,6 +138,8 @@ export function heir(core: Core): ServerId | undefined {
   if (leadership === undefined || leadership.transfer !== undefined) return undefined
   // A slow disk may stand still, and then stores no vote.
   if (isShortOfVotes(core, { withOurs: !core.isDiskSlow })) return undefined
+  // Disks may stand still together, and ours be the first to say so: an heir has stored what ours has not.
+  const proof = core.isDiskStalled && core.lastPersisted < core.log.lastIndex ? core.lastPersisted + 1 : 0
   let able = 0
   let best: Progress | undefined
   for (const { id, role } of core.configuration.servers) {
@@ -145,7 +147,7 @@ export function heir(core: Core): ServerId | undefined {
     if (role !== 'voter' || progress === undefined || progress.hasFullDisk) continue
     if (!progress.isHeard || progress.matchIndex === 0) continue
     able++
-    if (progress.isForgetful) continue
+    if (progress.isForgetful || progress.matchIndex < proof) continue
     if (progress.hasGoodDisk && (best === undefined || isBetterHeir(progress, best))) best = progress
   }
   return able < majorityOf(voterCount(core.configuration)) ? undefined : best?.id

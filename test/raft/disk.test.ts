@@ -175,6 +175,17 @@ test('the heir of a leader with a bad disk is heard and has a good one, and the 
   t.is(server().heir, undefined, 'a follower has none')
 })
 
+test('the heir of a leader whose log has stalled has stored more than that', (t) => {
+  const raft = leader()
+  raft.step({ type: 'disk', isFull: false, isSlow: true, isStalled: true })
+  t.not(raft.heir, undefined, 'it is not the log that waits')
+  propose(raft)
+  take(raft)
+  t.is(raft.heir, undefined, 'all may wait for one array of disks')
+  says(raft, 3n, 1)
+  t.is(raft.heir, 3n)
+})
+
 test('standbys, and voters that are silent or have nothing, are no heirs and no part of that majority', (t) => {
   const raft = server({ configuration: members('1', '2', '3', '4s') })
   elect(raft)
