@@ -239,18 +239,20 @@ export class Latch {
   }
 }
 
+const sentRemark = '; the request had been sent'
+
 /** The same error for a request that had left already: it may have taken effect. */
 export function afterSending(error: DqliteError): DqliteError {
-  return new DqliteError(error.code, `${error.message}; the request had been sent`, {
+  return new DqliteError(error.code, error.message + sentRemark, {
     cause: error.cause ?? error,
     retry: 'unknown',
   })
 }
 
 /** Nothing has happened, though in general one cannot know after this error. What would fail again still would. */
-export function nothingHappened(error: DqliteError): DqliteError {
+export function nothingHappened(error: DqliteError, message = error.message): DqliteError {
   if (error.outcome !== 'unknown') return error
-  return new DqliteError(error.code, error.message, {
+  return new DqliteError(error.code, message, {
     cause: error,
     retry: errorKinds[error.code].retry === 'no' ? 'no' : 'safe',
     ...(error.wire === undefined ? {} : { wire: error.wire }),
@@ -287,7 +289,7 @@ export class Doubt {
 
 /** The call itself had not been sent, only what prepares for it. */
 export function knownNotSent(error: unknown): unknown {
-  return error instanceof DqliteError ? nothingHappened(error) : error
+  return error instanceof DqliteError ? nothingHappened(error, error.message.replace(sentRemark, '')) : error
 }
 
 /** Doubles up to a limit, with up to half of it taken off, so that clients do not come back in step. */

@@ -304,6 +304,20 @@ test('if the time ends before it is open again, the call says that and may be re
   t.like(await failure(t, db.exec('INSERT', [], { timeoutMs: 5000 })), { code: 'TIMEOUT', retryable: true })
 })
 
+test('a removal that got no further than its question for the members does not say that it was sent', async (t) => {
+  const server = await fakeServer(t)
+  const db = clientOf(t, [server])
+  await db.connect()
+  const stop = new AbortController()
+  server.script = () => {
+    stop.abort()
+    return 'answered'
+  }
+  const { outcome, message } = await failure(t, db.remove(2, { signal: stop.signal }))
+  t.is(outcome, 'none')
+  t.notRegex(message, /sent/)
+})
+
 test('BUSY is thrown, or waited out where the caller asks for it', async (t) => {
   let times = 3
   const server = await fakeServer(t, (_request, connection, sql) =>
