@@ -105,8 +105,11 @@ test("with readFrom follower each program's own member answers its queries, whet
   }, 'it has run its query')
 })
 
+/** A handover has one election timeout: the usual three seconds, for a disk may take one. */
+const unhurried = { networkLatencyNs: 200_000_000 }
+
 test('no request fails while the leader closes', async (t) => {
-  const { apps } = await openApps(t, 3)
+  const { apps } = await openApps(t, 3, unhurried)
   await allSee(apps, 'voter,voter,voter')
   const leader = apps.find((app) => app.node.status.state === 'leader')!
   const db = apps.find((app) => app !== leader)!.db('t')
@@ -127,7 +130,7 @@ test('no request fails while the leader closes', async (t) => {
 
 // Alone: ten transactions are a hundred turns of the loop, and beside fifty other tests a writer would wait longer than it may.
 test.serial('a leader that closes first ends the calls that its own program has made', async (t) => {
-  const { apps } = await openApps(t, 3)
+  const { apps } = await openApps(t, 3, unhurried)
   await allSee(apps, 'voter,voter,voter')
   const leader = apps.find((app) => app.node.status.state === 'leader')!
   const db = leader.db('t')
