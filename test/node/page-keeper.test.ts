@@ -91,7 +91,7 @@ test('a page that comes back changed reaches nobody: the node fails, and a resta
   await t.throwsAsync(client.dump('app', { address: node.address }))
   await until(() => failures.length > 0)
   t.is(failures[0]!.code, 'DISK_FAILED')
-  t.regex(failures[0]!.message, /pages in .*dqlite-pages-.* not what was written.*start the node again/)
+  t.regex(failures[0]!.message, /pages in .*dqlite-test-.* not what was written.*start the node again/)
   t.is(node.status.disk, 'failed')
   await node.close()
   const again = await Node.start(options)
