@@ -1,10 +1,15 @@
 /**
  * Requests that need hardly any JavaScript are answered as all others are: two servers get the same statements from the same
- * clients, in the same order, and one of them has no such requests. Each answer has to be the same, byte by byte.
+ * clients, in the same order, and one of them has no such requests. Each answer has to be the same, byte by byte,
+ * but for where a long result is cut into messages: that depends on how long its rows took (`rowsBatchBytes`).
  */
 import test from 'ava'
 import fc from 'fast-check'
-import { startServer, WireClient, type TestServer } from '../support/wire.js'
+import assert from 'node:assert/strict'
+import { ByteReader } from '../../lib/codec/bytes.js'
+import { decodeResponse } from '../../lib/codec/client-protocol.js'
+import { decodeRows } from '../../lib/codec/tuple.js'
+import { startServer, WireClient, words, type TestServer } from '../support/wire.js'
 
 /** Those with a parameter get one from 0 to 4. Few rows, so that they meet. */
 const ofRows = [
@@ -79,6 +84,33 @@ const someSteps = fc
     ),
   )
 
+/** More than the 4 KiB of a first message, of a query that comes again and of a new one: few runs get so far by chance. */
+const longResult: Step[] = [
+  'SELECT * FROM b',
+  'WITH RECURSIVE c(n) AS (VALUES(1) UNION ALL SELECT n + 1 FROM c WHERE n < 300) INSERT INTO b SELECT n FROM c',
+  'SELECT * FROM b',
+  'SELECT n FROM b',
+  'DELETE FROM b',
+].map((sql) => ({ client: 0, sql, value: 0, isOdd: false }))
+
+const markerBytes = 8
+
+/** Type, schema and body, as if the rows of all its messages had come in one. */
+async function wholeAnswer(wire: WireClient): Promise<string> {
+  const parts: Uint8Array[] = []
+  for (;;) {
+    const message = await wire.raw()
+    assert(message, 'the server closed the connection')
+    const { type, schema, body } = message
+    const isRows = decodeResponse(message, { legacy: false }).type === 'rows'
+    const hasMore = isRows && !decodeRows(body).done
+    const reader = new ByteReader(body)
+    if (isRows && parts.length > 0) for (let names = reader.index(); names > 0; names--) reader.text()
+    parts.push(body.subarray(reader.offset, hasMore ? -markerBytes : undefined))
+    if (!hasMore) return `${type} ${schema} ${words(Buffer.concat(parts))}`
+  }
+}
+
 async function answers(server: TestServer, steps: readonly Step[]): Promise<string[]> {
   const clients = [await WireClient.open(server), await WireClient.open(server), await WireClient.open(server)]
   const all: string[] = []
@@ -89,7 +121,7 @@ async function answers(server: TestServer, steps: readonly Step[]): Promise<stri
     const asksForRows = /^SELECT|RETURNING/.test(sql) !== isOdd
     if (asksForRows) wire.requestQuery(sql, ...values)
     else wire.requestExec(sql, ...values)
-    all.push(`${client} ${asksForRows ? 'rows' : 'result'} ${sql} ${value}: ${await wire.hex()}`)
+    all.push(`${client} ${asksForRows ? 'rows' : 'result'} ${sql} ${value}: ${await wholeAnswer(wire)}`)
   }
   return all
 }
@@ -103,7 +135,8 @@ test('whatever three clients do, nobody can tell which requests needed no JavaSc
       const other = await startServer(limits, {}, undefined, (socket) => socket)
       try {
         one.engine.permitReads(Infinity)
-        t.deepEqual(await answers(one, steps), await answers(other, steps))
+        const [actual, expected] = [await answers(one, steps), await answers(other, steps)]
+        for (const [step, answer] of actual.entries()) t.is(answer, expected[step]!, `step ${step}`)
         direct += one.engine.directRequests
         t.is(other.engine.directRequests, 0)
         t.deepEqual([...one.internalErrors, ...other.internalErrors], [])
@@ -112,7 +145,7 @@ test('whatever three clients do, nobody can tell which requests needed no JavaSc
         await other.close()
       }
     }),
-    { numRuns: 100 },
+    { numRuns: 100, examples: [[longResult]] },
   )
   t.true(direct > 100, `${direct} direct requests`)
 })
