@@ -3,9 +3,9 @@
  * The member gives one instant of it while writes go on; what is on disk in the end was read again and checked. Does not
  * know how a dump is made.
  *
- *   DUMP ─► merge the log ─► FILE[.PID].partial ─► fsync, read again: same checksum, integrity ─► rename ─► FILE.sha256
+ *   DUMP ─► merge the log ─► FILE[.RANDOM].partial ─► fsync, read again: same checksum, integrity ─► rename ─► FILE.sha256
  */
-import { createHash, type Hash } from 'node:crypto'
+import { createHash, randomBytes, type Hash } from 'node:crypto'
 import { accessSync, constants, lstatSync } from 'node:fs'
 import { open, rename, rm, writeFile, type FileHandle } from 'node:fs/promises'
 import type net from 'node:net'
@@ -276,7 +276,8 @@ export async function functionsOfLeader(
 async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work: Work): Promise<string> {
   // In a series the name is new, unless two runs have begun in the same millisecond: then one of them gives way.
   const isInSeries = flags.keep !== undefined
-  const partial = isInSeries ? `${file}.partial` : `${file}.${process.pid}.partial`
+  // Not the id of the process: in containers all runs have the same.
+  const partial = isInSeries ? `${file}.partial` : `${file}.${randomBytes(4).toString('hex')}.partial`
   const partialSum = checksumFile(partial)
   try {
     // Rows are for those who may read them in the cluster.
@@ -295,7 +296,7 @@ async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work:
     await putInPlace(partial, file)
     return sha256
   } catch (cause) {
-    const isOfAnother = isInSeries && (cause as NodeJS.ErrnoException).code === 'EEXIST'
+    const isOfAnother = (cause as NodeJS.ErrnoException).code === 'EEXIST'
     if (!isOfAnother) await Promise.allSettled([partial, partialSum].map((each) => rm(each, { force: true })))
     if (cause instanceof DqliteError || work.signal.aborted) throw cause
     throw cannotWrite(file, cause)

@@ -2,6 +2,7 @@
  * The shell's commands: a dot, a name, arguments. Those that go-dqlite's shell has answer as it does (client-protocol
  * §14.1), the others as SQLite's own. Does not know how a line is read.
  */
+import { randomBytes } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { rename, rm, writeFile } from 'node:fs/promises'
 import type { Calls } from '../client/calls.js'
@@ -242,7 +243,7 @@ async function readPieces(file: string): Promise<Buffer[]> {
 
 /** An earlier one stays until all is written, and its log never stands beside the new file. */
 async function writeDump(file: string, main: Uint8Array, wal: Uint8Array): Promise<void> {
-  const partial = `dump.${process.pid}.partial`
+  const partial = `dump.${randomBytes(4).toString('hex')}.partial` // an earlier one may have been kept under such a name
   try {
     await writeFile(partial, main, { mode: 0o600, flush: true })
     await writeFile(`${partial}-wal`, wal, { mode: 0o600, flush: true })

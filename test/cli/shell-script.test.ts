@@ -178,6 +178,21 @@ test('a dump that cannot get its name is kept, and named', async (t) => {
   t.deepEqual(readdirSync(cwd), [...named, 'taken'])
 })
 
+test('what a process of the same id has left, as in a container, is in the way of no dump and no backup', async (t) => {
+  await runHere('left', 'CREATE TABLE t (a)')
+  const address = cluster.addresses[0]!
+  for (const [command, last, files] of [
+    ['shell', `.dump ${address} left`, ['left', 'left-wal']],
+    ['backup', 'dump', ['dump', 'dump.sha256']],
+  ] as const) {
+    const cwd = temporaryDirectory(t)
+    const args = [process.execPath, cliPath, command, '-s', address, 'left', last]
+    const child = spawn('sh', ['-c', ': >dump.$$.partial; exec "$@"', 'sh', ...args], { cwd })
+    t.is(await text(child.stderr), '')
+    t.deepEqual(readdirSync(cwd), [`dump.${child.pid}.partial`, ...files].sort())
+  }
+})
+
 /** What a script gives as CSV, and the words of its failure. Without a process, whose start costs far more than a script. */
 async function runHere(database: string, script: string): Promise<{ output: string; failure: string }> {
   let output = ''
