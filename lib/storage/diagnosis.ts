@@ -46,6 +46,8 @@ export type DirectoryVerdict =
   | 'shortLog'
   /** Files of one cluster were copied over those of another. */
   | 'twoClusters'
+  /** `dqlite recover` was interrupted: the log names the old members or the new ones. */
+  | 'recoverAgain'
   /** A start sets right what an interrupted stop left; nothing is lost. */
   | 'startRepairs'
   /** A start fetches what was lost from the other members. */
@@ -161,6 +163,16 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
     return { verdict: 'twoClusters', advice: `${ofSeveralClusters(dir, clusters)}.`, repair: undefined }
   // Also where that was interrupted, and files without entries are left.
   const wasEmptied = found.metadata.length === 0 && names.some((name) => name.startsWith(quarantinePrefix))
+  if (content !== undefined && names.includes(recoveringFileName) && !wasEmptied)
+    return {
+      verdict: 'recoverAgain',
+      advice:
+        `dqlite recover was interrupted here, so the log may name the old members or the new ones: run it again, as before. ` +
+        (forgotten === undefined
+          ? 'If that was given up, a start goes on with the members that it names.'
+          : 'Do not start it until then: this member lost entries, and waits for them.'),
+      repair: undefined,
+    }
   if (content !== undefined && forgotten !== undefined && !wasEmptied)
     return {
       verdict: 'catchingUp',
@@ -527,6 +539,7 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       case 'noEntries':
       case 'shortLog':
       case 'twoClusters':
+      case 'recoverAgain':
       case 'catchingUp':
       case 'onlyCopy':
       case 'membersUnknown':

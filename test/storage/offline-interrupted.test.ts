@@ -222,6 +222,16 @@ test('a repair that fails on its way says that it has begun', async (t) => {
 test('the mark of an interrupted recovery does not pass for litter', async (t) => {
   const disk = await killed()
   await (await disk.open(`${dir}/tmp-recovering`, 'create')).close()
-  const { files } = await diagnoseDirectory(dir, { disk })
+  t.is(await repairDirectory(dir, { disk }), undefined)
+  const { files, verdict } = await diagnoseDirectory(dir, { disk })
+  t.is(verdict, 'recoverAgain')
   t.regex(files.find(({ file }) => file === 'tmp-recovering')!.means, /recover was interrupted/)
+})
+
+test('who waits for lost entries is not told to start after an interrupted recovery', async (t) => {
+  const disk = await toRepair['a damaged segment']()
+  await repairDirectory(dir, { disk })
+  t.like(await diagnoseDirectory(dir, { disk }), { verdict: 'catchingUp' })
+  await (await disk.open(`${dir}/tmp-recovering`, 'create')).close()
+  t.regex((await diagnoseDirectory(dir, { disk })).advice, /run it again.*Do not start it/)
 })
