@@ -16,12 +16,10 @@ import {
 import { NodeDisk } from '../storage/disk.js'
 import { marksIn } from '../storage/member-mark.js'
 import type { Owner } from '../storage/refetch.js'
-import { addressesFrom, millisecondsFrom } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { warnOfRootsFiles } from './file-owners.js'
 import { memberId, wholeNumber } from './flag-values.js'
 import { plainJson, say, sayTable } from './output.js'
-import { surveyCluster } from './survey.js'
 import { tlsFromFlags } from './tls-flags.js'
 
 export interface DoctorFlags extends ClusterFlags {
@@ -149,6 +147,9 @@ async function doctorCluster(flags: DoctorFlags): Promise<void> {
   const { repair, json, id, seconds, cluster } = flags
   if (repair === true || id !== undefined)
     throw new DqliteError('BAD_OPTION', '--repair and --id are for a data directory: a running cluster repairs itself')
+  // A look at a directory need not load the client.
+  const { addressesFrom, millisecondsFrom } = await import('./cluster-client.js')
+  const { surveyCluster } = await import('./survey.js')
   const addresses = await addressesFrom(cluster === undefined ? flags : { servers: cluster })
   const electionMs =
     seconds === undefined ? 2 * nodeLimits().electionTimeoutMs : 1000 * wholeNumber('--seconds', seconds, 0, 3600)
