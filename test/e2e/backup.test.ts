@@ -216,7 +216,8 @@ test('cluster: members are added, assigned, led by another, removed; one that is
   const nodes: NodeProcess[] = []
   t.teardown(() => Promise.all(nodes.map((node) => node.kill('SIGKILL'))))
   for (const [i, address] of addresses.entries()) {
-    const flags = ['--network-latency-ns', '20000000']
+    // Who was told to lead goes on leading, also on a busy machine.
+    const flags = ['--network-latency-ns', '500000000']
     nodes.push(await NodeProcess.start({ id: BigInt(i + 1), address, dir: path.join(dir, String(i)), flags }))
   }
   const cluster = (...args: string[]) => dqlite('cluster', ...args, '-s', addresses[0]!)

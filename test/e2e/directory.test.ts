@@ -26,19 +26,27 @@ async function refuses(t: ExecutionContext, args: string[], words: RegExp): Prom
   t.is(stderr.trimEnd().split('\n').length, 1, stderr)
 }
 
-const latency = ['--network-latency-ns', '20000000']
+/** No stall of a busy machine is taken for a dead leader: the term stays 1. */
+const patient = ['--network-latency-ns', '500000000']
+/** Elections within a second. */
+const quick = ['--network-latency-ns', '20000000']
 
 test('a cluster that lost two of three voters goes on from one directory, and from copies of it', async (t) => {
   const dir = temporaryDirectory(t)
   const ports = await freePorts(4)
   const nodes: NodeProcess[] = []
-  const startNode = async (n: number, at = path.join(dir, String(n)), id = BigInt(n)): Promise<NodeProcess> => {
+  const startNode = async (
+    n: number,
+    flags: string[],
+    at = path.join(dir, String(n)),
+    id = BigInt(n),
+  ): Promise<NodeProcess> => {
     const address = `127.0.0.1:${ports[n - 1]}`
-    const node = await NodeProcess.start({ id, address, dir: at, flags: latency })
+    const node = await NodeProcess.start({ id, address, dir: at, flags })
     t.teardown(() => node.kill('SIGKILL'))
     return node
   }
-  for (const id of [1, 2, 3]) nodes.push(await startNode(id))
+  for (const id of [1, 2, 3]) nodes.push(await startNode(id, patient))
   const addresses = nodes.map((node) => node.options.address)
   {
     await using db = await connect({ addresses: [addresses[0]!], database: 'app' })
@@ -47,7 +55,7 @@ test('a cluster that lost two of three voters goes on from one directory, and fr
     for (let i = 0; i < 10; i++) await db.exec('INSERT INTO t VALUES (?)', [i])
   }
   const foreign = path.join(dir, 'foreign')
-  await (await startNode(4, foreign, 1n)).stop()
+  await (await startNode(4, quick, foreign, 1n)).stop()
   const data = path.join(dir, '1')
   const cluster = (ids: readonly number[]) =>
     JSON.stringify(ids.map((id, i) => ({ id: i === 0 ? String(id) : id, address: addresses[id - 1], role: 0 })))
@@ -114,8 +122,8 @@ test('a cluster that lost two of three voters goes on from one directory, and fr
   // The second member starts with a copy.
   const copy = path.join(dir, 'copy')
   cpSync(data, copy, { recursive: true })
-  await startNode(1)
-  await startNode(2, copy)
+  await startNode(1, quick)
+  await startNode(2, quick, copy)
   await using db = await connect({ addresses: addresses.slice(0, 2), database: 'app' })
   t.is((await db.query('SELECT x FROM t')).length, 10)
   await db.exec('INSERT INTO t VALUES (10)')

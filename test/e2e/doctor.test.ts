@@ -4,9 +4,11 @@ import { execFile, spawnSync } from 'node:child_process'
 import { chownSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { readIdentity, readMembers, writeIdentity } from '../../lib/app/identity.js'
 import { cliPath, freePorts, NodeProcess } from '../../lib/cli/node-process.js'
+import { surveyCluster } from '../../lib/cli/survey.js'
 import { closedSegmentName } from '../../lib/codec/data-directory.js'
 import { connect, recover } from '../../lib/index.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
@@ -57,7 +59,8 @@ test('a cluster is well, loses a member, loses its majority; then a directory is
       id: BigInt(id),
       address: `127.0.0.1:${ports[id - 1]}`,
       dir: path.join(dir, String(id)),
-      flags: ['--network-latency-ns', '20000000'],
+      // The verdicts below need the first to stay in office, also on a busy machine.
+      flags: ['--network-latency-ns', '200000000'],
     })
     t.teardown(() => node.kill('SIGKILL'))
     nodes.push(node)
@@ -86,8 +89,9 @@ test('a cluster is well, loses a member, loses its majority; then a directory is
   t.regex(degraded.stdout, /\ndegraded: .*2 of 3 voters answer, missing: 3 /)
   await nodes[1]!.kill('SIGKILL')
   // The leader still believes in itself for an election timeout.
-  let lost = await doctor(...ask, '--json')
-  while ((JSON.parse(lost.stdout) as { verdict: string }).verdict === 'degraded') lost = await doctor(...ask, '--json')
+  const survey = { addresses: [addresses[0]!], answerTimeoutMs: 10_000, electionMs: 0 }
+  while ((await surveyCluster(survey)).diagnosis.verdict === 'degraded') await sleep(250)
+  const lost = await doctor(...ask, '--json')
   t.is(lost.status, 2)
   t.like(JSON.parse(lost.stdout), { verdict: 'noMajority', voters: 3, votersAnswering: 1, majority: 2 })
 

@@ -9,7 +9,7 @@ import { startProcesses } from '../support/processes.js'
 import { atTerminal, terminalMissing } from '../support/terminal.js'
 
 test('in a pipe it is one table or JSON, and status 2 says that a member is missing', async (t) => {
-  const cluster = await startProcesses(t)
+  const cluster = await startProcesses(t, { networkLatencyMs: 500 })
   const follower = cluster.nodes.find((node) => node.options.id === 3n)!
   const flags = ['top', '-s', cluster.addresses[0]!, '--interval', '100']
   const healthy = await dqlite(...flags)
