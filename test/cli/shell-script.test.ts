@@ -28,13 +28,13 @@ test('a row that is refused names its line of the CSV file, and no row stays', a
   const dir = temporaryDirectory(t)
   const file = path.join(dir, 'a.csv')
   writeFileSync(file, 'id,name\n1,"two\nlines"\n2,x\n1,y\n')
-  const [address] = cluster.addresses as [string]
-  const run = (script: string) => dqlite('shell', '-s', address, 'csv', script)
+  const run = (script: string) => runHere('csv', script)
   await run('CREATE TABLE t (id INTEGER PRIMARY KEY, name)')
-  t.is((await run(`.import ${file} t`)).stderr, 'dqlite: line 5: UNIQUE constraint failed: t.id\n')
-  t.is((await run('SELECT count(*) AS n FROM t')).stdout, 'n\t\n0\t\n')
+  const { stderr } = await dqlite('shell', '-s', cluster.addresses[0]!, 'csv', `.import ${file} t`)
+  t.is(stderr, 'dqlite: line 5: UNIQUE constraint failed: t.id\n')
+  t.is((await run('SELECT count(*) AS n FROM t')).output, 'n\n0\n')
   writeFileSync(file, 'id,name\n1,"two\nlines"\n2\n')
-  t.regex((await run(`.import ${file} t`)).stderr, /line 4 has 1 cells/)
+  t.regex((await run(`.import ${file} t`)).failure, /line 4 has 1 cells/)
 })
 
 test('as JSON each result is a line', async (t) => {
@@ -59,14 +59,14 @@ const withC = hasCNode() ? test : test.skip
 withC('a dump is read by C dqlite, and one that it made is SQL, infinite numbers too', async (t) => {
   const other = await startCCluster(1)
   t.teardown(() => other.stop())
-  const [ours, theirs] = [cluster.addresses[0]!, other.addresses[0]!]
+  const theirs = other.addresses[0]!
   const script = "CREATE TABLE t (a); INSERT INTO t VALUES (9e999), (-9e999), ('Inf'), (2.0), (x'00'), (NULL)"
-  t.is((await dqlite('shell', '-s', ours, 'dumped', script)).stderr, '')
-  const { stdout: dump } = await dqlite('shell', '-s', ours, 'dumped', '.dump')
+  t.is((await runHere('dumped', script)).failure, '')
+  const { output: dump } = await runHere('dumped', '.dump')
   t.is((await dqliteWith(dump, 'shell', '-s', theirs, 'dumped')).stderr, '')
   const { stdout: theirDump } = await dqlite('shell', '-s', theirs, 'dumped', '.dump')
-  t.is((await dqliteWith(theirDump, 'shell', '-s', ours, 'again')).stderr, '')
-  t.is((await dqlite('shell', '-s', ours, 'again', '.dump')).stdout, dump)
+  t.is((await runHere('again', theirDump)).failure, '')
+  t.is((await runHere('again', '.dump')).output, dump)
 })
 
 test('foreign keys stay as a command has set them when the leader changes', async (t) => {
@@ -80,12 +80,12 @@ test('foreign keys stay as a command has set them when the leader changes', asyn
 })
 
 test('what stands behind BEGIN, COMMIT or ROLLBACK is not passed over', async (t) => {
-  const run = (script: string) => dqlite('shell', '-s', cluster.addresses[0]!, 'control', script)
-  t.regex((await run('BEGIN\nCREATE TABLE lost (a);\nCOMMIT;')).stderr, /syntax error behind BEGIN/)
-  t.regex((await run('BEGIN; COMMIT\nCREATE TABLE lost (a);')).stderr, /syntax error behind COMMIT/)
+  const run = (script: string) => runHere('control', script)
+  t.regex((await run('BEGIN\nCREATE TABLE lost (a);\nCOMMIT;')).failure, /syntax error behind BEGIN/)
+  t.regex((await run('BEGIN; COMMIT\nCREATE TABLE lost (a);')).failure, /syntax error behind COMMIT/)
   const script =
     'BEGIN /* all */; CREATE TABLE kept (a); SAVEPOINT s; ROLLBACK /* only */ TO s; END TRANSACTION; .tables'
-  t.like(await run(script), { stdout: 'kept\n', stderr: '' })
+  t.like(await run(script), { output: 'kept\n', failure: '' })
 })
 
 test('a script that leaves by .exit has failed if that rolls its transaction back', async (t) => {
@@ -101,7 +101,7 @@ test('a file that is not UTF-8 is refused', async (t) => {
   const dir = temporaryDirectory(t)
   const file = path.join(dir, 'a.csv')
   writeFileSync(file, 'name\nMüller\n', 'latin1')
-  t.regex((await dqlite('shell', '-s', cluster.addresses[0]!, 'latin', `.import ${file} t`)).stderr, /is not UTF-8/)
+  t.regex((await runHere('latin', `.import ${file} t`)).failure, /is not UTF-8/)
 })
 
 test('a dump keeps the bytes of a text that is not UTF-8', async (t) => {
@@ -281,11 +281,8 @@ test('a CSV file that names a column twice is refused: SQLite would drop the val
 
 test('a comment at the end of a statement does not swallow the semicolon of .schema', async (t) => {
   const script = 'CREATE TABLE t (a); CREATE INDEX i ON t (a) /* one */ -- two\n; CREATE TABLE u (b); .schema'
-  const { stdout } = await dqlite('shell', '-s', cluster.addresses[0]!, 'schema', script)
-  t.like(await dqliteWith(`${stdout}.tables`, 'shell', '-s', cluster.addresses[0]!, 'same-schema'), {
-    stdout: 't\nu\n',
-    stderr: '',
-  })
+  const { output } = await runHere('schema', script)
+  t.like(await runHere('same-schema', `${output}.tables`), { output: 't\nu\n', failure: '' })
 })
 
 test('a dump closes a comment that a view or an index has left open', async (t) => {
@@ -295,10 +292,9 @@ test('a dump closes a comment that a view or an index has left open', async (t) 
   await client.exec('CREATE INDEX i ON t (a) /* -- open')
   await client.exec('CREATE VIEW v AS SELECT 1 /* open')
   await client.exec("CREATE VIEW w AS SELECT '/*' -- /*")
-  const { stdout } = await dqlite('shell', '-s', address, 'unclosed', '.dump')
-  const script = `${stdout}SELECT name FROM sqlite_master`
-  const loaded = await dqliteWith(script, 'shell', '-s', address, '--mode', 'csv', 'closed')
-  t.like(loaded, { stdout: 'name\nt\nv\nw\ni\n', stderr: '' })
+  const { output } = await runHere('unclosed', '.dump')
+  const loaded = await runHere('closed', `${output}SELECT name FROM sqlite_master`)
+  t.like(loaded, { output: 'name\nt\nv\nw\ni\n', failure: '' })
 })
 
 test('a file that is read reads no other, however it spells the command', async (t) => {
@@ -306,7 +302,7 @@ test('a file that is read reads no other, however it spells the command', async 
   const [outer, inner] = [path.join(dir, 'outer.sql'), path.join(dir, 'inner.sql')]
   writeFileSync(outer, `.READ ${inner}`)
   writeFileSync(inner, '')
-  t.regex((await dqlite('shell', '-s', cluster.addresses[0]!, 'read', `.read ${outer}`)).stderr, /cannot read another/)
+  t.regex((await runHere('read', `.read ${outer}`)).failure, /cannot read another/)
 })
 
 test('a dump has a text of millions of apostrophes beside one that is not UTF-8', async (t) => {

@@ -6,6 +6,7 @@ import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, statSync, write
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { cliPath, freePorts } from '../../lib/cli/node-process.js'
+import { connect } from '../../lib/client/client.js'
 import { hasCNode, startCCluster, startOwnCluster, type TestCluster } from '../support/cluster.js'
 import { dqlite, dqliteWith } from '../support/command.js'
 import { atTerminal, terminalMissing } from '../support/terminal.js'
@@ -95,7 +96,8 @@ atPty('a backup at a terminal leaves no trace of its bar', async (t) => {
   const { cluster, dir } = t.context
   const [address] = cluster.addresses as [string]
   const fill = 'CREATE TABLE big (x); INSERT INTO big SELECT zeroblob(200000) FROM json_each(json_array(1, 2, 3, 4, 5))'
-  t.is((await dqlite('shell', '-s', address, 'big', fill)).stderr, '')
+  await using db = await connect({ addresses: [address], database: 'big' })
+  await db.exec(fill)
   const file = path.join(dir, 'big.db')
   const argv = [process.execPath, cliPath, 'backup', '-s', address, 'big', file]
   const run = await atTerminal(argv, [['SHA-256', '']])
@@ -161,11 +163,11 @@ test('a dump makes again what is easily lost: where numbers go on, indexes of wo
   const { stdout: dump } = await dqlite('shell', '-s', address, 'full', '.dump')
   t.is((await dqliteWith(dump, 'shell', '-s', address, 'copied')).stderr, '')
   t.is((await dqlite('shell', '-s', address, 'copied', '.dump')).stdout, dump)
-  const ask = async (sql: string): Promise<string> =>
-    (await dqlite('shell', '-s', address, '-m', 'csv', 'copied', sql)).stdout.replace(/^.*\n/, '')
-  t.is(await ask('INSERT INTO numbered DEFAULT VALUES RETURNING id'), '10\n')
-  t.is(await ask("SELECT text FROM words WHERE words MATCH 'quick'"), 'a quick fox\n')
-  t.is(await ask('SELECT hex(text) FROM seen'), '610062\n62\n')
+  const questions = `INSERT INTO numbered DEFAULT VALUES RETURNING id;
+    SELECT text FROM words WHERE words MATCH 'quick';
+    SELECT hex(text) AS bytes FROM seen`
+  const { stdout } = await dqlite('shell', '-s', address, '-m', 'csv', 'copied', questions)
+  t.is(stdout, 'id\n10\ntext\na quick fox\nbytes\n610062\n62\n')
 })
 
 test('what sqlite3 dumps of an index of words makes it again', async (t) => {
@@ -197,7 +199,8 @@ COMMIT;
 
 test('a script whose reader leaves ends as other commands do, not as if all were done', async (t) => {
   const [address] = t.context.cluster.addresses as [string]
-  const rows = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 200000) SELECT i FROM n'
+  const rows =
+    'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 2000) SELECT hex(zeroblob(500)) AS a FROM n'
   const child = spawn(process.execPath, [cliPath, 'shell', '-s', address, 'left', `${rows}; CREATE TABLE late (a)`])
   await once(child.stdout, 'data')
   child.stdout.destroy()
