@@ -3,6 +3,7 @@ import test from 'ava'
 import { once } from 'node:events'
 import net from 'node:net'
 import { mock } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { surveyCluster } from '../../lib/cli/survey.js'
 import { connect } from '../../lib/client/client.js'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
@@ -12,6 +13,12 @@ import { until } from '../app/support.js'
 import { dqlite } from '../support/command.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
+
+/** For what takes its time: surveys without a pause would keep the members, which are in this process, from their work. */
+const surveyLater: typeof surveyCluster = async (options) => {
+  await sleep(200)
+  return surveyCluster(options)
+}
 
 test('members that answer and do not reach each other are told apart from those that are about to elect', async (t) => {
   let isCut = false
@@ -40,7 +47,7 @@ test('members that answer and do not reach each other are told apart from those 
   isCut = true
   for (const socket of sockets) socket.destroy()
   for (;;) {
-    const { diagnosis } = await surveyCluster({ ...ask, electionMs: 0 })
+    const { diagnosis } = await surveyLater({ ...ask, electionMs: 0 })
     if (diagnosis.verdict !== 'noLeader' || !diagnosis.advice.includes('They do not reach each other')) continue
     t.is(diagnosis.votersAnswering, 3)
     t.regex(diagnosis.advice, /newest log is that of \d \(.*\): entry \d+ of term \d+\./)
@@ -57,7 +64,7 @@ test('a cluster is not healthy while the disk of a follower stands still', async
   const nodes = await startNodes(t, 3, (id) => (id === 3 ? { disk } : {}))
   t.teardown(() => disk.goOn())
   const ask = { addresses: [nodes[0]!.address], answerTimeoutMs: 10_000, electionMs: 60_000 }
-  const diagnosis = async () => (await surveyCluster(ask)).diagnosis
+  const diagnosis = async () => (await surveyLater(ask)).diagnosis
   disk.isStopped = true
   await clientOf(t, nodes).exec('CREATE TABLE t (x)')
   await until(async () => (await diagnosis()).verdict === 'degraded', 'degraded')
@@ -83,7 +90,7 @@ test('a cluster is not healthy while the answers of a voter do not reach the lea
   isCut = true
   for (const socket of sockets) socket.destroy()
   await until(async () => {
-    const { verdict, advice } = (await surveyCluster({ ...ask, electionMs: 0 })).diagnosis
+    const { verdict, advice } = (await surveyLater({ ...ask, electionMs: 0 })).diagnosis
     return verdict === 'degraded' && /not heard by the leader: 3 \(.*\)\. One more that fails/.test(advice)
   }, 'degraded')
   // It shows nothing of this, so it does not wait for its end.
