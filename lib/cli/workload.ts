@@ -2,6 +2,7 @@
  * Concurrent clients that write rows, and the ledger of what each was told: acknowledged, refused, or unknown. Knows
  * the client's promises about outcomes. Does not know which nodes are alive.
  */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Client } from '../client/client.js'
 import { DqliteError } from '../errors.js'
 
@@ -64,6 +65,8 @@ export interface WorkloadOptions {
 
 export class Workload {
   readonly ledger = new Ledger()
+  /** Of each writer after each row; it may be changed while they write. */
+  restMs = 0
   readonly #options: WorkloadOptions
   readonly #writers: Promise<void>[] = []
   #isStopping = false
@@ -117,6 +120,7 @@ export class Workload {
           else if (error.retryable) ledger.refused++
           else throw error
         }
+        if (this.restMs > 0) await sleep(this.restMs)
       }
     } finally {
       await client.close()

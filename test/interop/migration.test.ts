@@ -20,7 +20,7 @@ async function leadElsewhere(cluster: MixedCluster, member: MemberProcess): Prom
 
 async function migrate(
   t: ExecutionContext,
-  step: (cluster: MixedCluster, member: MemberProcess, to: Kind) => Promise<void>,
+  step: (cluster: MixedCluster, member: MemberProcess, to: Kind, workload: Workload) => Promise<void>,
 ): Promise<void> {
   t.timeout(180_000 + interopSeconds * 1000)
   // C's own snapshot settings: by ours the log is longer, and a C node that takes it over applies all of it when it starts.
@@ -38,7 +38,7 @@ async function migrate(
       for (const member of [...cluster.members]) {
         const atMs = performance.now()
         await leadElsewhere(cluster, member)
-        await step(cluster, member, to)
+        await step(cluster, member, to, workload)
         await workload.ledger.nextAcknowledgement()
         await sleep(writeMs)
         pauses.push(Math.round(workload.ledger.longestPauseMs(atMs)))
@@ -61,7 +61,10 @@ test('three C nodes become ours and go back in place, under writes, and lose not
   }))
 
 test('three C nodes become ours and go back by adding members and removing others, under writes, and lose nothing', (t) =>
-  migrate(t, async (cluster, member, to) => {
+  migrate(t, async (cluster, member, to, workload) => {
+    // C applies old entries hardly faster than ours makes new ones: it may never catch up with writers that do not rest.
+    if (to === 'C') workload.restMs = 50
     await cluster.add(await cluster.launch(to))
+    workload.restMs = 0
     await cluster.remove(member)
   }))
