@@ -19,8 +19,6 @@ const test = cMissing === undefined ? anyTest : anyTest.skip
 
 /** Changes of hands; more where there is time. */
 const rounds = interopSeconds > 10 ? 20 : 4
-/** Ours puts the statements of a request into one entry, and snapshots count entries. */
-const rowsPerRequest = { C: 50, ours: 1 } as const
 /** More than the 1024 entries after which C takes a snapshot. */
 const rowsPerRound = 1050
 
@@ -32,10 +30,10 @@ class Book {
   sent = 0
 
   /** Writes until there are so many rows, or, without an end, until the member is gone. */
-  async write(db: Client, kind: Kind, untilRows: number): Promise<void> {
+  async write(db: Client, rowsPerRequest: number, untilRows: number): Promise<void> {
     try {
       while (this.acknowledged < untilRows) {
-        const rows = Array.from({ length: rowsPerRequest[kind] }, (_, i) => this.next + i)
+        const rows = Array.from({ length: rowsPerRequest }, (_, i) => this.next + i)
         this.sent = this.next + rows.length
         await db.exec(
           rows.map((a) => `INSERT INTO t VALUES (${a}, hex(zeroblob(${(a * 37) % 900})), ${a} * 7)`).join(';'),
@@ -61,7 +59,12 @@ const content = `SELECT count(*) AS n, count(DISTINCT a) AS d, coalesce(max(a), 
 
 async function passAround(
   t: ExecutionContext,
-  { kinds, end, flags }: { kinds: readonly Kind[]; end: 'kill' | 'stop'; flags: readonly string[] },
+  {
+    kinds,
+    end,
+    flags,
+    rowsPerEntry,
+  }: { kinds: readonly Kind[]; end: 'kill' | 'stop'; flags: readonly string[]; rowsPerEntry: number },
 ): Promise<void> {
   const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
@@ -70,6 +73,8 @@ async function passAround(
   let snapshots = 0
   for (let round = 0; round < rounds; round++) {
     const kind = kinds[round % kinds.length]!
+    // Ours puts the statements of a request into one entry, and snapshots count entries.
+    const rowsPerRequest = kind === 'C' ? 50 : rowsPerEntry
     const member = await MemberProcess.start(kind, options)
     t.teardown(() => member.kill())
     const db = new Client({ addresses: [options.address], database: 'app', timeoutMs: 10_000 })
@@ -80,11 +85,11 @@ async function passAround(
     t.true(book.settle(n), `${kind}, round ${round}: ${n} rows, ${book.acknowledged} acknowledged, ${book.sent} sent`)
     t.deepEqual([found!.d, found!.last, found!.sevens], [n, n - 1, Math.abs(7 * ((n * (n - 1)) / 2))])
     t.deepEqual([...(await db.query('PRAGMA integrity_check', [], { rowMode: 'array' }))], [['ok']])
-    await book.write(db, kind, n + rowsPerRound)
+    await book.write(db, rowsPerRequest, n + rowsPerRound)
     await eventually(`a snapshot of ${kind}`, () => (snapshotsIn(options.dir)[0] ?? 0) > snapshots)
     snapshots = snapshotsIn(options.dir)[0]!
     // And now in the middle of it.
-    const writing = book.write(db, kind, Infinity)
+    const writing = book.write(db, rowsPerRequest, Infinity)
     await eventually('more rows', () => book.acknowledged > n + rowsPerRound)
     await member[end]()
     await db.close({ timeoutMs: 1 })
@@ -93,8 +98,8 @@ async function passAround(
   t.log(`${book.acknowledged} rows after ${rounds} changes of hands, the newest snapshot at ${snapshots}`)
 }
 
-// Ours takes a snapshot whenever a thousand entries are due for one, so that each finds the other's.
-const flags = ['--snapshot-threshold', '500', '--snapshot-trailing', '600']
+// A round of ours has 350 entries, which fill two segments, and a snapshot half way, so that each finds the other's.
+const flags = ['--snapshot-threshold', '165', '--snapshot-trailing', '200']
 
 for (const [kinds, end] of [
   [['C', 'ours'], 'kill'],
@@ -102,7 +107,7 @@ for (const [kinds, end] of [
 ] as const)
   test(`a directory goes from ${kinds.join(' to ')} and back, with a ${end} each time, and keeps every acknowledged row`, async (t) => {
     t.timeout(120_000 + rounds * 10_000)
-    await passAround(t, { kinds, end, flags })
+    await passAround(t, { kinds, end, flags, rowsPerEntry: 3 })
   })
 
 const whereThereIsTime = cMissing === undefined && interopSeconds > 0 ? anyTest : anyTest.skip
@@ -110,7 +115,7 @@ whereThereIsTime('a directory of C is taken over without a snapshot of ours, and
   t.timeout(120_000 + rounds * 10_000)
   // C's own settings.
   const flags = ['--snapshot-threshold', '1024', '--snapshot-trailing', '8192']
-  await passAround(t, { kinds: ['C', 'ours', 'ours', 'C'], end: 'kill', flags })
+  await passAround(t, { kinds: ['C', 'ours', 'ours', 'C'], end: 'kill', flags, rowsPerEntry: 1 })
 })
 
 test('C starts beside what ours has kept of a torn write, and leaves it there', async (t) => {
