@@ -110,7 +110,8 @@ test('one of ours as leader sends its snapshot to a C node, to a new one and to 
   const newest = (member: MemberProcess): number => snapshotsIn(member.options.dir)[0] ?? 0
   /** Snapshots are taken beside the writes. Of these rows the last has some MiB: many pieces, more than a socket takes. */
   const fillUntilSnapshotBeyond = async (index: number): Promise<void> => {
-    for (; newest(leader!) <= index; rows += 20) await fill(cluster, 20)
+    const insert = `INSERT INTO t (b) VALUES ${Array.from({ length: 20 }, () => '(hex(randomblob(100)))').join()}`
+    for (; newest(leader!) <= index; rows += 20) await db.exec(insert)
   }
   await fillUntilSnapshotBeyond(200)
   for (const follower of followers) await cluster.add(follower)
