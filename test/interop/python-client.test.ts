@@ -37,10 +37,21 @@ const python = path.join(dir, 'venv/bin/python')
 function whyNot(): string | undefined {
   const found = findPython()
   if (found === undefined) return 'Python 3.13 is not installed'
-  const pip = ['-m', 'pip', 'install', '--quiet', '--disable-pip-version-check', '--retries', '0', '--timeout', '10']
+  // To put pip into the environment takes longer than all the rest: that of the system does, where there is one.
+  const hasPip = spawnSync(found, ['-c', 'import pip'], { stdio: 'ignore' }).status === 0
+  const install = [
+    'install',
+    '--quiet',
+    '--no-compile',
+    '--disable-pip-version-check',
+    '--retries',
+    '0',
+    '--timeout',
+    '10',
+  ]
   for (const [program, args] of [
-    [found, ['-m', 'venv', path.join(dir, 'venv')]],
-    [python, [...pip, ...packages]],
+    [found, ['-m', 'venv', ...(hasPip ? ['--without-pip'] : []), path.join(dir, 'venv')]],
+    [hasPip ? found : python, ['-m', 'pip', '--python', python, ...install, ...packages]],
   ] as const) {
     const { status, stderr, error } = spawnSync(program, args, { encoding: 'utf8', timeout: installMs })
     if (status !== 0)
