@@ -20,8 +20,15 @@ export const goSources = path.join(projectRoot, 'test/interop/go')
 export function goEnvironment(): NodeJS.ProcessEnv {
   const cache = process.env['GOCACHE'] ?? path.join(tmpdir(), 'dqlite-go-cache')
   mkdirSync(cache, { recursive: true })
-  // The compiler is short-lived, and would spend a fifth of its time collecting garbage.
-  return { ...process.env, CGO_ENABLED: '0', GOTOOLCHAIN: 'local', GOFLAGS: '', GOCACHE: cache, GOGC: '400' }
+  // The compiler is short-lived, and would spend a fifth of its time collecting garbage. DWARF is half of the linker's work.
+  return {
+    ...process.env,
+    CGO_ENABLED: '0',
+    GOTOOLCHAIN: 'local',
+    GOFLAGS: '-ldflags=-w',
+    GOCACHE: cache,
+    GOGC: '400',
+  }
 }
 
 /** Builds with C. For other CGO_CFLAGS Go would compile `net` once more, and all that imports it. */
