@@ -60,12 +60,14 @@ const differencesToBoth: readonly Difference[] = [
   }),
 ]
 
+export const unknownType = 'failure 1005 "unrecognized request type"'
+
 export const differencesToOld: readonly Difference[] = [
   ...differencesToBoth,
   // ------------------------------------------------------------------------------------ defects of 1.11 (§7, §19)
   when('a type that does not exist is refused instead of falling silent (§1.5)', {
     theirs: 'silence',
-    ours: 'failure 1005 "unrecognized request type"',
+    ours: unknownType,
   }),
   when('a name is never taken for a longer one that begins with it', {
     sequence: 'a name with which another one begins',

@@ -9,7 +9,7 @@ import { play, type Step } from '../support/exchange.js'
 import { cMissing, interopSeconds, MemberProcess } from '../support/members.js'
 import { temporaryDirectory } from '../support/temporary.js'
 import { deadly, fixed, generated, type Sequence } from './differential-cases.js'
-import { differencesToNew, differencesToOld } from './differences.js'
+import { differencesToNew, differencesToOld, unknownType } from './differences.js'
 
 const test = cMissing === undefined ? anyTest.serial : anyTest.serial.skip
 
@@ -47,8 +47,8 @@ async function compare(
   let compared = 0
   const unexpected: Found[] = []
   for (const sequence of sequences) {
-    const theirs = await play(members.c.address, sequence.steps, sequence.protocol)
     const ours = await play(members.ours.address, sequence.steps, sequence.protocol)
+    const theirs = await play(members.c.address, sequence.steps, sequence.protocol, (i) => ours[i] === unknownType)
     for (const [i, step] of sequence.steps.entries()) {
       const [their, our] = [theirs[i] ?? 'not asked', ours[i] ?? 'not asked']
       if (their === 'not asked' || our === 'not asked') break

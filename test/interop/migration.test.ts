@@ -26,7 +26,6 @@ async function migrate(
   // C's own snapshot settings: by ours the log is longer, and a C node that takes it over applies all of it when it starts.
   const flags = ['--snapshot-threshold', '1024', '--snapshot-trailing', '8192']
   const cluster = await MixedCluster.start(t, ['C', 'C', 'C'], { flags })
-  // Two writers: more of them, led by ours, can outrun a C node that joins on a machine with other work to do.
   const workload: Workload = await cluster.startWorkload(2)
   await workload.ledger.nextAcknowledgement()
   const beganAtMs = performance.now()

@@ -237,7 +237,8 @@ function describe(messages: readonly RawMessage[], { address }: Masks): string {
   }
 }
 
-const silenceMs = 1000
+/** Without an answer for so long there is none. Only where that is expected may a busy machine be mistaken for it. */
+const silenceMs = { expected: 1000, unexpected: 30_000 }
 
 class Conversation {
   readonly #socket: net.Socket
@@ -258,8 +259,8 @@ class Conversation {
     socket.on('end', end).on('close', end).on('error', end)
   }
 
-  async #next(): Promise<RawMessage | 'closed' | 'silence'> {
-    const deadlineMs = performance.now() + silenceMs
+  async #next(waitMs: number): Promise<RawMessage | 'closed' | 'silence'> {
+    const deadlineMs = performance.now() + waitMs
     for (;;) {
       const message = this.#stream.next()
       if (message !== undefined) return message
@@ -276,11 +277,11 @@ class Conversation {
   }
 
   /** The answer, or how there was none; then the connection is of no use. */
-  async exchange({ bytes, shape }: Step, masks: Masks): Promise<string> {
+  async exchange({ bytes, shape }: Step, masks: Masks, waitMs: number): Promise<string> {
     this.#socket.write(bytes)
     const messages: RawMessage[] = []
     for (;;) {
-      const message = await this.#next()
+      const message = await this.#next(waitMs)
       if (typeof message === 'string') return message
       messages.push(message)
       if (shape === 'drain') {
@@ -302,7 +303,12 @@ class Conversation {
 }
 
 /** Plays the steps to the server there; one text per step, up to the first without an answer. */
-export async function play(address: string, steps: readonly Step[], protocol = 1n): Promise<string[]> {
+export async function play(
+  address: string,
+  steps: readonly Step[],
+  protocol = 1n,
+  mayBeSilent: (step: number) => boolean = () => false,
+): Promise<string[]> {
   const port = Number(address.slice(address.lastIndexOf(':') + 1))
   const connections = new Map<number, Conversation>()
   const answers: string[] = []
@@ -317,7 +323,8 @@ export async function play(address: string, steps: readonly Step[], protocol = 1
         conversation = new Conversation(socket)
         connections.set(step.connection, conversation)
       }
-      const answer = await conversation.exchange(step, { address })
+      const waitMs = mayBeSilent(answers.length) ? silenceMs.expected : silenceMs.unexpected
+      const answer = await conversation.exchange(step, { address }, waitMs)
       answers.push(answer)
       if (answer === 'silence' || answer === 'closed') break
     }
