@@ -354,10 +354,11 @@ export class Node {
     // Copies: Raft counts its majority by its own.
     const leader = this.#driver.leader()
     return {
-      ...this.#driver.report.status,
       id: this.id,
       leader: leader && { ...leader },
       servers: this.#driver.configuration().servers.map((server) => ({ ...server })),
+      // Last: in Node 20 what follows a leading spread makes new hidden classes at each call.
+      ...this.#driver.report.status,
     }
   }
 
