@@ -181,10 +181,11 @@ test('a result of several batches: the first closes at a page, later ones may be
   t.is(outcome.kind, 'done')
   t.is(rows, 20_000)
   t.is(decodeRows(first).length, 255) // the message was given away and stays as it was
-  t.deepEqual(query(connection, 'SELECT 1, zeroblob(60000)')[0]![1], Buffer.alloc(60_000))
+  t.true(Buffer.alloc(60_000).equals(query(connection, 'SELECT 1, zeroblob(60000)')[0]![1] as Buffer))
   // One step of SQLite's makes it, which nothing could interrupt: not on the loop.
   t.throws(() => query(connection, 'SELECT zeroblob(3000000)'), { message: 'overBudget' })
-  t.deepEqual((await queryOnWorker(connection, 'SELECT zeroblob(3000000)'))[0]![0], Buffer.alloc(3_000_000))
+  const large = (await queryOnWorker(connection, 'SELECT zeroblob(3000000)'))[0]![0] as Buffer
+  t.true(large.equals(Buffer.alloc(3_000_000)))
   await engine.close()
 })
 

@@ -28,10 +28,10 @@ test('a captured transaction applied elsewhere gives the identical image', async
   t.is(leader.speculative, 4)
   t.is(replicate(leader, follower), 4)
   t.is(leader.speculative, 0)
-  t.deepEqual(imageOf(leader), imageOf(follower))
+  t.true(imageOf(leader).equals(imageOf(follower)))
   t.is(leader.checkpoint(), 'done')
   t.is(leader.walFrames, 0)
-  t.deepEqual(imageOf(leader), imageOf(follower))
+  t.true(imageOf(leader).equals(imageOf(follower)))
   t.deepEqual(query(connection, 'PRAGMA integrity_check'), [['ok']])
   await close()
 })
@@ -57,7 +57,7 @@ test('a database that has shrunk gives its pages back without waiting for more f
   exec(connection, 'INSERT INTO t VALUES(1)')
   replicate(leader, follower)
   t.deepEqual(await livePages(), [3, 2])
-  t.deepEqual(imageOf(leader), imageOf(follower))
+  t.true(imageOf(leader).equals(imageOf(follower)))
 })
 
 test('only a database at rest is tidied, also one that has shrunk beside a reader', async (t) => {
@@ -84,7 +84,7 @@ test('only a database at rest is tidied, also one that has shrunk beside a reade
   t.true((await haveFrames(1_000_000))[1])
   image.close()
   t.deepEqual(await haveFrames(1_000_000), [false, false])
-  t.deepEqual(imageOf(leader), imageOf(follower))
+  t.true(imageOf(leader).equals(imageOf(follower)))
 })
 
 test('what a database leaves that has shrunk is freed a part in a turn of the loop', async (t) => {
@@ -130,7 +130,7 @@ test('a commit after a cache spill and a failed statement is captured whole', as
   t.true(command.byteLength < 40_000)
   follower.apply(command)
   leader.publish()
-  t.deepEqual(imageOf(leader), imageOf(follower))
+  t.true(imageOf(leader).equals(imageOf(follower)))
   const fresh = follower.connect()
   t.deepEqual(query(fresh, 'SELECT id FROM t'), [[5000n], [9000n], [9001n]])
   t.deepEqual(query(fresh, 'PRAGMA integrity_check'), [['ok']])
@@ -156,12 +156,12 @@ test('reads see what is published, writes see everything, and the tail can be dr
   t.is(leader.connections, 0)
   leader.dropSpeculative()
   t.is(leader.takeCaptured(), undefined)
-  t.deepEqual(imageOf(leader), imageOf(follower))
+  t.true(imageOf(leader).equals(imageOf(follower)))
   writer = follower.connect()
   exec(writer, 'INSERT INTO t VALUES(77)')
   replicate(follower, leader)
   t.deepEqual(query(leader.connect(), 'SELECT * FROM t'), [[0n], [77n]])
-  t.deepEqual(imageOf(leader), imageOf(follower))
+  t.true(imageOf(leader).equals(imageOf(follower)))
   await close()
 })
 
@@ -202,7 +202,7 @@ test('a large command gets its own memory, small ones share a slab', async (t) =
     follower.apply(command)
     leader.publish()
   }
-  t.deepEqual(imageOf(leader), imageOf(follower))
+  t.true(imageOf(leader).equals(imageOf(follower)))
   await close()
 })
 
@@ -231,11 +231,11 @@ test('an image restores into another database, in any chunks', async (t) => {
   const restore = follower.restore(image.length)
   for (let at = 0; at < image.length; at += 5000) restore.write(image.subarray(at, at + 5000))
   restore.finish()
-  t.deepEqual(imageOf(follower), image)
+  t.true(imageOf(follower).equals(image))
   t.deepEqual(query(follower.connect(), 'SELECT count(*) FROM t'), [[100n]])
   exec(connection, 'DELETE FROM t WHERE id = 1')
   replicate(leader, follower)
-  t.deepEqual(imageOf(follower), imageOf(leader))
+  t.true(imageOf(follower).equals(imageOf(leader)))
   const short = follower.restore(8192)
   short.write(image.subarray(0, 4096))
   t.throws(
@@ -247,7 +247,7 @@ test('an image restores into another database, in any chunks', async (t) => {
   const aborted = leader.restore(4096)
   aborted.write(image.subarray(0, 4096))
   aborted.abort()
-  t.deepEqual(imageOf(follower), imageOf(leader))
+  t.true(imageOf(follower).equals(imageOf(leader)))
   await close()
 })
 
