@@ -29,9 +29,9 @@ async function addedAnew(t: ExecutionContext, ...program: string[]): Promise<str
 
 test('no kind of call makes a hidden class each time, in the client or in the node', async (t) => {
   const program = fileURLToPath(new URL('../../bench/calls.js', import.meta.url))
-  // Node 26 makes one for each module that it loads.
-  const atStart = await addedAnew(t, program, '1', '1')
   const all = await addedAnew(t, program, String(calls), '1')
+  // Node 26 makes one for each module that it loads.
+  const atStart = all.length === 0 ? [] : await addedAnew(t, program, '1', '1')
   t.deepEqual(
     all.filter((place) => !atStart.includes(place)),
     [],
