@@ -17,6 +17,19 @@ import { abortedCall, isKept } from '../support/garbage.js'
 import { temporaryDirectory } from '../support/temporary.js'
 import { allSee, freeAddresses, openApp, openApps, quick, until } from './support.js'
 
+// A few at a time. All at once are over a hundred members on one loop, whose heartbeats alone fill it: elections come that no
+// test has asked for, and calls get near their time limits.
+const atOnceMax = 8
+let unfinished = 0
+const waiting: (() => void)[] = []
+test.beforeEach(async () => {
+  if (++unfinished > atOnceMax) await new Promise<void>((resolve) => waiting.push(resolve))
+})
+test.afterEach.always(() => {
+  unfinished--
+  waiting.shift()?.()
+})
+
 test('a single member is ready at once, and finds its data again', async (t) => {
   const dir = path.join(temporaryDirectory(t), 'not', 'there', 'yet')
   const [address] = await freeAddresses(1)
