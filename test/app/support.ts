@@ -4,7 +4,7 @@ import path from 'node:path'
 import type { AppOptions } from '../../lib/app/app-options.js'
 import { App } from '../../lib/app/app.js'
 import { freePorts } from '../../lib/cli/node-process.js'
-import { temporaryDirectory } from '../support/temporary.js'
+import { smallReserve, temporaryDirectory } from '../support/temporary.js'
 
 export const until = async (condition: () => boolean | Promise<boolean>, what: string): Promise<void> => {
   const endMs = performance.now() + 60_000
@@ -48,6 +48,7 @@ export async function openApps(
         address,
         ...(i > 0 && { cluster: [addresses[0]!] }),
         ...options,
+        limits: { ...smallReserve, ...options.limits },
       }),
     ),
   )

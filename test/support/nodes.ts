@@ -7,7 +7,7 @@ import { freePorts } from '../../lib/cli/node-process.js'
 import { Client, type ClientOptions } from '../../lib/client/client.js'
 import type { NodeOptions } from '../../lib/node/node-options.js'
 import { Node } from '../../lib/node/node.js'
-import { temporaryDirectory } from './temporary.js'
+import { smallReserve, temporaryDirectory } from './temporary.js'
 import { windowLimits } from './window.js'
 
 /** Node 1 founds the cluster, the others are its voters. `options` are those of each. */
@@ -22,7 +22,7 @@ export async function startNodes(
     const id = i + 1
     const dir = temporaryDirectory(t)
     const own = typeof options === 'function' ? options(id) : options
-    const limits = { ...windowLimits(), ...own.limits }
+    const limits = { ...smallReserve, ...windowLimits(), ...own.limits }
     const node = await Node.start({ id, address: `127.0.0.1:${port}`, dir, ...own, limits })
     t.teardown(() => node.close())
     nodes.push(node)

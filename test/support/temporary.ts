@@ -17,3 +17,6 @@ export function temporaryDirectory(t: Pick<ExecutionContext, 'teardown'>): strin
   t.teardown(() => removeDirectory(dir))
   return dir
 }
+
+/** Limits of a node whose disk never gets full. In a directory that lies in memory, each start pays for every page of its reserve. */
+export const smallReserve = { diskReserveBytes: 64 * 1024 } as const
