@@ -52,6 +52,8 @@ export function sha256Of(parts: Iterable<Uint8Array>): string {
 
 /** The whole dump has no limit; that nothing comes for `--timeout` ends it. */
 const dumpMsMax = 86_400_000
+/** For a question after `comeLast`: on a busy machine it is this process that takes the time. */
+const lateQuestionMsMin = 60_000
 const watchMs = 100
 /** From here on a dump is worth a bar, which needs to know its size. */
 const largeBytes = 256 * 1024
@@ -162,7 +164,8 @@ async function save(database: string, file: string, flags: BackupFlags): Promise
     doneBytes += bytes
     if (isFirst && process.stderr.isTTY) void sizeOf(database, flags).then((size) => (totalBytes ??= size))
   }
-  const work = { signal: stop.signal, onDone, functions: () => functionsOfLeader(database, flags, stop.signal) }
+  const functions: MembersFunctions = () => functionsOfLeader(database, flags, stop.signal, lateQuestionMsMin)
+  const work = { signal: stop.signal, onDone, functions }
   try {
     const { signal } = stop
     // A dump has all the time it wants: whether there is somebody to give it is asked before.
@@ -256,17 +259,16 @@ async function sizeOf(database: string, flags: BackupFlags): Promise<number | un
   }
 }
 
-/** None if it does not say: what was found without them then stands. */
 export async function functionsOfLeader(
   database: string,
   flags: ClusterFlags,
   signal: AbortSignal,
+  timeoutMsMin = 0,
 ): ReturnType<MembersFunctions> {
-  const client = await clientFromFlags(flags, { database })
+  const timeoutMs = Math.max(timeoutMsMin, millisecondsFrom(flags.timeout))
+  const client = await clientFromFlags(flags, { database, timeoutMs })
   try {
     return await client.query<SqlValue[]>(functionsQuery, [], { rowMode: 'array', signal })
-  } catch {
-    return []
   } finally {
     await client.close({ timeoutMs: 1000 })
   }

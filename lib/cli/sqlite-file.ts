@@ -106,9 +106,16 @@ export class SqliteFile {
       if (!(error instanceof DqliteError)) throw error
       return found // too damaged to be looked at
     }
+    let theirs
+    try {
+      theirs = await membersFunctions()
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error
+      return `${found}; unless the members have replaced a function of SQLite's, which they could not be asked: ${error.message}`
+    }
     const names = new Set(ours.map(([name]) => name))
     const same = new Set(ours.map(String))
-    const replaced = (await membersFunctions()).filter(
+    const replaced = theirs.filter(
       (row) => names.has(row[0]) && Number(row[1]) === 0 && row[2] === 's' && !same.has(String(row)),
     )
     if (replaced.length === 0) return found

@@ -390,6 +390,10 @@ test("nor for a function of theirs that has the name of one of SQLite's", async 
   t.teardown(() => opened.close())
   const theirs: MembersFunctions = () => source.query<SqlValue[]>(functionsQuery, [], { rowMode: 'array' })
   t.is(await opened.problem(theirs), 'row 1 missing from index k')
+  await node.close()
+  await t.throwsAsync(restoreFile(file, 'other', { addresses: address, timeout: '50' }, new AbortController().signal), {
+    message: /upper\(\); unless the members have replaced a function of SQLite's, which they could not be asked: ./,
+  })
 })
 
 test('a damaged index of words is not taken for one that lacks its tokenizer, nor hidden by such a one', async (t) => {
