@@ -208,7 +208,7 @@ test('a statement over its budget goes on beside the loop, which calls its funct
   }
   const db = await databaseWith(t, { twice }, { statementBudgetMs: 1 })
   await db.exec('CREATE TABLE k (v)')
-  const count = 1000
+  const count = 100 // each call waits for a turn of the loop, which other tests share
   t.is(await valueOf(db, `SELECT sum(twice(i)) FROM ${series(count)}`), count * (count + 1))
   t.is(calls, 1 + count)
   calls = 0

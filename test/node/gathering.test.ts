@@ -19,6 +19,8 @@ async function withOneUnderWay(t: ExecutionContext, { isLoopBusy = false, isOwnD
   }
   const size = isOwnDisk ? 1 : 2
   const optionsOf = (id: number) => ({
+    // However long the disk is held, no write is kept out for that.
+    limits: { pipelineMsMax: 60_000 },
     ...(id === size && { disk }),
     ...(id === 1 && { seams: { isLoopBusy: answer } }),
   })

@@ -46,6 +46,7 @@ export async function runForeignClient(t: ExecutionContext, client: ForeignClien
   const [status] = (await once(run, 'close')) as [number | null]
   for (const line of output.trimEnd().split('\n')) t.log(line)
   t.is(status, 0, output)
+  await Promise.race(nodes.map((node) => node.ended)) // the end of the program may be heard of first
   // Who was not killed is still alive: no request of a foreign client brings a node down.
   t.is(nodes.filter((node) => node.hasEnded).length, 1)
 }
