@@ -141,8 +141,8 @@ switch (job) {
     await build()
     installPrisma()
     withoutAuthorities()
-    // Many tests wait for processes of their own: half as many files again as processors keep these busy.
-    node('node_modules/ava/entrypoints/cli.mjs', `--concurrency=${Math.ceil(1.5 * availableParallelism())}`, ...args)
+    // Many tests wait for processes of their own: twice as many files as processors keep these busy.
+    node('node_modules/ava/entrypoints/cli.mjs', `--concurrency=${2 * availableParallelism()}`, ...args)
     break
   case 'install-prisma':
     installPrisma()
