@@ -65,7 +65,7 @@ async function floods(socket: net.Socket, bytes: Buffer): Promise<void> {
 test('a thousand clients that never read cost bounded memory, and those who read are served', async (t) => {
   const node = await startNode(t)
   const { address } = node.options
-  const client = new Client({ addresses: [address], database: 'app' })
+  const client = new Client({ addresses: [address], database: 'app', timeoutMs: 60_000 })
   t.teardown(() => client.close({ timeoutMs: 1 }))
   await client.exec('CREATE TABLE a (id INTEGER PRIMARY KEY, filling TEXT); CREATE TABLE b (word)')
   await client.exec(

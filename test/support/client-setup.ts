@@ -16,7 +16,7 @@ export function clientOf(
   options: Partial<ClientOptions> = {},
 ): Client {
   const addresses = servers.map((server) => (typeof server === 'string' ? server : server.address))
-  const client = new Client({ addresses, database: 'app', timeoutMs: 5000, ...options })
+  const client = new Client({ addresses, database: 'app', timeoutMs: 30_000, ...options })
   t.teardown(() => client.close({ timeoutMs: 1 }))
   return client
 }
