@@ -5,7 +5,7 @@ import path from 'node:path'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Worker } from 'node:worker_threads'
-import test, { type ExecutionContext } from 'ava'
+import anyTest, { type ExecutionContext } from 'ava'
 import { temporaryDirectory } from '../support/temporary.js'
 
 import { freePorts } from '../../lib/cli/node-process.js'
@@ -17,6 +17,9 @@ import { Node } from '../../lib/node/node.js'
 import { FaultyDisk, type Fault } from '../../lib/simulator/faulty-disk.js'
 import { recover } from '../../lib/storage/offline.js'
 import { until } from '../support/wire.js'
+
+// Some keep the loop busy for seconds, which the nodes of the others would take for slow disks and dead leaders.
+const test = anyTest.serial
 
 /** Elections within a second: the nodes are on one machine. */
 const networkLatencyNs = 20_000_000
