@@ -6,13 +6,12 @@
  *
  * A run removes only what is named before its own backup. So runs that overlap need no lock, and the newest stays whatever they do.
  */
-import { lstat, readdir, rm } from 'node:fs/promises'
+import { rm } from 'node:fs/promises'
 import path from 'node:path'
 import { DqliteError } from '../errors.js'
+import { filesNamed } from './backup-leftovers.js'
 
 const afterDatabase = /^-\d{8}T\d{6}\.\d{3}Z\.db(|\.sha256|\.partial|\.partial\.sha256)$/
-/** What is unfinished and was not written to for so long is of a run that was killed. One that lives after all fails, and harms nothing. */
-const abandonedAfterMs = 3_600_000
 
 export class BackupSeries {
   readonly #dir: string
@@ -34,18 +33,11 @@ export class BackupSeries {
     return path.join(this.#dir, `${this.#database}-${time.toISOString().replaceAll(/[-:]/g, '')}.db`)
   }
 
-  /** Before a backup, which may need the room. */
-  async removeAbandoned(nowMs: number): Promise<void> {
+  /** Neither a backup nor the checksum of one. */
+  async unfinished(): Promise<string[]> {
     const files = await this.#files()
-    const all = new Set(files)
-    for (const file of files) {
-      if (file.endsWith('.db') || (file.endsWith('.db.sha256') && all.has(file.slice(0, -'.sha256'.length)))) continue
-      const found = await lstat(file).catch((error: NodeJS.ErrnoException) => {
-        if (error.code !== 'ENOENT') throw error // or another run was quicker
-      })
-      // The clock may have gone back since.
-      if (found !== undefined && Math.abs(nowMs - found.mtimeMs) > abandonedAfterMs) await rm(file, { force: true })
-    }
+    const backups = new Set(files.filter((file) => file.endsWith('.db')))
+    return files.filter((file) => !backups.has(file.replace(/\.sha256$/, '')))
   }
 
   /** Leaves `keep` backups up to `made`, which is on the disk. Gives those that went, and those that stay for being later. */
@@ -57,16 +49,8 @@ export class BackupSeries {
     return { removed, later: backups.filter((file) => file > made) }
   }
 
-  /** Plain files of exactly these names, the oldest first. */
-  async #files(): Promise<string[]> {
-    const database = this.#database
-    const entries = await readdir(this.#dir, { withFileTypes: true })
-    return entries
-      .filter(
-        (each) =>
-          each.isFile() && each.name.startsWith(database) && afterDatabase.test(each.name.slice(database.length)),
-      )
-      .map(({ name }) => path.join(this.#dir, name))
-      .sort()
+  /** The oldest first. */
+  #files(): Promise<string[]> {
+    return filesNamed(this.#dir, this.#database, afterDatabase)
   }
 }

@@ -22,6 +22,7 @@ import type { ClusterFlags } from './cluster-flags.js'
 import { abortOnSignals } from './interruption.js'
 import { wholeNumber } from './flag-values.js'
 import { say, tell } from './output.js'
+import { filesNamed, removeAbandoned } from './backup-leftovers.js'
 import { BackupSeries } from './backup-series.js'
 import { comeLast, BackupPace } from './backup-pace.js'
 import { Progress } from './progress-bar.js'
@@ -119,9 +120,12 @@ async function saveInSeries(
 ): Promise<Saved & { readonly removed: readonly string[] }> {
   const series = new BackupSeries(dir, database)
   // The directory is not made: it may be that of a disk which is not mounted.
-  await series.removeAbandoned(Date.now()).catch((cause: unknown) => {
-    throw cannotWrite(`into the directory ${dir}`, cause)
-  })
+  await series
+    .unfinished()
+    .then(removeAbandoned)
+    .catch((cause: unknown) => {
+      throw cannotWrite(`into the directory ${dir}`, cause)
+    })
   const saved = await save(database, series.fileAt(new Date()), flags)
   const { removed, later } = await series.prune(saved.file, keep).catch((cause: Error) => {
     throw new DqliteError(
@@ -145,6 +149,10 @@ async function save(database: string, file: string, flags: BackupFlags): Promise
   } catch (cause) {
     throw cannotWrite(file, cause) // now, and not after a gigabyte has come
   }
+  // In a shared directory they may be another user's.
+  await partialsOf(file)
+    .then(removeAbandoned)
+    .catch((cause: Error) => tell(`warning: what killed backups have left was not removed: ${cause.message}`))
   const sockets: net.Socket[] = []
   // Without a database: opening one that does not exist would make it.
   const client = await clientFromFlags(flags, {
@@ -274,12 +282,16 @@ export async function functionsOfLeader(
   }
 }
 
+/** Not by the id of the process: in containers all runs have the same. */
+const newPartialOf = (file: string): string => `${file}.${randomBytes(4).toString('hex')}.partial`
+const partialsOf = (file: string): Promise<string[]> =>
+  filesNamed(path.dirname(file), path.basename(file), /^\.[0-9a-f]{8}\.partial(?:\.sha256)?$/)
+
 /** The file appears when it is whole, on the disk, and has been read again. Gives its SHA-256. */
 async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work: Work): Promise<string> {
   // In a series the name is new, unless two runs have begun in the same millisecond: then one of them gives way.
   const isInSeries = flags.keep !== undefined
-  // Not the id of the process: in containers all runs have the same.
-  const partial = isInSeries ? `${file}.partial` : `${file}.${randomBytes(4).toString('hex')}.partial`
+  const partial = isInSeries ? `${file}.partial` : newPartialOf(file)
   const partialSum = checksumFile(partial)
   try {
     // Rows are for those who may read them in the cluster.

@@ -325,6 +325,21 @@ test('backup --keep removes the oldest of its own names once it has a new one, a
   t.regex(stderr, /app-2999.* is the clock right/)
 })
 
+test('a backup removes what killed runs have left of its own name, also if it then fails', async (t) => {
+  const dir = temporaryDirectory(t)
+  const abandoned = ['app.db.0123abcd.partial', 'app.db.0123abcd.partial.sha256']
+  const foreign = ['abc.db.0123abcd.partial', 'app.db.partial', 'app.db.1.0123abcd.partial', 'app.db.sha256']
+  for (const name of [...abandoned, ...foreign]) {
+    writeFileSync(path.join(dir, name), '')
+    utimesSync(path.join(dir, name), 0, 0)
+  }
+  const running = 'app.db.ffffffff.partial'
+  writeFileSync(path.join(dir, running), '')
+  const nobody = { addresses: '127.0.0.1:1', timeout: '1' }
+  await t.throwsAsync(backup('app', path.join(dir, 'app.db'), nobody))
+  t.deepEqual(readdirSync(dir).sort(), [...foreign, running].sort())
+})
+
 test('a backup into a directory is told of --keep', async (t) => {
   await t.throwsAsync(backup('app', temporaryDirectory(t), {}), { code: 'BAD_PARAMETER', message: /--keep N/ })
 })
