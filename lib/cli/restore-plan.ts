@@ -48,6 +48,8 @@ export interface RestorePlan {
 /** Of a result, in SQLite. */
 const columnsMax = 2000
 const sequencesQuery = "SELECT 1 FROM sqlite_master WHERE name = 'sqlite_sequence'"
+/** Only a table that counts makes it, and it outlives that. */
+const makeSequences = 'CREATE TABLE dqlite_counts (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE dqlite_counts'
 
 async function listOf(source: SqliteFile, sql: string): Promise<SqlValue[][]> {
   const list: SqlValue[][] = []
@@ -200,6 +202,7 @@ export const storedRows = { rowMode: 'array', integers: 'bigint', dates: 'raw' }
 export async function finish(plan: RestorePlan, tx: Transaction): Promise<void> {
   // The rows have made counters, also where the file has none.
   if ((await tx.query(sequencesQuery)).length > 0) await tx.exec('DELETE FROM sqlite_sequence')
+  else if (plan.sequences.length > 0) await tx.exec(makeSequences)
   for (const pair of plan.sequences) await tx.exec('INSERT INTO sqlite_sequence (name, seq) VALUES (?, ?)', pair)
   if (plan.virtualTables.length > 0) await declareVirtualTables(plan, tx)
   for (const sql of plan.afterwards) await tx.exec(sql)

@@ -187,6 +187,12 @@ for (const [what, sql, queries, before] of [
     ['SELECT * FROM sqlite_sequence'],
   ],
   [
+    'a counter comes back that was set by hand, though no table counts any more',
+    `CREATE TABLE gone (a INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE gone;
+     CREATE TABLE t (a INTEGER PRIMARY KEY); INSERT INTO sqlite_sequence VALUES ('t', 1000)`,
+    ['SELECT * FROM sqlite_sequence', 'SELECT name FROM sqlite_master ORDER BY name'],
+  ],
+  [
     'the version of a database whose tables were dropped gives way to that of the file, also to 0',
     'CREATE TABLE t (a)',
     ['PRAGMA user_version', 'PRAGMA application_id'],
