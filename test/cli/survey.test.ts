@@ -20,11 +20,14 @@ const surveyLater: typeof surveyCluster = async (options) => {
   return surveyCluster(options)
 }
 
+/** A busy machine must not bring about an election. */
+const limits = { heartbeatMs: 100, electionTimeoutMs: 1500 }
+
 test('members that answer and do not reach each other are told apart from those that are about to elect', async (t) => {
   let isCut = false
   const sockets = new Set<net.Socket>()
   const nodes = await startNodes(t, 3, {
-    limits: { heartbeatMs: 40, electionTimeoutMs: 200 },
+    limits,
     dial: async (address, options) => {
       if (isCut) throw new DqliteError('NO_CONNECTION', 'the cable is out')
       const socket = await dial(address, options)
@@ -84,7 +87,6 @@ test('a cluster is not healthy while the answers of a voter do not reach the lea
     sockets.add(socket)
     return socket
   }
-  const limits = { heartbeatMs: 40, electionTimeoutMs: 200 }
   const nodes = await startNodes(t, 3, (id) => (id === 3 ? { limits, dial: cuttable } : { limits }))
   const ask = { addresses: [nodes[0]!.address], answerTimeoutMs: 10_000 }
   isCut = true

@@ -160,9 +160,11 @@ export class MixedCluster {
   readonly members: MemberProcess[] = []
   readonly dir: string
   readonly #t: ExecutionContext
+  readonly #flags: readonly string[]
   #lastId = 0
 
-  private constructor(t: ExecutionContext, dir: string) {
+  private constructor(t: ExecutionContext, dir: string, flags: readonly string[]) {
+    this.#flags = flags
     this.#t = t
     this.dir = dir
   }
@@ -174,21 +176,21 @@ export class MixedCluster {
     { flags = [], joins = true }: { readonly flags?: readonly string[]; readonly joins?: boolean } = {},
   ): Promise<MixedCluster> {
     const dir = temporaryDirectory(t)
-    const cluster = new MixedCluster(t, dir)
+    const cluster = new MixedCluster(t, dir, flags)
     t.teardown(async () => {
       // A stopped process must be able to die.
       await Promise.all(cluster.members.map((member) => member.kill()))
     })
-    for (const kind of kinds) await cluster.launch(kind, flags)
+    for (const kind of kinds) await cluster.launch(kind)
     if (joins) for (const member of cluster.members.slice(1)) await cluster.add(member)
     return cluster
   }
 
   /** Starts one more, which is not a member yet. */
-  async launch(kind: Kind, flags: readonly string[] = []): Promise<MemberProcess> {
+  async launch(kind: Kind): Promise<MemberProcess> {
     const id = ++this.#lastId
     const [port] = await freePorts(1)
-    const options = { id, address: `127.0.0.1:${port!}`, dir: path.join(this.dir, String(id)), flags }
+    const options = { id, address: `127.0.0.1:${port!}`, dir: path.join(this.dir, String(id)), flags: this.#flags }
     const member = await MemberProcess.start(kind, options)
     this.members.push(member)
     return member
