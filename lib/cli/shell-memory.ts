@@ -5,7 +5,7 @@
  */
 import type { Calls } from '../client/calls.js'
 import { switches } from '../client/session-state.js'
-import { createsTemporary, firstWord, lookBackOf, pragmaOf, writesRows } from '../client/sql-text.js'
+import { createsTemporary, firstWord, lookBacksOf, pragmaOf, writesRows } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 
 export class ShellMemory {
@@ -25,7 +25,7 @@ export class ShellMemory {
     const lost = [...this.#settings]
     this.#settings.clear()
     if (lost.length > 0) throw lacking(lost.join(' and '))
-    const name = this.#doubtfulIn(this.#running)
+    const [name] = this.#doubtfulIn(this.#running)
     if (name !== undefined) throw lacking(`the value of ${name}()`)
   }
 
@@ -33,8 +33,8 @@ export class ShellMemory {
   async during<T>(sql: string, target: Calls, act: () => Promise<T>): Promise<T> {
     this.#running = sql
     try {
-      const name = this.#doubtfulIn(sql)
-      if (name !== undefined && !(await this.#knows(name, target))) throw lacking(`the value of ${name}()`)
+      for (const name of this.#doubtfulIn(sql))
+        if (!(await this.#knows(name, target))) throw lacking(`the value of ${name}()`)
       const result = await act()
       this.#note(sql)
       return result
@@ -43,9 +43,9 @@ export class ShellMemory {
     }
   }
 
-  /** The function by which it may be asking for a write of an earlier connection. */
-  #doubtfulIn(sql: string): string | undefined {
-    return this.#hasWrittenElsewhere ? lookBackOf(sql) : undefined
+  /** The functions by which it may be asking for a write of an earlier connection. */
+  #doubtfulIn(sql: string): string[] {
+    return this.#hasWrittenElsewhere ? lookBacksOf(sql) : []
   }
 
   async #knows(name: string, target: Calls): Promise<boolean> {

@@ -8,7 +8,7 @@ import {
   aboutForeignKeys,
   createsTemporary,
   firstWord,
-  lookBackOf,
+  lookBacksOf,
   Nesting,
   pragmaOf,
   statementsOf,
@@ -24,6 +24,7 @@ export const switches = new Set([
   'query_only',
   'case_sensitive_like',
   'recursive_triggers',
+  'ignore_check_constraints',
   'legacy_alter_table',
   'secure_delete',
   'max_page_count',
@@ -82,7 +83,7 @@ function refuseOnlySettings(statements: readonly Outlined[]): void {
 }
 
 function refuseLookBack(statement: string): void {
-  const name = lookBackOf(statement)
+  const [name] = lookBacksOf(statement)
   if (name !== undefined)
     throw refusal(
       `${name}() would tell of anybody's write, for calls share connections: use the result of exec, RETURNING, or a transaction`,

@@ -207,15 +207,19 @@ const createsInTemp =
 export const createsTemporary = (sql: string): boolean =>
   firstWord(sql) === 'create' && createsInTemp.test(withoutComments(sql).replace(quotedWord, ' $2$3 '))
 
-/** The first of them counts: behind RETURNING the statement has written itself. */
-const ofLastWrite = /\breturning\b|\b(last_insert_rowid|changes)\s*\(\s*\)/i
 const createsFromQuery = /^\s*create\s+(?:\w+\s+)?table\b[^(]*\bas\b/i
 
-/** The function by which this single statement asks for the last write of its connection. */
-export function lookBackOf(sql: string): string | undefined {
+/** The functions by which this single statement asks for the last write of its connection. */
+export function lookBacksOf(sql: string): string[] {
   const text = outline(sql)
   const runsNow = onlyReads(sql) || writesRows(sql) || createsFromQuery.test(text)
-  return runsNow ? ofLastWrite.exec(text)?.[1]?.toLowerCase() : undefined
+  if (!runsNow) return []
+  // Behind RETURNING the last rowid is the statement's own. Its changes are counted only at its end.
+  const beforeOwnRowid = onlyInserts(sql) ? text.split(/\breturning\b/i, 1)[0]! : text
+  const names: string[] = []
+  if (/\blast_insert_rowid\s*\(\s*\)/i.test(beforeOwnRowid)) names.push('last_insert_rowid')
+  if (/\bchanges\s*\(\s*\)/i.test(text)) names.push('changes')
+  return names
 }
 
 /** Does it leave its connection other than it was: foreign keys not enforced, a temporary table, …? In doubt it does. */

@@ -143,6 +143,8 @@ test('a statement is not run at the next leader without what the connection had 
     ['PRAGMA secure_delete = FAST', 'DELETE FROM t', /lacks PRAGMA secure_delete$/],
     ['', 'INSERT INTO u SELECT 1 WHERE 0; CREATE TABLE v AS SELECT last_insert_rowid()', /last_insert_rowid\(\)$/],
     ['DELETE FROM u', 'UPDATE t SET a = changes()', /changes\(\)$/],
+    ['', 'DELETE FROM u; UPDATE t SET a = changes() + last_insert_rowid()', /last_insert_rowid\(\)$/],
+    ['PRAGMA ignore_check_constraints = ON', 'DELETE FROM t', /lacks PRAGMA ignore_check_constraints$/],
     [
       'PRAGMA query_only = ON; PRAGMA query_only = OFF',
       "INSERT INTO u VALUES ('changes()'); SELECT last_insert_rowid()",

@@ -108,7 +108,12 @@ test('what asks for the last write of a connection is refused where that may be 
   const [parent, child] = ['INSERT INTO parent VALUES (NULL)', 'INSERT INTO child VALUES (last_insert_rowid())']
   for (const call of [() => db.query('; select CHANGES ( )'), () => db.exec(child), () => db.prepare(child)])
     await t.throwsAsync(call, { code: 'BAD_PARAMETER', message: /anybody's write/ })
-  for (const sql of [`BEGIN; ${child}; COMMIT`, "SELECT 'returning', changes()"])
+  for (const sql of [
+    `BEGIN; ${child}; COMMIT`,
+    "SELECT 'returning', changes()",
+    `${parent} RETURNING changes()`,
+    'UPDATE child SET p = p RETURNING last_insert_rowid()',
+  ])
     await t.throwsAsync(db.exec(sql), { message: /anybody's write/ })
   await db.exec(`${parent}; ${child}`)
   await db.transaction((tx) => tx.exec(parent).then(() => tx.exec(child)))
