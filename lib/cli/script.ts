@@ -9,12 +9,15 @@ import { DqliteError } from '../errors.js'
 export interface ScriptItem {
   readonly kind: 'sql' | 'command'
   readonly text: string
+  /** In which it begins. */
+  readonly line: number
 }
 
 export interface Script {
   readonly items: readonly ScriptItem[]
   /** What follows the last semicolon; empty if that is only space and comments. */
   readonly rest: string
+  readonly restLine: number
 }
 
 // Whole tokens. A text or comment that is not closed matches to the end of the script, and is then not complete.
@@ -32,7 +35,18 @@ function matchAt(pattern: RegExp, text: string, at: number): string | undefined 
   return pattern.exec(text)?.[0]
 }
 
-export function cutScript(text: string): Script {
+/** The line of each place that it is asked for, from front to back. */
+function lineCounter(text: string, firstLine: number): (at: number) => number {
+  let line = firstLine
+  let lineFeed = text.indexOf('\n')
+  return (at) => {
+    for (; lineFeed >= 0 && lineFeed < at; line++) lineFeed = text.indexOf('\n', lineFeed + 1)
+    return line
+  }
+}
+
+export function cutScript(text: string, firstLine = 1): Script {
+  const lineAt = lineCounter(text, firstLine)
   const items: ScriptItem[] = []
   let at = 0
   for (;;) {
@@ -43,12 +57,12 @@ export function cutScript(text: string): Script {
       at += matchAt(remark, text, at)!.length
     } else if (text[at] === '.') {
       const line = matchAt(command, text, at)!
-      items.push({ kind: 'command', text: line.trim() })
+      items.push({ kind: 'command', text: line.trim(), line: lineAt(at) })
       at += line.length
     } else {
       const end = at === text.length ? undefined : endOfStatement(text, at)
-      if (end === undefined) return { items, rest: text.slice(at) }
-      items.push({ kind: 'sql', text: withoutSpaceAtEnd(text.slice(at, end - 1)) })
+      if (end === undefined) return { items, rest: text.slice(at), restLine: lineAt(at) }
+      items.push({ kind: 'sql', text: withoutSpaceAtEnd(text.slice(at, end - 1)), line: lineAt(at) })
       at = end
     }
   }
@@ -171,17 +185,19 @@ function checkLineEnds(first: Buffer): void {
 export function* itemsOf(pieces: readonly Buffer[], ifIncomplete: string): Generator<ScriptItem> {
   if (pieces[0] !== undefined) checkLineEnds(pieces[0])
   let text = ''
+  let line = 1
   let restLength = 0
   for (const piece of pieces) {
     text += piece.toString()
     // A statement of many pieces is not gone through anew for each.
     if (text.length < 2 * restLength) continue
-    const { items, rest } = cutScript(text)
+    const { items, rest, restLine } = cutScript(text, line)
     yield* items
     text = rest
+    line = restLine
     restLength = rest.length
   }
-  const { items, rest } = cutScript(`${text}\n;`)
+  const { items, rest, restLine } = cutScript(`${text}\n;`, line)
   yield* items
-  if (rest !== '') throw new DqliteError('SQLITE_ERROR', ifIncomplete)
+  if (rest !== '') throw new DqliteError('SQLITE_ERROR', `${ifIncomplete}; it begins in line ${restLine}`)
 }

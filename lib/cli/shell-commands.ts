@@ -159,10 +159,7 @@ const commands: Readonly<Record<string, Command>> = {
       for (const item of itemsOf(pieces, ifIncomplete))
         if (item.kind === 'command' && item.text.toLowerCase().startsWith('.read'))
           throw new DqliteError('BAD_PARAMETER', `${file}: a file that is read cannot read another one`)
-      for (const item of itemsOf(pieces, ifIncomplete)) {
-        await shell.run(item, signal)
-        if (shell.isOver) return
-      }
+      await shell.runAll(itemsOf(pieces, ifIncomplete), file, signal)
     },
   },
   '.mode': {

@@ -56,6 +56,7 @@ export class ShellSession {
   /** A command wants the shell to end. */
   isOver = false
   #open: OpenTransaction | undefined
+  #stoppedAt = ''
 
   constructor({ client, memory, database, mode, isJson, write, drained, columns }: ShellOptions) {
     this.client = client
@@ -77,7 +78,32 @@ export class ShellSession {
     return this.#open?.tx ?? this.client
   }
 
+  /** To stand behind the words of a failure. Empty unless that has ended a script. */
+  get stoppedAt(): string {
+    return this.#stoppedAt
+  }
+
+  /** Ends at the first failure: what follows may rest on it. */
+  async runAll(items: Iterable<ScriptItem>, source: string | undefined, signal?: AbortSignal): Promise<void> {
+    let line = 0
+    let numberInLine = 0
+    for (const item of items) {
+      numberInLine = item.line === line ? numberInLine + 1 : 1
+      line = item.line
+      try {
+        await this.run(item, signal)
+      } catch (error) {
+        const which = numberInLine > 1 ? `statement ${numberInLine} in ` : ''
+        // A file that this script reads has said it more exactly.
+        if (source !== undefined) this.#stoppedAt ||= ` (at ${which}line ${line} of ${source})`
+        throw error
+      }
+      if (this.isOver) return
+    }
+  }
+
   async run({ kind, text }: ScriptItem, signal?: AbortSignal): Promise<void> {
+    this.#stoppedAt = ''
     try {
       if (kind === 'command') await runCommand(this, text, signal)
       else await this.memory.during(text, this.target, () => this.#sql(text, signal))

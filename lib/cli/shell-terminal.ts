@@ -161,7 +161,7 @@ class Conversation {
       const isUnknown = error instanceof DqliteError && error.outcome === 'unknown'
       const isRolledBack = hadTransaction && !this.#session.inTransaction && !isUnknown
       const outcome = isRolledBack ? '; the transaction was rolled back' : ''
-      this.#session.write(`Error: ${wordsFor(error, running.signal)}${outcome}\n`)
+      this.#session.write(`Error: ${wordsFor(error, running.signal)}${outcome}${this.#session.stoppedAt}\n`)
       // What was pasted as the rest of a transaction would be committed statement by statement. So would the rest of a
       // statement whose beginning is forgotten with this line: the body of a trigger.
       const wantsTransaction = hadTransaction || items.slice(done).some(({ text }) => opensTransaction(text))

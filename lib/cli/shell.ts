@@ -9,7 +9,7 @@ import { clientFromFlags, runOnce } from './cluster-client.js'
 import type { ClusterFlags, GoTlsFlags } from './cluster-flags.js'
 import { printable } from '../logger.js'
 import { isMode, modes, type Mode } from './render.js'
-import { itemsOf, piecesOf } from './script.js'
+import { cutScript, itemsOf, piecesOf } from './script.js'
 import { ShellMemory } from './shell-memory.js'
 import { ShellSession } from './shell-session.js'
 
@@ -56,20 +56,25 @@ export async function shell(database: string, command: string | undefined, flags
       const script = command === undefined ? await piecesOf(process.stdin, 'standard input') : [Buffer.from(command)]
       await runOnce(client, (signal) => {
         interrupted = signal
-        return runScript(session, script)
+        return runScript(session, script, sourceOf(command))
       })
     }
+  } catch (error) {
+    if (error instanceof Error) error.message += session.stoppedAt
+    throw error
   } finally {
     await session.close()
   }
 }
 
-/** Ends at the first failure: what follows may rest on it. */
-export async function runScript(session: ShellSession, script: readonly Buffer[]): Promise<void> {
-  for (const item of itemsOf(script, 'the last statement is not complete: a text or comment is open')) {
-    await session.run(item)
-    if (session.isOver) break
-  }
+/** Undefined: of a single statement nobody asks where it has failed. */
+function sourceOf(command: string | undefined): string | undefined {
+  if (command === undefined) return 'standard input'
+  return cutScript(`${command}\n;`).items.length > 1 ? 'the command' : undefined
+}
+
+export async function runScript(session: ShellSession, script: readonly Buffer[], source?: string): Promise<void> {
+  await session.runAll(itemsOf(script, 'the last statement is not complete: a text or comment is open'), source)
   if (session.inTransaction)
     throw new DqliteError('SQLITE_ERROR', 'the script left a transaction open; it has been rolled back')
 }

@@ -37,6 +37,20 @@ test('a row that is refused names its line of the CSV file, and no row stays', a
   t.regex((await run(`.import ${file} t`)).failure, /line 4 has 1 cells/)
 })
 
+test('a script that fails says where', async (t) => {
+  const file = path.join(temporaryDirectory(t), 'a.sql')
+  const script = "SELECT 'two\r\nlines';\n-- a remark\n\nSELECT\nnone;\nSELECT 1"
+  writeFileSync(file, script)
+  for (const [input, command, place] of [
+    [script, [], 'line 5 of standard input'],
+    [`.read ${file}`, [], `line 5 of ${file}`],
+    ['', ['SELECT 1; SELECT none'], 'statement 2 in line 1 of the command'],
+  ] as const) {
+    const { stderr } = await dqliteWith(input, 'shell', '-s', cluster.addresses[0]!, 'app', ...command)
+    t.is(stderr, `dqlite: no such column: none (at ${place})\n`)
+  }
+})
+
 test('as JSON each result is a line', async (t) => {
   const { stdout } = await dqlite(
     'shell',
@@ -277,7 +291,7 @@ test('a CSV file that names a column twice is refused: SQLite would drop the val
   const script = `CREATE TABLE t (name); .import ${file} t`
   t.like(await dqlite('shell', '-s', cluster.addresses[0]!, 'twice', script), {
     status: 1,
-    stderr: 'dqlite: the first line names the column Name twice\n',
+    stderr: 'dqlite: the first line names the column Name twice (at statement 2 in line 1 of the command)\n',
   })
 })
 
@@ -450,7 +464,7 @@ test.serial('Ctrl-C ends a script whose output nobody takes', async (t) => {
     await once(child.stdout, 'readable')
   child.kill('SIGINT')
   t.deepEqual(await once(child, 'exit'), [130, null])
-  t.is(await said, 'dqlite: ended by Ctrl-C\n')
+  t.regex(await said, /^dqlite: ended by Ctrl-C \(at .*line 1 of the command\)\n$/)
 })
 
 test.serial('booleans that are written as CSV and imported again are no texts', async (t) => {

@@ -35,16 +35,20 @@ test('what is not complete is left over', (t) => {
     '/* ;',
     'CREATE TRIGGER x BEGIN SELECT 1;',
   ])
-    t.deepEqual(cutScript(`SELECT 0;${rest}`), { items: [{ kind: 'sql', text: 'SELECT 0' }], rest })
+    t.deepEqual(cutScript(`SELECT 0;${rest}`), {
+      items: [{ kind: 'sql', text: 'SELECT 0', line: 1 }],
+      rest,
+      restLine: 1,
+    })
   t.is(cutScript('SELECT 0; -- the end').rest, '')
 })
 
 test('a command is a line, or up to a semicolon', (t) => {
   t.deepEqual(cutScript('.tables\nSELECT\n.5; .leader; .help').items, [
-    { kind: 'command', text: '.tables' },
-    { kind: 'sql', text: 'SELECT\n.5' },
-    { kind: 'command', text: '.leader' },
-    { kind: 'command', text: '.help' },
+    { kind: 'command', text: '.tables', line: 1 },
+    { kind: 'sql', text: 'SELECT\n.5', line: 2 },
+    { kind: 'command', text: '.leader', line: 3 },
+    { kind: 'command', text: '.help', line: 3 },
   ])
 })
 
@@ -62,7 +66,7 @@ test('a script is the same, whatever chunks it comes in', async (t) => {
     for (let at = 0; at < bytes.length; at += size) chunks.push(bytes.subarray(at, at + size))
     t.deepEqual([...itemsOf(await piecesOf(Readable.from(chunks), 'it'), 'open')], cutScript(`${script};`).items)
   }
-  t.throws(() => [...itemsOf([Buffer.from("SELECT 'a;\n")], 'open')], { message: 'open' })
+  t.throws(() => [...itemsOf([Buffer.from("\nSELECT 'a;\n")], 'open')], { message: 'open; it begins in line 2' })
   await t.throwsAsync(piecesOf(Readable.from([Buffer.from('a\nü', 'latin1')]), 'it'), { message: /not UTF-8/ })
 })
 

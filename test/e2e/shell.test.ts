@@ -145,7 +145,7 @@ test('a script: import, dump, what it dumps makes the same; the first failure en
   )
   const failed = await dqliteWith('CREATE TABLE a (x);\nSELEC;\nCREATE TABLE b (x);', 'shell', '-s', address, 'failing')
   t.is(failed.status, 1)
-  t.regex(failed.stderr, /^dqlite: near "SELEC": syntax error\n$/)
+  t.regex(failed.stderr, /^dqlite: near "SELEC": syntax error \(at line 2 of standard input\)\n$/)
   t.is((await dqlite('shell', '-s', address, 'failing', '.tables')).stdout, 'a\n')
 })
 
