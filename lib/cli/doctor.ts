@@ -2,8 +2,9 @@
  * `dqlite doctor`: explains a data directory or a running cluster, and says what to do. Knows flags, how to print, and exit
  * statuses: 0 nothing to do, 1 it could not look, 2 something is wrong. What it means is diagnosis.ts's and judgement.ts's.
  */
-import { access, constants } from 'node:fs/promises'
+import { access, constants, open } from 'node:fs/promises'
 import { clusterFile, type Identity, infoFile, readIdentity, readMembers, renewIdentity } from '../app/identity.js'
+import { sync } from '../directories.js'
 import { DqliteError } from '../errors.js'
 import { asLine } from '../logger.js'
 import { nodeLimits } from '../options.js'
@@ -125,18 +126,20 @@ function withBroken(diagnosis: DirectoryDiagnosis, { file, problem }: BrokenFile
   return { ...diagnosis, files, verdict: 'appFiles', advice }
 }
 
+/** That this user may not write says nothing of the member's. After an error ext4 may tell only who syncs (`emergency_ro`). */
+async function isReadOnly(dir: string): Promise<boolean> {
+  const synced = open(dir).then((handle) => sync(handle).finally(() => handle.close()))
+  const answers = await Promise.allSettled([access(dir, constants.W_OK), synced])
+  return answers.some((each) => each.status === 'rejected' && (each.reason as NodeJS.ErrnoException).code === 'EROFS')
+}
+
 /** Only where nothing else is wrong. A node that runs there may have it by another mount, as in a container. */
 async function withMount(diagnosis: DirectoryDiagnosis): Promise<DirectoryDiagnosis> {
   const { dir, verdict, isInUse } = diagnosis
   if (!fine.has(verdict) || isInUse) return diagnosis
-  // That this user may not write says nothing of the member's.
-  const isReadOnly = await access(dir, constants.W_OK).then(
-    () => false,
-    ({ code }: NodeJS.ErrnoException) => code === 'EROFS',
-  )
-  if (!isReadOnly) return diagnosis
+  if (!(await isReadOnly(dir))) return diagnosis
   const advice =
-    `No node starts here, because the file system is mounted read-only. If you have not asked for that, the kernel may have done it ` +
+    `No node starts here, because the file system is read-only. If you have not asked for that, the kernel may have done it ` +
     `after an error: look at the disk (dmesg, fsck). By its files alone it is ${verdict}: ${diagnosis.advice}`
   return { ...diagnosis, verdict: 'readOnly', advice, repair: undefined }
 }
