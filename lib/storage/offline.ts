@@ -192,13 +192,14 @@ export async function recover(
     const term = nextEpoch(dir, findings)
     written = true
     await findings.repair()
+    // First, for its file tells the doctor of whatever is half done.
+    await leaveOut(disk, dir, findings, members)
     // The term before the entry: half a recovery is none, and may be repeated.
     await saveMetadata(disk, dir, findings, term)
     // All members start with copies of it, and not each of them replaces a mark.
     await unmark(disk, dir, findings.marked).catch((cause: unknown) => {
       throw diskFailed(`remove the member's mark in ${dir}`, cause)
     })
-    await leaveOut(disk, dir, findings, members)
     const index = findings.next
     const name = closedSegmentName(index, index)
     await writeNew(disk, dir, name, [encodeSegment(configuration)]).catch((cause: unknown) => {

@@ -143,6 +143,8 @@ for (const [kind, make] of Object.entries(withWholeLog))
       else if (now.term < term) t.deepEqual(now, before, files)
       // A later term does no harm.
       else t.deepEqual(now, { ...after, term, members: before?.members ?? ids, leftOut: before?.leftOut ?? [] }, files)
+      if (now?.term === term && now.members.includes(3n))
+        t.like(await diagnoseDirectory(dir, { disk }), { verdict: 'recoverAgain' }, files)
 
       await tool(disk)
       disk.crash()
