@@ -139,7 +139,7 @@ function judgeLed(survey: Survey, leader: Answer): Judgement {
     return judged(
       'diskFull',
       `${address} leads, and no write can be stored: ${full.length === 1 ? 'the disk' : 'the disks'} of ${names(serversOf(full))} ` +
-        `${full.length === 1 ? 'is' : 'are'} full. Reads go on and nothing is lost. Make room there: the nodes notice by themselves and take writes again.`,
+        `${full.length === 1 ? 'is' : 'are'} full. Nothing is lost; reads go on, unless it came to lead without room for its first entry. Make room there: the nodes notice by themselves and take writes again.`,
     )
   const { unheard, lost, behind, isProbed } = noHelp(
     here.filter((voter) => !unable.includes(voter) && !deaf.includes(voter)),

@@ -136,6 +136,7 @@ export class SlowDiskDetector {
 /** What a leader knows of the disks: its own log, and whether the others can commit. */
 export interface LeaderView {
   readonly commitIndex: Index
+  readonly lastIndex: Index
   readonly lastPersisted: Index
   readonly hasMajorityWithRoom: boolean
 }
@@ -157,6 +158,7 @@ export class DiskHealth {
   outOfRoom: string | undefined
   readonly #log: Standstill
   readonly #call: Standstill
+  readonly #commits: Standstill
   readonly #options: DiskHealthOptions
   readonly #slowDisk: SlowDiskDetector
   /** Why the last received snapshot was not stored. */
@@ -172,6 +174,7 @@ export class DiskHealth {
     this.handoverPause = pauseBetweenHandovers(limits.electionTimeoutMs)
     this.#log = new Standstill(limits.heartbeatMs)
     this.#call = new Standstill(limits.heartbeatMs)
+    this.#commits = new Standstill(limits.heartbeatMs)
   }
 
   /** For how long entries had waited at the last tick, with nothing written meanwhile, and not for room. */
@@ -186,6 +189,11 @@ export class DiskHealth {
 
   get isStalled(): boolean {
     return this.longestWaitMs >= stallMsOf(this.#options.limits)
+  }
+
+  /** We lead, room is lacking, and what is prepared or in reserve has not helped: entries have waited for an election timeout. */
+  get commitsNothing(): boolean {
+    return this.#commits.ms >= this.#options.limits.electionTimeoutMs
   }
 
   get state(): DiskState {
@@ -243,6 +251,8 @@ export class DiskHealth {
           'several times in a row; leadership goes to another member if there is one',
       )
     this.outOfRoom = this.#whyOutOfRoom(leader)
+    const waitsForRoom = this.outOfRoom !== undefined && leader !== undefined && leader.commitIndex < leader.lastIndex
+    this.#commits.look(nowMs, waitsForRoom ? leader.commitIndex : undefined)
     // A snapshot that found no room is not to be sent again at once.
     const isFull = this.refusesSnapshots(nowMs)
     const { isStalled } = this

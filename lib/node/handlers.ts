@@ -376,9 +376,13 @@ export class Handlers {
   #whenCurrent(client: Client, read: () => void): void {
     const replicator = this.#replicator
     if (!replicator.needsBarrier && replicator.mayAnswerRead) return read()
-    const goOn = later(client, (isCurrent: boolean) => (isCurrent ? read() : sayNotLeader(client)))
-    const confirm = (): void => replicator.confirm((error) => setImmediate(goOn, error === undefined))
-    if (replicator.needsBarrier) replicator.barrier().then(confirm, () => goOn(false))
+    const goOn = later(client, (error: DqliteError | undefined) => {
+      if (error === undefined) read()
+      else if (error.code === 'DATABASE_FULL') client.fail(error)
+      else sayNotLeader(client)
+    })
+    const confirm = (): void => replicator.confirm((error) => setImmediate(goOn, error))
+    if (replicator.needsBarrier) replicator.barrier().then(confirm, goOn)
     else confirm()
   }
 

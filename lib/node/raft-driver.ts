@@ -40,7 +40,7 @@ import { RaftClock } from './raft-clock.js'
 import { raftOptionsOf, tickMsOf, ticksPerHeartbeat, uncommittedBytesMaxOf } from './raft-options.js'
 import { RaftReport, type NodeEvent } from './raft-report.js'
 import { RaftRequests } from './raft-requests.js'
-import { leadershipLost, notLeader } from './request-failures.js'
+import { leadershipLost, noRoomToLead, notLeader } from './request-failures.js'
 import { Sender } from './sender.js'
 import { SnapshotKeeper } from './snapshot-keeper.js'
 import type { StateMachine } from './state-machine.js'
@@ -460,7 +460,13 @@ export class RaftDriver implements Replicator {
 
   barrier(): Promise<void> {
     if (this.#leading === undefined || !this.isLeader) return Promise.reject(notLeader())
-    return this.whenApplied(this.#leading.shownIndex)
+    if (this.#lacksRoomToLead) return Promise.reject(noRoomToLead())
+    return this.#requests.barrier(this.whenApplied(this.#leading.shownIndex))
+  }
+
+  /** Who waited for that until his time is over would not know why, nor that nothing has happened. */
+  get #lacksRoomToLead(): boolean {
+    return this.#disk.commitsNothing && this.#raft.commitIndex < (this.#leading?.shownIndex ?? 0)
   }
 
   get mayAnswerRead(): boolean {
@@ -684,6 +690,7 @@ export class RaftDriver implements Replicator {
     this.#disk.measureWait(now, raft, { oldestCall: oldestCall(), logWrites: log.writes })
     const news = this.#disk.look(now, this.#leading === undefined ? undefined : raft)
     if (news !== undefined) this.#step({ type: 'disk', ...news })
+    if (this.#lacksRoomToLead) this.#requests.refuseBarriers(noRoomToLead)
     this.#succession.ifDiskIsBad(now)
     this.#succession.ifTermIsNeeded(now)
     // With no more to apply nobody else would ask. Not while something is half applied.

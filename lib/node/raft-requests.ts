@@ -1,5 +1,5 @@
 /**
- * What was asked of Raft and is not answered yet: changes of membership, transfers of leadership, and reads that want
+ * What was asked of Raft and is not answered yet: changes of membership, transfers of leadership, barriers, and reads that want
  * proof of it. Knows the codes and texts in which clients hear of the end; does not know when Raft answers.
  */
 import { DqliteError } from '../errors.js'
@@ -18,6 +18,7 @@ export class RaftRequests {
   /** Reads that wait for a round that begins after this turn, and those of the rounds that have begun. */
   #unconfirmed: Release[] = []
   readonly #confirming = new Map<number, readonly Release[]>()
+  readonly #barriers = new Set<Request['reject']>()
 
   /** Resolves or rejects with the outcome; at once if `step` refuses. */
   ask(event: (request: number) => RaftEvent, step: (event: RaftEvent) => Refusal | undefined): Promise<void> {
@@ -54,6 +55,19 @@ export class RaftRequests {
     const pending = [...this.#requests.values()]
     this.#requests.clear()
     for (const { reject } of pending) reject(error())
+  }
+
+  /** Settles as `applied` does, unless `refuseBarriers` comes first. */
+  barrier(applied: Promise<void>): Promise<void> {
+    return new Promise((resolve, reject) => {
+      this.#barriers.add(reject)
+      void applied.then(resolve, reject).then(() => this.#barriers.delete(reject))
+    })
+  }
+
+  refuseBarriers(error: () => DqliteError): void {
+    for (const reject of this.#barriers) reject(error())
+    this.#barriers.clear()
   }
 
   /** A read that waits for `askForConfirmation` and `confirmed`. */

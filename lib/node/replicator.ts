@@ -66,7 +66,7 @@ export interface Replicator {
   /**
    * Resolves when everything in the log up to now, with an entry of the own term, is applied (barriers are merged).
    * Rejects NOT_LEADER "not leader" when this node does not lead or is transferring at the call,
-   * LEADERSHIP_LOST "leadership lost" when it stops leading before.
+   * LEADERSHIP_LOST "leadership lost" when it stops leading before, DATABASE_FULL when that entry finds no room.
    */
   barrier(): Promise<void>
 

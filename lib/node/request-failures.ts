@@ -53,6 +53,11 @@ export const failures = {
 // The same, for who throws or rejects.
 export const notLeader = (): DqliteError => new DqliteError('NOT_LEADER', failures.notLeader.message)
 export const leadershipLost = (): DqliteError => new DqliteError('LEADERSHIP_LOST', failures.leadershipLost.message)
+export const noRoomToLead = (): DqliteError =>
+  new DqliteError(
+    'DATABASE_FULL',
+    'database or disk is full: a new leader serves nothing, not even reads, until a majority has room for its first entry; nothing was written',
+  )
 
 /** These mean "nothing has happened" to clients, who then send the whole request again. */
 const refusals: ReadonlyMap<number, string> = new Map([

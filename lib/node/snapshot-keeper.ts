@@ -221,9 +221,10 @@ export class SnapshotKeeper {
 
   /** What the log keeps before the newest snapshot is for others, and for bad luck: without room there is no next snapshot. */
   async #cutTrailing(): Promise<void> {
-    const { directory, trimLog, isRunning, onFailure, onWarning } = this.#options
-    const { log, room, snapshots, dir } = directory
-    const trailing = nodeOptions.snapshotTrailing.min
+    const { directory, raft, trimLog, isRunning, onFailure, onWarning } = this.#options
+    const { log, room, snapshots, dir, segmentBytes } = directory
+    // Each of the last few may be as large as the databases.
+    const trailing = Math.max(1, raft.entriesWithin(this.#lastIndex, nodeOptions.snapshotTrailing.min, segmentBytes))
     this.#cutAt = this.#lastIndex
     try {
       trimLog(snapshots.newest!, trailing)

@@ -33,7 +33,7 @@ async function started(cluster: VirtualCluster, size: number, rows: number, more
   const untilFull = async (): Promise<void> => {
     while (nodes[0]!.status.disk !== 'full') await write(1)
   }
-  return { nodes, disks, warnings, write, untilFull }
+  return { client, nodes, disks, warnings, write, untilFull }
 }
 
 // Serial: a simulation has the timers of the whole process for itself.
@@ -47,6 +47,38 @@ for (const size of [1, 3])
       t.deepEqual(warnings, Array(size).fill('room is short in /data'))
     })
   })
+
+for (const size of [1, 3])
+  test.serial(`${size} of them are not left full by transactions as large as the database`, async (t) => {
+    const cluster = new VirtualCluster()
+    await cluster.run(async () => {
+      const { client, nodes, disks, write } = await started(cluster, size, 20)
+      for (const { platters } of disks) platters.capacityBytes = 2500 * KiB
+      await write(20)
+      for (let round = 0; round < 12; round++) {
+        await cluster.do(() => client.exec('UPDATE t SET b = randomblob(16000)'))
+        await cluster.world.run(5000)
+        for (const { status } of nodes) t.is(status.disk, 'good')
+      }
+    })
+  })
+
+test.serial('a new leader whose first entry finds no room refuses those who wait for it', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { client, nodes, disks, write } = await started(cluster, 3, 20)
+    await write(1)
+    for (const { platters } of disks) platters.fault = ({ kind }) => (kind === 'append' ? 'ENOSPC' : undefined)
+    await cluster.do(async () => {
+      await client.transfer(2)
+      for (const call of [() => client.exec('DELETE FROM t'), () => client.query('SELECT 1'), () => client.dump()])
+        await t.throwsAsync(call, { code: 'DATABASE_FULL', message: /new leader/ })
+    })
+    for (const { platters } of disks) platters.fault = undefined
+    await cluster.until(() => nodes.every(({ status }) => status.lastApplied === nodes[1]!.status.lastIndex))
+    t.deepEqual(await cluster.do(() => client.query('SELECT a FROM t')), [{ a: 0 }])
+  })
+})
 
 test.serial('with room to spare no snapshot comes sooner', async (t) => {
   const cluster = new VirtualCluster()
