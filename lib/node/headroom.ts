@@ -16,6 +16,8 @@ export class Headroom {
   readonly #directory: Directory
   readonly #databases: { readonly bytes: number }
   #unmeasuredBytes = 0
+  /** Of what was applied at once. Of late: it is halved for each segment. */
+  #largestBytes = 0
   #isMeasuring = false
   /** At the last measurement; and what the log could then grow by, beside a snapshot. */
   #databaseBytes = 0
@@ -34,7 +36,12 @@ export class Headroom {
    * others' files.
    */
   get isShort(): boolean {
-    return this.#slackBytes < this.#databaseBytes || this.#directory.room.isFull
+    return this.#expectedSlackBytes < this.#databaseBytes || this.#directory.room.isFull
+  }
+
+  /** A segment is as large as its entry, and more such may follow. For that guess room is made sooner, but no write is refused. */
+  get #expectedSlackBytes(): number {
+    return this.#slackBytes - marginSegments * Math.max(0, this.#largestBytes - this.#directory.segmentBytes)
   }
 
   /** A snapshot is due after so much log: room is short, and the log has had half of what there was for it. */
@@ -42,7 +49,8 @@ export class Headroom {
     if (!this.isShort) return false
     const { segmentBytes, room } = this.#directory
     return (
-      logBytes >= Math.max(segmentBytes, this.#databaseBytes / amplificationMax, room.isFull ? 0 : this.#slackBytes)
+      logBytes >=
+      Math.max(segmentBytes, this.#databaseBytes / amplificationMax, room.isFull ? 0 : this.#expectedSlackBytes)
     )
   }
 
@@ -69,7 +77,11 @@ export class Headroom {
   /** Measures once for each segment. */
   countApplied(bytes: number): void {
     this.#unmeasuredBytes += bytes
-    if (this.#unmeasuredBytes >= this.#directory.segmentBytes && !this.#isMeasuring) void this.measure()
+    if (this.#unmeasuredBytes >= this.#directory.segmentBytes && !this.#isMeasuring) {
+      this.#largestBytes /= 2
+      void this.measure()
+    }
+    this.#largestBytes = Math.max(this.#largestBytes, bytes)
     if (this.#isOutrun) this.#directory.room.declareFull('let the log grow before a snapshot is done')
   }
 

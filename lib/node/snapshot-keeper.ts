@@ -203,7 +203,9 @@ export class SnapshotKeeper {
       const used = this.#usedOf(trailing, applied, contentBytes)
       this.#options.trimLog(snapshot, used)
       this.#options.onTaken({ snapshot, contentBytes, durationMs: performance.now() - beganMs })
-      if (applied > trailing) await directory.log.compact(applied - trailing + 1)
+      // Not at the next apply: by then one more entry has taken room.
+      if (this.#headroom.isShort) await this.#cutTrailing()
+      else if (applied > trailing) await directory.log.compact(applied - trailing + 1)
     } catch (error) {
       if (!isHarmless(error)) return this.#options.onFailure(error)
       // It is removed, the log stays as it is.

@@ -63,6 +63,28 @@ for (const size of [1, 3])
     })
   })
 
+for (const [rows, capacityKiB] of [
+  [20, 3500],
+  [14, 2500],
+] as const)
+  test.serial(`nor by transactions of ${rows} rows in 20 without a pause, of which some may be refused`, async (t) => {
+    const cluster = new VirtualCluster()
+    await cluster.run(async () => {
+      const { client, nodes, disks, write } = await started(cluster, 3, 20)
+      for (const { platters } of disks) platters.capacityBytes = capacityKiB * KiB
+      await write(60)
+      await cluster.do(async () => {
+        for (let round = 0; round < 25; round++)
+          await client.exec('UPDATE t SET b = randomblob(16000) WHERE a < ?', [rows]).catch((error: unknown) => {
+            t.like(error, { code: 'DATABASE_FULL' })
+            return new Promise((resolve) => setTimeout(resolve, 1000))
+          })
+      })
+      await cluster.world.run(20_000)
+      for (const { status } of nodes) t.is(status.disk, 'good')
+    })
+  })
+
 test.serial('a new leader whose first entry finds no room refuses those who wait for it', async (t) => {
   const cluster = new VirtualCluster()
   await cluster.run(async () => {
