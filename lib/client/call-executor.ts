@@ -54,6 +54,8 @@ export function withOutcome(error: DqliteError, call: Call): DqliteError {
 /** Stands still when nobody asks any more. */
 export interface Progress {
   readonly given: number
+  /** Its session is closed, and nobody may ever ask again. */
+  readonly letGo: () => void
 }
 
 export interface Lease<T> {

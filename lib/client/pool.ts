@@ -225,6 +225,8 @@ export class Pool {
     for (const session of [...this.#idle, ...this.#idleAtFollower]) session.close()
     for (const session of this.#opening) session.close(closed())
     for (const session of [...this.#busy]) session.close(reason)
+    for (const { letGo } of this.#resting.values()) letGo()
+    this.#silence.stop()
   }
 
   #settleClose(forgotten = 0): void {

@@ -127,11 +127,17 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
       this.#end = this.#batches.next()
       this.#end.catch(() => undefined) // told to who asks
     }
+    // A signal may live as long as the process.
+    const letGo = (): void => {
+      if (call.signal !== undefined) stopHearing(call.signal, onAbort)
+      deadline.dispose()
+      traced?.end()
+    }
     let batch = value.first
     try {
       for (;;) {
         this.#columns = [...batch.columns] // the caller's, who may sort them
-        const arrived = { rows: batch.rows, shape: shaper(batch.columns, options.rowMode), deadline, given: 0 }
+        const arrived = { rows: batch.rows, shape: shaper(batch.columns, options.rowMode), deadline, given: 0, letGo }
         deadline.pause()
         lease.rest(arrived)
         if (call.signal !== undefined) hear(call.signal, onAbort)

@@ -17,6 +17,7 @@ export interface SilenceOptions {
 export class Silence {
   readonly #options: SilenceOptions
   #timer: NodeJS.Timeout | undefined
+  #isStopped = false
   /** What each session that waited had received at the last look. */
   #waiting = new Map<Session, number>()
 
@@ -26,7 +27,13 @@ export class Silence {
 
   /** A session is in use: it is watched until none is any more. */
   watch(): void {
-    this.#timer ??= setTimeout(this.#look, this.#options.silenceMs).unref()
+    if (!this.#isStopped) this.#timer ??= setTimeout(this.#look, this.#options.silenceMs).unref()
+  }
+
+  /** A stream that nobody reads never gives its session back, and the timer would keep the whole client. */
+  stop(): void {
+    this.#isStopped = true
+    clearTimeout(this.#timer)
   }
 
   readonly #look = (): void => {

@@ -20,7 +20,7 @@ import {
   type BatchOptions,
   type BatchResult,
 } from './batch-call.js'
-import { doneInPart, run, withOutcome, type Call, type Executor, type Lease } from './call-executor.js'
+import { doneInPart, run, withOutcome, type Call, type Executor, type Lease, type Progress } from './call-executor.js'
 import type { CallOptions } from './call-options.js'
 import { Calls } from './calls.js'
 import type { Row } from './row-shape.js'
@@ -70,6 +70,7 @@ export class Pinned {
   /** Why there is no transaction any more. */
   failure: DqliteError | undefined
   #isStreaming = false
+  #resting: Progress | undefined
   #isBusy = false
   /** A statement failed: SQLite may have rolled everything back (ON CONFLICT ROLLBACK, disk full). */
   #suspicion: DqliteError | undefined
@@ -115,8 +116,8 @@ export class Pinned {
         drainMs: deadline.timeoutMs,
         judge: (error) => tx.noted(this.#judgeCall(error, call)),
         // The transaction is not over while nobody reads.
-        rest: () => undefined,
-        wake: () => undefined,
+        rest: (progress) => (this.#resting = progress),
+        wake: () => (this.#resting = undefined),
         release: () => {
           deadline.dispose()
           if (call.holdsSession) this.#isStreaming = false
@@ -167,6 +168,7 @@ export class Pinned {
   end(): void {
     for (const text of this.#texts) this.session.forget(text)
     this.#texts.clear()
+    this.#resting?.letGo()
   }
 
   /** What a callback has thrown, after its rollback: nothing is left of a call that was done in part. */

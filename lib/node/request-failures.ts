@@ -24,7 +24,10 @@ export const failures = {
   valuesLeft: sqlError('bind parameters'),
   rowsForExec: sqlError('rows yielded when none expected for EXEC request'),
   boundaryInBatch: sqlError('a batch is one transaction: it takes no BEGIN, COMMIT or ROLLBACK'),
-  tooManyStatements: failure(errorKinds.TOO_BIG.wire, 'too many prepared statements on this connection'),
+  tooManyStatements: failure(
+    errorKinds.TOO_BIG.wire,
+    'too many prepared statements on this connection: close those that are no longer needed',
+  ),
   internal: failure(errorKinds.IO_ERROR.wire, 'leader exec failed'),
   locked: failure(errorKinds.BUSY.wire, 'database is locked'),
   noThread: failure(

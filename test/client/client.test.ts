@@ -1,3 +1,4 @@
+import { getEventListeners } from 'node:events'
 import type { Socket } from 'node:net'
 import { mock } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
@@ -9,6 +10,7 @@ import type { SqlValue } from '../../lib/codec/tuple.js'
 import { dial } from '../../lib/network/dial.js'
 import { clientOf, failure, fakeServer, twoServers } from '../support/client-setup.js'
 import { rowsMessage, type FakeConnection, type FakeServer, type Script } from '../support/fake-server.js'
+import { isKept } from '../support/garbage.js'
 import { until } from '../support/wire.js'
 
 const notLeader = (connection: FakeConnection): 'answered' => connection.fail(10250, 'not leader')
@@ -578,6 +580,29 @@ test('close does not wait for a stream that nobody reads on, and who does is tol
   t.deepEqual(await stream.next(), { done: false, value: { n: 2 } }, 'it had arrived')
   const error = await failure(t, stream.next())
   t.regex(error.message, /the client was closed/)
+})
+
+test('such a stream keeps nothing in memory once its transaction or its client has ended', async (t) => {
+  const server = await fakeServer(t, (_request, connection, sql) =>
+    sql === 'SELECT' ? connection.send(rowsMessage(['n'], [[1]], { done: false })) : undefined,
+  )
+  const { signal } = new AbortController()
+  const closedClient = async (): Promise<WeakRef<Client>> => {
+    const db = new Client({ addresses: [server.address], database: 'app' })
+    await db.stream('SELECT', [], { signal }).next()
+    await db.close({ timeoutMs: 0 })
+    return new WeakRef(db)
+  }
+  const db = await closedClient()
+  await failure(
+    t,
+    clientOf(t, [server]).transaction((tx) => tx.stream('SELECT', [], { signal }).next()),
+  )
+  t.deepEqual(getEventListeners(signal, 'abort'), [])
+  await until(() => server.openConnections === 0)
+  // Its sockets close in turns of their own.
+  for (let turns = 0; turns < 50 && (await isKept(db)); turns++);
+  t.false(await isKept(db))
 })
 
 // ---------------------------------------------------------------------------------------------------- cluster
