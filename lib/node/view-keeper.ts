@@ -59,9 +59,11 @@ export class ViewKeeper {
   #choose({ shape }: Statement): void {
     const { lane, connection } = this.#handle
     this.forecast.onFirstRead(shape)
-    if (this.forecast.willWrite(shape)) return
+    // Then a write would be refused, and what is in flight may wait for days.
+    const isFull = lane.replicator.outOfRoom !== undefined
+    if (!isFull && this.forecast.willWrite(shape)) return
     lane.endReservation(this.#handle) // those before it in the line may have changed the forecast
-    if (!this.forecast.willOnlyRead(shape) || lane.database.speculative === 0) return
+    if (!(isFull || this.forecast.willOnlyRead(shape)) || lane.database.speculative === 0) return
     // What is in flight may have been seen already: by its own text, or at a follower.
     if (this.#gate.isAhead || lane.replicator.needsBarrier) return
     connection.openCommitted()

@@ -85,6 +85,36 @@ for (const [rows, capacityKiB] of [
     })
   })
 
+test.serial('transactions read beside a write that waits for room, and cannot overwrite it afterwards', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { client, nodes, disks, write } = await started(cluster, 1, 20)
+    const { platters } = disks[0]!
+    const once = { mode: 'deferred', runsMax: 1 } as const
+    const usuallyWrites = 'SELECT a FROM t'
+    const readAndWrite = (between?: () => Promise<unknown>) =>
+      client.transaction(async (tx) => {
+        t.deepEqual(await tx.query(usuallyWrites), [{ a: 0 }])
+        await between?.()
+        await tx.exec('UPDATE t SET b = random()')
+      }, once)
+    await write(1)
+    await cluster.do(async () => {
+      for (let i = 0; i < 10; i++) await readAndWrite()
+      platters.fault = ({ kind }) => (kind === 'append' ? 'ENOSPC' : undefined)
+      await t.throwsAsync(client.exec('UPDATE t SET a = 1'), { code: 'TIMEOUT' })
+      t.deepEqual(await client.transaction((tx) => tx.query('SELECT max(a) AS a FROM t'), once), [{ a: 0 }])
+      await t.throwsAsync(readAndWrite(), { code: 'DATABASE_FULL' })
+      const roomComes = async (): Promise<void> => {
+        platters.fault = undefined
+        while (nodes[0]!.status.disk !== 'good') await new Promise((resolve) => setTimeout(resolve, 100))
+      }
+      await t.throwsAsync(readAndWrite(roomComes), { code: 'BUSY_SNAPSHOT' })
+      t.deepEqual(await client.query(usuallyWrites), [{ a: 1 }])
+    })
+  })
+})
+
 test.serial('a new leader whose first entry finds no room refuses those who wait for it', async (t) => {
   const cluster = new VirtualCluster()
   await cluster.run(async () => {
