@@ -314,6 +314,9 @@ function whyNobodyWins(here: readonly Voter[], missing: readonly Server[], major
     const others = serversOf(here).filter(({ id }) => figures.unreached.includes(String(id)))
     return others.length === 0 ? [] : [`${nameOf(server)} cannot connect to ${names(others)}`]
   })
+  const full = withDisk(here, 'full')
+  if (broken.length === 0 && able.length - full.length < majority)
+    return `Make room on the full disks, of ${names(serversOf(full))}: a vote must be stored, and who asks for votes must have stored its log. ${noRecovery}`
   return (
     `The newest log is that of ${nameOf(newest.server)}: entry ${lastIndex} of term ${lastTerm}. ` +
     (broken.length > 0

@@ -204,6 +204,12 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     /can connect to each other, so an election is under way/,
   ],
   [
+    'no leader, and no majority with room',
+    withFigures(nobody, [{}, { disk: 'full' }, { disk: 'full' }]),
+    'noLeader',
+    /Make room on the full disks, of 2 \(h2:1\), 3 /,
+  ],
+  [
     'no leader, because the one that may vote lacks entries and who has them is away',
     withFigures(answers(three, [undefined, undefined, '-']), [{}, { isCatchingUp: true, lastIndex: 0, lastTerm: 0 }]),
     'noLeader',
