@@ -31,7 +31,11 @@ export const errorKinds = {
   BUSY_SNAPSHOT: { wire: 517, retry: 'safe', meaning: 'a read transaction tried to write after somebody else had' },
   IO_ERROR: { wire: 10, retry: 'unknown', meaning: 'the node could not see the request through' },
   NOT_FOUND: { wire: 12, retry: 'no', meaning: 'no database opened, or no statement with that id' },
-  DATABASE_FULL: { wire: 13, retry: 'no', meaning: 'the disk is full; nothing was written, reads go on' },
+  DATABASE_FULL: {
+    wire: 13,
+    retry: 'no',
+    meaning: 'the disk is full; nothing was written; reads go on, unless the leader is new',
+  },
   CANNOT_OPEN: { wire: 14, retry: 'no', meaning: 'not a name a database can have' },
   PROTOCOL: { wire: 15, retry: 'no', meaning: 'a request field has a value that does not exist' },
   TOO_BIG: { wire: 18, retry: 'no', meaning: 'larger than a limit allows' },

@@ -251,8 +251,7 @@ export class DiskHealth {
           'several times in a row; leadership goes to another member if there is one',
       )
     this.outOfRoom = this.#whyOutOfRoom(leader)
-    const waitsForRoom = this.outOfRoom !== undefined && leader !== undefined && leader.commitIndex < leader.lastIndex
-    this.#commits.look(nowMs, waitsForRoom ? leader.commitIndex : undefined)
+    this.#commits.look(nowMs, leader !== undefined && this.#waitsForRoom(leader) ? leader.commitIndex : undefined)
     // A snapshot that found no room is not to be sent again at once.
     const isFull = this.refusesSnapshots(nowMs)
     const { isStalled } = this
@@ -266,6 +265,11 @@ export class DiskHealth {
 
   shouldNotLead(nowMs: number): boolean {
     return (this.#options.room.isFull || this.#saysSlow) && this.handoverPause.isOver(nowMs)
+  }
+
+  /** A full leader that has stored its entries may only be waiting for followers that catch up. */
+  #waitsForRoom({ commitIndex, lastIndex, lastPersisted, hasMajorityWithRoom }: LeaderView): boolean {
+    return commitIndex < lastIndex && (!hasMajorityWithRoom || (this.#options.room.isFull && lastPersisted < lastIndex))
   }
 
   #whyOutOfRoom(leader: LeaderView | undefined): string | undefined {

@@ -59,7 +59,7 @@ export const leadershipLost = (): DqliteError => new DqliteError('LEADERSHIP_LOS
 export const noRoomToLead = (): DqliteError =>
   new DqliteError(
     'DATABASE_FULL',
-    'database or disk is full: a new leader serves nothing, not even reads, until a majority has room for its first entry; nothing was written',
+    'database or disk is full: a new leader serves nothing, not even reads, until a majority has room for its first entry',
   )
 
 /** These mean "nothing has happened" to clients, who then send the whole request again. */
