@@ -18,10 +18,10 @@ const cases: readonly (readonly [string, string, number, RegExp])[] = [
   [
     'a registry that refuses',
     '{"message":"405 Method Not Allowed - POST https://host.example/x","statusCode":405}',
-    0,
+    77,
     /^audit: NOT CHECKED, .*: 405 Method Not Allowed\n$/,
   ],
-  ['no answer at all', '', 0, /^audit: NOT CHECKED, .*: no report\n$/],
+  ['no answer at all', '', 77, /^audit: NOT CHECKED, .*: no report\n$/],
 ]
 for (const [name, answer, expected, words] of cases)
   test(`known vulnerabilities: ${name}`, async (t) => {

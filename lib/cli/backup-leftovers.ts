@@ -1,4 +1,6 @@
-/** What a backup leaves that is killed. Knows when an unfinished file is nobody's any more; does not know what such files are called. */
+/**
+ * What a backup leaves that is killed. Knows when an unfinished file is nobody's any more; does not know what such files are called.
+ */
 import { lstat, readdir, rm } from 'node:fs/promises'
 import path from 'node:path'
 

@@ -81,26 +81,27 @@ test.serial('what a PRAGMA sets is gone with its call, or with its transaction',
   const cluster = await startOwnCluster(1)
   t.teardown(() => cluster.stop())
   await using db = await connect({ addresses: cluster.addresses, database: 'app' })
-  await db.exec('CREATE TABLE parent (id INTEGER PRIMARY KEY); CREATE TABLE child (p CHECK (p < 7))')
-  const wrong = 'INSERT INTO child VALUES (7)'
-  const isEnforced = () => t.throwsAsync(db.exec(wrong), { message: /CHECK constraint failed/ })
-  const off = 'PRAGMA ignore_check_constraints = ON'
-  await db.query(off)
-  await isEnforced()
-  await db.exec(off)
-  await isEnforced()
-  for await (const row of db.stream(off)) t.fail(`a row: ${JSON.stringify(row)}`)
-  await isEnforced()
-  await using statement = await db.prepare(off) // which sets it already
-  await isEnforced()
+  await db.exec('CREATE TABLE parent (id INTEGER PRIMARY KEY); CREATE TABLE t (a); INSERT INTO t VALUES (1), (2)')
+  const first = 'SELECT a FROM t LIMIT 1'
+  const isGone = async () => t.like(await db.query(first), [{ a: 1 }])
+  // One that changes what happens to data would be refused.
+  const reverse = 'PRAGMA reverse_unordered_selects = ON'
+  await db.query(reverse)
+  await isGone()
+  await db.exec(reverse)
+  await isGone()
+  for await (const row of db.stream(reverse)) t.fail(`a row: ${JSON.stringify(row)}`)
+  await isGone()
+  await using statement = await db.prepare(reverse) // which sets it already
+  await isGone()
   await statement.exec()
-  await isEnforced()
+  await isGone()
   await db.batch(['PRAGMA query_only = 1', 'SELECT 1'])
   await db.exec('INSERT INTO parent VALUES (1)')
   await db.transaction((tx) => tx.exec('PRAGMA query_only = 1'))
   await db.exec('INSERT INTO parent VALUES (2)')
-  await db.exec(`${off}; ${wrong}`)
-  t.is((await db.query('SELECT * FROM child')).length, 1, 'for its own call it counts')
+  await db.exec(`${reverse}; CREATE TABLE seen AS ${first}`)
+  t.like(await db.query('SELECT a FROM seen'), [{ a: 2 }], 'for its own call it counts')
 })
 
 test.serial("an error's stack leads to the line that asked, whatever was called", async (t) => {
