@@ -178,7 +178,9 @@ export class Core {
   /** Follower: up to here our log was found equal to that of this term's leader. */
   verifiedIndex: Index = 0
   #writes: Write[] = []
-  #unpersistedBytes = 0
+  /** Of the entries after `lastPersisted`, and after `lastApplied`. */
+  unpersistedBytes = 0
+  unappliedBytes: number
 
   /** A snapshot accepted from a leader and not yet in the state machine. */
   installing: { readonly snapshot: SnapshotDescription; isHandedOut: boolean } | undefined
@@ -245,6 +247,7 @@ export class Core {
     // raft-wire §6.2: without a snapshot the bootstrap entry is committed and needs no application.
     this.commitIndex = restored.snapshot?.last.index ?? Math.min(this.log.lastIndex, 1)
     this.lastApplied = this.commitIndex
+    this.unappliedBytes = this.log.bytesAfter(this.lastApplied)
     this.lastHandedToApply = this.commitIndex
     this.lastPersisted = this.log.lastIndex
     this.lastHandedToPersist = this.log.lastIndex
@@ -327,7 +330,8 @@ export class Core {
 
   append(entry: Entry): void {
     this.log.append(entry)
-    this.#unpersistedBytes += entry.byteLength
+    this.unpersistedBytes += entry.byteLength
+    this.unappliedBytes += entry.byteLength
     if (entry.type === 'configuration') {
       this.configurations.push(entry.configuration, entry.index)
       this.refreshConfiguration()
@@ -335,14 +339,14 @@ export class Core {
   }
 
   get hasRoomForEntries(): boolean {
-    if (this.isDiskFull) return this.#unpersistedBytes <= unpersistedBytesOfFullDisk
-    return this.#unpersistedBytes <= this.options.pipelineBytesMax * unpersistedPipelines
+    if (this.isDiskFull) return this.unpersistedBytes <= unpersistedBytesOfFullDisk
+    return this.unpersistedBytes <= this.options.pipelineBytesMax * unpersistedPipelines
   }
 
   truncateAfter(index: Index): void {
     assert(index >= this.commitIndex, 'a committed entry would be lost')
-    for (let lost = Math.max(index, this.lastPersisted) + 1; lost <= this.log.lastIndex; lost++)
-      this.#unpersistedBytes -= this.log.at(lost).byteLength
+    this.unpersistedBytes -= this.log.bytesAfter(Math.max(index, this.lastPersisted))
+    this.unappliedBytes -= this.log.bytesAfter(index)
     this.log.truncateAfter(index)
     this.configurations.truncateAfter(index)
     this.#unpersistAfter(index)
@@ -388,8 +392,7 @@ export class Core {
 
   #persistedTo(index: Index): boolean {
     if (index <= this.lastPersisted) return false
-    for (let stored = this.lastPersisted + 1; stored <= index; stored++)
-      this.#unpersistedBytes -= this.log.at(stored).byteLength
+    this.unpersistedBytes -= this.log.bytesAfter(this.lastPersisted, index)
     this.lastPersisted = index
     this.#remember()
     this.refreshConfiguration()
@@ -419,8 +422,7 @@ export class Core {
     const keepTo = Math.max(before, this.commitIndex)
     if (this.owedAck !== undefined && this.owedAck.index > before) this.owedAck = undefined
     if (keepTo < this.log.lastIndex) this.truncateAfter(keepTo)
-    for (let lost = before + 1; lost <= this.lastPersisted; lost++)
-      this.#unpersistedBytes += this.log.at(lost).byteLength
+    this.unpersistedBytes += this.log.bytesAfter(before, this.lastPersisted)
     this.#unpersistAfter(before)
     // What was queued behind the failure is not going to be reported either.
     const failed = this.#writes.findIndex((write) => write.last.index > before)
@@ -443,7 +445,7 @@ export class Core {
     this.lastHandedToPersist = last.index
     this.truncateAfterIndex = undefined
     this.#writes = []
-    this.#unpersistedBytes = 0
+    this.unpersistedBytes = this.unappliedBytes = 0
     this.owedAck = undefined
     this.installing = undefined
     this.#remember()

@@ -51,8 +51,7 @@ export function becomeLeader(core: Core, { isStart = false } = {}): void {
     progress.nextIndex = lastUnambiguous(core, core.log.lastIndex, 0) + 1
     progress.hasBegunEarly = progress.nextIndex <= core.log.lastIndex
   }
-  for (let index = core.commitIndex + 1; index <= core.log.lastIndex; index++)
-    leadership.uncommittedBytes += core.log.at(index).byteLength
+  leadership.uncommittedBytes = core.log.bytesAfter(core.commitIndex)
   if (isStart) commitTo(core, core.log.lastIndex)
   else appendEntry(core, { type: 'barrier' })
 }
@@ -221,8 +220,7 @@ export function advanceCommit(core: Core, leadership: Leadership): void {
 function commitTo(core: Core, index: Index): void {
   const leadership = leadershipOf(core)
   const before = core.commitIndex
-  for (let committed = before + 1; committed <= index; committed++)
-    leadership.uncommittedBytes -= core.log.at(committed).byteLength
+  leadership.uncommittedBytes -= core.log.bytesAfter(before, index)
   core.commitIndex = index
   for (const { id, role } of core.configuration.servers) {
     const progress = leadership.others.get(id)

@@ -136,6 +136,13 @@ export class Log {
     return this.#taken
   }
 
+  /** Of the entries after `index`, up to `last`. */
+  bytesAfter(index: Index, last: Index = this.lastIndex): number {
+    let bytes = 0
+    for (let next = index + 1; next <= last; next++) bytes += this.at(next).byteLength
+    return bytes
+  }
+
   /** How many of the `countMax` entries up to `last`, the newest first, fit into so many bytes. */
   countWithin(last: Index, countMax: number, bytesMax: number): number {
     let count = 0

@@ -423,6 +423,16 @@ export class Raft {
     return this.#core.log.termAt(index)
   }
 
+  /** Of the entries after `lastPersisted`. */
+  get unpersistedBytes(): number {
+    return this.#core.unpersistedBytes
+  }
+
+  /** Of the entries after `lastApplied`. */
+  get unappliedBytes(): number {
+    return this.#core.unappliedBytes
+  }
+
   /** How many of the `countMax` entries up to `last`, the newest first, fit into so many bytes. */
   entriesWithin(last: Index, countMax: number, bytesMax: number): number {
     return this.#core.log.countWithin(last, countMax, bytesMax)
@@ -534,6 +544,7 @@ function receive(core: Core, from: Peer, message: Message): void {
 function applied(core: Core, index: Index): void {
   assert(index <= core.lastHandedToApply, 'applied what was not handed out')
   if (index <= core.lastApplied) return
+  core.unappliedBytes -= core.log.bytesAfter(core.lastApplied, index)
   core.lastApplied = index
   evict(core)
 }

@@ -560,6 +560,10 @@ export class Watch {
       raft.cachedBytes <= raft.cacheLimitBytes,
       () => `${name} keeps ${raft.cachedBytes} bytes of log in memory; the limit is ${raft.cacheLimitBytes}`,
     )
+    check(
+      raft.lastApplied < raft.lastIndex ? raft.unappliedBytes > 0 : raft.unappliedBytes === 0,
+      () => `${name} counts ${raft.unappliedBytes} bytes for ${raft.lastIndex - raft.lastApplied} unapplied entries`,
+    )
     // One change of the members and the barrier of a transfer beside the transactions; what former leaders left is over with the first commit of the term.
     check(
       !raft.hasCommittedInTerm || raft.lastIndex - raft.commitIndex <= member.limits.pipelineEntriesMax + 2,
