@@ -17,6 +17,7 @@ const later = [
   'compaction',
   'paging',
   'crowds',
+  'shortage',
   ...sinceDisorder,
 ] as const satisfies readonly Habit[]
 
@@ -174,7 +175,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'discovery.test.ts',
     },
     {
-      run: { seed: 1800003411, brief: true, without: ['ailments'] },
+      run: { seed: 1800003411, brief: true, without: ['ailments', 'shortage'] },
       found: 'without a further write no checkpoint came, and pages that had been replaced stayed in memory',
       pinnedBy: 'executor.test.ts',
     },

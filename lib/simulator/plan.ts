@@ -99,6 +99,8 @@ export interface Plan {
   readonly hasWatcher: boolean
   /** For members with pages on disk: one in memory counts as so many. Else no database here would ever have too many. */
   readonly pageWeight: number
+  /** By member: its disk never says that more is free, and takes more all the same. So it makes room all the time. */
+  readonly freeBytesMax: readonly number[]
   readonly absence: Absence | undefined
   readonly apps: Apps | undefined
   readonly faults: readonly Fault[]
@@ -127,12 +129,13 @@ export const habits = [
   'paging',
   'crowds',
   'ailments',
+  'shortage',
 ] as const
 export type Habit = (typeof habits)[number]
 
 /** No lower seed has pages on disk: tests and planted faults count on what happens in those. Fresh seeds are far higher. */
 export const pagingSeedMin = 100_000_000
-/** The same for crowds, and most ailments. */
+/** The same for crowds, most ailments, and shortage. */
 const crowdSeedMin = 200_000_000
 
 const target = (random: Random): Target =>
@@ -301,6 +304,8 @@ export function drawPlan(
   const ailment = ailing.chance(0.5) &&
     seed >= crowdSeedMin &&
     !without.has('ailments') && { how: ailing.pick(ailments) }
+  const shortage = random.fork()
+  const isShort = shortage.chance(0.1) && seed >= crowdSeedMin && !without.has('shortage')
   // Narrow links are a habit, with a stream of their own.
   const kinds = faultKinds
     .filter((kind) => kind !== 'narrow link')
@@ -347,6 +352,7 @@ export function drawPlan(
     readsFollowers: readers.chance(0.4) && !without.has('followers'),
     hasWatcher: readers.chance(0.15) && !without.has('watcher'),
     pageWeight: isPaging ? paging.pick([1, 2 ** 12, 2 ** 15]) : 1,
+    freeBytesMax: limits.map(() => (isShort ? shortage.pick([0, 0, 256 * 1024, Infinity]) : Infinity)),
     absence: calm.chance(0.5) && !without.has('absence') ? { ...drawAbsence(calm), ...ailment } : undefined,
     apps: undefined,
     faults: [

@@ -87,6 +87,7 @@ export class Cluster implements Served {
 
   #addMachine(number: number): Machine {
     const slow = new SlowDisk(this.world.random.fork(), this.plan.disk)
+    slow.freeBytesMax = this.plan.freeBytesMax[number]!
     const machine = new Machine(number, this.network, slow, nodeLimits(this.plan.limits[number]))
     this.machines.push(machine)
     this.watch.add(machine)

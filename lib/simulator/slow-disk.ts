@@ -18,6 +18,8 @@ export class SlowDisk implements Disk {
   readonly platters: FaultyDisk
   readonly #random: Random
   timing: DiskTiming
+  /** It never says that more is free. */
+  freeBytesMax = Infinity
   #process: Process | undefined
   /** While it is frozen: what would have been done. */
   #frozen: (() => void)[] | undefined
@@ -86,8 +88,8 @@ export class SlowDisk implements Disk {
   unlink(path: string): Promise<void> {
     return this.#slow(this.timing.writeMs, () => this.platters.unlink(path))
   }
-  freeBytes(): Promise<number> {
-    return this.platters.freeBytes()
+  async freeBytes(): Promise<number> {
+    return Math.min(this.freeBytesMax, await this.platters.freeBytes())
   }
   lock(path: string): Promise<DiskLock | undefined> {
     return this.platters.lock(path)
