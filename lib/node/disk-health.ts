@@ -159,6 +159,7 @@ export class DiskHealth {
   readonly #log: Standstill
   readonly #call: Standstill
   readonly #commits: Standstill
+  readonly #snapshot: Standstill
   readonly #options: DiskHealthOptions
   readonly #slowDisk: SlowDiskDetector
   /** Why the last received snapshot was not stored. */
@@ -175,6 +176,7 @@ export class DiskHealth {
     this.#log = new Standstill(limits.heartbeatMs)
     this.#call = new Standstill(limits.heartbeatMs)
     this.#commits = new Standstill(limits.heartbeatMs)
+    this.#snapshot = new Standstill(limits.heartbeatMs)
   }
 
   /** For how long entries had waited at the last tick, with nothing written meanwhile, and not for room. */
@@ -196,10 +198,19 @@ export class DiskHealth {
     return this.#commits.ms >= this.#options.limits.electionTimeoutMs
   }
 
+  /** Entries have waited for a snapshot for an election timeout: the disk counts as full until that is done. */
+  get isOutrun(): boolean {
+    return this.#snapshot.ms >= this.#options.limits.electionTimeoutMs
+  }
+
+  get #isFull(): boolean {
+    return this.#options.room.isFull || this.isOutrun
+  }
+
   get state(): DiskState {
     if (this.isStalled) return 'stalled'
     // Also without room for a snapshot that it needs: it stores nothing then, and the others are told so.
-    if (this.#options.room.isFull || (this.#saysFull && this.#lackedRoom)) return 'full'
+    if (this.#isFull || (this.#saysFull && this.#lackedRoom)) return 'full'
     return this.#saysSlow ? 'slow' : 'good'
   }
 
@@ -217,7 +228,7 @@ export class DiskHealth {
   }
 
   refusesSnapshots(nowMs: number): boolean {
-    return this.#options.room.isFull || !this.receivePause.isOver(nowMs)
+    return this.#isFull || !this.receivePause.isOver(nowMs)
   }
 
   /** At every tick, before `look`: a member whose disk stands still answers heartbeats like any other. */
@@ -235,6 +246,20 @@ export class DiskHealth {
     const what = this.#call.ms >= this.#log.ms ? oldestCall!.what : `write its log in ${dir}`
     onWarning(
       `the disk has stalled: this member has waited ${stallMsOf(limits)} ms to ${what}. Unless it lacks file descriptors, look at dmesg and iostat`,
+    )
+  }
+
+  /** At every tick, before `look`. `awaited`: the snapshot for whose sake entries are kept out of the log. */
+  measureSnapshot(nowMs: number, awaited: object | undefined): void {
+    const { dir, room, onWarning } = this.#options
+    const wasOutrun = this.isOutrun
+    this.#snapshot.look(nowMs, awaited)
+    if (this.isOutrun === wasOutrun || room.isFull) return
+    if (wasOutrun) this.handoverPause.reset()
+    onWarning(
+      wasOutrun
+        ? `entries no longer wait for a snapshot in ${dir}: this node takes writes again`
+        : `the disk is full, but for the room of a snapshot in ${dir}: this node takes no writes until that is written; free some`,
     )
   }
 
@@ -264,7 +289,7 @@ export class DiskHealth {
   }
 
   shouldNotLead(nowMs: number): boolean {
-    return (this.#options.room.isFull || this.#saysSlow) && this.handoverPause.isOver(nowMs)
+    return (this.#isFull || this.#saysSlow) && this.handoverPause.isOver(nowMs)
   }
 
   /** A full leader that has stored its entries may only be waiting for followers that catch up. */
@@ -273,9 +298,9 @@ export class DiskHealth {
   }
 
   #whyOutOfRoom(leader: LeaderView | undefined): string | undefined {
-    const { dir, room } = this.#options
+    const { dir } = this.#options
     if (leader === undefined) return undefined
-    if (room.isFull) return `database or disk is full: no room in ${dir} of the leader; nothing was written`
+    if (this.#isFull) return `database or disk is full: no room in ${dir} of the leader; nothing was written`
     if (leader.hasMajorityWithRoom) return undefined
     // Which of the two it is the others do not say (`pauseReceiving`).
     return (

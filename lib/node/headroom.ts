@@ -1,34 +1,42 @@
 /**
  * Whether the disk still has room for the next snapshot, and for the log that comes while that is written (decision 41). A log
- * that has taken this room can never be cut. Knows sizes, and stops writes before that; does not know how room is made.
+ * that has taken this room can never be cut. Knows sizes; does not know how room is made, nor how entries wait for it.
  */
+import type { Raft } from '../raft/raft.js'
 import type { OpenedDirectory } from '../storage/open.js'
 
-/** For what is written between two measurements, and ahead of what is applied. */
+/** For entries that get in although they do not fit, and for the segments that they begin. */
 const marginSegments = 4
 
 /** However short room is, snapshots write at most so many times what the log does. */
 const amplificationMax = 4
 
-type Directory = Pick<OpenedDirectory, 'room' | 'log' | 'freeBytes' | 'segmentBytes'>
+type Directory = Pick<OpenedDirectory, 'room' | 'freeBytes' | 'segmentBytes'>
+type Backlog = Pick<Raft, 'unappliedBytes' | 'unpersistedBytes'>
 
 export class Headroom {
+  /** Of entries that are kept out of the log until room is made; 0: none. */
+  wantedBytes = 0
   readonly #directory: Directory
   readonly #databases: { readonly bytes: number }
-  #unmeasuredBytes = 0
+  readonly #backlog: Backlog
+  /** Since the start; and until the last measurement began. */
+  #appliedBytes = 0
+  #measuredBytes = 0
   /** Of what was applied at once. Of late: it is halved for each segment. */
   #largestBytes = 0
   #isMeasuring = false
   /** At the last measurement; and what the log could then grow by, beside a snapshot. */
   #databaseBytes = 0
   #slackBytes = Infinity
-  /** While a snapshot is written: the size of the log at which it begins to take that one's room. */
-  #logBytesMax = Infinity
+  /** `#takenBytes` at which no slack may be left. */
+  #takenBytesMax = Infinity
+  #isWritingSnapshot = false
 
-  constructor(directory: Directory, databases: { readonly bytes: number }) {
+  constructor(directory: Directory, databases: { readonly bytes: number }, backlog: Backlog) {
     this.#directory = directory
     this.#databases = databases
-    directory.room.addPreparer(() => Promise.resolve(!this.#isOutrun))
+    this.#backlog = backlog
   }
 
   /**
@@ -36,37 +44,41 @@ export class Headroom {
    * others' files.
    */
   get isShort(): boolean {
-    return this.#expectedSlackBytes < this.#databaseBytes || this.#directory.room.isFull
+    return this.#expectedSlackBytes < this.#databaseBytes || this.#isExhausted
   }
 
-  /** A segment is as large as its entry, and more such may follow. For that guess room is made sooner, but no write is refused. */
+  get #isExhausted(): boolean {
+    return this.#directory.room.isFull || (this.wantedBytes > 0 && !this.fits(this.wantedBytes))
+  }
+
+  /** A segment is as large as its entry, and more such may follow. For that guess room is made sooner, so that they need not wait. */
   get #expectedSlackBytes(): number {
     return this.#slackBytes - marginSegments * Math.max(0, this.#largestBytes - this.#directory.segmentBytes)
   }
 
+  /** Of all entries since the start, applied or not. */
+  get #takenBytes(): number {
+    return this.#appliedBytes + this.#backlog.unappliedBytes
+  }
+
+  /** So many more bytes of entries leave the room of a snapshot. */
+  fits(bytes: number): boolean {
+    return this.#takenBytes + bytes <= this.#takenBytesMax
+  }
+
   /** A snapshot is due after so much log: room is short, and the log has had half of what there was for it. */
   callsForSnapshot(logBytes: number): boolean {
-    if (!this.isShort) return false
-    const { segmentBytes, room } = this.#directory
-    return (
-      logBytes >=
-      Math.max(segmentBytes, this.#databaseBytes / amplificationMax, room.isFull ? 0 : this.#expectedSlackBytes)
-    )
+    return this.isShort && this.isWorthSnapshot(logBytes) && (this.#isExhausted || logBytes >= this.#expectedSlackBytes)
   }
 
-  /** Should the log grow faster than `snapshot` is written, the disk counts as full until that is done. */
-  async keepFor(snapshot: Promise<void>): Promise<void> {
-    const { log, segmentBytes } = this.#directory
-    this.#logBytesMax = log.bytes + Math.max(this.#slackBytes, segmentBytes)
-    try {
-      await snapshot
-    } finally {
-      this.#logBytesMax = Infinity
-    }
+  isWorthSnapshot(logBytes: number): boolean {
+    return logBytes >= Math.max(this.#directory.segmentBytes, this.#databaseBytes / amplificationMax)
   }
 
-  get #isOutrun(): boolean {
-    return this.#slackBytes < 0 && this.#directory.log.bytes > this.#logBytesMax
+  /** What is measured meanwhile counts it twice: as room that is needed, and as room that is gone. */
+  async during(snapshot: Promise<void>): Promise<void> {
+    this.#isWritingSnapshot = true
+    await snapshot.finally(() => (this.#isWritingSnapshot = false))
   }
 
   /** A leader's snapshot has not fitted, which may be far larger than our databases. Counts until the next measurement. */
@@ -74,24 +86,29 @@ export class Headroom {
     this.#slackBytes = -Infinity
   }
 
-  /** Measures once for each segment. */
+  /** Measures once for each segment. Raft knows of them already. */
   countApplied(bytes: number): void {
-    this.#unmeasuredBytes += bytes
-    if (this.#unmeasuredBytes >= this.#directory.segmentBytes && !this.#isMeasuring) {
+    this.#appliedBytes += bytes
+    if (this.#appliedBytes - this.#measuredBytes >= this.#directory.segmentBytes && !this.#isMeasuring) {
       this.#largestBytes /= 2
       void this.measure()
     }
     this.#largestBytes = Math.max(this.#largestBytes, bytes)
-    if (this.#isOutrun) this.#directory.room.declareFull('let the log grow before a snapshot is done')
   }
 
   /** Never rejects. */
   async measure(): Promise<void> {
+    const { unappliedBytes, unpersistedBytes } = this.#backlog
+    const takenBytes = this.#takenBytes
+    const floorBytes = this.#isWritingSnapshot && this.#takenBytesMax < Infinity ? this.#takenBytesMax : -Infinity
     this.#isMeasuring = true
-    this.#unmeasuredBytes = 0
+    this.#measuredBytes = this.#appliedBytes
     this.#databaseBytes = this.#databases.bytes
     const neededBytes = this.#databaseBytes + marginSegments * this.#directory.segmentBytes
     this.#slackBytes = (await this.#directory.freeBytes()) - neededBytes
+    // An entry takes its size when it is stored, and may add as much to the databases when it is applied.
+    const moreBytes = (this.#slackBytes - unpersistedBytes - unappliedBytes) / 2
+    this.#takenBytesMax = Math.max(floorBytes, takenBytes + moreBytes)
     this.#isMeasuring = false
   }
 }

@@ -59,6 +59,7 @@ export class Pipeline {
   #isOverdue = false
   #isShut = false
   #isPaused = false
+  #isHeldBack = false
 
   constructor(limits: PipelineLimits) {
     this.#limits = limits
@@ -75,7 +76,7 @@ export class Pipeline {
 
   /** New writers wait. */
   get isFull(): boolean {
-    if (this.#isShut || this.#isPaused || this.#isOverdue) return true
+    if (this.#isShut || this.#isPaused || this.#isHeldBack || this.#isOverdue) return true
     return this.#uncommitted.length >= this.#limits.pipelineEntriesMax || this.#uncommittedBytes >= this.#window.bytes
   }
 
@@ -102,7 +103,20 @@ export class Pipeline {
 
   resume(): void {
     this.#isPaused = false
-    if (!this.isFull) this.#wakeRoomWaiters()
+    if (!this.isFull) this.wakeRoomWaiters()
+  }
+
+  get gatheredBytes(): number {
+    return this.#gatheredBytes
+  }
+
+  /** The log does not take what is gathered: there is no room until it has. */
+  holdBack(): void {
+    this.#isHeldBack = true
+  }
+
+  get isHeldBack(): boolean {
+    return this.#isHeldBack
   }
 
   /** What is gathered should not wait for the end of the turn. */
@@ -154,6 +168,7 @@ export class Pipeline {
     const gathered = this.#gathered
     this.#gathered = []
     this.#gatheredBytes = this.#gatheredTransactions = 0
+    this.#isHeldBack = false
     return gathered
   }
 
@@ -187,7 +202,7 @@ export class Pipeline {
     let due = 0
     while (due < held.length && held[due]!.index <= index) due += 1
     if (due > 0) for (const { release } of held.splice(0, due)) release(undefined)
-    if (!this.isFull) this.#wakeRoomWaiters()
+    if (!this.isFull) this.wakeRoomWaiters()
     return committed
   }
 
@@ -208,10 +223,10 @@ export class Pipeline {
     this.#isOverdue = false
     this.takeGathered()
     for (const { release } of held) release(error())
-    this.#wakeRoomWaiters()
+    this.wakeRoomWaiters()
   }
 
-  #wakeRoomWaiters(): void {
+  wakeRoomWaiters(): void {
     if (this.#roomWaiters.length === 0) return
     const waiters = this.#roomWaiters
     this.#roomWaiters = []

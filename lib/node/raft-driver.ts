@@ -224,6 +224,7 @@ export class RaftDriver implements Replicator {
       isRunning,
       trimLog: (snapshot, trailing) => this.#step({ type: 'snapshotTaken', snapshot, trailing }),
       onTaken: (taken) => this.report.onSnapshotTaken(taken),
+      onRoomMade: () => this.#dueFlush(),
       onFailure: (error) => this.#leaveOffice(error),
       onWarning: options.onWarning,
     })
@@ -280,7 +281,8 @@ export class RaftDriver implements Replicator {
     // It would stop amid the writes that it takes as the leader. Who asks turns to another one when this one is gone.
     if (this.#isAboutToStop && message.type === 'timeoutNow') return
     if (message.type === 'timeoutNow') this.#succession.onAskedToTakeOver(from)
-    this.#step({ type: 'receive', from, address, message })
+    const admitted = message.type === 'appendEntries' ? this.#snapshots.admitted(message) : message
+    this.#step({ type: 'receive', from, address, message: admitted })
   }
 
   /** By the leader of another cluster. */
@@ -426,15 +428,19 @@ export class RaftDriver implements Replicator {
   get #isGathering(): boolean {
     const raft = this.#raft
     const isBusy = this.#isLoopBusy || raft.lastPersisted < raft.lastIndex
-    // Whoever is promoted may get an entry at any step, and the place of a transaction in the log is promised already.
-    return isBusy && this.#pipeline.hasTimeForCompany && !raft.isPromoting
+    return isBusy && this.#pipeline.hasTimeForCompany
   }
 
   /** `isUrgent`: something else is about to get a place in the log, where what was gathered has its own already. */
   #appendGathered(isUrgent = false): void {
-    if (!isUrgent && this.#isGathering) return
+    const { gatheredBytes } = this.#pipeline
+    if (gatheredBytes === 0) return
+    // Whoever is promoted may get an entry at any step.
+    if (!isUrgent && !this.#raft.isPromoting) {
+      if (this.#isGathering) return
+      if (!this.#snapshots.admits(gatheredBytes, this.#raft.unappliedBytes)) return this.#pipeline.holdBack()
+    }
     const gathered = this.#pipeline.takeGathered()
-    if (gathered.length === 0) return
     try {
       assert(
         gathered[0]!.index === this.#raft.lastIndex + 1,
@@ -635,6 +641,7 @@ export class RaftDriver implements Replicator {
       this.#handle(ready)
       if (this.#hasFailed()) return
     }
+    if (this.#snapshots.isAwaited) this.#takeSnapshotIfDue()
     this.#time.review()
     // As a rule it is applied by now, but not what has to be read from the disk first.
     if (this.#leading !== undefined)
@@ -688,13 +695,20 @@ export class RaftDriver implements Replicator {
     const raft = this.#raft
     const { oldestCall, log } = this.#options.directory
     this.#disk.measureWait(now, raft, { oldestCall: oldestCall(), logWrites: log.writes })
+    this.#disk.measureSnapshot(now, this.#snapshots.awaitedWork)
     const news = this.#disk.look(now, this.#leading === undefined ? undefined : raft)
     if (news !== undefined) this.#step({ type: 'disk', ...news })
+    if (this.outOfRoom !== undefined) this.#pipeline.wakeRoomWaiters() // to be refused
     if (this.#lacksRoomToLead) this.#requests.refuseBarriers(noRoomToLead)
     this.#succession.ifDiskIsBad(now)
     this.#succession.ifTermIsNeeded(now)
-    // With no more to apply nobody else would ask. Not while something is half applied.
-    if (!this.#applier.isDraining && raft.installingSnapshot === undefined) this.#snapshots.takeIfDue(raft.lastApplied)
+    this.#takeSnapshotIfDue()
+  }
+
+  /** With no more to apply nobody else would ask. Not while something is half applied. */
+  #takeSnapshotIfDue(): void {
+    if (this.#dying !== undefined || this.#applier.isDraining || this.#raft.installingSnapshot !== undefined) return
+    this.#snapshots.takeIfDue(this.#raft.lastApplied)
   }
 
   /**
@@ -739,8 +753,8 @@ export class RaftDriver implements Replicator {
   // -------------------------------------------------------------------------------------------- applying
 
   #onApplied(index: Index, bytes: number): void {
-    this.#snapshots.countApplied(bytes)
     this.#step({ type: 'applied', index })
+    this.#snapshots.countApplied(bytes)
     this.report.onApplied(index, this.#pipeline.applied(index))
     if (this.#dying === undefined) this.#snapshots.takeIfDue(index)
   }

@@ -1,13 +1,13 @@
 /**
- * The snapshots of one node: when it takes one of its databases, and what becomes of one that a leader sends until its
- * databases are those. Knows sizes and the disk's moods. Does not know roles, nor what Raft makes of a snapshot: it is told
+ * The snapshots of one node: when it takes one of its databases, which entries wait for that, and what becomes of one that a
+ * leader sends. Knows sizes and the disk's moods. Does not know roles, nor what Raft makes of a snapshot: it is told
  * by who owns this.
  */
 import assert from 'node:assert/strict'
 import { DqliteError, messageOf } from '../errors.js'
 import { nodeOptions, type NodeLimits, type SnapshotStrategy } from '../options.js'
 import type { Raft } from '../raft/raft.js'
-import type { Index, SnapshotDescription } from '../raft/types.js'
+import type { AppendEntries, Index, SnapshotDescription } from '../raft/types.js'
 import { Seldom } from '../seldom.js'
 import { isFull, isNoRoom } from '../storage/disk.js'
 import type { OpenedDirectory } from '../storage/open.js'
@@ -53,7 +53,7 @@ export interface SnapshotKeeperOptions {
   readonly disk: DiskHealth
   readonly limits: NodeLimits
   readonly strategy: SnapshotStrategy
-  readonly raft: Pick<Raft, 'termAt' | 'configurationAt' | 'entriesWithin' | 'awaitedSnapshot'>
+  readonly raft: Omit<Raft, 'step' | 'ready'>
   /** Milliseconds; the disk's pauses are counted by it. */
   readonly clock: () => number
   readonly random: () => number
@@ -62,6 +62,8 @@ export interface SnapshotKeeperOptions {
   /** Raft is to forget the entries that this snapshot holds, but for the last `trailing`. */
   readonly trimLog: (snapshot: SnapshotDescription, trailing: number) => void
   readonly onTaken: (taken: TakenSnapshot) => void
+  /** What `admits` has refused may be offered again. */
+  readonly onRoomMade: () => void
   /** The disk has failed. */
   readonly onFailure: (error: unknown) => void
   readonly onWarning: (text: string) => void
@@ -94,11 +96,12 @@ export class SnapshotKeeper {
 
   constructor(options: SnapshotKeeperOptions) {
     this.#options = options
-    this.#headroom = new Headroom(options.directory, options.stateMachine)
+    this.#headroom = new Headroom(options.directory, options.stateMachine, options.raft)
     this.#isFragmented = options.directory.log.isFragmented
     this.#databaseBytes = options.directory.snapshots.newestBytes
     this.#lastIndex = options.newest?.last.index ?? 0
     this.#growth = this.#drawGrowth()
+    void this.#headroom.measure() // a leader may send much before any of it is applied
   }
 
   #drawGrowth(): number {
@@ -125,11 +128,14 @@ export class SnapshotKeeper {
     // gets its name when all of that is in closed segments.
     if (applied > directory.log.lastIndex || !disk.takePause.isOver(clock())) return
     const snapshot = this.#describe(applied)
-    if (snapshot !== undefined) this.#begin(this.#headroom.keepFor(this.#take(snapshot)))
+    if (snapshot !== undefined) this.#begin(this.#take(snapshot))
   }
 
   #begin(work: Promise<void>): void {
-    this.#taking = work.finally(() => (this.#taking = undefined))
+    this.#taking = work.finally(() => {
+      this.#taking = undefined
+      if (this.isAwaited) this.#options.onRoomMade()
+    })
   }
 
   /**
@@ -190,7 +196,7 @@ export class SnapshotKeeper {
         if (this.#deservesReserve(contentBytes, logBytes)) await directory.room.relieve({ withReserve: true })
         // Where room is short it is not paced: the log must not get there first.
         const grownBytes = (): number => (this.#headroom.isShort ? Infinity : this.#bytesSince)
-        await directory.snapshots.take(snapshot, contentBytes, image.content(), grownBytes)
+        await this.#headroom.during(directory.snapshots.take(snapshot, contentBytes, image.content(), grownBytes))
       } finally {
         image.close()
       }
@@ -272,6 +278,59 @@ export class SnapshotKeeper {
     const { limits, strategy, raft } = this.#options
     if (strategy === 'static') return trailing
     return Math.min(trailing, Math.max(limits.snapshotThreshold, raft.entriesWithin(applied, trailing, contentBytes)))
+  }
+
+  // -------------------------------------------------------------------------------------------- entries that wait
+
+  /** Entries were not admitted. */
+  get isAwaited(): boolean {
+    return this.#headroom.wantedBytes > 0
+  }
+
+  /** The snapshot that they wait for, or the cut. */
+  get awaitedWork(): Promise<void> | undefined {
+    return this.isAwaited ? this.#taking : undefined
+  }
+
+  /**
+   * Whether so many bytes may enter the log now. They wait if they might take the room of the next snapshot, and if waiting makes
+   * room (decision 43). `soonBytes`: of those before them that are going to be applied without them. Begins nothing: `takeIfDue` does.
+   */
+  admits(bytes: number, soonBytes: number): boolean {
+    const { raft, disk, directory } = this.#options
+    const isTaking = this.#taking !== undefined
+    // The margin is for a trickle; and for what was under way when writers began to be refused.
+    const graceBytes = (disk.isOutrun ? 2 : 1) * directory.segmentBytes
+    const isMuch = (isTaking ? this.#bytesSince : 0) + raft.unappliedBytes + bytes > graceBytes
+    const waits = isMuch && !this.#headroom.fits(bytes) && this.#canMakeRoom(soonBytes)
+    if (waits) this.#headroom.wantedBytes = bytes
+    else if (!isTaking) this.#headroom.wantedBytes = 0
+    return !waits
+  }
+
+  /** Without the entries that are not admitted. A leader might have sent just that, and sends the rest again as if it were lost. */
+  admitted(message: AppendEntries): AppendEntries {
+    const { lastIndex, lastApplied, unappliedBytes } = this.#options.raft
+    const { prev, entries, commitIndex } = message
+    if (prev.index > lastIndex) return message
+    for (let at = lastIndex - prev.index, bytes = 0; at < entries.length; at++) {
+      const { byteLength } = entries[at]!
+      // To commit the others the leader may need this one (dissertation §3.6.2).
+      const isApplying = Math.min(commitIndex, prev.index + at) > lastApplied
+      if (!this.admits(bytes + byteLength, isApplying ? unappliedBytes + bytes : 0))
+        return { ...message, entries: entries.slice(0, at) }
+      bytes += byteLength
+    }
+    return message
+  }
+
+  #canMakeRoom(soonBytes: number): boolean {
+    const { raft, disk, directory, clock } = this.#options
+    // Too late: a snapshot may itself be waiting for the log (decision 13).
+    if (directory.room.isFull) return false
+    if (this.#taking !== undefined || this.#cutAt < this.#lastIndex) return true
+    if (!disk.takePause.isOver(clock()) || !this.#headroom.isWorthSnapshot(this.#bytesSince + soonBytes)) return false
+    return soonBytes > 0 || this.#describe(raft.lastApplied) !== undefined
   }
 
   // -------------------------------------------------------------------------------------------- a leader's

@@ -31,7 +31,7 @@ export interface SuccessionOptions {
     | 'isTakingOver'
     | 'progress'
   >
-  readonly pipeline: Pick<Pipeline, 'shut' | 'pause' | 'resume' | 'lastIndex' | 'hold'>
+  readonly pipeline: Pick<Pipeline, 'isHeldBack' | 'shut' | 'pause' | 'resume' | 'lastIndex' | 'hold'>
   readonly disk: DiskHealth
   readonly watchdog: Watchdog
   /** Even heartbeats to that member wait for something that is read for it. */
@@ -156,7 +156,9 @@ export class Succession {
 
   /** A leader's disk is full, slow or has stalled. */
   ifDiskIsBad(nowMs: number): void {
-    const { replicator, raft, disk } = this.#options
+    const { replicator, raft, disk, pipeline } = this.#options
+    // A handover would put into the log what it has no room for.
+    if (pipeline.isHeldBack && !disk.isStalled) return
     if (replicator.isLeader && disk.shouldNotLead(nowMs))
       this.#handOverAndPause(raft.heir, `the disk of this one is ${disk.state}`, nowMs)
   }

@@ -33,8 +33,18 @@ async function started(cluster: VirtualCluster, size: number, rows: number, more
   const untilFull = async (): Promise<void> => {
     while (nodes[0]!.status.disk !== 'full') await write(1)
   }
-  return { client, nodes, disks, warnings, write, untilFull }
+  return { options, client, nodes, disks, warnings, write, untilFull }
 }
+
+function delaySnapshots(disk: SlowDisk, delayMs: number): void {
+  const open = disk.open.bind(disk)
+  disk.open = async (name, mode) => {
+    if (name.includes('snapshot-content')) await new Promise((resolve) => setTimeout(resolve, delayMs))
+    return open(name, mode)
+  }
+}
+
+const rewrite = 'UPDATE t SET b = randomblob(16000)'
 
 // Serial: a simulation has the timers of the whole process for itself.
 for (const size of [1, 3])
@@ -56,34 +66,129 @@ for (const size of [1, 3])
       for (const { platters } of disks) platters.capacityBytes = 2500 * KiB
       await write(20)
       for (let round = 0; round < 12; round++) {
-        await cluster.do(() => client.exec('UPDATE t SET b = randomblob(16000)'))
+        await cluster.do(() => client.exec(rewrite))
         await cluster.world.run(5000)
         for (const { status } of nodes) t.is(status.disk, 'good')
       }
     })
   })
 
-for (const [rows, capacityKiB] of [
-  [20, 3500],
-  [14, 2500],
+for (const [size, rows] of [
+  [1, 20],
+  [3, 20],
+  [3, 14],
 ] as const)
-  test.serial(`nor by transactions of ${rows} rows in 20 without a pause, of which some may be refused`, async (t) => {
+  test.serial(`transactions of ${rows} rows in 20 without a pause wait for the snapshots of ${size}`, async (t) => {
     const cluster = new VirtualCluster()
     await cluster.run(async () => {
-      const { client, nodes, disks, write } = await started(cluster, 3, 20)
-      for (const { platters } of disks) platters.capacityBytes = capacityKiB * KiB
-      await write(60)
-      await cluster.do(async () => {
-        for (let round = 0; round < 25; round++)
-          await client.exec('UPDATE t SET b = randomblob(16000) WHERE a < ?', [rows]).catch((error: unknown) => {
-            t.like(error, { code: 'DATABASE_FULL' })
-            return new Promise((resolve) => setTimeout(resolve, 1000))
-          })
-      })
-      await cluster.world.run(20_000)
-      for (const { status } of nodes) t.is(status.disk, 'good')
+      const { client, disks, warnings, write } = await started(cluster, size, 20)
+      await write(20)
+      for (const [i, disk] of disks.entries()) {
+        disk.platters.capacityBytes = 2500 * KiB
+        delaySnapshots(disk, 100 * (i + 1))
+      }
+      for (let round = 0; round < 15; round++) await cluster.do(() => client.exec(`${rewrite} WHERE a < ?`, [rows]))
+      t.deepEqual(warnings, Array(size).fill('room is short in /data'))
     })
   })
+
+for (const appendBytesMax of [segmentBytes, 8192 * KiB])
+  test.serial(`a follower catches up on twice its disk, in messages of ${appendBytesMax} bytes`, async (t) => {
+    const cluster = new VirtualCluster()
+    await cluster.run(async () => {
+      const { nodes, disks, warnings, write } = await started(cluster, 3, 20, { appendBytesMax })
+      disks[2]!.platters.capacityBytes = 2000 * KiB
+      await write(20)
+      cluster.network.cut(addressOf(1), addressOf(3))
+      cluster.network.breakConnections(addressOf(3), 1)
+      await write(170)
+      cluster.network.heal(addressOf(1), addressOf(3))
+      await cluster.until(() => nodes[2]!.status.lastApplied === nodes[0]!.status.lastIndex)
+      t.false(warnings.includes('the disk is full'))
+    })
+  })
+
+test.serial('so does a new member, who gets all of it in its first message', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { options, client, warnings, write } = await started(cluster, 1, 20)
+    await write(170)
+    await cluster.start(2, options, ({ platters }) => (platters.capacityBytes = 2000 * KiB))
+    await cluster.do(() => client.add({ id: 2, address: addressOf(2) }))
+    t.false(warnings.includes('the disk is full'))
+  })
+})
+
+test.serial('small writes do not wait for the end of a long snapshot: another member leads', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { nodes, disks, write } = await started(cluster, 3, 20)
+    disks[0]!.freeBytesMax = 0
+    delaySnapshots(disks[0]!, 60_000)
+    await write(30)
+    t.like(nodes[0]!.status, { state: 'follower', disk: 'full' })
+  })
+})
+
+test.serial('a snapshot that has taken its room is not thought to need it once more', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { disks, write } = await started(cluster, 1, 100)
+    const disk = disks[0]!
+    await write(100)
+    disk.platters.capacityBytes = disk.platters.usedBytes + 3200 * KiB
+    const rename = disk.rename.bind(disk)
+    let isWritten = false
+    disk.rename = async (from, to) => {
+      if (from.includes('snapshot-content')) {
+        isWritten = true
+        await new Promise((resolve) => setTimeout(resolve, 60_000))
+      }
+      return rename(from, to)
+    }
+    await write(4)
+    await cluster.until(() => isWritten)
+    await t.notThrowsAsync(write(15))
+  })
+})
+
+test.serial('beside a large write that waits long for a snapshot, its leader reads and refuses others', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { client, nodes, disks, write } = await started(cluster, 3, 20)
+    const [leader, disk] = [nodes[0]!, disks[0]!]
+    await write(20)
+    disk.freeBytesMax = 0
+    delaySnapshots(disk, 7000)
+    await cluster.do(() => client.exec(rewrite))
+    const { lastIndex, term } = leader.status
+    await cluster.do(async () => {
+      const waiting = client.exec(rewrite)
+      await t.throwsAsync(client.exec('DELETE FROM t'), { code: 'DATABASE_FULL' })
+      t.deepEqual(await client.query('SELECT count(*) AS n FROM t'), [{ n: 20 }])
+      t.like(leader.status, { lastIndex, disk: 'full' })
+      await waiting
+    })
+    await cluster.until(() => leader.status.disk === 'good')
+    t.like(leader.status, { lastIndex: lastIndex + 1, term })
+  })
+})
+
+test.serial('a follower without room takes the entries by which its earlier ones are committed', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { client, nodes, disks, write } = await started(cluster, 2, 20)
+    disks[1]!.freeBytesMax = 0
+    await write(20)
+    await cluster.do(() => client.exec(rewrite))
+    cluster.network.cut(addressOf(1), addressOf(2))
+    await cluster.do(() => t.throwsAsync(client.exec(`${rewrite}, a = a + 100`)))
+    cluster.network.breakConnections(addressOf(2), 1)
+    cluster.network.heal(addressOf(1), addressOf(2))
+    await cluster.until(() => nodes.every(({ status }) => status.lastApplied === nodes[0]!.status.lastIndex))
+    t.deepEqual(await cluster.do(() => client.query('SELECT min(a) AS a FROM t')), [{ a: 100 }])
+  })
+})
 
 test.serial('transactions read beside a write that waits for room, and cannot overwrite it afterwards', async (t) => {
   const cluster = new VirtualCluster()
@@ -167,11 +272,7 @@ test.serial('writes stop before the log has taken the room of a slow snapshot, a
     const { nodes, disks, write, untilFull } = await started(cluster, 1, 20)
     const disk = disks[0]!
     disk.platters.capacityBytes = 2500 * KiB
-    const open = disk.open.bind(disk)
-    disk.open = async (name, mode) => {
-      if (name.includes('snapshot-content')) await new Promise((resolve) => setTimeout(resolve, 5000))
-      return open(name, mode)
-    }
+    delaySnapshots(disk, 5000)
     for (let round = 0; round < 4; round++) {
       await untilFull()
       await cluster.until(() => nodes[0]!.status.disk === 'good')
