@@ -16,8 +16,9 @@ export function whyStrangers(ours: Log, theirs: Log): string | undefined {
     )
   // From the end: below an entry that both have, everything is shared. What was committed is shared in any case.
   const committed = Math.min(ours.snapshot?.name.index ?? 0, theirs.snapshot?.name.index ?? 0)
+  const first = Math.max(firstIndex(ours), firstIndex(theirs))
   let isShared = false
-  for (let index = Math.min(lastIndex(ours), lastIndex(theirs)); index > 0; index--) {
+  for (let index = Math.min(lastIndex(ours), lastIndex(theirs)); index >= first; index--) {
     const [here, there] = [termAt(ours, index), termAt(theirs, index)]
     if (here === undefined || there === undefined) continue
     if (here !== there) {
@@ -33,6 +34,10 @@ export function whyStrangers(ours: Log, theirs: Log): string | undefined {
   if (!isShared && a !== undefined && b !== undefined && !isKnown(b)) return 'none of its members is one here'
   return undefined
 }
+
+/** Whose term is known. Billions may have come before it. */
+const firstIndex = ({ entries, snapshot }: Log): Index =>
+  Math.min(entries[0]?.index ?? Infinity, snapshot?.name.index ?? Infinity)
 
 const lastIndex = ({ entries, snapshot }: Log): Index => entries.at(-1)?.index ?? snapshot?.name.index ?? 0
 

@@ -66,3 +66,16 @@ test('another cluster shows by its members, by an entry of its own, or by the te
   const other = log(cluster, [4, 4, 4, 4, 4, 4])
   t.regex(whyStrangers(compacted(whole, 5), compacted(other, 6, 3))!, /entry 5 has term 4, here it has term 2/)
 })
+
+test('what was compacted long ago is not gone through', (t) => {
+  const entries = [commandEntry(2 ** 40, 400, 3)]
+  let looks = 0
+  const old: Log = {
+    get entries() {
+      if (++looks > 100) throw new Error('a log of one entry was looked at a hundred times')
+      return entries
+    },
+    snapshot: undefined,
+  }
+  t.is(whyStrangers(old, old), undefined)
+})
