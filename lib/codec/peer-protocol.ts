@@ -608,12 +608,12 @@ export class PeerMessageStream {
   #checkHeader({ typeCode, crc }: Preamble, header: Uint8Array, crc32: Crc32): void {
     const at = header.length - checksumBytes
     const stated = u32At(header, at)
-    // Members of C write zeros there in answers, and have no other reason to begin with one. Nobody asks for a vote in term 0:
+    // Members of C write zeros there in answers of 32 bytes; in those of 24 it is half of an index. Nobody asks for a vote in term 0:
     // that is the announcement, with a bit of its type turned.
     this.#hasChecksums ??=
       typeCode === typeCodes.requestVote
         ? new ByteReader(header).u64() === 0n
-        : typeCode === typeCodes.appendEntriesResult && stated !== 0
+        : typeCode === typeCodes.appendEntriesResult && header.length === 32 && stated !== 0
     if (!this.#hasChecksums) return
     if (typeCode === typeCodes.timeoutNow) this.#headerCrc = crcOf(header, crc32, crc)
     else if (crc32(header, 0, at, crc) !== stated) throw damaged(`a message of type ${typeCode}`)

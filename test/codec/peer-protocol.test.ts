@@ -466,6 +466,14 @@ test('an announcement with a turned bit never passes for a message of C, whateve
   }
 })
 
+test('nor does an answer of C without features pass for an announcement, however long its log is', (t) => {
+  const lastLogIndex = 2 ** 32 + 15
+  const bytes = Buffer.from(BigUint64Array.from([2, 24, 8, 0, lastLogIndex], BigInt).buffer)
+  t.deepEqual(decodeAll(bytes, bytes.length, new PeerMessageStream({ ...limits, sender })).messages, [
+    { type: 'appendEntriesResult', term: 8, rejected: 0, lastLogIndex, features: 0 },
+  ])
+})
+
 test('the data of large entries is summed while it arrives, however it is cut', (t) => {
   const entries = [entry(10, 3 * 1024 * 1024), entry(11, 8), entry(12, 5 * 1024 * 1024)]
   const message: Plain = { type: 'appendEntries', term: 5, prev: { index: 9, term: 4 }, commitIndex: 8, entries }
