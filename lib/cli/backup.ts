@@ -24,6 +24,7 @@ import { wholeNumber } from './flag-values.js'
 import { say, tell } from './output.js'
 import { filesNamed, removeAbandoned } from './backup-leftovers.js'
 import { BackupSeries } from './backup-series.js'
+import { whyOutdated } from './backup-source.js'
 import { comeLast, BackupPace } from './backup-pace.js'
 import { Progress } from './progress-bar.js'
 import { isPart } from './restore-parts.js'
@@ -177,7 +178,7 @@ async function save(database: string, file: string, flags: BackupFlags): Promise
   try {
     const { signal } = stop
     // A dump has all the time it wants: whether there is somebody to give it is asked before.
-    if (flags.from !== undefined) await client.describe({ address: flags.from, signal })
+    if (flags.from !== undefined) await checkSource(client, flags.from, flags, signal)
     else await client.leader({ signal })
     comeLast() // not before: on a busy machine answers could wait here for longer than anybody waits for them
     const { main, wal, address } = await dumpFrom(client, {
@@ -200,6 +201,15 @@ async function save(database: string, file: string, flags: BackupFlags): Promise
     progress.end()
     await client.close({ timeoutMs: 1000 })
   }
+}
+
+/** After a disaster an old copy may be all there is. In a series it would push the newer ones out. */
+async function checkSource(client: Client, address: string, flags: BackupFlags, signal: AbortSignal): Promise<void> {
+  const why = await whyOutdated(() => client.metrics({ address, signal }), millisecondsFrom(flags.timeout))
+  if (why === undefined) return
+  const doubt = `${address} ${why}, so its databases may be of any age`
+  if (flags.keep === undefined) return tell(`warning: ${doubt}`)
+  throw new DqliteError('TIMEOUT', `no backup was written: ${doubt}; take another member, or leave out --keep`)
 }
 
 interface Source {

@@ -9,6 +9,7 @@ import { text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
 import { backup } from '../../lib/cli/backup.js'
 import { BackupSeries } from '../../lib/cli/backup-series.js'
+import { type Standing, whyOutdated } from '../../lib/cli/backup-source.js'
 import { cliPath, freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { restoreFile } from '../../lib/cli/restore.js'
 import { connect } from '../../lib/index.js'
@@ -17,6 +18,7 @@ import type { SqlValue } from '../../lib/codec/tuple.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
 import { FakeServer } from '../support/fake-server.js'
+import { eventually } from '../support/members.js'
 import { temporaryDirectory } from '../support/temporary.js'
 
 async function oneLine(t: ExecutionContext, words: RegExp, ...args: string[]): Promise<void> {
@@ -38,6 +40,40 @@ test('a name with a line break is escaped beside its checksum, as by sha256sum, 
   const sha256 = createHash('sha256').update(readFileSync(file)).digest('hex')
   t.is(readFileSync(`${file}.sha256`, 'utf8'), `\\${sha256}  a\\nb\\\\c\\r\n`)
   await t.notThrowsAsync(restoreFile(file, 'copy', { addresses: address }, new AbortController().signal))
+})
+
+test('a member that has become a spare gives its old copy with a warning, and not to a series', async (t) => {
+  const dir = temporaryDirectory(t)
+  const cluster = await startOwnCluster(2)
+  t.teardown(() => cluster.stop())
+  await using db = await connect({ addresses: cluster.addresses, database: 'app' })
+  await db.exec('CREATE TABLE t (a)')
+  const leader = await db.leader()
+  const { id, address } = (await db.members()).find((member) => member.id !== leader.id)!
+  const command = ['backup', '-s', address, '--from', address, 'app']
+  t.like(await dqlite(...command, '--keep', '1', dir), { status: 0, stderr: '' })
+  const kept = readdirSync(dir)
+  await db.assign(id, 'spare')
+  await eventually('the spare to forget its leader', async () => (await db.metrics({ address }))!.leader === undefined)
+  const [single] = await Promise.all([
+    dqlite(...command, path.join(temporaryDirectory(t), 'old.db')),
+    oneLine(t, /no backup was written: .* hears no leader/, ...command, '--keep', '1', dir),
+  ])
+  t.is(single.status, 0)
+  t.regex(single.stderr, /warning: .* may be of any age/)
+  t.deepEqual(readdirSync(dir), kept)
+})
+
+test('a source is waited for until it has applied what it had at first; a full follower is outdated', async (t) => {
+  const leader = { id: '1', address: 'a:1' }
+  const well: Standing = { state: 'follower', leader, disk: 'good', lastIndex: 9, lastApplied: 9 }
+  const why = (patienceMs: number, ...answers: Partial<Standing>[]) =>
+    whyOutdated(async () => ({ ...well, ...(answers.shift() ?? t.fail('asked once more')) }), patienceMs)
+  t.is(await why(Infinity, { leader: undefined }, { lastApplied: 3 }, { lastIndex: 20 }), undefined)
+  t.is(await why(0, { lastApplied: 3 }), 'has applied only 3 of its 9 entries')
+  t.is(await why(0, { disk: 'full' }), 'has a full disk')
+  t.is(await why(0, { disk: 'full', state: 'leader' }), undefined)
+  t.is(await whyOutdated(async () => undefined, 0), undefined)
 })
 
 test('a backup beside writes is one instant, a plain file with its checksum, and comes back exactly', async (t) => {
