@@ -25,7 +25,7 @@ import { Deadline, outcomeUnknown } from './deadline.js'
 import { writesRows } from './sql-text.js'
 import type { Transaction } from './transaction.js'
 
-/** How long a key is kept, by the clocks of the clients. */
+/** How long a key is kept: from the later of the client's and the leader's clock, until the earlier. One of them may be wrong. */
 const keepMs = 7 * 24 * 60 * 60 * 1000
 /** Old keys that one write deletes at most: what comes in at most also goes. */
 const expiredMax = 10
@@ -42,9 +42,10 @@ const createKeys = [
     'last_rowid INTEGER, value TEXT) WITHOUT ROWID',
   `CREATE INDEX IF NOT EXISTS ${keysTable}_at ON ${keysTable} (at)`,
 ]
-const expireKeys = `DELETE FROM ${keysTable} WHERE key IN (SELECT key FROM ${keysTable} WHERE at < ? ORDER BY at LIMIT ${expiredMax})`
-const insertKey = `INSERT INTO ${keysTable} (key, at, write, value) VALUES (?, ?, ?, ?)`
-const startWrite = `INSERT INTO ${keysTable} (key, at, write) VALUES (?, ?, ?)`
+const leadersNowMs = "strftime('%s') * 1000"
+const expireKeys = `DELETE FROM ${keysTable} WHERE key IN (SELECT key FROM ${keysTable} WHERE at < min(?, ${leadersNowMs}) - ${keepMs} ORDER BY at LIMIT ${expiredMax})`
+const insertKey = `INSERT INTO ${keysTable} (key, at, write, value) VALUES (?, max(?, ${leadersNowMs}), ?, ?)`
+const startWrite = `INSERT INTO ${keysTable} (key, at, write) VALUES (?, max(?, ${leadersNowMs}), ?)`
 /** What is no INSERT, UPDATE or DELETE repeats the changes of the last one, which would be that of the key. */
 const changeNothing = `DELETE FROM ${keysTable} WHERE 0`
 const storeResult = `UPDATE ${keysTable} SET changes = changes(), last_rowid = last_insert_rowid() WHERE key = ?`
@@ -89,7 +90,7 @@ function checkSameWrite(key: string, found: string, wanted: string): void {
 function keyedWrite(key: string, sql: string, parameters: Parameters, expires: boolean): BatchItem[] {
   const now = Date.now()
   return [
-    ...(expires ? [[expireKeys, [now - keepMs]] as const] : []),
+    ...(expires ? [[expireKeys, [now]] as const] : []),
     [startWrite, [key, now, nameOfWrite(sql, parameters)]],
     ...(writesRows(sql) ? [] : [changeNothing]),
     [sql, parameters],
@@ -208,7 +209,7 @@ export async function onceIn<T>(
   }
   const value = await tx.call(callback)
   const now = Date.now()
-  if (expiry.isDue) expiry.onDeleted(await tx.exec(expireKeys, [now - keepMs]))
+  if (expiry.isDue) expiry.onDeleted(await tx.exec(expireKeys, [now]))
   await tx.exec(insertKey, [key, now, anyTransaction, textOf(value)])
   return value
 }

@@ -26,8 +26,8 @@ export const realNowMs = (): number => real.now()
 const batch = 64
 /** The smallest step: an immediate is a turn of a loop, which takes time. */
 const turnMs = 0.002
-/** 2001-01-01, where virtual time begins for `Date.now`. */
-const epochMs = 978_307_200_000
+/** Where virtual time begins for `Date.now`. Ahead of SQLite's clock, which is the real one: the keys of writes store the later. */
+const epochMs = Date.UTC(2201, 0)
 
 /** One life of a simulated process: with it die its timers and what was to happen to it. */
 export class Process {

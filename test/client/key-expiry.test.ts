@@ -2,7 +2,8 @@
 import test from 'ava'
 import { clientOf, startNodes } from '../support/nodes.js'
 
-const weekMs = 7 * 24 * 60 * 60 * 1000
+const hourMs = 60 * 60 * 1000
+const weekMs = 7 * 24 * hourMs
 
 for (const how of ['exec', 'transaction'])
   test.serial(
@@ -21,8 +22,12 @@ for (const how of ['exec', 'transaction'])
       }
       await db.exec('CREATE TABLE a(x)')
       for (let i = 0; i < 25; i++) await db.exec('INSERT INTO a VALUES (0)', [], { key: `old ${i}` })
-      const left: number[] = []
-      for (const stepMs of [weekMs, 999, 1, 0, 0]) {
+      const age = (ms: number) => db.exec("UPDATE dqlite_keys SET at = at - ? WHERE key LIKE 'old%'", [ms])
+      await age(weekMs - hourMs)
+      nowMs += 1000
+      const left = [await oldAfterWrite()]
+      await age(2 * hourMs)
+      for (const stepMs of [999, 1, 0, 0]) {
         nowMs += stepMs
         left.push(await oldAfterWrite())
       }
@@ -30,6 +35,23 @@ for (const how of ['exec', 'transaction'])
       t.is((await db.query('SELECT 1 FROM dqlite_keys')).length, writes)
     },
   )
+
+for (const how of ['exec', 'transaction'])
+  test.serial(`the key of one ${how} stays although the clocks of clients are weeks behind or ahead`, async (t) => {
+    const db = clientOf(t, await startNodes(t, 1))
+    const { now } = Date
+    t.teardown(() => void (Date.now = now))
+    const write = (key: string, weeks: number) => {
+      Date.now = () => now() + weeks * weekMs
+      const sql = `INSERT INTO a VALUES ('${key}')`
+      return how === 'exec' ? db.exec(sql, [], { key }) : db.transaction((tx) => tx.exec(sql), { key })
+    }
+    await db.exec('CREATE TABLE a(x)')
+    await write('behind', -2)
+    await write('ahead', 2)
+    await write('behind', -2)
+    t.deepEqual(await db.query('SELECT x FROM a'), [{ x: 'behind' }, { x: 'ahead' }])
+  })
 
 test.serial('a first write with a key that fails leaves the database empty, as a restore wants it', async (t) => {
   const db = clientOf(t, await startNodes(t, 1))
