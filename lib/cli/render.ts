@@ -29,8 +29,7 @@ export async function* rendered(
     case 'table':
       return yield* tables(rows, columns)
     case 'tabular':
-      yield tabular(await all(rows), rows.columns ?? [])
-      return undefined
+      return yield* tabular(await all(rows), rows.columns ?? [])
     case 'csv':
       return yield* csv(rows)
     case 'json':
@@ -164,12 +163,15 @@ function goTime(time: Date): string {
   return `${day} ${clock.slice(0, -1).replace(/\.?0+$/, '')} +0000 UTC`
 }
 
+/** At it lines are given out: one wide cell makes all of them long, together longer than a string can be. */
+const partCharactersMax = 64 * 1024
+
 /** Cells end with tabs, columns are as wide as their widest cell and a multiple of 8 (client-protocol §14.1). */
-function tabular(rows: readonly SqlValue[][], columns: readonly string[]): string {
-  if (columns.length === 0) return ''
+function* tabular(rows: readonly SqlValue[][], columns: readonly string[]): Generator<string, undefined, undefined> {
+  if (columns.length === 0) return
   const tabWidth = 8
   const cells = [columns, ...rows.map((row) => row.map(goText))]
-  const length = (text: string): number => [...text].length
+  const length = (text: string): number => text.replace(/[\u{10000}-\u{10ffff}]/gu, ' ').length
   const stops = columns.map((_, i) => {
     let widest = 0
     for (const row of cells) widest = Math.max(widest, length(row[i]!))
@@ -177,5 +179,12 @@ function tabular(rows: readonly SqlValue[][], columns: readonly string[]): strin
   })
   const line = (row: readonly string[]): string =>
     row.map((cell, i) => cell + '\t'.repeat(stops[i]! - Math.floor(length(cell) / tabWidth))).join('')
-  return `${cells.map(line).join('\n')}\n`
+  let part = ''
+  for (const row of cells) {
+    part += `${line(row)}\n`
+    if (part.length < partCharactersMax) continue
+    yield part
+    part = ''
+  }
+  yield part
 }

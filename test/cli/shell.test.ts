@@ -87,6 +87,16 @@ async function shown(mode: Mode, columns: string[], ...rows: SqlValue[][]): Prom
   return text
 }
 
+test('one wide cell does not make aligned rows one huge string; a letter beyond 16 bits counts once', async (t) => {
+  async function* each(): AsyncGenerator<SqlValue[]> {
+    for (let i = 0; i < 100; i++) yield [i === 0 ? 'x'.repeat(80_000) : '']
+  }
+  const lengths: number[] = []
+  for await (const part of rendered('tabular', Object.assign(each(), { columns: ['a'] }))) lengths.push(part.length)
+  t.true(lengths.length > 10 && Math.max(...lengths) < 100_000)
+  t.is(await shown('tabular', ['a'], ['😀😀😀😀']), 'a\t\n😀😀😀😀\t\n')
+})
+
 test('rows are JSON that keeps all digits, CSV that can be read back, lines, and tables that steer no terminal', async (t) => {
   const columns = ['a', 'long "name"']
   const rows: SqlValue[][] = [
