@@ -18,6 +18,7 @@ import {
   type RestorePlan,
   type RestoreWork,
   type RowTarget,
+  type TablePlan,
 } from './restore-plan.js'
 import type { SqliteFile } from './sqlite-file.js'
 
@@ -48,18 +49,25 @@ export async function restoreInParts(
   // A second restore drops these tables as leftovers: its own, which may be half filled, must not pass for them.
   const run = randomBytes(4).toString('hex')
   const parts = new Map(plan.tables.map((table, i) => [table.name, `${partPrefix}${i + 1}_${run}`]))
-  try {
-    const target = new Transactions(client, signal)
-    for (const table of plan.tables) {
-      const part = parts.get(table.name)!
+  const target = new Transactions(client, signal)
+  const fill = async (table: TablePlan, part: string): Promise<void> => {
+    const indexes = plan.indexes.filter((index) => index.table === table.name).map(({ sql }) => sql)
+    const hide = rename(table.name, part)
+    await withoutForeignKeys(client)
+    await define([table.sql, hide])
+    await copyRows(source, table, target, onRow, part)
+    try {
+      for (const sql of indexes) await define([rename(part, table.name), sql, hide], indexMs)
+    } catch (error) {
+      if (!isTooBig(error)) throw error
+      // An index that no transaction can hold has to grow with the rows, as it once did. That writes its pages many times.
       await withoutForeignKeys(client)
-      await define([table.sql, rename(table.name, part)])
-      await copyRows(source, table, target, onRow, part)
+      await define([`DROP TABLE ${quoted(part)}`, table.sql, ...indexes, hide], indexMs).catch(tooBig)
+      await copyRows(source, table, target, () => undefined, part)
     }
-    for (const { sql, table } of plan.indexes) {
-      const part = parts.get(table)!
-      await define([rename(part, table), sql, rename(table, part)], indexMs).catch(tooBig)
-    }
+  }
+  try {
+    for (const table of plan.tables) await fill(table, parts.get(table.name)!)
     await inEmptyTarget(client, work, async (tx) => {
       for (const [table, part] of parts) await tx.exec(rename(part, table))
       await finish(plan, tx)
@@ -91,11 +99,13 @@ export const withoutForeignKeys = (client: Client): Promise<unknown> => client.e
  */
 const rename = (from: string, to: string): string => `ALTER TABLE ${quoted(from)} RENAME TO ${quoted(to)}`
 
+const isTooBig = (error: unknown): boolean => error instanceof DqliteError && error.code === 'TOO_BIG'
+
 function tooBig(error: unknown): never {
-  if (!(error instanceof DqliteError) || error.code !== 'TOO_BIG') throw error
+  if (!isTooBig(error)) throw error
   throw new DqliteError(
     'TOO_BIG',
-    'a single row, or an index, needs more than the members allow; start them with a larger transactionBytesMax, or a larger requestBytesMax',
+    'a single row, or one statement, needs more than the members allow; start them with a larger transactionBytesMax, or a larger requestBytesMax',
     { cause: error },
   )
 }
@@ -140,7 +150,7 @@ class Transactions implements RowTarget {
       await this.#client.batch(statements, { signal: this.#signal })
     } catch (error) {
       if (statements.length === 1) tooBig(error)
-      if (!(error instanceof DqliteError) || error.code !== 'TOO_BIG') throw error
+      if (!isTooBig(error)) throw error
       const half = statements.length >> 1
       await this.#commit(statements.slice(0, half))
       await this.#commit(statements.slice(half))

@@ -83,12 +83,13 @@ const commands: Readonly<Record<string, Command>> = {
   },
   '.dump': {
     usage: '.dump [ADDRESS [DATABASE]]',
-    help: 'the open database as SQL; with an address the two files of DATABASE (default: db.bin), from that member into this directory',
+    help: 'the open database as SQL, with --in-parts as many small transactions; with an address the two files of DATABASE (default: db.bin), from that member into this directory',
     argumentsMin: 0,
     argumentsMax: 2,
     act: async (shell, [address, name], signal) => {
-      if (address === undefined) {
-        const dump = (target: Calls): Promise<void> => shell.show(sqlDump(target, signal))
+      const isInParts = address === '--in-parts' && name === undefined
+      if (address === undefined || isInParts) {
+        const dump = (target: Calls): Promise<void> => shell.show(sqlDump(target, signal, isInParts))
         // One transaction: all tables as of one instant. What is written already cannot be taken back.
         if (shell.inTransaction) await dump(shell.target)
         else await shell.client.transaction(dump, { mode: 'deferred', runsMax: 1, signal })

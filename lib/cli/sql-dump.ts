@@ -9,6 +9,7 @@ interface Entry {
   readonly type: string
   readonly name: string
   readonly sql: string
+  readonly tbl_name: string
 }
 
 export const schemaQuery =
@@ -65,7 +66,34 @@ const shadowsQuery = "SELECT name FROM pragma_table_list WHERE type = 'shadow' A
 const sequences = 'sqlite_sequence'
 const sequencesQuery = `SELECT count(*) FROM sqlite_master WHERE name = '${sequences}'`
 
-export async function* sqlDump(target: Calls, signal: AbortSignal | undefined): AsyncGenerator<string> {
+/** At either a part is committed. Each row may change a page of each index. */
+const partStatementsMax = 100
+const partCharactersMax = 1024 * 1024
+
+/** `isInParts`: as many small transactions instead of one. */
+export async function* sqlDump(
+  target: Calls,
+  signal: AbortSignal | undefined,
+  isInParts: boolean,
+): AsyncGenerator<string> {
+  let [statements, characters] = [0, 0]
+  for await (const sql of dumpStatements(target, signal, isInParts)) {
+    if (isInParts && (statements >= partStatementsMax || characters >= partCharactersMax)) {
+      yield 'COMMIT;\nBEGIN;\n'
+      statements = characters = 0
+    }
+    statements += 1
+    characters += sql.length
+    yield sql
+  }
+}
+
+/** `hasIndexesFirst`: slower to read again, but no statement writes a whole index. */
+async function* dumpStatements(
+  target: Calls,
+  signal: AbortSignal | undefined,
+  hasIndexesFirst: boolean,
+): AsyncGenerator<string> {
   const firstColumn = async <T>(sql: string, values: readonly string[] = []): Promise<T[]> =>
     (await target.query<[T]>(sql, values, { rowMode: 'array', signal })).map(([value]) => value)
   const rowType = (await firstColumn<string>("SELECT hex('a')"))[0] === '61' ? 'BLOB' : 'TEXT' // or it is in UTF-16
@@ -89,9 +117,15 @@ export async function* sqlDump(target: Calls, signal: AbortSignal | undefined): 
   const virtual = schema.filter(isVirtual)
   const shadows = new Set(virtual.length === 0 ? [] : await firstColumn<string>(shadowsQuery))
   const plain = schema.filter((entry) => !isVirtual(entry) && !shadows.has(entry.name))
+  const last = new Set(plain.filter(({ type }) => type !== 'table' && type !== 'view'))
   yield 'PRAGMA foreign_keys=OFF;\nBEGIN;\n'
   for (const { name, sql } of plain.filter(({ type }) => type === 'table')) {
     yield statement(sql)
+    for (const entry of hasIndexesFirst ? last : []) {
+      if (entry.type !== 'index' || entry.tbl_name !== name) continue
+      last.delete(entry)
+      yield statement(entry.sql)
+    }
     yield* rowsOf(name)
   }
   // FTS4 may take its columns from one.
@@ -107,7 +141,7 @@ export async function* sqlDump(target: Calls, signal: AbortSignal | undefined): 
     yield `DELETE FROM ${quoted(name)};\n`
     yield* rowsOf(name)
   }
-  for (const { sql } of plain.filter(({ type }) => type !== 'table' && type !== 'view')) yield statement(sql)
+  for (const { sql } of last) yield statement(sql)
   for (const pragma of ['user_version', 'application_id']) {
     const [value] = await firstColumn<number>(`PRAGMA ${pragma}`)
     if (value !== 0) yield `PRAGMA ${pragma}=${value};\n`

@@ -182,8 +182,7 @@ export class ClusterCalls {
         if (first instanceof MessageTooLong)
           throw new DqliteError(
             'TOO_BIG',
-            `database ${name} has ${first.bodyBytes} bytes, and a dump less than 4 GiB: use .dump of dqlite shell`,
-            { cause: error },
+            `database ${name} has ${first.bodyBytes} bytes, and a dump less than 4 GiB: use .dump --in-parts of dqlite shell`,
           )
         const isUnknown = error instanceof DqliteError && error.code === 'UNKNOWN_DATABASE'
         throw isUnknown ? new DqliteError(error.code, `${address} has no database ${name}`) : error

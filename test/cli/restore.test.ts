@@ -16,7 +16,7 @@ import type { SqlValue } from '../../lib/codec/tuple.js'
 import type { NodeOptions } from '../../lib/node/node-options.js'
 import { Node } from '../../lib/node/node.js'
 import { startOwnCluster } from '../support/cluster.js'
-import { dqlite, dqliteIn } from '../support/command.js'
+import { dqlite, dqliteIn, dqliteWith } from '../support/command.js'
 import { startNodes } from '../support/nodes.js'
 import { temporaryDirectory } from '../support/temporary.js'
 
@@ -791,6 +791,41 @@ test('small rows do not cost a round trip for every hundred', async (t) => {
   }
   t.is(await failureOf(address, file, 'copy'), '')
   t.true(inserts > 0 && inserts <= 3, `${inserts} statements`)
+})
+
+test('an index that no transaction can hold comes back, from a backup and from a dump in parts', async (t) => {
+  const dir = temporaryDirectory(t)
+  const [port] = (await freePorts(1)) as [number]
+  const address = `127.0.0.1:${port}`
+  const node = await Node.start({ id: 1, address, dir, limits: { transactionBytesMax: 300_000 } })
+  t.teardown(() => node.close())
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec(`
+    CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a);
+    CREATE INDEX small ON T (length(a));
+    CREATE UNIQUE INDEX large ON T (a) WHERE t.id > 0;
+    CREATE TABLE child (id REFERENCES t);
+    CREATE VIRTUAL TABLE words USING fts5 (a);
+    CREATE TRIGGER grows AFTER INSERT ON t BEGIN
+      INSERT INTO child VALUES (new.id); INSERT INTO words VALUES ('word' || new.id);
+    END`)
+  for (let i = 0; i < 5; i++)
+    await source.exec(`INSERT INTO t (a) WITH n(i) AS (SELECT 100 UNION ALL SELECT i + 1 FROM n LIMIT 100)
+      SELECT ${i} || i || '\nINSERT' || hex(zeroblob(350)) FROM n`)
+  t.is(await failureOf(address, await fileOf(source, dir), 'restored'), '')
+  const { stdout } = await dqlite('shell', '-s', address, 'source', '.dump --in-parts')
+  t.like(await dqliteWith(stdout, 'shell', '-s', address, 'read'), { status: 0, stderr: '' })
+  const content = (db: Client) =>
+    Promise.all([
+      db.query('SELECT name FROM sqlite_master ORDER BY name'),
+      db.query('SELECT * FROM t JOIN child USING (id), sqlite_sequence ORDER BY a'),
+      db.query("SELECT rowid FROM words('word333')"),
+      db.query('PRAGMA integrity_check'),
+    ])
+  for (const database of ['restored', 'read']) {
+    await using copy = await connect({ addresses: [address], database })
+    t.deepEqual(await content(copy), await content(source))
+  }
 })
 
 test('a restore keeps to the requests that the members take, and names their limit if one row is beyond it', async (t) => {
