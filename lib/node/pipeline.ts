@@ -59,7 +59,7 @@ export class Pipeline {
   #isOverdue = false
   #isShut = false
   #isPaused = false
-  #isHeldBack = false
+  #refusedBytes = 0
 
   constructor(limits: PipelineLimits) {
     this.#limits = limits
@@ -76,7 +76,7 @@ export class Pipeline {
 
   /** New writers wait. */
   get isFull(): boolean {
-    if (this.#isShut || this.#isPaused || this.#isHeldBack || this.#isOverdue) return true
+    if (this.#isShut || this.#isPaused || this.#refusedBytes > 0 || this.#isOverdue) return true
     return this.#uncommitted.length >= this.#limits.pipelineEntriesMax || this.#uncommittedBytes >= this.#window.bytes
   }
 
@@ -106,17 +106,21 @@ export class Pipeline {
     if (!this.isFull) this.wakeRoomWaiters()
   }
 
-  get gatheredBytes(): number {
-    return this.#gatheredBytes
+  /** What the log is to have room for: that which is gathered; else as much as it last had none for, and had to take. */
+  get wantedBytes(): number {
+    return this.#gatheredBytes || this.#refusedBytes
   }
 
-  /** The log does not take what is gathered: there is no room until it has. */
-  holdBack(): void {
-    this.#isHeldBack = true
+  /** Whether it has. Until then new writers wait. */
+  onAdmission(isAdmitted: boolean): void {
+    const wasRefused = this.#refusedBytes > 0
+    this.#refusedBytes = isAdmitted ? 0 : this.wantedBytes
+    if (wasRefused && !this.isFull) this.wakeRoomWaiters()
   }
 
+  /** What is gathered waits for that. */
   get isHeldBack(): boolean {
-    return this.#isHeldBack
+    return this.#refusedBytes > 0 && this.#gatheredBytes > 0
   }
 
   /** What is gathered should not wait for the end of the turn. */
@@ -168,7 +172,6 @@ export class Pipeline {
     const gathered = this.#gathered
     this.#gathered = []
     this.#gatheredBytes = this.#gatheredTransactions = 0
-    this.#isHeldBack = false
     return gathered
   }
 
@@ -221,6 +224,7 @@ export class Pipeline {
     this.#uncommittedTransactions = 0
     this.#window = new CommitWindow(this.#limits)
     this.#isOverdue = false
+    this.#refusedBytes = 0
     this.takeGathered()
     for (const { release } of held) release(error())
     this.wakeRoomWaiters()

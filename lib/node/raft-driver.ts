@@ -433,14 +433,15 @@ export class RaftDriver implements Replicator {
 
   /** `isUrgent`: something else is about to get a place in the log, where what was gathered has its own already. */
   #appendGathered(isUrgent = false): void {
-    const { gatheredBytes } = this.#pipeline
-    if (gatheredBytes === 0) return
+    const { wantedBytes } = this.#pipeline
+    if (wantedBytes === 0) return
     // Whoever is promoted may get an entry at any step.
-    if (!isUrgent && !this.#raft.isPromoting) {
-      if (this.#isGathering) return
-      if (!this.#snapshots.admits(gatheredBytes, this.#raft.unappliedBytes)) return this.#pipeline.holdBack()
-    }
+    const mayWait = !isUrgent && !this.#raft.isPromoting
+    if (mayWait && this.#isGathering) return
+    this.#pipeline.onAdmission(this.#snapshots.admits(wantedBytes, this.#raft.unappliedBytes))
+    if (mayWait && this.#pipeline.isHeldBack) return
     const gathered = this.#pipeline.takeGathered()
+    if (gathered.length === 0) return
     try {
       assert(
         gathered[0]!.index === this.#raft.lastIndex + 1,

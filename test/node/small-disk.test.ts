@@ -92,6 +92,29 @@ for (const [size, rows] of [
     })
   })
 
+for (const beside of ['a promotion', 'changes of the members that are refused'])
+  test.serial(`writers wait for snapshots also beside ${beside}`, async (t) => {
+    const cluster = new VirtualCluster()
+    await cluster.run(async () => {
+      const { client, disks, warnings, write } = await started(cluster, 1, 20)
+      disks[0]!.platters.capacityBytes = 2500 * KiB
+      delaySnapshots(disks[0]!, 200)
+      await write(20)
+      await cluster.do(async () => {
+        const absent = { id: 2, address: addressOf(2) }
+        const promotion = beside === 'a promotion' ? t.throwsAsync(client.add(absent, { force: true })) : undefined
+        for (let round = 0; round < 30; round++) {
+          const writing = client.exec(`${rewrite} WHERE a < 10`)
+          await new Promise((resolve) => setTimeout(resolve, 2))
+          if (promotion === undefined) await t.throwsAsync(client.remove(77))
+          await writing
+        }
+        await promotion
+      })
+      t.false(warnings.includes('the disk is full'))
+    })
+  })
+
 for (const appendBytesMax of [segmentBytes, 8192 * KiB])
   test.serial(`a follower catches up on twice its disk, in messages of ${appendBytesMax} bytes`, async (t) => {
     const cluster = new VirtualCluster()
