@@ -7,11 +7,14 @@ import { readFile } from 'node:fs/promises'
 import { Client, type ClientOptions } from '../client/client.js'
 import type { InternalOptions } from '../client/client-options.js'
 import { DqliteError } from '../errors.js'
+import { clientOptions } from '../options.js'
 import { timeoutMsDefault, type ClusterFlags, type GoTlsFlags } from './cluster-flags.js'
 import { wholeNumber } from './flag-values.js'
 import { tlsFromFlags } from './tls-flags.js'
 
 const timeoutMsMax = 86_400_000
+/** No flag sets it: a row that the members take must not be too large for us. */
+const messageBytesMax = clientOptions.messageBytesMax.max
 const storePrefix = 'file://'
 
 export async function clientFromFlags(
@@ -25,7 +28,7 @@ export async function clientFromFlags(
   // One person's, or one command's: a dump that begins with PRAGMA foreign_keys=OFF means all that follows, and a schema may be
   // from a time when texts stood in double quotes.
   return new Client(
-    { addresses, timeoutMs, ...tls, ...more },
+    { addresses, timeoutMs, messageBytesMax, ...tls, ...more },
     { keepsSettings: true, allowsQuotedTexts: true, ...internal },
   )
 }
