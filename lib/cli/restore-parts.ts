@@ -20,7 +20,7 @@ import {
   type RowTarget,
   type TablePlan,
 } from './restore-plan.js'
-import type { SqliteFile } from './sqlite-file.js'
+import { checksOff, type SqliteFile } from './sqlite-file.js'
 
 const partPrefix = 'dqlite_restore_'
 /** Number of the table, and which restore has made it. Any other name is somebody's own. */
@@ -83,7 +83,10 @@ export async function restoreInParts(
 
 /** What a restore has left that was cut short. No VACUUM: members of C dqlite 1.11 do not survive one. */
 export async function dropParts(client: Client, run = ''): Promise<void> {
-  const tables = await client.query<{ name: string }>("SELECT name FROM sqlite_master WHERE type = 'table'")
+  // The newest first: under auto_vacuum the later ones would move into the gap, all in one transaction.
+  const tables = await client.query<{ name: string }>(
+    "SELECT name FROM sqlite_master WHERE type = 'table' ORDER BY rowid DESC",
+  )
   const parts = tables.filter(({ name }) => isPart(name) && name.endsWith(run))
   if (parts.length === 0) return
   await withoutForeignKeys(client)
@@ -147,7 +150,7 @@ class Transactions implements RowTarget {
   async #commit(statements: readonly [string, readonly SqlValue[]][]): Promise<void> {
     await withoutForeignKeys(this.#client)
     try {
-      await this.#client.batch(statements, { signal: this.#signal })
+      await this.#client.batch([checksOff, ...statements], { signal: this.#signal })
     } catch (error) {
       if (statements.length === 1) tooBig(error)
       if (!isTooBig(error)) throw error

@@ -27,7 +27,7 @@ import {
   type RestoreWork,
   type RowTarget,
 } from './restore-plan.js'
-import { type MembersFunctions, SqliteFile } from './sqlite-file.js'
+import { checksOff, type MembersFunctions, SqliteFile } from './sqlite-file.js'
 
 export interface RestoreFlags extends ClusterFlags {
   readonly sha256?: string
@@ -49,7 +49,7 @@ export async function restore(file: string, database: string, flags: RestoreFlag
   const { tables, rows, autoVacuum } = plan
   if (autoVacuum !== 0)
     tell(
-      `warning: auto_vacuum of ${file} is not restored; unless a member is C dqlite before 1.18.2, set it in the shell: "PRAGMA auto_vacuum = ${autoVacuum}; VACUUM"`,
+      `warning: auto_vacuum of ${file} is not restored; unless you have set it, or a member is C dqlite before 1.18.2, do so in the shell: "PRAGMA auto_vacuum = ${autoVacuum}; VACUUM". Above transactionBytesMax that works only before a restore`,
     )
   const result = { file, database, tables: tables.length, rows, sha256 }
   const sentence = `${database} has what ${file} has: ${tables.length} tables, ${rows} rows, checked`
@@ -231,6 +231,7 @@ async function copyWhole(source: SqliteFile, plan: RestorePlan, client: Client, 
       exec: (sql, values) => tx.exec(sql, values),
       stream: (sql) => tx.stream<readonly SqlValue[]>(sql, [], storedRows),
     }
+    await tx.exec(checksOff)
     for (const table of plan.tables) {
       await tx.exec(table.sql)
       await copyRows(source, table, target, onRow)

@@ -27,6 +27,9 @@ const deterministic = 1
 /** Of a file, which may be larger than readFile takes. */
 const partBytes = 16 * 1024 * 1024
 
+/** A row that a CHECK would refuse now is no damage, and comes back like any other: the CHECK may look at the clock. */
+export const checksOff = 'PRAGMA ignore_check_constraints = ON'
+
 export class SqliteFile {
   readonly #engine: Engine
   #connection: Connection
@@ -135,7 +138,7 @@ export class SqliteFile {
   }
 
   async #problem(): Promise<string | undefined> {
-    const found = await this.#check('PRAGMA integrity_check(3)')
+    const found = (await this.#check(checksOff)) ?? (await this.#check('PRAGMA integrity_check(3)'))
     if (found === undefined || !(needsMore.test(found) || found === vague)) return found
     const tables: SqlValue[][] = []
     for await (const row of this.rows("SELECT name, rootpage, sql FROM sqlite_master WHERE type = 'table'"))

@@ -58,6 +58,16 @@ async function start(t: ExecutionContext): Promise<{ dir: string; address: strin
   return { dir, address }
 }
 
+/** The same, with transactions of 300 kB at most. */
+async function startLimited(t: ExecutionContext): Promise<{ dir: string; address: string }> {
+  const dir = temporaryDirectory(t)
+  const [port] = (await freePorts(1)) as [number]
+  const address = `127.0.0.1:${port}`
+  const node = await Node.start({ id: 1, address, dir, limits: { transactionBytesMax: 300_000 } })
+  t.teardown(() => node.close())
+  return { dir, address }
+}
+
 /** What `dqlite backup` would write, without its process and its pace. */
 async function fileOf(source: Client, dir: string): Promise<string> {
   const { main, wal } = await source.dump()
@@ -794,11 +804,7 @@ test('small rows do not cost a round trip for every hundred', async (t) => {
 })
 
 test('an index that no transaction can hold comes back, from a backup and from a dump in parts', async (t) => {
-  const dir = temporaryDirectory(t)
-  const [port] = (await freePorts(1)) as [number]
-  const address = `127.0.0.1:${port}`
-  const node = await Node.start({ id: 1, address, dir, limits: { transactionBytesMax: 300_000 } })
-  t.teardown(() => node.close())
+  const { dir, address } = await startLimited(t)
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec(`
     CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a);
@@ -826,6 +832,33 @@ test('an index that no transaction can hold comes back, from a backup and from a
     await using copy = await connect({ addresses: [address], database })
     t.deepEqual(await content(copy), await content(source))
   }
+})
+
+test('rows that a CHECK would refuse by now come back, as a whole and in parts, and so does the CHECK', async (t) => {
+  const { dir, address } = await startLimited(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('CREATE TABLE t (expires CHECK (expires > CURRENT_TIMESTAMP), b)')
+  const expired = "INSERT INTO t VALUES ('2000-01-01', zeroblob(200000))"
+  for (const n of [1, 2]) {
+    await source.batch(['PRAGMA ignore_check_constraints = ON', expired])
+    t.is(await failureOf(address, await fileOf(source, dir), `copy${n}`), '')
+    await using copy = await connect({ addresses: [address], database: `copy${n}` })
+    t.deepEqual(await copy.query('SELECT count(*) AS n FROM t'), [{ n }])
+    await t.throwsAsync(copy.exec(expired), { code: 'SQLITE_CONSTRAINT_CHECK' })
+  }
+})
+
+test('what a restore has left is dropped also under auto_vacuum', async (t) => {
+  const { dir, address } = await startLimited(t)
+  await using db = await connect({ addresses: [address], database: 'app' })
+  await db.exec('PRAGMA auto_vacuum = FULL; VACUUM; CREATE TABLE t (a)')
+  const file = await fileOf(db, dir)
+  await db.exec('DROP TABLE t')
+  for (const part of ['dqlite_restore_1_09af3c7e', 'dqlite_restore_2_09af3c7e']) {
+    await db.exec(`CREATE TABLE ${part} (a)`)
+    for (let i = 0; i < 3; i++) await db.exec(`INSERT INTO ${part} VALUES (randomblob(200000))`)
+  }
+  t.is(await failureOf(address, file, 'app'), '')
 })
 
 test('a restore keeps to the requests that the members take, and names their limit if one row is beyond it', async (t) => {
