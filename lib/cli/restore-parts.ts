@@ -41,7 +41,7 @@ export async function restoreInParts(
   work: RestoreWork,
 ): Promise<void> {
   const { signal, onRow, onFinished } = work
-  const define = (statements: readonly string[], timeoutMs?: number): Promise<unknown> =>
+  const changeSchema = (statements: readonly string[], timeoutMs?: number): Promise<unknown> =>
     client.batch([failUnlessEmpty, ...statements], { timeoutMs, signal }).catch(async (error: unknown) => {
       if (error instanceof DqliteError && error.code === 'SQLITE_ERROR') await work.checkTarget(client) // in its words
       throw error
@@ -54,15 +54,15 @@ export async function restoreInParts(
     const indexes = plan.indexes.filter((index) => index.table === table.name).map(({ sql }) => sql)
     const hide = rename(table.name, part)
     await withoutForeignKeys(client)
-    await define([table.sql, hide])
+    await changeSchema([table.sql, hide])
     await copyRows(source, table, target, onRow, part)
     try {
-      for (const sql of indexes) await define([rename(part, table.name), sql, hide], indexMs)
+      for (const sql of indexes) await changeSchema([rename(part, table.name), sql, hide], indexMs)
     } catch (error) {
       if (!isTooBig(error)) throw error
       // An index that no transaction can hold has to grow with the rows, as it once did. That writes its pages many times.
       await withoutForeignKeys(client)
-      await define([`DROP TABLE ${quoted(part)}`, table.sql, ...indexes, hide], indexMs).catch(tooBig)
+      await changeSchema([`DROP TABLE ${quoted(part)}`, table.sql, ...indexes, hide], indexMs).catch(tooBig)
       await copyRows(source, table, target, () => undefined, part)
     }
   }
