@@ -37,7 +37,7 @@ export async function importRows(
         `the first line must name the columns; column ${i + 1} has no name: give it one, or ${withoutTitle}`,
       )
     // SQLite would take the first and drop the other without a word. It knows no case beyond ASCII.
-    const folded = name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
+    const folded = foldedName(name)
     if (named.has(folded)) throw new DqliteError('BAD_PARAMETER', `the first line names the column ${name} twice`)
     named.add(folded)
     return quoted(name)
@@ -141,3 +141,6 @@ function withNameInQuotes(error: unknown): unknown {
 /** Of a row: a constraint, or a value of the wrong type. */
 const isRefusal = (error: unknown): error is DqliteError =>
   error instanceof DqliteError && (error.code === 'SQLITE' || error.code.startsWith('SQLITE_CONSTRAINT'))
+
+/** As SQLite compares names: only ASCII has cases. */
+export const foldedName = (name: string): string => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())

@@ -9,6 +9,7 @@ import { foreignKeysOff } from '../client/session-state.js'
 import { quoted } from '../client/sql-text.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
+import { foldedName } from './import-rows.js'
 import { tell } from './output.js'
 import {
   copyRows,
@@ -51,7 +52,9 @@ export async function restoreInParts(
   const parts = new Map(plan.tables.map((table, i) => [table.name, `${partPrefix}${i + 1}_${run}`]))
   const target = new Transactions(client, signal)
   const fill = async (table: TablePlan, part: string): Promise<void> => {
-    const indexes = plan.indexes.filter((index) => index.table === table.name).map(({ sql }) => sql)
+    const indexes = plan.indexes
+      .filter((index) => foldedName(index.table) === foldedName(table.name))
+      .map(({ sql }) => sql)
     const hide = rename(table.name, part)
     await withoutForeignKeys(client)
     await changeSchema([table.sql, hide])

@@ -834,6 +834,17 @@ test('an index that no transaction can hold comes back, from a backup and from a
   }
 })
 
+test('an index comes back in parts although an edited schema spells its table otherwise', async (t) => {
+  const { dir, address } = await startLimited(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('CREATE TABLE t (a, b); CREATE UNIQUE INDEX i ON t (a)')
+  for (const a of [1, 2]) await source.exec('INSERT INTO t VALUES (?, zeroblob(200000))', [a])
+  await source.exec("PRAGMA writable_schema = ON; UPDATE sqlite_master SET tbl_name = 'T' WHERE name = 'i'")
+  t.is(await failureOf(address, await fileOf(source, dir), 'copy'), '')
+  await using copy = await connect({ addresses: [address], database: 'copy' })
+  await t.throwsAsync(copy.exec('INSERT INTO t VALUES (1, 0)'), { message: /UNIQUE/ })
+})
+
 test('rows that a CHECK would refuse by now come back, as a whole and in parts, and so does the CHECK', async (t) => {
   const { dir, address } = await startLimited(t)
   await using source = await connect({ addresses: [address], database: 'source' })
