@@ -36,6 +36,7 @@ import type { Replicator } from './replicator.js'
 import type { PageKeeper } from './page-keeper.js'
 import { Persister } from './persister.js'
 import { Pipeline, type Release } from './pipeline.js'
+import { Proposer } from './proposer.js'
 import { RaftClock } from './raft-clock.js'
 import { raftOptionsOf, tickMsOf, ticksPerHeartbeat, uncommittedBytesMaxOf } from './raft-options.js'
 import { RaftReport, type NodeEvent } from './raft-report.js'
@@ -116,8 +117,7 @@ export class RaftDriver implements Replicator {
 
   readonly #pipeline: Pipeline
   readonly #thrift: Thrift
-  /** At the last tick. */
-  #isLoopBusy = false
+  readonly #proposer: Proposer
   readonly #persister: Persister
   readonly #applier: Applier
   readonly #requests = new RaftRequests()
@@ -227,6 +227,15 @@ export class RaftDriver implements Replicator {
       onRoomMade: () => this.#dueFlush(),
       onFailure: (error) => this.#leaveOffice(error),
       onWarning: options.onWarning,
+    })
+    this.#proposer = new Proposer({
+      raft: this.#raft,
+      pipeline: this.#pipeline,
+      snapshots: this.#snapshots,
+      stateMachine: options.stateMachine,
+      thrift: this.#thrift,
+      isLoopBusy: options.isLoopBusy,
+      onFailure: (error) => this.#fail(error),
     })
   }
 
@@ -419,48 +428,6 @@ export class RaftDriver implements Replicator {
     if (this.#pipeline.isGatheredUrgent) this.#flush()
   }
 
-  /**
-   * However little is in an entry, it wakes the threads of all members and costs each disk a write. So transactions wait for
-   * others while an earlier entry is under way, before which theirs cannot be committed, if our disk is still busy with that
-   * one or the loop has little time to spare. Else they leave at once: to wait for the network, too, would be half of the
-   * throughput of few writers.
-   */
-  get #isGathering(): boolean {
-    const raft = this.#raft
-    const isBusy = this.#isLoopBusy || raft.lastPersisted < raft.lastIndex
-    return isBusy && this.#pipeline.hasTimeForCompany
-  }
-
-  /** `isUrgent`: something else is about to get a place in the log, where what was gathered has its own already. */
-  #appendGathered(isUrgent = false): void {
-    const { wantedBytes } = this.#pipeline
-    if (wantedBytes === 0) return
-    // Whoever is promoted may get an entry at any step.
-    const mayWait = !isUrgent && !this.#raft.isPromoting
-    if (mayWait && this.#isGathering) return
-    this.#pipeline.onAdmission(this.#snapshots.admits(wantedBytes, this.#raft.unappliedBytes))
-    if (mayWait && this.#pipeline.isHeldBack) return
-    const gathered = this.#pipeline.takeGathered()
-    if (gathered.length === 0) return
-    try {
-      assert(
-        gathered[0]!.index === this.#raft.lastIndex + 1,
-        'something else took the place of a transaction in the log',
-      )
-      const entries = gathered.map(({ database, transactions }) => {
-        const data = database.takeCaptured(transactions)
-        assert(data !== undefined, 'a transaction was announced that is not captured')
-        return { type: 'command', data } as const
-      })
-      const isThrifty = this.#thrift.mayWait(entries.reduce((bytes, { data }) => bytes + data.length, 0))
-      assert(this.#raft.step({ type: 'propose', entries, isThrifty }) === undefined, 'a leader with room appends')
-      for (const { index, database, transactions } of gathered)
-        this.#options.stateMachine.captured(index, database, transactions)
-    } catch (error) {
-      this.#fail(error)
-    }
-  }
-
   get needsBarrier(): boolean {
     return this.#leading !== undefined && this.#raft.lastApplied < this.#leading.shownIndex
   }
@@ -562,7 +529,7 @@ export class RaftDriver implements Replicator {
   #step(event: RaftEvent): Refusal | undefined {
     if (!this.#isRunning()) return 'notLeader'
     this.#time.catchUp()
-    this.#appendGathered(event.type === 'change' || event.type === 'transfer')
+    this.#proposer.appendIfDue(event.type === 'change' || event.type === 'transfer')
     const refusal = this.#raft.step(event)
     this.#afterStep()
     return refusal
@@ -575,9 +542,9 @@ export class RaftDriver implements Replicator {
   /** Alone in its turn as a rule: then it needs no other one for its Ready, which is mostly none. */
   #tick(ticks: number, now: number): void {
     if (!this.#isRunning()) return
-    this.#appendGathered()
+    this.#proposer.appendIfDue()
     this.#count(ticks, now)
-    this.#isLoopBusy = this.#options.isLoopBusy()
+    this.#proposer.onTick()
     this.#pipeline.lookAtOldest()
     this.#noticeRole()
     this.#watchDisk(now)
@@ -635,7 +602,7 @@ export class RaftDriver implements Replicator {
   #flush(): void {
     this.#time.catchUp()
     this.#applier.beginTurn()
-    this.#appendGathered()
+    this.#proposer.appendIfDue()
     if (!this.#isRunning()) return
     this.#requests.askForConfirmation((event) => this.#raft.step(event))
     for (let ready = this.#takeReady(); ready !== undefined; ready = this.#takeReady()) {
