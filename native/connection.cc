@@ -27,6 +27,7 @@ extern "C" void* dqlite_take_schema(sqlite3* db);
 extern "C" void dqlite_free_schema(void* schema);
 extern "C" int dqlite_close(sqlite3* db);
 extern "C" int dqlite_may_merge(sqlite3* db);
+extern "C" void dqlite_forget_empty_schema(sqlite3* db);
 extern "C" void dqlite_set_cache_kib(sqlite3* db, int kib);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
@@ -193,6 +194,7 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       if (b == nullptr) break;
       if (OneOf(a, {"delete_database"}) && !OneOf(b, {"1", "on", "yes", "true"})) return SQLITE_DENY;
       if (OneOf(a, {"journal_mode", "page_size", "wal_autocheckpoint", "synchronous"})) return SQLITE_DENY;
+      if (OneOf(a, {"encoding"})) dqlite_forget_empty_schema(connection->db_);
       // Those of the whole process.
       if (OneOf(a, {"temp_store_directory", "soft_heap_limit", "hard_heap_limit"})) return SQLITE_DENY;
       if (!OneOf(a, {"table_info", "table_xinfo", "table_list", "index_list", "index_info", "index_xinfo",

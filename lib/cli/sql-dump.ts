@@ -58,6 +58,13 @@ function exactly(literals: Uint8Array): string {
   return exact + text.slice(at)
 }
 
+/** A dump is for a database in UTF-8: so must be the bytes that `literalOf` gives for a text. Within a text quotes are doubled. */
+const fromUtf16 = (literals: string, isBigEndian: boolean): string =>
+  literals.replace(/(?<=CAST\(x')[0-9A-F]+(?=' AS TEXT\))/g, (hex) => {
+    const bytes = Buffer.from(hex, 'hex')
+    return Buffer.from((isBigEndian ? bytes.swap16() : bytes).toString('utf16le')).toString('hex')
+  })
+
 export const createsVirtualTable = (sql: string): boolean => /^create\s+virtual\b/i.test(sql)
 const isVirtual = ({ type, sql }: Entry): boolean => type === 'table' && createsVirtualTable(sql)
 /** Made and filled by the modules of virtual tables, or only named as if they were. */
@@ -96,7 +103,10 @@ async function* dumpStatements(
 ): AsyncGenerator<string> {
   const firstColumn = async <T>(sql: string, values: readonly string[] = []): Promise<T[]> =>
     (await target.query<[T]>(sql, values, { rowMode: 'array', signal })).map(([value]) => value)
-  const rowType = (await firstColumn<string>("SELECT hex('a')"))[0] === '61' ? 'BLOB' : 'TEXT' // or it is in UTF-16
+  const schema = await target.query<Entry & Record<string, never>>(schemaQuery, [], { signal })
+  // After the schema, with which a connection learns the encoding.
+  const [letterA] = await firstColumn<string>("SELECT hex('a')")
+  const rowType = letterA === '61' ? 'BLOB' : 'TEXT' // or it is in UTF-16
   async function* rowsOf(name: string): AsyncGenerator<string> {
     const columns = (await firstColumn<string>(columnsQuery, [name])).map(quoted)
     // Others may refer to rowids: an index of words does, and would find the wrong rows.
@@ -110,10 +120,10 @@ async function* dumpStatements(
     const select = `SELECT CAST(${values} AS ${rowType}) FROM main.${quoted(name)}`
     const rows = target.stream<[string | Uint8Array]>(select, [], { rowMode: 'array', signal })
     const into = `INSERT INTO ${quoted(name)} (${columns.join(',')}) VALUES`
-    for await (const [row] of rows) yield `${into}(${typeof row === 'string' ? row : exactly(row)});\n`
+    for await (const [row] of rows)
+      yield `${into}(${typeof row === 'string' ? fromUtf16(row, letterA === '0061') : exactly(row)});\n`
   }
 
-  const schema = await target.query<Entry & Record<string, never>>(schemaQuery, [], { signal })
   const virtual = schema.filter(isVirtual)
   const shadows = new Set(virtual.length === 0 ? [] : await firstColumn<string>(shadowsQuery))
   const plain = schema.filter((entry) => !isVirtual(entry) && !shadows.has(entry.name))

@@ -226,6 +226,9 @@ static void FinishProgram(Vdbe* program, Parse* parse) {
     parse->mayAbort |= MayFail(program->aOp, program->nOp, 0);
     for (const SubProgram* sub = program->pProgram; sub != 0; sub = sub->pNext) parse->mayAbort |= MayFail(sub->aOp, sub->nOp, 1);
   }
+  // Values are bound in the encoding of the connection, which may have learnt only now that the first table was made in another.
+  const Vdbe* const old = parse->pReprepare;
+  for (int i = 0; old != 0 && i < old->nVar; i++) sqlite3VdbeChangeEncoding(&old->aVar[i], ENC(parse->db));
   (sqlite3VdbeMakeReady)(program, parse);
 }
 
@@ -365,6 +368,12 @@ int dqlite_close(sqlite3* db) {
 void dqlite_set_cache_kib(sqlite3* db, int kib) {
   db->aDb[0].pSchema->cache_size = -kib;
   sqlite3BtreeSetCacheSize(db->aDb[0].pBt, -kib);
+}
+
+// Before PRAGMA encoding. A database keeps its encoding when its last table is dropped, but SQLite heeds that only when it reads the
+// schema: it would write the next table in the other one, and nobody could read it.
+void dqlite_forget_empty_schema(sqlite3* db) {
+  if ((db->mDbFlags & DBFLAG_EncodingFixed) == 0) sqlite3ResetOneSchema(db, 0);
 }
 
 // Its next run begins by compiling it again: that has failed the last time, or it is a PRAGMA.

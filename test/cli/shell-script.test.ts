@@ -249,6 +249,14 @@ test('a dump has the rows of a table, not those of a temporary one that hides it
   t.is(await afterDump(t, 'hidden', script, 'SELECT rowid, * FROM t'), 'rowid,a,b\n7,kept,2\n')
 })
 
+for (const encoding of ['UTF-16le', 'UTF-16be'])
+  test(`a dump of a database in ${encoding} keeps a text with a NUL`, async (t) => {
+    const script = `PRAGMA encoding = '${encoding}';
+      CREATE TABLE t AS SELECT 'é' || char(0) || 'b' AS a, 'CAST(x''6100'' AS TEXT)' AS b`
+    const answer = await afterDump(t, encoding, script, 'SELECT hex(a) AS a, length(b) AS b FROM t')
+    t.is(answer, 'a,b\nC3A90062,21\n')
+  })
+
 test('a dump keeps user_version and application_id', async (t) => {
   const script = 'PRAGMA user_version = 7; PRAGMA application_id = -9'
   const questions = 'SELECT * FROM pragma_user_version, pragma_application_id'

@@ -74,3 +74,23 @@ test('with a large schema, which workers read, each kind of call sees each chang
     }
   }
 })
+
+for (const [first, second] of [
+  ['UTF-8', 'UTF-16le'],
+  ['UTF-16le', 'UTF-8'],
+])
+  test(`a database that has had a table in ${first} stays so, whatever PRAGMA encoding says`, async (t) => {
+    const nodes = await startNodes(t, 1)
+    await clientOf(t, nodes).exec(`PRAGMA encoding = '${first}'; CREATE TABLE t (a); DROP TABLE t`)
+    await clientOf(t, nodes).exec(`PRAGMA encoding = '${second}'; CREATE TABLE t AS SELECT 'é' AS a`)
+    t.deepEqual(await clientOf(t, nodes).query('SELECT * FROM t, pragma_encoding'), [{ a: 'é', encoding: first }])
+  })
+
+test('a connection that is older than the encoding stores its texts in that one', async (t) => {
+  const nodes = await startNodes(t, 1)
+  const db = clientOf(t, nodes)
+  await db.query('SELECT 1')
+  await clientOf(t, nodes).exec("PRAGMA encoding = 'UTF-16le'; CREATE TABLE t (a)")
+  await db.exec('CREATE TABLE u AS SELECT ? AS a', ['hello!'])
+  t.deepEqual(await db.query('SELECT a FROM u'), [{ a: 'hello!' }])
+})
