@@ -12,7 +12,17 @@ import type { Row, RowList } from '../client/row-shape.js'
 import type { Parameters } from '../client/session-commands.js'
 import type { Client } from '../client/client.js'
 import { checkSelfContained, switchesOfForeignKeys } from '../client/session-state.js'
-import { aboutForeignKeys, countsChanges, onlyInserts, onlyReads, writesRows, yieldsRows } from '../client/sql-text.js'
+import {
+  aboutForeignKeys,
+  countsChanges,
+  firstWord,
+  mayBeSeveralStatements,
+  onlyInserts,
+  onlyReads,
+  opensTransaction,
+  writesRows,
+  yieldsRows,
+} from '../client/sql-text.js'
 import { Transaction, type TransactionMode } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 
@@ -147,6 +157,10 @@ function open(run: Run): Promise<Open> {
 const control =
   /^\s*(?:(?<begin>begin)(?:\s+(?<mode>deferred|immediate|exclusive))?(?:\s+transaction)?|(?<commit>commit|end)(?:\s+transaction)?|(?<rollback>rollback)(?:\s+transaction)?)\s*;?\s*$/i
 
+/** And has no use for a transaction: a read would wait for the write lock, VACUUM fail, and a savepoint be gone without a word. */
+const ignoresForeignKeys = (sql: string): boolean =>
+  onlyReads(sql) || ((firstWord(sql) === 'vacuum' || opensTransaction(sql)) && !mayBeSeveralStatements(sql))
+
 export class Connection {
   readonly #database: Client
   readonly #rowOptions: RowOptions
@@ -182,8 +196,8 @@ export class Connection {
     if (pragma !== undefined) return this.#foreignKeysAnswer(pragma) as Answer<R>
     if (!this.isInTransaction) this.#refuseUnheardSwitch(sql)
     const run = (calls: Client | Transaction) => execute<R>(calls, sql, parameters, { signal, ...this.#rowOptions })
-    // Only a transaction is without foreign keys, which are nothing to a read: it would wait for the write lock.
-    if (this.#foreignKeys || this.isInTransaction || onlyReads(sql)) return run(this.calls)
+    // Only a transaction is without foreign keys.
+    if (this.#foreignKeys || this.isInTransaction || ignoresForeignKeys(sql)) return run(this.calls)
     checkSelfContained(sql)
     // Not on this connection, where statements that come meanwhile would get into it.
     return this.#database.transaction(run, { foreignKeys: false })

@@ -31,3 +31,10 @@ test('a text may switch foreign keys off and on again; one that would leave them
   await t.throwsAsync(connection.execute(`${orphan}; ${on}`), { message: /send it by itself/ })
   t.is((await client.query('SELECT * FROM child')).length, 1)
 })
+
+test('without foreign keys VACUUM works, and a savepoint needs a transaction, as with them', async (t) => {
+  const connection = new Connection(await open('vacuum'))
+  await connection.execute('PRAGMA foreign_keys=OFF')
+  await t.throwsAsync(connection.execute('SAVEPOINT a'), { message: /transaction/ })
+  await t.notThrowsAsync(connection.execute('VACUUM'))
+})
