@@ -724,7 +724,7 @@ const hints: ReadonlyMap<string, string> = new Map([
     'a member is being added, removed or brought up to date; try again when that is done',
   ],
   ['not leader', 'another member leads, or none does'],
-  ['leadership lost', 'the member that led was replaced before it could answer'],
+  ['leadership lost', 'the member that led has stopped, or was replaced, before it could answer'],
 ])
 
 function inWords({ code, message }: ResponseOf<'failure'>): string {

@@ -11,6 +11,9 @@ const marginSegments = 4
 /** However short room is, snapshots write at most so many times what the log does. */
 const amplificationMax = 4
 
+/** What others have taken within this time may not be seen yet. */
+const lookPauseMs = 1000
+
 type Directory = Pick<OpenedDirectory, 'room' | 'freeBytes' | 'segmentBytes'>
 type Backlog = Pick<Raft, 'unappliedBytes' | 'unpersistedBytes'>
 
@@ -26,6 +29,7 @@ export class Headroom {
   /** Of what was applied at once. Of late: it is halved for each segment. */
   #largestBytes = 0
   #isMeasuring = false
+  #lookAtMs = -Infinity
   /** At the last measurement; and what the log could then grow by, beside a snapshot. */
   #databaseBytes = 0
   #slackBytes = Infinity
@@ -96,19 +100,33 @@ export class Headroom {
     this.#largestBytes = Math.max(this.#largestBytes, bytes)
   }
 
+  /** Others take room, too. That only changes what `fits`: while nothing is written there is no reason to make some. */
+  onTick(nowMs: number): void {
+    if (nowMs < this.#lookAtMs || this.#isMeasuring) return
+    this.#lookAtMs = Infinity
+    const grownBytesMax = this.#appliedBytes - this.#measuredBytes
+    void this.#look(this.#databaseBytes + grownBytesMax).then(() => (this.#lookAtMs = nowMs + lookPauseMs))
+  }
+
   /** Never rejects. */
   async measure(): Promise<void> {
-    const { unappliedBytes, unpersistedBytes } = this.#backlog
-    const takenBytes = this.#takenBytes
-    const floorBytes = this.#isWritingSnapshot && this.#takenBytesMax < Infinity ? this.#takenBytesMax : -Infinity
     this.#isMeasuring = true
     this.#measuredBytes = this.#appliedBytes
     this.#databaseBytes = this.#databases.bytes
-    const neededBytes = this.#databaseBytes + marginSegments * this.#directory.segmentBytes
-    this.#slackBytes = (await this.#directory.freeBytes()) - neededBytes
-    // An entry takes its size when it is stored, and may add as much to the databases when it is applied.
-    const moreBytes = (this.#slackBytes - unpersistedBytes - unappliedBytes) / 2
-    this.#takenBytesMax = Math.max(floorBytes, takenBytes + moreBytes)
+    this.#slackBytes = await this.#look(this.#databaseBytes)
     this.#isMeasuring = false
+  }
+
+  /** Renews what `fits`, and returns the slack. */
+  async #look(databaseBytes: number): Promise<number> {
+    const { unappliedBytes, unpersistedBytes } = this.#backlog
+    const takenBytes = this.#takenBytes
+    const floorBytes = this.#isWritingSnapshot && this.#takenBytesMax < Infinity ? this.#takenBytesMax : -Infinity
+    const neededBytes = databaseBytes + marginSegments * this.#directory.segmentBytes
+    const slackBytes = (await this.#directory.freeBytes()) - neededBytes
+    // An entry takes its size when it is stored, and may add as much to the databases when it is applied.
+    const moreBytes = (slackBytes - unpersistedBytes - unappliedBytes) / 2
+    this.#takenBytesMax = Math.max(floorBytes, takenBytes + moreBytes)
+    return slackBytes
   }
 }

@@ -3,18 +3,25 @@
  * 43), but have their indexes already, which nothing else may take. Does not know when Raft is stepped, nor how room is made.
  */
 import assert from 'node:assert/strict'
+import { DqliteError } from '../errors.js'
+import type { NodeLimits } from '../options.js'
 import type { Raft } from '../raft/raft.js'
-import type { Pipeline } from './pipeline.js'
+import type { DiskHealth } from './disk-health.js'
+import type { Pipeline, Release } from './pipeline.js'
 import type { SnapshotKeeper } from './snapshot-keeper.js'
+import { Standstill } from './standstill.js'
 import type { StateMachine } from './state-machine.js'
 import type { Thrift } from './thrift.js'
 
 export interface ProposerOptions {
   readonly raft: Omit<Raft, 'ready'>
   readonly pipeline: Pipeline
-  readonly snapshots: Pick<SnapshotKeeper, 'admits'>
+  readonly snapshots: Pick<SnapshotKeeper, 'admits' | 'awaitedWork'>
+  readonly disk: Pick<DiskHealth, 'isOutrun' | 'isStalled'>
   readonly stateMachine: Pick<StateMachine, 'captured'>
   readonly thrift: Pick<Thrift, 'mayWait'>
+  readonly limits: Pick<NodeLimits, 'heartbeatMs' | 'electionTimeoutMs'>
+  readonly hasDiskFailed: () => boolean
   readonly isLoopBusy: () => boolean
   readonly onFailure: (error: unknown) => void
 }
@@ -23,25 +30,65 @@ export class Proposer {
   readonly #options: ProposerOptions
   /** At the last tick. */
   #isLoopBusy = false
+  /** Those that have to come before room can be made. */
+  readonly #commits: Standstill
+  /** Of `clearWay`: one for each client at most. */
+  readonly #waiting: Release[] = []
 
   constructor(options: ProposerOptions) {
     this.#options = options
+    this.#commits = new Standstill(options.limits.heartbeatMs)
   }
 
-  onTick(): void {
-    this.#isLoopBusy = this.#options.isLoopBusy()
+  onTick(nowMs: number): void {
+    const { raft, pipeline, snapshots, disk, isLoopBusy } = this.#options
+    this.#isLoopBusy = isLoopBusy()
+    this.#commits.look(nowMs, pipeline.isHeldBack && snapshots.awaitedWork === undefined ? raft.commitIndex : undefined)
+    if (disk.isOutrun) this.#release(makingRoom)
   }
 
-  /** Before each step of Raft. `isUrgent`: that one is to give something else a place in the log. */
-  appendIfDue(isUrgent = false): void {
+  onLeadershipLost(): void {
+    this.#release()
+  }
+
+  /**
+   * Before a change of the members or a transfer, which come behind what is gathered. `undefined`: that is in the log. Else ask again
+   * when the promise is resolved; it is rejected with `BUSY` when writers are refused, too.
+   */
+  clearWay(): Promise<void> | undefined {
+    const { pipeline, disk } = this.#options
+    this.appendIfDue(true)
+    if (!pipeline.isHeldBack) return undefined
+    if (disk.isOutrun) return Promise.reject(makingRoom())
+    return new Promise((resolve, reject) => {
+      this.#waiting.push((error) => (error === undefined ? resolve() : reject(error)))
+    })
+  }
+
+  /** Before each step of Raft. */
+  appendIfDue(isAsked = false): void {
     const { raft, pipeline, snapshots } = this.#options
     const { wantedBytes } = pipeline
     if (wantedBytes === 0) return
     // Whoever is promoted may get an entry at any step.
-    const mayWait = !isUrgent && !raft.isPromoting
-    if (mayWait && this.#isGathering) return
-    pipeline.onAdmission(snapshots.admits(wantedBytes, raft.unappliedBytes))
-    if (!mayWait || !pipeline.isHeldBack) this.#append()
+    const isInTheWay = isAsked || this.#waiting.length > 0 || raft.isPromoting
+    if (!isInTheWay && this.#isGathering) return
+    const isAdmitted = snapshots.admits(wantedBytes, raft.unappliedBytes)
+    const isDue = isAdmitted || (isInTheWay && this.#waitsInVain)
+    if (isDue) this.#release() // before the writers, who would be in their way again
+    pipeline.onAdmission(isAdmitted)
+    if (isDue) this.#append()
+    else if (pipeline.isHeldBack && raft.isPromoting) raft.step({ type: 'reserve' })
+  }
+
+  /** Then other members, or another leader, may be the only way out. */
+  get #waitsInVain(): boolean {
+    const { disk, limits, hasDiskFailed } = this.#options
+    return hasDiskFailed() || disk.isStalled || this.#commits.ms >= limits.electionTimeoutMs
+  }
+
+  #release(error?: () => DqliteError): void {
+    while (this.#waiting.length > 0) this.#waiting.shift()!(error?.())
   }
 
   /**
@@ -75,3 +122,6 @@ export class Proposer {
     }
   }
 }
+
+const makingRoom = (): DqliteError =>
+  new DqliteError('BUSY', 'the leader has to make room for a write first; try again, or free some on its disk')

@@ -175,13 +175,14 @@ export class RaftDriver implements Replicator {
       onWarning: options.onWarning,
     })
     const isRunning = (): boolean => this.#isRunning()
+    const hasDiskFailed = (): boolean => this.#hasFailed() || this.#dying !== undefined
     this.report = new RaftReport({
       ...options,
       raft: this.#raft,
       disk: this.#disk,
       pipeline: this.#pipeline,
       isRunning,
-      hasDiskFailed: () => this.#hasFailed() || this.#dying !== undefined,
+      hasDiskFailed,
       leader: () => this.leader(),
     })
     this.following = new Following({
@@ -234,6 +235,9 @@ export class RaftDriver implements Replicator {
       snapshots: this.#snapshots,
       stateMachine: options.stateMachine,
       thrift: this.#thrift,
+      disk: this.#disk,
+      limits,
+      hasDiskFailed,
       isLoopBusy: options.isLoopBusy,
       onFailure: (error) => this.#fail(error),
     })
@@ -503,11 +507,17 @@ export class RaftDriver implements Replicator {
   }
 
   change(change: ConfigurationChange): Promise<void> {
-    return this.#request(this.isLeader, (request) => ({ type: 'change', request, change }))
+    return this.#request(
+      () => this.isLeader,
+      (request) => ({ type: 'change', request, change }),
+    )
   }
 
   transfer(to: ServerId | undefined): Promise<void> {
-    return this.#request(this.#isInOffice, (request) => ({ type: 'transfer', request, to }))
+    return this.#request(
+      () => this.#isInOffice,
+      (request) => ({ type: 'transfer', request, to }),
+    )
   }
 
   onLeadershipLost(listener: () => void | Promise<void>): void {
@@ -518,9 +528,15 @@ export class RaftDriver implements Replicator {
     this.#watchdog.refusesUntil(closed)
   }
 
-  #request(leads: boolean, event: (request: number) => RaftEvent): Promise<void> {
+  #request(leads: () => boolean, event: (request: number) => RaftEvent): Promise<void> {
     if (this.#stopped) return Promise.reject(shuttingDown())
-    if (!leads) return Promise.reject(new DqliteError('NOT_LEADER', 'server is not the leader'))
+    if (!leads()) return Promise.reject(new DqliteError('NOT_LEADER', 'server is not the leader'))
+    this.#time.catchUp()
+    const cleared = this.#proposer.clearWay()
+    if (cleared !== undefined) {
+      this.#dueFlush() // begins the snapshot
+      return cleared.then(() => this.#request(leads, event))
+    }
     return this.#requests.ask(event, (asked) => this.#step(asked))
   }
 
@@ -529,7 +545,7 @@ export class RaftDriver implements Replicator {
   #step(event: RaftEvent): Refusal | undefined {
     if (!this.#isRunning()) return 'notLeader'
     this.#time.catchUp()
-    this.#proposer.appendIfDue(event.type === 'change' || event.type === 'transfer')
+    this.#proposer.appendIfDue()
     const refusal = this.#raft.step(event)
     this.#afterStep()
     return refusal
@@ -544,7 +560,8 @@ export class RaftDriver implements Replicator {
     if (!this.#isRunning()) return
     this.#proposer.appendIfDue()
     this.#count(ticks, now)
-    this.#proposer.onTick()
+    this.#proposer.onTick(now)
+    this.#snapshots.onTick(now)
     this.#pipeline.lookAtOldest()
     this.#noticeRole()
     this.#watchDisk(now)
@@ -733,6 +750,7 @@ export class RaftDriver implements Replicator {
     this.#leading = undefined
     this.#permitReads()
     this.#pipeline.abandon(leadershipLost)
+    this.#proposer.onLeadershipLost()
     this.#requests.failReads()
     // While those bytes arrive we count as a leader there (`onArriving`), and our votes would wait behind them.
     this.#transport?.dropBacklogs()

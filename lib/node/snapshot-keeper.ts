@@ -116,6 +116,10 @@ export class SnapshotKeeper {
     this.#headroom.countApplied(bytes)
   }
 
+  onTick(nowMs: number): void {
+    this.#headroom.onTick(nowMs)
+  }
+
   /** Between two applies. */
   takeIfDue(applied: Index): void {
     const { directory, disk, clock, isRunning } = this.#options

@@ -157,7 +157,7 @@ export class Succession {
   /** A leader's disk is full, slow or has stalled. */
   ifDiskIsBad(nowMs: number): void {
     const { replicator, raft, disk, pipeline } = this.#options
-    // A handover would put into the log what it has no room for.
+    // A handover would wait for room, too.
     if (pipeline.isHeldBack && !disk.isStalled) return
     if (replicator.isLeader && disk.shouldNotLead(nowMs))
       this.#handOverAndPause(raft.heir, `the disk of this one is ${disk.state}`, nowMs)

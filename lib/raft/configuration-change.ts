@@ -127,7 +127,16 @@ function assign(core: Core, leadership: Leadership, request: number, id: ServerI
   if (progress.matchIndex === core.log.lastIndex || core.log.lastIndex < leadership.firstOwnIndex)
     appendEntry(core, { type: 'barrier' })
   const { lastIndex } = core.log
-  leadership.promotion = { request, id, round: 1, targetIndex: lastIndex, ticks: 0, silentTicks: 0, hasAnswered: false }
+  leadership.promotion = {
+    request,
+    id,
+    round: 1,
+    targetIndex: lastIndex,
+    ticks: 0,
+    silentTicks: 0,
+    hasAnswered: false,
+    awaitsProposal: false,
+  }
   leadership.isSendDue = true
 }
 
@@ -145,6 +154,12 @@ export function advancePromotion(core: Core, leadership: Leadership, promotion: 
   // A stale tail may pass for what is committed. If that one cannot give it up, it would be a voter that never learns it.
   if (progress.matchIndex < promotion.targetIndex || !progress.isBelieved) return
   const { lastIndex } = core.log
+  // That is our delay, and costs it no round.
+  if (promotion.awaitsProposal) {
+    promotion.targetIndex = lastIndex
+    promotion.ticks = 0
+    return
+  }
   const isFast = promotion.ticks < core.options.electionTimeoutTicks
   // A transfer hands over the log as it is: the change waits.
   if ((progress.matchIndex === lastIndex || isFast) && leadership.transfer === undefined) {

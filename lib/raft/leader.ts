@@ -155,7 +155,13 @@ export function propose(core: Core, proposals: readonly Proposal[], isThrifty: b
   const sharedIndex = Math.min(leadership.sharedIndex, core.log.lastIndex)
   for (const proposal of proposals) appendEntry(core, proposal)
   // How soon somebody is promoted depends on how soon it has all.
-  if (isThrifty && leadership.promotion === undefined) leadership.sharedIndex = sharedIndex
+  const { promotion } = leadership
+  if (isThrifty && promotion === undefined) leadership.sharedIndex = sharedIndex
+  if (promotion?.awaitsProposal === true) {
+    promotion.awaitsProposal = false
+    // Not at its next answer: by then another proposal may be waiting.
+    advancePromotion(core, leadership, promotion, leadership.others.get(promotion.id)!)
+  }
   return undefined
 }
 

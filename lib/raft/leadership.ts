@@ -18,6 +18,8 @@ export interface Promotion {
   /** Since it last answered. */
   silentTicks: number
   hasAnswered: boolean
+  /** See the event `reserve`. */
+  awaitsProposal: boolean
 }
 
 interface Transfer {

@@ -117,6 +117,9 @@ export class Raft {
         return undefined
       case 'propose':
         return propose(core, event.entries, event.isThrifty === true)
+      case 'reserve':
+        if (core.leadership?.promotion !== undefined) core.leadership.promotion.awaitsProposal = true
+        return undefined
       case 'share':
         core.leadership?.share()
         return undefined

@@ -149,6 +149,8 @@ export type RaftEvent =
   | { readonly type: 'receive'; readonly from: ServerId; readonly address: string; readonly message: Message }
   /** `isThrifty`: for now they go only to the majority that committed last; to the others with the next that are not so. */
   | { readonly type: 'propose'; readonly entries: readonly Proposal[]; readonly isThrifty?: boolean }
+  /** The next index is promised to a proposal that has to wait: a promotion that is under way ends only after that. */
+  | { readonly type: 'reserve' }
   /** What was proposed thriftily goes to everybody. So it does at the next tick. */
   | { readonly type: 'share' }
   /** Somebody is about to read at a follower: those that do not know how far the log is committed are told now. */

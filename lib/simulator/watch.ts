@@ -375,6 +375,7 @@ export class Watch {
         return
       case 'tick':
       case 'propose':
+      case 'reserve':
       case 'share':
       case 'tellCommit':
       case 'stepDown':

@@ -9,6 +9,9 @@ import type { SlowDisk } from '../../lib/simulator/slow-disk.js'
 const KiB = 1024
 const segmentBytes = 64 * KiB
 
+/** Of virtual time. */
+const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
+
 /** A database of `rows` times 16 KiB, which do not compress. */
 async function started(cluster: VirtualCluster, size: number, rows: number, more: Partial<NodeLimits> = {}) {
   const [nodes, disks, warnings]: [Node[], SlowDisk[], string[]] = [[], [], []]
@@ -39,7 +42,7 @@ async function started(cluster: VirtualCluster, size: number, rows: number, more
 function delaySnapshots(disk: SlowDisk, delayMs: number): void {
   const open = disk.open.bind(disk)
   disk.open = async (name, mode) => {
-    if (name.includes('snapshot-content')) await new Promise((resolve) => setTimeout(resolve, delayMs))
+    if (name.includes('snapshot-content')) await pause(delayMs)
     return open(name, mode)
   }
 }
@@ -105,7 +108,7 @@ for (const beside of ['a promotion', 'changes of the members that are refused'])
         const promotion = beside === 'a promotion' ? t.throwsAsync(client.add(absent, { force: true })) : undefined
         for (let round = 0; round < 30; round++) {
           const writing = client.exec(`${rewrite} WHERE a < 10`)
-          await new Promise((resolve) => setTimeout(resolve, 2))
+          await pause(2)
           if (promotion === undefined) await t.throwsAsync(client.remove(77))
           await writing
         }
@@ -165,7 +168,7 @@ test.serial('a snapshot that has taken its room is not thought to need it once m
     disk.rename = async (from, to) => {
       if (from.includes('snapshot-content')) {
         isWritten = true
-        await new Promise((resolve) => setTimeout(resolve, 60_000))
+        await pause(60_000)
       }
       return rename(from, to)
     }
@@ -194,6 +197,138 @@ test.serial('beside a large write that waits long for a snapshot, its leader rea
     })
     await cluster.until(() => leader.status.disk === 'good')
     t.like(leader.status, { lastIndex: lastIndex + 1, term })
+  })
+})
+
+/** The leader of three voters and a stand-by has a large write that waits `delayMs` for a snapshot. */
+async function besideHeldWrite(
+  delayMs: number,
+  story: (client: Client, leader: Node, written: Promise<unknown>, disk: SlowDisk) => Promise<void>,
+  prepare?: (client: Client, disks: SlowDisk[]) => void,
+): Promise<void> {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { client, nodes, disks, write } = await started(cluster, 4, 20)
+    await cluster.do(() => client.assign(4, 'standby'))
+    await write(20)
+    delaySnapshots(disks[0]!, delayMs)
+    await cluster.do(async () => {
+      disks[0]!.freeBytesMax = 0
+      await client.exec(rewrite)
+      prepare?.(client, disks)
+      await pause(50)
+      const written = client.exec(rewrite, [], { timeoutMs: 30_000 })
+      await pause(50)
+      await story(client, nodes[0]!, written, disks[0]!)
+    })
+  })
+}
+
+const requests: Record<string, (client: Client) => Promise<void>> = {
+  'a transfer': (client) => client.transfer(2),
+  'a removal': (client) => client.remove(4),
+  'a promotion': (client) => client.assign(4, 'voter'),
+}
+for (const [name, ask] of Object.entries(requests))
+  test.serial(`${name} comes after a large write, and does not push it into the log`, (t) =>
+    besideHeldWrite(1000, async (client, leader, written) => {
+      const { lastIndex } = leader.status
+      const asked = ask(client)
+      await pause(500)
+      t.like(leader.status, { lastIndex })
+      await Promise.all([written, asked])
+    }),
+  )
+
+test.serial('nor does a promotion that was under way', (t) => {
+  let promoted: Promise<void>
+  return besideHeldWrite(
+    1000,
+    async (_, leader, written) => {
+      const { lastIndex } = leader.status
+      await pause(500)
+      t.like(leader.status, { lastIndex })
+      await Promise.all([written, promoted])
+      t.like(leader.status, { lastIndex: lastIndex + 2 })
+    },
+    (client, disks) => {
+      disks[3]!.timing = { ...disks[3]!.timing, syncMs: 200 }
+      promoted = client.assign(4, 'voter')
+    },
+  )
+})
+
+test.serial('a change of the members is refused when that takes long, and does not happen later', (t) =>
+  besideHeldWrite(7000, async (client, _, written) => {
+    await t.throwsAsync(client.remove(4, { timeoutMs: 5000 }), { code: 'BUSY', message: /room/ })
+    await written
+    t.is((await client.members()).length, 4)
+  }),
+)
+
+for (const fate of ['fails', 'stalls'])
+  test.serial(`a leader whose disk ${fate} meanwhile has the write committed by the others`, (t) =>
+    besideHeldWrite(
+      60_000,
+      async (client, _, written, disk) => {
+        if (fate === 'fails') disk.thaw()
+        await written
+        await client.exec('DELETE FROM t')
+        t.not((await client.leader())?.id, 1n)
+        disk.thaw()
+      },
+      (client, [disk]) => {
+        disk!.freeze()
+        if (fate === 'fails') disk!.platters.fault = ({ kind }) => (kind === 'append' ? 'EIO' : undefined)
+        void client.exec('CREATE TABLE u (a)')
+      },
+    ),
+  )
+
+test.serial('a member that keeps the leader from making room can be removed', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { client, disks, write } = await started(cluster, 2, 20)
+    await write(20)
+    disks[0]!.freeBytesMax = 0
+    await cluster.do(async () => {
+      await client.exec(rewrite)
+      await pause(1000)
+      disks[1]!.freeze()
+      const written = Promise.all([client.exec(rewrite), pause(50).then(() => client.exec(rewrite))])
+      await pause(100)
+      await t.notThrowsAsync(Promise.all([client.remove(2), written]))
+      disks[1]!.thaw()
+    })
+  })
+})
+
+test.serial('room that others have taken since the last entry is not counted on', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { options, client, warnings, write } = await started(cluster, 1, 20)
+    await write(170)
+    let disk!: SlowDisk
+    await cluster.start(2, options, (its) => (disk = its))
+    await cluster.world.run(5000)
+    disk.platters.capacityBytes = 2000 * KiB
+    await cluster.world.run(5000)
+    await cluster.do(() => client.add({ id: 2, address: addressOf(2) }))
+    t.false(warnings.includes('the disk is full'))
+  })
+})
+
+test.serial('while nothing is written, others may take all room for a time, and the log is kept', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { client, disks, warnings, write } = await started(cluster, 1, 20)
+    await write(40)
+    for (const bytes of [Infinity, 0, Infinity]) {
+      disks[0]!.freeBytesMax = bytes
+      await cluster.world.run(5000)
+    }
+    await cluster.do(() => client.exec(rewrite))
+    t.deepEqual(warnings, [])
   })
 })
 
@@ -235,7 +370,7 @@ test.serial('transactions read beside a write that waits for room, and cannot ov
       await t.throwsAsync(readAndWrite(), { code: 'DATABASE_FULL' })
       const roomComes = async (): Promise<void> => {
         platters.fault = undefined
-        while (nodes[0]!.status.disk !== 'good') await new Promise((resolve) => setTimeout(resolve, 100))
+        while (nodes[0]!.status.disk !== 'good') await pause(100)
       }
       await t.throwsAsync(readAndWrite(roomComes), { code: 'BUSY_SNAPSHOT' })
       t.deepEqual(await client.query(usuallyWrites), [{ a: 1 }])
