@@ -27,6 +27,8 @@ extern "C" void* dqlite_take_schema(sqlite3* db);
 extern "C" void dqlite_free_schema(void* schema);
 extern "C" int dqlite_close(sqlite3* db);
 extern "C" int dqlite_may_merge(sqlite3* db);
+extern "C" int dqlite_defers_foreign_keys(const sqlite3* db);
+extern "C" void dqlite_expire_all(sqlite3* db);
 extern "C" void dqlite_forget_empty_schema(sqlite3* db);
 extern "C" void dqlite_set_cache_kib(sqlite3* db, int kib);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
@@ -409,6 +411,13 @@ void Connection::BeginBudget(bool has_budget, sql_memory::Charge* charge) {
   if (has_budget) charge->LimitCompiling(db_, budget_.count() * kCompilingBytesPerMs);
 }
 
+// PRAGMA defer_foreign_keys ends with its transaction, but SQLite keeps what it has compiled meanwhile. Such an INSERT would fail
+// for its key and leave its row, to be committed.
+void Connection::NoticeDeferral() {
+  const bool defers = dqlite_defers_foreign_keys(db_) != 0;
+  if (std::exchange(defers_foreign_keys_, defers) && !defers) dqlite_expire_all(db_);
+}
+
 bool Connection::MeasureSchema() {
   const sql_memory::Charge charge(account_, false);
   return has_large_schema_ = dqlite_is_schema_larger(db_, budget_.count() * kSchemaBytesPerMs) != 0;
@@ -451,6 +460,7 @@ bool Connection::Compile(const char* sql, size_t bytes, bool terminated, bool ha
   }
   is_compiling_ = budget_armed_ = false;
   if ((prepared_kind_ & (kPragmaSets | kAttach | kTemporary)) != 0) has_own_state_ = true;
+  NoticeDeferral();
   // What was refused besides may have ended the transaction, which has to be said.
   if (has_budget && (over_budget_ || charge.has_stopped_compiling()) && charge.refusal() == sql_memory::Refusal::kNone) {
     sqlite3_finalize(std::exchange(compiled_, nullptr));

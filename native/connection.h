@@ -142,6 +142,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void EndRolledBack(bool was_writing);
   bool RequestDeletion();  // false: refused, see error()
   bool MeasureSchema();  // true: it is large
+  void NoticeDeferral();  // after a statement is compiled, and before one runs
   bool LacksLargeSchema();
   bool IsOwedMemory(std::string_view sql) const;
   // For a run, too: its first step compiles it again after a change of the schema.
@@ -169,6 +170,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool without_javascript_ = false;
   bool plain_nulls_ = false;
   bool has_own_state_ = false;
+  bool defers_foreign_keys_ = false;  // at the last NoticeDeferral
   bool has_extensions_ = false;
   bool has_large_schema_ = false;  // when it was measured last
   bool lacked_schema_ = false;

@@ -274,6 +274,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
     return Outcome::kError;
   }
   if (!rows_left_) {
+    connection->NoticeDeferral();
     connection->lacked_schema_ = LacksLargeSchema();
     const bool changes_large_schema = ChangesLargeSchema();  // on a worker too: the connection remembers that it is large
     if (!on_worker && (connection->lacked_schema_ || changes_large_schema)) return Outcome::kOverBudget;

@@ -379,6 +379,9 @@ void dqlite_forget_empty_schema(sqlite3* db) {
 // Its next run begins by compiling it again: that has failed the last time, or it is a PRAGMA.
 int dqlite_is_expired(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->expired; }
 void dqlite_expire(sqlite3_stmt* statement) { ((Vdbe*)statement)->expired = 1; }
+void dqlite_expire_all(sqlite3* db) { sqlite3ExpirePreparedStatements(db, 1); }  // those that run may end
+
+int dqlite_defers_foreign_keys(const sqlite3* db) { return (db->flags & SQLITE_DeferFKs) != 0; }
 
 // Its next run is that of another program, which may have other triggers and views. Not if that may be only for its new values.
 int dqlite_is_outdated(sqlite3_stmt* statement) {
