@@ -13,11 +13,12 @@ import { checkRowOptions, type RowList } from './row-shape.js'
 import type { Parameters } from './session-commands.js'
 import { AbortReason, Deadline, untilAny } from './deadline.js'
 import { Leases } from './leases.js'
+import { Places } from './places.js'
 import { Pool, type PoolOptions } from './pool.js'
 import type { Session } from './session.js'
 import { onlyReads } from './sql-text.js'
 
-/** `timeoutMs` is for each run of the query. */
+/** `timeoutMs` is for each run of the query, and once more for its wait behind other watches. */
 export interface WatchOptions extends Omit<QueryOptions, 'idempotent' | 'retryBusy'> {
   /** So many ms pass at least between two runs of the query, however often the database changes. Default 20. */
   readonly pauseMs?: number | undefined
@@ -36,7 +37,7 @@ const pauseMsRange = { unit: 'ms', min: 0, max: 86_400_000 }
 /** An idle leader is not asked more often, however short `probeTimeoutMs` is. */
 const waitMsMin = 50
 
-export interface ChangesOptions extends Pick<PoolOptions, 'discovery' | 'prepare' | 'silenceMs'> {
+export interface ChangesOptions extends Pick<PoolOptions, 'discovery' | 'prepare' | 'silenceMs' | 'sessionsMax'> {
   /** For so long there may be no leader. */
   readonly timeoutMs: number
   readonly onChange: () => void
@@ -48,6 +49,11 @@ export class Changes {
   readonly #options: ChangesOptions
   readonly #pool: Pool
   readonly #leases: Leases
+  /**
+   * A change wakes all watches at once. They wait here, each once at most: in the client's own line they would be before every
+   * other call, and be refused beyond `waitersMax`.
+   */
+  readonly #turns: Places
   /** The leader says that nothing has changed before it would be suspected of being gone. */
   readonly #waitMs: number
   readonly #closed = new AbortController()
@@ -59,6 +65,7 @@ export class Changes {
   constructor(options: ChangesOptions) {
     this.#options = options
     this.#waitMs = Math.max(waitMsMin, Math.floor(options.silenceMs / 2))
+    this.#turns = new Places({ sessionsMax: options.sessionsMax, waitersMax: Infinity })
     this.#pool = new Pool({ ...options, sessionsMax: 1, waitersMax: 0, keepsSettings: true })
     this.#leases = new Leases(this.#pool, { timeoutMs: options.timeoutMs + this.#waitMs, retryBusy: false })
   }
@@ -76,7 +83,8 @@ export class Changes {
     const left = new AbortController()
     const query = (signal: AbortSignal): Promise<RowList<R>> =>
       calls.query<R>(sql, values, { ...queryOptions, signal, idempotent: true })
-    const results = this.#results(query, pauseMs, options.signal, left.signal)
+    const { signal, timeoutMs = this.#options.timeoutMs } = options
+    const results = this.#results(query, { pauseMs, timeoutMs, signal }, left.signal)
     return leavable(results, left)
   }
 
@@ -89,8 +97,7 @@ export class Changes {
 
   async *#results<T extends RowList<unknown>>(
     query: (signal: AbortSignal) => Promise<T>,
-    pauseMs: number,
-    signal: AbortSignal | undefined,
+    { pauseMs, timeoutMs, signal }: { pauseMs: number; timeoutMs: number; signal: AbortSignal | undefined },
     left: AbortSignal,
   ): AsyncGenerator<T, void> {
     let seen = 0
@@ -99,8 +106,9 @@ export class Changes {
     const signals = [signal, left, this.#closed.signal]
     try {
       for (;;) {
-        seen = await this.#countAbove(seen, notBeforeMs, signals)
-        const rows = await untilAny(signals, query)
+        await this.#whenDue(seen, notBeforeMs, timeoutMs, signals)
+        seen = this.#count // a query that begins now shows all of that
+        const rows = await untilAny(signals, query).finally(() => this.#turns.leave('read'))
         notBeforeMs = performance.now() + pauseMs
         const copy = structuredClone([rows, rows.columns]) // the program may change what it gets
         if (isDeepStrictEqual(copy, before)) continue
@@ -112,16 +120,24 @@ export class Changes {
     }
   }
 
-  /** A query that begins afterwards shows all that has been counted. */
-  async #countAbove(seen: number, notBeforeMs: number, signals: readonly (AbortSignal | undefined)[]): Promise<number> {
-    const end = new Deadline({ timeoutMs: Infinity, signals, what: 'watching' })
+  /** More than `seen` is counted, and the caller has a turn. `timeoutMs` is for that alone. */
+  async #whenDue(
+    seen: number,
+    notBeforeMs: number,
+    timeoutMs: number,
+    signals: readonly (AbortSignal | undefined)[],
+  ): Promise<void> {
+    const end = new Deadline({ timeoutMs, signals, what: 'watching' })
     end.pause()
     try {
       const pauseMs = notBeforeMs - performance.now()
       if (pauseMs > 0) await end.sleep(pauseMs)
       end.check()
       while (this.#count === seen) await end.race(this.#ask())
-      return this.#count
+      end.check()
+      if (this.#turns.take('read')) return
+      end.restart()
+      await this.#turns.wait('read', end)
     } finally {
       end.dispose()
     }

@@ -164,7 +164,15 @@ export class Client extends Calls {
     this.#leases = new Leases(this.#pool, defaults, options.readFrom === 'follower' ? reads : undefined)
     const onChange = (): void => this.#leases.onChange()
     const onReplaced = (address: string): void => this.#pool.dropServer(address)
-    this.#changes = new Changes({ discovery, prepare, silenceMs: probeTimeoutMs, timeoutMs, onChange, onReplaced })
+    this.#changes = new Changes({
+      discovery,
+      prepare,
+      silenceMs: probeTimeoutMs,
+      sessionsMax,
+      timeoutMs,
+      onChange,
+      onReplaced,
+    })
     this.executor = {
       database,
       rowDefaults: { integers, dates },

@@ -210,3 +210,27 @@ test('the leader tells of a change when it is committed, and forgets who has lef
   await watcher.end()
   await until(() => lane.watchers.size === 0)
 })
+
+test('more watches than calls may wait all get their rows, and another call does not wait for them', async (t) => {
+  const { writer, db } = await start(t, 1, { sessionsMax: 2, waitersMax: 5 })
+  const watches = Array.from({ length: 200 }, () => watched(db, { pauseMs: 0 }))
+  await Promise.all(watches.map((next) => next()))
+  let answered = 0
+  const coming = watches.map((next) => next().finally(() => answered++))
+  await Promise.all([writer.exec('UPDATE t SET n = 1'), Promise.race(coming)])
+  await db.query('SELECT n FROM t')
+  t.true(answered < watches.length)
+  t.deepEqual(new Set(await Promise.all(coming)), new Set([1]))
+})
+
+test('a watch that waits for its turn ends at its time limit, and one that is aborted gives the turn on', async (t) => {
+  const { db } = await start(t, 1, { sessionsMax: 1 })
+  const stop = new AbortController()
+  const endless = 'WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i FROM c) SELECT count(*) FROM c'
+  const first = t.throwsAsync(db.watch(endless, [], { signal: stop.signal }).next(), { code: 'ABORTED' })
+  const last = watched(db)()
+  await t.throwsAsync(db.watch('SELECT 1', [], { timeoutMs: 20 }).next(), { code: 'TIMEOUT' })
+  stop.abort()
+  await first
+  t.is(await last, 0)
+})
