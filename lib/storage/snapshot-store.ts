@@ -93,6 +93,8 @@ export interface SnapshotStore {
 
 /** Written to the disk, not only to the system, at a time. */
 const portionBytes = 4 * 1024 * 1024
+/** At a low rate one for each portion would be so long that the sender takes it for a standstill. */
+const pausesPerSecond = 32
 
 export interface StoredSnapshot {
   readonly name: SnapshotName
@@ -282,6 +284,7 @@ export class DiskSnapshotStore implements SnapshotStore {
       let seen = 0
       let position = 0
       let synced = 0
+      let paced = 0
       const write = async (bytes: number): Promise<void> => {
         try {
           if (this.#yields !== yields) throw systemError(osConstants.errno.ENOSPC, 'make room for the log')
@@ -291,13 +294,16 @@ export class DiskSnapshotStore implements SnapshotStore {
         }
         position += bytes
         // In small portions: a disk that is handed a whole snapshot at its end has no time for the log meanwhile.
-        if (position - synced < portionBytes) return
-        synced = position
-        await file.dataSync().catch((cause: unknown) => {
-          throw contentFailed(cause)
-        })
-        // The databases are in memory already. The next portion gets the same pages, which costs less than fresh ones.
-        await file.uncache?.()
+        if (position - synced >= portionBytes) {
+          synced = position
+          await file.dataSync().catch((cause: unknown) => {
+            throw contentFailed(cause)
+          })
+          // The databases are in memory already. The next portion gets the same pages, which costs less than fresh ones.
+          await file.uncache?.()
+        }
+        if (position - paced < Math.min(portionBytes, this.#bytesPerSecondMax / pausesPerSecond)) return
+        paced = position
         await pace.after(position)
       }
       await write(frame.begin(target))

@@ -220,20 +220,19 @@ test('a snapshot is written at its rate or that of the log, and at once when som
   let logBytes = 0
   const taken = opened.snapshots.take(at(7), content.byteLength, inChunks(content, 256 * 1024), () => logBytes)
   for (const portions of [1, 2, 3]) {
-    await until(() => writtenBytes() >= portions * portion)
+    logBytes = portions * portion
+    await until(() => writtenBytes() >= logBytes)
     await sleep(100)
     t.true(writtenBytes() < (portions + 0.25) * portion)
-    logBytes = portions * portion + portion / 4
   }
-  await until(() => writtenBytes() >= 4 * portion)
   opened.snapshots.hurry()
   await taken
   t.deepEqual(opened.snapshots.newest, at(7))
-  // One that is received is not measured by the log.
+  // One that is received is not measured by the log. Nor does it take a whole portion, and then stand still for long.
   const received = opened.snapshots.receive(at(100, 2), content.byteLength, inChunks(content, 256 * 1024))
-  await until(() => writtenBytes() >= portion)
+  await until(() => writtenBytes() > 0)
   await sleep(100)
-  t.true(writtenBytes() < 1.25 * portion)
+  t.true(writtenBytes() < 0.25 * portion)
   opened.snapshots.hurry()
   await (await received).discard()
   await opened.close()
