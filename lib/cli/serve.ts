@@ -204,6 +204,9 @@ function sayWhatIsSlow(): void {
   })
 }
 
+/** After so long a start says what it has found so far, and who asks it to end no longer waits for it. */
+const quietStartMsMax = 10_000
+
 /** Runs a node until the process is asked to end. Rejects if it cannot start, or fails while it runs. */
 export async function serve(flags: ServeFlags): Promise<void> {
   const options = nodeOptionsFromFlags(flags)
@@ -212,6 +215,10 @@ export async function serve(flags: ServeFlags): Promise<void> {
   const asked = whenAskedToEnd({ stdin: true, onHangUp: options.tls && (() => reload()) })
   const warnings: string[] = []
   let warn = (text: string): void => void warnings.push(text)
+  const sayWarnings = (): void => {
+    warn = (text) => tell(`warning: ${text}`)
+    for (const text of warnings.splice(0)) warn(text)
+  }
   let fail: (error: DqliteError) => void
   const failed = new Promise<DqliteError>((resolve) => (fail = resolve))
 
@@ -219,7 +226,12 @@ export async function serve(flags: ServeFlags): Promise<void> {
   const { Node } = await import('../node/node.js')
   const metrics = flags.metrics === undefined ? undefined : await listenForMetrics(flags.metrics)
   const created = await makeDirectory(options.dir)
-  let node: Node
+  let node: Node | undefined
+  const late = setTimeout(() => {
+    sayWarnings()
+    // A start may be cut off anywhere, as by a loss of power.
+    void asked.then(() => node === undefined && process.exit())
+  }, quietStartMsMax)
   try {
     exposeCollector()
     // Pages pass through as Buffers, a few MB of them alive at a time. V8 counts what passed against its small heap and would
@@ -229,13 +241,14 @@ export async function serve(flags: ServeFlags): Promise<void> {
   } catch (error) {
     await unmakeDirectory(options.dir, created)
     throw error
+  } finally {
+    clearTimeout(late)
   }
   metrics?.show(node)
   if (flags.slowLog !== undefined) sayWhatIsSlow()
   // A start that fails says one thing; what was odd about one that succeeds is said after it.
-  warn = (text) => tell(`warning: ${text}`)
   process.stdout.write(`ready ${node.bindAddress ?? options.address}\n`)
-  for (const text of warnings) warn(text)
+  sayWarnings()
   reload = () => {
     try {
       node.reloadTls()

@@ -303,3 +303,13 @@ test('a dial proxy that cannot be one is refused in one line', async (t) => {
   await refuses(t, serve(t, options), /dial proxy "127\.0\.0\.1:9" must be/)
   t.false(existsSync(dir))
 })
+
+test('a start that takes long says why, and can be ended', async (t) => {
+  const dir = temporaryDirectory(t)
+  writeFileSync(path.join(dir, 'vote-silence'), '3600000 ms\n')
+  const { child, ended } = serve(t, { id: '1', address: await freeAddress(), dir })
+  await once(child.stderr!, 'data')
+  child.kill('SIGTERM')
+  t.like(await ended, { status: 0, stdout: '' })
+  t.regex((await ended).stderr, /takes part in 3600000 ms/)
+})
