@@ -98,7 +98,7 @@ export const nodeOptions = {
     'bytes',
     64 * KiB,
     1 * GiB,
-    'A client message above it closes the connection; our client does not send it, and says TOO_BIG.',
+    'A client message above it closes the connection; our client does not send it, and says TOO_BIG. So it does above incomingBytesMax.',
   ),
   incomingBytesMax: number(
     1 * GiB,
@@ -344,7 +344,7 @@ export const nodeOptions = {
     'frames',
     1000,
     16_000_000,
-    'WAL frames of a database; beyond, the queries that keep it from beginning again end with SQLITE_INTERRUPT.',
+    'WAL frames of a database, at least checkpointFrames; beyond, the queries that keep it from beginning again end with SQLITE_INTERRUPT.',
   ),
 } as const satisfies Record<string, NumberOption>
 
@@ -483,13 +483,21 @@ export function nodeLimits(values: Partial<Record<keyof NodeLimits, number>> = {
       'BAD_OPTION',
       `option heartbeatMs is ${limits.heartbeatMs}; it must be below electionTimeoutMs, which is ${limits.electionTimeoutMs}`,
     )
-  if (limits.snapshotTrailing < limits.snapshotThreshold)
-    throw new DqliteError(
-      'BAD_OPTION',
-      `option snapshotTrailing is ${limits.snapshotTrailing}; it must be at least snapshotThreshold, which is ${limits.snapshotThreshold}`,
-    )
+  for (const [more, less] of [
+    ['snapshotTrailing', 'snapshotThreshold'],
+    ['walFramesMax', 'checkpointFrames'],
+  ] as const)
+    if (limits[more] < limits[less])
+      throw new DqliteError(
+        'BAD_OPTION',
+        `option ${more} is ${limits[more]}; it must be at least ${less}, which is ${limits[less]}`,
+      )
   return limits
 }
+
+/** Of the body of a request that a node takes when it has no other. Its header counts as incoming, too. */
+export const requestBytesMaxOf = (limits: Pick<NodeLimits, 'requestBytesMax' | 'incomingBytesMax'>): number =>
+  Math.min(limits.requestBytesMax, limits.incomingBytesMax - KiB)
 
 /** Options of an app, beside those of its node. */
 export const appOptions = {

@@ -541,7 +541,7 @@ export class Session {
     if (bodyBytes > this.#requestBytesMax)
       throw new DqliteError(
         'TOO_BIG',
-        `a request of ${bodyBytes} bytes is not sent: at most ${this.#requestBytesMax} may be (messageBytesMax, and requestBytesMax of the nodes)`,
+        `a request of ${bodyBytes} bytes is not sent: at most ${this.#requestBytesMax} may be (messageBytesMax, and requestBytesMax and incomingBytesMax of the nodes)`,
       )
     return message
   }

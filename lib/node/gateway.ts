@@ -20,7 +20,7 @@ import { DqliteError, errorKinds } from '../errors.js'
 import type { SlowStatement } from '../channels.js'
 import type { ServerWire } from '../network/dial.js'
 import { DirectSocket } from '../network/direct-socket.js'
-import type { NodeLimits } from '../options.js'
+import { requestBytesMaxOf, type NodeLimits } from '../options.js'
 import type { ServerId } from '../raft/types.js'
 import { asOneText } from '../redact.js'
 import { Seldom } from '../seldom.js'
@@ -219,7 +219,7 @@ class Gateway implements Client {
     onClosed: () => void,
   ) {
     this.isLegacy = client.protocol === legacyProtocolVersion
-    this.requestBytesMax = options.limits.requestBytesMax
+    this.requestBytesMax = requestBytesMaxOf(options.limits)
     this.#socket = client.socket
     this.#stream = new MessageStream({ bodyBytesMax: options.limits.requestBytesMax })
     this.#handlers = options.handlers

@@ -6,7 +6,7 @@ import type { Durations, NodeMetrics } from '../codec/node-metrics.js'
 import { type Engine, pageBytes } from '../engine/database.js'
 import type { Credentials } from '../network/credentials.js'
 import type { Transport } from '../network/transport.js'
-import type { NodeLimits } from '../options.js'
+import { requestBytesMaxOf, type NodeLimits } from '../options.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import type { Executor } from './executor.js'
 import type { Gateways } from './gateway.js'
@@ -102,7 +102,7 @@ export function readMetrics(parts: MeasuredParts, withStatements: boolean): Node
     ...(parts.credentials && { certificate: parts.credentials.time }),
     uncommitted: driver.report.uncommitted,
     sendQueueBytes: transport.queuedBytes,
-    requestBytesMax: parts.limits.requestBytesMax,
+    requestBytesMax: requestBytesMaxOf(parts.limits),
     databases: engine.databases().map(({ name, livePages, pagesOnDisk, walFrames, connections }) => ({
       name,
       bytes: (livePages - pagesOnDisk) * pageBytes,

@@ -11,6 +11,12 @@ test('a request above what the node takes is TOO_BIG, and known not to be done',
     t.like(await t.throwsAsync(call, { message: /at most 65536/ }), { code: 'TOO_BIG', outcome: 'none' })
 })
 
+test('so is one above what it takes of all clients together', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1, { limits: { incomingBytesMax: 2 ** 20 } }))
+  await db.query('SELECT length(?)', [Buffer.alloc(1_040_000)])
+  await t.throwsAsync(db.exec('CREATE TABLE t AS SELECT ?', [Buffer.alloc(2 ** 20)]), { code: 'TOO_BIG' })
+})
+
 test('half a character in the name of a database, or in a key, is refused: all halves are the same in UTF-8', async (t) => {
   const nodes = await startNodes(t, 1)
   const [whole, half] = ['a😀', 'a😀'.slice(0, 2)]

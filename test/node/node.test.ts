@@ -384,6 +384,7 @@ test('what cannot be is refused by name before anything is written or listened t
   await unknown({ limits: { busyTimeout: 1 } }, /limits has no option busyTimeout; did you mean busyTimeoutMs\?/)
   await refused({ limits: { busyTimeoutMs: -1 } }, 'BAD_OPTION', /busyTimeoutMs/)
   await refused({ limits: { snapshotThreshold: 100, snapshotTrailing: 50 } }, 'BAD_OPTION', /snapshotTrailing/)
+  await refused({ limits: { checkpointFrames: 2000, walFramesMax: 1000 } }, 'BAD_OPTION', /walFramesMax is 1000/)
   await writeFile(path.join(dir, 'file'), '')
   await refused({ dir: path.join(dir, 'file', 'below') }, 'DISK_FAILED', /file.below/)
 
