@@ -22,6 +22,32 @@ interface Waiter {
   readonly deadline: Deadline
   readonly enter: () => void
   readonly refuse: (error: DqliteError) => void
+  /** In its line. */
+  ahead: Waiter | undefined
+  behind: Waiter | undefined
+}
+
+/** Not a Set: to find the first of that, V8 goes through those who have left. */
+class Line {
+  first: Waiter | undefined
+  #last: Waiter | undefined
+
+  add(waiter: Waiter): void {
+    this.#link(this.#last, waiter)
+    this.#link(waiter, undefined)
+  }
+
+  delete(waiter: Waiter): void {
+    this.#link(waiter.ahead, waiter.behind)
+    waiter.ahead = waiter.behind = undefined // an error's stack may keep it, and would keep all who came later
+  }
+
+  #link(ahead: Waiter | undefined, behind: Waiter | undefined): void {
+    if (ahead === undefined) this.first = behind
+    else ahead.behind = behind
+    if (behind === undefined) this.#last = ahead
+    else behind.ahead = ahead
+  }
 }
 
 const uses = ['hold', 'write', 'read'] as const
@@ -34,7 +60,7 @@ export class Places {
   readonly #heldMax: number
   readonly #heldOrWritingMax: number
   readonly #taken: Record<Placed, number> = { hold: 0, write: 0, read: 0 }
-  readonly #waiters: Readonly<Record<Placed, Set<Waiter>>> = { hold: new Set(), write: new Set(), read: new Set() }
+  readonly #waiters: Readonly<Record<Placed, Line>> = { hold: new Line(), write: new Line(), read: new Line() }
   #waiting = 0
   #came = 0
   /** Of the calls that got their place with less than half of their time. */
@@ -79,6 +105,8 @@ export class Places {
       const waiter: Waiter = {
         number: this.#came++,
         deadline,
+        ahead: undefined,
+        behind: undefined,
         enter: () => {
           end()
           this.#taken[use]++
@@ -115,7 +143,7 @@ export class Places {
   }
 
   refuseWaiters(error: DqliteError): void {
-    for (const use of uses) for (const waiter of this.#waiters[use]) waiter.refuse(error)
+    for (const line of Object.values(this.#waiters)) while (line.first !== undefined) line.first.refuse(error)
   }
 
   #hasRoom(use: Placed): boolean {
@@ -129,7 +157,7 @@ export class Places {
   #next(): Waiter | undefined {
     let next: Waiter | undefined
     for (const use of uses) {
-      const [first] = this.#waiters[use]
+      const { first } = this.#waiters[use]
       if (first && this.#hasRoom(use) && !(next && next.number < first.number)) next = first
     }
     return next

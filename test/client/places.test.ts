@@ -104,3 +104,23 @@ test('those who have waited for half of their time are refused only after one of
   places.leave('write')
   await t.notThrowsAsync(afterwards)
 })
+
+test('the order stays when the first, the last and one in between give up', async (t) => {
+  const places = new Places({ sessionsMax: 1, waitersMax: 10 })
+  places.take('read')
+  const stop = new AbortController()
+  const served: number[] = []
+  const ask = async (number: number): Promise<void> => {
+    const signals = number % 2 === 0 ? [stop.signal] : []
+    const deadline = new Deadline({ timeoutMs: 60_000, signals, what: 'the test' })
+    await places.wait('read', deadline).finally(() => deadline.dispose())
+    served.push(number)
+    places.leave('read')
+  }
+  const asked = [0, 1, 2, 3, 4].map(ask)
+  stop.abort()
+  asked.push(ask(5))
+  places.leave('read')
+  await Promise.allSettled(asked)
+  t.deepEqual(served, [1, 3, 5])
+})
