@@ -216,6 +216,8 @@ bool Statement::Begin(Use use, bool on_worker) {
   if ((kind_ & kDeletesDatabase) != 0 && !connection->RequestDeletion()) return false;
   past_ = connection->past();
   use_ = use;
+  const bool is_first_read = read_only_ && part_.ended == StatementCosts::Clock::time_point{};
+  if (is_first_read && connection->costs_ != nullptr) part_.is_quick |= connection->costs_->WasQuick(Shape());
   part_.time_of_run = {};
   rows_left_ = false;
   keeps_changes_ = false;
@@ -294,7 +296,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   connection->BeginBudget(!on_worker && may_be_undone, &charge);
   const bool is_limited = !on_worker && !connection->has_extensions_ && (may_be_undone || BeginsAsRead());
   if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
-  if (!rows_left_) batch_bytes = is_quick_ && may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;
+  if (!rows_left_) batch_bytes = part_.is_quick && may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;
   Outcome outcome = Outcome::kError;
   auto run = [&] { outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes, begun); };
   const auto call = [](void* function) { (*static_cast<decltype(run)*>(function))(); };
@@ -330,7 +332,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   part_.ended = std::chrono::steady_clock::now();
   part_.time = part_.ended - begun;
   part_.time_of_run += part_.time;
-  is_quick_ = outcome == Outcome::kDone && (!read_only_ || kQuickDivisor * part_.time_of_run < connection->budget_);
+  part_.is_quick = outcome == Outcome::kDone && (!read_only_ || kQuickDivisor * part_.time_of_run < connection->budget_);
   // What has no budget starts the next time where it belonged this time.
   if (!read_only_ && !own_transaction) was_slow_ = part_.time > connection->budget_;
   connection->budget_armed_ = false;

@@ -93,9 +93,10 @@ class Statement {
   // Inline: Begin, Run and Finish in one.
   Outcome Execute();
   // The next batch, a whole ROWS message, is in connection->rows(). `batch_bytes` counts from the second batch on; for one
-  // that may be undone, and came to its end the last time (a read: quickly), also for the first, up to 64 KiB.
+  // that may be undone, and came to its end the last time (a read: quickly), also for the first, up to 64 KiB. For a read
+  // that has not run yet, the last one of its shape counts.
   Outcome Rows(size_t batch_bytes);
-  void ExpectQuick() { is_quick_ = true; }  // as if it had
+  void ExpectQuick() { part_.is_quick = true; }  // as if it had
 
   bool Begin(Use use, bool on_worker);  // false: failed, see Connection::error()
   Outcome Run(bool on_worker, size_t batch_bytes);
@@ -140,7 +141,6 @@ class Statement {
   int program_version_ = -1;
   bool has_large_values_ = false;  // are bound: they go when it has ended, for it may be kept for long
   bool was_slow_ = false;  // over the budget, the last time it ran without one
-  bool is_quick_ = false;  // see Rows
   uint64_t shape_ = 0;     // 0: not asked for yet
   // Of the run in progress.
   StatementCosts::Part part_;  // not counted yet

@@ -44,6 +44,12 @@ void StatementCosts::Add(uint64_t shape, std::string_view database, const char* 
   cost.total += part.time;
   cost.weight += part.time;
   cost.longest = std::max(cost.longest, part.time_of_run);
+  cost.was_quick = part.is_quick;
+}
+
+bool StatementCosts::WasQuick(uint64_t shape) const {
+  const auto place = places_.find(shape);
+  return place != places_.end() && costs_[place->second].was_quick;
 }
 
 void StatementCosts::TakeBackRun(uint64_t shape, const Part& part) {

@@ -33,6 +33,7 @@ class StatementCosts {
     uint64_t scanned_rows = 0;
     bool ends_run = false;
     bool has_failed = false;
+    bool is_quick = false;  // see Statement::Rows
   };
 
   // Counted since the shape was taken in.
@@ -46,6 +47,7 @@ class StatementCosts {
     Clock::duration total{};
     Clock::duration longest{};
     Clock::duration weight{};
+    bool was_quick = false;  // its last part
   };
 
   // The same for texts of one database that differ only in values, how many there are in a list, blanks and comments.
@@ -54,6 +56,7 @@ class StatementCosts {
   void Add(uint64_t shape, std::string_view database, const char* sql, const Part& part);
   // Of the part that was added last: its time stays.
   void TakeBackRun(uint64_t shape, const Part& part);
+  bool WasQuick(uint64_t shape) const;  // not if it is unknown
   // The heaviest first; valid until the next Add.
   std::vector<const Cost*> Heaviest(size_t count) const;
 

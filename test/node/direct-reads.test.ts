@@ -136,6 +136,12 @@ test('some hundred rows are one message when they come again, and then direct', 
   t.deepEqual(seen, ['2', '1', 'direct', '2', '1'])
 })
 
+test('they are one message also when their text comes with other values', async (t) => {
+  const { client } = await start(t, 10_000)
+  const partsOf = async (tail: string) => (await client.query(`${numbers} SELECT i FROM n ${tail}`, 500)).parts
+  t.deepEqual([await partsOf('WHERE i > 1'), await partsOf('WHERE i > 2'), await partsOf('LIMIT 500')], [2, 1, 2])
+})
+
 test('the first rows of a slow query do not wait for more, nor those of one that was quick', async (t) => {
   const { client } = await start(t)
   const sql = `${numbers} SELECT i FROM n WHERE i <= 500`

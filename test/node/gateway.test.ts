@@ -249,11 +249,11 @@ test('E11: a row header has four bits per column, in whole words', async (t) => 
   const server = await startServer()
   t.teardown(() => server.close())
   const client = await WireClient.open(server)
-  for (const columns of [1, 16, 17, 33, 300]) {
+  for (const columns of [300, 1, 16, 17, 33]) {
     const values = Array.from({ length: columns }, (_, i) => i)
     const answer = await client.query(`SELECT ${values.join(', ')}`)
     t.deepEqual(answer.rows, [values])
-    // The names and the row of 300 columns alone fill a batch.
+    // The names and the row of 300 columns alone fill the batch of a query that is not known to be quick.
     t.is(answer.parts, columns === 300 ? 2 : 1)
   }
   client.requestQuery(`SELECT ${Array.from({ length: 17 }, (_, i) => `${i} AS a`).join(', ')}`)
