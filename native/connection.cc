@@ -482,6 +482,8 @@ std::unique_ptr<Statement> Connection::TakeCompiled(size_t* tail) {
   if (IsVacuum(sqlite3_sql(handle))) kind |= kVacuum;
   // EXPLAIN runs nothing, and so not the look at the schema's version either.
   if (sqlite3_stmt_isexplain(handle) != 0) kind = (kind & ~kDeletesDatabase) | kGoesStale;
+  // It has found nothing to do, as REINDEX without indexes, and would not notice that there is something now.
+  if (kind == 0 && sqlite3_column_count(handle) == 0) kind = kGoesStale;
   // What is found in an attached database stays found there, also when `main` gets a table of that name.
   if (sqlite3_db_name(db_, 2) != nullptr) kind |= kGoesStale;
   auto statement = std::make_unique<Statement>(shared_from_this(), handle, kind);

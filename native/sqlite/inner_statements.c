@@ -56,10 +56,12 @@ static void NoteChange(const BtCursor* cursor) {
 
 // A client's write has failed, and has no journal to undo its changes with: as one row for a module, which may rebuild a whole index.
 // Before a constraint is violated a module has, as a rule, only written what it kept in memory. Of a wrong type clients say "unknown".
+// Not so a foreign key that is checked at the end: SQLite trusts CASCADE and SET NULL, which miss a child whose key has another type.
 static int IsHalfDone(const Vdbe* program) {
   const Run* const run = RunOf(program);
   const int rc = program->rc & 0xff;
-  if (rc == SQLITE_OK || rc == SQLITE_CONSTRAINT || rc == SQLITE_MISMATCH) return 0;
+  const int has_orphans = program->rc == SQLITE_CONSTRAINT_FOREIGNKEY && program->nFkConstraint > 0;
+  if (rc == SQLITE_OK || (rc == SQLITE_CONSTRAINT && !has_orphans) || rc == SQLITE_MISMATCH) return 0;
   return run != 0 && run->outer == 0 && run->has_changed && !program->readOnly && program->iStatement == 0;
 }
 
@@ -72,9 +74,20 @@ static int Halt(Vdbe* program) {
     // A module that has failed at SAVEPOINT or RELEASE has lost what earlier statements gave it.
     program->errorAction = program->aOp[1].opcode == OP_Savepoint ? OE_Rollback : OE_Abort;
   }
+  if (program->rc == SQLITE_OK) sqlite3VdbeCheckFkImmediate(program);  // as SQLite is about to
   if (IsHalfDone(program)) program->errorAction = OE_Rollback;
   if (IsGivenUp(program->db)) program->errorAction = OE_Abort;  // not OR ROLLBACK, for a NULL that is none
   return (sqlite3VdbeHalt)(program);
+}
+
+// The journal of a statement undoes its change of the schema only in the database. SQLite counts on seeing that by the version; but
+// after a COMMIT, and somebody else's next change, the versions agree, and it would go on without a column that was never dropped.
+static void ForgetUndoneSchema(sqlite3* db) {
+  const Db* const main = &db->aDb[0];
+  if (sqlite3BtreeTxnState(main->pBt) != SQLITE_TXN_WRITE || !DbHasProperty(db, 0, DB_SchemaLoaded)) return;
+  u32 version = 0;
+  sqlite3BtreeGetMeta(main->pBt, BTREE_SCHEMA_VERSION, &version);
+  if (version != (u32)main->pSchema->schema_cookie) sqlite3ResetOneSchema(db, 0);
 }
 
 // After an ALTER that has failed SQLite forgets the schema, and that it has to do so again at a rollback. A module that is connected
@@ -110,6 +123,7 @@ static int Execute(Vdbe* program) {
   if (run.outer != 0) run.outer->has_changed |= run.has_changed || (rc == SQLITE_DONE && program->changeCntOn && program->db->nChange > 0);
   if (rc != SQLITE_ERROR) return rc;
   PassOn(program->db, program->rc);
+  if (run.outer == 0 && !program->readOnly) ForgetUndoneSchema(program->db);
   RememberSchemaChange(program);
   return rc;
 }

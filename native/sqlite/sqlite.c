@@ -32,6 +32,11 @@ static int CodeConstant(struct Parse* parse, struct Expr* constant, int target);
 #define DQLITE_FINISH_v FinishProgram(v
 struct Vdbe;
 static void FinishProgram(struct Vdbe* program, struct Parse* parse);
+#define sqlite3ViewGetColumnNames(...) DQLITE_VIEW_##__VA_ARGS__)
+#define DQLITE_VIEW_Parse (sqlite3ViewGetColumnNames)(Parse
+#define DQLITE_VIEW_pParse UseView(pParse
+struct Table;
+static int UseView(struct Parse* parse, struct Table* table);
 #define sqlite3JournalOpen(...) DQLITE_JOURNAL_##__VA_ARGS__)
 #define DQLITE_JOURNAL_sqlite3_vfs (sqlite3JournalOpen)(sqlite3_vfs
 #define DQLITE_JOURNAL_0 (sqlite3JournalOpen)(0
@@ -230,6 +235,12 @@ static void FinishProgram(Vdbe* program, Parse* parse) {
   const Vdbe* const old = parse->pReprepare;
   for (int i = 0; old != 0 && i < old->nVar; i++) sqlite3VdbeChangeEncoding(&old->aVar[i], ENC(parse->db));
   (sqlite3VdbeMakeReady)(program, parse);
+}
+
+// A program looks whether the schema has changed only if it reads a table. One with a view of constants would outlive that view.
+static int UseView(Parse* parse, Table* table) {
+  if (IsView(table)) sqlite3CodeVerifySchema(parse, sqlite3SchemaToIndex(parse->db, table->pSchema));
+  return (sqlite3ViewGetColumnNames)(parse, table);
 }
 
 // A longer journal goes to a file. At SQLite's 64 KiB an insert of ten rows has the loop make one, and takes twice as long.

@@ -96,7 +96,7 @@ test('a write during which leadership was lost has an unknown outcome and is not
   const db = clientOf(t, [first, second])
   const error = await failure(t, db.exec('INSERT'))
   t.deepEqual([error.code, error.outcome, error.retryable], ['LEADERSHIP_LOST', 'unknown', false])
-  t.regex(error.message, /^leadership lost: the member that led was replaced/)
+  t.regex(error.message, /^leadership lost: the member that led has stopped, or was replaced/)
   t.is(second.asked('INSERT'), 0)
 })
 

@@ -94,3 +94,34 @@ test('a connection that is older than the encoding stores its texts in that one'
   await db.exec('CREATE TABLE u AS SELECT ? AS a', ['hello!'])
   t.deepEqual(await db.query('SELECT a FROM u'), [{ a: 'hello!' }])
 })
+
+for (const failing of ['ALTER TABLE t DROP b', 'CREATE VIRTUAL TABLE f USING fts5(a, tokenize=none)'])
+  test(`nothing of a failed ${failing} is remembered when its transaction is committed`, async (t) => {
+    const { db, other } = await twoClients(t)
+    await db.exec(`ALTER TABLE t ADD b; ALTER TABLE t ADD c; INSERT INTO t VALUES (1, 2, 3);
+      CREATE VIEW v AS SELECT b FROM t`)
+    await db.transaction((tx) => t.throwsAsync(tx.exec(failing)))
+    await other.exec(createIndex)
+    await db.exec('UPDATE t SET a = 10')
+    t.deepEqual(await other.query('SELECT * FROM t, pragma_integrity_check'), [
+      { a: 10, b: 2, c: 3, integrity_check: 'ok' },
+    ])
+  })
+
+test('a view of constants is read as it is now', async (t) => {
+  const { db, other } = await twoClients(t)
+  for (const rate of [19, 21]) {
+    await other.exec(`DROP VIEW IF EXISTS v; CREATE VIEW v AS WITH r(rate) AS (VALUES (${rate})) SELECT * FROM r`)
+    for (const reader of [db, db, db, other]) t.deepEqual(await reader.query('SELECT * FROM v'), [{ rate }])
+  }
+})
+
+test('a statement that had nothing to do the last time does what there is now', async (t) => {
+  const { db } = await twoClients(t)
+  await db.transaction(async (tx) => {
+    await tx.exec('DROP TABLE IF EXISTS u')
+    await tx.exec("ATTACH '' AS x; CREATE TABLE x.u (a)")
+    await tx.exec('DROP TABLE IF EXISTS u')
+    t.deepEqual(await tx.query('SELECT name FROM x.sqlite_master'), [])
+  })
+})
