@@ -36,8 +36,13 @@ const pauseMsDefault = 20
 const pauseMsRange = { unit: 'ms', min: 0, max: 86_400_000 }
 /** An idle leader is not asked more often, however short `probeTimeoutMs` is. */
 const waitMsMin = 50
+/** Of watches, in the client's line; more wait for a turn. With far fewer, hundreds of other callers would starve them. */
+const waitingQueriesMax = 256
 
-export interface ChangesOptions extends Pick<PoolOptions, 'discovery' | 'prepare' | 'silenceMs' | 'sessionsMax'> {
+export interface ChangesOptions extends Pick<
+  PoolOptions,
+  'discovery' | 'prepare' | 'silenceMs' | 'sessionsMax' | 'waitersMax'
+> {
   /** For so long there may be no leader. */
   readonly timeoutMs: number
   readonly onChange: () => void
@@ -65,7 +70,8 @@ export class Changes {
   constructor(options: ChangesOptions) {
     this.#options = options
     this.#waitMs = Math.max(waitMsMin, Math.floor(options.silenceMs / 2))
-    this.#turns = new Places({ sessionsMax: options.sessionsMax, waitersMax: Infinity })
+    const turns = options.sessionsMax + Math.min(waitingQueriesMax, Math.floor(options.waitersMax / 2))
+    this.#turns = new Places({ sessionsMax: turns, waitersMax: Infinity })
     this.#pool = new Pool({ ...options, sessionsMax: 1, waitersMax: 0, keepsSettings: true })
     this.#leases = new Leases(this.#pool, { timeoutMs: options.timeoutMs + this.#waitMs, retryBusy: false })
   }
@@ -137,7 +143,9 @@ export class Changes {
       end.check()
       if (this.#turns.take('read')) return
       end.restart()
-      await this.#turns.wait('read', end)
+      await this.#turns.wait('read', end).catch((error: unknown) => {
+        throw end.error ?? error // which would speak of sessions
+      })
     } finally {
       end.dispose()
     }

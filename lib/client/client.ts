@@ -169,6 +169,7 @@ export class Client extends Calls {
       prepare,
       silenceMs: probeTimeoutMs,
       sessionsMax,
+      waitersMax,
       timeoutMs,
       onChange,
       onReplaced,

@@ -224,7 +224,7 @@ test('more watches than calls may wait all get their rows, and another call does
 })
 
 test('a watch that waits for its turn ends at its time limit, and one that is aborted gives the turn on', async (t) => {
-  const { db } = await start(t, 1, { sessionsMax: 1 })
+  const { db } = await start(t, 1, { sessionsMax: 1, waitersMax: 1 })
   const stop = new AbortController()
   const endless = 'WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i FROM c) SELECT count(*) FROM c'
   const first = t.throwsAsync(db.watch(endless, [], { signal: stop.signal }).next(), { code: 'ABORTED' })
