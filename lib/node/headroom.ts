@@ -121,11 +121,13 @@ export class Headroom {
   async #look(databaseBytes: number): Promise<number> {
     const { unappliedBytes, unpersistedBytes } = this.#backlog
     const takenBytes = this.#takenBytes
-    const floorBytes = this.#isWritingSnapshot && this.#takenBytesMax < Infinity ? this.#takenBytesMax : -Infinity
+    const formerBytes = this.#isWritingSnapshot ? this.#takenBytesMax : -Infinity
     const neededBytes = databaseBytes + marginSegments * this.#directory.segmentBytes
     const slackBytes = (await this.#directory.freeBytes()) - neededBytes
     // An entry takes its size when it is stored, and may add as much to the databases when it is applied.
     const moreBytes = (slackBytes - unpersistedBytes - unappliedBytes) / 2
+    // What a snapshot has written is no loss, see `during`. More than all of it is.
+    const floorBytes = Math.min(formerBytes, takenBytes + moreBytes + databaseBytes / 2)
     this.#takenBytesMax = Math.max(floorBytes, takenBytes + moreBytes)
     return slackBytes
   }

@@ -7,17 +7,20 @@ import { DqliteError } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Raft } from '../raft/raft.js'
 import type { DiskHealth } from './disk-health.js'
-import type { Pipeline, Release } from './pipeline.js'
+import type { Pipeline } from './pipeline.js'
 import type { SnapshotKeeper } from './snapshot-keeper.js'
 import { Standstill } from './standstill.js'
 import type { StateMachine } from './state-machine.js'
 import type { Thrift } from './thrift.js'
 
+/** Changes and transfers behind a write without room, also of clients that have left; more are told BUSY. */
+const waitingRequestsMax = 16
+
 export interface ProposerOptions {
   readonly raft: Omit<Raft, 'ready'>
   readonly pipeline: Pipeline
   readonly snapshots: Pick<SnapshotKeeper, 'admits' | 'awaitedWork'>
-  readonly disk: Pick<DiskHealth, 'isOutrun' | 'isStalled'>
+  readonly disk: Pick<DiskHealth, 'isStalled'>
   readonly stateMachine: Pick<StateMachine, 'captured'>
   readonly thrift: Pick<Thrift, 'mayWait'>
   readonly limits: Pick<NodeLimits, 'heartbeatMs' | 'electionTimeoutMs'>
@@ -32,8 +35,8 @@ export class Proposer {
   #isLoopBusy = false
   /** Those that have to come before room can be made. */
   readonly #commits: Standstill
-  /** Of `clearWay`: one for each client at most. */
-  readonly #waiting: Release[] = []
+  /** Of `clearWay`. */
+  readonly #waiting: (() => void)[] = []
 
   constructor(options: ProposerOptions) {
     this.#options = options
@@ -41,10 +44,9 @@ export class Proposer {
   }
 
   onTick(nowMs: number): void {
-    const { raft, pipeline, snapshots, disk, isLoopBusy } = this.#options
+    const { raft, pipeline, snapshots, isLoopBusy } = this.#options
     this.#isLoopBusy = isLoopBusy()
     this.#commits.look(nowMs, pipeline.isHeldBack && snapshots.awaitedWork === undefined ? raft.commitIndex : undefined)
-    if (disk.isOutrun) this.#release(makingRoom)
   }
 
   onLeadershipLost(): void {
@@ -53,16 +55,13 @@ export class Proposer {
 
   /**
    * Before a change of the members or a transfer, which come behind what is gathered. `undefined`: that is in the log. Else ask again
-   * when the promise is resolved; it is rejected with `BUSY` when writers are refused, too.
+   * when the promise is resolved. To refuse it instead would starve it: a writer would be first each time.
    */
   clearWay(): Promise<void> | undefined {
-    const { pipeline, disk } = this.#options
     this.appendIfDue(true)
-    if (!pipeline.isHeldBack) return undefined
-    if (disk.isOutrun) return Promise.reject(makingRoom())
-    return new Promise((resolve, reject) => {
-      this.#waiting.push((error) => (error === undefined ? resolve() : reject(error)))
-    })
+    if (!this.#options.pipeline.isHeldBack) return undefined
+    if (this.#waiting.length >= waitingRequestsMax) return Promise.reject(makingRoom())
+    return new Promise((resolve) => this.#waiting.push(resolve))
   }
 
   /** Before each step of Raft. */
@@ -87,8 +86,8 @@ export class Proposer {
     return hasDiskFailed() || disk.isStalled || this.#commits.ms >= limits.electionTimeoutMs
   }
 
-  #release(error?: () => DqliteError): void {
-    while (this.#waiting.length > 0) this.#waiting.shift()!(error?.())
+  #release(): void {
+    while (this.#waiting.length > 0) this.#waiting.shift()!()
   }
 
   /**

@@ -380,7 +380,9 @@ export class RaftDriver implements Replicator {
 
   handOver(timeoutMs: number): Promise<void> {
     this.#isAboutToStop = true
-    return this.#succession.beforeStop(timeoutMs)
+    const begin = (): Promise<void> => this.#succession.beforeStop(timeoutMs)
+    // That time does not count: the stop would wait for the snapshot in any case.
+    return this.#clearWay()?.then(begin, begin) ?? begin()
   }
 
   finishAlone(timeoutMs: number): Promise<void> {
@@ -531,13 +533,16 @@ export class RaftDriver implements Replicator {
   #request(leads: () => boolean, event: (request: number) => RaftEvent): Promise<void> {
     if (this.#stopped) return Promise.reject(shuttingDown())
     if (!leads()) return Promise.reject(new DqliteError('NOT_LEADER', 'server is not the leader'))
-    this.#time.catchUp()
-    const cleared = this.#proposer.clearWay()
-    if (cleared !== undefined) {
-      this.#dueFlush() // begins the snapshot
-      return cleared.then(() => this.#request(leads, event))
-    }
+    const cleared = this.#clearWay()
+    if (cleared !== undefined) return cleared.then(() => this.#request(leads, event))
     return this.#requests.ask(event, (asked) => this.#step(asked))
+  }
+
+  #clearWay(): Promise<void> | undefined {
+    if (this.#pipeline.wantedBytes === 0) return undefined
+    this.#time.catchUp()
+    this.#dueFlush() // sends what gets in, or begins the snapshot
+    return this.#proposer.clearWay()
   }
 
   // -------------------------------------------------------------------------------------------- the loop

@@ -31,7 +31,7 @@ export interface SuccessionOptions {
     | 'isTakingOver'
     | 'progress'
   >
-  readonly pipeline: Pick<Pipeline, 'isHeldBack' | 'shut' | 'pause' | 'resume' | 'lastIndex' | 'hold'>
+  readonly pipeline: Pick<Pipeline, 'shut' | 'pause' | 'resume' | 'lastIndex' | 'hold'>
   readonly disk: DiskHealth
   readonly watchdog: Watchdog
   /** Even heartbeats to that member wait for something that is read for it. */
@@ -156,9 +156,7 @@ export class Succession {
 
   /** A leader's disk is full, slow or has stalled. */
   ifDiskIsBad(nowMs: number): void {
-    const { replicator, raft, disk, pipeline } = this.#options
-    // A handover would wait for room, too.
-    if (pipeline.isHeldBack && !disk.isStalled) return
+    const { replicator, raft, disk } = this.#options
     if (replicator.isLeader && disk.shouldNotLead(nowMs))
       this.#handOverAndPause(raft.heir, `the disk of this one is ${disk.state}`, nowMs)
   }

@@ -178,32 +178,34 @@ test.serial('a snapshot that has taken its room is not thought to need it once m
   })
 })
 
-test.serial('beside a large write that waits long for a snapshot, its leader reads and refuses others', async (t) => {
-  const cluster = new VirtualCluster()
-  await cluster.run(async () => {
-    const { client, nodes, disks, write } = await started(cluster, 3, 20)
-    const [leader, disk] = [nodes[0]!, disks[0]!]
-    await write(20)
-    disk.freeBytesMax = 0
-    delaySnapshots(disk, 7000)
-    await cluster.do(() => client.exec(rewrite))
-    const { lastIndex, term } = leader.status
-    await cluster.do(async () => {
-      const waiting = client.exec(rewrite)
-      await t.throwsAsync(client.exec('DELETE FROM t'), { code: 'DATABASE_FULL' })
-      t.deepEqual(await client.query('SELECT count(*) AS n FROM t'), [{ n: 20 }])
-      t.like(leader.status, { lastIndex, disk: 'full' })
-      await waiting
+test.serial(
+  'beside a large write that waits long for a snapshot, its leader reads, refuses others, then leaves',
+  async (t) => {
+    const cluster = new VirtualCluster()
+    await cluster.run(async () => {
+      const { client, nodes, disks, write } = await started(cluster, 3, 20)
+      const [leader, disk] = [nodes[0]!, disks[0]!]
+      await write(20)
+      disk.freeBytesMax = 0
+      delaySnapshots(disk, 7000)
+      await cluster.do(() => client.exec(rewrite))
+      const { lastIndex } = leader.status
+      await cluster.do(async () => {
+        const waiting = client.exec(rewrite)
+        await t.throwsAsync(client.exec('DELETE FROM t'), { code: 'DATABASE_FULL' })
+        t.deepEqual(await client.query('SELECT count(*) AS n FROM t'), [{ n: 20 }])
+        t.like(leader.status, { lastIndex, disk: 'full' })
+        await waiting
+      })
+      await cluster.until(() => leader.status.state === 'follower')
     })
-    await cluster.until(() => leader.status.disk === 'good')
-    t.like(leader.status, { lastIndex: lastIndex + 1, term })
-  })
-})
+  },
+)
 
 /** The leader of three voters and a stand-by has a large write that waits `delayMs` for a snapshot. */
 async function besideHeldWrite(
   delayMs: number,
-  story: (client: Client, leader: Node, written: Promise<unknown>, disk: SlowDisk) => Promise<void>,
+  story: (client: Client, leader: Node, written: Promise<unknown>, disk: SlowDisk) => Promise<unknown>,
   prepare?: (client: Client, disks: SlowDisk[]) => void,
 ): Promise<void> {
   const cluster = new VirtualCluster()
@@ -258,12 +260,18 @@ test.serial('nor does a promotion that was under way', (t) => {
   )
 })
 
-test.serial('a change of the members is refused when that takes long, and does not happen later', (t) =>
+test.serial('a change of the members keeps its place through a long snapshot, but not any number of them', (t) =>
   besideHeldWrite(7000, async (client, _, written) => {
-    await t.throwsAsync(client.remove(4, { timeoutMs: 5000 }), { code: 'BUSY', message: /room/ })
-    await written
-    t.is((await client.members()).length, 4)
+    const removed = client.remove(4)
+    const askInVain = (code: string) => t.throwsAsync(client.remove(77, { timeoutMs: 100 }), { code })
+    for (let i = 0; i < 15; i++) await askInVain('TIMEOUT')
+    await askInVain('BUSY')
+    await Promise.all([written, removed])
   }),
+)
+
+test.serial('a leader that is stopped meanwhile has the write committed first', (t) =>
+  besideHeldWrite(9000, (_, leader, written) => t.notThrowsAsync(Promise.all([leader.close(), written]))),
 )
 
 for (const fate of ['fails', 'stalls'])
@@ -315,6 +323,21 @@ test.serial('room that others have taken since the last entry is not counted on'
     await cluster.world.run(5000)
     await cluster.do(() => client.add({ id: 2, address: addressOf(2) }))
     t.false(warnings.includes('the disk is full'))
+  })
+})
+
+test.serial('nor is room that they take while a snapshot is written', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { client, nodes, disks, write } = await started(cluster, 1, 20, { snapshotThreshold: 20 })
+    const [leader, disk] = [nodes[0]!, disks[0]!]
+    disk.freeBytesMax = 100_000 * KiB
+    delaySnapshots(disk, 5000)
+    await write(20)
+    disk.freeBytesMax = 0
+    await cluster.world.run(2500)
+    await cluster.do(() => client.exec(rewrite))
+    t.true(leader.metrics().snapshotsTaken > 0)
   })
 })
 
