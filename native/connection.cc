@@ -26,6 +26,7 @@ extern "C" int dqlite_has_changed_schema(sqlite3* db);
 extern "C" void* dqlite_take_schema(sqlite3* db);
 extern "C" void dqlite_free_schema(void* schema);
 extern "C" int dqlite_close(sqlite3* db);
+extern "C" int dqlite_has_unwritten_words(sqlite3* db);
 extern "C" int dqlite_may_merge(sqlite3* db);
 extern "C" int dqlite_defers_foreign_keys(const sqlite3* db);
 extern "C" void dqlite_expire_all(sqlite3* db);
@@ -197,6 +198,10 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       if (OneOf(a, {"delete_database"}) && !OneOf(b, {"1", "on", "yes", "true"})) return SQLITE_DENY;
       if (OneOf(a, {"journal_mode", "page_size", "wal_autocheckpoint", "synchronous"})) return SQLITE_DENY;
       if (OneOf(a, {"encoding"})) dqlite_forget_empty_schema(connection->db_);
+      // These connect each virtual table a second time, and the two would damage their index.
+      if (OneOf(a, {"schema_version"}) || (OneOf(a, {"writable_schema"}) && OneOf(b, {"reset"}))) {
+        if (dqlite_has_unwritten_words(connection->db_) != 0) return SQLITE_DENY;
+      }
       // Those of the whole process.
       if (OneOf(a, {"temp_store_directory", "soft_heap_limit", "hard_heap_limit"})) return SQLITE_DENY;
       if (!OneOf(a, {"table_info", "table_xinfo", "table_list", "index_list", "index_info", "index_xinfo",

@@ -74,7 +74,8 @@ static int Halt(Vdbe* program) {
     // A module that has failed at SAVEPOINT or RELEASE has lost what earlier statements gave it.
     program->errorAction = program->aOp[1].opcode == OP_Savepoint ? OE_Rollback : OE_Abort;
   }
-  if (program->rc == SQLITE_OK) sqlite3VdbeCheckFkImmediate(program);  // as SQLite is about to
+  const int would_stay = program->rc == SQLITE_OK || (program->errorAction == OE_Fail && (program->rc & 0xff) == SQLITE_CONSTRAINT);
+  if (would_stay) sqlite3VdbeCheckFkImmediate(program);  // as SQLite is about to
   if (IsHalfDone(program)) program->errorAction = OE_Rollback;
   if (IsGivenUp(program->db)) program->errorAction = OE_Abort;  // not OR ROLLBACK, for a NULL that is none
   return (sqlite3VdbeHalt)(program);
@@ -107,6 +108,8 @@ void dqlite_spare_journal(sqlite3_stmt* statement) { without_journal = (const Vd
 static int Execute(Vdbe* program) {
   const unsigned uses_journal = program->usesStmtJournal;  // here, as each step may compile it again
   if (program == without_journal) program->usesStmtJournal = 0;
+  const int is_first_step = program->pc == 0;
+  const Violations violations = ViolationsOf(program->db);
   Run* const before = innermost;
   Run run = {program, RunOn(program->db), SQLITE_OK, 0};
   // After a rollback a write might be a transaction of its own. RELEASE and the like are none: a module may clean up.
@@ -123,7 +126,10 @@ static int Execute(Vdbe* program) {
   if (run.outer != 0) run.outer->has_changed |= run.has_changed || (rc == SQLITE_DONE && program->changeCntOn && program->db->nChange > 0);
   if (rc != SQLITE_ERROR) return rc;
   PassOn(program->db, program->rc);
-  if (run.outer == 0 && !program->readOnly) ForgetUndoneSchema(program->db);
+  if (run.outer == 0 && !program->readOnly) {
+    if (is_first_step && !run.has_changed) TakeBackViolations(program->db, violations);
+    ForgetUndoneSchema(program->db);
+  }
   RememberSchemaChange(program);
   return rc;
 }
@@ -131,7 +137,10 @@ static int Execute(Vdbe* program) {
 static int Prepare(sqlite3* db, const char* sql, int bytes, unsigned flags, Vdbe* old, sqlite3_stmt** statement, const char** tail) {
   *statement = 0;
   int rc = BeforeChange(db);  // nobody has looked at what this program does
+  const int had_schema = DbHasProperty(db, 0, DB_SchemaLoaded) || (db->mDbFlags & DBFLAG_SchemaChange) != 0;
   if (rc == SQLITE_OK) rc = (sqlite3LockAndPrepare)(db, sql, bytes, flags, old, statement, tail);
+  // PRAGMA writable_schema = RESET: as in RememberSchemaChange.
+  if (had_schema && !db->autoCommit && !DbHasProperty(db, 0, DB_SchemaLoaded)) db->mDbFlags |= DBFLAG_SchemaChange;
   PassOn(db, rc);
   return rc;
 }

@@ -14,6 +14,28 @@ static int BeginWithoutTotals(sqlite3_vtab* table) {
   return fts5BeginMethod(table);
 }
 
+// FTS5 would keep these if they are not stored: after a rollback, or from the speculative view.
+static int LoadAllSettings(Fts5Config* settings, int version) {
+  sqlite3_free(settings->zRank);
+  sqlite3_free(settings->zRankArgs);
+  settings->zRank = settings->zRankArgs = 0;
+  settings->bSecureDelete = 0;
+  const int rc = (sqlite3Fts5ConfigLoad)(settings, version);
+  if (IsFromOutside(settings->db, rc)) settings->pgsz = 0;  // its word for "load them again"
+  return rc;
+}
+
+// For 'rebuild' and 'delete-all'. FTS5 stores the version of its settings that it remembers, perhaps none: the next change would
+// get a number that other connections know already. An index that cannot be read is what these commands are for.
+static int EmptyIndex(Fts5Storage* storage) {
+  char** const message = storage->pConfig->pzErrmsg;
+  storage->pConfig->pzErrmsg = 0;
+  const int rc = sqlite3Fts5IndexLoadConfig(storage->pIndex);
+  storage->pConfig->pzErrmsg = message;
+  fts5IndexCloseReader(storage->pIndex);
+  return IsFromOutside(storage->pConfig->db, rc) ? rc : (sqlite3Fts5StorageDeleteAll)(storage);
+}
+
 // bm25, highlight and snippet of FTS5 compare each match in the row with each phrase, and snippet with each match. A match has a byte
 // or more in the index, and to compare it takes about as long as to compare 16.
 static void CallIfFewMatch(const Fts5ExtensionApi* api, Fts5Context* row, sqlite3_context* context, int count, sqlite3_value** values) {
@@ -72,6 +94,17 @@ int dqlite_may_merge(sqlite3* db) {
   for (int i = 0; i < db->nVTrans; i++) {
     const sqlite3_module* const methods = db->aVTrans[i]->pMod->pModule;
     if (methods->xSync == fts3SyncMethod || methods->xSync == fts5SyncMethod) return 1;
+  }
+  return 0;
+}
+
+// And has some of that only in memory, until then.
+int dqlite_has_unwritten_words(sqlite3* db) {
+  for (int i = 0; i < db->nVTrans; i++) {
+    const sqlite3_vtab* const table = db->aVTrans[i]->pVtab;
+    if (table == 0) continue;  // dropped
+    if (table->pModule->xSync == fts3SyncMethod && ((const Fts3Table*)table)->nPendingData > 0) return 1;
+    if (table->pModule->xSync == fts5SyncMethod && ((const Fts5FullTable*)table)->pStorage->bTotalsValid) return 1;
   }
   return 0;
 }

@@ -33,13 +33,9 @@ int dqlite_with_short_values(sqlite3* db, int bytes_max, int ends_at_change, voi
   values.ends_at_change = ends_at_change;
   sqlite3_commit_hook(db, HasLostValue, &values);
   sqlite3_limit(db, SQLITE_LIMIT_LENGTH, bytes_max);
-  const i64 violations[] = {db->nDeferredCons, db->nDeferredImmCons};
+  const Violations violations = ViolationsOf(db);
   run(argument);
-  // Those of foreign keys are counted before the change that makes them, or mends them.
-  if (ends_at_change && dqlite_has_short_values(db) && !db->autoCommit) {
-    db->nDeferredCons = violations[0];
-    db->nDeferredImmCons = violations[1];
-  }
+  if (ends_at_change && dqlite_has_short_values(db)) TakeBackViolations(db, violations);
   const int has_lost = HasLostValue(&values);
   sqlite3_limit(db, SQLITE_LIMIT_LENGTH, SQLITE_MAX_LENGTH);
   sqlite3_commit_hook(db, 0, 0);

@@ -89,6 +89,19 @@ static int Prepare(struct sqlite3* db, const char* sql, int bytes, unsigned flag
                    const char** tail);
 static int SyncModules(struct sqlite3* db, struct Vdbe* program);
 static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoint);
+// And for modules.c.
+#define sqlite3Fts5ConfigLoad(...) DQLITE_SETTINGS_##__VA_ARGS__)
+#define DQLITE_SETTINGS_Fts5Config (sqlite3Fts5ConfigLoad)(Fts5Config
+#define DQLITE_SETTINGS_pConfig LoadAllSettings(pConfig
+#define DQLITE_SETTINGS_pTab LoadAllSettings(pTab
+#define sqlite3Fts5StorageDeleteAll(...) DQLITE_EMPTY_##__VA_ARGS__)
+#define DQLITE_EMPTY_Fts5Storage (sqlite3Fts5StorageDeleteAll)(Fts5Storage
+#define DQLITE_EMPTY_p EmptyIndex(p
+#define DQLITE_EMPTY_pTab EmptyIndex(pTab
+struct Fts5Config;
+struct Fts5Storage;
+static int LoadAllSettings(struct Fts5Config* settings, int version);
+static int EmptyIndex(struct Fts5Storage* storage);
 // And for short_values.c.
 #define sqlite3BtreeInsert(...) DQLITE_INSERT_##__VA_ARGS__)
 #define DQLITE_INSERT_BtCursor (sqlite3BtreeInsert)(BtCursor
@@ -581,7 +594,21 @@ int dqlite_next_token(const char* sql, int* is_of_shape) {
   return bytes;
 }
 
+// Of foreign keys, which COMMIT would fail for. They are counted before the change that makes them, or mends them.
+typedef struct {
+  i64 deferred, deferred_by_pragma;
+} Violations;
+
+static Violations ViolationsOf(const sqlite3* db) { return (Violations){db->nDeferredCons, db->nDeferredImmCons}; }
+
+// That change has not come. SQLite does this only for a statement with a journal.
+static void TakeBackViolations(sqlite3* db, Violations before) {
+  if (db->autoCommit) return;
+  db->nDeferredCons = before.deferred;
+  db->nDeferredImmCons = before.deferred_by_pragma;
+}
+
 #include "short_values.c"
-#include "modules.c"
 #include "inner_statements.c"
+#include "modules.c"
 #include "commits.c"

@@ -1,0 +1,56 @@
+/** A connection that has lived through something answers as a new one does. On the wire: our client replaces some of them. */
+import test, { type ExecutionContext } from 'ava'
+import { startServer, WireClient } from '../support/wire.js'
+
+async function start(t: ExecutionContext, schema: string) {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const [old, other] = [await WireClient.open(server), await WireClient.open(server)]
+  const run = async (client: WireClient, sql: string) => t.regex(await client.exec(sql), /^\d+\/\d+$/)
+  await run(old, schema)
+  return { old, other, run }
+}
+
+const words = "CREATE VIRTUAL TABLE f USING fts5(a, b); INSERT INTO f VALUES ('x', 'y'), ('y', 'x')"
+const rank = (weights: string): string => `INSERT INTO f (f, rank) VALUES ('rank', 'bm25(${weights})')`
+const best = "SELECT rowid FROM f('x') ORDER BY rank LIMIT 1"
+const reset = 'PRAGMA writable_schema = RESET'
+
+test('a schema that was read anew in a transaction is rolled back with it', async (t) => {
+  const { old, other, run } = await start(t, 'CREATE TABLE t (a, b, c); INSERT INTO t VALUES (1, 2, 3)')
+  await run(old, `BEGIN; ALTER TABLE t DROP b; ${reset}; DELETE FROM t; ROLLBACK`)
+  await run(other, 'CREATE TABLE u (a)')
+  t.is(await old.value('SELECT c FROM t'), 3)
+})
+
+for (const module of ['fts4', 'fts5'])
+  for (const pragma of [reset, 'PRAGMA schema_version = 77'])
+    test(`${pragma} is refused until ${module} has written its words`, async (t) => {
+      const { old, other, run } = await start(t, `CREATE VIRTUAL TABLE f USING ${module}(a)`)
+      await run(old, "BEGIN; INSERT INTO f VALUES ('x')")
+      t.is(await old.exec(pragma), '23 not authorized')
+      await run(old, `SAVEPOINT s; RELEASE s; ${pragma}; DELETE FROM f; COMMIT`)
+      t.is(await other.value('PRAGMA integrity_check'), 'ok')
+    })
+
+test('settings of FTS5 are rolled back', async (t) => {
+  const { old, run } = await start(t, words)
+  await run(old, `BEGIN; ${rank('1, 9')}; INSERT INTO f (f, rank) VALUES ('secure-delete', 1); ROLLBACK`)
+  t.is(await old.value(best), 1)
+  await run(old, 'DELETE FROM f')
+  t.is(await old.value("SELECT v FROM f_config WHERE k = 'version'"), 4)
+})
+
+test('a setting of FTS5 that follows a rebuild reaches everybody', async (t) => {
+  const { old, other, run } = await start(t, `${words}; ${rank('9, 1')}`)
+  t.is(await old.value(best), 1)
+  await run(other, `INSERT INTO f (f) VALUES ('rebuild'); ${rank('1, 9')}`)
+  t.is(await old.value(best), 2)
+})
+
+for (const damage of ['DELETE FROM f_data', "UPDATE f_data SET block = x'ffffffffffffff'"])
+  test(`a rebuild mends an index after ${damage}`, async (t) => {
+    const { other, run } = await start(t, `${words}; ${damage}`)
+    await run(other, "INSERT INTO f (f) VALUES ('rebuild')")
+    t.is(await other.value(best), 1)
+  })
