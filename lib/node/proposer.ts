@@ -24,6 +24,7 @@ export interface ProposerOptions {
   readonly stateMachine: Pick<StateMachine, 'captured'>
   readonly thrift: Pick<Thrift, 'mayWait'>
   readonly limits: Pick<NodeLimits, 'heartbeatMs' | 'electionTimeoutMs'>
+  readonly clock: () => number
   readonly hasDiskFailed: () => boolean
   readonly isLoopBusy: () => boolean
   readonly onFailure: (error: unknown) => void
@@ -35,6 +36,7 @@ export class Proposer {
   #isLoopBusy = false
   /** Those that have to come before room can be made. */
   readonly #commits: Standstill
+  #giveWayAtMs = Infinity
   /** Of `clearWay`. */
   readonly #waiting: (() => void)[] = []
 
@@ -47,6 +49,11 @@ export class Proposer {
     const { raft, pipeline, snapshots, isLoopBusy } = this.#options
     this.#isLoopBusy = isLoopBusy()
     this.#commits.look(nowMs, pipeline.isHeldBack && snapshots.awaitedWork === undefined ? raft.commitIndex : undefined)
+  }
+
+  /** From then on nothing waits behind a write without room: a stop has only so much time for its handover. */
+  giveWayAt(ms: number): void {
+    this.#giveWayAtMs = ms
   }
 
   onLeadershipLost(): void {
@@ -73,16 +80,17 @@ export class Proposer {
     const isInTheWay = isAsked || this.#waiting.length > 0 || raft.isPromoting
     if (!isInTheWay && this.#isGathering) return
     const isAdmitted = snapshots.admits(wantedBytes, raft.unappliedBytes)
-    const isDue = isAdmitted || (isInTheWay && this.#waitsInVain)
+    const isDue = isAdmitted || (isInTheWay && this.#mustGiveWay)
     if (isDue) this.#release() // before the writers, who would be in their way again
     pipeline.onAdmission(isAdmitted)
     if (isDue) this.#append()
     else if (pipeline.isHeldBack && raft.isPromoting) raft.step({ type: 'reserve' })
   }
 
-  /** Then other members, or another leader, may be the only way out. */
-  get #waitsInVain(): boolean {
-    const { disk, limits, hasDiskFailed } = this.#options
+  /** Also where no room is going to be made: other members, or another leader, may be the only way out. */
+  get #mustGiveWay(): boolean {
+    const { disk, limits, clock, hasDiskFailed } = this.#options
+    if (clock() >= this.#giveWayAtMs) return true
     return hasDiskFailed() || disk.isStalled || this.#commits.ms >= limits.electionTimeoutMs
   }
 

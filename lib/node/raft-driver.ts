@@ -237,6 +237,7 @@ export class RaftDriver implements Replicator {
       thrift: this.#thrift,
       disk: this.#disk,
       limits,
+      clock: options.clock,
       hasDiskFailed,
       isLoopBusy: options.isLoopBusy,
       onFailure: (error) => this.#fail(error),
@@ -380,9 +381,8 @@ export class RaftDriver implements Replicator {
 
   handOver(timeoutMs: number): Promise<void> {
     this.#isAboutToStop = true
-    const begin = (): Promise<void> => this.#succession.beforeStop(timeoutMs)
-    // That time does not count: the stop would wait for the snapshot in any case.
-    return this.#clearWay()?.then(begin, begin) ?? begin()
+    this.#proposer.giveWayAt(this.#options.clock() + timeoutMs / 2)
+    return this.#succession.beforeStop(timeoutMs)
   }
 
   finishAlone(timeoutMs: number): Promise<void> {
@@ -533,16 +533,11 @@ export class RaftDriver implements Replicator {
   #request(leads: () => boolean, event: (request: number) => RaftEvent): Promise<void> {
     if (this.#stopped) return Promise.reject(shuttingDown())
     if (!leads()) return Promise.reject(new DqliteError('NOT_LEADER', 'server is not the leader'))
-    const cleared = this.#clearWay()
+    this.#time.catchUp()
+    this.#dueFlush() // begins the snapshot, if one is waited for
+    const cleared = this.#proposer.clearWay()
     if (cleared !== undefined) return cleared.then(() => this.#request(leads, event))
     return this.#requests.ask(event, (asked) => this.#step(asked))
-  }
-
-  #clearWay(): Promise<void> | undefined {
-    if (this.#pipeline.wantedBytes === 0) return undefined
-    this.#time.catchUp()
-    this.#dueFlush() // sends what gets in, or begins the snapshot
-    return this.#proposer.clearWay()
   }
 
   // -------------------------------------------------------------------------------------------- the loop

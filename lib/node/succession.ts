@@ -31,7 +31,7 @@ export interface SuccessionOptions {
     | 'isTakingOver'
     | 'progress'
   >
-  readonly pipeline: Pick<Pipeline, 'shut' | 'pause' | 'resume' | 'lastIndex' | 'hold'>
+  readonly pipeline: Pick<Pipeline, 'isHeldBack' | 'shut' | 'pause' | 'resume' | 'lastIndex' | 'hold'>
   readonly disk: DiskHealth
   readonly watchdog: Watchdog
   /** Even heartbeats to that member wait for something that is read for it. */
@@ -115,6 +115,10 @@ export class Succession {
     if (raft.isTakingOver) await this.#finishCampaign()
     const isNeeded = (): boolean => replicator.isLeader && !isOnlyVoter(raft.configuration, replicator.id)
     if (!isNeeded() && !replicator.isTransferring) return
+    /** By another transfer, when both have waited behind a write. */
+    const unlessOvertaken = (error: unknown): void => {
+      if (!replicator.isTransferring) throw error
+    }
     const endMs = clock() + timeoutMs
     let timer: NodeJS.Timeout | undefined
     const givenUp = new Promise<never>((_, reject) => {
@@ -127,7 +131,7 @@ export class Succession {
     try {
       do {
         // One that is under way is seen through: nobody else may have the change that takes our vote.
-        if (isNeeded()) await Promise.race([replicator.transfer(undefined), givenUp])
+        if (isNeeded()) await Promise.race([replicator.transfer(undefined).catch(unlessOvertaken), givenUp])
         await Promise.race([new Promise<void>((resolve) => this.after(resolve)), givenUp])
       } while (isNeeded()) // the heir has failed, and this one leads again
     } catch (error) {
@@ -156,7 +160,9 @@ export class Succession {
 
   /** A leader's disk is full, slow or has stalled. */
   ifDiskIsBad(nowMs: number): void {
-    const { replicator, raft, disk } = this.#options
+    const { replicator, raft, disk, pipeline } = this.#options
+    // A handover would wait for room, too, and come when its reason is gone.
+    if (pipeline.isHeldBack && !disk.isStalled) return
     if (replicator.isLeader && disk.shouldNotLead(nowMs))
       this.#handOverAndPause(raft.heir, `the disk of this one is ${disk.state}`, nowMs)
   }

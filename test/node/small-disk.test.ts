@@ -178,29 +178,27 @@ test.serial('a snapshot that has taken its room is not thought to need it once m
   })
 })
 
-test.serial(
-  'beside a large write that waits long for a snapshot, its leader reads, refuses others, then leaves',
-  async (t) => {
-    const cluster = new VirtualCluster()
-    await cluster.run(async () => {
-      const { client, nodes, disks, write } = await started(cluster, 3, 20)
-      const [leader, disk] = [nodes[0]!, disks[0]!]
-      await write(20)
-      disk.freeBytesMax = 0
-      delaySnapshots(disk, 7000)
-      await cluster.do(() => client.exec(rewrite))
-      const { lastIndex } = leader.status
-      await cluster.do(async () => {
-        const waiting = client.exec(rewrite)
-        await t.throwsAsync(client.exec('DELETE FROM t'), { code: 'DATABASE_FULL' })
-        t.deepEqual(await client.query('SELECT count(*) AS n FROM t'), [{ n: 20 }])
-        t.like(leader.status, { lastIndex, disk: 'full' })
-        await waiting
-      })
-      await cluster.until(() => leader.status.state === 'follower')
+test.serial('beside a large write that waits long for a snapshot, its leader reads and refuses others', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { client, nodes, disks, write } = await started(cluster, 3, 20)
+    const [leader, disk] = [nodes[0]!, disks[0]!]
+    await write(20)
+    disk.freeBytesMax = 0
+    delaySnapshots(disk, 7000)
+    await cluster.do(() => client.exec(rewrite))
+    const { lastIndex, term } = leader.status
+    await cluster.do(async () => {
+      const waiting = client.exec(rewrite)
+      await t.throwsAsync(client.exec('DELETE FROM t'), { code: 'DATABASE_FULL' })
+      t.deepEqual(await client.query('SELECT count(*) AS n FROM t'), [{ n: 20 }])
+      t.like(leader.status, { lastIndex, disk: 'full' })
+      await waiting
     })
-  },
-)
+    await cluster.until(() => leader.status.disk === 'good')
+    t.like(leader.status, { lastIndex: lastIndex + 1, term })
+  })
+})
 
 /** The leader of three voters and a stand-by has a large write that waits `delayMs` for a snapshot. */
 async function besideHeldWrite(
@@ -272,6 +270,18 @@ test.serial('a change of the members keeps its place through a long snapshot, bu
 
 test.serial('a leader that is stopped meanwhile has the write committed first', (t) =>
   besideHeldWrite(9000, (_, leader, written) => t.notThrowsAsync(Promise.all([leader.close(), written]))),
+)
+
+test.serial('and sees a transfer through that has waited before its own', (t) =>
+  besideHeldWrite(
+    9000,
+    async (client, leader, written) => {
+      const transferred = client.transfer(2)
+      await pause(10)
+      await t.notThrowsAsync(Promise.all([leader.close(), transferred, written]))
+    },
+    (_, disks) => disks.forEach((disk) => (disk.timing = { ...disk.timing, syncMs: 100 })),
+  ),
 )
 
 for (const fate of ['fails', 'stalls'])
