@@ -200,6 +200,7 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       if (OneOf(a, {"encoding"})) dqlite_forget_empty_schema(connection->db_);
       // These connect each virtual table a second time, and the two would damage their index.
       if (OneOf(a, {"schema_version"}) || (OneOf(a, {"writable_schema"}) && OneOf(b, {"reset"}))) {
+        kind |= kForgetsSchema;
         if (dqlite_has_unwritten_words(connection->db_) != 0) return SQLITE_DENY;
       }
       // Those of the whole process.

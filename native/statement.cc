@@ -64,7 +64,7 @@ Statement::Statement(std::shared_ptr<Connection> connection, sqlite3_stmt* handl
   read_only_ = sqlite3_stmt_readonly(handle) != 0 && !may_come_to_write;
   parameter_count_ = sqlite3_bind_parameter_count(handle);
   // A PRAGMA may have its answer compiled in. SQLite compiles it again for each run but the first, however late that comes.
-  if ((kind & kPragma) != 0 && ReadsCommitted()) dqlite_expire(handle);
+  if (((kind & kPragma) != 0 && ReadsCommitted()) || (kind & kForgetsSchema) != 0) dqlite_expire(handle);
 }
 
 Statement::~Statement() { Finalize(); }

@@ -22,6 +22,7 @@ enum Kind : uint32_t {
   kBoundary = 2048,    // BEGIN, COMMIT, ROLLBACK without TO
   kDeletesDatabase = 4096,
   kGoesStale = 8192,   // SQLite would not prepare it again after each change of the schema that concerns it
+  kForgetsSchema = 16384,  // a PRAGMA that is allowed at some times only
 };
 
 }  // namespace engine

@@ -252,3 +252,12 @@ TEST(AnRTreeIsNotCheckedWhileItIsWritten) {
   CHECK(scene.Run({"INSERT INTO f VALUES(1, 1, 2)"}) == kFailed);
   CHECK(scene.Content("SELECT rtreecheck('f'), count(*) FROM f") == "ok|0\n");
 }
+
+TEST(ACursorKeepsItsRankWhileATriggerSetsAnother) {
+  const TestNode node;
+  const auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES('x'), ('x'); INSERT INTO f(f, rank) VALUES('rank', 'bm25(2)');"
+                          "CREATE TABLE t(a UNIQUE); INSERT INTO t VALUES(1);"
+                          "CREATE TRIGGER g AFTER UPDATE ON t BEGIN INSERT INTO f(f, rank) VALUES('rank', 'bm25(3)'); END").empty());
+  CHECK(ExecOnThread(*connection, "INSERT INTO t SELECT iif(rowid > 1, rank, 1) FROM f('x') WHERE 1 ON CONFLICT DO UPDATE SET a = 5").empty());
+}

@@ -25,6 +25,16 @@ static int LoadAllSettings(Fts5Config* settings, int version) {
   return rc;
 }
 
+// A cursor would only borrow that of the settings, which a trigger may have loaded anew before it is used.
+static int CopyRank(Fts5Config* settings, Fts5Cursor* cursor, sqlite3_value* given) {
+  if (given != 0 || settings->zRank == 0) return (fts5CursorParseRank)(settings, cursor, given);
+  int rc = SQLITE_OK;
+  cursor->zRank = sqlite3Fts5Strndup(&rc, settings->zRank, -1);
+  cursor->zRankArgs = settings->zRankArgs == 0 ? 0 : sqlite3Fts5Strndup(&rc, settings->zRankArgs, -1);
+  CsrFlagSet(cursor, FTS5CSR_FREE_ZRANK);
+  return rc;
+}
+
 // For 'rebuild' and 'delete-all'. FTS5 stores the version of its settings that it remembers, perhaps none: the next change would
 // get a number that other connections know already. An index that cannot be read is what these commands are for.
 static int EmptyIndex(Fts5Storage* storage) {
@@ -33,7 +43,9 @@ static int EmptyIndex(Fts5Storage* storage) {
   const int rc = sqlite3Fts5IndexLoadConfig(storage->pIndex);
   storage->pConfig->pzErrmsg = message;
   fts5IndexCloseReader(storage->pIndex);
-  return IsFromOutside(storage->pConfig->db, rc) ? rc : (sqlite3Fts5StorageDeleteAll)(storage);
+  if (IsFromOutside(storage->pConfig->db, rc)) return rc;
+  storage->pConfig->iCookie++;  // the format is a setting, too, and goes back to that without 'secure-delete'
+  return (sqlite3Fts5StorageDeleteAll)(storage);
 }
 
 // bm25, highlight and snippet of FTS5 compare each match in the row with each phrase, and snippet with each match. A match has a byte

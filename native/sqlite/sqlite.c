@@ -45,6 +45,11 @@ static int UseView(struct Parse* parse, struct Table* table);
 struct sqlite3_vfs;
 struct sqlite3_file;
 static int OpenStatementJournal(struct sqlite3_vfs* vfs, const char* name, struct sqlite3_file* file, int flags, int spill_bytes);
+#define isSetNullAction(...) DQLITE_NULLING_##__VA_ARGS__)
+#define DQLITE_NULLING_Parse (isSetNullAction)(Parse
+#define DQLITE_NULLING_pParse IsWithinSetNull(pParse
+struct FKey;
+static int IsWithinSetNull(struct Parse* parse, struct FKey* key);
 // When VACUUM has committed the database it would still write the rest of its copy, which is thrown away, and fail if that did.
 // `pOut` is the file of VACUUM INTO.
 #define sqlite3BtreeCommit(...) DQLITE_END_##__VA_ARGS__)
@@ -98,9 +103,15 @@ static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoi
 #define DQLITE_EMPTY_Fts5Storage (sqlite3Fts5StorageDeleteAll)(Fts5Storage
 #define DQLITE_EMPTY_p EmptyIndex(p
 #define DQLITE_EMPTY_pTab EmptyIndex(pTab
+#define fts5CursorParseRank(...) DQLITE_RANK_##__VA_ARGS__)
+#define DQLITE_RANK_Fts5Config (fts5CursorParseRank)(Fts5Config
+#define DQLITE_RANK_pConfig CopyRank(pConfig
 struct Fts5Config;
+struct Fts5Cursor;
+struct sqlite3_value;
 struct Fts5Storage;
 static int LoadAllSettings(struct Fts5Config* settings, int version);
+static int CopyRank(struct Fts5Config* settings, struct Fts5Cursor* cursor, struct sqlite3_value* given);
 static int EmptyIndex(struct Fts5Storage* storage);
 // And for short_values.c.
 #define sqlite3BtreeInsert(...) DQLITE_INSERT_##__VA_ARGS__)
@@ -254,6 +265,13 @@ static void FinishProgram(Vdbe* program, Parse* parse) {
 static int UseView(Parse* parse, Table* table) {
   if (IsView(table)) sqlite3CodeVerifySchema(parse, sqlite3SchemaToIndex(parse->db, table->pSchema));
   return (sqlite3ViewGetColumnNames)(parse, table);
+}
+
+// There SQLite looks for no parent. But it only asks which trigger it has begun last, not whether it is done with that: REPLACE into
+// a table that refers to itself would store orphans.
+static int IsWithinSetNull(Parse* parse, FKey* key) {
+  const TriggerPrg* const last = sqlite3ParseToplevel(parse)->pTriggerPrg;
+  return (isSetNullAction)(parse, key) && last->pProgram != 0 && last->pProgram->aOp == 0;
 }
 
 // A longer journal goes to a file. At SQLite's 64 KiB an insert of ten rows has the loop make one, and takes twice as long.

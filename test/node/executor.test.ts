@@ -1118,18 +1118,3 @@ test('a text that ends its transaction and asks for the turn again hands it on f
   t.is(await first!.exec('ROLLBACK; INSERT INTO t VALUES(2)'), '2/1')
   t.is(await second!.answer(), '1/1')
 })
-
-for (const end of ['COMMIT', 'ROLLBACK'])
-  test(`what was compiled while foreign keys were deferred does not defer them after a ${end}`, async (t) => {
-    const server = await startServer()
-    t.teardown(() => server.close())
-    const client = await WireClient.open(server)
-    await client.exec('CREATE TABLE parent (id INTEGER PRIMARY KEY); CREATE TABLE child (id REFERENCES parent)')
-    const insert = (id: number | null) => client.exec('INSERT INTO child VALUES (?)', id)
-    await client.exec('BEGIN; PRAGMA defer_foreign_keys = ON')
-    await insert(null)
-    await client.exec(`${end}; BEGIN`)
-    t.regex(await insert(7), /FOREIGN KEY/)
-    await client.exec('COMMIT')
-    t.is(await client.value('SELECT count(id) FROM child'), 0)
-  })

@@ -175,27 +175,3 @@ test('a write whose commit fails as it is stopped between its rows leaves nothin
   t.is(await client.value('SELECT group_concat(x) FROM b'), '1,1')
   t.deepEqual(server.internalErrors, [])
 })
-
-for (const [action, raised] of [
-  ['CASCADE', 'IGNORE'],
-  ['SET NULL', 'IGNORE'],
-  ['CASCADE', "FAIL, 'no'"],
-])
-  test(`a DELETE that fails for a child that ${action} has missed is not committed, with RAISE(${raised})`, async (t) => {
-    const db = clientOf(t, await startNodes(t, 1))
-    await db.exec(`CREATE TABLE parent (id INT PRIMARY KEY); CREATE TABLE child (id REFERENCES parent ON DELETE ${action});
-      CREATE TRIGGER g AFTER DELETE ON parent BEGIN SELECT RAISE(${raised}); END;
-      INSERT INTO parent VALUES (1); INSERT INTO child VALUES (1), ('1')`)
-    const careless = db.transaction(async (tx) => {
-      await t.throwsAsync(tx.exec('DELETE FROM parent WHERE id = 1'), { message: /FOREIGN KEY/ })
-      await tx.exec('INSERT INTO parent VALUES (2)')
-    })
-    await t.throwsAsync(careless)
-    t.deepEqual(await db.query('SELECT id, (SELECT count(id) FROM child) AS n FROM parent'), [{ id: 1, n: 2 }])
-  })
-
-test('the deferred key of a row that was refused does not fail the COMMIT', async (t) => {
-  const db = clientOf(t, await startNodes(t, 1))
-  await db.exec('CREATE TABLE t (a INT PRIMARY KEY, b REFERENCES t, c REFERENCES t DEFERRABLE INITIALLY DEFERRED)')
-  await db.transaction((tx) => t.throwsAsync(tx.exec('INSERT INTO t VALUES (1, 2, 3)'), { message: /FOREIGN KEY/ }))
-})

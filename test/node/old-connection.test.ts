@@ -48,6 +48,14 @@ test('a setting of FTS5 that follows a rebuild reaches everybody', async (t) => 
   t.is(await old.value(best), 2)
 })
 
+test('so does the format that a rebuild goes back to', async (t) => {
+  const { old, other, run } = await start(t, `${words}; INSERT INTO f (f, rank) VALUES ('secure-delete', 1)`)
+  await run(old, 'BEGIN; DELETE FROM f WHERE rowid = 1; COMMIT')
+  await run(other, "INSERT INTO f (f) VALUES ('rebuild')")
+  await run(old, 'BEGIN; DELETE FROM f WHERE rowid = 2; COMMIT')
+  t.is(await other.value("SELECT v FROM f_config WHERE k = 'version'"), 5)
+})
+
 for (const damage of ['DELETE FROM f_data', "UPDATE f_data SET block = x'ffffffffffffff'"])
   test(`a rebuild mends an index after ${damage}`, async (t) => {
     const { other, run } = await start(t, `${words}; ${damage}`)

@@ -1,0 +1,53 @@
+/** Where SQLite by itself would commit a row without its parent, or refuse a transaction that has none. */
+import test from 'ava'
+import { clientOf, startNodes } from '../support/nodes.js'
+import { startServer, WireClient } from '../support/wire.js'
+
+test('a write that may cause SET NULL in its own table needs a parent like any other', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec(`CREATE TABLE e (id INTEGER PRIMARY KEY, boss REFERENCES e ON DELETE SET NULL, desk UNIQUE);
+    INSERT INTO e VALUES (1, NULL, 1), (2, 1, 2)`)
+  for (const write of ['REPLACE INTO e VALUES (3, 99, 3)', 'UPDATE OR REPLACE e SET boss = 99, desk = 7 WHERE id = 2'])
+    await t.throwsAsync(db.exec(write), { message: /FOREIGN KEY/ })
+  await db.exec('REPLACE INTO e VALUES (3, 2, 1)')
+  t.deepEqual(await db.query('SELECT boss FROM e ORDER BY id'), [{ boss: null }, { boss: 2 }])
+})
+
+for (const end of ['COMMIT', 'ROLLBACK'])
+  test(`what was compiled while foreign keys were deferred does not defer them after a ${end}`, async (t) => {
+    const server = await startServer()
+    t.teardown(() => server.close())
+    const client = await WireClient.open(server)
+    await client.exec('CREATE TABLE parent (id INTEGER PRIMARY KEY); CREATE TABLE child (id REFERENCES parent)')
+    const insert = (id: number | null) => client.exec('INSERT INTO child VALUES (?)', id)
+    await client.exec('BEGIN; PRAGMA defer_foreign_keys = ON')
+    await insert(null)
+    await client.exec(`${end}; BEGIN`)
+    t.regex(await insert(7), /FOREIGN KEY/)
+    await client.exec('COMMIT')
+    t.is(await client.value('SELECT count(id) FROM child'), 0)
+  })
+
+for (const [action, raised] of [
+  ['CASCADE', 'IGNORE'],
+  ['SET NULL', 'IGNORE'],
+  ['CASCADE', "FAIL, 'no'"],
+])
+  test(`a DELETE that fails for a child that ${action} has missed is not committed, with RAISE(${raised})`, async (t) => {
+    const db = clientOf(t, await startNodes(t, 1))
+    await db.exec(`CREATE TABLE parent (id INT PRIMARY KEY); CREATE TABLE child (id REFERENCES parent ON DELETE ${action});
+      CREATE TRIGGER g AFTER DELETE ON parent BEGIN SELECT RAISE(${raised}); END;
+      INSERT INTO parent VALUES (1); INSERT INTO child VALUES (1), ('1')`)
+    const careless = db.transaction(async (tx) => {
+      await t.throwsAsync(tx.exec('DELETE FROM parent WHERE id = 1'), { message: /FOREIGN KEY/ })
+      await tx.exec('INSERT INTO parent VALUES (2)')
+    })
+    await t.throwsAsync(careless)
+    t.deepEqual(await db.query('SELECT id, (SELECT count(id) FROM child) AS n FROM parent'), [{ id: 1, n: 2 }])
+  })
+
+test('the deferred key of a row that was refused does not fail the COMMIT', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec('CREATE TABLE t (a INT PRIMARY KEY, b REFERENCES t, c REFERENCES t DEFERRABLE INITIALLY DEFERRED)')
+  await db.transaction((tx) => t.throwsAsync(tx.exec('INSERT INTO t VALUES (1, 2, 3)'), { message: /FOREIGN KEY/ }))
+})
