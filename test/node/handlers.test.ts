@@ -175,12 +175,14 @@ test('as many parameters as each schema can say', async (t) => {
       const sql = `SELECT ${values.map(() => '?').join(', ') || 'NULL'}`
       const params = encodeParameters(values, schema)
       client.request({ type: 'querySql', schema, databaseId: 0n, sql, params })
-      const answer = await client.rows()
-      t.deepEqual(typeof answer === 'string' ? answer : answer.rows, [count === 0 ? [null] : values])
+      // In how many parts depends on how quick the last of them was.
+      const answer =
+        count === 0 ? { columns: ['NULL'], rows: [[null]] } : { columns: values.map(() => '?'), rows: [values] }
+      t.like(await client.rows(), answer)
       const prepared = await prepare(client, sql)
       t.is(prepared, `0 params ${count} tail undefined`)
       client.request({ type: 'query', schema, databaseId: 0, statementId: 0, params })
-      t.deepEqual(await client.rows(), answer)
+      t.like(await client.rows(), answer)
       await client.ask({ type: 'finalize', databaseId: 0, statementId: 0 })
     }
 })
