@@ -217,6 +217,7 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
     // Before the lock is taken: others may run more until then, never less.
     const last = await this.#lastMigration(config)
     const due = migrations.filter(({ folderMillis }) => folderMillis > last).flatMap(({ sql }) => sql)
+    if (last > 0 && due.length === 0) return
     await inMigration(this.#calls as Client, due, (calls) => this.#dialect.migrate(migrations, this.#on(calls), config))
   }
 

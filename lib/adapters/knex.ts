@@ -60,6 +60,19 @@ const copiesForRebuild = /^INSERT INTO "(_knex_temp_alter\d+)" SELECT .* FROM "(
 
 const howToRebuild = 'do it outside of one; a migration exports config = { transaction: false }'
 
+/**
+ * The migrator looks for its tables, and for the row that is its lock, and makes them, all without a lock. Of processes that start
+ * together all but one would fail; or each would add a row, and with two of them it takes the lock for held, for good.
+ */
+function onlyIfMissing(sql: string, { tableName = 'knex_migrations' }: Knex.MigratorConfig = {}): string {
+  if (!sql.includes(tableName)) return sql
+  const [record, lock] = [`\`${tableName}\``, `\`${tableName}_lock\``]
+  if ([record, lock].some((table) => sql.startsWith(`create table ${table} (`)))
+    return sql.replace('table', 'table if not exists')
+  const insert = `insert into ${lock} (\`is_locked\`)`
+  return sql === `${insert} values (?)` ? `${insert} select ? where not exists (select 1 from ${lock})` : sql
+}
+
 /** `await knex.transaction()` has no callback: Knex gives the `resolve` of a promise in its place. */
 const isResolver = (callback: unknown): boolean =>
   typeof callback === 'function' && callback.name === '' && String(callback).endsWith('{ [native code] }')
@@ -168,7 +181,7 @@ export function dqlite(database: Client): typeof Knex.Client {
     async _query(connection: KnexConnection, query: KnexQuery): Promise<KnexQuery> {
       if (!query.sql) throw new Error('The query is empty')
       const { rows, changes, lastInsertRowid } = await connection
-        .execute(query.sql, query.bindings)
+        .execute(onlyIfMissing(query.sql, this.config.migrations), query.bindings)
         .catch(async (error: unknown) => {
           // Knex says no ROLLBACK after a COMMIT that failed, and gives the connection to others.
           if (query.sql === 'COMMIT;') await connection.rollback()

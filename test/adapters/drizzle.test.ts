@@ -429,6 +429,10 @@ test('Drizzle: two migrators at once run each migration once, and a rebuilt tabl
   await one.run(sql`insert into person (name) values ('Ada')`)
   await one.insert(pet).values({ owner: 1 })
   await Promise.all([migrate(one, { migrationsFolder: after }), migrate(two, { migrationsFolder: after })])
+  await t.notThrowsAsync(
+    one.transaction(() => migrate(two, { migrationsFolder: after })),
+    'with nothing due, no writer is waited for',
+  )
   t.deepEqual(await one.select().from(pet), [rex])
   t.deepEqual(await one.all(sql`select * from person`), [{ id: 1, name: 'Ada' }])
   t.deepEqual(await one.get(sql`select count(*) as n from __drizzle_migrations`), { n: 2 })

@@ -401,6 +401,27 @@ test('Knex: migrations go up and down, once each', async (t) => {
   t.false(await db.schema.hasTable('half'))
 })
 
+for (const named of [{}, { tableName: 'history' }])
+  test(`Knex: migrators that begin a database together all succeed, with ${JSON.stringify(named)}`, async (t) => {
+    const migrationSource: Knex.MigrationSource<string> = {
+      getMigrations: () => Promise.resolve(['first']),
+      getMigrationName: (name) => name,
+      getMigration: () => Promise.resolve({ up: createTables, down: () => Promise.resolve() }),
+    }
+    const client = dqlite(await open(`together-${named.tableName}`))
+    const db = makeKnex({ client, log, migrations: { ...named, migrationSource } })
+    t.teardown(() => db.destroy())
+    const together = () => Promise.all([1, 2, 3].map(() => db.migrate.latest() as Promise<[number, string[]]>))
+    t.deepEqual(
+      (await together()).flatMap(([, names]) => names),
+      ['first'],
+    )
+    const lock = `${named.tableName ?? 'knex_migrations'}_lock`
+    await db(lock).delete()
+    await together()
+    t.deepEqual(await db(lock).pluck('is_locked'), [0])
+  })
+
 test('Knex: foreign keys are as a raw statement has said, whichever connection of the pool comes next', async (t) => {
   const db = await knex(t, 'pooled')
   await createTables(db)
