@@ -84,10 +84,11 @@ export class StateMachine {
     assert(entry.data !== undefined, 'evicted entries are read back before they are applied')
     const name = this.#names.of(entry.data)
     if (name === undefined) return
-    const database = this.#targetOf(name)
+    const database = this.#engine.replicated(name)
     database.isArriving = database.isLocal
     await database.applyInParts(entry.data)
     database.isArriving = false
+    this.#noticeDeletion(database, false)
     let frames = entry.byteLength / pageBytes
     for (; database.walFrames >= this.#checkpointFrames; frames -= framesPerCheckpointPart) {
       const progress = this.#checkpoint(database)
@@ -97,11 +98,11 @@ export class StateMachine {
     }
   }
 
-  /** The next database of a name counts its schemas anew: who has seen it empty might never look again. */
-  #targetOf(name: string): Database {
-    const database = this.#engine.replicated(name)
-    if (this.#deleted.delete(database)) void this.readers.dismiss(database)
-    return database
+  /** After all of an entry. The next database of a name counts its schemas anew: who has seen it empty might never look again. */
+  #noticeDeletion(database: Database, isDeleted: boolean): void {
+    const wasDeleted = this.#deleted.delete(database)
+    if (isDeleted) this.#deleted.add(database)
+    if (wasDeleted || isDeleted) void this.readers.dismiss(database)
   }
 
   #checkpoint(database: Database): CheckpointProgress {
@@ -156,12 +157,9 @@ export class StateMachine {
     const name = this.#names.of(entry.data)
     // OPEN, UNDO and CHECKPOINT come from old logs and mean nothing to this engine (raft-wire §5).
     if (name === undefined) return
-    const database = this.#targetOf(name)
+    const database = this.#engine.replicated(name)
     const { walFrames, isDeleted } = database.apply(entry.data)
-    if (isDeleted) {
-      this.#deleted.add(database)
-      void this.readers.dismiss(database)
-    }
+    this.#noticeDeletion(database, isDeleted)
     // A deleted database is forgotten with its last connection (raft-wire §5.2); here there is none.
     if (isDeleted && database.connections === 0) {
       this.#engine.drop(name)

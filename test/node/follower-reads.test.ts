@@ -176,6 +176,27 @@ test('readers of a deleted database do not take the next one for it', async (t) 
   await until(() => parts[1]!.engine.find('app') === undefined)
 })
 
+test('nor do those who come while its first entry is being applied', async (t) => {
+  const { nodes, parts, writer } = await start(t)
+  const isApplied = (): boolean => nodes[1]!.status.lastApplied === nodes[0]!.status.lastIndex
+  await until(isApplied)
+  const database = parts[1]!.engine.find('app')!
+  // As one whose query has not ended yet.
+  const lingering = database.connect()
+  t.teardown(() => lingering.close())
+  await writer.transaction((tx) => tx.exec('PRAGMA delete_database'))
+  const applyInParts = database.applyInParts.bind(database)
+  let late: WireClient | undefined
+  database.applyInParts = async (command) => {
+    late = (await openAt(t, nodes[1]!)).wire
+    t.is(await late.value('SELECT count(*) FROM sqlite_schema'), 0)
+    await applyInParts(command)
+  }
+  await writer.exec('CREATE TABLE u AS SELECT zeroblob(2000000)')
+  await until(isApplied)
+  t.is(await late!.exec('SELECT count(*) FROM sqlite_schema'), '12 no database opened')
+})
+
 test('a follower applies a deletion while its readers have all the memory of SQL', async (t) => {
   const { nodes, writer, readerOf } = await start(t, { sqlMemoryBytesMax: 16 * 1024 * 1024 })
   const { wire } = await openAt(t, nodes[1]!)
