@@ -166,6 +166,8 @@ test('as many parameters as each schema can say', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
   const client = await WireClient.open(server)
+  // In how many parts depends on how quick the last query was.
+  const columnsAndRows = () => client.rows().then((all) => (typeof all === 'string' ? all : [all.columns, all.rows]))
   for (const [schema, counts] of [
     [0, [0, 1, 7, 8, 255]],
     [1, [0, 4, 5, 256, 1000]],
@@ -175,14 +177,12 @@ test('as many parameters as each schema can say', async (t) => {
       const sql = `SELECT ${values.map(() => '?').join(', ') || 'NULL'}`
       const params = encodeParameters(values, schema)
       client.request({ type: 'querySql', schema, databaseId: 0n, sql, params })
-      // In how many parts depends on how quick the last of them was.
-      const answer =
-        count === 0 ? { columns: ['NULL'], rows: [[null]] } : { columns: values.map(() => '?'), rows: [values] }
-      t.like(await client.rows(), answer)
+      const answer = count === 0 ? [['NULL'], [[null]]] : [values.map(() => '?'), [values]]
+      t.deepEqual(await columnsAndRows(), answer)
       const prepared = await prepare(client, sql)
       t.is(prepared, `0 params ${count} tail undefined`)
       client.request({ type: 'query', schema, databaseId: 0, statementId: 0, params })
-      t.like(await client.rows(), answer)
+      t.deepEqual(await columnsAndRows(), answer)
       await client.ask({ type: 'finalize', databaseId: 0, statementId: 0 })
     }
 })
