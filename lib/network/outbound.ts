@@ -21,6 +21,10 @@ const backoffStartMs = 50
 /** While there is no connection only the newest messages wait: older ones are stale when it comes (C keeps 3). */
 const messagesWithoutConnectionMax = 8
 
+/** So many lost connections to a peer that is heard, within so long, are no restart and no accident (decision 38). */
+const breaksMax = 4
+const breakingMs = 15_000
+
 /** What a stream between members needs of a connection. */
 interface PeerWire extends ServerWire {
   /** Bytes that the system has not taken yet. */
@@ -122,6 +126,10 @@ export class Outbound {
   #unacknowledgedSince: number | undefined
   /** When the peer last made a connection to us. */
   #peerCameAtMs = -Infinity
+  /** Since the last break: a proxy takes connections, and ends them, also for a member that is down. */
+  #isHeard = false
+  /** The last `breaksMax` times, newest first. */
+  #brokenAtMs: readonly number[] = []
 
   constructor(address: string, options: OutboundOptions) {
     this.address = address
@@ -169,6 +177,12 @@ export class Outbound {
   /** The peer said something, so our connection to it is worth keeping. */
   heard(): void {
     this.#unansweredSince = undefined
+    this.#isHeard = true
+  }
+
+  /** The peer is there, and connections to it do not last. */
+  get keepsBreaking(): boolean {
+    return this.#brokenAtMs.length === breaksMax && performance.now() - this.#brokenAtMs.at(-1)! < breakingMs
   }
 
   /**
@@ -356,6 +370,10 @@ export class Outbound {
 
   #lost(error: DqliteError): void {
     const state = this.#state
+    if (state.name === 'connected' && this.#isHeard) {
+      this.#brokenAtMs = [performance.now(), ...this.#brokenAtMs].slice(0, breaksMax)
+      this.#isHeard = false
+    }
     // A connection that lasted was a good one; one that ends at once is not made again at once.
     if (state.name === 'connected' && performance.now() - state.since > this.#options.reconnectMs)
       this.#backoffMs = backoffStartMs

@@ -126,6 +126,11 @@ export class Transport {
     return sum
   }
 
+  /** See `Outbound.keepsBreaking`. */
+  keepsBreaking(to: ServerId): boolean {
+    return this.#outbound.get(to)?.keepsBreaking === true
+  }
+
   /** Peers that were to be told something and could not be connected to, the last time that was tried. */
   get unreached(): ServerId[] {
     return [...this.#outbound].filter(([, { hasFailed }]) => hasFailed).map(([id]) => id)

@@ -32,6 +32,7 @@ import type { ReceivedSnapshot } from '../storage/snapshot-store.js'
 import { Applier } from './applier.js'
 import { DiskHealth, diskFailure } from './disk-health.js'
 import { Following } from './following.js'
+import { Intake } from './intake.js'
 import type { Replicator } from './replicator.js'
 import type { PageKeeper } from './page-keeper.js'
 import { Persister } from './persister.js'
@@ -118,6 +119,7 @@ export class RaftDriver implements Replicator {
   readonly #pipeline: Pipeline
   readonly #thrift: Thrift
   readonly #proposer: Proposer
+  readonly #intake: Intake
   readonly #persister: Persister
   readonly #applier: Applier
   readonly #requests = new RaftRequests()
@@ -167,6 +169,7 @@ export class RaftDriver implements Replicator {
       disk: this.#disk,
       watchdog: this.#watchdog,
       isHeldUp: (id) => this.#sender!.isHeldUp(id),
+      keepsBreaking: (id) => this.#transport!.keepsBreaking(id),
       stepDown: () => this.#step({ type: 'stepDown' }),
       electionTimeoutMs: limits.electionTimeoutMs,
       pipelineMsMax: limits.pipelineMsMax,
@@ -225,10 +228,14 @@ export class RaftDriver implements Replicator {
       isRunning,
       trimLog: (snapshot, trailing) => this.#step({ type: 'snapshotTaken', snapshot, trailing }),
       onTaken: (taken) => this.report.onSnapshotTaken(taken),
-      onRoomMade: () => this.#dueFlush(),
+      onRoomMade: () => {
+        this.#intake.onRoomMade()
+        this.#dueFlush()
+      },
       onFailure: (error) => this.#leaveOffice(error),
       onWarning: options.onWarning,
     })
+    this.#intake = new Intake({ raft: this.#raft, snapshots: this.#snapshots, step: (event) => this.#step(event) })
     this.#proposer = new Proposer({
       raft: this.#raft,
       pipeline: this.#pipeline,
@@ -295,8 +302,8 @@ export class RaftDriver implements Replicator {
     // It would stop amid the writes that it takes as the leader. Who asks turns to another one when this one is gone.
     if (this.#isAboutToStop && message.type === 'timeoutNow') return
     if (message.type === 'timeoutNow') this.#succession.onAskedToTakeOver(from)
-    const admitted = message.type === 'appendEntries' ? this.#snapshots.admitted(message) : message
-    this.#step({ type: 'receive', from, address, message: admitted })
+    if (message.type === 'appendEntries') this.#intake.receive(from, address, message)
+    else this.#step({ type: 'receive', from, address, message })
   }
 
   /** By the leader of another cluster. */
@@ -309,6 +316,7 @@ export class RaftDriver implements Replicator {
   }
 
   onGone(server: ServerId): void {
+    this.#intake.onGone(server)
     this.#step({ type: 'gone', server })
   }
 
@@ -562,6 +570,7 @@ export class RaftDriver implements Replicator {
     this.#count(ticks, now)
     this.#proposer.onTick(now)
     this.#snapshots.onTick(now)
+    this.#intake.onTick()
     this.#pipeline.lookAtOldest()
     this.#noticeRole()
     this.#watchDisk(now)

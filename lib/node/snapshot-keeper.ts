@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { DqliteError, messageOf } from '../errors.js'
 import { nodeOptions, type NodeLimits, type SnapshotStrategy } from '../options.js'
 import type { Raft } from '../raft/raft.js'
-import type { AppendEntries, Index, SnapshotDescription } from '../raft/types.js'
+import type { Index, SnapshotDescription } from '../raft/types.js'
 import { Seldom } from '../seldom.js'
 import { isFull, isNoRoom } from '../storage/disk.js'
 import type { OpenedDirectory } from '../storage/open.js'
@@ -310,22 +310,6 @@ export class SnapshotKeeper {
     if (waits) this.#headroom.wantedBytes = bytes
     else if (!isTaking) this.#headroom.wantedBytes = 0
     return !waits
-  }
-
-  /** Without the entries that are not admitted. A leader might have sent just that, and sends the rest again as if it were lost. */
-  admitted(message: AppendEntries): AppendEntries {
-    const { lastIndex, lastApplied, unappliedBytes } = this.#options.raft
-    const { prev, entries, commitIndex } = message
-    if (prev.index > lastIndex) return message
-    for (let at = lastIndex - prev.index, bytes = 0; at < entries.length; at++) {
-      const { byteLength } = entries[at]!
-      // To commit the others the leader may need this one (dissertation §3.6.2).
-      const isApplying = Math.min(commitIndex, prev.index + at) > lastApplied
-      if (!this.admits(bytes + byteLength, isApplying ? unappliedBytes + bytes : 0))
-        return { ...message, entries: entries.slice(0, at) }
-      bytes += byteLength
-    }
-    return message
   }
 
   #canMakeRoom(soonBytes: number): boolean {

@@ -1,5 +1,5 @@
 /**
- * Leadership on its way to another member: when this node gives it away (before it stops, because of its disk, when it is stuck or far away, or for a new
+ * Leadership on its way to another member: when this node gives it away (before it stops, because of its disk, when it is stuck or badly connected, or for a new
  * term), to whom, and how long requests wait for the next leader. Asks for a transfer as any client would; does not know how Raft carries it
  * out, nor the loop.
  */
@@ -36,6 +36,8 @@ export interface SuccessionOptions {
   readonly watchdog: Watchdog
   /** Even heartbeats to that member wait for something that is read for it. */
   readonly isHeldUp: (id: ServerId) => boolean
+  /** Connections to that member work, and do not last. */
+  readonly keepsBreaking: (id: ServerId) => boolean
   readonly stepDown: () => void
   readonly electionTimeoutMs: number
   readonly pipelineMsMax: number
@@ -57,13 +59,13 @@ export class Succession {
   /** It grows: the clients that have used the descriptors up may follow. */
   readonly #descriptorPause: GrowingPause
   /** So does this one: everybody's links may be as bad. */
-  readonly #distancePause: GrowingPause
+  readonly #linkPause: GrowingPause
   #isTryingLinks = false
 
   constructor(options: SuccessionOptions) {
     this.#options = options
     this.#descriptorPause = pauseBetweenHandovers(options.electionTimeoutMs)
-    this.#distancePause = pauseBetweenHandovers(options.electionTimeoutMs)
+    this.#linkPause = pauseBetweenHandovers(options.electionTimeoutMs)
   }
 
   // -------------------------------------------------------------------------------------------- while it lasts
@@ -199,8 +201,9 @@ export class Succession {
       onWarning('this member steps down: nothing is committed, and voters wait for what it should read from its disk')
       stepDown()
     } else if (stuck !== undefined) this.#onStuck(stuck, nowMs)
-    else if (locksClientsOut) this.#onNoDescriptors(nowMs)
+    else if (locksClientsOut) this.#makeWay(this.#descriptorPause, 'this one has no file descriptor left', nowMs)
     else if (starving !== undefined) this.ifUnread(starving)
+    else if (this.#linksKeepBreaking) this.#onBreaking(nowMs)
     else if (staysFar) this.#onFar(nowMs)
   }
 
@@ -212,19 +215,31 @@ export class Succession {
     void this.#handOver(heir, `this one ${stuck}`)
   }
 
-  #onNoDescriptors(nowMs: number): void {
-    // The others must do without our vote: to store it may need a descriptor.
-    if (!this.#descriptorPause.isOver(nowMs) || !this.#othersSuffice) return
+  /** The others must do without our vote: it may not be stored, or not arrive. */
+  #makeWay(pause: GrowingPause, why: string, nowMs: number): void {
+    if (!pause.isOver(nowMs) || !this.#othersSuffice) return
     const heir = this.#nextPeer()
     if (heir === undefined) return
-    this.#descriptorPause.begin(nowMs)
-    void this.#handOver(heir, 'this one has no file descriptor left')
+    pause.begin(nowMs)
+    void this.#handOver(heir, why)
+  }
+
+  /** Those to a majority: then it is likely our end that breaks them, and those of our clients, too (decision 38). */
+  get #linksKeepBreaking(): boolean {
+    const { raft, keepsBreaking } = this.#options
+    const breaking = raft.configuration.servers.filter(({ id, role }) => role === 'voter' && keepsBreaking(id))
+    return breaking.length >= this.#majority
+  }
+
+  #onBreaking(nowMs: number): void {
+    if (this.#isTryingLinks) return
+    this.#makeWay(this.#linkPause, 'the connections of this one keep breaking; look at its network', nowMs)
   }
 
   /** Decision 38. */
   #onFar(nowMs: number): void {
     const { pipeline, clock, onWarning } = this.#options
-    if (this.#isTryingLinks || !this.#distancePause.isOver(nowMs) || !this.#othersSuffice) return
+    if (this.#isTryingLinks || !this.#linkPause.isOver(nowMs) || !this.#othersSuffice) return
     onWarning(
       'the other voters answer this member late: new writes wait until its links are empty. ' +
         'Look at its network; if the members say so in turn, raise pipelineMsMax',
@@ -233,7 +248,7 @@ export class Succession {
     pipeline.pause()
     void this.#leaveSlowLinks().finally(() => {
       this.#isTryingLinks = false
-      this.#distancePause.begin(clock())
+      this.#linkPause.begin(clock())
       pipeline.resume()
     })
   }

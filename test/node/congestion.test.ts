@@ -1,4 +1,4 @@
-/** More writes than the links between members carry (decisions 38 and 39). In virtual time, with the default limits. */
+/** More writes than the links between members carry, and links that break (decisions 38 and 39). In virtual time, with the default limits. */
 import test from 'ava'
 import { addressOf, members, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { Client } from '../../lib/client/client.js'
@@ -150,4 +150,22 @@ for (const [what, narrow, cut] of [
       t.like(nodes[0]!.status, { state: 'leader', term: 1 })
       t.notRegex(warnings.join(), /late/)
     }),
+  )
+
+for (const [title, member, pauseMs, leaves] of [
+  ['a leader whose connections are reset all the time hands over', 1, 700, true],
+  ['it stays if that happens now and then', 1, 8000, false],
+  ['and if they are those of a follower', 3, 700, false],
+] as const)
+  test.serial(title, (t) =>
+    underLoad(
+      async ({ nodes, warnings, network, outcomesIn }) => {
+        const resets = setInterval(() => network.breakConnections(addressOf(member), 1), pauseMs)
+        await outcomesIn(60_000)
+        clearInterval(resets)
+        t.is(warnings.filter((text) => text.includes('keep breaking')).length, leaves ? 1 : 0)
+        t.is(nodes[0]!.status.state, leaves ? 'follower' : 'leader')
+      },
+      { rowBytes: 10, count: 1 },
+    ),
   )

@@ -95,6 +95,21 @@ for (const [size, rows] of [
     })
   })
 
+test.serial('what a follower had no room for need not be sent again', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { client, disks, write } = await started(cluster, 2, 20, { heartbeatMs: 1000, electionTimeoutMs: 6000 })
+    await write(20)
+    disks[1]!.platters.capacityBytes = 2500 * KiB
+    delaySnapshots(disks[1]!, 100)
+    let sentBytes = 0
+    cluster.network.onSent = (_, to, bytes) => (sentBytes += to === addressOf(2) ? bytes : 0)
+    const rounds = 15
+    for (let round = 0; round < rounds; round++) await cluster.do(() => client.exec(rewrite))
+    t.true(sentBytes < 1.1 * rounds * 20 * 16 * KiB, `${sentBytes} bytes`)
+  })
+})
+
 for (const beside of ['a promotion', 'changes of the members that are refused'])
   test.serial(`writers wait for snapshots also beside ${beside}`, async (t) => {
     const cluster = new VirtualCluster()
