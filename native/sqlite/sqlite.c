@@ -94,6 +94,12 @@ static int Prepare(struct sqlite3* db, const char* sql, int bytes, unsigned flag
                    const char** tail);
 static int SyncModules(struct sqlite3* db, struct Vdbe* program);
 static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoint);
+#ifdef SQLITE_DEBUG
+#define sqlite3VdbeAssertAbortable(...) DQLITE_ABORTABLE_##__VA_ARGS__)
+#define DQLITE_ABORTABLE_Vdbe (sqlite3VdbeAssertAbortable)(Vdbe
+#define DQLITE_ABORTABLE_p AssertAbortable(p
+static void AssertAbortable(struct Vdbe* program);
+#endif
 // And for modules.c.
 #define sqlite3Fts5ConfigLoad(...) DQLITE_SETTINGS_##__VA_ARGS__)
 #define DQLITE_SETTINGS_Fts5Config (sqlite3Fts5ConfigLoad)(Fts5Config
@@ -140,12 +146,23 @@ static int WatchProgress(void* given) {
   return watched->has_stopped |= watched->handler(watched->argument);
 }
 
+// SQLite keeps to the encoding of a first table that was rolled back, and could never again read a database that has got another one.
+static int LoadInAnyEncoding(sqlite3* db, int schema, char** message, unsigned flags) {
+  const int rc = (sqlite3InitOne)(db, schema, message, flags);
+  const int holds_texts = db->nDb > 2 || db->aDb[1].pBt != 0 || db->nVdbeActive > 0;
+  if (rc != SQLITE_ERROR || holds_texts || (db->mDbFlags & DBFLAG_EncodingFixed) == 0) return rc;
+  db->mDbFlags &= ~DBFLAG_EncodingFixed;
+  sqlite3DbFree(db, *message);
+  *message = 0;
+  return (sqlite3InitOne)(db, schema, message, flags);
+}
+
 // With PRAGMA writable_schema SQLite takes what it has read for the whole schema after any error, an interrupt too, and then writes
 // without the indexes that it has not seen. That is meant for repairs: here it is only for a schema that is damaged, and read to its end.
 static int LoadSchema(sqlite3* db, int schema, char** message, unsigned flags) {
   const u64 lenient = db->flags & SQLITE_NoSchemaError;
   db->flags &= ~lenient;
-  int rc = (sqlite3InitOne)(db, schema, message, flags);
+  int rc = LoadInAnyEncoding(db, schema, message, flags);
   db->flags |= lenient;
   if (lenient == 0 || ((rc & 0xff) != SQLITE_CORRUPT && rc != SQLITE_ERROR)) return rc;
   sqlite3DbFree(db, *message);

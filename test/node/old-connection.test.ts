@@ -62,3 +62,12 @@ for (const damage of ['DELETE FROM f_data', "UPDATE f_data SET block = x'fffffff
     await run(other, "INSERT INTO f (f) VALUES ('rebuild')")
     t.is(await other.value(best), 1)
   })
+
+test('a first table that was rolled back does not decide the encoding', async (t) => {
+  const { old, other, run } = await start(t, 'BEGIN; CREATE TABLE t (a); ROLLBACK')
+  t.is(await old.value("SELECT 'ä' || 'b'"), 'äb')
+  await run(other, "PRAGMA encoding = 'UTF-16le'; CREATE TABLE t (a)")
+  await run(old, "INSERT INTO t VALUES ('ä')")
+  t.is(await other.value('SELECT hex(a) FROM t'), 'E400')
+  t.is(await old.value("SELECT 'ä' || 'b'"), 'äb')
+})
