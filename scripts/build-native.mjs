@@ -1,5 +1,6 @@
 // Compiles the addon by CMakeLists.txt into build/Release/dqlite.node. `--test` builds and runs native_test instead, under ASan
 // and UBSan; `--fuzz TARGET …` native_fuzz; `--compile-tests` only builds both; `--test-addon` the addon, with the tests that use it most.
+// `--sqlite` with any of these: SQLite too is under the sanitizers, and has its own assertions on.
 // Needs cmake and a C++20 compiler, and nothing of Node but its libuv header, if there is one.
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
@@ -9,6 +10,11 @@ import { fileURLToPath } from 'node:url'
 import { fetchSources } from './fetch-sources.mjs'
 
 const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..')
+
+const checksSqlite = process.argv.includes('--sqlite')
+const given = process.argv.slice(3).filter((word) => word !== '--sqlite')
+const debugOptions = ['-DCMAKE_BUILD_TYPE=Debug', `-DDQLITE_CHECK_SQLITE=${checksSqlite}`]
+const debugDir = (name) => path.join(root, 'build', checksSqlite ? `${name}-sqlite` : name)
 
 /** Quietly: what it says is shown only if it fails. */
 function run(command, args, { quietly = false } = {}) {
@@ -50,18 +56,18 @@ export function buildNative() {
 /** Where the program is. Nothing is compiled twice, and nothing said where there is nothing to do. */
 function buildSanitized(program) {
   fetchSources()
-  const dir = path.join(root, 'build', 'sanitize')
+  const dir = debugDir('sanitize')
   mkdirSync(dir, { recursive: true })
-  compile(dir, ['-DCMAKE_BUILD_TYPE=Debug', '-DDQLITE_NATIVE_TEST=ON'], { quietly: true, target: program })
+  compile(dir, [...debugOptions, '-DDQLITE_NATIVE_TEST=ON'], { quietly: true, target: program })
   return path.join(dir, program)
 }
 
 export function testNative() {
-  run(buildSanitized('native_test'), process.argv.slice(3))
+  run(buildSanitized('native_test'), given)
 }
 
 export function fuzzNative() {
-  run(buildSanitized('native_fuzz'), process.argv.slice(3))
+  run(buildSanitized('native_fuzz'), given)
 }
 
 const addonTests = [
@@ -76,16 +82,23 @@ const addonTests = [
   'app/functions',
 ]
 
+/** With `--sqlite`. Some of those above need more time then, or more stack, than they have. */
+const sqlTests = [
+  ...['connection', 'database', 'long-values', 'statement-cache'].map((name) => `engine/${name}`),
+  ...['batch', '*-random', 'foreign-keys', 'lost-transaction', 'old-connection'].map((name) => `node/${name}`),
+  'client/schema',
+]
+
 /** `--threads` first: under TSan, which does not go with ASan. The rest is for ava, in the place of those tests. */
-function testSanitizedAddon(given) {
+function testSanitizedAddon() {
   const [name, sanitizers, args] =
     given[0] === '--threads' ? ['tsan', 'thread', given.slice(1)] : ['asan', 'address,undefined', given]
   // Node is not built with a sanitizer, whose runtime must be the first library of a process.
   const asked = spawnSync(process.env.CXX ?? 'c++', [`-print-file-name=lib${name}.so`], { encoding: 'utf8' })
   const runtime = asked.stdout?.trim() ?? ''
   if (!path.isAbsolute(runtime)) throw new Error(`dqlite: the addon under sanitizers needs gcc with its lib${name}.so`)
-  const dir = path.join(root, 'build', `addon-${name}`)
-  const options = ['-DCMAKE_BUILD_TYPE=Debug', '-DDQLITE_SANITIZE_ADDON=ON', `-DDQLITE_UV_INCLUDE=${uvInclude()}`]
+  const dir = debugDir(`addon-${name}`)
+  const options = [...debugOptions, '-DDQLITE_SANITIZE_ADDON=ON', `-DDQLITE_UV_INCLUDE=${uvInclude()}`]
   compile(path.join(dir, 'build'), [...options, `-DDQLITE_SANITIZERS=${sanitizers}`], { quietly: true })
   const reports = path.join(dir, 'reports')
   rmSync(reports, { recursive: true, force: true })
@@ -97,7 +110,8 @@ function testSanitizedAddon(given) {
     ASAN_OPTIONS: 'detect_leaks=0:quarantine_size_mb=48',
     TSAN_OPTIONS: `exitcode=0:log_path='${path.join(reports, 'process')}'`,
   })
-  const tests = args.length > 0 ? args : addonTests.map((name) => `dist/test/${name}.test.js`)
+  const tests =
+    args.length > 0 ? args : (checksSqlite ? sqlTests : addonTests).map((name) => `dist/test/${name}.test.js`)
   run(process.execPath, ['node_modules/ava/entrypoints/cli.mjs', ...tests])
   failAtRaces(reports, path.join(dir, 'build', 'Release', 'dqlite.node'))
 }
@@ -129,7 +143,7 @@ if (process.argv[1] === fileURLToPath(import.meta.url)) {
     if (process.argv[2] === '--test') testNative()
     else if (process.argv[2] === '--fuzz') fuzzNative()
     else if (process.argv[2] === '--compile-tests') ['native_test', 'native_fuzz'].forEach(buildSanitized)
-    else if (process.argv[2] === '--test-addon') testSanitizedAddon(process.argv.slice(3))
+    else if (process.argv[2] === '--test-addon') testSanitizedAddon()
     else buildNative()
   } catch (error) {
     console.error(error.message)

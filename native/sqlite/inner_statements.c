@@ -105,12 +105,6 @@ static _Thread_local const Vdbe* without_journal;
 // page that it changes.
 void dqlite_spare_journal(sqlite3_stmt* statement) { without_journal = (const Vdbe*)statement; }
 
-#ifdef SQLITE_DEBUG
-static void AssertAbortable(Vdbe* program) {
-  if (program != without_journal) (sqlite3VdbeAssertAbortable)(program);
-}
-#endif
-
 static int Execute(Vdbe* program) {
   const unsigned uses_journal = program->usesStmtJournal;  // here, as each step may compile it again
   if (program == without_journal) program->usesStmtJournal = 0;

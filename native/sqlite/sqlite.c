@@ -94,12 +94,6 @@ static int Prepare(struct sqlite3* db, const char* sql, int bytes, unsigned flag
                    const char** tail);
 static int SyncModules(struct sqlite3* db, struct Vdbe* program);
 static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoint);
-#ifdef SQLITE_DEBUG
-#define sqlite3VdbeAssertAbortable(...) DQLITE_ABORTABLE_##__VA_ARGS__)
-#define DQLITE_ABORTABLE_Vdbe (sqlite3VdbeAssertAbortable)(Vdbe
-#define DQLITE_ABORTABLE_p AssertAbortable(p
-static void AssertAbortable(struct Vdbe* program);
-#endif
 // And for modules.c.
 #define sqlite3Fts5ConfigLoad(...) DQLITE_SETTINGS_##__VA_ARGS__)
 #define DQLITE_SETTINGS_Fts5Config (sqlite3Fts5ConfigLoad)(Fts5Config
@@ -131,6 +125,14 @@ struct BtCursor;
 struct BtreePayload;
 static int InsertIntoTree(struct BtCursor* cursor, const struct BtreePayload* row, int flags, int seek_result);
 static int DeleteFromTree(struct BtCursor* cursor, unsigned char flags);
+// And for assertions.c, with glibc.
+#ifdef SQLITE_DEBUG
+#define _GNU_SOURCE  // as SQLite would, before the first header
+#include <assert.h>
+#define __assert_fail(...) FailAssertion(__VA_ARGS__)
+static void FailAssertion(const char* condition, const char* file, unsigned line, const char* function);
+static _Thread_local int is_rolling_back;
+#endif
 
 #include "sqlite3.c"
 #undef sqlite3BtreeCommit
@@ -231,7 +233,9 @@ void dqlite_clear_interrupt(sqlite3* db) { AtomicStore(&db->u1.isInterrupted, 0)
 // What ROLLBACK does, without a statement: that needs memory, and may be interrupted. This cannot fail.
 void dqlite_roll_back(sqlite3* db) {
   db->nVdbeRead++;  // SQLite counts on the statement, and leaves the view to others that still run
+  VVA_ONLY(is_rolling_back = 1;)
   sqlite3RollbackAll(db, SQLITE_ABORT_ROLLBACK);
+  VVA_ONLY(is_rolling_back = 0;)
   db->nVdbeRead--;
   db->autoCommit = 1;
   sqlite3CloseSavepoints(db);
@@ -647,3 +651,6 @@ static void TakeBackViolations(sqlite3* db, Violations before) {
 #include "inner_statements.c"
 #include "modules.c"
 #include "commits.c"
+#ifdef SQLITE_DEBUG
+#include "assertions.c"
+#endif
