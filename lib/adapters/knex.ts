@@ -64,9 +64,11 @@ const howToRebuild = 'do it outside of one; a migration exports config = { trans
  * The migrator looks for its tables, and for the row that is its lock, and makes them, all without a lock. Of processes that start
  * together all but one would fail; or each would add a row, and with two of them it takes the lock for held, for good.
  */
-function onlyIfMissing(sql: string, { tableName = 'knex_migrations' }: Knex.MigratorConfig = {}): string {
+function onlyIfMissing(sql: string, config: Knex.MigratorConfig | undefined): string {
+  const tableName = config?.tableName ?? 'knex_migrations'
   if (!sql.includes(tableName)) return sql
-  const [record, lock] = [`\`${tableName}\``, `\`${tableName}_lock\``]
+  const schema = config?.schemaName ? `\`${config.schemaName}\`.` : ''
+  const [record, lock] = ['', '_lock'].map((suffix) => `${schema}\`${tableName}${suffix}\``)
   if ([record, lock].some((table) => sql.startsWith(`create table ${table} (`)))
     return sql.replace('table', 'table if not exists')
   const insert = `insert into ${lock} (\`is_locked\`)`

@@ -401,7 +401,7 @@ test('Knex: migrations go up and down, once each', async (t) => {
   t.false(await db.schema.hasTable('half'))
 })
 
-for (const named of [{}, { tableName: 'history' }])
+for (const named of [{}, { tableName: 'history', schemaName: 'main' }])
   test(`Knex: migrators that begin a database together all succeed, with ${JSON.stringify(named)}`, async (t) => {
     const migrationSource: Knex.MigrationSource<string> = {
       getMigrations: () => Promise.resolve(['first']),
