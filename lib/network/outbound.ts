@@ -9,6 +9,7 @@ import type { Crc32 } from '../codec/bytes.js'
 import { encodeChecksumOf, encodeConnect } from '../codec/peer-protocol.js'
 import { DqliteError } from '../errors.js'
 import type { ClusterId, ServerId } from '../raft/types.js'
+import { Breaks } from './breaks.js'
 import { type Dial, dial, type ServerWire, whenClosed } from './dial.js'
 import { DirectSocket } from './direct-socket.js'
 
@@ -20,10 +21,6 @@ const keepAliveDelayMs = 60_000
 const backoffStartMs = 50
 /** While there is no connection only the newest messages wait: older ones are stale when it comes (C keeps 3). */
 const messagesWithoutConnectionMax = 8
-
-/** So many lost connections to a peer that is heard, within so long, are no restart and no accident (decision 38). */
-const breaksMax = 4
-const breakingMs = 15_000
 
 /** What a stream between members needs of a connection. */
 interface PeerWire extends ServerWire {
@@ -110,6 +107,8 @@ export class Outbound {
   readonly address: string
   /** The last attempt to connect. */
   hasFailed = false
+  /** Only while the peer is there. */
+  readonly breaks = new Breaks()
   readonly #options: OutboundOptions
   #state: OutboundState = { name: 'idle' }
   #backoffMs = backoffStartMs
@@ -128,8 +127,6 @@ export class Outbound {
   #peerCameAtMs = -Infinity
   /** Since the last break: a proxy takes connections, and ends them, also for a member that is down. */
   #isHeard = false
-  /** The last `breaksMax` times, newest first. */
-  #brokenAtMs: readonly number[] = []
 
   constructor(address: string, options: OutboundOptions) {
     this.address = address
@@ -178,11 +175,6 @@ export class Outbound {
   heard(): void {
     this.#unansweredSince = undefined
     this.#isHeard = true
-  }
-
-  /** The peer is there, and connections to it do not last. */
-  get keepsBreaking(): boolean {
-    return this.#brokenAtMs.length === breaksMax && performance.now() - this.#brokenAtMs.at(-1)! < breakingMs
   }
 
   /**
@@ -371,7 +363,7 @@ export class Outbound {
   #lost(error: DqliteError): void {
     const state = this.#state
     if (state.name === 'connected' && this.#isHeard) {
-      this.#brokenAtMs = [performance.now(), ...this.#brokenAtMs].slice(0, breaksMax)
+      this.breaks.count()
       this.#isHeard = false
     }
     // A connection that lasted was a good one; one that ends at once is not made again at once.

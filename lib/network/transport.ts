@@ -126,9 +126,9 @@ export class Transport {
     return sum
   }
 
-  /** See `Outbound.keepsBreaking`. */
+  /** That peer is there, and connections to it do not last. */
   keepsBreaking(to: ServerId): boolean {
-    return this.#outbound.get(to)?.keepsBreaking === true
+    return this.#outbound.get(to)?.breaks.areFrequent === true
   }
 
   /** Peers that were to be told something and could not be connected to, the last time that was tried. */

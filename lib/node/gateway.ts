@@ -18,6 +18,7 @@ import {
 import { messageHeaderBytes, MessageStream } from '../codec/message-stream.js'
 import { DqliteError, errorKinds } from '../errors.js'
 import type { SlowStatement } from '../channels.js'
+import type { Breaks } from '../network/breaks.js'
 import type { ServerWire } from '../network/dial.js'
 import { DirectSocket } from '../network/direct-socket.js'
 import { requestBytesMaxOf, type NodeLimits } from '../options.js'
@@ -65,6 +66,8 @@ export interface GatewaysOptions {
   readonly onWarning?: (text: string) => void
   /** A statement has taken `slowStatementMs` or longer. */
   readonly onSlow?: (statement: SlowStatement) => void
+  /** Counts connections with a database that were reset, or have ended in the middle of a statement. */
+  readonly breaks?: Breaks
   /** Without it a CONNECT among requests closes the connection. */
   readonly onPeer?: (peer: HandedOverPeer) => void
   /** Default: as the system tells. */
@@ -565,8 +568,11 @@ class Gateway implements Client {
     socket.destroySoon()
   }
 
-  readonly #onGone = (): void => {
+  readonly #onGone = (reason?: unknown): void => {
     if (this.#isClosed) return
+    // 'close' brings a boolean.
+    if (this.handle !== undefined && (typeof reason === 'object' || this.#texts !== undefined))
+      this.#options.breaks?.count()
     this.#release()
     this.#socket.destroy()
     this.#onClosed()

@@ -7,7 +7,7 @@ import type { AppendEntries, RaftEvent, ServerId } from '../raft/types.js'
 import type { SnapshotKeeper } from './snapshot-keeper.js'
 
 export interface IntakeOptions {
-  readonly raft: Pick<Raft, 'term' | 'leader' | 'lastIndex' | 'lastApplied' | 'unappliedBytes'>
+  readonly raft: Pick<Raft, 'term' | 'lastIndex' | 'lastApplied' | 'unappliedBytes'>
   readonly snapshots: Pick<SnapshotKeeper, 'admits' | 'isAwaited'>
   readonly step: (event: RaftEvent) => void
 }
@@ -21,10 +21,10 @@ export class Intake {
     this.#options = options
   }
 
-  receive(from: ServerId, address: string, message: AppendEntries): void {
+  receive(from: ServerId, address: string, message: AppendEntries, isKept = false): void {
     const admitted = this.#admitted(message)
     if (admitted !== message) this.#kept = { from, address, message }
-    this.#options.step({ type: 'receive', from, address, message: admitted })
+    this.#options.step({ type: 'receive', from, address, message: admitted, isKept })
   }
 
   /** The leader would find out only by its next heartbeat, and every commit might wait for that. */
@@ -32,13 +32,8 @@ export class Intake {
     if (this.#kept === undefined) return
     const { from, address, message } = this.#kept
     this.#kept = undefined
-    const { term, leader } = this.#options.raft
-    if (message.term === term && leader?.id === from) this.receive(from, address, message)
-  }
-
-  /** Its message would pass for a sign of life, and put off the election. */
-  onGone(server: ServerId): void {
-    if (this.#kept?.from === server) this.#kept = undefined
+    // Or room would be made for it in vain.
+    if (message.term === this.#options.raft.term) this.receive(from, address, message, true)
   }
 
   /** Room may come without a snapshot, too. */

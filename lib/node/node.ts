@@ -16,6 +16,7 @@ import { protocolVersion } from '../codec/client-protocol.js'
 import type { Credentials } from '../network/credentials.js'
 import { dial, guarded, type Wire } from '../network/dial.js'
 import { createLink } from '../network/link.js'
+import { Breaks } from '../network/breaks.js'
 import { DirectSocket } from '../network/direct-socket.js'
 import { Listener } from '../network/listener.js'
 import { judgeOfPeers, tlsDial } from '../network/tls.js'
@@ -193,6 +194,7 @@ export class Node {
       const restored = await takePossession(directory, { ...options, id, clusterId: seams.clusterId }, warn)
       if (restored.snapshot !== undefined) await restore(directory, stateMachine, pages)
       seams.onOpened?.({ directory, engine })
+      const clientBreaks = new Breaks()
       const driver = new RaftDriver({
         id,
         address,
@@ -207,6 +209,7 @@ export class Node {
         clock: seams.clock ?? bootTimeMs,
         random: Math.random,
         isLoopBusy: seams.isLoopBusy ?? watchLoop(),
+        losesClients: () => clientBreaks.areFrequent,
         lacksDescriptors: () => disk.lacksDescriptors?.() === true,
         ...(seams.createRaft !== undefined && { createRaft: seams.createRaft }),
         onFailure: reporter.failure,
@@ -265,6 +268,7 @@ export class Node {
       const metrics = (withStatements = true): NodeMetrics => readMetrics({ ...measured, gateways }, withStatements)
       const handlers = new Handlers({ engine, replicator: driver, executor, metadata, metrics })
       const gateways: Gateways = new Gateways({
+        breaks: clientBreaks,
         handlers,
         limits,
         onInternalError,

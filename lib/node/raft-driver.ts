@@ -68,6 +68,8 @@ export interface RaftDriverOptions {
   readonly random: () => number
   /** Asked at every tick: has this thread had little time to spare since? */
   readonly isLoopBusy: () => boolean
+  /** Connections of clients keep breaking. */
+  readonly losesClients: () => boolean
   /** This process could not open a file now. */
   readonly lacksDescriptors: () => boolean
   /** Default: the core itself. A simulation watches what it is told and what it asks for. */
@@ -170,6 +172,7 @@ export class RaftDriver implements Replicator {
       watchdog: this.#watchdog,
       isHeldUp: (id) => this.#sender!.isHeldUp(id),
       keepsBreaking: (id) => this.#transport!.keepsBreaking(id),
+      losesClients: options.losesClients,
       stepDown: () => this.#step({ type: 'stepDown' }),
       electionTimeoutMs: limits.electionTimeoutMs,
       pipelineMsMax: limits.pipelineMsMax,
@@ -316,7 +319,6 @@ export class RaftDriver implements Replicator {
   }
 
   onGone(server: ServerId): void {
-    this.#intake.onGone(server)
     this.#step({ type: 'gone', server })
   }
 

@@ -38,6 +38,8 @@ export interface SuccessionOptions {
   readonly isHeldUp: (id: ServerId) => boolean
   /** Connections to that member work, and do not last. */
   readonly keepsBreaking: (id: ServerId) => boolean
+  /** Nor do those of clients. */
+  readonly losesClients: () => boolean
   readonly stepDown: () => void
   readonly electionTimeoutMs: number
   readonly pipelineMsMax: number
@@ -203,8 +205,8 @@ export class Succession {
     } else if (stuck !== undefined) this.#onStuck(stuck, nowMs)
     else if (locksClientsOut) this.#makeWay(this.#descriptorPause, 'this one has no file descriptor left', nowMs)
     else if (starving !== undefined) this.ifUnread(starving)
-    else if (this.#linksKeepBreaking) this.#onBreaking(nowMs)
     else if (staysFar) this.#onFar(nowMs)
+    else if (this.#linksKeepBreaking) this.#onBreaking(nowMs)
   }
 
   #onStuck(stuck: string, nowMs: number): void {
@@ -224,9 +226,10 @@ export class Succession {
     void this.#handOver(heir, why)
   }
 
-  /** Those to a majority: then it is likely our end that breaks them, and those of our clients, too (decision 38). */
+  /** Those to a majority, and those of clients: these may be on our side of what breaks them, and best off here (decision 38). */
   get #linksKeepBreaking(): boolean {
-    const { raft, keepsBreaking } = this.#options
+    const { raft, keepsBreaking, losesClients } = this.#options
+    if (!losesClients()) return false
     const breaking = raft.configuration.servers.filter(({ id, role }) => role === 'voter' && keepsBreaking(id))
     return breaking.length >= this.#majority
   }

@@ -51,14 +51,15 @@ export function tickFollower(core: Core): void {
 // ------------------------------------------------------------------------------------------------ AppendEntries
 
 /** raft-wire §6.5, dissertation §3.5. */
-export function handleAppendEntries(core: Core, from: Peer, message: AppendEntries): void {
+export function handleAppendEntries(core: Core, from: Peer, message: AppendEntries, isKept: boolean): void {
   const { prev, entries } = message
+  if (isKept && (core.state !== 'follower' || core.leader?.id !== from.id || message.term !== core.term)) return
   if (message.term < core.term) {
     // Never 0, which is success: the sender may lead our term by now.
     rejectAppend(core, from, Math.max(1, prev.index), core.log.lastIndex)
     return
   }
-  if (!follow(core, from, message.term)) return
+  if (!isKept && !follow(core, from, message.term)) return
   // A snapshot is replacing the log: nothing can be added to it now (raft-wire §6.5). Heartbeats are answered.
   if (core.installing !== undefined && entries.length > 0) return
 

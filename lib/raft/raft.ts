@@ -113,7 +113,7 @@ export class Raft {
         tick(core)
         return undefined
       case 'receive':
-        receive(core, { id: event.from, address: event.address }, event.message)
+        receive(core, { id: event.from, address: event.address }, event.message, event.isKept === true)
         return undefined
       case 'propose':
         return propose(core, event.entries, event.isThrifty === true)
@@ -520,7 +520,7 @@ function isImpossible(message: Message): boolean {
   return false
 }
 
-function receive(core: Core, from: Peer, message: Message): void {
+function receive(core: Core, from: Peer, message: Message, isKept: boolean): void {
   if (from.id === core.id || from.id === 0n || isImpossible(message)) return
   switch (message.type) {
     case 'requestVote':
@@ -530,7 +530,7 @@ function receive(core: Core, from: Peer, message: Message): void {
       handleRequestVoteResult(core, from, message)
       break
     case 'appendEntries':
-      handleAppendEntries(core, from, message)
+      handleAppendEntries(core, from, message, isKept)
       break
     case 'appendEntriesResult':
       handleAppendEntriesResult(core, from, message)

@@ -146,7 +146,14 @@ export type ConfigurationChange =
 export type RaftEvent =
   /** `now`: the host's clock, which goes on while the host is stopped or asleep, in a unit of its choice. */
   | { readonly type: 'tick'; readonly now?: number }
-  | { readonly type: 'receive'; readonly from: ServerId; readonly address: string; readonly message: Message }
+  /** `isKept`: entries that the host has held back. They are no sign of life, and count only while their sender is followed. */
+  | {
+      readonly type: 'receive'
+      readonly from: ServerId
+      readonly address: string
+      readonly message: Message
+      readonly isKept?: boolean
+    }
   /** `isThrifty`: for now they go only to the majority that committed last; to the others with the next that are not so. */
   | { readonly type: 'propose'; readonly entries: readonly Proposal[]; readonly isThrifty?: boolean }
   /** The next index is promised to a proposal that has to wait: a promotion that is under way ends only after that. */

@@ -152,15 +152,17 @@ for (const [what, narrow, cut] of [
     }),
   )
 
-for (const [title, member, pauseMs, leaves] of [
-  ['a leader whose connections are reset all the time hands over', 1, 700, true],
-  ['it stays if that happens now and then', 1, 8000, false],
-  ['and if they are those of a follower', 3, 700, false],
+for (const [title, broken, pauseMs, leaves] of [
+  ['a leader whose connections are reset all the time hands over', [1], 700, true],
+  ['it stays if that happens now and then', [1], 8000, false],
+  ['and if they are those of a follower and of the clients', [3, 'user'], 700, false],
+  ['or of both followers, while its clients keep theirs', [2, 3], 700, false],
 ] as const)
   test.serial(title, (t) =>
     underLoad(
       async ({ nodes, warnings, network, outcomesIn }) => {
-        const resets = setInterval(() => network.breakConnections(addressOf(member), 1), pauseMs)
+        const names = broken.map((each) => (each === 'user' ? each : addressOf(each)))
+        const resets = setInterval(() => names.forEach((name) => network.breakConnections(name, 1)), pauseMs)
         await outcomesIn(60_000)
         clearInterval(resets)
         t.is(warnings.filter((text) => text.includes('keep breaking')).length, leaves ? 1 : 0)

@@ -44,6 +44,7 @@ function afterLoss(...voters: readonly string[]) {
     disk,
     watchdog: new Watchdog({ raft, disk, limits, lacksDescriptors: () => false, onWarning: () => {} }),
     isHeldUp: () => false,
+    losesClients: () => false,
     keepsBreaking: () => false,
     stepDown: () => raft.step({ type: 'stepDown' }),
     electionTimeoutMs: electionTimeoutTicks,

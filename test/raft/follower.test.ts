@@ -53,6 +53,27 @@ test('a reply goes to the address that the leader announced (raft-wire §1.2)', 
   t.deepEqual(raft.leader, { id: 2n, address: 'moved' })
 })
 
+test('entries that the host has kept are stored, and put off no election', (t) => {
+  const [raft, without] = [server({ term: 2 }), server({ term: 2 })]
+  const offer = (from: bigint, index: number): void => {
+    const message = append(2, [index - 1, 2], [barrier(index, 2)])
+    raft.step({ type: 'receive', from, address: addressOf(from), message, isKept: true })
+    settle(raft)
+  }
+  for (const each of [raft, without]) {
+    receive(each, 2n, append(2, [1, 1], [barrier(2, 2)]))
+    settle(each)
+  }
+  offer(3n, 3)
+  t.is(raft.lastIndex, 2, 'not from its leader')
+  while (without.state === 'follower') {
+    offer(2n, 3)
+    for (const each of [raft, without]) tick(each, 1)
+  }
+  offer(2n, 4)
+  t.like(raft, { state: without.state, lastIndex: 3 })
+})
+
 test('a lower term is refused with our term (dissertation §3.3)', (t) => {
   const raft = server({ term: 5, log: [2, 2] })
   receive(raft, 2n, append(4, [3, 2]))

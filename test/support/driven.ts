@@ -140,6 +140,7 @@ export function driven(
     clock: () => seen.nowMs,
     random: () => 0,
     isLoopBusy: () => false,
+    losesClients: () => false,
     lacksDescriptors: () => false,
     createRaft: () => core,
     onFailure: (error: DqliteError) => seen.failures.push(error),
