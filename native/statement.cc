@@ -277,6 +277,8 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   }
   if (!rows_left_) {
     connection->NoticeDeferral();
+    // Its program points into the schema, and is only listed: nothing looks whether that was freed since.
+    if (sqlite3_stmt_isexplain(handle_) != 0) dqlite_expire(handle_);
     connection->lacked_schema_ = LacksLargeSchema();
     const bool changes_large_schema = ChangesLargeSchema();  // on a worker too: the connection remembers that it is large
     if (!on_worker && (connection->lacked_schema_ || changes_large_schema)) return Outcome::kOverBudget;

@@ -5,7 +5,8 @@ static int Is(const char* condition, const char* known) { return strcmp(conditio
 
 static int IsExpected(const char* condition, const char* function) {
   // dqlite_spare_journal: the whole transaction is undone.
-  if (Is(function, "sqlite3VdbeAssertAbortable")) return without_journal != 0 && RunOf(without_journal) != 0;
+  if (Is(function, "sqlite3VdbeAssertAbortable") || Is(condition, "p->errorAction==OE_Abort && p->usesStmtJournal"))
+    return without_journal != 0 && RunOf(without_journal) != 0;
   // dqlite_roll_back counts itself as a statement, and meanwhile R-Tree ends one of its own.
   if (Is(condition, "nRead==db->nVdbeRead") || Is(condition, "db->nVdbeActive>=db->nVdbeRead")) return is_rolling_back;
   // Two indexes of words, each the content of the other. FTS5 refuses that one level further down.

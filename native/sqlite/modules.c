@@ -48,6 +48,23 @@ static int EmptyIndex(Fts5Storage* storage) {
   return (sqlite3Fts5StorageDeleteAll)(storage);
 }
 
+// With detail=none, 'secure-delete' drops other rows of a word from the index, or leaves some that do not exist. To delete in the
+// usual way instead would break its promise unseen: it is not switched on, and where it is on nothing else is written.
+static int UpdateUnlessItDamages(sqlite3_vtab* table, int count, sqlite3_value** values, sqlite3_int64* rowid) {
+  Fts5Config* const settings = ((Fts5Table*)table)->pConfig;
+  if (settings->eDetail != FTS5_DETAIL_NONE) return fts5UpdateMethod(table, count, values, rowid);
+  const int rc = settings->pgsz == 0 || settings->bSecureDelete ? LoadAllSettings(settings, settings->iCookie) : SQLITE_OK;
+  if (rc != SQLITE_OK) return rc;
+  const int command = 2 + settings->nCol;  // of an INSERT, before its value
+  const int is_switch = sqlite3_value_type(values[0]) == SQLITE_NULL &&
+                        sqlite3_stricmp("secure-delete", (const char*)sqlite3_value_text(values[command])) == 0;
+  const int is_on = is_switch ? sqlite3_value_int(values[command + 1]) > 0 : settings->bSecureDelete;
+  if (!is_on) return fts5UpdateMethod(table, count, values, rowid);
+  fts5SetVtabError((Fts5FullTable*)table, "'secure-delete' would damage %s, which has detail=none: set it to 0, or use detail=column",
+                   settings->zName);
+  return SQLITE_ERROR;
+}
+
 // bm25, highlight and snippet of FTS5 compare each match in the row with each phrase, and snippet with each match. A match has a byte
 // or more in the index, and to compare it takes about as long as to compare 16.
 static void CallIfFewMatch(const Fts5ExtensionApi* api, Fts5Context* row, sqlite3_context* context, int count, sqlite3_value** values) {
@@ -141,6 +158,7 @@ int dqlite_mend_modules(sqlite3* db) {
     fts3.xIntegrity = CheckOwnContent;
     fts5 = *ModuleOf(db, "fts5")->pModule;
     fts5.xIntegrity = CheckCurrentIndex;
+    fts5.xUpdate = UpdateUnlessItDamages;
     fts5.xBegin = BeginWithoutTotals;
   }
   sqlite3_mutex_leave(mutex);

@@ -43,6 +43,17 @@ test('PRAGMA and EXPLAIN tell of the indexes that there are now', async (t) => {
   t.is(plan!.detail, 'SCAN t')
 })
 
+test('so does an EXPLAIN that was prepared with a schema which is freed by now', async (t) => {
+  const { db, other } = await twoClients(t)
+  const sql = 'EXPLAIN DELETE FROM t WHERE a = 1'
+  await using steps = await db.prepare(sql)
+  await steps.query()
+  await other.exec(createIndex)
+  await db.query('SELECT * FROM t')
+  const names = (rows: readonly Record<string, unknown>[]) => rows.map(({ opcode }) => opcode)
+  t.deepEqual(names(await steps.query()), names(await other.query(sql)))
+})
+
 test('so does a PRAGMA that was prepared before, at its first run', async (t) => {
   const { db, other } = await twoClients(t)
   await using columns = await db.prepare('PRAGMA index_info(i)')
