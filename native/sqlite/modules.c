@@ -48,21 +48,47 @@ static int EmptyIndex(Fts5Storage* storage) {
   return (sqlite3Fts5StorageDeleteAll)(storage);
 }
 
+// A frequent word has a list of its pages, to skip by. 'secure-delete' leaves those in it that it has emptied, and from such a one
+// FTS5 would go on to the rows of the next word.
+static void SkipUnlessEmptied(Fts5Index* index, Fts5SegIter* rows, int page) {
+  int is_emptied = 0;
+  if (index->pConfig->iVersion == FTS5_CURRENT_VERSION_SECUREDELETE && page <= rows->pSeg->pgnoLast) {
+    Fts5Data* const leaf = fts5LeafRead(index, FTS5_SEGMENT_ROWID(rows->pSeg->iSegid, page));
+    is_emptied = leaf != 0 && fts5LeafFirstRowidOff(leaf) == 0;
+    fts5DataRelease(leaf);
+  }
+  if (is_emptied) rows->xNext(index, rows, 0);
+  else (fts5SegIterGotoPage)(index, rows, page);
+}
+
+// With tokendata=1 the search for a word may end on a later page. That has no such list, and FTS5 would call the index damaged.
+static void LoadSkipListOf(int page, Fts5Index* index, Fts5SegIter* rows) {
+  if (rows->iTermLeafPgno == page) (fts5SegIterLoadDlidx)(index, rows);
+}
+
 // With detail=none, 'secure-delete' drops other rows of a word from the index, or leaves some that do not exist. To delete in the
 // usual way instead would break its promise unseen: it is not switched on, and where it is on nothing else is written.
-static int UpdateUnlessItDamages(sqlite3_vtab* table, int count, sqlite3_value** values, sqlite3_int64* rowid) {
-  Fts5Config* const settings = ((Fts5Table*)table)->pConfig;
-  if (settings->eDetail != FTS5_DETAIL_NONE) return fts5UpdateMethod(table, count, values, rowid);
-  const int rc = settings->pgsz == 0 || settings->bSecureDelete ? LoadAllSettings(settings, settings->iCookie) : SQLITE_OK;
-  if (rc != SQLITE_OK) return rc;
+// Elsewhere it removes only the newest mention of a row, and an older one would count again: so it begins with one segment.
+static int UpdateBesideSecureDelete(sqlite3_vtab* given, int count, sqlite3_value** values, sqlite3_int64* rowid) {
+  Fts5FullTable* const table = (Fts5FullTable*)given;
+  Fts5Config* const settings = table->p.pConfig;
   const int command = 2 + settings->nCol;  // of an INSERT, before its value
   const int is_switch = sqlite3_value_type(values[0]) == SQLITE_NULL &&
                         sqlite3_stricmp("secure-delete", (const char*)sqlite3_value_text(values[command])) == 0;
+  const int lacks_detail = settings->eDetail == FTS5_DETAIL_NONE;
+  const int must_know = is_switch || (lacks_detail && (settings->pgsz == 0 || settings->bSecureDelete));
+  int rc = must_know ? LoadAllSettings(settings, settings->iCookie) : SQLITE_OK;
+  if (rc != SQLITE_OK) return rc;
   const int is_on = is_switch ? sqlite3_value_int(values[command + 1]) > 0 : settings->bSecureDelete;
-  if (!is_on) return fts5UpdateMethod(table, count, values, rowid);
-  fts5SetVtabError((Fts5FullTable*)table, "'secure-delete' would damage %s, which has detail=none: set it to 0, or use detail=column",
-                   settings->zName);
-  return SQLITE_ERROR;
+  if (is_on && lacks_detail) {
+    fts5SetVtabError(table, "'secure-delete' would damage %s, which has detail=none: set it to 0, or use detail=column", settings->zName);
+    return SQLITE_ERROR;
+  }
+  if (is_on && !settings->bSecureDelete) {
+    fts5TripCursors(table);
+    rc = sqlite3Fts5StorageOptimize(table->pStorage);
+  }
+  return rc != SQLITE_OK ? rc : fts5UpdateMethod(given, count, values, rowid);
 }
 
 // bm25, highlight and snippet of FTS5 compare each match in the row with each phrase, and snippet with each match. A match has a byte
@@ -158,7 +184,7 @@ int dqlite_mend_modules(sqlite3* db) {
     fts3.xIntegrity = CheckOwnContent;
     fts5 = *ModuleOf(db, "fts5")->pModule;
     fts5.xIntegrity = CheckCurrentIndex;
-    fts5.xUpdate = UpdateUnlessItDamages;
+    fts5.xUpdate = UpdateBesideSecureDelete;
     fts5.xBegin = BeginWithoutTotals;
   }
   sqlite3_mutex_leave(mutex);

@@ -106,13 +106,23 @@ static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoi
 #define fts5CursorParseRank(...) DQLITE_RANK_##__VA_ARGS__)
 #define DQLITE_RANK_Fts5Config (fts5CursorParseRank)(Fts5Config
 #define DQLITE_RANK_pConfig CopyRank(pConfig
+#define fts5SegIterGotoPage(...) DQLITE_SKIP_##__VA_ARGS__)
+#define DQLITE_SKIP_Fts5Index (fts5SegIterGotoPage)(Fts5Index
+#define DQLITE_SKIP_p SkipUnlessEmptied(p
+#define fts5SegIterLoadDlidx(...) DQLITE_SKIP_LIST_##__VA_ARGS__)
+#define DQLITE_SKIP_LIST_Fts5Index (fts5SegIterLoadDlidx)(Fts5Index
+#define DQLITE_SKIP_LIST_p LoadSkipListOf(iPg, p
 struct Fts5Config;
+struct Fts5Index;
+struct Fts5SegIter;
 struct Fts5Cursor;
 struct sqlite3_value;
 struct Fts5Storage;
 static int LoadAllSettings(struct Fts5Config* settings, int version);
 static int CopyRank(struct Fts5Config* settings, struct Fts5Cursor* cursor, struct sqlite3_value* given);
 static int EmptyIndex(struct Fts5Storage* storage);
+static void SkipUnlessEmptied(struct Fts5Index* index, struct Fts5SegIter* rows, int page);
+static void LoadSkipListOf(int page, struct Fts5Index* index, struct Fts5SegIter* rows);
 // And for short_values.c.
 #define sqlite3BtreeInsert(...) DQLITE_INSERT_##__VA_ARGS__)
 #define DQLITE_INSERT_BtCursor (sqlite3BtreeInsert)(BtCursor

@@ -1,0 +1,41 @@
+/** Searches that FTS5 by itself answers wrongly after ordinary writes (native/sqlite/modules.c). */
+import test, { type ExecutionContext } from 'ava'
+import { clientOf, startNodes } from '../support/nodes.js'
+
+const set = (name: string, value: number): string => `INSERT INTO f (f, rank) VALUES ('${name}', ${value})`
+const secure = set('secure-delete', 1)
+
+/** A thousand apples and a thousand cherries, on many pages. */
+async function start(t: ExecutionContext, option: string) {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec(`CREATE VIRTUAL TABLE f USING fts5(a, ${option}); ${set('pgsz', 64)};
+    WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 2000) INSERT INTO f SELECT iif(i <= 1000, 'apple', 'cherry') FROM n`)
+  const count = async (words: string): Promise<number> => (await db.query('SELECT rowid FROM f(?)', [words])).length
+  return { db, count }
+}
+
+for (const detail of ['detail=full', 'detail=column']) {
+  test(`${detail}: a word does not get the rows of the next one by secure-delete`, async (t) => {
+    const { db, count } = await start(t, detail)
+    await db.exec(`${secure}; DELETE FROM f WHERE rowid BETWEEN 500 AND 1000`)
+    t.is(await count('apple AND cherry'), 0)
+    t.is(await count('apple'), 499)
+  })
+
+  test(`${detail}: secure-delete brings no word back that was replaced before it was switched on`, async (t) => {
+    const { db, count } = await start(t, detail)
+    await db.exec("INSERT INTO f (rowid, a) VALUES (0, 'secret'); INSERT INTO f (f) VALUES ('optimize')")
+    for (const word of ['other', 'secret']) await db.exec('UPDATE f SET a = ? WHERE rowid = 0', [word])
+    // These merge the new segments, and not the old one.
+    for (let i = 0; i < 16; i++) await db.exec("INSERT INTO f VALUES ('x')")
+    await db.exec(`${secure}; DELETE FROM f WHERE rowid = 0`)
+    t.is(await count('secret'), 0)
+  })
+}
+
+test('with tokendata a word that is absent behind a frequent one is no damage', async (t) => {
+  const { db, count } = await start(t, 'tokendata=1')
+  await db.exec("DELETE FROM f WHERE rowid > 1050; INSERT INTO f (f) VALUES ('optimize')")
+  t.is(await count('banana'), 0)
+  t.is(await count('cherry'), 50)
+})
