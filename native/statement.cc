@@ -20,6 +20,8 @@ extern "C" int dqlite_needs_schema(sqlite3_stmt* statement);
 extern "C" int dqlite_is_expired(sqlite3_stmt* statement);
 extern "C" int dqlite_is_outdated(sqlite3_stmt* statement);
 extern "C" void dqlite_expire(sqlite3_stmt* statement);
+extern "C" void dqlite_expire_all(sqlite3* db);
+extern "C" void dqlite_expire_old_explain(sqlite3_stmt* statement);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" void dqlite_spare_journal(sqlite3_stmt* statement);
 extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, int ends_at_change, void (*run)(void*), void* argument);
@@ -277,8 +279,9 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   }
   if (!rows_left_) {
     connection->NoticeDeferral();
-    // Its program points into the schema, and is only listed: nothing looks whether that was freed since.
-    if (sqlite3_stmt_isexplain(handle_) != 0) dqlite_expire(handle_);
+    dqlite_expire_old_explain(handle_);
+    // Those with a virtual table have to look at one more schema (UseView in sqlite/sqlite.c).
+    if ((kind_ & kAttach) != 0) dqlite_expire_all(connection->db_);
     connection->lacked_schema_ = LacksLargeSchema();
     const bool changes_large_schema = ChangesLargeSchema();  // on a worker too: the connection remembers that it is large
     if (!on_worker && (connection->lacked_schema_ || changes_large_schema)) return Outcome::kOverBudget;

@@ -1,4 +1,6 @@
 // Tests of sqlite/inner_statements.c and sqlite/modules.c: who ignores the failure of its own statements does no harm.
+#include <pthread.h>
+
 #include <utility>
 
 #include "test_engine_support.h"
@@ -260,4 +262,28 @@ TEST(ACursorKeepsItsRankWhileATriggerSetsAnother) {
                           "CREATE TABLE t(a UNIQUE); INSERT INTO t VALUES(1);"
                           "CREATE TRIGGER g AFTER UPDATE ON t BEGIN INSERT INTO f(f, rank) VALUES('rank', 'bm25(3)'); END").empty());
   CHECK(ExecOnThread(*connection, "INSERT INTO t SELECT iif(rowid > 1, rank, 1) FROM f('x') WHERE 1 ON CONFLICT DO UPDATE SET a = 5").empty());
+}
+
+TEST(AChainOfIndexesOfWordsEndsWithoutRecursion) {
+  const TestNode node;
+  const auto connection = node.Connect();
+  constexpr int kLinks = 500;
+  CHECK(Exec(*connection, "BEGIN; CREATE TABLE f0(a); PRAGMA writable_schema = ON").empty());
+  // CREATE would take a time that grows with the square.
+  CHECK(ExecOnThread(*connection, "WITH c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT " + std::to_string(kLinks) + R"()
+    INSERT INTO sqlite_schema
+    SELECT 'table', 'f' || n, 'f' || n, 0, format('CREATE VIRTUAL TABLE f%d USING fts4(a, content=v%d)', n, n) FROM c UNION ALL
+    SELECT 'view', 'v' || n, 'v' || n, 0, format('CREATE VIEW v%d AS SELECT 1 rowid, a FROM f%d WHERE 0', n, n - 1) FROM c)").empty());
+  CHECK(ExecOnThread(*connection, "PRAGMA writable_schema = RESET").empty());
+  for (int i = 1; i <= kLinks; i++) CHECK(ExecOnThread(*connection, "SELECT * FROM f" + std::to_string(i) + " WHERE rowid = 1").empty());
+  const auto last = Prepare(*connection, "SELECT * FROM f" + std::to_string(kLinks));
+  pthread_attr_t small;
+  pthread_attr_init(&small);
+  pthread_attr_setstacksize(&small, 128 << 10);
+  const auto close = [](void* given) -> void* {
+    static_cast<engine::Connection*>(given)->Close();
+    return nullptr;
+  };
+  pthread_t thread;
+  CHECK(pthread_create(&thread, &small, close, connection.get()) == 0 && pthread_join(thread, nullptr) == 0);
 }

@@ -116,14 +116,53 @@ static int CheckOwnContent(sqlite3_vtab* table, const char* schema, const char* 
   return ((Fts3Table*)table)->zContentTbl != 0 ? SQLITE_OK : fts3IntegrityMethod(table, schema, name, is_quick, problem);
 }
 
+// A table of FTS3 that is being written, on the stack of the thread that does it.
+typedef struct Update {
+  const sqlite3_vtab* table;
+  const struct Update* outer;
+} Update;
+
+static _Thread_local const Update* innermost_update;
+
+static int UpdateNoted(sqlite3_vtab* table, int count, sqlite3_value** values, sqlite3_int64* rowid) {
+  const Update update = {table, innermost_update};
+  innermost_update = &update;
+  const int rc = fts3UpdateMethod(table, count, values, rowid);
+  innermost_update = update.outer;
+  return rc;
+}
+
 // FTS3 writes what it has kept in memory, by an INSERT of which the client would be told in the place of its own.
+// Not at a savepoint of its own statements, as a trigger or a foreign key gives them: it would free the words that it is writing.
 static int SavepointWithoutTrace(sqlite3_vtab* table, int savepoint) {
+  for (const Update* update = innermost_update; update != 0; update = update->outer) {
+    if (update->table != table) continue;
+    TESTONLY(((Fts3Table*)table)->mxSavepoint = savepoint);
+    return SQLITE_OK;
+  }
   sqlite3* const db = ((Fts3Table*)table)->db;
   const i64 rowid = db->lastRowid, changes = db->nChange;
   const int rc = fts3SavepointMethod(table, savepoint);
   db->lastRowid = rowid;
   db->nChange = changes;
   return rc;
+}
+
+// The statements of an index of words hold the one that is its content, and so on: by recursion a chain would exhaust the stack.
+static int DisconnectInTurn(sqlite3_vtab* table) {
+  static _Thread_local sqlite3_vtab* waiting;  // linked by the place of their message: nothing may fail here
+  static _Thread_local int is_under_way;
+  sqlite3_free(table->zErrMsg);
+  table->zErrMsg = (char*)waiting;
+  waiting = table;
+  if (is_under_way) return SQLITE_OK;
+  for (is_under_way = 1; (table = waiting) != 0;) {
+    waiting = (sqlite3_vtab*)table->zErrMsg;
+    table->zErrMsg = 0;
+    (table->pModule->xSync == fts3SyncMethod ? fts3DisconnectMethod : fts5DisconnectMethod)(table);
+  }
+  is_under_way = 0;
+  return SQLITE_OK;
 }
 
 static void RefuseOptimize(sqlite3_context* context, int count, sqlite3_value** values) {
@@ -164,10 +203,11 @@ int dqlite_has_unwritten_words(sqlite3* db) {
   return 0;
 }
 
-// Called by a trigger on one of R-Tree's own tables it frees the node that is being written.
+// Called by a trigger on one of R-Tree's own tables it frees the node that is being written. Beside a temporary table: see UseView.
 static void CheckRtreeInQuery(sqlite3_context* context, int count, sqlite3_value** values) {
-  if (context->pVdbe->readOnly && context->pVdbe->db->nVdbeExec == 1) rtreecheck(context, count, values);
-  else sqlite3_result_error(context, "rtreecheck() is only for queries", -1);
+  const Vdbe* const program = context->pVdbe;
+  if (program->readOnly && program->db->nVdbeExec == 1 && !DbMaskTest(program->btreeMask, 1)) rtreecheck(context, count, values);
+  else sqlite3_result_error(context, "rtreecheck() is only for queries, without temporary tables", -1);
 }
 
 static Module* ModuleOf(sqlite3* db, const char* name) { return sqlite3HashFind(&db->aModule, name); }
@@ -180,12 +220,14 @@ int dqlite_mend_modules(sqlite3* db) {
   if (fts5.xIntegrity == 0) {
     fts3 = fts3Module;
     fts3.xSavepoint = SavepointWithoutTrace;
+    fts3.xUpdate = UpdateNoted;
     fts3.xFindFunction = FindFunction;
     fts3.xIntegrity = CheckOwnContent;
     fts5 = *ModuleOf(db, "fts5")->pModule;
     fts5.xIntegrity = CheckCurrentIndex;
     fts5.xUpdate = UpdateBesideSecureDelete;
     fts5.xBegin = BeginWithoutTotals;
+    fts3.xDisconnect = fts5.xDisconnect = DisconnectInTurn;
   }
   sqlite3_mutex_leave(mutex);
   ModuleOf(db, "fts3")->pModule = ModuleOf(db, "fts4")->pModule = &fts3;

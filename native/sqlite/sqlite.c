@@ -37,6 +37,13 @@ static void FinishProgram(struct Vdbe* program, struct Parse* parse);
 #define DQLITE_VIEW_pParse UseView(pParse
 struct Table;
 static int UseView(struct Parse* parse, struct Table* table);
+#define sqlite3UnlinkAndDeleteTable(...) DQLITE_DROP_TABLE_##__VA_ARGS__)
+#define DQLITE_DROP_TABLE_sqlite3 (sqlite3UnlinkAndDeleteTable)(sqlite3
+#define DQLITE_DROP_TABLE_db Drop(sqlite3UnlinkAndDeleteTable, db
+#define sqlite3UnlinkAndDeleteIndex(...) DQLITE_DROP_INDEX_##__VA_ARGS__)
+#define DQLITE_DROP_INDEX_sqlite3 (sqlite3UnlinkAndDeleteIndex)(sqlite3
+#define DQLITE_DROP_INDEX_db Drop(sqlite3UnlinkAndDeleteIndex, db
+static void Drop(void (*unlink)(struct sqlite3*, int, const char*), struct sqlite3* db, int schema, const char* name);
 #define sqlite3JournalOpen(...) DQLITE_JOURNAL_##__VA_ARGS__)
 #define DQLITE_JOURNAL_sqlite3_vfs (sqlite3JournalOpen)(sqlite3_vfs
 #define DQLITE_JOURNAL_0 (sqlite3JournalOpen)(0
@@ -293,9 +300,17 @@ static void FinishProgram(Vdbe* program, Parse* parse) {
 }
 
 // A program looks whether the schema has changed only if it reads a table. One with a view of constants would outlive that view.
+// And a virtual table's own statements may find any schema changed: that frees the temporary one too, under the running program.
 static int UseView(Parse* parse, Table* table) {
+  if (IsVirtual(table) && parse->db->aDb[1].pBt != 0) sqlite3CodeVerifyNamedSchema(parse, 0);
   if (IsView(table)) sqlite3CodeVerifySchema(parse, sqlite3SchemaToIndex(parse->db, table->pSchema));
   return (sqlite3ViewGetColumnNames)(parse, table);
+}
+
+// Programs point to what is freed here. SQLite tells them by the version of the schema alone, which anybody may set back.
+static void Drop(void (*unlink)(sqlite3*, int, const char*), sqlite3* db, int schema, const char* name) {
+  db->aDb[schema].pSchema->iGeneration++;
+  unlink(db, schema, name);
 }
 
 // There SQLite looks for no parent. But it only asks which trigger it has begun last, not whether it is done with that: REPLACE into
@@ -456,17 +471,27 @@ void dqlite_expire_all(sqlite3* db) { sqlite3ExpirePreparedStatements(db, 1); } 
 
 int dqlite_defers_foreign_keys(const sqlite3* db) { return (db->flags & SQLITE_DeferFKs) != 0; }
 
-// Its next run is that of another program, which may have other triggers and views. Not if that may be only for its new values.
-int dqlite_is_outdated(sqlite3_stmt* statement) {
-  const Vdbe* const program = (const Vdbe*)statement;
-  sqlite3* const db = program->db;
-  if ((program->expired && program->expmask == 0) || dqlite_forget_old_schema(db) != 0) return 1;
+// Than those that its connection has in memory.
+static int IsOfOtherSchemas(const Vdbe* program) {
+  const sqlite3* const db = program->db;
   for (const VdbeOp* step = program->aOp + program->aOp[0].p2; step->opcode == OP_Transaction; step++) {
     if (step->p5 == 0) continue;  // it does not look at the schema
     const Schema* const schema = step->p1 < db->nDb ? db->aDb[step->p1].pSchema : 0;
     if (schema == 0 || step->p3 != schema->schema_cookie || step->p4.i != schema->iGeneration) return 1;
   }
   return 0;
+}
+
+// Its next run is that of another program, which may have other triggers and views. Not if that may be only for its new values.
+int dqlite_is_outdated(sqlite3_stmt* statement) {
+  const Vdbe* const program = (const Vdbe*)statement;
+  return (program->expired && program->expmask == 0) || dqlite_forget_old_schema(program->db) != 0 || IsOfOtherSchemas(program);
+}
+
+// Before a run. The program of an EXPLAIN points into the schema, and is only listed: SQLite never looks whether that was freed.
+void dqlite_expire_old_explain(sqlite3_stmt* statement) {
+  Vdbe* const program = (Vdbe*)statement;
+  if (program->explain && IsOfOtherSchemas(program)) program->expired = 1;
 }
 
 // It makes a program of a text, and would give that up for lack of memory without a trace. Not so while it reads the schema,

@@ -1,4 +1,4 @@
-/** Searches that FTS5 by itself answers wrongly after ordinary writes (native/sqlite/modules.c). */
+/** Searches that SQLite by itself would answer wrongly (native/sqlite/modules.c). */
 import test, { type ExecutionContext } from 'ava'
 import { clientOf, startNodes } from '../support/nodes.js'
 
@@ -38,4 +38,11 @@ test('with tokendata a word that is absent behind a frequent one is no damage', 
   await db.exec("DELETE FROM f WHERE rowid > 1050; INSERT INTO f (f) VALUES ('optimize')")
   t.is(await count('banana'), 0)
   t.is(await count('cherry'), 50)
+})
+
+test('FTS4 keeps its index whole beside a foreign key to one of its own tables', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec(`CREATE VIRTUAL TABLE f USING fts4(a); CREATE TABLE l (a REFERENCES f_segments);
+    INSERT INTO f (rowid, a) VALUES (2, printf('%.3000c %.3000c c d', 'a', 'b')), (1, 'x')`)
+  t.like(await db.query('PRAGMA integrity_check'), [{ integrity_check: 'ok' }])
 })

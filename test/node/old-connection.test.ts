@@ -84,3 +84,31 @@ test("FTS5's secure-delete is refused where it would lose rows, until anybody sw
   await run(other, update)
   t.is(await old.value("SELECT count(*) FROM f('x')"), 2)
 })
+
+for (const [dropped, sql] of [
+  ['TABLE t', 'INSERT INTO t VALUES (1)'],
+  ['INDEX i', 'DELETE FROM t INDEXED BY i WHERE a = 1'],
+] as const)
+  test(`a statement does not outlive ${dropped} if the version of the schema is set back`, async (t) => {
+    const { old, other, run } = await start(t, 'CREATE TABLE t (a INT) STRICT; CREATE INDEX i ON t (a)')
+    await run(old, sql)
+    await run(old, `DROP ${dropped}; CREATE TABLE u (a)`)
+    await run(other, 'PRAGMA schema_version = 2')
+    t.regex(await old.exec(sql), /no such/)
+  })
+
+test('a temporary table is not freed under a statement, within which another finds the schema changed', async (t) => {
+  const { old, other, run } = await start(
+    t,
+    `CREATE VIRTUAL TABLE r USING rtree(i, a, b); CREATE VIRTUAL TABLE temp.pages USING dbstat(main);
+     CREATE TEMP TABLE t (a TEXT) STRICT; INSERT INTO t VALUES (1)`,
+  )
+  await run(other, 'CREATE TABLE z (a INT, b INT, c INT)')
+  await run(old, 'CREATE TEMP TABLE names AS SELECT name FROM pages')
+  t.regex(await old.exec("SELECT rtreecheck('r') FROM t"), /without temporary tables/)
+  const insert = "INSERT INTO t SELECT x'00' FROM pragma_table_list"
+  for (const change of ["ATTACH '' AS x; CREATE TABLE x.y (a); PRAGMA x.schema_version = 9", 'DETACH x']) {
+    t.regex(await old.exec(insert), /TEXT column t\.a$/)
+    await run(old, change)
+  }
+})
