@@ -280,7 +280,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   if (!rows_left_) {
     connection->NoticeDeferral();
     dqlite_expire_old_explain(handle_);
-    // Those with a virtual table have to look at one more schema (UseView in sqlite/sqlite.c).
+    // Some have to look at one more schema (FinishCoding in sqlite/inner_statements.c).
     if ((kind_ & kAttach) != 0) dqlite_expire_all(connection->db_);
     connection->lacked_schema_ = LacksLargeSchema();
     const bool changes_large_schema = ChangesLargeSchema();  // on a worker too: the connection remembers that it is large

@@ -145,6 +145,25 @@ static int Prepare(sqlite3* db, const char* sql, int bytes, unsigned flags, Vdbe
   return rc;
 }
 
+static int MayRunOthers(const VdbeOp* steps, int count) {
+  for (const VdbeOp* step = steps; step < steps + count; step++) {
+    if (step->p4type == P4_VTAB || step->opcode == OP_VCheck) return 1;
+    if (step->p4type == P4_FUNCCTX && strcmp(step->p4.pCtx->pFunc->zName, "rtreecheck") == 0) return 1;
+  }
+  return 0;
+}
+
+// An inner statement that finds any schema changed frees the temporary one, too. A program that points into that looks at all first.
+static void FinishCoding(Parse* parse) {
+  const Vdbe* const program = parse->pVdbe;
+  if (program != 0 && parse->nErr == 0 && DbMaskTest(parse->cookieMask, 1)) {
+    int runs_others = MayRunOthers(program->aOp, program->nOp);
+    for (const SubProgram* sub = program->pProgram; sub != 0; sub = sub->pNext) runs_others |= MayRunOthers(sub->aOp, sub->nOp);
+    if (runs_others) sqlite3CodeVerifyNamedSchema(parse, 0);
+  }
+  (sqlite3FinishCoding)(parse);
+}
+
 // Modules write also within Halt: before the commit, and when the statement's savepoint is released.
 static int SyncModules(sqlite3* db, Vdbe* program) {
   const int rc = (sqlite3VtabSync)(db, program);

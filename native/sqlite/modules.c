@@ -74,7 +74,8 @@ static int UpdateBesideSecureDelete(sqlite3_vtab* given, int count, sqlite3_valu
   Fts5Config* const settings = table->p.pConfig;
   const int command = 2 + settings->nCol;  // of an INSERT, before its value
   const int is_switch = sqlite3_value_type(values[0]) == SQLITE_NULL &&
-                        sqlite3_stricmp("secure-delete", (const char*)sqlite3_value_text(values[command])) == 0;
+                        sqlite3_stricmp("secure-delete", (const char*)sqlite3_value_text(values[command])) == 0 &&
+                        sqlite3_value_numeric_type(values[command + 1]) == SQLITE_INTEGER;
   const int lacks_detail = settings->eDetail == FTS5_DETAIL_NONE;
   const int must_know = is_switch || (lacks_detail && (settings->pgsz == 0 || settings->bSecureDelete));
   int rc = must_know ? LoadAllSettings(settings, settings->iCookie) : SQLITE_OK;
@@ -137,7 +138,9 @@ static int UpdateNoted(sqlite3_vtab* table, int count, sqlite3_value** values, s
 static int SavepointWithoutTrace(sqlite3_vtab* table, int savepoint) {
   for (const Update* update = innermost_update; update != 0; update = update->outer) {
     if (update->table != table) continue;
-    TESTONLY(((Fts3Table*)table)->mxSavepoint = savepoint);
+    Fts3Table* const own = (Fts3Table*)table;
+    own->iSavepoint = MIN(own->iSavepoint, savepoint);  // or a rollback to it would drop the words of earlier statements
+    TESTONLY(own->mxSavepoint = savepoint);
     return SQLITE_OK;
   }
   sqlite3* const db = ((Fts3Table*)table)->db;
@@ -203,11 +206,10 @@ int dqlite_has_unwritten_words(sqlite3* db) {
   return 0;
 }
 
-// Called by a trigger on one of R-Tree's own tables it frees the node that is being written. Beside a temporary table: see UseView.
+// Called by a trigger on one of R-Tree's own tables it frees the node that is being written.
 static void CheckRtreeInQuery(sqlite3_context* context, int count, sqlite3_value** values) {
-  const Vdbe* const program = context->pVdbe;
-  if (program->readOnly && program->db->nVdbeExec == 1 && !DbMaskTest(program->btreeMask, 1)) rtreecheck(context, count, values);
-  else sqlite3_result_error(context, "rtreecheck() is only for queries, without temporary tables", -1);
+  if (context->pVdbe->readOnly && context->pVdbe->db->nVdbeExec == 1) rtreecheck(context, count, values);
+  else sqlite3_result_error(context, "rtreecheck() is only for queries", -1);
 }
 
 static Module* ModuleOf(sqlite3* db, const char* name) { return sqlite3HashFind(&db->aModule, name); }

@@ -88,6 +88,9 @@ static void EncodeFrame(struct Wal* wal, unsigned page_number, unsigned size_pag
 #define sqlite3LockAndPrepare(...) DQLITE_PREPARE_##__VA_ARGS__)
 #define DQLITE_PREPARE_sqlite3 (sqlite3LockAndPrepare)(sqlite3
 #define DQLITE_PREPARE_db Prepare(db
+#define sqlite3FinishCoding(...) DQLITE_CODED_##__VA_ARGS__)
+#define DQLITE_CODED_Parse (sqlite3FinishCoding)(Parse
+#define DQLITE_CODED_pParse FinishCoding(pParse
 #define sqlite3VtabSync(...) DQLITE_SYNC_##__VA_ARGS__)
 #define DQLITE_SYNC_sqlite3 (sqlite3VtabSync)(sqlite3
 #define DQLITE_SYNC_db SyncModules(db
@@ -99,6 +102,7 @@ static int Execute(struct Vdbe* program);
 static int Halt(struct Vdbe* program);
 static int Prepare(struct sqlite3* db, const char* sql, int bytes, unsigned flags, struct Vdbe* old, struct sqlite3_stmt** statement,
                    const char** tail);
+static void FinishCoding(struct Parse* parse);
 static int SyncModules(struct sqlite3* db, struct Vdbe* program);
 static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoint);
 // And for modules.c.
@@ -300,9 +304,7 @@ static void FinishProgram(Vdbe* program, Parse* parse) {
 }
 
 // A program looks whether the schema has changed only if it reads a table. One with a view of constants would outlive that view.
-// And a virtual table's own statements may find any schema changed: that frees the temporary one too, under the running program.
 static int UseView(Parse* parse, Table* table) {
-  if (IsVirtual(table) && parse->db->aDb[1].pBt != 0) sqlite3CodeVerifyNamedSchema(parse, 0);
   if (IsView(table)) sqlite3CodeVerifySchema(parse, sqlite3SchemaToIndex(parse->db, table->pSchema));
   return (sqlite3ViewGetColumnNames)(parse, table);
 }

@@ -46,3 +46,15 @@ test('FTS4 keeps its index whole beside a foreign key to one of its own tables',
     INSERT INTO f (rowid, a) VALUES (2, printf('%.3000c %.3000c c d', 'a', 'b')), (1, 'x')`)
   t.like(await db.query('PRAGMA integrity_check'), [{ integrity_check: 'ok' }])
 })
+
+test('and beside a trigger there, when a later statement of the transaction fails', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec(`CREATE VIRTUAL TABLE f USING fts4(a); CREATE TABLE l (a);
+    CREATE TRIGGER h AFTER INSERT ON f_content BEGIN INSERT INTO l VALUES (1); END`)
+  await db.transaction((tx) => tx.exec("INSERT INTO f (docid, a) VALUES (1, 'x'), (2, 'x'); SAVEPOINT a"))
+  await db.transaction(async (tx) => {
+    await tx.exec('DELETE FROM f WHERE docid = 1')
+    await t.throwsAsync(tx.exec("INSERT INTO f (docid, a) VALUES (2, 'y')"), { message: /constraint/ })
+  })
+  t.is((await db.query("SELECT docid FROM f WHERE f MATCH 'x'")).length, 1)
+})

@@ -101,11 +101,12 @@ test('a temporary table is not freed under a statement, within which another fin
   const { old, other, run } = await start(
     t,
     `CREATE VIRTUAL TABLE r USING rtree(i, a, b); CREATE VIRTUAL TABLE temp.pages USING dbstat(main);
-     CREATE TEMP TABLE t (a TEXT) STRICT; INSERT INTO t VALUES (1)`,
+     CREATE TEMP TABLE t (a TEXT, g TEXT AS (a)) STRICT; INSERT INTO t VALUES (1)`,
   )
   await run(other, 'CREATE TABLE z (a INT, b INT, c INT)')
   await run(old, 'CREATE TEMP TABLE names AS SELECT name FROM pages')
-  t.regex(await old.exec("SELECT rtreecheck('r') FROM t"), /without temporary tables/)
+  await run(other, 'CREATE TABLE later (a)')
+  t.is(await old.value("SELECT rtreecheck('r') || typeof(g) FROM t"), 'oktext')
   const insert = "INSERT INTO t SELECT x'00' FROM pragma_table_list"
   for (const change of ["ATTACH '' AS x; CREATE TABLE x.y (a); PRAGMA x.schema_version = 9", 'DETACH x']) {
     t.regex(await old.exec(insert), /TEXT column t\.a$/)
