@@ -28,6 +28,9 @@ if(DQLITE_WERROR)
   list(APPEND WARNINGS -Werror)
 endif()
 set(CMAKE_EXPORT_COMPILE_COMMANDS ${DQLITE_NATIVE_TEST}) # for test/mutants, which compiles one file in another version
+# Most of a file's time goes to the standard templates, the same in each: so those of a target are compiled as one.
+option(CMAKE_UNITY_BUILD "compile the files of a target together" ON)
+set(CMAKE_UNITY_BUILD_BATCH_SIZE 0)
 set(VENDOR ${CMAKE_SOURCE_DIR}/native/vendor)
 
 add_library(vendor OBJECT
@@ -57,6 +60,7 @@ target_compile_definitions(vendor PRIVATE
   SQLITE_ENABLE_STMTVTAB
   SQLITE_ENABLE_UPDATE_DELETE_LIMIT
   SQLITE_LIKE_DOESNT_MATCH_BLOBS)
+set_target_properties(vendor PROPERTIES UNITY_BUILD OFF)
 target_include_directories(vendor PUBLIC ${VENDOR} ${VENDOR}/lz4)
 set(LZ4_SOURCES ${VENDOR}/lz4/lz4.c ${VENDOR}/lz4/lz4hc.c ${VENDOR}/lz4/lz4frame.c ${VENDOR}/lz4/xxhash.c)
 set_source_files_properties(${LZ4_SOURCES} PROPERTIES COMPILE_DEFINITIONS XXH_NAMESPACE=LZ4_)
@@ -90,8 +94,7 @@ target_compile_definitions(core PUBLIC ${SQLITE_API_OPTIONS})
 target_compile_options(core PRIVATE "$<$<COMPILE_LANGUAGE:CXX>:${WARNINGS}>")
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
   # gcc would copy a page with `rep movs`, which is slow on AMD's processors unless both ends are aligned alike.
-  set_source_files_properties(native/page_store.cc native/page_file.cc native/vfs.cc native/image.cc
-    PROPERTIES COMPILE_OPTIONS -mstringop-strategy=libcall)
+  target_compile_options(core PRIVATE $<$<COMPILE_LANGUAGE:CXX>:-mstringop-strategy=libcall>)
 endif()
 
 find_package(Threads REQUIRED)
@@ -146,8 +149,6 @@ if(DQLITE_NATIVE_TEST)
     target_link_options(${program} PRIVATE ${SANITIZE})
     target_link_libraries(${program} PRIVATE core vendor Threads::Threads ${CMAKE_DL_LIBS} m)
   endforeach()
-  # Most of a file's time goes to instrumenting the standard templates, the same in each: so all are compiled as one.
-  set_target_properties(core native_test native_fuzz PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 0)
 else()
   add_library(dqlite SHARED
     native/addon.cc

@@ -17,7 +17,7 @@ constexpr size_t kErrorBytesMax = 1000;
 constexpr std::chrono::microseconds kServeMax{2000};
 constexpr std::chrono::microseconds kPauseMax{100};
 
-napi_ref Keep(napi_env env, napi_value value) {
+napi_ref KeepIfObject(napi_env env, napi_value value) {
   napi_valuetype type = napi_undefined;
   napi_typeof(env, value, &type);
   napi_ref reference = nullptr;
@@ -56,7 +56,8 @@ bool IsEnding(napi_env env) {
 }  // namespace
 
 SqlFunctions::SqlFunctions(napi_env env, napi_value later, int call_ms_max, std::function<void()> tell_loop)
-    : env_(env), tell_loop_(std::move(tell_loop)), call_ms_max_(call_ms_max), limit_(call_ms_max), later_(Keep(env, later)) {}
+    : env_(env), tell_loop_(std::move(tell_loop)), call_ms_max_(call_ms_max), limit_(call_ms_max),
+      later_(KeepIfObject(env, later)) {}
 
 SqlFunctions::~SqlFunctions() { Stop(); }
 
@@ -67,9 +68,9 @@ void SqlFunctions::Add(napi_value definition) {
   const int flags = ToInt(env_, Get(env_, definition, "flags"));
   function->flags = SQLITE_UTF8 | ((flags & 1) != 0 ? SQLITE_DETERMINISTIC : 0) | ((flags & 2) != 0 ? SQLITE_DIRECTONLY : 0);
   function->bigints = (flags & 4) != 0;
-  function->call = Keep(env_, Get(env_, definition, "call"));
-  function->inverse = Keep(env_, Get(env_, definition, "inverse"));
-  function->result = Keep(env_, Get(env_, definition, "result"));
+  function->call = KeepIfObject(env_, Get(env_, definition, "call"));
+  function->inverse = KeepIfObject(env_, Get(env_, definition, "inverse"));
+  function->result = KeepIfObject(env_, Get(env_, definition, "result"));
   functions_.push_back(std::move(function));
 }
 
