@@ -239,7 +239,7 @@ class Gateway implements Client {
     socket.on('data', this.#onData)
     socket.on('drain', this.#onDrain)
     socket.on('end', this.#onGone)
-    socket.on('error', this.#onGone)
+    socket.on('error', this.#onReset)
     socket.on('close', this.#onGone)
     socket.on('close', () => this.#unsent.forget(socket))
     if (socket.destroyed) this.#onGone()
@@ -439,9 +439,11 @@ class Gateway implements Client {
     if (onPeer === undefined || !isReady) return this.#hangUp()
     wire.pause()
     const socket = wire instanceof DirectSocket ? wire.release() : (wire as Socket)
-    for (const event of ['drain', 'end', 'error', 'close'] as const)
-      wire.off(event, event === 'drain' ? this.#onDrain : this.#onGone)
     wire.off('data', this.#onData)
+    wire.off('drain', this.#onDrain)
+    wire.off('end', this.#onGone)
+    wire.off('error', this.#onReset)
+    wire.off('close', this.#onGone)
     this.#unsent.forget(wire)
     const rest = this.#stream.takeRest()
     this.#release()
@@ -568,11 +570,12 @@ class Gateway implements Client {
     socket.destroySoon()
   }
 
-  readonly #onGone = (reason?: unknown): void => {
+  readonly #onGone = (): void => this.#end({ isBreak: this.#texts !== undefined })
+  readonly #onReset = (): void => this.#end({ isBreak: true })
+
+  #end({ isBreak }: { readonly isBreak: boolean }): void {
     if (this.#isClosed) return
-    // 'close' brings a boolean.
-    if (this.handle !== undefined && (typeof reason === 'object' || this.#texts !== undefined))
-      this.#options.breaks?.count()
+    if (isBreak && this.handle !== undefined) this.#options.breaks?.count()
     this.#release()
     this.#socket.destroy()
     this.#onClosed()
