@@ -16,6 +16,8 @@ const member = new Authority().issue({ names: ['127.0.0.1'] })
 
 interface Stream {
   readonly send: (bytes: number) => void
+  readonly outbound: Outbound
+  readonly dialed: readonly net.Socket[]
   readonly ours: net.Socket
   /** Nobody reads it yet. */
   readonly theirs: net.Socket
@@ -55,7 +57,7 @@ async function connected(t: ExecutionContext, options: Partial<OutboundOptions> 
   }
   send(8)
   await until(() => dialed[0]?.writableLength === 0, 'connected')
-  return { send, ours: dialed[0]!, theirs: accepted[0]! }
+  return { send, outbound, dialed, ours: dialed[0]!, theirs: accepted[0]! }
 }
 
 test.serial('a stream that is blocked is given up, also if it was idle before', async (t) => {
@@ -91,3 +93,20 @@ test.serial('a large message is not given up while its bytes move', async (t) =>
     t.false(ours.destroyed)
   }
 })
+
+for (const isHeard of [true, false])
+  test.serial(
+    `connections that end count ${isHeard ? 'as breaks if the peer is heard' : 'not if only a proxy took them'}`,
+    async (t) => {
+      let losses = 0
+      const { send, outbound, dialed } = await connected(t, { reconnectMs: 1, onLost: () => void losses++ })
+      for (let round = 0; round < 4; round++) {
+        await until(() => dialed[round]?.writableLength === 0, 'connected')
+        if (isHeard) outbound.heard()
+        dialed[round]!.destroy()
+        await until(() => losses > round, 'it is lost')
+        send(8)
+      }
+      t.is(outbound.breaks.areFrequent, isHeard)
+    },
+  )
