@@ -150,7 +150,8 @@ if(DQLITE_NATIVE_TEST)
     target_link_libraries(${program} PRIVATE core vendor Threads::Threads ${CMAKE_DL_LIBS} m)
   endforeach()
 else()
-  add_library(dqlite SHARED
+  # A target of their own, or make would begin with them only when SQLite is done.
+  add_library(bindings OBJECT
     native/addon.cc
     native/clock_binding.cc
     native/core_binding.cc
@@ -160,19 +161,21 @@ else()
     native/call_limit.cc
     native/socket_binding.cc
     native/storage_binding.cc)
+  add_library(dqlite SHARED)
   if(NOT CMAKE_LIBRARY_OUTPUT_DIRECTORY)
     set(CMAKE_LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/Release) # where node-gyp-build looks
   endif()
   set_target_properties(dqlite PROPERTIES PREFIX "" SUFFIX ".node"
     LIBRARY_OUTPUT_DIRECTORY ${CMAKE_LIBRARY_OUTPUT_DIRECTORY})
+  target_include_directories(bindings PRIVATE $<TARGET_PROPERTY:core,INTERFACE_INCLUDE_DIRECTORIES>)
   # Node-API's own headers, pinned, so that no build needs Node's; uv.h alone comes from those, where there are any.
-  target_include_directories(dqlite SYSTEM PRIVATE ${VENDOR}/node-api ${VENDOR}/node-addon-api ${DQLITE_UV_INCLUDE})
-  target_compile_definitions(dqlite PRIVATE NAPI_VERSION=8 NODE_ADDON_API_DISABLE_DEPRECATED
+  target_include_directories(bindings SYSTEM PRIVATE ${VENDOR}/node-api ${VENDOR}/node-addon-api ${DQLITE_UV_INCLUDE})
+  target_compile_definitions(bindings PRIVATE ${SQLITE_API_OPTIONS} NAPI_VERSION=8 NODE_ADDON_API_DISABLE_DEPRECATED
     NODE_API_SWALLOW_UNTHROWABLE_EXCEPTIONS) # a worker being ended must not abort the process
   if(DQLITE_UV_INCLUDE)
-    target_compile_definitions(dqlite PRIVATE DQLITE_HAVE_UV)
+    target_compile_definitions(bindings PRIVATE DQLITE_HAVE_UV)
   endif()
-  target_compile_options(dqlite PRIVATE ${WARNINGS})
+  target_compile_options(bindings PRIVATE ${WARNINGS})
   # Node unloads an addon with the last Worker that has used it. Linked by zig it would leave its static destructors with
   # libc, which calls them at exit.
   target_link_options(dqlite PRIVATE LINKER:-z,nodelete)
@@ -186,10 +189,10 @@ else()
   check_cxx_source_compiles("#include <string>\nint main() { return std::string(\"x\").empty(); }" HAVE_STATIC_RUNTIME)
   if(DQLITE_SANITIZE_ADDON)
     target_compile_options(core PRIVATE ${SANITIZE})
-    target_compile_options(dqlite PRIVATE ${SANITIZE})
+    target_compile_options(bindings PRIVATE ${SANITIZE})
     target_link_options(dqlite PRIVATE ${SANITIZE})
   elseif(HAVE_STATIC_RUNTIME AND CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
     target_link_options(dqlite PRIVATE ${STATIC_RUNTIME} -Wl,--exclude-libs,ALL)
   endif()
-  target_link_libraries(dqlite PRIVATE core vendor Threads::Threads ${CMAKE_DL_LIBS} m)
+  target_link_libraries(dqlite PRIVATE bindings core vendor Threads::Threads ${CMAKE_DL_LIBS} m)
 endif()

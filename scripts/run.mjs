@@ -30,6 +30,10 @@ function beside(command, args) {
     child.on('close', (status, signal) => resolve({ status, signal, command }))
   })
 }
+/** A step gives how its program has ended, or nothing if it had nothing to do. None is left running when one fails. */
+async function all(...steps) {
+  for (const end of await Promise.all(steps)) if (end !== undefined) endWith(end)
+}
 
 function newest(entry) {
   if (!existsSync(entry)) return 0
@@ -49,17 +53,18 @@ function touch(output, began) {
   utimesSync(at(output), began, began)
 }
 
-function installLocked(dir) {
+async function installLocked(dir) {
   // npm would obey a NODE_ENV=production, or the --dry-run of an `npm pack` that runs us, and install nothing.
   const inAnyCase = ['--include=dev', '--no-dry-run']
   const quietly = ['--no-audit', '--no-fund', '--loglevel', 'error']
-  run('npm', ['ci', '--prefix', at(dir), ...inAnyCase, '--ignore-scripts', ...quietly])
-  writeFileSync(at(dir, 'node_modules/.dqlite-installed'), '')
+  const end = await beside('npm', ['ci', '--prefix', at(dir), ...inAnyCase, '--ignore-scripts', ...quietly])
+  if (end.status === 0) writeFileSync(at(dir, 'node_modules/.dqlite-installed'), '')
+  return end
 }
 function install() {
   if (!stale('node_modules/.dqlite-installed', ['package-lock.json'])) return
   console.log('dqlite: installing the development tools (npm ci)')
-  installLocked('.')
+  return installLocked('.')
 }
 /** Apart from the other tools: it is larger than all of them together, and only its adapter's tests need it. */
 function installPrisma() {
@@ -67,7 +72,7 @@ function installPrisma() {
   if (!stale(`${copy}/node_modules/.dqlite-installed`, [`${project}/package-lock.json`])) return
   console.log('dqlite: installing Prisma for the tests of its adapter (npm ci)')
   for (const name of ['package.json', 'package-lock.json']) cpSync(at(project, name), at(copy, name))
-  installLocked(copy)
+  return installLocked(copy)
 }
 async function buildAddon() {
   if (!stale('build/Release/dqlite.node', ['native', 'CMakeLists.txt', 'scripts/build-native.mjs'])) return
@@ -89,6 +94,8 @@ function removeOrphans() {
   return orphans.length > 0
 }
 async function buildTypeScript() {
+  const installed = await install()
+  if (installed !== undefined && installed.status !== 0) return installed
   // Who imported what is gone must hear of it.
   if (!removeOrphans() && !stale('dist/.built', [...compiled, 'tsconfig.json'])) return
   console.log('dqlite: compiling TypeScript')
@@ -101,11 +108,8 @@ async function buildTypeScript() {
   } else rmSync(at('dist/.built'), { force: true })
   return end
 }
-async function build() {
-  install()
-  // SQLite is one large file, which keeps one processor busy.
-  for (const end of await Promise.all([buildAddon(), buildTypeScript()])) if (end !== undefined) endWith(end)
-}
+/** SQLite is one large file, which takes longest, and needs nothing that is installed. */
+const build = () => all(buildAddon(), buildTypeScript())
 
 // For a job that runs until it is told to end: signals reach it, and its end is ours.
 function handOver(file, ...more) {
@@ -139,16 +143,16 @@ switch (job) {
     break
   case 'test':
     await build()
-    installPrisma()
+    await all(installPrisma())
     withoutAuthorities()
     // Many tests wait for processes of their own: twice as many files as processors keep these busy.
     node('node_modules/ava/entrypoints/cli.mjs', `--concurrency=${2 * availableParallelism()}`, ...args)
     break
   case 'install-prisma':
-    installPrisma()
+    await all(installPrisma())
     break
   case 'test-native':
-    install()
+    await all(install())
     node('scripts/build-native.mjs', '--test', ...args)
     break
   case 'test-sanitized':
@@ -183,12 +187,12 @@ switch (job) {
     node('dist/test/mutants/main.js', ...args)
     break
   case 'lint':
-    install()
+    await all(install())
     node('node_modules/oxlint/bin/oxlint', '--max-warnings', '0', ...linted, ...args)
     node('node_modules/oxfmt/bin/oxfmt', '--check', ...linted, 'scripts')
     break
   case 'format':
-    install()
+    await all(install())
     node('node_modules/oxfmt/bin/oxfmt', ...linted, 'scripts')
     break
   default:
