@@ -249,6 +249,14 @@ TEST(ASnippetOfManyMatchesIsNotMadeOnTheLoop) {
   }
 }
 
+TEST(ATemporaryTableIsNotFreedByWhatAFunctionRuns) {
+  const CarelessScene scene;
+  CHECK(ExecOnThread(*scene.connection, "CREATE TEMP TABLE own(a TEXT) STRICT").empty());
+  CHECK(ExecOnThread(*scene.node.Connect(), "CREATE TABLE later_one(a)").empty());
+  scene.node.Commit();
+  CHECK(ExecOnThread(*scene.connection, "INSERT INTO own VALUES(zeroblob(careless('SELECT * FROM t')))").ends_with("TEXT column own.a"));
+}
+
 TEST(AnRTreeIsNotCheckedWhileItIsWritten) {
   Scene scene("CREATE VIRTUAL TABLE f USING rtree(i, a, b); CREATE TRIGGER r AFTER INSERT ON f_node BEGIN SELECT rtreecheck('f'); END");
   CHECK(scene.Run({"INSERT INTO f VALUES(1, 1, 2)"}) == kFailed);

@@ -148,7 +148,9 @@ static int Prepare(sqlite3* db, const char* sql, int bytes, unsigned flags, Vdbe
 static int MayRunOthers(const VdbeOp* steps, int count) {
   for (const VdbeOp* step = steps; step < steps + count; step++) {
     if (step->p4type == P4_VTAB || step->opcode == OP_VCheck) return 1;
-    if (step->p4type == P4_FUNCCTX && strcmp(step->p4.pCtx->pFunc->zName, "rtreecheck") == 0) return 1;
+    // As rtreecheck does, and any function of an extension may.
+    const FuncDef* const function = step->p4type == P4_FUNCCTX ? step->p4.pCtx->pFunc : step->p4type == P4_FUNCDEF ? step->p4.pFunc : 0;
+    if (function != 0 && (function->funcFlags & (SQLITE_FUNC_BUILTIN | SQLITE_FUNC_UNSAFE)) == SQLITE_FUNC_UNSAFE) return 1;
   }
   return 0;
 }
