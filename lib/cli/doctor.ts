@@ -127,20 +127,22 @@ function withBroken(diagnosis: DirectoryDiagnosis, { file, problem }: BrokenFile
 }
 
 /** That this user may not write says nothing of the member's. After an error ext4 may tell only who syncs (`emergency_ro`). */
-async function isReadOnly(dir: string): Promise<boolean> {
+async function whyUnwritable(dir: string): Promise<string | undefined> {
   const synced = open(dir).then((handle) => sync(handle).finally(() => handle.close()))
   const answers = await Promise.allSettled([access(dir, constants.W_OK), synced])
-  return answers.some((each) => each.status === 'rejected' && (each.reason as NodeJS.ErrnoException).code === 'EROFS')
+  const codes = answers.map((each) => each.status === 'rejected' && (each.reason as NodeJS.ErrnoException).code)
+  if (codes.includes('EROFS'))
+    return 'the file system is read-only. If you have not asked for that, the kernel may have done it after an error'
+  return codes.includes('EIO') ? 'the directory cannot be synced (EIO)' : undefined
 }
 
 /** Only where nothing else is wrong. A node that runs there may have it by another mount, as in a container. */
 async function withMount(diagnosis: DirectoryDiagnosis): Promise<DirectoryDiagnosis> {
   const { dir, verdict, isInUse } = diagnosis
   if (!fine.has(verdict) || isInUse) return diagnosis
-  if (!(await isReadOnly(dir))) return diagnosis
-  const advice =
-    `No node starts here, because the file system is read-only. If you have not asked for that, the kernel may have done it ` +
-    `after an error: look at the disk (dmesg, fsck). By its files alone it is ${verdict}: ${diagnosis.advice}`
+  const why = await whyUnwritable(dir)
+  if (why === undefined) return diagnosis
+  const advice = `No node starts here, because ${why}: look at the disk (dmesg, fsck). By its files alone it is ${verdict}: ${diagnosis.advice}`
   return { ...diagnosis, verdict: 'readOnly', advice, repair: undefined }
 }
 

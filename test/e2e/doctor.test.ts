@@ -343,13 +343,14 @@ unless(mayMount ? undefined : 'nothing can be mounted here')('a read-only mount 
   t.regex(stdout, /^readOnly: No node starts here, .* By its files alone it is healthy/m)
 })
 
-test('nor is a file system that takes no writes after an error, though it is mounted for them', async (t) => {
-  const dir = temporaryDirectory(t)
-  const asExt4 = `data:text/javascript,
+for (const code of ['EROFS', 'EIO'])
+  test(`nor is a file system whose syncs fail with ${code}, though it is mounted for writes`, async (t) => {
+    const dir = temporaryDirectory(t)
+    const asExt4 = `data:text/javascript,
     import fs from 'node:fs'; import { syncBuiltinESMExports } from 'node:module';
-    fs.fsync = (_, done) => done(Object.assign(new Error(), { code: 'EROFS' })); syncBuiltinESMExports()`
-  const { stdout } = await t.throwsAsync<Error & { stdout: string }>(
-    promisify(execFile)(process.execPath, ['--import', asExt4, cliPath, 'doctor', dir]),
-  )
-  t.regex(stdout, /^readOnly: /m)
-})
+    fs.fsync = (_, done) => done(Object.assign(new Error(), { code: '${code}' })); syncBuiltinESMExports()`
+    const { stdout } = await t.throwsAsync<Error & { stdout: string }>(
+      promisify(execFile)(process.execPath, ['--import', asExt4, cliPath, 'doctor', dir]),
+    )
+    t.regex(stdout, /^readOnly: /m)
+  })
