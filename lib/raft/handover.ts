@@ -30,7 +30,14 @@ export function transfer(core: Core, request: number, to: ServerId | undefined):
     }
     leadership.proofIndex = core.log.lastIndex
   }
-  leadership.transfer = { request, to: target, isNamed: to !== undefined, isAsked: false, ticks: 0 }
+  leadership.transfer = {
+    request,
+    to: target,
+    isNamed: to !== undefined,
+    isAsked: false,
+    mayBeUnheard: false,
+    ticks: 0,
+  }
   leadership.share()
   leadership.isSendDue = true
   refreshLease(core, leadership)
@@ -64,8 +71,23 @@ export function targetGone(core: Core, id: ServerId): void {
   if (leadership?.transfer?.to !== id || leadership.transfer.isNamed) return
   const next = furthestVoter(core, leadership, id)
   if (next?.isReached !== true) return
-  leadership.transfer = { ...leadership.transfer, to: next.id, isAsked: false }
+  leadership.transfer = { ...leadership.transfer, to: next.id, isAsked: false, mayBeUnheard: false }
   leadership.isSendDue = true
+}
+
+export function targetUnreachable(core: Core, id: ServerId): void {
+  const transfer = core.leadership?.transfer
+  if (transfer?.to === id && transfer.isAsked) transfer.mayBeUnheard = true
+}
+
+/**
+ * It answers in our term, so it does not campaign, and nothing is appended until it does or the time is over. C asks only once
+ * (raft-wire §6.8); but who has heard the first question is no follower any more, and ignores the second.
+ */
+export function askAgainIfUnheard(core: Core, { transfer }: Leadership, answering: Progress): void {
+  if (transfer?.to !== answering.id || !transfer.mayBeUnheard || !mayAsk(core, answering)) return
+  transfer.mayBeUnheard = false
+  askToTakeOver(core, answering)
 }
 
 /** Asks the target once its log is like ours and all of it is committed. */
@@ -73,12 +95,16 @@ export function continueTransfer(core: Core, leadership: Leadership): void {
   const { transfer } = leadership
   if (transfer === undefined || transfer.isAsked) return
   const target = leadership.others.get(transfer.to)
-  if (target === undefined || target.matchIndex !== core.log.lastIndex) return
-  // What is under way is committed, and so answered, by us: its clients notice nothing.
-  if (core.commitIndex !== core.log.lastIndex) return
-  if (isShortOfVotes(core)) return
+  if (target === undefined || !mayAsk(core, target)) return
   transfer.isAsked = true
   askToTakeOver(core, target)
+}
+
+function mayAsk(core: Core, target: Progress): boolean {
+  if (target.matchIndex !== core.log.lastIndex) return false
+  // What is under way is committed, and so answered, by us: its clients notice nothing.
+  if (core.commitIndex !== core.log.lastIndex) return false
+  return !isShortOfVotes(core)
 }
 
 /**

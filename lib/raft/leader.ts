@@ -12,7 +12,7 @@ import { advancePromotion, tickPromotion } from './configuration-change.js'
 import { configurationByteLength, isOnlyVoter, majorityOf, voterCount } from './configuration.js'
 import type { Core, Peer } from './core.js'
 import { becomeFollower } from './follower.js'
-import { continueTransfer, isLeaving, succeedItself, tickTransfer } from './handover.js'
+import { askAgainIfUnheard, continueTransfer, isLeaving, succeedItself, tickTransfer } from './handover.js'
 import { Leadership, leadershipOf } from './leadership.js'
 import type { Progress } from './progress.js'
 import {
@@ -492,6 +492,7 @@ export function handleAppendEntriesResult(core: Core, from: Peer, message: Appen
   } else if (message.rejected !== 0) onRejection(core, leadership, progress, message)
   else onSuccess(core, leadership, progress, message.lastLogIndex)
   progress.sounding.onHeard(progress.confirmedQuestion, core.ticksSinceStart)
+  askAgainIfUnheard(core, leadership, progress)
 }
 
 function onRejection(core: Core, leadership: Leadership, progress: Progress, message: AppendEntriesResult): void {

@@ -28,6 +28,8 @@ interface Transfer {
   /** By who asked for it: no other one will do. */
   readonly isNamed: boolean
   isAsked: boolean
+  /** Something to the target was lost since it was asked, maybe that. */
+  mayBeUnheard: boolean
   ticks: number
 }
 

@@ -37,7 +37,7 @@ import {
 } from './follower.js'
 import { awaitsPromotion, change, serverGone } from './configuration-change.js'
 import { isShortOfVotes } from './electors.js'
-import { abdicateIfDue, heir, isLeaving, needOfTerm, targetGone, transfer } from './handover.js'
+import { abdicateIfDue, heir, isLeaving, needOfTerm, targetGone, targetUnreachable, transfer } from './handover.js'
 import {
   becomeLeader,
   handleAppendEntriesResult,
@@ -161,6 +161,7 @@ export class Raft {
         return undefined
       case 'unreachable':
         leaderUnreachable(core, event.to)
+        targetUnreachable(core, event.to)
         return undefined
       case 'gone':
         leaderGone(core, event.server)

@@ -41,6 +41,22 @@ test('a target that has everything is asked at once, and only once (dissertation
   t.deepEqual(askedOf(raft), [])
 })
 
+test('a target whose connection has broken is asked again when it answers as a follower', (t) => {
+  const raft = leader()
+  const askedAfterAnswer = (from: ServerId) => {
+    receive(raft, from, appended(2, 2))
+    return askedOf(raft)
+  }
+  transfer(raft, 3n)
+  t.is(askedOf(raft).length, 1)
+  raft.step({ type: 'unreachable', to: 2n })
+  t.deepEqual(askedAfterAnswer(3n), [])
+  raft.step({ type: 'unreachable', to: 3n })
+  t.deepEqual(askedAfterAnswer(2n), [])
+  t.deepEqual(askedAfterAnswer(3n), [[3n, 2, 2, 2]])
+  t.deepEqual(askedAfterAnswer(3n), [], 'once for each break')
+})
+
 test('a target that is behind is asked when it has everything (dissertation §3.10)', (t) => {
   const raft = leader()
   propose(raft)
