@@ -237,16 +237,27 @@ export class DatabaseHandle {
       this.lane.onInternalError(error)
       return
     }
+    const code = error instanceof DqliteError ? error.wire : undefined
+    if (code === undefined) this.#onUnforeseen(error)
     try {
       if (!this.#afterFailure(error instanceof Error ? error.message : '')) return
     } catch (second) {
       this.lane.onInternalError(second)
     }
-    if (error instanceof DqliteError && error.wire !== undefined)
-      this.#failure({ code: error.wire, message: error.message })
-    else {
-      this.lane.onInternalError(error)
-      this.#failure(failures.internal)
+    this.#failure(code === undefined ? failures.internal : { code, message: (error as Error).message })
+  }
+
+  /**
+   * Such as no memory for the answer, when the statement has run. Its client will take it that it has not: after a BEGIN it would
+   * write into a transaction that nobody commits. So that ends, as after an I/O error of SQLite's own.
+   */
+  #onUnforeseen(error: unknown): void {
+    this.lane.onInternalError(error)
+    try {
+      this.#cursor.statement?.reset() // this may commit, which must be while it has the turn
+      if (this.connection.inTransaction) this.#transaction.rollBack()
+    } catch (second) {
+      this.lane.onInternalError(second)
     }
   }
 
