@@ -213,7 +213,10 @@ class AioLogWriter final : public LogWriter {
     if (!in_flight_) return false;
     io_event event;
     timespec none{0, 0};
-    const long n = syscall(__NR_io_getevents, context_, 0, 1, &event, &none);
+    // The eventfd has been emptied: nothing would make anybody ask again.
+    long n;
+    do n = syscall(__NR_io_getevents, context_, 0, 1, &event, &none);
+    while (n < 0 && errno == EINTR);
     if (n != 1) return false;
     *result = event.res;
     in_flight_ = false;

@@ -634,7 +634,12 @@ export class RaftDriver implements Replicator {
     if (!this.#isRunning()) return
     this.#requests.askForConfirmation((event) => this.#raft.step(event))
     for (let ready = this.#takeReady(); ready !== undefined; ready = this.#takeReady()) {
-      this.#handle(ready)
+      try {
+        this.#handle(ready)
+      } catch (error) {
+        // The core gives a Ready once, and takes all of it for done.
+        this.#fail(error)
+      }
       if (this.#hasFailed()) return
     }
     if (this.#snapshots.isAwaited) this.#takeSnapshotIfDue()

@@ -287,7 +287,9 @@ class NodeFile implements DiskFile {
   }
   async #allocate(bytes: number, zeroes: boolean): Promise<boolean> {
     const result = await files.fallocate(this.fd, bytes, zeroes)
-    if (result === -osConstants.errno.EOPNOTSUPP || result === -osConstants.errno.ENOSYS) return false
+    // EINVAL: of a file system that does not know the mode. EPERM: of a filter of system calls.
+    const { EOPNOTSUPP, ENOSYS, EINVAL, EPERM } = osConstants.errno
+    if ([EOPNOTSUPP, ENOSYS, EINVAL, EPERM].includes(-result)) return false
     checked(result, 'fallocate')
     return true
   }
@@ -328,6 +330,9 @@ function directoryOf(fd: number): string | undefined {
     return undefined
   }
 }
+
+/** The last one keeps its lock: a file without a name so often in a row is of a file system that counts none. */
+const lockAttemptsMax = 20
 
 interface WayOfWriting {
   readonly method: LogWriterMethod
@@ -501,7 +506,7 @@ export class NodeDisk implements Disk {
     return links !== 1
   }
 
-  async lock(file: string): Promise<DiskLock | undefined> {
+  async lock(file: string, attempt = 1): Promise<DiskLock | undefined> {
     let isNew = true
     let handle: NodeFile
     try {
@@ -515,11 +520,11 @@ export class NodeDisk implements Disk {
     try {
       if (!(await tryFlock(handle))) return undefined
       // Who held it may have removed it meanwhile, and the lock of a file without a name keeps nobody out.
-      isOurs = (await promisify(fs.fstat)(handle.fd)).nlink > 0
+      isOurs = attempt === lockAttemptsMax || (await promisify(fs.fstat)(handle.fd)).nlink > 0
     } finally {
       if (!isOurs) await handle.close()
     }
-    return isOurs ? { isNew, release: () => handle.close() } : this.lock(file)
+    return isOurs ? { isNew, release: () => handle.close() } : this.lock(file, attempt + 1)
   }
 
   async isLocked(file: string): Promise<boolean> {

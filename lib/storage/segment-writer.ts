@@ -164,10 +164,15 @@ export class SegmentWriter {
   append(entries: readonly Entry[]): Promise<void> {
     if (this.#failed !== undefined) return Promise.reject(this.#failed)
     if (entries.length === 0) return this.drain()
-    for (let from = 0; from < entries.length;) {
-      const { to, bytes } = this.#cut(entries, from)
-      this.#encode(entries, from, to, bytes)
-      from = to
+    try {
+      for (let from = 0; from < entries.length;) {
+        const { to, bytes } = this.#cut(entries, from)
+        this.#encode(entries, from, to, bytes)
+        from = to
+      }
+    } catch (cause) {
+      // No memory. A batch may be half made.
+      this.#fail(diskFailed(`prepare entry ${this.#next} for the log`, cause))
     }
     return this.drain()
   }

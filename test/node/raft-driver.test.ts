@@ -36,6 +36,16 @@ test.serial('nothing overtakes a vote or a truncation, and no promise leaves bef
   }
 })
 
+test.serial('a Ready that is handled only in part ends the node, and not the process', async (t) => {
+  const { hand, did, directory, seen } = driven(t)
+  directory.log.append = () => {
+    throw new RangeError('Array buffer allocation failed')
+  }
+  hand(stored(4), { messages: to('a') })
+  t.deepEqual(await did(), [])
+  t.regex(seen.failures.join(), /stops taking part: RangeError/)
+})
+
 test.serial('what waited behind a vote is neither written nor promised by a node that has failed since', async (t) => {
   const { hand, hold, did, arrive, seen } = driven(t)
   const [endAppend, endVote] = [hold('append 4'), hold('vote')]

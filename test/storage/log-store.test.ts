@@ -53,6 +53,20 @@ test('what was appended is there after the process was killed', async (t) => {
   await again.close()
 })
 
+test('a log without memory for a write takes no more, is closed, and keeps what was durable', async (t) => {
+  const { disk, opened, log } = await fresh()
+  await log.append([configurationEntry(1)])
+  const alignedBuffer = disk.alignedBuffer.bind(disk)
+  disk.alignedBuffer = () => {
+    disk.alignedBuffer = alignedBuffer
+    throw new RangeError('no memory')
+  }
+  await t.throwsAsync(log.append(entriesBetween(2, 2, 4 * segmentBytes)), { message: /entry 2 .*no memory/ })
+  await t.throwsAsync(log.append([commandEntry(3)]), { code: 'DISK_FAILED' })
+  await opened.close()
+  t.is((await open(disk)).log.lastIndex, 1)
+})
+
 test('appends of one turn share a write, and resolve in order', async (t) => {
   const { disk, opened, log } = await fresh()
   await log.append([configurationEntry(1)])

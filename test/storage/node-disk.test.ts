@@ -427,3 +427,24 @@ test('a limit on the size of files is not blamed on the disk', (t) => {
   const error = diskFailed('write to open-1', systemError(os.constants.errno.EFBIG, 'write'))
   t.regex(diskFailure(error, '/data').message, /EFBIG.*\(ulimit -f, LimitFSIZE\)$/)
 })
+
+test.serial('a lock is taken also where no file has a name', async (t) => {
+  const file = path.join(temporaryDirectory(t), 'lock')
+  const { fstat } = fs
+  t.teardown(() => void (fs.fstat = fstat))
+  let looks = 0
+  Object.assign(fs, {
+    fstat: (_: number, done: (...answer: unknown[]) => void) =>
+      done(++looks > 100 ? new Error('no end') : null, { nlink: 0 }),
+  })
+  const disk = new NodeDisk()
+  const lock = await disk.lock(file)
+  t.true(await disk.isLocked(file))
+  await lock!.release()
+})
+
+test('an allocation that the system calls invalid is one that it does not support', async (t) => {
+  const file = await new NodeDisk().open(path.join(temporaryDirectory(t), 'file'), 'create')
+  t.teardown(() => file.close())
+  t.false(await file.allocate(0))
+})
