@@ -194,15 +194,17 @@ export class Succession {
   ifUnfit(nowMs: number, isInOffice: boolean): void {
     const { raft, watchdog, disk, stepDown, onWarning } = this.#options
     const stuck = watchdog.look(nowMs)
-    const isInTheWay = watchdog.lastsWithoutCommit(nowMs, this.#isInTheWay)
+    const isInTheWay = this.#isInTheWay
+    const commitsNothing = watchdog.lastsWithoutCommit(nowMs, isInTheWay || this.#losesEntries)
     const locksClientsOut = watchdog.locksClientsOut(nowMs, isInOffice)
     const staysFar = watchdog.staysFar(nowMs, raft.isFar)
     if (!isInOffice) return
     const starving = disk.isStalled ? this.#starving[0] : undefined
-    if (isInTheWay) {
+    if (commitsNothing && isInTheWay) {
       onWarning('this member steps down: nothing is committed, and voters wait for what it should read from its disk')
       stepDown()
-    } else if (stuck !== undefined) this.#onStuck(stuck, nowMs)
+    } else if (commitsNothing) this.#onLosingEntries(nowMs)
+    else if (stuck !== undefined) this.#onStuck(stuck, nowMs)
     else if (locksClientsOut) this.#makeWay(this.#descriptorPause, 'this one has no file descriptor left', nowMs)
     else if (starving !== undefined) this.ifUnread(starving)
     else if (staysFar) this.#onFar(nowMs)
@@ -237,6 +239,29 @@ export class Succession {
   #onBreaking(nowMs: number): void {
     if (this.#isTryingLinks) return
     this.#makeWay(this.#linkPause, 'the connections of this one keep breaking; look at its network', nowMs)
+  }
+
+  /** Heartbeats arrive, and entries end the connection: something on the way damages or refuses what is large. */
+  get #losesEntries(): boolean {
+    const { raft, keepsBreaking } = this.#options
+    if (raft.commitIndex >= raft.lastIndex) return false
+    const breaking = raft
+      .progress()
+      .filter(
+        ({ id, matchIndex }) => isVoter(raft.configuration, id) && matchIndex <= raft.commitIndex && keepsBreaking(id),
+      )
+    // Without them there is no majority: else it waits for something else, such as disks.
+    return voterCount(raft.configuration) - breaking.length < this.#majority && this.#othersSuffice
+  }
+
+  /** No handover: an heir would need those entries. */
+  #onLosingEntries(nowMs: number): void {
+    if (!this.#linkPause.isOver(nowMs)) return
+    this.#linkPause.begin(nowMs)
+    this.#options.onWarning(
+      'this member steps down: nothing is committed, as its connections break before entries arrive; look at its network',
+    )
+    this.#options.stepDown()
   }
 
   /** Decision 38. */

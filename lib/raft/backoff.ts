@@ -27,6 +27,11 @@ export class Backoff {
     if (excess > 0) this.untilTick = tick + chanceTicks + Math.min(2 ** (excess - 1) * this.#firstTicks, this.#ticksMax)
   }
 
+  /** To make way. With the longest log it would be the likeliest to win. */
+  onSteppedDown(tick: number): void {
+    this.untilTick = Math.max(this.untilTick, tick + this.#firstTicks)
+  }
+
   /** Another one leads, and commits. */
   reset(): void {
     this.untilTick = this.#terms = 0

@@ -145,7 +145,9 @@ export class Raft {
         core.isDiskStalled = event.isStalled
         return undefined
       case 'stepDown':
-        if (core.state === 'leader') becomeFollower(core, core.term)
+        if (core.state !== 'leader') return undefined
+        core.backoff.onSteppedDown(core.ticksSinceStart)
+        becomeFollower(core, core.term)
         return undefined
       case 'applied':
         applied(core, event.index)

@@ -168,7 +168,7 @@ export type RaftEvent =
   | { readonly type: 'persistFailed'; readonly first: Index }
   /** What our disk is like now. It says nothing about what it holds: that is `persisted`. */
   | { readonly type: 'disk'; readonly isFull: boolean; readonly isSlow: boolean; readonly isStalled: boolean }
-  /** A leader becomes a follower without a successor, as when it hears no majority. */
+  /** A leader becomes a follower without a successor, as when it hears no majority, and leaves the next election to the others. */
   | { readonly type: 'stepDown' }
   | { readonly type: 'applied'; readonly index: Index }
   /** A local snapshot is on disk: the log may be trimmed, keeping `trailing` entries before it. It may come again, with fewer. */

@@ -6,6 +6,7 @@ import {
   appended,
   barrier,
   electionTimeoutTicks,
+  leader,
   receive,
   server,
   settle,
@@ -64,9 +65,15 @@ test('to lead and commit for a moment is no reason to try sooner; who has led fo
       settle(raft)
     }
     t.is(raft.commitIndex, raft.lastIndex)
-    raft.step({ type: 'stepDown' })
+    while (raft.state === 'leader') tick(raft, 1)
     t.is(beginTerm(raft) > 1, isResting)
   }
+})
+
+test('a leader that makes way rests, too', (t) => {
+  const raft = leader()
+  raft.step({ type: 'stepDown' })
+  t.is(beginTerm(raft), 4)
 })
 
 test('it is forgotten when another leader commits, and not when that one is merely heard', (t) => {
