@@ -572,7 +572,8 @@ export class Client extends Calls {
   /**
    * Calls that were made before may end, for `timeoutMs` (default: the client's). Then those that run are cut with ABORTED,
    * transactions and those that still wait with CLOSED. A stream of which nobody asks for the next rows is not waited for, nor a
-   * leader that is not found in 5 s. Twice is fine. Do not await it in the callback of a transaction, which it waits for.
+   * leader that is not found in 5 s. Twice is fine; the first limit counts.
+   * Do not await it in the callback of a transaction, which it waits for.
    */
   async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     refuseUnknown('close', options, { timeoutMs: true })

@@ -3,10 +3,25 @@
  * which are allowed.
  */
 import { isBytes, isDate, type SqlValue } from '../codec/tuple.js'
+import { DqliteError } from '../errors.js'
 
 /** Values are encoded when a session is free, and again for each try: by then the caller may use array and buffers for others. */
 export const copyOf = (parameters: readonly SqlValue[]): SqlValue[] =>
   parameters.map((value) => {
-    if (isBytes(value)) return Buffer.from(value)
+    if (isBytes(value)) return bytesOf(value)
     return isDate(value) ? new Date(value) : value
   })
+
+/** Bytes that were transferred to another thread look empty, and `Buffer.from` takes them for that. */
+function bytesOf(value: Uint8Array): Buffer {
+  try {
+    if (value.length === 0) value.at(0)
+  } catch (cause) {
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      'a value is a buffer whose bytes were transferred: give a copy made before',
+      { cause },
+    )
+  }
+  return Buffer.from(value)
+}

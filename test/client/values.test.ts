@@ -1,5 +1,6 @@
 /** Values on their way to one of our nodes and back. */
 import test from 'ava'
+import { copyOf } from '../../lib/client/own-values.js'
 import { mock } from 'node:test'
 import { runInNewContext } from 'node:vm'
 import type { Calls } from '../../lib/client/calls.js'
@@ -74,4 +75,11 @@ test.serial('a write with a key copies its values once, and is known by them whe
     )
     t.is(copies.length, 1, time)
   }
+})
+
+test('a buffer that was transferred is not taken for an empty one', (t) => {
+  const bytes = new Uint8Array(8)
+  structuredClone(bytes, { transfer: [bytes.buffer] })
+  t.throws(() => copyOf([bytes]), { code: 'BAD_PARAMETER' })
+  t.deepEqual(copyOf([new Uint8Array()]), [Buffer.alloc(0)])
 })
