@@ -442,9 +442,10 @@ export class Statement {
     const packed = this.#native.rows(target.bytes, target.offset, target.batchBytes)
     const code = packed % rowsFactor
     const bytes = (packed - code) / rowsFactor
+    const outcome = this.#ended(code) // first: there may be no memory for the rows
     if (bytes > target.bytes.length - target.offset) this.#connection.takeRows(target)
     else target.filled(bytes)
-    return this.#ended(code)
+    return outcome
   }
 
   async rowsOnWorker(target: RowsBuffer, unbound: Unbound = []): Promise<StepOutcome> {

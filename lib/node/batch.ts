@@ -189,6 +189,10 @@ export class Batch implements Responder {
     this.#refuse(() => this.#client.fail(error))
   }
 
+  abort(error: unknown): void {
+    this.#conclude(() => this.#client.abort(error))
+  }
+
   part(message: Uint8Array): boolean {
     this.#keep(message)
     return true

@@ -238,8 +238,12 @@ export class DatabaseHandle {
       return
     }
     const code = error instanceof DqliteError ? error.wire : undefined
-    if (code === undefined) this.#onUnforeseen(error)
+    if (code === undefined) {
+      if (this.connection.inTransaction) return this.#abort(error)
+      this.lane.onInternalError(error)
+    }
     try {
+      if (code === undefined) this.#cursor.statement?.reset() // this may commit, which must be while it has the turn
       if (!this.#afterFailure(error instanceof Error ? error.message : '')) return
     } catch (second) {
       this.lane.onInternalError(second)
@@ -248,17 +252,13 @@ export class DatabaseHandle {
   }
 
   /**
-   * Such as no memory for the answer, when the statement has run. Its client will take it that it has not: after a BEGIN it would
-   * write into a transaction that nobody commits. So that ends, as after an I/O error of SQLite's own.
+   * Such as no memory for the answer, when the statement has run. After a failure the client would take it that it has not: for a
+   * BEGIN, write on into a transaction that nobody commits. And were that rolled back, its later statements would be committed alone.
    */
-  #onUnforeseen(error: unknown): void {
-    this.lane.onInternalError(error)
-    try {
-      this.#cursor.statement?.reset() // this may commit, which must be while it has the turn
-      if (this.connection.inTransaction) this.#transaction.rollBack()
-    } catch (second) {
-      this.lane.onInternalError(second)
-    }
+  #abort(error: unknown): void {
+    const responder = this.#end()
+    void this.close()
+    responder?.abort(error)
   }
 
   readonly #start = (): void => {

@@ -40,8 +40,6 @@ export interface Client extends Responder {
   onGone: (() => void) | undefined
   /** Of an answer that `answer` ends. `next` runs in a turn of its own, once the memory is the caller's again. */
   piece(bytes: Uint8Array, next: () => void): void
-  /** Cuts the connection: the answer has begun and cannot be completed. */
-  abort(error: unknown): void
 }
 
 /** This node's failure domain and weight, as DESCRIBE tells them; WEIGHT changes the weight until the next start. */

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { encodeResponse } from '../codec/client-protocol.js'
 import type { Failure } from './request-failures.js'
 
-/** Where the answer of a request goes. Exactly one of `answer`, `failure`, `fail` ends a request. */
+/** Where the answer of a request goes. Exactly one of `answer`, `failure`, `fail`, `abort` ends a request. */
 export interface Responder {
   /** Each request is a message of its own; absent: it is a part of one. */
   readonly sendsMessages?: true
@@ -24,6 +24,8 @@ export interface Responder {
   answer(message: Uint8Array): void
   failure(code: number, text: string): void
   fail(error: unknown): void
+  /** No answer would do: the connection ends, and with it its transaction. */
+  abort(error: unknown): void
   /** A message with more to follow. `false`: produce the next one when `resume` is called (the socket has drained). */
   part(message: Uint8Array, resume: () => void): boolean
   /** The request has had its slice of this turn of the loop: `resume` is called when other clients have had theirs. */
@@ -32,13 +34,19 @@ export interface Responder {
 
 /** Ends a request, if somebody still waits for that. */
 export function tell(responder: Responder | undefined, answer: Uint8Array | Failure): void {
-  if (ArrayBuffer.isView(answer)) responder?.answer(answer)
-  else responder?.failure(answer.code, answer.message)
+  if (responder === undefined) return
+  try {
+    if (ArrayBuffer.isView(answer)) responder.answer(answer)
+    else responder.failure(answer.code, answer.message)
+  } catch (error) {
+    // No memory. Nobody would answer again, and the caller may be amid the work of others.
+    responder.abort(error)
+  }
 }
 
 /** Whatever an interrupted request would have been answered, it is owed one EMPTY (§9.7). */
 export function onlyEmpty(responder: Responder): Responder {
   const answer = (): void => responder.answer(encodeResponse.empty())
   const never = (): never => assert.fail('an interrupted request has one answer')
-  return { answer, failure: answer, fail: answer, part: never, later: never }
+  return { answer, failure: answer, fail: answer, abort: (error) => responder.abort(error), part: never, later: never }
 }

@@ -1076,6 +1076,7 @@ async function withUnheardCommit(t: ExecutionContext, look: (typeof looksAtSchem
     answer: () => void answers.push('answer'),
     failure: (code, text) => void answers.push(`${code} ${text}`),
     fail: (error) => void answers.push((error as DqliteError).code),
+    abort: () => assert.fail(),
     part: () => assert.fail(),
     later: () => assert.fail(),
   }

@@ -325,30 +325,33 @@ test('a write that cannot be bound, or that throws, gives the turn back', async 
   t.is(server.internalErrors.length, 2)
 })
 
+function noMemory(): never {
+  throw new RangeError('Array buffer allocation failed')
+}
+
+test('an answer that cannot be sent when it is committed ends its own connection, and no other', async (t) => {
+  const { one, two } = await start(t)
+  const batch = Object.assign(sendBatch(one, 'INSERT INTO a VALUES(2)'), { answer: noMemory })
+  t.is(await exec(two, 'INSERT INTO a VALUES(3)'), 'ok')
+  t.is(await batch.ended(), 'aborted')
+})
+
 for (const [before, sql] of [
   ['SELECT 1', 'BEGIN IMMEDIATE'],
   ['BEGIN', 'INSERT INTO a VALUES(2)'],
 ] as const)
   test(`no transaction stays open after a ${sql} that has run, and cannot be answered`, async (t) => {
-    const { one, committed } = await start(t)
+    const { one, two, committed } = await start(t)
     await send(one, before, 'querySql').ended()
-    const writeResult = one.connection.writeResult.bind(one.connection)
-    one.connection.writeResult = () => {
-      one.connection.writeResult = writeResult
-      throw new RangeError('Array buffer allocation failed')
-    }
-    t.is(await exec(one, sql), '10 leader exec failed')
-    t.is(await exec(one, 'INSERT INTO a VALUES(3)'), 'ok')
+    one.connection.writeResult = noMemory
+    t.is(await exec(one, sql), 'aborted')
+    t.is(await exec(two, 'INSERT INTO a VALUES(3)'), 'ok')
     t.is(await committed(), '1,3')
   })
 
 test('a write whose rows cannot be sent is not left running when it gives the turn back', async (t) => {
   const { one, two, committed } = await start(t)
-  const request = Object.assign(new Request(), {
-    part: (): never => {
-      throw new RangeError('Array buffer allocation failed')
-    },
-  })
+  const request = Object.assign(new Request(), { part: noMemory })
   const sql = 'INSERT INTO a VALUES(2), (3) RETURNING zeroblob(50000)'
   one.query(request, one.connection.prepare(Buffer.from(sql)).statement!, none, 0, 0)
   t.is(await request.ended(), '10 leader exec failed')

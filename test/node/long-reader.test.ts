@@ -252,7 +252,7 @@ test('so is one whose INTERRUPT meets the end of its query on a worker', async (
       const answer = (): void => resolve('answered')
       const failure = (code: number, text: string): void => resolve(`${code} ${text}`)
       handle.execSql(
-        { answer, failure, fail, part: () => true, later: setImmediate },
+        { answer, failure, fail, abort: fail, part: () => true, later: setImmediate },
         Buffer.from(sql),
         new Uint8Array(),
         0,

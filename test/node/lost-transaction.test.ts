@@ -21,6 +21,7 @@ const ask = (handle: DatabaseHandle, verb: 'execSql' | 'querySql', sql: string, 
       answer: () => resolve('answered'),
       failure: (code, text) => resolve(`${code} ${text}`),
       fail,
+      abort: fail,
       part: (_, resume) => (setImmediate(onPart ?? resume), false),
       later: setImmediate,
     }

@@ -7,7 +7,7 @@ import { until } from './wire.js'
 
 /** Takes the first part of an answer and no more, as a full socket does. */
 export class Request implements Responder {
-  /** 'ok', 'empty', or 'code text'. */
+  /** 'ok', 'empty', 'aborted', or 'code text'. */
   outcome: string | undefined
   parts = 0
   /** The last one. */
@@ -25,6 +25,10 @@ export class Request implements Responder {
 
   fail(error: DqliteError): void {
     this.failure(error.wire!, error.message)
+  }
+
+  abort(): void {
+    this.outcome = 'aborted'
   }
 
   part(): boolean {
