@@ -194,16 +194,16 @@ export class Succession {
   ifUnfit(nowMs: number, isInOffice: boolean): void {
     const { raft, watchdog, disk, stepDown, onWarning } = this.#options
     const stuck = watchdog.look(nowMs)
-    const isInTheWay = this.#isInTheWay
-    const commitsNothing = watchdog.lastsWithoutCommit(nowMs, isInTheWay || this.#losesEntries)
+    const isInTheWay = watchdog.lastsWithoutCommit(nowMs, this.#isInTheWay)
+    const losesEntries = watchdog.keepsLosingEntries(nowMs, this.#losesEntries)
     const locksClientsOut = watchdog.locksClientsOut(nowMs, isInOffice)
     const staysFar = watchdog.staysFar(nowMs, raft.isFar)
     if (!isInOffice) return
     const starving = disk.isStalled ? this.#starving[0] : undefined
-    if (commitsNothing && isInTheWay) {
+    if (isInTheWay) {
       onWarning('this member steps down: nothing is committed, and voters wait for what it should read from its disk')
       stepDown()
-    } else if (commitsNothing) this.#onLosingEntries(nowMs)
+    } else if (losesEntries) this.#onLosingEntries(nowMs)
     else if (stuck !== undefined) this.#onStuck(stuck, nowMs)
     else if (locksClientsOut) this.#makeWay(this.#descriptorPause, 'this one has no file descriptor left', nowMs)
     else if (starving !== undefined) this.ifUnread(starving)
@@ -245,13 +245,10 @@ export class Succession {
   get #losesEntries(): boolean {
     const { raft, keepsBreaking } = this.#options
     if (raft.commitIndex >= raft.lastIndex) return false
-    const breaking = raft
-      .progress()
-      .filter(
-        ({ id, matchIndex }) => isVoter(raft.configuration, id) && matchIndex <= raft.commitIndex && keepsBreaking(id),
-      )
-    // Without them there is no majority: else it waits for something else, such as disks.
-    return voterCount(raft.configuration) - breaking.length < this.#majority && this.#othersSuffice
+    const served = this.#wellVotersWith(raft.commitIndex + 1)
+    const reached = this.#wellVotersWith(1).filter((id) => served.includes(id) || !keepsBreaking(id))
+    // With a majority of those and us it waits for something else, such as disks.
+    return reached.length + 1 < this.#majority && this.#othersSuffice
   }
 
   /** No handover: an heir would need those entries. */

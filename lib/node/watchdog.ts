@@ -12,6 +12,8 @@ import { Standstill } from './standstill.js'
 const descriptorLookMs = 1000
 /** So many in a row have found none: it is no burst. */
 const descriptorLooksMax = 3
+/** Connections that break by chance bring an entry through in this time; then stepping down would only put writes in doubt. */
+const losingMsMin = 9000
 
 export interface WatchdogOptions {
   readonly raft: Pick<Raft, 'lastApplied' | 'commitIndex'>
@@ -31,6 +33,7 @@ export class Watchdog {
   readonly #refusing: Standstill
   readonly #applying: Standstill
   readonly #committing: Standstill
+  readonly #losing: Standstill
   readonly #distance: Standstill
   #descriptorsDueMs = 0
   #looksWithoutDescriptor = 0
@@ -42,6 +45,7 @@ export class Watchdog {
     this.#refusing = new Standstill(heartbeatMs)
     this.#applying = new Standstill(heartbeatMs)
     this.#committing = new Standstill(heartbeatMs)
+    this.#losing = new Standstill(heartbeatMs)
     this.#distance = new Standstill(heartbeatMs)
   }
 
@@ -73,6 +77,12 @@ export class Watchdog {
   /** At every tick: it has been so at each, for longer than a disk is waited for. */
   lastsWithoutCommit(nowMs: number, isSo: boolean): boolean {
     return this.#committing.look(nowMs, isSo ? this.#options.raft.commitIndex : undefined) > this.#patienceMs
+  }
+
+  /** At every tick: it has been so at each, with no commit, for longer than bad luck lasts. */
+  keepsLosingEntries(nowMs: number, isSo: boolean): boolean {
+    const ms = this.#losing.look(nowMs, isSo ? this.#options.raft.commitIndex : undefined)
+    return ms > Math.max(losingMsMin, this.#patienceMs)
   }
 
   /** At every tick: it has been so at each, for longer than a hiccup. */

@@ -172,19 +172,22 @@ for (const [title, broken, pauseMs, leaves] of [
     ),
   )
 
-for (const [title, damaged, cut, leaves] of [
-  ['a leader whose heartbeats arrive, and whose entries are damaged, steps down once', [2, 3], [], true],
-  ['not if one follower gets them', [2], [], false],
-  ['nor if the others could elect nobody', [2], [3], false],
+for (const [title, damaged, cut, forMs, leaves] of [
+  ['a leader whose heartbeats arrive, and whose entries are damaged, steps down once', [2, 3], [], Infinity, true],
+  ['not if that is soon over', [2, 3], [], 8000, false],
+  ['nor if one follower gets them', [2], [], Infinity, false],
+  ['nor if the others could elect nobody', [2], [3], Infinity, false],
 ] as const)
   test.serial(title, (t) =>
     underLoad(
       async ({ nodes, warnings, links, network, outcomesIn }) => {
         links(cut, (from, to) => network.cut(from, to))
+        const endMs = performance.now() + forMs
         network.corrupt = (from, to, bytes) => {
+          if (performance.now() > endMs) return
           if (from === addressOf(1) && damaged.map(addressOf).includes(to) && bytes.length > 1400) bytes[1000]! ^= 1
         }
-        await outcomesIn(20_000)
+        await outcomesIn(25_000)
         t.is((await outcomesIn(20_000)).done, cut.length > 0 ? 0 : 10)
         t.is(warnings.filter((text) => text.includes('steps down')).length, leaves ? 1 : 0)
         t.is(nodes[0]!.status.state, leaves ? 'follower' : 'leader')
