@@ -194,8 +194,9 @@ export class Succession {
   ifUnfit(nowMs: number, isInOffice: boolean): void {
     const { raft, watchdog, disk, stepDown, onWarning } = this.#options
     const stuck = watchdog.look(nowMs)
-    const isInTheWay = watchdog.lastsWithoutCommit(nowMs, this.#isInTheWay)
-    const losesEntries = watchdog.keepsLosingEntries(nowMs, this.#losesEntries)
+    const isInTheWay = watchdog.lastsWithoutCommit('starvesVoters', nowMs, this.#isInTheWay)
+    const losesEntries = watchdog.lastsWithoutCommit('losesEntries', nowMs, this.#losesEntries)
+    const lacksDisks = watchdog.lastsWithoutCommit('lacksDisks', nowMs, isInOffice && this.#lacksDisks)
     const locksClientsOut = watchdog.locksClientsOut(nowMs, isInOffice)
     const staysFar = watchdog.staysFar(nowMs, raft.isFar)
     if (!isInOffice) return
@@ -203,7 +204,9 @@ export class Succession {
     if (isInTheWay) {
       onWarning('this member steps down: nothing is committed, and voters wait for what it should read from its disk')
       stepDown()
-    } else if (losesEntries) this.#onLosingEntries(nowMs)
+    } else if (losesEntries) this.#stepDown('its connections break before entries arrive', nowMs)
+    else if (lacksDisks && this.#othersSuffice)
+      this.#stepDown('it does not reach voters that others hear, and disks are full or stalled', nowMs)
     else if (stuck !== undefined) this.#onStuck(stuck, nowMs)
     else if (locksClientsOut) this.#makeWay(this.#descriptorPause, 'this one has no file descriptor left', nowMs)
     else if (starving !== undefined) this.ifUnread(starving)
@@ -251,13 +254,18 @@ export class Succession {
     return reached.length + 1 < this.#majority && this.#othersSuffice
   }
 
-  /** No handover: an heir would need those entries. */
-  #onLosingEntries(nowMs: number): void {
+  /** No majority of the voters is heard, and can store an entry. */
+  get #lacksDisks(): boolean {
+    const { state } = this.#options.disk
+    const storing = this.#voters.filter((one) => one.isHeard && !one.hasFullDisk && !one.hasStalledDisk)
+    return storing.length + Number(state !== 'full' && state !== 'stalled') < this.#majority
+  }
+
+  /** No handover: that waits until all is committed. */
+  #stepDown(why: string, nowMs: number): void {
     if (!this.#linkPause.isOver(nowMs)) return
     this.#linkPause.begin(nowMs)
-    this.#options.onWarning(
-      'this member steps down: nothing is committed, as its connections break before entries arrive; look at its network',
-    )
+    this.#options.onWarning(`this member steps down: nothing is committed, as ${why}; look at its network`)
     this.#options.stepDown()
   }
 
@@ -300,9 +308,13 @@ export class Succession {
     await roundTrip()
   }
 
-  /** Voters that are well make a majority without us. */
+  /** Voters that are well make a majority without us, with those that only they hear. Else leaving would cost the reads, too. */
   get #othersSuffice(): boolean {
-    return this.#wellVotersWith(1).length >= this.#majority
+    const well = this.#wellVotersWith(1)
+    const voters = this.#voters
+    const told = Math.max(0, ...voters.filter(({ id }) => well.includes(id)).map(({ strays }) => strays))
+    const silent = voters.filter(({ isHeard }) => !isHeard).length
+    return well.length + Math.min(told, silent) >= this.#majority
   }
 
   /** All that is captured, or leadership is lost. A transaction that had its turn already may be added meanwhile. */
@@ -349,12 +361,16 @@ export class Succession {
     return next
   }
 
+  /** But for us. */
+  get #voters(): ReturnType<Raft['progress']> {
+    const { raft } = this.#options
+    return raft.progress().filter(({ id }) => isVoter(raft.configuration, id))
+  }
+
   /** Slow disks last. */
   #wellVotersWith(index: Index): ServerId[] {
-    const { raft } = this.#options
-    return raft
-      .progress()
-      .filter(({ id, matchIndex }) => isVoter(raft.configuration, id) && matchIndex >= index)
+    return this.#voters
+      .filter(({ matchIndex }) => matchIndex >= index)
       .filter((one) => one.isHeard && !one.hasFullDisk && !one.hasStalledDisk && !one.isForgetful)
       .sort((a, b) => Number(b.hasGoodDisk) - Number(a.hasGoodDisk))
       .map(({ id }) => id)

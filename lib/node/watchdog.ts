@@ -15,6 +15,9 @@ const descriptorLooksMax = 3
 /** Connections that break by chance bring an entry through in this time; then stepping down would only put writes in doubt. */
 const losingMsMin = 9000
 
+/** Why a leader commits nothing. */
+type Plight = 'starvesVoters' | 'losesEntries' | 'lacksDisks'
+
 export interface WatchdogOptions {
   readonly raft: Pick<Raft, 'lastApplied' | 'commitIndex'>
   readonly limits: Pick<NodeLimits, 'heartbeatMs' | 'electionTimeoutMs' | 'slowDiskMs'>
@@ -32,8 +35,7 @@ export class Watchdog {
   readonly #refusals = new Set<Promise<unknown>>()
   readonly #refusing: Standstill
   readonly #applying: Standstill
-  readonly #committing: Standstill
-  readonly #losing: Standstill
+  readonly #plights: Readonly<Record<Plight, Standstill>>
   readonly #distance: Standstill
   #descriptorsDueMs = 0
   #looksWithoutDescriptor = 0
@@ -44,8 +46,11 @@ export class Watchdog {
     this.#patienceMs = Math.max(electionTimeoutMs, lateMax * slowDiskMs)
     this.#refusing = new Standstill(heartbeatMs)
     this.#applying = new Standstill(heartbeatMs)
-    this.#committing = new Standstill(heartbeatMs)
-    this.#losing = new Standstill(heartbeatMs)
+    this.#plights = {
+      starvesVoters: new Standstill(heartbeatMs),
+      losesEntries: new Standstill(heartbeatMs),
+      lacksDisks: new Standstill(heartbeatMs),
+    }
     this.#distance = new Standstill(heartbeatMs)
   }
 
@@ -74,15 +79,10 @@ export class Watchdog {
     return `does not get entry ${lastApplied + 1} applied, and waits for its disk`
   }
 
-  /** At every tick: it has been so at each, for longer than a disk is waited for. */
-  lastsWithoutCommit(nowMs: number, isSo: boolean): boolean {
-    return this.#committing.look(nowMs, isSo ? this.#options.raft.commitIndex : undefined) > this.#patienceMs
-  }
-
-  /** At every tick: it has been so at each, with no commit, for longer than bad luck lasts. */
-  keepsLosingEntries(nowMs: number, isSo: boolean): boolean {
-    const ms = this.#losing.look(nowMs, isSo ? this.#options.raft.commitIndex : undefined)
-    return ms > Math.max(losingMsMin, this.#patienceMs)
+  /** At every tick: it has been so at each, with no commit, for longer than a disk is waited for, or bad luck lasts. */
+  lastsWithoutCommit(plight: Plight, nowMs: number, isSo: boolean): boolean {
+    const ms = this.#plights[plight].look(nowMs, isSo ? this.#options.raft.commitIndex : undefined)
+    return ms > Math.max(this.#patienceMs, plight === 'losesEntries' ? losingMsMin : 0)
   }
 
   /** At every tick: it has been so at each, for longer than a hiccup. */

@@ -134,6 +134,7 @@ export function handleRequestVote(core: Core, from: Peer, message: RequestVote):
   //    we still name it: an old message with a higher term makes us forget its name, but not our promise.
   //    Who decides alone has no vote for others at all.
   if (core.decidesAlone || ((core.state === 'leader' || core.isSilentOnVotes) && !message.disruptLeader)) {
+    core.strays.onAsked(from.id, core.configuration, core.ticksSinceStart)
     answer(core, from, message, false)
     return
   }

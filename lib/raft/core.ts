@@ -9,6 +9,7 @@ import { ConfigurationHistory, isOnlyVoter, isVoter, voterCount } from './config
 import type { Leadership } from './leadership.js'
 import { Log } from './log.js'
 import type { LinkOptions } from './sounding.js'
+import { Strays } from './strays.js'
 import type {
   Configuration,
   Entry,
@@ -103,15 +104,20 @@ export interface Peer {
  *   bit 2: its disk is slow: it should not lead
  *   bit 3: it has lost entries: it does not campaign, and may vote for nobody of this term (decision 14)
  *   bit 4: its disk has stalled; with bit 2
- *   bits 8–31: for how long, in the unit of `now`; 0: it does not say
+ *   bits 5–7: so many voters have lately asked it for its vote (strays.ts), or more than seven
+ *   bits 8–31: for how long it keeps silent, in the unit of `now`; 0: it does not say
  */
 export const featureVoteSilence = 1
 export const featureDiskFull = 2
 export const featureDiskSlow = 4
 export const featureForgetful = 8
 export const featureDiskStalled = 16
+const strayUnit = 2 ** 5
+const straysMax = 7
 const silenceUnit = 2 ** 8
 const silenceMax = 2 ** 24 - 1
+
+export const toldStrays = (features: number): number => Math.floor((features % silenceUnit) / strayUnit)
 
 /** How long the sender of these features grants no vote after it has sent them; 0: it promises nothing. */
 export function promisedSilence(features: number): number {
@@ -191,6 +197,7 @@ export class Core {
   electionElapsedTicks = 0
   electionTimeoutTicks = 0
   readonly backoff: Backoff
+  readonly strays: Strays
   readonly silenceTicks: number
   /** Silence on votes after start. */
   readonly quietTicks: number
@@ -230,6 +237,7 @@ export class Core {
   ) {
     this.id = options.id
     this.backoff = new Backoff(options)
+    this.strays = new Strays(options)
     this.log = new Log(options.logCacheBytesMax, restored.snapshot, restored.entries)
     // A metadata file older than the log would let us vote twice in the log's last term.
     this.term = Math.max(restored.term, this.log.lastTerm)
@@ -294,7 +302,8 @@ export class Core {
       (this.isDiskFull ? featureDiskFull : 0) +
       (this.isDiskSlow ? featureDiskSlow : 0) +
       (this.isDiskStalled ? featureDiskStalled : 0)
-    return this.#features + disk + (this.#isForgetfulAt(persisted) ? featureForgetful : 0)
+    const strays = strayUnit * Math.min(this.strays.countAt(this.ticksSinceStart), straysMax)
+    return this.#features + disk + strays + (this.#isForgetfulAt(persisted) ? featureForgetful : 0)
   }
 
   heardLeader(): void {
@@ -316,6 +325,7 @@ export class Core {
     this.votedFor = undefined
     this.isVoteDirty = true
     this.verifiedIndex = 0
+    this.strays.forget()
     // Promised in the old term and not yet sent: the entries may never reach the disk (raft-wire §6.5).
     this.owedAck = undefined
   }

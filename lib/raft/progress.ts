@@ -9,6 +9,7 @@ import {
   featureDiskStalled,
   featureForgetful,
   featureVoteSilence,
+  toldStrays,
   type RaftOptions,
 } from './core.js'
 import { Sounding } from './sounding.js'
@@ -75,6 +76,11 @@ export class Progress {
 
   get isForgetful(): boolean {
     return (this.features & featureForgetful) !== 0
+  }
+
+  /** Voters that reach it, and hear no leader. */
+  get strays(): number {
+    return toldStrays(this.features)
   }
 
   get isHeard(): boolean {

@@ -90,6 +90,7 @@ type FollowerView = Readonly<
     | 'hasGoodDisk'
     | 'hasStalledDisk'
     | 'isForgetful'
+    | 'strays'
   >
 >
 
@@ -458,6 +459,7 @@ export class Raft {
         hasGoodDisk,
         hasStalledDisk,
         isForgetful,
+        strays,
       }) => ({
         id,
         matchIndex,
@@ -469,6 +471,7 @@ export class Raft {
         hasGoodDisk,
         hasStalledDisk,
         isForgetful,
+        strays,
       }),
     )
   }

@@ -13,6 +13,16 @@ type Link = readonly [from: string, to: string]
 /** To be served at its very beginning would prove little. */
 export const needsTime = (how: Ailment): boolean => !['crashed', 'in', 'out', 'both', 'frozen'].includes(how)
 
+export const bothWays = (one: string, other: string): Link[] => [
+  [one, other],
+  [other, one],
+]
+
+export function cutLinks(network: Victims['network'], links: readonly Link[]): Cure {
+  for (const link of links) network.cut(...link)
+  return () => links.forEach((link) => network.heal(...link))
+}
+
 /** `draw`: decides how bad it is. */
 export function afflict(cluster: Victims, machine: Machine, how: Ailment, draw: number): Cure {
   const { network, plan } = cluster
@@ -23,10 +33,7 @@ export function afflict(cluster: Victims, machine: Machine, how: Ailment, draw: 
   const inward = others.map((other): Link => [other, station.address])
   const outward = others.map((other): Link => [station.address, other])
   const links = [...inward, ...outward]
-  const cut = (which: readonly Link[]): Cure => {
-    for (const link of which) network.cut(...link)
-    return () => which.forEach((link) => network.heal(...link))
-  }
+  const cut = (which: readonly Link[]): Cure => cutLinks(network, which)
   switch (how) {
     case 'crashed':
       cluster.crash(machine, false)

@@ -3,7 +3,7 @@
  * ailing at first. Then everybody is there, and all members agree. Does not know what has gone wrong before.
  */
 import type { Raft } from '../raft/raft.js'
-import { afflict, needsTime } from './ailments.js'
+import { afflict, bothWays, cutLinks, needsTime } from './ailments.js'
 import { checkIdle } from './bounds.js'
 import type { Victims } from './faults.js'
 import { checkHistory } from './history.js'
@@ -103,11 +103,12 @@ export class Calm {
     return this.#cluster.plan.absence?.how === 'crashed' && this.#absent.includes(machine)
   }
 
-  async #serveWithout(absent: readonly Machine[], { how }: Absence): Promise<void> {
+  async #serveWithout(absent: readonly Machine[], { how, isHalfCut }: Absence): Promise<void> {
     const { world, plan, machines, watch } = this.#cluster
     const names = absent.map(({ name }) => name).join(' and ')
     world.trace(`without ${names} (${how})`)
     const cures = absent.map((one) => afflict(this.#cluster, one, how, plan.seed + one.number))
+    if (isHalfCut === true) cures.push(this.#cutFromOne(absent))
     for (const machine of machines) this.#cluster.start(machine)
     if (needsTime(how)) {
       this.#cluster.serve('early')
@@ -122,6 +123,16 @@ export class Calm {
     world.trace(`${names} come back`)
     this.#absent = []
     for (const cure of cures) cure()
+  }
+
+  #cutFromOne(absent: readonly Machine[]): () => void {
+    const { machines, network, world } = this.#cluster
+    const other = machines.find((machine) => !absent.includes(machine))!
+    world.trace(`and cut off from ${other.name}`)
+    return cutLinks(
+      network,
+      absent.flatMap(({ station }) => bothWays(station.address, other.station.address)),
+    )
   }
 
   get #lives(): string {

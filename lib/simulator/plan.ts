@@ -62,6 +62,8 @@ export type Ailment = (typeof ailments)[number]
 /** Who is away when the calm begins: as many voters as a cluster can do without. */
 export interface Absence {
   readonly how: Ailment
+  /** Besides, they do not reach one of the others. */
+  readonly isHalfCut?: boolean
   /** The leader first; then the others, from this one on. */
   readonly takesLeader: boolean
   readonly first: number
@@ -303,7 +305,7 @@ export function drawPlan(
   const ailing = random.fork()
   const ailment = ailing.chance(0.5) &&
     seed >= crowdSeedMin &&
-    !without.has('ailments') && { how: ailing.pick(ailments) }
+    !without.has('ailments') && { how: ailing.pick(ailments), isHalfCut: ailing.chance(0.3) }
   const shortage = random.fork()
   const isShort = shortage.chance(0.1) && seed >= crowdSeedMin && !without.has('shortage')
   // Narrow links are a habit, with a stream of their own.

@@ -1,15 +1,17 @@
-/** More writes than the links between members carry, and links that break (decisions 38 and 39). In virtual time, with the default limits. */
+/** More writes than the links between members carry, and links that break (decisions 37 to 39). In virtual time, with the default limits. */
 import test from 'ava'
 import { addressOf, members, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { Client } from '../../lib/client/client.js'
 import type { DqliteError } from '../../lib/errors.js'
 import type { Node } from '../../lib/node/node.js'
+import type { SlowDisk } from '../../lib/simulator/slow-disk.js'
 
 const writers = 24
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
 interface Scene {
   readonly nodes: readonly Node[]
+  readonly disks: readonly SlowDisk[]
   readonly warnings: readonly string[]
   /** Does something to both ways between these and all others. */
   readonly links: (of: readonly number[], act: (from: string, to: string) => void) => void
@@ -18,19 +20,22 @@ interface Scene {
   readonly outcomesIn: (ms: number) => Promise<Record<'done' | 'none' | 'unknown', number>>
 }
 
-/** Three voters, of which the first leads, and writers who try on whatever comes of it. */
+/** Voters, of which the first leads, and writers who try on whatever comes of it. */
 async function underLoad(
   story: (scene: Scene) => Promise<void>,
-  { rowBytes = 50_000, count = writers } = {},
+  { rowBytes = 50_000, count = writers, voters = 3 } = {},
 ): Promise<void> {
   const cluster = new VirtualCluster()
   const nodes: Node[] = []
+  const disks: SlowDisk[] = []
+  const ids = Array.from({ length: voters }, (_, at) => at + 1)
   const warnings: string[] = []
   await cluster.run(async () => {
-    for (const member of members) nodes.push(await cluster.start(member, { onWarning: (text) => warnings.push(text) }))
+    const onWarning = (text: string): void => void warnings.push(text)
+    for (const id of ids) nodes.push(await cluster.start(id, { onWarning }, (disk) => disks.push(disk)))
     await cluster.do(async () => {
       await using db = new Client({ ...cluster.reach, database: 'app', sessionsMax: writers })
-      for (const id of [2, 3]) await db.add({ id, address: addressOf(id) })
+      for (const id of ids.slice(1)) await db.add({ id, address: addressOf(id) })
       await db.exec('CREATE TABLE t (x)')
       let outcomes = { done: 0, none: 0, unknown: 0 }
       let isOver = false
@@ -46,11 +51,12 @@ async function underLoad(
       const writing = Promise.all(Array.from({ length: count }, write))
       await story({
         nodes,
+        disks,
         warnings,
         network: cluster.network,
         links: (of, act) => {
-          for (const from of members)
-            for (const to of members)
+          for (const from of ids)
+            for (const to of ids)
               if (from !== to && (of.includes(from) || of.includes(to))) act(addressOf(from), addressOf(to))
         },
         outcomesIn: async (ms) => {
@@ -172,26 +178,49 @@ for (const [title, broken, pauseMs, leaves] of [
     ),
   )
 
-for (const [title, damaged, cut, forMs, leaves] of [
-  ['a leader whose heartbeats arrive, and whose entries are damaged, steps down once', [2, 3], [], Infinity, true],
-  ['not if that is soon over', [2, 3], [], 8000, false],
-  ['nor if one follower gets them', [2], [], Infinity, false],
-  ['nor if the others could elect nobody', [2], [3], Infinity, false],
-] as const)
+const damagedTo =
+  (ids: number[], forMs = Infinity) =>
+  ({ network }: Scene): void => {
+    const endMs = performance.now() + forMs
+    network.corrupt = (from, to, bytes) => {
+      if (performance.now() > endMs) return
+      if (from === addressOf(1) && ids.map(addressOf).includes(to) && bytes.length > 1400) bytes[1000]! ^= 1
+    }
+  }
+const hanging =
+  (id: number) =>
+  ({ disks }: Scene): void =>
+    disks[id - 1]!.freeze()
+
+// `dead`: cut off from everybody; `strays`: from the leader.
+for (const { title, ail, voters = 3, dead = [], strays = [], stays = false } of [
+  { title: 'a leader whose heartbeats arrive, and whose entries are damaged, steps down once', ail: damagedTo([2, 3]) },
+  { title: 'also among five, if one gets them', ail: damagedTo([2, 3, 4]), voters: 5 },
+  { title: 'also if it does not reach one follower at all', ail: damagedTo([2]), strays: [3] },
+  { title: 'not if that is soon over', ail: damagedTo([2, 3], 8000), stays: true },
+  { title: 'nor if one follower of two gets them', ail: damagedTo([2]), stays: true },
+  { title: 'nor if the others could elect nobody', ail: damagedTo([2]), dead: [3], stays: true },
+  { title: 'a leader whose disk hangs steps down for a voter that only the others hear', ail: hanging(1), strays: [3] },
+  { title: 'also among five, beside a dead one', ail: hanging(1), voters: 5, strays: [4], dead: [5] },
+  { title: 'also if the disk is that of a follower that it needs', ail: hanging(2), voters: 5, strays: [4, 5] },
+  { title: 'not while it can commit', ail: hanging(2), voters: 5, strays: [5], stays: true },
+  { title: 'nor for a voter that nobody hears', ail: hanging(1), dead: [3], stays: true },
+])
   test.serial(title, (t) =>
     underLoad(
-      async ({ nodes, warnings, links, network, outcomesIn }) => {
-        links(cut, (from, to) => network.cut(from, to))
-        const endMs = performance.now() + forMs
-        network.corrupt = (from, to, bytes) => {
-          if (performance.now() > endMs) return
-          if (from === addressOf(1) && damaged.map(addressOf).includes(to) && bytes.length > 1400) bytes[1000]! ^= 1
-        }
-        await outcomesIn(25_000)
-        t.is((await outcomesIn(20_000)).done, cut.length > 0 ? 0 : 10)
-        t.is(warnings.filter((text) => text.includes('steps down')).length, leaves ? 1 : 0)
-        t.is(nodes[0]!.status.state, leaves ? 'follower' : 'leader')
+      async (scene) => {
+        const { nodes, disks, warnings, links, network, outcomesIn } = scene
+        links(dead, (from, to) => network.cut(from, to))
+        links(strays, (from, to) => {
+          if ([from, to].includes(addressOf(1))) network.cut(from, to)
+        })
+        ail(scene)
+        await outcomesIn(30_000)
+        t.is((await outcomesIn(20_000)).done, stays && dead.length > 0 ? 0 : 10)
+        t.is(warnings.filter((text) => text.includes('steps down')).length, stays ? 0 : 1)
+        t.is(nodes[0]!.status.state === 'leader', stays)
+        for (const disk of disks) disk.thaw()
       },
-      { rowBytes: 10, count: 1 },
+      { rowBytes: 10, count: 1, voters },
     ),
   )

@@ -239,7 +239,14 @@ test.serial(
   async (t) => {
     const { become, hand, steps, directory } = driven(t)
     directory.snapshots.openNewest = () => Promise.reject(broken)
-    const well = { mayBeC: true, hasFullDisk: false, hasGoodDisk: true, hasStalledDisk: false, isForgetful: false }
+    const well = {
+      mayBeC: true,
+      hasFullDisk: false,
+      hasGoodDisk: true,
+      hasStalledDisk: false,
+      isForgetful: false,
+      strays: 0,
+    }
     const able = { matchIndex: 5, nextIndex: 6, state: 'replicate', isHeard: true, ...well } as const
     const others = [{}, {}, { matchIndex: 4 }, { isHeard: false }, { hasFullDisk: true }, {}].map((lack, i) => ({
       ...able,

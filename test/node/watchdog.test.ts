@@ -44,7 +44,7 @@ test('a leader is in the way only if that lasts, and nothing is committed meanwh
     onWarning: t.fail,
   })
   let nowMs = 0
-  const tick = (isSo = true): boolean => watchdog.lastsWithoutCommit((nowMs += 100), isSo)
+  const tick = (isSo = true): boolean => watchdog.lastsWithoutCommit('starvesVoters', (nowMs += 100), isSo)
   const inTwoSeconds = (): boolean => Array.from({ length: 20 }, () => tick()).includes(true)
   t.false(inTwoSeconds())
   raft.commitIndex++

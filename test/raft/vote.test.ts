@@ -20,7 +20,7 @@ import {
   tick,
   voteResult,
 } from './support.js'
-import { promisedSilence, voteSilenceTicks } from '../../lib/raft/core.js'
+import { promisedSilence, toldStrays, voteSilenceTicks } from '../../lib/raft/core.js'
 import type { Raft } from '../../lib/raft/raft.js'
 import type { RequestVote } from '../../lib/raft/types.js'
 
@@ -337,4 +337,23 @@ test('messages from ourselves and from id 0 are ignored', (t) => {
   for (const id of [0n, 1n]) receive(raft, id, requestVote(9, [9, 9]))
   t.is(raft.term, 1)
   t.is(raft.ready(), undefined)
+})
+
+test('a follower tells its leader how many voters ask for its vote, until they stop or another one leads (decision 37)', (t) => {
+  const raft = server({ configuration: members('1', '2', '3', '4', '5') })
+  const told = (term = 1): number => {
+    receive(raft, 2n, append(term, [1, 1]))
+    const { messages, messagesAfterPersist } = take(raft)
+    return toldStrays(ofType([...messages, ...messagesAfterPersist], 'appendEntriesResult')[0]!.features)
+  }
+  const ask = (from: bigint) => answerTo(raft, requestVote(2, [1, 1], { preVote: true }), from)
+  t.is(told(), 0)
+  for (const from of [3n, 4n, 4n, 9n]) ask(from)
+  for (let ticks = 0; ticks <= 2 * electionTimeoutTicks; ticks++) {
+    t.is(told(), 2)
+    tick(raft, 1)
+  }
+  t.is(told(), 0)
+  ask(3n)
+  t.deepEqual([told(), told(2)], [1, 0])
 })
