@@ -179,7 +179,9 @@ function leavable<T>(results: AsyncGenerator<T, void>, left: AbortController): A
       left.abort()
       return end(argument)
     }
-  results.return = leaving(results.return.bind(results))
-  results.throw = leaving(results.throw.bind(results))
-  return results
+  // With `node --frozen-intrinsics` an assignment would throw.
+  return Object.defineProperties(results, {
+    return: { value: leaving(results.return.bind(results)) },
+    throw: { value: leaving(results.throw.bind(results)) },
+  })
 }

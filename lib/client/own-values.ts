@@ -2,7 +2,7 @@
  * Values of a statement that stay what they were when it was made. Knows which kinds of values can change; does not know
  * which are allowed.
  */
-import { isBytes, isDate, type SqlValue } from '../codec/tuple.js'
+import { isBytes, isDate, isTransferred, type SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 
 /** Values are encoded when a session is free, and again for each try: by then the caller may use array and buffers for others. */
@@ -12,16 +12,8 @@ export const copyOf = (parameters: readonly SqlValue[]): SqlValue[] =>
     return isDate(value) ? new Date(value) : value
   })
 
-/** Bytes that were transferred to another thread look empty, and `Buffer.from` takes them for that. */
 function bytesOf(value: Uint8Array): Buffer {
-  try {
-    if (value.length === 0) value.at(0)
-  } catch (cause) {
-    throw new DqliteError(
-      'BAD_PARAMETER',
-      'a value is a buffer whose bytes were transferred: give a copy made before',
-      { cause },
-    )
-  }
+  if (isTransferred(value))
+    throw new DqliteError('BAD_PARAMETER', 'a value is a buffer whose bytes were transferred: give a copy made before')
   return Buffer.from(value)
 }

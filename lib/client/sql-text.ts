@@ -245,14 +245,15 @@ function countMarks(text: string): number {
 
 /**
  * How many values this text takes, if that is certainly not the number given. It is not certain where the text may be several
- * statements, and where a quote has no end. As SQLite counts: a name once, and up to the highest number.
+ * statements and has names or numbers, and where a quote has no end. As SQLite counts: a name once, and up to the highest number.
  */
 export function otherCountOfValues(sql: string, given: number): number | undefined {
   const isPlain = !mayBeNamed.test(sql) && !(given > 0 && mayHide.test(sql))
   if (isPlain && countMarks(sql) === given) return undefined // nearly always
   const names = new Set<string>()
+  const tokens = sql.match(opaqueOrMark) ?? []
   let taken = 0
-  for (const token of sql.match(opaqueOrMark) ?? []) {
+  for (const token of tokens) {
     if (token === '?') taken++
     else if (token.startsWith('?')) taken = Math.max(taken, Number(token.slice(1)))
     else if (/^(?:['"`]|\[[^\]]*)$/.test(token)) return undefined
@@ -261,5 +262,15 @@ export function otherCountOfValues(sql: string, given: number): number | undefin
       taken++
     }
   }
-  return taken === given || mayBeSeveralStatements(sql) ? undefined : taken
+  if (taken === given) return undefined
+  const isNamed = names.size > 0 || tokens.some((token) => /^\?\d/.test(token))
+  return isNamed && mayBeSeveralStatements(sql) ? undefined : taken
+}
+
+/** The first of these parts behind which a `?` would be no plain parameter, as in quotes or a comment; -1: none. */
+export function partThatHides(parts: readonly string[]): number {
+  const tokens = [...`${parts.join('?')}?`.matchAll(opaqueOrMark)]
+  const marks = new Set(tokens.filter(([token]) => token === '?').map(({ index }) => index))
+  let at = -1
+  return parts.findIndex((part) => !marks.has((at += part.length + 1)))
 }

@@ -10,8 +10,36 @@ import { copyOf } from './own-values.js'
 import type { Row, RowList } from './row-shape.js'
 import type { RowStream } from './row-stream.js'
 import type { ExecResult } from './session-commands.js'
+import { partThatHides } from './sql-text.js'
 
 const isTemplate = (strings: unknown): boolean => Array.isArray(strings) && 'raw' in strings
+
+/** A place in a program has the same strings every time. */
+const checked = new WeakMap<TemplateStringsArray, readonly string[]>()
+
+/** The texts between the values, such that no comment reaches into another template, or comes about between two. */
+function textsOf(strings: TemplateStringsArray): readonly string[] {
+  const known = checked.get(strings)
+  if (known !== undefined) return known
+  if (!isTemplate(strings))
+    throw new DqliteError('BAD_PARAMETER', 'sql stands before a template: db.sql`SELECT ${value}`')
+  // Of a part with what is no escape of JavaScript's a tag gets nothing.
+  if (strings.some((part) => typeof part !== 'string'))
+    throw new DqliteError('BAD_PARAMETER', 'a backslash in the template is no escape: write two of them')
+  const last = strings.length - 1
+  const texts = strings.map((text) => (text.endsWith('-') ? `${text} ` : text))
+  if (texts[last]!.includes('--')) texts[last] += '\n'
+  const hiding = partThatHides(texts)
+  if (hiding === last) throw new DqliteError('BAD_PARAMETER', 'a comment or a name in the template has no end')
+  if (hiding >= 0)
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      `value ${hiding + 1} of the template stands in quotes, in a comment or before a digit, where SQL takes none: ` +
+        "remove it, or join texts as in '%' || ${value}",
+    )
+  if (Object.isFrozen(strings)) checked.set(strings, texts)
+  return texts
+}
 
 /**
  * A statement with its values: ``db.sql`SELECT name FROM person WHERE id = ${id}` ``. The values travel as parameters,
@@ -25,14 +53,10 @@ export class Sql<R = Row> implements PromiseLike<RowList<R>> {
 
   /** @internal */
   constructor(calls: Calls, strings: TemplateStringsArray, values: readonly (SqlValue | Sql<unknown>)[]) {
-    if (!isTemplate(strings))
-      throw new DqliteError('BAD_PARAMETER', 'sql stands before a template: db.sql`SELECT ${value}`')
-    // Of a part with what is no escape of JavaScript's a tag gets nothing.
-    if (strings.some((part) => typeof part !== 'string'))
-      throw new DqliteError('BAD_PARAMETER', 'a backslash in the template is no escape: write two of them')
+    const texts = textsOf(strings)
     this.#calls = calls
-    let sql = strings[0]!
-    values.forEach((value, i) => (sql += (value instanceof Sql ? value.sql : '?') + strings[i + 1]!))
+    let sql = texts[0]!
+    values.forEach((value, i) => (sql += (value instanceof Sql ? value.sql : '?') + texts[i + 1]!))
     this.sql = sql
     // In one copy: a list of rows may be made by putting each behind all before it.
     const parts = values.map((value) => (value instanceof Sql ? value.parameters : copyOf([value])))

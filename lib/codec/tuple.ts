@@ -21,6 +21,16 @@ const tagOf = (value: unknown): string => (typeof value === 'object' ? Object.pr
 export const isDate = (value: unknown): value is Date => tagOf(value) === '[object Date]'
 export const isBytes = (value: unknown): value is Uint8Array => tagOf(value) === '[object Uint8Array]'
 
+/** Bytes that were transferred to another thread look empty. */
+export function isTransferred(bytes: Uint8Array): boolean {
+  try {
+    if (bytes.length === 0) bytes.at(0)
+    return false
+  } catch {
+    return true
+  }
+}
+
 // ---------------------------------------------------------------------------------------------------- parameters
 
 /** Bound as REAL though it may be whole. For adapters whose library says the type. */

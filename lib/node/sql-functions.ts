@@ -4,7 +4,7 @@
  */
 import path from 'node:path'
 import { types } from 'node:util'
-import { dateText, isBytes, isDate } from '../codec/tuple.js'
+import { dateText, isBytes, isDate, isTransferred } from '../codec/tuple.js'
 import type { SqlFunction } from '../engine/addon-engine.js'
 import type { Extension } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
@@ -152,7 +152,11 @@ function aggregate(name: string, definition: AggregateFunction): Parts {
 
 /** What the engine has no type for becomes one, or an error. */
 function valueOf(value: unknown): unknown {
-  if (typeof value !== 'object' || value === null || isBytes(value)) return value
+  if (typeof value !== 'object' || value === null) return value
+  if (isBytes(value)) {
+    if (isTransferred(value)) throw new Error('it gave a buffer whose bytes were transferred')
+    return value
+  }
   refusePromise(value)
   const text = isDate(value) ? dateText(value) : undefined
   if (text === undefined) throw new Error('it gave an object, which SQL has no type for')

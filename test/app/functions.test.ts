@@ -131,6 +131,11 @@ test('what goes wrong in a function is the error of its statement, which changes
       throw new Error('é'.repeat(1e6))
     },
     later: () => Promise.reject(new Error('nobody hears this')),
+    moved: () => {
+      const bytes = new Uint8Array(4)
+      structuredClone(bytes, { transfer: [bytes.buffer] })
+      return bytes
+    },
     thing: () => ({ some: 'object' }),
     word: () => () => 1,
     cut: () => 'a\0b',
@@ -154,6 +159,7 @@ test('what goes wrong in a function is the error of its statement, which changes
     ['thrown()', /^thrown\(\) failed: it threw null$/],
     ['long()', /^long\(\) failed: é{492}$/],
     ['later()', /gave a promise/],
+    ['moved()', /were transferred/],
     ['thing()', /gave an object/],
     ['word()', /no type for/],
     ['cut()', /text with NUL/],

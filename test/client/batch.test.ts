@@ -309,6 +309,12 @@ test('templates send values, never text, and may be parts of each other', async 
   t.deepEqual(streamed, [{ id: 1 }])
 })
 
+test('no comment reaches from one template into another, or comes about between them', async (t) => {
+  const db = await open(t)
+  t.is((await db.sql`SELECT ${db.sql`${1} -- one`} WHERE 0`).length, 0)
+  t.deepEqual([...(await db.sql`SELECT 3-${db.sql`-1`} AS n`)], [{ n: 4 }])
+})
+
 test('a template has what a promise has, and still runs once', async (t) => {
   const db = await open(t)
   const insertion = db.sql<{ id: number }>`INSERT INTO k (v) VALUES (${'a'}) RETURNING id`
@@ -587,6 +593,15 @@ const wrongs: [title: string, act: Wrong, code: string, text: string][] = [
     'BAD_PARAMETER',
     'is no escape',
   ],
+  [
+    'a value in a comment',
+    async (db) => db.sql`DELETE FROM k /* ${1} */ WHERE id = ${2}; DELETE FROM k WHERE 0`.exec(),
+    'BAD_PARAMETER',
+    'value 1 of',
+  ],
+  ['a value in quotes', async (db) => db.sql`SELECT ${1} LIKE '%${2}%'`, 'BAD_PARAMETER', 'value 2 of'],
+  ['a value before a digit', async (db) => db.sql`SELECT ${5}1`, 'BAD_PARAMETER', 'value 1 of'],
+  ['a comment without an end', async (db) => db.sql`SELECT ${db.sql`1 /* one`} WHERE 0`, 'BAD_PARAMETER', 'has no end'],
   ['a batch that is none', (db) => db.batch({} as never), 'BAD_PARAMETER', 'batch takes an array'],
   ['a batch with a COMMIT', (db) => db.batch(['SELECT 1', ' commit']), 'BAD_PARAMETER', 'statement 2 is COMMIT'],
   ['a batch with a COMMIT behind', (db) => db.batch(['DELETE; COMMIT']), 'BAD_PARAMETER', 'statement 1 is COMMIT'],

@@ -145,7 +145,9 @@ test('a wrong number of values is known where it is certain', (t) => {
   t.is(otherCountOfValues("SELECT '?'", 2), 0)
   t.is(otherCountOfValues("SELECT 'a?', ?", 2), 1)
   t.is(otherCountOfValues('SELECT :a, ?3, :a, @a, ?, ?1', 0), 5)
-  for (const sql of ['SELECT ?; SELECT ?', "SELECT 'it's ?'"]) t.is(otherCountOfValues(sql, 7), undefined, sql)
+  t.is(otherCountOfValues('SELECT ?; SELECT ?', 1), 2)
+  for (const sql of ['SELECT ?1; SELECT ?1', 'SELECT :a; SELECT :a', "SELECT 'it's ?'"])
+    t.is(otherCountOfValues(sql, 7), undefined, sql)
 })
 
 test('comments without a statement, and a literal of megabytes, are judged as others are', (t) => {

@@ -126,12 +126,13 @@ test("while the application keeps all of libuv's threads, members write, elect, 
   t.is(stdout, 'fetched true\nstopped\n')
 })
 
-test('where the application has frozen what JavaScript brings along, errors are still ours', async (t) => {
+test('where the application has frozen what JavaScript brings along, errors are still ours, and a query can be watched', async (t) => {
   const frozen = `
     import { App } from ${library}
     const [dir, address] = process.argv.slice(1)
     const app = await App.open({ dir, address })
     console.log(await app.db('app').exec('nonsense').catch((error) => error.code))
+    for await (const rows of app.db('app').watch('SELECT 1')) break
     await app.close()`
   const node = ['--frozen-intrinsics', '--input-type=module', '-e', frozen]
   const { stdout } = await promisify(execFile)(process.execPath, [
