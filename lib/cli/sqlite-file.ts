@@ -15,8 +15,8 @@ import { pageBytesOf } from './wal-merge.js'
 /** The last is what SQLite says of a key whose collation it lacks. */
 const needsMore =
   /^(?:unknown|no such) function: |\(\) failed: only the members have it$|^no such (?:module|collation sequence): |^no query solution$/
-/** All that it says of an index of words without its tokenizer, or without what its content needs; of a damaged one, too. */
-const vague = 'SQL logic error'
+/** All that it says of an index of words without its tokenizer, or without its content or what that needs; of a damaged one, too. */
+const vague = /^SQL logic error$|^no such table: /
 const mayNeedMore = /\b(?:tokenize|content)\s*=/i
 
 /** Its rows: name, whether it is built in, `s` for a scalar one, encoding, number of values, flags. It needs no schema. */
@@ -139,15 +139,15 @@ export class SqliteFile {
 
   async #problem(): Promise<string | undefined> {
     const found = (await this.#check(checksOff)) ?? (await this.#check('PRAGMA integrity_check(3)'))
-    if (found === undefined || !(needsMore.test(found) || found === vague)) return found
+    if (found === undefined || !(needsMore.test(found) || vague.test(found))) return found
     const tables: SqlValue[][] = []
     for await (const row of this.rows("SELECT name, rootpage, sql FROM sqlite_master WHERE type = 'table'"))
       tables.push(row)
     for (const [table, rootPage, sql] of tables) {
       const name = String(table)
       const alone = await this.#check(`PRAGMA integrity_check('${name.replaceAll("'", "''")}')`)
-      if (alone === undefined || (alone === vague && mayNeedMore.test(String(sql)))) continue
-      if (!needsMore.test(alone)) return alone === vague ? `table ${name}: ${alone}` : alone
+      if (alone === undefined || (vague.test(alone) && mayNeedMore.test(String(sql)))) continue
+      if (!needsMore.test(alone)) return vague.test(alone) ? `table ${name}: ${alone}` : alone
       if (rootPage === 0n) continue // virtual: what it stores is in tables of its own
       const problem = await this.#check(`SELECT 'ok' FROM ${quoted(name)} NOT INDEXED GROUP BY 1`)
       if (problem !== undefined && !needsMore.test(problem)) return problem

@@ -346,6 +346,13 @@ test('an index of words comes back that takes its columns from a view', async (t
   t.is(await failureOf(address, await fileOf(source, dir), 'copy'), '')
 })
 
+test('one whose content was renamed does not make a file count as damaged', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec('CREATE TABLE c (a); CREATE VIRTUAL TABLE f USING fts4(content=c); ALTER TABLE c RENAME TO t')
+  t.regex(await failureOf(address, await fileOf(source, dir), 'copy'), /cannot open the virtual table f: no such table/)
+})
+
 test('nothing is called restored that lacks its tokenizer, or hides a statement in its schema', async (t) => {
   const { dir, address } = await start(t)
   await using source = await connect({ addresses: [address], database: 'source' })
