@@ -35,7 +35,14 @@ import {
 import * as files from './identity.js'
 import { askingNode, Membership, probeTimeoutMs } from './membership.js'
 import { leaveOnSignals } from './signals.js'
-import { checkHasLeft, checkHasNoCluster, checkIsNobodys, checkWasNotAlone, checkWasNoVoter } from './start-checks.js'
+import {
+  checkAddressIsFree,
+  checkHasLeft,
+  checkHasNoCluster,
+  checkIsNobodys,
+  checkWasNotAlone,
+  checkWasNoVoter,
+} from './start-checks.js'
 
 /** Somebody came, went, or changed role or address. */
 export interface MemberChange {
@@ -230,6 +237,7 @@ export class App extends EventEmitter<AppEvents> {
       // The only one who votes needs nobody's leave for a new address, and could not ask for it: it leads nobody under
       // an address that the others do not know.
       if (mustRename(node, identity)) {
+        checkAddressIsFree(node, identity)
         const servers = node.status.servers.map((each) => (each.id === identity.id ? { ...each, address } : each))
         await node.close()
         await recover(dir, servers)

@@ -108,6 +108,20 @@ const unknownMember = ({ id, address }: Identity): DqliteError =>
       'cluster: keep both until you know which has your data (dqlite inspect)',
   )
 
+const addressTaken = ({ id, address }: MembershipOptions['identity'], owner: Server): DqliteError =>
+  new DqliteError(
+    'BAD_OPTION',
+    `${address} is the address of member ${owner.id}, not of ${id}, which waits until that one has moved; remove it if it is gone for good. ` +
+      'If two members keep saying so of each other, stop both and give each its former address',
+  )
+
+const notMovedYet = (lacking: readonly Server[]): DqliteError =>
+  new DqliteError(
+    'TIMEOUT',
+    'the new address is not told yet, for without this member the voters would have no majority: ' +
+      `${listOf(lacking)} must answer, or be removed`,
+  )
+
 export class Membership {
   readonly #options: MembershipOptions
   readonly #files: Files
@@ -125,6 +139,8 @@ export class Membership {
   #writing: Promise<void> | undefined
   #told: { readonly role: Role | undefined } | undefined
   #members: readonly Server[] = []
+  /** Since its start. Who moves is no member for a moment. */
+  #wasAlwaysAlone = true
   #leader: LeaderInfo | undefined
   /** What went wrong in this look, and in the one before. */
   #problems = new Set<string>()
@@ -269,7 +285,7 @@ export class Membership {
       else await this.#write(members)
       await this.#askLeader()
     }
-    if (isLeading() && this.#members.length === 1) await this.#checkIsMeantAlone()
+    if (isLeading() && this.#wasAlwaysAlone) await this.#checkIsMeantAlone()
     if (isLeading()) return this.#adjust()
     this.#presence.lookAway()
     return this.#told?.role === 'spare' ? Math.min(rolesAdjustmentMs, spareLookMsMax) : rolesAdjustmentMs
@@ -293,6 +309,7 @@ export class Membership {
   async #askMembers(): Promise<readonly Server[]> {
     const members = await this.#options.client.members({ signal: this.#stop.signal, timeoutMs: findLeaderMs })
     this.#members = members
+    this.#wasAlwaysAlone &&= members.length === 1
     this.#told = { role: members.find(({ id }) => id === this.#options.identity.id)?.role }
     this.#options.onTold()
     return members
@@ -324,17 +341,16 @@ export class Membership {
     const isListed = self?.address === address
     if (isListed && !isNew) return members
     if (self === undefined && !isNew) throw unknownMember(identity)
-    if (other !== undefined)
-      throw new DqliteError(
-        'BAD_OPTION',
-        `${address} is the address of member ${other.id}, not of ${id}; remove that member if it is gone for good. ` +
-          "If two members have got each other's directories, stop both and change them back",
-      )
-    // Another leader does not reach us at the old address, so it has its majority without us.
-    if (!isListed && self?.role === 'voter' && this.#options.isLeading()) await this.#checkOthersSuffice(members)
-    // Written first: half-way through we are no member, and must be let in again.
-    if (!isNew) await this.#files.markJoining(dir)
-    if (!isListed && self !== undefined) await client.remove(id, { signal })
+    const hasMoved = self !== undefined && !isListed
+    const lacking = hasMoved && self.role === 'voter' ? await this.#lackingWithoutUs(members) : []
+    // Also while the new address is another's: that one may be waiting for our old one.
+    if (hasMoved && lacking.length === 0) {
+      // Written first: half-way through we are no member, and must be let in again.
+      if (!isNew) await this.#files.markJoining(dir)
+      await client.remove(id, { signal })
+    }
+    if (other !== undefined) throw addressTaken(identity, other)
+    if (lacking.length > 0) throw notMovedYet(lacking)
     // A spare that has moved may know none of the present members.
     await client.add({ id, address, role: 'spare' }, { signal, force: true }).catch((error: unknown) => {
       // The answer to an earlier one was lost. A leader lists also what the next may drop, and says this only once it is committed.
@@ -344,17 +360,16 @@ export class Membership {
     return this.#askMembers()
   }
 
-  /** A removal counts from when it is in the log: if the others cannot commit it, nobody leads until they can. */
-  async #checkOthersSuffice(members: readonly Server[]): Promise<void> {
+  /**
+   * The silent voters, if the others are no majority. A removal counts from when it is in the log: if they cannot commit it, nobody
+   * leads until they can. That somebody leads says nothing: it may not have missed us yet.
+   */
+  async #lackingWithoutUs(members: readonly Server[]): Promise<Server[]> {
     const others = members.filter(({ id, role }) => role === 'voter' && id !== this.#options.identity.id)
+    await this.#askLeader() // it may have moved, too
     const states = await this.#states(others)
-    const silent = others.filter((_, i) => states[i]!.metadata === undefined)
-    if (silent.length === 0 || silent.length * 2 < others.length) return
-    throw new DqliteError(
-      'TIMEOUT',
-      'the new address is not told yet, for without this member the voters would have no majority: ' +
-        `${listOf(silent)} must answer, or be removed`,
-    )
+    const silent = others.filter(({ id }, i) => states[i]!.metadata === undefined && id !== this.#leader?.id)
+    return silent.length * 2 < others.length ? [] : silent
   }
 
   /** Where roles are missing, the first that starts takes one, and brings a second voter with it if it is alone. */

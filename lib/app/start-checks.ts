@@ -61,6 +61,17 @@ export async function checkHasLeft(
   )
 }
 
+/** For the only voter: without it nobody else can move. */
+export function checkAddressIsFree(node: Node, { id, address }: files.Identity): void {
+  const owner = node.status.servers.find((each) => each.address === address && each.id !== id)
+  if (owner === undefined) return
+  throw new DqliteError(
+    'BAD_OPTION',
+    `${address} is the address of member ${owner.id}, not of ${id}, the only voter: open this one under another until that one has ` +
+      'moved or is removed; or stop all, and give them their new addresses by dqlite recover',
+  )
+}
+
 export function checkWasNotAlone(dir: string, { id }: files.Identity, seen: readonly Server[]): void {
   if (!wasOnlyMember(id, seen)) return
   throw new DqliteError(

@@ -42,10 +42,7 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
   if (refusal !== undefined) return refusal
   const next = changed(configuration, wish)
   if (endsElections(core, leadership, next)) return 'tooFewVotes'
-  // Without the vote of one that is away a commit is no harder than before.
-  const isCountedOn =
-    isVoter(configuration, wish.id) && (wish.id === core.id || isThere(leadership.others.get(wish.id)!))
-  if (isCountedOn && !couldCommit(core, leadership, next)) return 'noMajorityLeft'
+  if (isVoter(configuration, wish.id) && !couldCommit(core, leadership, next, wish.id)) return 'noMajorityLeft'
   if (promotion !== undefined) giveUp(core, leadership, promotion)
   if (wish.type === 'assign') assign(core, leadership, request, wish.id, wish.role)
   else appendConfiguration(core, leadership, request, next)
@@ -90,14 +87,16 @@ const isThere = ({ isHeard, isGone }: Progress): boolean => isHeard && !isGone
 
 /**
  * For all that is known. A change is in force before it is committed, and no other one can follow: to take the vote of the wrong
- * member would stop a cluster that works, until the one that is away comes back.
+ * member would stop a cluster that works, until the one that is away comes back; or keep the wrong one of two that are away from helping.
  */
-function couldCommit(core: Core, { others }: Leadership, next: Configuration): boolean {
+function couldCommit(core: Core, { others }: Leadership, next: Configuration, leaving: ServerId): boolean {
+  // Else a commit is no harder than before, and a disk may store entries though another call of it hangs.
+  const wasCountedOn = leaving === core.id || isThere(others.get(leaving)!)
   const able = next.servers.filter(({ id, role }) => {
     if (role !== 'voter') return false
-    if (id === core.id) return !core.isDiskStalled
+    if (id === core.id) return !(wasCountedOn && core.isDiskStalled)
     const progress = others.get(id)!
-    return isThere(progress) && !progress.hasStalledDisk
+    return isThere(progress) && !(wasCountedOn && progress.hasStalledDisk)
   })
   return able.length >= majorityOf(voterCount(next))
 }

@@ -669,6 +669,28 @@ test('a member that has founded a cluster, and is opened with `cluster` later, s
   t.regex(warnings[0]!, new RegExp(`^this member is a cluster of its own, and ${first} of option cluster belongs to`))
 })
 
+test('two members that have got each other’s address are followed', async (t) => {
+  const { apps } = await openApps(t, 5)
+  const two = apps.slice(3)
+  for (const app of two) await app.close()
+  const moved = await Promise.all(two.map(({ dir }, i) => openApp(t, { dir, address: two[1 - i]!.address })))
+  for (const app of moved) await app.ready()
+  const members = await apps[0]!.cluster.members()
+  t.deepEqual(
+    two.map(({ address }) => members.find((each) => each.address === address)?.id),
+    [two[1]!.id, two[0]!.id],
+  )
+})
+
+test('the only voter that has got the address of its standby is told what to do', async (t) => {
+  const { apps } = await openApps(t, 2)
+  for (const app of [...apps].reverse()) await app.close()
+  await t.throwsAsync(openApp(t, { dir: apps[0]!.dir, address: apps[1]!.address }), {
+    code: 'BAD_OPTION',
+    message: /the only voter: open this one under another/,
+  })
+})
+
 test('a member whose address belongs to another one is told so', async (t) => {
   const { apps, addresses, root } = await openApps(t, 2)
   await apps[1]!.close()

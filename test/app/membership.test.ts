@@ -444,32 +444,55 @@ test('a problem is told once while it lasts, and again when it comes back', asyn
   t.deepEqual(warnings, ['away', 'away'])
 })
 
-test('a leader with a new address does not remove itself while the other voters would have no majority', async (t) => {
-  const identity = { id: 1n, address: '127.0.0.1:11' }
-  const asked: string[] = []
-  let away: string | undefined = members[2]!.address
+for (const leads of [true, false])
+  test(`a ${leads ? 'leader' : 'follower'} with a new address does not remove itself while the other voters would have no majority`, async (t) => {
+    const identity = { id: 1n, address: '127.0.0.1:11' }
+    const asked: string[] = []
+    let away: string | undefined = members[2]!.address
+    const client: Partial<Client> = {
+      members: () => Promise.resolve(members),
+      leader: () => Promise.resolve(leads ? identity : { id: 2n, address: '127.0.0.1:12' }),
+      describe: async (options) => {
+        const hasMovedToo = !leads && options?.address === members[1]!.address
+        if (options?.address === away || hasMovedToo) throw new DqliteError('TIMEOUT', 'away')
+        return { failureDomain: 0n, weight: 0n }
+      },
+      remove: async () => void asked.push(away === undefined ? 'remove' : 'remove too soon'),
+      add: async () => void asked.push('add'),
+      assign: () => Promise.resolve(),
+    }
+    const membership = membershipOf(client, {
+      identity,
+      isLeading: () => leads,
+      dir: temporaryDirectory(t),
+      onWarning: (text) => {
+        asked.push(text)
+        away = undefined
+      },
+    })
+    t.teardown(() => membership.stop())
+    await new Promise<void>((resolve) => membership.start(resolve))
+    t.regex(asked[0]!, /no majority: 3 \(127\.0\.0\.1:3\)/)
+    t.deepEqual(asked.slice(1, 3), ['remove', 'add'])
+  })
+
+test('an only voter does not take a member that is moving for another cluster', async (t) => {
+  let looks = 0
   const client: Partial<Client> = {
-    members: () => Promise.resolve(members),
-    leader: () => Promise.resolve(identity),
-    describe: async (options) => {
-      if (options?.address === away) throw new DqliteError('TIMEOUT', 'away')
-      return { failureDomain: 0n, weight: 0n }
-    },
-    remove: async () => void asked.push(away === undefined ? 'remove' : 'remove too soon'),
-    add: async () => void asked.push('add'),
+    members: () => Promise.resolve(looks++ === 0 ? [members[0]!, members[3]!] : [members[0]!]),
+    leader: () => Promise.resolve(members[0]!),
+    describe: () => Promise.resolve({ failureDomain: 0n, weight: 0n }),
   }
+  const warnings: string[] = []
   const membership = membershipOf(client, {
-    identity,
     dir: temporaryDirectory(t),
-    onWarning: (text) => {
-      asked.push(text)
-      away = undefined
-    },
+    findStrangers: () => Promise.resolve(['127.0.0.1:14']),
+    onWarning: (text) => warnings.push(text),
   })
   t.teardown(() => membership.stop())
-  await new Promise<void>((resolve) => membership.start(resolve))
-  t.regex(asked[0]!, /no majority: 3 \(127\.0\.0\.1:3\)/)
-  t.deepEqual(asked.slice(1, 3), ['remove', 'add'])
+  membership.start(() => undefined)
+  await until(() => looks > 6, 'some looks')
+  t.deepEqual(warnings, [])
 })
 
 test.serial('who stops while cluster.yaml hangs may hand over, but has not ended, and says so', async (t) => {

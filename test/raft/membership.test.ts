@@ -542,7 +542,7 @@ for (const [name, befall] of Object.entries<(cluster: Cluster) => unknown>({
     t.is(ask(raft, { type: 'remove', id: 3n }), undefined)
   })
 
-test('the vote of one that is gone can always be taken: the last follower may store entries, though a call of its disk hangs', (t) => {
+test('the vote of one that is gone can be taken: the last follower may store entries, though a call of its disk hangs', (t) => {
   const cluster = new Cluster(members('1', '2', '3'))
   const raft = cluster.elect()
   cluster.cut.add(3n)
@@ -550,6 +550,13 @@ test('the vote of one that is gone can always be taken: the last follower may st
   cluster.tick(3 * electionTimeoutTicks)
   t.is(ask(raft, { type: 'remove', id: 2n }), 'noMajorityLeft')
   t.is(ask(raft, { type: 'remove', id: 3n }), undefined)
+})
+
+test('not while another one is gone, too: either of them makes a majority by coming back', (t) => {
+  const cluster = new Cluster(members('1', '2', '3'))
+  const raft = cluster.elect()
+  for (const server of [2n, 3n]) raft.step({ type: 'gone', server })
+  t.is(ask(raft, { type: 'remove', id: 2n }), 'noMajorityLeft')
 })
 
 test('one that was gone counts again when it answers', (t) => {
