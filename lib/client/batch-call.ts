@@ -60,7 +60,7 @@ export function batchStatements(items: readonly BatchItem[], options: BatchOptio
   if (!Array.isArray(items)) throw new DqliteError('BAD_PARAMETER', 'batch takes an array of statements')
   if (items.length > batchStatementsMax)
     throw new DqliteError('TOO_BIG', `a batch of ${items.length} statements: at most ${batchStatementsMax} may be`)
-  return (items as readonly BatchItem[]).map((item, i) => {
+  return Array.from(items as readonly BatchItem[], (item, i) => {
     const { sql, parameters } = partsOf(item)
     checkText(`batch, statement ${i + 1},`, sql, parameters)
     checkCount(`statement ${i + 1}`, sql, parameters)

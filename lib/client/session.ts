@@ -35,7 +35,7 @@ import {
   type Rows,
   type SqlValue,
 } from '../codec/tuple.js'
-import { DqliteError, errorFromWire, errorKinds } from '../errors.js'
+import { DqliteError, errorFromWire, errorKinds, messageOf } from '../errors.js'
 import { isShortWrite, isSystemSocket, type Wire } from '../network/dial.js'
 import { afterSending, type Deadline } from './deadline.js'
 import { mayBeSeveralStatements, setsConnection } from './sql-text.js'
@@ -481,6 +481,9 @@ export class Session {
         this.#expect(message, 'empty')
         return
       }
+    } catch (error) {
+      // Else the rest of the rows would answer the next request.
+      throw error instanceof DqliteError ? error : this.#fail(this.#givenUp(error))
     } finally {
       this.#end()
     }
@@ -559,7 +562,11 @@ export class Session {
 
   readonly #onData = (chunk: Uint8Array): void => {
     this.#exchanges++
-    this.#messages.push(chunk)
+    try {
+      this.#messages.push(chunk)
+    } catch (cause) {
+      return this.close(this.#givenUp(cause))
+    }
     if (this.#receiver) {
       const message = this.#take()
       if (!message) return
@@ -676,6 +683,12 @@ export class Session {
         { wire: code },
       )
     return undefined
+  }
+
+  #givenUp(cause: unknown): DqliteError {
+    return new DqliteError('CONNECTION_LOST', `connection to ${this.address} was given up here: ${messageOf(cause)}`, {
+      cause,
+    })
   }
 
   #badResponse(what: string, cause?: unknown): DqliteError {

@@ -9,6 +9,7 @@
 import { EventEmitter } from 'node:events'
 import { Socket, type Server } from 'node:net'
 import { TLSSocket } from 'node:tls'
+import { constants } from 'node:os'
 import { getSystemErrorName } from 'node:util'
 import { addon } from '../addon.js'
 import type { ServerWire } from './dial.js'
@@ -162,12 +163,16 @@ export class DirectSocket extends EventEmitter implements ServerWire {
 
   #onEvent(event: number, value: number): void {
     switch (event) {
-      case socketEvents.data:
-        this.emit('data', this.#take(value, this.#placeFor?.(value)))
+      case socketEvents.data: {
+        const chunk = this.#take(value, this.#placeFor?.(value))
+        if (chunk !== undefined) this.emit('data', chunk)
         return
-      case socketEvents.unsent:
-        this.#keep(this.#take(value), undefined)
+      }
+      case socketEvents.unsent: {
+        const rest = this.#take(value)
+        if (rest !== undefined) this.#keep(rest, undefined)
         return
+      }
       case socketEvents.writable:
         this.#sendRest()
         return
@@ -181,7 +186,14 @@ export class DirectSocket extends EventEmitter implements ServerWire {
     }
   }
 
-  #take(bytes: number, chunk: Buffer = Buffer.allocUnsafe(bytes)): Buffer {
+  /** Undefined: there is no memory for them, and the connection has ended, or its stream would have a hole. */
+  #take(bytes: number, chunk?: Buffer): Buffer | undefined {
+    try {
+      chunk ??= Buffer.allocUnsafe(bytes)
+    } catch {
+      this.#fail(constants.errno.ENOMEM)
+      return undefined
+    }
     this.#native.take(chunk)
     return chunk
   }

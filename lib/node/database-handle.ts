@@ -18,7 +18,7 @@ import type { Lane } from './lane.js'
 import { LoopShare } from './loop-share.js'
 import { afterCommits, type Failure, failures } from './request-failures.js'
 import { moves, type RequestState } from './request-states.js'
-import { onlyEmpty, type Responder, tell } from './responder.js'
+import { onlyEmpty, type Responder, tell, tellError } from './responder.js'
 import { hasStatementAfter } from './sql-bytes.js'
 import { StatementCursor } from './statement-cursor.js'
 import { StatementTable } from './statement-table.js'
@@ -186,7 +186,7 @@ export class DatabaseHandle {
   readonly #onBarrierFailed = (error: unknown): void => {
     if (!this.#life.is('barrier')) return
     this.#life.move('idle')
-    this.#end()?.fail(error)
+    tellError(this.#end(), error)
   }
 
   /**
@@ -663,7 +663,7 @@ export class DatabaseHandle {
       // Only closing undoes a write that has begun to yield rows.
       const responder = this.#end()
       void this.abandon()
-      responder?.fail(error)
+      tellError(responder, error)
       return
     }
     this.#share.endSlice() // at most this one batch inside the driver's release; the rest in a turn of its own
@@ -777,7 +777,7 @@ export class DatabaseHandle {
     if (!this.isClosed) this.#life.move('idle') // see `abandonVoid`
     const answer = this.#takeHeld()
     if (error === undefined) tell(this.#end(), answer)
-    else this.#end()?.fail(error)
+    else tellError(this.#end(), error)
   }
 
   #takeHeld(): Uint8Array | Failure {
@@ -824,7 +824,7 @@ export class DatabaseHandle {
         this.lane.forget(this)
         this.#life.move('idle')
         this.#cursor.giveBack()
-        this.#end()?.answer(encodeResponse.empty())
+        tell(this.#end(), encodeResponse.empty())
         return true
       case 'sending':
       case 'holdingPart':

@@ -315,15 +315,17 @@ export function diskFailure(error: unknown, dir: string): DqliteError {
   if (!(error instanceof DqliteError))
     return new DqliteError('DISK_FAILED', `the node stops taking part: ${String(error)}`, { cause: error })
   if (error.code !== 'DISK_FAILED') return error
-  if ((error.cause as NodeJS.ErrnoException | undefined)?.code === 'EFBIG') {
-    const text = `${error.message}. This node takes no part any more: start it again where files may be larger (ulimit -f, LimitFSIZE)`
-    return new DqliteError('DISK_FAILED', text, { cause: error })
-  }
-  const remedy = isMissing(error.cause)
+  const text = `${error.message}. This node takes no part any more${remedyFor(error.cause, dir)}`
+  return new DqliteError('DISK_FAILED', text, { cause: error })
+}
+
+function remedyFor(cause: unknown, dir: string): string {
+  if ((cause as NodeJS.ErrnoException | undefined)?.code === 'EFBIG')
+    return ': start it again where files may be larger (ulimit -f, LimitFSIZE)'
+  if (cause instanceof RangeError && cause.message.includes('allocation failed'))
+    return '; its disk is not at fault: start it again with more memory'
+  const first = isMissing(cause)
     ? `: files of ${dir} were removed or moved while it ran. If it was only renamed, start the node on it (not on a copy)`
     : `; nothing is acknowledged that its disk does not hold. Look at the disk of ${dir} (dmesg, smartctl); when it works start the node again`
-  const text =
-    `${error.message}. This node takes no part any more${remedy}, otherwise ` +
-    'remove this member and add one with a new id and an empty directory'
-  return new DqliteError('DISK_FAILED', text, { cause: error })
+  return `${first}, otherwise remove this member and add one with a new id and an empty directory`
 }

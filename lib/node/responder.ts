@@ -44,6 +44,15 @@ export function tell(responder: Responder | undefined, answer: Uint8Array | Fail
   }
 }
 
+/** The same with what was thrown. */
+export function tellError(responder: Responder | undefined, thrown: unknown): void {
+  try {
+    responder?.fail(thrown)
+  } catch (error) {
+    responder?.abort(error)
+  }
+}
+
 /** Whatever an interrupted request would have been answered, it is owed one EMPTY (§9.7). */
 export function onlyEmpty(responder: Responder): Responder {
   const answer = (): void => responder.answer(encodeResponse.empty())

@@ -608,6 +608,7 @@ const wrongs: [title: string, act: Wrong, code: string, text: string][] = [
   ['a value that an array leaves out', (db) => db.query('SELECT ?, ?', [, 1] as never), 'BAD_PARAMETER', 'parameter 1'],
   ['exec of what gives rows', (db) => db.exec('SELECT 1'), 'SQLITE_ERROR', 'use query'],
   ['a query of two statements', (db) => db.query('SELECT 1; SELECT 2'), 'SQLITE_ERROR', 'only exec takes'],
+  ['a batch with a hole', (db) => db.batch([, 'SELECT 1'] as never), 'BAD_PARAMETER', 'statement 1'],
   ['a batch of numbers', (db) => db.batch([1 as never]), 'BAD_PARAMETER', 'batch, statement 1, takes the text'],
   ['a number as a key', (db) => db.transaction(async () => 1, { key: 1 as never }), 'BAD_OPTION', 'key must be a text'],
   ['a key with NUL', (db) => db.exec('SELECT 1', [], { key: 'a\0b' }), 'BAD_OPTION', 'key must be a text'],

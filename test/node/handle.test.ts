@@ -336,6 +336,16 @@ test('an answer that cannot be sent when it is committed ends its own connection
   t.is(await batch.ended(), 'aborted')
 })
 
+test('nor does the news of a lost leadership that cannot be sent keep others from theirs', async (t) => {
+  const { one, two, replicator } = await start(t)
+  replicator.auto = false
+  const first = Object.assign(send(one, 'INSERT INTO a VALUES(2)'), { fail: noMemory })
+  const second = send(two, 'INSERT INTO a VALUES(3)')
+  await until(() => replicator.holds === 2)
+  await replicator.loseLeadership()
+  t.deepEqual([await first.ended(), await second.ended()], ['aborted', lost])
+})
+
 for (const [before, sql] of [
   ['SELECT 1', 'BEGIN IMMEDIATE'],
   ['BEGIN', 'INSERT INTO a VALUES(2)'],
