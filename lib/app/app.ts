@@ -489,8 +489,7 @@ export class App extends EventEmitter<AppEvents> {
   }
 
   async #handOver(): Promise<void> {
-    if (this.node.status.leader === undefined) return
-    await this.#membership.handOver(this.#limits.handoverMs)
+    if (this.#failure === undefined) await this.#membership.handOver(this.#limits.handoverMs)
   }
 
   /**

@@ -50,6 +50,8 @@ export interface MembershipOptions {
   readonly offlineAfterMs: number
   /** The node's, as in its metrics. */
   readonly cluster: () => string | undefined
+  /** What the node knows by itself. */
+  readonly status: () => Pick<Node['status'], 'leader' | 'servers'>
   readonly isLeading: () => boolean
   /** While we lead: a member with a role does not answer the node. */
   readonly isSomebodySilent: () => boolean
@@ -71,6 +73,7 @@ export interface MembershipOptions {
 /** Those of the options that a node answers. */
 export const askingNode = (node: Node) =>
   ({
+    status: () => node.status,
     isLeading: () => node.status.state === 'leader',
     isSomebodySilent: () => node.isSomebodySilent,
     cluster: () => node.cluster,
@@ -85,6 +88,8 @@ const findLeaderMs = 5000
 export const probeTimeoutMs = 2000
 /** A candidate that has missed so many in a row is not waited for any longer. */
 const missedProbesMax = 3
+/** A standby that keeps up has stored an entry so long after its commit. */
+const lagMsMax = 250
 /** For a file; then roles are looked after, and handed over, meanwhile. */
 const diskWaitMsMax = 2000
 /** Between two tries of something that failed. */
@@ -252,16 +257,24 @@ export class Membership {
     })
   }
 
-  /** Once for each sentence while it lasts: what fails is tried again and again. That others were faster is no news. */
+  /** Once for each sentence while it lasts: what fails is tried again and again. That others were faster is no news, but to one that leaves. */
   #warn(error: unknown): void {
     const code = error instanceof DqliteError ? error.code : undefined
-    if (code === 'BUSY' || (error as Error).message === hasRoleText) return
+    if ((code === 'BUSY' && !this.#isStopping()) || (error as Error).message === hasRoleText) return
     let text = messageOf(error)
-    if (code === 'NO_LEADER' && !this.#isReady)
+    if (code === 'NO_LEADER' && !this.#isReady && this.#options.status().servers.length === 0)
       text +=
         '. A cluster begins with one member that is started without `cluster` the first time; the others name a voter or a standby there'
-    const isNews = !this.#problems.has(text) && !this.#problemsBefore.has(text)
-    this.#problems.add(text)
+    // Members are named in the order of their answers.
+    const problem =
+      code === 'NO_LEADER'
+        ? text
+            .split(/; |[()]/)
+            .sort()
+            .join()
+        : text
+    const isNews = !this.#problems.has(problem) && !this.#problemsBefore.has(problem)
+    this.#problems.add(problem)
     if (isNews) this.#options.onWarning(text)
   }
 
@@ -460,7 +473,7 @@ export class Membership {
       if (change === undefined) return Math.min(await this.#place(states, signal), pauseMs)
       this.#placement.lookAway()
       const isAbsent = (id: ServerId): boolean => states.find((each) => each.id === id)?.metadata === undefined
-      const all = change.candidates
+      const all = (await this.#withoutDelay(change, members, states)).candidates
       // Who is promoted has answered just now. A role is taken first from one that has not: the others may be the bare majority.
       // And from one alone: what has failed may have happened.
       const candidates = change.role === 'spare' ? [all.find(isAbsent) ?? all[0]!] : all.filter((id) => !isAbsent(id))
@@ -542,6 +555,32 @@ export class Membership {
     )
   }
 
+  /** A vote is given when its holder has caught up, and no other change is made meanwhile: standbys that keep up go first. */
+  async #withoutDelay(
+    change: RoleChange,
+    members: readonly Server[],
+    states: readonly MemberState[],
+    timeoutMs?: number,
+  ): Promise<RoleChange> {
+    const { role, candidates } = change
+    const commitIndex = Math.max(...states.map(({ health }) => health?.commitIndex ?? 0))
+    const standbys = members.filter((each) => each.role === 'standby' && candidates.includes(each.id))
+    const stateOf = (id: ServerId): MemberState => states.find((each) => each.id === id)!
+    const best = stateOf(candidates[0]!)
+    const mayLag = best.role === 'standby' && best.health !== undefined && best.health.lastPersisted < commitIndex
+    if (role !== 'voter' || standbys.length < 2 || !mayLag) return change
+    await new Promise((resolve) => setTimeout(resolve, lagMsMax))
+    const later = await this.#withHealth(
+      standbys,
+      standbys.map(({ id }) => stateOf(id)),
+      timeoutMs,
+    )
+    const keepUp = candidates.filter((id) =>
+      later.some((each) => each.id === id && (each.health?.lastPersisted ?? 0) >= commitIndex),
+    )
+    return { role, candidates: [...new Set([...keepUp, ...candidates])] }
+  }
+
   /** Only metrics say who has answered: they are asked of those who seem to answer us, and do not answer the node. */
   async #withoutMistaken(members: readonly Server[], states: MemberState[]): Promise<MemberState[]> {
     const { identity, isSomebodySilent, hears } = this.#options
@@ -557,15 +596,21 @@ export class Membership {
    * Never throws: what cannot be handed over within the time is left, and the others replace it.
    */
   async handOver(timeoutMs: number): Promise<void> {
-    const { client, identity, isLeading } = this.#options
+    const { client, identity, isLeading, status } = this.#options
     const endMs = performance.now() + timeoutMs
     const left = (): number => Math.max(1, endMs - performance.now())
     try {
+      const probeMs = (): number => Math.min(left(), probeTimeoutMs)
+      while (status().leader === undefined) {
+        if (!(await this.#isElectionNear(probeMs()))) return
+        const found = await ifAnswered(client.leader({ timeoutMs: Math.min(left(), watchMs) }))
+        if (found !== undefined || left() < watchMs) break
+      }
       const members = await client.members({ timeoutMs: left() })
       if (members.length < 2) return
-      const probeMs = (): number => Math.min(left(), probeTimeoutMs)
       const states = await this.#withHealth(members, await this.#states(members, probeMs()), probeMs())
-      const plan = successors(states, identity.id)
+      const best = successors(states, identity.id)
+      const plan = best && (await this.#withoutDelay(best, members, states, probeMs()))
       const isReplaced = plan !== undefined && (await this.#passRole(plan, endMs - timeoutMs * leadershipPart))
       const isVoter = (each: MemberState): boolean => each.role === 'voter' && each.id !== identity.id
       // Or, should our log be damaged, the file would say that nobody else has it. `whenEnded` waits for it.
@@ -579,6 +624,23 @@ export class Membership {
       if ((error as Error).message === hasRoleText) return
       this.#warn(new Error(`not everything was handed over: ${(error as Error).message}`))
     }
+  }
+
+  /**
+   * And worth waiting for: a voter that left now might take the majority along. Not when all leave, or have left.
+   * Who is leaving declines to describe itself, but still votes.
+   */
+  async #isElectionNear(timeoutMs: number): Promise<boolean> {
+    const { client, identity, status } = this.#options
+    const { servers } = status()
+    const voters = servers.filter(({ role }) => role === 'voter')
+    if (!this.#isReady || !voters.some(({ id }) => id === identity.id)) return false
+    const [states, views] = await Promise.all([
+      this.#states(servers, timeoutMs),
+      Promise.all(voters.map(({ address }) => ifAnswered(client.members({ address, timeoutMs })))),
+    ])
+    const running = views.filter((view) => view !== undefined).length
+    return running * 2 > voters.length && states.some(({ metadata }) => metadata !== undefined)
   }
 
   /** True if one of them was given it by `endMs`. Who has it already was given it for another member that leaves. */

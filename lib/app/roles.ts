@@ -242,11 +242,11 @@ export function successors(members: readonly MemberState[], self: ServerId): Rol
   return change(member.role, withRoom([...standbys, ...bestFirst(withRole('spare'), domains)]))
 }
 
-/** Of two members both vote, as after the removal of a third: one that left with its vote would take the majority along. */
+/** Only two vote, as after the removal of a third: one that left with its vote would take the majority along. */
 export function hasSurplusVote(members: readonly MemberState[], self: ServerId): boolean {
-  if (members.length >= membersMin || members.some(({ role }) => role !== 'voter')) return false
-  const others = members.filter(({ id }) => id !== self)
-  return others.length === 1 && withRoom(others.filter(isOnline)).length === 1
+  const voters = members.filter(({ role }) => role === 'voter')
+  const others = voters.filter(({ id }) => id !== self)
+  return voters.length === 2 && others.length === 1 && withRoom(others.filter(isOnline)).length === 1
 }
 
 /** What `adjustment` may leave to be desired, though it has nothing to suggest: worth another look soon. */

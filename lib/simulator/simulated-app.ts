@@ -82,7 +82,7 @@ export class SimulatedApp {
 
   async leave(): Promise<void> {
     await this.#membership.stop()
-    if (this.#node.status.leader !== undefined) await this.#membership.handOver(handoverMs)
+    if (this.#failure === undefined) await this.#membership.handOver(handoverMs)
     await this.#client.close()
   }
 }

@@ -32,6 +32,7 @@ const membershipOf = (client: Partial<Client>, options: Partial<MembershipOption
     targets: { voters: 3, standbys: 0 },
     rolesAdjustmentMs: 10,
     offlineAfterMs,
+    status: () => ({ leader: members[0], servers: members }),
     isLeading: () => true,
     isSomebodySilent: () => false,
     isSomeDiskBad: () => false,
@@ -91,6 +92,74 @@ test('a replacement that does not catch up leaves time for leadership', async (t
   })
   t.deepEqual(asked, ['4 voter', '! member 4 did not become voter: assign took too long', 'transfer'])
   t.true(times[0]! < 2000)
+})
+
+/** Member 1 follows, is ready, and leaves. Gives the changes that it asks for. `leaving` describe nothing; of `gone` nothing runs. */
+async function leave(
+  t: ExecutionContext,
+  roles: readonly Role[],
+  { leaving = [] as number[], gone = [] as number[], searches = 0, stored = (_id: number): number => 9 } = {},
+): Promise<string[]> {
+  const servers = roles.map((role, i) => ({ ...members[i]!, role }))
+  const asked: string[] = []
+  let searchesLeft = 0
+  const unlessOf = async <T>(ids: number[], address: string | undefined, answer: T): Promise<T> => {
+    if (address === undefined ? searchesLeft-- > 0 : ids.includes(Number(idAt(address))))
+      throw new DqliteError('TIMEOUT', 'no answer')
+    return answer
+  }
+  const client: Partial<Client> = {
+    members: ({ address } = {}) => unlessOf(gone, address, servers),
+    leader: () => unlessOf([], undefined, servers[1]!),
+    describe: ({ address } = {}) => unlessOf([1, ...leaving, ...gone], address, { failureDomain: 0n, weight: 0n }),
+    metrics: async ({ address } = {}) =>
+      ({ id: idAt(address), commitIndex: 9, lastPersisted: stored(Number(idAt(address))) }) as NodeMetrics,
+    assign: async (id, role) => void asked.push(`${id} ${role}`),
+  }
+  const membership = membershipOf(client, {
+    dir: temporaryDirectory(t),
+    rolesAdjustmentMs: 60_000,
+    isLeading: () => false,
+    status: () => ({ servers, leader: searches > 0 ? undefined : servers[1] }),
+  })
+  await new Promise<void>((resolve) => membership.start(resolve))
+  await membership.stop()
+  searchesLeft = searches
+  await membership.handOver(60_000)
+  await membership.whenEnded()
+  return asked
+}
+
+const withStandbys = ['voter', 'voter', 'voter', 'standby', 'standby'] as const
+
+test('a voter that leaves during an election waits for it, unless none can be won', async (t) => {
+  t.deepEqual(await leave(t, withStandbys, { searches: 2, gone: [3] }), ['4 voter', '1 spare'])
+  t.deepEqual(await leave(t, withStandbys, { searches: 2, gone: [3], leaving: [2] }), ['4 voter', '1 spare'])
+  t.deepEqual(await leave(t, withStandbys, { searches: 2, gone: [2, 3] }), [])
+})
+
+test('its vote goes to a standby that keeps up, before a better one that is far behind', async (t) => {
+  t.like(await leave(t, withStandbys, { stored: (id) => (id === 4 ? 1 : 9) }), ['5 voter'])
+  // The first look is that of its start.
+  let looks = 0
+  t.like(await leave(t, withStandbys, { stored: (id) => (id === 4 && ++looks < 3 ? 8 : 9) }), ['4 voter'])
+})
+
+test('one of two voters does not take its vote along, however many members are away', async (t) => {
+  t.deepEqual(await leave(t, ['voter', 'voter', 'spare'], { gone: [3] }), ['1 spare'])
+})
+
+test('a member with a log that finds no leader says so once, and not how to found a cluster', async (t) => {
+  const texts = ['none (a; b)', 'none (b; a)', 'none (a; b)']
+  const warnings: string[] = []
+  const membership = membershipOf(
+    { members: () => Promise.reject(new DqliteError('NO_LEADER', texts.shift() ?? 'none (a; b)')) },
+    { dir: temporaryDirectory(t), onWarning: (text) => warnings.push(text) },
+  )
+  t.teardown(() => membership.stop())
+  membership.start(() => undefined)
+  await until(() => texts.length === 0, 'all looks')
+  t.deepEqual(warnings, ['none (a; b)'])
 })
 
 const fiveVoters = members.map((each): Server => ({ ...each, role: 'voter' }))
