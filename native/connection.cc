@@ -35,7 +35,6 @@ extern "C" void dqlite_set_cache_kib(sqlite3* db, int kib);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
 extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
 extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
-extern "C" int dqlite_replace_substr(sqlite3* db);
 extern "C" int dqlite_is_connecting(sqlite3* db);
 extern "C" int dqlite_is_reading_schema(sqlite3* db);
 extern "C" int dqlite_mend_modules(sqlite3* db);
@@ -113,7 +112,6 @@ std::shared_ptr<Connection> Connection::Open(std::shared_ptr<vfs::Vfs> vfs, std:
   sqlite3* db = connection->db_;
   if (db != nullptr) connection->slot_->connections++;  // until Close; without memory there may be nothing to close
   if (rc == SQLITE_OK) rc = dqlite_mend_modules(db);
-  if (rc == SQLITE_OK) rc = dqlite_replace_substr(db);
   if (rc == SQLITE_OK && install) {
     const std::string problem = install(db, connection.get());
     if (!problem.empty()) {

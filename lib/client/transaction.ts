@@ -54,7 +54,7 @@ export function checkCallback(callback: unknown): void {
 const rerunCodes: ReadonlySet<string> = new Set([...leaderLost, 'BUSY', 'BUSY_SNAPSHOT'])
 
 const sqliteMismatch = 20
-/** A value of the wrong type, for a rowid or, with C dqlite, a STRICT table: SQLite may have no journal to undo it with. */
+/** A value of the wrong type, for a rowid or a STRICT table: the SQLite of C dqlite may have no journal to undo it with. */
 const isWrongType = ({ wire }: DqliteError): boolean =>
   wire === sqliteMismatch || wire === errorKinds.SQLITE_CONSTRAINT_DATATYPE.wire
 

@@ -66,9 +66,7 @@ static void LoadSkipListOf(int page, Fts5Index* index, Fts5SegIter* rows) {
   if (rows->iTermLeafPgno == page) (fts5SegIterLoadDlidx)(index, rows);
 }
 
-// With detail=none, 'secure-delete' drops other rows of a word from the index, or leaves some that do not exist. To delete in the
-// usual way instead would break its promise unseen: it is not switched on, and where it is on nothing else is written.
-// Elsewhere it removes only the newest mention of a row, and an older one would count again: so it begins with one segment.
+// 'secure-delete' removes only the newest mention of a row, and an older one would count again: so it begins with one segment.
 static int UpdateBesideSecureDelete(sqlite3_vtab* given, int count, sqlite3_value** values, sqlite3_int64* rowid) {
   Fts5FullTable* const table = (Fts5FullTable*)given;
   Fts5Config* const settings = table->p.pConfig;
@@ -76,16 +74,8 @@ static int UpdateBesideSecureDelete(sqlite3_vtab* given, int count, sqlite3_valu
   const int is_switch = sqlite3_value_type(values[0]) == SQLITE_NULL &&
                         sqlite3_stricmp("secure-delete", (const char*)sqlite3_value_text(values[command])) == 0 &&
                         sqlite3_value_numeric_type(values[command + 1]) == SQLITE_INTEGER;
-  const int lacks_detail = settings->eDetail == FTS5_DETAIL_NONE;
-  const int must_know = is_switch || (lacks_detail && (settings->pgsz == 0 || settings->bSecureDelete));
-  int rc = must_know ? LoadAllSettings(settings, settings->iCookie) : SQLITE_OK;
-  if (rc != SQLITE_OK) return rc;
-  const int is_on = is_switch ? sqlite3_value_int(values[command + 1]) > 0 : settings->bSecureDelete;
-  if (is_on && lacks_detail) {
-    fts5SetVtabError(table, "'secure-delete' would damage %s, which has detail=none: set it to 0, or use detail=column", settings->zName);
-    return SQLITE_ERROR;
-  }
-  if (is_on && !settings->bSecureDelete) {
+  int rc = is_switch ? LoadAllSettings(settings, settings->iCookie) : SQLITE_OK;
+  if (rc == SQLITE_OK && is_switch && sqlite3_value_int(values[command + 1]) > 0 && !settings->bSecureDelete) {
     fts5TripCursors(table);
     rc = sqlite3Fts5StorageOptimize(table->pStorage);
   }
@@ -112,7 +102,7 @@ static void CallIfFewMatch(const Fts5ExtensionApi* api, Fts5Context* row, sqlite
   if (MayCompare(context, 16 * matches * others)) function(api, row, context, count, values);
 }
 
-// FTS3 would call an index damaged that has no content, or only some rows of another table. FTS5 does not compare those either.
+// FTS3 would call an index damaged that has only some rows of another table. FTS5 does not compare those either.
 static int CheckOwnContent(sqlite3_vtab* table, const char* schema, const char* name, int is_quick, char** problem) {
   return ((Fts3Table*)table)->zContentTbl != 0 ? SQLITE_OK : fts3IntegrityMethod(table, schema, name, is_quick, problem);
 }

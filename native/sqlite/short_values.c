@@ -101,22 +101,6 @@ static int DeleteFromTree(BtCursor* cursor, u8 flags) {
   return (sqlite3BtreeDelete)(cursor, flags);
 }
 
-// substr(x, y) takes the longest value that there may be for the length that it was not given. On our loop that is a small
-// number (statement.cc), and substr('abc', -100000) would be empty.
-static void SubstrWithoutLength(sqlite3_context* context, int count, sqlite3_value** values) {
-  int* const limit = &sqlite3_context_db_handle(context)->aLimit[SQLITE_LIMIT_LENGTH];
-  const int limited = *limit;
-  *limit = SQLITE_MAX_LENGTH;
-  substrFunc(context, count, values);  // its result is no longer than x
-  *limit = limited;
-}
-
-int dqlite_replace_substr(sqlite3* db) {
-  const int flags = SQLITE_UTF8 | SQLITE_DETERMINISTIC | SQLITE_INNOCUOUS;
-  const int rc = sqlite3_create_function(db, "substr", 2, flags, 0, SubstrWithoutLength, 0, 0);
-  return rc != SQLITE_OK ? rc : sqlite3_create_function(db, "substring", 2, flags, 0, SubstrWithoutLength, 0, 0);
-}
-
 // To look for a pattern in a text may take the product of their lengths, in one step. Above the first, hundreds of rows
 // are too many between two looks at the budget; above the second one call may take milliseconds.
 enum { DQLITE_COMPARISONS_UNTIMED = 1 << 12, DQLITE_COMPARISONS_MAX = 1 << 20 };

@@ -57,6 +57,29 @@ static int OpenStatementJournal(struct sqlite3_vfs* vfs, const char* name, struc
 #define DQLITE_NULLING_pParse IsWithinSetNull(pParse
 struct FKey;
 static int IsWithinSetNull(struct Parse* parse, struct FKey* key);
+#define sqlite3ExprFunction(...) DQLITE_CALL_##__VA_ARGS__)
+#define DQLITE_CALL_Parse (sqlite3ExprFunction)(Parse
+#define DQLITE_CALL_pParse ParseCall(pParse
+struct ExprList;
+static struct Expr* ParseCall(struct Parse* parse, struct ExprList* arguments, const struct Token* name, int distinct);
+#define sqlite3ExprCanReturnSubtype(...) DQLITE_SUBTYPE_##__VA_ARGS__)
+#define DQLITE_SUBTYPE_Parse (sqlite3ExprCanReturnSubtype)(Parse
+#define DQLITE_SUBTYPE_pParse MayHaveSubtype(pParse
+#define DQLITE_SUBTYPE_pConst MayHaveSubtype(pConst
+static int MayHaveSubtype(struct Parse* parse, struct Expr* value);
+#define sqlite3VdbeReprepareOnBind(...) DQLITE_DEPEND_##__VA_ARGS__)
+#define DQLITE_DEPEND_Vdbe (sqlite3VdbeReprepareOnBind)(Vdbe
+#define DQLITE_DEPEND_pParse DependOnParameter(pParse
+#define DQLITE_DEPEND_v DependOnParameter(v
+static void DependOnParameter(struct Vdbe* program, int parameter, int is_for_estimate);
+#define sqlite3Prepare(...) DQLITE_COMPILE_##__VA_ARGS__)
+#define DQLITE_COMPILE_sqlite3 (sqlite3Prepare)(sqlite3
+#define DQLITE_COMPILE_db Compile(db
+struct sqlite3_stmt;
+static int Compile(struct sqlite3* db, const char* sql, int bytes, unsigned flags, struct Vdbe* old, struct sqlite3_stmt** statement,
+                   const char** tail);
+#define getenv dqlite_remembered_variable
+#define SQLITE_EXTRA_INIT_MUTEXED dqlite_remember_variables
 // When VACUUM has committed the database it would still write the rest of its copy, which is thrown away, and fail if that did.
 // `pOut` is the file of VACUUM INTO.
 #define sqlite3BtreeCommit(...) DQLITE_END_##__VA_ARGS__)
@@ -97,7 +120,6 @@ static void EncodeFrame(struct Wal* wal, unsigned page_number, unsigned size_pag
 #define sqlite3VtabSavepoint(...) DQLITE_SAVEPOINT_##__VA_ARGS__)
 #define DQLITE_SAVEPOINT_sqlite3 (sqlite3VtabSavepoint)(sqlite3
 #define DQLITE_SAVEPOINT_db TellModulesOfSavepoint(db
-struct sqlite3_stmt;
 static int Execute(struct Vdbe* program);
 static int Halt(struct Vdbe* program);
 static int Prepare(struct sqlite3* db, const char* sql, int bytes, unsigned flags, struct Vdbe* old, struct sqlite3_stmt** statement,
@@ -157,6 +179,40 @@ static _Thread_local int is_rolling_back;
 
 #include "sqlite3.c"
 #undef sqlite3BtreeCommit
+#undef getenv
+char* getenv(const char* name);
+
+// SQLite would read the environment for each temporary file, also on a worker, while a write to process.env may free it.
+static struct {
+  const char* name;
+  char* value;
+} variables[] = {{"SQLITE_TMPDIR", 0}, {"TMPDIR", 0}};
+
+int dqlite_remember_variables(const char* unused) {
+  for (int i = 0; i < ArraySize(variables); i++) {
+    const char* const value = getenv(variables[i].name);
+    free(variables[i].value);  // from before a sqlite3_shutdown
+    variables[i].value = value == 0 ? 0 : strdup(value);
+    if (value != 0 && variables[i].value == 0) return SQLITE_NOMEM;
+  }
+  return SQLITE_OK;
+}
+
+char* dqlite_remembered_variable(const char* name) {
+  for (int i = 0; i < ArraySize(variables); i++) {
+    if (strcmp(name, variables[i].name) == 0) return variables[i].value;
+  }
+  return 0;
+}
+
+// SQLite would call a schema malformed for anything behind the semicolon of a row, even a blank. That of C dqlite passes over it,
+// and a database that was edited by hand would be readable only until one of us leads.
+static int Compile(sqlite3* db, const char* sql, int bytes, unsigned flags, Vdbe* old, sqlite3_stmt** statement, const char** tail) {
+  const int is_row_of_schema = db->init.busy && sql == db->init.azInit[4];
+  const int rc = (sqlite3Prepare)(db, sql, bytes, flags, old, statement, tail);
+  if (is_row_of_schema) *tail = "";
+  return rc;
+}
 
 typedef struct {
   int (*handler)(void*);
@@ -217,7 +273,7 @@ static int CodeConstant(Parse* parse, Expr* constant, int target) {
   return (sqlite3ExprCodeRunJustOnce)(parse, constant, target);
 }
 
-// SQLite goes through an expression by recursion, and so limits its depth to 1,000. But it begins to count anew at COLLATE, at a
+// SQLite goes through an expression by recursion, and so limits its depth to 1,000. But it begins to count anew at a
 // row value, at FILTER, OVER, FROM and more, and a text could exhaust the stack. This limit is for all of it together.
 enum { DQLITE_DEPTH_MAX = 2 * SQLITE_MAX_EXPR_DEPTH };
 
@@ -238,6 +294,38 @@ static void ParseToken(u16* depths, yyParser* parser, int type, Token token) {
   for (ptrdiff_t added = MIN(before + 1, top); added <= top; added++) depths[added] = 0;
   if (IsOperator(type) && ++*operand > DQLITE_DEPTH_MAX)
     sqlite3ErrorMsg(parser->pParse, "Expression tree is too large (maximum depth %d, with all that is nested in it)", DQLITE_DEPTH_MAX);
+}
+
+// The functions behind ALTER TABLE use their arguments as indexes of arrays, unchecked. SQLite keeps them to statements of its own,
+// but those also compute what the schema says, as a generated column. So no other text may name them.
+static Expr* ParseCall(Parse* parse, ExprList* arguments, const Token* name, int distinct) {
+  Expr* const call = (sqlite3ExprFunction)(parse, arguments, name, distinct);
+  if (call == 0 || parse->nested != 0 || sqlite3_strnicmp(call->u.zToken, "sqlite_", 7) != 0) return call;
+  const FuncDef* const function = sqlite3FunctionSearch(SQLITE_FUNC_HASH('s', sqlite3Strlen30(call->u.zToken)), call->u.zToken);
+  if (function != 0 && (function->funcFlags & SQLITE_FUNC_INTERNAL) != 0) sqlite3ErrorMsg(parse, "no such function: %T", name);
+  return call;
+}
+
+// SQLite would follow a null pointer for a function that the schema names, and this member does not have.
+static int LookForSubtype(Walker* walker, Expr* value) {
+  if (value->op != TK_FUNCTION) return exprNodeCanReturnSubtype(walker, value);
+  sqlite3* const db = walker->pParse->db;
+  const int count = value->x.pList == 0 ? 0 : value->x.pList->nExpr;
+  if (sqlite3FindFunction(db, value->u.zToken, count, ENC(db), 0) != 0) return exprNodeCanReturnSubtype(walker, value);
+  walker->eCode = 1;
+  return WRC_Abort;
+}
+
+static int MayHaveSubtype(Parse* parse, Expr* value) {
+  Walker walker = {.pParse = parse, .xExprCallback = LookForSubtype};
+  sqlite3WalkExpr(&walker, value);
+  return walker.eCode;
+}
+
+// With a join or ORDER BY, SQLite expects more rows of `x = ?` if the value is 0 or 1. For that guess such a statement would be
+// compiled again at each run, as its values are cleared before it.
+static void DependOnParameter(Vdbe* program, int parameter, int is_for_estimate) {
+  if (!is_for_estimate) (sqlite3VdbeReprepareOnBind)(program, parameter, 0);
 }
 
 // dqlite_look_at_program

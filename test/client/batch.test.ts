@@ -209,12 +209,12 @@ test('a call that fails after it has written has an unknown outcome, until its t
   }
 })
 
-test('a value of the wrong type may leave the rows before it in a transaction, and only there', async (t) => {
+test('a value of the wrong type leaves no rows; in a transaction the client cannot know that', async (t) => {
   const db = await open(t)
   await db.exec('CREATE TABLE s (id INTEGER) STRICT; CREATE TABLE r (id INTEGER PRIMARY KEY)')
-  for (const [verb, table, left] of [
-    ['INSERT', 's', 0],
-    ['REPLACE', 'r', 2],
+  for (const [verb, table] of [
+    ['INSERT', 's'],
+    ['REPLACE', 'r'],
   ]) {
     const act = (calls: Pick<Client, 'exec'>): Promise<unknown> =>
       calls.exec(`${verb} INTO ${table} VALUES (1), (2), ('three')`)
@@ -222,7 +222,7 @@ test('a value of the wrong type may leave the rows before it in a transaction, a
       const { outcome } = await t.throwsAsync(call, { instanceOf: DqliteError })
       return [outcome, (await calls.exec(`DELETE FROM ${table}`)).changes]
     }
-    t.deepEqual(await db.transaction((tx) => fails(act(tx), tx)), ['unknown', left])
+    t.deepEqual(await db.transaction((tx) => fails(act(tx), tx)), ['unknown', 0])
     t.deepEqual(await db.transaction((tx) => fails(tx.transaction(act), tx)), ['none', 0])
     t.deepEqual(await fails(db.transaction(act), db), ['none', 0])
     t.deepEqual(await fails(act(db), db), ['none', 0])

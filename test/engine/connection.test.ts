@@ -583,7 +583,7 @@ for (const [how, schema] of Object.entries({
     t.teardown(() => engine.close())
     exec(connection, `BEGIN; ${schema}; INSERT INTO t VALUES (1, NULL)`)
     for (let id = 2; id <= 1200; id++) exec(connection, `INSERT INTO t VALUES (${id}, ${id - 1})`)
-    t.throws(() => exec(connection, 'DELETE FROM t WHERE id = 1'), { message: /too many levels/ })
+    t.throws(() => exec(connection, 'DELETE FROM t WHERE id = 1'), { message: /triggers nested too deep/ })
     t.deepEqual(query(connection, 'SELECT count(*) FROM t'), [[1200n]])
   })
 

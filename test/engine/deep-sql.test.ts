@@ -42,7 +42,6 @@ async function inWorker(texts: readonly string[]): Promise<string[]> {
 
 test.serial('an expression is too deep also where SQLite begins to count anew', async (t) => {
   const texts = [
-    '1' + ' COLLATE nocase'.repeat(150_000),
     nested('(1, ', ')'),
     nested('sum(1) FILTER (WHERE ', ')'),
     nested('sum(1) OVER (ORDER BY ', ')'),
@@ -63,15 +62,14 @@ test.serial('an expression is too deep also where SQLite begins to count anew', 
 
 test.serial('every operator counts for that', async (t) => {
   const binary = 'OR AND IS LIKE MATCH <> = > <= < >= & | << >> + - * / % || -> ->>'.split(' ').map((it) => `${it} x`)
-  const texts = [...binary, 'ISNULL', 'NOTNULL', 'NOT NULL', 'IN (1, 2)', 'BETWEEN 1 AND 2'].map(
-    (step) => `SELECT (((x${(` ${step}`.repeat(900) + ') COLLATE nocase').repeat(3)} FROM t`,
+  const texts = [...binary, 'ISNULL', 'NOTNULL', 'NOT NULL', 'IN t', 'BETWEEN 1 AND 2'].map(
+    (step) => `SELECT (((x${(` ${step}`.repeat(900) + ', 1)').repeat(3)} FROM t`,
   )
   for (const outcome of await inWorker(texts)) t.regex(outcome, /maximum depth 2000/)
 })
 
 test.serial('a chain of CTEs, views or generated columns that would exhaust the stack is refused', async (t) => {
   const texts = [
-    chain(12_000, 'x'),
     // SQLite makes one expression of them. The longest that it still copies takes the most afterwards.
     ...[4, 5, 6, 7, 8, 9, 10, 12, 20].map((links) => chain(links, `x${tall}`)),
     `CREATE VIEW v0 AS SELECT 1 AS x;
@@ -79,6 +77,12 @@ test.serial('a chain of CTEs, views or generated columns that would exhaust the 
     `CREATE TABLE g(c0${each(30, (i) => `, c${i + 1} AS (c${i}${tall})`)}); SELECT c30 FROM g`,
   ]
   for (const outcome of await inWorker(texts)) t.regex(outcome, /statement too deep/)
+})
+
+test.serial('SQLite itself refuses a chain of COLLATE, or of simple CTEs', async (t) => {
+  const [collations, tables] = await inWorker(['SELECT 1' + ' COLLATE nocase'.repeat(150_000), chain(12_000, 'x')])
+  t.regex(collations!, /maximum depth 1000/)
+  t.regex(tables!, /too deep/)
 })
 
 test.serial('what is wide, or as deep as SQLite allows an expression to be, is not', async (t) => {

@@ -14,7 +14,15 @@ async function start(t: ExecutionContext, option: string) {
   return { db, count }
 }
 
-for (const detail of ['detail=full', 'detail=column']) {
+for (const detail of ['detail=full', 'detail=column', 'detail=none']) {
+  test(`${detail}: secure-delete keeps all rows of a word that an UPDATE leaves in them`, async (t) => {
+    const { db, count } = await start(t, detail)
+    await db.exec(
+      `${secure}; BEGIN; UPDATE f SET a = 'apple pie' WHERE rowid = 1; INSERT INTO f VALUES ('apple'); COMMIT`,
+    )
+    t.is(await count('apple'), 1001)
+  })
+
   test(`${detail}: a word does not get the rows of the next one by secure-delete`, async (t) => {
     const { db, count } = await start(t, detail)
     await db.exec(`${secure}; DELETE FROM f WHERE rowid BETWEEN 500 AND 1000`)

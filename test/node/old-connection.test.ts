@@ -72,19 +72,6 @@ test('a first table that was rolled back does not decide the encoding', async (t
   t.is(await old.value("SELECT 'ä' || 'b'"), 'äb')
 })
 
-test("FTS5's secure-delete is refused where it would lose rows, until anybody switches it off", async (t) => {
-  const secure = (value: number): string => `INSERT INTO f (f, rank) VALUES ('secure-delete', ${value})`
-  const { old, other, run } = await start(t, words.replace('a, b', 'a, b, detail=none'))
-  t.regex(await old.exec(secure(1)), /would damage f/)
-  // As a database from elsewhere has it.
-  await run(old, "INSERT INTO f_config VALUES ('secure-delete', 1)")
-  const update = "UPDATE f SET a = 'x'"
-  t.regex(await other.exec(update), /would damage f/)
-  await run(old, secure(0))
-  await run(other, update)
-  t.is(await old.value("SELECT count(*) FROM f('x')"), 2)
-})
-
 for (const [dropped, sql] of [
   ['TABLE t', 'INSERT INTO t VALUES (1)'],
   ['INDEX i', 'DELETE FROM t INDEXED BY i WHERE a = 1'],

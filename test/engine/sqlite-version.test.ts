@@ -1,0 +1,83 @@
+/** What one version of SQLite or another gets wrong: 3.53.4, or 3.54.1 without native/sqlite/sqlite.c. */
+import { existsSync, readdirSync, readlinkSync } from 'node:fs'
+import test, { type ExecutionContext } from 'ava'
+import { Engine } from '../../lib/engine/database.js'
+import { temporaryDirectory } from '../support/temporary.js'
+import { exec, query } from '../support/engine.js'
+
+function start(t: ExecutionContext, schema: string) {
+  const engine = Engine.create({ statementBudgetMs: 60_000 })
+  t.teardown(() => engine.close())
+  const connection = engine.database('test').connect()
+  const run = (sql: string): void => exec(connection, sql)
+  run(`BEGIN; ${schema}`)
+  const editSchema = (text: string): void =>
+    run(`PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = ${text}; PRAGMA writable_schema = RESET`)
+  return { connection, run, editSchema, value: (sql: string) => query(connection, sql)[0]?.[0] }
+}
+
+test('a schema cannot call the functions behind ALTER TABLE', (t) => {
+  const { run, editSchema } = start(t, 'CREATE TABLE t (a); INSERT INTO t VALUES (1)')
+  const call = '"SQLite_drop_column"(99999999, 0, 0)'
+  const refusal = { message: /no such function/ }
+  t.throws(() => run(`CREATE TABLE u (a DEFAULT (${call})); INSERT INTO u DEFAULT VALUES`), refusal)
+  editSchema(`'CREATE TABLE t (a, b AS (${call}))'`)
+  t.throws(() => run('ALTER TABLE t ADD CHECK (b)'), refusal)
+  editSchema("'CREATE TABLE t (a, b)'")
+  run('ALTER TABLE t DROP b')
+})
+
+test('an index by a function that this member lacks is an error, and no crash', (t) => {
+  const { value, editSchema } = start(t, 'CREATE TABLE t (a, b AS (json_quote(abs(a)))); CREATE INDEX i ON t (abs(a))')
+  editSchema("replace(sql, 'abs', 'absent')")
+  t.throws(() => value('SELECT b FROM t INDEXED BY i'), { message: /unknown function: absent/ })
+})
+
+test('a row of the schema may go on behind its semicolon', (t) => {
+  const { value, editSchema } = start(t, 'CREATE TABLE t (a)')
+  editSchema("sql || '; '")
+  t.is(value('SELECT count(*) FROM t'), 0n)
+})
+
+test('a statement that compares with a parameter and sorts is compiled once', (t) => {
+  const { connection, value } = start(t, 'CREATE TABLE t (a, b)')
+  const { statement } = connection.prepare(Buffer.from('INSERT INTO t SELECT a, b FROM t WHERE a = ? ORDER BY b'))
+  statement!.bind(new Uint8Array(0), 0, 0, 0)
+  t.is(statement!.execute().kind, 'done')
+  t.is(value("SELECT reprep FROM sqlite_stmt WHERE sql LIKE 'INSERT%'"), 0n)
+})
+
+test('the environment is not read again for a temporary file', (t) => {
+  const { run } = start(t, 'CREATE TABLE t (a)')
+  const directory = temporaryDirectory(t)
+  process.env.SQLITE_TMPDIR = directory
+  run('CREATE TEMP TABLE big (a); PRAGMA temp.cache_size = 10')
+  for (let i = 0; i < 100; i++) run('INSERT INTO big VALUES (zeroblob(4000))')
+  delete process.env.SQLITE_TMPDIR
+  const files = readdirSync('/proc/self/fd').map((name) => `/proc/self/fd/${name}`)
+  t.false(files.some((file) => existsSync(file) && readlinkSync(file).startsWith(directory)))
+})
+
+test('a trigger that REPLACE fires gets no duplicate into a unique index', (t) => {
+  const { run, value } = start(t, 'CREATE TABLE t (a UNIQUE, b UNIQUE ON CONFLICT REPLACE)')
+  run(`PRAGMA recursive_triggers = ON; INSERT INTO t VALUES (1, 1);
+    CREATE TRIGGER g AFTER DELETE ON t BEGIN INSERT INTO t VALUES (2, 9); END`)
+  t.throws(() => run('INSERT INTO t VALUES (2, 1)'), { message: /UNIQUE/ })
+  t.is(value('PRAGMA integrity_check'), 'ok')
+})
+
+test('a STRICT table checks what is copied from another', (t) => {
+  const { run } = start(t, "CREATE TABLE s (a ANY) STRICT; CREATE TABLE t (a BLOB) STRICT; INSERT INTO s VALUES ('x')")
+  t.throws(() => run('INSERT INTO t SELECT * FROM s'), { message: /cannot store TEXT/ })
+})
+
+test('a rowid that is no integer undoes the rows before it', (t) => {
+  const { run, value } = start(t, 'CREATE TABLE t (a INTEGER PRIMARY KEY)')
+  t.throws(() => run("REPLACE INTO t VALUES (1), ('x')"), { message: /mismatch/ })
+  t.is(value('SELECT count(*) FROM t'), 0n)
+})
+
+test('NOT IN sees the NULL of a descending index', (t) => {
+  const { value } = start(t, 'CREATE TABLE t (a); CREATE INDEX i ON t (a DESC); INSERT INTO t VALUES (1), (NULL)')
+  t.is(value('SELECT 2 NOT IN (SELECT a FROM t)'), null)
+})
