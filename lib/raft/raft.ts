@@ -165,6 +165,7 @@ export class Raft {
       case 'unreachable':
         leaderUnreachable(core, event.to)
         targetUnreachable(core, event.to)
+        core.strays.onUnreachable(event.to, core.ticksSinceStart)
         return undefined
       case 'gone':
         leaderGone(core, event.server)

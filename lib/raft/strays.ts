@@ -6,8 +6,7 @@ import { isVoter } from './configuration.js'
 import type { Configuration, ServerId } from './types.js'
 
 export class Strays {
-  /** When each has asked last. */
-  readonly #ticks = new Map<ServerId, number>()
+  readonly #seen = new Map<ServerId, { askedTick: number; unreachedTick: number }>()
   /** The longest wait between two campaigns of a server that is set like this one. */
   readonly #keptTicks: number
 
@@ -16,17 +15,29 @@ export class Strays {
   }
 
   onAsked(by: ServerId, configuration: Configuration, tick: number): void {
-    if (isVoter(configuration, by)) this.#ticks.set(by, tick)
+    if (isVoter(configuration, by))
+      this.#seen.set(by, { unreachedTick: -Infinity, ...this.#seen.get(by), askedTick: tick })
+  }
+
+  /** Who can only speak, as behind a firewall, would help no other leader either. */
+  onUnreachable(id: ServerId, tick: number): void {
+    const seen = this.#seen.get(id)
+    if (seen !== undefined) seen.unreachedTick = tick
   }
 
   countAt(tick: number): number {
-    if (this.#ticks.size === 0) return 0
-    for (const [id, asked] of this.#ticks) if (tick - asked > this.#keptTicks) this.#ticks.delete(id)
-    return this.#ticks.size
+    if (this.#seen.size === 0) return 0
+    let count = 0
+    for (const [id, { askedTick, unreachedTick }] of this.#seen) {
+      if (tick - askedTick > this.#keptTicks) this.#seen.delete(id)
+      // Twice: it takes the next question, and the time of a dial, to find that out again.
+      else if (tick - unreachedTick > 2 * this.#keptTicks) count++
+    }
+    return count
   }
 
   /** The next leader may reach them. */
   forget(): void {
-    this.#ticks.clear()
+    this.#seen.clear()
   }
 }

@@ -339,7 +339,7 @@ test('messages from ourselves and from id 0 are ignored', (t) => {
   t.is(raft.ready(), undefined)
 })
 
-test('a follower tells its leader how many voters ask for its vote, until they stop or another one leads (decision 37)', (t) => {
+test('a follower tells its leader how many voters ask for its vote, until they stop, get no answer, or another one leads (decision 37)', (t) => {
   const raft = server({ configuration: members('1', '2', '3', '4', '5') })
   const told = (term = 1): number => {
     receive(raft, 2n, append(term, [1, 1]))
@@ -354,6 +354,8 @@ test('a follower tells its leader how many voters ask for its vote, until they s
     tick(raft, 1)
   }
   t.is(told(), 0)
-  ask(3n)
+  for (const from of [3n, 4n]) ask(from)
+  raft.step({ type: 'unreachable', to: 4n })
+  ask(4n)
   t.deepEqual([told(), told(2)], [1, 0])
 })
