@@ -267,10 +267,10 @@ export function otherCountOfValues(sql: string, given: number): number | undefin
   return isNamed && mayBeSeveralStatements(sql) ? undefined : taken
 }
 
-/** The first of these parts behind which a `?` would be no plain parameter, as in quotes or a comment; -1: none. */
-export function partThatHides(parts: readonly string[]): number {
+/** For each of these parts: a `?` behind it would be no plain parameter, as in quotes or a comment. */
+export function hiddenPlaces(parts: readonly string[]): boolean[] {
   const tokens = [...`${parts.join('?')}?`.matchAll(opaqueOrMark)]
   const marks = new Set(tokens.filter(([token]) => token === '?').map(({ index }) => index))
   let at = -1
-  return parts.findIndex((part) => !marks.has((at += part.length + 1)))
+  return parts.map((part) => !marks.has((at += part.length + 1)))
 }

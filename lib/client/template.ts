@@ -10,15 +10,21 @@ import { copyOf } from './own-values.js'
 import type { Row, RowList } from './row-shape.js'
 import type { RowStream } from './row-stream.js'
 import type { ExecResult } from './session-commands.js'
-import { partThatHides } from './sql-text.js'
+import { hiddenPlaces } from './sql-text.js'
 
 const isTemplate = (strings: unknown): boolean => Array.isArray(strings) && 'raw' in strings
 
-/** A place in a program has the same strings every time. */
-const checked = new WeakMap<TemplateStringsArray, readonly string[]>()
+interface Frame {
+  /** Between the values, such that no comment reaches into another template, or comes about between two. */
+  readonly texts: readonly string[]
+  /** For each value: SQL takes none there. */
+  readonly isHidden: readonly boolean[]
+}
 
-/** The texts between the values, such that no comment reaches into another template, or comes about between two. */
-function textsOf(strings: TemplateStringsArray): readonly string[] {
+/** A place in a program has the same strings every time. */
+const checked = new WeakMap<TemplateStringsArray, Frame>()
+
+function frameOf(strings: TemplateStringsArray): Frame {
   const known = checked.get(strings)
   if (known !== undefined) return known
   if (!isTemplate(strings))
@@ -27,19 +33,19 @@ function textsOf(strings: TemplateStringsArray): readonly string[] {
   if (strings.some((part) => typeof part !== 'string'))
     throw new DqliteError('BAD_PARAMETER', 'a backslash in the template is no escape: write two of them')
   const last = strings.length - 1
-  const texts = strings.map((text) => (text.endsWith('-') ? `${text} ` : text))
-  if (texts[last]!.includes('--')) texts[last] += '\n'
-  const hiding = partThatHides(texts)
-  if (hiding === last) throw new DqliteError('BAD_PARAMETER', 'a comment or a name in the template has no end')
-  if (hiding >= 0)
-    throw new DqliteError(
-      'BAD_PARAMETER',
-      `value ${hiding + 1} of the template stands in quotes, in a comment or before a digit, where SQL takes none: ` +
-        "remove it, or join texts as in '%' || ${value}",
-    )
-  if (Object.isFrozen(strings)) checked.set(strings, texts)
-  return texts
+  const ended = [...strings]
+  if (hiddenPlaces(strings)[last]!) ended[last] += '\n'
+  const isHidden = hiddenPlaces(ended)
+  if (isHidden[last]!) throw new DqliteError('BAD_PARAMETER', 'a comment or a name in the template has no end')
+  const texts = ended.map((text, i) => (i < last && !isHidden[i]! && /[-/]$/.test(text) ? `${text} ` : text))
+  const frame = { texts, isHidden }
+  if (Object.isFrozen(strings)) checked.set(strings, frame)
+  return frame
 }
+
+/** As a name in quotes. A second line would leave a comment. */
+const isMereText = (value: unknown): boolean =>
+  value instanceof Sql && value.parameters.length === 0 && !value.sql.includes('\n')
 
 /**
  * A statement with its values: ``db.sql`SELECT name FROM person WHERE id = ${id}` ``. The values travel as parameters,
@@ -53,7 +59,14 @@ export class Sql<R = Row> implements PromiseLike<RowList<R>> {
 
   /** @internal */
   constructor(calls: Calls, strings: TemplateStringsArray, values: readonly (SqlValue | Sql<unknown>)[]) {
-    const texts = textsOf(strings)
+    const { texts, isHidden } = frameOf(strings)
+    const lost = values.findIndex((value, i) => isHidden[i]! && !isMereText(value))
+    if (lost >= 0)
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        `value ${lost + 1} of the template stands in quotes, in a comment or before a digit, where SQL takes none: ` +
+          "remove it, or join texts as in '%' || ${value}",
+      )
     this.#calls = calls
     let sql = texts[0]!
     values.forEach((value, i) => (sql += (value instanceof Sql ? value.sql : '?') + texts[i + 1]!))
