@@ -115,6 +115,8 @@ export class App extends EventEmitter<AppEvents> {
   #followed: string | undefined
   #leaving: Promise<void> | undefined
   /** Calls of this program wait for the end of the process. */
+  /** By cluster.yaml, at the start: newer than the log of one that was stopped while it moved. */
+  readonly #seen: readonly Server[]
   #isHeld = false
   #closing: Promise<void> | undefined
 
@@ -124,6 +126,7 @@ export class App extends EventEmitter<AppEvents> {
     readonly limits: AppLimits
     readonly identity: files.Identity
     readonly addresses: readonly string[]
+    readonly seen: readonly Server[]
     readonly node: Node
   }) {
     super()
@@ -135,6 +138,7 @@ export class App extends EventEmitter<AppEvents> {
     this.#options = options
     this.#limits = limits
     this.#addresses = addresses
+    this.#seen = parts.seen
     this.#log = new Log({ node: String(this.id), address: this.address }, options.logger, process.env.LIBDQLITE_TRACE)
     this.cluster = this.#client({ timeoutMs: adminTimeoutMs })
     this.#membership = new Membership({
@@ -263,7 +267,7 @@ export class App extends EventEmitter<AppEvents> {
               'was interrupted; otherwise stop it and bring its files back, or restore a backup',
           ),
         )
-      app = new App({ options, dir, limits, identity, addresses, node })
+      app = new App({ options, dir, limits, identity, addresses, seen, node })
     } catch (error) {
       await node.close()
       throw error
@@ -362,8 +366,13 @@ export class App extends EventEmitter<AppEvents> {
           leader: () => this.#followed,
           members: () => addressesToAsk(this.#membership.members),
           known: () => {
-            const known = [...this.members, ...this.#membership.members]
-            return known.length === 0 ? [] : [...known, { id: this.id, address: this.address }]
+            const told = this.#membership.members
+            if (this.members.length + told.length === 0) return []
+            return [
+              ...this.members,
+              ...(told.length > 0 ? told : this.#seen.filter(({ id }) => id !== 0n)),
+              { id: this.id, address: this.address },
+            ]
           },
           cluster: () => this.node.cluster,
           isLeftOut: (id) => this.node.isLeftOut(id),

@@ -120,13 +120,6 @@ const addressTaken = ({ id, address }: MembershipOptions['identity'], owner: Ser
       'If two members keep saying so of each other, stop both and give each its former address',
   )
 
-const notMovedYet = (lacking: readonly Server[]): DqliteError =>
-  new DqliteError(
-    'TIMEOUT',
-    'the new address is not told yet, for without this member the voters would have no majority: ' +
-      `${listOf(lacking)} must answer, or be removed`,
-  )
-
 export class Membership {
   readonly #options: MembershipOptions
   readonly #files: Files
@@ -261,10 +254,7 @@ export class Membership {
   #warn(error: unknown): void {
     const code = error instanceof DqliteError ? error.code : undefined
     if ((code === 'BUSY' && !this.#isStopping()) || (error as Error).message === hasRoleText) return
-    let text = messageOf(error)
-    if (code === 'NO_LEADER' && !this.#isReady && this.#options.status().servers.length === 0)
-      text +=
-        '. A cluster begins with one member that is started without `cluster` the first time; the others name a voter or a standby there'
+    const text = messageOf(error) + (code === 'NO_LEADER' && !this.#isReady ? this.#hintWithoutLeader() : '')
     // Members are named in the order of their answers.
     const problem =
       code === 'NO_LEADER'
@@ -276,6 +266,16 @@ export class Membership {
     const isNews = !this.#problems.has(problem) && !this.#problemsBefore.has(problem)
     this.#problems.add(problem)
     if (isNews) this.#options.onWarning(text)
+  }
+
+  #hintWithoutLeader(): string {
+    const { identity, status } = this.#options
+    const { servers } = status()
+    if (servers.length === 0)
+      return '. A cluster begins with one member that is started without `cluster` the first time; the others name a voter or a standby there'
+    const self = servers.find(({ id }) => id === identity.id)
+    if (self?.role !== 'voter' || self.address === identity.address) return ''
+    return `. The others look for this voter at ${self.address}: if they need it, open it there again, and move one member at a time`
   }
 
   // ------------------------------------------------------------------------------------------------ one look
@@ -354,16 +354,14 @@ export class Membership {
     const isListed = self?.address === address
     if (isListed && !isNew) return members
     if (self === undefined && !isNew) throw unknownMember(identity)
-    const hasMoved = self !== undefined && !isListed
-    const lacking = hasMoved && self.role === 'voter' ? await this.#lackingWithoutUs(members) : []
-    // Also while the new address is another's: that one may be waiting for our old one.
-    if (hasMoved && lacking.length === 0) {
-      // Written first: half-way through we are no member, and must be let in again.
+    if (self !== undefined && !isListed && (other === undefined || (await this.#mustMakeRoom(self)))) {
+      if (self.role === 'voter') await this.#checkOthersSuffice(members)
+      // Written first: half-way through we are no member, and must find the others, and be let in again.
+      await this.#write(members)
       if (!isNew) await this.#files.markJoining(dir)
       await client.remove(id, { signal })
     }
     if (other !== undefined) throw addressTaken(identity, other)
-    if (lacking.length > 0) throw notMovedYet(lacking)
     // A spare that has moved may know none of the present members.
     await client.add({ id, address, role: 'spare' }, { signal, force: true }).catch((error: unknown) => {
       // The answer to an earlier one was lost. A leader lists also what the next may drop, and says this only once it is committed.
@@ -373,16 +371,28 @@ export class Membership {
     return this.#askMembers()
   }
 
+  /** Two that have swapped their addresses would wait for each other. A vote is not given up for that: the way back would be shut. */
+  async #mustMakeRoom({ id, address, role }: Server): Promise<boolean> {
+    if (role === 'voter') return false
+    const there = await ifAnswered(this.#options.client.metrics({ address, ...this.#probe(undefined) }))
+    return there !== undefined && there.id !== String(id)
+  }
+
   /**
-   * The silent voters, if the others are no majority. A removal counts from when it is in the log: if they cannot commit it, nobody
+   * A removal counts from when it is in the log: if they cannot commit it, nobody
    * leads until they can. That somebody leads says nothing: it may not have missed us yet.
    */
-  async #lackingWithoutUs(members: readonly Server[]): Promise<Server[]> {
+  async #checkOthersSuffice(members: readonly Server[]): Promise<void> {
     const others = members.filter(({ id, role }) => role === 'voter' && id !== this.#options.identity.id)
     await this.#askLeader() // it may have moved, too
     const states = await this.#states(others)
     const silent = others.filter(({ id }, i) => states[i]!.metadata === undefined && id !== this.#leader?.id)
-    return silent.length * 2 < others.length ? [] : silent
+    if (silent.length === 0 || silent.length * 2 < others.length) return
+    throw new DqliteError(
+      'TIMEOUT',
+      'the new address is not told yet, for without this member the voters would have no majority: ' +
+        `${listOf(silent)} must answer, or be removed`,
+    )
   }
 
   /** Where roles are missing, the first that starts takes one, and brings a second voter with it if it is alone. */

@@ -682,6 +682,23 @@ test('two members that have got each other’s address are followed', async (t) 
   )
 })
 
+test('a member that is stopped half-way through its move knows its cluster again, though that has moved, too', async (t) => {
+  const { apps } = await openApps(t, 2)
+  await until(() => apps[1]!.node.status.servers.length === 2, 'the standby has the log')
+  for (const app of [...apps].reverse()) await app.close()
+  const [first, second] = await freeAddresses(2)
+  await (await openApp(t, { dir: apps[0]!.dir, address: first! })).ready()
+  const options = { dir: apps[1]!.dir, address: second!, cluster: [first!] }
+  const stopped = await openApp(t, options)
+  await new Promise((resolve) => {
+    stopped.cluster.add = () => {
+      resolve(stopped.close())
+      return Promise.reject(new Error('stopped'))
+    }
+  })
+  await t.notThrowsAsync((await openApp(t, options)).ready({ timeoutMs: 30_000 }))
+})
+
 test('the only voter that has got the address of its standby is told what to do', async (t) => {
   const { apps } = await openApps(t, 2)
   for (const app of [...apps].reverse()) await app.close()

@@ -149,17 +149,22 @@ test('one of two voters does not take its vote along, however many members are a
   t.deepEqual(await leave(t, ['voter', 'voter', 'spare'], { gone: [3] }), ['1 spare'])
 })
 
-test('a member with a log that finds no leader says so once, and not how to found a cluster', async (t) => {
+test('a member with a log that finds no leader says so once, and where it is looked for', async (t) => {
   const texts = ['none (a; b)', 'none (b; a)', 'none (a; b)']
   const warnings: string[] = []
   const membership = membershipOf(
     { members: () => Promise.reject(new DqliteError('NO_LEADER', texts.shift() ?? 'none (a; b)')) },
-    { dir: temporaryDirectory(t), onWarning: (text) => warnings.push(text) },
+    {
+      identity: { id: 1n, address: '127.0.0.1:11' },
+      dir: temporaryDirectory(t),
+      onWarning: (text) => warnings.push(text),
+    },
   )
   t.teardown(() => membership.stop())
   membership.start(() => undefined)
   await until(() => texts.length === 0, 'all looks')
-  t.deepEqual(warnings, ['none (a; b)'])
+  t.is(warnings.length, 1)
+  t.regex(warnings[0]!, /look for this voter at 127\.0\.0\.1:1:/)
 })
 
 const fiveVoters = members.map((each): Server => ({ ...each, role: 'voter' }))
@@ -543,6 +548,27 @@ for (const leads of [true, false])
     await new Promise<void>((resolve) => membership.start(resolve))
     t.regex(asked[0]!, /no majority: 3 \(127\.0\.0\.1:3\)/)
     t.deepEqual(asked.slice(1, 3), ['remove', 'add'])
+  })
+
+for (const [title, self, isOldTaken] of [
+  ['a voter', members[1]!, true],
+  ['a spare whose old address nobody wants', members[3]!, false],
+] as const)
+  test(`${title} stays a member while its new address is another’s`, async (t) => {
+    const client: Partial<Client> = {
+      members: () => Promise.resolve(members),
+      leader: () => Promise.resolve(members[0]!),
+      describe: () => Promise.resolve({ failureDomain: 0n, weight: 0n }),
+      metrics: () => Promise.resolve(isOldTaken ? ({ id: '5' } as NodeMetrics) : undefined),
+      remove: () => Promise.reject(new Error('it has removed itself')),
+    }
+    const identity = { id: self.id, address: members[4]!.address }
+    const warning = await new Promise<string>((onWarning) => {
+      const membership = membershipOf(client, { identity, dir: temporaryDirectory(t), onWarning })
+      t.teardown(() => membership.stop())
+      membership.start(() => undefined)
+    })
+    t.regex(warning, /is the address of member 5/)
   })
 
 test('an only voter does not take a member that is moving for another cluster', async (t) => {
