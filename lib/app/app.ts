@@ -33,7 +33,8 @@ import {
   type AppOptions,
 } from './app-options.js'
 import * as files from './identity.js'
-import { askingNode, Membership, probeTimeoutMs } from './membership.js'
+import { probeTimeoutMs } from './inquiry.js'
+import { askingNode, Membership } from './membership.js'
 import { leaveOnSignals } from './signals.js'
 import {
   checkAddressIsFree,

@@ -1,22 +1,22 @@
 /**
  * Keeps one member in its cluster: joins it, notices a changed address, gives itself a role, and while it leads gives
- * the others theirs. Knows when to look and what to do about an answer; who should have which role is `roles`, what is
- * on disk is `identity`. Does not know the node but for a few questions.
+ * the others theirs. Knows when to look and what to do about an answer; who should have which role is `roles`, how they
+ * are is `inquiry`, what is on disk is `identity`. Does not know the node but for a few questions.
  *
  *   start ─► join, if `join` is there or the cluster has another address for us
  *         ─► a role of our own (once) ─► ready
  *         ─► while we lead: one change, look again, until there is none; then leadership to its domain, or sleep until something changes
  */
 import type { CallOptions } from '../client/call-options.js'
-import type { Client } from '../client/client.js'
 import type { LeaderInfo } from '../client/client-options.js'
 import { AbortReason, forAWhile, hear, stopHearing } from '../client/deadline.js'
-import { areOtherClusters, listOf } from '../client/discovery.js'
+import { listOf } from '../client/discovery.js'
 import { DqliteError, ifAnswered, messageOf } from '../errors.js'
 import type { Node } from '../node/node.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import * as identityFiles from './identity.js'
 import type { Identity } from './identity.js'
+import { Inquiry, probeTimeoutMs, type InquiryOptions } from './inquiry.js'
 import { Placement } from './placement.js'
 import { Presence } from './presence.js'
 import {
@@ -27,7 +27,6 @@ import {
   isWanting,
   placedLeaders,
   roleAtStart,
-  standsStill,
   successors,
 } from './roles.js'
 import type { MemberState, RoleChange, RoleTargets } from './roles.js'
@@ -36,29 +35,18 @@ type Files = Pick<typeof identityFiles, 'isJoining' | 'markJoining' | 'unmarkJoi
 
 type Assigned = 'given' | 'hadIt' | 'failed'
 
-export interface MembershipOptions {
-  readonly identity: Identity
+export interface MembershipOptions extends InquiryOptions {
   readonly dir: string
   /** Default: those in `dir`. A simulation has its own. */
   readonly files?: Files
-  /** Asks the cluster, and single members of it. Not closed here. */
-  readonly client: Client
   readonly targets: RoleTargets
   /** Pause between two looks at a cluster in which all is well. */
   readonly rolesAdjustmentMs: number
   /** A member that does not answer loses its role after this, and a voter whose disk is full is replaced. */
   readonly offlineAfterMs: number
-  /** The node's, as in its metrics. */
-  readonly cluster: () => string | undefined
-  /** What the node knows by itself. */
-  readonly status: () => Pick<Node['status'], 'leader' | 'servers'>
   readonly isLeading: () => boolean
-  /** While we lead: a member with a role does not answer the node. */
-  readonly isSomebodySilent: () => boolean
   /** While we lead: a member tells the node of its disk what may cost it its role. */
   readonly isSomeDiskBad: () => boolean
-  /** While we lead: this member has a role, and answers the node. */
-  readonly hears: (id: ServerId) => boolean
   /** While we lead: its disk, as the node knows. */
   readonly hasStalled: (id: ServerId) => boolean
   /** The addresses of the option `cluster` at which a cluster answers that does not know this member. */
@@ -84,12 +72,8 @@ export const askingNode = (node: Node) =>
 
 /** To find a leader in one look: longer than an election as a rule. */
 const findLeaderMs = 5000
-/** For one member to say how it is. */
-export const probeTimeoutMs = 2000
 /** A candidate that has missed so many in a row is not waited for any longer. */
 const missedProbesMax = 3
-/** A standby that keeps up has stored an entry so long after its commit. */
-const lagMsMax = 250
 /** For a file; then roles are looked after, and handed over, meanwhile. */
 const diskWaitMsMax = 2000
 /** Between two tries of something that failed. */
@@ -113,7 +97,7 @@ const unknownMember = ({ id, address }: Identity): DqliteError =>
       'cluster: keep both until you know which has your data (dqlite inspect)',
   )
 
-const addressTaken = ({ id, address }: MembershipOptions['identity'], owner: Server): DqliteError =>
+const addressTaken = ({ id, address }: Identity, owner: Server): DqliteError =>
   new DqliteError(
     'BAD_OPTION',
     `${address} is the address of member ${owner.id}, not of ${id}, which waits until that one has moved; remove it if it is gone for good. ` +
@@ -131,6 +115,7 @@ export class Membership {
   #wake: (() => void) | undefined
   /** Something has changed since the last look began. */
   #isDue = false
+  readonly #inquiry: Inquiry
   readonly #presence: Presence
   readonly #placement: Placement
   #written = ''
@@ -147,6 +132,7 @@ export class Membership {
   constructor(options: MembershipOptions) {
     this.#options = options
     this.#files = options.files ?? identityFiles
+    this.#inquiry = new Inquiry(options, this.#stop.signal)
     this.#presence = new Presence({ ...options, self: options.identity.id })
     this.#placement = new Placement(options.offlineAfterMs)
   }
@@ -374,7 +360,9 @@ export class Membership {
   /** Two that have swapped their addresses would wait for each other. A vote is not given up for that: the way back would be shut. */
   async #mustMakeRoom({ id, address, role }: Server): Promise<boolean> {
     if (role === 'voter') return false
-    const there = await ifAnswered(this.#options.client.metrics({ address, ...this.#probe(undefined) }))
+    const there = await ifAnswered(
+      this.#options.client.metrics({ address, timeoutMs: probeTimeoutMs, signal: this.#stop.signal }),
+    )
     return there !== undefined && there.id !== String(id)
   }
 
@@ -385,7 +373,7 @@ export class Membership {
   async #checkOthersSuffice(members: readonly Server[]): Promise<void> {
     const others = members.filter(({ id, role }) => role === 'voter' && id !== this.#options.identity.id)
     await this.#askLeader() // it may have moved, too
-    const states = await this.#states(others)
+    const states = await this.#inquiry.states(others)
     const silent = others.filter(({ id }, i) => states[i]!.metadata === undefined && id !== this.#leader?.id)
     if (silent.length === 0 || silent.length * 2 < others.length) return
     throw new DqliteError(
@@ -399,7 +387,7 @@ export class Membership {
   async #takeRole(members: readonly Server[]): Promise<void> {
     const { client, identity, targets } = this.#options
     const { signal } = this.#stop
-    const states = await this.#withHealth(members, await this.#states(members))
+    const states = await this.#inquiry.withHealth(members, await this.#inquiry.states(members))
     const role = roleAtStart(targets, states, identity.id)
     if (role === undefined) return
     await client.assign(identity.id, role, { signal })
@@ -471,19 +459,21 @@ export class Membership {
     for (let changes = 0; changes < changesMax && isLeading() && !this.#isStopping(); changes++) {
       const members = await this.#askMembers()
       await this.#write(members)
-      const described = this.#presence.withoutMute(await this.#withoutMistaken(members, await this.#states(members)))
+      const described = this.#presence.withoutMute(
+        await this.#inquiry.withoutMistaken(members, await this.#inquiry.states(members)),
+      )
       const pauseMs = isWanting(described) ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
       if (this.#isSettled(described)) {
         this.#presence.onNobodyFull()
         return pauseMs
       }
-      const states = await this.#withHealth(members, described)
+      const states = await this.#inquiry.withHealth(members, described)
       const lenient = this.#presence.lenient(this.#presence.withFullness(states))
       const change = adjustment(targets, lenient, identity.id)
       if (change === undefined) return Math.min(await this.#place(states, signal), pauseMs)
       this.#placement.lookAway()
       const isAbsent = (id: ServerId): boolean => states.find((each) => each.id === id)?.metadata === undefined
-      const all = (await this.#withoutDelay(change, members, states)).candidates
+      const all = (await this.#inquiry.laggardsLast(change, members, states)).candidates
       // Who is promoted has answered just now. A role is taken first from one that has not: the others may be the bare majority.
       // And from one alone: what has failed may have happened.
       const candidates = change.role === 'spare' ? [all.find(isAbsent) ?? all[0]!] : all.filter((id) => !isAbsent(id))
@@ -525,80 +515,6 @@ export class Membership {
     return fit.length > 0 ? Math.max(watchMs, this.#placement.restMs(performance.now())) : Infinity
   }
 
-  // ------------------------------------------------------------------------------------------------ how they are
-
-  /** Without a time of its own it is part of the loop, and ends with it. */
-  #probe(timeoutMs: number | undefined): CallOptions {
-    return timeoutMs === undefined ? { timeoutMs: probeTimeoutMs, signal: this.#stop.signal } : { timeoutMs }
-  }
-
-  #states(members: readonly Server[], timeoutMs?: number): Promise<MemberState[]> {
-    return Promise.all(
-      members.map(async ({ id, address, role }) => {
-        const ask = (ms?: number) => this.#options.client.describe({ address, ...this.#probe(ms) })
-        // The loop will look again; who leaves will not.
-        const metadata = await (timeoutMs === undefined ? ifAnswered(ask()) : askTwice(timeoutMs, ask))
-        return { id, role, metadata }
-      }),
-    )
-  }
-
-  /**
-   * Metrics, because a spare tells the node nothing, and its disk may have room again. Not at every look: they cost each member
-   * another connection, and milliseconds of its event loop.
-   */
-  #withHealth(members: readonly Server[], states: readonly MemberState[], timeoutMs?: number): Promise<MemberState[]> {
-    return Promise.all(
-      states.map(async (state, i) => {
-        if (state.metadata === undefined) return state
-        const call = { address: members[i]!.address, ...this.#probe(timeoutMs) }
-        const health = await ifAnswered(this.#options.client.metrics(call))
-        // The name of a member that is gone may lead to another one, which has got its IP address.
-        const isAnother =
-          health !== undefined &&
-          (health.id !== String(state.id) || areOtherClusters(health.cluster, this.#options.cluster()))
-        if (isAnother) return { ...state, metadata: undefined }
-        // It stores neither entries nor a vote, whatever it answers.
-        const isUseless = standsStill(health) && state.id !== this.#options.identity.id
-        return { ...state, health, ...(isUseless && { metadata: undefined }) }
-      }),
-    )
-  }
-
-  /** A vote is given when its holder has caught up, and no other change is made meanwhile: standbys that keep up go first. */
-  async #withoutDelay(
-    change: RoleChange,
-    members: readonly Server[],
-    states: readonly MemberState[],
-    timeoutMs?: number,
-  ): Promise<RoleChange> {
-    const { role, candidates } = change
-    const commitIndex = Math.max(...states.map(({ health }) => health?.commitIndex ?? 0))
-    const standbys = members.filter((each) => each.role === 'standby' && candidates.includes(each.id))
-    const stateOf = (id: ServerId): MemberState => states.find((each) => each.id === id)!
-    const best = stateOf(candidates[0]!)
-    const mayLag = best.role === 'standby' && best.health !== undefined && best.health.lastPersisted < commitIndex
-    if (role !== 'voter' || standbys.length < 2 || !mayLag) return change
-    await new Promise((resolve) => setTimeout(resolve, lagMsMax))
-    const later = await this.#withHealth(
-      standbys,
-      standbys.map(({ id }) => stateOf(id)),
-      timeoutMs,
-    )
-    const keepUp = candidates.filter((id) =>
-      later.some((each) => each.id === id && (each.health?.lastPersisted ?? 0) >= commitIndex),
-    )
-    return { role, candidates: [...new Set([...keepUp, ...candidates])] }
-  }
-
-  /** Only metrics say who has answered: they are asked of those who seem to answer us, and do not answer the node. */
-  async #withoutMistaken(members: readonly Server[], states: MemberState[]): Promise<MemberState[]> {
-    const { identity, isSomebodySilent, hears } = this.#options
-    const isDoubtful = ({ id, role, metadata }: MemberState): boolean =>
-      metadata !== undefined && role !== 'spare' && id !== identity.id && !hears(id)
-    return isSomebodySilent() && states.some(isDoubtful) ? this.#withHealth(members, states) : states
-  }
-
   // ------------------------------------------------------------------------------------------------ leaving
 
   /**
@@ -612,15 +528,15 @@ export class Membership {
     try {
       const probeMs = (): number => Math.min(left(), probeTimeoutMs)
       while (status().leader === undefined) {
-        if (!(await this.#isElectionNear(probeMs()))) return
+        if (!this.#isReady || !(await this.#inquiry.isElectionNear(probeMs()))) return
         const found = await ifAnswered(client.leader({ timeoutMs: Math.min(left(), watchMs) }))
         if (found !== undefined || left() < watchMs) break
       }
       const members = await client.members({ timeoutMs: left() })
       if (members.length < 2) return
-      const states = await this.#withHealth(members, await this.#states(members, probeMs()), probeMs())
+      const states = await this.#inquiry.withHealth(members, await this.#inquiry.states(members, probeMs()), probeMs())
       const best = successors(states, identity.id)
-      const plan = best && (await this.#withoutDelay(best, members, states, probeMs()))
+      const plan = best && (await this.#inquiry.laggardsLast(best, members, states, probeMs()))
       const isReplaced = plan !== undefined && (await this.#passRole(plan, endMs - timeoutMs * leadershipPart))
       const isVoter = (each: MemberState): boolean => each.role === 'voter' && each.id !== identity.id
       // Or, should our log be damaged, the file would say that nobody else has it. `whenEnded` waits for it.
@@ -636,23 +552,6 @@ export class Membership {
     }
   }
 
-  /**
-   * And worth waiting for: a voter that left now might take the majority along. Not when all leave, or have left.
-   * Who is leaving declines to describe itself, but still votes.
-   */
-  async #isElectionNear(timeoutMs: number): Promise<boolean> {
-    const { client, identity, status } = this.#options
-    const { servers } = status()
-    const voters = servers.filter(({ role }) => role === 'voter')
-    if (!this.#isReady || !voters.some(({ id }) => id === identity.id)) return false
-    const [states, views] = await Promise.all([
-      this.#states(servers, timeoutMs),
-      Promise.all(voters.map(({ address }) => ifAnswered(client.members({ address, timeoutMs })))),
-    ])
-    const running = views.filter((view) => view !== undefined).length
-    return running * 2 > voters.length && states.some(({ metadata }) => metadata !== undefined)
-  }
-
   /** True if one of them was given it by `endMs`. Who has it already was given it for another member that leaves. */
   async #passRole({ role, candidates }: RoleChange, endMs: number): Promise<boolean> {
     for (const id of candidates) {
@@ -661,12 +560,4 @@ export class Membership {
     }
     return false
   }
-}
-
-/** As `ifAnswered`, where much depends on one look: a second try gets what the first has left of the time. */
-export async function askTwice<T>(timeoutMs: number, ask: (timeoutMs: number) => Promise<T>): Promise<T | undefined> {
-  const endMs = performance.now() + timeoutMs
-  const answer = await ifAnswered(ask(timeoutMs))
-  const leftMs = endMs - performance.now()
-  return answer === undefined && leftMs >= 1 ? ifAnswered(ask(leftMs)) : answer
 }

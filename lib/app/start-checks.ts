@@ -9,7 +9,7 @@ import type { Node } from '../node/node.js'
 import type { Server } from '../raft/types.js'
 import type { AppOptions } from './app-options.js'
 import * as files from './identity.js'
-import { askTwice, probeTimeoutMs } from './membership.js'
+import { askTwice, probeTimeoutMs } from './inquiry.js'
 
 /** Where no file tells its id, the one that we have made up must not take a member's directory over, as that of a C node. */
 export function checkIsNobodys(dir: string, node: Node, { id, address }: files.Identity): void {

@@ -718,7 +718,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'counts on a voter whose disk has stalled',
-    file: 'app/membership.ts',
+    file: 'app/inquiry.ts',
     replace: 'standsStill(health) && state.id !==',
     by: 'standsStill(undefined) && state.id !==',
     tool: 'apps',

@@ -1,0 +1,138 @@
+/**
+ * How the members are, by asking each of them. Knows which question costs what, and whose answer is not to be believed; does not know
+ * when to ask, and changes nothing.
+ */
+import type { CallOptions } from '../client/call-options.js'
+import type { Client } from '../client/client.js'
+import { areOtherClusters } from '../client/discovery.js'
+import { ifAnswered } from '../errors.js'
+import type { Node } from '../node/node.js'
+import type { Server, ServerId } from '../raft/types.js'
+import type { Identity } from './identity.js'
+import { standsStill, type MemberState, type RoleChange } from './roles.js'
+
+/** For one member to say how it is. */
+export const probeTimeoutMs = 2000
+/** A standby that keeps up has stored an entry so long after its commit. */
+const lagMsMax = 250
+
+export interface InquiryOptions {
+  readonly identity: Identity
+  /** Asks the cluster, and single members of it. Not closed here. */
+  readonly client: Client
+  /** The node's, as in its metrics. */
+  readonly cluster: () => string | undefined
+  /** What the node knows by itself. */
+  readonly status: () => Pick<Node['status'], 'leader' | 'servers'>
+  /** While we lead: a member with a role does not answer the node. */
+  readonly isSomebodySilent: () => boolean
+  /** While we lead: this member has a role, and answers the node. */
+  readonly hears: (id: ServerId) => boolean
+}
+
+export class Inquiry {
+  readonly #options: InquiryOptions
+  readonly #stopped: AbortSignal
+
+  constructor(options: InquiryOptions, stopped: AbortSignal) {
+    this.#options = options
+    this.#stopped = stopped
+  }
+
+  /** Without a time of its own it is part of the loop, and ends with it. */
+  #probe(timeoutMs: number | undefined): CallOptions {
+    return timeoutMs === undefined ? { timeoutMs: probeTimeoutMs, signal: this.#stopped } : { timeoutMs }
+  }
+
+  states(members: readonly Server[], timeoutMs?: number): Promise<MemberState[]> {
+    return Promise.all(
+      members.map(async ({ id, address, role }) => {
+        const ask = (ms?: number) => this.#options.client.describe({ address, ...this.#probe(ms) })
+        // The loop will look again; who leaves will not.
+        const metadata = await (timeoutMs === undefined ? ifAnswered(ask()) : askTwice(timeoutMs, ask))
+        return { id, role, metadata }
+      }),
+    )
+  }
+
+  /**
+   * Metrics, because a spare tells the node nothing, and its disk may have room again. Not at every look: they cost each member
+   * another connection, and milliseconds of its event loop.
+   */
+  withHealth(members: readonly Server[], states: readonly MemberState[], timeoutMs?: number): Promise<MemberState[]> {
+    return Promise.all(
+      states.map(async (state, i) => {
+        if (state.metadata === undefined) return state
+        const call = { address: members[i]!.address, ...this.#probe(timeoutMs) }
+        const health = await ifAnswered(this.#options.client.metrics(call))
+        // The name of a member that is gone may lead to another one, which has got its IP address.
+        const isAnother =
+          health !== undefined &&
+          (health.id !== String(state.id) || areOtherClusters(health.cluster, this.#options.cluster()))
+        if (isAnother) return { ...state, metadata: undefined }
+        // It stores neither entries nor a vote, whatever it answers.
+        const isUseless = standsStill(health) && state.id !== this.#options.identity.id
+        return { ...state, health, ...(isUseless && { metadata: undefined }) }
+      }),
+    )
+  }
+
+  /** A vote is given when its holder has caught up, and no other change is made meanwhile: standbys that keep up go first. */
+  async laggardsLast(
+    change: RoleChange,
+    members: readonly Server[],
+    states: readonly MemberState[],
+    timeoutMs?: number,
+  ): Promise<RoleChange> {
+    const { role, candidates } = change
+    const commitIndex = Math.max(...states.map(({ health }) => health?.commitIndex ?? 0))
+    const standbys = members.filter((each) => each.role === 'standby' && candidates.includes(each.id))
+    const stateOf = (id: ServerId): MemberState => states.find((each) => each.id === id)!
+    const best = stateOf(candidates[0]!)
+    const mayLag = best.role === 'standby' && best.health !== undefined && best.health.lastPersisted < commitIndex
+    if (role !== 'voter' || standbys.length < 2 || !mayLag) return change
+    await new Promise((resolve) => setTimeout(resolve, lagMsMax))
+    const later = await this.withHealth(
+      standbys,
+      standbys.map(({ id }) => stateOf(id)),
+      timeoutMs,
+    )
+    const keepUp = candidates.filter((id) =>
+      later.some((each) => each.id === id && (each.health?.lastPersisted ?? 0) >= commitIndex),
+    )
+    return { role, candidates: [...new Set([...keepUp, ...candidates])] }
+  }
+
+  /** Only metrics say who has answered: they are asked of those who seem to answer us, and do not answer the node. */
+  async withoutMistaken(members: readonly Server[], states: MemberState[]): Promise<MemberState[]> {
+    const { identity, isSomebodySilent, hears } = this.#options
+    const isDoubtful = ({ id, role, metadata }: MemberState): boolean =>
+      metadata !== undefined && role !== 'spare' && id !== identity.id && !hears(id)
+    return isSomebodySilent() && states.some(isDoubtful) ? this.withHealth(members, states) : states
+  }
+
+  /**
+   * An election that this voter should wait for: by leaving now it might take the majority along. Not when all leave, or have left.
+   * Who is leaving declines to describe itself, but still votes.
+   */
+  async isElectionNear(timeoutMs: number): Promise<boolean> {
+    const { client, identity, status } = this.#options
+    const { servers } = status()
+    const voters = servers.filter(({ role }) => role === 'voter')
+    if (!voters.some(({ id }) => id === identity.id)) return false
+    const [states, views] = await Promise.all([
+      this.states(servers, timeoutMs),
+      Promise.all(voters.map(({ address }) => ifAnswered(client.members({ address, timeoutMs })))),
+    ])
+    const running = views.filter((view) => view !== undefined).length
+    return running * 2 > voters.length && states.some(({ metadata }) => metadata !== undefined)
+  }
+}
+
+/** As `ifAnswered`, where much depends on one look: a second try gets what the first has left of the time. */
+export async function askTwice<T>(timeoutMs: number, ask: (timeoutMs: number) => Promise<T>): Promise<T | undefined> {
+  const endMs = performance.now() + timeoutMs
+  const answer = await ifAnswered(ask(timeoutMs))
+  const leftMs = endMs - performance.now()
+  return answer === undefined && leftMs >= 1 ? ifAnswered(ask(leftMs)) : answer
+}
