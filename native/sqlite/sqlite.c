@@ -62,11 +62,23 @@ static int IsWithinSetNull(struct Parse* parse, struct FKey* key);
 #define DQLITE_CALL_pParse ParseCall(pParse
 struct ExprList;
 static struct Expr* ParseCall(struct Parse* parse, struct ExprList* arguments, const struct Token* name, int distinct);
-#define sqlite3ExprCanReturnSubtype(...) DQLITE_SUBTYPE_##__VA_ARGS__)
+#define sqlite3ExprCanReturnSubtype(parse, value) DQLITE_SUBTYPE_##parse, DQLITE_OF_##value)
 #define DQLITE_SUBTYPE_Parse (sqlite3ExprCanReturnSubtype)(Parse
 #define DQLITE_SUBTYPE_pParse MayHaveSubtype(pParse
 #define DQLITE_SUBTYPE_pConst MayHaveSubtype(pConst
+#define DQLITE_OF_Expr Expr
+#define DQLITE_OF_p p
+#define DQLITE_OF_pExpr pExpr
+#define DQLITE_OF_pValue pValue
+// This caller would make mere text of the JSON that a subquery gives. Before 3.54, and so while C dqlite leads, it is nested.
+#define DQLITE_OF_pSel 1 ? 0 : pSel
 static int MayHaveSubtype(struct Parse* parse, struct Expr* value);
+#define disableTerm(...) DQLITE_MET_##__VA_ARGS__)
+#define DQLITE_MET_WhereLevel (disableTerm)(WhereLevel
+#define DQLITE_MET_pLevel OnTermMet(pLevel
+struct WhereLevel;
+struct WhereTerm;
+static void OnTermMet(struct WhereLevel* level, struct WhereTerm* term);
 #define sqlite3VdbeReprepareOnBind(...) DQLITE_DEPEND_##__VA_ARGS__)
 #define DQLITE_DEPEND_Vdbe (sqlite3VdbeReprepareOnBind)(Vdbe
 #define DQLITE_DEPEND_pParse DependOnParameter(pParse
@@ -320,6 +332,17 @@ static int MayHaveSubtype(Parse* parse, Expr* value) {
   Walker walker = {.pParse = parse, .xExprCallback = LookForSubtype};
   sqlite3WalkExpr(&walker, value);
   return walker.eCode;
+}
+
+#ifndef SQLITE_LIKE_DOESNT_MATCH_BLOBS
+#error "OnTermMet counts on it"
+#endif
+
+// A LIKE that a range of an index has met is kept for a second pass, over blobs. There is none here, and SQLite would test it on
+// the NULLs of an outer join instead, which would lose those rows.
+static void OnTermMet(WhereLevel* level, WhereTerm* term) {
+  if (term->iParent >= 0) term->pWC->a[term->iParent].wtFlags &= ~TERM_LIKE;
+  (disableTerm)(level, term);
 }
 
 // With a join or ORDER BY, SQLite expects more rows of `x = ?` if the value is 0 or 1. For that guess such a statement would be

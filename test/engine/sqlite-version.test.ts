@@ -81,3 +81,29 @@ test('NOT IN sees the NULL of a descending index', (t) => {
   const { value } = start(t, 'CREATE TABLE t (a); CREATE INDEX i ON t (a DESC); INSERT INTO t VALUES (1), (NULL)')
   t.is(value('SELECT 2 NOT IN (SELECT a FROM t)'), null)
 })
+
+test('the JSON of a subquery is nested, as by the SQLite of C dqlite', (t) => {
+  const { value } = start(t, 'CREATE TABLE t (a); INSERT INTO t VALUES (1), (2)')
+  t.is(value("SELECT json_object('k', (SELECT json_group_array(a) FROM t))"), '{"k":[1,2]}')
+})
+
+test('a join with LIKE has the same rows with an index and without', (t) => {
+  const { value } = start(
+    t,
+    `CREATE TABLE a (x); INSERT INTO a VALUES (1); CREATE TABLE b (y TEXT COLLATE nocase); CREATE INDEX i ON b (y);
+     INSERT INTO b VALUES ('ab'), ('Ac'), ('b'), (x'61'), (NULL)`,
+  )
+  for (const join of ['JOIN', 'LEFT JOIN', 'FULL JOIN'])
+    for (const pattern of ['a%', 'a%c', 'z%'])
+      for (const rest of [
+        'ON #',
+        'ON 0 OR #',
+        'ON 1 WHERE #',
+        'ON # RIGHT JOIN a AS c',
+        'ON 1 RIGHT JOIN a AS c WHERE #',
+      ]) {
+        const sql = (how: string): string =>
+          `SELECT count(*) || ' ' || count(y) FROM a ${join} b ${how} ${rest.replace('#', `y LIKE '${pattern}'`)}`
+        t.is(value(sql('')), value(sql('NOT INDEXED')), sql(''))
+      }
+})
