@@ -206,7 +206,7 @@ export class Succession {
       stepDown()
     } else if (losesEntries) this.#stepDown('its connections break before entries arrive', nowMs)
     else if (lacksDisks && this.#othersSuffice)
-      this.#stepDown('it does not reach voters that others hear, and disks are full or stalled', nowMs)
+      this.#stepDown('it does not reach voters that others hear, and disks are full or do not answer', nowMs)
     else if (stuck !== undefined) this.#onStuck(stuck, nowMs)
     else if (locksClientsOut) this.#makeWay(this.#descriptorPause, 'this one has no file descriptor left', nowMs)
     else if (starving !== undefined) this.ifUnread(starving)
@@ -254,11 +254,11 @@ export class Succession {
     return reached.length + 1 < this.#majority && this.#othersSuffice
   }
 
-  /** No majority of the voters is heard, and can store an entry. */
+  /** No majority of the voters is heard, and stores entries. Our disk may only be very slow, with too few to compare it with. */
   get #lacksDisks(): boolean {
-    const { state } = this.#options.disk
+    const { state, waitMs } = this.#options.disk
     const storing = this.#voters.filter((one) => one.isHeard && !one.hasFullDisk && !one.hasStalledDisk)
-    return storing.length + Number(state !== 'full' && state !== 'stalled') < this.#majority
+    return storing.length + Number(state !== 'full' && state !== 'stalled' && waitMs === 0) < this.#majority
   }
 
   /** No handover: that waits until all is committed. */

@@ -15,6 +15,7 @@ export class Backoff {
   readonly #firstTicks: number
   readonly #ticksMax: number
   #terms = 0
+  #stepDowns = 0
 
   constructor({ electionTimeoutTicks, restTicksMax = 0 }: { electionTimeoutTicks: number; restTicksMax?: number }) {
     this.#firstTicks = firstRestTimeouts * electionTimeoutTicks
@@ -24,16 +25,20 @@ export class Backoff {
   /** `chanceTicks`: or two that have split the vote would rest, and split it, in step. */
   onTermBegun(tick: number, chanceTicks: number): void {
     const excess = ++this.#terms - termsWithoutRest
-    if (excess > 0) this.untilTick = tick + chanceTicks + Math.min(2 ** (excess - 1) * this.#firstTicks, this.#ticksMax)
+    if (excess > 0) this.untilTick = tick + chanceTicks + this.#restAfter(excess - 1)
   }
 
-  /** To make way. With the longest log it would be the likeliest to win. */
+  /** To make way. With the longest log, or the shortest timeout, it would be the likeliest to win. */
   onSteppedDown(tick: number): void {
-    this.untilTick = Math.max(this.untilTick, tick + this.#firstTicks)
+    this.untilTick = Math.max(this.untilTick, tick + this.#restAfter(this.#stepDowns++))
+  }
+
+  #restAfter(rests: number): number {
+    return Math.min(2 ** rests * this.#firstTicks, this.#ticksMax)
   }
 
   /** Another one leads, and commits. */
   reset(): void {
-    this.untilTick = this.#terms = 0
+    this.untilTick = this.#terms = this.#stepDowns = 0
   }
 }

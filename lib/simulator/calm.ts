@@ -108,7 +108,7 @@ export class Calm {
     const names = absent.map(({ name }) => name).join(' and ')
     world.trace(`without ${names} (${how})`)
     const cures = absent.map((one) => afflict(this.#cluster, one, how, plan.seed + one.number))
-    if (isHalfCut === true) cures.push(this.#cutFromOne(absent))
+    if (isHalfCut === true && (how === 'full' || how === 'frozen')) cures.push(this.#cutFromOne(absent))
     for (const machine of machines) this.#cluster.start(machine)
     if (needsTime(how)) {
       this.#cluster.serve('early')

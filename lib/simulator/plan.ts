@@ -62,7 +62,7 @@ export type Ailment = (typeof ailments)[number]
 /** Who is away when the calm begins: as many voters as a cluster can do without. */
 export interface Absence {
   readonly how: Ailment
-  /** Besides, they do not reach one of the others. */
+  /** If their disks are full or frozen they do not reach one of the others either. */
   readonly isHalfCut?: boolean
   /** The leader first; then the others, from this one on. */
   readonly takesLeader: boolean

@@ -201,6 +201,11 @@ for (const { title, ail, voters = 3, dead = [], strays = [], stays = false } of 
   { title: 'nor if one follower of two gets them', ail: damagedTo([2]), stays: true },
   { title: 'nor if the others could elect nobody', ail: damagedTo([2]), dead: [3], stays: true },
   { title: 'a leader whose disk hangs steps down for a voter that only the others hear', ail: hanging(1), strays: [3] },
+  {
+    title: 'also if it only takes seconds for a write',
+    ail: ({ disks }: Scene) => void (disks[0]!.timing = { readMs: 1, writeMs: 1, syncMs: 5000 }),
+    strays: [3],
+  },
   { title: 'also among five, beside a dead one', ail: hanging(1), voters: 5, strays: [4], dead: [5] },
   { title: 'also if the disk is that of a follower that it needs', ail: hanging(2), voters: 5, strays: [4, 5] },
   { title: 'not while it can commit', ail: hanging(2), voters: 5, strays: [5], stays: true },

@@ -70,10 +70,14 @@ test('to lead and commit for a moment is no reason to try sooner; who has led fo
   }
 })
 
-test('a leader that makes way rests, too', (t) => {
-  const raft = leader()
-  raft.step({ type: 'stepDown' })
-  t.is(beginTerm(raft), 4)
+test('a leader that makes way rests, too; longer if it was elected again', (t) => {
+  const raft = leader({ restTicksMax })
+  for (const timeouts of [4, 8]) {
+    raft.step({ type: 'stepDown' })
+    t.is(beginTerm(raft), timeouts)
+    receive(raft, 2n, voteResult(raft.term, true, false))
+    settle(raft)
+  }
 })
 
 test('it is forgotten when another leader commits, and not when that one is merely heard', (t) => {
