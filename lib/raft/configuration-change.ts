@@ -83,7 +83,7 @@ function endsElections(core: Core, leadership: Leadership, next: Configuration):
   return canElect(leadership, core.configuration) && !canElect(leadership, next)
 }
 
-const isThere = ({ isHeard, isGone }: Progress): boolean => isHeard && !isGone
+const isThere = ({ isHeard, mayBeGone }: Progress): boolean => isHeard && !mayBeGone
 
 /**
  * For all that is known. A change is in force before it is committed, and no other one can follow: to take the vote of the wrong
@@ -193,7 +193,7 @@ export function tickPromotion(core: Core, leadership: Leadership): void {
 export function serverGone(core: Core, id: ServerId): void {
   const { leadership } = core
   const progress = leadership?.others.get(id)
-  if (progress !== undefined) progress.isGone = true
+  if (progress !== undefined) progress.mayBeGone = true
   const promotion = leadership?.promotion
   if (promotion?.id === id && promotion.hasAnswered) giveUp(core, leadership!, promotion)
 }

@@ -448,6 +448,7 @@ function noticeDroppedSnapshot(leadership: Leadership, progress: Progress, quest
 export function leaderUnreachable(core: Core, to: ServerId): void {
   const progress = core.leadership?.others.get(to)
   if (progress === undefined) return
+  progress.mayBeGone = true
   // A probe goes on where it was: nothing may be known of the member yet, and it would get all of the log, or a snapshot.
   if (progress.state !== 'probe') progress.becomeProbe()
   // The next probe waits for the heartbeat (raft-wire §6.4), and carries no entries.
@@ -465,7 +466,7 @@ export function handleAppendEntriesResult(core: Core, from: Peer, message: Appen
   const progress = leadership?.others.get(from.id)
   if (leadership === undefined || progress === undefined || message.term < core.term) return
   progress.isActive = true
-  progress.isGone = false
+  progress.mayBeGone = false
   progress.unansweredProbes = 0
   if (leadership.promotion?.id === from.id) {
     leadership.promotion.hasAnswered = true

@@ -40,8 +40,8 @@ export class Progress {
   isActive = false
   /** The same in the period before; who has had no time to answer yet is not taken for silent. */
   wasActive = true
-  /** Since its last answer it was found that nobody listens at its address. */
-  isGone = false
+  /** Since its last answer a message to it was lost, or it was found that nobody listens at its address. */
+  mayBeGone = false
   /** Probes sent since its last answer: beyond the first they carry no entries. */
   unansweredProbes = 0
   /** A probe is under way: the next one waits for the answer or for the heartbeat. */

@@ -529,6 +529,7 @@ const stalled = { type: 'disk', isFull: false, isSlow: true, isStalled: true } a
 for (const [name, befall] of Object.entries<(cluster: Cluster) => unknown>({
   'is silent': (cluster) => [cluster.cut.add(3n), cluster.tick(2 * electionTimeoutTicks)],
   'has just ended': (cluster) => [cluster.cut.add(3n), cluster.step(1n, { type: 'gone', server: 3n })],
+  'has just lost its connection': (cluster) => [cluster.cut.add(3n), cluster.step(1n, { type: 'unreachable', to: 3n })],
   'has stalled': (cluster) => [cluster.step(3n, stalled), cluster.tick(electionTimeoutTicks)],
 }))
   test(`while one voter of three ${name}, only its own vote can be taken (decision 37)`, (t) => {
