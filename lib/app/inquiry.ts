@@ -5,7 +5,7 @@
 import type { CallOptions } from '../client/call-options.js'
 import type { Client } from '../client/client.js'
 import { areOtherClusters } from '../client/discovery.js'
-import { ifAnswered } from '../errors.js'
+import { DqliteError, ifAnswered } from '../errors.js'
 import type { Node } from '../node/node.js'
 import type { Server, ServerId } from '../raft/types.js'
 import type { Identity } from './identity.js'
@@ -112,20 +112,30 @@ export class Inquiry {
   }
 
   /**
-   * An election that this voter should wait for: by leaving now it might take the majority along. Not when all leave, or have left.
-   * Who is leaving declines to describe itself, but still votes.
+   * For one that leaves: too few voters run for a leader, or everybody else leaves, too. Who leaves declines to describe itself, but
+   * still votes.
    */
-  async isElectionNear(timeoutMs: number): Promise<boolean> {
+  async isNobodyLeft(call: CallOptions): Promise<boolean> {
     const { client, identity, status } = this.#options
-    const { servers } = status()
+    const { servers, leader } = status()
+    const isSo = (answer: Promise<boolean>): Promise<boolean> =>
+      answer.catch((error: unknown) => {
+        if (!(error instanceof DqliteError)) throw error
+        // While somebody leads, who is late may only be busy.
+        return error.code === 'TIMEOUT' && leader !== undefined
+      })
+    const stays = async ({ address }: Server): Promise<boolean> => Boolean(await client.describe({ address, ...call }))
+    // Not another cluster at that address, nor one that has removed us.
+    const runs = async ({ id, address }: Server): Promise<boolean> => {
+      const known = (await client.members({ address, ...call })).map((each) => each.id)
+      return known.includes(id) && known.includes(identity.id)
+    }
     const voters = servers.filter(({ role }) => role === 'voter')
-    if (!voters.some(({ id }) => id === identity.id)) return false
-    const [states, views] = await Promise.all([
-      this.states(servers, timeoutMs),
-      Promise.all(voters.map(({ address }) => ifAnswered(client.members({ address, timeoutMs })))),
+    const [staying, running] = await Promise.all([
+      Promise.all(servers.map((each) => isSo(stays(each)))),
+      Promise.all(voters.map((each) => isSo(runs(each)))),
     ])
-    const running = views.filter((view) => view !== undefined).length
-    return running * 2 > voters.length && states.some(({ metadata }) => metadata !== undefined)
+    return !staying.includes(true) || running.filter(Boolean).length * 2 <= voters.length
   }
 }
 

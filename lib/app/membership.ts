@@ -522,41 +522,53 @@ export class Membership {
    * Never throws: what cannot be handed over within the time is left, and the others replace it.
    */
   async handOver(timeoutMs: number): Promise<void> {
-    const { client, identity, isLeading, status } = this.#options
+    const { identity, status } = this.#options
+    const { leader, servers } = status()
+    // A voter waits for an election: it might take the majority along.
+    const votes = this.#isReady && servers.some(({ id, role }) => id === identity.id && role === 'voter')
+    if (leader === undefined && !votes) return
+    const over = new AbortController()
+    const { signal } = over
+    const done = this.#passAll(timeoutMs, signal)
+      .catch((error: unknown) => {
+        // With that text the next leader has seen a voter too many, and made us a spare before we asked.
+        if (!signal.aborted && messageOf(error) !== hasRoleText)
+          this.#warn(`not everything was handed over: ${messageOf(error)}`)
+      })
+      .finally(() => over.abort())
+    if (leader !== undefined) await forAWhile(done, watchMs)
+    while (!signal.aborted) {
+      if (await this.#inquiry.isNobodyLeft({ timeoutMs: probeTimeoutMs, signal })) over.abort()
+      await forAWhile(done, watchMs)
+    }
+    await done
+  }
+
+  async #passAll(timeoutMs: number, signal: AbortSignal): Promise<void> {
+    const { client, identity, isLeading } = this.#options
     const endMs = performance.now() + timeoutMs
     const left = (): number => Math.max(1, endMs - performance.now())
-    try {
-      const probeMs = (): number => Math.min(left(), probeTimeoutMs)
-      while (status().leader === undefined) {
-        if (!this.#isReady || !(await this.#inquiry.isElectionNear(probeMs()))) return
-        const found = await ifAnswered(client.leader({ timeoutMs: Math.min(left(), watchMs) }))
-        if (found !== undefined || left() < watchMs) break
-      }
-      const members = await client.members({ timeoutMs: left() })
-      if (members.length < 2) return
-      const states = await this.#inquiry.withHealth(members, await this.#inquiry.states(members, probeMs()), probeMs())
-      const best = successors(states, identity.id)
-      const plan = best && (await this.#inquiry.laggardsLast(best, members, states, probeMs()))
-      const isReplaced = plan !== undefined && (await this.#passRole(plan, endMs - timeoutMs * leadershipPart))
-      const isVoter = (each: MemberState): boolean => each.role === 'voter' && each.id !== identity.id
-      // Or, should our log be damaged, the file would say that nobody else has it. `whenEnded` waits for it.
-      if (isReplaced && !states.some(isVoter)) void this.#write(await client.members({ timeoutMs: left() }))
-      if (isLeading() && (isReplaced || states.some((each) => isVoter(each) && each.metadata !== undefined)))
-        await client.transfer(undefined, { timeoutMs: left() })
-      if (isReplaced || hasSurplusVote(states, identity.id))
-        await client.assign(identity.id, 'spare', { timeoutMs: left() })
-    } catch (error) {
-      // The next leader has seen a voter too many, and made us a spare before we asked.
-      if ((error as Error).message === hasRoleText) return
-      this.#warn(new Error(`not everything was handed over: ${(error as Error).message}`))
-    }
+    const call = (): CallOptions => ({ timeoutMs: left(), signal })
+    const probeMs = (): number => Math.min(left(), probeTimeoutMs)
+    const members = await client.members(call())
+    if (members.length < 2) return
+    const states = await this.#inquiry.withHealth(members, await this.#inquiry.states(members, probeMs()), probeMs())
+    const best = successors(states, identity.id)
+    const plan = best && (await this.#inquiry.laggardsLast(best, members, states, probeMs()))
+    const isReplaced = plan !== undefined && (await this.#passRole(plan, endMs - timeoutMs * leadershipPart, signal))
+    const isVoter = (each: MemberState): boolean => each.role === 'voter' && each.id !== identity.id
+    // Or, should our log be damaged, the file would say that nobody else has it. `whenEnded` waits for it.
+    if (isReplaced && !states.some(isVoter)) void this.#write(await client.members(call()))
+    if (isLeading() && (isReplaced || states.some((each) => isVoter(each) && each.metadata !== undefined)))
+      await client.transfer(undefined, call())
+    if (isReplaced || hasSurplusVote(states, identity.id)) await client.assign(identity.id, 'spare', call())
   }
 
   /** True if one of them was given it by `endMs`. Who has it already was given it for another member that leaves. */
-  async #passRole({ role, candidates }: RoleChange, endMs: number): Promise<boolean> {
+  async #passRole({ role, candidates }: RoleChange, endMs: number, signal: AbortSignal): Promise<boolean> {
     for (const id of candidates) {
       const timeoutMs = endMs - performance.now()
-      if (timeoutMs > 0 && (await this.#assign(id, role, { timeoutMs })) === 'given') return true
+      if (timeoutMs > 0 && (await this.#assign(id, role, { timeoutMs, signal })) === 'given') return true
     }
     return false
   }

@@ -1,6 +1,6 @@
 /** What a member does about roles when the cluster answers other than it should: a client of the test's making. */
 import test, { type ExecutionContext } from 'ava'
-import { once } from 'node:events'
+import { EventEmitter, once } from 'node:events'
 import { mkdirSync } from 'node:fs'
 import path from 'node:path'
 import { mock } from 'node:test'
@@ -94,23 +94,36 @@ test('a replacement that does not catch up leaves time for leadership', async (t
   t.true(times[0]! < 2000)
 })
 
-/** Member 1 follows, is ready, and leaves. Gives the changes that it asks for. `leaving` describe nothing; of `gone` nothing runs. */
+/**
+ * Member 1 follows, is ready, and leaves. Gives the changes that it asks for, and its warnings. `leaving` describe nothing; of `gone`
+ * nothing runs; `strangers` do not know it. With an `election` a leader is found only when it asks the voters for the second time.
+ */
 async function leave(
   t: ExecutionContext,
   roles: readonly Role[],
-  { leaving = [] as number[], gone = [] as number[], searches = 0, stored = (_id: number): number => 9 } = {},
+  {
+    leaving = [] as number[],
+    gone = [] as number[],
+    strangers = [] as number[],
+    election = '' as '' | 'noticed' | 'unnoticed',
+    stored = (_id: number): number => 9,
+  } = {},
 ): Promise<string[]> {
   const servers = roles.map((role, i) => ({ ...members[i]!, role }))
   const asked: string[] = []
-  let searchesLeft = 0
-  const unlessOf = async <T>(ids: number[], address: string | undefined, answer: T): Promise<T> => {
-    if (address === undefined ? searchesLeft-- > 0 : ids.includes(Number(idAt(address))))
-      throw new DqliteError('TIMEOUT', 'no answer')
-    return answer
-  }
+  const events = new EventEmitter()
+  let looksLeft = 0
+  const isOf = (ids: number[], address?: string): boolean => ids.includes(Number(idAt(address)))
+  const unlessOf = <T>(ids: number[], address: string | undefined, answer: T): Promise<T> =>
+    isOf(ids, address) ? Promise.reject(new DqliteError('NO_CONNECTION', 'no answer')) : Promise.resolve(answer)
   const client: Partial<Client> = {
-    members: ({ address } = {}) => unlessOf(gone, address, servers),
-    leader: () => unlessOf([], undefined, servers[1]!),
+    members: async ({ address, signal } = {}) => {
+      if (address === servers[0]!.address && --looksLeft === 0) events.emit('elected')
+      if (address !== undefined) return unlessOf(gone, address, servers.slice(Number(isOf(strangers, address))))
+      if (looksLeft > 0) await once(events, 'elected', { signal })
+      return servers
+    },
+    leader: () => Promise.resolve(servers[1]!),
     describe: ({ address } = {}) => unlessOf([1, ...leaving, ...gone], address, { failureDomain: 0n, weight: 0n }),
     metrics: async ({ address } = {}) =>
       ({ id: idAt(address), commitIndex: 9, lastPersisted: stored(Number(idAt(address))) }) as NodeMetrics,
@@ -120,11 +133,13 @@ async function leave(
     dir: temporaryDirectory(t),
     rolesAdjustmentMs: 60_000,
     isLeading: () => false,
-    status: () => ({ servers, leader: searches > 0 ? undefined : servers[1] }),
+    status: () => ({ servers, leader: election === 'noticed' ? undefined : servers[1] }),
+    onWarning: (text) => asked.push(text),
   })
   await new Promise<void>((resolve) => membership.start(resolve))
   await membership.stop()
-  searchesLeft = searches
+  events.on('elected', () => asked.push('elected'))
+  looksLeft = election === '' ? 0 : 2
   await membership.handOver(60_000)
   await membership.whenEnded()
   return asked
@@ -132,11 +147,24 @@ async function leave(
 
 const withStandbys = ['voter', 'voter', 'voter', 'standby', 'standby'] as const
 
-test('a voter that leaves during an election waits for it, unless none can be won', async (t) => {
-  t.deepEqual(await leave(t, withStandbys, { searches: 2, gone: [3] }), ['4 voter', '1 spare'])
-  t.deepEqual(await leave(t, withStandbys, { searches: 2, gone: [3], leaving: [2] }), ['4 voter', '1 spare'])
-  t.deepEqual(await leave(t, withStandbys, { searches: 2, gone: [2, 3] }), [])
-})
+for (const election of ['noticed', 'unnoticed'] as const)
+  test(`a voter that leaves waits for an election (${election}), unless none can be won or all leave`, async (t) => {
+    const cases = [
+      { gone: [3] },
+      { gone: [3], leaving: [2] },
+      { gone: [2, 3] },
+      { strangers: [2, 3] },
+      { leaving: [2, 3, 4, 5] },
+    ]
+    const handedOver = ['elected', '4 voter', '1 spare']
+    t.deepEqual(await Promise.all(cases.map((each) => leave(t, withStandbys, { election, ...each }))), [
+      handedOver,
+      handedOver,
+      [],
+      [],
+      [],
+    ])
+  })
 
 test('its vote goes to a standby that keeps up, before a better one that is far behind', async (t) => {
   t.like(await leave(t, withStandbys, { stored: (id) => (id === 4 ? 1 : 9) }), ['5 voter'])
