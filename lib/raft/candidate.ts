@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { isVoter, majorityOf, voterCount } from './configuration.js'
 import { becomeFollower, moveUpInLine } from './follower.js'
 import { becomeLeader } from './leader.js'
+import { leadershipOf } from './leadership.js'
 import { isUpToDate, type Core, type Peer } from './core.js'
 import type { RequestVote, RequestVoteResult, ServerId } from './types.js'
 
@@ -16,6 +17,8 @@ export interface Campaign {
   /** Somebody answers without saying to which phase (raft-wire §2.2, the 16-byte form). */
   hasUnmarked: boolean
   granted: Set<ServerId>
+  /** Voters that could not be asked. The transport may not try them again, and say so, before the winner is asked for a change. */
+  readonly unreached: Set<ServerId>
 }
 
 /** Every entry of the log is on our disk. */
@@ -39,7 +42,13 @@ export function campaign(core: Core, { isTransfer = false } = {}): void {
     const { heartbeatTicks, random } = core.options
     core.electionTimeoutTicks = heartbeatTicks * 2 + Math.floor(random() * heartbeatTicks * 2)
   }
-  core.campaign = { isPreVote: !isTransfer, disruptLeader: isTransfer, hasUnmarked: false, granted: new Set([core.id]) }
+  core.campaign = {
+    isPreVote: !isTransfer,
+    disruptLeader: isTransfer,
+    hasUnmarked: false,
+    granted: new Set([core.id]),
+    unreached: new Set(),
+  }
   if (isTransfer) stand(core, core.campaign)
   requestVotes(core, core.campaign)
 }
@@ -91,10 +100,15 @@ function isWon(core: Core, { granted }: Campaign): boolean {
 function onWon(core: Core, election: Campaign): void {
   if (!election.isPreVote) {
     becomeLeader(core)
+    for (const other of leadershipOf(core).others.values()) other.mayBeGone = election.unreached.has(other.id)
     return
   }
   stand(core, election)
   requestVotes(core, election)
+}
+
+export function voterUnreachable(core: Core, id: ServerId): void {
+  if (isVoter(core.configuration, id)) core.campaign?.unreached.add(id)
 }
 
 export function tickCandidate(core: Core): void {

@@ -17,7 +17,7 @@
  * - a local snapshot at `index` carries `configurationAt(index)`, and is taken of what is persisted as well as applied.
  */
 import assert from 'node:assert/strict'
-import { campaign, handleRequestVote, handleRequestVoteResult, tickCandidate } from './candidate.js'
+import { campaign, handleRequestVote, handleRequestVoteResult, tickCandidate, voterUnreachable } from './candidate.js'
 import { findServer, isOnlyVoter, type IndexedConfiguration } from './configuration.js'
 import { Core, type Peer, type RaftOptions, type RestoredState } from './core.js'
 import {
@@ -165,6 +165,7 @@ export class Raft {
       case 'unreachable':
         leaderUnreachable(core, event.to)
         targetUnreachable(core, event.to)
+        voterUnreachable(core, event.to)
         core.strays.onUnreachable(event.to, core.ticksSinceStart)
         return undefined
       case 'gone':

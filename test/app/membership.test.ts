@@ -105,7 +105,7 @@ async function leave(
     leaving = [] as number[],
     gone = [] as number[],
     strangers = [] as number[],
-    election = '' as '' | 'noticed' | 'unnoticed',
+    election = '',
     stored = (_id: number): number => 9,
   } = {},
 ): Promise<string[]> {

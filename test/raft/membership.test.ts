@@ -20,6 +20,7 @@ import {
   testOptions,
   three,
   tick,
+  voteResult,
 } from './support.js'
 import { configurationByteLength } from '../../lib/raft/configuration.js'
 import type { Raft } from '../../lib/raft/raft.js'
@@ -558,6 +559,20 @@ test('not while another one is gone, too: either of them makes a majority by com
   const raft = cluster.elect()
   for (const server of [2n, 3n]) raft.step({ type: 'gone', server })
   t.is(ask(raft, { type: 'remove', id: 2n }), 'noMajorityLeft')
+})
+
+test('a new leader does not count on a voter that it could not ask for its vote', (t) => {
+  const raft = server()
+  while (raft.state !== 'candidate') tick(raft, 1)
+  raft.step({ type: 'unreachable', to: 3n })
+  receive(raft, 2n, voteResult(2, true, true))
+  settle(raft)
+  receive(raft, 2n, voteResult(2, true, false))
+  settle(raft)
+  receive(raft, 2n, appended(2, raft.lastIndex))
+  t.is(ask(raft, { type: 'remove', id: 2n }), 'noMajorityLeft')
+  receive(raft, 3n, appended(2, raft.lastIndex))
+  t.is(ask(raft, { type: 'remove', id: 2n }), undefined)
 })
 
 test('one that was gone counts again when it answers', (t) => {
