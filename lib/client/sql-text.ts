@@ -165,11 +165,11 @@ const plainPragma =
 
 type Switch = 'asks' | 'on' | 'off'
 
-/** As SQLite reads a switch: of a number only the last byte of its whole part counts, and what it does not know is off. */
+/** As our SQLite reads a switch: of a number only its whole part counts, and what it does not know is off. */
 function isOn(name: string, value: string): boolean {
   if (name === 'secure_delete' && /^fast$/i.test(value)) return true
   const number = Number(/^['"]?(0x[\da-f]+|\d+)/i.exec(value)?.[1] ?? /^(?:on|true|yes)$/i.test(value))
-  return name === 'max_page_count' ? number > 0 : number < 2 ** 31 && number % 256 > 0
+  return name === 'max_page_count' ? number > 0 : number > 0 && number < 2 ** 31
 }
 
 /** Undefined: this is no single PRAGMA. */
