@@ -220,10 +220,11 @@ for (const { title, ail, voters = 3, dead = [], strays = [], stays = false } of 
           if ([from, to].includes(addressOf(1))) network.cut(from, to)
         })
         ail(scene)
-        await outcomesIn(30_000)
+        await outcomesIn(25_000)
         t.is((await outcomesIn(20_000)).done, stays && dead.length > 0 ? 0 : 10)
         t.is(warnings.filter((text) => text.includes('steps down')).length, stays ? 0 : 1)
-        t.is(nodes[0]!.status.state === 'leader', stays)
+        const hearsNoLeader = strays.some((id) => nodes[id - 1]!.status.state === 'leader')
+        t.is(nodes[0]!.status.state, stays ? 'leader' : hearsNoLeader ? 'candidate' : 'follower')
         for (const disk of disks) disk.thaw()
       },
       { rowBytes: 10, count: 1, voters },
