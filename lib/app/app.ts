@@ -115,9 +115,9 @@ export class App extends EventEmitter<AppEvents> {
   /** Address of the leader that this member's node has now. */
   #followed: string | undefined
   #leaving: Promise<void> | undefined
-  /** Calls of this program wait for the end of the process. */
   /** By cluster.yaml, at the start: newer than the log of one that was stopped while it moved. */
   readonly #seen: readonly Server[]
+  /** Calls of this program wait for the end of the process. */
   #isHeld = false
   #closing: Promise<void> | undefined
 

@@ -367,7 +367,7 @@ export class Membership {
   }
 
   /**
-   * A removal counts from when it is in the log: if they cannot commit it, nobody
+   * A removal counts from when it is in the log: if the others cannot commit it, nobody
    * leads until they can. That somebody leads says nothing: it may not have missed us yet.
    */
   async #checkOthersSuffice(members: readonly Server[]): Promise<void> {

@@ -15,7 +15,7 @@ import { hiddenPlaces } from './sql-text.js'
 const isTemplate = (strings: unknown): boolean => Array.isArray(strings) && 'raw' in strings
 
 interface Frame {
-  /** Between the values, such that no comment reaches into another template, or comes about between two. */
+  /** Between the values, such that no comment reaches into another template, or comes about where one begins. */
   readonly texts: readonly string[]
   /** For each value: SQL takes none there. */
   readonly isHidden: readonly boolean[]
