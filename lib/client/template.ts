@@ -15,7 +15,7 @@ import { hiddenPlaces } from './sql-text.js'
 const isTemplate = (strings: unknown): boolean => Array.isArray(strings) && 'raw' in strings
 
 interface Frame {
-  /** Between the values, such that no comment reaches into another template, or comes about where one begins. */
+  /** Between the values, such that no comment reaches into another template. */
   readonly texts: readonly string[]
   /** For each value: SQL takes none there. */
   readonly isHidden: readonly boolean[]
@@ -33,15 +33,20 @@ function frameOf(strings: TemplateStringsArray): Frame {
   if (strings.some((part) => typeof part !== 'string'))
     throw new DqliteError('BAD_PARAMETER', 'a backslash in the template is no escape: write two of them')
   const last = strings.length - 1
-  const ended = [...strings]
-  if (hiddenPlaces(strings)[last]!) ended[last] += '\n'
-  const isHidden = hiddenPlaces(ended)
+  const texts = [...strings]
+  if (hiddenPlaces(strings)[last]!) texts[last] += '\n'
+  const isHidden = hiddenPlaces(texts)
   if (isHidden[last]!) throw new DqliteError('BAD_PARAMETER', 'a comment or a name in the template has no end')
-  const texts = ended.map((text, i) => (i < last && !isHidden[i]! && /[-/]$/.test(text) ? `${text} ` : text))
   const frame = { texts, isHidden }
   if (Object.isFrozen(strings)) checked.set(strings, frame)
   return frame
 }
+
+/** No comment comes about where they meet. */
+const joined = (left: string, right: string): string =>
+  (right[0] === '-' && left.endsWith('-')) || (right[0] === '*' && left.endsWith('/'))
+    ? `${left} ${right}`
+    : left + right
 
 /** As a name in quotes. A second line would leave a comment. */
 const isMereText = (value: unknown): boolean =>
@@ -69,7 +74,10 @@ export class Sql<R = Row> implements PromiseLike<RowList<R>> {
       )
     this.#calls = calls
     let sql = texts[0]!
-    values.forEach((value, i) => (sql += (value instanceof Sql ? value.sql : '?') + texts[i + 1]!))
+    values.forEach((value, i) => {
+      const [part, next] = [value instanceof Sql ? value.sql : '?', texts[i + 1]!]
+      sql = isHidden[i]! ? sql + part + next : joined(joined(sql, part), next)
+    })
     this.sql = sql
     // In one copy: a list of rows may be made by putting each behind all before it.
     const parts = values.map((value) => (value instanceof Sql ? value.parameters : copyOf([value])))

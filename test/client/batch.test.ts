@@ -313,6 +313,8 @@ test('no comment reaches from one template into another, or comes about between 
   const db = await open(t)
   t.is((await db.sql`SELECT ${db.sql`${1} -- one`} WHERE 0`).length, 0)
   t.deepEqual([...(await db.sql`SELECT 3-${db.sql`-1`} AS n`)], [{ n: 4 }])
+  t.deepEqual([...(await db.sql`SELECT ${db.sql`3-`}-1 AS n`)], [{ n: 4 }])
+  t.deepEqual([...(await db.sql`SELECT ${db.sql`3-`}${db.sql``}${db.sql`-1`} AS n`)], [{ n: 4 }])
   t.deepEqual([...(await db.sql`SELECT 1 AS "a-${db.sql`b`}"`)], [{ 'a-b': 1 }])
 })
 
