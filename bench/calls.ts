@@ -29,6 +29,7 @@ async function kindsOfCalls(db: Client): Promise<Record<string, Call>> {
     'exec with a key': (n) => db.exec(insert, [n], { key: String(n) }),
     query: () => db.query(select, [1]),
     'query with options': () => db.query(select, [1], { integers: 'bigint', rowMode: 'array', ...limits }),
+    'query with a limit': () => db.query('SELECT * FROM t WHERE id >= ? ORDER BY id LIMIT ?', [1, 1]),
     stream: async () => {
       for await (const row of db.stream(select, [1])) void row
     },

@@ -422,6 +422,11 @@ void Connection::NoticeDeferral() {
   if (std::exchange(defers_foreign_keys_, defers) && !defers) dqlite_expire_all(db_);
 }
 
+bool Connection::IsMemoryShort() const {
+  const sql_memory::Limit& limit = *vfs_->memory();
+  return limit.bytes.load(std::memory_order_relaxed) > limit.bytes_max / 4;
+}
+
 bool Connection::MeasureSchema() {
   const sql_memory::Charge charge(account_, false);
   return has_large_schema_ = dqlite_is_schema_larger(db_, budget_.count() * kSchemaBytesPerMs) != 0;

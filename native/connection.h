@@ -93,6 +93,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   vfs::Database* database() const { return slot_->database.get(); }
   bool is_closed() const { return db_ == nullptr; }
 
+  // For a cache that no client has asked for, which nothing empties while the connection is idle.
+  bool IsMemoryShort() const;
+
   // A worker has the connection: nothing may be called but Interrupt, until Finish.
   bool is_busy() const { return busy_; }
   void set_busy(bool busy);

@@ -27,6 +27,8 @@ bool DirectRequests::Remember(uint8_t type, const uint8_t* beginning, size_t byt
     *place = std::move(next);
     return true;
   }
+  // Or statements that were made for one use would push out those that stay, which are not offered a second time.
+  std::erase_if(remembered_, [](const Remembered& one) { return one.statement->is_finalized(); });
   if (remembered_.size() >= kRememberedMax) remembered_.pop_back();
   remembered_.insert(remembered_.begin(), std::move(next));
   return true;

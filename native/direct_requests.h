@@ -34,7 +34,7 @@ struct Permit {
 class DirectRequests final : public Answerer {
  public:
   // More are not remembered: the oldest is forgotten.
-  static constexpr size_t kRememberedMax = 32;
+  static constexpr size_t kRememberedMax = 256;
   // A longer beginning (a long SQL text) is not worth comparing.
   static constexpr size_t kBeginningBytesMax = 4096;
 

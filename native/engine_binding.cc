@@ -594,6 +594,8 @@ napi_value ConnectionClose(const Call& call) {
   return call.Undefined();
 }
 
+napi_value ConnectionIsMemoryShort(const Call& call) { return call.FromBool(ConnectionOf(call)->IsMemoryShort()); }
+
 // rowsBytes(): size of the message that the last batch is
 napi_value ConnectionRowsBytes(const Call& call) {
   return call.FromNumber(static_cast<double>(ConnectionOf(call)->rows().size()));
@@ -639,7 +641,7 @@ napi_value StatementInfo(const Call& call) {
 napi_value StatementColumnCount(const Call& call) { return call.FromInt(StatementOf(call)->column_count()); }
 napi_value StatementMayWrite(const Call& call) { return call.FromBool(StatementOf(call)->MayWrite()); }
 napi_value StatementPrefersWorker(const Call& call) { return call.FromBool(StatementOf(call)->PrefersWorker()); }
-napi_value StatementIsWorthKeeping(const Call& call) { return call.FromBool(StatementOf(call)->IsWorthKeeping()); }
+napi_value StatementMemoryBytes(const Call& call) { return call.FromInt(StatementOf(call)->MemoryBytes()); }
 napi_value StatementShape(const Call& call) { return call.FromNumber(static_cast<double>(StatementOf(call)->Shape())); }
 napi_value StatementHasLongStep(const Call& call) { return call.FromBool(StatementOf(call)->HasLongStep()); }
 
@@ -790,6 +792,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("hasName", Export<ConnectionHasName>),
           Method("refuseQuotedTexts", Export<ConnectionRefuseQuotedTexts>),
           Method("writeResult", Export<ConnectionWriteResult>),
+          Method("isMemoryShort", Export<ConnectionIsMemoryShort>),
           Method("rowsBytes", Export<ConnectionRowsBytes>),
           Method("takeRows", Export<ConnectionTakeRows>),
           Method("giveRows", Export<ConnectionGiveRows>),
@@ -804,7 +807,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("columnCount", Export<StatementColumnCount>),
           Method("mayWrite", Export<StatementMayWrite>),
           Method("prefersWorker", Export<StatementPrefersWorker>),
-          Method("isWorthKeeping", Export<StatementIsWorthKeeping>),
+          Method("memoryBytes", Export<StatementMemoryBytes>),
           Method("shape", Export<StatementShape>),
           Method("hasLongStep", Export<StatementHasLongStep>),
           Method("bind", Export<StatementBind>),

@@ -47,8 +47,8 @@ constexpr int kQuickDivisor = 8, kSlowDivisor = 4;
 constexpr int kInlineValueBytesMax = 64 * 1024;
 // A larger command is encoded by the worker that has committed it.
 constexpr size_t kInlineCommandBytes = 256 * 1024;
-// Once a quarter of the memory of SQL is taken, no larger statement is kept: a cache of these fits in sql_memory::kOwnBytes.
-constexpr int kKeptBytesMax = 16 * 1024;
+// Larger values do not stay bound after a run: a connection keeps hundreds of statements.
+constexpr size_t kKeptValuesBytesMax = 4096;
 constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4;  // of what dqlite_look_at_program finds
 // Of a database with fewer pages the loop may give back all, in two milliseconds, or count their rows, in five.
 constexpr uint64_t kInlineStepPages = 8192;
@@ -103,11 +103,6 @@ bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransac
 bool Statement::WritesWithRows() const {
   return !read_only_ && (kind_ & (kPragma | kVacuum)) == 0 &&
          (sqlite3_column_count(handle_) > 0 || (connection_->has_own_state_ && changes_rows()));
-}
-
-bool Statement::IsWorthKeeping() const {
-  const sql_memory::Limit& limit = *connection_->vfs_->memory();
-  return limit.bytes.load(std::memory_order_relaxed) <= limit.bytes_max / 4 || MemoryBytes() <= kKeptBytesMax;
 }
 
 uint64_t Statement::Shape() {
@@ -167,7 +162,7 @@ int Statement::LookAtProgram() {
 
 int Statement::Bind(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip, uint32_t* values, size_t bytes_max) {
   if (active_) Reset();
-  has_large_values_ = bytes > offset + kInlineValueBytesMax;
+  has_large_values_ = bytes > offset + kKeptValuesBytesMax;
   sql_memory::Charge charge(connection_->account_);
   const int rc = tuple::Bind(handle_, body, bytes, offset, schema, skip, values, &connection_->bound_, bytes_max);
   if (rc == SQLITE_OK || rc == tuple::kMalformed || rc == tuple::kUnbound) return rc;

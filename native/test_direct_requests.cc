@@ -122,6 +122,14 @@ TEST(ADirectReadAnswersOnlyWhatItKnowsAndMay) {
   CHECK(Query(*with_function, "SELECT f(7)") == "7\n" && calls == 1);
   permit->paused_until_ms = 1;
 
+  // Statements that are made for one use push out none that stays.
+  for (uint64_t id = 0; id <= engine::DirectRequests::kRememberedMax; id++) {
+    const std::shared_ptr<engine::Statement> once = Prepare(*connection, "SELECT 1");
+    reads.Remember(6, reinterpret_cast<const uint8_t*>(&id), sizeof id, once);
+    once->Finalize();
+  }
+  CHECK(answer(good) == "20\n");
+
   // The same bytes mean another statement; then none; then the connection is gone.
   std::shared_ptr<engine::Statement> other = Prepare(*connection, "SELECT id FROM a WHERE id = ?");
   reads.Remember(9, reinterpret_cast<const uint8_t*>(beginning.data()), beginning.size(), other);

@@ -3,6 +3,9 @@
 
 #include <utility>
 
+// sqlite/sqlite.c
+extern "C" int dqlite_is_planned_for(sqlite3_stmt* statement, int parameter, int type, const void* bytes, size_t length);
+
 namespace tuple {
 
 namespace {
@@ -104,26 +107,37 @@ Extent ExtentOf(uint8_t code, const uint8_t* value, size_t left) {
   }
 }
 
+void BindNull(sqlite3_stmt* statement, int index) {
+  if (dqlite_is_planned_for(statement, index, SQLITE_NULL, nullptr, 0) == 0) sqlite3_bind_null(statement, index);
+}
+
 int BindValue(sqlite3_stmt* statement, int index, uint8_t code, const uint8_t* value, size_t length) {
-  const uint64_t word = GetWord(value);
+  const uint64_t word = code == kBoolean ? GetWord(value) != 0 : GetWord(value);
+  const auto stays = [&](int type, const void* bytes) { return dqlite_is_planned_for(statement, index, type, bytes, length) != 0; };
   switch (code) {
     case kInteger:
-      return sqlite3_bind_int64(statement, index, static_cast<sqlite3_int64>(word));
     case kBoolean:
-      return sqlite3_bind_int64(statement, index, word != 0);
+      return stays(SQLITE_INTEGER, &word) ? SQLITE_OK : sqlite3_bind_int64(statement, index, static_cast<sqlite3_int64>(word));
     case kFloat: {
       double real;
       std::memcpy(&real, &word, 8);
-      return sqlite3_bind_double(statement, index, real);
+      return stays(SQLITE_FLOAT, &real) ? SQLITE_OK : sqlite3_bind_double(statement, index, real);
     }
     case kText:
     case kIso8601:
+      if (stays(SQLITE_TEXT, value)) return SQLITE_OK;
       return sqlite3_bind_text64(statement, index, reinterpret_cast<const char*>(value), length, SQLITE_TRANSIENT, SQLITE_UTF8);
     case kBlob:
-      return sqlite3_bind_blob64(statement, index, value + 8, length, SQLITE_TRANSIENT);
+      return stays(SQLITE_BLOB, value + 8) ? SQLITE_OK : sqlite3_bind_blob64(statement, index, value + 8, length, SQLITE_TRANSIENT);
     default:
-      return SQLITE_OK;  // NULL: bindings were cleared
+      BindNull(statement, index);
+      return SQLITE_OK;
   }
+}
+
+// Not all are cleared first: a program that depends on one of them would be compiled again at each run.
+void ClearAfter(sqlite3_stmt* statement, int bound) {
+  for (int index = sqlite3_bind_parameter_count(statement); index > bound; index--) BindNull(statement, index);
 }
 
 }  // namespace
@@ -136,8 +150,10 @@ int Bind(sqlite3_stmt* statement, const uint8_t* body, size_t bytes, size_t offs
   *values = 0;
   if (offset > bytes) return kMalformed;
   const int parameters = sqlite3_bind_parameter_count(statement);
-  if (parameters > 0) sqlite3_clear_bindings(statement);
-  if (offset == bytes) return SQLITE_OK;
+  if (offset == bytes) {
+    ClearAfter(statement, 0);
+    return SQLITE_OK;
+  }
 
   const uint8_t* p = body + offset;
   size_t left = bytes - offset;
@@ -158,13 +174,14 @@ int Bind(sqlite3_stmt* statement, const uint8_t* body, size_t bytes, size_t offs
   p += next.bytes;
   left -= next.bytes;
   size_t own_bytes = 0;
+  int bound = 0;
   for (uint32_t i = next.values; i < count; i++) {
     const bool wanted = i >= skip && i - skip < static_cast<uint32_t>(parameters);
     if (goes_on && !wanted) break;
     const Extent extent = ExtentOf(codes[i], p, left);
     if (extent.bytes > left) return kMalformed;
     if (wanted && (own_bytes += extent.bytes) <= bytes_max) {
-      const int rc = BindValue(statement, static_cast<int>(i - skip) + 1, codes[i], p, extent.length);
+      const int rc = BindValue(statement, ++bound, codes[i], p, extent.length);
       if (rc != SQLITE_OK) return rc;
     }
     p += extent.bytes;
@@ -174,6 +191,7 @@ int Bind(sqlite3_stmt* statement, const uint8_t* body, size_t bytes, size_t offs
       next.bytes = next.tuple_bytes - left;
     }
   }
+  ClearAfter(statement, bound);
   const bool is_bound = own_bytes <= bytes_max;
   *position = is_bound ? next : before;
   *values = count;

@@ -231,8 +231,8 @@ export function setsConnection(sql: string): boolean {
   return false
 }
 
-/** A quote or a comment, in which a `?` is no parameter. */
-const mayHide = /['"`[]|--|\/\*/
+/** No comment, and nothing in quotes but single words, as query builders write names. */
+const hidesOnlyWords = /^(?:[^'"`[/-]*(?:"\w+"|`\w+`|-(?!-)|\/(?!\*))){0,1000}[^'"`[/-]*$/
 const mayBeNamed = /[$:@#]|\?\d/
 /** And a plain parameter, or a quote without an end. */
 const opaqueOrMark = new RegExp(`${opaque.source}|[?'"\`]`, 'g')
@@ -248,7 +248,7 @@ function countMarks(text: string): number {
  * statements and has names or numbers, and where a quote has no end. As SQLite counts: a name once, and up to the highest number.
  */
 export function otherCountOfValues(sql: string, given: number): number | undefined {
-  const isPlain = !mayBeNamed.test(sql) && !(given > 0 && mayHide.test(sql))
+  const isPlain = !mayBeNamed.test(sql) && (given === 0 || hidesOnlyWords.test(sql))
   if (isPlain && countMarks(sql) === given) return undefined // nearly always
   const names = new Set<string>()
   const tokens = sql.match(opaqueOrMark) ?? []

@@ -24,7 +24,7 @@ export interface NativeStatement {
   mayWrite(): boolean
   prefersWorker(): boolean
   hasLongStep(): boolean
-  isWorthKeeping(): boolean
+  memoryBytes(): number
   shape(): number
   /** 2 × values in the tuple, + 1 if they are left to a worker; -1: it does not decode; -2: SQLite refuses it. */
   bind(body: Uint8Array, offset: number, schema: number, skip: number, bytesMax: number): number
@@ -63,6 +63,7 @@ export interface NativeConnection {
   refuseQuotedTexts(): void
   writeResult(target: Uint8Array, offset: number): void
   rowsBytes(): number
+  isMemoryShort(): boolean
   takeRows(target: Uint8Array, offset: number): void
   /** The message with its memory, if it is a large one. */
   giveRows(): Uint8Array | undefined

@@ -94,7 +94,7 @@ export class RowsBuffer {
 export class Connection {
   readonly #native: NativeConnection
   readonly #onClosed: () => void
-  readonly #cache = new StatementCache<Statement>()
+  readonly #cache = new StatementCache<Statement>(() => this.#native.isMemoryShort())
   #running: Promise<unknown> | undefined
   #closing: Promise<void> | undefined
   #inTransaction = false
@@ -151,12 +151,7 @@ export class Connection {
 
   /** For the first statement of this text, just prepared: it counts as lent, if it is one that may be kept. */
   keep(sql: Uint8Array, { statement }: Prepared): void {
-    if (statement?.isWorthKeeping === true) statement.isCached = this.#cache.add(sql, statement)
-  }
-
-  /** For Statement: it is idle again. */
-  giveBack(statement: Statement): void {
-    this.#cache.giveBack(statement)
+    if (statement?.isCacheable === true) statement.isCached = this.#cache.add(sql, statement)
   }
 
   /**
@@ -337,6 +332,8 @@ export class Statement {
   readonly isCacheable: boolean
   /** For Connection: the cache owns it. */
   isCached = false
+  /** For the cache: until `release`. */
+  isLent = false
   /** A batch has been made and more may follow. (Another statement may have ended it since: a reset does no harm.) */
   #isHalfway = false
   /** For Connection: what `lend` answers. */
@@ -361,9 +358,9 @@ export class Statement {
     this.parameterCount = info >> 7
   }
 
-  /** For Connection. A large one is not while the memory of SQL is short. */
-  get isWorthKeeping(): boolean {
-    return this.isCacheable && this.#native.isWorthKeeping()
+  /** For the cache: of its text, its program and the values that are bound. */
+  get memoryBytes(): number {
+    return this.#native.memoryBytes()
   }
 
   /** For Connection. False: it is remembered already, or may not be. */
@@ -472,7 +469,7 @@ export class Statement {
   release(): void {
     if (this.#connection.isClosed) return
     if (this.#isHalfway) this.reset()
-    if (this.isCached) this.#connection.giveBack(this)
+    if (this.isCached) this.isLent = false
     else this.finalize()
   }
 

@@ -345,10 +345,20 @@ static void OnTermMet(WhereLevel* level, WhereTerm* term) {
   (disableTerm)(level, term);
 }
 
-// With a join or ORDER BY, SQLite expects more rows of `x = ?` if the value is 0 or 1. For that guess such a statement would be
-// compiled again at each run, as its values are cleared before it.
+// With a join or ORDER BY, SQLite expects more rows of `x = ?` if the value is 0 or 1. That guess is not worth compiling again.
 static void DependOnParameter(Vdbe* program, int parameter, int is_for_estimate) {
   if (!is_for_estimate) (sqlite3VdbeReprepareOnBind)(program, parameter, 0);
+}
+
+// The program depends on this parameter (LIMIT, LIKE, a partial index), and it has that value already. If it were bound, even to the
+// same, SQLite would compile the statement again. `bytes`: of a number as in memory, of a text in UTF-8.
+int dqlite_is_planned_for(sqlite3_stmt* statement, int parameter, int type, const void* bytes, size_t length) {
+  const Vdbe* const program = (const Vdbe*)statement;
+  Mem* const value = &program->aVar[parameter - 1];
+  if ((program->expmask & MASKBIT32(MIN(parameter - 1, 31))) == 0 || sqlite3_value_type(value) != type) return 0;
+  if (type == SQLITE_NULL) return 1;
+  if (type == SQLITE_INTEGER || type == SQLITE_FLOAT) return memcmp(&value->u, bytes, sizeof(i64)) == 0;
+  return (type == SQLITE_BLOB || value->enc == SQLITE_UTF8) && (size_t)value->n == length && memcmp(value->z, bytes, length) == 0;
 }
 
 // dqlite_look_at_program

@@ -4,54 +4,58 @@ import { StatementCache } from '../../lib/engine/statement-cache.js'
 
 class Fake {
   isFinalized = false
-  constructor(readonly text: string) {}
+  isLent = false
+  constructor(
+    readonly text: string,
+    readonly memoryBytes = 1000,
+  ) {}
   finalize(): void {
     this.isFinalized = true
   }
 }
 
 /** As a connection uses it: a known statement, or a new one, which the cache may own. */
-function use(cache: StatementCache<Fake>, text: string): Fake {
+function use(cache: StatementCache<Fake>, text: string, bytes?: number): Fake {
   const known = cache.lend(Buffer.from(text))
   if (known !== undefined) return known
-  const made = new Fake(text)
+  const made = new Fake(text, bytes)
   cache.add(Buffer.from(text), made)
   return made
 }
 
 test('a text that comes again gets its statement again, a text that differs in one byte does not', (t) => {
-  const cache = new StatementCache<Fake>()
+  const cache = new StatementCache<Fake>(() => false)
   for (const length of [10, 1000]) {
     const first = use(cache, 'a'.repeat(length))
-    cache.giveBack(first)
+    first.isLent = false
     t.is(use(cache, 'a'.repeat(length)), first)
-    cache.giveBack(first)
+    first.isLent = false
     const other = use(cache, 'a'.repeat(length - 1) + 'b')
     t.not(other, first)
-    cache.giveBack(other)
+    other.isLent = false
     t.is(use(cache, 'a'.repeat(length)), first)
-    cache.giveBack(first)
+    first.isLent = false
   }
 })
 
 test('a statement that is lent is not lent twice, nor replaced', (t) => {
-  const cache = new StatementCache<Fake>()
+  const cache = new StatementCache<Fake>(() => false)
   const first = use(cache, 'x')
   t.is(cache.lend(Buffer.from('x')), undefined)
   t.false(cache.add(Buffer.from('x'), new Fake('x')))
-  cache.giveBack(first)
+  first.isLent = false
   t.is(use(cache, 'x'), first)
 })
 
 test('the statement unused for longest goes, and is finalized', (t) => {
-  const cache = new StatementCache<Fake>()
+  const cache = new StatementCache<Fake>(() => false)
   const made = Array.from({ length: 32 }, (_, i) => {
     const statement = use(cache, `text ${i}`)
-    cache.giveBack(statement)
+    statement.isLent = false
     return statement
   })
-  cache.giveBack(use(cache, 'text 0')) // used again: now 1 is the oldest
-  cache.giveBack(use(cache, 'one more'))
+  use(cache, 'text 0').isLent = false // used again: now 1 is the oldest
+  use(cache, 'one more').isLent = false
   t.deepEqual(
     made.filter(({ isFinalized }) => isFinalized).map(({ text }) => text),
     ['text 1'],
@@ -59,5 +63,41 @@ test('the statement unused for longest goes, and is finalized', (t) => {
 })
 
 test('a text of more than 32 KiB is not kept', (t) => {
-  t.false(new StatementCache<Fake>().add(Buffer.alloc(32 * 1024 + 1, 'a'), new Fake('long')))
+  t.false(new StatementCache<Fake>(() => false).add(Buffer.alloc(32 * 1024 + 1, 'a'), new Fake('long')))
+})
+
+const keptOfMany = [
+  ['texts that come once', { uses: 1, bytes: 1000, isShort: false }, 32],
+  ['texts that come again', { uses: 2, bytes: 1000, isShort: false }, 256],
+  ['larger ones', { uses: 2, bytes: 64 * 1024, isShort: false }, 48],
+  ['very large ones', { uses: 2, bytes: 64 * 1024 + 1, isShort: false }, 32],
+  ['small ones while memory is short', { uses: 2, bytes: 1000, isShort: true }, 32],
+] as const
+for (const [what, { uses, bytes, isShort }, count] of keptOfMany)
+  test(`of ${what} the last ${count} are kept`, (t) => {
+    const cache = new StatementCache<Fake>(() => isShort)
+    const made = new Set<Fake>()
+    for (let i = 0; i < 300 * uses; i++) {
+      const statement = use(cache, `text ${Math.floor(i / uses)}`, bytes)
+      statement.isLent = false
+      made.add(statement)
+    }
+    const last = [...made].slice(-count)
+    t.deepEqual(
+      [...made].filter(({ isFinalized }) => !isFinalized),
+      last,
+    )
+    t.deepEqual(
+      [...made].flatMap(({ text }) => cache.lend(Buffer.from(text)) ?? []),
+      last,
+    )
+  })
+
+test('texts that come once push out neither one that has come again, nor one that is lent', (t) => {
+  const cache = new StatementCache<Fake>(() => false)
+  const [again, lent] = [use(cache, 'again'), use(cache, 'lent')]
+  again.isLent = false
+  use(cache, 'again').isLent = false
+  for (let i = 0; i < 300; i++) use(cache, `text ${i}`).isLent = false
+  t.deepEqual([again.isFinalized, lent.isFinalized], [false, false])
 })
