@@ -9,9 +9,9 @@
  * So log matching (dissertation §3.5) is not taken on trust for such an entry: it is sent, and compared (decision 32). Nothing
  * tells it from a change of members that the founder made, and those are treated alike. Does not know who sends or refuses.
  */
-import { isSameConfiguration } from './configuration.js'
-import type { Core } from './core.js'
-import type { Entry, Index, Term } from './types.js'
+import { isSameConfiguration, isVoter } from './configuration.js'
+import { isUpToDate, type Core } from './core.js'
+import { epochOf, type Entry, type EntryId, type Index, type ServerId, type Term } from './types.js'
 
 const mayBeRecovery = ({ type, term, index }: Entry): boolean => term === 1 && type === 'configuration' && index > 1
 
@@ -24,6 +24,21 @@ export function lastUnambiguous({ log, term }: Core, index: Index, knownIndex: I
   let last = index
   while (last > knownIndex && log.termAt(last - 1) !== undefined && mayBeRecovery(log.at(last))) last--
   return last
+}
+
+/**
+ * Our log ends with a recovery, and so looks older than any that ends in a later term than 1 (dissertation §3.6.1): also that of a
+ * member that was removed long before. Is this candidate's such a one? It is compared with what leaders have written here.
+ */
+export function isFromBeforeRecovery(core: Core, candidate: ServerId, last: EntryId): boolean {
+  const { log, snapshot } = core
+  if (log.lastTerm !== 1 || last.term <= 1) return false
+  let index = log.lastIndex
+  while (index >= log.firstIndex && mayBeRecovery(log.at(index))) index--
+  if (index === log.lastIndex && snapshot?.configurationIndex !== index) return false
+  // However long its log: the recovered voters may have written more, of which a spare never hears.
+  if (epochOf(last.term) < epochOf(core.term) && !isVoter(core.configuration, candidate)) return true
+  return !isUpToDate(last, { index, term: log.termAt(index) ?? 0 })
 }
 
 /** No compacted entry is of a later term. Infinity: all that is left of the log may be recoveries. */

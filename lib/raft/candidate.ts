@@ -2,6 +2,7 @@
  * Elections: asking for votes, counting them, and answering those who ask.
  * Does not know what a leader does with its office.
  */
+import { isFromBeforeRecovery } from './ambiguity.js'
 import assert from 'node:assert/strict'
 import { isVoter, majorityOf, voterCount } from './configuration.js'
 import { becomeFollower, moveUpInLine } from './follower.js'
@@ -174,6 +175,7 @@ function isGrantable(core: Core, from: Peer, { term, last, preVote }: RequestVot
   if (!preVote && core.votedFor !== undefined && core.votedFor !== from.id) return false
   // 5. Dissertation §3.6.1: the candidate's log is at least as up-to-date. Ours counts with what the disk has yet to
   //    write.
+  if (isFromBeforeRecovery(core, from.id, last)) return false
   const { lastIndex, lastTerm } = core.log
   return last.term > lastTerm || (last.term === lastTerm && last.index >= lastIndex)
 }

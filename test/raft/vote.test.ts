@@ -22,7 +22,7 @@ import {
 } from './support.js'
 import { promisedSilence, toldStrays, voteSilenceTicks } from '../../lib/raft/core.js'
 import type { Raft } from '../../lib/raft/raft.js'
-import type { RequestVote } from '../../lib/raft/types.js'
+import { termsPerEpoch, type RequestVote } from '../../lib/raft/types.js'
 
 function answerTo(raft: Raft, request: RequestVote, from = 2n) {
   settle(raft)
@@ -38,6 +38,23 @@ test('a vote is given once per term, and again to the same candidate (dissertati
   t.false(answerTo(raft, requestVote(2, [1, 1]), 3n).granted)
   t.true(answerTo(raft, requestVote(2, [1, 1]), 2n).granted)
   t.true(answerTo(raft, requestVote(3, [1, 1]), 3n).granted)
+})
+
+test('the term 1 of a recovery gets no vote for a log from before it (decision 32)', (t) => {
+  const entries = [configurationEntry(1, 1, members('1', '2', '3')), command(2, 3), command(3, 3)]
+  for (const index of [4, 5]) entries.push(configurationEntry(index, 1, members('1', '2')))
+  const grants = (term: number, from: bigint, last: [number, number]): boolean =>
+    answerTo(server({ term, entries }), requestVote(term + 1, last), from).granted
+  // C dqlite begins no epoch.
+  for (const term of [4, termsPerEpoch])
+    for (const from of [2n, 3n]) {
+      t.false(grants(term, from, [2, 3]))
+      t.false(grants(term, from, [9, 2]))
+      t.true(grants(term, from, [5, 1]))
+      t.true(grants(term, from, [6, term]))
+    }
+  t.false(grants(termsPerEpoch, 3n, [9, 3]), 'no voter any more')
+  t.true(grants(termsPerEpoch, 2n, [3, 3]), 'a voter that has not got the copy, and lacks nothing')
 })
 
 test('a vote survives a restart (dissertation §3.8)', (t) => {
