@@ -380,7 +380,10 @@ async function check(handle: FileHandle, { partial, byteLength, sha256, isInSeri
     if (hash.digest('hex') !== sha256)
       throw new DqliteError('DATA_CORRUPT', `${partial} does not hold what was written to it: the disk is bad`)
     const problem = await opened.problem(work.functions)
-    if (problem !== undefined)
+    const doubt = problem && (await opened.mereDoubt())
+    if (doubt !== undefined)
+      tell(`warning: ${doubt}. Run REINDEX when all members are of one version; a restore builds it anew`)
+    else if (problem !== undefined)
       throw new DqliteError('DATA_CORRUPT', `the database is damaged at the member, no backup was written: ${problem}`)
     // Not written at all: it would count as one of those that are kept, if not now then in the next run.
     if (isInSeries && !(await hasTable(opened)))

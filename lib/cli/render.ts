@@ -102,14 +102,19 @@ function csvCell(value: SqlValue): string {
   // As it is stored: imported again, the word would be a text, and to SQLite the text 'true' is false.
   if (typeof value === 'boolean') return value ? '1' : '0'
   const text = String(value)
-  return text === '' || /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
+  return text === '' || /[",\r\n]/.test(text) ? inQuotes(text) : text
 }
+
+const inQuotes = (text: string): string => `"${text.replaceAll('"', '""')}"`
+
+/** By the first line readers, `.import` too, guess at the separator and the encoding. */
+const csvName = (name: string): string => (/[;\t|\ufeff]/.test(name) ? inQuotes(name) : csvCell(name))
 
 async function* csv(rows: RowSource): AsyncGenerator<string, undefined, undefined> {
   let hasHead = false
   const head = (): string => {
     hasHead = true
-    return rows.columns === undefined || rows.columns.length === 0 ? '' : `${rows.columns.map(csvCell).join(',')}\n`
+    return rows.columns === undefined || rows.columns.length === 0 ? '' : `${rows.columns.map(csvName).join(',')}\n`
   }
   for await (const row of rows) yield `${hasHead ? '' : head()}${row.map(csvCell).join(',')}\n`
   if (!hasHead) yield head()

@@ -41,7 +41,7 @@ export async function restoreInParts(
   client: Client,
   work: RestoreWork,
 ): Promise<void> {
-  const { signal, onRow, onFinished } = work
+  const { signal, onFinished } = work
   const changeSchema = (statements: readonly string[], timeoutMs?: number): Promise<unknown> =>
     client.batch([failUnlessEmpty, ...statements], { timeoutMs, signal }).catch(async (error: unknown) => {
       if (error instanceof DqliteError && error.code === 'SQLITE_ERROR') await work.checkTarget(client) // in its words
@@ -58,7 +58,7 @@ export async function restoreInParts(
     const hide = rename(table.name, part)
     await withoutForeignKeys(client)
     await changeSchema([table.sql, hide])
-    await copyRows(source, table, target, onRow, part)
+    await copyRows(source, table, target, work, part)
     try {
       for (const sql of indexes) await changeSchema([rename(part, table.name), sql, hide], indexMs)
     } catch (error) {
@@ -66,7 +66,8 @@ export async function restoreInParts(
       // An index that no transaction can hold has to grow with the rows, as it once did. That writes its pages many times.
       await withoutForeignKeys(client)
       await changeSchema([`DROP TABLE ${quoted(part)}`, table.sql, ...indexes, hide], indexMs).catch(tooBig)
-      await copyRows(source, table, target, () => undefined, part)
+      const toldAlready = { onRow: () => undefined, onRecomputed: () => undefined }
+      await copyRows(source, table, target, toldAlready, part)
     }
   }
   try {

@@ -22,6 +22,8 @@ export interface TablePlan {
   readonly sql: string
   /** In quotes, those that can be written; the rowid among them where a name is left for it. */
   readonly columns: readonly string[]
+  /** Generated columns that are stored, in quotes. The leader computes them, perhaps with another SQLite or function. */
+  readonly stored: readonly string[]
   /** The end of a SELECT that gives the rows as they are stored, whichever indexes there are. */
   readonly order: string
   readonly rows: number
@@ -103,7 +105,9 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     const rowid = isWithoutRowid === 0n ? rowidNames.find((each) => !taken.includes(each)) : undefined
     // An index may need a collation that only the members have.
     const [[rows] = []] = await listOf(source, `SELECT count(*) FROM ${quoted(name)} NOT INDEXED`)
-    const names = columns.filter(([, hidden]) => hidden === 0n).map(([column]) => quoted(String(column)))
+    const ofKind = (kind: bigint): string[] =>
+      columns.filter(([, hidden]) => hidden === kind).map(([column]) => quoted(String(column)))
+    const [names, stored] = [ofKind(0n), ofKind(3n)]
     const order = isWithoutRowid === 0n ? 'NOT INDEXED' : await orderOfKey(source, text)
     if (rowid !== undefined) names.unshift(rowid)
     // One is for the kinds of the values.
@@ -112,7 +116,7 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
         'BAD_PARAMETER',
         `table ${name} of ${file} has too many columns, and comes only as SQL: sqlite3 ${file} .dump | dqlite shell … NAME`,
       )
-    tables.push({ name, sql, columns: names, order, rows: Number(rows) })
+    tables.push({ name, sql, columns: names, stored, order, rows: Number(rows) })
   }
   const hasSequences = (await listOf(source, sequencesQuery)).length > 0
   const pragmas: { name: string; value: number }[] = []
@@ -154,6 +158,8 @@ export interface RestoreWork {
   /** Rejects if others have filled the database. */
   readonly checkTarget: (target: Client | Transaction) => Promise<void>
   readonly onRow: () => void
+  /** Its `stored` columns have other values than in the file. */
+  readonly onRecomputed: (table: TablePlan) => void
   /** Only the last COMMIT is left to do. */
   readonly onFinished: () => void
 }
@@ -263,7 +269,7 @@ export async function copyRows(
   source: SqliteFile,
   table: TablePlan,
   target: RowTarget,
-  onRow: () => void,
+  { onRow, onRecomputed }: Pick<RestoreWork, 'onRow' | 'onRecomputed'>,
   to: string = table.name,
 ): Promise<void> {
   const digest = new RowsDigest()
@@ -280,18 +286,26 @@ export async function copyRows(
       'DATA_CORRUPT',
       `table ${table.name} did not arrive as it is in the file; nothing was restored`,
     )
+  if (table.stored.length === 0) return
+  const computed = { ...table, columns: table.stored }
+  const there = await digestAt(target, selectOf({ ...computed, name: to }))
+  if (there !== (await digestOf(source.rows(selectOf(computed))))) onRecomputed(table)
+}
+
+async function digestOf(rows: AsyncIterable<readonly SqlValue[]>, onRow?: () => void): Promise<string> {
+  const digest = new RowsDigest()
+  for await (const row of rows) {
+    digest.add(row)
+    onRow?.()
+  }
+  return digest.end()
 }
 
 /** A large table takes longer to read than a leader waits that hands over. */
-async function digestAt(target: RowTarget, sql: string, onRow: () => void): Promise<string> {
+async function digestAt(target: RowTarget, sql: string, onRow?: () => void): Promise<string> {
   for (let reads = 1; ; reads++) {
-    const digest = new RowsDigest()
     try {
-      for await (const row of target.stream(sql)) {
-        digest.add(row)
-        if (reads === 1) onRow()
-      }
-      return digest.end()
+      return await digestOf(target.stream(sql), reads === 1 ? onRow : undefined)
     } catch (error) {
       const isLost = error instanceof DqliteError && leaderLost.has(error.code)
       if (!isLost || reads === (target.readsMax ?? 1)) throw error
@@ -301,12 +315,8 @@ async function digestAt(target: RowTarget, sql: string, onRow: () => void): Prom
 
 /** Whether each table of the file has its rows, and no others, in the cluster. */
 export async function hasSameRows(source: SqliteFile, plan: RestorePlan, target: Calls): Promise<boolean> {
-  for (const sql of plan.tables.map(selectOf)) {
-    const [here, there] = [new RowsDigest(), new RowsDigest()]
-    for await (const row of source.rows(sql)) here.add(row)
-    for await (const row of target.stream(sql, [], storedRows)) there.add(row)
-    if (here.end() !== there.end()) return false
-  }
+  for (const sql of plan.tables.map(selectOf))
+    if ((await digestOf(source.rows(sql))) !== (await digestOf(target.stream(sql, [], storedRows)))) return false
   return true
 }
 

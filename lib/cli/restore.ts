@@ -96,7 +96,9 @@ async function readSource(file: string, givenSha256: string | undefined, functio
   const source = await SqliteFile.open(file, byteLength, parts)
   try {
     const problem = await source.problem(functions)
-    if (problem !== undefined) throw new DqliteError('BAD_PARAMETER', `${file} is damaged: ${problem}`)
+    const doubt = problem && (await source.mereDoubt())
+    if (doubt !== undefined) tell(`warning: in ${file} ${doubt}. It is built anew`)
+    else if (problem !== undefined) throw new DqliteError('BAD_PARAMETER', `${file} is damaged: ${problem}`)
     return { source, byteLength, sha256, plan: await planOf(source, file) }
   } catch (error) {
     await source.close()
@@ -146,6 +148,10 @@ async function copy(source: SqliteFile, plan: RestorePlan, client: Client, targe
     signal: target.signal,
     checkTarget: (tx) => checkTarget(tx, target.database),
     onRow: () => void handled++,
+    onRecomputed: ({ name, stored }) =>
+      tell(
+        `warning: in table ${name} the leader computes other values for the stored columns (${stored.join(', ')}) than the file has; those of the file are not restored`,
+      ),
     onFinished: () => void (isFinished = true),
   }
   try {
@@ -221,7 +227,6 @@ async function settle(source: SqliteFile, plan: RestorePlan, client: Client, err
 
 /** In one transaction: the cluster has all of it or nothing, and nobody sees a part. */
 async function copyWhole(source: SqliteFile, plan: RestorePlan, client: Client, work: RestoreWork): Promise<void> {
-  const { onRow, onFinished } = work
   // A table may refer to one that comes later, or to an index, which do.
   await withoutForeignKeys(client)
   return inEmptyTarget(client, work, async (tx) => {
@@ -234,10 +239,10 @@ async function copyWhole(source: SqliteFile, plan: RestorePlan, client: Client, 
     await tx.exec(checksOff)
     for (const table of plan.tables) {
       await tx.exec(table.sql)
-      await copyRows(source, table, target, onRow)
+      await copyRows(source, table, target, work)
     }
     for (const { sql } of plan.indexes) await tx.exec(sql)
     await finish(plan, tx)
-    onFinished()
+    work.onFinished()
   })
 }

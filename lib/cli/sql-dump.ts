@@ -3,7 +3,7 @@
  */
 import { isUtf8 } from 'node:buffer'
 import type { Calls } from '../client/calls.js'
-import { quoted, withoutComments } from '../client/sql-text.js'
+import { outline, quoted, withoutComments } from '../client/sql-text.js'
 
 interface Entry {
   readonly type: string
@@ -145,7 +145,7 @@ async function* dumpStatements(
   for (const { sql } of schema.filter(({ type, name }) => type === 'table' && shadows.has(name)))
     yield statement(sql.replace(/^CREATE TABLE/, '$& IF NOT EXISTS'))
   const hasSequences =
-    schema.some(({ sql }) => /\bautoincrement\b/i.test(withoutComments(sql))) &&
+    schema.some(({ sql }) => /\bautoincrement\b/i.test(outline(sql))) &&
     (await firstColumn<number>(sequencesQuery))[0]! > 0
   for (const name of hasSequences ? [...shadows, sequences] : shadows) {
     yield `DELETE FROM ${quoted(name)};\n`

@@ -30,6 +30,13 @@ const partBytes = 16 * 1024 * 1024
 /** A row that a CHECK would refuse now is no damage, and comes back like any other: the CHECK may look at the clock. */
 export const checksOff = 'PRAGMA ignore_check_constraints = ON'
 
+/** By an expression, with a condition, or of a generated column that is not stored. */
+const computedIndexesQuery = `SELECT i.name FROM sqlite_master t, pragma_index_list(t.name) i, pragma_index_xinfo(i.name) c
+  WHERE t.type = 'table' AND t.rootpage > 0
+    AND (i.partial OR c.cid = -2 OR c.cid IN (SELECT cid FROM pragma_table_xinfo(t.name) WHERE hidden = 2))`
+const indexDiffers =
+  /^(?:row \d+ (?:missing|values differ) from|wrong # of entries in) index (.*)$|^index (.*) stores an imprecise floating-point /s
+
 export class SqliteFile {
   readonly #engine: Engine
   #connection: Connection
@@ -135,6 +142,28 @@ export class SqliteFile {
     )
     this.#connection = this.#engine.database('file').connect()
     return this.#problem()
+  }
+
+  /**
+   * A sentence, if all of the `problem` is that indexes hold other results than are computed here. Versions of SQLite differ in
+   * `round()` and in the digits of a REAL as a text, so a healthy database of C dqlite may have such.
+   */
+  async mereDoubt(): Promise<string | undefined> {
+    const [computed, differing] = [new Set<SqlValue | undefined>(), new Set<string | undefined>()]
+    try {
+      for await (const [name] of this.rows(computedIndexesQuery)) computed.add(name)
+      if (computed.size === 0) return undefined
+      for await (const [finding] of this.rows(`PRAGMA integrity_check(${2 ** 31 - 1})`)) {
+        const match = indexDiffers.exec(String(finding))
+        const name = match?.[1] ?? match?.[2]
+        if (!computed.has(name)) return undefined
+        differing.add(name)
+      }
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error
+      return undefined // the problem stands
+    }
+    return `index ${[...differing].join(', ')} holds other results than our SQLite computes from the rows: another version has made it, or it or a row is damaged`
   }
 
   async #problem(): Promise<string | undefined> {

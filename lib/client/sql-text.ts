@@ -34,7 +34,8 @@ export function firstWord(sql: string): string {
 }
 
 const outlineOf = (token: string): string => (isSpace(token) ? ' ' : "''")
-const outline = (sql: string): string => sql.replace(opaque, outlineOf)
+/** Without comments, and with nothing in its quotes. */
+export const outline = (sql: string): string => sql.replace(opaque, outlineOf)
 
 export const withoutComments = (sql: string): string => sql.replace(opaque, (token) => (isSpace(token) ? ' ' : token))
 

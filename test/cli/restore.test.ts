@@ -419,6 +419,27 @@ test("nor for a function of theirs that has the name of one of SQLite's", async 
   })
 })
 
+test('what another SQLite has computed is backed up and restored, with a warning', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec(`
+    CREATE TABLE t (a, s AS (round(a, 2)) STORED, v AS (round(a, 2))); CREATE TABLE u (b UNIQUE, same AS (b) STORED);
+    CREATE INDEX i ON t (round(a, 2)); CREATE INDEX j ON t (v); CREATE INDEX k ON t (a) WHERE round(a, 2) = 2.6;
+    INSERT INTO t VALUES (2.61), (2.62), (2.63), (2.64); INSERT INTO u VALUES ('intact');
+    PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = replace(sql, ', 2', ', 1'); PRAGMA writable_schema = RESET`)
+  const file = path.join(dir, 'source.db')
+  t.regex(
+    (await dqlite('backup', '-s', address, 'source', file)).stderr,
+    /^[^\n]*warning: index ., ., . holds other.*REINDEX/,
+  )
+  const { stdout, stderr } = await dqlite('restore', '-s', address, file, 'copy')
+  t.regex(stderr, /^.*built anew\n.*in table t .*stored columns \("s"\).*\n$/)
+  t.regex(stdout, /2 tables, 5 rows/)
+  const damaged = path.join(dir, 'damaged.db')
+  writeFileSync(damaged, readFileSync(file, 'latin1').replace('intact', 'broken'), 'latin1')
+  t.regex(await failureOf(address, damaged, 'other'), /is damaged/)
+})
+
 test('a damaged index of words is not taken for one that lacks its tokenizer, nor hidden by such a one', async (t) => {
   const { address } = await start(t)
   await using source = await connect({ addresses: [address], database: 'source' })

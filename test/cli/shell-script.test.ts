@@ -243,6 +243,12 @@ test('a dump keeps rowids, by which an index of words finds its rows', async (t)
   t.is(await afterDump(t, 'rowids', script, questions), 'body,id,a\ntwo,7,8\n')
 })
 
+test('a dump has no counters for AUTOINCREMENT in a text; in CSV no name passes for another separator', async (t) => {
+  const script = `CREATE TABLE gone (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE gone;
+    CREATE TABLE t (a DEFAULT 'autoincrement'); INSERT INTO t VALUES (1)`
+  t.is(await afterDump(t, 'counters', script, 'SELECT a||a FROM t'), '"a||a"\n11\n')
+})
+
 test('a dump has the rows of a table, not those of a temporary one that hides it', async (t) => {
   const script = `CREATE TABLE t (a, b); INSERT INTO t (rowid, a, b) VALUES (7, 'kept', 2);
     CREATE TEMP TABLE t (a INTEGER PRIMARY KEY, rowid); INSERT INTO t VALUES (1, 1)`
