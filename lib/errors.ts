@@ -77,7 +77,10 @@ export const errorKinds = {
     retry: 'no',
     meaning: 'another process, or another node of this one, uses the data directory, or that of which it is a copy',
   },
-  DIRECTORY_FOREIGN: { retry: 'no', meaning: 'not a data directory of ours, or of a newer format' },
+  DIRECTORY_FOREIGN: {
+    retry: 'no',
+    meaning: 'not a data directory of ours, of a newer format, or with a file that was renamed',
+  },
   DATA_CORRUPT: { retry: 'no', meaning: 'a file fails its checks; the message names it and what resolves it' },
   OTHER_CLUSTER: {
     retry: 'no',

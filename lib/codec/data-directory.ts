@@ -336,7 +336,7 @@ export const isPlaced = (view: DataView, first: Index): boolean => markAt(view, 
 
 /**
  * Whether a segment, the headers of whose first batch are whole, says that it begins with another entry than this one. To be
- * believed only if a later batch says that it begins a write: then it is ours, and no memory of a C node's.
+ * believed only if it is known to be ours, and no memory of a C node's: as when a later batch says that it begins a write.
  */
 export function isMisplaced(view: DataView, first: Index): boolean {
   const mark = markAt(view, segmentHeaderBytes)

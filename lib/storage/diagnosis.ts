@@ -34,6 +34,7 @@ import { listingOf } from './listing.js'
 import { giveBack, takeLock } from './open.js'
 import { readDirectory } from './recovery.js'
 import { type Owner, asSentence, findingOf, planRefetch, prepareRefetch, sayBound } from './refetch.js'
+import { seemsRenamed } from './renamed.js'
 import { reserveFileName } from './room.js'
 
 export type DirectoryVerdict =
@@ -62,6 +63,8 @@ export type DirectoryVerdict =
   | 'membersUnknown'
   /** The log is well, but a file that an application keeps beside it is damaged. */
   | 'appFiles'
+  /** The end of the log is there, under a name that no node reads. */
+  | 'renamed'
   | 'newerFormat'
   /** The disk does not give a file. */
   | 'unreadable'
@@ -251,6 +254,8 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
         'do what a start does: close open segments, cut off interrupted writes, delete temporary files, set aside damage whose content is here twice',
     }
   }
+  if (refusal?.message.includes(seemsRenamed) === true)
+    return { verdict: 'renamed', advice: asSentence(refusal.message), repair: undefined }
   if (refusal === undefined || refusal.code === 'DIRECTORY_FOREIGN')
     return {
       verdict: 'newerFormat',
@@ -544,6 +549,7 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       case 'onlyCopy':
       case 'membersUnknown':
       case 'appFiles':
+      case 'renamed':
       case 'newerFormat':
       case 'readOnly':
     }

@@ -323,13 +323,16 @@ export interface NodeDiskOptions {
 type OpenFile = (file: string, flags: number) => Promise<NodeFile>
 
 /** Where an open file is now. The kernel says it without asking a file system, so the loop waits for none. Undefined without /proc. */
-function directoryOf(fd: number): string | undefined {
+function placeOf(fd: number): path.ParsedPath | undefined {
   try {
-    return path.dirname(fs.readlinkSync(`/proc/self/fd/${fd}`))
+    return path.parse(fs.readlinkSync(`/proc/self/fd/${fd}`))
   } catch {
     return undefined
   }
 }
+
+/** Of an open segment, as logrotate leaves it. Not " (deleted)", which some file systems say of files that are there. */
+const rotatedName = /^open-\d+[^\d ]/
 
 /** The last one keeps its lock: a file without a name so often in a row is of a file system that counts none. */
 const lockAttemptsMax = 20
@@ -376,7 +379,7 @@ class NodeAppendWriter implements AppendWriter {
 
   async create(file: string): Promise<DiskFile> {
     const created = await this.#open(file, this.#flags | O_CREAT | O_EXCL)
-    this.#directory ??= directoryOf(created.fd)
+    this.#directory ??= placeOf(created.fd)?.dir
     return created
   }
 
@@ -399,7 +402,8 @@ class NodeAppendWriter implements AppendWriter {
   }
 
   async #isAstray(fd: number): Promise<boolean> {
-    const [before, now] = [this.#directory, directoryOf(fd)]
+    const [before, { dir: now, base = '' } = {}] = [this.#directory, placeOf(fd)]
+    if (rotatedName.test(base)) return true
     if (before !== undefined && now !== undefined && now !== before && now !== fixedPath(before)) return true
     return this.#countsNames && (await files.links(fd)) === 0
   }

@@ -323,7 +323,7 @@ class Examiner {
   // --------------------------------------------------------------------------------------------------- segments
 
   async #segments(names: readonly string[], snapshots: readonly SnapshotReport[]): Promise<SegmentReport[]> {
-    const { closed, open, contents, metas, temporary } = listingOf(names)
+    const { closed, open, contents, metas, temporary, areOpenOurs } = listingOf(names)
     const finished = [...metas.values()].filter((name) => !isUnfinished(name, temporary))
     const newestIndex = Math.max(0, ...[...contents.values(), ...finished].map(({ index }) => index))
     const snapshotIndex = snapshots.findLast(({ problem }) => problem === undefined)?.index ?? 0
@@ -340,7 +340,7 @@ class Examiner {
     // As a start counts: also behind a snapshot that cannot be read.
     let next = (closed.at(-1)?.last ?? newestIndex) + 1
     for (const { name } of open) {
-      const report = await this.#segment(name, 'open', next)
+      const report = await this.#segment(name, 'open', next, areOpenOurs)
       if (report.tail === 'torn')
         this.#odd(`${name} has a torn tail: ${report.problem ?? 'its last batch is not whole'}`)
       if (report.tail === 'damaged') this.#odd(`${name} is damaged: ${report.problem}`)
@@ -369,13 +369,13 @@ class Examiner {
     }
   }
 
-  async #segment(file: string, kind: 'closed' | 'open', first: Index): Promise<SegmentReport> {
+  async #segment(file: string, kind: 'closed' | 'open', first: Index, isOurs = false): Promise<SegmentReport> {
     const { bytes, problem } = await this.#read(file, segmentBytesMax)
     const nothing = { entries: 0, batches: 0, usedBytes: 0, firstIndex: first, lastIndex: first - 1, term: 0 }
     const report = { file, kind, bytes: bytes.byteLength }
     if (problem !== undefined) return { ...report, ...nothing, tail: 'none', problem }
     try {
-      const scanned = scanSegment(bytes, file, first, crc32)
+      const scanned = scanSegment(bytes, file, first, crc32, isOurs)
       const { segment, batches, goodBytes, damage, isTailZero } = scanned
       // Not in an interrupted write, which never counted, nor in a file that has the name of another.
       const goesOn = damage !== undefined && damage.kind !== (kind === 'open' ? 'torn' : 'foreign')

@@ -40,6 +40,7 @@ import {
   type Segment,
   entryAt,
   isAllZero,
+  isBeginningOf,
   isUnplaced,
   lacksOnlyFormat,
   scanSegment,
@@ -101,6 +102,9 @@ export class LogReader {
   /** Without those that are found to be left from a truncation. */
   readonly #closed: ClosedFile[]
   readonly #open: readonly string[]
+  readonly #areOpenOurs: boolean
+  /** What interrupted truncations wrote. */
+  readonly #cuts: ClosedFile[] = []
   readonly #entries: EntryCache
   readonly #openNames = new Map<string, string>()
   #unplaced: string | undefined
@@ -111,6 +115,7 @@ export class LogReader {
     this.#snapshotIndex = snapshot?.name.index ?? 0
     this.#closed = [...listing.closed]
     this.#open = listing.open.map(({ name }) => name)
+    this.#areOpenOurs = listing.areOpenOurs
     this.#entries = new EntryCache(reading.logCacheBytesMax)
   }
 
@@ -134,6 +139,7 @@ export class LogReader {
             ? `it ends with entry ${segment.last}`
             : undefined
       if (problem === undefined) {
+        await this.#checkCutsOf(segment, bytes)
         segments.push(segment)
         this.#entries.take(segment, bytes)
         continue
@@ -182,8 +188,7 @@ export class LogReader {
     const snapshotIndex = this.#snapshotIndex
     const { dir, onWarning, repair } = this.#reading
     const files: ClosedFile[] = []
-    /** What interrupted truncations wrote. */
-    const cuts: ClosedFile[] = []
+    const cuts = this.#cuts
     for (const file of [...this.#closed]) {
       const before = files.at(-1)
       if (before !== undefined && before.first === file.first) {
@@ -229,6 +234,19 @@ export class LogReader {
     return run
   }
 
+  /** Before they are deleted: by their names alone they might be of another history, whose files were copied in. */
+  async #checkCutsOf(original: Segment, originalBytes: Buffer): Promise<void> {
+    if (original.last <= this.#snapshotIndex) return
+    for (const { name, first } of this.#cuts.filter((cut) => cut.first === original.first)) {
+      const bytes = await readListed(this.#reading, name, segmentBytesMax)
+      if (!isBeginningOf(scanSegment(bytes, name, first, crc32).segment, bytes, original, originalBytes))
+        throw refused(
+          corrupt(name, `${original.name} has other entries under the same numbers`),
+          `Files of two directories, or of two times, were mixed. ${restoreAdvice(this.#reading.dir)}`,
+        )
+    }
+  }
+
   /** Continues the log through the open segments, which become closed ones. The index after the last entry. */
   async #readOpenSegments(segments: Segment[], from: Index, newestIndex: Index): Promise<Index> {
     const { onWarning, repair } = this.#reading
@@ -247,7 +265,7 @@ export class LogReader {
           corrupt(ended.name, `${ended.problem}, but ${name}, which is written later, holds something`),
           this.#lossAdvice(name, next),
         )
-      const scanned = scanSegment(bytes, name, next, crc32)
+      const scanned = scanSegment(bytes, name, next, crc32, this.#areOpenOurs)
       const { segment, damage, goodBytes } = scanned
       if (lacksOnlyFormat(bytes, scanned, crc32))
         throw refused(corrupt(name, damage!.problem), this.#formatAdvice(segment, bytes))

@@ -7,6 +7,7 @@ import { type SnapshotName, parseFileName } from '../codec/data-directory.js'
 import type { Index } from '../raft/types.js'
 import { corrupt } from './advice.js'
 import { type Disk, diskFailed, readWhole } from './disk.js'
+import { reserveFileName } from './room.js'
 
 export interface ClosedFile {
   readonly name: string
@@ -24,6 +25,8 @@ export interface Listing {
   readonly contents: Map<string, SnapshotName>
   readonly metas: Map<string, SnapshotName>
   readonly temporary: string[]
+  /** Known by our reserve: it is made when those of earlier runs are closed, and a start of C dqlite deletes it. */
+  readonly areOpenOurs: boolean
 }
 
 export function listingOf(names: readonly string[]): Listing {
@@ -34,6 +37,7 @@ export function listingOf(names: readonly string[]): Listing {
     contents: new Map(),
     metas: new Map(),
     temporary: [],
+    areOpenOurs: names.includes(reserveFileName),
   }
   for (const name of names.toSorted()) {
     const parsed = parseFileName(name)

@@ -254,12 +254,15 @@ function objectionTo(
   }
   if (isCompared) return undefined
   const servers = newestConfiguration(findings)?.servers ?? []
-  if (servers.length <= 1 + others.length) return undefined
+  // The log of a newcomer may not name it yet.
+  const isListed = findings.marked.every((owner) => servers.some(({ id }) => id === owner))
+  const otherMembers = servers.length - Number(isListed)
+  if (otherMembers <= others.length) return undefined
   const members = servers.map(({ id, address, role }) => `${id} ${address} ${role}`).join(', ')
   const [compared, word] =
     others.length === 0
       ? ['was not compared with the other members', '--sole-survivor']
-      : [`was compared with ${others.length} of ${servers.length - 1} other members`, '--all-survivors']
+      : [`was compared with ${others.length} of ${otherMembers} other members`, '--all-survivors']
   return (
     `${dir} ${compared} (in the cluster were ${members}): give what each surviving one has, ` +
     `as --other DIR or --other "INDEX TERM", or say ${word} if the rest is lost for good`

@@ -27,6 +27,7 @@ import { checkMetadata, readMetadata } from './found-metadata.js'
 import { blameNewer, chooseSnapshot, pairSnapshots, setAsideNewer } from './found-snapshots.js'
 import { endLeavingOut } from './left-out.js'
 import { listingOf, readListed } from './listing.js'
+import { refuseRenamed } from './renamed.js'
 import { Repair } from './repair.js'
 import type { StoredSnapshot } from './snapshot-store.js'
 
@@ -90,6 +91,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
     })
   setAsideNewer(reading, listing, choice, log)
   checkFirstEntry(dir, log)
+  if (forgotten === undefined) await refuseRenamed(reading, names, log.next)
   if (options.lostMetadata !== 'accept') checkMetadata(dir, found, log)
   let leftOut = idsAmong(names, 'leftOut')
   if (names.includes(recoveringFileName)) {

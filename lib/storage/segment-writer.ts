@@ -206,12 +206,13 @@ export class SegmentWriter {
 
   /** Everything durable, open segments closed, spares removed. After a failure the files stay as they are. */
   async close(): Promise<void> {
-    if (this.#failed === undefined) await this.barrier().catch(() => undefined) // reported through onFailed
+    const { dir, device, onWarning } = this.#options
+    // No later call will tell of it.
+    if (this.#failed === undefined) await this.barrier().catch((error: DqliteError) => onWarning(error.message))
     if (this.#isBusy) await new Promise<void>((resolve) => (this.#onIdle = resolve))
     await this.#closing
     // First: one that is being prepared may still become the file of an open segment.
     await this.#spares.close()
-    const { dir, device, onWarning } = this.#options
     for (const { file } of this.#openSegments)
       if (file !== undefined) await tidy(`close a segment in ${dir}`, file.close(), onWarning)
     await device.close()

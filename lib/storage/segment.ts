@@ -192,6 +192,19 @@ export const lacksOnlyFormat = (bytes: Buffer, { goodBytes }: ScannedSegment, cr
 export const isUnplaced = (bytes: Buffer, { segment }: ScannedSegment): boolean =>
   segment.count > 0 && !isPlaced(viewOf(bytes), segment.first)
 
+/** Whether the entries of one segment are the first ones of another, in whatever batches. */
+export function isBeginningOf(part: Segment, partBytes: Buffer, whole: Segment, wholeBytes: Buffer): boolean {
+  for (let index = part.first; index <= part.last; index++) {
+    if (index > whole.last) return false
+    const [one, other] = [part.place(index), whole.place(index)]
+    if (one.term !== other.term || !dataOf(one, partBytes).equals(dataOf(other, wholeBytes))) return false
+  }
+  return true
+}
+
+const dataOf = ({ offset, byteLength }: EntryPlace, bytes: Buffer): Buffer =>
+  bytes.subarray(offset, offset + byteLength)
+
 /** Whether behind the bad batch at `offset` there is a whole one that was written after it was durable. */
 function isWrittenLater(bytes: Buffer, view: DataView, offset: number, crc32: Crc32): boolean {
   // The first batch is written with the format word.
@@ -257,8 +270,8 @@ export function wholeEnd(
   return { offset, entries, counted }
 }
 
-/** Throws DIRECTORY_FOREIGN if a newer dqlite wrote the segment. */
-export function scanSegment(bytes: Buffer, name: string, first: Index, crc32: Crc32): ScannedSegment {
+/** `isOurs`: it is known not to be of C dqlite. Throws DIRECTORY_FOREIGN if a newer dqlite wrote the segment. */
+export function scanSegment(bytes: Buffer, name: string, first: Index, crc32: Crc32, isOurs = false): ScannedSegment {
   const segment = new Segment(name, first)
   let batches = 0
   const view = viewOf(bytes)
@@ -277,7 +290,7 @@ export function scanSegment(bytes: Buffer, name: string, first: Index, crc32: Cr
     const batch = readBatchHeader(bytes, view, offset, crc32)
     if ('problem' in batch) return torn(offset, batch.problem)
     if (batches === 0) saysOtherPlace = isMisplaced(view, first)
-    else if (saysOtherPlace && beginsWrite(view, offset)) {
+    if (saysOtherPlace && (isOurs || (batches > 0 && beginsWrite(view, offset)))) {
       const problem = `it does not begin with entry ${first}, so a file before it is gone, or it is another one`
       const damage: Damage = { offset: segmentHeaderBytes, problem, kind: 'foreign' }
       const nothing = new Segment(name, first)

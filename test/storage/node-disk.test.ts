@@ -300,6 +300,13 @@ test('nor is it if a copy has taken the place of the directory', async (t) => {
   await t.throwsAsync(append(), { code: 'DISK_FAILED', message: /^cannot write to open-1: ENOENT/ })
 })
 
+test('nor if the segment alone was renamed', async (t) => {
+  const { dir, moved, append } = await openAndMove(t)
+  fs.renameSync(moved, dir)
+  fs.renameSync(path.join(dir, 'open-1'), path.join(dir, 'open-1.1'))
+  await t.throwsAsync(append(), { code: 'DISK_FAILED', message: /^cannot write to open-1: ENOENT/ })
+})
+
 test('it is if a link leads from the old place to the new one', async (t) => {
   const { dir, moved, append } = await openAndMove(t)
   fs.symlinkSync(moved, dir)

@@ -16,6 +16,7 @@ import {
 import { encodeConfiguration, entryData, entryTypeCode } from '../../lib/codec/log-entry.js'
 import type { Entry } from '../../lib/raft/types.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
+import { diagnoseDirectory } from '../../lib/storage/diagnosis.js'
 import { recover } from '../../lib/storage/offline.js'
 import { type OpenOptions, openDataDirectory } from '../../lib/storage/open.js'
 import { commandEntry, configuration, configurationEntry, described, entriesBetween } from '../support/entries.js'
@@ -343,6 +344,51 @@ test('a closed segment in the place of another is refused, though it has as many
   await refuses(t, disk, { code: 'DATA_CORRUPT', message: message(other) })
   disk.poke(file(one), second)
   await refuses(t, disk, { code: 'DATA_CORRUPT', message: message(one) })
+})
+
+test('an open segment of a single write that an old copy has brought back is not taken for further entries', async (t) => {
+  const { disk } = await written({ last: 3, stop: 'close' })
+  const opened = await open(disk)
+  await opened.log.append([commandEntry(4, 64)])
+  const stale = Buffer.from(disk.peek(file('open-1'))!)
+  await opened.log.append([commandEntry(5, 64)])
+  await opened.close()
+  disk.poke(file('open-1'), stale)
+  disk.poke(file('tmp-reserve'), Buffer.alloc(0))
+  await refuses(t, disk, { code: 'DATA_CORRUPT', message: /^open-1 .*does not begin with entry 6/ })
+})
+
+for (const stop of ['kill', 'close'] as const)
+  test(`after ${stop} a last segment that was renamed is missed, and a copy beside it does no harm`, async (t) => {
+    const { disk } = await written({ last: 3, stop })
+    const name = segments(disk).sort()[0]!
+    const bytes = Buffer.from(disk.peek(file(name))!)
+    disk.poke(file(`${name}.1`), bytes)
+    disk.poke(file(name), undefined)
+    await refuses(t, disk, { code: 'DIRECTORY_FOREIGN', message: /\.1 seems to have been renamed/ })
+    t.like(await diagnoseDirectory(dir, { disk }), { verdict: 'renamed', repair: undefined })
+    disk.poke(file(name), bytes)
+    const opened = await open(disk)
+    t.deepEqual([opened.log.lastIndex, opened.warnings.length], [3, stop === 'kill' ? 1 : 0])
+    await opened.close()
+    disk.poke(file('snapshot-1-4-1.gz'), bytes)
+    await refuses(t, disk, { code: 'DIRECTORY_FOREIGN', message: /^snapshot-1-4-1.gz seems/ })
+  })
+
+test('a shorter segment with other entries is not deleted as what a truncation has left', async (t) => {
+  const { disk } = await written({ last: 3, stop: 'close' })
+  const other = (await written({ last: 5, bytes: 72, stop: 'close' })).disk
+  for (const name of segments(other)) disk.poke(file(name), other.peek(file(name)))
+  await refuses(t, disk, { code: 'DATA_CORRUPT', message: /other entries under the same numbers/ })
+})
+
+test('the last segment that cannot be closed at the end is told of', async (t) => {
+  const [disk, warnings] = [new FaultyDisk({ seed: 1 }), new Array<string>()]
+  const opened = await open(disk, { onWarning: (text) => warnings.push(text) })
+  await opened.log.append([configurationEntry(1)])
+  disk.fault = ({ kind }) => (kind === 'rename' ? 'EIO' : undefined)
+  await opened.close()
+  t.regex(warnings.join(), /cannot rename open-1/)
 })
 
 test('a segment of C dqlite is not judged by what was in its memory, though that looks like our mark', async (t) => {

@@ -684,6 +684,13 @@ test('recover wants all members compared, or a word that the rest is lost', asyn
   await recover(dir, servers, { disk, isCompared: false, others: [other('n2'), other('n3')] })
 })
 
+test('also of a newcomer whose log names only the founder so far', async (t) => {
+  const { disk } = await written({ configuration: configurationOf('voter') })
+  disk.poke(file('dqlite-member-2'), Buffer.alloc(0))
+  const servers = [{ id: 2n, address: '10.0.0.2:9001', role: 'voter' }] as const
+  await t.throwsAsync(recover(dir, servers, { disk, isCompared: false }), { message: /was not compared/ })
+})
+
 test('a directory that lacks what it acknowledged is not recovered unless forced, and is whole by definition then', async (t) => {
   const disk = await damaged(threeVoters)
   await refetches(t, disk, { term: 3, index: 120 })
