@@ -362,7 +362,7 @@ test.serial('a CSV file with semicolons or tabs between its cells is refused, no
   for (const csv of ['id;name\n1;Ada\n', '"id";"name"\n1;Ada\n', 'id;net, EUR\n1;2,5\n', 'sep=;\nid;name\n'])
     t.regex(await said(csv), /line 1: cells are separated by semicolons/)
   t.regex(await said('id\tname\n1\tAda\n'), /line 1: cells are separated by tabs/)
-  t.is(await said('"a;b",c;d\n1;2,3\t4\n'), 'a;b,c;d\n1;2,3\t4\n')
+  t.is(await said('"a;b",c;d\n1;2,3\t4\n'), '"a;b","c;d"\n1;2,3\t4\n')
 })
 
 test.serial('a script whose lines end with CR alone is refused where a comment would swallow them', async (t) => {
@@ -400,7 +400,7 @@ test('a file that is not UTF-8 is refused with its line, whatever chunks it come
 test.serial('a CSV file as sqlite3 lists rows, with | between them, is not taken for one column', async (t) => {
   const said = (csv: string) => withFile(t, 'bars', csv, '.import FILE t; SELECT * FROM t')
   t.regex(await said('id|name\n1|Ada\n'), /line 1: cells are separated by \|/)
-  t.is(await said('"a|b",c|d\n1|2,3\n'), 'a|b,c|d\n1|2,3\n')
+  t.is(await said('"a|b",c|d\n1|2,3\n'), '"a|b","c|d"\n1|2,3\n')
 })
 
 test.serial('what stands above the names of a CSV file is to be removed, and its refusal says so', async (t) => {
