@@ -125,6 +125,7 @@ export class Membership {
   /** Since its start. Who moves is no member for a moment. */
   #wasAlwaysAlone = true
   #leader: LeaderInfo | undefined
+  #leaderSinceMs = -Infinity
   /** What went wrong in this look, and in the one before. */
   #problems = new Set<string>()
   #problemsBefore = new Set<string>()
@@ -167,6 +168,7 @@ export class Membership {
   /** The node has heard of another leader, or of none any more. */
   onLeader(leader: LeaderInfo | undefined): void {
     this.#leader = leader
+    this.#leaderSinceMs = performance.now()
     if (this.#options.isLeading()) return
     this.#office?.abort()
     this.#placement.lookAway()
@@ -472,6 +474,7 @@ export class Membership {
       const change = adjustment(targets, lenient, identity.id)
       if (change === undefined) return Math.min(await this.#place(states, signal), pauseMs)
       this.#placement.lookAway()
+      if (change.role === 'spare' && this.#mayPredecessorLeave(states)) return Math.min(watchMs, pauseMs)
       const isAbsent = (id: ServerId): boolean => states.find((each) => each.id === id)?.metadata === undefined
       const all = (await this.#inquiry.laggardsLast(change, members, states)).candidates
       // Who is promoted has answered just now. A role is taken first from one that has not: the others may be the bare majority.
@@ -481,6 +484,16 @@ export class Membership {
         return candidates.length > 0 ? Math.min(watchMs, pauseMs) : pauseMs
     }
     return rolesAdjustmentMs
+  }
+
+  /**
+   * An app of go-dqlite that has handed leadership over gives up its vote next, answers meanwhile, and does not try twice. If we took
+   * the surplus vote from another one first, it would stop with its own.
+   */
+  #mayPredecessorLeave(states: readonly MemberState[]): boolean {
+    const isVoterOfC = ({ role, metadata, health }: MemberState): boolean =>
+      role === 'voter' && metadata !== undefined && health === undefined
+    return performance.now() - this.#leaderSinceMs < watchMs && states.some(isVoterOfC)
   }
 
   /** Whether there is nothing to do, whatever the members' metrics say: those only rule candidates out, unless a disk is bad. */

@@ -336,10 +336,22 @@ export class Handlers {
   #change(client: Client, change: ConfigurationChange): void {
     if (this.#refuseMembership(client)) return
     const replicator = this.#replicator
-    const propose = (): Promise<void> => replicator.change(change)
+    const propose = (): Promise<void> => this.#propose(change)
     const takesVote = change.type === 'remove' || (change.type === 'assign' && change.role !== 'voter')
     const leaves = takesVote && change.id === replicator.id && !replicator.awaitsPromotion
     this.#answerEmpty(client, leaves ? this.#afterDrain(undefined, propose) : propose())
+  }
+
+  /** Raft refuses until a new leader has committed something. C dqlite does not, so go-dqlite asks only once after its handover. */
+  #propose(change: ConfigurationChange): Promise<void> {
+    const replicator = this.#replicator
+    const propose = (): Promise<void> => replicator.change(change)
+    if (!replicator.needsBarrier) return propose()
+    return propose().catch((error: unknown) => {
+      if (!(error instanceof DqliteError) || error.code !== 'BUSY') throw error
+      // Without the barrier, too: Raft says best why not.
+      return replicator.barrier().then(propose, propose)
+    })
   }
 
   #transfer(client: Client, to: ServerId | undefined): void {

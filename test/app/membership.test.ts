@@ -274,6 +274,28 @@ test('who no longer leads does not go on asking for a role: the next leader woul
   t.deepEqual([asked.length, warnings], [1, []])
 })
 
+test.serial('a new leader leaves a voter of go-dqlite a second to give up its surplus vote itself', async (t) => {
+  let [nowMs, looks] = [0, 0]
+  const now = mock.method(performance, 'now', () => nowMs)
+  t.teardown(() => now.mock.restore())
+  const asked: Role[] = []
+  const voters = members.slice(0, 4).map((each) => ({ ...each, role: 'voter' as const }))
+  const client: Partial<Client> = {
+    members: () => Promise.resolve(voters).finally(() => looks++),
+    leader: () => Promise.resolve(members[0]!),
+    describe: () => Promise.resolve({ failureDomain: 0n, weight: 0n }),
+    assign: async (_id, role) => void asked.push(role),
+  }
+  const membership = membershipOf(client, { dir: temporaryDirectory(t) })
+  t.teardown(() => membership.stop())
+  membership.onLeader(members[0])
+  membership.start(() => undefined)
+  await until(() => looks > 4, 'some looks')
+  t.is(asked.length, 0)
+  nowMs += 1000
+  await until(() => asked.includes('spare'), 'the surplus vote to go')
+})
+
 test.serial('who leads again does not count a silence from the time before', async (t) => {
   let [nowMs, isLeading, looks] = [0, true, 0]
   const now = mock.method(performance, 'now', () => nowMs)

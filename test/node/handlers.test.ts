@@ -442,3 +442,17 @@ async function contentWith(rows: number): Promise<Buffer> {
   await server.close()
   return content
 }
+
+test('a change of members that comes before the first commit of a leader waits for that', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const { replicator } = server
+  replicator.needsBarrier = true
+  replicator.nextOutcome = new DqliteError('BUSY', 'a configuration change is already in progress')
+  const client = await WireClient.connect(server)
+  client.request({ type: 'assign', id: 2n, role: 'spare' })
+  await until(() => replicator.barriers === 1 || client.peek() !== undefined)
+  replicator.barrierApplied()
+  t.is(await client.answer(), 'empty')
+  t.is(replicator.changes.length, 2)
+})
