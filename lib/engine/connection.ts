@@ -11,7 +11,7 @@ import assert from 'node:assert/strict'
 import { DqliteError, errorFromWire } from '../errors.js'
 import { nativeInTransaction, nativeOutcome } from './addon-engine.js'
 import type { NativeConnection, NativeStatement, Unbound } from './addon-engine.js'
-import { StatementCache } from './statement-cache.js'
+import { type CacheBudget, StatementCache } from './statement-cache.js'
 
 export type StepOutcome =
   | { readonly kind: 'done' | 'row' | 'part' | 'overBudget' }
@@ -94,14 +94,15 @@ export class RowsBuffer {
 export class Connection {
   readonly #native: NativeConnection
   readonly #onClosed: () => void
-  readonly #cache = new StatementCache<Statement>(() => this.#native.isMemoryShort())
+  readonly #cache: StatementCache<Statement>
   #running: Promise<unknown> | undefined
   #closing: Promise<void> | undefined
   #inTransaction = false
   #hasRemembered = false
 
   /** Made by `Database.connect`. */
-  constructor(native: NativeConnection, onClosed: () => void) {
+  constructor(native: NativeConnection, cacheBudget: CacheBudget, onClosed: () => void) {
+    this.#cache = new StatementCache(cacheBudget, () => native.isMemoryShort())
     this.#native = native
     this.#onClosed = onClosed
   }

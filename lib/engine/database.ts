@@ -15,6 +15,7 @@ import { engineAddon, nativeProgress } from './addon-engine.js'
 import { Connection } from './connection.js'
 import { usableProcessors } from './processors.js'
 import { Reclaimer } from './reclaimer.js'
+import { CacheBudget } from './statement-cache.js'
 import type {
   NativeConnection,
   NativeDatabase,
@@ -97,6 +98,7 @@ export class Engine {
   readonly #databases = new Map<string, Database>()
   readonly #slab: CommandSlab = { bytes: undefined, used: 0 }
   readonly #reclaimer: Reclaimer
+  readonly #cacheBudget = new CacheBudget()
   #pageOutFramesMin = Infinity
   #closing: Promise<void> | undefined
 
@@ -182,7 +184,12 @@ export class Engine {
     if (!isReplicated && (isTooLong || name.includes('\0'))) return undefined
     const native = this.#native.database(encodeKey(name), isReplicated)
     if (native === undefined) return undefined
-    const database = new Database(name, native, !isReplicated, this.#slab, this.#reclaimer, this.#pageOutFramesMin)
+    const database = new Database(name, native, !isReplicated, {
+      slab: this.#slab,
+      reclaimer: this.#reclaimer,
+      cacheBudget: this.#cacheBudget,
+      pageOutFramesMin: this.#pageOutFramesMin,
+    })
     this.#databases.set(name, database)
     return database
   }
@@ -282,6 +289,14 @@ export class PageFile {
   }
 }
 
+/** What all databases of an engine have in common. */
+interface OfEngine {
+  readonly slab: CommandSlab
+  readonly reclaimer: Reclaimer
+  readonly cacheBudget: CacheBudget
+  readonly pageOutFramesMin: number
+}
+
 export class Database {
   readonly name: string
   /** It was made for a snapshot, or a large entry, that has not brought all of it yet: what it holds is no state that it ever had. */
@@ -290,6 +305,7 @@ export class Database {
   readonly #connections = new Set<Connection>()
   readonly #slab: CommandSlab
   readonly #reclaimer: Reclaimer
+  readonly #cacheBudget: CacheBudget
   readonly #pageOutFramesMin: number
   #isFreeing = false
   /** The most that it has had since the WAL was empty, all of which are in memory until it is again. */
@@ -305,11 +321,10 @@ export class Database {
     name: string,
     native: NativeDatabase,
     readonly isOpenable: boolean,
-    slab: CommandSlab,
-    reclaimer: Reclaimer,
-    pageOutFramesMin: number,
+    { slab, reclaimer, cacheBudget, pageOutFramesMin }: OfEngine,
   ) {
     this.name = name
+    this.#cacheBudget = cacheBudget
     this.#slab = slab
     this.#reclaimer = reclaimer
     this.#pageOutFramesMin = pageOutFramesMin
@@ -323,7 +338,7 @@ export class Database {
       const [code, message] = native as readonly [number, string]
       throw errorFromWire(code, message)
     }
-    const connection: Connection = new Connection(native as NativeConnection, () => {
+    const connection: Connection = new Connection(native as NativeConnection, this.#cacheBudget, () => {
       this.#connections.delete(connection)
       if (this.#connections.size === 0) this.#native.endSharing()
     })

@@ -13,11 +13,15 @@ import { asBuffer } from '../codec/bytes.js'
 const recentStatementsMax = 32
 const provenStatementsMax = 224
 const provenBytesMax = 1024 * 1024
+/** Of all connections of an engine; then each makes room among its own. */
+const allProvenBytesMax = 32 * 1024 * 1024
+/** Texts that were compiled, by their hashes; then all are forgotten. */
+const seenTextsMax = 1024
 /** A larger one would push out many. */
 const provenStatementBytesMax = 64 * 1024
 /** A longer text is not worth a place. */
 const sqlBytesMax = 32 * 1024
-/** While memory is short no larger one is taken in, and none is proven: the recent ones fit into what a connection may always have. */
+/** While memory is short no larger one is taken in, and the proven ones go: the recent ones fit into what a connection may always have. */
 const smallBytesMax = 16 * 1024
 
 interface Cacheable {
@@ -38,19 +42,36 @@ interface Place<S> {
 
 const keyOf = (sql: Uint8Array): string => asBuffer(sql).toString('latin1')
 
+/** Within V8's small integers. Two texts with the same only cost a place. */
+function hashOf(sql: Uint8Array): number {
+  let hash = 0
+  for (let i = 0; i < sql.length; i++) hash = Math.imul(hash ^ sql[i]!, 0x01000193)
+  return hash >> 2
+}
+
+/** What the caches of an engine have in common. */
+export class CacheBudget {
+  provenBytesLeft = allProvenBytesMax
+}
+
 export class StatementCache<S extends Cacheable> {
+  readonly #budget: CacheBudget
   readonly #isMemoryShort: () => boolean
   readonly #recent = new Map<string, Place<S>>()
   readonly #proven = new Map<string, Place<S>>()
+  /** For those that come again after a long time, or unseen: what the addon answers is not lent here (decision 16). */
+  readonly #seen = new Set<number>()
   #provenBytes = 0
   #uses = 0
 
-  constructor(isMemoryShort: () => boolean) {
+  constructor(budget: CacheBudget, isMemoryShort: () => boolean) {
+    this.#budget = budget
     this.#isMemoryShort = isMemoryShort
   }
 
   /** An idle statement of this text, now lent. */
   lend(sql: Uint8Array): S | undefined {
+    if (this.#proven.size > 0 && this.#isMemoryShort()) this.#shedWhile(() => true)
     const place = sql.length > sqlBytesMax ? undefined : this.#find(keyOf(sql))
     if (place === undefined || place.statement.isLent) return undefined
     place.lastUse = ++this.#uses
@@ -69,7 +90,7 @@ export class StatementCache<S extends Cacheable> {
       if (oldest.hasComeAgain && !isShort) this.#prove(oldest)
       else oldest.statement.finalize()
     }
-    this.#recent.set(key, { key, statement, lastUse: ++this.#uses, hasComeAgain: false, bytes: 0 })
+    this.#recent.set(key, { key, statement, lastUse: ++this.#uses, hasComeAgain: this.#see(hashOf(sql)), bytes: 0 })
     statement.isLent = true
     return true
   }
@@ -77,7 +98,7 @@ export class StatementCache<S extends Cacheable> {
   clear(): void {
     this.#recent.clear()
     this.#proven.clear()
-    this.#provenBytes = 0
+    this.#count(-this.#provenBytes)
   }
 
   #find(key: string): Place<S> | undefined {
@@ -88,12 +109,35 @@ export class StatementCache<S extends Cacheable> {
     place.bytes = place.statement.memoryBytes
     if (place.bytes > provenStatementBytesMax) return place.statement.finalize()
     this.#proven.set(place.key, place)
-    this.#provenBytes += place.bytes
-    while (this.#proven.size > provenStatementsMax || this.#provenBytes > provenBytesMax) {
-      const { statement, bytes } = takeOldest(this.#proven)! // at worst the new one
-      this.#provenBytes -= bytes
-      statement.finalize()
+    this.#count(place.bytes)
+    this.#shedWhile(
+      () =>
+        this.#proven.size > provenStatementsMax ||
+        this.#provenBytes > provenBytesMax ||
+        this.#budget.provenBytesLeft < 0,
+    )
+  }
+
+  #shedWhile(isTooMuch: () => boolean): void {
+    while (isTooMuch()) {
+      const oldest = takeOldest(this.#proven)
+      if (oldest === undefined) return
+      this.#count(-oldest.bytes)
+      oldest.statement.finalize()
     }
+  }
+
+  #count(bytes: number): void {
+    this.#provenBytes += bytes
+    this.#budget.provenBytesLeft -= bytes
+  }
+
+  /** True: not for the first time. */
+  #see(hash: number): boolean {
+    if (this.#seen.has(hash)) return true
+    if (this.#seen.size >= seenTextsMax) this.#seen.clear()
+    this.#seen.add(hash)
+    return false
   }
 }
 

@@ -1,6 +1,6 @@
 /** Prepared statements by their text: what is lent out, what is kept, what goes. */
 import test from 'ava'
-import { StatementCache } from '../../lib/engine/statement-cache.js'
+import { CacheBudget, StatementCache } from '../../lib/engine/statement-cache.js'
 
 class Fake {
   isFinalized = false
@@ -24,7 +24,7 @@ function use(cache: StatementCache<Fake>, text: string, bytes?: number): Fake {
 }
 
 test('a text that comes again gets its statement again, a text that differs in one byte does not', (t) => {
-  const cache = new StatementCache<Fake>(() => false)
+  const cache = new StatementCache<Fake>(new CacheBudget(), () => false)
   for (const length of [10, 1000]) {
     const first = use(cache, 'a'.repeat(length))
     first.isLent = false
@@ -39,7 +39,7 @@ test('a text that comes again gets its statement again, a text that differs in o
 })
 
 test('a statement that is lent is not lent twice, nor replaced', (t) => {
-  const cache = new StatementCache<Fake>(() => false)
+  const cache = new StatementCache<Fake>(new CacheBudget(), () => false)
   const first = use(cache, 'x')
   t.is(cache.lend(Buffer.from('x')), undefined)
   t.false(cache.add(Buffer.from('x'), new Fake('x')))
@@ -48,7 +48,7 @@ test('a statement that is lent is not lent twice, nor replaced', (t) => {
 })
 
 test('the statement unused for longest goes, and is finalized', (t) => {
-  const cache = new StatementCache<Fake>(() => false)
+  const cache = new StatementCache<Fake>(new CacheBudget(), () => false)
   const made = Array.from({ length: 32 }, (_, i) => {
     const statement = use(cache, `text ${i}`)
     statement.isLent = false
@@ -63,7 +63,9 @@ test('the statement unused for longest goes, and is finalized', (t) => {
 })
 
 test('a text of more than 32 KiB is not kept', (t) => {
-  t.false(new StatementCache<Fake>(() => false).add(Buffer.alloc(32 * 1024 + 1, 'a'), new Fake('long')))
+  t.false(
+    new StatementCache<Fake>(new CacheBudget(), () => false).add(Buffer.alloc(32 * 1024 + 1, 'a'), new Fake('long')),
+  )
 })
 
 const keptOfMany = [
@@ -75,7 +77,7 @@ const keptOfMany = [
 ] as const
 for (const [what, { uses, bytes, isShort }, count] of keptOfMany)
   test(`of ${what} the last ${count} are kept`, (t) => {
-    const cache = new StatementCache<Fake>(() => isShort)
+    const cache = new StatementCache<Fake>(new CacheBudget(), () => isShort)
     const made = new Set<Fake>()
     for (let i = 0; i < 300 * uses; i++) {
       const statement = use(cache, `text ${Math.floor(i / uses)}`, bytes)
@@ -94,10 +96,34 @@ for (const [what, { uses, bytes, isShort }, count] of keptOfMany)
   })
 
 test('texts that come once push out neither one that has come again, nor one that is lent', (t) => {
-  const cache = new StatementCache<Fake>(() => false)
+  const cache = new StatementCache<Fake>(new CacheBudget(), () => false)
   const [again, lent] = [use(cache, 'again'), use(cache, 'lent')]
   again.isLent = false
   use(cache, 'again').isLent = false
   for (let i = 0; i < 300; i++) use(cache, `text ${i}`).isLent = false
   t.deepEqual([again.isFinalized, lent.isFinalized], [false, false])
+})
+
+/** How many of a hundred texts, which have come twice in a circle, are kept. */
+function keptOfCircle(cache: StatementCache<Fake>): () => number {
+  const made = Array.from({ length: 200 }, (_, i) => Object.assign(use(cache, `text ${i % 100}`), { isLent: false }))
+  return () => made.filter(({ isFinalized }) => !isFinalized).length
+}
+
+test('texts that come again only when they have gone are kept then, until memory is short', (t) => {
+  let isShort = false
+  const cache = new StatementCache<Fake>(new CacheBudget(), () => isShort)
+  const kept = keptOfCircle(cache)
+  t.is(kept(), 100)
+  isShort = true
+  cache.lend(Buffer.from('any'))
+  t.is(kept(), 32)
+})
+
+test('connections share what older statements may take, and one that closes gives its part back', (t) => {
+  const budget = { provenBytesLeft: 70_000 }
+  const [first, second] = [1, 2].map(() => new StatementCache<Fake>(budget, () => false))
+  t.deepEqual([keptOfCircle(first!)(), keptOfCircle(second!)()], [100, 34])
+  first!.clear()
+  t.is(budget.provenBytesLeft, 68_000)
 })
