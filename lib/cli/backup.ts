@@ -99,7 +99,11 @@ interface Saved {
   readonly bytes: number
   readonly sha256: string
   readonly from: string
+  /** Why it may be damaged. */
+  readonly doubt: string | undefined
 }
+
+const reindexHint = 'If the rows are right, run REINDEX when all members are of one version'
 
 /** `target` is the file, or with `--keep` its directory. */
 export async function backup(database: string, target: string, flags: BackupFlags): Promise<void> {
@@ -108,7 +112,8 @@ export async function backup(database: string, target: string, flags: BackupFlag
       ? await save(database, target, flags)
       : await saveInSeries(database, target, wholeNumber('--keep', flags.keep, 1), flags)
   process.exitCode = undefined // a signal may have come when all was there
-  const { file, bytes, sha256, from, removed = [] } = saved
+  const { file, bytes, sha256, from, doubt, removed = [] } = saved
+  if (doubt !== undefined) tell(`warning: ${doubt}. ${reindexHint}`)
   const sentence = `${database} of ${from} is in ${file}: ${bytes} bytes, checked, SHA-256 ${sha256}`
   say(flags.json === true ? JSON.stringify(saved) : [sentence, ...removed.map((each) => `removed ${each}`)].join('\n'))
 }
@@ -128,6 +133,11 @@ async function saveInSeries(
       throw cannotWrite(`into the directory ${dir}`, cause)
     })
   const saved = await save(database, series.fileAt(new Date()), flags)
+  if (saved.doubt !== undefined)
+    throw new DqliteError(
+      'DATA_CORRUPT',
+      `${saved.file} was written, but older backups were not removed: ${saved.doubt}. ${reindexHint}`,
+    )
   const { removed, later } = await series.prune(saved.file, keep).catch((cause: Error) => {
     throw new DqliteError(
       'DISK_FAILED',
@@ -193,7 +203,7 @@ async function save(database: string, file: string, flags: BackupFlags): Promise
     if (bytes.length === 0)
       throw new DqliteError('UNKNOWN_DATABASE', `there is no database ${database} on ${address}, or nothing is in it`)
     totalBytes = bytes.length
-    return { database, file, bytes: bytes.length, sha256: await writeWhole(file, bytes, flags, work), from: address }
+    return { database, file, bytes: bytes.length, ...(await writeWhole(file, bytes, flags, work)), from: address }
   } catch (error) {
     throw stop.signal.aborted ? stop.signal.reason : error
   } finally {
@@ -297,8 +307,13 @@ const newPartialOf = (file: string): string => `${file}.${randomBytes(4).toStrin
 const partialsOf = (file: string): Promise<string[]> =>
   filesNamed(path.dirname(file), path.basename(file), /^\.[0-9a-f]{8}\.partial(?:\.sha256)?$/)
 
-/** The file appears when it is whole, on the disk, and has been read again. Gives its SHA-256. */
-async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work: Work): Promise<string> {
+/** The file appears when it is whole, on the disk, and has been read again. */
+async function writeWhole(
+  file: string,
+  bytes: Buffer,
+  flags: BackupFlags,
+  work: Work,
+): Promise<Pick<Saved, 'sha256' | 'doubt'>> {
   // In a series the name is new, unless two runs have begun in the same millisecond: then one of them gives way.
   const isInSeries = flags.keep !== undefined
   const partial = isInSeries ? `${file}.partial` : newPartialOf(file)
@@ -307,9 +322,10 @@ async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work:
     // Rows are for those who may read them in the cluster.
     const handle = await open(partial, 'wx+', 0o600)
     let sha256: string
+    let doubt: string | undefined
     try {
       sha256 = await write(handle, bytes, work)
-      await check(handle, { partial, byteLength: bytes.length, sha256, isInSeries, work })
+      doubt = await check(handle, { partial, byteLength: bytes.length, sha256, isInSeries, work })
     } finally {
       await handle.close()
     }
@@ -318,7 +334,7 @@ async function writeWhole(file: string, bytes: Buffer, flags: BackupFlags, work:
     await checkName(file, flags) // minutes may have passed
     work.signal.throwIfAborted()
     await putInPlace(partial, file)
-    return sha256
+    return { sha256, doubt }
   } catch (cause) {
     const isOfAnother = (cause as NodeJS.ErrnoException).code === 'EEXIST'
     if (!isOfAnother) await Promise.allSettled([partial, partialSum].map((each) => rm(each, { force: true })))
@@ -372,8 +388,11 @@ interface Written {
   readonly work: Work
 }
 
-/** That the file has what was written to it, and SQLite nothing to say against it. */
-async function check(handle: FileHandle, { partial, byteLength, sha256, isInSeries, work }: Written): Promise<void> {
+/** That the file has what was written to it, and SQLite nothing to say against it but the doubt that is given. */
+async function check(
+  handle: FileHandle,
+  { partial, byteLength, sha256, isInSeries, work }: Written,
+): Promise<Saved['doubt']> {
   const hash = createHash('sha256')
   const opened = await SqliteFile.open(partial, byteLength, readAgain(handle, hash, work))
   try {
@@ -381,9 +400,7 @@ async function check(handle: FileHandle, { partial, byteLength, sha256, isInSeri
       throw new DqliteError('DATA_CORRUPT', `${partial} does not hold what was written to it: the disk is bad`)
     const problem = await opened.problem(work.functions)
     const doubt = problem && (await opened.mereDoubt())
-    if (doubt !== undefined)
-      tell(`warning: ${doubt}. Run REINDEX when all members are of one version; a restore builds it anew`)
-    else if (problem !== undefined)
+    if (problem !== undefined && doubt === undefined)
       throw new DqliteError('DATA_CORRUPT', `the database is damaged at the member, no backup was written: ${problem}`)
     // Not written at all: it would count as one of those that are kept, if not now then in the next run.
     if (isInSeries && !(await hasTable(opened)))
@@ -391,6 +408,7 @@ async function check(handle: FileHandle, { partial, byteLength, sha256, isInSeri
         'UNKNOWN_DATABASE',
         'the database has no table: was it emptied, or is this another cluster? No backup was written, and none was removed; without --keep it is copied as it is',
       )
+    return doubt
   } finally {
     await opened.close()
   }

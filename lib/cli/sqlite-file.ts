@@ -34,8 +34,9 @@ export const checksOff = 'PRAGMA ignore_check_constraints = ON'
 const computedIndexesQuery = `SELECT i.name FROM sqlite_master t, pragma_index_list(t.name) i, pragma_index_xinfo(i.name) c
   WHERE t.type = 'table' AND t.rootpage > 0
     AND (i.partial OR c.cid = -2 OR c.cid IN (SELECT cid FROM pragma_table_xinfo(t.name) WHERE hidden = 2))`
+/** Not a wrong number of entries, which no computing explains. */
 const indexDiffers =
-  /^(?:row \d+ (?:missing|values differ) from|wrong # of entries in) index (.*)$|^index (.*) stores an imprecise floating-point /s
+  /^row \d+ (?:missing|values differ) from index (.*)$|^index (.*) stores an imprecise floating-point /s
 
 export class SqliteFile {
   readonly #engine: Engine

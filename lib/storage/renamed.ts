@@ -12,7 +12,8 @@ import type { Reading } from './recovery.js'
 import { isUnplaced, scanSegment } from './segment.js'
 
 export const seemsRenamed = 'seems to have been renamed'
-const formerName = /^(?:open|\d+|snapshot-\d+-\d+)-\d+/
+/** Of a snapshot only the `.meta`: the other name is like that of anybody's archive with a date. */
+const formerName = /^(?:open|\d+)-\d+|^snapshot-[\d-]+\.meta/
 
 /** `next`: behind the log that was found. Not DATA_CORRUPT, for nothing needs to be set aside and fetched. */
 export async function refuseRenamed(reading: Reading, names: readonly string[], next: Index): Promise<void> {
@@ -21,8 +22,8 @@ export async function refuseRenamed(reading: Reading, names: readonly string[], 
     if (former !== undefined && (await reaches(reading, name, former, next)))
       throw new DqliteError(
         'DIRECTORY_FOREIGN',
-        `${name} ${seemsRenamed}, and the log ends with entry ${next - 1} without it. Unpack it if it is compressed, and give it ` +
-          `its former name; if it is a copy of what you have given up, move it out of ${reading.dir}`,
+        `${name} ${seemsRenamed}, and the log ends with entry ${next - 1} without it. If it was made as a copy, move it out of ` +
+          `${reading.dir}: under its former name it could undo later writes. If it is the file itself, unpack it and give it that name`,
       )
   }
 }
@@ -30,7 +31,7 @@ export async function refuseRenamed(reading: Reading, names: readonly string[], 
 async function reaches(reading: Reading, name: string, former: string, next: Index): Promise<boolean> {
   const was = parseFileName(former)
   if (was?.kind === 'closedSegment') return was.last >= next
-  if (was?.kind === 'snapshot') return was.snapshot.index >= next
+  if (was?.kind === 'snapshotMeta') return was.snapshot.index >= next
   if (was?.kind !== 'openSegment') return false
   let why = ''
   try {

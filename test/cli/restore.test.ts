@@ -435,6 +435,10 @@ test('what another SQLite has computed is backed up and restored, with a warning
   const { stdout, stderr } = await dqlite('restore', '-s', address, file, 'copy')
   t.regex(stderr, /^.*built anew\n.*in table t .*stored columns \("s"\).*\n$/)
   t.regex(stdout, /2 tables, 5 rows/)
+  t.regex(
+    (await dqlite('backup', '-s', address, '--keep', '1', 'source', dir)).stderr,
+    /was written, but older backups were not removed/,
+  )
   const damaged = path.join(dir, 'damaged.db')
   writeFileSync(damaged, readFileSync(file, 'latin1').replace('intact', 'broken'), 'latin1')
   t.regex(await failureOf(address, damaged, 'other'), /is damaged/)

@@ -364,6 +364,7 @@ for (const stop of ['kill', 'close'] as const)
     const name = segments(disk).sort()[0]!
     const bytes = Buffer.from(disk.peek(file(name))!)
     disk.poke(file(`${name}.1`), bytes)
+    disk.poke(file('snapshot-12-31-2026.tgz'), bytes)
     disk.poke(file(name), undefined)
     await refuses(t, disk, { code: 'DIRECTORY_FOREIGN', message: /\.1 seems to have been renamed/ })
     t.like(await diagnoseDirectory(dir, { disk }), { verdict: 'renamed', repair: undefined })
@@ -371,8 +372,8 @@ for (const stop of ['kill', 'close'] as const)
     const opened = await open(disk)
     t.deepEqual([opened.log.lastIndex, opened.warnings.length], [3, stop === 'kill' ? 1 : 0])
     await opened.close()
-    disk.poke(file('snapshot-1-4-1.gz'), bytes)
-    await refuses(t, disk, { code: 'DIRECTORY_FOREIGN', message: /^snapshot-1-4-1.gz seems/ })
+    disk.poke(file('snapshot-1-4-1.meta.gz'), bytes)
+    await refuses(t, disk, { code: 'DIRECTORY_FOREIGN', message: /^snapshot-1-4-1.meta.gz seems/ })
   })
 
 test('a shorter segment with other entries is not deleted as what a truncation has left', async (t) => {
