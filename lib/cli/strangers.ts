@@ -3,7 +3,7 @@
  * of directories leave behind; does not know whether a cluster is well.
  */
 import { majorityOf } from '../raft/configuration.js'
-import type { Server } from '../raft/types.js'
+import { epochOf, type Server } from '../raft/types.js'
 import { type Answer, type Survey, isAsNew, isFrom } from './answers.js'
 
 /** What is certain comes first: a guess may advise an empty directory for the only copy. */
@@ -77,11 +77,14 @@ export function orphansOf(leaders: readonly Answer[], members: readonly Answer[]
   const [leader] = leaders
   if (leaders.length !== 1 || leader?.figures === undefined) return []
   const { address, servers, figures } = leader
+  // Then any log looks newer.
+  const endsWithRecovery = figures.lastTerm === 1 && epochOf(figures.term) > 0
   const self = servers.find((server) => server.address === address)
   return members.filter(
     (one) =>
       one.figures !== undefined &&
       !isAsNew(figures, one.figures) &&
+      !(endsWithRecovery && one.figures.lastIndex < figures.lastIndex - 1) &&
       !servers.some((server) => server.address === one.address) &&
       one.servers.some(({ id }) => id === self?.id),
   )

@@ -32,13 +32,13 @@ export function lastUnambiguous({ log, term }: Core, index: Index, knownIndex: I
  */
 export function isFromBeforeRecovery(core: Core, candidate: ServerId, last: EntryId): boolean {
   const { log, snapshot } = core
-  if (log.lastTerm !== 1 || last.term <= 1) return false
+  if (log.lastTerm !== 1) return false
   let index = log.lastIndex
   while (index >= log.firstIndex && mayBeRecovery(log.at(index))) index--
   if (index === log.lastIndex && snapshot?.configurationIndex !== index) return false
-  // However long its log: the recovered voters may have written more, of which a spare never hears.
-  if (epochOf(last.term) < epochOf(core.term) && !isVoter(core.configuration, candidate)) return true
-  return !isUpToDate(last, { index, term: log.termAt(index) ?? 0 })
+  // However long its log: the recovered voters may have written more, of which a spare never hears. Only theirs end as ours does.
+  if (epochOf(last.term) < epochOf(core.term)) return last.term > 1 || !isVoter(core.configuration, candidate)
+  return last.term > 1 && !isUpToDate(last, { index, term: log.termAt(index) ?? 0 })
 }
 
 /** No compacted entry is of a later term. Infinity: all that is left of the log may be recoveries. */

@@ -143,6 +143,18 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     /^h1:1 leads without h2:1, h3:1, which have newer logs.*two clusters/,
   ],
   [
+    'a recovered member that has not written yet, beside one that was removed long before',
+    [
+      ...withFigures(
+        [{ address: 'h1:1', servers: serversOf('voter'), leader: three[0]! }],
+        [{ term: 1_000_000, lastIndex: 200, lastTerm: 1 }],
+      ),
+      ...withFigures(nobody, [{}, {}, {}]).slice(2),
+    ],
+    'healthy',
+    /h3:1 takes itself for a member/,
+  ],
+  [
     'a member that was removed and runs on',
     [
       ...withFigures(answers(serversOf('voter', 'voter'), [1, 1]), [{ lastIndex: 101 }, { lastIndex: 101 }]),

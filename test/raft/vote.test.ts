@@ -50,11 +50,12 @@ test('the term 1 of a recovery gets no vote for a log from before it (decision 3
     for (const from of [2n, 3n]) {
       t.false(grants(term, from, [2, 3]))
       t.false(grants(term, from, [9, 2]))
-      t.true(grants(term, from, [5, 1]))
+      t.true(grants(term, 2n, [5, 1]))
       t.true(grants(term, from, [6, term]))
     }
   t.false(grants(termsPerEpoch, 3n, [9, 3]), 'no voter any more')
-  t.true(grants(termsPerEpoch, 2n, [3, 3]), 'a voter that has not got the copy, and lacks nothing')
+  t.false(grants(termsPerEpoch, 3n, [9, 1]), 'nor where the founder has always led')
+  t.false(grants(termsPerEpoch, 2n, [3, 3]), 'a voter that has not got the copy counts by the old members')
 })
 
 test('a vote survives a restart (dissertation §3.8)', (t) => {
