@@ -234,21 +234,28 @@ function safe(value: number, column: string): number {
 
 // date · [ T]HH:MM · :SS · .fraction · zone; without zone it is UTC; a Z at the end is allowed anywhere
 // (client-protocol §11.4: the layouts of Go's driver).
-const timestamp = /^(\d{4})-(\d\d)-(\d\d)(?:[ T](\d\d):(\d\d)(?::(\d\d)(\.\d+)?([+-]\d\d:\d\d)?)?)?Z?$/
+//   0    5  8  11 14 17
+//   2024-12-31 23:59:59.999999999+01:00
+const timestamp = /^\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.(\d{1,3})\d*)?([+-]\d\d:\d\d)?)?)?Z?$/
 
-/** `undefined`: not a form that Go's driver reads, or not a day of the calendar. */
+/** The calendar repeats. `Date.UTC` would count years below 100 from 1900. */
+const cycle = { years: 400, ms: 146_097 * 86_400_000 }
+
+/** 0 behind the end. */
+const twoDigits = (text: string, at: number): number =>
+  at < text.length ? (text.charCodeAt(at) & 15) * 10 + (text.charCodeAt(at + 1) & 15) : 0
+
+/** `undefined`: not a form that Go's driver reads, or not a day of the calendar. Digits beyond milliseconds are cut off. */
 function parseDate(text: string): Date | undefined {
   const match = timestamp.exec(text)
   if (match === null) return undefined
-  const part = (i: number): number => Number(match[i] ?? 0)
-  const [year, month, day, hour, minute, second] = [part(1), part(2), part(3), part(4), part(5), part(6)]
-  if (hour > 23 || minute > 59 || second > 59) return undefined
-  const date = new DateValue(0)
-  date.setUTCFullYear(year, month - 1, day)
-  if (date.getUTCMonth() !== month - 1 || date.getUTCDate() !== day) return undefined
-  date.setUTCHours(hour, minute, second, Math.floor(part(7) * 1000 + 1e-6))
-  const zone = match[8]
-  if (zone === undefined) return date
-  const zoneMinutes = Number(zone.slice(1, 3)) * 60 + Number(zone.slice(4, 6))
-  return new DateValue(date.getTime() + (zone.startsWith('-') ? zoneMinutes : -zoneMinutes) * 60_000)
+  const year = twoDigits(text, 0) * 100 + twoDigits(text, 2) + cycle.years
+  const [month, day] = [twoDigits(text, 5), twoDigits(text, 8)]
+  const [hour, minute, second] = [twoDigits(text, 11), twoDigits(text, 14), twoDigits(text, 17)]
+  if (month < 1 || month > 12 || day < 1 || hour > 23 || minute > 59 || second > 59) return undefined
+  const localMs = DateValue.UTC(year, month - 1, day, hour, minute, second, Number(match[1]?.padEnd(3, '0') ?? 0))
+  if (day > 28 && localMs >= DateValue.UTC(year, month)) return undefined
+  const zone = match[2] ?? ''
+  const zoneMs = (twoDigits(zone, 1) * 60 + twoDigits(zone, 4)) * (zone[0] === '-' ? -60_000 : 60_000)
+  return new DateValue(localMs - zoneMs - cycle.ms)
 }
