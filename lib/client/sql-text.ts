@@ -58,7 +58,7 @@ export const writesRows = (sql: string): boolean => writingWords.has(firstWord(s
 /** Does this single statement answer with rows, be they none? What does not answers with the number of changes. */
 export function yieldsRows(sql: string): boolean {
   const word = firstWord(sql)
-  return word === 'pragma' || onlyReads(sql) || (writingWords.has(word) && /\breturning\b/i.test(outline(sql)))
+  return word === 'pragma' || onlyReads(sql) || (writingWords.has(word) && anyReturnsRows(sql))
 }
 
 /** Does a statement of this text write, and give rows? */
@@ -232,8 +232,15 @@ export function setsConnection(sql: string): boolean {
   return false
 }
 
+const plainPieces = /(?:[^'"`[/-]+|"\w+"|`\w+`|-(?!-)|\/(?!\*)){1,1000}/y
+
 /** No comment, and nothing in quotes but single words, as query builders write names. */
-const hidesOnlyWords = /^(?:[^'"`[/-]*(?:"\w+"|`\w+`|-(?!-)|\/(?!\*))){0,1000}[^'"`[/-]*$/
+function hidesOnlyWords(sql: string): boolean {
+  plainPieces.lastIndex = 0
+  while (plainPieces.lastIndex < sql.length) if (!plainPieces.test(sql)) return false
+  return true
+}
+
 const mayBeNamed = /[$:@#]|\?\d/
 /** And a plain parameter, or a quote without an end. */
 const opaqueOrMark = new RegExp(`${opaque.source}|[?'"\`]`, 'g')
@@ -249,7 +256,7 @@ function countMarks(text: string): number {
  * statements and has names or numbers, and where a quote has no end. As SQLite counts: a name once, and up to the highest number.
  */
 export function otherCountOfValues(sql: string, given: number): number | undefined {
-  const isPlain = !mayBeNamed.test(sql) && (given === 0 || hidesOnlyWords.test(sql))
+  const isPlain = !mayBeNamed.test(sql) && (given === 0 || hidesOnlyWords(sql))
   if (isPlain && countMarks(sql) === given) return undefined // nearly always
   const names = new Set<string>()
   const tokens = sql.match(opaqueOrMark) ?? []
