@@ -36,9 +36,13 @@ export function isFromBeforeRecovery(core: Core, candidate: ServerId, last: Entr
   let index = log.lastIndex
   while (index >= log.firstIndex && mayBeRecovery(log.at(index))) index--
   if (index === log.lastIndex && snapshot?.configurationIndex !== index) return false
-  // However long its log: the recovered voters may have written more, of which a spare never hears. Only theirs end as ours does.
-  if (epochOf(last.term) < epochOf(core.term)) return last.term > 1 || !isVoter(core.configuration, candidate)
-  return last.term > 1 && !isUpToDate(last, { index, term: log.termAt(index) ?? 0 })
+  const written = { index, term: log.termAt(index) ?? 0 }
+  // Then its length does not help it: the recovered voters may have written more, of which a spare never hears.
+  const isOfEarlierEpoch = epochOf(last.term) < epochOf(core.term)
+  if (isOfEarlierEpoch && !isVoter(core.configuration, candidate)) return true
+  // The copies of our log end in term 1 too. And if all of it is of term 1, this may be no recovery, and the epoch another's.
+  if (last.term <= 1 || written.term <= 1) return false
+  return isOfEarlierEpoch || !isUpToDate(last, written)
 }
 
 /** No compacted entry is of a later term. Infinity: all that is left of the log may be recoveries. */

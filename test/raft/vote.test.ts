@@ -58,6 +58,11 @@ test('the term 1 of a recovery gets no vote for a log from before it (decision 3
   t.false(grants(termsPerEpoch, 2n, [3, 3]), 'a voter that has not got the copy counts by the old members')
 })
 
+test('a change by the founder is not taken for a recovery because another voter has begun an epoch', (t) => {
+  const raft = server({ entries: [1, 2].map((index) => configurationEntry(index, 1, members('1', '2', '3'))) })
+  t.true(answerTo(raft, requestVote(termsPerEpoch + 1, [9, 2])).granted)
+})
+
 test('a vote survives a restart (dissertation §3.8)', (t) => {
   const raft = server({ term: 4, votedFor: 3n })
   t.false(answerTo(raft, requestVote(4, [1, 1]), 2n).granted)
