@@ -9,10 +9,12 @@ import { AbstractSqliteQueryRunner } from 'typeorm/driver/sqlite-abstract/Abstra
 import type { IsolationLevel } from 'typeorm/driver/types/IsolationLevel.js'
 import { Broadcaster } from 'typeorm/subscriber/Broadcaster.js'
 import { BroadcasterResult } from 'typeorm/subscriber/BroadcasterResult.js'
+import { DateUtils } from 'typeorm/util/DateUtils.js'
 import type { Client } from '../client/client.js'
 import type { Row } from '../client/row-shape.js'
 import { foreignKeysOff } from '../client/session-state.js'
 import { writesRows, yieldsRows } from '../client/sql-text.js'
+import { dateText, isDate } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { nothing, plain, raw, type Answer } from './adapter-connection.js'
 import { LentConnection } from './lent-connection.js'
@@ -192,8 +194,9 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
     }
   }
 
-  async #execute(sql: string, parameters: readonly unknown[]): Promise<Answer> {
-    if (!Array.isArray(parameters)) throw new DqliteError('BAD_PARAMETER', 'the values of a query are an array')
+  async #execute(sql: string, given: readonly unknown[]): Promise<Answer> {
+    if (!Array.isArray(given)) throw new DqliteError('BAD_PARAMETER', 'the values of a query are an array')
+    const parameters = given.map(asStored)
     // How TypeORM asks for an isolation level. Each is met.
     if (sql.startsWith('PRAGMA read_uncommitted = ')) return nothing()
     if (this.#committing !== undefined) await this.#committing
@@ -274,3 +277,7 @@ function resultOf(sql: string, { rows, changes, lastInsertRowid }: Answer): Quer
   }
   return result
 }
+
+/** The client's text for a Date would not be equal to what TypeORM has stored. One that has none is the client's to refuse. */
+const asStored = (value: unknown): unknown =>
+  isDate(value) && dateText(value) !== undefined ? DateUtils.mixedDateToUtcDatetimeString(value) : value

@@ -97,7 +97,8 @@ async function* lines(rows: RowSource): AsyncGenerator<string, undefined, undefi
 /** RFC 4180, lines end as on Unix. NULL is nothing, the empty text is "". */
 function csvCell(value: SqlValue): string {
   if (value === null) return ''
-  if (value instanceof Uint8Array) return hex(value)
+  if (value instanceof Uint8Array) return csvCell(hex(value))
+  if (value === Infinity || value === -Infinity) return jsonValue(value)
   if (value instanceof Date) return value.toISOString()
   // As it is stored: imported again, the word would be a text, and to SQLite the text 'true' is false.
   if (typeof value === 'boolean') return value ? '1' : '0'

@@ -208,7 +208,7 @@ function readValue(reader: ByteReader, type: number, column: string, options: Ro
       const seconds = reader.i64()
       const date = options.dates === 'raw' ? undefined : new DateValue(Number(seconds) * 1000)
       if (date !== undefined && !Number.isNaN(date.getTime())) return date
-      return options.integers === 'bigint' ? seconds : safe(Number(seconds), column)
+      return integerOf(seconds, column, options)
     }
     case valueTypes.iso8601: {
       const text = reader.text()
@@ -216,12 +216,18 @@ function readValue(reader: ByteReader, type: number, column: string, options: Ro
       if (text === '') return null
       return options.dates === 'raw' ? text : (parseDate(text) ?? text)
     }
-    case valueTypes.boolean:
-      return reader.u64() !== 0n
+    case valueTypes.boolean: {
+      // All arms of a UNION have the declared type of one: any integer may come so.
+      const value = reader.i64()
+      return value === 0n || value === 1n ? value === 1n : integerOf(value, column, options)
+    }
     default:
       throw malformed(`value type ${type}`)
   }
 }
+
+const integerOf = (value: bigint, column: string, { integers }: RowOptions): SqlValue =>
+  integers === 'bigint' ? value : safe(Number(value), column)
 
 function safe(value: number, column: string): number {
   if (!Number.isSafeInteger(value))

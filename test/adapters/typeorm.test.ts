@@ -571,3 +571,9 @@ test('TypeORM: wrong options are refused by name', async (t) => {
   const entities = [new EntitySchema({ name: 'far', database: 'other.db', columns: { id } })]
   await t.throwsAsync(sourceOn(database, { entities }), { code, message: /other\.db/ })
 })
+
+test('TypeORM: a Date in a raw query is equal to one that was saved', async (t) => {
+  const { manager } = await sourceOn(await open('raw-date'))
+  await manager.save(sample, { ...values })
+  t.is((await manager.query<object[]>('SELECT id FROM sample WHERE at = ?', [values.at])).length, 1)
+})

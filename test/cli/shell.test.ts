@@ -109,8 +109,8 @@ test('rows are JSON that keeps all digits, CSV that can be read back, lines, and
     '[{"a":9223372036854775807,"long \\"name\\"":"x,\\"y\\"\\n"},{"a":null,"long \\"name\\"":""},{"a":"01fe","long \\"name\\"":-1e999}]\n',
   )
   const csv = await shown('csv', columns, ...rows)
-  t.is(csv, 'a,"long ""name"""\n9223372036854775807,"x,""y""\n"\n,""\n01fe,-Infinity\n')
-  t.deepEqual(parseCsv(csv), [columns, ['9223372036854775807', 'x,"y"\n'], [null, ''], ['01fe', '-Infinity']])
+  t.is(csv, 'a,"long ""name"""\n9223372036854775807,"x,""y""\n"\n,""\n01fe,-1e999\n')
+  t.deepEqual(parseCsv(csv), [columns, ['9223372036854775807', 'x,"y"\n'], [null, ''], ['01fe', '-1e999']])
   t.is(await shown('line', ['a', 'bcd'], [1n, 'x']), '  a = 1\nbcd = x\n')
   t.regex(await shown('table', ['a'], ['\u001b[2J\u009b']), /│ \\x1b\[2J\\x9b │/)
   const many = Array.from({ length: 2500 }, (_, n): SqlValue[] => [BigInt(n)])

@@ -116,6 +116,11 @@ test('integers beyond 2^53 are an error as numbers and themselves as bigints', (
   t.deepEqual(decodeRows(one(int(1, 7n)), { integers: 'bigint' }).rows, [[7n]])
 })
 
+test('in a column of booleans other integers than 0 and 1 stay what they are', (t) => {
+  const read = [0n, 1n, 8080n, -1n].map((value) => decodeRows(one(int(valueTypes.boolean, value))).rows[0]![0])
+  t.deepEqual(read, [false, true, 8080, -1])
+})
+
 test('columns of dates become Date, what is no date stays, and raw leaves all as stored', (t) => {
   const value = (cell: { type: number; write: (w: ByteWriter) => void }, dates: 'date' | 'raw' = 'date'): SqlValue =>
     decodeRows(one(cell), { dates }).rows[0]![0]!
