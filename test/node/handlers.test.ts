@@ -452,6 +452,7 @@ test('a change of members that comes before the first commit of a leader waits f
   const client = await WireClient.connect(server)
   client.request({ type: 'assign', id: 2n, role: 'spare' })
   await until(() => replicator.barriers === 1 || client.peek() !== undefined)
+  t.is(replicator.barriers, 1)
   replicator.barrierApplied()
   t.is(await client.answer(), 'empty')
   t.is(replicator.changes.length, 2)
