@@ -42,12 +42,6 @@ function frameOf(strings: TemplateStringsArray): Frame {
   return frame
 }
 
-/** No comment comes about where they meet. */
-const joined = (left: string, right: string): string =>
-  (right[0] === '-' && left.endsWith('-')) || (right[0] === '*' && left.endsWith('/'))
-    ? `${left} ${right}`
-    : left + right
-
 /** As a name in quotes. A second line would leave a comment. */
 const isMereText = (value: unknown): boolean =>
   value instanceof Sql && value.parameters.length === 0 && !value.sql.includes('\n')
@@ -60,6 +54,8 @@ export class Sql<R = Row> implements PromiseLike<RowList<R>> {
   readonly sql: string
   readonly parameters: readonly SqlValue[]
   readonly #calls: Calls
+  /** With what follows it could begin a comment. Not read from `sql`: that would copy a long list for each row behind it. */
+  #endsWithSign = false
   #rows: Promise<RowList<R>> | undefined
 
   /** @internal */
@@ -73,10 +69,17 @@ export class Sql<R = Row> implements PromiseLike<RowList<R>> {
           "remove it, or join texts as in '%' || ${value}",
       )
     this.#calls = calls
-    let sql = texts[0]!
-    values.forEach((value, i) => {
-      const [part, next] = [value instanceof Sql ? value.sql : '?', texts[i + 1]!]
-      sql = isHidden[i]! ? sql + part + next : joined(joined(sql, part), next)
+    let sql = ''
+    const append = (text: string, endsWithSign: boolean, isInQuotes: boolean): void => {
+      if (text === '') return
+      sql += this.#endsWithSign && !isInQuotes ? ` ${text}` : text
+      this.#endsWithSign = endsWithSign
+    }
+    texts.forEach((text, i) => {
+      append(text, text.endsWith('-') || text.endsWith('/'), i > 0 && isHidden[i - 1]!)
+      const value = values[i]
+      if (value instanceof Sql) append(value.sql, value.#endsWithSign, isHidden[i]!)
+      else if (i < values.length) append('?', false, false)
     })
     this.sql = sql
     // In one copy: a list of rows may be made by putting each behind all before it.
