@@ -2,8 +2,8 @@
  * Elections: asking for votes, counting them, and answering those who ask.
  * Does not know what a leader does with its office.
  */
-import { isFromBeforeRecovery } from './ambiguity.js'
 import assert from 'node:assert/strict'
+import { isFromBeforeRecovery } from './ambiguity.js'
 import { isVoter, majorityOf, voterCount } from './configuration.js'
 import { becomeFollower, moveUpInLine } from './follower.js'
 import { becomeLeader } from './leader.js'

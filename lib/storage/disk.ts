@@ -402,8 +402,9 @@ class NodeAppendWriter implements AppendWriter {
   }
 
   async #isAstray(fd: number): Promise<boolean> {
-    const [before, { dir: now, base = '' } = {}] = [this.#directory, placeOf(fd)]
-    if (rotatedName.test(base)) return true
+    const place = placeOf(fd)
+    if (place !== undefined && rotatedName.test(place.base)) return true
+    const [before, now] = [this.#directory, place?.dir]
     if (before !== undefined && now !== undefined && now !== before && now !== fixedPath(before)) return true
     return this.#countsNames && (await files.links(fd)) === 0
   }
