@@ -444,6 +444,15 @@ test('what another SQLite has computed is backed up and restored, with a warning
   t.regex(await failureOf(address, damaged, 'other'), /is damaged/)
 })
 
+test('but an index by an expression with more entries than there are rows is damage', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec(`
+    CREATE TABLE t (a); CREATE TABLE u (a); CREATE INDEX i ON t (lower(a)); INSERT INTO t VALUES ('A'); PRAGMA writable_schema = ON;
+    UPDATE sqlite_schema SET rootpage = 5 - rootpage WHERE type = 'table'; PRAGMA writable_schema = RESET`)
+  t.regex(await failureOf(address, await fileOf(source, dir), 'copy'), /is damaged: wrong # of entries in index i$/)
+})
+
 test('a damaged index of words is not taken for one that lacks its tokenizer, nor hidden by such a one', async (t) => {
   const { address } = await start(t)
   await using source = await connect({ addresses: [address], database: 'source' })

@@ -117,6 +117,7 @@ test('rows are JSON that keeps all digits, CSV that can be read back, lines, and
   t.is((await shown('table', ['a'], ...many)).match(/│ a +│/g)?.length, 3)
   t.is(await shown('json', ['a']), '[]\n')
   t.is(await shown('csv', ['a']), 'a\n')
+  t.is(await shown('csv', ['a'], [new Uint8Array()]), 'a\n""\n')
   for (const mode of ['json', 'csv', 'table', 'tabular', 'line'] as const) t.is(await shown(mode, []), '')
 })
 

@@ -1,6 +1,7 @@
 /** What one version of SQLite or another gets wrong: 3.53.4, or 3.54.1 without native/sqlite/sqlite.c. */
 import { existsSync, readdirSync, readlinkSync } from 'node:fs'
 import test, { type ExecutionContext } from 'ava'
+import { encodeParameters } from '../../lib/codec/tuple.js'
 import { Engine } from '../../lib/engine/database.js'
 import { temporaryDirectory } from '../support/temporary.js'
 import { exec, query } from '../support/engine.js'
@@ -42,8 +43,10 @@ test('a row of the schema may go on behind its semicolon', (t) => {
 test('a statement that compares with a parameter and sorts is compiled once', (t) => {
   const { connection, value } = start(t, 'CREATE TABLE t (a, b)')
   const { statement } = connection.prepare(Buffer.from('INSERT INTO t SELECT a, b FROM t WHERE a = ? ORDER BY b'))
-  statement!.bind(new Uint8Array(0), 0, 0, 0)
-  t.is(statement!.execute().kind, 'done')
+  for (const given of [null, 1, 2]) {
+    statement!.bind(encodeParameters([given], 0), 0, 0, 0)
+    t.is(statement!.execute().kind, 'done')
+  }
   t.is(value("SELECT reprep FROM sqlite_stmt WHERE sql LIKE 'INSERT%'"), 0n)
 })
 
