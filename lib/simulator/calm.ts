@@ -2,6 +2,7 @@
  * The end of a run, when nothing more goes wrong: a majority that is healthy serves clients, without the others too, which may be
  * ailing at first. Then everybody is there, and all members agree. Does not know what has gone wrong before.
  */
+import { isVoter } from '../raft/configuration.js'
 import type { Raft } from '../raft/raft.js'
 import { afflict, bothWays, cutLinks, needsTime } from './ailments.js'
 import { checkIdle } from './bounds.js'
@@ -108,14 +109,21 @@ export class Calm {
     const names = absent.map(({ name }) => name).join(' and ')
     world.trace(`without ${names} (${how})`)
     const cures = absent.map((one) => afflict(this.#cluster, one, how, plan.seed + one.number))
-    if (isHalfCut === true && (how === 'full' || how === 'frozen')) cures.push(this.#cutFromOne(absent))
+    const stray = machines.find((machine) => !absent.includes(machine))!
+    let heal = isHalfCut === true && (how === 'full' || how === 'frozen') ? this.#cutFrom(stray) : undefined
     for (const machine of machines) this.#cluster.start(machine)
     if (needsTime(how)) {
       this.#cluster.serve('early')
       await world.run(ailingMs)
     }
     const isServed = this.#cluster.serve('majority')
-    if (await world.run(calmMs, isServed)) watch.counts.absences++
+    if (!(await world.run(calmMs, isServed)) && heal !== undefined && this.#asksOnlyAbsent(stray)) {
+      world.trace(`${stray.name} is reached again: it asks no other voter, so nobody can tell it from a dead one`)
+      heal()
+      heal = undefined
+      await world.run(calmMs, isServed)
+    }
+    if (isServed()) watch.counts.absences++
     else if (!this.#hasLostMajority())
       throw new Violation(
         `liveness: after ${calmMs / 1000} calm seconds without ${names} (${how}) no client is served: ${this.#lives}`,
@@ -123,15 +131,22 @@ export class Calm {
     world.trace(`${names} come back`)
     this.#absent = []
     for (const cure of cures) cure()
+    heal?.()
   }
 
-  #cutFromOne(absent: readonly Machine[]): () => void {
-    const { machines, network, world } = this.#cluster
-    const other = machines.find((machine) => !absent.includes(machine))!
+  /** It has missed the changes that made it, or those who are well, voters (decision 37, 7). */
+  #asksOnlyAbsent({ id, raft }: Machine): boolean {
+    if (raft === undefined) return false
+    const others = this.#cluster.machines.filter((one) => one.id !== id && !this.#absent.includes(one))
+    return !isVoter(raft.configuration, id) || !others.some((one) => isVoter(raft.configuration, one.id))
+  }
+
+  #cutFrom(other: Machine): () => void {
+    const { network, world } = this.#cluster
     world.trace(`and cut off from ${other.name}`)
     return cutLinks(
       network,
-      absent.flatMap(({ station }) => bothWays(station.address, other.station.address)),
+      this.#absent.flatMap(({ station }) => bothWays(station.address, other.station.address)),
     )
   }
 

@@ -214,4 +214,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'a call whose time ended after its database had gone with a leadership said NOT_FOUND',
       pinnedBy: 'client.test.ts',
     },
+    {
+      run: { seed: 1798886093, brief: true },
+      found: 'the simulator wanted a leader to make way for a voter that nobody could tell from a dead one',
+      pinnedBy: 'simulator.test.ts',
+    },
   ]
