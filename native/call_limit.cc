@@ -61,25 +61,25 @@ bool CallLimit::End() {
 }
 
 void CallLimit::Watch() {
-  using Clock = std::chrono::steady_clock;
   // So that it is ended between once and one and a half times the limit.
   const auto pause = std::max(max_ / 4, std::chrono::milliseconds(1));
   std::unique_lock lock(mutex_);
   uint64_t seen = 0;
-  Clock::time_point since = Clock::now();
+  // Not by a clock: that goes on while the process is stopped, or frozen with its container, which is no fault of the call.
+  std::chrono::milliseconds waited{0};
   while (!stopping_) {
     uint64_t call = call_.load();
     if (call != seen) {
       seen = call;
-      since = Clock::now();
+      waited = {};
     } else if ((call & kState) == 0) {
       is_asleep_.store(true);
       if (call_.load() == call) wakes_.wait(lock, [this] { return stopping_ || !is_asleep_.load(); });
       is_asleep_.store(false);
       continue;
-    } else if ((call & kState) == kRunning && Clock::now() - since >= max_) {
+    } else if ((call & kState) == kRunning && waited >= max_) {
       if (call_.compare_exchange_strong(call, call - kRunning + kEnded)) terminate_(isolate_);
     }
-    wakes_.wait_for(lock, pause);
+    if (wakes_.wait_for(lock, pause) == std::cv_status::timeout) waited += pause;
   }
 }

@@ -374,3 +374,23 @@ test('with two copies of the package SIGTERM ends the process when the apps of b
   const { child, output } = start(t, text)
   t.deepEqual([(await once(child, 'close'))[1], output()], ['SIGTERM', 'left\nleft\n'])
 })
+
+test('a function is not ended for the time in which its process was stopped', async (t) => {
+  const [address] = await freeAddresses(1)
+  const { child, output } = start(
+    t,
+    `import { execSync } from 'node:child_process'
+    import { App } from 'dqlite'
+    // Long enough to be seen before the stop, and after it.
+    const stopped = () => execSync('sleep 0.1; kill -STOP $PPID; sleep 3; kill -CONT $PPID; sleep 0.1').length
+    const limits = { functionMsMax: 3000, statementBudgetMs: 10_000 }
+    const app = await App.open({ dir: process.argv[2], address: process.argv[3], functions: { stopped }, limits })
+    await app.ready()
+    console.log(JSON.stringify(await app.db('t').query('SELECT stopped() AS n')))
+    await app.close()`,
+    temporaryDirectory(t),
+    address!,
+  )
+  t.deepEqual(await once(child, 'close'), [0, null], output())
+  t.true(output().includes('[{"n":0}]'))
+})
