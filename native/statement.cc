@@ -22,6 +22,7 @@ extern "C" int dqlite_is_outdated(sqlite3_stmt* statement);
 extern "C" void dqlite_expire(sqlite3_stmt* statement);
 extern "C" void dqlite_expire_all(sqlite3* db);
 extern "C" void dqlite_expire_old_explain(sqlite3_stmt* statement);
+extern "C" int dqlite_uses_attached(sqlite3_stmt* statement);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" void dqlite_spare_journal(sqlite3_stmt* statement);
 extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, int ends_at_change, void (*run)(void*), void* argument);
@@ -275,6 +276,8 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   if (!rows_left_) {
     connection->NoticeDeferral();
     dqlite_expire_old_explain(handle_);
+    // It is older than the ATTACH, and kept for its text, which may mean a table of `main` again (Connection::TakeCompiled).
+    if (is_cacheable() && !is_transaction() && dqlite_uses_attached(handle_) != 0) dqlite_expire(handle_);
     // Some have to look at one more schema (FinishCoding in sqlite/inner_statements.c).
     if ((kind_ & kAttach) != 0) dqlite_expire_all(connection->db_);
     connection->lacked_schema_ = LacksLargeSchema();

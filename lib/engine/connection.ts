@@ -152,7 +152,9 @@ export class Connection {
 
   /** For the first statement of this text, just prepared: it counts as lent, if it is one that may be kept. */
   keep(sql: Uint8Array, { statement }: Prepared): void {
-    if (statement?.isCacheable === true) statement.isCached = this.#cache.add(sql, statement)
+    // Its old program would take the write lock for an IF NOT EXISTS, and a REINDEX that has once found nothing would never look again.
+    if (statement?.isCacheable === true && !statement.mayChangeSchema)
+      statement.isCached = this.#cache.add(sql, statement)
   }
 
   /**

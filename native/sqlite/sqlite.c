@@ -414,6 +414,7 @@ static int MayFail(const VdbeOp* steps, int count, int is_of_trigger) {
 // Within a transaction SQLite keeps a journal to undo a statement only if it has noted that it writes more than once, and that it
 // may fail. Not every one gets that note: with a journal a large DELETE takes up to twice as long, and a file as large.
 static void FinishProgram(Vdbe* program, Parse* parse) {
+  parse->isMultiWrite |= program->usesStmtJournal;  // see dqlite_journal_if_keys_are_computed
   if (parse->isMultiWrite) {
     parse->mayAbort |= MayFail(program->aOp, program->nOp, 0);
     for (const SubProgram* sub = program->pProgram; sub != 0; sub = sub->pNext) parse->mayAbort |= MayFail(sub->aOp, sub->nOp, 1);
@@ -454,11 +455,14 @@ static int OpenStatementJournal(sqlite3_vfs* vfs, const char* name, sqlite3_file
 }
 
 // From the authorizer, for a table that is written. SQLite takes the change of one row for one write, which needs no undoing; but
-// it computes the key for an index when it has taken the row out of others, or deleted one that is replaced.
+// it computes the key for an index when it has taken the row out of others, or deleted one that is replaced. It is told only by
+// FinishProgram: for several writes it checks foreign keys in another way, by which the parent of one orphan may be another.
 void dqlite_journal_if_keys_are_computed(sqlite3* db, const char* name, const char* schema) {
   const Table* const table = sqlite3FindTable(db, name, schema);
   for (const Index* index = table == 0 ? 0 : table->pIndex; index != 0; index = index->pNext) {
-    if (index->aColExpr != 0 || index->pPartIdxWhere != 0 || index->bHasVCol) sqlite3MultiWrite(db->pParse);
+    if (index->aColExpr == 0 && index->pPartIdxWhere == 0 && !index->bHasVCol) continue;
+    Vdbe* const program = sqlite3GetVdbe(sqlite3ParseToplevel(db->pParse));
+    if (program != 0) program->usesStmtJournal = 1;
   }
 }
 
@@ -616,6 +620,8 @@ void dqlite_expire_old_explain(sqlite3_stmt* statement) {
   Vdbe* const program = (Vdbe*)statement;
   if (program->explain && IsOfOtherSchemas(program)) program->expired = 1;
 }
+
+int dqlite_uses_attached(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->btreeMask >> 2 != 0; }
 
 // It makes a program of a text, and would give that up for lack of memory without a trace. Not so while it reads the schema,
 // connects a virtual table or runs anything else: a statement that lacks memory takes its transaction with it.

@@ -359,6 +359,40 @@ test('a text that comes again writes to the table that has its name now, not to 
   t.deepEqual((await client.query('SELECT x FROM main.b')).rows, [[2]])
 })
 
+test('so does one that is older than the ATTACH', async (t) => {
+  const { client } = await start(t)
+  const changes = [
+    'CREATE TABLE b(x)',
+    "ATTACH '' AS s; CREATE TABLE s.b(x); DROP TABLE main.b",
+    'CREATE TABLE main.b(x)',
+  ]
+  for (const [i, change] of changes.entries()) {
+    await client.exec(change)
+    await client.exec('INSERT INTO b VALUES(?)', i)
+  }
+  t.deepEqual((await client.query('SELECT x FROM main.b')).rows, [[2]])
+})
+
+test('a CREATE that comes again, and has nothing to do, keeps no lock', async (t) => {
+  const { server, client } = await start(t, { busyTimeoutMs: 0 })
+  const create = 'CREATE TABLE IF NOT EXISTS b(x)'
+  for (const sql of [create, 'BEGIN', create]) await client.exec(sql)
+  const other = await WireClient.open(server)
+  t.is(await other.exec('INSERT INTO b VALUES(1)'), '1/1')
+})
+
+test('a REINDEX that has once found nothing to do mends an index that has come since', async (t) => {
+  const { server, client } = await start(t)
+  await client.exec('CREATE TABLE b(x, y); INSERT INTO b VALUES(1, 2); CREATE INDEX i ON b(x)')
+  for (const sql of ['REINDEX b', 'DROP INDEX i', 'REINDEX b']) await client.exec(sql)
+  const other = await WireClient.open(server)
+  await other.exec(`CREATE INDEX i ON b(x); PRAGMA writable_schema = ON;
+    UPDATE sqlite_schema SET sql = 'CREATE INDEX i ON b(y)' WHERE name = 'i'`)
+  t.is(await client.value('PRAGMA integrity_check'), 'row 1 missing from index i')
+  await client.exec('REINDEX b')
+  t.is(await client.value('PRAGMA integrity_check'), 'ok')
+})
+
 test('a sound index of FTS5 is not called damaged after writes that another connection has run', async (t) => {
   const { client } = await start(t)
   await client.exec('CREATE VIRTUAL TABLE f USING fts5(x)')

@@ -51,3 +51,14 @@ test('the deferred key of a row that was refused does not fail the COMMIT', asyn
   await db.exec('CREATE TABLE t (a INT PRIMARY KEY, b REFERENCES t, c REFERENCES t DEFERRABLE INITIALLY DEFERRED)')
   await db.transaction((tx) => t.throwsAsync(tx.exec('INSERT INTO t VALUES (1, 2, 3)'), { message: /FOREIGN KEY/ }))
 })
+
+test('an index of an expression changes nothing about the keys of a row that is inserted', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec(`CREATE TABLE e (id INTEGER PRIMARY KEY, boss REFERENCES e, name); CREATE INDEX i ON e (lower(name));
+    PRAGMA foreign_keys = OFF; INSERT INTO e VALUES (1, 2, 'orphan'); PRAGMA foreign_keys = ON`)
+  t.regex(await client.exec("INSERT INTO e VALUES (2, 99, 'its parent')"), /FOREIGN KEY/)
+  await client.exec('CREATE TABLE of_no_key (name REFERENCES e (name))')
+  t.is(await client.exec("INSERT INTO e VALUES (3, NULL, 'x')"), '3/1')
+})
