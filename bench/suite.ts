@@ -49,6 +49,7 @@ const loadParts = [
   'transaction',
   'batch',
   'deferred',
+  'reading',
   'databases',
   'scan',
   'heavy',
@@ -214,7 +215,7 @@ export class Suite {
         return measureLoad(system, { ...one, warmupSeconds, seconds })
       }
       // The transaction of the others is one request already.
-      const subjects = one.kind === 'batch' || one.kind === 'deferred' ? ours : [...ours, ...others, ...alone]
+      const subjects = ['batch', 'deferred', 'reading'].includes(one.kind) ? ours : [...ours, ...others, ...alone]
       questions.push(await this.#inTurn(titleOf(one), subjects, measure))
       const isBusiest = (one.kind === 'insert' && one.clients === 64) || (one.kind === 'select' && one.clients === 16)
       if (isBusiest && one.kind === 'insert')

@@ -75,7 +75,8 @@ function sqliteOperation(kind: LoadKind, dir: string): () => void {
     case 'mixed':
       return () => (Math.random() * 100 < readPercent ? get() : put())
     case 'deferred':
-      throw new Error('SQLite alone has no other writer to meet')
+    case 'reading':
+      throw new Error('SQLite alone has no other client to meet')
     case 'transaction':
     case 'batch':
       return () => {

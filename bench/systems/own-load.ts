@@ -96,6 +96,13 @@ async function request(client: Client, { kind, read }: OwnLoad, name: string, n:
       },
       { mode: 'deferred', runsMax: 1 },
     )
+  else if (kind === 'reading')
+    await client.transaction(
+      async (tx) => {
+        for (let i = 0; i < statementsPerTransaction; i++) await tx.query(selectRow, [randomKey()])
+      },
+      { mode: 'deferred' },
+    )
   else await client.exec(insertRow, [`${name}-${n}`, value])
 }
 

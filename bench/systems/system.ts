@@ -1,6 +1,6 @@
 /** What the benchmark needs of whatever is measured: a name, processes to weigh, somebody who puts load on it. */
 
-export type LoadKind = 'insert' | 'select' | 'mixed' | 'transaction' | 'batch' | 'deferred'
+export type LoadKind = 'insert' | 'select' | 'mixed' | 'transaction' | 'batch' | 'deferred' | 'reading'
 
 export interface LoadOptions {
   readonly kind: LoadKind

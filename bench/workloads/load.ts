@@ -33,6 +33,7 @@ const rowsPerRequest: Record<LoadKind, number> = {
   transaction: statementsPerTransaction,
   batch: statementsPerTransaction,
   deferred: 1,
+  reading: 0,
 }
 
 /** One round: warm-up, load. Throws if fewer rows were stored than its figures claim. */
@@ -78,7 +79,7 @@ export async function measureLoad(
     busyLoad: load / seconds / loadThreads,
     busyAll: busySeconds / allSeconds,
     busyStrangers: (busySeconds - nodes - load) / allSeconds,
-    writes: options.kind === 'select' ? 0 : 1,
+    writes: rowsPerRequest[options.kind] === 0 ? 0 : 1,
   }
   const isRemote = system.pids.length > 0
   return {
@@ -107,6 +108,7 @@ export const loadCases: readonly LoadCase[] = [
   ...[1, 16].map((clients) => ({ kind: 'transaction' as const, clients })),
   { kind: 'batch', clients: 16 },
   { kind: 'deferred', clients: 16 },
+  { kind: 'reading', clients: 16 },
 ]
 
 const words: Record<LoadKind, string> = {
@@ -116,6 +118,7 @@ const words: Record<LoadKind, string> = {
   transaction: 'transaction of 10 inserts',
   batch: 'batch of 10 inserts',
   deferred: 'BEGIN, select, insert, COMMIT',
+  reading: 'transaction of 10 selects',
 }
 
 export const titleOf = ({ kind, clients }: LoadCase) =>
