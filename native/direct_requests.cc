@@ -34,6 +34,10 @@ bool DirectRequests::Remember(uint8_t type, const uint8_t* beginning, size_t byt
   return true;
 }
 
+void DirectRequests::Drop(const Statement* statement) {
+  std::erase_if(remembered_, [&](const Remembered& one) { return one.statement.get() == statement; });
+}
+
 // Not before a statement is asked for again: texts that come once would take all places.
 bool DirectRequests::IsShared(Remembered* place) {
   if (shared_ == nullptr || connection_->has_own_state() || !shared_->IsReady(*place->statement)) return false;
@@ -57,16 +61,18 @@ DirectRequests::Remembered* DirectRequests::Find(uint8_t type, const uint8_t* bo
 
 // A request (client-protocol §3): 0 words of the body, uint32 · 4 type · 5 schema · 6 unused · 8 body.
 Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker* asker) {
-  if (size <= tuple::kHeaderBytes) return {};
+  if (scope_ == Scope::kNothing || size <= tuple::kHeaderBytes) return {};
   uint32_t words;
   std::memcpy(&words, chunk, 4);
   const uint8_t* body = chunk + tuple::kHeaderBytes;
   const size_t bytes = size - tuple::kHeaderBytes;
   const int schema = chunk[5];
   if (uint64_t{words} * 8 != bytes || schema > 1) return {};
-  if (connection_->is_closed() || connection_->is_busy() || connection_->in_transaction()) return {};
+  const bool is_in_view = scope_ == Scope::kView;
+  if (connection_->is_closed() || connection_->is_busy() || connection_->in_transaction() != is_in_view) return {};
   Remembered* place = Find(chunk[4], body, bytes);
   if (place == nullptr || place->statement->is_finalized()) return {};
+  if (is_in_view && place->statement->MayWrite()) return {};
   if (place->statement->HasLongStep()) return {};  // now that the database is large
   // A temporary table may have taken the place of the one that a write was for. Nothing of that is captured.
   if (place->statement->is_read_only() ? permit_->until_ms == Permit::kNever : connection_->has_own_state()) return {};
@@ -75,7 +81,7 @@ Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker*
     permit_->paused_until_ms = Permit::kNever;
   }
 
-  const bool is_shared = IsShared(place);
+  const bool is_shared = !is_in_view && IsShared(place);
   const std::shared_ptr<Statement> statement = is_shared ? place->shared : place->statement;
   if (is_shared && statement->is_read_only() && !statement->connection()->HoldCommitted()) return {};
   uint32_t values = 0;

@@ -1,7 +1,7 @@
 // Requests without a way through JavaScript. A connection's reads that JavaScript has answered once, at once and in one
 // message, and its writes of one statement, are remembered by how their requests began; the next such request is answered
-// here. Whatever is not as it was then (an open transaction, a larger result, an error, no lease) is left to JavaScript,
-// which begins anew: what nobody has seen, and has changed nothing, leaves no trace.
+// here. Whatever is not as it was then (a larger result, an error, no lease) is left to JavaScript, which begins anew: what
+// nobody has seen, and has changed nothing, leaves no trace. But for an error that ends a transaction: JavaScript looks for that.
 //
 // Knows the header of a request and that its parameters follow what names the statement. Does not know sockets, nor what
 // makes a read linearizable and a write durable: JavaScript says until when answers may leave, and who may write.
@@ -50,6 +50,16 @@ class DirectRequests final : public Answerer {
   // until that is finalized or the bytes are remembered for another. False: it is none for us.
   bool Remember(uint8_t type, const uint8_t* beginning, size_t bytes, std::shared_ptr<Statement> statement);
 
+  // Also one that lives on.
+  void Drop(const Statement* statement);
+  // What is answered. JavaScript says it, as a transaction may have been ended without its client's knowledge.
+  enum class Scope {
+    kOutside,  // of a transaction: reads and writes
+    kView,     // reads, as long as the transaction lasts, which sees nothing but what is committed
+    kNothing,
+  };
+  void set_scope(Scope scope) { scope_ = scope; }
+
   Reply Answer(const uint8_t* chunk, size_t size, Asker* asker) override;
   void Forget(const Asker* asker) override { writes_->Forget(asker); }
 
@@ -74,6 +84,7 @@ class DirectRequests final : public Answerer {
   const std::shared_ptr<DirectWrites> writes_;
   const std::shared_ptr<Permit> permit_;
   std::vector<Remembered> remembered_;
+  Scope scope_ = Scope::kOutside;
 };
 
 }  // namespace engine

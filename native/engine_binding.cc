@@ -582,6 +582,15 @@ napi_value ConnectionRemember(const Call& call) {
                                           call.Object<StatementObject>(3)->statement));
 }
 
+napi_value ConnectionForget(const Call& call) {
+  call.Self<ConnectionObject>()->direct_requests->Drop(call.Object<StatementObject>(0)->statement.get());
+  return call.Undefined();
+}
+napi_value ConnectionSetScope(const Call& call) {
+  call.Self<ConnectionObject>()->direct_requests->set_scope(static_cast<engine::DirectRequests::Scope>(call.Size(0)));
+  return call.Undefined();
+}
+
 napi_value ConnectionInterrupt(const Call& call) {
   call.Self<ConnectionObject>()->core->Interrupt(ConnectionOf(call));
   return call.Undefined();
@@ -639,6 +648,7 @@ napi_value StatementInfo(const Call& call) {
                       statement->is_boundary() << 5 | statement->changes_rows() << 6 | statement->parameter_count() << 7);
 }
 napi_value StatementColumnCount(const Call& call) { return call.FromInt(StatementOf(call)->column_count()); }
+napi_value StatementIsAsNew(const Call& call) { return call.FromBool(StatementOf(call)->IsAsNew()); }
 napi_value StatementMayWrite(const Call& call) { return call.FromBool(StatementOf(call)->MayWrite()); }
 napi_value StatementPrefersWorker(const Call& call) { return call.FromBool(StatementOf(call)->PrefersWorker()); }
 napi_value StatementMemoryBytes(const Call& call) { return call.FromInt(StatementOf(call)->MemoryBytes()); }
@@ -797,6 +807,8 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("takeRows", Export<ConnectionTakeRows>),
           Method("giveRows", Export<ConnectionGiveRows>),
           Method("remember", Export<ConnectionRemember>),
+          Method("forget", Export<ConnectionForget>),
+          Method("setScope", Export<ConnectionSetScope>),
           Method("interrupt", Export<ConnectionInterrupt>),
           Method("withdraw", Export<ConnectionWithdraw>),
           Method("close", Export<ConnectionClose>),
@@ -805,6 +817,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
       {
           Method("info", Export<StatementInfo>),
           Method("columnCount", Export<StatementColumnCount>),
+          Method("isAsNew", Export<StatementIsAsNew>),
           Method("mayWrite", Export<StatementMayWrite>),
           Method("prefersWorker", Export<StatementPrefersWorker>),
           Method("memoryBytes", Export<StatementMemoryBytes>),

@@ -111,6 +111,7 @@ struct Socket final : Answerer::Asker {
   bool awaits_writable = false;
   bool is_closed = false;
   bool is_offered = false;
+  bool skips_headers = false;  // see SetLowWater
   bool is_waiting = false;  // the answerer has promised an answer: what comes now has to wait for it
   bool is_deaf = false;     // and something has come
   uint64_t slice_ns = 0;    // 0: it is no client's
@@ -121,6 +122,8 @@ struct Socket final : Answerer::Asker {
   int holders = 2;  // the JavaScript object, libuv
   uv_poll_t poll;
 };
+
+void SetLowWater(Socket* socket);
 
 void Release(Socket* socket) {
   if (--socket->holders == 0) delete socket;
@@ -135,6 +138,8 @@ void EndWhenEmpty(Sockets* all) {
 
 void CloseSocket(Socket* socket) {
   if (socket->is_closed) return;
+  socket->is_offered = false;
+  SetLowWater(socket);  // Node's own descriptor may go on: DirectSocket.release
   socket->is_closed = true;
   // It may be closed by what it has just told: the rest of Serve looks at these.
   socket->is_reading = socket->awaits_writable = false;
@@ -214,14 +219,22 @@ ssize_t Retried(Call call) {
   }
 }
 
-// Offered, or not any more. go-dqlite writes a request in two pieces, of which the first (the header) is 8 bytes: as long as
+// After a change of `is_offered`. go-dqlite writes a request in two pieces, of which the first (the header) is 8 bytes: as long as
 // only whole requests are of use here, the system says nothing of less than the shortest of them. Otherwise every byte counts:
 // the last piece of a long request may be as short.
-void Offer(Socket* socket, bool is_offered) {
-  if (socket->is_offered == is_offered) return;
-  socket->is_offered = is_offered;
-  const int bytes = is_offered ? Answerer::kRequestBytesMin : 1;
+void SetLowWater(Socket* socket) {
+  if (socket->is_closed || socket->skips_headers == socket->is_offered) return;
+  socket->skips_headers = socket->is_offered;
+  const int bytes = socket->is_offered ? Answerer::kRequestBytesMin : 1;
   setsockopt(socket->fd, SOL_SOCKET, SO_RCVLOWAT, &bytes, sizeof bytes);  // a Unix socket takes no notice
+}
+
+// Ends the offer. As a rule the next one is made within the call, and the system need not hear of either.
+void HandOver(Socket* socket, Event event, size_t bytes) {
+  socket->is_offered = false;
+  socket->all->chunk_bytes = bytes;
+  Tell(socket, event, bytes);
+  SetLowWater(socket);
 }
 
 ssize_t Send(const Socket* socket, const uint8_t* data, size_t size) {
@@ -239,9 +252,7 @@ void SendAnswer(Socket* socket, Answerer::Message message) {
   Sockets* all = socket->all;
   assert(rest <= all->chunk.size());
   std::memcpy(all->chunk.data(), message.data + sent, rest);
-  all->chunk_bytes = rest;
-  Offer(socket, false);
-  Tell(socket, Event::kUnsent, rest);
+  HandOver(socket, Event::kUnsent, rest);
 }
 
 // Takes one chunk. True: there may be more.
@@ -275,9 +286,7 @@ bool Receive(Socket* socket) {
     if (reply.when == Answerer::When::kNow) SendAnswer(socket, reply.message);
     if (reply.when != Answerer::When::kNever) return false;
   }
-  Offer(socket, false);
-  all->chunk_bytes = size;
-  Tell(socket, Event::kData, size);
+  HandOver(socket, Event::kData, size);
   return size == socket->chunk_bytes_max;
 }
 
@@ -459,7 +468,8 @@ napi_value SocketOffer(const Call& call) {
   Socket* socket = SocketOf(call);
   if (socket->is_closed) return call.Undefined();
   socket->answerer = AnswererOf(call.env, call.Value(0));
-  Offer(socket, true);
+  socket->is_offered = true;
+  SetLowWater(socket);
   return call.Undefined();
 }
 

@@ -19,6 +19,7 @@ extern "C" int dqlite_may_merge(sqlite3* db);
 extern "C" int dqlite_needs_schema(sqlite3_stmt* statement);
 extern "C" int dqlite_is_expired(sqlite3_stmt* statement);
 extern "C" int dqlite_is_outdated(sqlite3_stmt* statement);
+extern "C" int dqlite_is_as_new(sqlite3_stmt* statement, unsigned likely_cookie);
 extern "C" void dqlite_expire(sqlite3_stmt* statement);
 extern "C" void dqlite_expire_all(sqlite3* db);
 extern "C" void dqlite_expire_old_explain(sqlite3_stmt* statement);
@@ -88,6 +89,7 @@ void Statement::Finalize() {
 
 bool Statement::is_vacuum() const { return (kind_ & kVacuum) != 0; }
 bool Statement::is_cacheable() const { return (kind_ & (kPragma | kAttach | kVacuum | kGoesStale)) == 0; }
+bool Statement::IsAsNew() const { return dqlite_is_as_new(handle_, connection_->database()->schema_cookie()) != 0; }
 bool Statement::changes_rows() const {
   return (kind_ & kRows) != 0 && (kind_ & (kTransaction | kAttach | kPragma | kRebuilds | kVacuum | kSchema)) == 0;
 }

@@ -63,6 +63,8 @@ class Statement {
   bool is_vacuum() const;
   // Running it again does what its text would: no EXPLAIN, and no PRAGMA, some of which act when they are prepared.
   bool is_cacheable() const;
+  // Its text would compile now, and to the same: no schema and no setting has changed.
+  bool IsAsNew() const;
   // Uses what only its connection has: another one would do something else.
   bool depends_on_connection() const;
   const char* sql() const { return sqlite3_sql(handle_); }

@@ -21,6 +21,7 @@ export interface NativeStatement {
    */
   info(): number
   columnCount(): number
+  isAsNew(): boolean
   mayWrite(): boolean
   prefersWorker(): boolean
   hasLongStep(): boolean
@@ -37,6 +38,9 @@ export interface NativeStatement {
   reset(): number
   finalize(): void
 }
+
+/** What is answered without JavaScript: `Scope` of native/direct_requests.h. */
+export const nativeScope = { outside: 0, view: 1, nothing: 2 } as const
 
 export interface NativeConnection {
   /** `null`: no statement in the text; `undefined`: failed, see `errorCode`. */
@@ -72,6 +76,9 @@ export interface NativeConnection {
    * could be answered without JavaScript.
    */
   remember(type: number, body: Uint8Array, bytes: number, statement: NativeStatement): boolean
+  forget(statement: NativeStatement): void
+  /** One of `nativeScope`. */
+  setScope(scope: number): void
   interrupt(): void
   withdraw(): boolean
   close(): void

@@ -9,7 +9,7 @@
  */
 import assert from 'node:assert/strict'
 import { DqliteError, errorFromWire } from '../errors.js'
-import { nativeInTransaction, nativeOutcome } from './addon-engine.js'
+import { nativeInTransaction, nativeOutcome, nativeScope } from './addon-engine.js'
 import type { NativeConnection, NativeStatement, Unbound } from './addon-engine.js'
 import { type CacheBudget, StatementCache } from './statement-cache.js'
 
@@ -28,6 +28,9 @@ const done: StepOutcome = { kind: 'done' }
 const row: StepOutcome = { kind: 'row' }
 const part: StepOutcome = { kind: 'part' }
 const overBudget: StepOutcome = { kind: 'overBudget' }
+
+/** Who finalizes a larger statement may want its memory back, and gets it. */
+const recycledBytesMax = 64 * 1024
 
 const rowsBufferBytes = 64 * 1024
 /** `rows` gives bytes × this + outcome. */
@@ -99,6 +102,7 @@ export class Connection {
   #closing: Promise<void> | undefined
   #inTransaction = false
   #hasRemembered = false
+  #scope: number = nativeScope.outside
 
   /** Made by `Database.connect`. */
   constructor(native: NativeConnection, cacheBudget: CacheBudget, onClosed: () => void) {
@@ -157,6 +161,25 @@ export class Connection {
       statement.isCached = this.#cache.add(sql, statement)
   }
 
+  /** As `lend`, for good: what `prepare` would give. */
+  reuse(sql: Uint8Array): Prepared | undefined {
+    this.assertIdle()
+    const statement = this.#cache.take(sql)
+    if (statement === undefined) return undefined
+    statement.isCached = false
+    statement.forgetIn(this.#native)
+    if (statement.isAsNew) return statement.prepared
+    statement.finalize()
+    return undefined
+  }
+
+  /** In place of `Statement.finalize`, for the first statement of this text: some programs prepare it anew for each use. */
+  recycle(sql: Uint8Array, statement: Statement): void {
+    statement.forgetIn(this.#native)
+    if (statement.memoryBytes <= recycledBytesMax) this.keep(sql, statement.prepared!)
+    statement.release()
+  }
+
   /**
    * This statement was over at once. Requests of this type whose body begins with the same bytes, up to the parameters, ask
    * for it again: from now on a socket that has been offered this connection answers them with hardly any JavaScript.
@@ -165,12 +188,23 @@ export class Connection {
     if (statement.rememberIn(this.#native, type, body, bytes)) this.#hasRemembered = true
   }
 
-  /** For a connection that is idle and has no transaction open. */
-  offer(socket: { offer(answerer: object): void }): void {
-    if (this.#hasRemembered) socket.offer(this.#native)
+  /**
+   * For a connection that is idle. Within a transaction only reads are answered, and only if it `hasCommittedView`; else the offer
+   * is still worth that requests come in one piece.
+   */
+  offer(socket: { offer(answerer: object): void }, hasCommittedView: boolean): void {
+    const scope = !this.#inTransaction ? nativeScope.outside : hasCommittedView ? nativeScope.view : nativeScope.nothing
+    if (scope !== this.#scope) this.#native.setScope(scope)
+    this.#scope = scope
+    if (this.#hasRemembered || this.#inTransaction) socket.offer(this.#native)
   }
 
-  /** An explicit transaction is open, as of the last outcome or error: nothing else changes it. */
+  /** While `inTransaction`: that of a read which the addon has tried, and which has taken the transaction with it. */
+  unseenError(): DqliteError | undefined {
+    return this.#scope === nativeScope.view && !this.#native.inTransaction() ? this.error() : undefined
+  }
+
+  /** An explicit transaction is open, as of the last outcome or error: nothing else changes it, but see `unseenError`. */
   get inTransaction(): boolean {
     return this.#inTransaction
   }
@@ -342,6 +376,7 @@ export class Statement {
   /** For Connection: what `lend` answers. */
   prepared: Prepared | undefined
   #isRemembered = false
+  #shape: number | undefined
   /** `mayWrite` when it went to a worker: SQLite cannot be asked while it is there. */
   mayWriteOnWorker = false
   /** By the last `bind`. */
@@ -373,6 +408,17 @@ export class Statement {
     return connection.remember(type, body, bytes, this.#native)
   }
 
+  /** For Connection: what has named it may come to name another one. */
+  forgetIn(connection: NativeConnection): void {
+    if (this.#isRemembered) connection.forget(this.#native)
+    this.#isRemembered = false
+  }
+
+  /** For Connection: its text would compile now, and to the same. */
+  get isAsNew(): boolean {
+    return this.#native.isAsNew()
+  }
+
   /** DML, DDL, BEGIN IMMEDIATE and EXCLUSIVE: only one connection of a database at a time (client-protocol §9.3). */
   get needsWriteTurn(): boolean {
     return !this.isReadOnly
@@ -385,7 +431,7 @@ export class Statement {
 
   /** A hash, the same for texts that differ only in their values. */
   get shape(): number {
-    return this.#native.shape()
+    return (this.#shape ??= this.#native.shape())
   }
 
   get columnCount(): number {

@@ -71,11 +71,19 @@ export class StatementCache<S extends Cacheable> {
 
   /** An idle statement of this text, now lent. */
   lend(sql: Uint8Array): S | undefined {
-    if (this.#proven.size > 0 && this.#isMemoryShort()) this.#shedWhile(() => true)
-    const place = sql.length > sqlBytesMax ? undefined : this.#find(keyOf(sql))
-    if (place === undefined || place.statement.isLent) return undefined
+    const place = this.#findIdle(sql)
+    if (place === undefined) return undefined
     place.lastUse = ++this.#uses
     place.hasComeAgain = place.statement.isLent = true
+    return place.statement
+  }
+
+  /** The same, now the caller's. */
+  take(sql: Uint8Array): S | undefined {
+    const place = this.#findIdle(sql)
+    if (place === undefined) return undefined
+    if (this.#proven.delete(place.key)) this.#count(-place.bytes)
+    else this.#recent.delete(place.key)
     return place.statement
   }
 
@@ -99,6 +107,12 @@ export class StatementCache<S extends Cacheable> {
     this.#recent.clear()
     this.#proven.clear()
     this.#count(-this.#provenBytes)
+  }
+
+  #findIdle(sql: Uint8Array): Place<S> | undefined {
+    if (this.#proven.size > 0 && this.#isMemoryShort()) this.#shedWhile(() => true)
+    const place = sql.length > sqlBytesMax ? undefined : this.#find(keyOf(sql))
+    return place?.statement.isLent === false ? place : undefined
   }
 
   #find(key: string): Place<S> | undefined {

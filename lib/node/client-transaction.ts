@@ -22,9 +22,9 @@ export class ClientTransaction {
     return this.#isOpen
   }
 
-  /** There is none, and the next request cannot be meant for one. */
-  get isOver(): boolean {
-    return !this.#isOpen && this.#loss === undefined
+  /** There is none, and the next request may be meant for one. */
+  get isLost(): boolean {
+    return this.#loss !== undefined
   }
 
   /** After each statement, however it has ended. */

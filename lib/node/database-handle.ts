@@ -20,7 +20,7 @@ import { afterCommits, type Failure, failures } from './request-failures.js'
 import { moves, type RequestState } from './request-states.js'
 import { onlyEmpty, type Responder, tell, tellError } from './responder.js'
 import { hasStatementAfter } from './sql-bytes.js'
-import { StatementCursor } from './statement-cursor.js'
+import { type Owner, StatementCursor } from './statement-cursor.js'
 import { StatementTable } from './statement-table.js'
 import { ViewKeeper } from './view-keeper.js'
 
@@ -121,7 +121,7 @@ export class DatabaseHandle {
 
   /** Between two requests: the next one may be one that the addon can answer. */
   offer(socket: { offer(answerer: object): void }): void {
-    if (this.#life.is('idle') && this.#transaction.isOver) this.connection.offer(socket)
+    if (this.#life.is('idle') && !this.#transaction.isLost) this.connection.offer(socket, this.#view.isCommitted)
   }
 
   // ------------------------------------------------------------------------------------------ requests
@@ -167,7 +167,7 @@ export class DatabaseHandle {
     const replicator = this.lane.replicator
     const refusal = this.#transaction.takeRefusal()
     if (refusal !== undefined) return tell(this.#end(), refusal)
-    if (this.#transaction.isOpen) return this.#goOn(this.#start)
+    if (this.#transaction.isOpen) return this.#goOn(this.#startInTransaction)
     // §9.4: a fresh leader's state machine may lag behind what the previous leader acknowledged.
     const barrier = replicator.needsBarrier ? replicator.barrier() : this.lane.checkpointer.restarting
     if (barrier === undefined) return this.#goOn(this.#start)
@@ -261,6 +261,12 @@ export class DatabaseHandle {
     responder?.abort(error)
   }
 
+  readonly #startInTransaction = (): void => {
+    const error = this.connection.unseenError()
+    if (error !== undefined) throw error // it is that of this request, which would now run outside
+    this.#start()
+  }
+
   readonly #start = (): void => {
     switch (this.#kind) {
       case 'prepare':
@@ -282,7 +288,7 @@ export class DatabaseHandle {
   #prepareForClient(): void {
     if (this.statements.isFull) return this.#failure(failures.tooManyStatements)
     const { sql, schema } = this.#cursor
-    const prepared = this.#prepareNext(false)
+    const prepared = this.#prepareNext('client')
     if (prepared === undefined) return
     if (this.lane.isSchemaCommitted) this.#gate.forgetLook() // it shows no rows
     this.#gate.needsProof = false // only "no such table" and its like say what there is now
@@ -305,7 +311,7 @@ export class DatabaseHandle {
   /** EXEC_SQL: the next statement of the text, after the one before has run (it may have created what this one uses). */
   #nextStatement(): void {
     for (;;) {
-      const prepared = this.#prepareNext(this.#cursor.isAtStart)
+      const prepared = this.#prepareNext(this.#cursor.nextOwner)
       if (prepared === undefined) return
       this.#gate.forgetLook()
       if (prepared.statement === undefined) return this.#finish(this.#result())
@@ -321,9 +327,9 @@ export class DatabaseHandle {
    * The next statement. `undefined`: a worker has to compile it, and `#start` comes again when it has. That it compiles,
    * or why not, tells of the schema: it is the gate's last look.
    */
-  #prepareNext(isCached: boolean): Prepared | undefined {
+  #prepareNext(owner: Owner): Prepared | undefined {
     this.#gate.lookAtSchema()
-    const prepared = this.#cursor.prepare(isCached)
+    const prepared = this.#cursor.prepare(owner)
     if (prepared === undefined) {
       this.#gate.forgetLook()
       this.#awaitWorker('compiling', this.#cursor.prepareOnWorker(), this.#onCompiled)
@@ -334,7 +340,7 @@ export class DatabaseHandle {
   readonly #onCompiled = (): void => {
     if (!this.#interrupted) return this.#start()
     // A failure counts all the same: if memory was refused, the transaction is rolled back.
-    this.#cursor.prepare(false)?.statement?.finalize()
+    this.#cursor.prepare('request')?.statement?.finalize()
     this.#finish(noBytes)
   }
 
@@ -349,7 +355,7 @@ export class DatabaseHandle {
   }
 
   #onlyStatement(): void {
-    const prepared = this.#prepareNext(true)
+    const prepared = this.#prepareNext('cache')
     if (prepared === undefined) return
     const { statement, tail } = prepared
     if (statement === undefined) return this.#failure(failures.emptyStatement)
@@ -601,7 +607,7 @@ export class DatabaseHandle {
         if (this.#executor.usesWorkers && this.#statement.isReadOnly) this.#onWorker = true
         return this.#sendPart(target.take())
       case 'done':
-        if (!this.#batchSent && !this.#onWorker && !this.#transaction.isOpen) this.#remember()
+        if (!this.#batchSent && !this.#onWorker) this.#remember()
         if (this.#afterStatement()) this.#finish(target.take())
         return false
       case 'error':

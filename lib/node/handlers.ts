@@ -253,9 +253,10 @@ export class Handlers {
   #finalize(client: Client, databaseId: number, statementId: number): void {
     const handle = this.#openHandle(client, databaseId === 0)
     if (handle === undefined) return
+    const sql = handle.statements.text(statementId)
     const statement = handle.statements.remove(statementId)
     if (statement === undefined) return client.failure(errorKinds.NOT_FOUND.wire, 'no statement with the given id')
-    statement.finalize()
+    handle.connection.recycle(sql!, statement)
     client.answer(encodeResponse.empty())
   }
 

@@ -12,6 +12,9 @@ const inlineSqlBytes = 32 * 1024
 /** A worker binds more: to copy them takes a millisecond for a megabyte, or for some thousand small ones. */
 const inlineBoundBytes = 256 * 1024
 
+/** Of a statement: who has prepared it by PREPARE; the cache, for the first of a text; for any other its request. */
+export type Owner = 'client' | 'cache' | 'request'
+
 const noBytes = new Uint8Array(0)
 
 /** One for all requests of a connection: they come one at a time, thousands per second. */
@@ -20,7 +23,7 @@ export class StatementCursor {
   readonly #usesWorkers: boolean
 
   #statement: Statement | undefined
-  #owner: 'client' | 'cache' | 'request' = 'client'
+  #owner: Owner = 'client'
   /** Of `#statement` in `#sql`. */
   #textBytes = 0
   #sql: Uint8Array = noBytes
@@ -68,8 +71,9 @@ export class StatementCursor {
     return this.#schema
   }
 
-  get isAtStart(): boolean {
-    return this.#offset === 0
+  /** Of the next statement of a text. */
+  get nextOwner(): Owner {
+    return this.#offset === 0 ? 'cache' : 'request'
   }
 
   get hasMore(): boolean {
@@ -87,12 +91,17 @@ export class StatementCursor {
   }
 
   /** The next statement. `undefined`: not on the loop; ask again after `prepareOnWorker`. Throws SQLite's error. */
-  prepare(isCached: boolean): Prepared | undefined {
-    const kept = isCached && !this.#isCompiled ? this.#connection.lend(this.#sql) : undefined
+  prepare(owner: Owner): Prepared | undefined {
+    const kept = this.#findKept(owner)
     if (kept !== undefined) return kept
     const prepared = this.#compile()
-    if (isCached && prepared !== undefined) this.#connection.keep(this.#sql, prepared)
+    if (owner === 'cache' && prepared !== undefined) this.#connection.keep(this.#sql, prepared)
     return prepared
+  }
+
+  #findKept(owner: Owner): Prepared | undefined {
+    if (this.#isCompiled || owner === 'request') return undefined
+    return owner === 'cache' ? this.#connection.lend(this.#sql) : this.#connection.reuse(this.#sql)
   }
 
   #compile(): Prepared | undefined {
@@ -114,7 +123,7 @@ export class StatementCursor {
   /** To what `prepare` has given: the first statement of a text from the cache, no other. */
   advance(statement: Statement, tail: number): void {
     this.#statement = statement
-    this.#owner = this.isAtStart ? 'cache' : 'request'
+    this.#owner = this.nextOwner
     this.#textBytes = tail - this.#offset
     // Blanks and comments at the end are not compiled: that could fail, or wait, when all has been done.
     this.#offset = hasStatementAfter(this.#sql, tail) ? tail : this.#sql.length

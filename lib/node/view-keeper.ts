@@ -21,6 +21,12 @@ export class ViewKeeper {
     this.#gate = gate
   }
 
+  /** The open transaction has a view, of which all is committed, and has not written: its reads need nothing from here. */
+  get isCommitted(): boolean {
+    const { lane } = this.#handle
+    return this.#viewTip !== undefined && this.#viewTip <= lane.replicator.lastApplied && lane.holder !== this.#handle
+  }
+
   /** It is the first read of a transaction that is expected to write. */
   wantsReservation(statement: Statement): boolean {
     return this.#isFirstRead(statement) && this.forecast.willWrite(statement.shape)

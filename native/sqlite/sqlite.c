@@ -615,6 +615,14 @@ int dqlite_is_outdated(sqlite3_stmt* statement) {
   return (program->expired && program->expmask == 0) || dqlite_forget_old_schema(program->db) != 0 || IsOfOtherSchemas(program);
 }
 
+// Frees no schema, and gives no view. With a temporary or an attached one a name may have come to mean something else.
+int dqlite_is_as_new(sqlite3_stmt* statement, unsigned likely_cookie) {
+  const Vdbe* const program = (const Vdbe*)statement;
+  sqlite3* const db = program->db;
+  if (program->expired || db->nDb > 2 || db->aDb[1].pBt != 0) return 0;
+  return dqlite_knows_schema(db, likely_cookie) && !IsOfOtherSchemas(program);
+}
+
 // Before a run. The program of an EXPLAIN points into the schema, and is only listed: SQLite never looks whether that was freed.
 void dqlite_expire_old_explain(sqlite3_stmt* statement) {
   Vdbe* const program = (Vdbe*)statement;

@@ -127,3 +127,24 @@ test('connections share what older statements may take, and one that closes give
   first!.clear()
   t.is(budget.provenBytesLeft, 68_000)
 })
+
+test('one that is taken is neither lent nor finalized any more, and costs the cache nothing', (t) => {
+  const budget = new CacheBudget()
+  const all = budget.provenBytesLeft
+  const cache = new StatementCache<Fake>(budget, () => false)
+  const others = (name: string): void => {
+    for (let i = 0; i < 32; i++) use(cache, `${name} ${i}`).isLent = false
+  }
+  for (let i = 0; i < 2; i++) use(cache, 'proven').isLent = false
+  others('before')
+  const recent = use(cache, 'recent')
+  t.is(cache.take(Buffer.from('recent')), undefined)
+  recent.isLent = false
+  t.not(budget.provenBytesLeft, all)
+  for (const text of ['proven', 'recent']) {
+    t.is(cache.take(Buffer.from(text))?.text, text)
+    t.is(cache.lend(Buffer.from(text)), undefined)
+  }
+  others('after')
+  t.deepEqual([recent.isFinalized, budget.provenBytesLeft], [false, all])
+})

@@ -172,6 +172,57 @@ test('inside a transaction its own writes are seen', async (t) => {
   t.is(await direct(server, async () => t.is(await client.value(byId, 1), 'one')), 1)
 })
 
+test('a transaction that has read is answered so, from its view, and may still write', async (t) => {
+  const { server, client } = await start(t)
+  const writer = await WireClient.open(server)
+  const update = 'UPDATE a SET x = ? WHERE id = 1'
+  const read = (expected: string) => direct(server, async () => t.is(await client.value(byId, 1), expected))
+  await client.exec(update, 'old')
+  await client.exec('BEGIN')
+  t.is(await read('old'), 0)
+  await writer.exec(update, 'new')
+  t.is(await read('old'), 1)
+  t.regex(await client.exec(update, 'mine'), /^517 /)
+  await client.exec('COMMIT; BEGIN')
+  t.deepEqual([await read('new'), await read('new')], [0, 1])
+  await client.exec(update, 'mine')
+  t.is(await read('mine'), 0)
+  await client.exec('ROLLBACK')
+  t.is(await read('new'), 1)
+})
+
+test('not before all that its view shows is committed', async (t) => {
+  const { server, client } = await start(t)
+  await client.value(byId, 1)
+  server.replicator.auto = false
+  const writer = await WireClient.open(server)
+  writer.requestExec("UPDATE a SET x = 'new' WHERE id = 1")
+  await until(() => server.replicator.holds === 1)
+  await client.exec('BEGIN IMMEDIATE')
+  client.requestQuery(byId, 1)
+  await until(() => server.replicator.holds === 2 || client.peek() !== undefined)
+  t.is(client.peek(), undefined)
+})
+
+for (const [sql, verb] of [
+  [byId, 'requestQuery'],
+  ['DELETE FROM a WHERE id = ?', 'requestExec'],
+] as const)
+  test(`nor when it has been ended for the write-ahead log meanwhile: ${sql}`, async (t) => {
+    const server = await startServer({ walFramesMax: 1000, checkpointFrames: 100 })
+    t.teardown(() => server.close())
+    server.engine.permitReads(Infinity)
+    const [client, writer] = [await WireClient.open(server), await WireClient.open(server)]
+    await writer.exec('CREATE TABLE a(id INTEGER PRIMARY KEY, x); INSERT INTO a VALUES(1, 0), (2, 0)')
+    client[verb](sql, 2)
+    await client.raw()
+    await client.exec('BEGIN')
+    await client.value(byId, 1)
+    for (let i = 0; i < 50; i++) await writer.exec('UPDATE a SET x = randomblob(200000) WHERE id = 1')
+    client[verb](sql, 1)
+    t.regex(await client.answer(), /^9 /)
+  })
+
 test('requests in one packet, or in pieces, are answered in order', async (t) => {
   const { server, client } = await start(t)
   await client.value(byId, 1)

@@ -146,6 +146,30 @@ test('statement ids: the lowest free one is taken; a finalized one is unknown', 
   t.deepEqual(await client.rows(), { columns: ['11'], rows: [[11]], parts: 1 })
 })
 
+test('a text that is prepared for each use is compiled once, and is as new each time', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  server.engine.permitReads(Infinity)
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a(x); INSERT INTO a VALUES(1)')
+  const sql = 'SELECT x, ? FROM a'
+  const use = async (text: string, ...values: number[]): Promise<unknown> => {
+    t.regex(await prepare(client, text), /^0 params/)
+    client.request({ type: 'query', schema: 0, databaseId: 0, statementId: 0, params: encodeParameters(values, 0) })
+    const answer = await client.rows()
+    await client.ask({ type: 'finalize', databaseId: 0, statementId: 0 })
+    return typeof answer === 'string' ? answer : answer.rows[0]
+  }
+  const runs = (text: string) => client.value('SELECT run FROM sqlite_stmt WHERE sql = ?', text)
+  t.deepEqual([await use(sql, 2), await use('SELECT 3'), await use(sql)], [[1, 2], [3], [1, null]])
+  t.is(await runs(sql), 2)
+  const large = `SELECT 1 IN (${'?,'.repeat(3000)}?)`
+  await use(large)
+  t.is(await runs(large), undefined)
+  await client.exec('DROP TABLE a')
+  t.is(await prepare(client, sql), '1 no such table: a')
+})
+
 test('PREPARE: tails, empty statements, errors, and the limit of statements', async (t) => {
   const server = await startServer({ statementsMax: 2 })
   t.teardown(() => server.close())

@@ -24,7 +24,7 @@ test('the loop binds the statements of a text whose own values are small, and no
   const cursor = new StatementCursor(engine.database('test.db').connect(), true)
   cursor.open(Buffer.from('SELECT ?; SELECT ?; SELECT ?'), encodeParameters([1, large('a'), 3], 1), 0, 1)
   const next = () => {
-    const { statement, tail } = cursor.prepare(false)!
+    const { statement, tail } = cursor.prepare('request')!
     cursor.advance(statement!, tail)
     return `${cursor.bind()} left, by ${cursor.takeUnbound() === undefined ? 'the loop' : 'a worker'}`
   }

@@ -196,3 +196,23 @@ test('texts that the node keeps compiled for idle clients leave room for others'
   }
   t.is(await (await WireClient.open(server)).value(concatenated(2)), 2 * MiB)
 })
+
+test.serial('a read that loses its transaction without JavaScript is not run again outside of it', async (t) => {
+  const server = await start(t, { statementBudgetMs: 10_000 })
+  server.engine.permitReads(Infinity)
+  const [client, writer] = [await WireClient.open(server), await WireClient.open(server)]
+  await writer.exec('CREATE TABLE sizes(n); INSERT INTO sizes VALUES(60000)')
+  const sql = `SELECT length(max(${Array(400).fill('randomblob(n * ?1)').join()})) AS n FROM sizes`
+  const id = await prepare(client, sql)
+  const read = (factor: number): Promise<RowsAnswer | string> => {
+    client.request({ type: 'query', schema: 1, databaseId: 0, statementId: id, params: encodeParameters([factor], 1) })
+    return client.rows()
+  }
+  await client.exec('BEGIN')
+  for (let i = 0; i < 2; i++) t.like(await read(0), { rows: [[1]] })
+  t.is(server.engine.directRequests, 1)
+  await writer.exec('UPDATE sizes SET n = 7')
+  t.regex((await read(1)) as string, noMemory)
+  t.regex(await client.exec('COMMIT'), /no transaction is active/)
+  t.like(await read(1), { rows: [[7]] })
+})
