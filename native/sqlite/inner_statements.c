@@ -125,6 +125,8 @@ static int Execute(Vdbe* program) {
   // A table that is emptied at once shows only in the count.
   if (run.outer != 0) run.outer->has_changed |= run.has_changed || (rc == SQLITE_DONE && program->changeCntOn && program->db->nChange > 0);
   if (rc != SQLITE_ERROR) return rc;
+  // OP_String8 may have left its text in UTF-16. The next run would take that for UTF-8, which ends at the first zero.
+  if (program->rc == SQLITE_TOOBIG && ENC(program->db) != SQLITE_UTF8) program->expired = 1;
   PassOn(program->db, program->rc);
   if (run.outer == 0 && !program->readOnly) {
     if (is_first_step && !run.has_changed) TakeBackViolations(program->db, violations);

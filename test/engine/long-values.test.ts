@@ -291,3 +291,23 @@ for (const [what, statements] of Object.entries(movedInTransaction))
   test(`a write in a transaction begins anew, without a trace, if it ${what}`, inTransaction, statements)
 for (const [what, statements] of Object.entries(keptInTransaction))
   test(`a write in a transaction runs once, whatever the length of a value, if it ${what}`, inTransaction, statements)
+
+for (const encoding of ['UTF-16le', 'UTF-16be'])
+  test(`a text that is long only in ${encoding} is not cut when its statement begins anew`, async (t) => {
+    const { loop, compare } = twins(t)
+    const text = `'${'x'.repeat(33_000)}'`
+    for (const sql of [
+      `PRAGMA encoding = '${encoding}'`,
+      'CREATE TABLE t(a)',
+      `INSERT INTO t VALUES(${text})`,
+      'BEGIN',
+      `INSERT INTO t VALUES(${text})`,
+      'COMMIT',
+      `ALTER TABLE t ADD b DEFAULT ${text}`,
+      `CREATE TRIGGER g AFTER INSERT ON t BEGIN UPDATE t SET a = ${text} WHERE rowid = new.rowid; END`,
+      'INSERT INTO t VALUES(1, 2)',
+    ])
+      t.deepEqual(await compare(sql), [])
+    t.deepEqual(await compare('SELECT sum(length(a)), sum(length(b)) FROM t'), [[99_000n, 66_001n]])
+    t.true(loop.moved > 0)
+  })
