@@ -620,6 +620,7 @@ int dqlite_is_as_new(sqlite3_stmt* statement, unsigned likely_cookie) {
   const Vdbe* const program = (const Vdbe*)statement;
   sqlite3* const db = program->db;
   if (program->expired || db->nDb > 2 || db->aDb[1].pBt != 0) return 0;
+  if (program->btreeMask == 0 && program->nResColumn > 0) return 0;  // it may name a table that it does not need
   return dqlite_knows_schema(db, likely_cookie) && !IsOfOtherSchemas(program);
 }
 

@@ -166,8 +166,10 @@ test('a text that is prepared for each use is compiled once, and is as new each 
   const large = `SELECT 1 IN (${'?,'.repeat(3000)}?)`
   await use(large)
   t.is(await runs(large), undefined)
+  const opensNothing = 'SELECT 1 WHERE (SELECT x FROM a) IS NULL OR 1'
+  await use(opensNothing)
   await client.exec('DROP TABLE a')
-  t.is(await prepare(client, sql), '1 no such table: a')
+  for (const text of [sql, opensNothing]) t.is(await prepare(client, text), '1 no such table: a')
 })
 
 test('PREPARE: tails, empty statements, errors, and the limit of statements', async (t) => {
