@@ -24,6 +24,7 @@ extern "C" void dqlite_expire(sqlite3_stmt* statement);
 extern "C" void dqlite_expire_all(sqlite3* db);
 extern "C" void dqlite_expire_old_explain(sqlite3_stmt* statement);
 extern "C" int dqlite_uses_attached(sqlite3_stmt* statement);
+extern "C" int dqlite_counts_changes(sqlite3_stmt* statement);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" void dqlite_spare_journal(sqlite3_stmt* statement);
 extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, int ends_at_change, void (*run)(void*), void* argument);
@@ -504,7 +505,7 @@ void Statement::CloseAround(Outcome* result) {
         outcome = Outcome::kError;
         // SQLite has counted its rows, which it does not for a statement whose own commit fails.
         const Past now = connection->past();
-        if (changes_rows()) dqlite_set_changes(connection->db_, 0, now.total_changes - now.changes);
+        if (dqlite_counts_changes(handle_) != 0) dqlite_set_changes(connection->db_, 0, now.total_changes - now.changes);
       }
       break;
     }

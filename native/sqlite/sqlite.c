@@ -392,6 +392,9 @@ void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_
   db->nTotalChange = total_changes;
 }
 
+// A DROP TABLE does, too, where it deletes the rows first for the sake of foreign keys.
+int dqlite_counts_changes(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->changeCntOn; }
+
 // Of a statement that has failed and is not reset yet: OR FAIL, or RAISE(FAIL), keeps what came before.
 int dqlite_keeps_changes(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->errorAction == OE_Fail; }
 

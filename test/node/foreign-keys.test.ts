@@ -62,3 +62,13 @@ test('an index of an expression changes nothing about the keys of a row that is 
   await client.exec('CREATE TABLE of_no_key (name REFERENCES e (name))')
   t.is(await client.exec("INSERT INTO e VALUES (3, NULL, 'x')"), '3/1')
 })
+
+test('a DROP TABLE that a deferred key refuses on a worker has changed no rows', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec(`CREATE TABLE parent (id INTEGER PRIMARY KEY, x); CREATE TABLE child (id REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
+    INSERT INTO parent VALUES (1, zeroblob(70000)); INSERT INTO child VALUES (1)`)
+  t.regex(await client.exec('DROP TABLE parent'), /FOREIGN KEY/)
+  t.deepEqual((await client.query('SELECT changes(), total_changes()')).rows, [[0, 2]])
+})
