@@ -134,9 +134,10 @@ export class Calm {
     heal?.()
   }
 
-  /** It has missed the changes that made it, or those who are well, voters (decision 37, 7). */
+  /** A voter that has missed the changes that made it, or those who are well, voters (decision 37, 7). */
   #asksOnlyAbsent({ id, raft }: Machine): boolean {
-    if (raft === undefined) return false
+    const newest = newestOf(this.#cluster.machines)
+    if (raft === undefined || newest === undefined || !isVoter(newest.configuration, id)) return false
     const others = this.#cluster.machines.filter((one) => one.id !== id && !this.#absent.includes(one))
     return !isVoter(raft.configuration, id) || !others.some((one) => isVoter(raft.configuration, one.id))
   }
