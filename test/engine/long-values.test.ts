@@ -295,16 +295,16 @@ for (const [what, statements] of Object.entries(keptInTransaction))
 for (const encoding of ['UTF-16le', 'UTF-16be'])
   test(`a text that is long only in ${encoding} is not cut when its statement begins anew`, async (t) => {
     const { loop, compare } = twins(t)
-    const text = `'${'x'.repeat(33_000)}'`
+    const value = text(33_000)
     for (const sql of [
       `PRAGMA encoding = '${encoding}'`,
       'CREATE TABLE t(a)',
-      `INSERT INTO t VALUES(${text})`,
+      `INSERT INTO t VALUES(${value})`,
       'BEGIN',
-      `INSERT INTO t VALUES(${text})`,
+      `INSERT INTO t VALUES(${value})`,
       'COMMIT',
-      `ALTER TABLE t ADD b DEFAULT ${text}`,
-      `CREATE TRIGGER g AFTER INSERT ON t BEGIN UPDATE t SET a = ${text} WHERE rowid = new.rowid; END`,
+      `ALTER TABLE t ADD b DEFAULT ${value}`,
+      `CREATE TRIGGER g AFTER INSERT ON t BEGIN UPDATE t SET a = ${value} WHERE rowid = new.rowid; END`,
       'INSERT INTO t VALUES(1, 2)',
     ])
       t.deepEqual(await compare(sql), [])

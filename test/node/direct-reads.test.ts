@@ -197,11 +197,14 @@ test('not before all that its view shows is committed', async (t) => {
   server.replicator.auto = false
   const writer = await WireClient.open(server)
   writer.requestExec("UPDATE a SET x = 'new' WHERE id = 1")
-  await until(() => server.replicator.holds === 1)
+  await until(() => server.engine.find('test')!.speculative === 1)
   await client.exec('BEGIN IMMEDIATE')
+  const { holds } = server.replicator
   client.requestQuery(byId, 1)
-  await until(() => server.replicator.holds === 2 || client.peek() !== undefined)
-  t.is(client.peek(), undefined)
+  await until(() => server.replicator.holds > holds || server.engine.directRequests > 0)
+  t.deepEqual([server.engine.directRequests, client.peek()], [0, undefined])
+  server.replicator.commit()
+  t.like(await client.rows(), { rows: [['new']] })
 })
 
 for (const [sql, verb] of [

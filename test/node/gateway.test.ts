@@ -564,6 +564,20 @@ test('CONNECT among other requests hands the stream over with everything behind 
   peer!.socket.destroy()
 })
 
+test('after a CONNECT where only whole requests were awaited, a single byte arrives', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('BEGIN')
+  client.request({ type: 'connect', id: 7n, address: '127.0.0.1:7' })
+  await until(() => server.peers.length === 1)
+  let arrived = ''
+  server.peers[0]!.socket.on('data', (chunk: Buffer) => (arrived += chunk.toString())).resume()
+  client.send(Buffer.from('x'))
+  await until(() => arrived !== '')
+  t.is(arrived, 'x')
+})
+
 test('CONNECT among other requests is closed if it goes on behind its address', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())

@@ -45,8 +45,8 @@ async function prepare(client: WireClient, sql: string): Promise<number> {
   return answer.statementId
 }
 
-function query(client: WireClient, statementId: number): Promise<RowsAnswer | string> {
-  client.request({ type: 'query', schema: 1, databaseId: 0, statementId, params: encodeParameters([], 1) })
+function query(client: WireClient, statementId: number, ...values: number[]): Promise<RowsAnswer | string> {
+  client.request({ type: 'query', schema: 1, databaseId: 0, statementId, params: encodeParameters(values, 1) })
   return client.rows()
 }
 
@@ -204,15 +204,11 @@ test.serial('a read that loses its transaction without JavaScript is not run aga
   await writer.exec('CREATE TABLE sizes(n); INSERT INTO sizes VALUES(60000)')
   const sql = `SELECT length(max(${Array(400).fill('randomblob(n * ?1)').join()})) AS n FROM sizes`
   const id = await prepare(client, sql)
-  const read = (factor: number): Promise<RowsAnswer | string> => {
-    client.request({ type: 'query', schema: 1, databaseId: 0, statementId: id, params: encodeParameters([factor], 1) })
-    return client.rows()
-  }
   await client.exec('BEGIN')
-  for (let i = 0; i < 2; i++) t.like(await read(0), { rows: [[1]] })
+  for (let i = 0; i < 2; i++) t.like(await query(client, id, 0), { rows: [[1]] })
   t.is(server.engine.directRequests, 1)
   await writer.exec('UPDATE sizes SET n = 7')
-  t.regex((await read(1)) as string, noMemory)
+  t.regex((await query(client, id, 1)) as string, noMemory)
   t.regex(await client.exec('COMMIT'), /no transaction is active/)
-  t.like(await read(1), { rows: [[7]] })
+  t.like(await query(client, id, 1), { rows: [[7]] })
 })
