@@ -181,6 +181,7 @@ export async function torture(flags: TortureFlags): Promise<void> {
     throw new DqliteError('ABORTED', 'asked to end before anything was tested')
   }
   summarize(report, inWords(report.tally))
+  if (ending.signal.aborted) say(`ended early, as asked: ${report.phases} of ${phases} phases were begun`)
   if (report.anomalies.length > 0) {
     const again = [
       `--seed ${seed} ${'seconds' in length ? `--seconds ${length.seconds}` : `--faults ${length.faults}`} --nodes ${nodes}`,

@@ -205,7 +205,7 @@ async function openState(disk: FaultyDisk, where: string, counts: CrashCounts): 
     const opened = await openDataDirectory({
       dir: '/data',
       disk,
-      autoRecovery: true,
+      autoRecovery: false, // a loss of power leaves no damage
       logCacheBytesMax: 64 * 1024 * 1024,
       segmentBytes: 8192,
     })

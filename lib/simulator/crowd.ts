@@ -22,6 +22,7 @@ const callsEach = 6
 /** One call, and the operation of the history that it is. */
 class Call {
   readonly accesses: Access[] = []
+  #planned: readonly Access[] = []
 
   constructor(
     readonly client: Client,
@@ -49,13 +50,17 @@ class Call {
     for (let left = this.random.between(1, 3); left > 0; left--)
       if (this.random.chance(appendChance)) this.append()
       else this.accesses.push({ type: 'read', key: this.random.pick(this.keys), values: [] })
-    return this.accesses
+    this.#planned = [...this.accesses]
+    this.found([])
+    return this.#planned
   }
 
-  /** One list for each access. */
+  /** One list for each access that was answered so far. */
   found(lists: readonly (readonly number[])[]): void {
-    for (const [at, access] of this.accesses.entries())
-      if (access.type === 'read') this.accesses[at] = { ...access, values: lists[at]! }
+    this.accesses.length = 0
+    for (const [at, access] of this.#planned.entries())
+      if (access.type === 'append') this.accesses.push(access)
+      else if (at < lists.length) this.accesses.push({ ...access, values: lists[at]! })
   }
 
   saw(key: number, values: readonly number[]): void {
@@ -96,6 +101,7 @@ async function transaction(
     for (const access of accesses) {
       if (access.type === 'append') await tx.exec(appendSql, [access.key, tokenOf(access.value)])
       lists.push(access.type === 'read' ? await readList(tx, access.key, sql) : [])
+      call.found(lists)
       for (const value of lists.at(-1)!) if (!isOwn(accesses, value)) call.watch.onSeen(value)
       if (!onlyReads && call.random.chance(0.15)) await refused(tx.transaction((inner) => fail(inner, call)))
       await call.dawdle()

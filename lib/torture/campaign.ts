@@ -175,6 +175,7 @@ export class Campaign {
         if (!hasRecovered) return false
       }
       if (signal?.aborted === true) return false
+      if (this.#nemeses.length > 0 && !(await this.#restartAll(cluster))) return false
       await this.#lookAgain(cluster)
       return true
     } finally {
@@ -234,6 +235,19 @@ export class Campaign {
     if (found.length > 0) await this.#keep(played)
     else this.#held.push(played)
     return hasRecovered
+  }
+
+  /** Members answer from memory: only a start shows what they have written. False if the cluster did not come back. */
+  async #restartAll(cluster: TortureCluster): Promise<boolean> {
+    this.#options.say('kill -9 of all, and another look')
+    try {
+      await Promise.all(cluster.members.map((member) => cluster.kill(member)))
+      await cluster.heal()
+      return true
+    } catch (error) {
+      this.#report([anomalyOf(error)])
+      return false
+    }
   }
 
   /** At what earlier phases left behind: later ones must not have changed it. */

@@ -33,6 +33,7 @@ export interface Span {
 }
 
 export interface Operation extends Span {
+  /** Of its last run, and no read that was not answered. */
   readonly accesses: Access[]
 }
 
@@ -67,12 +68,33 @@ const describe = (operation: Operation): string =>
  *   … -realtime                          with rt as well: a serial order exists, but not in real time
  */
 export function findAnomalies(operations: readonly Operation[]): Anomaly[] {
-  const history = new History(operations)
+  const internal = operations.flatMap(findInternal)
+  if (internal.length > 0) return internal
+  const history = new History(operations.flatMap(withReadsApart))
   for (const find of [findInReads, findInLists, findLost, findInOrder]) {
     const found = find(history)
     if (found.length > 0) return found
   }
   return []
+}
+
+/**
+ * A program acts on what it reads before it knows how its transaction ends (opacity). So what one that is not done has seen of
+ * others counts as a transaction of its own, which is. It keeps these reads as well, in case it turns out to be committed.
+ */
+function withReadsApart(operation: Operation): Operation[] {
+  if (operation.outcome === 'done') return [operation]
+  const own = new Set(operation.accesses.flatMap((one) => (one.type === 'append' ? [one.value] : [])))
+  const accesses = operation.accesses.map((one) =>
+    one.type === 'read' ? { ...one, values: one.values.filter((value) => !own.has(value)) } : one,
+  )
+  const reads = accesses.filter(({ type }) => type === 'read')
+  if (reads.length === 0) return [operation]
+  const { client, began, ended = Infinity } = operation
+  return [
+    { ...operation, accesses },
+    { client: `the reads of ${client}`, began, ended, outcome: 'done', accesses: reads },
+  ]
 }
 
 class History {
@@ -106,8 +128,6 @@ const appendsOf = ({ accesses }: Operation, key: number): number[] =>
 
 function findInReads({ done, writers, lists }: History): Anomaly[] {
   const found: Anomaly[] = []
-  for (const operation of done) found.push(...findInternal(operation))
-  if (found.length > 0) return found
   const places = new Map<number, number>()
   for (const [key, values] of lists) {
     for (const [at, value] of values.entries()) {
@@ -272,7 +292,6 @@ function findInOrder({ operations, lists, writers, seen }: History): Anomaly[] {
       if (last !== undefined) add('ww', writers.get(last), operation)
     }
   for (const operation of nodes) {
-    if (operation.outcome !== 'done') continue
     for (const access of operation.accesses) {
       if (access.type === 'append') continue
       const list = lists.get(access.key) ?? []

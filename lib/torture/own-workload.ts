@@ -4,6 +4,7 @@
  */
 import { existsSync } from 'node:fs'
 import { pathToFileURL } from 'node:url'
+import { inspect } from 'node:util'
 import type { Client } from '../client/client.js'
 import { DqliteError } from '../errors.js'
 import type { Anomaly, Span } from './list-append.js'
@@ -77,7 +78,9 @@ class OwnWorkload extends Recording<OwnCall> implements TortureWorkload {
     // None is running any more.
     const steps = this.calls.map(({ id, outcome, result }) => ({ id, outcome, result }) as TortureStep)
     try {
-      if ((await this.#module.check(client, steps)) === false) found.push(broken('check', 'it returned false'))
+      const verdict = await this.#module.check(client, steps)
+      // SQL says no with 0 or NULL.
+      if (verdict !== undefined && !verdict) found.push(broken('check', `it returned ${inspect(verdict)}`))
     } catch (error) {
       found.push(broken('check', error))
     }

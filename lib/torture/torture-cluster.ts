@@ -17,6 +17,8 @@ import type { SmallDisk, WrongClock, WrongClocks } from './surroundings.js'
 const networkLatencyNs = 40_000_000
 /** Small, so that members that were away are sent snapshots. */
 const snapshotFlags = ['--snapshot-threshold', '256', '--snapshot-trailing', '256']
+/** No nemesis damages files: a member that finds damage has done it itself, and must not cover it up. */
+const noRepairFlags = ['--auto-recovery', '0']
 /** For who is the oldest member when it starts. With early checkpoints: pages leave memory at those. */
 const pagesOnDiskFlags = ['--set', 'databaseMemoryBytesMax=0', '--set', 'checkpointFrames=50']
 const adminTimeoutMs = 5_000
@@ -155,7 +157,12 @@ export class TortureCluster {
   /** Starts the process unless it runs. False if it does not start: a death, unless its disk is full. */
   async revive(member: Member): Promise<boolean> {
     if (member.node !== undefined && !member.node.hasEnded) return true
-    const flags = [...member.site.flags, ...snapshotFlags, ...(member === this.members[0] ? pagesOnDiskFlags : [])]
+    const flags = [
+      ...member.site.flags,
+      ...snapshotFlags,
+      ...noRepairFlags,
+      ...(member === this.members[0] ? pagesOnDiskFlags : []),
+    ]
     try {
       const node = await NodeProcess.start({
         id: member.id,

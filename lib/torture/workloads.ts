@@ -40,7 +40,6 @@ const explainedByFaults: ReadonlySet<DqliteError['code']> = new Set([
   'CONNECTION_LOST',
   'TIMEOUT',
   'ABORTED',
-  'CLOSED',
 ] as const)
 
 export const isInexplicable = ({ code }: DqliteError): boolean => !explainedByFaults.has(code)
@@ -133,13 +132,15 @@ class AppendWorkload extends Recording<Operation> implements TortureWorkload {
   async #run(worker: Worker, plan: readonly Access[]): Promise<void> {
     const { client, chance } = worker
     const isRead = plan.every(({ type }) => type === 'read')
-    const call: Operation = { ...this.span(worker), accesses: [...plan] }
+    const call: Operation = { ...this.span(worker), accesses: [] }
     const mode = isRead || chance.happens(0.2) ? 'deferred' : 'immediate'
     await this.record(call, isRead, () =>
       client.transaction(
         async (tx) => {
-          for (const [i, access] of plan.entries()) {
+          call.accesses.length = 0
+          for (const access of plan) {
             if (access.type === 'append') {
+              call.accesses.push(access)
               const { key, value } = access
               await tx.exec(
                 "INSERT INTO list VALUES (?, ?) ON CONFLICT DO UPDATE SET elements = elements || ' ' || excluded.elements",
@@ -148,7 +149,7 @@ class AppendWorkload extends Recording<Operation> implements TortureWorkload {
               continue
             }
             const [row] = await tx.query('SELECT elements FROM list WHERE key = ?', [access.key], { rowMode: 'array' })
-            call.accesses[i] = { ...access, values: row === undefined ? [] : String(row[0]).split(' ').map(Number) }
+            call.accesses.push({ ...access, values: row === undefined ? [] : String(row[0]).split(' ').map(Number) })
           }
         },
         { mode },
@@ -313,6 +314,8 @@ class SetWorkload extends Recording<SetCall> implements TortureWorkload {
 
 // ------------------------------------------------------------------------------------------------ unique ids
 
+const takerOf = ({ client, began }: Span): string => `${client} at ${began}`
+
 class UniqueIdsWorkload extends Recording<NewId> implements TortureWorkload {
   async setUp(client: Client): Promise<void> {
     await client.exec('CREATE TABLE taken (id INTEGER PRIMARY KEY AUTOINCREMENT, taker TEXT NOT NULL)')
@@ -321,7 +324,7 @@ class UniqueIdsWorkload extends Recording<NewId> implements TortureWorkload {
   async step(worker: Worker): Promise<void> {
     const call: NewId = this.span(worker)
     await this.record(call, false, async () => {
-      const { lastInsertRowid } = await worker.client.exec('INSERT INTO taken (taker) VALUES (?)', [worker.name])
+      const { lastInsertRowid } = await worker.client.exec('INSERT INTO taken (taker) VALUES (?)', [takerOf(call)])
       call.id = Number(lastInsertRowid)
     })
   }
@@ -330,13 +333,14 @@ class UniqueIdsWorkload extends Recording<NewId> implements TortureWorkload {
   protected async judgeHistory(worker: Worker): Promise<Anomaly[]> {
     const rows = await worker.client.query('SELECT id, taker FROM taken', [], { rowMode: 'array' })
     const takers = new Map(rows.map(([id, taker]) => [Number(id), String(taker)]))
-    const lost = this.calls.find(({ outcome, id, client }) => outcome === 'done' && takers.get(id!) !== client)
+    const lost = this.calls.find((call) => call.outcome === 'done' && takers.get(call.id!) !== takerOf(call))
     const found = checkUniqueIds(this.calls)
     if (lost !== undefined)
       found.push({ name: 'lost-id', text: `${lost.id!} was given to ${lost.client} and is not there` })
-    const rowsMax = this.calls.filter(({ outcome }) => outcome !== 'none').length
-    if (rows.length > rowsMax)
-      found.push({ name: 'unwritten', text: `${rows.length} ids are taken, by ${rowsMax} calls that have not failed` })
+    const entitled = new Set(this.calls.filter(({ outcome }) => outcome !== 'none').map(takerOf))
+    const surplus = [...takers.values()].find((taker) => !entitled.delete(taker))
+    if (surplus !== undefined)
+      found.push({ name: 'unwritten', text: `the call of ${surplus} has an id though it failed, or has two` })
     return found
   }
 }

@@ -3,7 +3,7 @@
  * what tells of it is kept.
  */
 import test, { type ExecutionContext } from 'ava'
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { DqliteError } from '../../lib/errors.js'
 import { Campaign, type CampaignOptions, type Report } from '../../lib/torture/campaign.js'
@@ -15,18 +15,18 @@ const run = (t: ExecutionContext, ...named: Named[]) => runWith(t, {}, named)
 
 type Named = readonly [string, () => TortureWorkload]
 
-async function runWith(t: ExecutionContext, seams: Pick<CampaignOptions, 'patienceMs'>, named: readonly Named[]) {
+async function runWith(t: ExecutionContext, seams: Partial<CampaignOptions>, named: readonly Named[]) {
   const dir = temporaryDirectory(t)
   const said: string[] = []
   const options = { dir, seed: 1, nodes: 1, length: { seconds: 0.2 * named.length }, phases: named.length, flags: [] }
   const report: Report = await new Campaign(
     {
       ...options,
-      ...seams,
       workloads: new Map(named),
       nemeses: [],
       networks: ['proxy'],
       say: (line) => void said.push(line),
+      ...seams,
     },
     { clocks: undefined, canMount: false, missing: new Map() },
   ).run()
@@ -141,6 +141,37 @@ test.serial('ids that no call has taken are an anomaly', async (t) => {
   t.deepEqual(names(report), ['unwritten'])
 })
 
+test.serial('so is that of a call which is said to have failed, however many are in doubt', async (t) => {
+  const workload = workloads.ids()
+  const judge = workload.judge.bind(workload)
+  workload.judge = async (worker) => {
+    await workload.step(worker)
+    workload.calls.at(-1)!.outcome = 'none'
+    const client = { exec: () => Promise.reject(new DqliteError('LEADERSHIP_LOST', 'planted')) }
+    await workload.step({ ...worker, client: client as never })
+    return judge(worker)
+  }
+  t.deepEqual(names((await run(t, ['denied', () => workload])).report), ['unwritten'])
+})
+
+test.serial(
+  'a damaged log is an anomaly, though no nemesis restarts its member and others have the entries',
+  async (t) => {
+    const dir = temporaryDirectory(t)
+    const workload = workloads.ids()
+    workload.judge = () => {
+      const file = path.join(dir, 'proxy', 'n3', 'data', 'open-1')
+      const beginning = readFileSync(file).subarray(0, 32)
+      writeFileSync(file, beginning.fill('X', 8, 16), { flag: 'r+' }) // the checksums of the first batch
+      return Promise.resolve([])
+    }
+    const flags = ['--snapshot-threshold', '8192', '--snapshot-trailing', '8192']
+    const { report } = await runWith(t, { dir, nodes: 3, nemeses: ['reset'], flags }, [['rot', () => workload]])
+    t.deepEqual(names(report), ['unavailable', 'node-died'])
+    t.regex(report.anomalies[1]!.text, /^n3 does not start: .*open-1/)
+  },
+)
+
 test.serial('an internal error is an anomaly, though the member goes on and no call fails', async (t) => {
   const program = `
     import { encodeResponse } from '${import.meta.resolve('../../lib/codec/client-protocol.js')}'
@@ -153,7 +184,7 @@ test.serial('an internal error is an anomaly, though the member goes on and no c
   t.regex(report.anomalies[0]!.text, /^n1: TypeError: a mistake/)
 })
 
-for (const code of ['BAD_RESPONSE', 'IO_ERROR', 'MALFORMED'] as const)
+for (const code of ['BAD_RESPONSE', 'IO_ERROR', 'MALFORMED', 'CLOSED'] as const)
   test.serial(`no fault explains ${code}`, async (t) => {
     const workload = workloads.ids()
     const step = workload.step.bind(workload)

@@ -35,6 +35,11 @@ const good: Readonly<Record<string, readonly Operation[]>> = {
   'a transaction that read a list, appended to it, and saw what it appended to another': [
     done(1, 2, read(2), append(2, 20), append(1, 10), read(1, 10)),
   ],
+  'transactions that saw their own appends, and were not committed': [
+    failed(1, append(1, 10), read(1, 10)),
+    unknown(3, read(1), append(1, 11), read(1, 11)),
+    done(5, 6, append(1, 12), read(1, 12)),
+  ],
   'a transaction that appends twice to one list': [
     done(1, 2, append(1, 10), append(1, 11)),
     done(3, 4, read(1, 10, 11)),
@@ -55,6 +60,22 @@ const bad: Readonly<Record<string, { readonly named: string; readonly history: r
   'a transaction that does not see its own append': {
     named: 'internal',
     history: [done(1, 2, append(1, 10), read(1))],
+  },
+  'a failed transaction that does not see its own append': {
+    named: 'internal',
+    history: [failed(1, append(1, 10), read(1))],
+  },
+  'a dirty read by a transaction that fails, too': {
+    named: 'G1a',
+    history: [failed(1, append(1, 10)), failed(3, append(1, 11), read(1, 10, 11))],
+  },
+  'a stale read by a transaction that fails': {
+    named: 'G-single-realtime',
+    history: [done(1, 2, append(1, 10)), failed(3, read(1)), done(5, 6, read(1, 10))],
+  },
+  'a transaction of unknown outcome that was committed though what it had read was changed': {
+    named: 'G-single',
+    history: [done(1, 6, append(1, 10)), unknown(3, read(1), append(1, 11)), done(7, 8, read(1, 10, 11))],
   },
   'a list that changes between two reads of a transaction': {
     named: 'internal',

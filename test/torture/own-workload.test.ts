@@ -47,9 +47,9 @@ test('an invariant that does not hold fails the run, which keeps what the steps 
   t.is(status, 1)
 })
 
-test('so does a check that returns false, in CommonJS too', async (t) => {
-  const { status, stdout } = await torture(t, 'module.exports = { setUp() {}, step() {}, check: () => false }', 'a.cjs')
-  t.regex(stdout, /^ +invariant: check: it returned false$/m)
+test('so does a check that returns the false of SQL, in CommonJS too', async (t) => {
+  const { status, stdout } = await torture(t, 'module.exports = { setUp() {}, step() {}, check: () => 0 }', 'a.cjs')
+  t.regex(stdout, /^ +invariant: check: it returned 0$/m)
   t.is(status, 1)
 })
 

@@ -64,7 +64,7 @@ test.serial('Ctrl-C ends a run early, and nothing is wrong', async (t) => {
   const [status] = await ended
   t.log(said.stdout)
   t.is(said.stderr, '')
-  t.regex(said.stdout, /^anomalies +none$/m)
+  t.regex(said.stdout, /^anomalies +none\nended early, as asked: [12] of 2 phases/m)
   t.is(status, 0)
 })
 
