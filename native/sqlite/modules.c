@@ -35,15 +35,21 @@ static int CopyRank(Fts5Config* settings, Fts5Cursor* cursor, sqlite3_value* giv
   return rc;
 }
 
-// For 'rebuild' and 'delete-all'. FTS5 stores the version of its settings that it remembers, perhaps none: the next change would
-// get a number that other connections know already. An index that cannot be read is what these commands are for.
-static int EmptyIndex(Fts5Storage* storage) {
+// With the version that the index has for them. An index that cannot be read is no failure here: it may be about to be rebuilt.
+static int LoadStoredSettings(Fts5Storage* storage) {
   char** const message = storage->pConfig->pzErrmsg;
   storage->pConfig->pzErrmsg = 0;
   const int rc = sqlite3Fts5IndexLoadConfig(storage->pIndex);
   storage->pConfig->pzErrmsg = message;
   fts5IndexCloseReader(storage->pIndex);
-  if (IsFromOutside(storage->pConfig->db, rc)) return rc;
+  return IsFromOutside(storage->pConfig->db, rc) ? rc : SQLITE_OK;
+}
+
+// For 'rebuild' and 'delete-all'. FTS5 stores the version of its settings that it remembers, perhaps none: the next change would
+// get a number that other connections know already.
+static int EmptyIndex(Fts5Storage* storage) {
+  const int rc = LoadStoredSettings(storage);
+  if (rc != SQLITE_OK) return rc;
   storage->pConfig->iCookie++;  // the format is a setting, too, and goes back to that without 'secure-delete'
   return (sqlite3Fts5StorageDeleteAll)(storage);
 }
@@ -66,6 +72,23 @@ static void LoadSkipListOf(int page, Fts5Index* index, Fts5SegIter* rows) {
   if (rows->iTermLeafPgno == page) (fts5SegIterLoadDlidx)(index, rows);
 }
 
+// With detail=none a row that has kept a word through an UPDATE is its number, 0 ("deleted") and 0 ("and there again").
+// 'secure-delete' would count these two to the number, and so take the next row; and it would say "deleted" with 1, as in other tables.
+static void EraseMention(Fts5Index* index, Fts5SegIter* row) {
+  const int has_marks = row->bDel && index->pConfig->eDetail == FTS5_DETAIL_NONE;
+  if (has_marks && row->nPos == 0) return;  // only the first
+  if (has_marks) row->iLeafOffset -= 2;
+  (fts5DoSecureDelete)(index, row);
+  if (!has_marks) return;
+  const i64 page = FTS5_SEGMENT_ROWID(row->pSeg->iSegid, row->iLeafPgno);
+  Fts5Data* const leaf = fts5LeafRead(index, page);
+  if (leaf != 0 && row->iLeafOffset < leaf->szLeaf) {
+    leaf->p[row->iLeafOffset] = 0;
+    fts5DataWrite(index, page, leaf->p, leaf->nn);
+  }
+  fts5DataRelease(leaf);
+}
+
 // 'secure-delete' removes only the newest mention of a row, and an older one would count again: so it begins with one segment.
 static int UpdateBesideSecureDelete(sqlite3_vtab* given, int count, sqlite3_value** values, sqlite3_int64* rowid) {
   Fts5FullTable* const table = (Fts5FullTable*)given;
@@ -74,7 +97,9 @@ static int UpdateBesideSecureDelete(sqlite3_vtab* given, int count, sqlite3_valu
   const int is_switch = sqlite3_value_type(values[0]) == SQLITE_NULL &&
                         sqlite3_stricmp("secure-delete", (const char*)sqlite3_value_text(values[command])) == 0 &&
                         sqlite3_value_numeric_type(values[command + 1]) == SQLITE_INTEGER;
-  int rc = is_switch ? LoadAllSettings(settings, settings->iCookie) : SQLITE_OK;
+  // After a rollback FTS5 would load them under the version that was rolled back, which another connection's next change gets.
+  int rc = settings->pgsz == 0 ? LoadStoredSettings(table->pStorage) : SQLITE_OK;
+  if (rc == SQLITE_OK && is_switch) rc = LoadAllSettings(settings, settings->iCookie);
   if (rc == SQLITE_OK && is_switch && sqlite3_value_int(values[command + 1]) > 0 && !settings->bSecureDelete) {
     fts5TripCursors(table);
     rc = sqlite3Fts5StorageOptimize(table->pStorage);

@@ -157,6 +157,9 @@ static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoi
 #define fts5SegIterLoadDlidx(...) DQLITE_SKIP_LIST_##__VA_ARGS__)
 #define DQLITE_SKIP_LIST_Fts5Index (fts5SegIterLoadDlidx)(Fts5Index
 #define DQLITE_SKIP_LIST_p LoadSkipListOf(iPg, p
+#define fts5DoSecureDelete(...) DQLITE_ERASE_##__VA_ARGS__)
+#define DQLITE_ERASE_Fts5Index (fts5DoSecureDelete)(Fts5Index
+#define DQLITE_ERASE_p EraseMention(p
 struct Fts5Config;
 struct Fts5Index;
 struct Fts5SegIter;
@@ -168,6 +171,7 @@ static int CopyRank(struct Fts5Config* settings, struct Fts5Cursor* cursor, stru
 static int EmptyIndex(struct Fts5Storage* storage);
 static void SkipUnlessEmptied(struct Fts5Index* index, struct Fts5SegIter* rows, int page);
 static void LoadSkipListOf(int page, struct Fts5Index* index, struct Fts5SegIter* rows);
+static void EraseMention(struct Fts5Index* index, struct Fts5SegIter* row);
 // And for short_values.c.
 #define sqlite3BtreeInsert(...) DQLITE_INSERT_##__VA_ARGS__)
 #define DQLITE_INSERT_BtCursor (sqlite3BtreeInsert)(BtCursor

@@ -23,6 +23,14 @@ for (const detail of ['detail=full', 'detail=column', 'detail=none']) {
     t.is(await count('apple'), 1001)
   })
 
+  test(`${detail}: secure-delete takes the rows that an UPDATE had left a word before, and no others`, async (t) => {
+    const { db, count } = await start(t, detail)
+    await db.exec("UPDATE f SET a = a || ' pie' WHERE rowid % 2 = 0")
+    await db.exec(`${secure}; DELETE FROM f WHERE rowid % 5 = 0`)
+    t.deepEqual([await count('apple'), await count('cherry'), await count('pie')], [800, 800, 800])
+    t.like(await db.query('PRAGMA integrity_check'), [{ integrity_check: 'ok' }])
+  })
+
   test(`${detail}: a word does not get the rows of the next one by secure-delete`, async (t) => {
     const { db, count } = await start(t, detail)
     await db.exec(`${secure}; DELETE FROM f WHERE rowid BETWEEN 500 AND 1000`)
@@ -40,6 +48,16 @@ for (const detail of ['detail=full', 'detail=column', 'detail=none']) {
     t.is(await count('secret'), 0)
   })
 }
+
+test('a connection that has rolled a setting back learns of the next one that another stores', async (t) => {
+  const nodes = await startNodes(t, 1)
+  const [one, other] = [clientOf(t, nodes), clientOf(t, nodes)]
+  await one.exec("CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES ('secret'), ('x')")
+  await one.exec(`BEGIN; ${secure}; ROLLBACK; INSERT OR IGNORE INTO f (rowid, a) VALUES (1, 'x')`)
+  await other.exec(secure)
+  await one.exec('DELETE FROM f WHERE rowid = 1')
+  t.deepEqual(await other.query("SELECT id FROM f_data WHERE instr(block, 'secret')"), [])
+})
 
 test('with tokendata a word that is absent behind a frequent one is no damage', async (t) => {
   const { db, count } = await start(t, 'tokendata=1')
