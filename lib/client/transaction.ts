@@ -29,7 +29,7 @@ import { Deadline, nothingHappened } from './deadline.js'
 import { refuseForeignKeysOff } from './session-state.js'
 import { leaderLost } from './pool.js'
 import { sqliteRow, type PreparedText, type Session } from './session.js'
-import { firstWord } from './sql-text.js'
+import { firstWord, writesRows } from './sql-text.js'
 
 /** SQLite's: when the write lock is taken. `immediate`: at BEGIN. `deferred`: at the first write. */
 export type TransactionMode = 'deferred' | 'immediate' | 'exclusive'
@@ -60,6 +60,11 @@ const isWrongType = ({ wire }: DqliteError): boolean =>
 
 /** A savepoint that is not there, or a later statement of the same text. */
 const isOfText = ({ code }: DqliteError): boolean => code === 'SQLITE_ERROR' || code.startsWith('SQLITE_CONSTRAINT')
+
+const rolledBackBy = (cause: DqliteError): DqliteError =>
+  new DqliteError('SQLITE_ERROR', `a failed statement has rolled the whole transaction back: ${cause.message}`, {
+    cause,
+  })
 
 /** The session of a running transaction, shared by the transactions nested in it. */
 export class Pinned {
@@ -200,6 +205,8 @@ export class Pinned {
     } catch (error) {
       // NOT_FOUND: the server lost its leadership and regained it, the transaction went with the first.
       if (error instanceof DqliteError && error.code === 'NOT_FOUND') throw this.#judge(error)
+      if (this.#suspicion && messageOf(error) === 'cannot commit - no transaction is active')
+        throw rolledBackBy(this.#suspicion)
       if (error instanceof DqliteError) this.#own.add(error)
       throw error
     } finally {
@@ -263,7 +270,6 @@ export class Pinned {
 
   /** BEGIN fails inside a transaction; where it does not, there was none left. */
   async #verify(deadline: Deadline): Promise<void> {
-    const cause = this.#suspicion
     try {
       await execOn(this.session, 'BEGIN', [], this.options.rowDefaults, deadline)
     } catch (error) {
@@ -271,11 +277,7 @@ export class Pinned {
       this.#suspicion = undefined
       return
     }
-    this.failure = new DqliteError(
-      'SQLITE_ERROR',
-      `a failed statement has rolled the whole transaction back: ${cause?.message ?? ''}`,
-      { cause },
-    )
+    this.failure = rolledBackBy(this.#suspicion!)
     throw this.failure
   }
 
@@ -284,11 +286,18 @@ export class Pinned {
     const error = this.#judge(cause)
     if (this.failure || !(error instanceof DqliteError) || call.sql === undefined) return error
     if (!isOfText(error)) this.#doomIfEndsNested(call, error)
-    const shown = withOutcome(isWrongType(error) || error.wire === sqliteRow ? doneInPart(error) : error, call)
+    const shown = withOutcome(this.#mayHaveKeptRows(error, call.sql) ? doneInPart(error) : error, call)
     if (shown.outcome !== 'unknown') return shown
     const [doubtful, plain] = [shown.message, error.message]
     this.#doubts.set(shown, { certain: nothingHappened(error), reword: (text) => text.replace(doubtful, () => plain) })
     return shown
+  }
+
+  /** Plain SQLite does not undo a write that fails in `json_each` or `sum()`, and only words tell that from a typing error. */
+  #mayHaveKeptRows(error: DqliteError, sql: string): boolean {
+    if (isWrongType(error) || error.wire === sqliteRow) return true
+    const isOfValue = error.wire === errorKinds.SQLITE_ERROR.wire || error.wire === errorKinds.TOO_BIG.wire
+    return isOfValue && !this.session.replicatesQueries && writesRows(sql)
   }
 
   /** Query builders nest by these, and go on if they fail: what was to be undone would be committed. */

@@ -698,6 +698,16 @@ test('nothing is committed behind a batch that has rolled its whole transaction 
   t.deepEqual(await valuesIn(db), [])
 })
 
+test('the COMMIT behind a failure that was caught says what has rolled the transaction back', async (t) => {
+  const db = await open(t)
+  const call = db.transaction(async (tx) => {
+    await tx.exec(insertOf(1))
+    t.like(await t.throwsAsync(tx.exec('INSERT INTO nowhere VALUES (1)')), { outcome: 'none' })
+    await t.throwsAsync(tx.exec(insertOf(1, 'ROLLBACK')))
+  })
+  t.like(await t.throwsAsync(call, { message: /rolled the whole transaction back: UNIQUE/ }), { outcome: 'none' })
+})
+
 test('the rowids of a batch are as its option says, in a transaction too', async (t) => {
   const db = await open(t)
   t.like(await db.transaction((tx) => tx.batch([insertOf(1)], { integers: 'bigint' })), [{ lastInsertRowid: 1n }])

@@ -502,6 +502,17 @@ test('so is a query that has failed behind the rows that were read, of which a C
   t.is(server.asked('INSERT b'), 0)
 })
 
+test('a write that fails at a value may have left rows, if C dqlite leads, until the rollback', async (t) => {
+  const server = await fakeServer(t)
+  failing(server, 'INSERT a', 1, (connection) => connection.fail(1, 'malformed JSON'))
+  const call = clientOf(t, [server]).transaction(async (tx) => {
+    const error = await failure(t, tx.exec('INSERT a'))
+    t.is(error.outcome, 'unknown')
+    throw error
+  })
+  t.like(await failure(t, call), { message: 'malformed JSON', outcome: 'none' })
+})
+
 test('a statement that merely failed leaves the transaction usable', async (t) => {
   const server = await fakeServer(t)
   failing(server, 'INSERT a', 1, (connection) => connection.fail(2067, 'UNIQUE constraint failed: t.a'))
