@@ -14,7 +14,7 @@ import { chart } from './report/chart.js'
 import { mergeReports, type Report } from './report/measurement.js'
 import { readReport, recordReport } from './report/record.js'
 import { terminalTable, yardstick } from './report/table.js'
-import { furtherParts, parts, Suite, type Part, type Systems } from './suite.js'
+import { furtherParts, parts, quickParts, Suite, type Part, type Systems } from './suite.js'
 
 const systemNames = ['ours', 'c', 'etcd', 'rqlite', 'sqlite', 'disk'] as const
 type SystemName = (typeof systemNames)[number]
@@ -164,7 +164,14 @@ async function bench(flags: Flags): Promise<void> {
   const machine = await describeMachine(dir)
   say(Object.values(machine).join(', '))
   const beganAt = new Date()
-  const suite = new Suite(systems, { dir, only: flags.only ?? parts, isQuick, rounds, seconds, progress })
+  const suite = new Suite(systems, {
+    dir,
+    only: flags.only ?? (isQuick ? quickParts : parts),
+    isQuick,
+    rounds,
+    seconds,
+    progress,
+  })
   const groups = await suite.run()
   if (process.stderr.isTTY) process.stderr.write('\r\x1b[K')
   const left = suite.leftOut.map((what) => `${what}: no time was left`)
@@ -204,11 +211,13 @@ async function main(): Promise<number> {
   return 0
 }
 
-for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
-  process.on(signal, () => {
-    if (cleanUp.isEnding) return
-    void cleanUp.end().finally(() => process.exit(130))
-  })
+function endEarly(status: number): void {
+  if (!cleanUp.isEnding) void cleanUp.end().finally(() => process.exit(status))
+}
+
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => endEarly(130))
+// Nobody reads on, as behind `| head`: the clusters and their data must not stay.
+for (const output of [process.stdout, process.stderr]) output.on('error', () => endEarly((process.exitCode = 141)))
 
 try {
   process.exitCode = await main()

@@ -55,6 +55,8 @@ const loadParts = [
   'heavy',
 ] as const
 export const parts = [...loadParts, 'fill', 'failover', 'handover'] as const
+/** Of the kinds of transactions only one: on a slow machine the others would take the time of failover and handover. */
+export const quickParts = parts.filter((part) => !['batch', 'deferred', 'reading'].includes(part))
 /** Only when they are asked for by name: they take minutes, and C dqlite takes no part. */
 export const furtherParts = ['growth', 'loop', 'settings', 'followers', 'paging', 'tls'] as const
 export type Part = (typeof parts)[number] | (typeof furtherParts)[number]
