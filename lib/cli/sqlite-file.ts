@@ -38,6 +38,23 @@ const computedIndexesQuery = `SELECT i.name FROM sqlite_master t, pragma_index_l
 const indexDiffers =
   /^row \d+ (?:missing|values differ) from index (.*)$|^index (.*) stores an imprecise floating-point /s
 
+/**
+ * Declares every tree of the file an index that promises nothing, of a new table. SQLite then checks pages, cells, overflow chains and
+ * the free list without a function or collation. Never committed.
+ */
+const asBareTrees = [
+  'BEGIN',
+  'PRAGMA writable_schema = ON',
+  'CREATE TABLE sqlite_trees (a)',
+  "UPDATE sqlite_master SET rowid = -1 WHERE name = 'sqlite_trees'", // before its indexes
+  'DELETE FROM sqlite_master WHERE NOT ifnull(rootpage, 0)',
+  `UPDATE sqlite_master SET type = 'index', name = 'tree' || rowid, tbl_name = 'sqlite_trees',
+    sql = 'CREATE INDEX tree' || rowid || ' ON sqlite_trees (a) WHERE a' WHERE rowid >= 0`,
+  'PRAGMA writable_schema = RESET',
+]
+
+const literal = (text: string): string => `'${text.replaceAll("'", "''")}'`
+
 export class SqliteFile {
   readonly #engine: Engine
   #connection: Connection
@@ -101,8 +118,8 @@ export class SqliteFile {
   }
 
   /**
-   * What SQLite finds wrong with it; undefined: nothing. A table whose schema needs what only the members have is walked
-   * through, and not compared with its indexes; one that is stored in the order of their collation cannot even be that.
+   * What SQLite finds wrong with it; undefined: nothing. A table whose schema needs what only the members have is not compared
+   * with its indexes; of one that is stored in the order of their collation only the pages are checked, not the rows.
    *
    * A function of theirs that has the name of one of SQLite's is not missed here: SQLite takes its own, and finds an index
    * damaged, or the schema. So if anything is found, `membersFunctions` is asked for their rows of `functionsQuery`.
@@ -175,21 +192,42 @@ export class SqliteFile {
       tables.push(row)
     for (const [table, rootPage, sql] of tables) {
       const name = String(table)
-      const alone = await this.#check(`PRAGMA integrity_check('${name.replaceAll("'", "''")}')`)
+      const alone = await this.#check(`PRAGMA integrity_check(${literal(name)})`)
       if (alone === undefined || (vague.test(alone) && mayNeedMore.test(String(sql)))) continue
       if (!needsMore.test(alone)) return vague.test(alone) ? `table ${name}: ${alone}` : alone
       if (rootPage === 0n) continue // virtual: what it stores is in tables of its own
-      const problem = await this.#check(`SELECT 'ok' FROM ${quoted(name)} NOT INDEXED GROUP BY 1`)
+      const problem = await this.#checkRecords(name)
       if (problem !== undefined && !needsMore.test(problem)) return problem
     }
-    return undefined
+    return this.#checkTrees()
+  }
+
+  /** To tell the types of a row SQLite reads all of its header, and compares that with its length. */
+  async #checkRecords(table: string): Promise<string | undefined> {
+    const types: string[] = []
+    for await (const [, name, , , , , hidden] of this.rows(`PRAGMA table_xinfo(${literal(table)})`))
+      if (hidden !== 2n) types.push(`typeof(${quoted(String(name))})`)
+    return this.#check(`SELECT 'ok' FROM ${quoted(table)} NOT INDEXED WHERE 'none' IN (${types.join()})`)
+  }
+
+  async #checkTrees(): Promise<string | undefined> {
+    const connection = this.#engine.database('file').connect()
+    try {
+      for (const sql of asBareTrees) {
+        const problem = await this.#check(sql, connection)
+        if (problem !== undefined) return problem
+      }
+      return await this.#check('PRAGMA quick_check(3)', connection)
+    } finally {
+      await connection.close()
+    }
   }
 
   /** What the query says, or fails with, other than ok. */
-  async #check(sql: string): Promise<string | undefined> {
+  async #check(sql: string, connection = this.#connection): Promise<string | undefined> {
     const found: string[] = []
     try {
-      for await (const [text] of this.rows(sql)) if (text !== 'ok') found.push(String(text))
+      for await (const [text] of rowsOf(connection, sql, {})) if (text !== 'ok') found.push(String(text))
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error
       found.push(error.message) // too damaged to be looked at

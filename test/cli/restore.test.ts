@@ -389,7 +389,29 @@ test('a file is not called damaged for a collation or a tokenizer that only the 
   }
 })
 
-test("nor for a function of theirs that has the name of one of SQLite's", async (t) => {
+test('such a file is called damaged if it is', async (t) => {
+  const { address } = await start(t)
+  const damages = {
+    'a row less on a page': (main: Buffer) => void main[4096 + 4]!--,
+    'a chain of pages that ends early': (main: Buffer) => main.fill(0, main.length - 8192, main.length - 8188),
+    'a value that is longer than its row': (main: Buffer) => void (main[main.indexOf('xshort') - 1]! += 2),
+  }
+  for (const [i, kind] of ['', 'WITHOUT ROWID'].entries()) {
+    await using source = await connect({ addresses: [address], database: `source${i}` })
+    await source.exec(`CREATE TABLE t (a COLLATE nocase PRIMARY KEY, b) ${kind};
+      INSERT INTO t VALUES ('x', 'short'), ('y', zeroblob(20000))`)
+    for (const [what, damage] of Object.entries(damages).slice(0, kind === '' ? 3 : 2)) {
+      const main = Buffer.from((await source.dump()).main)
+      main.write('theirs', main.indexOf('nocase'))
+      damage(main)
+      const file = await SqliteFile.open('file', main.length, [main])
+      t.teardown(() => file.close())
+      t.regex(String(await file.problem()), /Fragmentation|overflow list|malformed/, `${what} ${kind}`)
+    }
+  }
+})
+
+test("a file is not called damaged for a function of theirs that has the name of one of SQLite's", async (t) => {
   const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
   const address = `127.0.0.1:${port}`
