@@ -215,6 +215,8 @@ function judgeHealthy(survey: Survey, leader: Answer): Judgement {
   })
   if (unable.length > 0)
     todo.push(`Standbys whose disks are full or stand still could not replace a voter now: ${names(unable)}.`)
+  const ending = view.filter((one) => answering(one)?.figures?.certificate?.isEnding === true)
+  if (ending.length > 0) todo.push(`Renew the certificates of ${names(ending)}.`)
   return judged('healthy', `${leader.address} leads and all ${sayCount(survey)}. ${todo.join(' ') || 'Nothing to do.'}`)
 }
 

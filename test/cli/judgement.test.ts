@@ -388,6 +388,7 @@ test('a certificate that is ending is remarked on', (t) => {
     { certificate: { leftMs: -1, isEnding: true } },
   ])
   t.regex(judgeSurvey(given).remarks.join('\n'), /^h2:1 .* expires within 2 h: .*\nh3:1 .* has expired: .*$/)
+  t.regex(judgeSurvey(given).advice, /Renew the certificates of .*h2:1.*h3:1/)
 })
 
 test('terms, last entries and disks are those of each member; of C members and absent ones they are unknown', (t) => {
