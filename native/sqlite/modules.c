@@ -75,7 +75,12 @@ static void LoadSkipListOf(int page, Fts5Index* index, Fts5SegIter* rows) {
 // With detail=none a row that has kept a word through an UPDATE is its number, 0 ("deleted") and 0 ("and there again").
 // 'secure-delete' would count these two to the number, and so take the next row; and it would say "deleted" with 1, as in other tables.
 static void EraseMention(Fts5Index* index, Fts5SegIter* row) {
-  const int has_marks = row->bDel && index->pConfig->eDetail == FTS5_DETAIL_NONE;
+  const int has_no_detail = index->pConfig->eDetail == FTS5_DETAIL_NONE, has_marks = has_no_detail && row->bDel;
+  // The row was found by reading on behind the header. From where a damaged header says, bytes would be moved beyond the page.
+  if (has_no_detail && row->iLeafPgno != row->iTermLeafPgno && fts5LeafFirstRowidOff(row->pLeaf) != 4) {
+    FTS5_CORRUPT_IDX(index);
+    return;
+  }
   if (has_marks && row->nPos == 0) return;  // only the first
   if (has_marks) row->iLeafOffset -= 2;
   (fts5DoSecureDelete)(index, row);
