@@ -185,8 +185,6 @@ std::string Mutate(TestRandom& random, std::string bytes, const std::string& oth
 
 int Fuzz(const FuzzTarget& target, uint64_t seed, double seconds, uint64_t runs_max, const char* corpus,
          const char* kept) {
-  const auto start = std::chrono::steady_clock::now();
-  auto over = [&] { return std::chrono::duration<double>(std::chrono::steady_clock::now() - start).count() >= seconds; };
   std::vector<std::string> pool = target.seeds();
   const size_t seeds = pool.size();
   std::ifstream file(corpus);
@@ -200,6 +198,9 @@ int Fuzz(const FuzzTarget& target, uint64_t seed, double seconds, uint64_t runs_
     runs++;
   }
   Learn();
+  // From here: what is known already may take longer than a short run has.
+  const auto start = std::chrono::steady_clock::now();
+  auto over = [&] { return std::chrono::duration<double>(std::chrono::steady_clock::now() - start).count() >= seconds; };
   TestRandom random(seed);
   for (; runs < runs_max && !over(); runs++) {
     const std::string input = Mutate(random, pool[random.Below(static_cast<uint32_t>(pool.size()))],
@@ -235,6 +236,9 @@ extern "C" __attribute__((no_sanitize("address", "undefined"), visibility("defau
   const auto place = reinterpret_cast<uintptr_t>(__builtin_return_address(0)) - reinterpret_cast<uintptr_t>(&__executable_start);
   reached[(place ^ place >> 16) % kPlaces] = 1;
 }
+
+// That of GCC is a library of its own, and would end without a word to us: the input would be lost.
+extern "C" __attribute__((visibility("default"))) const char* __ubsan_default_options() { return "abort_on_error=1"; }
 
 int main(int argc, char** argv) {
   const FuzzTarget* target = targets;

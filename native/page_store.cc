@@ -13,6 +13,14 @@
 
 #include "wal.h"
 
+// ASan knows only malloc: it is told which pages are free.
+#ifdef __SANITIZE_ADDRESS__
+#include <sanitizer/asan_interface.h>
+#else
+#define ASAN_POISON_MEMORY_REGION(begin, bytes) static_cast<void>(0)
+#define ASAN_UNPOISON_MEMORY_REGION(begin, bytes) static_cast<void>(0)
+#endif
+
 namespace vfs {
 
 namespace {
@@ -69,6 +77,7 @@ void* Map() {
 }
 
 void Free(void* slab) {
+  ASAN_UNPOISON_MEMORY_REGION(slab, kBytes);
   if (!spares.Keep(slab)) munmap(slab, kBytes);
 }
 
@@ -88,6 +97,7 @@ class MemoryPageStore final : public PageStore {
     uint8_t* const page = slab->freed > 0 ? slab->Page(slab->free[--slab->freed]) : slab->UnusedPage();
     slab->trimmed = std::min(slab->trimmed, slab->freed);
     if (++slab->used == kSlabPages) Unlink(slab);
+    ASAN_UNPOISON_MEMORY_REGION(page, kPageBytes);
     std::memcpy(page, image, kPageBytes);
     pages_++;
     return reinterpret_cast<PageRef>(page);
@@ -106,6 +116,7 @@ class MemoryPageStore final : public PageStore {
   void Free(PageRef ref) override {
     Slab* slab = reinterpret_cast<Slab*>(ref & ~static_cast<PageRef>(kSlabBytes - 1));
     slab->free[slab->freed++] = static_cast<uint8_t>(ref % kSlabBytes / kPageBytes);
+    ASAN_POISON_MEMORY_REGION(reinterpret_cast<void*>(ref), kPageBytes);
     is_trimmed_ = false;
     pages_--;
     if (slab->used-- == kSlabPages) Link(slab);

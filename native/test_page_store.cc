@@ -8,6 +8,18 @@
 #include "native_test.h"
 #include "page_store.h"
 
+#ifdef __SANITIZE_ADDRESS__
+#include <sanitizer/asan_interface.h>
+
+TEST(TheSanitizerKnowsOfAPageThatIsFreed) {
+  auto store = vfs::MakeMemoryPageStore();
+  const uint8_t page[4096] = {};
+  const vfs::PageRef ref = store->Add(page);
+  store->Free(ref);
+  CHECK(__asan_address_is_poisoned(reinterpret_cast<void*>(ref)));
+}
+#endif
+
 TEST(PagesAreGivenBack) {
   auto store = vfs::MakeMemoryPageStore();
   std::vector<vfs::PageRef> refs;

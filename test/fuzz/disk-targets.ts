@@ -393,7 +393,7 @@ function unpackFiles(bytes: Buffer): Map<string, Buffer> {
     return result
   }
   while (at < bytes.length && files.size < 8) {
-    const name = piece().toString('latin1').replaceAll('/', '_')
+    const name = piece().toString('latin1').replaceAll('/', '_').slice(0, 255) // NAME_MAX
     const content = piece()
     if (name !== '' && name !== '.' && name !== '..') files.set(name, content)
   }

@@ -1,5 +1,6 @@
 /** Targets: what members read of each other, and what log entries carry (raft-wire §2, §4, §5). */
 import assert from 'node:assert/strict'
+import { isDeepStrictEqual } from 'node:util'
 import {
   commandDatabase,
   decodeCommand,
@@ -12,6 +13,7 @@ import {
 } from '../../lib/codec/log-entry.js'
 import { ByteWriter } from '../../lib/codec/bytes.js'
 import {
+  encodeChecksumOf,
   encodeConnect,
   encodeInstallSnapshotHeader,
   encodeMessage,
@@ -31,6 +33,7 @@ interface Heard {
   readonly messages: { readonly message: Message; readonly content: Buffer | undefined }[]
   /** Nothing was refused. */
   readonly isWhole: boolean
+  readonly isOfC: boolean
 }
 
 const sender = { id: 3n, address: 'c:1', crc32 }
@@ -39,23 +42,26 @@ const connect = encodeConnect(sender.id, sender.address)
 function hear(bytes: Uint8Array, pattern: number, options: PeerStreamOptions = limits): Heard {
   const stream = new PeerMessageStream(options)
   const messages: Heard['messages'] = []
+  const next = () => {
+    for (let piece = stream.takeContent(); piece !== undefined && piece.length > 0; piece = stream.takeContent()) {
+      const last = messages.pop()!
+      messages.push({ ...last, content: Buffer.concat([last.content!, piece]) })
+    }
+    return stream.next() ?? 'more'
+  }
   for (const chunk of cut(bytes, pattern)) {
     stream.push(chunk)
     for (;;) {
-      for (let piece = stream.takeContent(); piece !== undefined && piece.length > 0; piece = stream.takeContent()) {
-        const last = messages.pop()!
-        messages.push({ ...last, content: Buffer.concat([last.content!, piece]) })
-      }
-      const received = accepted(['MALFORMED'], () => stream.next() ?? 'more')
+      const received = accepted(['MALFORMED'], next)
       if (received === undefined) {
         assert.throws(() => stream.next(), 'a stream that was refused goes on')
-        return { messages, isWhole: false }
+        return { messages, isWhole: false, isOfC: stream.isOfC }
       }
       if (received === 'more') break
       messages.push({ message: received.message, content: received.content && Buffer.alloc(0) })
     }
   }
-  return { messages, isWhole: stream.contentRemaining === 0 }
+  return { messages, isWhole: stream.contentRemaining === 0, isOfC: stream.isOfC }
 }
 
 const say = (message: Message, content: Buffer = Buffer.alloc(0)): Buffer =>
@@ -112,22 +118,32 @@ export const peerTarget: Target = {
   },
 }
 
-/** With checksums: what is changed is refused, and never anything but that. */
+const installed = Buffer.from('a snapshot of 24 bytes..')
+const checkedStream = Buffer.concat([
+  encodeConnect(sender.id, sender.address, crc32).subarray(connect.length),
+  ...messagesToSend.flatMap((message) => encodeMessage(message as Exclude<Message, InstallSnapshot>, 3n, crc32)),
+  encodeInstallSnapshotHeader(install, installed.length, crc32),
+  installed,
+  encodeChecksumOf(crc32(installed, 0, installed.length, 0), crc32),
+])
+
+/** With checksums: what is changed is refused. Whole messages may be left out or come twice. */
 export const checkedPeerTarget: Target = {
   name: 'peer-message-checked',
-  seeds: () => [
-    withHow(
-      1,
-      Buffer.concat([
-        encodeConnect(sender.id, sender.address, crc32).subarray(connect.length),
-        ...messagesToSend.flatMap((message) => encodeMessage(message as Exclude<Message, InstallSnapshot>, 3n, crc32)),
-      ]),
-    ),
-  ],
+  seeds: () => [withHow(1, checkedStream)],
   run(input) {
     const { how, bytes } = split(input)
     const options = { ...limits, sender }
-    same('what is heard in other pieces', hear(bytes, how + 1, options), hear(bytes, how, options))
+    const heard = hear(bytes, how, options)
+    same('what is heard in other pieces', hear(bytes, how + 1, options), heard)
+    if (heard.isOfC) return
+    const sent = hear(checkedStream, 0, options).messages
+    for (const { message, content } of heard.messages) {
+      // Out of its place a checksum is an answer of term 0, which Raft ignores.
+      const isKnown = message.term === 0 || sent.some((one) => isDeepStrictEqual(one.message, message))
+      assert(isKnown, 'a message is heard that was not sent')
+      if (heard.isWhole && content !== undefined) same('the snapshot', content, installed)
+    }
   },
 }
 
