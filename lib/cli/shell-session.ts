@@ -11,7 +11,7 @@ import {
   firstWord,
   transactionWordIn,
   withoutComments,
-  writesRows,
+  writesAsQuery,
   yieldsRows,
 } from '../client/sql-text.js'
 import type { Transaction, TransactionMode } from '../client/transaction.js'
@@ -153,7 +153,7 @@ export class ShellSession {
       }
       try {
         // A stream that writes: C dqlite 1.11 replicates it only with a COMMIT, so the client refuses it outside of a transaction.
-        if (this.#open === undefined && writesRows(sql)) await this.client.transaction(show, { runsMax: 1, signal })
+        if (this.#open === undefined && writesAsQuery(sql)) await this.client.transaction(show, { runsMax: 1, signal })
         else await show(this.target)
         return
       } catch (error) {

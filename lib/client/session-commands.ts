@@ -19,6 +19,7 @@ import {
   onlyReads,
   statementsOf,
   withoutTail,
+  writesAsQuery,
   writesRows,
   writesWithoutRows,
 } from './sql-text.js'
@@ -178,8 +179,7 @@ export async function endQuietly(result: Result): Promise<void> {
  */
 export function checkReplicated(executor: Executor, session: Session, command: Command): void {
   if (executor.transact === undefined || session.replicatesQueries) return
-  // An ALTER that checks the rows has a column, and so passes for a query.
-  if (writesRows(textOf(command)) || firstWord(textOf(command)) === 'alter')
+  if (writesAsQuery(textOf(command)))
     throw new DqliteError('PARSE', 'C dqlite does not replicate what a query writes outside of a transaction')
 }
 

@@ -38,7 +38,7 @@ import {
 import { DqliteError, errorFromWire, errorKinds, messageOf } from '../errors.js'
 import { isShortWrite, isSystemSocket, type Wire } from '../network/dial.js'
 import { afterSending, type Deadline } from './deadline.js'
-import { mayBeSeveralStatements, setsConnection } from './sql-text.js'
+import { hasSeveralStatements, mayBeSeveralStatements, setsConnection } from './sql-text.js'
 
 /**
  * Opens a connection to a member's address, within `timeoutMs`: a socket that carries the dqlite stream from its first
@@ -271,7 +271,28 @@ export class Session {
     this.#takesManyValues = this.#hasBatch = (db.features & knowsBatch) !== 0
     this.#hasPositions = (db.features & knowsPositions) !== 0
     this.#requestBytesMax = Math.min(this.#messageBytesMax, db.features & requestBytesMask || Infinity)
+    if (!this.#hasBatch && !this.isAtFollower) await this.#preventSpills(deadline)
     return servers instanceof DqliteError ? [] : servers.servers
+  }
+
+  /**
+   * Beyond 2 MB SQLite hands the pages of an open transaction to the VFS. That of C dqlite 1.11 cannot read them again, and if some
+   * are undone it acknowledges the COMMIT and replicates nothing.
+   */
+  async #preventSpills(deadline: Deadline): Promise<void> {
+    const [databaseId, sql, params] = [BigInt(this.databaseId), 'PRAGMA cache_spill = OFF', new Uint8Array()]
+    try {
+      await this.request({ type: 'execSql', schema: 0, databaseId, sql, params }, 'result', deadline)
+    } catch (error) {
+      // Newer ones forbid some PRAGMAs: one more must not shut us out.
+      if (!(error instanceof DqliteError && error.code === 'NOT_AUTHORIZED')) throw error
+    }
+    this.#hasSettings = false // none of the program's
+  }
+
+  /** As our members do. Older ones of C would run the first statement, and say that all is done. */
+  #refuseTail(sql: string): void {
+    if (!this.#hasBatch && hasSeveralStatements(sql)) throw new DqliteError('SQLITE_ERROR', 'nonempty statement tail')
   }
 
   /** Of the leader. Undefined: it is one of C dqlite's. */
@@ -339,6 +360,7 @@ export class Session {
   async prepare(text: PreparedText, deadline: Deadline): Promise<Prepared> {
     const known = this.#statements.get(text)
     if (known) return known
+    this.#refuseTail(text.sql)
     const request = { type: 'prepare', schema: 0, databaseId: BigInt(this.databaseId), sql: text.sql } as const
     const stmt = await this.request(request, 'stmt', deadline)
     const prepared = { id: stmt.statementId, parameterCount: Number(stmt.parameterCount) }
@@ -378,6 +400,7 @@ export class Session {
 
   /** A request that is answered by rows. The session is busy until the result is done or cancelled. */
   query(request: ClientRequest, rowsOptions: RowOptions, deadline: Deadline): Result {
+    if (request.type === 'querySql') this.#refuseTail(String(request.sql))
     this.#begin([this.#encode(request)], deadline)
     if (request.type === 'querySql') this.#querySql = String(request.sql)
     return new Result(this, rowsOptions)

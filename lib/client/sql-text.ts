@@ -129,6 +129,10 @@ export function* statementsOf(sql: string): Generator<Outlined> {
   }
 }
 
+/** For certain. */
+export const hasSeveralStatements = (sql: string): boolean =>
+  mayBeSeveralStatements(sql) && [...statementsOf(sql)].length > 1
+
 /** The word of a statement in this text that begins or ends a transaction. What savepoints do stays in theirs. */
 export function transactionWordIn(sql: string): string | undefined {
   if (!/\b(?:begin|commit|end|rollback)\b/i.test(sql)) return undefined
@@ -181,6 +185,10 @@ export function pragmaOf(sql: string): { readonly name: string; readonly says: S
   const says = value === undefined ? 'asks' : isOn(name.toLowerCase(), value) ? 'on' : 'off'
   return { name: name.toLowerCase(), says }
 }
+
+/** May this single statement write when it is sent as a query? An ALTER that checks the rows has a column, and so passes for one. */
+export const writesAsQuery = (sql: string): boolean =>
+  writesRows(sql) || firstWord(sql) === 'alter' || pragmaOf(sql)?.name === 'optimize'
 
 /** Undefined: this is no single PRAGMA foreign_keys. */
 export function aboutForeignKeys(sql: string): Switch | undefined {

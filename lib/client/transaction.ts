@@ -58,6 +58,10 @@ const sqliteMismatch = 20
 const isWrongType = ({ wire }: DqliteError): boolean =>
   wire === sqliteMismatch || wire === errorKinds.SQLITE_CONSTRAINT_DATATYPE.wire
 
+/** The usual ones: only words tell. Not "no such column", which FTS5 also says of a search. */
+const notCompiled =
+  /^(?:no such (?:table|function): |near ".*": syntax error$|table .* has (?:no column named |\d+ columns but )|nonempty statement tail$)/s
+
 /** A savepoint that is not there, or a later statement of the same text. */
 const isOfText = ({ code }: DqliteError): boolean => code === 'SQLITE_ERROR' || code.startsWith('SQLITE_CONSTRAINT')
 
@@ -293,11 +297,11 @@ export class Pinned {
     return shown
   }
 
-  /** Plain SQLite does not undo a write that fails in `json_each` or `sum()`, and only words tell that from a typing error. */
+  /** Plain SQLite does not undo a write that fails in `json_each` or `sum()`. */
   #mayHaveKeptRows(error: DqliteError, sql: string): boolean {
     if (isWrongType(error) || error.wire === sqliteRow) return true
     const isOfValue = error.wire === errorKinds.SQLITE_ERROR.wire || error.wire === errorKinds.TOO_BIG.wire
-    return isOfValue && !this.session.replicatesQueries && writesRows(sql)
+    return isOfValue && !this.session.replicatesQueries && writesRows(sql) && !notCompiled.test(error.message)
   }
 
   /** Query builders nest by these, and go on if they fail: what was to be undone would be committed. */

@@ -7,6 +7,7 @@ import { decodeRequest, encodeResponse, metricsFormat } from '../../lib/codec/cl
 import { Client } from '../../lib/client/client.js'
 import { Deadline } from '../../lib/client/deadline.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
+import { errorKinds } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
 import { clientOf, failure, fakeServer, twoServers } from '../support/client-setup.js'
 import { rowsMessage, type FakeConnection, type FakeServer, type Script } from '../support/fake-server.js'
@@ -725,9 +726,18 @@ test('a dump that loses its connection each time is not asked for without end', 
   t.deepEqual([error.code, error.outcome, server.asked('dump')], ['CONNECTION_LOST', 'none', 3])
 })
 
+test('a session with C dqlite is not used without its setting, unless that is forbidden', async (t) => {
+  const server = await fakeServer(t)
+  const { LEADERSHIP_LOST, NOT_LEADER, NOT_AUTHORIZED } = errorKinds
+  server.refusalsOfSetting.push(LEADERSHIP_LOST.wire, NOT_LEADER.wire, NOT_AUTHORIZED.wire)
+  await clientOf(t, [server]).exec('INSERT')
+  t.deepEqual([server.asked('open'), server.asked('INSERT')], [3, 1])
+})
+
 test('one request is one write', async (t) => {
   const writes: Buffer[] = []
   const server = await fakeServer(t)
+  server.isOurs = true
   const { dial } = await import('../../lib/network/dial.js')
   const db = clientOf(t, [server], {
     dial: async (address, options) => {

@@ -1,5 +1,5 @@
 /** Our client with a cluster of real C dqlite nodes. */
-import anyTest from 'ava'
+import anyTest, { type ExecutionContext } from 'ava'
 import { exerciseClient } from '../support/client-suite.js'
 import { connect } from '../../lib/index.js'
 import { freeAddress, isCSince, startCCluster } from '../support/cluster.js'
@@ -53,4 +53,60 @@ test('what has no rows may be a query at a C dqlite node as at ours, and the nod
   await db.batch(['INSERT INTO t VALUES (3, 4)', 'PRAGMA user_version = 3'])
   t.deepEqual([...(await db.query('SELECT sum(b) AS sum FROM t'))], [{ sum: 6 }])
   t.deepEqual([...(await db.query('PRAGMA user_version'))], [{ user_version: 3 }])
+})
+
+async function withLoneC(t: ExecutionContext) {
+  t.timeout(120_000)
+  const cluster = await startCCluster(1)
+  t.teardown(() => cluster.stop())
+  const db = await connect({ addresses: cluster.addresses, database: 'app' })
+  t.teardown(() => db.close())
+  await db.exec('CREATE TABLE t (a NOT NULL, b); CREATE INDEX i ON t (a)')
+  return { db, values: async () => (await db.query('SELECT a FROM t', [], { rowMode: 'array' })).flat() }
+}
+
+const thousands = 'WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3000)'
+
+test('a C dqlite node commits a transaction in which more was undone than its cache holds', async (t) => {
+  const { db, values } = await withLoneC(t)
+  await db.transaction(async (tx) => {
+    await tx.exec('INSERT INTO t (a) VALUES (1)')
+    const large = tx.exec(`${thousands} INSERT INTO t SELECT nullif(i, 3000), zeroblob(1000) FROM n`)
+    await t.throwsAsync(large, { code: 'SQLITE_CONSTRAINT_NOTNULL' })
+    await tx.exec('INSERT INTO t (a) VALUES (2)')
+  })
+  await db.exec('INSERT INTO t (a) VALUES (3)')
+  t.deepEqual(await values(), [1, 2, 3])
+})
+
+test('a second statement is refused where a C dqlite node would drop it', async (t) => {
+  const { db, values } = await withLoneC(t)
+  const insert = 'INSERT INTO t (a) VALUES (1)'
+  for (const call of [
+    () => db.query(`SELECT 1; ${insert}`),
+    () => db.prepare(`${insert}; ${insert}`),
+    () => db.batch([`${insert} RETURNING a; ${insert}`]),
+  ])
+    t.like(await t.throwsAsync(call, { message: /nonempty statement tail/ }), { outcome: 'none' })
+  t.deepEqual(await values(), [])
+  await t.notThrowsAsync(db.prepare('CREATE TRIGGER g DELETE ON t BEGIN SELECT 1; SELECT 2; END'))
+})
+
+test('a write that a C dqlite node leaves half done is in doubt, and one that it cannot compile is not', async (t) => {
+  const { db } = await withLoneC(t)
+  await db.transaction(async (tx) => {
+    const half = tx.exec("INSERT INTO t (a) SELECT value FROM (VALUES ('[1]'), ('x')), json_each(column1)")
+    t.like(await t.throwsAsync(half), { outcome: 'unknown' })
+    for (const sql of ['INSERT INTO nowhere VALUES (1)', 'INSERT t', 'INSERT INTO t VALUES (1)'])
+      t.like(await t.throwsAsync(tx.exec(sql)), { outcome: 'none' }, sql)
+  })
+})
+
+test('a C dqlite node survives PRAGMA optimize as a query', async (t) => {
+  const { db } = await withLoneC(t)
+  await db.exec(`${thousands} INSERT INTO t (a) SELECT i FROM n`)
+  await db.query('SELECT * FROM t WHERE a = 1')
+  await db.query('PRAGMA optimize')
+  await db.exec('DELETE FROM t')
+  t.like(await db.query('SELECT idx FROM sqlite_stat1'), [{ idx: 'i' }])
 })

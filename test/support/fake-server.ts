@@ -32,6 +32,8 @@ export class FakeServer {
   script: Script = () => undefined
   /** Else it says of itself what C dqlite does. */
   isOurs = false
+  /** Codes, in turn, for what a client sets when it opens a database of C dqlite. Neither log nor script sees that. */
+  readonly refusalsOfSetting: number[] = []
   /** What LEADER is told; itself by default. */
   leader: string | undefined
   /** What CLUSTER is told. */
@@ -117,6 +119,10 @@ export class FakeConnection {
 
   async #answer(request: Request): Promise<void> {
     const sql = 'sql' in request ? Buffer.from(request.sql).toString() : ''
+    if (sql === 'PRAGMA cache_spill = OFF') {
+      const code = this.#server.refusalsOfSetting.shift()
+      return code === undefined ? this.#execSql(sql) : void this.fail(code, 'refused')
+    }
     this.#server.log.push(sql ? `${request.type} ${sql}` : request.type)
     if ((await this.#server.script(request, this, sql)) === 'answered') return
     switch (request.type) {
