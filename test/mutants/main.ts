@@ -68,19 +68,28 @@ function copyProduct(): string {
   return copy
 }
 
+function runTool(product: string, { tool, notices, profile }: PlantedFault, ...onlySeed: string[]) {
+  const args = [tool, String(triesMax[tool]), notices.source, profile ?? '', ...onlySeed]
+  const program = path.join(product, 'dist/test/mutants/probe.js')
+  return spawnSync(process.execPath, [program, ...args], { encoding: 'utf8', timeout: probeTimeoutMs })
+}
+
+/** In a simulation, where a seed is the same run again. */
+const isReplayed = (fault: PlantedFault): boolean => !isNative(fault) && !['torture', 'reads'].includes(fault.tool)
+
 /** What the tool says. It has noticed something only if it says so by its status: one that cannot run fails too. */
 function probe(fault: PlantedFault): { readonly hasNoticed: boolean; readonly words: string } {
   const copy = copyProduct()
   try {
     if (isNative(fault)) buildFuzzerWith(root, fault.file, mutated(fault), copy)
     else writeFileSync(path.join(copy, 'dist/lib', fault.file.replace(/\.ts$/, '.js')), compiled(mutated(fault)))
-    const args = [fault.tool, String(triesMax[fault.tool]), fault.notices.source, fault.profile ?? '']
-    const { status, stdout, stderr, signal } = spawnSync(
-      process.execPath,
-      [path.join(copy, 'dist/test/mutants/probe.js'), ...args],
-      { encoding: 'utf8', timeout: probeTimeoutMs },
-    )
-    if (status === 3) return { hasNoticed: true, words: stdout.trim() }
+    const { status, stdout, stderr, signal } = runTool(copy, fault)
+    if (status === 3) {
+      const [, seed, words] = /^(\d+) (.*)/s.exec(stdout.trim())!
+      if (isReplayed(fault) && runTool(root, fault, seed!).status !== 0)
+        return { hasNoticed: false, words: `it fails without the fault, too: ${words!}` }
+      return { hasNoticed: true, words: words! }
+    }
     const words =
       status === 0 ? 'nothing was noticed' : `the tool ended with ${status ?? signal}: ${stderr.trim().slice(-400)}`
     return { hasNoticed: false, words }

@@ -1,7 +1,7 @@
 /**
- * Runs one of the tools until it notices a planted fault in the words that belong to it, for a copy of the product. Prints them
- * and exits with 3, or after all tries the first other words; with 0 if there were none. `node probe.js TOOL TRIES PATTERN [PROFILE]`.
- * Each try has a seed of its own.
+ * Runs one of the tools until it notices a planted fault in the words that belong to it, for a copy of the product. Prints the seed and them
+ * and exits with 3, or after all tries the first other words; with 0 if there were none. `node probe.js TOOL TRIES PATTERN [PROFILE [SEED]]`.
+ * Each try has a seed of its own; with SEED that is the only one.
  */
 import { spawnSync } from 'node:child_process'
 import path from 'node:path'
@@ -17,7 +17,7 @@ const statesPerSeed = 6000
 const fuzzRunsPerSeed = 400
 // Compiled to dist/test/mutants, in the copy.
 const root = path.resolve(import.meta.dirname, '../../..')
-const [tool, tries, pattern, profile] = process.argv.slice(2)
+const [tool, tries, pattern, profile, onlySeed] = process.argv.slice(2)
 
 interface Probe {
   /** Where the faults of past failures lie close together. */
@@ -87,7 +87,8 @@ function fuzzNative(target: string, seed: number): void {
 
 const { from = [], run } = probes[tool as Tool]
 let noticed: string | undefined
-for (const seed of [...from, ...Array.from({ length: Number(tries) }, (_, i) => 10_000 + i)]) {
+const seeds = [...from, ...Array.from({ length: Number(tries) }, (_, i) => 10_000 + i)]
+for (const seed of onlySeed === undefined ? seeds : [Number(onlySeed)]) {
   try {
     await run(seed)
   } catch (error) {
@@ -96,7 +97,7 @@ for (const seed of [...from, ...Array.from({ length: Number(tries) }, (_, i) => 
     const said = /^seed \d/.test(words) ? words : `seed ${seed}: ${words}`
     // A fault does harm in several ways, and which comes first changes with every change of the product.
     const isItsOwn = new RegExp(pattern!).test(said)
-    if (isItsOwn || noticed === undefined) noticed = said
+    if (isItsOwn || noticed === undefined) noticed = `${seed} ${said}`
     if (isItsOwn) break
   }
 }
