@@ -115,23 +115,29 @@ export interface Outlined {
 
 const isQuotedWord = (token: string): boolean => /^['"`[]\w{1,64}.$/.test(token)
 
-/** Without the bodies of triggers, whose END is not that of a transaction, and without ROLLBACK TO, which ends none. */
-export function* statementsOf(sql: string): Generator<Outlined> {
+/** Without the bodies of triggers, whose END is not that of a transaction. */
+function* everyStatementOf(sql: string): Generator<Outlined> {
   let isInTrigger = false
   const text = sql.replace(opaque, (token) => (isQuotedWord(token) ? token : outlineOf(token)))
   for (const statement of text.split(';')) {
     const word = firstWord(statement)
     if (isInTrigger) isInTrigger = word !== 'end'
-    else if (word !== '' && !(word === 'rollback' && /\bto\b/i.test(outline(statement)))) {
+    else if (word !== '') {
       isInTrigger = createsTrigger.test(statement)
       yield { word, statement }
     }
   }
 }
 
+/** The same without ROLLBACK TO, which ends none either. */
+export function* statementsOf(sql: string): Generator<Outlined> {
+  for (const one of everyStatementOf(sql))
+    if (one.word !== 'rollback' || !/\bto\b/i.test(outline(one.statement))) yield one
+}
+
 /** For certain. */
 export const hasSeveralStatements = (sql: string): boolean =>
-  mayBeSeveralStatements(sql) && [...statementsOf(sql)].length > 1
+  mayBeSeveralStatements(sql) && [...everyStatementOf(sql)].length > 1
 
 /** The word of a statement in this text that begins or ends a transaction. What savepoints do stays in theirs. */
 export function transactionWordIn(sql: string): string | undefined {

@@ -58,9 +58,9 @@ const sqliteMismatch = 20
 const isWrongType = ({ wire }: DqliteError): boolean =>
   wire === sqliteMismatch || wire === errorKinds.SQLITE_CONSTRAINT_DATATYPE.wire
 
-/** The usual ones: only words tell. Not "no such column", which FTS5 also says of a search. */
+/** The usual ones: only words tell. Not "no such …", which virtual tables also say half-way. */
 const notCompiled =
-  /^(?:no such (?:table|function): |near ".*": syntax error$|table .* has (?:no column named |\d+ columns but )|nonempty statement tail$)/s
+  /^(?:near ".*": syntax error$|table .* has (?:no column named |\d+ columns but )|nonempty statement tail$)/s
 
 /** A savepoint that is not there, or a later statement of the same text. */
 const isOfText = ({ code }: DqliteError): boolean => code === 'SQLITE_ERROR' || code.startsWith('SQLITE_CONSTRAINT')

@@ -85,6 +85,7 @@ test('a second statement is refused where a C dqlite node would drop it', async 
   for (const call of [
     () => db.query(`SELECT 1; ${insert}`),
     () => db.prepare(`${insert}; ${insert}`),
+    () => db.prepare(`${insert}; ROLLBACK TO x`),
     () => db.batch([`${insert} RETURNING a; ${insert}`]),
   ])
     t.like(await t.throwsAsync(call, { message: /nonempty statement tail/ }), { outcome: 'none' })
@@ -95,9 +96,10 @@ test('a second statement is refused where a C dqlite node would drop it', async 
 test('a write that a C dqlite node leaves half done is in doubt, and one that it cannot compile is not', async (t) => {
   const { db } = await withLoneC(t)
   await db.transaction(async (tx) => {
-    const half = tx.exec("INSERT INTO t (a) SELECT value FROM (VALUES ('[1]'), ('x')), json_each(column1)")
-    t.like(await t.throwsAsync(half), { outcome: 'unknown' })
-    for (const sql of ['INSERT INTO nowhere VALUES (1)', 'INSERT t', 'INSERT INTO t VALUES (1)'])
+    await tx.exec('CREATE VIEW v AS SELECT * FROM nowhere')
+    for (const rows of ["(VALUES ('[1]'), ('x')), json_each(column1)", 'sqlite_master m, pragma_table_info(m.name)'])
+      t.like(await t.throwsAsync(tx.exec(`INSERT INTO t (a) SELECT 1 FROM ${rows}`)), { outcome: 'unknown' }, rows)
+    for (const sql of ['INSERT INTO t (c) VALUES (1)', 'INSERT t', 'INSERT INTO t VALUES (1)'])
       t.like(await t.throwsAsync(tx.exec(sql)), { outcome: 'none' }, sql)
   })
 })
