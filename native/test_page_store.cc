@@ -1,4 +1,5 @@
 // Tests of pages in memory. Those on disk: test_page_file.cc.
+#include <sanitizer/asan_interface.h>
 #include <sys/mman.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -9,8 +10,6 @@
 #include "page_store.h"
 
 #ifdef __SANITIZE_ADDRESS__
-#include <sanitizer/asan_interface.h>
-
 TEST(TheSanitizerKnowsOfAPageThatIsFreed) {
   auto store = vfs::MakeMemoryPageStore();
   const uint8_t page[4096] = {};
@@ -61,6 +60,7 @@ TEST(FreedPagesBetweenOthersTakeNoMemoryOnceTrimmed) {
   }
   for (size_t i = 0; i < refs.size(); i++) {
     uint8_t last = 0;
+    ASAN_UNPOISON_MEMORY_REGION(reinterpret_cast<void*>(refs[i]), 4096);  // freed ones are read on purpose
     store->Read(refs[i], 4095, 1, &last);  // what the system has taken comes back as zeros
     CHECK(last == (trims && i % 10 != 0 ? 0 : 7));
   }
