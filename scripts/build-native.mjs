@@ -85,7 +85,7 @@ const addonTests = [
 /** With `--sqlite`. Some of those above need more time then, or more stack, than they have. */
 const sqlTests = [
   ...['connection', 'database', 'long-values', 'sqlite-version', 'statement-cache'].map((name) => `engine/${name}`),
-  ...['batch', '*-random', 'foreign-keys', 'full-text', 'lost-transaction', 'old-connection'].map(
+  ...['batch', '*-random', 'damaged-indexes', 'foreign-keys', 'full-text', 'lost-transaction', 'old-connection'].map(
     (name) => `node/${name}`,
   ),
   'client/schema',

@@ -75,12 +75,7 @@ static void LoadSkipListOf(int page, Fts5Index* index, Fts5SegIter* rows) {
 // With detail=none a row that has kept a word through an UPDATE is its number, 0 ("deleted") and 0 ("and there again").
 // 'secure-delete' would count these two to the number, and so take the next row; and it would say "deleted" with 1, as in other tables.
 static void EraseMention(Fts5Index* index, Fts5SegIter* row) {
-  const int has_no_detail = index->pConfig->eDetail == FTS5_DETAIL_NONE, has_marks = has_no_detail && row->bDel;
-  // The row was found by reading on behind the header. From where a damaged header says, bytes would be moved beyond the page.
-  if (has_no_detail && row->iLeafPgno != row->iTermLeafPgno && fts5LeafFirstRowidOff(row->pLeaf) != 4) {
-    FTS5_CORRUPT_IDX(index);
-    return;
-  }
+  const int has_marks = row->bDel && index->pConfig->eDetail == FTS5_DETAIL_NONE;
   if (has_marks && row->nPos == 0) return;  // only the first
   if (has_marks) row->iLeafOffset -= 2;
   (fts5DoSecureDelete)(index, row);
@@ -92,6 +87,22 @@ static void EraseMention(Fts5Index* index, Fts5SegIter* row) {
     fts5DataWrite(index, page, leaf->p, leaf->nn);
   }
   fts5DataRelease(leaf);
+}
+
+// The next word that is written from memory. The size of a row's positions is odd if it replaces an earlier mention; 'secure-delete'
+// asks the first byte of that number, not the last. So some rows that have the word 128 times or more would keep the old mention, too.
+static void TakeWordToWrite(Fts5Index* index, Fts5Structure* segments, Fts5Hash* words, const char** word, int* word_bytes,
+                            const u8** rows, int* bytes) {
+  (sqlite3Fts5HashScanEntry)(words, word, word_bytes, rows, bytes);
+  if (!index->pConfig->bSecureDelete || index->pConfig->eDetail == FTS5_DETAIL_NONE) return;
+  u64 rowid = 0, step;
+  for (int at = 0, size, replaces; at < *bytes && index->rc == SQLITE_OK; at += size) {
+    at += fts5GetVarint(*rows + at, &step);
+    rowid += step;
+    const int is_noticed = (*rows)[at] & 1;
+    at += fts5GetPoslistSize(*rows + at, &size, &replaces);
+    if (replaces && !is_noticed) fts5FlushSecureDelete(index, segments, *word, *word_bytes, (i64)rowid);
+  }
 }
 
 // 'secure-delete' removes only the newest mention of a row, and an older one would count again: so it begins with one segment.
@@ -224,6 +235,14 @@ int dqlite_has_unwritten_words(sqlite3* db) {
     if (table->pModule->xSync == fts5SyncMethod && ((const Fts5FullTable*)table)->pStorage->bTotalsValid) return 1;
   }
   return 0;
+}
+
+// R-Tree takes an interrupted read of a node for a handle that has expired, and opens another: a search would go on to its next row.
+static int AcquireUnlessFailed(Rtree* tree, i64 number, RtreeNode* parent, RtreeNode** node) {
+  const int rc = OrFailure(tree->db, SQLITE_OK);
+  if (rc == SQLITE_OK) return (nodeAcquire)(tree, number, parent, node);
+  *node = 0;
+  return rc;
 }
 
 // Called by a trigger on one of R-Tree's own tables it frees the node that is being written.

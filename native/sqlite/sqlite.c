@@ -157,21 +157,53 @@ static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoi
 #define fts5SegIterLoadDlidx(...) DQLITE_SKIP_LIST_##__VA_ARGS__)
 #define DQLITE_SKIP_LIST_Fts5Index (fts5SegIterLoadDlidx)(Fts5Index
 #define DQLITE_SKIP_LIST_p LoadSkipListOf(iPg, p
-#define fts5DoSecureDelete(...) DQLITE_ERASE_##__VA_ARGS__)
-#define DQLITE_ERASE_Fts5Index (fts5DoSecureDelete)(Fts5Index
-#define DQLITE_ERASE_p EraseMention(p
+#define sqlite3Fts5HashScanEntry(...) DQLITE_WORD_##__VA_ARGS__)
+#define DQLITE_WORD_Fts5Hash (sqlite3Fts5HashScanEntry)(Fts5Hash
+#define DQLITE_WORD_p (sqlite3Fts5HashScanEntry)(p
+#define DQLITE_WORD_pHash TakeWordToWrite(p, pStruct, pHash
+#define nodeAcquire(...) DQLITE_NODE_##__VA_ARGS__)
+#define DQLITE_NODE_Rtree (nodeAcquire)(Rtree
+#define DQLITE_NODE_pRtree (nodeAcquire)(pRtree
+#define DQLITE_NODE_RTREE_OF_CURSOR(cursor) AcquireUnlessFailed(RTREE_OF_CURSOR(cursor)
+struct Rtree;
+struct RtreeNode;
 struct Fts5Config;
 struct Fts5Index;
 struct Fts5SegIter;
 struct Fts5Cursor;
 struct sqlite3_value;
 struct Fts5Storage;
+struct Fts5Structure;
+struct Fts5Hash;
 static int LoadAllSettings(struct Fts5Config* settings, int version);
 static int CopyRank(struct Fts5Config* settings, struct Fts5Cursor* cursor, struct sqlite3_value* given);
 static int EmptyIndex(struct Fts5Storage* storage);
 static void SkipUnlessEmptied(struct Fts5Index* index, struct Fts5SegIter* rows, int page);
 static void LoadSkipListOf(int page, struct Fts5Index* index, struct Fts5SegIter* rows);
-static void EraseMention(struct Fts5Index* index, struct Fts5SegIter* row);
+static void TakeWordToWrite(struct Fts5Index* index, struct Fts5Structure* segments, struct Fts5Hash* words, const char** word,
+                            int* word_bytes, const unsigned char** rows, int* bytes);
+static int AcquireUnlessFailed(struct Rtree* tree, long long number, struct RtreeNode* parent, struct RtreeNode** node);
+// And for damaged_indexes.c.
+#define fts5DoSecureDelete(...) DQLITE_ERASE_##__VA_ARGS__)
+#define DQLITE_ERASE_Fts5Index (fts5DoSecureDelete)(Fts5Index
+#define DQLITE_ERASE_p EraseIfSound(p
+#define fts5ChunkIterate(...) DQLITE_POSITIONS_##__VA_ARGS__)
+#define DQLITE_POSITIONS_Fts5Index (fts5ChunkIterate)(Fts5Index
+#define DQLITE_POSITIONS_p ReadPositions(p
+#define fts5ExprNearIsMatch(...) DQLITE_NEAR_##__VA_ARGS__)
+#define DQLITE_NEAR_int (fts5ExprNearIsMatch)(int
+#define DQLITE_NEAR_pRc AreNear(pRc
+#define sqlite3Fts3SelectDoctotal(...) DQLITE_TOTALS_##__VA_ARGS__)
+#define DQLITE_TOTALS_Fts3Table (sqlite3Fts3SelectDoctotal)(Fts3Table
+#define DQLITE_TOTALS_p SelectTotals(p
+#define DQLITE_TOTALS_pTab SelectTotals(pTab
+struct Fts3Table;
+struct Fts5ExprNearset;
+static void EraseIfSound(struct Fts5Index* index, struct Fts5SegIter* row);
+static void ReadPositions(struct Fts5Index* index, struct Fts5SegIter* row, void* context,
+                          void (*take)(struct Fts5Index*, void*, const unsigned char*, int));
+static int AreNear(int* rc, struct Fts5ExprNearset* phrases);
+static int SelectTotals(struct Fts3Table* table, struct sqlite3_stmt** totals);
 // And for short_values.c.
 #define sqlite3BtreeInsert(...) DQLITE_INSERT_##__VA_ARGS__)
 #define DQLITE_INSERT_BtCursor (sqlite3BtreeInsert)(BtCursor
@@ -830,6 +862,7 @@ static void TakeBackViolations(sqlite3* db, Violations before) {
 #include "short_values.c"
 #include "inner_statements.c"
 #include "modules.c"
+#include "damaged_indexes.c"
 #include "commits.c"
 #ifdef SQLITE_DEBUG
 #include "assertions.c"

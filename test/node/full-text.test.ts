@@ -59,15 +59,11 @@ test('a connection that has rolled a setting back learns of the next one that an
   t.deepEqual(await other.query("SELECT id FROM f_data WHERE instr(block, 'secret')"), [])
 })
 
-test('secure-delete writes nothing beyond a page that a client has forged', async (t) => {
-  const { db } = await start(t, 'detail=none')
-  const [, second] = await db.query<{ id: number; block: Uint8Array }>('SELECT * FROM f_data WHERE id > 10')
-  const rowid = second!.block[4]!
-  const forged = Buffer.alloc(20_000, 'A')
-  forged.writeUInt16BE(forged.length, 0) // where its first row is
-  forged.set([0, 6, rowid, 1], 2) // where its rows end, and two of them
-  await db.exec(`UPDATE f_data SET block = ? WHERE id = ?; ${secure}`, [forged, second!.id])
-  await t.throwsAsync(db.exec('DELETE FROM f WHERE rowid = ?', [rowid]), { message: /corrupt|malformed/ })
+test('secure-delete leaves nothing of a row that has got a word many times by an UPDATE', async (t) => {
+  const { db, count } = await start(t, 'detail=full')
+  await db.exec(`${secure}; UPDATE f SET a = replace(hex(zeroblob(rowid)), '00', 'apple ') WHERE rowid <= 300`)
+  await db.exec('DELETE FROM f WHERE rowid <= 300')
+  t.is(await count('apple'), 700)
 })
 
 test('with tokendata a word that is absent behind a frequent one is no damage', async (t) => {
