@@ -292,7 +292,7 @@ export class Session {
 
   /** As our members do. Older ones of C would run the first statement, and say that all is done. */
   #refuseTail(sql: string): void {
-    if (!this.#hasBatch && hasSeveralStatements(sql)) throw new DqliteError('SQLITE_ERROR', 'nonempty statement tail')
+    if (!this.#hasBatch && hasSeveralStatements(sql)) throw new DqliteError('SQLITE_ERROR', tailText)
   }
 
   /** Of the leader. Undefined: it is one of C dqlite's. */
