@@ -15,9 +15,9 @@ import {
   anyOpensTransaction,
   anyReturnsRows,
   firstWord,
+  hasSeveralStatements,
   mayLeaveTransactionOpen,
   onlyReads,
-  statementsOf,
   withoutTail,
   writesAsQuery,
   writesRows,
@@ -194,7 +194,7 @@ export async function collectAtC<R>(
   deadline: Deadline,
 ): Promise<RowList<R>> {
   const sql = textOf(command)
-  const isSingle = [...statementsOf(sql)].length === 1
+  const isSingle = !hasSeveralStatements(sql)
   if (!isSingle || !writesWithoutRows(sql)) {
     checkReplicated(executor, session, command)
     try {

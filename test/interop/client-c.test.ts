@@ -86,6 +86,7 @@ test('a second statement is refused where a C dqlite node would drop it', async 
     () => db.query(`SELECT 1; ${insert}`),
     () => db.prepare(`${insert}; ${insert}`),
     () => db.prepare(`${insert}; ROLLBACK TO x`),
+    () => db.query(`${insert}; ROLLBACK TO x`),
     () => db.batch([`${insert} RETURNING a; ${insert}`]),
   ])
     t.like(await t.throwsAsync(call, { message: /nonempty statement tail/ }), { outcome: 'none' })
