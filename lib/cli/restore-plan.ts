@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto'
 import type { Calls } from '../client/calls.js'
 import { leaderLost } from '../client/pool.js'
 import type { Client } from '../client/client.js'
-import { quoted, statementsOf } from '../client/sql-text.js'
+import { literal, quoted, statementsOf } from '../client/sql-text.js'
 import type { Transaction } from '../client/transaction.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
@@ -95,7 +95,7 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
       virtualTables.push({ name, sql })
       continue
     }
-    const text = `'${name.replaceAll("'", "''")}'`
+    const text = literal(name)
     const columns = await listOf(source, `SELECT name, hidden FROM pragma_table_xinfo(${text}) ORDER BY cid`)
     const [[isWithoutRowid] = []] = await listOf(
       source,

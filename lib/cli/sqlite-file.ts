@@ -4,7 +4,7 @@
  */
 import { createReadStream } from 'node:fs'
 import { realpath, stat } from 'node:fs/promises'
-import { quoted } from '../client/sql-text.js'
+import { literal, quoted } from '../client/sql-text.js'
 import type { SqlValue } from '../codec/tuple.js'
 import type { Connection } from '../engine/connection.js'
 import { Engine, pageBytes as enginePageBytes } from '../engine/database.js'
@@ -52,8 +52,6 @@ const asBareTrees = [
     sql = 'CREATE INDEX tree' || rowid || ' ON sqlite_trees (a) WHERE a' WHERE rowid >= 0`,
   'PRAGMA writable_schema = RESET',
 ]
-
-const literal = (text: string): string => `'${text.replaceAll("'", "''")}'`
 
 export class SqliteFile {
   readonly #engine: Engine

@@ -26,6 +26,8 @@ const writingWord = /\b(?:into|update|delete)\b/i
 
 /** A name as it stands in SQL. */
 export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
+/** And a text. */
+export const literal = (text: string): string => `'${text.replaceAll("'", "''")}'`
 
 export function firstWord(sql: string): string {
   letters.lastIndex = gap.lastIndex = 0
