@@ -217,7 +217,13 @@ function endEarly(status: number): void {
 
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => endEarly(130))
 // Nobody reads on, as behind `| head`: the clusters and their data must not stay.
-for (const output of [process.stdout, process.stderr]) output.on('error', () => endEarly((process.exitCode = 141)))
+for (const output of [process.stdout, process.stderr])
+  output.on('error', ({ code, message }: NodeJS.ErrnoException) => {
+    if (code !== 'EPIPE' && output === process.stdout)
+      process.stderr.write(`bench: the output cannot be written: ${message}\n`)
+    process.exitCode = code === 'EPIPE' ? 141 : 1
+    endEarly(process.exitCode)
+  })
 
 try {
   process.exitCode = await main()
