@@ -47,11 +47,16 @@ test('an invariant that does not hold fails the run, which keeps what the steps 
   t.is(status, 1)
 })
 
-test('so does a check that returns the false of SQL, in CommonJS too', async (t) => {
-  const { status, stdout } = await torture(t, 'module.exports = { setUp() {}, step() {}, check: () => 0 }', 'a.cjs')
-  t.regex(stdout, /^ +invariant: check: it returned 0$/m)
-  t.is(status, 1)
-})
+for (const no of ['false', '0'])
+  test(`so does a check that returns ${no}, in CommonJS too`, async (t) => {
+    const { status, stdout } = await torture(
+      t,
+      `module.exports = { setUp() {}, step() {}, check: () => ${no} }`,
+      'a.cjs',
+    )
+    t.regex(stdout, new RegExp(`^ +invariant: check: it returned ${no}$`, 'm'))
+    t.is(status, 1)
+  })
 
 for (const [what, source, words] of [
   ['is not there', undefined, /there is no file \S+mine\.mjs/],
