@@ -122,7 +122,7 @@ export class Cluster implements Served {
         limits: this.plan.limits[machine.number]!,
         readConsistency: this.plan.readConsistency,
         // Or it would cover up damage that it has done itself.
-        autoRecovery: this.plan.faults.some(({ kind }) => kind === 'damage'),
+        autoRecovery: machine.isDamaged,
         disk: machine.slow,
         dial: (address, { signal }) => this.network.dial(process, machine.station.address, address, signal),
         onWarning: (text) => this.#onWarning(machine, text),

@@ -43,6 +43,18 @@ test.serial('an error of a disk, or damage on it, excuses nothing once its machi
   await t.throwsAsync(cluster.run(), { message: /^n1 stops taking part for no reason: DqliteError: cannot write/ })
 })
 
+test.serial('a member does not mend damage that the plan has done to another', async (t) => {
+  const cluster = new Cluster(planWith(3, { at: 15_000, kind: 'damage', zone: 'closed segment', bit: 1 }))
+  const machine = cluster.machines[0]!
+  cluster.later(10_000, () => {
+    cluster.crash(machine, false)
+    for (const path of machine.disk.paths())
+      if (/\d{16}-\d{16}$/.test(path)) machine.disk.poke(path, Buffer.from(machine.disk.peek(path)!).fill(1, 8, 16))
+    cluster.start(machine)
+  })
+  await t.throwsAsync(cluster.run(), { code: 'DATA_CORRUPT' })
+})
+
 test.serial('any of five members can be removed, and its machine becomes a new member', async (t) => {
   const cluster = new Cluster(planWith(5, { at: 8000, kind: 'membership', change: 8 }))
   const { counts } = await cluster.run()
