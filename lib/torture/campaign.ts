@@ -328,11 +328,11 @@ export class Campaign {
         if (this.#deck.length === 0) this.#deck = chance.shuffled(this.#nemeses)
         const name = this.#deck.pop()!
         tries++
-        const fault = await nemeses[name](cluster, chance)
+        const fault: Fault | undefined = await nemeses[name](cluster, chance)
         if (fault === undefined) continue
         begun.push(fault)
         faults.push(fault.text)
-        this.#faults.set(name, (this.#faults.get(name) ?? 0) + 1)
+        if (!fault.isInVain) this.#faults.set(name, (this.#faults.get(name) ?? 0) + 1)
       }
       await rest(500, 2500)
       for (const fault of begun.reverse()) await fault.end()

@@ -177,7 +177,11 @@ function findInternal(operation: Operation): Anomaly[] {
     const head = access.values.slice(0, access.values.length - own.length)
     const isSame = (a: readonly number[], b: readonly number[]) =>
       a.length === b.length && a.every((v, i) => v === b[i])
-    if (!isSame(tail, own) || (known !== undefined && !isSame(head, known)))
+    if (
+      !isSame(tail, own) ||
+      own.some((value) => head.includes(value)) ||
+      (known !== undefined && !isSame(head, known))
+    )
       return [
         { name: 'internal', text: `a transaction was seen with a list that it did not leave: ${describe(operation)}` },
       ]

@@ -13,6 +13,8 @@ import { isInexplicable } from './workloads.js'
 
 export interface Fault {
   readonly text: string
+  /** It was tried, and is not known to have happened: told, but not counted. */
+  readonly isInVain?: boolean
   readonly end: () => Promise<void> | void
 }
 
@@ -199,6 +201,7 @@ export const nemeses = {
     const wasAdded = await attempt(() => cluster.admin.add({ id, address, role: 'voter' }, { timeoutMs: changeMs }))
     return {
       text: `${added.name} ${wasAdded ? 'added' : 'could not be added'}`,
+      isInVain: !wasAdded,
       async end() {
         const listed = await attempt(() => cluster.admin.members())
         if (listed !== undefined && listed.length > cluster.size)
@@ -208,9 +211,12 @@ export const nemeses = {
   },
 
   async transfer(cluster, chance) {
-    const to = chance.one(cluster.members)
+    const leader = await cluster.leader()
+    const others = cluster.members.filter((member) => member !== leader)
+    if (others.length === 0) return undefined
+    const to = chance.one(others)
     const wasDone = await attempt(() => cluster.admin.transfer(to.id, { timeoutMs: changeMs }))
-    return { text: `transfer to ${to.name}${wasDone ? '' : ', refused'}`, end: () => undefined }
+    return { text: `transfer to ${to.name}${wasDone ? '' : ', refused'}`, isInVain: !wasDone, end: () => undefined }
   },
 
   /** Every member in turn ends in order and comes back. */

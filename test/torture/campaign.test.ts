@@ -5,6 +5,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
+import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { Campaign, type CampaignOptions, type Report } from '../../lib/torture/campaign.js'
 import { workloads, type TortureWorkload } from '../../lib/torture/workloads.js'
@@ -205,6 +206,16 @@ test.serial('a client that the faults have left of no use is noticed, though new
   }
   const { report } = await run(t, ['ids', () => workload])
   t.deepEqual(report.anomalies, [{ name: 'unavailable', text: 'planted' }])
+})
+
+test.serial('a transfer that is refused is not counted as a fault', async (t) => {
+  const real = Object.getOwnPropertyDescriptor(Client.prototype, 'transfer')!
+  t.teardown(() => void Object.defineProperty(Client.prototype, 'transfer', real))
+  Client.prototype.transfer = () => Promise.reject(new DqliteError('TIMEOUT', 'planted'))
+  const options = { nodes: 2, nemeses: ['transfer'], length: { faults: 1 } } as const
+  const { report, said } = await runWith(t, options, [['ids', workloads.ids]])
+  t.regex(said.join(), /transfer to n\d, refused/)
+  t.is(report.faults.size, 0)
 })
 
 test.serial('a history of reads alone proves nothing', async (t) => {

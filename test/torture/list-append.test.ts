@@ -65,6 +65,10 @@ const bad: Readonly<Record<string, { readonly named: string; readonly history: r
     named: 'internal',
     history: [failed(1, append(1, 10), read(1))],
   },
+  'a failed transaction that sees its own append twice': {
+    named: 'internal',
+    history: [failed(1, append(1, 10), read(1, 10, 10))],
+  },
   'a dirty read by a transaction that fails, too': {
     named: 'G1a',
     history: [failed(1, append(1, 10)), failed(3, append(1, 11), read(1, 10, 11))],

@@ -161,7 +161,7 @@ test.serial('membership adds one and takes one away', async (t) => {
 
 test.serial('transfer makes another lead', async (t) => {
   const leader = (await three.cluster.leader())!
-  await begin(t, 'transfer', (text) => !text.includes(leader.name) && !text.includes('refused'))
+  await begin(t, 'transfer', (text) => !text.includes('refused'))
   t.not((await three.cluster.leader())?.name, leader.name)
 })
 
