@@ -15,7 +15,7 @@ import {
   yieldsRows,
 } from '../client/sql-text.js'
 import type { Transaction, TransactionMode } from '../client/transaction.js'
-import { isRefusedAsQuery } from '../client/session.js'
+import { isRefusedAsQuery } from '../client/refusals.js'
 import { DqliteError } from '../errors.js'
 import { rendered, type Mode } from './render.js'
 import type { ScriptItem } from './script.js'

@@ -10,7 +10,8 @@ import type { Call, Executor } from './call-executor.js'
 import { wrongCount, type QueryOptions } from './call-options.js'
 import { knownNotSent, outcomeUnknown, type Deadline } from './deadline.js'
 import { rowList, shaper, type RowList } from './row-shape.js'
-import { isRefusedAsQuery, type Prepared, type PreparedText, type Result, type Session } from './session.js'
+import { isRefusedAsQuery } from './refusals.js'
+import type { Prepared, PreparedText, Result, Session } from './session.js'
 import {
   anyOpensTransaction,
   anyReturnsRows,

@@ -38,7 +38,8 @@ import {
 import { DqliteError, errorFromWire, errorKinds, messageOf } from '../errors.js'
 import { isShortWrite, isSystemSocket, type Wire } from '../network/dial.js'
 import { afterSending, type Deadline } from './deadline.js'
-import { hasSeveralStatements, mayBeSeveralStatements, setsConnection } from './sql-text.js'
+import { inWords, meantByC, tailText } from './refusals.js'
+import { hasSeveralStatements, setsConnection } from './sql-text.js'
 
 /**
  * Opens a connection to a member's address, within `timeoutMs`: a socket that carries the dqlite stream from its first
@@ -76,15 +77,6 @@ interface Receiver {
   readonly reject: (error: DqliteError) => void
 }
 
-const sqliteInterrupt = 9
-/** As a failure: the statement has come to its first row, and so has written all that it writes. */
-export const sqliteRow = 100
-
-/** So C 1.11 refuses a query that can have no rows, as a PRAGMA that sets something. EXEC takes it. */
-export const isRefusedAsQuery = (error: unknown): boolean =>
-  error instanceof DqliteError && error.message === 'not an error'
-const tailText = 'nonempty statement tail'
-
 const keepAliveMs = 10_000
 /** Messages that a cancelled result may still bring before its connection is given up instead. */
 const drainMessagesMax = 10_000
@@ -119,7 +111,8 @@ export class Session {
   /** Answers that nobody waits for. */
   #skippable = 0
   #hasGreeted: boolean
-  #hasBatch = false
+  /** A member of ours, and none of C dqlite: it has said that it knows BATCH. */
+  #isOurs = false
   #hasPositions = false
   #takesManyValues = false
   /** Of the last request, if that was a query with a text. */
@@ -268,10 +261,10 @@ export class Session {
     )
     if (db instanceof DqliteError) throw db
     this.#databaseId = db.id
-    this.#takesManyValues = this.#hasBatch = (db.features & knowsBatch) !== 0
+    this.#takesManyValues = this.#isOurs = (db.features & knowsBatch) !== 0
     this.#hasPositions = (db.features & knowsPositions) !== 0
     this.#requestBytesMax = Math.min(this.#messageBytesMax, db.features & requestBytesMask || Infinity)
-    if (!this.#hasBatch && !this.isAtFollower) await this.#preventSpills(deadline)
+    if (!this.#isOurs && !this.isAtFollower) await this.#preventSpills(deadline)
     return servers instanceof DqliteError ? [] : servers.servers
   }
 
@@ -292,7 +285,7 @@ export class Session {
 
   /** As our members do. Older ones of C would run the first statement, and say that all is done. */
   #refuseTail(sql: string): void {
-    if (!this.#hasBatch && hasSeveralStatements(sql)) throw new DqliteError('SQLITE_ERROR', tailText)
+    if (!this.#isOurs && hasSeveralStatements(sql)) throw new DqliteError('SQLITE_ERROR', tailText)
   }
 
   /** Of the leader. Undefined: it is one of C dqlite's. */
@@ -408,7 +401,7 @@ export class Session {
 
   /** What a query writes is written, without a transaction around it. */
   get replicatesQueries(): boolean {
-    return this.#hasBatch // a member of ours
+    return this.#isOurs
   }
 
   /**
@@ -416,7 +409,7 @@ export class Session {
    * says INCOMPLETE or LEADERSHIP_LOST instead; nothing like that is known of C dqlite.
    */
   hasRefusedWhole({ wire, message }: DqliteError): boolean {
-    if (!this.#hasBatch) return false
+    if (!this.#isOurs) return false
     // An SQL function may fail with the second code, too.
     return (
       wire === errorKinds.NOT_LEADER.wire || (wire === errorKinds.NOT_FOUND.wire && message === 'no database opened')
@@ -430,7 +423,7 @@ export class Session {
     deadline: Deadline,
   ): Promise<(ResponseOf<'result'> | Rows | DqliteError)[]> {
     // Not tried: dqlite 1.11 leaves a request that it does not know without an answer.
-    if (!this.#hasBatch) throw new DqliteError('PARSE', unrecognizedRequestText)
+    if (!this.#isOurs) throw new DqliteError('PARSE', unrecognizedRequestText)
     this.#begin([this.#encode({ type: 'batch', databaseId: BigInt(this.databaseId), statements })], deadline)
     try {
       const answers: (ResponseOf<'result'> | Rows | DqliteError)[] = []
@@ -628,7 +621,7 @@ export class Session {
         this.#skippable--
         // FINALIZE needs no leader: so says only a member that stops, and it runs nothing that came behind.
         const refusal = message.type === responseCodes.failure ? decodeResponse(message) : undefined
-        if (this.#hasBatch && refusal?.type === 'failure' && refusal.code === errorKinds.NOT_LEADER.wire) {
+        if (this.#isOurs && refusal?.type === 'failure' && refusal.code === errorKinds.NOT_LEADER.wire) {
           this.#fail(errorFromWire(refusal.code, refusal.message))
           return undefined
         }
@@ -686,26 +679,8 @@ export class Session {
 
   #unexpected(response: Response, expected: ResponseType): DqliteError {
     if (response.type !== 'failure') return this.#fail(this.#badResponse(`${response.type} instead of ${expected}`))
-    const meant = this.#hasBatch ? undefined : this.#meantByC(response, expected)
+    const meant = this.#isOurs ? undefined : meantByC(response, expected, this.#querySql)
     return meant ?? errorFromWire(response.code, inWords(response))
-  }
-
-  /** Where C dqlite says one thing and means another. */
-  #meantByC({ code, message }: ResponseOf<'failure'>, expected: ResponseType): DqliteError | undefined {
-    // 1.18.7, of all that runs or waits when it loses the lead. No write was seen to stay, but nothing promises that.
-    if (code === sqliteInterrupt)
-      return new DqliteError('LEADERSHIP_LOST', `${message}: ${hints.get('leadership lost')!}`, { wire: code })
-    // 1.18.7, of a query that has not got the write lock (client-protocol §9.3).
-    if (message === tailText && this.#querySql !== undefined && !mayBeSeveralStatements(this.#querySql))
-      return new DqliteError('BUSY', `database is locked: ${lockHint}`)
-    // 1.18.1 and cowsql run a query that may write as if it had come by EXEC.
-    if (code === sqliteRow && expected === 'rows')
-      return new DqliteError(
-        'SQLITE',
-        'this version of C dqlite gives no rows of a statement that may write (RETURNING, PRAGMA journal_mode)',
-        { wire: code },
-      )
-    return undefined
   }
 
   #givenUp(cause: unknown): DqliteError {
@@ -743,29 +718,4 @@ export class Result {
     this.isDone = true
     if (this.#session.isUsable) await this.#session.cancel()
   }
-}
-
-export const lockHint =
-  'another transaction has the write lock, or commits are behind. In the callback of a transaction use its tx, not the client'
-
-/** What servers say in as few words as C dqlite does, and what it means to who called. */
-const hints: ReadonlyMap<string, string> = new Map([
-  ['database is locked', lockHint],
-  ['not authorized', 'a replicated database refuses this statement'],
-  ['rows yielded when none expected for EXEC request', 'use query, not exec, for a statement that gives rows'],
-  [tailText, 'there is more than one statement, which only exec takes'],
-  ['bind parameters', 'the statement has not as many parameters as there are values'],
-  [
-    'a configuration change is already in progress',
-    'a member is being added, removed or brought up to date; try again when that is done',
-  ],
-  ['not leader', 'another member leads, or none does'],
-  ['leadership lost', 'the member that led has stopped, or was replaced, before it could answer'],
-])
-
-function inWords({ code, message }: ResponseOf<'failure'>): string {
-  // SQLite says of a snapshot that is too old that the database is locked: nobody need have the lock.
-  if (code === errorKinds.BUSY_SNAPSHOT.wire) return message
-  const hint = hints.get(message.replace(/^statement \d+ of \d+: /, ''))
-  return hint === undefined ? message : `${message}: ${hint}`
 }

@@ -28,7 +28,8 @@ import { execOn } from './session-commands.js'
 import { Deadline, nothingHappened } from './deadline.js'
 import { refuseForeignKeysOff } from './session-state.js'
 import { leaderLost } from './pool.js'
-import { sqliteRow, type PreparedText, type Session } from './session.js'
+import { sqliteRow } from './refusals.js'
+import type { PreparedText, Session } from './session.js'
 import { firstWord, writesRows } from './sql-text.js'
 
 /** SQLite's: when the write lock is taken. `immediate`: at BEGIN. `deferred`: at the first write. */
