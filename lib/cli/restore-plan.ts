@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto'
 import type { Calls } from '../client/calls.js'
 import { leaderLost } from '../client/pool.js'
 import type { Client } from '../client/client.js'
-import { literal, quoted, statementsOf } from '../client/sql-text.js'
+import { createsTemporary, literal, quoted, statementsOf } from '../client/sql-text.js'
 import type { Transaction } from '../client/transaction.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
@@ -49,7 +49,7 @@ export interface RestorePlan {
 
 /** Of a result, in SQLite. */
 const columnsMax = 2000
-const sequencesQuery = "SELECT 1 FROM sqlite_master WHERE name = 'sqlite_sequence'"
+const sequencesQuery = "SELECT 1 FROM sqlite_master WHERE lower(name) = 'sqlite_sequence'"
 /** Only a table that counts makes it, and it outlives that. */
 const makeSequences = 'CREATE TABLE dqlite_counts (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE dqlite_counts'
 
@@ -86,6 +86,9 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
         'BAD_PARAMETER',
         `${file} is damaged: statements are hidden behind the definition of ${name}`,
       )
+    // In a file SQLite overlooks the word. The leader would not, and all of it would go with our connection.
+    if (createsTemporary(sql))
+      throw new DqliteError('BAD_PARAMETER', `${file} is damaged: the definition of ${name} says that it is temporary`)
     if (type !== 'table') {
       if (type === 'index') indexes.push({ sql, table: String(entryTable) })
       else afterwards.push(sql)

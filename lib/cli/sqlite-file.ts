@@ -32,7 +32,7 @@ export const checksOff = 'PRAGMA ignore_check_constraints = ON'
 
 /** By an expression, with a condition, or of a generated column that is not stored. */
 const computedIndexesQuery = `SELECT i.name FROM sqlite_master t, pragma_index_list(t.name) i, pragma_index_xinfo(i.name) c
-  WHERE t.type = 'table' AND t.rootpage > 0
+  WHERE lower(t.type) = 'table' AND t.rootpage > 0
     AND (i.partial OR c.cid = -2 OR c.cid IN (SELECT cid FROM pragma_table_xinfo(t.name) WHERE hidden = 2))`
 /** Not a wrong number of entries, which no computing explains. */
 const indexDiffers =
@@ -106,6 +106,11 @@ export class SqliteFile {
         isFirst = false
       }
       if (isFirst) checkHeader(file, Buffer.alloc(0))
+      if (byteLength % enginePageBytes !== 0)
+        throw new DqliteError(
+          'BAD_PARAMETER',
+          `${file} ends amid a page: it is cut short, or else VACUUM INTO makes a copy that does not`,
+        )
       restore.finish()
       return new SqliteFile(engine, database.connect())
     } catch (cause) {
@@ -186,7 +191,9 @@ export class SqliteFile {
     const found = (await this.#check(checksOff)) ?? (await this.#check('PRAGMA integrity_check(3)'))
     if (found === undefined || !(needsMore.test(found) || vague.test(found))) return found
     const tables: SqlValue[][] = []
-    for await (const row of this.rows("SELECT name, rootpage, sql FROM sqlite_master WHERE type = 'table'"))
+    for await (const row of this.rows(
+      "SELECT name || '', rootpage, sql FROM sqlite_master WHERE lower(type) = 'table'",
+    ))
       tables.push(row)
     for (const [table, rootPage, sql] of tables) {
       const name = String(table)
@@ -230,7 +237,9 @@ export class SqliteFile {
       if (!(error instanceof DqliteError)) throw error
       found.push(error.message) // too damaged to be looked at
     }
-    return found.length === 0 ? undefined : found.join('; ')
+    return found.length === 0
+      ? undefined
+      : found.join('\n').replace('*** in database main ***\n', '').replaceAll('\n', '; ')
   }
 
   rows(sql: string): AsyncGenerator<SqlValue[]> {

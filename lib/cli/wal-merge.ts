@@ -60,8 +60,11 @@ function applyWal(main: Buffer, wal: Buffer): Buffer {
   for (let at = headerBytes; at + frameHeaderBytes + pageBytes <= wal.length; at += frameHeaderBytes + pageBytes) {
     sum.add(wal, at, 8)
     sum.add(wal, at + frameHeaderBytes, pageBytes)
-    // The end of the log, as SQLite finds it: what follows is of an older one.
-    if (!salts.equals(wal.subarray(at + 8, at + 16))) break
+    if (!salts.equals(wal.subarray(at + 8, at + 16))) {
+      // The end of the log, as SQLite finds it: what follows is of an older one. Unless the sum, which leaves the salts out, goes on.
+      if (sum.is(wal, at + 16)) throw broken('has a frame with a wrong salt')
+      break
+    }
     // For SQLite an interrupted write, and the end, too. A member's log is in memory and has none: commits would be left out.
     if (!sum.is(wal, at + 16)) throw broken('has a frame with a wrong checksum')
     open.push([wal.readUInt32BE(at), at + frameHeaderBytes])

@@ -363,10 +363,24 @@ test('nothing is called restored that lacks its tokenizer, or hides a statement 
   for (const [from, to, refusal] of [
     ['porter', 'theirs', /virtual table words.*no such tokenizer/],
     [", 'placeholder'", '; DELETE FROM t', /hidden behind the definition of v/],
+    ["VIEW v AS SELECT 1, 'place", "TEMP VIEW v AS SELECT 1, '", /v says that it is temporary/],
+    [/$/, 'padding', /ends amid a page/],
   ] as const) {
     writeFileSync(file, content.replace(from, to), 'latin1')
     t.regex(await failureOf(address, file, 'copy'), refusal)
   }
+})
+
+test('rows come back whose table the schema spells in a way that only SQLite would accept', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec(`CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT); CREATE TABLE b (v);
+    INSERT INTO a VALUES (7); INSERT INTO b VALUES (8); PRAGMA writable_schema = ON;
+    UPDATE sqlite_master SET type = 'Table', name = upper(name);
+    UPDATE sqlite_master SET type = CAST(type AS BLOB), name = CAST(name AS BLOB), sql = CAST(sql AS BLOB) WHERE name = 'B'`)
+  t.is(await failureOf(address, await fileOf(source, dir), 'copy'), '')
+  await using copy = await connect({ addresses: [address], database: 'copy' })
+  t.deepEqual(await copy.query('SELECT id, v, seq FROM a, b, sqlite_sequence'), [{ id: 7, v: 8, seq: 7 }])
 })
 
 test('a file is not called damaged for a collation or a tokenizer that only the members have', async (t) => {

@@ -234,6 +234,11 @@ print(*[c.execute(q).fetchone()[0] for q in ('PRAGMA integrity_check', 'PRAGMA j
       code: 'DATA_CORRUPT',
       message: /frame with a wrong checksum/,
     })
+    // With another salt as well it is a frame of an older log; with that alone it is not.
+    flipped[first.length + 8]! ^= 1
+    t.is(rowsAfter(flipped), 1)
+    flipped[first.length + 500]! ^= 1
+    t.throws(() => mergeWal(Buffer.from(main), flipped), { message: /frame with a wrong salt/ })
     t.is(rowsAfter(Buffer.alloc(0)), 0)
     const badHeader = Buffer.from(wal)
     badHeader[16]! ^= 1
