@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <string_view>
 #include <utility>
 
 namespace vfs {
@@ -10,6 +11,10 @@ namespace vfs {
 using wal::IndexHeader;
 using wal::kPageBytes;
 using wal::PutBigEndian32;
+
+// Of each of our databases: 0 the magic · 16 pages of 4096 bytes · 18 written and read with a WAL.
+constexpr std::string_view kFileBeginning("SQLite format 3\0\x10\0\2\2", 20);
+static_assert(kPageBytes == 0x1000);
 
 Image::Image(std::shared_ptr<Database> database) : database_(std::move(database)) {
   const WorkerGuard guard(database_->mutex_);
@@ -50,6 +55,8 @@ size_t Image::Read(uint8_t* out, size_t bytes) {
     } else if (page == 1) {
       uint8_t first[kPageBytes];
       database_->store_->Read(ref, 0, kPageBytes, first);
+      // Whatever an entry has put there: the snapshot would replace the log, and then keep the node from starting.
+      std::memcpy(first, kFileBeginning.data(), kFileBeginning.size());
       PutBigEndian32(first + 28, pages_);
       std::memcpy(out + done, first + within, part);
     } else if (!database_->ReadImage(ref, within, part, out + done)) {
@@ -112,10 +119,9 @@ std::shared_ptr<Database> Restore::Finish(const char** error) {
   else if (bytes_ == 0 || bytes_ % kPageBytes != 0) *error = "not a whole number of pages";
   if (*error != nullptr) return nullptr;
   const uint32_t pages = static_cast<uint32_t>(bytes_ / kPageBytes);
-  uint8_t header[24];
+  uint8_t header[kFileBeginning.size()];
   database_->store_->Read(database_->main_.Get(1), 0, sizeof header, header);
-  if (std::memcmp(header, "SQLite format 3", 16) != 0 || header[16] != kPageBytes >> 8 || header[17] != 0 ||
-      header[18] != 2 || header[19] != 2) {
+  if (std::memcmp(header, kFileBeginning.data(), sizeof header) != 0) {
     *error = "page 1 is not that of an SQLite database in WAL mode with pages of 4096 bytes";
     return nullptr;
   }

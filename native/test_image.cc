@@ -132,3 +132,13 @@ TEST(AnImageIsPinnedAndRestoresInAnyChunks) {
   const char* error = nullptr;
   CHECK(garbage.Finish(&error) == nullptr && error != nullptr);
 }
+
+TEST(AnImageCanBeRestoredWhateverAnEntryHasPutIntoItsHeader) {
+  TestNode leader, follower;
+  CHECK(Exec(*leader.Connect(), "CREATE TABLE t(a)").empty());
+  std::string command = leader.Take();
+  CHECK(leader->Publish());
+  command.replace(command.find("SQLite format 3"), 20, 20, '\1');
+  follower.Apply(command);
+  CHECK(follower.Image() == leader.Image());
+}

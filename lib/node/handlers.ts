@@ -410,9 +410,9 @@ export class Handlers {
         { name, byteLength: left },
         { name: `${name}-wal`, byteLength: 0 },
       ])
-    } catch (error) {
-      image.close() // no message is as long as 32 GiB
-      throw error
+    } catch (cause) {
+      image.close()
+      throw new DqliteError('TOO_BIG', `${name} has ${left} bytes, and no message is as long as 32 GiB`, { cause })
     }
     const [head, tail] = heads as [Buffer, Buffer]
     let isOpen = true

@@ -435,7 +435,7 @@ test('a DUMP that is too long for a message is refused, and frees the image', as
   const database = server.engine.database('test')
   const image = database.openImage()
   database.openImage = () => Object.assign(image, { byteLength: 2 ** 35 })
-  t.is((await client.ask({ type: 'dump', name: 'test' })).type, 'failure')
+  t.like(await client.ask({ type: 'dump', name: 'test' }), { type: 'failure', code: 18 })
   // An open image of a larger database keeps the log from beginning again.
   await client.exec('DROP TABLE a; VACUUM')
   t.is(database.checkpoint(), 'done')
