@@ -303,16 +303,25 @@ export class Client extends Calls {
       signals: [options.signal, this.#cut.signal],
       what: 'the transaction',
     })
-    const rerunUntilMs = performance.now() + Math.min(timeoutMs, whole.timeoutMs)
+    // Without a limit of its own, from its first failure on: a callback may take as long as it likes.
+    let rerunUntilMs = options.timeoutMs === undefined ? undefined : performance.now() + options.timeoutMs
     try {
       for (let runs = 1; ; runs++) {
         const begun = await this.#begin(lend, mode, whole, options)
         begun.deadline.dispose()
         const { database, rowDefaults } = this.executor
-        const pinned = new Pinned({ session: begun.session, database, rowDefaults, foreignKeys, timeoutMs })
+        const pinned = new Pinned({
+          session: begun.session,
+          database,
+          rowDefaults,
+          foreignKeys,
+          timeoutMs,
+          onEnded: this.#onEnded,
+        })
         try {
           return await this.#runTransaction(pinned, callback, whole, options.signal)
         } catch (error) {
+          rerunUntilMs ??= performance.now() + timeoutMs
           const again = runs < runsMax && performance.now() < rerunUntilMs && pinned.mayRunAgain(error)
           if (!again) throw error
           if (error instanceof DqliteError && error.code === 'BUSY_SNAPSHOT' && runs >= deferredRunsMax)
@@ -424,16 +433,18 @@ export class Client extends Calls {
       timeoutMs: Math.max(1, Math.min(this.#limits.timeoutMs, whole.remainingMs)),
       signal,
     }
-    try {
-      return await lend(call, async (session, deadline) => {
-        // The pool takes no session back that has a setting.
-        if (!foreignKeys) await execOn(session, foreignKeysOff, [], {}, deadline)
-        return execOn(session, `BEGIN ${mode.toUpperCase()}`, [], {}, deadline).catch((error: unknown) => {
-          const isWaiting = error instanceof DqliteError && error.code === 'TIMEOUT' && mode !== 'deferred'
-          if (!isWaiting) throw error
-          throw new DqliteError('TIMEOUT', `${error.message}. Perhaps ${lockHint}`, { cause: error })
-        })
+    const sql = `BEGIN ${mode.toUpperCase()}`
+    const begin: Act<unknown> = async (session, deadline) => {
+      // The pool takes no session back that has a setting.
+      if (!foreignKeys) await execOn(session, foreignKeysOff, [], {}, deadline)
+      return execOn(session, sql, [], {}, deadline).catch((error: unknown) => {
+        const isWaiting = error instanceof DqliteError && error.code === 'TIMEOUT' && mode !== 'deferred'
+        if (!isWaiting) throw error
+        throw new DqliteError('TIMEOUT', `${error.message}. Perhaps ${lockHint}`, { cause: error })
       })
+    }
+    try {
+      return await lend(call, begin, (_, startMs, error) => this.#onEnded?.({ sql }, startMs, error))
     } catch (error) {
       throw toldToCaller(error)
     }
@@ -450,9 +461,12 @@ export class Client extends Calls {
       const value = await whole.race(tx.call(callback))
       const timeoutMs = Math.max(1, Math.min(this.#limits.timeoutMs, whole.remainingMs))
       const deadline = new Deadline({ timeoutMs, signals: [signal], what: 'COMMIT' })
+      const startMs = performance.now()
       try {
         await pinned.commit(deadline)
+        this.#onEnded?.({ sql: 'COMMIT' }, startMs, undefined)
       } catch (error) {
+        this.#onEnded?.({ sql: 'COMMIT' }, startMs, error)
         throw toldToCaller(error)
       } finally {
         deadline.dispose()
@@ -651,7 +665,7 @@ export class Client extends Calls {
     }
   }
 
-  #tellIfSlow({ sql }: Call, startMs: number, error: unknown): void {
+  #tellIfSlow({ sql }: Pick<Call, 'sql'>, startMs: number, error: unknown): void {
     const durationMs = performance.now() - startMs
     const { database, slowMs = slowMsDefault } = this.#options
     if (durationMs < slowMs) return

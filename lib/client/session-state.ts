@@ -8,6 +8,7 @@ import {
   aboutForeignKeys,
   createsTemporary,
   firstWord,
+  isInsert,
   lookBacksOf,
   Nesting,
   pragmaOf,
@@ -56,10 +57,7 @@ export function refuseForeignKeysOff(sql: string): void {
 export function checkSelfContained(sql: string): void {
   if (!/\b(?:pragma|create|last_insert_rowid|changes)\b/i.test(sql)) return
   const statements = [...statementsOf(sql)]
-  for (const { statement } of statements) {
-    refuseLookBack(statement)
-    if (writesRows(statement)) break
-  }
+  refuseLookBacks(statements)
   if (/foreign_keys/i.test(sql)) refuseLateOff(statements)
   refuseOnlySettings(statements)
   const last = statements.at(-1)?.statement ?? ''
@@ -82,12 +80,17 @@ function refuseOnlySettings(statements: readonly Outlined[]): void {
     for (const { statement } of statements) refuseLoneSetting(statement)
 }
 
-function refuseLookBack(statement: string): void {
-  const [name] = lookBacksOf(statement)
-  if (name !== undefined)
-    throw refusal(
-      `${name}() would tell of anybody's write, for calls share connections: use the result of exec, RETURNING, or a transaction`,
-    )
+function refuseLookBacks(statements: readonly Outlined[]): void {
+  let hasChanged = false
+  for (const { statement } of statements) {
+    const name = lookBacksOf(statement).find((each) => each !== 'changes' || !hasChanged)
+    if (name !== undefined)
+      throw refusal(
+        `${name}() would tell of anybody's write, for calls share connections: use the result of exec, RETURNING, or a transaction`,
+      )
+    if (isInsert(statement)) return
+    hasChanged ||= writesRows(statement)
+  }
 }
 
 function refuseLateOff(statements: readonly Outlined[]): void {

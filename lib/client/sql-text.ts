@@ -75,11 +75,15 @@ export function countsChanges(sql: string): boolean {
 export const writesWithoutRows = (sql: string): boolean =>
   /^(?:create|alter|drop|analyze|reindex)$/.test(firstWord(sql)) || countsChanges(sql)
 
+/** Of a single statement. */
+export function isInsert(sql: string): boolean {
+  const word = firstWord(sql)
+  return word === 'insert' || word === 'replace' || (word === 'with' && /\binto\b/i.test(outline(sql)))
+}
+
 /** Does this single statement insert each row that it changes? An upsert may not. */
 export function onlyInserts(sql: string): boolean {
-  const word = firstWord(sql)
-  const inserts = word === 'insert' || word === 'replace' || (word === 'with' && /\binto\b/i.test(outline(sql)))
-  return inserts && !(/conflict/i.test(sql) && /\bdo\s+update\b/i.test(outline(sql)))
+  return isInsert(sql) && !(/conflict/i.test(sql) && /\bdo\s+update\b/i.test(outline(sql)))
 }
 
 /** The first of several statements may have been committed when a later one fails. */

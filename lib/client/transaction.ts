@@ -27,6 +27,7 @@ import type { Row } from './row-shape.js'
 import { execOn } from './session-commands.js'
 import { Deadline, nothingHappened } from './deadline.js'
 import { refuseForeignKeysOff } from './session-state.js'
+import type { OnEnded } from './leases.js'
 import { leaderLost } from './pool.js'
 import { sqliteRow } from './refusals.js'
 import type { PreparedText, Session } from './session.js'
@@ -42,6 +43,7 @@ export interface PinnedOptions {
   readonly foreignKeys: boolean
   /** For each call in the transaction. */
   readonly timeoutMs: number
+  readonly onEnded: OnEnded | undefined
 }
 
 const rollbackTimeoutMs = 2000
@@ -110,6 +112,9 @@ export class Pinned {
     }
     const timeoutMs = call.timeoutMs ?? this.options.timeoutMs
     const deadline = new Deadline({ timeoutMs, signals: [call.signal], what: call.what })
+    // Not our own steps, which have no text.
+    const onEnded = call.sql === undefined ? undefined : this.options.onEnded
+    const startMs = performance.now()
     let leave: (() => void) | undefined
     try {
       leave = await this.#turn(deadline)
@@ -119,6 +124,7 @@ export class Pinned {
       if (this.#suspicion) await this.#verify(deadline)
       if (call.holdsSession) this.#isStreaming = true
       const value = await act(this.session, deadline)
+      onEnded?.(call, startMs, undefined)
       return {
         value,
         session: this.session,
@@ -138,7 +144,9 @@ export class Pinned {
       deadline.dispose()
       if (leave && call.holdsSession) this.#isStreaming = false
       leave?.()
-      throw tx.noted(this.#judgeCall(error, call))
+      const shown = this.#judgeCall(error, call)
+      onEnded?.(call, startMs, shown)
+      throw tx.noted(shown)
     }
   }
 

@@ -113,8 +113,10 @@ test('what asks for the last write of a connection is refused where that may be 
     "SELECT 'returning', changes()",
     `${parent} RETURNING changes()`,
     'UPDATE child SET p = p RETURNING last_insert_rowid()',
+    `UPDATE child SET p = p; ${child}`,
   ])
     await t.throwsAsync(db.exec(sql), { message: /anybody's write/ })
+  await db.exec('UPDATE child SET p = p; UPDATE child SET p = p WHERE changes()')
   await db.exec(`${parent}; ${child}`)
   await db.transaction((tx) => tx.exec(parent).then(() => tx.exec(child)))
   await db.exec(`CREATE TRIGGER g AFTER INSERT ON parent BEGIN ${child}; END`)

@@ -92,6 +92,34 @@ test('the callback runs again when nothing was committed', async (t) => {
   }
 })
 
+for (const options of [{}, { timeoutMs: 600_000 }])
+  test.serial(
+    `a callback runs again that has taken longer than a call may, with ${JSON.stringify(options)}`,
+    async (t) => {
+      const server = await fakeServer(t)
+      failing(server, 'INSERT', 1, busySnapshot)
+      const now = performance.now.bind(performance)
+      t.teardown(() => void Reflect.deleteProperty(performance, 'now'))
+      await clientOf(t, [server]).transaction((tx) => {
+        performance.now = () => now() + 100_000
+        return tx.exec('INSERT')
+      }, options)
+      t.is(server.asked('INSERT'), 2)
+    },
+  )
+
+test('slow calls of a transaction are told, and so are its BEGIN and COMMIT', async (t) => {
+  const server = await fakeServer(t)
+  failing(server, 'INSERT', 1, busySnapshot)
+  const told: string[] = []
+  const db = clientOf(t, [server], {
+    slowMs: 0,
+    onSlow: ({ sql, error }) => told.push(`${sql}${error ? ' failed' : ''}`),
+  })
+  await db.transaction((tx) => tx.batch(['INSERT']))
+  t.deepEqual(told, ['BEGIN IMMEDIATE', 'INSERT failed', 'BEGIN IMMEDIATE', 'INSERT', 'COMMIT'])
+})
+
 test('a deferred one that has lost to writers three times runs again with the lock, and no other', async (t) => {
   for (const [code, begin] of [
     [517, 'BEGIN IMMEDIATE'],
