@@ -316,7 +316,9 @@ export class App extends EventEmitter<AppEvents> {
   get role(): Role | undefined {
     const own = this.members.find(({ id }) => id === this.id)?.role
     const { told } = this.#membership
-    return told !== undefined && (this.node.status.leader === undefined || own === undefined) ? told.role : own
+    // So a log that calls it a spare tells of the past: it is catching up.
+    const isKnownByLog = this.node.status.leader !== undefined && own !== undefined && own !== 'spare'
+    return told === undefined || isKnownByLog ? own : told.role
   }
 
   /** For connections that somebody else has accepted, as `Node.accept`. */

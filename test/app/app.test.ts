@@ -211,6 +211,19 @@ test('a spare tells of a new leader, too', async (t) => {
   t.true(leaders.every((id, i) => i === 0 || id !== leaders[i - 1]))
 })
 
+test('a spare that has been promoted is not told of its past while it catches up', async (t) => {
+  const { apps } = await openApps(t, 5, { standbys: 1 })
+  const having = (role: string) => apps.filter((app) => app.role === role)
+  await until(() => having('voter').length === 3 && having('standby').length === 1, 'all have their roles')
+  const [voter, standby, spare] = ['voter', 'standby', 'spare'].map((role) => having(role)[0]) as [App, App, App]
+  for (let i = 0; i < 20; i++) await voter.db('app').exec(`CREATE TABLE t${i} AS SELECT zeroblob(500000)`)
+  const roles: unknown[] = []
+  spare.on('role', (role) => roles.push(role))
+  await voter.cluster.remove(standby.id)
+  await until(() => spare.members.some(({ id, role }) => id === spare.id && role === 'standby'), 'it has caught up')
+  t.deepEqual(roles, ['standby'])
+})
+
 test('a fourth member becomes a stand-by and takes the place of a voter that is lost', async (t) => {
   const { apps } = await openApps(t, 4)
   await allSee(apps, 'standby,voter,voter,voter')
