@@ -117,14 +117,7 @@ export class Inquiry {
    */
   async isNobodyLeft(call: CallOptions): Promise<boolean> {
     const { client, identity, status } = this.#options
-    const { servers, leader } = status()
-    const isSo = (answer: Promise<boolean>): Promise<boolean> =>
-      answer.catch((error: unknown) => {
-        if (!(error instanceof DqliteError)) throw error
-        // While somebody leads, who is late may only be busy.
-        return error.code === 'TIMEOUT' && leader !== undefined
-      })
-    const stays = async ({ address }: Server): Promise<boolean> => Boolean(await client.describe({ address, ...call }))
+    const { servers } = status()
     // Not another cluster at that address, nor one that has removed us.
     const runs = async ({ id, address }: Server): Promise<boolean> => {
       const known = (await client.members({ address, ...call })).map((each) => each.id)
@@ -132,10 +125,24 @@ export class Inquiry {
     }
     const voters = servers.filter(({ role }) => role === 'voter')
     const [staying, running] = await Promise.all([
-      Promise.all(servers.map((each) => isSo(stays(each)))),
-      Promise.all(voters.map((each) => isSo(runs(each)))),
+      Promise.all(servers.map((each) => this.stays(each, call))),
+      Promise.all(voters.map((each) => this.#isSo(runs(each)))),
     ])
     return !staying.includes(true) || running.filter(Boolean).length * 2 <= voters.length
+  }
+
+  /** It neither leaves, nor is it gone. */
+  stays({ address }: Server, call: CallOptions): Promise<boolean> {
+    return this.#isSo(this.#options.client.describe({ address, ...call }).then(Boolean))
+  }
+
+  #isSo(answer: Promise<boolean>): Promise<boolean> {
+    const { leader } = this.#options.status()
+    return answer.catch((error: unknown) => {
+      if (!(error instanceof DqliteError)) throw error
+      // While somebody leads, who is late may only be busy.
+      return error.code === 'TIMEOUT' && leader !== undefined
+    })
   }
 }
 

@@ -419,13 +419,13 @@ export class Membership {
    * For as long as it answers. The leader gives a silent one all of `catchUpRoundTimeoutMs`, unless another change is asked for:
    * and that would be ours. If it gets the vote after all, there is a voter too many, as after any lost answer.
    */
-  async #promote(id: ServerId, signal: AbortSignal): Promise<Assigned> {
+  async #promote(id: ServerId, signal: AbortSignal, timeoutMs?: number): Promise<Assigned> {
     const { address } = this.#members.find((each) => each.id === id)!
     const call = new AbortController()
     const end = (): void => call.abort()
     hear(signal, end)
     try {
-      const assigned = this.#assign(id, 'voter', { signal: call.signal }).finally(end)
+      const assigned = this.#assign(id, 'voter', { signal: call.signal, timeoutMs }).finally(end)
       const probe = { address, timeoutMs: probeTimeoutMs, signal: call.signal }
       for (let missed = 0; missed < missedProbesMax;) {
         await forAWhile(assigned, watchMs)
@@ -563,7 +563,7 @@ export class Membership {
     const left = (): number => Math.max(1, endMs - performance.now())
     const call = (): CallOptions => ({ timeoutMs: left(), signal })
     const probeMs = (): number => Math.min(left(), probeTimeoutMs)
-    const members = await client.members(call())
+    const members = (this.#members = await client.members(call()))
     if (members.length < 2) return
     const states = await this.#inquiry.withHealth(members, await this.#inquiry.states(members, probeMs()), probeMs())
     const best = successors(states, identity.id)
@@ -579,10 +579,29 @@ export class Membership {
 
   /** True if one of them was given it by `endMs`. Who has it already was given it for another member that leaves. */
   async #passRole({ role, candidates }: RoleChange, endMs: number, signal: AbortSignal): Promise<boolean> {
+    const left = (): number => Math.max(1, endMs - performance.now())
     for (const id of candidates) {
-      const timeoutMs = endMs - performance.now()
-      if (timeoutMs > 0 && (await this.#assign(id, role, { timeoutMs, signal })) === 'given') return true
+      if (signal.aborted || performance.now() >= endMs) break
+      const outcome = await (role === 'voter'
+        ? this.#passVote(id, left, signal)
+        : this.#assign(id, role, { timeoutMs: left(), signal }))
+      if (outcome === 'given') return true
     }
     return false
+  }
+
+  /**
+   * The candidate may be leaving, too. It declines to answer before it looks which role it has, and we ask it after it has got the
+   * vote: so either it knows of that vote and passes it on, or we know that it goes.
+   */
+  async #passVote(id: ServerId, left: () => number, signal: AbortSignal): Promise<Assigned> {
+    const candidate = this.#members.find((each) => each.id === id)!
+    const stays = (): Promise<boolean> =>
+      this.#inquiry.stays(candidate, { timeoutMs: Math.min(left(), probeTimeoutMs), signal })
+    if (!(await stays())) return 'failed'
+    const outcome = await this.#promote(id, signal, left())
+    if (outcome !== 'given' || (await stays())) return outcome
+    await this.#assign(id, 'spare', { timeoutMs: left(), signal })
+    return 'failed'
   }
 }

@@ -211,11 +211,35 @@ test('a spare tells of a new leader, too', async (t) => {
   t.true(leaders.every((id, i) => i === 0 || id !== leaders[i - 1]))
 })
 
-test('a spare that has been promoted is not told of its past while it catches up', async (t) => {
-  const { apps } = await openApps(t, 5, { standbys: 1 })
-  const having = (role: string) => apps.filter((app) => app.role === role)
-  await until(() => having('voter').length === 3 && having('standby').length === 1, 'all have their roles')
-  const [voter, standby, spare] = ['voter', 'standby', 'spare'].map((role) => having(role)[0]) as [App, App, App]
+for (const when of ['before', 'after'])
+  test(`a voter that closes does not leave its vote with one that stops just ${when} it gets it`, async (t) => {
+    const { apps } = await openApps(t, 5, { offlineAfterMs: 600_000, handoverMs: 60_000 })
+    await allSee(apps, 'standby,standby,voter,voter,voter')
+    const leader = apps.find((app) => app.node.status.state === 'leader')!
+    const leaving = apps.find((app) => app.role === 'voter' && app !== leader)!
+    // Or it would take the surplus vote from whom it likes.
+    leader.cluster.assign = () => Promise.reject(new DqliteError('BUSY', 'planted'))
+    const assign = leaving.cluster.assign.bind(leaving.cluster)
+    let gone: App | undefined
+    leaving.cluster.assign = async (...args) => {
+      gone ??= apps.find(({ id }) => id === args[0])!
+      if (when === 'before') await gone.node.close()
+      await assign(...args)
+      await gone.node.close()
+    }
+    await leaving.close()
+    const voters = leader.members.filter(({ role }) => role === 'voter')
+    const staying = apps.filter((app) => app !== leaving && app !== gone)
+    t.deepEqual(voters.map(({ id }) => id).sort(), staying.map(({ id }) => id).sort())
+  })
+
+test.serial('a spare that has been promoted is not called a spare again while it catches up', async (t) => {
+  const { apps, root, addresses } = await openApps(t, 4, { standbys: 1, offlineAfterMs: 600_000 })
+  await allSee(apps, 'standby,voter,voter,voter')
+  const [voter, standby] = ['voter', 'standby'].map((role) => apps.find((app) => app.role === role)) as [App, App]
+  const [address] = await freeAddresses(1)
+  const spare = await openApp(t, { dir: path.join(root, 'spare'), address: address!, cluster: addresses, standbys: 1 })
+  await spare.ready()
   for (let i = 0; i < 20; i++) await voter.db('app').exec(`CREATE TABLE t${i} AS SELECT zeroblob(500000)`)
   const roles: unknown[] = []
   spare.on('role', (role) => roles.push(role))
