@@ -402,8 +402,14 @@ async function check(
     const doubt = problem && (await opened.mereDoubt())
     if (problem !== undefined && doubt === undefined)
       throw new DqliteError('DATA_CORRUPT', `the database is damaged at the member, no backup was written: ${problem}`)
+    const tables = await tablesOf(opened)
+    if (tables.length > 0 && tables.every(isPart))
+      throw new DqliteError(
+        'UNKNOWN_DATABASE',
+        'the database has no table but the parts of a restore, which is under way or was cut short; no backup was written',
+      )
     // Not written at all: it would count as one of those that are kept, if not now then in the next run.
-    if (isInSeries && !(await hasTable(opened)))
+    if (isInSeries && tables.length === 0)
       throw new DqliteError(
         'UNKNOWN_DATABASE',
         'the database has no table: was it emptied, or is this another cluster? No backup was written, and none was removed; without --keep it is copied as it is',
@@ -414,11 +420,12 @@ async function check(
   }
 }
 
-/** Of the application's: not what SQLite, writes with a key, or a restore that was cut short have left. */
-async function hasTable(file: SqliteFile): Promise<boolean> {
+/** Not those of SQLite, nor that of writes with a key. */
+async function tablesOf(file: SqliteFile): Promise<string[]> {
+  const names: string[] = []
   const query = `SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name <> '${keysTable}'`
-  for await (const [name] of file.rows(query)) if (!isPart(String(name))) return true
-  return false
+  for await (const [name] of file.rows(query)) names.push(String(name))
+  return names
 }
 
 /** One part after the other, each in the memory of the last. */

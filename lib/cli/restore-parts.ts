@@ -1,12 +1,13 @@
 /**
- * A database that does not fit into one transaction, and yet comes as a whole: its tables are filled under names of their own,
+ * A database that does not fit into one transaction, and yet comes as a whole: its tables and indexes are filled under names of their own,
  * in as many transactions as it takes, and one short transaction gives them their real names. Whoever fails, or is killed,
  * leaves nothing but such tables, which the next restore drops. Does not know when that is necessary.
  */
 import { randomBytes } from 'node:crypto'
 import type { Client } from '../client/client.js'
 import { foreignKeysOff } from '../client/session-state.js'
-import { quoted } from '../client/sql-text.js'
+import { quoted, withIndexName } from '../client/sql-text.js'
+import type { Transaction } from '../client/transaction.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { foldedName } from './import-rows.js'
@@ -54,7 +55,7 @@ export async function restoreInParts(
   const fill = async (table: TablePlan, part: string): Promise<void> => {
     const indexes = plan.indexes
       .filter((index) => foldedName(index.table) === foldedName(table.name))
-      .map(({ sql }) => sql)
+      .map(({ name, sql }) => withIndexName(sql, hiddenIndex(name, run)))
     const hide = rename(table.name, part)
     await withoutForeignKeys(client)
     await changeSchema([table.sql, hide])
@@ -74,6 +75,7 @@ export async function restoreInParts(
     for (const table of plan.tables) await fill(table, parts.get(table.name)!)
     await inEmptyTarget(client, work, async (tx) => {
       for (const [table, part] of parts) await tx.exec(rename(part, table))
+      await nameIndexes(plan, run, tx)
       await finish(plan, tx)
       onFinished()
     })
@@ -83,6 +85,18 @@ export async function restoreInParts(
     )
     throw error
   }
+}
+
+/** Or a program's CREATE UNIQUE INDEX IF NOT EXISTS would find ours, and leave its own table without. */
+const hiddenIndex = (name: string, run: string): string => `${partPrefix}${run}_${name}`
+
+/** SQLite has no statement for it. Other connections notice, as their tables have just been renamed. */
+async function nameIndexes({ indexes }: RestorePlan, run: string, tx: Transaction): Promise<void> {
+  if (indexes.length === 0) return
+  await tx.exec('PRAGMA writable_schema = ON')
+  for (const { name, sql } of indexes)
+    await tx.exec('UPDATE sqlite_master SET name = ?, sql = ? WHERE name = ?', [name, sql, hiddenIndex(name, run)])
+  await tx.exec('PRAGMA writable_schema = RESET')
 }
 
 /** What a restore has left that was cut short. No VACUUM: members of C dqlite 1.11 do not survive one. */

@@ -12,7 +12,7 @@ import type { Transaction } from '../client/transaction.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { valuesMax } from './import-rows.js'
-import { createsVirtualTable, joined, rowidNames, schemaQuery } from './sql-dump.js'
+import { createsVirtualTable, joined, rowidNames, schemaQuery, schemaRows } from './sql-dump.js'
 import type { SqliteFile } from './sqlite-file.js'
 
 // ---------------------------------------------------------------------------------------------------- what to copy
@@ -36,7 +36,7 @@ export interface RestorePlan {
   readonly tables: readonly TablePlan[]
   readonly virtualTables: readonly { readonly name: string; readonly sql: string }[]
   /** After the rows, which is quicker. */
-  readonly indexes: readonly { readonly sql: string; readonly table: string }[]
+  readonly indexes: readonly { readonly name: string; readonly sql: string; readonly table: string }[]
   /** Views and triggers: after the rows, so that no trigger fires. */
   readonly afterwards: readonly string[]
   readonly sequences: readonly SqlValue[][]
@@ -49,7 +49,7 @@ export interface RestorePlan {
 
 /** Of a result, in SQLite. */
 const columnsMax = 2000
-const sequencesQuery = "SELECT 1 FROM sqlite_master WHERE lower(name) = 'sqlite_sequence'"
+const sequencesQuery = `SELECT 1 FROM ${schemaRows} WHERE name = 'sqlite_sequence'`
 /** Only a table that counts makes it, and it outlives that. */
 const makeSequences = 'CREATE TABLE dqlite_counts (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE dqlite_counts'
 
@@ -68,7 +68,7 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     )
   const tables: TablePlan[] = []
   const virtualTables: { name: string; sql: string }[] = []
-  const indexes: { sql: string; table: string }[] = []
+  const indexes: { name: string; sql: string; table: string }[] = []
   const afterwards: string[] = []
   // A string cannot hold it: a DEFAULT or a CHECK would arrive as another.
   for await (const [name, sql] of source.rows('SELECT name, CAST(sql AS BLOB) FROM sqlite_master'))
@@ -90,7 +90,7 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     if (createsTemporary(sql))
       throw new DqliteError('BAD_PARAMETER', `${file} is damaged: the definition of ${name} says that it is temporary`)
     if (type !== 'table') {
-      if (type === 'index') indexes.push({ sql, table: String(entryTable) })
+      if (type === 'index') indexes.push({ name, sql, table: String(entryTable) })
       else afterwards.push(sql)
       continue
     }

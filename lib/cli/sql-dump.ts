@@ -12,9 +12,16 @@ interface Entry {
   readonly tbl_name: string
 }
 
-/** As SQLite reads it: it takes a blob for a text, and `Table` for `table`, and its checks say nothing of either. */
-export const schemaQuery = `SELECT lower(type) AS type, name || '' AS name, sql || '' AS sql, tbl_name || '' AS tbl_name
-  FROM sqlite_master WHERE sql IS NOT NULL AND lower(name) NOT GLOB 'sqlite_*' ORDER BY lower(type) = 'table' DESC, rowid`
+/**
+ * `sqlite_master` as SQLite reads it: it takes a blob for a text, and `Table` for `table`, and its checks say nothing of either.
+ * Without `lower`, which members may have replaced.
+ */
+export const schemaRows = `(SELECT rowid AS place, rootpage, sql || '' AS sql, tbl_name || '' AS tbl_name, name || '' COLLATE NOCASE AS name,
+  CASE type || '' COLLATE NOCASE WHEN 'table' THEN 'table' WHEN 'index' THEN 'index' WHEN 'view' THEN 'view' ELSE 'trigger' END AS type
+  FROM sqlite_master)`
+
+export const schemaQuery = `SELECT type, name, sql, tbl_name FROM ${schemaRows}
+  WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY type = 'table' DESC, place`
 
 /** Columns that can be written: generated ones are not among them. */
 const columnsQuery = "SELECT name FROM pragma_table_xinfo(?, 'main') WHERE hidden = 0 ORDER BY cid"
@@ -72,7 +79,7 @@ const isVirtual = ({ type, sql }: Entry): boolean => type === 'table' && creates
 const shadowsQuery = "SELECT name FROM pragma_table_list WHERE type = 'shadow' AND schema = 'main'"
 /** Where AUTOINCREMENT goes on. It outlives the last such table, and nothing else makes it. */
 const sequences = 'sqlite_sequence'
-const sequencesQuery = `SELECT count(*) FROM sqlite_master WHERE lower(name) = '${sequences}'`
+const sequencesQuery = `SELECT count(*) FROM ${schemaRows} WHERE name = '${sequences}'`
 
 /** At either a part is committed. Each row may change a page of each index. */
 const partStatementsMax = 100

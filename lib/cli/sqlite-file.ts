@@ -10,6 +10,7 @@ import type { Connection } from '../engine/connection.js'
 import { Engine, pageBytes as enginePageBytes } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import { rowsOf } from '../node/local-rows.js'
+import { schemaRows } from './sql-dump.js'
 import { pageBytesOf } from './wal-merge.js'
 
 /** The last is what SQLite says of a key whose collation it lacks. */
@@ -32,7 +33,7 @@ export const checksOff = 'PRAGMA ignore_check_constraints = ON'
 
 /** By an expression, with a condition, or of a generated column that is not stored. */
 const computedIndexesQuery = `SELECT i.name FROM sqlite_master t, pragma_index_list(t.name) i, pragma_index_xinfo(i.name) c
-  WHERE lower(t.type) = 'table' AND t.rootpage > 0
+  WHERE t.type = 'table' AND t.rootpage > 0
     AND (i.partial OR c.cid = -2 OR c.cid IN (SELECT cid FROM pragma_table_xinfo(t.name) WHERE hidden = 2))`
 /** Not a wrong number of entries, which no computing explains. */
 const indexDiffers =
@@ -191,9 +192,7 @@ export class SqliteFile {
     const found = (await this.#check(checksOff)) ?? (await this.#check('PRAGMA integrity_check(3)'))
     if (found === undefined || !(needsMore.test(found) || vague.test(found))) return found
     const tables: SqlValue[][] = []
-    for await (const row of this.rows(
-      "SELECT name || '', rootpage, sql FROM sqlite_master WHERE lower(type) = 'table'",
-    ))
+    for await (const row of this.rows(`SELECT name, rootpage, sql FROM ${schemaRows} WHERE type = 'table'`))
       tables.push(row)
     for (const [table, rootPage, sql] of tables) {
       const name = String(table)

@@ -41,10 +41,17 @@ export const outline = (sql: string): string => sql.replace(opaque, outlineOf)
 
 export const withoutComments = (sql: string): string => sql.replace(opaque, (token) => (isSpace(token) ? ' ' : token))
 
+/** As `outline`, but everything keeps its place. */
+const masked = (sql: string): string =>
+  sql.replace(opaque, (token) => (isSpace(token) ? ' ' : "'").repeat(token.length))
+
 /** Up to the last token of its last statement. */
-export function withoutTail(sql: string): string {
-  const masked = sql.replace(opaque, (token) => (isSpace(token) ? ' ' : 'x').repeat(token.length))
-  return sql.slice(0, masked.replaceAll(';', ' ').trimEnd().length)
+export const withoutTail = (sql: string): string => sql.slice(0, masked(sql).replaceAll(';', ' ').trimEnd().length)
+
+/** A CREATE INDEX with another name. */
+export function withIndexName(sql: string, name: string): string {
+  const [before, words] = /^(.*?index).*?[ \t\n\f\r'](?=on[ \t\n\f\r'])/is.exec(masked(sql))!
+  return `${words} ${quoted(name)} ${sql.slice(before.length)}`
 }
 
 /** For a single statement, as QUERY takes it. */

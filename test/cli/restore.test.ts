@@ -854,6 +854,46 @@ test('a restore in parts that cannot drop them says so', async (t) => {
   t.regex(stderr, /tables dqlite_restore_… may be left[^]*nothing was restored/)
 })
 
+test('the indexes of a restore in parts have their names only at its end, and as they were written', async (t) => {
+  const { dir, address, gate } = await startBehindGate(t, small)
+  const indexes = [
+    'CREATE UNIQUE INDEX "a on "ON"u"(v)',
+    'CREATE INDEX éon /* on */ on u (v) WHERE u.v > 0',
+    'CREATE INDEX online\nON[u](-v)',
+  ]
+  const file = await largeFile(
+    dir,
+    address,
+    `CREATE TABLE u (v); INSERT INTO u VALUES (1); ${indexes.join(';')}; CREATE TABLE z (a)`,
+  )
+  await using copy = await connect({ addresses: [address], database: 'copy' })
+  const ofIndexes = async (column: string) =>
+    (
+      await copy.query(`SELECT ${column} FROM sqlite_master WHERE type = 'index' AND sql GLOB '*v)*'`, [], {
+        rowMode: 'array',
+      })
+    ).flat()
+  let meanwhile: unknown[] = []
+  gate.onRequest = (bytes) =>
+    bytes.includes('ALTER TABLE "z"')
+      ? ofIndexes("name GLOB 'dqlite_restore_*'").then((all) => (meanwhile = all))
+      : 'arrives'
+  t.is(await failureOf(address, file, 'copy'), '')
+  t.deepEqual(meanwhile, [1, 1, 1])
+  t.deepEqual(await ofIndexes('sql'), indexes)
+  t.deepEqual(await copy.query('SELECT v FROM u INDEXED BY éon WHERE v > 0'), [{ v: 1 }])
+  t.deepEqual(await copy.query('PRAGMA integrity_check'), [{ integrity_check: 'ok' }])
+})
+
+test('the parts of a restore are no backup', async (t) => {
+  const { dir, address } = await startLimited(t)
+  await using db = await connect({ addresses: [address], database: 'app' })
+  await db.exec('CREATE TABLE dqlite_restore_1_09af3c7e (a)')
+  const file = path.join(dir, 'app.db')
+  t.regex((await dqlite('backup', '-s', address, 'app', file)).stderr, /no table but the parts of a restore/)
+  t.false(existsSync(file))
+})
+
 test('a row that refers to none comes back in parts, as it does in one transaction', async (t) => {
   const { dir, address } = await startBehindGate(t, small)
   const orphan = `PRAGMA foreign_keys = OFF; CREATE TABLE p (id INTEGER PRIMARY KEY);
