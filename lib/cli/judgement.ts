@@ -104,12 +104,12 @@ function judge(survey: Survey): Judgement {
   if (members.length === 0 && emptied.length > 0)
     return judged(
       'noMember',
-      `${emptied.map(({ address }) => address).join(', ')} has lost its log, and waits for a leader to send it again: start the other members. ${lastCopyHint}.`,
+      `${emptied.map(({ address }) => address).join(', ')} has lost its log, and waits for a leader to send it again: start the other members, if any are down. ${lastCopyHint}.`,
     )
   if (members.length === 0)
     return judged(
       'noMember',
-      `${speaking.map(({ address }) => address).join(', ')} answers, but belongs to no cluster yet: it waits until a leader adds it (client: add).`,
+      `${speaking.map(({ address }) => address).join(', ')} answers, but belongs to no cluster yet: it waits until a leader adds it (client: add). Or it is a spare, which hears of nobody: name a voter.`,
     )
   const apart = whyNotOneCluster(survey)
   if (apart !== undefined) return judged('notOneCluster', apart)
@@ -124,6 +124,10 @@ function judge(survey: Survey): Judgement {
   }
   return leaders[0] === undefined ? judgeLeaderless(survey) : judgeLed(survey, leaders[0])
 }
+
+/** Decision 14: such members vote again only after an election, which the others have to hold alone. */
+const keepLeader =
+  'do NOT stop the leader, for nobody might be elected: add voters until those that answer and have lost nothing are a majority.'
 
 function judgeLed(survey: Survey, leader: Answer): Judgement {
   const { answering, here, missing, majority } = survey
@@ -187,7 +191,9 @@ function judgeLed(survey: Survey, leader: Answer): Judgement {
           ? [`Who is not heard does not reach the leader: look at names, firewalls and certificates on that way.`]
           : []),
         ...(lost.length > 0
-          ? [`Who lost entries fetches them; if it has them all and stays so, run dqlite cluster transfer.`]
+          ? [
+              `Who lost entries fetches them; if it has them all and stays so, ${here.length - failed.length - lost.length >= majority ? 'run dqlite cluster transfer.' : keepLeader}`,
+            ]
           : []),
         ...(behind.length > 0
           ? [`Who takes no new entries is being brought up; if it stays so, its warnings or the leader's say why.`]
@@ -356,8 +362,9 @@ function remarksOf({ speaking, members, view, voters, leaders }: Survey): string
     if (keyOf(servers) !== keyOf(view) && !isSpareIn(view, address))
       remarks.push(`${address} knows other members (${names(servers)}): it is behind, or a change is under way`)
   for (const { address, servers, figures } of speaking) {
-    if (servers.length === 0) remarks.push(`${address} belongs to no cluster yet`)
-    else if (!view.some((server) => server.address === address)) {
+    if (servers.length === 0) {
+      if (figures?.isCatchingUp !== true) remarks.push(`${address} belongs to no cluster yet, or is a spare`)
+    } else if (!view.some((server) => server.address === address)) {
       // Behind a load balancer, or another name of its host.
       const behind = view.find((server) => String(server.id) === figures?.id && server.address === figures.address)
       remarks.push(
@@ -376,9 +383,7 @@ function remarksOf({ speaking, members, view, voters, leaders }: Survey): string
       )
     }
     if (figures?.isCatchingUp === true)
-      remarks.push(
-        `${address} lost entries, and does not vote for who lacks them; a leader sends them to it; if this stays so with all voters up, transfer leadership`,
-      )
+      remarks.push(`${address} lost entries, and does not vote for who lacks them; a leader sends them to it`)
   }
   if (leaders.length === 1)
     for (const server of voters) {

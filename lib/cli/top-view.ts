@@ -245,7 +245,7 @@ const verdictWords: Readonly<Record<ClusterVerdict, string>> = {
   noLeader: `enough for a leader; ${askDoctor}`,
   twoLeaders: `two say that they lead; ${askDoctor}`,
   notOneCluster: `they are not one cluster; ${askDoctor}`,
-  noMember: `it belongs to no cluster yet; ${askDoctor}`,
+  noMember: `it belongs to no cluster yet, or is a spare; ${askDoctor}`,
 }
 
 /** Lines of at most `columns` characters, at most `rows` of them. */

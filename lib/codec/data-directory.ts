@@ -106,6 +106,15 @@ export function idsAmong(names: readonly string[], kind: 'memberMark' | 'leftOut
   return names.map(parseFileName).flatMap((parsed) => (parsed?.kind === kind ? [parsed.id] : []))
 }
 
+export const quarantinePrefix = 'quarantine-'
+
+/** A folder with all that a member had. Its name says whose it was: what is in it may be for root alone. */
+export const quarantineName = (nowMs: number, owner: ServerId | undefined): string =>
+  `${quarantinePrefix}${nowMs}${owner === undefined ? '' : `-of-${owner}`}`
+
+export const quarantinedAmong = (names: readonly string[]): ServerId[] =>
+  names.flatMap((name) => /^quarantine-\d+-of-(\d+)$/.exec(name)?.[1] ?? []).map(BigInt)
+
 export const clustersAmong = (names: readonly string[]): ClusterId[] =>
   names.map(parseFileName).flatMap((parsed) => (parsed?.kind === 'clusterMark' ? [parsed.cluster] : []))
 

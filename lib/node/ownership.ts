@@ -4,7 +4,7 @@
  */
 import { randomInt } from 'node:crypto'
 import { infoFile } from '../codec/app-files.js'
-import { memberMarkName } from '../codec/data-directory.js'
+import { memberMarkName, quarantinePrefix } from '../codec/data-directory.js'
 import { encodeConfiguration, entryFromParts, entryTypeCode } from '../codec/log-entry.js'
 import { DqliteError } from '../errors.js'
 import { bootstrapIds } from '../options.js'
@@ -27,6 +27,7 @@ export async function takePossession(
 ): Promise<Restored> {
   const usesMark = claimant.keepsIdentity !== true
   if (usesMark) checkMark(directory, claimant)
+  checkQuarantine(directory, claimant)
   const restored = await bootstrap(directory, claimant)
   const whose = checkWhose(restored, claimant, warn)
   // A wrong mark would have the right member refused.
@@ -51,6 +52,16 @@ function checkMark({ marked, restored }: OpenedDirectory, { id, dir }: Claimant)
     `this member has the id ${id}, but ${dir} is the directory of member ${other}, and with another's log and vote acknowledged writes ` +
       `can be lost: give it its own directory, or an empty one and a new id. If this is a copy that is meant for it, delete ${memberMarkName(other)} in it`,
   )
+}
+
+/** A supervisor starts it again before anybody has changed its id. A founder would begin a second cluster, another one vote twice. */
+function checkQuarantine({ quarantined, restored }: OpenedDirectory, { id, dir }: Claimant): void {
+  if (restored.term === 0 && quarantined.includes(id))
+    throw new DqliteError(
+      'BAD_OPTION',
+      `dqlite doctor has emptied ${dir}, and member ${id} has forgotten its vote and its entries: remove it from the cluster, and start ` +
+        `it with a new id. Only if that cluster is gone for good, move ${quarantinePrefix}… out of the directory`,
+    )
 }
 
 /** As far as can be told: a recovery, by C dqlite too, ends the log with a configuration of term 1 (disk-format §5). */

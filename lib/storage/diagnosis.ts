@@ -12,7 +12,10 @@ import {
   corruptPrefix,
   lastCopyHint,
   lockFileName,
+  idsAmong,
   parseFileName,
+  quarantineName,
+  quarantinePrefix,
   recoveringFileName,
   setAsidePrefix,
   temporaryPrefix,
@@ -95,7 +98,6 @@ export interface DiagnosisOptions extends Owner {
   readonly disk?: Disk
 }
 
-const quarantinePrefix = 'quarantine-'
 const ofEveryVolume = 'lost+found'
 
 /** Rejects with DISK_FAILED if the directory cannot be read, with DIRECTORY_FOREIGN if it is nobody's. */
@@ -270,7 +272,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       advice:
         `${findingOf(refusal)} Other voters hold what was acknowledged: start the node (with --auto-recovery 1, the default). It sets its log and snapshots ` +
         `aside and fetches them again; until it has ${sayBound(plan.forgotten)}, it does not campaign and votes only for members that have it. ` +
-        `Leave it to that only if the other members are well: dqlite doctor -s ADDRESS.`,
+        `Leave it to that only if the other members are well: dqlite doctor -s ADDRESS.${sayFreeRemedy(refusal)}`,
       repair: `set ${plan.files.length} files of the log and of snapshots aside (${corruptPrefix}…), so that the next start fetches them from the other members`,
     }
   if (plan.isOnlyCopy === true || plan.areMembersUnknown === true) {
@@ -311,6 +313,12 @@ function judgeUnreadable(failure: DqliteError): Judgement {
     advice: `A file cannot be read: ${asSentence(failure.message)} ${remedy}`,
     repair: undefined,
   }
+}
+
+/** It needs nobody else, and takes no vote away. */
+function sayFreeRemedy({ message }: DqliteError): string {
+  const at = message.indexOf(costsNothing)
+  return at < 0 ? '' : ` Better, mend the file before the start. ${message.slice(at)}`
 }
 
 /** Of the command in a refusal, which is about the first damage only. */
@@ -599,7 +607,7 @@ const quarantineOrder = Object.keys({
 } satisfies Record<FileName['kind'], true>)
 
 async function quarantine(disk: Disk, dir: string, names: readonly string[]): Promise<string> {
-  const aside = path.join(dir, `${quarantinePrefix}${Date.now()}`)
+  const aside = path.join(dir, quarantineName(Date.now(), idsAmong(names, 'memberMark')[0]))
   try {
     await disk.createDirectory(aside)
     await disk.syncDirectory(dir)

@@ -65,7 +65,7 @@ export interface Survivor {
    * What is left of its log, if its directory could be read: shows whether it is of this cluster.
    * @internal
    */
-  readonly log?: Log & Pick<Findings, 'clusters'>
+  readonly log?: Log & Pick<Findings, 'clusters' | 'forgotten'>
 }
 
 /** What guards `recover` against the wrong choice of directory. */
@@ -95,7 +95,7 @@ const idMax = (1n << 64n) - 1n
 
 /**
  * Index and term of the last entry that is in the directory, committed or not; 0 and 0 if there is none. Changes nothing.
- * Rejects with DIRECTORY_LOCKED while a node runs there, with DATA_CORRUPT or DIRECTORY_FOREIGN if a node could not start,
+ * Rejects with DIRECTORY_LOCKED while a node runs there, with DATA_CORRUPT or DIRECTORY_FOREIGN if its log cannot be read,
  * with BAD_OPTION if the directory is empty: no node has run there.
  */
 export async function lastEntry(dir: string, options: OfflineOptions = {}): Promise<EntryId> {
@@ -118,18 +118,27 @@ export async function readSurvivor(dir: string, options: OfflineOptions = {}): P
     dir,
     autoRecovery: false,
     logCacheBytesMax: 0,
+    lostMetadata: 'accept', // its log may be the best all the same
     onWarning: options.onWarning ?? (() => undefined),
   })
-  if (findings.forgotten !== undefined)
-    options.onWarning?.(`${dir} has lost entries that it may have acknowledged: not a choice for recover`)
-  const { entries, snapshot, clusters } = findings
+  const { entries, snapshot, clusters, forgotten } = findings
+  if (forgotten !== undefined)
+    options.onWarning?.(
+      `${sayLoss(dir, forgotten)}: not a choice for recover, nor is one that lacks them. ${lastCopyHint}`,
+    )
   const [last, led] = [lastOf(findings), lastOf(beforeRecovery(findings))]
   if (led.index < last.index)
     options.onWarning?.(
       `${dir} was recovered, by an entry of term 1: beside other members it counts as "${led.index} ${led.term}"`,
     )
-  return { name: dir, last, log: { entries, snapshot, clusters } }
+  return { name: dir, last, log: { entries, snapshot, clusters, forgotten } }
 }
+
+const sayLoss = (name: string, { index, term }: EntryId): string =>
+  `${name} has lost entries that it may have acknowledged, up to ${index === Infinity ? 'the end' : index} of term ${term} at most`
+
+/** Positive: the first is the newer end of a log (dissertation §3.6.1). */
+const compareEnds = (one: EntryId, other: EntryId): number => one.term - other.term || one.index - other.index
 
 /**
  * Makes `servers` the configuration of this directory, by an entry at the end of its log: for a cluster that has lost a
@@ -180,7 +189,7 @@ export async function recover(
           : `its member has set them aside. ${lastCopyHint}`
       throw new DqliteError('DIRECTORY_FOREIGN', `${dir} holds no entries: ${why}`)
     }
-    const objection = objectionTo(dir, findings, options)
+    const objection = objectionTo(dir, findings, options) ?? whatIsSetAside(findings, options)
     if (objection !== undefined) {
       if (options.isForced !== true)
         throw new DqliteError(
@@ -238,7 +247,7 @@ function objectionTo(
     if (findings.clusters.length === 1 && whole?.clusters.length === 1 && whole.clusters[0] !== findings.clusters[0])
       return `${name} is not of the same cluster as ${dir}: by their files dqlite-cluster-… they were founded apart`
     const theirs = log === undefined ? end : lastOf(log)
-    const lead = theirs.term - last.term || theirs.index - last.index
+    const lead = compareEnds(theirs, last)
     if (lead > 0)
       return `${name} is the better choice: its last entry from a leader is ${theirs.index} of term ${theirs.term}, here it is ${last.index} of term ${last.term}`
     if (lead === 0 && theirs.index < end.index) recovered = name
@@ -267,6 +276,15 @@ function objectionTo(
     `${dir} ${compared} (in the cluster were ${members}): give what each surviving one has, ` +
     `as --other DIR or --other "INDEX TERM", or say ${word} if the rest is lost for good`
   )
+}
+
+/** Another member may have had more than it shows. The last of all objections: only `--force` may be left to answer it. */
+function whatIsSetAside(findings: Findings, { others = [] }: RecoverOptions): string | undefined {
+  const last = lastOf(beforeRecovery(findings))
+  for (const { name, log } of others)
+    if (log?.forgotten !== undefined && compareEnds(log.forgotten, last) > 0)
+      return `${sayLoss(name, log.forgotten)}, and here the last is ${last.index} of term ${last.term}. ${lastCopyHint}`
+  return undefined
 }
 
 const sayAmbiguous = (name: string): string =>

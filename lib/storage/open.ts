@@ -72,6 +72,7 @@ export interface OpenedDirectory {
   readonly warnings: readonly string[]
   /** Who had run here before; see member-mark.ts. */
   readonly marked: readonly ServerId[]
+  readonly quarantined: Findings['quarantined']
   /** From now on it is this member's. */
   mark(id: ServerId): Promise<void>
   readonly cluster: Pick<ClusterMark, 'id' | 'name' | 'adopt' | 'found'>
@@ -222,6 +223,7 @@ function openStores(parts: {
     oldestCall: () => disk.oldestCall(),
     warnings,
     marked: findings.marked,
+    quarantined: findings.quarantined,
     mark: (id) => mark(disk, dir, id, findings.marked, onWarning),
     cluster,
     leftOut,

@@ -14,6 +14,7 @@ import {
   catchUpFileName,
   decodeCatchUp,
   metadataFileName,
+  quarantinedAmong,
   recoveringFileName,
   snapshotMetaFileName,
 } from '../codec/data-directory.js'
@@ -57,6 +58,8 @@ export interface Findings extends FoundLog {
   readonly forgotten: EntryId | undefined
   /** Who has run here; see member-mark.ts. */
   readonly marked: readonly ServerId[]
+  /** Whose files the doctor has moved away. */
+  readonly quarantined: readonly ServerId[]
   /** See cluster-mark.ts. */
   readonly clusters: readonly ClusterId[]
   /** By a recovery; see left-out.ts. */
@@ -106,6 +109,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
     olderSnapshots: choice.older,
     forgotten,
     marked: idsAmong(names, 'memberMark'),
+    quarantined: quarantinedAmong(names),
     clusters: clustersAmong(names),
     leftOut,
     repair: () => repair.run(),

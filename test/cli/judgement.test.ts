@@ -294,6 +294,12 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     /with lost entries: 3 \(h3:1\)\. One more that fails stops all writes\..*dqlite cluster transfer/,
   ],
   [
+    'two voters that lost entries',
+    withFigures(answers(three, [1, 1, 1]), [{}, { isCatchingUp: true }, { isCatchingUp: true }]),
+    'degraded',
+    /stays so, do NOT stop the leader/,
+  ],
+  [
     'a voter by its own word, whom a leader with a longer log does not know',
     withFigures([...answers(three.slice(0, 2), [1, 1]), nobody[2]!], [{}, {}, { lastIndex: 20 }]),
     'healthy',

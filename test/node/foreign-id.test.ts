@@ -8,6 +8,7 @@ import { freePorts } from '../../lib/cli/node-process.js'
 import { catchUpFileName, encodeCatchUp } from '../../lib/codec/data-directory.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { Node } from '../../lib/node/node.js'
+import { repairDirectory } from '../../lib/storage/diagnosis.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { recover } from '../../lib/storage/offline.js'
 import { removeDirectory, temporaryDirectory } from '../support/temporary.js'
@@ -184,4 +185,16 @@ test('the survivor of a cluster is not added to the one that its founder has fou
   const adding = client.add({ id: 2, address: survivor.address })
   await t.throwsAsync(adding, { code: 'BAD_PARAMETER', message: /has a log already.*only copy/ })
   t.is(founder.status.servers.length, 1)
+})
+
+test('a founder whose directory the doctor has emptied does not found another cluster', async (t) => {
+  const { root, client, first, start } = await twoMembers(t)
+  const second = await start(2, 2)
+  await client.assign(2, 'voter')
+  await Promise.all([first.close(), second.close()])
+  const dir = path.join(root, '1')
+  for (const name of ['metadata1', 'metadata2']) rmSync(path.join(dir, name))
+  t.regex((await repairDirectory(dir))!, /quarantine-/)
+  await t.throwsAsync(start(1, 1), { code: 'BAD_OPTION', message: /member 1 has forgotten its vote/ })
+  await (await start(3, 1)).close()
 })

@@ -9,7 +9,7 @@ import { crc32 } from '../../lib/storage/addon-storage.js'
 import { diagnoseDirectory, repairDirectory, type DirectoryVerdict } from '../../lib/storage/diagnosis.js'
 import { systemError } from '../../lib/storage/disk.js'
 import { type Examination, examineDirectory } from '../../lib/storage/examine.js'
-import { lastEntry, recover } from '../../lib/storage/offline.js'
+import { lastEntry, readSurvivor, recover } from '../../lib/storage/offline.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { planRefetch } from '../../lib/storage/refetch.js'
 import { commandEntry, described } from '../support/entries.js'
@@ -527,6 +527,36 @@ test('the doctor prepares a damaged directory for a refetch, and moves one witho
   const { disk: holed } = await written({ configuration: configurationOf('voter') })
   holed.poke(file(closed(holed)[1]!), undefined)
   await diagnosed(t, holed, 'membersUnknown', /Restore a backup; to go on without a file costs entries/)
+})
+
+test('who can fetch what is lost is told of a remedy that costs nothing', async (t) => {
+  const { disk } = await written()
+  flip(disk, closed(disk)[1]!, 5)
+  await diagnosed(t, disk, 'refetch', /mend the file .* this loses none: mkdir /)
+})
+
+/** As `written`, but it was away for the last segment. */
+async function behind(): Promise<FaultyDisk> {
+  const { disk } = await written()
+  disk.poke(file(closed(disk).at(-1)!), undefined)
+  return disk
+}
+
+test('a member is not recovered that lacks what another one has set aside', async (t) => {
+  const emptied = await damaged(threeVoters)
+  await refetches(t, emptied, { term: 3, index: 120 })
+  const others = [await readSurvivor(dir, { disk: emptied })]
+  const recovers = (disk: FaultyDisk, isForced = false) => recover(dir, threeVoters.servers, { disk, others, isForced })
+  await t.throwsAsync(recovers(await behind()), { code: 'BAD_OPTION', message: /up to 120 of term 3 .* corrupt-…/ })
+  await recovers(await behind(), true)
+  await recovers((await written()).disk)
+})
+
+test('a member without term and vote is compared by its log', async (t) => {
+  const { disk } = await written()
+  for (const name of ['metadata1', 'metadata2']) disk.poke(file(name), undefined)
+  const options = { disk: await behind(), others: [await readSurvivor(dir, { disk })] }
+  await t.throwsAsync(recover(dir, threeVoters.servers, options), { message: /better choice: .* is 120 of term 3/ })
 })
 
 test('who can fetch what is lost is not told how to go on without it', async (t) => {
