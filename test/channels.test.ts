@@ -3,7 +3,8 @@ import test, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { subscribe, tracingChannel, unsubscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
-import type { NodeMessages, QueryTrace, TransactionTrace } from '../lib/index.js'
+import { Client, type NodeMessages, type QueryTrace, type TransactionTrace } from '../lib/index.js'
+import { fakeServer } from './support/client-setup.js'
 import { clientOf, startNodes } from './support/nodes.js'
 import { until } from './support/wire.js'
 
@@ -56,6 +57,13 @@ test('calls tell their text, database, member, duration and outcome', async (t) 
   t.deepEqual(ended[2]!.result, [{ x: 'secret' }])
   t.is(ended[3]!.error, error)
   t.is(ended[4]!.batchSize, 2)
+})
+
+test('a batch that C dqlite gets one by one is one call, and no failure', async (t) => {
+  await using client = new Client({ addresses: [(await fakeServer(t)).address], database: 'of C' })
+  const { events } = traces(t, 'of C')
+  await client.batch(['INSERT', 'UPDATE'])
+  t.deepEqual(events, ['start INSERT; UPDATE', 'asyncEnd INSERT; UPDATE'])
 })
 
 test('a stream ends when its reader does, a prepared statement tells its text', async (t) => {

@@ -26,7 +26,8 @@ export interface ClientOptions extends Partial<ClientLimits> {
   readonly dates?: 'date' | 'raw'
   /**
    * For every call: try again when the database was busy, until the time limit. Default false: the node has already let
-   * the writer wait for its turn for its `busyTimeoutMs`.
+   * the writer wait for its turn for its `busyTimeoutMs`. Not for a text of several statements, of which some may be done, nor
+   * within a transaction, which runs again as a whole.
    */
   readonly retryBusy?: boolean
   /**
@@ -39,7 +40,7 @@ export interface ClientOptions extends Partial<ClientLimits> {
   readonly dial?: Dial
   /** Mutual TLS, on what `dial` opens: members must be who their certificates say, and demand ours. */
   readonly tls?: TlsOptions
-  /** Told of every call that took `slowMs` or longer. */
+  /** Told of every call with SQL that took `slowMs` or longer; of a transaction, of each statement, BEGIN and COMMIT too. */
   readonly onSlow?: (call: SlowCall) => void
   /** Gets a line about each of them, without the values of its SQL. pino, or what has its methods. */
   readonly logger?: Logger
@@ -49,7 +50,7 @@ export interface ClientOptions extends Partial<ClientLimits> {
 
 /** A call that took `slowMs` or longer. */
 export interface SlowCall {
-  /** Undefined for calls about the cluster. */
+  /** That of the client. */
   readonly database: string | undefined
   /** The text as it was given, without its values. Undefined for what is no statement. */
   readonly sql: string | undefined

@@ -76,11 +76,6 @@ const slowMsDefault = 500
 /** A client that closes gives up when it has looked for a leader for so long in vain: calls that need one fail with CLOSED. */
 const lastSearchMs = 5000
 
-const limitsOf = ({ timeoutMs, signal }: CallOptions): Pick<TransactionOptions, 'timeoutMs' | 'signal'> => ({
-  ...(timeoutMs !== undefined && { timeoutMs }),
-  ...(signal && { signal }),
-})
-
 /**
  * One database of a cluster, and the cluster itself. It finds the leader, and the next one when there is a new one;
  * what certainly did not happen, and what only reads, is sent again by itself. Any number of calls may run at once.
@@ -181,9 +176,7 @@ export class Client extends Calls {
       lease: this.#forSql(this.#leases.whole),
       transact: (call, act, instead) =>
         this.#leases.inSteps(({ lend }) =>
-          this.#runOrElse(lend, call, act, (timeoutMs) =>
-            this.#transaction(lend, instead, { timeoutMs, signal: call.signal }),
-          ),
+          this.#runOrElse(lend, call, act, (timeoutMs) => this.#inPlaceOf(call, lend, instead, timeoutMs)),
         ),
       remember: () => undefined,
       forget: (text) => {
@@ -285,14 +278,15 @@ export class Client extends Calls {
     }
   }
 
+  /** `timeoutMs`: for each call in it. */
   async #transaction<T>(
     lend: Lend,
     callback: (tx: Transaction) => Promise<T>,
     options: TransactionOptions,
+    timeoutMs = this.#limits.timeoutMs,
   ): Promise<T> {
     let mode = checkMode(options.mode)
     const foreignKeys = checkedFlag('foreignKeys', options.foreignKeys) ?? !this.#isWithoutForeignKeys
-    const { timeoutMs } = this.#limits
     const runsMax = checkedNumber(
       'runsMax',
       clientOptions.transactionRunsMax,
@@ -307,7 +301,7 @@ export class Client extends Calls {
     let rerunUntilMs = options.timeoutMs === undefined ? undefined : performance.now() + options.timeoutMs
     try {
       for (let runs = 1; ; runs++) {
-        const begun = await this.#begin(lend, mode, whole, options)
+        const begun = await this.#begin(lend, mode, Math.min(timeoutMs, whole.remainingMs), options)
         begun.deadline.dispose()
         const { database, rowDefaults } = this.executor
         const pinned = new Pinned({
@@ -373,22 +367,36 @@ export class Client extends Calls {
       batchOn(session, statements, options, rowOptions, deadline)
     return await this.#runOrElse(lend, call, inOneRequest, (timeoutMs) => {
       const rest = { ...options, timeoutMs }
-      const lendToBegin: Lend = (begin, act) => lend({ ...begin, retryBusy: call.retryBusy }, act)
       const once = (more: { timeoutMs?: number }): Promise<BatchResult<R>[]> =>
-        this.#transaction(lendToBegin, (tx) => batchIn<R>(tx, statements, rest), { ...limitsOf(rest), ...more })
+        this.#inPlaceOf(call, lend, (tx) => batchIn<R>(tx, statements, rest), more.timeoutMs ?? timeoutMs)
       return call.isRepeatable ? this.#settled(doubt, rest, once) : once({})
     })
   }
 
   /** `instead` gets the rest of the call's time where the server cannot do `act`, which says so by PARSE. */
-  async #runOrElse<T>(lend: Lend, call: Call, act: Act<T>, instead: (timeoutMs: number) => Promise<T>): Promise<T> {
-    const startMs = performance.now()
-    try {
-      return await run({ database: this.executor.database, lease: this.#forSql(lend) }, call, act)
-    } catch (error) {
-      if (!(error instanceof DqliteError && error.code === 'PARSE')) throw error
-      return instead(Math.max(1, (call.timeoutMs ?? this.#limits.timeoutMs) - (performance.now() - startMs)))
+  #runOrElse<T>(lend: Lend, call: Call, act: Act<T>, instead: (timeoutMs: number) => Promise<T>): Promise<T> {
+    const { database } = this.executor
+    const either = async (): Promise<T> => {
+      const startMs = performance.now()
+      try {
+        return await run({ database, lease: this.#forSql(lend) }, call, act)
+      } catch (error) {
+        if (!(error instanceof DqliteError && error.code === 'PARSE')) throw error
+        return instead(Math.max(1, (call.timeoutMs ?? this.#limits.timeoutMs) - (performance.now() - startMs)))
+      }
     }
+    return queryChannel.hasSubscribers ? tracedWhole(database, call, either) : either()
+  }
+
+  /** A transaction that stands for one call: its BEGIN and COMMIT go by that call's options, and not by the client's. */
+  #inPlaceOf<T>(
+    { retryBusy = true, signal }: Call,
+    lend: Lend,
+    callback: (tx: Transaction) => Promise<T>,
+    timeoutMs: number,
+  ): Promise<T> {
+    const lendToBegin: Lend = (begin, act) => lend({ ...begin, retryBusy }, act)
+    return this.#transaction(lendToBegin, callback, { timeoutMs, signal }, timeoutMs)
   }
 
   protected checkSessionState(sql: string): void {
@@ -406,21 +414,25 @@ export class Client extends Calls {
     const retryBusy = checkedFlag('retryBusy', options.retryBusy)
     const timeoutMs = options.timeoutMs ?? this.#limits.timeoutMs
     const act = (): Promise<ExecResult> =>
-      this.#leases.inSteps((steps) =>
-        execOnce(
-          (statements, batchOptions) => this.#batch(steps, statements, Object.assign({}, batchOptions, { retryBusy })),
+      this.#leases.inSteps(({ lend, doubt }) => {
+        const untimed: Steps = { lend: (call, step) => lend(call, step), doubt }
+        return execOnce(
+          (statements, batchOptions) =>
+            this.#batch(untimed, statements, Object.assign({}, batchOptions, { retryBusy })),
           this.#keyExpiry,
           { key, sql, parameters, timeoutMs, signal },
           this.executor.rowDefaults,
-        ),
-      )
-    return queryChannel.hasSubscribers ? tracedWhole(this.executor.database, sql, act) : act()
+        )
+      })
+    return this.#timed(sql, () =>
+      queryChannel.hasSubscribers ? tracedWhole(this.executor.database, { sql }, act) : act(),
+    )
   }
 
   async #begin(
     lend: Lend,
     mode: TransactionMode,
-    whole: Deadline,
+    timeoutMs: number,
     { signal, foreignKeys = true }: TransactionOptions,
   ): Promise<Lease<unknown>> {
     const call: Call = {
@@ -430,7 +442,7 @@ export class Client extends Calls {
       isRepeatable: true,
       holdsSession: true,
       retryBusy: true,
-      timeoutMs: Math.max(1, Math.min(this.#limits.timeoutMs, whole.remainingMs)),
+      timeoutMs: Math.max(1, timeoutMs),
       signal,
     }
     const sql = `BEGIN ${mode.toUpperCase()}`
@@ -444,7 +456,7 @@ export class Client extends Calls {
       })
     }
     try {
-      return await lend(call, begin, (_, startMs, error) => this.#onEnded?.({ sql }, startMs, error))
+      return await this.#timed(sql, () => lend(call, begin))
     } catch (error) {
       throw toldToCaller(error)
     }
@@ -459,14 +471,11 @@ export class Client extends Calls {
     const tx = new Transaction(pinned)
     try {
       const value = await whole.race(tx.call(callback))
-      const timeoutMs = Math.max(1, Math.min(this.#limits.timeoutMs, whole.remainingMs))
+      const timeoutMs = Math.max(1, Math.min(pinned.options.timeoutMs, whole.remainingMs))
       const deadline = new Deadline({ timeoutMs, signals: [signal], what: 'COMMIT' })
-      const startMs = performance.now()
       try {
-        await pinned.commit(deadline)
-        this.#onEnded?.({ sql: 'COMMIT' }, startMs, undefined)
+        await this.#timed('COMMIT', () => pinned.commit(deadline))
       } catch (error) {
-        this.#onEnded?.({ sql: 'COMMIT' }, startMs, error)
         throw toldToCaller(error)
       } finally {
         deadline.dispose()
@@ -663,6 +672,18 @@ export class Client extends Calls {
         return lease
       })
     }
+  }
+
+  /** For what is not one lease with a text of its own. */
+  #timed<T>(sql: string, act: () => Promise<T>): Promise<T> {
+    if (this.#onEnded === undefined) return act()
+    const startMs = performance.now()
+    const ended = act()
+    ended.then(
+      () => this.#tellIfSlow({ sql }, startMs, undefined),
+      (error: unknown) => this.#tellIfSlow({ sql }, startMs, error),
+    )
+    return ended
   }
 
   #tellIfSlow({ sql }: Pick<Call, 'sql'>, startMs: number, error: unknown): void {

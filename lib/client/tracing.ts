@@ -25,8 +25,12 @@ export function tracedCall<T>(
 }
 
 /** One call of the program that takes several of ours: those are not told. */
-export function tracedWhole<T>(database: string | undefined, sql: string, act: () => Promise<T>): Promise<T> {
-  return tracedCall(database, { sql }, (trace) => whole.run(trace, act))
+export function tracedWhole<T>(
+  database: string | undefined,
+  call: Pick<Call, 'sql' | 'batchSize'>,
+  act: () => Promise<T>,
+): Promise<T> {
+  return tracedCall(database, call, (trace) => whole.run(trace, act))
 }
 
 export function tracedTransaction<T>(database: string | undefined, mode: string, act: () => Promise<T>): Promise<T> {

@@ -296,6 +296,26 @@ test('a batch that is sent one by one tries again when the database is busy, unl
   t.is(begins, 4)
 })
 
+test('what needs a transaction at C dqlite keeps its own time limit and its retryBusy', async (t) => {
+  const server = await fakeServer(t)
+  const db = clientOf(t, [server], { timeoutMs: 1 })
+  let refusals = 8
+  server.script = (_request, connection, sql) =>
+    sql.startsWith('BEGIN') && refusals-- > 0 ? connection.fail(5, 'database is locked') : undefined
+  const timeoutMs = 60_000
+  await t.throwsAsync(db.query('DELETE FROM t RETURNING 1', [], { timeoutMs, retryBusy: false }), { code: 'BUSY' })
+  t.is(refusals, 7)
+  await db.batch(['INSERT'], { timeoutMs })
+})
+
+test('a slow write with a key is told once, as it was given', async (t) => {
+  const told: unknown[] = []
+  const db = await open(t, { slowMs: 0, onSlow: ({ sql, error }) => told.push(error ?? sql) })
+  const sql = 'INSERT INTO k (v) VALUES (1)'
+  for (let i = 0; i < 2; i++) await db.exec(sql, [], { key: 'k' })
+  t.deepEqual(told.slice(1), [sql, sql])
+})
+
 test('templates send values, never text, and may be parts of each other', async (t) => {
   const db = await open(t)
   await db.sql`INSERT INTO k (v) VALUES (${"'); DROP TABLE k; --"})`.exec()
