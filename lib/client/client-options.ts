@@ -40,7 +40,10 @@ export interface ClientOptions extends Partial<ClientLimits> {
   readonly dial?: Dial
   /** Mutual TLS, on what `dial` opens: members must be who their certificates say, and demand ours. */
   readonly tls?: TlsOptions
-  /** Told of every call with SQL that took `slowMs` or longer; of a transaction, of each statement, BEGIN and COMMIT too. */
+  /**
+   * Told of every call with SQL that took `slowMs` or longer; in a transaction of each statement, from its turn on, and of BEGIN and
+   * COMMIT. To store what it hears it needs another client, or it hears of that, too.
+   */
   readonly onSlow?: (call: SlowCall) => void
   /** Gets a line about each of them, without the values of its SQL. pino, or what has its methods. */
   readonly logger?: Logger

@@ -50,7 +50,7 @@ export const withoutTail = (sql: string): string => sql.slice(0, masked(sql).rep
 
 /** A CREATE INDEX with another name. */
 export function withIndexName(sql: string, name: string): string {
-  const [before, words] = /^(.*?index).*?[ \t\n\f\r'](?=on[ \t\n\f\r'])/is.exec(masked(sql))!
+  const [before, words] = /^(.*?index).*?[\t-\r ']\ufeff*(?=on[\t-\r '])/is.exec(masked(sql))!
   return `${words} ${quoted(name)} ${sql.slice(before.length)}`
 }
 

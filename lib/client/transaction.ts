@@ -114,10 +114,11 @@ export class Pinned {
     const deadline = new Deadline({ timeoutMs, signals: [call.signal], what: call.what })
     // Not our own steps, which have no text.
     const onEnded = call.sql === undefined ? undefined : this.options.onEnded
-    const startMs = performance.now()
+    let startMs = performance.now()
     let leave: (() => void) | undefined
     try {
       leave = await this.#turn(deadline)
+      startMs = performance.now() // or all that stand behind a slow one would be told
       // A nested one that was asked for meanwhile has its turn later.
       this.#checkOpen(tx)
       this.#suspicion ??= this.session.discardedFailure

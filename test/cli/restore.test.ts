@@ -859,7 +859,7 @@ test('the indexes of a restore in parts have their names only at its end, and as
   const indexes = [
     'CREATE UNIQUE INDEX "a on "ON"u"(v)',
     'CREATE INDEX éon /* on */ on u (v) WHERE u.v > 0',
-    'CREATE INDEX online\nON[u](-v)',
+    'CREATE INDEX online\n\vON[u](-v)',
   ]
   const file = await largeFile(
     dir,

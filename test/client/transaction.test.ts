@@ -108,6 +108,19 @@ for (const options of [{}, { timeoutMs: 600_000 }])
     },
   )
 
+test.serial('a call is not slow for standing behind another of its transaction', async (t) => {
+  const now = performance.now.bind(performance)
+  t.teardown(() => void Reflect.deleteProperty(performance, 'now'))
+  const server = await fakeServer(t, (_request, _connection, sql) => {
+    if (sql === 'UPDATE') performance.now = () => now() + 100_000
+    return undefined
+  })
+  const told: unknown[] = []
+  const db = clientOf(t, [server], { timeoutMs: 600_000, slowMs: 100_000, onSlow: ({ sql }) => told.push(sql) })
+  await db.transaction((tx) => Promise.all([tx.exec('UPDATE'), tx.exec('INSERT')]))
+  t.deepEqual(told, ['UPDATE'])
+})
+
 test('slow calls of a transaction are told, and so are its BEGIN and COMMIT', async (t) => {
   const server = await fakeServer(t)
   failing(server, 'INSERT', 1, busySnapshot)
