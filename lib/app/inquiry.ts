@@ -23,7 +23,7 @@ export interface InquiryOptions {
   /** The node's, as in its metrics. */
   readonly cluster: () => string | undefined
   /** What the node knows by itself. */
-  readonly status: () => Pick<Node['status'], 'leader' | 'servers'>
+  readonly status: () => Pick<Node['status'], 'leader' | 'servers' | 'isCatchingUp'>
   /** While we lead: a member with a role does not answer the node. */
   readonly isSomebodySilent: () => boolean
   /** While we lead: this member has a role, and answers the node. */

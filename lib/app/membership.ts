@@ -259,7 +259,7 @@ export class Membership {
   #hintWithoutLeader(): string {
     const { identity, status } = this.#options
     const { servers } = status()
-    if (servers.length === 0)
+    if (servers.length === 0 && !status().isCatchingUp)
       return '. A cluster begins with one member that is started without `cluster` the first time; the others name a voter or a standby there'
     const self = servers.find(({ id }) => id === identity.id)
     if (self?.role !== 'voter' || self.address === identity.address) return ''

@@ -86,7 +86,7 @@ function bestFirst(members: readonly Online[], domains: ReadonlySet<bigint>): On
 }
 
 /**
- * Full disks first, unless a failure domain would go with one and need not; then those whose failure domain has the most
+ * Full disks first, then who has lost entries, unless a failure domain would go with one and need not; then those whose failure domain has the most
  * others of their role, then those outside `leaderDomain`, then the heavier ones. Never the leader.
  */
 function worstFirst(members: readonly Online[], leader: ServerId, leaderDomain?: bigint): Online[] {
@@ -94,6 +94,7 @@ function worstFirst(members: readonly Online[], leader: ServerId, leaderDomain?:
   for (const { metadata } of members) sizes.set(metadata.failureDomain, (sizes.get(metadata.failureDomain) ?? 0) + 1)
   const size = (each: Online): number => sizes.get(each.metadata.failureDomain)!
   const isPlaced = (each: Online): number => Number(each.metadata.failureDomain === leaderDomain)
+  const hasLost = (each: Online): number => Number(each.health?.isCatchingUp === true)
   const isAlone = (each: Online): number => Number(size(each) === 1)
   return members
     .filter(({ id }) => id !== leader)
@@ -101,6 +102,7 @@ function worstFirst(members: readonly Online[], leader: ServerId, leaderDomain?:
       (a, b) =>
         isAlone(a) - isAlone(b) ||
         Number(isFull(b)) - Number(isFull(a)) ||
+        hasLost(b) - hasLost(a) ||
         size(b) - size(a) ||
         isPlaced(a) - isPlaced(b) ||
         compare(b.metadata.weight, a.metadata.weight) ||

@@ -32,7 +32,7 @@ const membershipOf = (client: Partial<Client>, options: Partial<MembershipOption
     targets: { voters: 3, standbys: 0 },
     rolesAdjustmentMs: 10,
     offlineAfterMs,
-    status: () => ({ leader: members[0], servers: members }),
+    status: () => ({ isCatchingUp: false, leader: members[0], servers: members }),
     isLeading: () => true,
     isSomebodySilent: () => false,
     isSomeDiskBad: () => false,
@@ -133,7 +133,7 @@ async function leave(
     dir: temporaryDirectory(t),
     rolesAdjustmentMs: 60_000,
     isLeading: () => false,
-    status: () => ({ servers, leader: election === 'noticed' ? undefined : servers[1] }),
+    status: () => ({ isCatchingUp: false, servers, leader: election === 'noticed' ? undefined : servers[1] }),
     onWarning: (text) => asked.push(text),
   })
   await new Promise<void>((resolve) => membership.start(resolve))

@@ -44,6 +44,8 @@ function members(...words: string[]): MemberState[] {
 
 const examples: [title: string, state: string[], expected: [Role, ...bigint[]] | undefined][] = [
   ['a voter that is gone goes before a failure domain is gained', ['v', 'v', 'v-', 'v', 's1'], ['spare', 3n]],
+  ['a surplus vote is taken from who has lost entries', ['v', 'v', 'vl', 'v'], ['spare', 3n, 2n, 4n]],
+  ['but not with its failure domain, for which it would get it back', ['v', 'v', 'vl1', 'v'], ['spare', 2n, 4n, 3n]],
   ['one member is left alone', ['v'], undefined],
   ['of two members only the leader votes', ['v', 'v'], ['standby', 2n]],
   ['the other has the data', ['v', 'p'], ['standby', 2n]],
