@@ -10,7 +10,6 @@ import { parseAddress } from '../network/dial.js'
 import { inspect as inspectDirectory, type Inspection } from '../node/inspection.js'
 import {
   lastEntry as lastEntryOf,
-  readSurvivor,
   recover as recoverDirectory,
   type RecoveredServer,
   type Survivor,
@@ -50,8 +49,7 @@ export async function recover(flags: RecoverFlags): Promise<void> {
     )
   if (allSurvivors && other.length === 0)
     throw new DqliteError('BAD_OPTION', '--all-survivors needs --other; without another one it is --sole-survivor')
-  const others: Survivor[] = []
-  for (const each of other) others.push(await survivorFrom(each))
+  const others = other.map(survivorFrom)
   await refuseTwice(dir, others)
   const isCompared = soleSurvivor || allSurvivors
   const options = { others, isCompared, isForced: force === true, onWarning: warn }
@@ -81,7 +79,7 @@ function warnOfAddress(address: string): void {
 }
 
 /** `INDEX TERM` as last-entry prints it, with or without a name and `=` before it; or a directory. */
-export async function survivorFrom(text: string): Promise<Survivor> {
+export function survivorFrom(text: string): Survivor | string {
   const match = /^(?:(.+)=)?\s*(\d{1,15})[ ,]+(\d{1,15})\s*$/.exec(text)
   if (match !== null)
     return {
@@ -89,14 +87,14 @@ export async function survivorFrom(text: string): Promise<Survivor> {
       last: { index: Number(match[2]), term: Number(match[3]) },
     }
   if (text === '') throw new DqliteError('BAD_OPTION', `option --other is ""; it must be a directory, or "INDEX TERM"`)
-  return readSurvivor(text, { onWarning: warn })
+  return text
 }
 
 /** One directory under two names would look like two members that were compared. */
-async function refuseTwice(dir: string, others: readonly Survivor[]): Promise<void> {
+async function refuseTwice(dir: string, others: readonly (Survivor | string)[]): Promise<void> {
   const seen = new Map([[await placeOf(dir), dir]])
-  for (const { name, log } of others) {
-    if (log === undefined) continue
+  for (const name of others) {
+    if (typeof name !== 'string') continue
     const place = await placeOf(name)
     const before = seen.get(place)
     if (before !== undefined)

@@ -382,8 +382,7 @@ function remarksOf({ speaking, members, view, voters, leaders }: Survey): string
         `${address} has a certificate, or an authority, that ${when}: renew it, or nobody can connect any more`,
       )
     }
-    if (figures?.isCatchingUp === true)
-      remarks.push(`${address} lost entries, and does not vote for who lacks them; a leader sends them to it`)
+    if (figures?.isCatchingUp === true) remarks.push(`${address} lost entries, and does not vote for who lacks them`)
   }
   if (leaders.length === 1)
     for (const server of voters) {

@@ -63,27 +63,40 @@ export async function readMetadata(reading: Reading, listing: Listing): Promise<
   return { metadata, slots: new Set(found.keys()), short, damaged }
 }
 
-/** Throws if a term or a vote may be lost. */
-export function checkMetadata(dir: string, { metadata, slots, short, damaged }: FoundMetadata, log: Log): void {
-  const refusal = (error: DqliteError): DqliteError => refused(error, metadataAdvice(dir, log))
-  for (const error of damaged.values()) throw refusal(error)
+/** Throws if a term or a vote may be lost, unless `lostMetadata` says otherwise. */
+export function checkMetadata(
+  { dir, lostMetadata = 'refuse', onWarning }: Reading,
+  found: FoundMetadata,
+  log: Log,
+): void {
+  const loss = lossIn(found, log)
+  if (loss === undefined || lostMetadata === 'accept') return
+  if (lostMetadata === 'refuse') throw refused(loss, metadataAdvice(dir, log))
+  onWarning(`in ${dir}, ${loss.message}. If this is half a copy, the end of its log may be missing, too`)
+}
+
+function lossIn({ metadata, slots, short, damaged }: FoundMetadata, log: Log): DqliteError | undefined {
+  for (const error of damaged.values()) return error
   const isEmpty = log.entries.length === 0 && log.snapshot === undefined
   if (metadata.version === 0 && !isEmpty)
-    throw refusal(corrupt('metadata1', 'term and vote are missing (metadata1, metadata2), but there are entries'))
+    return corrupt('metadata1', 'term and vote are missing (metadata1, metadata2), but there are entries')
   const term = highestTerm(log)
   // The second file is short, too, if the second change was interrupted; a later term shows that it was not.
   if (slots.size === 1 && (metadata.version > 1 || (short.length > 0 && term > metadata.term))) {
     const other = metadataFileName(metadataSlot(metadata.version))
     const name = metadataFileName(metadataSlot(metadata.version + 1))
     const problem = short.includes(name) ? 'it is too short' : 'it is missing'
-    throw refusal(
-      corrupt(name, `${problem}, and may have held a newer term or vote than version ${metadata.version} in ${other}`),
+    return corrupt(
+      name,
+      `${problem}, and may have held a newer term or vote than version ${metadata.version} in ${other}`,
     )
   }
   if (term > metadata.term)
-    throw refusal(
-      corrupt(metadataFileName(metadataSlot(metadata.version)), `term ${metadata.term}, but entries of term ${term}`),
+    return corrupt(
+      metadataFileName(metadataSlot(metadata.version)),
+      `term ${metadata.term}, but entries of term ${term}`,
     )
+  return undefined
 }
 
 function metadataAdvice(dir: string, log: Log): string {

@@ -11,6 +11,7 @@ import {
   clustersAmong,
   lastCopyHint,
   lockFileName,
+  quarantinePrefix,
   segmentHeaderBytes,
   writeBatchPreamble,
   writeEntryHeader,
@@ -70,8 +71,11 @@ export interface Survivor {
 
 /** What guards `recover` against the wrong choice of directory. */
 export interface RecoverOptions extends OfflineOptions {
-  /** What was learned of them; recovery is refused if one of them has more. */
-  readonly others?: readonly Survivor[]
+  /**
+   * The other members; recovery is refused if one of them has more. Best their directories, or copies of them: numbers do not show
+   * that one is of another cluster, or has set a damaged log aside.
+   */
+  readonly others?: readonly (Survivor | string)[]
   /**
    * False: there may be more survivors than `others`, and recovery is refused if the cluster had more members than were
    * compared. Default true.
@@ -96,7 +100,7 @@ const idMax = (1n << 64n) - 1n
 /**
  * Index and term of the last entry that is in the directory, committed or not; 0 and 0 if there is none. Changes nothing.
  * Rejects with DIRECTORY_LOCKED while a node runs there, with DATA_CORRUPT or DIRECTORY_FOREIGN if its log cannot be read,
- * with BAD_OPTION if the directory is empty: no node has run there.
+ * with BAD_OPTION if the directory is empty, or was emptied by the doctor. Heed `onWarning`: a member may have had more than it shows.
  */
 export async function lastEntry(dir: string, options: OfflineOptions = {}): Promise<EntryId> {
   return (await readSurvivor(dir, options)).last
@@ -105,8 +109,9 @@ export async function lastEntry(dir: string, options: OfflineOptions = {}): Prom
 /** The same with what is left of the log, for `recover`. */
 export async function readSurvivor(dir: string, options: OfflineOptions = {}): Promise<Required<Survivor>> {
   const disk = options.disk ?? new NodeDisk()
+  const names = await mustBeData(disk, dir)
   // As where a disk is not mounted: it would count as a member that was compared, and is behind.
-  if ((await mustBeData(disk, dir)).length === 0)
+  if (names.length === 0)
     throw new DqliteError('BAD_OPTION', `${dir} is empty; a member that really has no entry counts as "0 0"`)
   const isLocked = await disk.isLocked(path.join(dir, lockFileName)).catch((cause: unknown) => {
     throw diskFailed(`look at the lock of ${dir}`, cause)
@@ -118,14 +123,18 @@ export async function readSurvivor(dir: string, options: OfflineOptions = {}): P
     dir,
     autoRecovery: false,
     logCacheBytesMax: 0,
-    lostMetadata: 'accept', // its log may be the best all the same
+    lostMetadata: 'warn', // its log may be the best all the same
     onWarning: options.onWarning ?? (() => undefined),
   })
   const { entries, snapshot, clusters, forgotten } = findings
-  if (forgotten !== undefined)
-    options.onWarning?.(
-      `${sayLoss(dir, forgotten)}: not a choice for recover, nor is one that lacks them. ${lastCopyHint}`,
+  const quarantine = names.toSorted().findLast((name) => name.startsWith(quarantinePrefix))
+  if (quarantine !== undefined && findings.next === 1 && forgotten === undefined)
+    throw new DqliteError(
+      'BAD_OPTION',
+      `dqlite doctor has emptied ${dir}: what its member had is in ${path.join(dir, quarantine)}, so give that`,
     )
+  if (forgotten !== undefined)
+    options.onWarning?.(`${sayLoss(dir, forgotten)}: recover a member that has them, if there is one. ${lastCopyHint}`)
   const [last, led] = [lastOf(findings), lastOf(beforeRecovery(findings))]
   if (led.index < last.index)
     options.onWarning?.(
@@ -189,8 +198,12 @@ export async function recover(
           : `its member has set them aside. ${lastCopyHint}`
       throw new DqliteError('DIRECTORY_FOREIGN', `${dir} holds no entries: ${why}`)
     }
-    const objection = objectionTo(dir, findings, options) ?? whatIsSetAside(findings, options)
-    if (objection !== undefined) {
+    // With our lock: of two recoveries at once, each would find the other's directory as it was.
+    const others: Survivor[] = []
+    for (const each of options.others ?? [])
+      others.push(typeof each === 'string' ? await readSurvivor(each, options) : each)
+    const objection = [...objectionsTo(dir, findings, others, options)].join('. Besides, ')
+    if (objection !== '') {
       if (options.isForced !== true)
         throw new DqliteError(
           'BAD_OPTION',
@@ -228,40 +241,54 @@ export async function recover(
   }
 }
 
-/** Why another member is the better choice, or might be. */
-function objectionTo(
+/** Why another member is the better choice, or might be. All of them, for one `--force` answers all. */
+function* objectionsTo(
   dir: string,
   findings: Findings,
-  { others = [], isCompared = true, onWarning }: RecoverOptions,
-): string | undefined {
-  const { forgotten } = findings
+  others: readonly Survivor[],
+  { isCompared = true, onWarning }: RecoverOptions,
+): Generator<string> {
+  const last = lastOf(beforeRecovery(findings))
+  for (const other of others) {
+    const { name, last: end, log } = other
+    const why = whyPreferred(other, dir, findings)
+    if (why !== undefined) yield why
+    // To hide a term it takes three entries: the founder's, one of that term, and the recovery's.
+    else if (log === undefined && end.term === recoveryTerm && end.index >= 3) {
+      if (last.term > recoveryTerm) yield sayAmbiguous(name)
+      // No refusal: where the founder has always led, all members have such numbers.
+      else onWarning?.(sayAmbiguous(name))
+    }
+  }
+  const losses = others.flatMap(({ name, log }) =>
+    log?.forgotten !== undefined && compareEnds(log.forgotten, last) > 0 ? [sayLoss(name, log.forgotten)] : [],
+  )
+  if (findings.forgotten !== undefined) losses.unshift(sayLoss(dir, findings.forgotten))
+  if (losses.length > 0)
+    yield `${losses.join('; ')}; the last one here is ${last.index} of term ${last.term}. ${lastCopyHint}`
+  const uncompared = isCompared ? undefined : whoIsNotCompared(dir, findings, others)
+  if (uncompared !== undefined) yield uncompared
+}
+
+/** Or why the two cannot be compared. */
+function whyPreferred({ name, last: end, log: whole }: Survivor, dir: string, findings: Findings): string | undefined {
   const ours = beforeRecovery(findings)
   const last = lastOf(ours)
-  if (forgotten !== undefined)
-    return `${dir} has lost entries that it may have acknowledged, and has ${last.index} of ${forgotten.index === Infinity ? 'an unknown number' : forgotten.index}: choose another member`
-  let recovered: string | undefined
-  for (const { name, last: end, log: whole } of others) {
-    const log = whole && beforeRecovery(whole)
-    const why = log && whyStrangers(ours, log)
-    if (why !== undefined) return `${name} is not of the same cluster as ${dir}, or one of them was recovered: ${why}`
-    if (findings.clusters.length === 1 && whole?.clusters.length === 1 && whole.clusters[0] !== findings.clusters[0])
-      return `${name} is not of the same cluster as ${dir}: by their files dqlite-cluster-… they were founded apart`
-    const theirs = log === undefined ? end : lastOf(log)
-    const lead = compareEnds(theirs, last)
-    if (lead > 0)
-      return `${name} is the better choice: its last entry from a leader is ${theirs.index} of term ${theirs.term}, here it is ${last.index} of term ${last.term}`
-    if (lead === 0 && theirs.index < end.index) recovered = name
-  }
-  if (recovered !== undefined && last.index === lastOf(findings).index)
-    return `${recovered} was recovered already, and has every entry that is here: go on with that one`
-  for (const { name, last: end, log } of others) {
-    // To hide a term it takes three entries: the founder's, one of that term, and the recovery's.
-    if (log !== undefined || end.term !== recoveryTerm || end.index < 3) continue
-    if (last.term > recoveryTerm) return sayAmbiguous(name)
-    // No refusal: where the founder has always led, all members have such numbers.
-    onWarning?.(sayAmbiguous(name))
-  }
-  if (isCompared) return undefined
+  const log = whole && beforeRecovery(whole)
+  const why = log && whyStrangers(ours, log)
+  if (why !== undefined) return `${name} is not of the same cluster as ${dir}, or one of them was recovered: ${why}`
+  if (findings.clusters.length === 1 && whole?.clusters.length === 1 && whole.clusters[0] !== findings.clusters[0])
+    return `${name} is not of the same cluster as ${dir}: by their files dqlite-cluster-… they were founded apart`
+  const theirs = log === undefined ? end : lastOf(log)
+  const lead = compareEnds(theirs, last)
+  if (lead > 0)
+    return `${name} is the better choice: its last entry from a leader is ${theirs.index} of term ${theirs.term}, here it is ${last.index} of term ${last.term}`
+  if (lead === 0 && theirs.index < end.index && last.index === lastOf(findings).index)
+    return `${name} was recovered already, and has every entry that is here: go on with that one`
+  return undefined
+}
+
+function whoIsNotCompared(dir: string, findings: Findings, others: readonly Survivor[]): string | undefined {
   const servers = newestConfiguration(findings)?.servers ?? []
   // The log of a newcomer may not name it yet.
   const isListed = findings.marked.every((owner) => servers.some(({ id }) => id === owner))
@@ -276,15 +303,6 @@ function objectionTo(
     `${dir} ${compared} (in the cluster were ${members}): give what each surviving one has, ` +
     `as --other DIR or --other "INDEX TERM", or say ${word} if the rest is lost for good`
   )
-}
-
-/** Another member may have had more than it shows. The last of all objections: only `--force` may be left to answer it. */
-function whatIsSetAside(findings: Findings, { others = [] }: RecoverOptions): string | undefined {
-  const last = lastOf(beforeRecovery(findings))
-  for (const { name, log } of others)
-    if (log?.forgotten !== undefined && compareEnds(log.forgotten, last) > 0)
-      return `${sayLoss(name, log.forgotten)}, and here the last is ${last.index} of term ${last.term}. ${lastCopyHint}`
-  return undefined
 }
 
 const sayAmbiguous = (name: string): string =>

@@ -37,8 +37,8 @@ export interface RecoveryOptions {
   readonly dir: string
   readonly autoRecovery: boolean
   readonly logCacheBytesMax: number
-  /** `accept`: whoever reads makes sure that a forgotten term or vote does no harm. Default: refuse. */
-  readonly lostMetadata?: 'refuse' | 'accept'
+  /** `accept`: whoever reads makes sure that a forgotten term or vote does no harm. `warn`: so, but it is told. Default: refuse. */
+  readonly lostMetadata?: 'refuse' | 'accept' | 'warn'
   /** Counts as whole, whatever has become of its `.meta`; see lost-meta.ts. */
   readonly described?: StoredSnapshot | undefined
   readonly onWarning: (text: string) => void
@@ -95,7 +95,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
   setAsideNewer(reading, listing, choice, log)
   checkFirstEntry(dir, log)
   if (forgotten === undefined) await refuseRenamed(reading, names, log.next)
-  if (options.lostMetadata !== 'accept') checkMetadata(dir, found, log)
+  checkMetadata(reading, found, log)
   let leftOut = idsAmong(names, 'leftOut')
   if (names.includes(recoveringFileName)) {
     // A log that is being fetched again may name the members from before an earlier recovery.

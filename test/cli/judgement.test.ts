@@ -369,12 +369,11 @@ test('spares that name nobody are nothing to remark; voters that do not hear the
   t.regex(judgeSurvey(behind).remarks.join(), /h3:1 knows other members/)
 })
 
-test('a survivor is a directory, or what last-entry printed, with or without a name', async (t) => {
-  t.deepEqual((await survivorFrom('n2=1580 3')).last, { index: 1580, term: 3 })
-  t.is((await survivorFrom('n2=1580 3')).name, 'n2')
-  t.deepEqual((await survivorFrom('1580 3\n')).last, { index: 1580, term: 3 })
-  await t.throwsAsync(survivorFrom(''), { code: 'BAD_OPTION' })
-  await t.throwsAsync(survivorFrom('/nowhere/at/all'), { code: 'DISK_FAILED', message: /nowhere/ })
+test('a survivor is a directory, or what last-entry printed, with or without a name', (t) => {
+  t.deepEqual(survivorFrom('n2=1580 3'), { name: 'n2', last: { index: 1580, term: 3 } })
+  t.like(survivorFrom('1580 3\n'), { last: { index: 1580, term: 3 } })
+  t.throws(() => survivorFrom(''), { code: 'BAD_OPTION' })
+  t.is(survivorFrom('/copies/2'), '/copies/2')
 })
 
 test('a member at whose address another one answers is missing', (t) => {

@@ -145,21 +145,23 @@ test('a directory that is not there, or holds nothing, is refused and not made',
   const foreign = path.dirname(cliPath)
   await refuses(t, ['last-entry', '--dir', foreign], /not a data directory/)
   await refuses(t, ['inspect', '--dir', foreign], /not a data directory/)
-  await refuses(t, ['recover', '--dir', missing, '--cluster', cluster, '--other', foreign], /not a data directory/)
   await refuses(t, ['recover', '--dir', missing, '--cluster', cluster], /missing/)
   t.false(existsSync(missing))
   await refuses(t, ['recover', '--dir', empty, '--cluster', cluster], /holds no entries/)
-  await refuses(t, ['recover', '--dir', missing, '--cluster', cluster, '--other', empty], /is empty/)
   await refuses(t, ['last-entry', '--dir', empty], /is empty/)
   t.regex((await dqlite('inspect', '--dir', empty)).stdout, /nothing irregular/)
   t.deepEqual(readdirSync(empty), [])
 })
 
-test('recover warns of an address that cannot be dialled', async (t) => {
+test('recover compares with nothing but data directories, and warns of an address that cannot be dialled', async (t) => {
   const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
   await (await NodeProcess.start({ id: 1n, address: `127.0.0.1:${port}`, dir })).stop()
   const cluster = '[{"id":1,"address":"127.0.0.1:90001","role":0}]'
+  const beside = ['recover', '--dir', dir, '--cluster', cluster, '--other']
+  await refuses(t, [...beside, path.dirname(cliPath)], /not a data directory/)
+  await refuses(t, [...beside, temporaryDirectory(t)], /is empty/)
+  await refuses(t, [...beside, '/nowhere/at/all'], /nowhere.*ENOENT/)
   const { status, stderr } = await dqlite('recover', '--dir', dir, '--cluster', cluster)
   t.is(status, 0)
   t.regex(stderr, /^.*warning: address "127.0.0.1:90001" cannot be used: there is no port 90001; .*\n$/)

@@ -549,14 +549,32 @@ test('a member is not recovered that lacks what another one has set aside', asyn
   const recovers = (disk: FaultyDisk, isForced = false) => recover(dir, threeVoters.servers, { disk, others, isForced })
   await t.throwsAsync(recovers(await behind()), { code: 'BAD_OPTION', message: /up to 120 of term 3 .* corrupt-…/ })
   await recovers(await behind(), true)
+  const unreadable = { disk: await behind(), others: ['/nowhere'], isForced: true }
+  await t.throwsAsync(recover(dir, threeVoters.servers, unreadable), { message: /nowhere is empty/ })
   await recovers((await written()).disk)
 })
 
 test('a member without term and vote is compared by its log', async (t) => {
   const { disk } = await written()
   for (const name of ['metadata1', 'metadata2']) disk.poke(file(name), undefined)
-  const options = { disk: await behind(), others: [await readSurvivor(dir, { disk })] }
+  const warnings: string[] = []
+  const options = {
+    disk: await behind(),
+    others: [await readSurvivor(dir, { disk, onWarning: (text) => warnings.push(text) })],
+  }
+  t.regex(warnings.join(), /half a copy/)
   await t.throwsAsync(recover(dir, threeVoters.servers, options), { message: /better choice: .* is 120 of term 3/ })
+  await repairDirectory(dir, { disk })
+  await t.throwsAsync(lastEntry(dir, { disk }), { message: /is in \/data\/quarantine-\d+, so give that/ })
+})
+
+test('that a directory has lost entries does not hide that another one is better', async (t) => {
+  const disk = await behind()
+  disk.poke(file('catch-up'), encodeCatchUp({ term: 3, index: 130 }, crc32))
+  const others = [{ name: 'n2', last: { term: 3, index: 120 } }]
+  await t.throwsAsync(recover(dir, threeVoters.servers, { disk, others }), {
+    message: /^n2 is the better choice.* up to 130/,
+  })
 })
 
 test('who can fetch what is lost is not told how to go on without it', async (t) => {
