@@ -542,11 +542,18 @@ export class Membership {
     if (leader === undefined && !votes) return
     const over = new AbortController()
     const { signal } = over
+    const endMs = performance.now() + timeoutMs
+    // With that text the next leader has seen a voter too many, and made us a spare before we asked.
+    const matters = (error: unknown): boolean => !signal.aborted && messageOf(error) !== hasRoleText
     const done = this.#passAll(timeoutMs, signal)
       .catch((error: unknown) => {
-        // With that text the next leader has seen a voter too many, and made us a spare before we asked.
-        if (!signal.aborted && messageOf(error) !== hasRoleText)
-          this.#warn(`not everything was handed over: ${messageOf(error)}`)
+        // Once more: somebody's late "make it a standby" may have taken the vote from our successor.
+        const leftMs = endMs - performance.now()
+        if (!matters(error) || leftMs < 1) throw error
+        return this.#passAll(leftMs, signal)
+      })
+      .catch((error: unknown) => {
+        if (matters(error)) this.#warn(`not everything was handed over: ${messageOf(error)}`)
       })
       .finally(() => over.abort())
     if (leader !== undefined) await forAWhile(done, watchMs)
@@ -558,7 +565,7 @@ export class Membership {
   }
 
   async #passAll(timeoutMs: number, signal: AbortSignal): Promise<void> {
-    const { client, identity, isLeading } = this.#options
+    const { client, identity, isLeading, status, targets } = this.#options
     const endMs = performance.now() + timeoutMs
     const left = (): number => Math.max(1, endMs - performance.now())
     const call = (): CallOptions => ({ timeoutMs: left(), signal })
@@ -574,7 +581,8 @@ export class Membership {
     if (isReplaced && !states.some(isVoter)) void this.#write(await client.members(call()))
     if (isLeading() && (isReplaced || states.some((each) => isVoter(each) && each.metadata !== undefined)))
       await client.transfer(undefined, call())
-    if (isReplaced || hasSurplusVote(states, identity.id)) await client.assign(identity.id, 'spare', call())
+    const now = status().servers.map(({ id, role }) => ({ ...states.find((each) => each.id === id), id, role }))
+    if (isReplaced || hasSurplusVote(targets, now, identity.id)) await client.assign(identity.id, 'spare', call())
   }
 
   /** True if one of them was given it by `endMs`. Who has it already was given it for another member that leaves. */
@@ -592,12 +600,13 @@ export class Membership {
 
   /**
    * The candidate may be leaving, too. It declines to answer before it looks which role it has, and we ask it after it has got the
-   * vote: so either it knows of that vote and passes it on, or we know that it goes.
+   * vote: so it knows of that vote and passes it on, or we know that it goes. If both, there may be a vote too many, which is then ours.
    */
   async #passVote(id: ServerId, left: () => number, signal: AbortSignal): Promise<Assigned> {
     const candidate = this.#members.find((each) => each.id === id)!
-    const stays = (): Promise<boolean> =>
+    const ask = (): Promise<boolean> =>
       this.#inquiry.stays(candidate, { timeoutMs: Math.min(left(), probeTimeoutMs), signal })
+    const stays = async (): Promise<boolean> => (await ask()) || ask() // one lost connection says nothing
     if (!(await stays())) return 'failed'
     const outcome = await this.#promote(id, signal, left())
     if (outcome !== 'given' || (await stays())) return outcome

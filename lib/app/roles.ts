@@ -244,11 +244,15 @@ export function successors(members: readonly MemberState[], self: ServerId): Rol
   return change(member.role, withRoom([...standbys, ...bestFirst(withRole('spare'), domains)]))
 }
 
-/** Only two vote, as after the removal of a third: one that left with its vote would take the majority along. */
-export function hasSurplusVote(members: readonly MemberState[], self: ServerId): boolean {
+/**
+ * Of one that leaves, though nobody has replaced it: an even number vote, as after a removal, or too many, as when others have come
+ * or gone meanwhile. Its vote would only raise the majority that the rest needs.
+ */
+export function hasSurplusVote(targets: RoleTargets, members: readonly MemberState[], self: ServerId): boolean {
   const voters = members.filter(({ role }) => role === 'voter')
   const others = voters.filter(({ id }) => id !== self)
-  return voters.length === 2 && others.length === 1 && withRoom(others.filter(isOnline)).length === 1
+  const areTooMany = voters.length % 2 === 0 || voters.length > targets.voters
+  return areTooMany && others.length < voters.length && withRoom(others.filter(isOnline)).length > 0
 }
 
 /** What `adjustment` may leave to be desired, though it has nothing to suggest: worth another look soon. */

@@ -46,15 +46,19 @@ const membershipOf = (client: Partial<Client>, options: Partial<MembershipOption
     ...options,
   })
 
-/** Member 1 leads and hands over; `assign` is the cluster's answer. Gives what it asked for and warned of, in order. */
+/** Member 1 leads and hands over; `assign` is the cluster's answer, `servers` are in its log at the end. Gives what it asked for and warned of, in order. */
 async function handOver(
   timeoutMs: number,
   assign: (id: ServerId, timeoutMs: number) => Promise<void>,
+  { servers = members as readonly Server[], isProbeLost = (): boolean => false } = {},
 ): Promise<string[]> {
   const asked: string[] = []
   const client: Partial<Client> = {
     members: () => Promise.resolve(members),
-    describe: () => Promise.resolve({ failureDomain: 0n, weight: 0n }),
+    describe: () =>
+      isProbeLost()
+        ? Promise.reject(new DqliteError('CONNECTION_LOST', 'lost'))
+        : Promise.resolve({ failureDomain: 0n, weight: 0n }),
     assign: async (id: ServerId | number, role: Role, options = {}) => {
       asked.push(`${id} ${role}`)
       await assign(BigInt(id), options.timeoutMs ?? Infinity)
@@ -63,6 +67,7 @@ async function handOver(
   }
   const membership = membershipOf(client, {
     dir: '/nowhere',
+    status: () => ({ isCatchingUp: false, leader: members[0], servers }),
     onWarning: (text) => asked.push(`! ${text}`),
   })
   await membership.handOver(timeoutMs)
@@ -74,6 +79,28 @@ test('two voters that leave at once do not count on one replacement', async (t) 
     id === 4n ? Promise.reject(new DqliteError('SQLITE_ERROR', 'server role is not valid')) : Promise.resolve(),
   )
   t.deepEqual(asked, ['4 voter', '5 voter', 'transfer', '1 spare'])
+})
+
+test('who finds no replacement gives its vote up all the same if too many vote by then', async (t) => {
+  const hadIt = () => Promise.reject(new DqliteError('SQLITE_ERROR', 'server role is not valid'))
+  for (const voters of [3, 4, 5]) {
+    const servers = members.map((each, i): Server => (i < voters ? { ...each, role: 'voter' } : each))
+    t.is((await handOver(60_000, hadIt, { servers })).at(-1), voters === 3 ? 'transfer' : '1 spare')
+  }
+})
+
+test('a successor keeps its vote though one question to it is lost', async (t) => {
+  let losses = 0
+  const asked = await handOver(60_000, async () => void (losses = 1), { isProbeLost: () => losses-- > 0 })
+  t.deepEqual(asked, ['4 voter', 'transfer', '1 spare'])
+})
+
+test('who cannot give its vote up begins anew, once', async (t) => {
+  const asked = await handOver(60_000, async (id) => {
+    if (id === 1n) throw new DqliteError('SQLITE_ERROR', 'it is needed')
+  })
+  const steps = ['4 voter', 'transfer', '1 spare']
+  t.deepEqual(asked, [...steps, ...steps, '! not everything was handed over: it is needed'])
 })
 
 test('who leaves, and has been made a spare by the next leader already, warns of nothing', async (t) => {
