@@ -55,8 +55,8 @@ const loadParts = [
   'heavy',
 ] as const
 export const parts = [...loadParts, 'fill', 'failover', 'handover'] as const
-/** Of the kinds of transactions only one: on a slow machine the others would take the time of failover and handover. */
-export const quickParts = parts.filter((part) => !['batch', 'deferred', 'reading'].includes(part))
+/** One database, and one kind of transactions: on a slow machine the rest would take the time of failover and handover. */
+export const quickParts = parts.filter((part) => !['batch', 'deferred', 'reading', 'databases'].includes(part))
 /** Only when they are asked for by name: they take minutes, and C dqlite takes no part. */
 export const furtherParts = ['growth', 'loop', 'settings', 'followers', 'paging', 'tls'] as const
 export type Part = (typeof parts)[number] | (typeof furtherParts)[number]
@@ -71,7 +71,7 @@ const firstWork = { many: { clients: 16, seconds: 3 }, one: { clients: 1, second
 /** With `--quick`: what comes later than this is asked once. */
 const quickRepeatsMsMax = 50_000
 /** `--quick` is over in three minutes, on a slow machine too: what is not done by then is left out, and named. */
-const quickSecondsMax = 160
+const quickSecondsMax = 170
 /** What a step of `--quick` takes, its preparations included, where nothing else runs. */
 const quickSeconds = { start: 15, load: 4, databases: 5, scan: 7, heavy: 5, fill: 20, handover: 16, failover: 16 }
 

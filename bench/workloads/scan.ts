@@ -38,6 +38,8 @@ export async function scanWithGo({ cluster }: RunningDqlite, loadgen: string, se
 export async function scanWithOurs({ cluster }: RunningDqlite, seconds: number): Promise<Figures> {
   const client = new Client({ addresses: cluster.addresses, database: 'bench' })
   try {
+    // As go-dqlite has its warm-up: whoever is measured first would pay for V8's compiling.
+    for await (const row of client.stream(select, [], { rowMode: 'array' })) void row
     const wholeMs: number[] = []
     const firstMs: number[] = []
     for (let spentMs = 0; spentMs < seconds * 1000 || wholeMs.length === 0; spentMs += wholeMs.at(-1)!) {
