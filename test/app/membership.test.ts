@@ -50,7 +50,7 @@ const membershipOf = (client: Partial<Client>, options: Partial<MembershipOption
 async function handOver(
   timeoutMs: number,
   assign: (id: ServerId, timeoutMs: number) => Promise<void>,
-  { servers = members as readonly Server[], isProbeLost = (): boolean => false } = {},
+  { servers = members, isProbeLost = () => false }: { servers?: readonly Server[]; isProbeLost?: () => boolean } = {},
 ): Promise<string[]> {
   const asked: string[] = []
   const client: Partial<Client> = {
