@@ -217,8 +217,10 @@ const shown: readonly Shown[] = [
     with: 'lastEntry, recover',
     before: ({ address }) => `import { Node } from 'dqlite'
       const node = await Node.start({ id: 1n, address: '${address}', dir: 'data' })
-      await node.close()\n`,
+      await node.close()
+      await (await import('node:fs/promises')).cp('data', 'other', { recursive: true })\n`,
     instead: ({ address }) => [
+      ['/copies/of/2', 'other'],
       ['/var/lib/dqlite/1', 'data'],
       ['10.0.0.1:9001', address],
     ],
