@@ -28,6 +28,7 @@ import { whyOutdated } from './backup-source.js'
 import { comeLast, BackupPace } from './backup-pace.js'
 import { Progress } from './progress-bar.js'
 import { isPart } from './restore-parts.js'
+import { schemaRows } from './sql-dump.js'
 import { functionsQuery, logBeside, type MembersFunctions, SqliteFile } from './sqlite-file.js'
 import { mergeWal } from './wal-merge.js'
 
@@ -423,7 +424,7 @@ async function check(
 /** Not those of SQLite, nor that of writes with a key. */
 async function tablesOf(file: SqliteFile): Promise<string[]> {
   const names: string[] = []
-  const query = `SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name <> '${keysTable}'`
+  const query = `SELECT name FROM ${schemaRows} WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name <> '${keysTable}'`
   for await (const [name] of file.rows(query)) names.push(String(name))
   return names
 }

@@ -381,6 +381,7 @@ test('rows come back whose table the schema spells in a way that only SQLite wou
   t.is(await failureOf(address, await fileOf(source, dir), 'copy'), '')
   await using copy = await connect({ addresses: [address], database: 'copy' })
   t.deepEqual(await copy.query('SELECT id, v, seq FROM a, b, sqlite_sequence'), [{ id: 7, v: 8, seq: 7 }])
+  t.like(await dqlite('backup', '-s', address, '--keep', '1', 'source', dir), { status: 0, stderr: '' })
 })
 
 test('a file is not called damaged for a collation or a tokenizer that only the members have', async (t) => {
