@@ -66,7 +66,7 @@ export interface Survivor {
    * What is left of its log, if its directory could be read: shows whether it is of this cluster.
    * @internal
    */
-  readonly log?: Log & Pick<Findings, 'clusters' | 'forgotten'>
+  readonly log?: Log & Pick<Findings, 'clusters' | 'forgotten' | 'marked'>
 }
 
 /** What guards `recover` against the wrong choice of directory. */
@@ -126,7 +126,7 @@ export async function readSurvivor(dir: string, options: OfflineOptions = {}): P
     lostMetadata: 'warn', // its log may be the best all the same
     onWarning: options.onWarning ?? (() => undefined),
   })
-  const { entries, snapshot, clusters, forgotten } = findings
+  const { entries, snapshot, clusters, forgotten, marked } = findings
   const quarantine = names.toSorted().findLast((name) => name.startsWith(quarantinePrefix))
   if (quarantine !== undefined && findings.next === 1 && forgotten === undefined)
     throw new DqliteError(
@@ -140,7 +140,7 @@ export async function readSurvivor(dir: string, options: OfflineOptions = {}): P
     options.onWarning?.(
       `${dir} was recovered, by an entry of term 1: beside other members it counts as "${led.index} ${led.term}"`,
     )
-  return { name: dir, last, log: { entries, snapshot, clusters, forgotten } }
+  return { name: dir, last, log: { entries, snapshot, clusters, forgotten, marked } }
 }
 
 const sayLoss = (name: string, { index, term }: EntryId): string =>
@@ -293,12 +293,15 @@ function whoIsNotCompared(dir: string, findings: Findings, others: readonly Surv
   // The log of a newcomer may not name it yet.
   const isListed = findings.marked.every((owner) => servers.some(({ id }) => id === owner))
   const otherMembers = servers.length - Number(isListed)
-  if (otherMembers <= others.length) return undefined
+  // What was rescued from a directory is of the same member as that one. Without a mark nobody can tell.
+  const owners = new Set(others.map((other) => other.log?.marked[0] ?? other))
+  for (const own of findings.marked) owners.delete(own)
+  if (otherMembers <= owners.size) return undefined
   const members = servers.map(({ id, address, role }) => `${id} ${address} ${role}`).join(', ')
   const [compared, word] =
     others.length === 0
       ? ['was not compared with the other members', '--sole-survivor']
-      : [`was compared with ${others.length} of ${otherMembers} other members`, '--all-survivors']
+      : [`was compared with ${owners.size} of ${otherMembers} other members`, '--all-survivors']
   return (
     `${dir} ${compared} (in the cluster were ${members}): give what each surviving one has, ` +
     `as --other DIR or --other "INDEX TERM", or say ${word} if the rest is lost for good`

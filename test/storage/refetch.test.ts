@@ -554,6 +554,20 @@ test('a member is not recovered that lacks what another one has set aside', asyn
   await recovers((await written()).disk)
 })
 
+test('another directory of the same member does not count as another member that was compared', async (t) => {
+  const of = async (id: number): Promise<FaultyDisk> => {
+    const { disk } = await written()
+    disk.poke(file(`dqlite-member-${id}`), Buffer.alloc(0))
+    return disk
+  }
+  const beside = async (...ids: number[]) => {
+    const others = await Promise.all(ids.map(async (id) => readSurvivor(dir, { disk: await of(id) })))
+    return recover(dir, threeVoters.servers, { disk: await of(1), others, isCompared: false })
+  }
+  for (const twice of [1, 2]) await t.throwsAsync(beside(twice, 2), { message: /compared with 1 of 2 other members/ })
+  await beside(2, 3)
+})
+
 test('a member without term and vote is compared by its log', async (t) => {
   const { disk } = await written()
   for (const name of ['metadata1', 'metadata2']) disk.poke(file(name), undefined)
