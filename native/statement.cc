@@ -26,6 +26,7 @@ extern "C" void dqlite_expire_old_explain(sqlite3_stmt* statement);
 extern "C" int dqlite_uses_attached(sqlite3_stmt* statement);
 extern "C" int dqlite_counts_changes(sqlite3_stmt* statement);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
+extern "C" int dqlite_yields_counts(sqlite3* db);
 extern "C" void dqlite_spare_journal(sqlite3_stmt* statement);
 extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, int ends_at_change, void (*run)(void*), void* argument);
 extern "C" int dqlite_has_short_values(const sqlite3* db);
@@ -102,11 +103,10 @@ bool Statement::is_boundary() const { return (kind_ & kBoundary) != 0; }
 
 bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransaction | kAttach | kPragmaSets)) == 0; }
 
-// PRAGMA count_changes gives a column to each write, also to one that was prepared before. And what OR FAIL has kept in a
-// temporary table is captured by nobody: only the transaction around it lets it be run again after its budget.
+// PRAGMA count_changes gives a column to each write, also to one that was prepared before.
 bool Statement::WritesWithRows() const {
   return !read_only_ && (kind_ & (kPragma | kVacuum)) == 0 &&
-         (sqlite3_column_count(handle_) > 0 || (connection_->has_own_state_ && changes_rows()));
+         (sqlite3_column_count(handle_) > 0 || (dqlite_yields_counts(connection_->db_) != 0 && changes_rows()));
 }
 
 uint64_t Statement::Shape() {
@@ -234,7 +234,9 @@ bool Statement::Begin(Use use, bool on_worker) {
         if (rc == SQLITE_OK) rc = connection->OpenCommitted();
       }
     } else if (!read_only_ && (kind_ & (kVacuum | kPragma | kTransaction | kAttach)) == 0) {
-      if (on_worker || WritesWithRows()) {
+      // What OR FAIL has kept in a temporary table is captured by nobody: only a transaction around it lets it be run again
+      // after its budget.
+      if (on_worker || WritesWithRows() || (connection->has_own_state_ && changes_rows())) {
         around_ = Around::kWrite;
         connection->around_ = true;
         rc = connection->Control(&connection->begin_write_, "BEGIN IMMEDIATE");

@@ -139,9 +139,13 @@ TEST(AWriteThatYieldsARowLeavesNothingAlsoIfItDidNotWhenItWasPrepared) {
   auto connection = node.Connect();
   CHECK(Exec(*connection, "CREATE TABLE t(x)").empty());
   auto insert = Prepare(*connection, "INSERT INTO t VALUES(1)");
+  auto in_transaction = Prepare(*connection, "INSERT INTO t VALUES(2)");
   CHECK(insert->Execute() == engine::Outcome::kDone);
   CHECK(Exec(*connection, "PRAGMA count_changes = 1").empty());
   CHECK(insert->Execute() == engine::Outcome::kRow);
+  CHECK(Exec(*connection, "BEGIN").empty());
+  CHECK(in_transaction->Execute() == engine::Outcome::kRow);
+  CHECK(Exec(*connection, "COMMIT").empty());
   node.Commit();
   CHECK(Query(*connection, "SELECT count(*) FROM t") == "1\n");
 }

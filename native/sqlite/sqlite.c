@@ -434,6 +434,9 @@ int dqlite_counts_changes(sqlite3_stmt* statement) { return ((const Vdbe*)statem
 // Of a statement that has failed and is not reset yet: OR FAIL, or RAISE(FAIL), keeps what came before.
 int dqlite_keeps_changes(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->errorAction == OE_Fail; }
 
+// PRAGMA count_changes is on.
+int dqlite_yields_counts(sqlite3* db) { return (db->flags & SQLITE_CountRows) != 0; }
+
 // Those steps that fail for what the data are like, and of which SQLite does not note it.
 static int MayFail(const VdbeOp* steps, int count, int is_of_trigger) {
   for (const VdbeOp* step = steps; step < steps + count; step++) {

@@ -91,3 +91,10 @@ test('and beside a trigger there, when a later statement of the transaction fail
   })
   t.is((await db.query("SELECT docid FROM f WHERE f MATCH 'x'")).length, 1)
 })
+
+test('a transaction writes its words at its end, also on a connection with settings', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec('CREATE VIRTUAL TABLE f USING fts5(a)')
+  await db.transaction((tx) => tx.exec("INSERT INTO f VALUES ('apple');".repeat(3)), { foreignKeys: false })
+  t.is((await db.query('SELECT DISTINCT segid FROM f_idx')).length, 1)
+})
