@@ -145,6 +145,12 @@ void Connection::RefuseQuotedTexts() {
   sqlite3_db_config(db_, SQLITE_DBCONFIG_DQS_DDL, 0, nullptr);
 }
 
+bool Connection::has_own_state() const {
+  int enforces_foreign_keys = 0;
+  sqlite3_db_config(db_, SQLITE_DBCONFIG_ENABLE_FKEY, -1, &enforces_foreign_keys);
+  return has_own_state_ || enforces_foreign_keys == 0;
+}
+
 void Connection::HideStatements() { sqlite3_create_module(db_, "sqlite_stmt", nullptr, nullptr); }
 
 Connection::~Connection() {
@@ -203,9 +209,12 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       }
       // Those of the whole process.
       if (OneOf(a, {"temp_store_directory", "soft_heap_limit", "hard_heap_limit"})) return SQLITE_DENY;
-      if (!OneOf(a, {"table_info", "table_xinfo", "table_list", "index_list", "index_info", "index_xinfo",
-                     "foreign_key_list", "foreign_key_check", "integrity_check", "quick_check"}))
-        kind |= kPragmaSets;
+      if (OneOf(a, {"table_info", "table_xinfo", "table_list", "index_list", "index_info", "index_xinfo",
+                    "foreign_key_list", "foreign_key_check", "integrity_check", "quick_check"}))
+        break;
+      kind |= kPragmaSets;
+      // These are the database's; but for the last, which many programs begin with: has_own_state() looks at it.
+      if (!OneOf(a, {"user_version", "application_id", "incremental_vacuum", "foreign_keys"})) kind |= kSetsConnection;
       break;
     case SQLITE_ATTACH:
       kind |= kAttach;
@@ -468,7 +477,7 @@ bool Connection::Compile(const char* sql, size_t bytes, bool terminated, bool ha
     rc = sqlite3_prepare_v3(db_, sql, length, 0, &compiled_, &rest);
   }
   is_compiling_ = budget_armed_ = false;
-  if ((prepared_kind_ & (kPragmaSets | kAttach | kTemporary)) != 0) has_own_state_ = true;
+  if ((prepared_kind_ & (kSetsConnection | kAttach | kTemporary)) != 0) has_own_state_ = true;
   NoticeDeferral();
   // What was refused besides may have ended the transaction, which has to be said.
   if (has_budget && (over_budget_ || charge.has_stopped_compiling()) && charge.refusal() == sql_memory::Refusal::kNone) {

@@ -130,8 +130,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // Has the schema, as this connection knows it, a table with this column? Without a column: such a table? Not while busy.
   // Nothing: it would have to read a large one.
   std::optional<bool> HasName(const std::string& table, const std::string& column) const;
-  // Settings, temporary tables and the like, which only its own statements see.
-  bool has_own_state() const { return has_own_state_; }
+  // Settings, temporary tables and the like, which only its own statements see. Not while busy.
+  bool has_own_state() const;
 
  private:
   friend class Statement;

@@ -23,6 +23,7 @@ const ofRows = [
   'UPDATE a SET x = 0 WHERE id > ?',
   'DELETE FROM a WHERE id = ?',
   'DELETE FROM a',
+  'INSERT INTO c VALUES(?)',
   'INSERT INTO b SELECT ? WHERE changes() = 0',
   "INSERT INTO b VALUES(last_insert_rowid() || ' ' || changes() || ' ' || total_changes() || ' ' || ?)",
   'DELETE FROM b WHERE rowid <= ?',
@@ -45,6 +46,9 @@ const others = [
   'CREATE TEMP TABLE IF NOT EXISTS a(id INTEGER PRIMARY KEY, x)',
   'DROP TABLE IF EXISTS temp.a',
   'PRAGMA count_changes = 1',
+  'PRAGMA foreign_keys = OFF',
+  'PRAGMA foreign_keys = ON',
+  'PRAGMA user_version = 1',
   'PRAGMA recursive_triggers = ON',
   'BEGIN',
   'BEGIN IMMEDIATE',
@@ -114,7 +118,7 @@ async function wholeAnswer(wire: WireClient): Promise<string> {
 async function answers(server: TestServer, steps: readonly Step[]): Promise<string[]> {
   const clients = [await WireClient.open(server), await WireClient.open(server), await WireClient.open(server)]
   const all: string[] = []
-  await clients[0]!.exec('CREATE TABLE a(id INTEGER PRIMARY KEY, x); CREATE TABLE b(n)')
+  await clients[0]!.exec('CREATE TABLE a(id INTEGER PRIMARY KEY, x); CREATE TABLE b(n); CREATE TABLE c(a REFERENCES a)')
   for (const { client, sql, value, isOdd } of steps) {
     const wire = clients[client]!
     const values = sql.includes('?') ? [value] : []

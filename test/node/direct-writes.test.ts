@@ -252,6 +252,11 @@ test('a transaction, a setting and a temporary table are the own of a client', a
   t.is(await client.exec(orphan, 99), '787 FOREIGN KEY constraint failed')
   await client.exec('PRAGMA foreign_keys = OFF')
   t.is(await client.exec(orphan, 99), '2/1')
+  // Nothing of these stays in the connection.
+  await client.exec('PRAGMA user_version = 3; PRAGMA foreign_keys = ON')
+  t.is(await client.exec(orphan, 99), '787 FOREIGN KEY constraint failed')
+  await client.exec(orphan, 1)
+  t.is(await direct(server, async () => t.is(await client.exec(orphan, 1), '4/1')), 1)
   const other = await writer(server, 3)
   await other.exec('CREATE TEMP TABLE a(id INTEGER PRIMARY KEY, x)')
   t.is(await other.exec(insert, 4), '1/1')
