@@ -87,6 +87,7 @@ export const errorKinds = {
     meaning: 'members of another cluster take this one for theirs; it takes no part any more',
   },
   DISK_FAILED: { retry: 'no', meaning: 'the operating system refused a disk operation' },
+  OUT_OF_MEMORY: { retry: 'no', meaning: 'the operating system refused the memory for a database; no file is damaged' },
   MALFORMED: { retry: 'no', meaning: 'bytes that do not decode; the connection is closed' },
   NO_CONNECTION: { retry: 'safe', meaning: 'a peer could not be reached' },
 } as const satisfies Record<string, ErrorKind>

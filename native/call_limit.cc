@@ -23,10 +23,16 @@ CallLimit::CallLimit(int ms_max) : max_(ms_max) {
   cancel_ = Find<void (*)(void*)>("_ZN2v87Isolate24CancelTerminateExecutionEv");
   if (current == nullptr || terminate_ == nullptr || cancel_ == nullptr) return;
   isolate_ = current();
+  Prepare();  // now: threads may be scarce later
+}
+
+bool CallLimit::Prepare() {
+  if (isolate_ == nullptr || watcher_.joinable()) return true;
   try {
     watcher_ = std::thread([this] { Watch(); });
+    return true;
   } catch (const std::system_error&) {
-    // No thread can be had: no limit.
+    return false;
   }
 }
 

@@ -14,12 +14,14 @@
 
 class CallLimit {
  public:
-  // On the thread whose calls it limits, as are Begin, End and the destructor.
+  // On the thread whose calls it limits, as are Prepare, Begin, End and the destructor.
   explicit CallLimit(int ms_max);
   ~CallLimit();
   CallLimit(const CallLimit&) = delete;
   CallLimit& operator=(const CallLimit&) = delete;
 
+  // Before each call. False: no thread can be had that would end it.
+  bool Prepare();
   void Begin();  // no call is under way
   bool End();    // true: it was ended, and what it gave means nothing
   // After End has said true. It has taken back every request to end JavaScript, also one of Node's: this makes that again.

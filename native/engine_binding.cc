@@ -162,9 +162,13 @@ napi_value EngineDrop(const Call& call) {
   const std::string name = call.Key(0);
   const std::shared_ptr<vfs::Slot> slot = core->vfs->Find(name);
   if (!core->vfs->Drop(name)) return call.FromBool(false);
-  // JavaScript's object may live on for a while.
-  auto empty = std::make_shared<vfs::Database>(name, core->vfs->options());
-  if (slot != nullptr) core->Discard(std::exchange(slot->database, std::move(empty)));
+  if (slot == nullptr) return call.FromBool(true);
+  try {
+    // JavaScript's object may live on for a while.
+    core->Discard(std::exchange(slot->database, std::make_shared<vfs::Database>(name, core->vfs->options())));
+  } catch (const std::bad_alloc&) {
+    // The pages go with that object, then. A node that closes for lack of memory has yet to say so.
+  }
   return call.FromBool(true);
 }
 

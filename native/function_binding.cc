@@ -233,7 +233,9 @@ bool SqlFunctions::Call(const Function& function, const Question& question, Grou
     arguments_.push_back(undefined);
     if (group != nullptr && group->state != nullptr) napi_get_reference_value(env_, group->state, &arguments_[0]);
   }
-  if (ToJavaScript(function, question, problem)) {
+  if (!limit_.Prepare()) {
+    *problem = "no thread could be started to keep functionMsMax: the node's process is at its limit of tasks or of memory";
+  } else if (ToJavaScript(function, question, problem)) {
     is_calling_ = true;
     limit_.Begin();
     const napi_status status = napi_call_function(env_, undefined, called, arguments_.size(), arguments_.data(), &result);

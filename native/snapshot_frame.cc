@@ -4,7 +4,6 @@
 
 #include <cassert>
 #include <cstring>
-#include <new>
 
 namespace {
 
@@ -37,7 +36,6 @@ SnapshotFrameWriter::SnapshotFrameWriter(uint64_t content_bytes) : state_(new St
   assert(content_bytes > 0);
   state_->expected = content_bytes;
   state_->preferences = Preferences(content_bytes);
-  if (LZ4F_isError(LZ4F_createCompressionContext(&state_->context, LZ4F_VERSION))) throw std::bad_alloc();
 }
 
 SnapshotFrameWriter::~SnapshotFrameWriter() = default;
@@ -54,6 +52,8 @@ int64_t SnapshotFrameWriter::Result(size_t code) {
 }
 
 int64_t SnapshotFrameWriter::Begin(uint8_t* target, size_t room) {
+  assert(state_->context == nullptr);
+  if (Result(LZ4F_createCompressionContext(&state_->context, LZ4F_VERSION)) < 0) return -1;
   return Result(LZ4F_compressBegin(state_->context, target, room, &state_->preferences));
 }
 
@@ -88,12 +88,11 @@ bool SnapshotFrameReader::Sniff(const uint8_t* head, size_t bytes) {
   if (!is_frame_) return true;
   // A context of its own: the one that decodes sees the header again.
   State sniff;
-  if (LZ4F_isError(LZ4F_createDecompressionContext(&sniff.context, LZ4F_VERSION)) ||
-      LZ4F_isError(LZ4F_createDecompressionContext(&state_->context, LZ4F_VERSION)))
-    throw std::bad_alloc();
+  size_t code = LZ4F_createDecompressionContext(&sniff.context, LZ4F_VERSION);
+  if (!LZ4F_isError(code)) code = LZ4F_createDecompressionContext(&state_->context, LZ4F_VERSION);
   LZ4F_frameInfo_t info;
   memset(&info, 0, sizeof info);
-  const size_t code = LZ4F_getFrameInfo(sniff.context, &info, head, &bytes);
+  if (!LZ4F_isError(code)) code = LZ4F_getFrameInfo(sniff.context, &info, head, &bytes);
   if (LZ4F_isError(code)) {
     error_ = LZ4F_getErrorName(code);
     return false;

@@ -116,7 +116,8 @@ export class SqliteFile {
       return new SqliteFile(engine, database.connect())
     } catch (cause) {
       await engine.close()
-      if (!(cause instanceof DqliteError) || cause.code === 'BAD_PARAMETER') throw cause
+      if (!(cause instanceof DqliteError) || cause.code === 'BAD_PARAMETER' || cause.code === 'OUT_OF_MEMORY')
+        throw cause
       throw new DqliteError('DATA_CORRUPT', `${file} cannot be opened`, { cause })
     }
   }

@@ -480,8 +480,7 @@ export class Database {
     this.#isLocal = this.#isAtRest = false
     const applied = this.#native.apply(command, from, pages)
     this.#isHalfApplied = typeof applied === 'number' && applied < 0
-    if (typeof applied !== 'number')
-      throw new DqliteError('DATA_CORRUPT', `cannot apply a command to database ${this.name}: ${applied}`)
+    if (typeof applied !== 'number') throw notTaken(`apply a command to database ${this.name}`, applied)
     this.#checkpointIfDue()
     return applied
   }
@@ -641,7 +640,12 @@ export class DatabaseRestore {
   }
 
   #check(problem: string | undefined): void {
-    if (problem !== undefined)
-      throw new DqliteError('DATA_CORRUPT', `cannot restore database ${this.#name}: ${problem}`)
+    if (problem !== undefined) throw notTaken(`restore database ${this.#name}`, problem)
   }
+}
+
+/** Who hears of damage may give up a directory. */
+function notTaken(what: string, problem: string): DqliteError {
+  if (problem !== 'no memory') return new DqliteError('DATA_CORRUPT', `cannot ${what}: ${problem}`)
+  return new DqliteError('OUT_OF_MEMORY', `cannot ${what}: no memory; allow the process more (ulimit -v, ulimit -d)`)
 }

@@ -124,7 +124,7 @@ export class Node {
 
   /**
    * Resolves when connections are accepted. Rejects with BAD_OPTION, ADDRESS_IN_USE, DIRECTORY_LOCKED,
-   * DIRECTORY_FOREIGN, DATA_CORRUPT or DISK_FAILED, having written nothing.
+   * DIRECTORY_FOREIGN, DATA_CORRUPT or DISK_FAILED, having written nothing; or with OUT_OF_MEMORY.
    */
   static async start(options: NodeOptions): Promise<Node> {
     options = ownOptions('a node', options, nodeOptionNames)

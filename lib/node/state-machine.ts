@@ -144,7 +144,7 @@ export class StateMachine {
     }
   }
 
-  /** Throws DATA_CORRUPT if a committed entry cannot be applied: the node must stop. */
+  /** Throws DATA_CORRUPT or OUT_OF_MEMORY if a committed entry cannot be applied: the node must stop. */
   apply(entry: Entry): void {
     if (entry.type !== 'command') return
     const head = this.#captured[this.#capturedHead]

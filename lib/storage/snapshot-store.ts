@@ -48,6 +48,10 @@ const headBytes = 19
 /** Nothing has come of a snapshot, and nothing is wrong with the disk: another one may be tried. */
 export class SnapshotGivenUp extends DqliteError {}
 
+/** As LZ4 says it, or V8 of a buffer. */
+const isNoMemory = (error: unknown): boolean =>
+  ['ERROR_allocation_failed', 'Array buffer allocation failed'].includes(messageOf(error))
+
 /** NFS and others say only at an fsync that they are full. Here that is no worse than at a write: the file is thrown away. */
 function contentFailed(cause: unknown): DqliteError {
   const error = diskFailed('write a snapshot', cause)
@@ -327,7 +331,7 @@ export class DiskSnapshotStore implements SnapshotStore {
       }
     } catch (error) {
       await abandon(this.#disk, file, temporary)
-      throw error
+      throw isNoMemory(error) ? new SnapshotGivenUp('DISK_FAILED', 'no memory to write a snapshot') : error
     }
     return temporary
   }
@@ -464,7 +468,7 @@ const damaged = (name: string, why: string, cause?: unknown): DqliteError =>
 
 /** LZ4 asks for memory, too. To get none says nothing of the file, which must not be set aside for it. */
 const notDecoded = (name: string, cause: unknown): DqliteError =>
-  messageOf(cause) === 'ERROR_allocation_failed'
+  isNoMemory(cause)
     ? diskFailed(`read ${name}`, systemError(osConstants.errno.ENOMEM, 'decompress'))
     : damaged(name, messageOf(cause), cause)
 

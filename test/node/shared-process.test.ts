@@ -93,6 +93,42 @@ withLimits(
   },
 )
 
+const engineLibrary = JSON.stringify(new URL('../../lib/engine/database.js', import.meta.url))
+async function outputOf(program: string): Promise<string> {
+  const parameters = ['--input-type=module', '-e', program]
+  return (await promisify(execFile)(process.execPath, parameters, { timeout: 60_000 })).stdout
+}
+
+withLimits('a function is not called while no thread can be had to end it (needs prlimit)', async (t) => {
+  const output = await outputOf(`
+    import { execFileSync } from 'node:child_process'
+    import { Engine } from ${engineLibrary}
+    const engine = Engine.create({ statementBudgetMs: 60000 })
+    execFileSync('prlimit', ['--nproc=0', '--pid=' + process.pid])
+    if (process.getuid() === 0) process.setuid(65534)
+    engine.addFunctions([{ name: 'f', arguments: 0, flags: 0, call: () => 1 }])
+    console.log(engine.database('app').connect().prepare(Buffer.from('SELECT f()')).statement.execute().message)
+    await engine.close()`)
+  t.regex(output, /^f\(\) failed: no thread could be started/)
+})
+
+withLimits('a database that gets no memory is not called damaged, and can be closed (needs prlimit)', async (t) => {
+  const output = await outputOf(`
+    import { execFileSync } from 'node:child_process'
+    import fs from 'node:fs'
+    import { Engine } from ${engineLibrary}
+    const engine = Engine.create()
+    const restore = engine.database('app').restore(2 ** 28)
+    const pages = Buffer.alloc(2 ** 28)
+    pages.write('SQLite format 3\\0\\x10\\0\\x02\\x02\\0\\x40\\x20\\x20')
+    const usedKiB = Number(/VmData:\\s*(\\d+)/.exec(fs.readFileSync('/proc/self/status', 'utf8'))[1])
+    execFileSync('prlimit', ['--data=' + (usedKiB + 20_000) * 1024, '--pid=' + process.pid])
+    try { restore.write(pages) } catch (error) { fs.writeSync(1, error.code) }
+    await engine.close()
+    restore.abort()`)
+  t.is(output, 'OUT_OF_MEMORY')
+})
+
 test("while the application keeps all of libuv's threads, members write, elect, promote a spare, and stop", async (t) => {
   const options = { ...quick, limits: { snapshotThreshold: 4, snapshotTrailing: 4 } }
   const busy = `

@@ -462,6 +462,22 @@ test.serial('a snapshot for which LZ4 gets no memory is not taken for a damaged 
   t.is(snapshots(disk).length, 2)
 })
 
+test.serial('a snapshot that there is no memory to write is given up, and the next one is taken', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  const { SnapshotFrameWriter } = storageAddon
+  class WithoutMemory extends SnapshotFrameWriter {
+    override begin(): never {
+      Object.assign(storageAddon, { SnapshotFrameWriter })
+      throw new Error('ERROR_allocation_failed')
+    }
+  }
+  Object.assign(storageAddon, { SnapshotFrameWriter: WithoutMemory })
+  await t.throwsAsync(take(opened, 7, snapshotContent(1)), { instanceOf: SnapshotGivenUp })
+  await take(opened, 7, snapshotContent(1))
+  await opened.close()
+  t.is(snapshots(disk).length, 2)
+})
+
 test('a disk that fails several times in a row during an installation is left with no half of a snapshot', async (t) => {
   const content = snapshotContent(1)
   for (let failures = 1; failures <= 6; failures++)
