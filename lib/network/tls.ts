@@ -22,6 +22,20 @@ const fromDer = (der: Buffer): X509Certificate =>
     `-----BEGIN CERTIFICATE-----\n${der.toString('base64').replace(/.{64}(?!$)/g, '$&\n')}\n-----END CERTIFICATE-----\n`,
   )
 
+/**
+ * Before TLS is put on `raw`. If that is TLS itself, and what carries it closes first, Node's inner socket begins to wait for its
+ * 'close' amid that very event, and never has one of its own (Node 20 to 24). So those who come to listen just then are told.
+ */
+function passOnClose(raw: Duplex): void {
+  if (!(raw instanceof tls.TLSSocket)) return
+  raw.prependOnceListener('close', () => {
+    const told = raw.rawListeners('close')
+    process.nextTick(() => {
+      for (const listener of raw.rawListeners('close')) if (!told.includes(listener)) listener.call(raw, false)
+    })
+  })
+}
+
 // --------------------------------------------------------------------------------------------------------- dialling
 
 /**
@@ -55,6 +69,7 @@ function handshake(
       })
     // What ends the plain connection ends the TLS one, which says so.
     raw.on('error', () => undefined)
+    passOnClose(raw)
     const socket = tls.connect({
       socket: raw,
       secureContext: credentials.current.context,
@@ -341,6 +356,7 @@ class Lane {
       this.#pace = 'slow'
       if (isAwaited()) this.giveWay()
     }, patienceMs)
+    passOnClose(raw)
     // Exactly one of the server's two events follows, also when `raw` is destroyed.
     this.#server.emit('connection', raw)
   }

@@ -324,7 +324,34 @@ test.serial('a look at a certificate leaves its chain to the connection, which f
   }
 })
 
-test('handshakes that never end are closed in time, and leave nothing', async (t) => {
+test("within an application's own TLS, connections end when what carries that is destroyed", async (t) => {
+  const acceptor = new TlsAcceptor(credentials)
+  const secured: tls.TLSSocket[] = []
+  const onSecure = (socket: tls.TLSSocket): number => secured.push(socket.on('error', () => undefined))
+  const outer = tls.createServer(credentials.current.pem, (raw) => {
+    acceptor.accept(
+      raw.on('error', () => undefined),
+      { from: undefined, onSecure, onFailed: t.fail },
+    )
+  })
+  const server = await rawServer((raw) => outer.emit('connection', raw))
+  t.teardown(() => server.close())
+  const carrier = await connectTo(server.address)
+  const twice = tlsDial(
+    tlsDial(() => Promise.resolve(carrier), credentials),
+    credentials,
+  )
+  const dialled = await twice(server.address, { timeoutMs: 60_000 })
+  await until(() => secured.length > 0, 'the handshake')
+  let ends = 0
+  for (const socket of [dialled, secured[0]!]) socket.on('close', () => ends++)
+  for (const socket of [carrier, server.sockets[0]!]) socket.destroy()
+  await until(() => ends >= 2, 'both ends')
+  t.is(ends, 2)
+})
+
+// Serial: the last handshake has a second, and the other tests may take the loop for longer.
+test.serial('handshakes that never end are closed in time, and leave nothing', async (t) => {
   const heard = await listen(t, { handshakeTimeoutMs: 1000 })
   const begun = Buffer.from('1603010200010001fc', 'hex')
   const slow = await Promise.all(Array.from({ length: 20 }, () => connectTo(heard.listener.address)))
