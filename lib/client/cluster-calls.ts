@@ -318,7 +318,7 @@ const refusals: Readonly<Record<string, (id: string) => string>> = {
   'assign: no connection to remote server available': (id) =>
     `member ${id} could not be reached, or did not catch up with the others; it is no voter. Assigned again, it goes on from where it is`,
   'transfer: Resource not found': () => 'there is nobody to hand over to: no other member is a voter',
-  'transfer: server ID is not valid': (id) => `nobody else who votes has the id ${id}, so it cannot lead`,
+  'transfer: server ID is not valid': (id) => `member ${id} leads already, or no voter has that id`,
 }
 
 function inWords(error: unknown, request: ClientRequest): unknown {

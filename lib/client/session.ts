@@ -5,6 +5,7 @@
  * a second time.
  */
 import assert from 'node:assert/strict'
+import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import {
   asksForFeatures,
@@ -51,9 +52,12 @@ export type Dial = (address: string, options: { timeoutMs: number; signal?: Abor
 export const checkedDial =
   (custom: Dial): Dial =>
   async (address, options) => {
-    const stream = (await custom(address, options)) as Partial<Duplex> | null | undefined
+    const stream = (await custom(address, options)) as Partial<Socket> | null | undefined
     if (typeof stream?.on !== 'function' || typeof stream.write !== 'function')
       throw new DqliteError('BAD_OPTION', 'option dial gave something that is not a net.Socket or another Duplex')
+    if (stream.destroyed === true)
+      throw new DqliteError('NO_CONNECTION', `the connection to ${address} that option dial gave has ended already`)
+    stream.setNoDelay?.(true)
     return stream as Duplex
   }
 

@@ -215,7 +215,7 @@ export function guarded(custom: Dial): Dial {
         // As dial's own: an error before the owner listens must not end the process.
         socket.on('error', () => socket.destroy())
         if (isSettled) socket.destroy()
-        else settle(undefined, socket)
+        else settle(undefined, socket.setNoDelay(true)) // or a message may wait 40 ms for the receipt of the last
       }
       dialled().catch((error: unknown) => settle(error))
     })

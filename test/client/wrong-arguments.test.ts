@@ -1,5 +1,6 @@
 /** What JavaScript callers get wrong, of everything but SQL: named at once, and nothing is worse afterwards. */
 import test from 'ava'
+import { PassThrough } from 'node:stream'
 import { DqliteDialect } from '../../lib/adapters/kysely.js'
 import { drizzle } from '../../lib/adapters/drizzle.js'
 import { dqlite } from '../../lib/adapters/knex.js'
@@ -56,7 +57,7 @@ test('what a leader refuses in few words is said in more', async (t) => {
   const client = clientOf(t, await startNodes(t, 1))
   const messageOf = async (act: () => Promise<unknown>) => (await t.throwsAsync<DqliteError>(act)).message
   t.regex(await messageOf(() => client.transfer()), /nobody to hand over to/)
-  t.regex(await messageOf(() => client.transfer(5)), /nobody else who votes has the id 5/)
+  t.regex(await messageOf(() => client.transfer(5)), /5 leads already, or no voter has that id/)
   t.is(await messageOf(() => client.remove(5)), 'no member has the id 5')
   t.regex(await messageOf(() => client.assign(5, 'spare')), /no member has the id 5/)
   const [nobody] = await freeAddresses(1)
@@ -78,6 +79,8 @@ test('a dial that gives no stream fails the call that needed it, and names dial'
   }
   const dial = any(() => undefined)
   await t.throwsAsync(connect({ addresses: [address!], timeoutMs: 300, dial }), { message: /option dial gave/ })
+  const ended = () => Promise.resolve(new PassThrough().destroy())
+  await t.throwsAsync(connect({ addresses: [address!], timeoutMs: 300, dial: ended }), { message: /has ended already/ })
 })
 
 test('a close that was refused can be said again', async (t) => {
