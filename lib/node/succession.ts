@@ -173,7 +173,9 @@ export class Succession {
 
   /** Decision 14. */
   ifTermIsNeeded(nowMs: number): void {
-    const need = this.#options.raft.needOfTerm
+    const { raft, watchdog } = this.#options
+    watchdog.warnIfShortOfVotes(nowMs, raft.isShortOfVotes)
+    const need = raft.needOfTerm
     if (need !== undefined && this.#mayHandOver(nowMs))
       this.#handOverAndPause(need.heir, `server ${need.voter} has lost entries, and votes again in a new term`, nowMs)
   }

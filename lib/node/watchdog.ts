@@ -30,13 +30,14 @@ export class Watchdog {
   /** With whatever needs the disk. */
   readonly #patienceMs: number
   readonly #options: WatchdogOptions
-  readonly #warnings = { stuck: new Seldom(), descriptors: new Seldom() }
+  readonly #warnings = { stuck: new Seldom(), descriptors: new Seldom(), votes: new Seldom() }
   /** Oldest first. */
   readonly #refusals = new Set<Promise<unknown>>()
   readonly #refusing: Standstill
   readonly #applying: Standstill
   readonly #plights: Readonly<Record<Plight, Standstill>>
   readonly #distance: Standstill
+  readonly #shortage: Standstill
   #descriptorsDueMs = 0
   #looksWithoutDescriptor = 0
 
@@ -52,6 +53,7 @@ export class Watchdog {
       lacksDisks: new Standstill(heartbeatMs),
     }
     this.#distance = new Standstill(heartbeatMs)
+    this.#shortage = new Standstill(heartbeatMs)
   }
 
   /** See `Replicator.refusesUntil`. */
@@ -88,6 +90,15 @@ export class Watchdog {
   /** At every tick: it has been so at each, for longer than a hiccup. */
   staysFar(nowMs: number, isFar: boolean): boolean {
     return this.#distance.look(nowMs, isFar || undefined) > this.#patienceMs
+  }
+
+  /** At every tick. Such a cluster commits, and looks well until its leader is restarted (decision 14). */
+  warnIfShortOfVotes(nowMs: number, isSo: boolean): void {
+    if (this.#shortage.look(nowMs, isSo || undefined) > this.#patienceMs && this.#warnings.votes.isDue(nowMs))
+      this.#options.onWarning(
+        'do not stop this member: it leads, and too few could vote for the next leader, as voters have lost entries. ' +
+          'Start those that are away, or add voters; dqlite doctor -s ADDRESS says more',
+      )
   }
 
   /** At every tick. Nothing else would tell: libuv closes the connections that it has no descriptor for. */

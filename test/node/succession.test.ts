@@ -24,7 +24,8 @@ function afterLoss(...voters: readonly string[]) {
   cluster.loseLog(2n)
   cluster.tick(electionTimeoutTicks)
   let nowMs = 0
-  const limits = { slowDiskMs: 1000, electionTimeoutMs: electionTimeoutTicks, heartbeatMs: 1 }
+  const warnings: string[] = []
+  const limits = { slowDiskMs: 1, electionTimeoutMs: electionTimeoutTicks, heartbeatMs: 1 }
   const disk = new DiskHealth({ dir: '/data', room: { isFull: false }, limits, tickMs: 1, onWarning: () => {} })
   const succession = new Succession({
     replicator: {
@@ -42,7 +43,13 @@ function afterLoss(...voters: readonly string[]) {
     raft,
     pipeline: new Pipeline({ pipelineEntriesMax: 1, pipelineBytesMax: 1, pipelineMsMax: 1 }),
     disk,
-    watchdog: new Watchdog({ raft, disk, limits, lacksDescriptors: () => false, onWarning: () => {} }),
+    watchdog: new Watchdog({
+      raft,
+      disk,
+      limits,
+      lacksDescriptors: () => false,
+      onWarning: (text) => warnings.push(text),
+    }),
     isHeldUp: () => false,
     losesClients: () => false,
     keepsBreaking: () => false,
@@ -59,7 +66,7 @@ function afterLoss(...voters: readonly string[]) {
       cluster.tick()
     }
   }
-  return { cluster, raft, run }
+  return { cluster, raft, run, warnings }
 }
 
 for (const [name, [begin, end]] of Object.entries(obstacles))
@@ -93,6 +100,27 @@ test('a voter that has lost entries and does not get them back keeps no other fr
   cluster.loseLog(3n)
   run()
   t.is(cluster.raft(3n).forgotten, undefined)
+})
+
+test('a leader that could have no successor says so, and gets a new term as the only voter', (t) => {
+  const well = afterLoss('1', '2', '3')
+  well.run()
+  t.deepEqual(well.warnings, [])
+
+  const { cluster, raft, run, warnings } = afterLoss('1', '2', '3')
+  cluster.loseLog(3n)
+  cluster.tick(electionTimeoutTicks)
+  run()
+  t.is(warnings.length, 1)
+  t.regex(warnings[0]!, /^do not stop this member/)
+  for (const role of ['standby', 'voter'] as const)
+    for (const id of [2n, 3n]) {
+      raft.step({ type: 'change', request: 2, change: { type: 'assign', id, role } })
+      run()
+    }
+  cluster.cut.add(raft.id)
+  run()
+  t.not(cluster.leader.id, raft.id)
 })
 
 test('no term is needed for what a voter had before its loss, whatever it answers first', (t) => {
