@@ -12,12 +12,15 @@ interface Entry {
   readonly tbl_name: string
 }
 
+/** Up to its first NUL. */
+const text = (column: string): string => `substr(${column} || '', 1)`
+
 /**
  * `sqlite_master` as SQLite reads it: it takes a blob for a text, and `Table` for `table`, and its checks say nothing of either.
  * Without `lower`, which members may have replaced.
  */
-export const schemaRows = `(SELECT rowid AS place, rootpage, sql || '' AS sql, tbl_name || '' AS tbl_name, name || '' COLLATE NOCASE AS name,
-  CASE type || '' COLLATE NOCASE WHEN 'table' THEN 'table' WHEN 'index' THEN 'index' WHEN 'view' THEN 'view' ELSE 'trigger' END AS type
+export const schemaRows = `(SELECT rowid AS place, rootpage, ${text('sql')} AS sql, ${text('tbl_name')} AS tbl_name, ${text('name')} COLLATE NOCASE AS name,
+  CASE ${text('type')} COLLATE NOCASE WHEN 'table' THEN 'table' WHEN 'index' THEN 'index' WHEN 'view' THEN 'view' ELSE 'trigger' END AS type
   FROM sqlite_master)`
 
 export const schemaQuery = `SELECT type, name, sql, tbl_name FROM ${schemaRows}

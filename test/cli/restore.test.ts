@@ -376,7 +376,7 @@ test('rows come back whose table the schema spells in a way that only SQLite wou
   await using source = await connect({ addresses: [address], database: 'source' })
   await source.exec(`CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT); CREATE TABLE b (v);
     INSERT INTO a VALUES (7); INSERT INTO b VALUES (8); PRAGMA writable_schema = ON;
-    UPDATE sqlite_master SET type = 'Table', name = upper(name);
+    UPDATE sqlite_master SET type = 'Table' || char(0), name = upper(name) || char(0), sql = sql || char(0, 120);
     UPDATE sqlite_master SET type = CAST(type AS BLOB), name = CAST(name AS BLOB), sql = CAST(sql AS BLOB) WHERE name = 'B'`)
   t.is(await failureOf(address, await fileOf(source, dir), 'copy'), '')
   await using copy = await connect({ addresses: [address], database: 'copy' })
