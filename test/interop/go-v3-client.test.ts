@@ -14,6 +14,8 @@ import { temporaryDirectory } from '../support/temporary.js'
 
 const modules = path.join(projectRoot, 'test/interop/go-v3')
 const modulesMs = 40_000
+/** Go may have to compile its own library first. */
+const buildMs = 150_000
 /** More than SQLite takes by default. */
 const parametersMax = 40_000
 
@@ -27,11 +29,11 @@ function writeSources(): void {
   writeFileSync(path.join(sources, 'main.go'), main.replaceAll('canonical/go-dqlite/', 'canonical/go-dqlite/v3/'))
 }
 
-function runGo(...args: string[]): SpawnSyncReturns<string> {
+function runGo(timeout: number, ...args: string[]): SpawnSyncReturns<string> {
   return spawnSync(go!, args, {
     cwd: sources,
     encoding: 'utf8',
-    timeout: modulesMs,
+    timeout,
     env: { ...goEnvironment(), GO111MODULE: 'on' },
   })
 }
@@ -40,7 +42,7 @@ function runGo(...args: string[]): SpawnSyncReturns<string> {
 function whyNot(): string | undefined {
   if (go === undefined) return 'Go is not installed'
   writeSources()
-  const { status, stderr, error } = runGo('list', '-deps', '.')
+  const { status, stderr, error } = runGo(modulesMs, 'list', '-deps', '.')
   if (status === 0) return undefined
   return `its modules cannot be had: ${error?.message ?? stderr.trim().split('\n').pop() ?? 'no message'}`
 }
@@ -53,7 +55,7 @@ whereModulesAre('go-dqlite v3 works with three of our nodes, with up to 40,000 p
   t.timeout(180_000)
   const dir = temporaryDirectory(t)
   const program = path.join(dir, 'go-client')
-  const build = runGo('build', '-o', program, '.')
+  const build = runGo(buildMs, 'build', '-o', program, '.')
   t.is(build.status, 0, build.stderr)
   await runGoProgram(t, { program, dir, parametersMax })
 })
