@@ -31,7 +31,7 @@ import {
   type Parameters,
 } from './session-commands.js'
 import type { PreparedText } from './session.js'
-import { mayBeSeveralStatements, mayOpenTransaction, opensTransaction, transactionWordIn } from './sql-text.js'
+import { anyOpensTransaction, mayBeSeveralStatements, opensTransaction, transactionWordIn } from './sql-text.js'
 import { Sql } from './template.js'
 
 /** What clients and transactions can do with SQL. */
@@ -60,7 +60,7 @@ export abstract class Calls {
     if (options.key !== undefined) return this.execOnce(options.key, sql, parameters, options)
     const values = copyOf(parameters)
     const { rowDefaults } = this.executor
-    const tidy = this.sharesSessions && mayOpenTransaction(sql)
+    const tidy = this.sharesSessions && anyOpensTransaction(sql)
     const call = execCall(sql, options, { isSeveral: mayBeSeveralStatements(sql) })
     return run(this.executor, call, (session, deadline) =>
       (tidy ? execAndTidy : execOn)(session, sql, values, rowDefaults, deadline),

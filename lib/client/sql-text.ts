@@ -101,17 +101,14 @@ export function mayBeSeveralStatements(sql: string): boolean {
 /** OR FAIL keeps the rows before the one that is refused. A schema can say the same, which no text shows. */
 export const keepsRowsOnConflict = (sql: string): boolean => /\b(?:insert|update)\s+or\s+fail\b/i.test(outline(sql))
 
-export function mayOpenTransaction(sql: string): boolean {
-  return /\b(?:begin|savepoint)\b/i.test(sql)
-}
-
 export function opensTransaction(sql: string): boolean {
   const word = firstWord(sql)
   return word === 'begin' || word === 'savepoint'
 }
 
 /** Does a statement of this text, and not only a word in it, open one? */
-export const anyOpensTransaction = (sql: string): boolean => outline(sql).split(';').some(opensTransaction)
+export const anyOpensTransaction = (sql: string): boolean =>
+  /begin|savepoint/i.test(sql) && outline(sql).split(';').some(opensTransaction)
 
 const transactionWords = new Set(['begin', 'commit', 'end', 'rollback'])
 const createsTrigger = /^\s*(?:explain\s+(?:query\s+plan\s+)?)?create\s+(?:temp(?:orary)?\s+)?trigger\b/i
@@ -297,7 +294,8 @@ export function otherCountOfValues(sql: string, given: number): number | undefin
       taken++
     }
   }
-  if (taken === given) return undefined
+  // Among the arguments of a module SQLite sees no parameters.
+  if (taken === given || /\bcreate\s+virtual\b/i.test(outline(sql))) return undefined
   const isNamed = names.size > 0 || tokens.some((token) => /^\?\d/.test(token))
   return isNamed && mayBeSeveralStatements(sql) ? undefined : taken
 }

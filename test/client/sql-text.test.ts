@@ -4,7 +4,7 @@ import {
   countsChanges,
   yieldsRows,
   mayBeSeveralStatements,
-  mayOpenTransaction,
+  anyOpensTransaction,
   onlyReads,
   otherCountOfValues,
   opensTransaction,
@@ -62,8 +62,8 @@ test('words of transactions are found', (t) => {
   t.true(opensTransaction(' begin immediate'))
   t.true(opensTransaction('/* a */ SAVEPOINT b'))
   t.false(opensTransaction('INSERT INTO begin'))
-  t.true(mayOpenTransaction('INSERT; BEGIN; INSERT'))
-  t.false(mayOpenTransaction('INSERT INTO beginnings'))
+  t.true(anyOpensTransaction('INSERT; BEGIN; INSERT'))
+  t.false(anyOpensTransaction(`INSERT INTO beginnings (begin) VALUES ('; begin')`))
   t.is(transactionWordIn('INSERT; /* x */ COMMIT'), 'commit')
   t.is(transactionWordIn('END TRANSACTION'), 'end')
   const trigger = 'CREATE TEMP TRIGGER t AFTER INSERT ON a BEGIN SELECT CASE 1 WHEN 1 THEN 2 END; DELETE FROM b; END'
@@ -146,6 +146,7 @@ test('a wrong number of values is known where it is certain', (t) => {
   t.is(otherCountOfValues("SELECT 'a?', ?", 2), 1)
   t.is(otherCountOfValues('SELECT :a, ?3, :a, @a, ?, ?1', 0), 5)
   t.is(otherCountOfValues('SELECT ?; SELECT ?', 1), 2)
+  t.is(otherCountOfValues('CREATE VIRTUAL TABLE f USING fts4(dc:title)', 0), undefined)
   for (const sql of ['SELECT ?1; SELECT ?1', 'SELECT :a; SELECT :a', "SELECT 'it's ?'"])
     t.is(otherCountOfValues(sql, 7), undefined, sql)
 })

@@ -158,7 +158,7 @@ test('a text that leaves a transaction open is expected to', (t) => {
       } catch {
         fc.pre(false)
       }
-      const isExpected = text.mayOpenTransaction(sql) && text.anyOpensTransaction(sql)
+      const isExpected = text.anyOpensTransaction(sql)
       return !connection.inTransaction || (isExpected && text.mayLeaveTransactionOpen(sql))
     }),
     runs,
