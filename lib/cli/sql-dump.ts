@@ -137,7 +137,8 @@ async function* dumpStatements(
 
   const virtual = schema.filter(isVirtual)
   const shadows = new Set(virtual.length === 0 ? [] : await firstColumn<string>(shadowsQuery))
-  const plain = schema.filter((entry) => !isVirtual(entry) && !shadows.has(entry.name))
+  const isShadow = ({ type, name }: Entry): boolean => type === 'table' && shadows.has(name) // a trigger may be named alike
+  const plain = schema.filter((entry) => !isVirtual(entry) && !isShadow(entry))
   const last = new Set(plain.filter(({ type }) => type !== 'table' && type !== 'view'))
   yield 'PRAGMA foreign_keys=OFF;\nBEGIN;\n'
   for (const { name, sql } of plain.filter(({ type }) => type === 'table')) {
@@ -153,8 +154,7 @@ async function* dumpStatements(
   for (const { sql } of plain.filter(({ type }) => type === 'view')) yield statement(sql)
   // They make their shadow tables, which then get what was in them.
   for (const { sql } of virtual) yield statement(sql)
-  for (const { sql } of schema.filter(({ type, name }) => type === 'table' && shadows.has(name)))
-    yield statement(sql.replace(/^CREATE TABLE/, '$& IF NOT EXISTS'))
+  for (const { sql } of schema.filter(isShadow)) yield statement(sql.replace(/^CREATE TABLE/, '$& IF NOT EXISTS'))
   const hasSequences =
     schema.some(({ sql }) => /\bautoincrement\b/i.test(outline(sql))) &&
     (await firstColumn<number>(sequencesQuery))[0]! > 0

@@ -281,6 +281,12 @@ test('a dump makes a table that is only named as those of an index of words are'
   t.is(await afterDump(t, 'content', script, "SELECT body FROM page('mine')"), 'body\nmine\n')
 })
 
+test('a dump has a trigger that is named as a table of an index of words is', async (t) => {
+  const script = `CREATE VIRTUAL TABLE f USING fts5(a); CREATE TABLE t (a);
+    CREATE TRIGGER f_data AFTER INSERT ON t BEGIN SELECT 1; END`
+  t.is(await afterDump(t, 'alike', script, "SELECT name FROM sqlite_master WHERE type = 'trigger'"), 'name\nf_data\n')
+})
+
 test('a dump makes a view before the index of words that takes its columns', async (t) => {
   const script = `CREATE VIEW v AS SELECT 1 AS rowid, 'mine' AS body;
     CREATE VIRTUAL TABLE page USING fts4(content=v); INSERT INTO page (page) VALUES ('rebuild')`
