@@ -190,7 +190,11 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
   Connection* const connection = static_cast<Connection*>(self);
   uint32_t of_module = 0;  // FTS3 runs a PRAGMA, R-Tree prepares its writes
   uint32_t& kind = dqlite_is_connecting(connection->db_) != 0 ? of_module : connection->prepared_kind_;
-  if (schema != nullptr && std::strcmp(schema, "temp") == 0) kind |= kTemporary;
+  if (schema != nullptr && std::strcmp(schema, "temp") == 0) {
+    kind |= kTemporary;
+    // ALTER TABLE does both to the temporary schema, be it empty.
+    if (action != SQLITE_READ && action != SQLITE_UPDATE) kind |= kSetsConnection;
+  }
   switch (action) {
     case SQLITE_PRAGMA:
       kind |= kPragma;
@@ -214,7 +218,8 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
         break;
       kind |= kPragmaSets;
       // These are the database's; but for the last, which many programs begin with: has_own_state() looks at it.
-      if (!OneOf(a, {"user_version", "application_id", "incremental_vacuum", "foreign_keys"})) kind |= kSetsConnection;
+      if (!OneOf(a, {"user_version", "application_id", "incremental_vacuum", "optimize", "foreign_keys"}))
+        kind |= kSetsConnection;
       break;
     case SQLITE_ATTACH:
       kind |= kAttach;
@@ -477,7 +482,7 @@ bool Connection::Compile(const char* sql, size_t bytes, bool terminated, bool ha
     rc = sqlite3_prepare_v3(db_, sql, length, 0, &compiled_, &rest);
   }
   is_compiling_ = budget_armed_ = false;
-  if ((prepared_kind_ & (kSetsConnection | kAttach | kTemporary)) != 0) has_own_state_ = true;
+  if ((prepared_kind_ & (kSetsConnection | kAttach)) != 0) has_own_state_ = true;
   NoticeDeferral();
   // What was refused besides may have ended the transaction, which has to be said.
   if (has_budget && (over_budget_ || charge.has_stopped_compiling()) && charge.refusal() == sql_memory::Refusal::kNone) {

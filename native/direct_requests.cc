@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <utility>
 
 #include "boot_time.h"
 
@@ -13,6 +14,8 @@ namespace {
 // After a statement that went over its budget all others are JavaScript's for a while: it knows about workers, and sees to
 // it that many heavy ones which arrive together hold the loop for one budget and not for one each.
 constexpr double kPauseMs = 10;
+// Of `Remembered::next_rest`. At the most a statement that is always large is made twice once in so many requests.
+constexpr int kRestRequestsMin = 16, kRestRequestsMax = 1024;
 
 }  // namespace
 
@@ -72,6 +75,10 @@ Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker*
   if (connection_->is_closed() || connection_->is_busy() || connection_->in_transaction() != is_in_view) return {};
   Remembered* place = Find(chunk[4], body, bytes);
   if (place == nullptr || place->statement->is_finalized()) return {};
+  if (place->rest > 0) {
+    place->rest--;
+    return {};
+  }
   if (is_in_view && place->statement->MayWrite()) return {};
   if (place->statement->HasLongStep()) return {};  // now that the database is large
   // A temporary table may have taken the place of the one that a write was for. Nothing of that is captured.
@@ -81,6 +88,7 @@ Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker*
     permit_->paused_until_ms = Permit::kNever;
   }
 
+  place->next_rest = std::max(place->next_rest - 1, kRestRequestsMin);
   const bool is_shared = !is_in_view && IsShared(place);
   const std::shared_ptr<Statement> statement = is_shared ? place->shared : place->statement;
   if (is_shared && statement->is_read_only() && !statement->connection()->HoldCommitted()) return {};
@@ -122,8 +130,11 @@ Answerer::Reply DirectRequests::Read(Statement* statement) {
 Answerer::Reply DirectRequests::Leave(const Statement& statement, Outcome outcome) {
   if (statement.connection()->lacked_schema()) return {};
   if (outcome == Outcome::kOverBudget) permit_->paused_until_ms = BootTimeMs() + kPauseMs;
-  // It is not what it was: it would be made twice each time.
-  if (outcome == Outcome::kPart || outcome == Outcome::kOverBudget) remembered_.erase(remembered_.begin());
+  // It may not be what it was, and would be made twice each time. Or these values were unusual, or the process had no processor.
+  if (outcome == Outcome::kPart || outcome == Outcome::kOverBudget) {
+    Remembered& place = remembered_.front();
+    place.rest = std::exchange(place.next_rest, std::min(2 * place.next_rest, kRestRequestsMax));
+  }
   return {};
 }
 

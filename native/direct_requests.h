@@ -70,6 +70,8 @@ class DirectRequests final : public Answerer {
     std::shared_ptr<Statement> statement;
     std::shared_ptr<Statement> shared;  // the same on a shared connection; nullptr: there is none
     bool is_settled = false;            // whether there is one
+    int rest = 0;                       // so many of its requests are left to JavaScript, as one was too large
+    int next_rest = 0;                  // doubles with each rest, and shrinks by one with each attempt
   };
 
   // Nothing, or the place of what `body` begins with; the one used last is the first that is looked at.

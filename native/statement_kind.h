@@ -23,7 +23,7 @@ enum Kind : uint32_t {
   kDeletesDatabase = 4096,
   kGoesStale = 8192,   // SQLite would not prepare it again after each change of the schema that concerns it
   kForgetsSchema = 16384,  // a PRAGMA that is allowed at some times only
-  kSetsConnection = 32768,  // a PRAGMA of which something may stay in the connection
+  kSetsConnection = 32768,  // something may stay in the connection: a setting, or what is temporary
 };
 
 }  // namespace engine

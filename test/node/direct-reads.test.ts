@@ -40,6 +40,20 @@ test('a read is remembered, and answered for other values and after other writes
   t.deepEqual(server.internalErrors, [])
 })
 
+test('one large result costs a read this way only for a while, and many for longer', async (t) => {
+  const { server, client } = await start(t)
+  const sql = 'SELECT zeroblob(?) FROM a'
+  const restAfter = async (large: number): Promise<number> => {
+    for (let i = 0; i < large; i++) await client.value(sql, 40_000)
+    let rest = 0
+    while (rest < 2000 && (await direct(server, () => client.value(sql, 1))) === 0) rest++
+    return rest
+  }
+  await restAfter(0)
+  t.is(await restAfter(1), 16)
+  t.true((await restAfter(32)) > 32)
+})
+
 test('it sees what is committed, not what a writer has in flight', async (t) => {
   const { server, client } = await start(t)
   await client.value(byId, 1)

@@ -253,7 +253,7 @@ test('a transaction, a setting and a temporary table are the own of a client', a
   await client.exec('PRAGMA foreign_keys = OFF')
   t.is(await client.exec(orphan, 99), '2/1')
   // Nothing of these stays in the connection.
-  await client.exec('PRAGMA user_version = 3; PRAGMA foreign_keys = ON')
+  await client.exec('ALTER TABLE child RENAME a TO parent; PRAGMA user_version = 3; PRAGMA foreign_keys = ON')
   t.is(await client.exec(orphan, 99), '787 FOREIGN KEY constraint failed')
   await client.exec(orphan, 1)
   t.is(await direct(server, async () => t.is(await client.exec(orphan, 1), '4/1')), 1)
