@@ -35,6 +35,8 @@ async function kindsOfCalls(db: Client): Promise<Record<string, Call>> {
     },
     'batch of ten': (n) => db.batch(ten(n)),
     'batch with a query': (n) => db.batch([db.sql`INSERT INTO t (n) VALUES (${n})`, [select, [1]]]),
+    'batch that goes through rows': (n) =>
+      db.batch([1, 2, 3].map((id) => ['UPDATE t SET n = ? WHERE id <= ?', [n, id]])),
     transaction: (n) => db.transaction((tx) => tx.exec(insert, [n])),
     'transaction with a key': (n) => db.transaction((tx) => tx.exec(insert, [n]), { key: String(n) }),
     'transaction with a batch': () => db.transaction((tx) => tx.batch([[select, [1]]])),

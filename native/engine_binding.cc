@@ -654,7 +654,7 @@ napi_value StatementInfo(const Call& call) {
 napi_value StatementColumnCount(const Call& call) { return call.FromInt(StatementOf(call)->column_count()); }
 napi_value StatementIsAsNew(const Call& call) { return call.FromBool(StatementOf(call)->IsAsNew()); }
 napi_value StatementMayWrite(const Call& call) { return call.FromBool(StatementOf(call)->MayWrite()); }
-napi_value StatementPrefersWorker(const Call& call) { return call.FromBool(StatementOf(call)->PrefersWorker()); }
+napi_value StatementPrefersWorker(const Call& call) { return call.FromBool(StatementOf(call)->PrefersWorker(call.Bool(0))); }
 napi_value StatementMemoryBytes(const Call& call) { return call.FromInt(StatementOf(call)->MemoryBytes()); }
 napi_value StatementShape(const Call& call) { return call.FromNumber(static_cast<double>(StatementOf(call)->Shape())); }
 napi_value StatementHasLongStep(const Call& call) { return call.FromBool(StatementOf(call)->HasLongStep()); }

@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "connection.h"
+#include "sqlite/short_values.h"
 #include "statement_kind.h"
 
 // sqlite/sqlite.c
@@ -28,8 +29,6 @@ extern "C" int dqlite_counts_changes(sqlite3_stmt* statement);
 extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" int dqlite_yields_counts(sqlite3* db);
 extern "C" void dqlite_spare_journal(sqlite3_stmt* statement);
-extern "C" int dqlite_with_short_values(sqlite3* db, int bytes_max, int ends_at_change, void (*run)(void*), void* argument);
-extern "C" int dqlite_has_short_values(const sqlite3* db);
 extern "C" int dqlite_has_written_to_module(const sqlite3* db);
 extern "C" int dqlite_count_steps(sqlite3_stmt* statement);
 extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
@@ -114,12 +113,12 @@ uint64_t Statement::Shape() {
   return shape_;
 }
 
-bool Statement::PrefersWorker() {
+bool Statement::PrefersWorker(bool may_try) {
   if ((kind_ & (kRebuilds | kVacuum)) != 0) return true;
   if ((kind_ & (kTransaction | kAttach | kPragma)) != 0) return false;
   if (!read_only_ && connection_->in_transaction() && (LacksLargeSchema() || dqlite_is_outdated(handle_) != 0)) return true;
   if (!read_only_ && dqlite_may_merge(connection_->db_) != 0) return true;
-  return was_slow_ || (LookAtProgram() & (kLoops | kLongStep)) != 0;
+  return was_slow_ || ((LookAtProgram() & (kLoops | kLongStep)) != 0 && !(may_try && MayBeginAnew()));
 }
 
 bool Statement::LacksLargeSchema() {
@@ -137,11 +136,11 @@ bool Statement::MayWrite() {
   return sqlite3_txn_state(connection_->db_, nullptr) == SQLITE_TXN_WRITE && (LookAtProgram() & kVirtual) != 0;
 }
 
-// A write within a transaction that leaves no trace before it inserts or deletes a row (sqlite/short_values.c). Not one that does
-// without `main`: on a worker it would get a view of that, which a later write might find too old.
-bool Statement::BeginsAsRead() {
-  return !rows_left_ && changes_rows() && LookAtProgram() == 0 && dqlite_needs_schema(handle_) != 0 &&
-         dqlite_has_written_to_module(connection_->db_) == 0;
+// A write within a transaction for which there is a way back (sqlite/short_values.h). Not one that does without `main`: on a worker
+// it would get a view of that, which a later write might find too old.
+bool Statement::MayBeginAnew() {
+  return changes_rows() && (LookAtProgram() & (kLongStep | kVirtual)) == 0 && dqlite_needs_schema(handle_) != 0 &&
+         !connection_->has_extensions_ && dqlite_has_written_to_module(connection_->db_) == 0;
 }
 
 bool Statement::may_have_long_step() const {
@@ -294,15 +293,18 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
     if (connection->Control(&connection->savepoint_, "SAVEPOINT dqlite_statement") != SQLITE_OK) return Outcome::kError;
     around_ = Around::kSavepoint;
   }
-  // What may be undone without a trace: a read of which nothing has gone out, or a write that is a transaction of its
-  // own. An interrupted write rolls back the whole transaction it is in, so others have no budget.
+  // What may be undone without a trace: a read of which nothing has gone out, a write that is a transaction of its own, or a
+  // trial. Any other write that is interrupted rolls back the whole transaction it is in, so it has no budget.
   const bool own_transaction = around_ == Around::kWrite || sqlite3_get_autocommit(connection->db_);
-  const bool may_be_undone = !rows_left_ && (kind_ & kTransaction) == 0 && (own_transaction || !MayWrite());
+  const bool may_begin_anew = !on_worker && !rows_left_ && !own_transaction && MayBeginAnew();
+  const bool is_trial = may_begin_anew && (LookAtProgram() & kLoops) != 0;  // others are spared its journal
+  const bool may_be_undone = is_trial || (!rows_left_ && (kind_ & kTransaction) == 0 && (own_transaction || !MayWrite()));
+  const dqlite_way_back way_back = is_trial ? DQLITE_JOURNAL : may_be_undone ? DQLITE_ROLLBACK : DQLITE_NO_CHANGE;
   const auto begun = std::chrono::steady_clock::now();
   const size_t captured = read_only_ ? 0 : connection->database()->speculative();
   sql_memory::Charge charge(connection->account_, !is_boundary());
   connection->BeginBudget(!on_worker && may_be_undone, &charge);
-  const bool is_limited = !on_worker && !connection->has_extensions_ && (may_be_undone || BeginsAsRead());
+  const bool is_limited = !on_worker && !connection->has_extensions_ && (may_be_undone || may_begin_anew);
   if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
   if (!rows_left_) batch_bytes = part_.is_quick && may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;
   Outcome outcome = Outcome::kError;
@@ -314,8 +316,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
     dqlite_spare_journal(nullptr);
   } else if (!is_limited) {
     run();
-  } else if (dqlite_with_short_values(connection->db_, kInlineValueBytesMax, !may_be_undone, call, &run) != 0) {
-    sqlite3_reset(handle_);
+  } else if (dqlite_with_short_values(handle_, kInlineValueBytesMax, way_back, call, &run) != 0) {
     // A read that has failed looks the same there, and has taken the transaction with it.
     outcome = connection->error_.message == Connection::kFailedRead ? Outcome::kError : Outcome::kOverBudget;
   }
@@ -328,7 +329,8 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   }
   // Lack of memory looks like a long value, and takes the transaction with it: run again, the statement would be outside of that.
   if (outcome == Outcome::kOverBudget && !own_transaction && sqlite3_get_autocommit(connection->db_)) outcome = Outcome::kError;
-  // What has committed is not run again. OR FAIL does, also if a function finds the budget used up as the statement halts.
+  // What has stayed is not run again. With OR FAIL it does, also if a function finds the budget used up as the statement halts.
+  if (outcome == Outcome::kOverBudget && is_trial && keeps_changes_) outcome = Outcome::kError;
   if (outcome == Outcome::kOverBudget || outcome == Outcome::kError) {
     if (!read_only_ && connection->database()->speculative() > captured) {
       outcome = Outcome::kError;
@@ -341,7 +343,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   part_.time = part_.ended - begun;
   part_.time_of_run += part_.time;
   part_.is_quick = outcome == Outcome::kDone && (!read_only_ || kQuickDivisor * part_.time_of_run < connection->budget_);
-  // What has no budget starts the next time where it belonged this time.
+  // A write within a transaction starts the next time where it belonged this time.
   if (!read_only_ && !own_transaction) was_slow_ = part_.time > connection->budget_;
   connection->budget_armed_ = false;
   return outcome;

@@ -17,6 +17,7 @@
 //   BEGIN, COMMIT, PRAGMA x=, ATTACH, …   SPEC    nothing
 //   statement, in an explicit transaction
 //   writes with rows, as EXEC             SPEC    SAVEPOINT … RELEASE
+//   writes through rows, inline           SPEC    a statement journal                 a trial: decision 44
 //   anything else                         SPEC    nothing                             PUB after Connection::OpenCommitted
 //
 // A connection has at most one statement between Begin and Finish; beginning another resets it.
@@ -77,7 +78,8 @@ class Statement {
   uint64_t Shape();  // the same for texts that differ only in their values
   // Likely to run long: goes through rows, also in a trigger, builds an index, or was slow the last time. For writes that may
   // not be interrupted, and for everything when the loop has had enough. Also such a write whose program is of an older schema.
-  bool PrefersWorker();
+  // `may_try`: not for its rows alone, if within a transaction it can be given up when they are too many.
+  bool PrefersWorker(bool may_try = false);
   // A read, too, of a virtual table in a transaction that has written: FTS5 may first write what it has kept in memory.
   bool MayWrite();
   // Goes through all pages of a table or an index in one step, which looks at no budget, and the database is large: DROP,
@@ -127,7 +129,7 @@ class Statement {
   Outcome Fail();  // takes SQLite's error and resets
   bool ReadsCommitted() const;
   bool WritesWithRows() const;
-  bool BeginsAsRead();
+  bool MayBeginAnew();
   bool LacksLargeSchema();
   bool ChangesLargeSchema();
   int LookAtProgram();

@@ -32,15 +32,47 @@ TEST(AHeavyStatementIsUndoneAndMayMove) {
   CHECK(sum->Rows(4096) == Outcome::kOverBudget);
   CHECK(node->is_idle());
   CHECK(OnThread(*sum, Use::kRows) == Outcome::kDone);
-  // A read inside a transaction may be undone too, a write may not.
+  // A read inside a transaction may be undone too, and such a write.
   CHECK(Exec(*connection, "BEGIN; INSERT INTO t VALUES(1)").empty());
   CHECK(sum->Rows(4096) == Outcome::kOverBudget);
   CHECK(connection->in_transaction() && connection->is_writing());
-  CHECK(Exec(*connection, insert).empty());
+  CHECK(Exec(*connection, insert) == "over budget");
+  CHECK(ExecOnThread(*connection, insert).empty());
   CHECK(Exec(*connection, "COMMIT").empty());
   CHECK(node->speculative() == 1);
   node->Publish();
   CHECK(QueryOnThread(*connection, "SELECT count(*) FROM t") == "600001\n");
+}
+
+TEST(ATrialThatIsGivenUpAtAnyPointLeavesNoTraceAndKeepsItsTransaction) {
+  const char* const schema =
+      "CREATE TABLE plain(a); INSERT INTO plain VALUES(1), (2), (3);"
+      "CREATE TABLE parent(id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO parent SELECT a FROM plain;"
+      "CREATE TABLE child(p UNIQUE REFERENCES parent ON DELETE CASCADE DEFERRABLE INITIALLY DEFERRED); INSERT INTO child VALUES(3);"
+      "CREATE TEMP TABLE told(a); CREATE TEMP TRIGGER r AFTER DELETE ON child BEGIN INSERT INTO told VALUES(old.p); END";
+  const char* const state =
+      "SELECT changes(), total_changes(), last_insert_rowid(), (SELECT group_concat(a) FROM plain), (SELECT group_concat(id) FROM parent),"
+      "(SELECT group_concat(p) FROM child), (SELECT count(*) FROM told), (SELECT seq FROM sqlite_sequence)";
+  for (const char* sql : {"UPDATE plain SET a = a + 1",  // SQLite would keep no journal
+                          "INSERT INTO parent SELECT NULL FROM plain RETURNING id", "DELETE FROM parent WHERE id > 1",
+                          "INSERT OR FAIL INTO child SELECT a FROM plain", "INSERT OR ROLLBACK INTO child SELECT a FROM plain",
+                          "REPLACE INTO child SELECT value FROM json_each('[3, 4]')", "DELETE FROM child WHERE p > 0"}) {
+    Scene tried(schema), twin(schema);
+    for (Scene* scene : {&tried, &twin}) CHECK(Exec(*scene->connection, "BEGIN; INSERT INTO child VALUES(5)").empty());
+    const std::string before = Query(*tried.connection, state);
+    const auto statement = Prepare(*tried.connection, sql);
+    CHECK(statement->PrefersWorker() && !statement->PrefersWorker(true));
+    Outcome outcome = Outcome::kError;
+    int point = 0;
+    for (; Interruption().After(point, [&] { outcome = statement->Rows(4096); }, tried.db); point++) {
+      CHECK(outcome == Outcome::kOverBudget && tried.connection->in_transaction());
+      CHECK(Query(*tried.connection, state) == before);
+    }
+    CHECK(point > 10);
+    CHECK(outcome == OnThread(*Prepare(*twin.connection, sql), Use::kRows));
+    CHECK(Query(*tried.connection, state) == Query(*twin.connection, state));
+    CHECK(Exec(*tried.connection, "COMMIT") == Exec(*twin.connection, "COMMIT"));
+  }
 }
 
 TEST(WritesThatGoThroughRowsPreferAWorker) {

@@ -23,7 +23,7 @@ export interface NativeStatement {
   columnCount(): number
   isAsNew(): boolean
   mayWrite(): boolean
-  prefersWorker(): boolean
+  prefersWorker(mayTry: boolean): boolean
   hasLongStep(): boolean
   memoryBytes(): number
   shape(): number

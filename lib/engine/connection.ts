@@ -446,13 +446,14 @@ export class Statement {
     return this.#mayHaveLongStep && this.#native.hasLongStep()
   }
 
-  /**
-   * Likely to run long: goes through rows, also in a trigger, builds an index, or was slow the last time. A write inside an
-   * explicit transaction cannot be interrupted without losing the transaction, so it has no budget: start it on a worker if
-   * this says so.
-   */
+  /** May run long: goes through rows, also in a trigger, builds an index, or was slow the last time. */
   get prefersWorker(): boolean {
-    return this.#native.prefersWorker()
+    return this.#native.prefersWorker(false)
+  }
+
+  /** Of a write inside an explicit transaction: it may run long, and is not worth a trial or cannot have one (decision 44). */
+  get needsWorker(): boolean {
+    return this.#native.prefersWorker(true)
   }
 
   /**

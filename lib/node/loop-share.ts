@@ -34,7 +34,7 @@ export class LoopShare {
     if (!inTransaction) return false
     // It could not be interrupted and started again on a worker: SQLite would roll the client's transaction back.
     if (statement.isTransaction) return this.#connection.hasWrittenMuch
-    return statement.mayWrite && (inputBytes > inlineValuesBytes || statement.prefersWorker)
+    return statement.mayWrite && (inputBytes > inlineValuesBytes || statement.needsWorker)
   }
 
   /** The slice begins with the first question: most requests are over before, and ask no clock. */

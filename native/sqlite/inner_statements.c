@@ -10,6 +10,7 @@ typedef struct Run {
   struct Run* outer;  // of the same connection
   int failure;        // the first that has come from outside to a statement within it
   int has_changed;    // a table, itself or by such a statement
+  int has_own_journal;  // not only that of a trial, which shall fail as it would on a worker
 } Run;
 
 static _Thread_local Run* innermost;
@@ -62,7 +63,7 @@ static int IsHalfDone(const Vdbe* program) {
   const int rc = program->rc & 0xff;
   const int has_orphans = program->rc == SQLITE_CONSTRAINT_FOREIGNKEY && program->nFkConstraint > 0;
   if (rc == SQLITE_OK || (rc == SQLITE_CONSTRAINT && !has_orphans) || rc == SQLITE_MISMATCH) return 0;
-  return run != 0 && run->outer == 0 && run->has_changed && !program->readOnly && program->iStatement == 0;
+  return run != 0 && run->outer == 0 && run->has_changed && !program->readOnly && (program->iStatement == 0 || !run->has_own_journal);
 }
 
 // Where SQLite commits a statement, or undoes it.
@@ -78,6 +79,7 @@ static int Halt(Vdbe* program) {
   if (would_stay) sqlite3VdbeCheckFkImmediate(program);  // as SQLite is about to
   if (IsHalfDone(program)) program->errorAction = OE_Rollback;
   if (IsGivenUp(program->db)) program->errorAction = OE_Abort;  // not OR ROLLBACK, for a NULL that is none
+  if (IsTrial(program)) EndTrial(program);
   return (sqlite3VdbeHalt)(program);
 }
 
@@ -108,10 +110,11 @@ void dqlite_spare_journal(sqlite3_stmt* statement) { without_journal = (const Vd
 static int Execute(Vdbe* program) {
   const unsigned uses_journal = program->usesStmtJournal;  // here, as each step may compile it again
   if (program == without_journal) program->usesStmtJournal = 0;
+  if (IsTrial(program)) program->usesStmtJournal = 1;
   const int is_first_step = program->pc == 0;
   const Violations violations = ViolationsOf(program->db);
   Run* const before = innermost;
-  Run run = {program, RunOn(program->db), SQLITE_OK, 0};
+  Run run = {program, RunOn(program->db), SQLITE_OK, 0, uses_journal};
   // After a rollback a write might be a transaction of its own. RELEASE and the like are none: a module may clean up.
   for (const Run* outer = run.outer; outer != 0 && !program->readOnly; outer = outer->outer) run.failure = outer->failure;
   innermost = &run;

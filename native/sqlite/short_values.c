@@ -2,11 +2,13 @@
 // short, and what needs a longer one begins anew on a worker (decision 5). A part of sqlite.c, which has SQLite call some of these in
 // place of its own: knows SQLite's inside, and neither loop nor workers.
 
+#include "short_values.h"
+
 typedef struct {
   // Not every longer value is an error: for a blob in the text, and for what FTS5 and R-Tree bind to their own statements, SQLite
   // goes on with NULL and tells only the parser that is at work. So here is one that listens.
   Parse witness;
-  int ends_at_change;
+  enum dqlite_way_back way_back;
 } ShortValues;
 
 static int HasLostValue(void* given);
@@ -23,21 +25,27 @@ static int HasLostValue(void* given) {
   return values->witness.nErr != 0 && dqlite_has_short_values(values->witness.db);
 }
 
-// Calls `run` while no value may be longer than `bytes_max`. Not 0: one was lost, nothing was committed since, and no result counts.
-//
-// `ends_at_change` is for a write within a transaction, which SQLite may not be able to undo. It is as good as a read until it
-// inserts or deletes something, which must be its only ways to write; from there on values may have any length.
-int dqlite_with_short_values(sqlite3* db, int bytes_max, int ends_at_change, void (*run)(void*), void* argument) {
+static int GoesBackBy(const sqlite3* db, enum dqlite_way_back way) {
+  const ShortValues* const values = ShortValuesOf(db);
+  return values != 0 && values->way_back == way;
+}
+
+// From here on there is no way back.
+static void EndShortValues(sqlite3* db) { sqlite3_limit(db, SQLITE_LIMIT_LENGTH, SQLITE_MAX_LENGTH); }
+
+int dqlite_with_short_values(sqlite3_stmt* statement, int bytes_max, enum dqlite_way_back way_back, void (*run)(void*), void* argument) {
+  sqlite3* const db = sqlite3_db_handle(statement);
   ShortValues values;
   sqlite3ParseObjectInit(&values.witness, db);
-  values.ends_at_change = ends_at_change;
+  values.way_back = way_back;
   sqlite3_commit_hook(db, HasLostValue, &values);
   sqlite3_limit(db, SQLITE_LIMIT_LENGTH, bytes_max);
   const Violations violations = ViolationsOf(db);
   run(argument);
-  if (ends_at_change && dqlite_has_short_values(db)) TakeBackViolations(db, violations);
+  if (GoesBackBy(db, DQLITE_NO_CHANGE)) TakeBackViolations(db, violations);
   const int has_lost = HasLostValue(&values);
-  sqlite3_limit(db, SQLITE_LIMIT_LENGTH, SQLITE_MAX_LENGTH);
+  if (has_lost) sqlite3_reset(statement);  // one that is at a row halts now
+  EndShortValues(db);
   sqlite3_commit_hook(db, 0, 0);
   sqlite3DbFree(db, values.witness.zErrMsg);
   sqlite3ParseObjectReset(&values.witness);
@@ -48,16 +56,27 @@ int dqlite_with_short_values(sqlite3* db, int bytes_max, int ends_at_change, voi
 int dqlite_has_written_to_module(const sqlite3* db) { return db->nVTrans > 0; }
 
 // A write within a transaction has gone on with a wrong NULL, and has changed nothing yet.
-static int IsGivenUp(const sqlite3* db) {
-  const ShortValues* const values = ShortValuesOf(db);
-  return values != 0 && values->ends_at_change && values->witness.nErr != 0;
+static int IsGivenUp(const sqlite3* db) { return GoesBackBy(db, DQLITE_NO_CHANGE) && HasLostValue(db->pCommitArg); }
+
+static int IsTrial(const Vdbe* program) { return !program->readOnly && GoesBackBy(program->db, DQLITE_JOURNAL); }
+
+// Before it halts. For an interruption SQLite would roll the transaction back; for a value that is too long only the statement.
+static void EndTrial(Vdbe* program) {
+  sqlite3* const db = program->db;
+  const int rc = program->rc & 0xff;
+  if (rc == SQLITE_NOMEM || rc == SQLITE_IOERR || rc == SQLITE_FULL) return;  // the pager may need that rollback
+  if (rc == SQLITE_INTERRUPT || rc == SQLITE_TOOBIG || HasLostValue(db->pCommitArg)) {
+    program->rc = SQLITE_TOOBIG;
+    program->errorAction = OE_Abort;
+  } else if (db->nVdbeWrite == 1 && (rc == SQLITE_OK || program->errorAction == OE_Fail)) {
+    EndShortValues(db);
+  }
 }
 
 // Not SQLITE_OK: it must not happen.
 static int BeforeChange(sqlite3* db) {
   if (IsGivenUp(db)) return SQLITE_TOOBIG;
-  const ShortValues* const values = ShortValuesOf(db);
-  if (values != 0 && values->ends_at_change) sqlite3_limit(db, SQLITE_LIMIT_LENGTH, SQLITE_MAX_LENGTH);
+  if (GoesBackBy(db, DQLITE_NO_CHANGE)) EndShortValues(db);
   return SQLITE_OK;
 }
 

@@ -778,11 +778,14 @@ static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
         if (++reuses > DQLITE_REUSES_MAX) found |= DQLITE_LOOPS;
         break;
       case OP_VOpen:
-        found |= DQLITE_VIRTUAL;
+        // json_each, by which lists are given, only looks at its argument.
+        if (steps[i].p4.pVtab->pMod->pModule != &jsonEachModule) found |= DQLITE_VIRTUAL;
         break;
       case OP_VNext:
-      case OP_VUpdate:  // one row may merge an index of FTS5, or rebuild it
         found |= DQLITE_LOOPS;
+        break;
+      case OP_VUpdate:  // one row may merge an index of FTS5, or rebuild it
+        found |= DQLITE_LOOPS | DQLITE_VIRTUAL;
         break;
       case OP_Clear:
       case OP_Destroy:

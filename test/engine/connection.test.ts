@@ -723,9 +723,15 @@ for (const begin of ['', 'BEGIN'])
       for (let rows = 12; rows < 20; rows++) {
         const { engine, database, connection } = open({ transactionBytesMax: 256 * 1024 })
         t.teardown(() => engine.close())
-        exec(connection, `PRAGMA cache_size = 4; CREATE VIRTUAL TABLE t USING fts5(id, k, v); ${begin}`)
+        exec(
+          connection,
+          `PRAGMA cache_size = 4; CREATE VIRTUAL TABLE t USING fts5(id, k, v); CREATE TABLE door(k, v);
+          CREATE TRIGGER g BEFORE INSERT ON door BEGIN INSERT INTO t(k, v) VALUES (new.k, new.v); SELECT RAISE(IGNORE); END; ${begin}`,
+        )
         replicate(database)
-        const sql = `INSERT INTO t(k, v) SELECT 4 * i, zeroblob(14400) FROM (${count(rows)})`
+        const values = `SELECT 4 * i, zeroblob(14400) FROM (${count(rows)})`
+        // In a transaction it has one if it might yield a row.
+        const sql = begin === '' ? `INSERT INTO t(k, v) ${values}` : `INSERT INTO door ${values} RETURNING k`
         const insert = connection.prepare(Buffer.from(sql)).statement!
         let outcome = isOnWorker ? await insert.executeOnWorker() : insert.execute()
         if (outcome.kind === 'overBudget') outcome = await insert.executeOnWorker() // for the COMMIT around it

@@ -240,6 +240,14 @@ const movedInTransaction: Record<string, string[]> = {
   'has one in its text': [`→ INSERT INTO plain VALUES (${blob(beyond)})`],
   'would roll back without it': [`→ INSERT OR ROLLBACK INTO t(v) VALUES (${blob(beyond)})`],
   'would do nothing without it': [`→ INSERT OR IGNORE INTO t(v) VALUES (${blob(beyond)})`],
+  'goes through rows, and meets one in the second': [
+    `→ INSERT INTO child(v) SELECT iif(id = 2, ${blob(beyond)}, 1) FROM t`,
+    `→ INSERT INTO child(v) SELECT iif(id = 2, zeroblob(${beyond}), 1) FROM t`,
+    `→ INSERT INTO child(v) SELECT iif(id = 2, ${blob(beyond)}, 1) FROM t RETURNING zeroblob(5000)`,
+    ...['FAIL', 'ROLLBACK'].map(
+      (how) => `→ INSERT OR ${how} INTO t(v) SELECT iif(rowid = 2, ${blob(beyond)}, 1) FROM plain`,
+    ),
+  ],
   'searches for long': [`→ INSERT INTO plain VALUES (instr(${text(nearly)}, ${text(100, 'ab')}))`],
   'breaks a deferred key': [
     `→ INSERT INTO t(p, v) VALUES (7, coalesce(${blob(beyond)}, 1))`,

@@ -57,6 +57,8 @@ test('what OR FAIL has committed is not written again because a function was slo
     SELECT iif(value = 3, slowNull(), value), total() OVER (ORDER BY value) FROM json_each('[1, 2, 3, 4, 5]')`
   await t.throwsAsync(client.exec(insert), { code: 'SQLITE_CONSTRAINT_NOTNULL' })
   t.deepEqual([...(await client.query('SELECT a FROM t'))], [{ a: 1 }, { a: 2 }])
+  await client.transaction((tx) => t.throwsAsync(tx.exec(insert), { code: 'SQLITE_CONSTRAINT_NOTNULL' }))
+  t.is((await client.query('SELECT a FROM t')).length, 4, 'nor what it has kept in a transaction')
 })
 
 test('a read for which FTS5 writes what it has kept in memory does not cost the transaction', async (t) => {

@@ -613,7 +613,7 @@ test('in a transaction a heavy write starts on a worker, and its transaction sur
   t.is(await reader!.value('SELECT count(*) FROM a'), 1_000_001)
 })
 
-test.serial('in a transaction writes by key run at once, and those that go through rows on a worker', async (t) => {
+test.serial('in a transaction short writes run at once, but not those that could not be given up', async (t) => {
   const server = await startServer({}, { statementBudgetMs: 10_000 })
   t.teardown(() => server.close())
   await byHand(server)
@@ -624,25 +624,24 @@ test.serial('in a transaction writes by key run at once, and those that go throu
     'CREATE TABLE b(id INTEGER PRIMARY KEY, x, y UNIQUE); CREATE INDEX bx ON b(x)',
     'CREATE TABLE one(x); CREATE TRIGGER o AFTER INSERT ON one BEGIN UPDATE b SET x = 1 WHERE id = new.x; END',
     'CREATE TABLE some(x); CREATE TRIGGER s AFTER INSERT ON some BEGIN UPDATE b SET x = 1 WHERE id > new.x; END',
-    'BEGIN',
   ])
     t.is(await client!.exec(sql), '0/0')
+  await client!.exec('CREATE VIRTUAL TABLE r USING rtree(id, low, high); BEGIN')
   for (const sql of [
     'INSERT INTO b VALUES(1, 1, 1), (2, 2, 2), (3, 3, 3)',
     'UPDATE b SET x = 2 WHERE id = 1',
     'UPDATE b SET x = 2 WHERE y = 1',
     'INSERT INTO one VALUES(1)',
     'DELETE FROM b WHERE id = 3',
+    'UPDATE b SET x = 3 WHERE id < 400000',
+    'UPDATE b SET y = 4 + id WHERE x = 3',
+    "UPDATE b SET x = 4 WHERE id IN (SELECT value FROM json_each('[1]'))",
+    'INSERT INTO some VALUES(0)',
   ]) {
     t.regex(await client!.exec(sql), /^[0-9]+[/][1-3]$/, sql)
     t.is(workers.executed, 0, sql)
   }
-  for (const [i, sql] of [
-    'UPDATE b SET x = 3 WHERE id < 400000',
-    'UPDATE b SET y = 4 + id WHERE x = 3',
-    'INSERT INTO some VALUES(0)',
-    'DELETE FROM b WHERE y > 0',
-  ].entries()) {
+  for (const [i, sql] of ['INSERT INTO r VALUES(1, 1, 2)', 'DELETE FROM b WHERE y > 0'].entries()) {
     t.regex(await client!.exec(sql), /^[0-9]+[/][12]$/, sql)
     t.is(workers.executed, i + 1, sql)
   }
