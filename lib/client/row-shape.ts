@@ -14,18 +14,21 @@ export type Row = Record<string, SqlValue>
 /** Rows with the names of their columns, which are there even without rows. */
 export type RowList<R> = R[] & { readonly columns: readonly string[] }
 
+/**
+ * So many assignments turn an object into a dictionary of V8's, of four times the memory and twice the time; unless its hidden class
+ * exists already. One row that is defined makes that. Not the first, as it costs as much as three.
+ */
+const wide = { columnsMin: 20, columnsMax: 128, definedRow: 4 }
+
 export function shaper(columns: readonly string[], rowMode: QueryOptions['rowMode']): (row: SqlValue[]) => unknown {
   if (rowMode === 'array') return (row) => row
+  const defined = (row: SqlValue[]): unknown => Object.fromEntries(columns.map((name, i) => [name, row[i]]))
   // An assignment would set the prototype, or throw where that is frozen.
-  if (columns.some((name) => name in Object.prototype))
-    return (row) => {
-      const object = {}
-      columns.forEach((name, i) => {
-        Object.defineProperty(object, name, { value: row[i], enumerable: true, writable: true, configurable: true })
-      })
-      return object
-    }
+  if (columns.some((name) => name in Object.prototype)) return defined
+  const isWide = columns.length >= wide.columnsMin && columns.length <= wide.columnsMax
+  let rows = 0
   return (row) => {
+    if (isWide && ++rows === wide.definedRow) return defined(row)
     const object: Row = {}
     for (let i = 0; i < columns.length; i++) object[columns[i]!] = row[i]!
     return object

@@ -42,3 +42,12 @@ test('a program that does is found', async (t) => {
   const program = `for (let i = 0; i < ${calls}; i++) new (class {})().more = i`
   t.deepEqual(await addedAnew(t, '-e', program), ['more in line 1'])
 })
+
+test('wide rows do not become dictionaries', async (t) => {
+  const program = `import { shaper } from ${JSON.stringify(new URL('../../lib/client/row-shape.js', import.meta.url))}
+    const columns = Array.from({ length: 40 }, (_, i) => 'column' + i)
+    const rows = Array(100).fill(columns).map(shaper(columns))
+    console.log(new Set(rows.map((row) => JSON.stringify(row))).size + ' ' + %HasFastProperties(rows.at(-1)))`
+  const flags = ['--allow-natives-syntax', '--input-type=module']
+  t.is((await promisify(execFile)(process.execPath, [...flags, '-e', program])).stdout, '1 true\n')
+})
