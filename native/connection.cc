@@ -46,7 +46,9 @@ namespace {
 
 // A transaction that has changed as many ends on a worker.
 constexpr int kInlineTransactionPages = 384;
-constexpr int kProgressOps = 1000;
+// SQLite calls after so many steps. The budget is looked at in each tenth call, and in one that is late: a row may take a millisecond.
+constexpr int kProgressOps = 100, kCallsPerLook = 10;
+constexpr std::chrono::microseconds kLateCall{100};
 // For a millisecond of the budget: about what SQLite takes of memory while it compiles for one.
 constexpr int64_t kCompilingBytesPerMs = 512 << 10;
 // And about what it reads of sqlite_schema. A schema that takes more than the budget is "large".
@@ -258,35 +260,46 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
   return SQLITE_OK;
 }
 
-// Not 0: the statement ends with SQLITE_INTERRUPT. Comes every kProgressOps steps, so short statements see it once at
-// most, which ends none.
+// Not 0: the statement ends with SQLITE_INTERRUPT.
 int Connection::OnProgress(void* self) {
   Connection* connection = static_cast<Connection*>(self);
+  return (!connection->budget_armed_ || connection->IsLookDue()) && connection->Look();
+}
+
+bool Connection::IsLookDue() {
+  const auto now = std::chrono::steady_clock::now();
+  const auto before = std::exchange(called_at_, now);
+  return ++calls_ % kCallsPerLook == 0 || (calls_ > 1 && now - before > kLateCall);
+}
+
+// True: the statement shall end. The first look only starts its clock: a short one is not ended for a pause of the process.
+bool Connection::Look() {
   // SQLite also asks when a statement has halted, and committed. It would call that interrupted, and we would run it again.
   // Nor may the COMMIT or ROLLBACK around it be ended. But it also rests while it is compiled again, and connects its tables.
-  const bool rests = connection->active_ != nullptr && !sqlite3_stmt_busy(connection->active_->handle_);
-  if (rests && dqlite_is_connecting(connection->db_) == 0) return 0;
-  if (connection->cancelled_.load(std::memory_order_relaxed)) return 1;
-  if (!connection->budget_armed_) return 0;
-  if (connection->is_compiling_ && dqlite_is_reading_schema(connection->db_) != 0) return 0;  // it is small: LacksLargeSchema
+  const bool rests = active_ != nullptr && !sqlite3_stmt_busy(active_->handle_);
+  if (rests && dqlite_is_connecting(db_) == 0) return false;
+  if (cancelled_.load(std::memory_order_relaxed)) return true;
+  if (!budget_armed_) return false;
+  if (is_compiling_ && dqlite_is_reading_schema(db_) != 0) return false;  // it is small: LacksLargeSchema
   const auto now = std::chrono::steady_clock::now();
-  const auto before = std::exchange(connection->looked_at_, now);
-  LoopTurn* const turn = connection->loop_turn_.get();
-  if (!connection->budget_started_) {
-    connection->budget_started_ = true;
-    connection->deadline_ = now + connection->budget_;
-    if (turn != nullptr) connection->deadline_ -= turn->spent();
-    return 0;
+  const auto before = std::exchange(looked_at_, now);
+  LoopTurn* const turn = loop_turn_.get();
+  if (!budget_started_) {
+    budget_started_ = true;
+    deadline_ = now + budget_;
+    if (turn != nullptr) deadline_ -= turn->spent();
+    return false;
   }
   if (turn != nullptr) turn->Spend(now - before);
-  if (now < connection->deadline_) return 0;
-  connection->over_budget_ = true;
-  return 1;
+  if (now < deadline_) return false;
+  over_budget_ = true;
+  return true;
 }
 
 bool Connection::ShallEnd() {
+  has_called_within_budget_ = budget_armed_;
   if (without_javascript_) over_budget_ = true;
-  return without_javascript_ || closing_ || OnProgress(this) != 0;
+  return without_javascript_ || closing_ || Look();
 }
 
 void Connection::SetError(int code) {
@@ -425,7 +438,8 @@ std::unique_ptr<Statement> Connection::Prepare(const char* sql, size_t bytes, bo
 
 void Connection::BeginBudget(bool has_budget, sql_memory::Charge* charge) {
   budget_armed_ = has_budget;
-  budget_started_ = over_budget_ = false;
+  budget_started_ = over_budget_ = has_called_within_budget_ = false;
+  calls_ = 0;
   if (has_budget) charge->LimitCompiling(db_, budget_.count() * kCompilingBytesPerMs);
 }
 

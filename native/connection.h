@@ -156,6 +156,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void SetError(int code, std::string message) { error_ = {code, std::move(message)}; }
   static int Authorize(void* self, int action, const char* a, const char* b, const char* c, const char* d);
   static int OnProgress(void* self);
+  bool IsLookDue();
+  bool Look();
 
   std::shared_ptr<vfs::Vfs> vfs_;
   std::shared_ptr<vfs::Slot> slot_;
@@ -190,8 +192,10 @@ class Connection : public std::enable_shared_from_this<Connection> {
   std::chrono::milliseconds budget_{0};
   bool budget_armed_ = false;  // for a run there comes with it a limit of the length of a value
   bool budget_started_ = false;
+  bool has_called_within_budget_ = false;  // a function of the application
   bool over_budget_ = false;
-  std::chrono::steady_clock::time_point deadline_, looked_at_;
+  std::chrono::steady_clock::time_point deadline_, looked_at_, called_at_;
+  uint64_t calls_ = 0;  // of OnProgress, within this budget
   std::shared_ptr<LoopTurn> loop_turn_;
   std::shared_ptr<StatementCosts> costs_;
   std::atomic<bool> cancelled_{false};

@@ -195,7 +195,7 @@ void SqlFunctions::Answer(const Question& question) {
     if (adds && group == nullptr) return sqlite3_result_error_nomem(question.context);
   }
   if (group == nullptr || !group->has_failed) {
-    // SQLite looks at its own limits once in a thousand steps, which may be as many calls.
+    // SQLite looks at its own limits once in a hundred steps, which may be as many calls.
     if (stopped_ || installed.connection->ShallEnd()) {
       sqlite3_result_error_code(question.context, SQLITE_INTERRUPT);
     } else {

@@ -45,13 +45,15 @@ constexpr size_t kQuickFirstBatchBytes = 64 * 1024;
 // Of the budget. A read is quick up to about what that way costs. At twice as much its batch ends all the same: a hundred slow rows
 // are too few steps for the progress handler.
 constexpr int kQuickDivisor = 8, kSlowDivisor = 4;
-// A longer value is the work of one step of SQLite's, which no progress handler can stop, and a hundred rows of them fit
+// A longer value is the work of one step of SQLite's, which no progress handler can stop, and ten rows of them fit
 // between two of its calls: such statements have a worker.
 constexpr int kInlineValueBytesMax = 64 * 1024;
 // A larger command is encoded by the worker that has committed it.
 constexpr size_t kInlineCommandBytes = 256 * 1024;
 // Larger values do not stay bound after a run: a connection keeps hundreds of statements.
 constexpr size_t kKeptValuesBytesMax = 4096;
+// After a trial that was given up: for its values, or its journal, it may be so each time, however quick it is.
+constexpr int kRunsWithoutTrial = 16;
 constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4;  // of what dqlite_look_at_program finds
 // Of a database with fewer pages the loop may give back all, in two milliseconds, or count their rows, in five.
 constexpr uint64_t kInlineStepPages = 8192;
@@ -118,7 +120,7 @@ bool Statement::PrefersWorker(bool may_try) {
   if ((kind_ & (kTransaction | kAttach | kPragma)) != 0) return false;
   if (!read_only_ && connection_->in_transaction() && (LacksLargeSchema() || dqlite_is_outdated(handle_) != 0)) return true;
   if (!read_only_ && dqlite_may_merge(connection_->db_) != 0) return true;
-  return was_slow_ || ((LookAtProgram() & (kLoops | kLongStep)) != 0 && !(may_try && MayBeginAnew()));
+  return was_slow_ || ((LookAtProgram() & (kLoops | kLongStep)) != 0 && !(may_try && runs_without_trial_ == 0 && MayBeginAnew()));
 }
 
 bool Statement::LacksLargeSchema() {
@@ -306,7 +308,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   connection->BeginBudget(!on_worker && may_be_undone, &charge);
   const bool is_limited = !on_worker && !connection->has_extensions_ && (may_be_undone || may_begin_anew);
   if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
-  if (!rows_left_) batch_bytes = part_.is_quick && may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;
+  if (!rows_left_) batch_bytes = may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;
   Outcome outcome = Outcome::kError;
   auto run = [&] { outcome = use_ == Use::kExecute ? RunExecute() : RunRows(batch_bytes, begun); };
   const auto call = [](void* function) { (*static_cast<decltype(run)*>(function))(); };
@@ -345,6 +347,8 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   part_.is_quick = outcome == Outcome::kDone && (!read_only_ || kQuickDivisor * part_.time_of_run < connection->budget_);
   // A write within a transaction starts the next time where it belonged this time.
   if (!read_only_ && !own_transaction) was_slow_ = part_.time > connection->budget_;
+  if (is_trial && outcome == Outcome::kOverBudget) runs_without_trial_ = kRunsWithoutTrial;
+  if (on_worker && runs_without_trial_ > 0) runs_without_trial_--;
   connection->budget_armed_ = false;
   return outcome;
 }
@@ -390,8 +394,10 @@ Outcome Statement::RunRows(size_t batch_bytes, std::chrono::steady_clock::time_p
   tuple::Buffer* out = &connection_->rows_;
   const auto is_full = [&] {
     if (out->size() >= batch_bytes) return true;
-    if (rows_left_ || !read_only_ || out->size() < kFirstBatchBytes) return false;
-    return kSlowDivisor * (std::chrono::steady_clock::now() - since) > connection_->budget_;
+    // From a worker each call of the application's functions would take many times as long: it has all of its budget.
+    if (rows_left_ || out->size() < kFirstBatchBytes || connection_->has_called_within_budget_) return false;
+    if (!part_.is_quick) return true;
+    return read_only_ && kSlowDivisor * (std::chrono::steady_clock::now() - since) > connection_->budget_;
   };
   bool begun = false;
   size_t prefix_bytes = 0;

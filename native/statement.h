@@ -142,7 +142,8 @@ class Statement {
   int program_ = 0;  // what LookAtProgram found
   int program_version_ = -1;
   bool has_large_values_ = false;  // are bound: they go when it has ended, for it may be kept for long
-  bool was_slow_ = false;  // over the budget, the last time it ran without one
+  bool was_slow_ = false;  // over the budget, the last time it ran within a transaction
+  int runs_without_trial_ = 0;
   uint64_t shape_ = 0;     // 0: not asked for yet
   // Of the run in progress.
   StatementCosts::Part part_;  // not counted yet

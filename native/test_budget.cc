@@ -75,6 +75,36 @@ TEST(ATrialThatIsGivenUpAtAnyPointLeavesNoTraceAndKeepsItsTransaction) {
   }
 }
 
+TEST(ATrialIsGivenUpBeforeItsJournalNeedsAFileAndIsNotRepeatedAtOnce) {
+  const Scene scene("CREATE TABLE t(a, b); INSERT INTO t WITH n(i) AS (SELECT 1 UNION ALL SELECT i FROM n LIMIT 200) SELECT i, zeroblob(3000) FROM n");
+  CHECK(Exec(*scene.connection, "BEGIN; UPDATE t SET a = 2 WHERE rowid < 100").empty());
+  const auto update = Prepare(*scene.connection, "UPDATE t SET a = a + 1");
+  CHECK(update->Execute() == Outcome::kOverBudget);
+  int runs = 0;
+  for (; runs < 100 && update->PrefersWorker(true); runs++) CHECK(OnThread(*update, Use::kExecute) == Outcome::kDone);
+  CHECK(runs == 16 && Query(*scene.connection, "SELECT DISTINCT a FROM t") == "18\n17\n");
+}
+
+TEST(ATrialIsGivenUpIfItIsCompiledAgainToAWriteToAModule) {
+  const Scene scene("CREATE TABLE t(a); INSERT INTO t VALUES('one'), ('two'); CREATE VIRTUAL TABLE f USING fts5(a)");
+  const auto remove = Prepare(*scene.connection, "DELETE FROM t WHERE a > ''");
+  CHECK(Exec(*scene.connection, "CREATE TEMP TRIGGER r AFTER DELETE ON t BEGIN INSERT INTO f VALUES(old.a); END; BEGIN").empty());
+  CHECK(remove->Execute() == Outcome::kOverBudget && scene.connection->in_transaction());
+  CHECK(OnThread(*remove, Use::kExecute) == Outcome::kDone);
+  CHECK(Query(*scene.connection, "SELECT count(*) FROM f") == "2\n");
+}
+
+TEST(FewRowsThatAreSlowUseUpTheBudget) {
+  const TestNode node(256u << 20, 1);
+  const auto connection = node.Connect([](sqlite3* db, engine::Connection*) {
+    const auto slow = [](sqlite3_context*, int, sqlite3_value**) { std::this_thread::sleep_for(std::chrono::milliseconds(1)); };
+    sqlite3_create_function(db, "slow", 0, SQLITE_UTF8, nullptr, slow, nullptr, nullptr);
+    return std::string();
+  });
+  const char* const sql = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i FROM n LIMIT 40) SELECT count(slow()) FROM n";
+  CHECK(Prepare(*connection, sql)->Rows(4096) == Outcome::kOverBudget);
+}
+
 TEST(WritesThatGoThroughRowsPreferAWorker) {
   TestNode node;
   auto connection = node.Connect();

@@ -43,7 +43,7 @@ TEST(AFunctionLearnsThatItsStatementShallEnd) {
   const TestNode node(256u << 20, 5);
   auto connection = node.Connect(install);
   CHECK(Exec(*connection, "CREATE TABLE t(a)").empty());
-  // Fewer than a thousand steps of SQLite's, at which it would look by itself.
+  // Too few steps of SQLite's for it to be ended otherwise.
   const char kFifteen[] = "INSERT INTO t SELECT slow(value) FROM json_each('[1,2,3,4,5,6,7,8,9,10,11,12,13,14,15]')";
   CHECK(Exec(*connection, kFifteen) == "over budget");
   CHECK(ExecOnThread(*connection, kFifteen).empty());
@@ -52,4 +52,18 @@ TEST(AFunctionLearnsThatItsStatementShallEnd) {
   CHECK(engine::Connection::Open(node.vfs(), node.slot(), 5, &error, refuse) == nullptr);
   CHECK(error.message == "no");
   CHECK(node.slot()->connections == 1);
+}
+
+TEST(AReadThatCallsAFunctionHasALongFirstBatch) {
+  const TestNode node;
+  const auto connection = node.Connect([](sqlite3* db, engine::Connection* self) {
+    const auto ask = [](sqlite3_context* context, int, sqlite3_value**) {
+      sqlite3_result_int(context, static_cast<engine::Connection*>(sqlite3_user_data(context))->ShallEnd());
+    };
+    sqlite3_create_function(db, "ask", 0, SQLITE_UTF8, self, ask, nullptr, nullptr);
+    return std::string();
+  });
+  const std::string rows = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i FROM n LIMIT 1000) ";
+  CHECK(Prepare(*connection, rows + "SELECT ask() FROM n")->Rows(65536) == engine::Outcome::kDone);
+  CHECK(Prepare(*connection, rows + "SELECT i FROM n")->Rows(65536) == engine::Outcome::kPart);
 }

@@ -325,8 +325,8 @@ TEST(ALargeWriteNeedsATemporaryFileOnlyIfItMayHaveToBeUndoneAlone) {
   std::optional<FailingCall> failing(std::in_place, "access", EROFS);
   CHECK(ExecOnThread(*connection, "UPDATE t SET n = abs(n) + 1") == "");
   node.Commit();
-  CHECK(Exec(*connection, "BEGIN; DELETE FROM t WHERE n % 2") == "");
-  CHECK(Exec(*connection, "UPDATE t SET n = n || 'may be too long'").ends_with("SQLITE_TMPDIR"));
+  CHECK(ExecAnywhere(*connection, "BEGIN; DELETE FROM t WHERE n % 2") == "");
+  CHECK(ExecAnywhere(*connection, "UPDATE t SET n = n || 'may be too long'").ends_with("SQLITE_TMPDIR"));
 }
 
 TEST(WithoutRoomForATemporaryFileAStatementSaysWhichDiskIsFull) {
@@ -346,13 +346,13 @@ TEST(AJournalIsInMemoryAtFirstAndUndoesAllOnEitherSideOfThat) {
   for (const int pages : {15, 16, 17, 400, 511, 512, 513, 1000}) {
     std::optional<FailingCall> failing;
     if (pages <= 400) failing.emplace("open", EMFILE);
-    CHECK(Exec(*connection, "BEGIN; SAVEPOINT s; UPDATE t SET n = n + 1 WHERE rowid <= " + std::to_string(pages)) == "");
+    CHECK(ExecAnywhere(*connection, "BEGIN; SAVEPOINT s; UPDATE t SET n = n + 1 WHERE rowid <= " + std::to_string(pages)) == "");
     CHECK(Exec(*connection, "ROLLBACK TO s") == "");
     CHECK(Query(*connection, "SELECT sum(n) FROM t") == before);
     CHECK(Exec(*connection, "ROLLBACK") == "");
   }
   const FailingCall failing("open", EMFILE);
-  CHECK(Exec(*connection, "BEGIN; SAVEPOINT s; UPDATE t SET n = n + 1") != "");
+  CHECK(ExecAnywhere(*connection, "BEGIN; SAVEPOINT s; UPDATE t SET n = n + 1") != "");
 }
 
 TEST(ATemporaryFileThatFailsLeavesNoHalfStatementInATransaction) {
@@ -378,7 +378,7 @@ TEST(ATemporaryFileThatFailsLeavesNoHalfStatementInATransaction) {
       for (int spared = 0;; spared = 6 * spared + 1) {
         CHECK(Exec(*connection, "BEGIN") == "");
         std::optional<FailingCall> failing(std::in_place, call, error, spared);
-        const bool is_refused = Exec(*connection, write) != "";
+        const bool is_refused = ExecAnywhere(*connection, write) != "";
         const bool has_failed = failing->has_failed();
         failing.reset();
         if (is_refused) {

@@ -118,15 +118,23 @@ inline std::unique_ptr<engine::Statement> Prepare(engine::Connection& connection
   return connection.Prepare(sql.data(), sql.size(), true, &tail);
 }
 
+// `moves`: what the loop gives up begins anew, as on a worker.
+inline engine::Outcome Execute(engine::Statement& statement, bool moves) {
+  const engine::Outcome outcome = statement.Execute();
+  if (outcome != engine::Outcome::kOverBudget || !moves) return outcome;
+  if (!statement.Begin(engine::Use::kExecute, true)) return engine::Outcome::kError;
+  return statement.Finish(statement.End(statement.Run(true, 0)));
+}
+
 // EXEC of every statement of the text; "" or the error's text. "row": it yielded one.
-inline std::string Exec(engine::Connection& connection, const std::string& sql) {
+inline std::string Exec(engine::Connection& connection, const std::string& sql, bool moves = false) {
   size_t offset = 0;
   while (offset < sql.size()) {
     size_t tail = 0;
     auto statement = connection.Prepare(sql.data() + offset, sql.size() - offset, true, &tail);
     if (statement == nullptr) return connection.error().message;
     offset += tail;
-    switch (statement->Execute()) {
+    switch (Execute(*statement, moves)) {
       case engine::Outcome::kDone:
         break;
       case engine::Outcome::kRow:
@@ -139,6 +147,7 @@ inline std::string Exec(engine::Connection& connection, const std::string& sql) 
   }
   return "";
 }
+inline std::string ExecAnywhere(engine::Connection& connection, const std::string& sql) { return Exec(connection, sql, true); }
 
 // Appends the values of a finished ROWS message that holds integers, texts and NULLs, as "1|a|NULL\n".
 void FormatRows(const tuple::Buffer& message, std::string* out);

@@ -119,8 +119,8 @@ TEST(ASpilledTransactionIsCapturedOnceWithTheLastImages) {
   CHECK(Exec(*connection, "CREATE TABLE t(id INTEGER PRIMARY KEY, v); CREATE INDEX i ON t(v); PRAGMA cache_size=10").empty());
   Replicate(leader, follower);
   CHECK(Exec(*connection, "BEGIN; INSERT INTO t SELECT * FROM (" + Big(3000) + ")").empty());
-  CHECK(Exec(*connection, "SAVEPOINT s; INSERT INTO t SELECT * FROM (" + Big(2000, 5000) + "); ROLLBACK TO s").empty());
-  CHECK(Exec(*connection, "UPDATE t SET v = v || 'y' WHERE id % 10 = 0; DELETE FROM t WHERE id > 2900").empty());
+  CHECK(ExecAnywhere(*connection, "SAVEPOINT s; INSERT INTO t SELECT * FROM (" + Big(2000, 5000) + "); ROLLBACK TO s").empty());
+  CHECK(ExecAnywhere(*connection, "UPDATE t SET v = v || 'y' WHERE id % 10 = 0; DELETE FROM t WHERE id > 2900").empty());
   CHECK(connection->in_transaction() && leader->speculative() == 0);
   CHECK(Exec(*connection, "COMMIT").empty());
   CHECK(leader->speculative() == 1);

@@ -39,7 +39,7 @@ TEST_ON_BOTH_STORES(GeneratedStatementsBehaveAsInPlainSqlite) {
     PlainConnection plain(":memory:");
     plain.Exec("PRAGMA foreign_keys=1");
     auto both = [&](const std::string& sql) {
-      const std::string ours = Exec(*connection, sql);
+      const std::string ours = ExecAnywhere(*connection, sql);
       const std::string theirs = plain.Exec(sql);
       if (ours != theirs) std::fprintf(stderr, "seed %d: %s: \"%s\" / \"%s\"\n", static_cast<int>(seed), sql.c_str(), ours.c_str(), theirs.c_str());
       CHECK(ours == theirs);

@@ -144,6 +144,12 @@ static int Prepare(sqlite3* db, const char* sql, int bytes, unsigned flags, Vdbe
   int rc = BeforeChange(db);  // nobody has looked at what this program does
   const int had_schema = DbHasProperty(db, 0, DB_SchemaLoaded) || (db->mDbFlags & DBFLAG_SchemaChange) != 0;
   if (rc == SQLITE_OK) rc = (sqlite3LockAndPrepare)(db, sql, bytes, flags, old, statement, tail);
+  // It may have another trigger by now, with which it would have got no trial.
+  if (rc == SQLITE_OK && old != 0 && IsTrial(old) && (dqlite_look_at_program(*statement) & ~DQLITE_LOOPS) != 0) {
+    sqlite3_finalize(*statement);
+    *statement = 0;
+    sqlite3Error(db, rc = SQLITE_TOOBIG);
+  }
   // PRAGMA writable_schema = RESET: as in RememberSchemaChange.
   if (had_schema && !db->autoCommit && !DbHasProperty(db, 0, DB_SchemaLoaded)) db->mDbFlags |= DBFLAG_SchemaChange;
   PassOn(db, rc);

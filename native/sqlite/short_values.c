@@ -73,9 +73,18 @@ static void EndTrial(Vdbe* program) {
   }
 }
 
+// With more a trial is given up, long before its journal needs a file. Under a savepoint those of earlier statements count.
+enum { DQLITE_TRIAL_PAGES_MAX = 128 };
+
+static u32 JournalledPages(const sqlite3* db) {
+  u32 pages = 0;
+  for (int i = 0; i < db->nDb; i++) pages += db->aDb[i].pBt == 0 ? 0 : sqlite3BtreePager(db->aDb[i].pBt)->nSubRec;
+  return pages;
+}
+
 // Not SQLITE_OK: it must not happen.
 static int BeforeChange(sqlite3* db) {
-  if (IsGivenUp(db)) return SQLITE_TOOBIG;
+  if (IsGivenUp(db) || (GoesBackBy(db, DQLITE_JOURNAL) && JournalledPages(db) > DQLITE_TRIAL_PAGES_MAX)) return SQLITE_TOOBIG;
   if (GoesBackBy(db, DQLITE_NO_CHANGE)) EndShortValues(db);
   return SQLITE_OK;
 }
