@@ -118,7 +118,7 @@ test('garbage collection in any order gives everything back', async (t) => {
     `
     const used = () => process.memoryUsage().rss
     function round() {
-      const engine = Engine.create()
+      const engine = Engine.create({ statementBudgetMs: 10_000 })
       const database = engine.database('a')
       const connection = database.connect()
       exec(connection, 'CREATE TABLE t(a)')

@@ -208,7 +208,7 @@ test('who leaves while rows wait for a commit is not sent them', async (t) => {
 // ------------------------------------------------------------------------------------------ the outcome
 
 test('a text of which a part is in the log has an unknown outcome when the rest is refused, or abandoned', async (t) => {
-  const text = 'INSERT INTO a VALUES(2); BEGIN; UPDATE a SET x = -x; COMMIT'
+  const text = 'INSERT INTO a VALUES(2); BEGIN; UPDATE a SET x = x + length(zeroblob(200000)); COMMIT'
   for (const isAbandoned of [false, true]) {
     const { replicator, one } = await start(t)
     const request = send(one, text)

@@ -81,7 +81,7 @@ withLimits(
     const tell = (call) => call.catch((error) => console.log(error.code, error.outcome, error.message))
     await db.transaction(async (tx) => {
       await tx.exec('INSERT INTO t VALUES (1)')
-      await tell(tx.exec('UPDATE t SET a = a + 10'))
+      await tell(tx.exec('UPDATE t SET a = zeroblob(200000)'))
       await tx.exec('INSERT INTO t VALUES (2); --' + 'long'.repeat(10000)) // it has run when the comment is met
     })
     await tell(db.query('SELECT zeroblob(200000)'))
