@@ -83,6 +83,9 @@ TEST(ATrialIsGivenUpBeforeItsJournalNeedsAFileAndIsNotRepeatedAtOnce) {
   int runs = 0;
   for (; runs < 100 && update->PrefersWorker(true); runs++) CHECK(OnThread(*update, Use::kExecute) == Outcome::kDone);
   CHECK(runs == 16 && Query(*scene.connection, "SELECT DISTINCT a FROM t") == "18\n17\n");
+  // Also one that finds the journal of a savepoint that long, and has to be compiled again.
+  CHECK(ExecAnywhere(*scene.connection, "SAVEPOINT s; UPDATE t SET a = 0; CREATE INDEX i ON t(a)").empty());
+  CHECK(update->Execute() == Outcome::kOverBudget);
 }
 
 TEST(ATrialIsGivenUpIfItIsCompiledAgainToAWriteToAModule) {

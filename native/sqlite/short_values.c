@@ -84,9 +84,15 @@ static u32 JournalledPages(const sqlite3* db) {
 
 // Not SQLITE_OK: it must not happen.
 static int BeforeChange(sqlite3* db) {
-  if (IsGivenUp(db) || (GoesBackBy(db, DQLITE_JOURNAL) && JournalledPages(db) > DQLITE_TRIAL_PAGES_MAX)) return SQLITE_TOOBIG;
+  if (IsGivenUp(db)) return SQLITE_TOOBIG;
   if (GoesBackBy(db, DQLITE_NO_CHANGE)) EndShortValues(db);
   return SQLITE_OK;
+}
+
+// As that, of a row.
+static int BeforeChangeAt(const BtCursor* cursor) {
+  sqlite3* const db = cursor->pBtree->db;
+  return GoesBackBy(db, DQLITE_JOURNAL) && JournalledPages(db) > DQLITE_TRIAL_PAGES_MAX ? SQLITE_TOOBIG : BeforeChange(db);
 }
 
 // To remove it SQLite follows the chain of its pages. `rowid`: and has this one; 0: any. Leaves the cursor as it is.
@@ -107,7 +113,7 @@ static void NoteChange(const BtCursor* cursor);  // inner_statements.c
 
 static int InsertIntoTree(BtCursor* cursor, const BtreePayload* row, int flags, int seek_result) {
   int rc = SQLITE_OK;
-  if (IsWatched(cursor)) rc = cursor->curIntKey && IsAtLongRow(cursor, &row->nKey) ? SQLITE_TOOBIG : BeforeChange(cursor->pBtree->db);
+  if (IsWatched(cursor)) rc = cursor->curIntKey && IsAtLongRow(cursor, &row->nKey) ? SQLITE_TOOBIG : BeforeChangeAt(cursor);
   if (rc != SQLITE_OK) return rc;
   NoteChange(cursor);
   return (sqlite3BtreeInsert)(cursor, row, flags, seek_result);
@@ -123,7 +129,7 @@ static int IsAnyWriterAtLongRow(const BtShared* trees) {
 
 static int DeleteFromTree(BtCursor* cursor, u8 flags) {
   int rc = SQLITE_OK;
-  if (IsWatched(cursor)) rc = IsAnyWriterAtLongRow(cursor->pBt) ? SQLITE_TOOBIG : BeforeChange(cursor->pBtree->db);
+  if (IsWatched(cursor)) rc = IsAnyWriterAtLongRow(cursor->pBt) ? SQLITE_TOOBIG : BeforeChangeAt(cursor);
   if (rc != SQLITE_OK) return rc;
   NoteChange(cursor);
   return (sqlite3BtreeDelete)(cursor, flags);
