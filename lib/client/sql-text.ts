@@ -294,8 +294,9 @@ export function otherCountOfValues(sql: string, given: number): number | undefin
       taken++
     }
   }
-  // Among the arguments of a module SQLite sees no parameters.
-  if (taken === given || /\bcreate\s+virtual\b/i.test(outline(sql))) return undefined
+  if (taken === given) return undefined
+  // Among the arguments of a module such a name is no parameter.
+  if (names.size > 0 && /\bcreate\s+virtual\b/i.test(outline(sql))) return undefined
   const isNamed = names.size > 0 || tokens.some((token) => /^\?\d/.test(token))
   return isNamed && mayBeSeveralStatements(sql) ? undefined : taken
 }

@@ -147,6 +147,7 @@ test('a wrong number of values is known where it is certain', (t) => {
   t.is(otherCountOfValues('SELECT :a, ?3, :a, @a, ?, ?1', 0), 5)
   t.is(otherCountOfValues('SELECT ?; SELECT ?', 1), 2)
   t.is(otherCountOfValues('CREATE VIRTUAL TABLE f USING fts4(dc:title)', 0), undefined)
+  t.is(otherCountOfValues('CREATE VIRTUAL TABLE f USING fts4(a); INSERT INTO f VALUES (?)', 0), 1)
   for (const sql of ['SELECT ?1; SELECT ?1', 'SELECT :a; SELECT :a', "SELECT 'it's ?'"])
     t.is(otherCountOfValues(sql, 7), undefined, sql)
 })
