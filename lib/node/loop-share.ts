@@ -32,7 +32,7 @@ export class LoopShare {
     if (!statement.isBound || statement.isVacuum || statement.hasLongStep) return true
     if (this.#loop.isTurnSpent && statement.prefersWorker) return true
     if (!inTransaction) return false
-    // It could not be interrupted and started again on a worker: SQLite would roll the client's transaction back.
+    // But for a trial it could not be interrupted and started again on a worker: SQLite would roll the client's transaction back.
     if (statement.isTransaction) return this.#connection.hasWrittenMuch
     return statement.mayWrite && (inputBytes > inlineValuesBytes || statement.needsWorker)
   }

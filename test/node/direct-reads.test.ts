@@ -51,7 +51,8 @@ test('one large result costs a read this way only for a while, and many for long
   }
   await restAfter(0)
   t.is(await restAfter(1), 16)
-  t.true((await restAfter(32)) > 32)
+  const longer = await restAfter(32)
+  t.true(longer > 32 && longer <= 1024, String(longer))
 })
 
 test('it sees what is committed, not what a writer has in flight', async (t) => {
