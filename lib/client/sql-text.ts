@@ -93,9 +93,14 @@ export function onlyInserts(sql: string): boolean {
   return isInsert(sql) && !(/conflict/i.test(sql) && /\bdo\s+update\b/i.test(outline(sql)))
 }
 
+const createsTrigger = /^\s*(?:explain\s+(?:query\s+plan\s+)?)?create\s+(?:temp(?:orary)?\s+)?trigger\b/i
+
 /** The first of several statements may have been committed when a later one fails. */
 export function mayBeSeveralStatements(sql: string): boolean {
-  return sql.includes(';') && /;[ \t\n\f\r]*[^ \t\n\f\r;]/.test(outline(sql))
+  if (!sql.includes(';')) return false
+  const text = outline(sql)
+  const behindBody = createsTrigger.test(text) ? text.search(/;\s*end\b/i) + 1 : 0
+  return /;[ \t\n\f\r]*[^ \t\n\f\r;]/.test(text.slice(behindBody))
 }
 
 /** OR FAIL keeps the rows before the one that is refused. A schema can say the same, which no text shows. */
@@ -111,7 +116,6 @@ export const anyOpensTransaction = (sql: string): boolean =>
   /begin|savepoint/i.test(sql) && outline(sql).split(';').some(opensTransaction)
 
 const transactionWords = new Set(['begin', 'commit', 'end', 'rollback'])
-const createsTrigger = /^\s*(?:explain\s+(?:query\s+plan\s+)?)?create\s+(?:temp(?:orary)?\s+)?trigger\b/i
 /** SQLite takes the name of a savepoint, and a word of a PRAGMA, in any of its quotes. */
 const quotedWord = /(['"`])(\w+)\1|\[(\w+)\]/g
 const plainSavepoint = /^\s*(?:savepoint|release(?:\s+savepoint)?)\s+(\w+)\s*$/i

@@ -58,6 +58,13 @@ test('several statements are told from one', (t) => {
     t.true(mayBeSeveralStatements(sql), sql)
 })
 
+test('a trigger is one statement, so that its failure leaves no doubt; whatever stands beside it is another', (t) => {
+  const trigger = "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT CASE 1 WHEN 1 THEN '; end' END; SELECT 2; /**/ END"
+  for (const sql of [trigger, `${trigger}; -- x`]) t.false(mayBeSeveralStatements(sql), sql)
+  for (const other of [trigger, 'END', '1', "'"])
+    for (const sql of [`${trigger}; ${other}`, `DELETE FROM t; ${other}`]) t.true(mayBeSeveralStatements(sql), sql)
+})
+
 test('words of transactions are found', (t) => {
   t.true(opensTransaction(' begin immediate'))
   t.true(opensTransaction('/* a */ SAVEPOINT b'))
