@@ -13,6 +13,9 @@ const clockDriftMax = 0.1
 /** Longer than others wait with the default timing. No longer: after a fault that met all members, all may be resting. */
 const restMsMax = 12_000
 
+/** A read at a follower waits for as long as that lags; beyond this, and a heartbeat, others are asked (decision 29). */
+const lagMsMax = 500
+
 /** Five small commits a second. With less to a majority, and more to send, a leader makes way (decision 38). */
 const linkBytesPerMsMin = 40
 
@@ -46,6 +49,7 @@ export function raftOptionsOf(limits: NodeLimits): Omit<RaftOptions, 'id' | 'ran
     logCacheBytesMax: limits.logCacheBytesMax,
     committedBytesMax: limits.committedBytesMax,
     restTicksMax: ticks(restMsMax),
+    lagTicksMax: ticks(Math.max(lagMsMax, limits.heartbeatMs)),
     link: {
       // Well below the time to which the pipeline holds its commits, or a narrow link would never be seen to be full.
       roundTripTicksMax: ticks(Math.max(limits.electionTimeoutMs / 2, limits.pipelineMsMax / 4)),

@@ -54,6 +54,8 @@ export interface RaftOptions {
   readonly quietTicks?: number
   /** Up to this the rest of `Backoff` doubles. Default: it does not. */
   readonly restTicksMax?: number
+  /** Who lacks what has been committed for so long, or up to twice as long, is not named for reads. Default: no limit. */
+  readonly lagTicksMax?: number
   /** Without it, or without `lease`, whose questions are timed, no leader takes itself for far. */
   readonly link?: LinkOptions
   /** Without it a leader has no lease (unless it is the only voter), and this server promises none. */

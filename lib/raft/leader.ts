@@ -72,7 +72,10 @@ export function leaderPersistFailed(core: Core, first: Index): void {
 
 export function tickLeader(core: Core): void {
   const leadership = leadershipOf(core)
-  const { heartbeatTicks, installSnapshotTimeoutTicks, electionTimeoutTicks } = core.options
+  const { heartbeatTicks, installSnapshotTimeoutTicks, electionTimeoutTicks, lagTicksMax = Infinity } = core.options
+
+  const { lag } = leadership
+  if (++lag.ticks >= lagTicksMax) leadership.lag = { due: core.commitIndex, overdue: lag.due, ticks: 0 }
 
   leadership.ticksSinceQuorumCheck++
   if (leadership.ticksSinceQuorumCheck >= electionTimeoutTicks) {
@@ -270,16 +273,21 @@ function getsEntries(core: Core, { promotion }: Leadership, { id, role }: Server
 
 /** The followers that may be asked for reads. */
 export function keepingUp(core: Core): Progress[] {
+  return following(core).filter(({ matchIndex }) => matchIndex >= leadershipOf(core).lag.overdue)
+}
+
+/** With those that lag: a read may be waiting there already. */
+function following(core: Core): Progress[] {
   const { leadership } = core
   if (leadership === undefined) return []
   return core.configuration.servers
     .filter(({ id, role }) => id !== core.id && role !== 'spare')
     .map(({ id }) => leadership.others.get(id)!)
-    .filter(({ keepsUp }) => keepsUp)
+    .filter(({ isFollowing }) => isFollowing)
 }
 
 export function tellCommit(core: Core): void {
-  for (const progress of keepingUp(core)) {
+  for (const progress of following(core)) {
     if (progress.toldCommitIndex >= core.commitIndex) continue
     const leadership = leadershipOf(core)
     if (progress.nextIndex <= core.commitIndex) leadership.share()

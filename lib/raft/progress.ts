@@ -92,8 +92,8 @@ export class Progress {
     return this.isHeard && this.unansweredProbes === 0
   }
 
-  /** A member of ours that gets entries and can store them: soon it has applied what is committed now. */
-  get keepsUp(): boolean {
+  /** A member of ours that gets entries and can store them. */
+  get isFollowing(): boolean {
     return this.state === 'replicate' && this.isReached && !this.mayBeC && this.hasGoodDisk && !this.isForgetful
   }
 

@@ -1,5 +1,6 @@
 import test from 'ava'
 import {
+  addressOf,
   append,
   appended,
   Cluster,
@@ -16,6 +17,7 @@ import {
   three,
   tick,
 } from './support.js'
+import { featureVoteSilence } from '../../lib/raft/core.js'
 import type { Raft } from '../../lib/raft/raft.js'
 import type { Envelope } from '../../lib/raft/types.js'
 
@@ -212,4 +214,23 @@ test('reads that wait are bounded', (t) => {
   let refusal
   for (let id = 0; id < 70_000 && refusal === undefined; id++) refusal = read(raft, id)
   t.is(refusal, 'pipelineFull')
+})
+
+test('a follower that answers, and stays far behind, is not named for reads until it has caught up', (t) => {
+  const raft = leader({ lagTicksMax: 3 })
+  const answer = (id: bigint, behind: number): void =>
+    receive(raft, id, appended(raft.term, Math.max(2, raft.lastIndex - behind), featureVoteSilence))
+  /** An entry with each tick; whether server 3 is named after each of the later ones. */
+  const namedWhile = (behind: number): boolean[] =>
+    Array.from({ length: 14 }, () => {
+      propose(raft)
+      settle(raft)
+      answer(2n, 0)
+      answer(3n, behind)
+      tick(raft)
+      t.true(raft.keepingUp.includes(addressOf(2n)))
+      return raft.keepingUp.includes(addressOf(3n))
+    }).slice(6)
+  t.false(namedWhile(6).includes(true))
+  t.false(namedWhile(3).includes(false))
 })
