@@ -122,6 +122,7 @@ export class Batch implements Responder {
       case 'commit':
         return handle.execSql(this, commit, noParams, 0, 0)
       case 'rollback':
+        if (!handle.connection.inTransaction) return this.#conclude(this.#refusal)
         return handle.execSql(this, rollback, noParams, 0, 0)
       case 'over':
         return
@@ -176,7 +177,7 @@ export class Batch implements Responder {
         // SQLite may have kept the transaction open, e.g. for a deferred constraint.
         return this.#refuse(() => this.#client.failure(code, text))
       case 'rollback':
-        // There was nothing left to roll back; or a handover is in the way, which may fail, and the client writes on.
+        // A handover may be in the way, which may fail, and the client writes on.
         if (this.#handle.connection.inTransaction) void this.#handle.close()
         return this.#conclude(this.#refusal)
       case 'over':

@@ -699,7 +699,10 @@ export class DatabaseHandle {
 
   #onFailed(failure: Failure): void {
     if (failure.code === errorKinds.BUSY_SNAPSHOT.wire) this.#view.forecast.onWrite()
-    if (this.#afterFailure(failure.message)) this.#failure(failure)
+    if (!this.#afterFailure(failure.message)) return
+    // A batch is undone anyway: it need not keep the turn while its failure waits for the commits before it.
+    if (this.#responder?.isInBatch === true && this.#gate.isAhead && !this.connection.hasWrittenMuch) this.#rollBack()
+    this.#failure(failure)
   }
 
   /** SQLite may have rolled everything back, also for a read: one that needs room in the cache writes what was there. */

@@ -13,7 +13,7 @@ export interface Responder {
   readonly isInBatch?: boolean
   /**
    * Rows and results are kept until a COMMIT is answered, which waits for all that they show (C2.5). So they do not wait
-   * themselves, with the writer's turn. A failure does.
+   * themselves, with the writer's turn. A failure waits itself.
    */
   readonly holdsAnswers?: boolean
   /** It ends a transaction that its client does not know of, and so would never end: INTERRUPT comes after it. */

@@ -73,6 +73,24 @@ test('it runs on top of those that are not committed yet, and says nothing befor
   t.like(await other.rows(), { rows: [[1], [2]] })
 })
 
+test('one that fails holds no writer up while it waits for the commits before it', async (t) => {
+  const { server, client, other } = await start(t)
+  const { replicator, executor } = server
+  const next = await WireClient.open(server)
+  replicator.auto = false
+  other.requestExec('INSERT INTO a VALUES(1)')
+  await until(() => replicator.holds === 1)
+  client.request(batch('INSERT INTO a VALUES(2), (3)', 'INSERT INTO a VALUES(1)'))
+  await until(() => replicator.holds === 2)
+  next.requestExec('INSERT INTO a VALUES(2)')
+  await until(() => replicator.holds + executor.writersQueued === 3)
+  t.is(executor.writersQueued, 0)
+  replicator.commit()
+  t.regex(await client.answer(), /statement 2 of 2: UNIQUE/)
+  t.is(await next.answer(), '2/1')
+  t.is(await client.value('SELECT group_concat(x) FROM a'), '1,2')
+})
+
 test('those with large answers do not pile up behind a slow commit', async (t) => {
   const { server, client, other } = await start(t)
   const { replicator, executor } = server
@@ -254,12 +272,6 @@ const staysOpen = 'the transaction would stay open, and later writes in it'
 for (const [end, harm, texts, rows] of [
   ['COMMIT', staysOpen, ['SAVEPOINT s', 'CREATE TABLE c(x)', 'ROLLBACK TO s'], '1,2'],
   ['ROLLBACK', staysOpen, ['ALTER TABLE b RENAME x TO y'], '2'],
-  [
-    'ROLLBACK',
-    'with nothing left to undo, its EMPTY would be lost',
-    ['CREATE TABLE c(x)', 'INSERT OR ROLLBACK INTO a VALUES(1)'],
-    '2',
-  ],
 ] as const)
   test(`INTERRUPT does not stop its ${end}: ${harm}`, async (t) => {
     t.plan(2)
