@@ -11,6 +11,12 @@ import { lineOf, type CsvRow } from './csv.js'
 
 /** What servers before 1.12 take in one statement (client-protocol §4.2). */
 export const valuesMax = 255
+/** Ours get more, as each statement is a round trip: up to so much, which fits the least `requestBytesMax`. */
+const statementBytesMax = 56 * 1024
+/** Its mark in the text, its type, its padding. */
+const bytesBesideCell = 14
+/** A statement that was refused is tried again as about so many. */
+const pieces = 100
 
 const withoutTitle = 'remove what stands above the names'
 
@@ -59,7 +65,7 @@ export async function importRows(
       { signal },
     )
   let dangling: Dangling | undefined
-  const act = async (tx: Calls, singlyFrom: number): Promise<void> => {
+  const act = async (tx: Transaction, search: Search): Promise<void> => {
     // IF NOT EXISTS does not see a temporary table, which would get the rows beside an empty one that stays.
     if ((await tx.query(temporaryTables, [table], { signal })).length === 0)
       await tx.exec(
@@ -72,12 +78,14 @@ export async function importRows(
     const refersToItself = (await tx.query(selfReferences, [table, table], { signal })).length > 0
     const defers = refersToItself && !(target instanceof Transaction)
     if (defers) await tx.exec(deferForeignKeys, [], { signal })
-    const rowsAtOnce = Math.floor(valuesMax / columns.length)
+    const room = tx.isWithOurs ? statementBytesMax - Buffer.byteLength(columns.join()) : 0
     for (let at = 0; at < rows.length;) {
-      const some = rows.slice(at, at + (at < singlyFrom ? rowsAtOnce : 1))
+      const fitting = Math.max(Math.floor(valuesMax / columns.length), rowsWithin(room, rows, at))
+      const some = rows.slice(at, at + Math.min(fitting, at < search.from ? search.from - at : search.rowsMax))
       await insert(tx, some).catch((cause: unknown) => {
         if (!isRefusal(cause)) throw withNameInQuotes(cause)
-        if (some.length > 1) throw new SomeRefused(at)
+        if (some.length > 1)
+          throw new SomeRefused({ from: at, rowsMax: Math.ceil(Math.min(some.length, search.rowsMax) / pieces) })
         const hint =
           refersToItself && isDangling(cause) ? `; if it refers to a later line, say ${deferForeignKeys} first` : ''
         throw new DqliteError('BAD_PARAMETER', `line ${lineOf(all, some[0]!)}: ${cause.message}${hint}`, { cause })
@@ -87,16 +95,18 @@ export async function importRows(
     // No refusal by itself: it may have been there before.
     if (defers) [dangling] = await tx.query<Dangling>(firstDangling, [table], { integers: 'bigint', signal })
   }
-  const attempt = (singlyFrom: number): Promise<void> =>
-    target instanceof Transaction
-      ? target.transaction((tx) => act(tx, singlyFrom))
-      : target.transaction((tx) => act(tx, singlyFrom), { signal })
-  try {
-    await attempt(rows.length).catch((error: unknown) => {
+  const attempt = async (search: Search): Promise<void> => {
+    try {
+      if (target instanceof Transaction) await target.transaction((tx) => act(tx, search))
+      else await target.transaction((tx) => act(tx, search), { signal })
+    } catch (error) {
       if (!(error instanceof SomeRefused)) throw error
-      // Which of them it is, each says for itself. From the start: ON CONFLICT FAIL has kept some of them, ROLLBACK no row at all.
-      return attempt(error.at)
-    })
+      // From the start: ON CONFLICT FAIL has kept some of them, ROLLBACK no row at all.
+      await attempt(error.search)
+    }
+  }
+  try {
+    await attempt({ from: 0, rowsMax: Infinity })
   } catch (cause) {
     if (!isDangling(cause) || dangling === undefined) throw cause
     const row = dangling.rowid === null ? 'a row' : `the row with rowid ${dangling.rowid}`
@@ -105,13 +115,26 @@ export async function importRows(
   return rows.length
 }
 
-/** One of the rows of a statement, which begin there. */
-class SomeRefused extends Error {
-  readonly at: number
+/** How many of them fit. */
+function rowsWithin(bytes: number, rows: readonly CsvRow[], from: number): number {
+  let to = from
+  for (; to < rows.length; to++) {
+    for (const cell of rows[to]!) bytes -= Buffer.byteLength(cell ?? '') + bytesBesideCell
+    if (bytes < 0) break
+  }
+  return to - from
+}
 
-  constructor(at: number) {
+/** For the row that is at fault: from there on statements are smaller. */
+interface Search {
+  readonly from: number
+  readonly rowsMax: number
+}
+
+/** One of the rows of a statement. */
+class SomeRefused extends Error {
+  constructor(readonly search: Search) {
     super('a row was refused')
-    this.at = at
   }
 }
 

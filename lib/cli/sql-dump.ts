@@ -84,8 +84,12 @@ const shadowsQuery = "SELECT name FROM pragma_table_list WHERE type = 'shadow' A
 const sequences = 'sqlite_sequence'
 const sequencesQuery = `SELECT count(*) FROM ${schemaRows} WHERE name = '${sequences}'`
 
-/** At either a part is committed. Each row may change a page of each index. */
-const partStatementsMax = 100
+/** At either an INSERT ends: each is a round trip when the dump is read. A longer row has one of its own. */
+const insertRowsMax = 100
+const insertCharactersMax = 16 * 1024 // fit the least `requestBytesMax`
+
+/** At either a part is committed. A row is a line, and may change a page of each index. */
+const partLinesMax = 100
 const partCharactersMax = 1024 * 1024
 
 /** `isInParts`: as many small transactions instead of one. */
@@ -94,13 +98,13 @@ export async function* sqlDump(
   signal: AbortSignal | undefined,
   isInParts: boolean,
 ): AsyncGenerator<string> {
-  let [statements, characters] = [0, 0]
+  let [lines, characters] = [0, 0]
   for await (const sql of dumpStatements(target, signal, isInParts)) {
-    if (isInParts && (statements >= partStatementsMax || characters >= partCharactersMax)) {
+    if (isInParts && (lines >= partLinesMax || characters >= partCharactersMax)) {
       yield 'COMMIT;\nBEGIN;\n'
-      statements = characters = 0
+      lines = characters = 0
     }
-    statements += 1
+    lines += sql.split('\n', partLinesMax + 1).length - 1
     characters += sql.length
     yield sql
   }
@@ -131,8 +135,16 @@ async function* dumpStatements(
     const select = `SELECT CAST(${values} AS ${rowType}) FROM main.${quoted(name)}`
     const rows = target.stream<[string | Uint8Array]>(select, [], { rowMode: 'array', signal })
     const into = `INSERT INTO ${quoted(name)} (${columns.join(',')}) VALUES`
-    for await (const [row] of rows)
-      yield `${into}(${typeof row === 'string' ? fromUtf16(row, letterA === '0061') : exactly(row)});\n`
+    let [list, count] = ['', 0]
+    for await (const [row] of rows) {
+      const literals = typeof row === 'string' ? fromUtf16(row, letterA === '0061') : exactly(row)
+      if (count === insertRowsMax || (count > 0 && list.length + literals.length > insertCharactersMax)) {
+        yield `${into}${list};\n`
+        count = 0
+      }
+      list = count++ === 0 ? `(${literals})` : `${list},\n(${literals})`
+    }
+    if (count > 0) yield `${into}${list};\n`
   }
 
   const virtual = schema.filter(isVirtual)

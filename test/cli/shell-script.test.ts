@@ -1,12 +1,14 @@
 /** `dqlite shell` as scripts meet it: dumps that other members read, CSV files with a mistake, results as JSON. */
 import test, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { clientFromFlags } from '../../lib/cli/cluster-client.js'
+import { importRows } from '../../lib/cli/import-rows.js'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { piecesOf } from '../../lib/cli/script.js'
 import { runScript } from '../../lib/cli/shell.js'
@@ -15,7 +17,7 @@ import { ShellSession } from '../../lib/cli/shell-session.js'
 import { DqliteError } from '../../lib/errors.js'
 import { hasCNode, startCCluster, startOwnCluster, type TestCluster } from '../support/cluster.js'
 import { dqlite, dqliteWith } from '../support/command.js'
-import { startNodes } from '../support/nodes.js'
+import { clientOf, startNodes } from '../support/nodes.js'
 import { temporaryDirectory } from '../support/temporary.js'
 
 let cluster: TestCluster
@@ -234,6 +236,31 @@ async function afterDump(t: ExecutionContext, database: string, script: string, 
   return run(`${database}-again`, `${await run(database, `${script}; .dump`)}${questions}`)
 }
 
+test('rows of a dump share statements, and each keeps its type', async (t) => {
+  const script = `CREATE TABLE t (a); INSERT INTO t VALUES ('a' || char(0)), (1), (2.0), ('3'), (x'34');
+    INSERT INTO t SELECT t.a FROM t b, t c, t`
+  const question = 'SELECT group_concat(typeof(a) || hex(a)) FROM t'
+  t.is(await afterDump(t, 'types', script, question), (await runHere('types', question)).output)
+  t.is((await runHere('types', '.dump')).output.match(/INSERT/g)?.length, 2)
+})
+
+test('an import takes few requests of the least size, also to find the line that is refused', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1, { limits: { requestBytesMax: 64 * 1024 } }))
+  await client.exec('CREATE TABLE many (a UNIQUE)')
+  let inserts = 0
+  const onCall = (call: unknown): void =>
+    void (inserts += Number((call as { sql: string }).sql.includes('INTO "many"')))
+  subscribe('tracing:dqlite:query:start', onCall)
+  t.teardown(() => void unsubscribe('tracing:dqlite:query:start', onCall))
+  const rows = [['a'], ...Array.from({ length: 9000 }, (_, i) => [`éé${1000 + i}`])]
+  await t.throwsAsync(importRows(client, 'many', [...rows, ['éé1000']], undefined), { message: /^line 9002: UNIQUE/ })
+  t.true(inserts < 150, String(inserts))
+  inserts = 0
+  t.is(await importRows(client, 'many', rows, undefined), 9000)
+  t.is(inserts, 4)
+  t.like(await client.query('SELECT count(*) AS n FROM many'), [{ n: 9000 }])
+})
+
 test('a dump keeps rowids, by which an index of words finds its rows', async (t) => {
   const script = `CREATE TABLE doc (body); INSERT INTO doc VALUES ('one'), ('two'), ('three'); DELETE FROM doc WHERE rowid = 1;
     CREATE VIRTUAL TABLE words USING fts5(body, content=doc); INSERT INTO words (words) VALUES ('rebuild');
@@ -424,25 +451,25 @@ test.serial('a file in UTF-16 is refused as that, with or without its mark', asy
 })
 
 test.serial('rows of a CSV file may refer to later ones of their table, however far', async (t) => {
-  const ring = `id,next\n${Array.from({ length: 300 }, (_, i) => `${i},${(i + 1) % 300}\n`).join('')}`
+  const ring = `id,next\n${Array.from({ length: 2000 }, (_, i) => `${i},${(i + 1) % 2000}\n`).join('')}`
   const make = 'CREATE TABLE t (id INTEGER PRIMARY KEY, next REFERENCES T);'
   const count = 'SELECT count(*) AS n FROM t'
   t.is(
     await withFile(t, 'ring', ring, `${make} .import FILE t; ${count}; PRAGMA defer_foreign_keys`),
-    'n\n300\ndefer_foreign_keys\n0\n',
+    'n\n2000\ndefer_foreign_keys\n0\n',
   )
   t.regex(
-    await withFile(t, 'torn', `${ring}777,888\n`, `${make} .import FILE t`),
-    /FOREIGN KEY constraint failed.*rowid 777/,
+    await withFile(t, 'torn', `${ring}7777,8888\n`, `${make} .import FILE t`),
+    /FOREIGN KEY constraint failed.*rowid 7777/,
   )
   t.is(await withFile(t, 'torn', '', count), 'n\n0\n')
   t.regex(await withFile(t, 'torn', ring, 'BEGIN; .import FILE t'), /line 2: FOREIGN KEY.*PRAGMA defer_foreign_keys/)
   t.is(
     await withFile(t, 'torn', ring, `BEGIN; PRAGMA defer_foreign_keys = ON; .import FILE t; COMMIT; ${count}`),
-    'n\n300\n',
+    'n\n2000\n',
   )
   const other = 'CREATE TABLE u (id, next REFERENCES t); .import FILE u'
-  t.is(await withFile(t, 'ring', 'id,next\n1,1\n2,888\n', other), 'line 3: FOREIGN KEY constraint failed')
+  t.is(await withFile(t, 'ring', 'id,next\n1,1\n2,8888\n', other), 'line 3: FOREIGN KEY constraint failed')
   const keyless = 'PRAGMA foreign_keys = OFF; CREATE TABLE t (id, next REFERENCES t (id)); .import FILE t'
   t.is(await withFile(t, 'unchecked', ring, keyless), '')
 })
