@@ -16,6 +16,7 @@ namespace {
 constexpr double kPauseMs = 10;
 // Of `Remembered::next_rest`. At the most a statement that is always large is made twice once in so many requests.
 constexpr int kRestRequestsMin = 16, kRestRequestsMax = 1024;
+constexpr int kUnsharedRequests = 256;
 
 }  // namespace
 
@@ -27,10 +28,10 @@ bool DirectRequests::Remember(uint8_t type, const uint8_t* beginning, size_t byt
   Remembered next{type, std::string(reinterpret_cast<const char*>(beginning), bytes), std::move(statement), nullptr};
   Remembered* place = Find(type, beginning, bytes);
   if (place != nullptr && place->beginning.size() == bytes) {
-    *place = std::move(next);
+    if (place->statement != next.statement) *place = std::move(next);
     return true;
   }
-  // Or statements that were made for one use would push out those that stay, which are not offered a second time.
+  // Or statements that were made for one use would push out those that stay.
   std::erase_if(remembered_, [](const Remembered& one) { return one.statement->is_finalized(); });
   if (remembered_.size() >= kRememberedMax) remembered_.pop_back();
   remembered_.insert(remembered_.begin(), std::move(next));
@@ -44,11 +45,12 @@ void DirectRequests::Drop(const Statement* statement) {
 // Not before a statement is asked for again: texts that come once would take all places.
 bool DirectRequests::IsShared(Remembered* place) {
   if (shared_ == nullptr || connection_->has_own_state() || !shared_->IsReady(*place->statement)) return false;
-  if (!place->is_settled) {
+  if (place->shared == nullptr && --place->unshared < 0) {
     place->shared = shared_->Share(*place->statement);
-    place->is_settled = shared_->IsReady(*place->statement);
+    if (!shared_->IsReady(*place->statement)) return false;
+    place->unshared = kUnsharedRequests;
   }
-  return place->is_settled && place->shared != nullptr && !place->shared->is_finalized();
+  return place->shared != nullptr && !place->shared->is_finalized();
 }
 
 DirectRequests::Remembered* DirectRequests::Find(uint8_t type, const uint8_t* body, size_t bytes) {

@@ -69,7 +69,7 @@ class DirectRequests final : public Answerer {
     std::string beginning;
     std::shared_ptr<Statement> statement;
     std::shared_ptr<Statement> shared;  // the same on a shared connection; nullptr: there is none
-    bool is_settled = false;            // whether there is one
+    int unshared = 0;                   // requests until one is asked for: a place may have become free
     int rest = 0;                       // so many of its requests are left to JavaScript, as one was too large
     int next_rest = 0;                  // doubles with each rest, and shrinks by one with each attempt
   };

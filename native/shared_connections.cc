@@ -59,6 +59,7 @@ std::shared_ptr<Statement> SharedConnections::Share(const Statement& own) {
   const std::string sql = own.sql();
   const auto known = statements_.find(sql);
   if (known != statements_.end()) return known->second;
+  if (statements_.size() >= kStatementsMax) std::erase_if(statements_, [](const auto& one) { return one.second.use_count() == 1; });
   if (statements_.size() >= kStatementsMax) return nullptr;
   std::shared_ptr<Connection>& connection = SideOf(own).connection;
   if (connection == nullptr) {

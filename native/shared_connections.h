@@ -19,7 +19,7 @@ namespace engine {
 // Loop thread.
 class SharedConnections {
  public:
-  // Each text once; those beyond it run on their clients' own connections.
+  // Each text once. At it those go that no client has any more; where there is none, others run on their clients' own connections.
   static constexpr size_t kStatementsMax = 256;
   // So do larger ones: what is shared is compiled once more, on the loop, and stays when its client has gone.
   static constexpr int kStatementBytesMax = 64 * 1024;
@@ -32,8 +32,8 @@ class SharedConnections {
   // The connection for this statement of a client is not away to read a large schema. Nobody waits for that: meanwhile clients
   // use their own.
   bool IsReady(const Statement& own);
-  // If IsReady: the same statement on a shared connection, which is finalized by Close. nullptr: it needs its own; for good,
-  // unless IsReady says no now.
+  // If IsReady: the same statement on a shared connection, which is finalized by Close. nullptr: it needs its own, there is no
+  // place, or IsReady says no now.
   std::shared_ptr<Statement> Share(const Statement& own);
   // Before a checkpoint, which readers hold up.
   void LetGo();

@@ -316,6 +316,18 @@ TEST(AClientCannotTellThatItSharesConnections) {
   CHECK(a.Ask('i', 5) == When::kNever && Query(*a.connection, "SELECT count(*) FROM t") == "3\n");
 }
 
+TEST(SharedStatementsThatNobodyHasAnyMoreMakeRoom) {
+  TestNode node;
+  Served served(&node);
+  ServedClient a(&served);
+  const auto share = [&](size_t n) { return served.shared->Share(*Prepare(*a.connection, "SELECT " + std::to_string(n))); };
+  std::vector<std::shared_ptr<engine::Statement>> had;
+  while (had.size() < engine::SharedConnections::kStatementsMax) had.push_back(share(had.size()));
+  CHECK(had.back() != nullptr && share(1000) == nullptr);
+  had.pop_back();
+  CHECK(share(1000) != nullptr && share(0) == had[0]);
+}
+
 TEST(AClientDoesNotFindTheStatementsOfOthers) {
   TestNode node;
   Served served(&node);

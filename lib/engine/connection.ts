@@ -32,6 +32,9 @@ const overBudget: StepOutcome = { kind: 'overBudget' }
 /** Who finalizes a larger statement may want its memory back, and gets it. */
 const recycledBytesMax = 64 * 1024
 
+/** The addon remembers only so many statements: one that keeps coming here may have been pushed out. */
+const remindEveryRuns = 16
+
 const rowsBufferBytes = 64 * 1024
 /** `rows` gives bytes × this + outcome. */
 const rowsFactor = 2 * nativeInTransaction
@@ -375,7 +378,7 @@ export class Statement {
   #isHalfway = false
   /** For Connection: what `lend` answers. */
   prepared: Prepared | undefined
-  #isRemembered = false
+  #quickRuns = 0
   #shape: number | undefined
   /** `mayWrite` when it went to a worker: SQLite cannot be asked while it is there. */
   mayWriteOnWorker = false
@@ -401,17 +404,16 @@ export class Statement {
     return this.#native.memoryBytes()
   }
 
-  /** For Connection. False: it is remembered already, or may not be. */
+  /** For Connection. False: it was remembered lately, or may not be. */
   rememberIn(connection: NativeConnection, type: number, body: Uint8Array, bytes: number): boolean {
-    if (this.#isRemembered || !this.isCacheable || this.isTransaction) return false
-    this.#isRemembered = true
+    if (!this.isCacheable || this.isTransaction || this.#quickRuns++ % remindEveryRuns !== 0) return false
     return connection.remember(type, body, bytes, this.#native)
   }
 
   /** For Connection: what has named it may come to name another one. */
   forgetIn(connection: NativeConnection): void {
-    if (this.#isRemembered) connection.forget(this.#native)
-    this.#isRemembered = false
+    if (this.#quickRuns > 0) connection.forget(this.#native)
+    this.#quickRuns = 0
   }
 
   /** For Connection: its text would compile now, and to the same. */

@@ -102,6 +102,19 @@ test('prepared statements too; an id that means another statement now is asked a
   t.is(await direct(server, async () => t.is(await query(first, 2), 20)), 1)
 })
 
+test('one that hundreds of others have pushed out comes back', async (t) => {
+  const { server, client } = await start(t)
+  const query = (statementId: number) =>
+    client.ask({ type: 'query', schema: 1, databaseId: 0, statementId, params: new Uint8Array() })
+  for (let id = 0; id < 300; id++) {
+    await client.ask({ type: 'prepare', schema: 0, databaseId: 0n, sql: `SELECT ${id}` })
+    await query(id)
+  }
+  t.is(await direct(server, () => query(0)), 0)
+  for (let i = 0; i < 16; i++) await query(0)
+  t.is(await direct(server, () => query(0)), 1)
+})
+
 test('a changed schema is noticed, and errors are those of everybody', async (t) => {
   const { server, client } = await start(t)
   const all = 'SELECT * FROM a WHERE id = ?'
