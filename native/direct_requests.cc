@@ -26,6 +26,7 @@ bool DirectRequests::Remember(uint8_t type, const uint8_t* beginning, size_t byt
   const bool writes = statement->changes_rows() && statement->column_count() == 0;
   if (!statement->is_read_only() && !writes) return false;
   Remembered next{type, std::string(reinterpret_cast<const char*>(beginning), bytes), std::move(statement), nullptr};
+  next.begins = connection_->in_transaction();
   Remembered* place = Find(type, beginning, bytes);
   if (place != nullptr && place->beginning.size() == bytes) {
     if (place->statement != next.statement) *place = std::move(next);
@@ -73,10 +74,11 @@ Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker*
   const size_t bytes = size - tuple::kHeaderBytes;
   const int schema = chunk[5];
   if (uint64_t{words} * 8 != bytes || schema > 1) return {};
-  const bool is_in_view = scope_ == Scope::kView;
+  const bool is_in_view = scope_ == Scope::kView || transaction_.is_open();
   if (connection_->is_closed() || connection_->is_busy() || connection_->in_transaction() != is_in_view) return {};
   Remembered* place = Find(chunk[4], body, bytes);
   if (place == nullptr || place->statement->is_finalized()) return {};
+  if (place->statement->is_boundary()) return bytes == place->beginning.size() ? BeginOrEnd(*place) : Reply{};
   if (place->rest > 0) {
     place->rest--;
     return {};
@@ -97,6 +99,7 @@ Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker*
   uint32_t values = 0;
   if (statement->Bind(body, bytes, place->beginning.size(), schema, 0, &values) != SQLITE_OK) return {};
   if (values > static_cast<uint32_t>(statement->parameter_count())) return {};
+  if (transaction_.is_open() && !transaction_.BeforeRead(statement.get())) return {};
   if (statement->is_read_only()) return Read(statement.get());
   if (!writes_->Write(connection_.get(), statement, asker)) return Leave(*statement, writes_->outcome());
   if (is_shared) connection_->LearnSchemaOf(*statement);
@@ -127,6 +130,16 @@ Answerer::Reply DirectRequests::Read(Statement* statement) {
   }
   permit_->answered++;
   return {When::kNow, {rows.data(), rows.size()}};
+}
+
+// The answer shows no state: it needs a leader, and no lease.
+Answerer::Reply DirectRequests::BeginOrEnd(const Remembered& boundary) {
+  if (scope_ != Scope::kOutside || permit_->until_ms == Permit::kNever) return {};
+  Statement* const statement = boundary.statement.get();
+  if (!(boundary.begins ? transaction_.Begin(statement) : transaction_.End(statement))) return {};
+  connection_->WriteResult(result_ + tuple::kHeaderBytes);
+  permit_->answered++;
+  return {When::kNow, {result_, sizeof result_}};
 }
 
 Answerer::Reply DirectRequests::Leave(const Statement& statement, Outcome outcome) {

@@ -16,6 +16,7 @@
 
 #include "answerer.h"
 #include "connection.h"
+#include "direct_transaction.h"
 #include "direct_writes.h"
 #include "shared_connections.h"
 
@@ -47,18 +48,19 @@ class DirectRequests final : public Answerer {
         permit_(std::move(permit)) {}
 
   // `beginning`: the body of a request up to its parameters. The same bytes in a request of this type mean `statement`,
-  // until that is finalized or the bytes are remembered for another. False: it is none for us.
+  // until that is finalized or the bytes are remembered for another. It has just run. False: it is none for us.
   bool Remember(uint8_t type, const uint8_t* beginning, size_t bytes, std::shared_ptr<Statement> statement);
 
   // Also one that lives on.
   void Drop(const Statement* statement);
   // What is answered. JavaScript says it, as a transaction may have been ended without its client's knowledge.
   enum class Scope {
-    kOutside,  // of a transaction: reads and writes
+    kOutside,  // of a transaction, for all it knows: reads, writes, and a DirectTransaction
     kView,     // reads, as long as the transaction lasts, which sees nothing but what is committed
     kNothing,
   };
   void set_scope(Scope scope) { scope_ = scope; }
+  DirectTransaction& transaction() { return transaction_; }
 
   Reply Answer(const uint8_t* chunk, size_t size, Asker* asker) override;
   void Forget(const Asker* asker) override { writes_->Forget(asker); }
@@ -69,6 +71,7 @@ class DirectRequests final : public Answerer {
     std::string beginning;
     std::shared_ptr<Statement> statement;
     std::shared_ptr<Statement> shared;  // the same on a shared connection; nullptr: there is none
+    bool begins = false;                // a transaction, if it is a boundary of one
     int unshared = 0;                   // requests until one is asked for: a place may have become free
     int rest = 0;                       // so many of its requests are left to JavaScript, as one was too large
     int next_rest = 0;                  // doubles with each rest, and shrinks by one with each attempt
@@ -78,6 +81,7 @@ class DirectRequests final : public Answerer {
   Remembered* Find(uint8_t type, const uint8_t* body, size_t bytes);
   bool IsShared(Remembered* place);  // now
   Reply Read(Statement* statement);
+  Reply BeginOrEnd(const Remembered& boundary);
   // It was not answered: is it worth trying again?
   Reply Leave(const Statement& statement, Outcome outcome);
 
@@ -87,6 +91,8 @@ class DirectRequests final : public Answerer {
   const std::shared_ptr<Permit> permit_;
   std::vector<Remembered> remembered_;
   Scope scope_ = Scope::kOutside;
+  DirectTransaction transaction_;
+  uint8_t result_[tuple::kHeaderBytes + Connection::kResultBytes] = {Connection::kResultBytes / 8, 0, 0, 0, tuple::kResultType};
 };
 
 }  // namespace engine

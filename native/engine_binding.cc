@@ -595,6 +595,28 @@ napi_value ConnectionSetScope(const Call& call) {
   return call.Undefined();
 }
 
+engine::DirectTransaction& TransactionOf(const Call& call) { return call.Self<ConnectionObject>()->direct_requests->transaction(); }
+napi_value ConnectionAllowTransactions(const Call& call) {
+  TransactionOf(call).Allow(call.Object<StatementObject>(0)->statement->Shape());
+  return call.Undefined();
+}
+napi_value ConnectionForbidTransactions(const Call& call) {
+  TransactionOf(call).Forbid();
+  return call.Undefined();
+}
+// adoptTransaction() → undefined, or [ms since BEGIN, ms since the first read, its shape]
+napi_value ConnectionAdoptTransaction(const Call& call) {
+  const auto course = TransactionOf(call).Adopt();
+  if (!course) return call.Undefined();
+  const double now_ms = BootTimeMs();
+  napi_value list = nullptr;
+  napi_create_array(call.env, &list);
+  uint32_t length = 0;
+  for (const double value : {now_ms - course->begun_ms, now_ms - course->first_read_ms, static_cast<double>(course->first_shape)})
+    napi_set_element(call.env, list, length++, call.FromNumber(value));
+  return list;
+}
+
 napi_value ConnectionInterrupt(const Call& call) {
   call.Self<ConnectionObject>()->core->Interrupt(ConnectionOf(call));
   return call.Undefined();
@@ -813,6 +835,9 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("remember", Export<ConnectionRemember>),
           Method("forget", Export<ConnectionForget>),
           Method("setScope", Export<ConnectionSetScope>),
+          Method("allowTransactions", Export<ConnectionAllowTransactions>),
+          Method("forbidTransactions", Export<ConnectionForbidTransactions>),
+          Method("adoptTransaction", Export<ConnectionAdoptTransaction>),
           Method("interrupt", Export<ConnectionInterrupt>),
           Method("withdraw", Export<ConnectionWithdraw>),
           Method("close", Export<ConnectionClose>),

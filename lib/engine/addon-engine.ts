@@ -79,6 +79,10 @@ export interface NativeConnection {
   forget(statement: NativeStatement): void
   /** One of `nativeScope`. */
   setScope(scope: number): void
+  /** These three: native/direct_transaction.h. */
+  allowTransactions(firstRead: NativeStatement): void
+  forbidTransactions(): void
+  adoptTransaction(): [ageMs: number, firstReadAgeMs: number, firstShape: number] | undefined
   interrupt(): void
   withdraw(): boolean
   close(): void

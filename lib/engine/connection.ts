@@ -24,6 +24,13 @@ export interface Prepared {
   readonly tail: number
 }
 
+/** A transaction that the addon has begun by itself. It has not written. */
+export interface Adopted {
+  readonly ageMs: number
+  /** With it the transaction has got the committed view. */
+  readonly firstRead: { readonly shape: number; readonly ageMs: number } | undefined
+}
+
 const done: StepOutcome = { kind: 'done' }
 const row: StepOutcome = { kind: 'row' }
 const part: StepOutcome = { kind: 'part' }
@@ -105,6 +112,8 @@ export class Connection {
   #closing: Promise<void> | undefined
   #inTransaction = false
   #hasRemembered = false
+  #wasOffered = false
+  #hasAllowedTransactions = false
   #scope: number = nativeScope.outside
 
   /** Made by `Database.connect`. */
@@ -196,10 +205,43 @@ export class Connection {
    * is still worth that requests come in one piece.
    */
   offer(socket: { offer(answerer: object): void }, hasCommittedView: boolean): void {
+    this.#wasOffered = true
+    this.#setScope(hasCommittedView)
+    if (this.#hasRemembered || this.#inTransaction) socket.offer(this.#native)
+  }
+
+  #setScope(hasCommittedView: boolean): void {
     const scope = !this.#inTransaction ? nativeScope.outside : hasCommittedView ? nativeScope.view : nativeScope.nothing
     if (scope !== this.#scope) this.#native.setScope(scope)
     this.#scope = scope
-    if (this.#hasRemembered || this.#inTransaction) socket.offer(this.#native)
+  }
+
+  /**
+   * From now on the addon begins deferred transactions by itself, and sees those through that begin with a query of this shape, and
+   * only read (decision 45). `inTransaction` knows of one only after `adoptTransaction`, which must come before any other use.
+   */
+  allowTransactions(firstRead: Statement): void {
+    if (!this.#wasOffered) return
+    this.#hasAllowedTransactions = true
+    firstRead.allowAsFirstIn(this.#native)
+  }
+
+  /** Takes that back for all shapes. One that is open stays so. */
+  forbidTransactions(): void {
+    if (this.#hasAllowedTransactions) this.#native.forbidTransactions()
+  }
+
+  /** `undefined`: the addon has none open. */
+  adoptTransaction(): Adopted | undefined {
+    if (!this.#hasAllowedTransactions || this.#inTransaction) return undefined
+    const course = this.#native.adoptTransaction()
+    if (course === undefined) return undefined
+    const [ageMs, firstReadAgeMs, shape] = course
+    const hasView = this.isReading
+    this.#inTransaction = true
+    // Now, as the socket may keep its offer. One that has ended is for `unseenError`.
+    this.#setScope(hasView || !this.#native.inTransaction())
+    return { ageMs, firstRead: hasView ? { shape, ageMs: firstReadAgeMs } : undefined }
   }
 
   /** While `inTransaction`: that of a read which the addon has tried, and which has taken the transaction with it. */
@@ -207,7 +249,7 @@ export class Connection {
     return this.#scope === nativeScope.view && !this.#native.inTransaction() ? this.error() : undefined
   }
 
-  /** An explicit transaction is open, as of the last outcome or error: nothing else changes it, but see `unseenError`. */
+  /** An explicit transaction is open, as of the last outcome or error: but see `unseenError` and `allowTransactions`. */
   get inTransaction(): boolean {
     return this.#inTransaction
   }
@@ -406,8 +448,14 @@ export class Statement {
 
   /** For Connection. False: it was remembered lately, or may not be. */
   rememberIn(connection: NativeConnection, type: number, body: Uint8Array, bytes: number): boolean {
-    if (!this.isCacheable || this.isTransaction || this.#quickRuns++ % remindEveryRuns !== 0) return false
+    if (!this.isCacheable || (this.isTransaction && !this.isBoundary)) return false
+    if (this.#quickRuns++ % remindEveryRuns !== 0) return false
     return connection.remember(type, body, bytes, this.#native)
+  }
+
+  /** For Connection. */
+  allowAsFirstIn(connection: NativeConnection): void {
+    connection.allowTransactions(this.#native)
   }
 
   /** For Connection: what has named it may come to name another one. */

@@ -14,7 +14,7 @@ interface LaneOfWriters {
   readonly replicator: Replicator
   /** The newest entry. */
   readonly tip: Index
-  readonly handles: ReadonlySet<{ endReading(): void }>
+  readonly handles: ReadonlySet<{ reclaimTransactions(): void; endReading(): void }>
   readonly onInternalError: (error: unknown) => void
   /** Writers that were not admitted ask again: now, or in a turn of their own. */
   advance(): void
@@ -116,6 +116,7 @@ export class Checkpointer {
 
   async #restartLog(): Promise<void> {
     const endMs = performance.now() + restartMsMax
+    for (const handle of this.#lane.handles) handle.reclaimTransactions()
     // In a turn of its own: a request that ends hands the turn on.
     await new Promise(setImmediate)
     let progress: CheckpointProgress | undefined

@@ -124,6 +124,21 @@ export class DatabaseHandle {
     if (this.#life.is('idle') && !this.#transaction.isLost) this.connection.offer(socket, this.#view.isCommitted)
   }
 
+  /** One that the addon has begun goes on as if its requests had come here (decision 45). */
+  adoptTransaction(): void {
+    const adopted = this.isIdle ? this.connection.adoptTransaction() : undefined
+    if (adopted === undefined) return
+    this.#transaction.refresh()
+    this.#view.onAdopted(adopted)
+    this.#holdsDrain = this.#executor.drain.begin(this, 'transaction', adopted.ageMs) === undefined
+  }
+
+  /** And the next ones come here, where they can be made to wait. */
+  reclaimTransactions(): void {
+    this.connection.forbidTransactions()
+    this.adoptTransaction()
+  }
+
   // ------------------------------------------------------------------------------------------ requests
 
   /** PREPARE: answers STMT. Schema 0 takes exactly one statement, schema 1 says where the next one begins (§7.4). */
@@ -156,6 +171,7 @@ export class DatabaseHandle {
     schema: 0 | 1,
   ): void {
     assert(this.#life.is('idle'))
+    this.adoptTransaction()
     this.#kind = kind
     this.#responder = responder
     this.#cursor.open(source, message, params, schema)
@@ -518,7 +534,8 @@ export class DatabaseHandle {
     }
     if (this.#onWorker) return this.#onExecuted({ kind: 'overBudget' })
     const outcome = statement.execute()
-    if (outcome.kind === 'done' && this.#cursor.isOnlyStatement && !this.#transaction.isOpen) this.#remember()
+    const mayBeDirect = this.#cursor.isOnlyStatement && (!this.#transaction.isOpen || statement.isBoundary)
+    if (outcome.kind === 'done' && mayBeDirect) this.#remember()
     return this.#onExecuted(outcome)
   }
 
@@ -621,12 +638,16 @@ export class DatabaseHandle {
 
   /**
    * It was quick, and its answer is one message: the next time it may be answered without us. Reads then answer with rows and
-   * writes with a result, so it is nothing for a read by EXEC, nor for a write by QUERY.
+   * all others with a result, so it is nothing for a read by EXEC, nor for a write by QUERY.
    */
   #remember(): void {
     if (this.#responder?.sendsMessages !== true || this.#kind === 'prepare' || this.isAtFollower) return
-    if (this.#wantsRows !== this.#statement.isReadOnly) return
+    const statement = this.#statement
+    if (this.#wantsRows !== (statement.isReadOnly && !statement.isBoundary)) return
     this.#cursor.remember(statementCodes[this.#kind])
+    if (!this.#wantsRows || !this.#transaction.isOpen || !this.#view.beginsReaders(statement)) return
+    if (!this.#executor.drain.isUnderWay && this.lane.checkpointer.restarting === undefined)
+      this.connection.allowTransactions(statement)
   }
 
   #sendPart(message: Uint8Array): boolean {

@@ -19,15 +19,21 @@ export class Drain {
   /** Both are set from the start of a drain until all who wanted to leave have done so, or failed to. Neither rejects. */
   #drained: Promise<void> | undefined
   #over: Promise<void> | undefined
+  /** The last moment at which what has begun without asking can be told to `begin`. */
+  onStart: () => void = () => undefined
 
   constructor(drainMsMax: number) {
     this.#drainMsMax = drainMsMax
   }
 
+  get isUnderWay(): boolean {
+    return this.#over !== undefined
+  }
+
   /** `undefined`: it begins, and `end` follows. Else ask again when the promise is resolved. */
-  begin(owner: object, work: Work): Promise<void> | undefined {
+  begin(owner: object, work: Work, agoMs = 0): Promise<void> | undefined {
     const over = work === 'request' && this.#admitsRequests ? undefined : this.#over
-    if (over === undefined) this.#open.set(owner, { untilMs: performance.now() + this.#drainMsMax })
+    if (over === undefined) this.#open.set(owner, { untilMs: performance.now() - agoMs + this.#drainMsMax })
     return over
   }
 
@@ -39,6 +45,7 @@ export class Drain {
   /** Calls `leave` when nothing is waited for any more: at once if nothing is open, after twice `drainMsMax` at most. */
   before(leave: () => Promise<void>): Promise<void> {
     if (this.#drainMsMax === 0) return leave()
+    this.onStart()
     if (this.#open.size > 0) this.#drained ??= this.#drain()
     const left = this.#drained?.then(leave) ?? leave()
     const over = Promise.allSettled([this.#over, left]).then(() => {

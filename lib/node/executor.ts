@@ -45,6 +45,7 @@ export class Executor implements Readers {
   constructor(options: ExecutorOptions) {
     this.#options = options
     this.drain = new Drain(options.limits.drainMsMax)
+    this.drain.onStart = () => this.#handles.forEach((handle) => handle.reclaimTransactions())
     this.usesWorkers = options.usesWorkers ?? true
     this.rows = new RowsBuffer(options.limits.rowsBatchBytes)
     options.replicator.onLeadershipLost(() => this.#onLeadershipLost())
@@ -88,10 +89,13 @@ export class Executor implements Readers {
     return handle
   }
 
+  get #handles(): DatabaseHandle[] {
+    return [...this.#lanes.values()].flatMap((lane) => [...lane.handles])
+  }
+
   async dismiss(database?: Database): Promise<void> {
     if (database !== undefined) return this.#lanes.get(database.name)?.abandonHandles()
-    const handles = [...this.#lanes.values()].flatMap((lane) => [...lane.handles])
-    await Promise.all(handles.filter(({ isAtFollower }) => isAtFollower).map((handle) => handle.abandon()))
+    await Promise.all(this.#handles.filter(({ isAtFollower }) => isAtFollower).map((handle) => handle.abandon()))
   }
 
   onInTheWay(database: Database): void {

@@ -25,6 +25,8 @@ const commonShapesMax = 1024
 export class Habits {
   readonly #streaks = new Map<number, { readonly course: Course; runsLeft: number }>()
   readonly #shapesMax: number
+  /** Of some shape it is no longer expected that its transactions only read. */
+  onDoubt: () => void = () => undefined
 
   constructor(shapesMax = commonShapesMax) {
     this.#shapesMax = shapesMax
@@ -38,13 +40,21 @@ export class Habits {
 
   add(shape: number, course: Course): void {
     const streaks = this.#streaks
+    if (course !== 'reads') this.#doubt(shape)
     let streak = streaks.get(shape)
     if (streak?.course !== course)
       streak = { course, runsLeft: runsMin[course][streak === undefined ? 'first' : 'later'] }
     streak.runsLeft--
     streaks.delete(shape)
     streaks.set(shape, streak)
-    if (streaks.size > this.#shapesMax) streaks.delete(streaks.keys().next().value!)
+    if (streaks.size <= this.#shapesMax) return
+    const oldest = streaks.keys().next().value!
+    this.#doubt(oldest)
+    streaks.delete(oldest)
+  }
+
+  #doubt(shape: number): void {
+    if (this.of(shape) === 'reads') this.onDoubt()
   }
 }
 
@@ -71,8 +81,8 @@ export class Forecast {
     return this.#common.of(shape) === 'reads'
   }
 
-  onFirstRead(shape: number): void {
-    if (this.#soonMs > 0) this.#open = { shape, readAtMs: performance.now() }
+  onFirstRead(shape: number, agoMs = 0): void {
+    if (this.#soonMs > 0) this.#open = { shape, readAtMs: performance.now() - agoMs }
   }
 
   /** That query has looked at no table. */

@@ -587,6 +587,7 @@ class Gateway implements Client {
    * seen while it is not read, and the statement that it waits for may have no end.
    */
   endIfVanished(): void {
+    this.handle?.adoptTransaction()
     if (this.handle?.mayHoldOthersUp !== true && !(this.#isPaused && this.#isBusy)) return
     const { limits, silenceMs = (socket) => DirectSocket.silenceMs(socket) } = this.#options
     if ((silenceMs(this.#socket) ?? 0) > limits.vanishedMs) this.#onGone()

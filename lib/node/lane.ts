@@ -91,6 +91,7 @@ export class Lane {
     this.#onSlow = options.onSlow
     this.#reservation = new Reservation(options.limits, this.#onLapse)
     this.checkpointer = new Checkpointer(this, options.limits)
+    this.#habits.onDoubt = () => this.handles.forEach(({ connection }) => connection.forbidTransactions())
   }
 
   get writersQueued(): number {

@@ -2,7 +2,7 @@
  * What the statements of one connection see: the committed view, or the speculative one up to some entry. Chooses for a deferred
  * transaction by its forecast (decision 35), and tells the gate. Does not know requests, or how an answer is held.
  */
-import type { Statement } from '../engine/connection.js'
+import type { Adopted, Statement } from '../engine/connection.js'
 import type { Index } from '../raft/types.js'
 import type { AnswerGate } from './answer-gate.js'
 import type { DatabaseHandle } from './database-handle.js'
@@ -30,6 +30,17 @@ export class ViewKeeper {
   /** It is the first read of a transaction that is expected to write. */
   wantsReservation(statement: Statement): boolean {
     return this.#isFirstRead(statement) && this.forecast.willWrite(statement.shape)
+  }
+
+  /** A transaction that begins with it would get the committed view, and no reservation. */
+  beginsReaders({ shape }: Statement): boolean {
+    return this.forecast.willOnlyRead(shape) && !this.forecast.willWrite(shape)
+  }
+
+  onAdopted({ firstRead }: Adopted): void {
+    if (firstRead === undefined) return
+    this.forecast.onFirstRead(firstRead.shape, firstRead.ageMs)
+    this.#viewTip = 0
   }
 
   /** Throws SQLite's error if the view cannot be opened. */

@@ -88,6 +88,22 @@ const someSteps = fc
     ),
   )
 
+/** Among transactions of one query, of which so many have come before that they need no JavaScript either. */
+const stepsOfReaders = fc
+  .tuple(someSteps, fc.constantFrom(...ofRows.filter((sql) => sql.startsWith('SELECT'))))
+  .map(([steps, read]): Step[] => {
+    const texts = ['BEGIN', read, 'COMMIT']
+    const stages = [0, 0, 0]
+    const next = (client: number, value: number) => ({
+      client,
+      sql: texts[stages[client]!++ % 3]!,
+      value,
+      isOdd: false,
+    })
+    const habit = Array.from({ length: 36 }, (_, i) => next(i % 3, 0))
+    return [...habit, ...steps.map((step) => (step.value < 2 ? step : next(step.client, step.value)))]
+  })
+
 /** More than the 4 KiB of a first message, of a query that comes again and of a new one: few runs get so far by chance. */
 const longResult: Step[] = [
   'SELECT * FROM b',
@@ -133,7 +149,7 @@ async function answers(server: TestServer, steps: readonly Step[]): Promise<stri
 test('whatever three clients do, nobody can tell which requests needed no JavaScript', async (t) => {
   let direct = 0
   await fc.assert(
-    fc.asyncProperty(someSteps, async (steps) => {
+    fc.asyncProperty(fc.oneof(someSteps, stepsOfReaders), async (steps) => {
       const limits = { busyTimeoutMs: 0 }
       const one = await startServer(limits)
       const other = await startServer(limits, {}, undefined, (socket) => socket)
