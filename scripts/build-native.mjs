@@ -119,8 +119,9 @@ function testSanitizedAddon() {
 }
 
 // It sees neither libuv's `close` nor our `fcntl`, and takes a descriptor for an earlier one of that number. SQLite reads the
-// two headers of a wal-index without a lock, and compares them. V8 ends jobs of its own also in JavaScript that the addon has called.
-const noRaces = /Location is file descriptor|#[12] (walIndexTryHdr|walTryBeginRead) |#1 v8::platform::DefaultJobState::/
+// two headers of a wal-index without a lock, and compares them. V8 ends jobs of its own, and looks up what it traces, also in calls of the addon.
+const noRaces =
+  /Location is file descriptor|#[12] (walIndexTryHdr|walTryBeginRead) |#1 v8::platform::(DefaultJobState|tracing)::/
 
 /** In some processes TSan names none of the addon's functions. Without addr2line they stay unnamed, and the report counts. */
 function withNames(report, addon) {
