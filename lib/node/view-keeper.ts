@@ -88,12 +88,13 @@ export class ViewKeeper {
   }
 
   /** Tells the gate what the statement is about to see (C2.5, C2.6). */
-  #look({ isCacheable, isReadOnly }: Statement): void {
+  #look({ isCacheable, isReadOnly, isTransaction }: Statement): void {
     const { lane, connection } = this.#handle
     // Some PRAGMAs have their answer from the schema that they were compiled with.
     if (!isCacheable) this.#gate.lookAtSchema(isReadOnly ? 0 : lane.tip)
     else if (!connection.inTransaction) this.#gate.look(isReadOnly ? 0 : lane.tip)
     else if (isReadOnly && this.#viewTip !== undefined) this.#gate.look(this.#viewTip)
+    else if (isReadOnly && isTransaction && !connection.isReading) this.#gate.look(0)
     // To compile a statement a virtual table may read, and so open the view wherever the schema is.
     else if (lane.nextEntry !== undefined && connection.isReading) this.#gate.lookAtSchema(lane.tip)
     else this.#gate.look(lane.tip)

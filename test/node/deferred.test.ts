@@ -80,6 +80,11 @@ function scene(
   })
 }
 
+scene('one that has no view yet waits for no commit, at a savepoint or at its end', (t, { one, writer }) => {
+  t.is(send(writer, update).outcome, undefined)
+  for (const sql of ['BEGIN', 'SAVEPOINT s', 'RELEASE s', 'COMMIT']) t.is(send(one, sql).outcome, 'ok', sql)
+})
+
 // ------------------------------------------------------------------------------------------------ those that write
 
 scene('a transaction that has lost to a writer wins when it is run again', (t, { replicator, one, writer }) => {
