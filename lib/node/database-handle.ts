@@ -115,6 +115,11 @@ export class DatabaseHandle {
     return this.#cursor.statement!
   }
 
+  /** Not at its BEGIN, which fails in a transaction of the client. */
+  get #isTransactionOfBatch(): boolean {
+    return this.#responder?.isInBatch === true || this.#responder?.mustFinish === true
+  }
+
   get #wantsRows(): boolean {
     return this.#kind === 'query' || this.#kind === 'querySql'
   }
@@ -722,7 +727,7 @@ export class DatabaseHandle {
     if (failure.code === errorKinds.BUSY_SNAPSHOT.wire) this.#view.forecast.onWrite()
     if (!this.#afterFailure(failure.message)) return
     // A batch is undone anyway: it need not keep the turn while its failure waits for the commits before it.
-    if (this.#responder?.isInBatch === true && this.#gate.isAhead && !this.connection.hasWrittenMuch) this.#rollBack()
+    if (this.#isTransactionOfBatch && this.#gate.isAhead && !this.connection.hasWrittenMuch) this.#rollBack()
     this.#failure(failure)
   }
 
@@ -731,7 +736,7 @@ export class DatabaseHandle {
     const wasInTransaction = this.#transaction.isOpen
     if (!this.#afterStatement()) return false
     // What follows a batch is not meant for its transaction.
-    if (wasInTransaction && !this.#transaction.isOpen && this.#responder?.isInBatch !== true)
+    if (wasInTransaction && !this.#transaction.isOpen && !this.#isTransactionOfBatch)
       this.#transaction.onLost(failures.failedBefore(text), !this.#interrupted)
     return true
   }

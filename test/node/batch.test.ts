@@ -73,22 +73,38 @@ test('it runs on top of those that are not committed yet, and says nothing befor
   t.like(await other.rows(), { rows: [[1], [2]] })
 })
 
-test('one that fails holds no writer up while it waits for the commits before it', async (t) => {
-  const { server, client, other } = await start(t)
-  const { replicator, executor } = server
-  const next = await WireClient.open(server)
-  replicator.auto = false
-  other.requestExec('INSERT INTO a VALUES(1)')
-  await until(() => replicator.holds === 1)
-  client.request(batch('INSERT INTO a VALUES(2), (3)', 'INSERT INTO a VALUES(1)'))
-  await until(() => replicator.holds === 2)
-  next.requestExec('INSERT INTO a VALUES(2)')
-  await until(() => replicator.holds + executor.writersQueued === 3)
-  t.is(executor.writersQueued, 0)
-  replicator.commit()
-  t.regex(await client.answer(), /statement 2 of 2: UNIQUE/)
-  t.is(await next.answer(), '2/1')
-  t.is(await client.value('SELECT group_concat(x) FROM a'), '1,2')
+for (const [where, sql, failure] of [
+  ['in a statement', 'INSERT INTO a VALUES(1)', /statement 2 of 2: UNIQUE/],
+  ['at its COMMIT', 'INSERT INTO b VALUES(9)', /^787 FOREIGN KEY/],
+] as const)
+  test(`one that fails ${where} holds no writer up while it waits for the commits before it`, async (t) => {
+    const { server, client, other } = await start(t)
+    await client.exec('CREATE TABLE b(x REFERENCES a(x) DEFERRABLE INITIALLY DEFERRED)')
+    const { replicator, executor } = server
+    const next = await WireClient.open(server)
+    replicator.auto = false
+    other.requestExec('INSERT INTO a VALUES(1)')
+    await until(() => replicator.holds === 1)
+    client.request(batch('INSERT INTO a VALUES(2), (3)', sql))
+    await until(() => replicator.holds === 2)
+    next.requestExec('INSERT INTO a VALUES(2)')
+    await until(() => replicator.holds + executor.writersQueued === 3)
+    t.is(executor.writersQueued, 0)
+    replicator.commit()
+    t.regex(await client.answer(), failure)
+    t.is(await next.answer(), '2/1')
+    t.is(await client.value('SELECT group_concat(x) FROM a'), '1,2')
+  })
+
+test('that its COMMIT has failed is not held against the request behind an INTERRUPT', async (t) => {
+  const server = await startServer({}, { transactionBytesMax: 100_000 })
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a(x)')
+  client.request(batch('INSERT INTO a VALUES(zeroblob(300000))'))
+  t.regex(await client.answer(), /^18 transaction too big/)
+  await client.ask({ type: 'interrupt' })
+  t.is(await client.exec('INSERT INTO a VALUES(1)'), '1/1')
 })
 
 test('those with large answers do not pile up behind a slow commit', async (t) => {
