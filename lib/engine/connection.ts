@@ -249,7 +249,7 @@ export class Connection {
     return this.#scope === nativeScope.view && !this.#native.inTransaction() ? this.error() : undefined
   }
 
-  /** An explicit transaction is open, as of the last outcome or error: but see `unseenError` and `allowTransactions`. */
+  /** An explicit transaction is open, as of the last outcome or error; but see `unseenError` and `allowTransactions`. */
   get inTransaction(): boolean {
     return this.#inTransaction
   }
