@@ -108,6 +108,12 @@ class Call {
     napi_create_string_utf8(env, text.data(), text.size(), &result);
     return result;
   }
+  napi_value FromList(const std::vector<napi_value>& values) const {
+    napi_value result = nullptr;
+    napi_create_array_with_length(env, values.size(), &result);
+    for (uint32_t i = 0; i < values.size(); i++) napi_set_element(env, result, i, values[i]);
+    return result;
+  }
   napi_value Undefined() const {
     napi_value result = nullptr;
     napi_get_undefined(env, &result);

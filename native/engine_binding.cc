@@ -235,20 +235,14 @@ napi_value EngineDirectRequests(const Call& call) {
 
 // heaviestStatements(count) → for each [shape, database, sql, runs, failures, scannedRows, totalMs, longestMs]
 napi_value EngineHeaviestStatements(const Call& call) {
-  const auto array = [&call](const std::vector<napi_value>& values) {
-    napi_value result = nullptr;
-    napi_create_array_with_length(call.env, values.size(), &result);
-    for (uint32_t i = 0; i < values.size(); i++) napi_set_element(call.env, result, i, values[i]);
-    return result;
-  };
   const auto count = [&call](uint64_t value) { return call.FromNumber(static_cast<double>(value)); };
   const auto ms = [&call](std::chrono::duration<double, std::milli> time) { return call.FromNumber(time.count()); };
   std::vector<napi_value> all;
   for (const auto* cost : call.Self<EngineObject>()->core->costs->Heaviest(call.Size(0))) {
-    all.push_back(array({call.FromText(std::to_string(cost->shape)), call.FromText(cost->database), call.FromText(cost->sql),
-                         count(cost->runs), count(cost->failures), count(cost->scanned_rows), ms(cost->total), ms(cost->longest)}));
+    all.push_back(call.FromList({call.FromText(std::to_string(cost->shape)), call.FromText(cost->database), call.FromText(cost->sql),
+                                 count(cost->runs), count(cost->failures), count(cost->scanned_rows), ms(cost->total), ms(cost->longest)}));
   }
-  return array(all);
+  return call.FromList(all);
 }
 
 // stop(): joins the workers; nothing may be running any more
@@ -609,12 +603,8 @@ napi_value ConnectionAdoptTransaction(const Call& call) {
   const auto course = TransactionOf(call).Adopt();
   if (!course) return call.Undefined();
   const double now_ms = BootTimeMs();
-  napi_value list = nullptr;
-  napi_create_array(call.env, &list);
-  uint32_t length = 0;
-  for (const double value : {now_ms - course->begun_ms, now_ms - course->first_read_ms, static_cast<double>(course->first_shape)})
-    napi_set_element(call.env, list, length++, call.FromNumber(value));
-  return list;
+  return call.FromList({call.FromNumber(now_ms - course->begun_ms), call.FromNumber(now_ms - course->first_read_ms),
+                        call.FromNumber(static_cast<double>(course->first_shape))});
 }
 
 napi_value ConnectionInterrupt(const Call& call) {
