@@ -9,6 +9,7 @@ import assert from 'node:assert/strict'
 import { ByteReader } from '../../lib/codec/bytes.js'
 import { decodeResponse } from '../../lib/codec/client-protocol.js'
 import { decodeRows } from '../../lib/codec/tuple.js'
+import { Forecast, Habits } from '../../lib/node/forecast.js'
 import { startServer, WireClient, words, type TestServer } from '../support/wire.js'
 
 /** Those with a parameter get one from 0 to 4. Few rows, so that they meet. */
@@ -131,7 +132,12 @@ async function wholeAnswer(wire: WireClient): Promise<string> {
   }
 }
 
+let directCommits = 0
+
 async function answers(server: TestServer, steps: readonly Step[]): Promise<string[]> {
+  // With busyTimeoutMs 0 a lane foretells nothing. These know readers, and no writers, whose reservations would bring time in.
+  const habits = new Habits()
+  server.executor.open('test').lane.newForecast = () => new Forecast(habits, Number.MIN_VALUE)
   const clients = [await WireClient.open(server), await WireClient.open(server), await WireClient.open(server)]
   const all: string[] = []
   await clients[0]!.exec('CREATE TABLE a(id INTEGER PRIMARY KEY, x); CREATE TABLE b(n); CREATE TABLE c(a REFERENCES a)')
@@ -139,9 +145,11 @@ async function answers(server: TestServer, steps: readonly Step[]): Promise<stri
     const wire = clients[client]!
     const values = sql.includes('?') ? [value] : []
     const asksForRows = /^SELECT|RETURNING/.test(sql) !== isOdd
+    const before = server.engine.directRequests
     if (asksForRows) wire.requestQuery(sql, ...values)
     else wire.requestExec(sql, ...values)
     all.push(`${client} ${asksForRows ? 'rows' : 'result'} ${sql} ${value}: ${await wholeAnswer(wire)}`)
+    if (sql === 'COMMIT') directCommits += server.engine.directRequests - before
   }
   return all
 }
@@ -168,4 +176,5 @@ test('whatever three clients do, nobody can tell which requests needed no JavaSc
     { numRuns: 100, examples: [[longResult]] },
   )
   t.true(direct > 100, `${direct} direct requests`)
+  t.true(directCommits > 20, `${directCommits} direct transactions`)
 })

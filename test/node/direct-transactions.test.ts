@@ -2,17 +2,18 @@
 import assert from 'node:assert/strict'
 import test, { type ExecutionContext } from 'ava'
 import { Habits } from '../../lib/node/forecast.js'
-import type { NodeLimits } from '../../lib/options.js'
+import { type NodeLimits, nodeOptions } from '../../lib/options.js'
 import { startServer, until, WireClient } from '../support/wire.js'
 
 const select = 'SELECT x FROM a WHERE id = ?'
 const update = 'UPDATE a SET x = x + 1 WHERE id = 1'
 
 /** `reader` has shown that its transactions only read. */
-async function start(t: ExecutionContext, limits: Partial<NodeLimits> = {}, sql = select) {
+async function start(t: ExecutionContext, limits: Partial<NodeLimits> = {}, sql = select, silenceMs?: () => number) {
   const server = await startServer(
     { vanishedMs: 600_000, idleTransactionMsMax: 600_000, ...limits },
     { statementBudgetMs: 10_000, sqlMemoryBytesMax: 16 * 1024 * 1024 },
+    silenceMs,
   )
   t.teardown(async () => {
     await server.close()
@@ -124,6 +125,14 @@ test('it is ended for the write-ahead log, and what was meant for it is not done
   t.true(engine.find('test')!.walFrames < 1500)
   t.regex(await reader.exec(update), /^9 /)
   t.is(await reader.value(select, 1), 1)
+})
+
+test('one whose client has vanished ends with its connection', async (t) => {
+  let silenceMs = 0
+  const { reader, direct } = await start(t, { vanishedMs: nodeOptions.vanishedMs.min }, select, () => silenceMs)
+  await direct('BEGIN', select)
+  silenceMs = Infinity
+  t.is(await reader.raw(), undefined)
 })
 
 test('an error that takes it along is told, and the read not tried again outside', async (t) => {
