@@ -153,6 +153,7 @@ else()
   # A target of their own, or make would begin with them only when SQLite is done.
   add_library(bindings OBJECT
     native/addon.cc
+    native/asker_binding.cc
     native/clock_binding.cc
     native/core_binding.cc
     native/engine_binding.cc

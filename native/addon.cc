@@ -5,6 +5,7 @@
 #include "bindings.h"
 
 static Napi::Object Init(Napi::Env env, Napi::Object exports) {
+  InitAsker(env, exports);
   InitClock(env, exports);
   InitEngine(env, exports);
   InitFiles(env, exports);

@@ -11,6 +11,12 @@ class Answerer {
     size_t size = 0;
   };
 
+  struct Request {
+    uint8_t type;
+    uint8_t schema;
+    Message body;
+  };
+
   // Who has asked, and has been told to wait.
   class Asker {
    public:
@@ -22,6 +28,8 @@ class Answerer {
 
   static constexpr size_t kAnswerBytesMax = 64 * 1024;
 
+  // A longer body is not answered: its values may be for a worker to bind.
+  static constexpr size_t kBodyBytesMax = 64 * 1024;
   // A header and a word.
   static constexpr int kRequestBytesMin = 16;
 
@@ -38,6 +46,8 @@ class Answerer {
   virtual ~Answerer() = default;
   // Loop thread. `chunk` is what has just arrived; nothing is kept of it.
   virtual Reply Answer(const uint8_t* chunk, size_t size, Asker* asker) = 0;
+  // The same for one that has been cut out of its stream.
+  virtual Reply Answer(const Request& request, Asker* asker) = 0;
   // Nobody waits there any more.
   virtual void Forget(const Asker* asker) = 0;
 };

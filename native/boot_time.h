@@ -4,6 +4,7 @@
 #include <time.h>
 
 #include <cassert>
+#include <functional>
 
 // Milliseconds. Goes on while the machine sleeps, which the clocks of Node do not. (Where it does not exist, that one does.)
 inline double BootTimeMs() {
@@ -18,3 +19,6 @@ inline double BootTimeMs() {
   (void)failed;
   return static_cast<double>(now.tv_sec) * 1e3 + static_cast<double>(now.tv_nsec) / 1e6;
 }
+
+// That one, or in a simulation its own.
+using LeaseClock = std::function<double()>;

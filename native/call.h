@@ -4,6 +4,7 @@
 #include <napi.h>
 
 #include <cassert>
+#include <memory>
 #include <new>
 #include <string>
 #include <vector>
@@ -32,6 +33,49 @@ inline void* Unwrapped(napi_env env, napi_value object) {
   assert(status == napi_ok);
   return pointer;
 }
+
+template <typename T>
+void Delete(napi_env, void* object, void*) {
+  delete static_cast<T*>(object);
+}
+
+// Gives `object` to `self`. That fails while the thread is being ended: then it stays with who has it.
+template <typename T>
+void Wrap(napi_env env, napi_value self, std::unique_ptr<T>* object) {
+  if (napi_wrap(env, self, object->get(), Delete<T>, nullptr, nullptr) == napi_ok) object->release();
+}
+
+// A function of JavaScript's, which keeps it as long as it may be asked: what it knows leads back to the one that asks, and
+// neither would ever be collected if C++ held it.
+struct WeakFunction {
+  WeakFunction(napi_env env, napi_value function) : env(env) { napi_create_reference(env, function, 0, &reference); }
+  ~WeakFunction() { napi_delete_reference(env, reference); }
+  WeakFunction(const WeakFunction&) = delete;
+  WeakFunction& operator=(const WeakFunction&) = delete;
+
+  // A number; 0: it is gone. A plain call: its microtasks wait for the end of whatever is under way.
+  double Ask(double argument = 0) const {
+    double answer = 0;
+    napi_handle_scope scope = nullptr;
+    napi_value function = nullptr, receiver = nullptr, value = nullptr, result = nullptr, error = nullptr;
+    if (napi_open_handle_scope(env, &scope) != napi_ok) return 0;
+    napi_get_undefined(env, &receiver);
+    napi_create_double(env, argument, &value);
+    napi_get_reference_value(env, reference, &function);
+    if (function != nullptr) {
+      const napi_status status = napi_call_function(env, receiver, function, 1, &value, &result);
+      if (status == napi_ok) napi_get_value_double(env, result, &answer);
+      // As in a callback of Node's own.
+      if (status == napi_pending_exception && napi_get_and_clear_last_exception(env, &error) == napi_ok)
+        napi_fatal_exception(env, error);
+    }
+    napi_close_handle_scope(env, scope);
+    return answer;
+  }
+
+  const napi_env env;
+  napi_ref reference = nullptr;
+};
 
 class Call {
  public:

@@ -5,8 +5,6 @@
 #include <cstring>
 #include <utility>
 
-#include "boot_time.h"
-
 namespace engine {
 
 namespace {
@@ -67,16 +65,20 @@ DirectRequests::Remembered* DirectRequests::Find(uint8_t type, const uint8_t* bo
 
 // A request (client-protocol §3): 0 words of the body, uint32 · 4 type · 5 schema · 6 unused · 8 body.
 Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker* asker) {
-  if (scope_ == Scope::kNothing || size <= tuple::kHeaderBytes) return {};
+  if (size <= tuple::kHeaderBytes) return {};
   uint32_t words;
   std::memcpy(&words, chunk, 4);
-  const uint8_t* body = chunk + tuple::kHeaderBytes;
   const size_t bytes = size - tuple::kHeaderBytes;
-  const int schema = chunk[5];
-  if (uint64_t{words} * 8 != bytes || schema > 1) return {};
+  if (uint64_t{words} * 8 != bytes) return {};
+  return Answer({chunk[4], chunk[5], {chunk + tuple::kHeaderBytes, bytes}}, asker);
+}
+
+Answerer::Reply DirectRequests::Answer(const Request& request, Asker* asker) {
+  const auto [body, bytes] = request.body;
+  if (scope_ == Scope::kNothing || permit_->is_writing || request.schema > 1 || bytes > kBodyBytesMax) return {};
   const bool is_in_view = scope_ == Scope::kView || transaction_.is_open();
   if (connection_->is_closed() || connection_->is_busy() || connection_->in_transaction() != is_in_view) return {};
-  Remembered* place = Find(chunk[4], body, bytes);
+  Remembered* place = Find(request.type, body, bytes);
   if (place == nullptr || place->statement->is_finalized()) return {};
   if (place->statement->is_boundary()) return bytes == place->beginning.size() ? BeginOrEnd(*place) : Reply{};
   if (place->rest > 0) {
@@ -88,7 +90,7 @@ Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker*
   // A temporary table may have taken the place of the one that a write was for. Nothing of that is captured.
   if (place->statement->is_read_only() ? permit_->until_ms == Permit::kNever : connection_->has_own_state()) return {};
   if (permit_->paused_until_ms != Permit::kNever) {
-    if (BootTimeMs() < permit_->paused_until_ms) return {};
+    if (permit_->now_ms() < permit_->paused_until_ms) return {};
     permit_->paused_until_ms = Permit::kNever;
   }
 
@@ -97,11 +99,14 @@ Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker*
   const std::shared_ptr<Statement> statement = is_shared ? place->shared : place->statement;
   if (is_shared && statement->is_read_only() && !statement->connection()->HoldCommitted()) return {};
   uint32_t values = 0;
-  if (statement->Bind(body, bytes, place->beginning.size(), schema, 0, &values) != SQLITE_OK) return {};
+  if (statement->Bind(body, bytes, place->beginning.size(), request.schema, 0, &values) != SQLITE_OK) return {};
   if (values > static_cast<uint32_t>(statement->parameter_count())) return {};
   if (transaction_.is_open() && !transaction_.BeforeRead(statement.get())) return {};
   if (statement->is_read_only()) return Read(statement.get());
-  if (!writes_->Write(connection_.get(), statement, asker)) return Leave(*statement, writes_->outcome());
+  permit_->is_writing = true;
+  const bool has_written = writes_->Write(connection_.get(), statement, asker);
+  permit_->is_writing = false;
+  if (!has_written) return Leave(*statement, writes_->outcome());
   if (is_shared) connection_->LearnSchemaOf(*statement);
   permit_->answered++;
   return {When::kLater};
@@ -124,7 +129,7 @@ Answerer::Reply DirectRequests::Read(Statement* statement) {
   }
   if (connection != connection_.get()) connection_->LearnSchemaOf(*statement);
   // Last of all, when the statement has looked: until now nobody else has acknowledged anything.
-  if (!(BootTimeMs() < permit_->until_ms)) {
+  if (!(permit_->now_ms() < permit_->until_ms)) {
     statement->TakeBackRun();
     return {};
   }
@@ -144,7 +149,7 @@ Answerer::Reply DirectRequests::BeginOrEnd(const Remembered& boundary) {
 
 Answerer::Reply DirectRequests::Leave(const Statement& statement, Outcome outcome) {
   if (statement.connection()->lacked_schema()) return {};
-  if (outcome == Outcome::kOverBudget) permit_->paused_until_ms = BootTimeMs() + kPauseMs;
+  if (outcome == Outcome::kOverBudget) permit_->paused_until_ms = permit_->now_ms() + kPauseMs;
   // It may not be what it was, and would be made twice each time. Or these values were unusual, or the process had no processor.
   if (outcome == Outcome::kPart || outcome == Outcome::kOverBudget) {
     Remembered& place = remembered_.front();

@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "answerer.h"
+#include "boot_time.h"
 #include "connection.h"
 #include "direct_transaction.h"
 #include "direct_writes.h"
@@ -26,8 +27,11 @@ namespace engine {
 struct Permit {
   static constexpr double kNever = -std::numeric_limits<double>::infinity();
 
-  double until_ms = kNever;  // as BootTimeMs; answers that show state leave before
+  LeaseClock now_ms = BootTimeMs;
+  double until_ms = kNever;  // answers that show state leave before
   double paused_until_ms = kNever;
+  // A write asks JavaScript for its turn with its values bound, perhaps to a shared statement. A request may come meanwhile.
+  bool is_writing = false;
   uint64_t answered = 0;
 };
 
@@ -63,6 +67,7 @@ class DirectRequests final : public Answerer {
   DirectTransaction& transaction() { return transaction_; }
 
   Reply Answer(const uint8_t* chunk, size_t size, Asker* asker) override;
+  Reply Answer(const Request& request, Asker* asker) override;
   void Forget(const Asker* asker) override { writes_->Forget(asker); }
 
  private:
@@ -91,7 +96,7 @@ class DirectRequests final : public Answerer {
   const std::shared_ptr<Permit> permit_;
   std::vector<Remembered> remembered_;
   Scope scope_ = Scope::kOutside;
-  DirectTransaction transaction_;
+  DirectTransaction transaction_{permit_->now_ms};
   uint8_t result_[tuple::kHeaderBytes + Connection::kResultBytes] = {Connection::kResultBytes / 8, 0, 0, 0, tuple::kResultType};
 };
 

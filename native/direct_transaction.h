@@ -22,12 +22,14 @@ class DirectTransaction {
   // At so many all are forgotten, and allowed anew as they come.
   static constexpr size_t kFirstReadsMax = 256;
 
-  // Times as BootTimeMs. The last two say something only while the connection has a view.
+  // The last two say something only while the connection has a view.
   struct Course {
     double begun_ms;
     double first_read_ms = 0;
     uint64_t first_shape = 0;
   };
+
+  explicit DirectTransaction(LeaseClock now_ms) : now_ms_(std::move(now_ms)) {}
 
   void Allow(uint64_t first_shape) {
     if (first_reads_.size() >= kFirstReadsMax) first_reads_.clear();
@@ -43,7 +45,7 @@ class DirectTransaction {
   // Here and below, false: the request is JavaScript's.
   bool Begin(Statement* begin) {
     if (is_open() || first_reads_.empty() || !Run(begin)) return false;
-    open_ = Course{BootTimeMs()};
+    open_ = Course{now_ms_()};
     return true;
   }
 
@@ -51,7 +53,7 @@ class DirectTransaction {
     Connection* const connection = read->connection();
     if (connection->is_reading()) return true;
     if (!first_reads_.contains(read->Shape())) return false;
-    open_->first_read_ms = BootTimeMs();
+    open_->first_read_ms = now_ms_();
     open_->first_shape = read->Shape();
     return !connection->database()->NeedsSnapshot() || connection->OpenCommitted() == SQLITE_OK;
   }
@@ -69,6 +71,7 @@ class DirectTransaction {
     return false;
   }
 
+  const LeaseClock now_ms_;
   std::unordered_set<uint64_t> first_reads_;  // by their shapes
   std::optional<Course> open_;
 };

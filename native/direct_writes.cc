@@ -3,8 +3,6 @@
 
 #include <cassert>
 
-#include "boot_time.h"
-
 namespace engine {
 
 bool DirectWrites::Write(Connection* client, const std::shared_ptr<Statement>& statement, Answerer::Asker* asker) {
@@ -16,7 +14,7 @@ bool DirectWrites::Write(Connection* client, const std::shared_ptr<Statement>& s
   statement_ = nullptr;
   if (index == 0) return false;
   assert(held_.empty() || held_.back().index <= index);
-  Held& held = held_.emplace_back(Held{index, asker, BootTimeMs(), statement, {}, {}});
+  Held& held = held_.emplace_back(Held{index, asker, now_ms_(), statement, {}, {}});
   client->WriteResult(held.result);
   // It failed, and has kept what it had changed before (OR FAIL).
   if (outcome_ != Outcome::kDone) held.error = statement->connection()->error();
@@ -40,7 +38,7 @@ int64_t DirectWrites::Run() {
 
 std::vector<DirectWrites::Slow> DirectWrites::Release(uint64_t index, double slow_ms) {
   std::vector<Slow> slow;
-  const double now_ms = BootTimeMs();
+  const double now_ms = now_ms_();
   while (!held_.empty() && held_.front().index <= index) {
     const Held held = std::move(held_.front());
     held_.pop_front();

@@ -12,12 +12,15 @@
 #include <vector>
 
 #include "answerer.h"
+#include "boot_time.h"
 #include "connection.h"
 
 namespace engine {
 
 class DirectWrites {
  public:
+  explicit DirectWrites(LeaseClock now_ms = BootTimeMs) : now_ms_(std::move(now_ms)) {}
+
   // JavaScript's part. Calls Run at most once, if a writer may begin, and gives the index of the entry that what was
   // captured is in; 0: it has not begun, or nothing was captured.
   using Turn = std::function<uint64_t()>;
@@ -52,6 +55,7 @@ class DirectWrites {
   };
   void Deliver(const Held& held);
 
+  const LeaseClock now_ms_;
   Turn turn_;
   Connection* client_ = nullptr;    // of the write that runs
   Statement* statement_ = nullptr;

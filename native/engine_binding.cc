@@ -82,17 +82,6 @@ int Encode(const engine::Statement& statement, Outcome outcome) {
   return static_cast<int>(outcome) | (statement.connection()->in_transaction() ? 8 : 0);
 }
 
-template <typename T>
-void Delete(napi_env, void* object, void*) {
-  delete static_cast<T*>(object);
-}
-
-// Gives `object` to `self`. That fails while the thread is being ended: then it stays with who has it.
-template <typename T>
-void Wrap(napi_env env, napi_value self, std::unique_ptr<T>* object) {
-  if (napi_wrap(env, self, object->get(), Delete<T>, nullptr, nullptr) == napi_ok) object->release();
-}
-
 // A new JavaScript object of the class, which owns `object`.
 template <typename T>
 napi_value NewObject(napi_env env, napi_ref constructor, std::unique_ptr<T> object) {
@@ -152,7 +141,8 @@ napi_value EngineDatabase(const Call& call) {
         },
         core->schema_pool);
   }
-  auto object = std::make_unique<DatabaseObject>(DatabaseObject{core, std::move(slot), std::move(shared), std::make_shared<engine::DirectWrites>()});
+  auto writes = std::make_shared<engine::DirectWrites>(core->permit->now_ms);
+  auto object = std::make_unique<DatabaseObject>(DatabaseObject{core, std::move(slot), std::move(shared), std::move(writes)});
   return NewObject(call.env, core->environment->database, std::move(object));
 }
 
@@ -223,6 +213,12 @@ napi_value EngineIsCalling(const Call& call) {
   return call.FromBool(core->functions != nullptr && core->functions->is_calling());
 }
 
+// setClock(nowMs): that of leases, before the first database. The caller keeps `nowMs`.
+napi_value EngineSetClock(const Call& call) {
+  auto clock = std::make_shared<WeakFunction>(call.env, call.Value(0));
+  call.Self<EngineObject>()->core->permit->now_ms = [clock] { return clock->Ask(); };
+  return call.Undefined();
+}
 // permitReads(untilMs): until then, on the clock of leases, answers that show state may leave without JavaScript
 napi_value EnginePermitReads(const Call& call) {
   call.Self<EngineObject>()->core->permit->until_ms = call.Number(0);
@@ -277,38 +273,6 @@ napi_value DatabaseConnect(const Call& call) {
       ConnectionObject{database.core, std::move(connection), std::move(requests)});
   return NewObject(call.env, database.core->environment->connection, std::move(object));
 }
-
-
-// A function of JavaScript's, which keeps it as long as it may be asked: what it knows leads back to the one that asks, and
-// neither would ever be collected if C++ held it.
-struct WeakFunction {
-  WeakFunction(napi_env env, napi_value function) : env(env) { napi_create_reference(env, function, 0, &reference); }
-  ~WeakFunction() { napi_delete_reference(env, reference); }
-  WeakFunction(const WeakFunction&) = delete;
-  WeakFunction& operator=(const WeakFunction&) = delete;
-
-  // A number; 0: it is gone. Its microtasks wait until the socket that asked lets them run.
-  double Ask() const {
-    double answer = 0;
-    napi_handle_scope scope = nullptr;
-    napi_value function = nullptr, receiver = nullptr, result = nullptr, error = nullptr;
-    if (napi_open_handle_scope(env, &scope) != napi_ok) return 0;
-    napi_get_undefined(env, &receiver);
-    napi_get_reference_value(env, reference, &function);
-    if (function != nullptr) {
-      const napi_status status = napi_call_function(env, receiver, function, 0, nullptr, &result);
-      if (status == napi_ok) napi_get_value_double(env, result, &answer);
-      // As in a callback of Node's own.
-      if (status == napi_pending_exception && napi_get_and_clear_last_exception(env, &error) == napi_ok)
-        napi_fatal_exception(env, error);
-    }
-    napi_close_handle_scope(env, scope);
-    return answer;
-  }
-
-  const napi_env env;
-  napi_ref reference = nullptr;
-};
 
 // serveWrites(turn): see DirectWrites::Turn; until endSharing(). The caller keeps `turn`.
 napi_value DatabaseServeWrites(const Call& call) {
@@ -602,7 +566,7 @@ napi_value ConnectionForbidTransactions(const Call& call) {
 napi_value ConnectionAdoptTransaction(const Call& call) {
   const auto course = TransactionOf(call).Adopt();
   if (!course) return call.Undefined();
-  const double now_ms = BootTimeMs();
+  const double now_ms = call.Self<ConnectionObject>()->core->permit->now_ms();
   return call.FromList({call.FromNumber(now_ms - course->begun_ms), call.FromNumber(now_ms - course->first_read_ms),
                         call.FromNumber(static_cast<double>(course->first_shape))});
 }
@@ -874,6 +838,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("serveCalls", Export<EngineServeCalls>),
           Method("isCalling", Export<EngineIsCalling>),
           Method("trim", Export<EngineTrim>),
+          Method("setClock", Export<EngineSetClock>),
           Method("permitReads", Export<EnginePermitReads>),
           Method("directRequests", Export<EngineDirectRequests>),
           Method("heaviestStatements", Export<EngineHeaviestStatements>),

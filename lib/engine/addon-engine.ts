@@ -194,6 +194,8 @@ export interface NativeEngine {
   excessBytes(): number
   /** Gives freed memory back to the system, on a worker. */
   trim(): void
+  /** That of leases, before the first database. The caller keeps it. */
+  setClock(nowMs: () => number): void
   /** Until then, on the clock of leases, remembered reads may be answered without JavaScript. */
   permitReads(untilMs: number): void
   /** How many were. */
@@ -203,7 +205,16 @@ export interface NativeEngine {
   stop(): void
 }
 
+export interface NativeAsker {
+  /** Bytes of the answer; 0: nothing has happened; -1: `onAnswer` follows. */
+  ask(answerer: object, type: number, schema: number, body: Uint8Array): number
+  /** The answer whose size has just been told. */
+  take(target: Uint8Array): void
+}
+
 export interface EngineAddon {
+  /** The caller keeps `onAnswer`. */
+  readonly Asker: new (onAnswer: (bytes: number) => void) => NativeAsker
   readonly Engine: new (
     workerThreadsMax: number,
     statementBudgetMs: number,

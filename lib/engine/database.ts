@@ -33,6 +33,8 @@ export interface EngineOptions extends Partial<Pick<NodeLimits, Limit>> {
   readonly functions?: readonly SqlFunction[]
   /** Shared libraries, on every connection, in order. */
   readonly extensions?: readonly Extension[]
+  /** That of leases, in milliseconds. Default: `bootTimeMs`, without a call of JavaScript. */
+  readonly clock?: (() => number) | undefined
 }
 
 export interface Extension {
@@ -94,6 +96,8 @@ function whyNotLoaded(path: string, problem: string): string {
 
 export class Engine {
   readonly #native: NativeEngine
+  /** Kept for the addon. */
+  readonly #clock: EngineOptions['clock']
   #hasFunctions = false
   readonly #databases = new Map<string, Database>()
   readonly #slab: CommandSlab = { bytes: undefined, used: 0 }
@@ -102,14 +106,16 @@ export class Engine {
   #pageOutFramesMin = Infinity
   #closing: Promise<void> | undefined
 
-  private constructor(native: NativeEngine) {
+  private constructor(native: NativeEngine, clock: EngineOptions['clock']) {
     this.#native = native
+    this.#clock = clock
+    if (this.#clock !== undefined) native.setClock(this.#clock)
     this.#reclaimer = new Reclaimer(() => native.trim())
   }
 
   /** Throws BAD_OPTION that names an extension which cannot be loaded. */
   static create(options: EngineOptions = {}): Engine {
-    const { functions = [], extensions = [], ...given } = options
+    const { functions = [], extensions = [], clock, ...given } = options
     const limits = { ...nodeLimits(), ...given }
     const { workerThreadsMax, statementBudgetMs, transactionBytesMax, sqlMemoryBytesMax, functionMsMax } = limits
     assert(workerThreadsMax >= 1 && statementBudgetMs >= 1 && transactionBytesMax >= 1)
@@ -125,7 +131,7 @@ export class Engine {
       if (problem !== undefined)
         throw new DqliteError('BAD_OPTION', `option extensions: cannot load ${path}: ${whyNotLoaded(path, problem)}`)
     }
-    const engine = new Engine(native)
+    const engine = new Engine(native, clock)
     if (functions.length > 0) engine.addFunctions(functions, functionMsMax)
     return engine
   }
@@ -199,7 +205,7 @@ export class Engine {
   }
 
   /**
-   * Until then, by `bootTimeMs`, an answer that shows the committed view may leave as soon as it is made: requests that came
+   * Until then, by its `clock`, an answer that shows the committed view may leave as soon as it is made: requests that came
    * before (`Connection.remember`) are answered without JavaScript.
    */
   permitReads(untilMs: number): void {

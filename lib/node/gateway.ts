@@ -15,7 +15,8 @@ import {
   legacyProtocolVersion,
   type Request,
 } from '../codec/client-protocol.js'
-import { messageHeaderBytes, MessageStream } from '../codec/message-stream.js'
+import { messageHeaderBytes, MessageStream, type RawMessage } from '../codec/message-stream.js'
+import { Asker } from '../engine/asker.js'
 import { DqliteError, errorKinds } from '../errors.js'
 import type { SlowStatement } from '../channels.js'
 import type { Breaks } from '../network/breaks.js'
@@ -70,6 +71,8 @@ export interface GatewaysOptions {
   readonly breaks?: Breaks
   /** Without it a CONNECT among requests closes the connection. */
   readonly onPeer?: (peer: HandedOverPeer) => void
+  /** False: JavaScript serves every request that gets here, so that both ways can be tried with the same requests. */
+  readonly asksAddon?: boolean | undefined
   /** Default: as the system tells. */
   readonly silenceMs?: (socket: ServerWire) => number | undefined
 }
@@ -142,7 +145,7 @@ interface Incoming {
   bytes: number
 }
 
-type Decoded = { request: Request; body: Uint8Array } | { request: undefined; error: unknown }
+type Decoded = { request: Request; message: RawMessage } | { request: undefined; error: unknown }
 
 /** Bytes that may wait behind a running request; beyond, the socket is not read. */
 const readAheadBytesMax = 64 * 1024
@@ -174,6 +177,8 @@ class Gateway implements Client {
   onGone: (() => void) | undefined
 
   readonly #socket: ServerWire
+  /** Unless the socket asks the addon by itself. */
+  readonly #asker: Asker | undefined
   readonly #stream: MessageStream
   readonly #handlers: Handlers
   readonly #options: GatewaysOptions
@@ -224,6 +229,7 @@ class Gateway implements Client {
     this.isLegacy = client.protocol === legacyProtocolVersion
     this.requestBytesMax = requestBytesMaxOf(options.limits)
     this.#socket = client.socket
+    if (!(client.socket instanceof DirectSocket) && options.asksAddon !== false) this.#asker = new Asker(this)
     this.#stream = new MessageStream({ bodyBytesMax: options.limits.requestBytesMax })
     this.#handlers = options.handlers
     this.#options = options
@@ -277,7 +283,7 @@ class Gateway implements Client {
       const bytes = messageHeaderBytes + message.body.length
       this.#bufferedBytes -= bytes
       this.#incoming.bytes -= bytes
-      return { request: decodeRequest(message), body: message.body }
+      return { request: decodeRequest(message), message }
     } catch (error) {
       return { request: undefined, error }
     }
@@ -324,8 +330,7 @@ class Gateway implements Client {
       }
       if (this.#timer !== undefined) this.#stopTimer()
       this.#isBusy = true
-      if (next.request !== undefined) this.#countRunning(next.body.length)
-      this.#watch(next.request)
+      if (next.request !== undefined) this.#countRunning(next.message.body.length)
       this.#serve(next)
       if (this.#outBytes >= gatheredBytesMax) this.#flush()
       if (!this.#isBusy && this.#bufferedBytes > 0 && this.#line.isShareOver) {
@@ -353,11 +358,12 @@ class Gateway implements Client {
 
   /** Nothing is under way: the next request may be one that needs no JavaScript. */
   #offer(): void {
-    if (this.#socket instanceof DirectSocket) this.handle?.offer(this.#socket)
+    const asker = this.#socket instanceof DirectSocket ? this.#socket : this.#asker
+    if (asker !== undefined) this.handle?.offer(asker)
   }
 
-  #watch(request: Request | undefined): void {
-    this.#texts = request && textsOf(request, this.handle)
+  #watch(request: Request): void {
+    this.#texts = textsOf(request, this.handle)
     if (this.#texts !== undefined) this.#sinceMs = this.#noRoomSinceMs = performance.now()
   }
 
@@ -419,8 +425,10 @@ class Gateway implements Client {
   #serve(next: Decoded): void {
     try {
       if (next.request === undefined) throw next.error
-      if (next.request.type !== 'connect') this.#handlers.handle(this, next.request, next.body)
-      else if (next.body.length > connectBytesMax) this.#hangUp()
+      if (this.#asker?.ask(next.message) === true) return
+      this.#watch(next.request)
+      if (next.request.type !== 'connect') this.#handlers.handle(this, next.request, next.message.body)
+      else if (next.message.body.length > connectBytesMax) this.#hangUp()
       else this.#handOver(next.request.id, next.request.address)
     } catch (error) {
       if (error instanceof DqliteError && error.code === 'MALFORMED') this.#hangUp()
@@ -570,7 +578,7 @@ class Gateway implements Client {
     socket.destroySoon()
   }
 
-  readonly #onGone = (): void => this.#end({ isBreak: this.#texts !== undefined })
+  readonly #onGone = (): void => this.#end({ isBreak: this.#texts !== undefined || this.#asker?.isWaiting === true })
   readonly #onReset = (): void => this.#end({ isBreak: true })
 
   #end({ isBreak }: { readonly isBreak: boolean }): void {

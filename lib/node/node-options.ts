@@ -121,6 +121,8 @@ export interface NodeOptions {
 export interface NodeSeams {
   /** False: every statement runs on the loop, so that a run replays. */
   readonly usesWorkers?: boolean
+  /** As that of `Gateways`. */
+  readonly asksAddon?: boolean
   /** Of the cluster that it may found, so that a run replays. */
   readonly clusterId?: number
   /** Of a log segment; a multiple of 4096. */

@@ -142,6 +142,7 @@ export class Node {
       ...limits,
       functions: functionsFromOptions(options.functions),
       extensions: extensionsFromOptions(options.extensions),
+      clock: seams.clock,
     })
     // Everything that can be refused is tried before anything is written: the port first, then the directory.
     // Connections that come before the rooms behind them are open wait in `early`.
@@ -268,6 +269,7 @@ export class Node {
       const metrics = (withStatements = true): NodeMetrics => readMetrics({ ...measured, gateways }, withStatements)
       const handlers = new Handlers({ engine, replicator: driver, executor, metadata, metrics })
       const gateways: Gateways = new Gateways({
+        asksAddon: seams.asksAddon,
         breaks: clientBreaks,
         handlers,
         limits,

@@ -18,6 +18,9 @@ export const crowdDatabases = ['left', 'right'] as const
 export const callersMax = 16
 /** Lists stay within a page, where a value is found in one piece. */
 const callsEach = 6
+/** After so many transactions that only read, the addon sees the next ones through (decision 45). */
+const callsForHabit = 9
+const habitual = 'reading transaction'
 
 /** One call, and the operation of the history that it is. */
 class Call {
@@ -153,7 +156,7 @@ const manners: Readonly<Record<string, (call: Call) => Promise<unknown>>> = {
   'failing batch': (call) => refused(call.client.batch([[appendSql, call.vain()], violationSql], call.options)),
   transaction: (call) => transaction(call, { runsMax: call.random.pick([1, 5]) }),
   'deferred transaction': (call) => transaction(call, { mode: 'deferred' }),
-  'reading transaction': (call) => transaction(call, { mode: 'deferred' }, 0),
+  [habitual]: (call) => transaction(call, { mode: 'deferred' }, 0),
   'transaction with a key': (call) => transaction(call, { key: `t${call.operations.history.length}` }),
   'failing transaction': (call) => refused(call.client.transaction((tx) => fail(tx, call), { timeoutMs: 8000 })),
   'transaction in a text': (call) => {
@@ -169,12 +172,14 @@ const manners: Readonly<Record<string, (call: Call) => Promise<unknown>>> = {
 export class Crowd {
   readonly #operations: Operations
   readonly #watch: Watch
+  readonly #formsHabits: boolean
   /** The lists that were written to, by database. */
   readonly #keys = crowdDatabases.map((): number[] => [])
   /** Above those of the other clients. */
   #nextKey = 100
 
-  constructor(operations: Operations, watch: Watch) {
+  constructor(operations: Operations, watch: Watch, formsHabits: boolean) {
+    this.#formsHabits = formsHabits
     this.#operations = operations
     this.#watch = watch
   }
@@ -187,15 +192,19 @@ export class Crowd {
     const used = clients.slice(0, random.between(1, clients.length))
     const callers = random.between(2, callersMax / used.length)
     let untilStrike = random.between(1, used.length * callers * (callsEach - 1))
+    const hasHabit = this.#formsHabits && random.chance(0.5)
+    if (hasHabit) names.push(...names.map(() => habitual))
+    const make = async (name: string, client: Client, keys: readonly number[]): Promise<void> => {
+      const isImpatient = random.chance(impatience)
+      const options = isImpatient ? impatient(random) : {}
+      const who = `crowd (${isImpatient ? 'impatient ' : ''}${name})`
+      const call = new Call(client, options, random, keys, this.#operations, this.#watch)
+      if (await this.#operations.operate(who, call.accesses, () => manners[name]!(call)))
+        this.#watch.counts.callsOfCrowds++
+    }
     const work = async (client: Client, keys: readonly number[]): Promise<void> => {
       for (let left = callsEach; left > 0 && !isOver(); left--) {
-        const name = random.pick(names)
-        const isImpatient = random.chance(impatience)
-        const options = isImpatient ? impatient(random) : {}
-        const who = `crowd (${isImpatient ? 'impatient ' : ''}${name})`
-        const call = new Call(client, options, random, keys, this.#operations, this.#watch)
-        if (await this.#operations.operate(who, call.accesses, () => manners[name]!(call)))
-          this.#watch.counts.callsOfCrowds++
+        await make(random.pick(names), client, keys)
         if (--untilStrike === 0) strike()
       }
     }
@@ -205,6 +214,7 @@ export class Crowd {
           return
         const keys = Array.from({ length: random.between(1, 3) }, () => this.#nextKey++)
         this.#keys[at]!.push(...keys)
+        for (let left = hasHabit ? callsForHabit : 0; left > 0 && !isOver(); left--) await make(habitual, client, keys)
         await Promise.all(Array.from({ length: callers }, () => work(client, keys)))
       }),
     )

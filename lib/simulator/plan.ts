@@ -97,6 +97,8 @@ export interface Plan {
   readonly readConsistency: ReadConsistency
   /** Every other client reads from followers. */
   readonly readsFollowers: boolean
+  /** The addon answers requests that come again, as it does outside. Else they take the way of those that it cannot answer. */
+  readonly isDirect: boolean
   /** One more client watches a list. */
   readonly hasWatcher: boolean
   /** For members with pages on disk: one in memory counts as so many. Else no database here would ever have too many. */
@@ -132,13 +134,14 @@ export const habits = [
   'crowds',
   'ailments',
   'shortage',
+  'direct',
 ] as const
 export type Habit = (typeof habits)[number]
 
 /** No lower seed has pages on disk: tests and planted faults count on what happens in those. Fresh seeds are far higher. */
 export const pagingSeedMin = 100_000_000
-/** The same for crowds, most ailments, and shortage. */
-const crowdSeedMin = 200_000_000
+/** The same for crowds, most ailments, shortage, and direct requests. */
+export const laterSeedMin = 200_000_000
 
 const target = (random: Random): Target =>
   random.pick<Target>(['leader', 'leader', 'follower', 'follower', random.below(7)])
@@ -301,13 +304,14 @@ export function drawPlan(
   if (isPaging && paging.chance(0.5))
     for (const own of limits) Object.assign(own, { snapshotThreshold: 4, snapshotTrailing: 4 })
   const rushes = random.fork()
-  const hasCrowds = ((rushes.chance(0.1) && seed >= crowdSeedMin) || crowds) && !without.has('crowds')
+  const hasCrowds = ((rushes.chance(0.1) && seed >= laterSeedMin) || crowds) && !without.has('crowds')
   const ailing = random.fork()
   const ailment = ailing.chance(0.5) &&
-    seed >= crowdSeedMin &&
+    seed >= laterSeedMin &&
     !without.has('ailments') && { how: ailing.pick(ailments), isHalfCut: ailing.chance(0.3) }
   const shortage = random.fork()
-  const isShort = shortage.chance(0.1) && seed >= crowdSeedMin && !without.has('shortage')
+  const isShort = shortage.chance(0.1) && seed >= laterSeedMin && !without.has('shortage')
+  const isDirect = random.fork().chance(0.7) && seed >= laterSeedMin && !without.has('direct')
   // Narrow links are a habit, with a stream of their own.
   const kinds = faultKinds
     .filter((kind) => kind !== 'narrow link')
@@ -352,6 +356,7 @@ export function drawPlan(
     comparesRivals,
     readConsistency: comparesRivals && rivals.chance(0.3) ? 'readIndex' : 'lease',
     readsFollowers: readers.chance(0.4) && !without.has('followers'),
+    isDirect,
     hasWatcher: readers.chance(0.15) && !without.has('watcher'),
     pageWeight: isPaging ? paging.pick([1, 2 ** 12, 2 ** 15]) : 1,
     freeBytesMax: limits.map(() => (isShort ? shortage.pick([0, 0, 256 * 1024, Infinity]) : Infinity)),

@@ -64,7 +64,7 @@ export class Cluster implements Served {
     this.watch = new Watch(this.world)
     this.#sent = new SentMessages(this.watch)
     this.operations = new Operations(plan, this.world, this.watch)
-    this.#crowd = new Crowd(this.operations, this.watch)
+    this.#crowd = new Crowd(this.operations, this.watch, plan.isDirect)
     this.#control = this.#process('control')
     this.network.wire = this.#process('wire')
     this.world.afterEvent = (ran) => {
@@ -131,6 +131,7 @@ export class Cluster implements Served {
         onEvent: (event) => machine.app?.onEvent(event),
         seams: {
           usesWorkers: false,
+          asksAddon: this.plan.isDirect,
           clusterId: ++this.#starts,
           clock: () => process.clockMs,
           // In turns, so that every run has seen both.
@@ -151,7 +152,7 @@ export class Cluster implements Served {
             // Its databases are empty then, perhaps within the event that has applied an entry.
             const close = engine.close.bind(engine)
             engine.close = () => {
-              machine.engine = undefined
+              this.#forgetEngine(machine)
               return close()
             }
             const whenNotFull = room.whenNotFull.bind(room)
@@ -243,6 +244,11 @@ export class Cluster implements Served {
     })
   }
 
+  #forgetEngine(machine: Machine): void {
+    this.watch.counts.directRequests += machine.engine?.directRequests ?? 0
+    machine.engine = undefined
+  }
+
   #end(machine: Machine): void {
     const { process } = machine
     if (process === undefined) return
@@ -251,7 +257,7 @@ export class Cluster implements Served {
     machine.app = undefined
     machine.parts = undefined
     machine.raft = undefined
-    machine.engine = undefined
+    this.#forgetEngine(machine)
     machine.readsPermittedUntilMs = -Infinity
     machine.station.listener = undefined
     this.#byProcess.delete(process)
@@ -511,6 +517,7 @@ export class Cluster implements Served {
       world.trace('calm')
       this.#isCalm = true
       await this.#calm.run(() => this.#faults.undoAll())
+      for (const { engine } of this.machines) this.watch.counts.directRequests += engine?.directRequests ?? 0
       return {
         hash: world.hash,
         virtualMs: world.now,

@@ -155,6 +155,8 @@ export type Counts = {
   changesWatched: number
   /** Those that were done. */
   callsOfCrowds: number
+  /** Answered by the addon. */
+  directRequests: number
   /** By so many the files of pages have grown. */
   pagesOut: number
   /** Entries and snapshots that waited for room for their pages, and starts that were refused for want of it. */
@@ -192,6 +194,7 @@ export class Watch {
     readsAtFollowers: 0,
     changesWatched: 0,
     callsOfCrowds: 0,
+    directRequests: 0,
     pagesOut: 0,
     pageOverflows: 0,
   }

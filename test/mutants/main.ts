@@ -21,6 +21,7 @@ const triesMax: Readonly<Record<Tool, number>> = {
   paging: 600,
   damage: 100,
   crowds: 600,
+  addon: 600,
   apps: 300,
   core: 1500,
   crash: 8,

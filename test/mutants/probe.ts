@@ -7,7 +7,7 @@ import { spawnSync } from 'node:child_process'
 import path from 'node:path'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
-import { pagingSeedMin } from '../../lib/simulator/plan.js'
+import { laterSeedMin, pagingSeedMin } from '../../lib/simulator/plan.js'
 import { simulateNodes } from '../../lib/simulator/simulate.js'
 import { simulate } from '../simulation/simulate.js'
 import { profiles, type Profile } from '../simulation/swarm.js'
@@ -35,6 +35,11 @@ const probes: Readonly<Record<Tool, Probe>> = {
   damage: { run: (seed) => simulateNodes({ seed, damage: true }) },
   /** The same, with many callers at once. */
   crowds: { run: (seed) => simulateNodes({ seed, crowds: true }) },
+  /** Crowds among the seeds in most of which the addon answers what comes again. */
+  addon: {
+    from: [10_037, 10_131],
+    run: (seed) => simulateNodes({ seed: laterSeedMin + seed, crowds: true, brief: true }),
+  },
   /** The same, as apps that give each other their roles. */
   apps: { from: [10116, 10017], run: (seed) => simulateNodes({ seed, apps: true, brief: true }) },
   /** The Raft core alone. */

@@ -6,6 +6,7 @@
 import test from 'ava'
 import fc from 'fast-check'
 import assert from 'node:assert/strict'
+import type { Socket } from 'node:net'
 import { ByteReader } from '../../lib/codec/bytes.js'
 import { decodeResponse } from '../../lib/codec/client-protocol.js'
 import { decodeRows } from '../../lib/codec/tuple.js'
@@ -157,10 +158,11 @@ async function answers(server: TestServer, steps: readonly Step[]): Promise<stri
 test('whatever three clients do, nobody can tell which requests needed no JavaScript', async (t) => {
   let direct = 0
   await fc.assert(
-    fc.asyncProperty(fc.oneof(someSteps, stepsOfReaders), async (steps) => {
+    fc.asyncProperty(fc.oneof(someSteps, stepsOfReaders), fc.boolean(), async (steps, isStream) => {
       const limits = { busyTimeoutMs: 0 }
-      const one = await startServer(limits)
-      const other = await startServer(limits, {}, undefined, (socket) => socket)
+      const wireOf = (socket: Socket): Socket => socket
+      const one = await startServer(limits, {}, isStream ? { wireOf } : {})
+      const other = await startServer(limits, {}, { wireOf, asksAddon: false })
       try {
         one.engine.permitReads(Infinity)
         const [actual, expected] = [await answers(one, steps), await answers(other, steps)]
@@ -173,7 +175,13 @@ test('whatever three clients do, nobody can tell which requests needed no JavaSc
         await other.close()
       }
     }),
-    { numRuns: 100, examples: [[longResult]] },
+    {
+      numRuns: 100,
+      examples: [
+        [longResult, false],
+        [longResult, true],
+      ],
+    },
   )
   t.true(direct > 100, `${direct} direct requests`)
   t.true(directCommits > 20, `${directCommits} direct transactions`)

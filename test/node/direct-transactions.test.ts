@@ -3,17 +3,18 @@ import assert from 'node:assert/strict'
 import test, { type ExecutionContext } from 'ava'
 import { Habits } from '../../lib/node/forecast.js'
 import { type NodeLimits, nodeOptions } from '../../lib/options.js'
-import { startServer, until, WireClient } from '../support/wire.js'
+import { type ServerSeams, settled, startServer, until, WireClient } from '../support/wire.js'
 
 const select = 'SELECT x FROM a WHERE id = ?'
 const update = 'UPDATE a SET x = x + 1 WHERE id = 1'
 
 /** `reader` has shown that its transactions only read. */
-async function start(t: ExecutionContext, limits: Partial<NodeLimits> = {}, sql = select, silenceMs?: () => number) {
+async function start(t: ExecutionContext, limits: Partial<NodeLimits> = {}, sql = select, seams: ServerSeams = {}) {
+  const clock = { nowMs: 1000 }
   const server = await startServer(
     { vanishedMs: 600_000, idleTransactionMsMax: 600_000, ...limits },
-    { statementBudgetMs: 10_000, sqlMemoryBytesMax: 16 * 1024 * 1024 },
-    silenceMs,
+    { statementBudgetMs: 10_000, sqlMemoryBytesMax: 16 * 1024 * 1024, clock: () => clock.nowMs },
+    seams,
   )
   t.teardown(async () => {
     await server.close()
@@ -32,7 +33,7 @@ async function start(t: ExecutionContext, limits: Partial<NodeLimits> = {}, sql 
   }
   await direct(update)
   for (let i = 0; i < 9; i++) await direct('BEGIN', sql, 'COMMIT')
-  return { ...server, reader, writer, direct }
+  return { ...server, clock, reader, writer, direct }
 }
 
 test('one has the committed view of its first read to its end', async (t) => {
@@ -118,6 +119,14 @@ test('a leader that leaves waits for it, and lets no other begin', async (t) => 
   t.is(await reader.answer(), '0/1')
 })
 
+test('not for one that has been open for long when it hears of it', async (t) => {
+  const { executor, clock, direct } = await start(t, { drainMsMax: 60_000 })
+  t.is(await direct('BEGIN'), 1)
+  clock.nowMs += 60_000
+  const left = executor.drain.before(() => Promise.resolve()).then(() => 'left')
+  t.is(await Promise.race([left, settled()]), 'left')
+})
+
 test('it is ended for the write-ahead log, and what was meant for it is not done outside', async (t) => {
   const { engine, reader, writer, direct } = await start(t, { walFramesMax: 1000, checkpointFrames: 100 })
   t.is(await direct('BEGIN', select), 2)
@@ -129,7 +138,9 @@ test('it is ended for the write-ahead log, and what was meant for it is not done
 
 test('one whose client has vanished ends with its connection', async (t) => {
   let silenceMs = 0
-  const { reader, direct } = await start(t, { vanishedMs: nodeOptions.vanishedMs.min }, select, () => silenceMs)
+  const { reader, direct } = await start(t, { vanishedMs: nodeOptions.vanishedMs.min }, select, {
+    silenceMs: () => silenceMs,
+  })
   await direct('BEGIN', select)
   silenceMs = Infinity
   t.is(await reader.raw(), undefined)

@@ -148,8 +148,7 @@ for (const [kind, wireOf] of wires)
     const server = await startServer(
       {},
       { functions: functionsFromOptions(functions), statementBudgetMs: 10_000 },
-      undefined,
-      wireOf,
+      { wireOf },
     )
     t.teardown(() => server.close())
     const clients = await Promise.all(Array.from({ length: 50 }, () => WireClient.open(server)))
@@ -217,7 +216,7 @@ for (const [kind, wireOf] of wires)
     const never = new Int32Array(new SharedArrayBuffer(4))
     const functions = functionsFromOptions({ work: () => Atomics.wait(never, 0, 0, 5) })
     const engine = { functions, statementBudgetMs: 10_000 }
-    const server = await startServer({ idleTransactionMsMax: 20 }, engine, undefined, wireOf)
+    const server = await startServer({ idleTransactionMsMax: 20 }, engine, { wireOf })
     t.teardown(() => server.close())
     const [writer, holder] = [await WireClient.open(server), await WireClient.open(server)]
     const others = await Promise.all(Array.from({ length: 50 }, () => WireClient.open(server)))

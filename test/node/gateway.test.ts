@@ -952,7 +952,7 @@ test('who is hung up and reads nothing keeps its place, until its time is over o
 test('a transaction of a client whose machine is gone is rolled back; who is not in one, or is heard, goes on', async (t) => {
   const unheard = new Set<ServerWire>()
   const silenceMs = (socket: ServerWire): number => (unheard.has(socket) ? 20_000 : 0)
-  const server = await startServer({}, {}, silenceMs)
+  const server = await startServer({}, {}, { silenceMs })
   t.teardown(() => server.close())
   const lost = await WireClient.open(server)
   const idle = await WireClient.open(server)
@@ -1016,7 +1016,7 @@ test('so does one that takes no rows in it; one whose statement runs is not sile
 
 test('a client whose machine is gone while it reads what it has written holds nobody up', async (t) => {
   const unheard = new Set<ServerWire>()
-  const server = await startServer({}, {}, (socket) => (unheard.has(socket) ? 20_000 : 0))
+  const server = await startServer({}, {}, { silenceMs: (socket) => (unheard.has(socket) ? 20_000 : 0) })
   t.teardown(() => server.close())
   const [lost, other] = [await WireClient.open(server), await WireClient.open(server)]
   await other.exec('CREATE TABLE t (a, b)')
@@ -1030,7 +1030,7 @@ test('a client whose machine is gone while it reads what it has written holds no
 })
 
 test('a client that leaves is noticed, however much it has sent behind a statement without end', async (t) => {
-  const server = await startServer({}, {}, (socket) => DirectSocket.silenceMs(socket))
+  const server = await startServer({}, {}, { silenceMs: (socket) => DirectSocket.silenceMs(socket) })
   t.teardown(() => server.close())
   const client = await WireClient.open(server)
   const database = server.engine.find('test')!

@@ -1,24 +1,30 @@
 /** Crowds in the simulator, and what they show of leaders that leave in order. */
+import { mock } from 'node:test'
 import test from 'ava'
+import { ViewKeeper } from '../../lib/node/view-keeper.js'
 import type { Operation } from '../../lib/simulator/history.js'
 import type { Machine } from '../../lib/simulator/machine.js'
-import { drawPlan, habits } from '../../lib/simulator/plan.js'
+import { drawPlan, habits, laterSeedMin } from '../../lib/simulator/plan.js'
 import { commandOf, simulateNodes } from '../../lib/simulator/simulate.js'
 import { Cluster } from '../../lib/simulator/simulated-cluster.js'
 
 const seeds = [1, 2, 3, 4, 5, 6]
 
 // Serial: a simulation has the timers of the whole process for itself.
-test.serial('seeds with crowds replay exactly', async (t) => {
+test.serial('seeds with crowds replay exactly, with direct requests and transactions too', async (t) => {
   t.timeout(600_000)
+  const adoptions = mock.method(ViewKeeper.prototype, 'onAdopted').mock
+  t.teardown(() => mock.reset())
   let calls = 0
-  for (const seed of seeds) {
+  for (const seed of seeds.map((seed) => laterSeedMin + seed)) {
     const run = { seed, crowds: true, brief: true }
     const result = await simulateNodes(run)
     t.deepEqual(await simulateNodes(run), result, commandOf(run))
+    t.is(result.counts.directRequests > 0, drawPlan(seed).isDirect)
     calls += result.counts.callsOfCrowds
   }
   t.true(calls > 0)
+  t.true(adoptions.callCount() > 0)
 })
 
 /** Nothing goes wrong but that the leader leaves amid a crowd. */
@@ -28,6 +34,7 @@ function handingOver(seed: number, kind: 'restart' | 'transfer', members: number
   return new Cluster({
     ...plan,
     members,
+    isDirect: seed % 2 === 0,
     safetyMs: 20_000,
     network: { ...plan.network, latencyMinMs: 0.3, latencyMaxMs: 1, windowBytes: 1024 * 1024 },
     limits: plan.limits.map((limits) => ({

@@ -53,6 +53,7 @@ test.serial(`no schedule among ${seedCount} seeds breaks a promise of whole node
   delete totals['pageOverflows']
   // And only still higher ones these; see crowd.test.ts.
   delete totals['callsOfCrowds']
+  delete totals['directRequests']
   // See apps.test.ts.
   delete totals['rolesSettled']
   for (const [name, count] of Object.entries(totals)) t.true(count > 0, `the seeds never saw any of: ${name}`)

@@ -43,11 +43,14 @@ export interface TestServer {
   close(): Promise<void>
 }
 
+export interface ServerSeams extends Pick<GatewaysOptions, 'silenceMs' | 'asksAddon' | 'breaks'> {
+  readonly wireOf?: ((socket: Socket) => ServerWire) | undefined
+}
+
 export async function startServer(
   limits: Partial<NodeLimits> = {},
   engineOptions: EngineOptions = {},
-  silenceMs?: GatewaysOptions['silenceMs'],
-  wireOf: (socket: Socket) => ServerWire = (socket) => DirectSocket.over(socket),
+  { wireOf = (socket) => DirectSocket.over(socket), ...ofGateways }: ServerSeams = {},
 ): Promise<TestServer> {
   const engine = Engine.create(engineOptions)
   const replicator = new LoopbackReplicator()
@@ -73,7 +76,7 @@ export async function startServer(
     onWarning: (text) => void warnings.push(text),
     onPeer: (peer) => peers.push(peer),
     onSlow: (statement) => void slowRequests.push(statement),
-    ...(silenceMs && { silenceMs }),
+    ...ofGateways,
   })
   const sockets = new Set<Socket>()
   const ends = new Map<number, DirectSocket>()
