@@ -118,13 +118,14 @@ Answerer::Reply DirectRequests::Read(Statement* statement) {
   connection->set_past(connection_->past());
   connection->set_without_javascript(true);
   statement->ExpectQuick();
+  const bool was_in_transaction = connection->in_transaction();
   const Outcome outcome = statement->Rows(kAnswerBytesMax);  // a result of more than one message is JavaScript's
   if (outcome == Outcome::kPart) statement->Reset();
   connection->set_without_javascript(false);
   tuple::Buffer& rows = connection->rows();
   if (outcome != Outcome::kDone || rows.size() > kAnswerBytesMax) {
     rows.Shrink(kAnswerBytesMax);  // one row may have any size, and nobody takes it from a shared connection
-    statement->TakeBackRun();
+    if (connection->in_transaction() == was_in_transaction) statement->TakeBackRun();  // else it does not run again
     return Leave(*statement, outcome);
   }
   if (connection != connection_.get()) connection_->LearnSchemaOf(*statement);

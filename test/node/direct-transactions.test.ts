@@ -148,10 +148,14 @@ test('one whose client has vanished ends with its connection', async (t) => {
 
 test('an error that takes it along is told, and the read not tried again outside', async (t) => {
   const greedy = `SELECT length(max(${Array(400).fill('hex(b)').join()})) FROM (SELECT zeroblob(? * (x = 1)) AS b FROM a)`
-  const { reader, writer, direct } = await start(t, {}, greedy)
+  const { engine, reader, writer, direct } = await start(t, {}, greedy)
   t.is(await direct('BEGIN', greedy), 2)
   await writer.exec(update)
   reader.requestQuery(greedy, 30_000)
   t.regex(await reader.answer(), /sqlMemoryBytesMax/)
+  t.like(
+    engine.heaviestStatements(10).find(({ sql }) => sql.includes('hex(')),
+    { runs: 11, failures: 1 },
+  )
   t.regex(await reader.exec('COMMIT'), /no transaction is active/)
 })
