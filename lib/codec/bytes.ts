@@ -205,6 +205,9 @@ function putU32(b: Uint8Array, at: number, v: number): void {
 
 const empty = Buffer.alloc(0)
 
+/** Behind a large value: for its padding and some small ones, all would be copied again, to twice the memory. */
+const spareBytes = 256
+
 /** Grows as it is written; `finish` gives the memory away without a copy. */
 export class ByteWriter {
   #buffer: Buffer
@@ -221,7 +224,7 @@ export class ByteWriter {
   #room(n: number): number {
     const at = this.#length
     if (at + n > this.#buffer.length) {
-      const larger = Buffer.allocUnsafe(Math.max(at + n, this.#buffer.length * 2))
+      const larger = Buffer.allocUnsafe(Math.max(at + n + spareBytes, this.#buffer.length * 2))
       this.#buffer.copy(larger, 0, 0, at)
       this.#buffer = larger
     }

@@ -190,6 +190,17 @@ function readRow(body: Uint8Array, reader: ByteReader, columns: readonly string[
   return row
 }
 
+/** As in Node 20. Later ones put 32 KiB into their pool, where a small neighbour that the caller keeps would keep them. */
+const pooledBytesMax = 4096
+
+/** A view would keep the whole message alive as long as the caller keeps one cell. */
+function copyOf(blob: Uint8Array): Buffer {
+  if (blob.length <= pooledBytesMax) return Buffer.from(blob)
+  const copy = Buffer.allocUnsafeSlow(blob.length)
+  copy.set(blob)
+  return copy
+}
+
 function readValue(reader: ByteReader, type: number, column: string, options: RowOptions): SqlValue {
   switch (type) {
     case valueTypes.integer:
@@ -199,8 +210,7 @@ function readValue(reader: ByteReader, type: number, column: string, options: Ro
     case valueTypes.text:
       return reader.text()
     case valueTypes.blob:
-      // A copy: a view would keep the whole message alive as long as the caller keeps one cell.
-      return Buffer.from(reader.blob())
+      return copyOf(reader.blob())
     case valueTypes.null:
       reader.skip(8)
       return null

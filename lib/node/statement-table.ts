@@ -28,11 +28,11 @@ export class StatementTable {
     return this.#texts[id]
   }
 
-  /** `sql` may be a part of something larger: it is copied. */
+  /** `sql` may be a part of something larger: it is copied, and not into Node's pool, of which each text might keep a whole piece. */
   add(statement: Statement, sql: Uint8Array): number {
     const id = this.#lowestFreeId
     this.#statements[id] = statement
-    this.#texts[id] = Buffer.from(sql)
+    this.#texts[id] = new Uint8Array(sql)
     this.#count++
     let free = id + 1
     while (this.#statements[free] !== undefined) free++

@@ -160,6 +160,20 @@ test('every date that is sent comes back', (t) => {
   )
 })
 
+test('a large blob shares its memory with nothing, also with the pool of Node 24', (t) => {
+  const { poolSize } = Buffer
+  t.teardown(() => void (Buffer.poolSize = poolSize))
+  Buffer.poolSize = 64 * 1024
+  const blob = Buffer.alloc(20_000, 7)
+  const cell = decodeRows(one({ type: valueTypes.blob, write: (w) => void w.blob(blob) })).rows[0]![0] as Buffer
+  t.deepEqual(cell, blob)
+  t.is(cell.buffer.byteLength, blob.length)
+})
+
+test('a large parameter with small ones behind it takes little more memory than it has bytes', (t) => {
+  t.true(encodeParameters(['x'.repeat(100_000), 1, 'name'], 1).buffer.byteLength < 101_000)
+})
+
 test('parameters have the encoding of rows', (t) => {
   const value = fc.oneof(
     fc.constant(null),

@@ -1211,3 +1211,12 @@ test('a request that has begun must go on: half of one is given up, a large one 
   t.is((await large.raw())!.type, 7)
   t.is(await idle.value('SELECT 1'), 1)
 })
+
+test('the text of a prepared statement keeps no other memory', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.ask({ type: 'prepare', schema: 0, databaseId: 0n, sql: 'SELECT 1' })
+  const [handle] = server.executor.open('test').lane.handles
+  t.is(handle!.statements.text(0)!.buffer.byteLength, 'SELECT 1'.length)
+})
