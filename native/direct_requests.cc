@@ -21,8 +21,7 @@ constexpr int kUnsharedRequests = 256;
 bool DirectRequests::Remember(uint8_t type, const uint8_t* beginning, size_t bytes,
                               std::shared_ptr<Statement> statement) {
   if (bytes > kBeginningBytesMax) return false;
-  const bool writes = statement->changes_rows() && statement->column_count() == 0;
-  if (!statement->is_read_only() && !writes) return false;
+  if (!statement->is_read_only() && !statement->changes_rows()) return false;
   Remembered next{type, std::string(reinterpret_cast<const char*>(beginning), bytes), std::move(statement), nullptr};
   next.begins = connection_->in_transaction();
   Remembered* place = Find(type, beginning, bytes);

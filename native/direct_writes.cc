@@ -14,10 +14,7 @@ bool DirectWrites::Write(Connection* client, const std::shared_ptr<Statement>& s
   statement_ = nullptr;
   if (index == 0) return false;
   assert(held_.empty() || held_.back().index <= index);
-  Held& held = held_.emplace_back(Held{index, asker, now_ms_(), statement, {}, {}});
-  client->WriteResult(held.result);
-  // It failed, and has kept what it had changed before (OR FAIL).
-  if (outcome_ != Outcome::kDone) held.error = statement->connection()->error();
+  held_.push_back({index, asker, now_ms_(), statement, std::move(answer_)});
   return true;
 }
 
@@ -27,12 +24,18 @@ int64_t DirectWrites::Run() {
   const Past before = client_->past();
   connection->set_past(before);
   connection->set_without_javascript(true);
-  outcome_ = statement_->Execute();
+  connection->set_plain_nulls(client_->plain_nulls());
+  outcome_ = statement_->column_count() > 0 ? statement_->AllRowsOrNone(Answerer::kAnswerBytesMax) : statement_->Execute();
   connection->set_without_javascript(false);
   const int64_t captured = client_->database()->AnnounceCaptured();
   // Without a trace it is JavaScript's, and runs again.
   client_->set_past(captured == 0 ? before : connection->past());
-  if (captured == 0) statement_->TakeBackRun();
+  if (captured == 0) {
+    statement_->TakeBackRun();
+  } else {
+    const tuple::Buffer& answer = AnswerOf(*statement_);
+    answer_.assign(answer.data(), answer.data() + answer.size());
+  }
   return captured;
 }
 
@@ -44,23 +47,28 @@ std::vector<DirectWrites::Slow> DirectWrites::Release(uint64_t index, double slo
     held_.pop_front();
     const double duration_ms = now_ms - held.since_ms;
     if (duration_ms >= slow_ms && !held.statement->is_finalized()) slow.push_back({held.statement->sql(), duration_ms});
-    if (held.asker != nullptr) Deliver(held);
+    if (held.asker != nullptr) held.asker->Deliver({held.answer.data(), held.answer.size()});
   }
   return slow;
 }
 
-void DirectWrites::Deliver(const Held& held) {
+const tuple::Buffer& DirectWrites::AnswerOf(const Statement& statement) {
+  if (outcome_ == Outcome::kDone && statement.column_count() > 0) return statement.connection()->rows();
   tuple::BeginMessage(&message_);
-  if (held.error.code == 0) {
-    message_.Append(held.result, sizeof held.result);
+  if (outcome_ == Outcome::kDone) {
+    uint8_t result[Connection::kResultBytes];
+    client_->WriteResult(result);
+    message_.Append(result, sizeof result);
     tuple::EndMessage(&message_, tuple::kResultType);
   } else {
-    message_.AppendWord(static_cast<uint64_t>(held.error.code));
-    message_.AppendText(held.error.message.data(), held.error.message.size());
+    // It has kept what it had changed before (OR FAIL).
+    const Error& error = statement.connection()->error();
+    message_.AppendWord(static_cast<uint64_t>(error.code));
+    message_.AppendText(error.message.data(), error.message.size());
     tuple::EndMessage(&message_, tuple::kFailureType);
   }
   assert(!message_.failed() && "out of memory");  // or its client would wait for ever
-  held.asker->Deliver({message_.data(), message_.size()});
+  return message_;
 }
 
 void DirectWrites::Fail(Answerer::Message message) {
@@ -73,7 +81,9 @@ void DirectWrites::Fail(Answerer::Message message) {
 
 void DirectWrites::Forget(const Answerer::Asker* asker) {
   for (Held& held : held_) {
-    if (held.asker == asker) held.asker = nullptr;
+    if (held.asker != asker) continue;
+    held.asker = nullptr;
+    held.answer = std::vector<uint8_t>();
   }
 }
 

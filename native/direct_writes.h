@@ -26,7 +26,8 @@ class DirectWrites {
   using Turn = std::function<uint64_t()>;
   void set_turn(Turn turn) { turn_ = std::move(turn); }
 
-  // `statement` is bound; it runs for `client`, on its connection or a shared one. False: it has left no trace.
+  // `statement` is bound; it runs for `client`, on its connection or a shared one. One with columns is answered with its rows.
+  // False: it has left no trace.
   bool Write(Connection* client, const std::shared_ptr<Statement>& statement, Answerer::Asker* asker);
   // What the last write without a trace ended with.
   Outcome outcome() const { return outcome_; }
@@ -50,15 +51,15 @@ class DirectWrites {
     Answerer::Asker* asker;  // nullptr: forgotten
     double since_ms;
     std::shared_ptr<Statement> statement;
-    uint8_t result[Connection::kResultBytes];
-    Error error;  // with a code: the answer is that
+    std::vector<uint8_t> answer;
   };
-  void Deliver(const Held& held);
+  const tuple::Buffer& AnswerOf(const Statement& statement);  // which has just run
 
   const LeaseClock now_ms_;
   Turn turn_;
   Connection* client_ = nullptr;    // of the write that runs
   Statement* statement_ = nullptr;
+  std::vector<uint8_t> answer_;
   tuple::Buffer message_;
   Outcome outcome_ = Outcome::kDone;
   std::deque<Held> held_;           // by ascending index

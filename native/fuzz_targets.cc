@@ -66,7 +66,7 @@ void RunParameters(const uint8_t* bytes, size_t size) {
 
 // Each is named by a word that holds its place here.
 constexpr const char* kRemembered[] = {"SELECT a, ?1, ?2 FROM t", "INSERT INTO t VALUES(?1)",
-                                       "INSERT OR FAIL INTO t VALUES(?1), (1)"};
+                                       "INSERT OR FAIL INTO t VALUES(?1), (1)", "INSERT INTO t VALUES(?1) RETURNING a, zeroblob(?2)"};
 constexpr uint8_t kRequestType = 9;
 enum RequestHow { kLeaseOver = 1, kNoTurn = 2, kUnshared = 4, kLengthAsItIs = 8 };
 

@@ -205,6 +205,19 @@ Outcome Statement::Rows(size_t batch_bytes) {
   return Finish(Run(false, batch_bytes));
 }
 
+Outcome Statement::AllRowsOrNone(size_t bytes_max) {
+  ExpectQuick();
+  if (!Begin(Use::kRows, false)) return Outcome::kError;
+  assert(around_ == Around::kWrite);
+  const Outcome outcome = Run(false, bytes_max);
+  const bool are_too_many = outcome == Outcome::kPart || (outcome == Outcome::kDone && connection_->rows_.size() > bytes_max);
+  if (!are_too_many) return Finish(outcome);
+  sqlite3_reset(handle_);
+  Finish(Outcome::kOverBudget);
+  connection_->rows_.Shrink(bytes_max);
+  return Outcome::kPart;
+}
+
 bool Statement::Begin(Use use, bool on_worker) {
   Connection* connection = connection_.get();
   assert(!connection->busy_ && handle_ != nullptr);

@@ -99,6 +99,8 @@ class Statement {
   // that has not run yet, the last one of its shape counts.
   Outcome Rows(size_t batch_bytes);
   void ExpectQuick() { part_.is_quick = true; }  // as if it had
+  // A write with rows, outside of a transaction. kPart: they are more than a message of so many bytes, and it is undone.
+  Outcome AllRowsOrNone(size_t bytes_max);
 
   bool Begin(Use use, bool on_worker);  // false: failed, see Connection::error()
   Outcome Run(bool on_worker, size_t batch_bytes);

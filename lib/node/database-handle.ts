@@ -642,13 +642,13 @@ export class DatabaseHandle {
   }
 
   /**
-   * It was quick, and its answer is one message: the next time it may be answered without us. Reads then answer with rows and
-   * all others with a result, so it is nothing for a read by EXEC, nor for a write by QUERY.
+   * It was quick, and its answer is one message: the next time it may be answered without us. What has columns then answers with
+   * rows and all else with a result, so it is nothing for the former by EXEC, nor for the latter by QUERY.
    */
   #remember(): void {
     if (this.#responder?.sendsMessages !== true || this.#kind === 'prepare' || this.isAtFollower) return
     const statement = this.#statement
-    if (this.#wantsRows !== (statement.isReadOnly && !statement.isBoundary)) return
+    if (this.#wantsRows !== (statement.isReadOnly ? !statement.isBoundary : statement.columnCount > 0)) return
     this.#cursor.remember(statementCodes[this.#kind])
     if (!this.#wantsRows || !this.#transaction.isOpen || !this.#view.beginsReaders(statement)) return
     if (!this.#executor.drain.isUnderWay && this.lane.checkpointer.restarting === undefined)

@@ -21,6 +21,8 @@ const ofRows = [
   'INSERT OR FAIL INTO a VALUES(?1 + 10, 1), (?1, 2), (?1 + 20, 3)',
   'REPLACE INTO a VALUES(?, 8)',
   'INSERT INTO a(x) VALUES(?) RETURNING id',
+  'INSERT OR FAIL INTO a VALUES(?1 + 30, 1), (?1, 2) RETURNING *',
+  'UPDATE a SET x = x + 1 WHERE id >= ? RETURNING x, changes()',
   'UPDATE a SET x = x + 1 WHERE id = ?',
   'UPDATE a SET x = 0 WHERE id > ?',
   'DELETE FROM a WHERE id = ?',

@@ -1,6 +1,6 @@
 /** Writes that come again need hardly any JavaScript, and nobody can tell by their answers. */
 import test, { type ExecutionContext } from 'ava'
-import { encodeRequest, type ClientRequest } from '../../lib/codec/client-protocol.js'
+import { asksForFeatures, encodeRequest, type ClientRequest } from '../../lib/codec/client-protocol.js'
 import { encodeParameters } from '../../lib/codec/tuple.js'
 import type { NodeLimits } from '../../lib/options.js'
 import { settled, startServer, until, WireClient, type TestServer } from '../support/wire.js'
@@ -124,6 +124,34 @@ test('prepared statements too, and what follows a write in one packet', async (t
   client.send(request.subarray(8))
   t.is(await client.answer(), '5/1')
 })
+
+test('the rows of RETURNING wait for their entry, each for its client', async (t) => {
+  const { server, client } = await start(t)
+  const other = await WireClient.connect(server)
+  await other.ask({ type: 'open', name: 'test', flags: asksForFeatures, vfs: '' })
+  await client.exec('ALTER TABLE a ADD b BOOLEAN')
+  const sql = `${insert} RETURNING id, b`
+  for (const each of [client, other]) await each.query(sql, null)
+  server.replicator.auto = false
+  for (const [before, each] of [client, other].entries()) {
+    each.requestQuery(sql, null)
+    await until(() => server.engine.directRequests > before)
+  }
+  await settled()
+  t.is(client.peek(), undefined)
+  server.replicator.commit()
+  t.like(await client.rows(), { rows: [[3, false]] })
+  t.like(await other.rows(), { rows: [[4, null]] })
+})
+
+for (const rows of [1, 2, 3])
+  test(`a write whose ${rows} rows are too much for a message is made once, in the usual way`, async (t) => {
+    const { server, client } = await start(t)
+    const sql = `INSERT INTO a(x) VALUES ${Array(rows).fill('(NULL)').join()} RETURNING zeroblob(?1), zeroblob(?1)`
+    for (const bytes of [1, 1, 36_000 / Math.min(rows, 2)]) t.is((await client.query(sql, bytes)).rows.length, rows)
+    t.is(server.engine.directRequests, 1)
+    t.deepEqual((await client.query('SELECT count(*), total_changes() FROM a')).rows, [[3 * rows, 3 * rows]])
+  })
 
 test('errors, and writes that change nothing, are those of everybody', async (t) => {
   const { server, client } = await start(t)
