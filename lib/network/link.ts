@@ -59,6 +59,7 @@ class End extends EventEmitterAsyncResource implements ServerWire {
   #endTold = false
   #isDelivering = false
   #isDue = false
+  #isCorked = false
   #arrived: Uint8Array[] = []
   #arrivedBytes = 0
   /** Told when the other end has taken everything. */
@@ -85,13 +86,18 @@ class End extends EventEmitterAsyncResource implements ServerWire {
     other.#arrived.push(done === undefined ? chunk : Buffer.from(chunk))
     if (done !== undefined) this.#untold.push(done)
     other.#arrivedBytes += chunk.byteLength
+    if (!this.#isCorked) this.#send()
+    return !this.writableNeedDrain
+  }
+
+  #send(): void {
+    const { other } = this
     if (other.#isFlowing && !other.#isDue) {
       if (this.#mayDeliver()) other.#deliver()
       else other.#deliverLater()
     }
     if (other.#arrivedBytes > highWaterBytes) this.writableNeedDrain = true
     else if (other.#arrivedBytes === 0) this.#tellDone()
-    return !this.writableNeedDrain
   }
 
   #tellDone(error?: Error): void {
@@ -103,9 +109,15 @@ class End extends EventEmitterAsyncResource implements ServerWire {
     })
   }
 
-  /** There are no packets to be spared. */
-  cork(): void {}
-  uncork(): void {}
+  /** There are no packets to be spared. But what the first chunk brings about must not come between it and the second. */
+  cork(): void {
+    this.#isCorked = true
+  }
+
+  uncork(): void {
+    this.#isCorked = false
+    this.#send()
+  }
 
   pause(): this {
     this.#isFlowing = false

@@ -25,6 +25,18 @@ test('what is written arrives within the call, in order, both ways', async (t) =
   t.deepEqual(heard, expected)
 })
 
+test('nothing comes between chunks that are written together', (t) => {
+  const [near, far] = createLink()
+  const heard: string[] = []
+  near.on('data', (chunk) => {
+    if (heard.push(String(chunk)) === 1) far.write(bytes('c'))
+  })
+  far.cork()
+  for (const text of ['a', 'b']) far.write(bytes(text))
+  far.uncork()
+  t.deepEqual(heard, ['a', 'b', 'c'])
+})
+
 test('a loop that only awaits answers does not keep timers waiting', async (t) => {
   const [near, far] = createLink()
   far.on('data', (chunk) => void far.write(chunk))
