@@ -14,6 +14,8 @@ namespace {
 constexpr double kPauseMs = 10;
 // Of `Remembered::next_rest`. At the most a statement that is always large is made twice once in so many requests.
 constexpr int kRestRequestsMin = 16, kRestRequestsMax = 1024;
+// So many in a row that have changed nothing, and so were made twice, and a write rests as well.
+constexpr int kVainWritesMax = 4;
 constexpr int kUnsharedRequests = 256;
 
 }  // namespace
@@ -102,11 +104,18 @@ Answerer::Reply DirectRequests::Answer(const Request& request, Asker* asker) {
   if (values > static_cast<uint32_t>(statement->parameter_count())) return {};
   if (transaction_.is_open() && !transaction_.BeforeRead(statement.get())) return {};
   if (statement->is_read_only()) return Read(statement.get());
+  return Write(statement, asker);
+}
+
+Answerer::Reply DirectRequests::Write(const std::shared_ptr<Statement>& statement, Asker* asker) {
   permit_->is_writing = true;
   const bool has_written = writes_->Write(connection_.get(), statement, asker);
   permit_->is_writing = false;
-  if (!has_written) return Leave(*statement, writes_->outcome());
-  if (is_shared) connection_->LearnSchemaOf(*statement);
+  if (!writes_->outcome()) return {};
+  int& vain_writes = remembered_.front().vain_writes;
+  vain_writes = has_written ? 0 : std::min(vain_writes + 1, kVainWritesMax);
+  if (!has_written) return Leave(*statement, *writes_->outcome());
+  if (statement->connection() != connection_.get()) connection_->LearnSchemaOf(*statement);
   permit_->answered++;
   return {When::kLater};
 }
@@ -151,10 +160,9 @@ Answerer::Reply DirectRequests::Leave(const Statement& statement, Outcome outcom
   if (statement.connection()->lacked_schema()) return {};
   if (outcome == Outcome::kOverBudget) permit_->paused_until_ms = permit_->now_ms() + kPauseMs;
   // It may not be what it was, and would be made twice each time. Or these values were unusual, or the process had no processor.
-  if (outcome == Outcome::kPart || outcome == Outcome::kOverBudget) {
-    Remembered& place = remembered_.front();
+  Remembered& place = remembered_.front();
+  if (outcome == Outcome::kPart || outcome == Outcome::kOverBudget || place.vain_writes == kVainWritesMax)
     place.rest = std::exchange(place.next_rest, std::min(2 * place.next_rest, kRestRequestsMax));
-  }
   return {};
 }
 

@@ -78,14 +78,16 @@ class DirectRequests final : public Answerer {
     std::shared_ptr<Statement> shared;  // the same on a shared connection; nullptr: there is none
     bool begins = false;                // a transaction, if it is a boundary of one
     int unshared = 0;                   // requests until one is asked for: a place may have become free
-    int rest = 0;                       // so many of its requests are left to JavaScript, as one was too large
+    int rest = 0;                       // so many of its requests are left to JavaScript: see Leave
     int next_rest = 0;                  // doubles with each rest, and shrinks by one with each attempt
+    int vain_writes = 0;                // in a row
   };
 
   // Nothing, or the place of what `body` begins with; the one used last is the first that is looked at.
   Remembered* Find(uint8_t type, const uint8_t* body, size_t bytes);
   bool IsShared(Remembered* place);  // now
   Reply Read(Statement* statement);
+  Reply Write(const std::shared_ptr<Statement>& statement, Asker* asker);
   Reply BeginOrEnd(const Remembered& boundary);
   // It was not answered: is it worth trying again?
   Reply Leave(const Statement& statement, Outcome outcome);

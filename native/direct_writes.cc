@@ -6,15 +6,16 @@
 namespace engine {
 
 bool DirectWrites::Write(Connection* client, const std::shared_ptr<Statement>& statement, Answerer::Asker* asker) {
+  outcome_.reset();
   if (!turn_) return false;
   client_ = client;
   statement_ = statement.get();
-  outcome_ = Outcome::kDone;
+  const double since_ms = now_ms_();
   const uint64_t index = turn_();
   statement_ = nullptr;
   if (index == 0) return false;
   assert(held_.empty() || held_.back().index <= index);
-  held_.push_back({index, asker, now_ms_(), statement, std::move(answer_)});
+  held_.push_back({index, asker, since_ms, statement, std::move(answer_)});
   return true;
 }
 
@@ -72,11 +73,7 @@ const tuple::Buffer& DirectWrites::AnswerOf(const Statement& statement) {
 }
 
 void DirectWrites::Fail(Answerer::Message message) {
-  while (!held_.empty()) {
-    Answerer::Asker* const asker = held_.front().asker;
-    held_.pop_front();
-    if (asker != nullptr) asker->Deliver(message);
-  }
+  for (Held& held : held_) held.answer.assign(message.data, message.data + message.size);
 }
 
 void DirectWrites::Forget(const Answerer::Asker* asker) {

@@ -8,6 +8,7 @@
 #include <deque>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -29,8 +30,8 @@ class DirectWrites {
   // `statement` is bound; it runs for `client`, on its connection or a shared one. One with columns is answered with its rows.
   // False: it has left no trace.
   bool Write(Connection* client, const std::shared_ptr<Statement>& statement, Answerer::Asker* asker);
-  // What the last write without a trace ended with.
-  Outcome outcome() const { return outcome_; }
+  // What the last write without a trace ended with. Nothing: it did not get the turn.
+  std::optional<Outcome> outcome() const { return outcome_; }
 
   // Within Turn. As Database::AnnounceCaptured.
   int64_t Run();
@@ -41,7 +42,7 @@ class DirectWrites {
   };
   // What is up to `index` in the log is committed: its answers leave. Says which have waited for so long, or longer.
   std::vector<Slow> Release(uint64_t index, double slow_ms);
-  // Leadership is lost: this is the answer to all.
+  // Leadership is lost: this is the answer to all, when they are released.
   void Fail(Answerer::Message message);
   void Forget(const Answerer::Asker* asker);
 
@@ -61,7 +62,7 @@ class DirectWrites {
   Statement* statement_ = nullptr;
   std::vector<uint8_t> answer_;
   tuple::Buffer message_;
-  Outcome outcome_ = Outcome::kDone;
+  std::optional<Outcome> outcome_;
   std::deque<Held> held_;           // by ascending index
 };
 

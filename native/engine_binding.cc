@@ -297,7 +297,7 @@ napi_value DatabaseReleaseWrites(const Call& call) {
   }
   return list;
 }
-// failWrites(message): the answer to all that wait
+// failWrites(message): the answer to all that wait, when they are released
 napi_value DatabaseFailWrites(const Call& call) {
   const Bytes message = call.GetBytes(0);
   DatabaseOf(call).writes->Fail({message.data, message.size});

@@ -246,6 +246,7 @@ TEST(ADirectWriteIsAnsweredWhenItsEntryIsCommitted) {
   a.requests.Forget(&a.socket);
   const uint8_t failure[] = {1, 2, 3};
   served.writes->Fail({failure, sizeof failure});
+  served.writes->Release(served.last_index, 1e9);
   CHECK(a.socket.answers.size() == 1 && b.socket.answers.back() == "\1\2\3");
   served.Commit();
   CHECK(Query(*a.connection, "SELECT id, x FROM t") == "1|10\n2|120\n3|30\n");

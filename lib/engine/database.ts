@@ -387,7 +387,7 @@ export class Database {
     for (let i = 0; i < slow.length; i += 2) onSlow(slow[i] as string, slow[i + 1] as number)
   }
 
-  /** None of them will be known to be committed: this message is the answer to all. */
+  /** None of them will be known to be committed: this message is the answer to all, when they are released. */
   failWrites(message: Uint8Array): void {
     this.#native.failWrites(message)
   }

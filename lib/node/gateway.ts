@@ -425,8 +425,8 @@ class Gateway implements Client {
   #serve(next: Decoded): void {
     try {
       if (next.request === undefined) throw next.error
-      if (this.#asker?.ask(next.message) === true) return
       this.#watch(next.request)
+      if (this.#askAddon(next.message)) return
       if (next.request.type !== 'connect') this.#handlers.handle(this, next.request, next.message.body)
       else if (next.message.body.length > connectBytesMax) this.#hangUp()
       else this.#handOver(next.request.id, next.request.address)
@@ -436,6 +436,12 @@ class Gateway implements Client {
       else if (next.request === undefined && !(error instanceof DqliteError)) this.abort(error)
       else this.fail(error)
     }
+  }
+
+  #askAddon(message: RawMessage): boolean {
+    if (this.#asker?.ask(message) !== true) return false
+    this.#texts = undefined // answered, or a write: of a slow one its lane tells
+    return true
   }
 
   #handOver(id: ServerId, address: string): void {

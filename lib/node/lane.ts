@@ -212,11 +212,10 @@ export class Lane {
   readonly #onWritten = (error: DqliteError | undefined): void => {
     const { database, replicator } = this
     if (error !== undefined) database.failWrites(encodeResponse.failure(error.wire!, error.message))
-    else database.releaseWrites(replicator.lastApplied, this.#limits.slowStatementMs, this.#onSlowWrite)
-  }
-
-  readonly #onSlowWrite = (sql: string, durationMs: number): void => {
-    this.#onSlow?.({ database: this.database.name, sql, durationMs, error: undefined })
+    const index = error === undefined ? replicator.lastApplied : this.tip
+    database.releaseWrites(index, this.#limits.slowStatementMs, (sql, durationMs) =>
+      this.#onSlow?.({ database: database.name, sql, durationMs, error: error?.message }),
+    )
   }
 
   /** Hands the turn to queued writers, one after the other, never deeper in the stack. */

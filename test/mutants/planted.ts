@@ -393,7 +393,7 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'releases all direct writes with the first commit',
     file: 'node/lane.ts',
-    replace: 'releaseWrites(replicator.lastApplied,',
+    replace: 'releaseWrites(index,',
     by: 'releaseWrites(this.tip,',
     tool: 'addon',
     notices: /released early|is lost/,

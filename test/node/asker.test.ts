@@ -84,6 +84,40 @@ test.serial('leadership that is lost is its answer', async (t) => {
   t.is(await client.answer(), '10250 not leader')
 })
 
+test.serial(
+  'what is slow is told once: a read, a write with the time of its turn, and one that is given up',
+  async (t) => {
+    let nowMs = 0
+    // Each look at the clock is a second later, also on the gateway's.
+    const { engine, replicator, client, slow, slowRequests } = await start(t, () => (nowMs += 1000))
+    const realNow = performance.now.bind(performance)
+    mock.method(performance, 'now', () => realNow() + nowMs)
+    t.teardown(() => mock.restoreAll())
+    slowRequests.length = 0
+    engine.permitReads(Infinity)
+    await client.query(all)
+    const propose = replicator.propose.bind(replicator)
+    replicator.propose = (...what) => {
+      nowMs += 7
+      return propose(...what)
+    }
+    await client.exec(insert, 2)
+    replicator.auto = false
+    client.requestExec(insert, 3)
+    await until(() => engine.directRequests === 3)
+    await replicator.loseLeadership()
+    t.deepEqual(
+      [...slowRequests, ...slow].map(({ sql, error }) => [sql, error]),
+      [
+        [all, undefined],
+        [insert, undefined],
+        [insert, 'leadership lost'],
+      ],
+    )
+    t.is(slow[0]!.durationMs, 1007)
+  },
+)
+
 test.serial('many values are left to JavaScript, which knows of workers', async (t) => {
   const { engine, client } = await start(t)
   const pair = 'INSERT INTO a(x) VALUES(?), (?)'

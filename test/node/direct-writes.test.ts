@@ -1,7 +1,9 @@
 /** Writes that come again need hardly any JavaScript, and nobody can tell by their answers. */
+import { mock } from 'node:test'
 import test, { type ExecutionContext } from 'ava'
 import { asksForFeatures, encodeRequest, type ClientRequest } from '../../lib/codec/client-protocol.js'
 import { encodeParameters } from '../../lib/codec/tuple.js'
+import type { EngineOptions } from '../../lib/engine/database.js'
 import type { NodeLimits } from '../../lib/options.js'
 import { settled, startServer, until, WireClient, type TestServer } from '../support/wire.js'
 
@@ -10,8 +12,9 @@ const insert = 'INSERT INTO a(x) VALUES(?)'
 async function start(
   t: ExecutionContext,
   limits: Partial<NodeLimits> = {},
+  engineOptions: EngineOptions = {},
 ): Promise<{ server: TestServer; client: WireClient }> {
-  const server = await startServer(limits)
+  const server = await startServer(limits, engineOptions)
   t.teardown(async () => {
     await server.close()
     if (server.internalErrors.length > 0) throw server.internalErrors[0]
@@ -146,7 +149,7 @@ test('the rows of RETURNING wait for their entry, each for its client', async (t
 
 for (const rows of [1, 2, 3])
   test(`a write whose ${rows} rows are too much for a message is made once, in the usual way`, async (t) => {
-    const { server, client } = await start(t)
+    const { server, client } = await start(t, {}, { statementBudgetMs: 10_000 })
     const sql = `INSERT INTO a(x) VALUES ${Array(rows).fill('(NULL)').join()} RETURNING zeroblob(?1), zeroblob(?1)`
     for (const bytes of [1, 1, 36_000 / Math.min(rows, 2)]) t.is((await client.query(sql, bytes)).rows.length, rows)
     t.is(server.engine.directRequests, 1)
@@ -172,6 +175,17 @@ test('errors, and writes that change nothing, are those of everybody', async (t)
   t.is(await client.value('SELECT group_concat(x) FROM a'), '11,20,21,30')
   await client.exec('DROP TABLE a')
   t.is(await client.exec(insert, 1), '1 no such table: a')
+})
+
+test('one that keeps changing nothing is not made twice each time, and comes back', async (t) => {
+  const { server, client } = await start(t)
+  const sql = 'INSERT OR IGNORE INTO a(x) VALUES(?)'
+  await client.exec(sql, 0)
+  const tries = mock.method(server.engine.find('test')!, 'runWrite').mock
+  for (let i = 0; i < 4 + 16; i++) await client.exec(sql, 0)
+  t.is(tries.callCount(), 4)
+  for (const x of [1, 0, 0, 0, 2]) await client.exec(sql, x)
+  t.is(server.engine.directRequests, 2)
 })
 
 test('what the client asks afterwards about its write is about its own', async (t) => {
