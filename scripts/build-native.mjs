@@ -74,6 +74,7 @@ const addonTests = [
   'engine/*',
   'native/*',
   'network/direct-socket',
+  'node/asker',
   'node/direct-*',
   'node/follower-reads',
   'node/page-keeper',
