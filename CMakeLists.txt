@@ -71,6 +71,7 @@ set(SQLITE_API_OPTIONS SQLITE_ENABLE_SNAPSHOT)
 add_library(core OBJECT
   native/page_store.cc
   native/page_file.cc
+  native/checksum.cc
   native/vfs.cc
   native/image.cc
   native/sql_memory.cc
@@ -120,6 +121,7 @@ if(DQLITE_NATIVE_TEST)
     native/test_vfs_commands.cc
     native/test_vfs_readers.cc
     native/test_image.cc
+    native/test_checksum.cc
     native/test_page_store.cc
     native/test_page_file.cc
     native/test_tuple.cc

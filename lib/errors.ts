@@ -81,7 +81,14 @@ export const errorKinds = {
     retry: 'no',
     meaning: 'not a data directory of ours, of a newer format, or with a file that was renamed',
   },
-  DATA_CORRUPT: { retry: 'no', meaning: 'a file fails its checks; the message names it and what resolves it' },
+  DATA_CORRUPT: {
+    retry: 'no',
+    meaning: 'a file, or a database in memory, fails its checks; the message names it and what resolves it',
+  },
+  DATA_DIVERGED: {
+    retry: 'no',
+    meaning: "this member's data are not those of its leader; it takes no part until somebody has chosen whose count",
+  },
   OTHER_CLUSTER: {
     retry: 'no',
     meaning: 'members of another cluster take this one for theirs; it takes no part any more',

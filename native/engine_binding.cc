@@ -317,6 +317,11 @@ napi_value DatabaseSpeculative(const Call& call) {
 napi_value DatabaseHasUnannounced(const Call& call) { return call.FromBool(DatabaseOf(call)->HasUnannounced()); }
 napi_value DatabaseFrames(const Call& call) { return call.FromNumber(DatabaseOf(call)->frames()); }
 napi_value DatabasePages(const Call& call) { return call.FromNumber(DatabaseOf(call)->pages()); }
+// checksum() → a number of 48 bits, or undefined
+napi_value DatabaseChecksum(const Call& call) {
+  const std::optional<uint64_t> checksum = DatabaseOf(call)->checksum();
+  return checksum ? call.FromNumber(static_cast<double>(*checksum)) : call.Undefined();
+}
 napi_value DatabaseIsDeleted(const Call& call) { return call.FromBool(DatabaseOf(call)->is_deleted()); }
 // checkpoint(framesMax) → vfs::Progress
 napi_value DatabaseCheckpoint(const Call& call) {
@@ -433,11 +438,12 @@ napi_value RestoreWrite(const Call& call) {
 napi_value ImageBytes(const Call& call) {
   return call.FromNumber(static_cast<double>(call.Self<ImageObject>()->image.bytes()));
 }
-// read(target) → bytes; -1: the page file has failed
+// read(target) → bytes; -1: the page file has failed; -2: the pages have changed by themselves
 napi_value ImageRead(const Call& call) {
   const Bytes target = call.GetBytes(0);
   const size_t bytes = call.Self<ImageObject>()->image.Read(target.data, target.size);
-  return call.FromNumber(bytes == vfs::Image::kFailed ? -1 : static_cast<double>(bytes));
+  if (bytes == vfs::Image::kFailed) return call.FromInt(-1);
+  return bytes == vfs::Image::kChanged ? call.FromInt(-2) : call.FromNumber(static_cast<double>(bytes));
 }
 napi_value ImageClose(const Call& call) {
   call.Self<ImageObject>()->image.Close();
@@ -753,6 +759,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("apply", Export<DatabaseApply>),
           Method("walFrames", Export<DatabaseFrames>),
           Method("pages", Export<DatabasePages>),
+          Method("checksum", Export<DatabaseChecksum>),
           Method("isDeleted", Export<DatabaseIsDeleted>),
           Method("checkpoint", Export<DatabaseCheckpoint>),
           Method("freeUnused", Export<DatabaseFreeUnused>),

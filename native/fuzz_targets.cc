@@ -621,6 +621,7 @@ void RunSql(const uint8_t* bytes, size_t size) {
   Replicate(leader, follower);
   CompareContent("the writer", *connection, plain.writer());
   CHECK(leader.Image() == follower.Image());
+  CHECK(leader->checksum() && leader->checksum() == follower->checksum());  // and each is that of its image
   PlainDatabase dumped;
   dumped.Load(follower.Image());
   auto there = follower.Connect();

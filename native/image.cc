@@ -20,6 +20,7 @@ Image::Image(std::shared_ptr<Database> database) : database_(std::move(database)
   const WorkerGuard guard(database_->mutex_);
   max_frame_ = database_->pub_.max_frame;
   pages_ = database_->pub_.pages;
+  expected_ = database_->pub_checksum_;
   database_->open_images_.push_back(this);
 }
 
@@ -36,7 +37,7 @@ void Image::Close() {
 }
 
 size_t Image::Read(uint8_t* out, size_t bytes) {
-  if (has_failed_) return kFailed;
+  if (failure_ != 0) return failure_;
   size_t done = 0;
   while (database_ != nullptr && done < bytes && offset_ < this->bytes()) {
     const uint32_t page = static_cast<uint32_t>(offset_ / kPageBytes) + 1;
@@ -60,8 +61,7 @@ size_t Image::Read(uint8_t* out, size_t bytes) {
       PutBigEndian32(first + 28, pages_);
       std::memcpy(out + done, first + within, part);
     } else if (!database_->ReadImage(ref, within, part, out + done)) {
-      has_failed_ = true;
-      return kFailed;
+      return failure_ = kFailed;
     }
     done += part;
     offset_ += part;
@@ -70,6 +70,9 @@ size_t Image::Read(uint8_t* out, size_t bytes) {
       kept_.erase(page);
     }
   }
+  if (!expected_) return done;
+  read_.Append(out, done);
+  if (offset_ == this->bytes() && read_.value() != expected_) return failure_ = kChanged;
   return done;
 }
 
@@ -86,6 +89,7 @@ const char* Restore::Write(const uint8_t* chunk, size_t bytes) {
 const char* Restore::Add(const uint8_t* chunk, size_t bytes) {
   if (database_ == nullptr) return "already finished";
   if (bytes > bytes_ - written_) return "more content than announced";
+  checksum_.Append(chunk, bytes);
   while (bytes > 0) {
     const uint8_t* image = chunk;
     size_t part = kPageBytes;
@@ -119,9 +123,9 @@ std::shared_ptr<Database> Restore::Finish(const char** error) {
   else if (bytes_ == 0 || bytes_ % kPageBytes != 0) *error = "not a whole number of pages";
   if (*error != nullptr) return nullptr;
   const uint32_t pages = static_cast<uint32_t>(bytes_ / kPageBytes);
-  uint8_t header[kFileBeginning.size()];
+  uint8_t header[32];
   database_->store_->Read(database_->main_.Get(1), 0, sizeof header, header);
-  if (std::memcmp(header, kFileBeginning.data(), sizeof header) != 0) {
+  if (std::memcmp(header, kFileBeginning.data(), kFileBeginning.size()) != 0) {
     *error = "page 1 is not that of an SQLite database in WAL mode with pages of 4096 bytes";
     return nullptr;
   }
@@ -130,6 +134,10 @@ std::shared_ptr<Database> Restore::Finish(const char** error) {
   index.pages = pages;
   database_->WriteHeader(index);
   database_->pub_ = database_->spec_;
+  // With pages behind its end, which other members need not have.
+  if (wal::GetBigEndian32(header + 28) != pages) checksum_.Forget();
+  database_->pub_checksum_ = checksum_.value();
+  database_->checksum_ = std::move(checksum_);
   return std::move(database_);
 }
 

@@ -5,10 +5,12 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <unordered_map>
 #include <vector>
 
+#include "checksum.h"
 #include "page_store.h"
 #include "vfs.h"
 
@@ -39,8 +41,9 @@ class Image {
   Image& operator=(const Image&) = delete;
 
   uint64_t bytes() const { return static_cast<uint64_t>(pages_) * wal::kPageBytes; }
-  static constexpr size_t kFailed = SIZE_MAX;
-  // The next bytes; 0: the end; kFailed, then and from then on: the disk has failed. Loop thread.
+  static constexpr size_t kFailed = SIZE_MAX, kChanged = SIZE_MAX - 1;
+  // The next bytes; 0: the end. Then and from then on, kFailed: the disk has failed; kChanged, instead of the last bytes: these
+  // were not the pages that had been written, as where a bit has turned in memory. Loop thread.
   size_t Read(uint8_t* out, size_t bytes);
   void Close();
 
@@ -53,7 +56,9 @@ class Image {
   std::unordered_map<uint32_t, std::shared_ptr<KeptPage>> kept_;  // by page number
   uint32_t pages_;
   uint64_t offset_ = 0;
-  bool has_failed_ = false;
+  std::optional<uint64_t> expected_;
+  Checksum read_;
+  size_t failure_ = 0;
 };
 
 // New content for a database, collected in chunks of any size.
@@ -71,6 +76,7 @@ class Restore {
   std::shared_ptr<Database> database_;
   uint64_t bytes_;
   uint64_t written_ = 0;
+  Checksum checksum_;
   std::vector<uint8_t> page_;  // the beginning of a page whose rest has not come yet
 };
 

@@ -13,7 +13,7 @@ TEST(ACapturedCommandHasTheLayoutOfTheLog) {
   CHECK(Exec(*connection, "CREATE TABLE t(a)").empty());
   const std::string command = node.Take();
   CHECK(command.size() == 8248);  // raft-wire §5.1
-  const uint8_t head[] = {1, 2, 0, 0, 0, 0, 0, 0, 't', 'e', 's', 't', '.', 'd', 'b', 0, 0, 0, 0, 0, 0, 0, 0, 0,
+  const uint8_t head[] = {1, 2, 0, 0, 0, 0, 0, 0, 't', 'e', 's', 't', '.', 'd', 'b', 0, 0, 0, 0, 0, 0, 0, 0x51, 0xd9,
                           0, 0, 0, 0, 1, 0, 0, 0, 2,   0,   0,   0,   0,   0x10, 0,  0, 1, 0, 0, 0, 0, 0, 0, 0,
                           2, 0, 0, 0, 0, 0, 0, 0, 'S', 'Q', 'L'};
   CHECK(std::memcmp(command.data(), head, sizeof head) == 0);

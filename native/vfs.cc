@@ -52,6 +52,11 @@ constexpr int kUnreadable = SQLITE_IOERR_NOMEM;
 
 constexpr uint64_t Pad8(uint64_t n) { return (n + 7) & ~static_cast<uint64_t>(7); }
 
+// In the 16 high bits of a command's tx_id: the others are the checksum of the database before it. C dqlite writes 0 there, and up
+// to 1.5 an index of the log.
+constexpr uint64_t kStampTag = 0xd951;
+constexpr uint64_t Stamp(uint64_t checksum) { return kStampTag << Checksum::kBits | checksum; }
+
 template <typename T>
 T GetLittleEndian(const uint8_t* p) {
   T value;  // hosts are little-endian, as the build targets are
@@ -70,6 +75,7 @@ Database::Database(std::string name, const Options& options)
   const PageRef ref = store_->Add(page);
   if (ref == kNoPage || RegionBase(0) == nullptr) throw std::bad_alloc();
   main_.Set(1, ref);
+  checksum_.Append(page, kPageBytes);
   spec_.version = wal::kIndexVersion;
   spec_.is_init = 1;
   spec_.page_bytes = kPageBytes;
@@ -324,21 +330,37 @@ void Database::EncodeCaptured(size_t bytes_min) {
     std::memcpy(p, &number, 8);
     p += 8;
   }
-  for (const PageRef page : pages) {
-    store_->Read(page, 0, kPageBytes, p);
-    p += kPageBytes;
+  Checksum::Change change;
+  for (size_t i = 0; i < pages.size(); i++, p += kPageBytes) {
+    store_->Read(pages[i], 0, kPageBytes, p);
+    change.Add(numbers[i], p);
   }
   const WorkerGuard guard(mutex_);
-  encoded_ = {std::move(bytes), size, last_frame};
+  encoded_ = {std::move(bytes), size, last_frame, std::move(change)};
 }
 
 Encoded Database::TakeEncoded() {
   const WorkerGuard guard(mutex_);
   if (encoded_.bytes == nullptr || taken_ == captured_.size()) return {};
   if (captured_[taken_].last_frame != encoded_.last_frame) return {};
-  taken_++;
-  announced_ = std::max(announced_, taken_);
+  PutStamp(encoded_.bytes.get());
+  OnTaken(1, std::move(encoded_.change));
   return std::exchange(encoded_, {});
+}
+
+void Database::PutStamp(uint8_t* command) const {
+  const std::optional<uint64_t> before = checksum_.value();
+  const uint64_t stamp = before ? Stamp(*before) : 0;
+  std::memcpy(command + 8 + Pad8(name_.size() + 1), &stamp, 8);
+}
+
+void Database::OnTaken(size_t count, Checksum::Change change) {
+  taken_ += count;
+  announced_ = std::max(announced_, taken_);
+  Transaction& last = captured_[taken_ - 1];
+  change.size = last.header.pages;
+  checksum_.Apply(change, &last.undo);
+  last.checksum = checksum_.value();
 }
 
 uint8_t* Database::PutCommandHead(uint32_t count, uint8_t* out) const {
@@ -355,7 +377,7 @@ uint8_t* Database::PutCommandHead(uint32_t count, uint8_t* out) const {
 }
 
 // raft-wire §5.1:
-//   0 format 1 · 1 type 2 · 8 name, NUL, zeros to 8 · tx_id 8 · truncate 4 · is_commit 1 · reserved 3 · n_pages 4 ·
+//   0 format 1 · 1 type 2 · 8 name, NUL, zeros to 8 · tx_id 8: the stamp · truncate 4 · is_commit 1 · reserved 3 · n_pages 4 ·
 //   page_size 2 · reserved 2 · page numbers 8 each · pages
 void Database::TakeCaptured(uint8_t* out, size_t count) {
   const WorkerGuard guard(mutex_);
@@ -367,18 +389,23 @@ void Database::TakeCaptured(uint8_t* out, size_t count) {
     std::memcpy(p, &page_number, 8);
     p += 8;
   }
+  Checksum::Change change;
+  change.pages.reserve(images_.size());
   for (const uint32_t frame : images_) {
     store_->Read(frames_[frame - 1].page, 0, kPageBytes, p);
+    change.Add(GetBigEndian32(frames_[frame - 1].header), p);
     p += kPageBytes;
   }
-  taken_ += count;
-  announced_ = std::max(announced_, taken_);
+  PutStamp(out);
+  OnTaken(count, std::move(change));
 }
 
 bool Database::Publish(size_t count) {
   const WorkerGuard guard(mutex_);
   if (count == 0 || captured_.size() < count) return false;
+  if (count > taken_) checksum_.Forget();  // it has not seen their pages
   pub_ = captured_[count - 1].header;
+  pub_checksum_ = captured_[count - 1].checksum;
   captured_.erase(captured_.begin(), captured_.begin() + static_cast<ptrdiff_t>(count));
   if (encoded_.last_frame <= pub_.max_frame) encoded_ = {};
   taken_ -= std::min(taken_, count);
@@ -390,9 +417,12 @@ bool Database::DropSpeculative() {
   const WorkerGuard guard(mutex_);
   if (exclusive_[wal::kWriteLock] != nullptr || worker_commits_ != 0) return false;
   assert(!applying_);
+  for (; taken_ > 0; taken_--) {
+    if (captured_[taken_ - 1].checksum) checksum_.Apply(captured_[taken_ - 1].undo);
+  }
+  if (!pub_checksum_) checksum_.Forget();  // as in the middle of a command
   captured_.clear();
   announced_ = 0;
-  taken_ = 0;
   encoded_ = {};
   sweep_ = {};
   CleanIndex(pub_.max_frame);
@@ -498,6 +528,8 @@ const char* Database::ApplyPart(const uint8_t* command, size_t bytes, uint32_t f
   if (!captured_.empty() || exclusive_[wal::kWriteLock] != nullptr) return "the database is being written here";
   assert(applying_ == (from > 0));
   assert(frames_.size() == static_cast<size_t>(spec_.max_frame) + from);
+  const auto stamp = GetLittleEndian<uint64_t>(p);
+  if (stamp >> Checksum::kBits == kStampTag && pub_checksum_ && stamp != Stamp(*pub_checksum_)) return kDiverged;
   // raft-wire §5.2 rule 3: page 1 carries the size.
   uint32_t size = spec_.pages;
   for (uint32_t i = 0; i < count; i++) {
@@ -511,9 +543,11 @@ const char* Database::ApplyPart(const uint8_t* command, size_t bytes, uint32_t f
     }
   }
   const uint32_t end = count - from <= pages_max ? count : from + pages_max;
+  if (from == 0) applied_parts_.pages.clear();
   for (uint32_t i = from; i < end; i++) {
     const uint32_t number = static_cast<uint32_t>(GetLittleEndian<uint64_t>(numbers + i * 8ull));
     const uint8_t* image = images + static_cast<uint64_t>(i) * kPageBytes;
+    applied_parts_.Add(number, image);
     if (AddFrame(number, i + 1 == count ? size : 0, image)) continue;
     CutFrames(spec_.max_frame);
     CleanIndex(spec_.max_frame);
@@ -532,6 +566,9 @@ const char* Database::ApplyPart(const uint8_t* command, size_t bytes, uint32_t f
   std::memcpy(frames_.back().header + wal::kFrameChecksumOffset, header.frame_checksum, 8);
   WriteHeader(header);
   pub_ = spec_;
+  applied_parts_.size = size;
+  checksum_.Apply(std::exchange(applied_parts_, {}));
+  pub_checksum_ = checksum_.value();
   return nullptr;
 }
 

@@ -1,7 +1,8 @@
 // The VFS: holds databases, captures each transaction at SQLite's commit, publishes or drops it later.
 //
 // Knows pages, frames, the wal-index and its locks. Does not know Raft, SQL, N-API or clients.
-// Beside it: page_store.h keeps the images, sqlite_vfs.h is what SQLite calls, image.h reads and restores a whole database.
+// Beside it: page_store.h keeps the images, sqlite_vfs.h is what SQLite calls, image.h reads and restores a whole database,
+// checksum.h sums it up.
 //
 // Every database has two views. SPEC is what SQLite's shared wal-index header says: all transactions that SQLite has
 // committed. PUB is a copy of the header as of the last published transaction. A reader that may only see what is
@@ -27,10 +28,12 @@
 #include <deque>
 #include <memory>
 #include <mutex>
+#include <optional>
 #include <string>
 #include <unordered_map>
 #include <vector>
 
+#include "checksum.h"
 #include "page_store.h"
 #include "sqlite3.h"
 #include "wal.h"
@@ -61,6 +64,7 @@ struct Encoded {
   std::unique_ptr<uint8_t[]> bytes;
   size_t size = 0;
   uint32_t last_frame = 0;  // of the transaction
+  Checksum::Change change;
 };
 
 enum class Progress : int {
@@ -124,7 +128,7 @@ class Database {
   int64_t AnnounceCaptured();
   // Size of the command of the oldest `count` captured transactions that were not taken yet; 0: not so many are there.
   size_t CapturedBytes(size_t count);
-  // Writes it: a FRAMES command (raft-wire §5.1) with the last image of each page.
+  // Writes it: a FRAMES command (raft-wire §5.1) with the last image of each page, and the checksum of the database before it.
   void TakeCaptured(uint8_t* out, size_t count);
   // Encodes the newest captured transaction ahead of time if its command has at least so many bytes. Any thread, between
   // BeginWorkerCommits and EndWorkerCommits. Not one that is announced: that may be taken and published meanwhile.
@@ -146,6 +150,8 @@ class Database {
 
   // --- follower. A whole FRAMES command; nullptr or what is wrong with it. Changes nothing when it is refused.
   const char* Apply(const uint8_t* command, size_t bytes);
+  // One of those: its leader had other pages before it than we have. Beside ours, its own would be no database at all.
+  static constexpr char kDiverged[] = "diverged";
   // The same a part at a time, from page `from` of the command on: `*next` is where the next part begins, 0 after the
   // last, with which the transaction becomes visible. Nothing else may change the database in between.
   const char* ApplyPart(const uint8_t* command, size_t bytes, uint32_t from, uint32_t pages_max, uint32_t* next);
@@ -153,6 +159,7 @@ class Database {
   // --- maintenance
   uint32_t frames() const;            // committed ones, either view
   uint32_t pages() const;             // of the committed view
+  std::optional<uint64_t> checksum() const { return pub_checksum_; }  // of that view, too
   uint64_t LivePages() const;         // images held, of any age
   uint64_t PagesOnDisk() const;       // of those
   uint32_t FramesToPageOut() const;   // published ones that no checkpoint has offered to the page file yet; 0 without one
@@ -184,6 +191,9 @@ class Database {
     wal::IndexHeader header;  // as of its commit
     uint32_t first_frame, last_frame;
     bool stands_alone;  // in a command of its own
+    // Of the last one of a command that is taken.
+    std::optional<uint64_t> checksum{};
+    Checksum::Change undo{};
   };
   // How far FreeUnseen has come.
   struct Sweep {
@@ -237,6 +247,8 @@ class Database {
   uint64_t CommandBytes(uint64_t frames) const;
   size_t CollectImages(uint32_t first_frame, uint32_t last_frame);
   uint8_t* PutCommandHead(uint32_t count, uint8_t* out) const;  // everything before the page numbers
+  void PutStamp(uint8_t* command) const;
+  void OnTaken(size_t count, Checksum::Change change);
 
   const std::string name_;
   const Options options_;
@@ -250,6 +262,8 @@ class Database {
   // SPEC as of the last commit; the shared header holds the same.
   wal::IndexHeader spec_{};
   wal::IndexHeader pub_{};
+  Checksum checksum_;  // with the transactions that are taken
+  std::optional<uint64_t> pub_checksum_ = 0;
   std::deque<Transaction> captured_;
   size_t announced_ = 0;  // of captured_
   size_t taken_ = 0;      // of captured_, not more than announced_
@@ -262,6 +276,7 @@ class Database {
   Sweep sweep_;
   std::vector<PageRef> unused_;        // FreeUnused
   bool applying_ = false;              // ApplyPart is under way
+  Checksum::Change applied_parts_;     // and has come so far
   uint32_t stated_pages_ = 0;          // the size in page 1, once the open transaction has written that
   std::atomic<uint32_t> schema_cookie_{0};
   uint32_t worker_commits_ = 0;

@@ -20,7 +20,7 @@ export type Figures = Pick<
   | 'unreached'
   | 'followers'
 > &
-  Partial<Pick<NodeMetrics, 'id' | 'address' | 'cluster' | 'conflictIndex'>>
+  Partial<Pick<NodeMetrics, 'id' | 'address' | 'cluster' | 'conflictIndex' | 'lastApplied' | 'checksum' | 'divergedAt'>>
 
 export interface Answer {
   readonly address: string

@@ -40,7 +40,7 @@ export function whyNotOneCluster({ speaking, members, leaders, view }: Survey): 
       `each acknowledges writes that the other never gets. If they should be one, a node has founded a cluster of its own, or was recovered while ` +
       `the others went on: take a backup of each, stop the members of one, and let them join the other with empty directories and new ids.`
     )
-  return whyCopy(members) ?? whyContradicted(members, leaders)
+  return whyCopy(members) ?? whyContradicted(members, leaders) ?? whyDiverged(members)
 }
 
 /** By the addresses that they say of themselves: one node may answer under several names. */
@@ -67,6 +67,29 @@ function whyContradicted(members: readonly Answer[], [leader]: readonly Answer[]
     `their directories, recovered, founded anew, or have lost entries. It may have the only copy of acknowledged writes, and loses them at its next start, or by a snapshot: ` +
     `stop it, and copy its directory first (dqlite inspect shows the rows).`
   )
+}
+
+/** Decision 47. Under writes members are seldom asked at the same entry, but then their next entry tells. */
+function whyDiverged(members: readonly Answer[]): string | undefined {
+  const stopped = members.find(({ figures }) => figures?.divergedAt !== undefined)
+  if (stopped !== undefined)
+    return (
+      `${stopped.address} has stopped at entry ${stopped.figures!.divergedAt}, which was written on other data than it has. End its process: ` +
+      `dqlite doctor DIR on its machine says how to choose whose data count.`
+    )
+  const summed = members.flatMap(({ address, figures }) =>
+    figures?.checksum === undefined ? [] : [{ ...figures, address }],
+  )
+  for (const { lastApplied, checksum } of summed) {
+    const level = summed.filter((one) => one.lastApplied === lastApplied)
+    if (level.some((one) => one.checksum !== checksum))
+      return (
+        `Members have different data after entry ${lastApplied}: checksum ${level.map((one) => `${one.checksum} at ${one.address}`).join(', ')}. One was put back ` +
+        `to an old copy or a snapshot of its machine, or is damaged; who differs from the leader stops at the next write there. Back each up ` +
+        `(dqlite backup --from), and choose: the others are removed, and join again with empty directories and new ids.`
+      )
+  }
+  return undefined
 }
 
 /**

@@ -45,6 +45,8 @@ export const clusterName = (id: ClusterId): string => id.toString(16).padStart(8
 export const clusterMarkName = (id: ClusterId): string => `dqlite-cluster-${clusterName(id)}`
 /** Empty as well: whom a recovery has left out. */
 export const leftOutName = (id: ServerId): string => `dqlite-left-out-${id}`
+/** Empty: this entry was written on other data than the member has. */
+export const divergedName = (index: Index): string => `dqlite-diverged-${index}`
 /** Empty, and there while a recovery changes who is left out. */
 export const recoveringFileName = `${temporaryPrefix}recovering`
 /** Longer names are not read (disk-format §1). */
@@ -64,6 +66,7 @@ export type FileName =
   | { readonly kind: 'snapshot' | 'snapshotMeta'; readonly snapshot: SnapshotName }
   | { readonly kind: 'memberMark' | 'leftOut'; readonly id: ServerId }
   | { readonly kind: 'clusterMark'; readonly cluster: ClusterId }
+  | { readonly kind: 'diverged'; readonly index: Index }
   | { readonly kind: 'temporary' | 'catchUp' | 'voteSilence' }
 
 /** `undefined`: not ours, to be left alone. */
@@ -90,6 +93,11 @@ export function parseFileName(name: string): FileName | undefined {
   if (match) return { kind: match[1] === 'member' ? 'memberMark' : 'leftOut', id: BigInt(match[2]!) }
   match = /^dqlite-cluster-(?!0{8})([0-9a-f]{8})$/.exec(name)
   if (match) return { kind: 'clusterMark', cluster: parseInt(match[1]!, 16) }
+  match = /^dqlite-diverged-([1-9]\d{0,15})$/.exec(name)
+  if (match) {
+    const index = safeNumber(match[1]!)
+    return index === undefined ? undefined : { kind: 'diverged', index }
+  }
   match = /^snapshot-(\d+)-(\d+)-(\d+)(\.meta)?$/.exec(name)
   if (match) {
     const term = safeNumber(match[1]!)

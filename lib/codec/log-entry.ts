@@ -90,7 +90,7 @@ const pageNumberMax = 2 ** 31 - 1
 // raft-wire §5, §5.1; "any" is written as zero and never read:
 //    0: u8 format = 1 · u8 type · 6 bytes any
 //    8: text database
-//       u64 transaction id (0) · u32 truncate (0) · u8 is_commit · 3 bytes any
+//       u64 stamp or 0 (native/vfs.cc) · u32 truncate (0) · u8 is_commit · 3 bytes any
 //       u32 n · u16 page size · 2 bytes any
 //       n × u64 page number
 //       n × page image
@@ -169,7 +169,7 @@ export interface Page {
   readonly image: Uint8Array
 }
 
-/** A whole transaction as one command. The engine writes its own, with the same bytes; this one serves tools and tests. */
+/** A whole transaction as one command. The engine writes its own, with the same bytes and a stamp; this one serves tools and tests. */
 export function encodeFrames(options: { database: string; pageSize: number; pages: readonly Page[] }): Buffer {
   const { database, pageSize, pages } = options
   assert(pages.length > 0)

@@ -125,6 +125,13 @@ export interface NodeMetrics extends RaftStatus {
   /** A committed entry of its log that a leader has contradicted since it started: acknowledged writes may be only here. */
   readonly conflictIndex?: Index
   /**
+   * Of all its databases at `lastApplied`, twelve hexadecimal digits: members with the same `lastApplied` must have the same.
+   * Absent while it is in the middle of a large entry or a snapshot, and when it takes no part.
+   */
+  readonly checksum?: string
+  /** It has stopped at this entry, which was written on other data than it has (DATA_DIVERGED). */
+  readonly divergedAt?: Index
+  /**
    * With TLS: for how long its certificate, and the authorities that it needs, are valid. Ending: in the last tenth of its life, 30
    * days at most, or over.
    */
@@ -188,6 +195,8 @@ const kinds: Readonly<Record<keyof NodeMetrics, Kind>> = {
   cluster: optional('string'),
   diskWaitMs: optional('number'),
   conflictIndex: optional('number'),
+  checksum: optional('string'),
+  divergedAt: optional('number'),
   certificate: optional({ leftMs: 'number', isEnding: 'boolean' }),
   uncommitted: { entries: 'number', bytes: 'number' },
   sendQueueBytes: 'number',

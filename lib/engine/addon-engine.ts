@@ -129,6 +129,7 @@ export interface NativeDatabase {
   walFrames(): number
   /** Of the committed view. */
   pages(): number
+  checksum(): number | undefined
   isDeleted(): boolean
   livePages(): number
   pagesOnDisk(): number

@@ -58,6 +58,8 @@ export interface Applied {
 /** Of every database, as in C dqlite. */
 export const pageBytes = 4096
 
+export const checksumLimit = 2 ** 48
+
 const nameBytesMax = 504
 
 /** All pages of any command. */
@@ -465,7 +467,10 @@ export class Database {
 
   // ------------------------------------------------------------------------------------------ follower
 
-  /** Applies the data of a FRAMES entry by the rules of raft-wire §5.2. Nothing may be speculative. */
+  /**
+   * Applies the data of a FRAMES entry by the rules of raft-wire §5.2. Nothing may be speculative. Throws DATA_DIVERGED, and
+   * changes nothing, if the entry says that its leader had another `checksum`.
+   */
   apply(command: Uint8Array): Applied {
     this.#reclaimer.moved(command.byteLength)
     const applied = this.#applyPart(command, 0, pagesMax)
@@ -486,6 +491,8 @@ export class Database {
     this.#isLocal = this.#isAtRest = false
     const applied = this.#native.apply(command, from, pages)
     this.#isHalfApplied = typeof applied === 'number' && applied < 0
+    if (applied === 'diverged')
+      throw new DqliteError('DATA_DIVERGED', `database ${this.name} differs from the leader's`)
     if (typeof applied !== 'number') throw notTaken(`apply a command to database ${this.name}`, applied)
     this.#checkpointIfDue()
     return applied
@@ -495,6 +502,11 @@ export class Database {
 
   get walFrames(): number {
     return this.#native.walFrames()
+  }
+
+  /** Of the committed view, below `checksumLimit`; 0 while it is empty. Undefined: it has none (native/checksum.h). */
+  get checksum(): number | undefined {
+    return this.#native.checksum()
   }
 
   /** `PRAGMA delete_database` was the last transaction: to be dropped once it has no connections (raft-wire §5.2). */
@@ -583,7 +595,7 @@ export class Database {
   }
 
   openImage(): DatabaseImage {
-    return new DatabaseImage(this.#native.openImage())
+    return new DatabaseImage(this.name, this.#native.openImage())
   }
 
   /** New content, collected beside the old until `finish`. No connection may be open then. */
@@ -597,19 +609,30 @@ export class Database {
 
 /** The committed view of one instant. Nothing waits for it: what is replaced before it was read is kept for it. */
 export class DatabaseImage {
+  readonly #name: string
   readonly #native: NativeImage
   readonly byteLength: number
 
-  constructor(native: NativeImage) {
+  constructor(name: string, native: NativeImage) {
+    this.#name = name
     this.#native = native
     this.byteLength = native.byteLength()
   }
 
-  /** The next bytes; fewer than asked for at the end, then 0. Throws DISK_FAILED if the page file has. */
+  /**
+   * The next bytes; fewer than asked for at the end, then 0. Throws DISK_FAILED if the page file has, and DATA_CORRUPT instead of
+   * the last ones if all together do not have the database's checksum.
+   */
   read(target: Uint8Array): number {
     const bytes = this.#native.read(target)
-    if (bytes < 0) throw new DqliteError('DISK_FAILED', 'the file of database pages has failed: a page cannot be read')
-    return bytes
+    if (bytes >= 0) return bytes
+    if (bytes === -1)
+      throw new DqliteError('DISK_FAILED', 'the file of database pages has failed: a page cannot be read')
+    throw new DqliteError(
+      'DATA_CORRUPT',
+      `database ${this.#name} has changed in memory without a write: test the memory of this machine, and the native code in this ` +
+        'process. A start makes it anew from the files',
+    )
   }
 
   close(): void {

@@ -6,11 +6,12 @@ import { tmpdir } from 'node:os'
 import type { SqlValue } from '../codec/tuple.js'
 import type { Connection } from '../engine/connection.js'
 import { type Database, Engine, type PageFile } from '../engine/database.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import { nodeLimits } from '../options.js'
 import type { EntryId, Index, Server, ServerId, Term } from '../raft/types.js'
 import { refuseForeign } from '../storage/diagnosis.js'
 import type { Disk } from '../storage/disk.js'
+import { sayDivergence } from '../storage/divergence.js'
 import {
   type DirectoryContent,
   examineDirectory,
@@ -79,18 +80,28 @@ export async function inspect(dir: string, options: { readonly disk?: Disk } = {
     configuration: configuration && { index: configuration.index, servers: configuration.configuration.servers },
   }
   try {
-    const databases = await rebuild(content)
+    const { databases, refusal } = await rebuild(content)
     const problems = databases.flatMap(({ name, problems }) =>
       problems.map((problem) => `database ${name}: ${problem}`),
     )
-    return { ...found, databases, irregularities: [...irregularities, ...problems] }
+    return {
+      ...found,
+      databases,
+      irregularities: [...irregularities, ...(refusal === undefined ? [] : [refusal]), ...problems],
+    }
   } catch (cause) {
     if (!(cause instanceof Error)) throw cause
     return { ...found, irregularities: [...irregularities, `the databases cannot be rebuilt: ${cause.message}`] }
   }
 }
 
-async function rebuild(content: DirectoryContent): Promise<DatabaseReport[]> {
+interface Rebuilt {
+  readonly databases: DatabaseReport[]
+  /** Why they are not those of the whole log. */
+  readonly refusal: string | undefined
+}
+
+async function rebuild(content: DirectoryContent): Promise<Rebuilt> {
   const engine = Engine.create()
   try {
     const file = temporaryPageFile(engine)
@@ -120,20 +131,26 @@ function checkPageFile(file: PageFile | undefined): void {
   )
 }
 
-async function replay(engine: Engine, content: DirectoryContent): Promise<DatabaseReport[]> {
+async function replay(engine: Engine, content: DirectoryContent): Promise<Rebuilt> {
   const stateMachine = new StateMachine(engine, nodeLimits())
   const snapshot = content.snapshot()
   if (snapshot !== undefined) await stateMachine.restore(snapshot)
   let applied = 0
-  for await (const entry of content.entries()) {
-    // `apply` makes one part of a checkpoint, and what that does not reach stays in memory.
-    if (stateMachine.isLarge(entry)) await stateMachine.applyInParts(entry)
-    else stateMachine.apply(entry)
-    if (++applied % entriesPerTurn === 0) await new Promise(setImmediate)
+  let refusal: string | undefined
+  try {
+    for await (const entry of content.entries()) {
+      // `apply` makes one part of a checkpoint, and what that does not reach stays in memory.
+      if (stateMachine.isLarge(entry)) await stateMachine.applyInParts(entry)
+      else stateMachine.apply(entry)
+      if (++applied % entriesPerTurn === 0) await new Promise(setImmediate)
+    }
+  } catch (error) {
+    if (stateMachine.divergedAt === undefined) throw error
+    refusal = `${messageOf(error)}. ${sayDivergence(stateMachine.divergedAt)}. The rows are those before that entry`
   }
-  const reports: DatabaseReport[] = []
-  for (const database of engine.databases()) if (!database.isDeleted) reports.push(await describe(database))
-  return reports
+  const databases: DatabaseReport[] = []
+  for (const database of engine.databases()) if (!database.isDeleted) databases.push(await describe(database))
+  return { databases, refusal }
 }
 
 async function describe(database: Database): Promise<DatabaseReport> {

@@ -74,7 +74,7 @@ function processBytes(): number {
 
 export function readMetrics(parts: MeasuredParts, withStatements: boolean): NodeMetrics {
   const { reporter, directory, engine, driver, executor, transport, gateways } = parts
-  const { counters } = driver.report
+  const { counters, checksum, divergedAt } = driver.report
   const { servers } = driver.configuration()
   const leader = driver.leader()
   return {
@@ -99,6 +99,8 @@ export function readMetrics(parts: MeasuredParts, withStatements: boolean): Node
     ...(directory.cluster.name !== undefined && { cluster: directory.cluster.name }),
     diskWaitMs: driver.report.diskWaitMs,
     ...(driver.report.conflictIndex !== undefined && { conflictIndex: driver.report.conflictIndex }),
+    ...(checksum !== undefined && { checksum }),
+    ...(divergedAt !== undefined && { divergedAt }),
     ...(parts.credentials && { certificate: parts.credentials.time }),
     uncommitted: driver.report.uncommitted,
     sendQueueBytes: transport.queuedBytes,

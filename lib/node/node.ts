@@ -124,7 +124,7 @@ export class Node {
 
   /**
    * Resolves when connections are accepted. Rejects with BAD_OPTION, ADDRESS_IN_USE, DIRECTORY_LOCKED,
-   * DIRECTORY_FOREIGN, DATA_CORRUPT or DISK_FAILED, having written nothing; or with OUT_OF_MEMORY.
+   * DIRECTORY_FOREIGN, DATA_CORRUPT, DATA_DIVERGED or DISK_FAILED, having written nothing; or with OUT_OF_MEMORY.
    */
   static async start(options: NodeOptions): Promise<Node> {
     options = ownOptions('a node', options, nodeOptionNames)
@@ -213,7 +213,10 @@ export class Node {
         losesClients: () => clientBreaks.areFrequent,
         lacksDescriptors: () => disk.lacksDescriptors?.() === true,
         ...(seams.createRaft !== undefined && { createRaft: seams.createRaft }),
-        onFailure: reporter.failure,
+        onFailure: (error) => {
+          const { divergedAt } = stateMachine
+          reporter.failure(divergedAt === undefined ? error : directory!.markDiverged(divergedAt, error))
+        },
         onWarning: warn,
         onEvent: (event) => {
           if (event.type === 'configuration') fence.admitMembers()

@@ -189,6 +189,7 @@ export class RaftDriver implements Replicator {
       pipeline: this.#pipeline,
       isRunning,
       hasDiskFailed,
+      isApplying: () => this.#isApplying,
       leader: () => this.leader(),
     })
     this.following = new Following({
@@ -706,10 +707,14 @@ export class RaftDriver implements Replicator {
     this.#takeSnapshotIfDue()
   }
 
-  /** With no more to apply nobody else would ask. Not while something is half applied. */
+  /** With no more to apply nobody else would ask. */
   #takeSnapshotIfDue(): void {
-    if (this.#dying !== undefined || this.#applier.isDraining || this.#raft.installingSnapshot !== undefined) return
-    this.#snapshots.takeIfDue(this.#raft.lastApplied)
+    if (this.#dying === undefined && !this.#isApplying) this.#snapshots.takeIfDue(this.#raft.lastApplied)
+  }
+
+  /** The databases may be further than `lastApplied` says, or half-way. */
+  get #isApplying(): boolean {
+    return this.#applier.isDraining || this.#raft.installingSnapshot !== undefined
   }
 
   /**

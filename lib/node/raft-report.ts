@@ -11,6 +11,7 @@ import type { DiskHealth } from './disk-health.js'
 import { RaftCounters } from './metrics.js'
 import type { CapturedEntry, Pipeline } from './pipeline.js'
 import type { Replicator } from './replicator.js'
+import type { StateMachine } from './state-machine.js'
 import type { TakenSnapshot } from './snapshot-keeper.js'
 
 /** What changes while a node runs, as the node sees it. Told in a turn of its own. */
@@ -33,6 +34,8 @@ export interface RaftReportOptions {
   /** Else the core is told nothing any more, and stays what it was, a leader too. */
   readonly isRunning: () => boolean
   readonly hasDiskFailed: () => boolean
+  readonly stateMachine: Pick<StateMachine, 'checksum' | 'divergedAt'>
+  readonly isApplying: () => boolean
   readonly leader: Replicator['leader']
   readonly onEvent: (event: NodeEvent) => void
 }
@@ -67,6 +70,16 @@ export class RaftReport {
 
   get conflictIndex(): Index | undefined {
     return this.#raft.conflictIndex
+  }
+
+  /** Only of the state at `lastApplied`. */
+  get checksum(): string | undefined {
+    const { stateMachine, isRunning, isApplying } = this.#options
+    return isRunning() && !isApplying() ? stateMachine.checksum : undefined
+  }
+
+  get divergedAt(): Index | undefined {
+    return this.#options.stateMachine.divergedAt
   }
 
   get diskWaitMs(): number {

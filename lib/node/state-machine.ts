@@ -7,8 +7,10 @@ import { strict as assert } from 'node:assert'
 import { ContentDecoder, encodeContentHeader, encodeDatabaseHeader } from '../codec/data-directory.js'
 import { CommandDatabases } from '../codec/log-entry.js'
 import {
+  checksumLimit,
   framesPerCheckpointPart,
   pageBytes,
+  type Applied,
   type CheckpointProgress,
   type Database,
   type DatabaseImage,
@@ -48,6 +50,8 @@ const largeEntryBytes = 1024 * 1024
 export class StateMachine {
   /** Set by who lets them in. */
   readers: Readers = { dismiss: () => Promise.resolve(), onInTheWay: () => undefined }
+  /** The entry that was refused with DATA_DIVERGED (decision 47). */
+  divergedAt: Index | undefined
   readonly #engine: Engine
   readonly #checkpointFrames: number
   /** Transactions captured on this leader and not yet committed, in log order. */
@@ -86,7 +90,7 @@ export class StateMachine {
     if (name === undefined) return
     const database = this.#engine.replicated(name)
     database.isArriving = database.isLocal
-    await database.applyInParts(entry.data)
+    await database.applyInParts(entry.data).catch((error: unknown) => this.#refuse(entry, error))
     database.isArriving = false
     this.#noticeDeletion(database, false)
     let frames = entry.byteLength / pageBytes
@@ -96,6 +100,11 @@ export class StateMachine {
       if (progress !== 'more' && (progress !== 'readers' || frames <= 0)) return
       await new Promise(setImmediate)
     }
+  }
+
+  #refuse({ index }: Entry, error: unknown): never {
+    if (error instanceof DqliteError && error.code === 'DATA_DIVERGED') this.divergedAt = index
+    throw error
   }
 
   /** After all of an entry. The next database of a name counts its schemas anew: who has seen it empty might never look again. */
@@ -144,7 +153,7 @@ export class StateMachine {
     }
   }
 
-  /** Throws DATA_CORRUPT or OUT_OF_MEMORY if a committed entry cannot be applied: the node must stop. */
+  /** Throws DATA_CORRUPT, DATA_DIVERGED or OUT_OF_MEMORY if a committed entry cannot be applied: the node must stop. */
   apply(entry: Entry): void {
     if (entry.type !== 'command') return
     const head = this.#captured[this.#capturedHead]
@@ -158,7 +167,13 @@ export class StateMachine {
     // OPEN, UNDO and CHECKPOINT come from old logs and mean nothing to this engine (raft-wire §5).
     if (name === undefined) return
     const database = this.#engine.replicated(name)
-    const { walFrames, isDeleted } = database.apply(entry.data)
+    let applied: Applied
+    try {
+      applied = database.apply(entry.data)
+    } catch (error) {
+      this.#refuse(entry, error)
+    }
+    const { walFrames, isDeleted } = applied
     this.#noticeDeletion(database, isDeleted)
     // A deleted database is forgotten with its last connection (raft-wire §5.2); here there is none.
     if (isDeleted && database.connections === 0) {
@@ -204,6 +219,16 @@ export class StateMachine {
   /** Of all pages, with those of the WALs. */
   get bytes(): number {
     return this.#engine.databases().reduce((pages, { livePages }) => pages + livePages, 0) * pageBytes
+  }
+
+  /** Of all databases, in hexadecimal digits: the same on members that have applied the same. Undefined: one has none. */
+  get checksum(): string | undefined {
+    let sum = 0
+    for (const { checksum } of this.#engine.databases()) {
+      if (checksum === undefined) return undefined
+      sum = (sum + checksum) % checksumLimit
+    }
+    return sum.toString(16).padStart(12, '0')
   }
 
   /** Replaces everything by the content of a snapshot. Databases that it does not name are dropped. */

@@ -10,6 +10,7 @@ import {
   closedSegmentName,
   clustersAmong,
   corruptPrefix,
+  divergedName,
   lastCopyHint,
   lockFileName,
   idsAmong,
@@ -22,9 +23,11 @@ import {
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
 import { bootstrapIds } from '../options.js'
+import type { Index } from '../raft/types.js'
 import { costsNothing, fromBackup } from './advice.js'
 import { ofSeveralClusters } from './cluster-mark.js'
 import { type Disk, NodeDisk, diskFailed } from './disk.js'
+import { diverged, sayDivergence } from './divergence.js'
 import {
   type DirectoryContent,
   type Examination,
@@ -36,7 +39,16 @@ import {
 import { listingOf } from './listing.js'
 import { giveBack, takeLock } from './open.js'
 import { readDirectory } from './recovery.js'
-import { type Owner, asSentence, findingOf, planRefetch, prepareRefetch, sayBound } from './refetch.js'
+import {
+  type Owner,
+  type RefetchObstacle,
+  type RefetchPlan,
+  asSentence,
+  findingOf,
+  planRefetch,
+  prepareRefetch,
+  sayBound,
+} from './refetch.js'
 import { seemsRenamed } from './renamed.js'
 import { reserveFileName } from './room.js'
 
@@ -52,6 +64,8 @@ export type DirectoryVerdict =
   | 'twoClusters'
   /** `dqlite recover` was interrupted: the log names the old members or the new ones. */
   | 'recoverAgain'
+  /** Its member has met an entry that was written on other data: somebody has to choose. */
+  | 'diverged'
   /** A start sets right what an interrupted stop left; nothing is lost. */
   | 'startRepairs'
   /** A start fetches what was lost from the other members. */
@@ -178,6 +192,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
           : 'Do not start it until then: this member lost entries, and waits for them.'),
       repair: undefined,
     }
+  if (content?.divergedAt !== undefined) return judgeDiverged(content.divergedAt, planRefetch(found, names, owner))
   if (content !== undefined && forgotten !== undefined && !wasEmptied)
     return {
       verdict: 'catchingUp',
@@ -273,7 +288,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
         `${findingOf(refusal)} Other voters hold what was acknowledged: start the node (with --auto-recovery 1, the default). It sets its log and snapshots ` +
         `aside and fetches them again; until it has ${sayBound(plan.forgotten)}, it does not campaign and votes only for members that have it. ` +
         `Leave it to that only if the other members are well: dqlite doctor -s ADDRESS.${sayFreeRemedy(refusal)}`,
-      repair: `set ${plan.files.length} files of the log and of snapshots aside (${corruptPrefix}…), so that the next start fetches them from the other members`,
+      repair: refetching(plan),
     }
   if (plan.isOnlyCopy === true || plan.areMembersUnknown === true) {
     const standbys = plan.standbys?.map(({ id, address }) => `${id} (${address})`).join(', ')
@@ -300,6 +315,23 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       `remove this member from the cluster, and add it again with an empty directory and a NEW id (not 1, which founds a cluster of its own). ` +
       `If this directory is the best that is left of the cluster: dqlite recover.`,
     repair: emptying(dir),
+  }
+}
+
+const refetching = ({ files }: RefetchPlan): string =>
+  `set ${files.length} files of the log and of snapshots aside (${corruptPrefix}…), so that the next start fetches them from the other members`
+
+function judgeDiverged(index: Index, plan: RefetchPlan | RefetchObstacle): Judgement {
+  const ofLeader =
+    'because' in plan
+      ? `It cannot fetch the leader's, because ${plan.because}. If files were mixed up here, put the right ones back, and delete ${divergedName(index)}.`
+      : "If the leader's are to count: --repair, then start this member."
+  return {
+    verdict: 'diverged',
+    advice:
+      `${sayDivergence(index)}. Each may have acknowledged writes that the other lacks: dqlite inspect shows the rows of both. ${ofLeader} ` +
+      `If those here are to count: back the leader's up, stop all members, and run dqlite recover --force here, which gives up the entries from ${index} on.`,
+    repair: 'because' in plan ? undefined : refetching(plan),
   }
 }
 
@@ -457,7 +489,7 @@ function explainSegment(report: SegmentReport): FileDiagnosis {
 
 function explainOther(
   file: string,
-  { isInUse, halves, forgotten }: Examination,
+  { isInUse, halves, forgotten, content }: Examination,
 ): Omit<FileDiagnosis, 'file'> | undefined {
   if (file === lockFileName)
     return { isBad: false, means: isInUse ? 'the lock, held by a running node' : 'the lock, free' }
@@ -491,6 +523,10 @@ function explainOther(
       return { isBad: false, means: 'the id of the member that has run here; a start under another one is refused' }
     case 'clusterMark':
       return { isBad: false, means: 'of which cluster the log is; members of another one are not listened to' }
+    case 'diverged':
+      return content?.divergedAt === undefined
+        ? { isBad: false, means: 'was about an entry that is not here any more; a start deletes it' }
+        : { isBad: true, means: 'this entry was written on other data than this member has; a start is refused' }
     case 'leftOut':
       return {
         isBad: false,
@@ -521,8 +557,8 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
   try {
     const found = await examineDirectory({ dir, disk })
     const names = await disk.list(dir)
-    const { verdict } = judge(dir, found, names, options)
-    const { refusal: cause } = found
+    const { verdict, repair } = judge(dir, found, names, options)
+    const { refusal: cause, content } = found
     // What it warns of, the diagnosis has said.
     const read = { disk, dir, autoRecovery: true, logCacheBytesMax: 0, onWarning: (): void => undefined }
     switch (verdict) {
@@ -532,9 +568,12 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
         await setAsideOlderSnapshots(disk, dir, found.snapshots)
         return 'did what a start would have done'
       }
+      case 'diverged':
       case 'refetch': {
+        if (repair === undefined) break
         hasChanged = true
-        const { prefix, plan } = await prepareRefetch({ disk, dir, cause: cause!, owner: options })
+        const why = cause ?? diverged(dir, content!.divergedAt!)
+        const { prefix, plan } = await prepareRefetch({ disk, dir, cause: why, owner: options })
         await (await readDirectory(read)).repair()
         return `set ${plan.files.length} files aside as ${prefix}…; start the node, and it fetches what it lost`
       }
@@ -603,6 +642,7 @@ const quarantineOrder = Object.keys({
   memberMark: true,
   clusterMark: true,
   leftOut: true,
+  diverged: true,
   temporary: true,
 } satisfies Record<FileName['kind'], true>)
 

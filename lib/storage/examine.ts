@@ -13,6 +13,7 @@ import {
   corruptPrefix,
   decodeCatchUp,
   decodeMetadata,
+  divergedName,
   lockFileName,
   metadataBytes,
   metadataFileName,
@@ -92,6 +93,8 @@ export interface DirectoryContent {
   readonly configuration: { readonly index: Index; readonly configuration: Configuration } | undefined
   /** See `FoundLog`. */
   readonly unplaced: string | undefined
+  /** See `Findings`. */
+  readonly divergedAt: Index | undefined
   /** The newest good snapshot's content, to be read once. */
   snapshot(): AsyncGenerator<Uint8Array> | undefined
   /** The entries behind the snapshot, all with data, in order. One segment in memory at a time. */
@@ -451,13 +454,15 @@ class Examiner {
       return undefined
     }
     for (const name of findings.stale) this.#odd(`${name} no longer belongs to the log; it is deleted after a snapshot`)
-    const { metadata, snapshot, entries } = findings
+    const { metadata, snapshot, entries, divergedAt } = findings
+    if (divergedAt !== undefined) this.#odd(`a start is refused, because of ${divergedName(divergedAt)}`)
     const newest = entries.findLast((entry) => entry.type === 'configuration')
     return {
       term: metadata.term,
       votedFor: metadata.votedFor,
       last: lastOf(findings),
       unplaced: findings.unplaced,
+      divergedAt,
       configuration:
         newest !== undefined
           ? { index: newest.index, configuration: newest.configuration }

@@ -34,6 +34,7 @@ import { crc32 } from './addon-storage.js'
 import { ofSeveralClusters } from './cluster-mark.js'
 import { refuseForeign } from './diagnosis.js'
 import { type Disk, NodeDisk, blockBytes, diskFailed, writeNew } from './disk.js'
+import { cutBefore } from './divergence.js'
 import { type Log, highestTerm, lastOf, newestConfiguration } from './found-log.js'
 import { DiskMetadataStore } from './metadata-store.js'
 import { whyStrangers } from './kinship.js'
@@ -151,7 +152,8 @@ const compareEnds = (one: EntryId, other: EntryId): number => one.term - other.t
 
 /**
  * Makes `servers` the configuration of this directory, by an entry at the end of its log: for a cluster that has lost a
- * majority for good. Every entry before it counts as committed. To be done once, in the directory whose last entry is
+ * majority for good. Every entry before it counts as committed; where the member has stopped with DATA_DIVERGED, those from there on
+ * are set aside first. To be done once, in the directory whose last entry is
  * the highest (by term, then by index); the other servers of `servers` start with copies of it, and do not listen to
  * those who were left out until they are added again. The new last entry.
  *
@@ -222,7 +224,9 @@ export async function recover(
     await unmark(disk, dir, findings.marked).catch((cause: unknown) => {
       throw diskFailed(`remove the member's mark in ${dir}`, cause)
     })
-    const index = findings.next
+    const { divergedAt } = findings
+    if (divergedAt !== undefined) await cutBefore({ disk, dir, onWarning }, findings, divergedAt)
+    const index = divergedAt ?? findings.next
     const name = closedSegmentName(index, index)
     await writeNew(disk, dir, name, [encodeSegment(configuration)]).catch((cause: unknown) => {
       throw diskFailed(`write ${name}`, cause)
@@ -249,6 +253,8 @@ function* objectionsTo(
   { isCompared = true, onWarning }: RecoverOptions,
 ): Generator<string> {
   const last = lastOf(beforeRecovery(findings))
+  if (findings.divergedAt !== undefined)
+    yield `${dir} cannot keep its entries from ${findings.divergedAt} on: they were written on other data than it has`
   for (const other of others) {
     const { name, last: end, log } = other
     const why = whyPreferred(other, dir, findings)

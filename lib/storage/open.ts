@@ -5,9 +5,10 @@
 import path from 'node:path'
 import { lockFileName } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
-import type { Entry, EntryId, ServerId, SnapshotDescription, Term } from '../raft/types.js'
+import type { Entry, EntryId, Index, ServerId, SnapshotDescription, Term } from '../raft/types.js'
 import { ClusterMark } from './cluster-mark.js'
 import { type AppendWriter, type Disk, type DiskLock, NodeDisk, diskFailed, tidy } from './disk.js'
+import { diverged, markDiverged } from './divergence.js'
 import { LeftOut } from './left-out.js'
 import { DiskLogStore, type LogStore } from './log-store.js'
 import { DiskMetadataStore, type MetadataStore } from './metadata-store.js'
@@ -78,6 +79,8 @@ export interface OpenedDirectory {
   readonly cluster: Pick<ClusterMark, 'id' | 'name' | 'adopt' | 'found'>
   /** Who is not listened to since a recovery. */
   readonly leftOut: Pick<LeftOut, 'whyNot' | 'admit'>
+  /** No node starts here any more, once this is written, which `close` waits for. Gives what the operator is to be told. */
+  markDiverged(index: Index, cause: DqliteError): DqliteError
   /** Raft has its own list: empties `restored.entries`, whose data keep whole segments in memory. */
   releaseEntries(): void
   /** What was forgotten is here again. */
@@ -115,6 +118,7 @@ export async function openDataDirectory(options: OpenOptions): Promise<OpenedDir
       )
       return read()
     })
+    if (findings.divergedAt !== undefined) throw diverged(dir, findings.divergedAt)
     const hasLog = findings.next > 1 || findings.forgotten !== undefined
     const cluster = await ClusterMark.open(disk, dir, { clusters: findings.clusters, hasLog }, onWarning)
     await findings.repair()
@@ -204,6 +208,7 @@ function openStores(parts: {
   const leftOut = new LeftOut(disk, dir, findings.leftOut, onWarning)
   log.start()
   room.start()
+  let marking: Promise<void> | undefined
   let closing: Promise<void> | undefined
   return {
     dir,
@@ -227,6 +232,11 @@ function openStores(parts: {
     mark: (id) => mark(disk, dir, id, findings.marked, onWarning),
     cluster,
     leftOut,
+    markDiverged: (index, cause) => {
+      // Without it the next start comes as far as this one.
+      marking = tidy(`note in ${dir} that its member has diverged`, markDiverged(disk, dir, index), onWarning)
+      return diverged(dir, index, cause)
+    },
     // In place: who was given `restored` keeps it as long as the node lives.
     releaseEntries: () => void (findings.entries.length = 0),
     remembered: () => endRefetch(disk, dir),
@@ -235,6 +245,7 @@ function openStores(parts: {
       (closing ??= (async () => {
         try {
           await room.close()
+          await marking
           await leftOut.close()
           await cluster.close()
           await snapshots.close()

@@ -19,10 +19,11 @@ import {
   snapshotMetaFileName,
 } from '../codec/data-directory.js'
 import { messageOf } from '../errors.js'
-import type { ClusterId, EntryId, ServerId } from '../raft/types.js'
+import type { ClusterId, EntryId, Index, ServerId } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { corrupt, refused, rejoin } from './advice.js'
 import { type Disk, diskFailed } from './disk.js'
+import { findDivergence } from './divergence.js'
 import { type FoundLog, LogReader, checkFirstEntry, newestConfiguration } from './found-log.js'
 import { checkMetadata, readMetadata } from './found-metadata.js'
 import { blameNewer, chooseSnapshot, pairSnapshots, setAsideNewer } from './found-snapshots.js'
@@ -64,6 +65,8 @@ export interface Findings extends FoundLog {
   readonly clusters: readonly ClusterId[]
   /** By a recovery; see left-out.ts. */
   readonly leftOut: readonly ServerId[]
+  /** No node may start; see divergence.ts. */
+  readonly divergedAt: Index | undefined
   /** Everything that changes on disk, in order. */
   readonly repair: () => Promise<void>
 }
@@ -112,6 +115,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
     quarantined: quarantinedAmong(names),
     clusters: clustersAmong(names),
     leftOut,
+    divergedAt: findDivergence(names, log, repair),
     repair: () => repair.run(),
   }
 }

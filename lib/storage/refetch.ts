@@ -52,7 +52,8 @@ export interface Owner {
 
 export function planRefetch(found: Examination, names: readonly string[], owner: Owner): RefetchPlan | RefetchObstacle {
   const { refusal, metadata, segments, snapshots } = found
-  if (refusal?.code !== 'DATA_CORRUPT') return { because: 'its log is not damaged' }
+  if (refusal?.code !== 'DATA_CORRUPT' && found.content?.divergedAt === undefined)
+    return { because: 'its log is not damaged' }
   // The voters that its log may name by now are waiting for copies of it.
   if (names.includes(recoveringFileName))
     return {

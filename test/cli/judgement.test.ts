@@ -40,6 +40,8 @@ const third = (known: Partial<Figures['followers'][number]>): Partial<Figures> =
   followers: [{ id: '3', address: 'h3:1', role: 'voter', state: 'replicate', isHeard: true, lagEntries: 0, ...known }],
 })
 
+const summed = (lastApplied: number, checksum: string): Partial<Figures> => ({ lastApplied, checksum })
+
 const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
   ['a leader and everybody', answers(three, [1, 1, 1]), 'healthy', /h1:1 leads and all 3 of 3/],
   [
@@ -101,6 +103,18 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
   [
     'one that was contradicted, but not by this leader',
     withFigures(answers(three, [1, 1, 1]), [{}, {}, { conflictIndex: 7 }]),
+    'healthy',
+    /Nothing to do/,
+  ],
+  [
+    'different checksums at the same entry',
+    withFigures(answers(three, [1, 1, 1]), [summed(9, 'a'), summed(8, 'b'), summed(8, 'c')]),
+    'notOneCluster',
+    /after entry 8: checksum b at h2:1, c at h3:1\./,
+  ],
+  [
+    'different checksums at different entries, and one without any',
+    withFigures(answers(three, [1, 1, 1]), [summed(9, 'a'), summed(8, 'b'), { lastApplied: 8 }]),
     'healthy',
     /Nothing to do/,
   ],

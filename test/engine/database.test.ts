@@ -1,6 +1,7 @@
 import test from 'ava'
 import { Engine } from '../../lib/engine/database.js'
 import { DqliteError } from '../../lib/errors.js'
+import { crc32 } from '../../lib/storage/addon-storage.js'
 import { exec, imageOf, query, replicate } from '../support/engine.js'
 import type { Database } from '../../lib/engine/database.js'
 
@@ -384,3 +385,26 @@ for (const [far, sql] of [
     exec(connection, 'INSERT INTO t VALUES(zeroblob(11000))')
     t.is(follower.speculative, 1)
   })
+
+test('a command carries the checksum of the database before it, as docs/formats.md describes it', async (t) => {
+  const { leader, follower, close } = nodes()
+  const connection = leader.connect()
+  exec(connection, `CREATE TABLE t AS ${rows(50)}`)
+  replicate(leader, follower)
+  const image = imageOf(leader)
+  let sum = 0n
+  for (let number = 1; number * 4096 <= image.length; number++) {
+    const crc = crc32(image, number === 1 ? 32 : (number - 1) * 4096, number * 4096, 0)
+    let x = (BigInt(number) << 32n) | BigInt(crc) | 1n
+    x = BigInt.asUintN(64, (x ^ (x >> 30n)) * 0xbf58476d1ce4e5b9n)
+    x = BigInt.asUintN(64, (x ^ (x >> 27n)) * 0x94d049bb133111ebn)
+    sum = BigInt.asUintN(48, sum + (x ^ (x >> 31n)))
+  }
+  t.deepEqual([leader.checksum, follower.checksum], [Number(sum), Number(sum)])
+  exec(connection, 'DELETE FROM t')
+  const command = Buffer.from(leader.takeCaptured()!)
+  t.is(command.readBigUInt64LE(16), (0xd951n << 48n) | sum)
+  follower.apply(command)
+  t.throws(() => follower.apply(command), { code: 'DATA_DIVERGED', message: /test\.db/ })
+  await close()
+})

@@ -450,8 +450,8 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'forgets some entries of a follower',
     file: 'node/state-machine.ts',
-    replace: 'const { walFrames, isDeleted } = database.apply(entry.data)',
-    by: 'if (entry.index % 16 === 5) return\n    const { walFrames, isDeleted } = database.apply(entry.data)',
+    replace: 'let applied: Applied',
+    by: 'if (entry.index % 16 === 5) return\n    let applied: Applied',
     tool: 'sim',
     notices: /differ|not what they were|stops taking part|was seen/,
   },

@@ -2,7 +2,7 @@
 import { hash } from 'node:crypto'
 import path from 'node:path'
 import test from 'ava'
-import { encodeMetadata } from '../../lib/codec/data-directory.js'
+import { divergedName, encodeMetadata } from '../../lib/codec/data-directory.js'
 import { configurationBytes } from '../../lib/codec/log-entry.js'
 import { DqliteError } from '../../lib/errors.js'
 import { epochOf, type Server } from '../../lib/raft/types.js'
@@ -89,7 +89,7 @@ async function* interrupted(original: FaultyDisk, tool: (disk: FaultyDisk) => Pr
 /** What a start finds, on a copy; undefined if it is refused. */
 async function found(disk: FaultyDisk) {
   const opened = await open(copyOf(disk)).catch((error: unknown) => {
-    if (!(error instanceof DqliteError) || error.code !== 'DATA_CORRUPT') throw error
+    if (!(error instanceof DqliteError) || !['DATA_CORRUPT', 'DATA_DIVERGED'].includes(error.code)) throw error
   })
   if (opened === undefined) return undefined
   await opened.close()
@@ -155,10 +155,48 @@ for (const [kind, make] of Object.entries(withWholeLog))
     }
   })
 
+/** Its member has stopped at that entry. */
+async function diverged(index: number, from?: 'a snapshot'): Promise<FaultyDisk> {
+  const disk = await killed(from, 12)
+  disk.poke(path.join(dir, divergedName(index)), Buffer.alloc(0))
+  return disk
+}
+
+for (const [where, index, from] of [
+  ['amid a segment', 4],
+  ['in the open segment', 13],
+  ['right behind a snapshot', 101, 'a snapshot'],
+] as const)
+  test(`an interrupted recovery of a member that has diverged ${where} keeps all before that, and can be repeated`, async (t) => {
+    const tool = (disk: FaultyDisk) => recover(dir, servers.slice(0, 2), { disk, isForced: true })
+    const original = await diverged(index, from)
+    const { data } = (await found(await killed(from, index - (from === undefined ? 2 : 101))))!
+    t.is(await found(original), undefined)
+    for await (const disk of interrupted(original, tool)) {
+      const files = disk.paths().join(' ')
+      const now = await found(disk)
+      if (now !== undefined) t.deepEqual(now.data, data, files)
+      await tool(disk)
+      disk.crash()
+      t.like(await found(disk), { data, members: [1n, 2n], leftOut: [3n] }, files)
+      t.is((await found(disk))!.data.length, data.length, files)
+      t.like(await diagnoseDirectory(dir, { disk }), { verdict: 'healthy' }, files)
+    }
+  })
+
+test('the mark of an entry that is gone, or in a snapshot, keeps nobody from starting, and goes', async (t) => {
+  for (const index of [100, 113]) {
+    const disk = await diverged(index, 'a snapshot')
+    await (await open(disk)).close()
+    t.false(disk.paths().some((name) => name.includes('diverged')))
+  }
+})
+
 const { 'an earlier recovery': _healthy, ...toRepair } = {
   ...withWholeLog,
   'a damaged segment': async () => overwritten(await killed(), /^0/, 8000),
   'a damaged snapshot': async () => overwritten(await killed('a snapshot'), /^snapshot/, 40),
+  'an entry that was written on other data': () => diverged(9),
 }
 
 for (const [kind, make] of Object.entries(toRepair))
