@@ -92,6 +92,7 @@ class TestNode {
 
   void Apply(const std::string& command) const {
     const char* problem = slot_->database->Apply(reinterpret_cast<const uint8_t*>(command.data()), command.size());
+    if (problem != nullptr) std::fprintf(stderr, "a follower refuses a command: %s\n", problem);
     CHECK(problem == nullptr);
   }
 

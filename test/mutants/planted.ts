@@ -281,7 +281,7 @@ const planted: readonly PlantedFault[] = [
       'await stateMachine.restore(this.#options.pages?.paced(stored.content, { waits: true }) ?? stored.content)',
     by: 'void stored.content',
     tool: 'sim',
-    notices: /the databases of .* differ/,
+    notices: /the databases of .* differ|differs from the leader's/,
   },
   {
     name: 'keeps the old log when it installs a snapshot',
@@ -502,7 +502,7 @@ const planted: readonly PlantedFault[] = [
     replace: '  std::reverse(images_.begin(), images_.end());\n',
     by: '  std::reverse(images_.begin(), images_.end());\n  if (images_.size() > 2) images_.pop_back();\n',
     tool: 'fuzz',
-    notices: /== follower\.Image\(\)/,
+    notices: /== follower(\.Image|->checksum)\(\)/,
   },
   {
     name: 'does not truncate the database of a follower',
@@ -510,7 +510,7 @@ const planted: readonly PlantedFault[] = [
     replace: 'size = GetBigEndian32(images + static_cast<uint64_t>(i) * kPageBytes + 28);',
     by: 'size = std::max(size, GetBigEndian32(images + static_cast<uint64_t>(i) * kPageBytes + 28));',
     tool: 'fuzz',
-    notices: /== follower\.Image\(\)/,
+    notices: /== follower\.Image\(\)|refuses a command: diverged/,
   },
   {
     name: 'keeps the pages that the database no longer has',
@@ -681,7 +681,7 @@ const planted: readonly PlantedFault[] = [
     replace: 'await this.#options.pages!.whenRoom()',
     by: 'await this.#options.pages!.whenRoom(); onApplied(this.#queue.shift()!.index, 0)',
     tool: 'paging',
-    notices: /the databases of .* differ/,
+    notices: /the databases of .* differ|differs from the leader's/,
   },
   {
     name: 'never looks again for room for pages',
