@@ -15,7 +15,7 @@ constexpr uint32_t kLockBytePage = (1u << 30) / wal::kPageBytes + 1;
 
 // `count` bytes from `offset` of a page.
 uint32_t ContinueCrc(uint32_t crc, uint32_t page_number, uint32_t offset, const uint8_t* bytes, uint32_t count) {
-  const uint32_t first = page_number == 1 ? 32 : 0;
+  const uint32_t first = page_number == 1 ? 20 : 0;
   const uint32_t skipped = std::min(count, first - std::min(first, offset));
   return Crc32(crc, bytes + skipped, count - skipped);
 }

@@ -1,7 +1,7 @@
 // The checksum of a whole database, kept up to date at the price of the pages that change (decision 47). Knows which bytes
 // count. Does not know where pages are kept, nor what follows when two checksums differ.
 //
-//   of a page    its CRC-32 (crc32.h) | 1. Of page 1 without its first 32 bytes, which an Image writes anew
+//   of a page    its CRC-32 (crc32.h) | 1. Of page 1 without its first 20 bytes, which an Image writes anew
 //   of all       the sum of Mix(page number << 32 | that), modulo 2^48; without the page at SQLite's pending byte, which is
 //                never written. 0 for a single page: each member makes that of a new database for itself
 #pragma once

@@ -24,6 +24,15 @@ std::string WithTransactionId(std::string command, uint64_t id) {
   return command;
 }
 
+void RestoreInto(const TestNode& node, const std::string& content) {
+  vfs::Restore restore("test.db", content.size(), vfs::Options{});
+  for (size_t at = 0; at < content.size(); at += 16)
+    CHECK(restore.Write(reinterpret_cast<const uint8_t*>(content.data()) + at, 16) == nullptr);
+  const char* error = nullptr;
+  node.slot()->database = restore.Finish(&error);
+  CHECK(error == nullptr);
+}
+
 }  // namespace
 
 // Taken alone and together, on a worker, published, dropped; with databases that grow, shrink and are deleted.
@@ -105,6 +114,7 @@ TEST(PagesThatChangePlacesChangeTheChecksum) {
   CHECK(ChecksumOf(a + b + b) != ChecksumOf(a + a + a));
   CHECK(ChecksumOf(a + b) != ChecksumOf(a + b + zeros));
   CHECK(ChecksumOf(a) == 0u);
+  CHECK(ChecksumOf(std::string(a).replace(20, 1, "b") + b) != ChecksumOf(a + b));
 }
 
 TEST(ADatabaseGrowsBeyondThePageThatSqliteNeverWrites) {
@@ -145,17 +155,24 @@ TEST(ADatabaseWithPagesThatNobodyHasWrittenHasNoChecksum) {
   }
 }
 
-TEST(ARestoredDatabaseHasTheChecksumThatItHadUnlessPagesFollowItsEnd) {
-  TestNode node;
+TEST(ARestoredDatabaseHasTheChecksumThatItHadAndNoPagesBehindItsEnd) {
+  TestNode node, restored;
   CHECK(Exec(*node.Connect(), "CREATE TABLE t AS " + Big(50)).empty());
   node.Commit();
-  for (const size_t extra : {0, 4096}) {
-    const std::string content = node.Image() + std::string(extra, 'x');
-    vfs::Restore restore("test.db", content.size(), vfs::Options{});
-    for (size_t at = 0; at < content.size(); at += 16)
-      CHECK(restore.Write(reinterpret_cast<const uint8_t*>(content.data()) + at, 16) == nullptr);
-    const char* error = nullptr;
-    CHECK(restore.Finish(&error)->checksum() == (extra == 0 ? node->checksum() : std::nullopt));
+  for (const size_t extra : {0, 5 * 4096}) {
+    RestoreInto(restored, node.Image() + std::string(extra, 'x'));
+    CHECK(restored->checksum() > 0u && restored->checksum() == node->checksum());
+    CHECK(Exec(*restored.Connect(), "INSERT INTO t VALUES(0, zeroblob(5000)); INSERT INTO t VALUES(1, 2)").empty());
+    Replicate(restored, node);
+    CHECK(restored.Image() == node.Image());
+    CHECK(restored->Checkpoint() && restored->LivePages() == restored->pages());
   }
-  CHECK(node->checksum() > 0u);
+  // A size that SQLite would not believe either.
+  for (const uint32_t size : {0u, 2u}) {
+    std::string content = node.Image();
+    wal::PutBigEndian32(reinterpret_cast<uint8_t*>(content.data()) + 28, size);
+    content[92] = static_cast<char>(content[92] ^ size);
+    RestoreInto(restored, content);
+    CHECK(!restored->checksum() && restored->pages() == node->pages());
+  }
 }

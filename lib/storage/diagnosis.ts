@@ -329,7 +329,7 @@ function judgeDiverged(index: Index, plan: RefetchPlan | RefetchObstacle): Judge
   return {
     verdict: 'diverged',
     advice:
-      `${sayDivergence(index)}. Each may have acknowledged writes that the other lacks: dqlite inspect shows the rows of both. ${ofLeader} ` +
+      `${sayDivergence(index)}. Each may have acknowledged writes that the other lacks: dqlite inspect counts the rows of both. ${ofLeader} ` +
       `If those here are to count: back the leader's up, stop all members, and run dqlite recover --force here, which gives up the entries from ${index} on.`,
     repair: 'because' in plan ? undefined : refetching(plan),
   }

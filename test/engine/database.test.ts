@@ -394,7 +394,7 @@ test('a command carries the checksum of the database before it, as docs/formats.
   const image = imageOf(leader)
   let sum = 0n
   for (let number = 1; number * 4096 <= image.length; number++) {
-    const crc = crc32(image, number === 1 ? 32 : (number - 1) * 4096, number * 4096, 0)
+    const crc = crc32(image, number === 1 ? 20 : (number - 1) * 4096, number * 4096, 0)
     let x = (BigInt(number) << 32n) | BigInt(crc) | 1n
     x = BigInt.asUintN(64, (x ^ (x >> 30n)) * 0xbf58476d1ce4e5b9n)
     x = BigInt.asUintN(64, (x ^ (x >> 27n)) * 0x94d049bb133111ebn)
