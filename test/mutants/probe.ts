@@ -84,7 +84,7 @@ function fuzzNative(target: string, seed: number): void {
   const { status, stderr, error } = spawnSync(path.join(root, 'native_fuzz'), args, { encoding: 'utf8' })
   if (error !== undefined) throw error
   if (status === 0) return
-  const lines = stderr.split('\n').map((line) => line.replace(/\/\S*\/(?=[a-z_]+\.cc:)/, ''))
+  const lines = stderr.split('\n').map((line) => line.replace(/\/\S*\/(?=[a-z_]+\.(?:cc|h):)/, ''))
   // Whoever compares says what differs first, and shows both sides before the check that fails.
   const check = lines.findIndex((line) => line.startsWith('FOUND')) - 1
   throw new Error([...new Set([lines[0], lines[check]])].join('; '))
