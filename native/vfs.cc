@@ -52,8 +52,8 @@ constexpr int kUnreadable = SQLITE_IOERR_NOMEM;
 
 constexpr uint64_t Pad8(uint64_t n) { return (n + 7) & ~static_cast<uint64_t>(7); }
 
-// In the 16 high bits of a command's tx_id: the others are the checksum of the database before it. C dqlite writes 0 there, and up
-// to 1.5 an index of the log.
+// In the 16 high bits of a command's tx_id: the others are the checksum of the database before it. C dqlite writes 0 there, and
+// ignores it; up to 1.5 it numbered transactions (raft-wire §5.1).
 constexpr uint64_t kStampTag = 0xd951;
 constexpr uint64_t Stamp(uint64_t checksum) { return kStampTag << Checksum::kBits | checksum; }
 
