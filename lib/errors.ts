@@ -150,6 +150,12 @@ const byPrimaryCode = new Map<number, ErrorCode>([
 ])
 
 /**
+ * In the code of a FAILURE, above SQLite's bits: the statement has kept what it had changed until then. A schema can ask for that
+ * (`ON CONFLICT FAIL`, `RAISE(FAIL, …)`), which no client sees in its text. Only for who has sent `asksForFeatures`.
+ */
+export const keptChanges = 1 << 16
+
+/**
  * The error that a FAILURE response stands for. 8202 and 8458 are the oldest servers' words for 10250 and 10506. A leader
  * of 1.11 that hands over says 7, its Raft's number for "not leader", with whatever SQLite said last; SQLite's own 7 is
  * out of memory, and always says so, in a batch behind the number of the statement.
@@ -158,11 +164,16 @@ export function errorFromWire(wire: number, message: string): DqliteError {
   if (wire === 8202 || (wire === 7 && !message.endsWith('out of memory')))
     return new DqliteError('NOT_LEADER', message, { wire })
   if (wire === 8458) return new DqliteError('LEADERSHIP_LOST', message, { wire })
+  if ((wire & keptChanges) !== 0) return doneInPart(errorFromWire(wire & ~keptChanges, message))
   const code = byWire.get(wire) ?? byPrimaryCode.get(wire & 0xff) ?? 'SQLITE'
   // A leader of C dqlite whose disk fails says so of a write that it has sent to the others, who may commit it.
   const isDiskError = code === 'SQLITE' && (wire & 0xff) === errorKinds.IO_ERROR.wire
   return new DqliteError(code, message, isDiskError ? { wire, retry: 'unknown' } : { wire })
 }
+
+/** In SQLite's words alone, as with other drivers: programs read the constraint from them. */
+export const doneInPart = (error: DqliteError): DqliteError =>
+  new DqliteError(error.code, error.message, { cause: error, retry: 'unknown', wire: error.wire! })
 
 /** Of whatever was thrown. */
 export function messageOf(error: unknown): string {

@@ -23,6 +23,9 @@
 namespace engine {
 
 struct Error {
+  // In `code`, for our own client alone: the statement has kept what it had changed until then (OR FAIL, RAISE(FAIL, …)).
+  static constexpr int kKeptChanges = 1 << 16;
+
   int code = 0;  // SQLite's extended code
   std::string message;
 };
@@ -118,9 +121,10 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void set_costs(std::shared_ptr<StatementCosts> costs) { costs_ = std::move(costs); }
   // What runs now was not begun by JavaScript, and cannot call it: it ends as if it were over its budget.
   void set_without_javascript(bool without) { without_javascript_ = without; }
-  // Rows say NULL also where a column is declared BOOLEAN or DATETIME. Before the first statement.
-  void set_plain_nulls(bool plain = true) { plain_nulls_ = plain; }
-  bool plain_nulls() const { return plain_nulls_; }
+  // It serves the client of this package: rows say NULL also where a column is declared BOOLEAN or DATETIME, and errors may have
+  // kKeptChanges. Between two statements.
+  void set_has_our_client(bool has = true) { has_our_client_ = has; }
+  bool has_our_client() const { return has_our_client_; }
   // A name in double quotes that nothing has is an error, and no text: "naem" = 'Ada'. Before the first statement.
   void RefuseQuotedTexts();
   // There is no table sqlite_stmt, which has the texts of all its statements. Before the first statement.
@@ -173,7 +177,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool closing_ = false;
   bool is_compiling_ = false;
   bool without_javascript_ = false;
-  bool plain_nulls_ = false;
+  bool has_our_client_ = false;
   bool has_own_state_ = false;
   bool defers_foreign_keys_ = false;  // at the last NoticeDeferral
   bool has_extensions_ = false;

@@ -122,7 +122,7 @@ Answerer::Reply DirectRequests::Write(const std::shared_ptr<Statement>& statemen
 
 Answerer::Reply DirectRequests::Read(Statement* statement) {
   Connection* connection = statement->connection();
-  connection->set_plain_nulls(connection_->plain_nulls());
+  connection->set_has_our_client(connection_->has_our_client());
   connection->set_past(connection_->past());
   connection->set_without_javascript(true);
   statement->ExpectQuick();

@@ -25,7 +25,7 @@ int64_t DirectWrites::Run() {
   const Past before = client_->past();
   connection->set_past(before);
   connection->set_without_javascript(true);
-  connection->set_plain_nulls(client_->plain_nulls());
+  connection->set_has_our_client(client_->has_our_client());
   outcome_ = statement_->column_count() > 0 ? statement_->AllRowsOrNone(Answerer::kAnswerBytesMax) : statement_->Execute();
   connection->set_without_javascript(false);
   const int64_t captured = client_->database()->AnnounceCaptured();

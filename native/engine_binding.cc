@@ -514,8 +514,8 @@ napi_value ConnectionIsReading(const Call& call) { return call.FromBool(Connecti
 napi_value ConnectionErrorCode(const Call& call) { return call.FromInt(ConnectionOf(call)->error().code); }
 napi_value ConnectionErrorMessage(const Call& call) { return call.FromText(ConnectionOf(call)->error().message); }
 
-napi_value ConnectionSetPlainNulls(const Call& call) {
-  ConnectionOf(call)->set_plain_nulls();
+napi_value ConnectionServeOurClient(const Call& call) {
+  ConnectionOf(call)->set_has_our_client();
   return call.Undefined();
 }
 
@@ -785,7 +785,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("isReading", Export<ConnectionIsReading>),
           Method("errorCode", Export<ConnectionErrorCode>),
           Method("errorMessage", Export<ConnectionErrorMessage>),
-          Method("setPlainNulls", Export<ConnectionSetPlainNulls>),
+          Method("serveOurClient", Export<ConnectionServeOurClient>),
           Method("hasName", Export<ConnectionHasName>),
           Method("refuseQuotedTexts", Export<ConnectionRefuseQuotedTexts>),
           Method("writeResult", Export<ConnectionWriteResult>),

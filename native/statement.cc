@@ -444,7 +444,7 @@ Outcome Statement::RunRows(size_t batch_bytes, std::chrono::steady_clock::time_p
       if (out->failed()) break;
       return Outcome::kDone;
     }
-    if (columns_.count() > 0 && !columns_.AppendRow(handle_, connection_->plain_nulls_, out)) break;
+    if (columns_.count() > 0 && !columns_.AppendRow(handle_, connection_->has_our_client_, out)) break;
   }
   const bool too_big = out->failed();
   out->Clear();
@@ -476,6 +476,7 @@ Outcome Statement::Finish(Outcome outcome) {
   if (worker_commits_) connection->database()->EndWorkerCommits();
   worker_commits_ = false;
   if (outcome == Outcome::kError) {
+    if (keeps_changes_ && connection->has_our_client_) connection->error_.code |= Error::kKeptChanges;
     connection->rows_.Clear();
     connection->rows_.Shrink(kFirstBatchBytes);
   }
@@ -526,6 +527,7 @@ void Statement::CloseAround(Outcome* result) {
       if (rc != SQLITE_OK && (outcome == Outcome::kDone || around == Around::kWrite)) {
         connection->error_ = commit_error;  // a deferred foreign key, or too big
         outcome = Outcome::kError;
+        keeps_changes_ = false;
         // SQLite has counted its rows, which it does not for a statement whose own commit fails.
         const Past now = connection->past();
         if (dqlite_counts_changes(handle_) != 0) dqlite_set_changes(connection->db_, 0, now.total_changes - now.changes);

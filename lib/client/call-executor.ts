@@ -4,7 +4,7 @@
  */
 import { queryChannel, type QueryTrace } from '../channels.js'
 import type { RowOptions } from '../codec/tuple.js'
-import { DqliteError, toldToCaller } from '../errors.js'
+import { doneInPart, type DqliteError, toldToCaller } from '../errors.js'
 import type { Calls } from './calls.js'
 import { nothingHappened, outcomeUnknown, type Deadline } from './deadline.js'
 import type { PreparedText, Session } from './session.js'
@@ -38,10 +38,6 @@ export function isPartial(error: DqliteError, { isSeveral, batchSize, sql = '' }
   if (isSeveral === true) return error.wire !== undefined
   return batchSize === undefined && error.code.startsWith('SQLITE_CONSTRAINT') && keepsRowsOnConflict(sql)
 }
-
-/** In SQLite's words alone, as with other drivers: programs read the constraint from them. */
-export const doneInPart = (error: DqliteError): DqliteError =>
-  new DqliteError(error.code, error.message, { cause: error, retry: 'unknown', wire: error.wire! })
 
 /** The error with the outcome that it has for this call. */
 export function withOutcome(error: DqliteError, call: Call): DqliteError {

@@ -103,7 +103,7 @@ export function mayBeSeveralStatements(sql: string): boolean {
   return /;[ \t\n\f\r]*[^ \t\n\f\r;]/.test(text.slice(behindBody))
 }
 
-/** OR FAIL keeps the rows before the one that is refused. A schema can say the same, which no text shows. */
+/** OR FAIL keeps the rows before the one that is refused. A schema can say the same, which only a member of ours tells. */
 export const keepsRowsOnConflict = (sql: string): boolean => /\b(?:insert|update)\s+or\s+fail\b/i.test(outline(sql))
 
 export function opensTransaction(sql: string): boolean {

@@ -10,7 +10,7 @@
  *                  └─ connection or leadership lost, time limit, abort ─► the server rolls back, nothing happened
  */
 import type { RowOptions } from '../codec/tuple.js'
-import { DqliteError, errorKinds, messageOf } from '../errors.js'
+import { doneInPart, DqliteError, errorKinds, messageOf } from '../errors.js'
 import { ownOptions } from '../options.js'
 import {
   batchIn,
@@ -20,7 +20,7 @@ import {
   type BatchOptions,
   type BatchResult,
 } from './batch-call.js'
-import { doneInPart, run, withOutcome, type Call, type Executor, type Lease, type Progress } from './call-executor.js'
+import { run, withOutcome, type Call, type Executor, type Lease, type Progress } from './call-executor.js'
 import type { CallOptions } from './call-options.js'
 import { Calls } from './calls.js'
 import type { Row } from './row-shape.js'

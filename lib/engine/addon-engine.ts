@@ -61,7 +61,7 @@ export interface NativeConnection {
   isReading(): boolean
   errorCode(): number
   errorMessage(): string
-  setPlainNulls(): void
+  serveOurClient(): void
   /** An empty column: the table itself. */
   hasName(table: string, column: string): boolean | undefined
   refuseQuotedTexts(): void

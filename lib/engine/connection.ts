@@ -298,10 +298,10 @@ export class Connection {
 
   /**
    * From now on rows say NULL in every column. Else one in a BOOLEAN column is false, and in a DATETIME column an empty
-   * text, as C dqlite's clients expect (client-protocol §4.4).
+   * text, as C dqlite's clients expect (client-protocol §4.4). And the code of an error may have `keptChanges` in it.
    */
-  setPlainNulls(): void {
-    this.#native.setPlainNulls()
+  serveOurClient(): void {
+    this.#native.serveOurClient()
   }
 
   /** The schema has this table, or this column of it. `undefined`: it is large, and not read yet. */

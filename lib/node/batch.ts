@@ -4,7 +4,7 @@
  * order; how one of them runs is the handle's business.
  */
 import { responseCodes, type BatchStatement } from '../codec/client-protocol.js'
-import { DqliteError, errorKinds } from '../errors.js'
+import { DqliteError, errorKinds, keptChanges } from '../errors.js'
 import type { DatabaseHandle } from './database-handle.js'
 import { failures } from './request-failures.js'
 import { type Responder, tell } from './responder.js'
@@ -172,7 +172,7 @@ export class Batch implements Responder {
       case 'begin':
         return this.#conclude(() => this.#client.failure(code, text))
       case 'statements':
-        return this.#refuse(() => this.#client.failure(code, which + text))
+        return this.#refuse(() => this.#client.failure(code & ~keptChanges, which + text))
       case 'commit':
         // SQLite may have kept the transaction open, e.g. for a deferred constraint.
         return this.#refuse(() => this.#client.failure(code, text))

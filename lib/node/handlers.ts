@@ -268,7 +268,7 @@ export class Handlers {
       return client.failure(errorKinds.BUSY.wire, 'a database for this connection is already open')
     client.handle = this.#executor.open(name, isAtFollower)
     const asks = (flags & asksForFeatures) !== 0n
-    if (asks) client.handle.connection.setPlainNulls()
+    if (asks) client.handle.connection.serveOurClient()
     if ((flags & refusesQuotedTexts) !== 0n) client.handle.connection.refuseQuotedTexts()
     client.answer(
       encodeResponse.db(0, asks ? knowsBatch | knowsPositions | (client.requestBytesMax & requestBytesMask) : 0),

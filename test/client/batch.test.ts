@@ -182,6 +182,39 @@ test('OR FAIL keeps the rows before the one that is refused, and does not say th
   }
 })
 
+test('nor does a FAIL that stands in the schema, on whichever way the write is made', async (t) => {
+  const db = await open(t)
+  await db.exec(`CREATE TABLE f (v UNIQUE ON CONFLICT FAIL, parent REFERENCES f (v) DEFERRABLE INITIALLY DEFERRED);
+    CREATE TRIGGER seven AFTER INSERT ON f WHEN new.v = 7 BEGIN SELECT RAISE(FAIL, 'no seven'); END;
+    CREATE TRIGGER eight AFTER INSERT ON f WHEN new.v = 8 BEGIN SELECT RAISE(ABORT, 'no eight'); END`)
+  const sql = 'INSERT INTO f (v) VALUES (1), (?)'
+  const fails = async (call: Promise<unknown>, code: string, rows: number, calls: Pick<Client, 'exec'> = db) => {
+    const error = await t.throwsAsync<DqliteError>(call)
+    t.is((await calls.exec('DELETE FROM f')).changes, rows)
+    t.like(error, { code, outcome: rows === 0 ? 'none' : 'unknown' })
+    return error
+  }
+  const [unique, trigger] = ['SQLITE_CONSTRAINT_UNIQUE', 'SQLITE_CONSTRAINT_TRIGGER']
+  t.like(await fails(db.exec(sql, [1]), unique, 1), { wire: 2067, message: 'UNIQUE constraint failed: f.v' })
+  await fails(db.exec(sql, [7]), trigger, 2)
+  await fails(db.query(`${sql} RETURNING v`, [1]), unique, 1)
+  await fails(db.exec('INSERT INTO f (v) VALUES (zeroblob(100000)), (1), (1)'), unique, 2) // by a worker
+  await db.transaction((tx) => fails(tx.exec(sql, [1]), unique, 1, tx))
+  await db.exec(sql, [2]) // from now on by the addon
+  await db.exec('DELETE FROM f')
+  await fails(db.exec(sql, [1]), unique, 1)
+
+  await fails(db.exec(sql, [8]), trigger, 0)
+  await fails(db.batch([[sql, [1]]]), unique, 0)
+  await fails(db.exec(sql, [1], { key: 'once' }), unique, 0)
+  await fails(
+    db.transaction((tx) => tx.exec(sql, [1])),
+    unique,
+    0,
+  )
+  await fails(db.exec('INSERT INTO f VALUES (zeroblob(100000), 5), (1, 1), (1, 1)'), 'SQLITE_CONSTRAINT_FOREIGNKEY', 0)
+})
+
 test('a call that fails after it has written has an unknown outcome, until its transaction is rolled back', async (t) => {
   const db = await open(t)
   const acts: ((calls: Pick<Client, 'exec' | 'query' | 'stream'>) => Promise<unknown>)[] = [
