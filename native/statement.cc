@@ -55,8 +55,6 @@ constexpr size_t kKeptValuesBytesMax = 4096;
 // After a trial that was given up: for its values, or its journal, it may be so each time, however quick it is.
 constexpr int kRunsWithoutTrial = 16;
 constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4;  // of what dqlite_look_at_program finds
-// Of a database with fewer pages the loop may give back all, in two milliseconds, or count their rows, in five.
-constexpr uint64_t kInlineStepPages = 8192;
 // SQLite looks at the budget only where it jumps, and fills a list for IN without: so many steps are 4,000 values, and take 4 ms.
 constexpr int kInlineStepsMax = 12000;
 
@@ -146,13 +144,15 @@ bool Statement::MayBeginAnew() {
 }
 
 bool Statement::may_have_long_step() const {
-  return (kind_ & (kDeletes | kCounts)) != 0 || dqlite_count_steps(handle_) > kInlineStepsMax;
+  // A query finds out by itself whether it has much to count, where values are short (sqlite/short_values.c).
+  const bool counts_blindly = (kind_ & kCounts) != 0 && (!read_only_ || connection_->has_extensions_);
+  return (kind_ & kDeletes) != 0 || counts_blindly || dqlite_count_steps(handle_) > kInlineStepsMax;
 }
 
 bool Statement::HasLongStep() {
   if (dqlite_count_steps(handle_) > kInlineStepsMax) return true;
   return may_have_long_step() && (LookAtProgram() & kLongStep) != 0 &&
-         connection_->database()->LivePages() > kInlineStepPages;
+         connection_->database()->LivePages() > DQLITE_INLINE_STEP_PAGES;
 }
 
 // Once for each program: after a change of the schema SQLite makes another, which may have triggers.

@@ -83,7 +83,7 @@ class Statement {
   // A read, too, of a virtual table in a transaction that has written: FTS5 may first write what it has kept in memory.
   bool MayWrite();
   // Goes through all pages of a table or an index in one step, which looks at no budget, and the database is large: DROP,
-  // DELETE without a condition, SELECT count(*). Or it has thousands of values, which is as one step.
+  // DELETE without a condition, count(*) in a write. Or it has thousands of values, which is as one step.
   bool HasLongStep();
   bool may_have_long_step() const;  // worth asking
 

@@ -490,7 +490,7 @@ export class Statement {
 
   /**
    * Goes through all pages of a table or an index in one step of SQLite's, which no budget can interrupt, and the database
-   * is large: DROP, DELETE without a condition, SELECT count(*). Or it has thousands of values.
+   * is large: DROP, DELETE without a condition, count(*) in a write. Or it has thousands of values.
    */
   get hasLongStep(): boolean {
     return this.#mayHaveLongStep && this.#native.hasLongStep()

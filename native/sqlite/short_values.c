@@ -135,6 +135,19 @@ static int DeleteFromTree(BtCursor* cursor, u8 flags) {
   return (sqlite3BtreeDelete)(cursor, flags);
 }
 
+// count(*) goes through all pages of a table or an index in one step. With two levels these are 700 at most.
+static int CountRows(sqlite3* db, BtCursor* cursor, i64* rows) {
+  if (dqlite_has_short_values(db)) {
+    int is_empty = 0;
+    const int rc = sqlite3BtreeFirst(cursor, &is_empty);
+    if (rc != SQLITE_OK) return rc;
+    if (cursor->iPage > 1 && btreePagecount(cursor->pBt) > DQLITE_INLINE_STEP_PAGES) return SQLITE_TOOBIG;
+    // A statement may have hundreds of them between two looks at the budget.
+    if (cursor->iPage > 0 && db->xProgress != 0 && db->xProgress(db->pProgressArg) != 0) return SQLITE_TOOBIG;
+  }
+  return (sqlite3BtreeCount)(db, cursor, rows);
+}
+
 // To look for a pattern in a text may take the product of their lengths, in one step. Above the first, hundreds of rows
 // are too many between two looks at the budget; above the second one call may take milliseconds.
 enum { DQLITE_COMPARISONS_UNTIMED = 1 << 12, DQLITE_COMPARISONS_MAX = 1 << 20 };

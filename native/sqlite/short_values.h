@@ -5,6 +5,9 @@
 extern "C" {
 #endif
 
+// Of a database with no more pages the loop may give back all, in two milliseconds, or count their rows, in five.
+enum { DQLITE_INLINE_STEP_PAGES = 8192 };
+
 // Why a statement leaves no trace if it is given up.
 enum dqlite_way_back {
   // It is a read, or a transaction of its own.

@@ -212,7 +212,11 @@ static int SelectTotals(struct Fts3Table* table, struct sqlite3_stmt** totals);
 #define DQLITE_DELETE_BtCursor (sqlite3BtreeDelete)(BtCursor
 #define DQLITE_DELETE_pC DeleteFromTree(pC
 #define DQLITE_DELETE_pCrsr DeleteFromTree(pCrsr
+#define sqlite3BtreeCount(...) DQLITE_COUNT_##__VA_ARGS__)
+#define DQLITE_COUNT_sqlite3 (sqlite3BtreeCount)(sqlite3
+#define DQLITE_COUNT_db CountRows(db
 struct BtCursor;
+static int CountRows(struct sqlite3* db, struct BtCursor* cursor, long long* rows);
 struct BtreePayload;
 static int InsertIntoTree(struct BtCursor* cursor, const struct BtreePayload* row, int flags, int seek_result);
 static int DeleteFromTree(struct BtCursor* cursor, unsigned char flags);

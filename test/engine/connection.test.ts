@@ -278,13 +278,7 @@ test('what goes through a large table in one step of SQLite is known before it r
     statement!.finalize()
     return answer
   }
-  const long = [
-    'DELETE FROM t',
-    'DROP TABLE t',
-    'DROP INDEX x',
-    'SELECT count(*) FROM t',
-    'INSERT INTO u(i) SELECT count(*) FROM t',
-  ]
+  const long = ['DELETE FROM t', 'DROP TABLE t', 'DROP INDEX x', 'INSERT INTO u(i) SELECT count(*) FROM t']
   for (const sql of long) t.false(hasLongStep(sql), sql)
   const insert = connection.prepare(Buffer.from('INSERT INTO u VALUES(1, zeroblob(40000000))')).statement!
   t.deepEqual(await insert.executeOnWorker(), { kind: 'done' })
@@ -299,6 +293,31 @@ test('what goes through a large table in one step of SQLite is known before it r
   ])
     t.false(hasLongStep(sql), sql)
   await engine.close()
+})
+
+test('a query counts a small table on the loop however large the database, and no large one', async (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(v); CREATE TABLE ballast(v)')
+  const counting = connection.prepare(Buffer.from('SELECT count(*) FROM t')).statement!
+  const outcomeAfter = async (write: string): Promise<string> => {
+    await execOnWorker(connection, write)
+    replicate(database)
+    t.false(counting.hasLongStep)
+    return counting.rows(new RowsBuffer()).kind
+  }
+  const pages = (limit: number): string => `INSERT INTO t SELECT zeroblob(3000) FROM (${count(limit)})`
+  t.is(await outcomeAfter(pages(1000)), 'done')
+  t.is(await outcomeAfter('INSERT INTO ballast VALUES(zeroblob(40000000))'), 'overBudget')
+  t.deepEqual(await queryOnWorker(connection, 'SELECT count(*) FROM t'), [[1000n]])
+  t.is(await outcomeAfter('DELETE FROM t'), 'done')
+  t.is(await outcomeAfter(pages(300)), 'done')
+  t.deepEqual(query(connection, 'SELECT count(*) FROM t'), [[300n]])
+
+  exec(connection, 'BEGIN; INSERT INTO ballast VALUES(1)')
+  t.is(await outcomeAfter(pages(1000)), 'overBudget')
+  t.deepEqual(await queryOnWorker(connection, 'SELECT count(*) FROM ballast'), [[2n]])
+  t.true(connection.inTransaction)
 })
 
 test('the statements of a turn share one budget, of which short ones need nothing', async (t) => {

@@ -69,15 +69,16 @@ test('it sees what is committed, not what a writer has in flight', async (t) => 
   t.is(await client.value(byId, 1), 'new')
 })
 
-test('the rows of a large database are not counted so: SQLite looks at no budget in that step', async (t) => {
+test('the rows of a large table are not counted so: SQLite looks at no budget in that step', async (t) => {
   const { server, client } = await start(t)
-  const counts = (): Promise<void> => client.value('SELECT count(*) FROM a').then((value) => void t.is(value, 2))
-  await counts()
-  t.is(await direct(server, counts), 1)
+  const counts = (rows: number) => async () => t.is(await client.value('SELECT count(*) FROM a'), rows)
+  await counts(2)()
   await client.exec('UPDATE a SET x = zeroblob(40000000) WHERE id = 1')
-  t.is(await direct(server, counts), 0)
-  t.is(await direct(server, async () => t.is(await client.value(byId, 2), 'two')), 0)
-  t.is(await direct(server, async () => t.is(await client.value(byId, 2), 'two')), 1)
+  t.is(await direct(server, counts(2)), 1)
+  await client.exec(
+    'WITH RECURSIVE n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n LIMIT 998) INSERT INTO a(x) SELECT zeroblob(3000) FROM n',
+  )
+  t.is(await direct(server, counts(1000)), 0)
 })
 
 test('prepared statements too; an id that means another statement now is asked anew', async (t) => {
