@@ -91,6 +91,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool lacked_schema() const { return lacked_schema_; }
   // Any thread, outside of a transaction. If it fails, the next statement does, and says why.
   void ReadSchema();
+  uint64_t ShapeOf(const char* sql) const { return StatementCosts::ShapeOf(slot_->name, sql); }
   const Error& error() const { return error_; }
   tuple::Buffer& rows() { return rows_; }
   vfs::Database* database() const { return slot_->database.get(); }

@@ -5,6 +5,8 @@
 #include <cstring>
 #include <utility>
 
+#include "crc32.h"
+
 namespace engine {
 
 namespace {
@@ -17,6 +19,12 @@ constexpr int kRestRequestsMin = 16, kRestRequestsMax = 1024;
 // So many in a row that have changed nothing, and so were made twice, and a write rests as well.
 constexpr int kVainWritesMax = 4;
 constexpr int kUnsharedRequests = 256;
+// Then all are forgotten: one new text in sixteen would be taken for one that comes again.
+constexpr unsigned kSeenTextsMax = 1024;
+
+// EXEC_SQL and QUERY_SQL (client-protocol §5): 0 database, uint64 · 8 text, with a NUL, in whole words · parameters.
+constexpr uint8_t kExecSqlType = 8, kQuerySqlType = 9;
+constexpr size_t kTextOffset = 8;
 
 }  // namespace
 
@@ -24,7 +32,8 @@ bool DirectRequests::Remember(uint8_t type, const uint8_t* beginning, size_t byt
                               std::shared_ptr<Statement> statement) {
   if (bytes > kBeginningBytesMax) return false;
   if (!statement->is_read_only() && !statement->changes_rows()) return false;
-  Remembered next{type, std::string(reinterpret_cast<const char*>(beginning), bytes), std::move(statement), nullptr};
+  const uint64_t shape = statement->Shape();
+  Remembered next{type, std::string(reinterpret_cast<const char*>(beginning), bytes), std::move(statement), shape, nullptr};
   next.begins = connection_->in_transaction();
   Remembered* place = Find(type, beginning, bytes);
   if (place != nullptr && place->beginning.size() == bytes) {
@@ -64,6 +73,16 @@ DirectRequests::Remembered* DirectRequests::Find(uint8_t type, const uint8_t* bo
   return nullptr;
 }
 
+DirectRequests::Remembered* DirectRequests::FindLike(uint8_t type, const char* sql) {
+  const uint64_t shape = connection_->ShapeOf(sql);
+  const auto is_like = [&](const Remembered& one) { return one.shape == shape && one.type == type; };
+  if (std::ranges::count_if(remembered_, is_like) < kLikeTextsMin) return nullptr;
+  const auto like = std::ranges::find_if(remembered_, [&](const Remembered& one) { return is_like(one) && !one.statement->is_finalized(); });
+  if (like == remembered_.end()) return nullptr;
+  std::rotate(remembered_.begin(), like, like + 1);
+  return remembered_.data();
+}
+
 // A request (client-protocol §3): 0 words of the body, uint32 · 4 type · 5 schema · 6 unused · 8 body.
 Answerer::Reply DirectRequests::Answer(const uint8_t* chunk, size_t size, Asker* asker) {
   if (size <= tuple::kHeaderBytes) return {};
@@ -80,27 +99,72 @@ Answerer::Reply DirectRequests::Answer(const Request& request, Asker* asker) {
   const bool is_in_view = scope_ == Scope::kView || transaction_.is_open();
   if (connection_->is_closed() || connection_->is_busy() || connection_->in_transaction() != is_in_view) return {};
   Remembered* place = Find(request.type, body, bytes);
-  if (place == nullptr || place->statement->is_finalized()) return {};
+  if (place == nullptr) return is_in_view ? Reply{} : AnswerNewText(request, asker);
+  if (place->statement->is_finalized()) return {};
   if (place->statement->is_boundary()) return bytes == place->beginning.size() ? BeginOrEnd(*place) : Reply{};
-  if (place->rest > 0) {
-    place->rest--;
-    return {};
-  }
-  if (is_in_view && place->statement->MayWrite()) return {};
-  if (place->statement->HasLongStep()) return {};  // now that the database is large
-  // A temporary table may have taken the place of the one that a write was for. Nothing of that is captured.
-  if (place->statement->is_read_only() ? permit_->until_ms == Permit::kNever : connection_->has_own_state()) return {};
-  if (permit_->paused_until_ms != Permit::kNever) {
-    if (permit_->now_ms() < permit_->paused_until_ms) return {};
-    permit_->paused_until_ms = Permit::kNever;
-  }
-
-  place->next_rest = std::max(place->next_rest - 1, kRestRequestsMin);
+  if (!IsWorthTrying(place) || (is_in_view && place->statement->MayWrite())) return {};
   const bool is_shared = !is_in_view && IsShared(place);
   const std::shared_ptr<Statement> statement = is_shared ? place->shared : place->statement;
   if (is_shared && statement->is_read_only() && !statement->connection()->HoldCommitted()) return {};
+  return Run(statement, request, place->beginning.size(), asker);
+}
+
+bool DirectRequests::IsWorthTrying(Remembered* place) {
+  if (place->rest > 0) {
+    place->rest--;
+    return false;
+  }
+  if (place->statement->HasLongStep()) return false;  // now that the database is large
+  // A temporary table may have taken the place of the one that a write was for. Nothing of that is captured.
+  if (place->statement->is_read_only() ? permit_->until_ms == Permit::kNever : connection_->has_own_state()) return false;
+  if (permit_->paused_until_ms != Permit::kNever) {
+    if (permit_->now_ms() < permit_->paused_until_ms) return false;
+    permit_->paused_until_ms = Permit::kNever;
+  }
+  place->next_rest = std::max(place->next_rest - 1, kRestRequestsMin);
+  return true;
+}
+
+// On the client's own connection. A shape is only a hint: it leaves much of a text out, and two may collide.
+Answerer::Reply DirectRequests::AnswerNewText(const Request& request, Asker* asker) {
+  const auto [body, bytes] = request.body;
+  if ((request.type != kExecSqlType && request.type != kQuerySqlType) || remembered_.size() < kLikeTextsMin) return {};
+  const uint64_t database = 0;
+  if (bytes <= kTextOffset || std::memcmp(body, &database, sizeof database) != 0) return {};
+  const char* const text = reinterpret_cast<const char*>(body + kTextOffset);
+  const size_t room = std::min(bytes, kBeginningBytesMax) - kTextOffset;
+  const std::string_view sql(text, strnlen(text, room));
+  if (sql.size() == room) return {};
+  Remembered* const like = FindLike(request.type, text);
+  // One that does come again is for JavaScript, which keeps it compiled.
+  if (like == nullptr || like->statement->is_boundary() || See(sql) || !IsWorthTrying(like)) return {};
+
+  if (!connection_->Compile(text, sql.size(), true, true)) return Leave(*like->statement, Outcome::kOverBudget);
+  size_t tail = 0;
+  const std::shared_ptr<Statement> statement = connection_->TakeCompiled(&tail);
+  if (statement == nullptr) return {};
+  const bool is_whole = sql.find_first_not_of(" \t\r\n;", tail) == sql.npos;
+  const bool is_like = like->statement->is_read_only() ? statement->is_read_only() : statement->changes_rows();
+  const bool wants_rows = request.type == kQuerySqlType;
+  if (!is_whole || !is_like || wants_rows != (statement->column_count() > 0) || !statement->is_cacheable() || statement->HasLongStep()) {
+    Rest(like);
+    return {};
+  }
+  return Run(statement, request, kTextOffset + (sql.size() + 8) / 8 * 8, asker);
+}
+
+bool DirectRequests::See(std::string_view sql) {
+  const size_t bit = Crc32(0, reinterpret_cast<const uint8_t*>(sql.data()), sql.size()) % seen_.size();
+  if (seen_[bit]) return true;
+  if (++seen_texts_ % kSeenTextsMax == 0) seen_.reset();
+  seen_.set(bit);
+  return false;
+}
+
+Answerer::Reply DirectRequests::Run(const std::shared_ptr<Statement>& statement, const Request& request, size_t parameters_offset,
+                                    Asker* asker) {
   uint32_t values = 0;
-  if (statement->Bind(body, bytes, place->beginning.size(), request.schema, 0, &values) != SQLITE_OK) return {};
+  if (statement->Bind(request.body.data, request.body.size, parameters_offset, request.schema, 0, &values) != SQLITE_OK) return {};
   if (values > static_cast<uint32_t>(statement->parameter_count())) return {};
   if (transaction_.is_open() && !transaction_.BeforeRead(statement.get())) return {};
   if (statement->is_read_only()) return Read(statement.get());
@@ -161,9 +225,12 @@ Answerer::Reply DirectRequests::Leave(const Statement& statement, Outcome outcom
   if (outcome == Outcome::kOverBudget) permit_->paused_until_ms = permit_->now_ms() + kPauseMs;
   // It may not be what it was, and would be made twice each time. Or these values were unusual, or the process had no processor.
   Remembered& place = remembered_.front();
-  if (outcome == Outcome::kPart || outcome == Outcome::kOverBudget || place.vain_writes == kVainWritesMax)
-    place.rest = std::exchange(place.next_rest, std::min(2 * place.next_rest, kRestRequestsMax));
+  if (outcome == Outcome::kPart || outcome == Outcome::kOverBudget || place.vain_writes == kVainWritesMax) Rest(&place);
   return {};
+}
+
+void DirectRequests::Rest(Remembered* place) {
+  place->rest = std::exchange(place->next_rest, std::min(2 * place->next_rest, kRestRequestsMax));
 }
 
 }  // namespace engine

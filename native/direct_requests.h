@@ -2,16 +2,20 @@
 // message, and its writes of one statement, are remembered by how their requests began; the next such request is answered
 // here. Whatever is not as it was then (a larger result, an error, no lease) is left to JavaScript, which begins anew: what
 // nobody has seen, and has changed nothing, leaves no trace. But for an error that ends a transaction: JavaScript looks for that.
+// Some programs write their values into the text, which then never comes again: when many of one shape have been remembered, further
+// ones are compiled here, for one use.
 //
 // Knows the header of a request and that its parameters follow what names the statement. Does not know sockets, nor what
 // makes a read linearizable and a write durable: JavaScript says until when answers may leave, and who may write.
 #pragma once
 
+#include <bitset>
 #include <cstddef>
 #include <cstdint>
 #include <limits>
 #include <memory>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "answerer.h"
@@ -42,6 +46,9 @@ class DirectRequests final : public Answerer {
   static constexpr size_t kRememberedMax = 256;
   // A longer beginning (a long SQL text) is not worth comparing.
   static constexpr size_t kBeginningBytesMax = 4096;
+
+  // So many remembered texts of one shape, and its values are taken to stand in the text.
+  static constexpr int kLikeTextsMin = 8;
 
   // `shared`: nullptr if clients share no connections.
   DirectRequests(std::shared_ptr<Connection> connection, std::shared_ptr<SharedConnections> shared,
@@ -75,6 +82,7 @@ class DirectRequests final : public Answerer {
     uint8_t type;
     std::string beginning;
     std::shared_ptr<Statement> statement;
+    uint64_t shape;                     // of `statement`
     std::shared_ptr<Statement> shared;  // the same on a shared connection; nullptr: there is none
     bool begins = false;                // a transaction, if it is a boundary of one
     int unshared = 0;                   // requests until one is asked for: a place may have become free
@@ -85,18 +93,27 @@ class DirectRequests final : public Answerer {
 
   // Nothing, or the place of what `body` begins with; the one used last is the first that is looked at.
   Remembered* Find(uint8_t type, const uint8_t* body, size_t bytes);
+  // The same, of one that differs from this text only in its values, if there are many such.
+  Remembered* FindLike(uint8_t type, const char* sql);
+  bool IsWorthTrying(Remembered* place);
   bool IsShared(Remembered* place);  // now
+  Reply AnswerNewText(const Request& request, Asker* asker);
+  bool See(std::string_view sql);  // true: probably not for the first time
+  Reply Run(const std::shared_ptr<Statement>& statement, const Request& request, size_t parameters_offset, Asker* asker);
   Reply Read(Statement* statement);
   Reply Write(const std::shared_ptr<Statement>& statement, Asker* asker);
   Reply BeginOrEnd(const Remembered& boundary);
   // It was not answered: is it worth trying again?
   Reply Leave(const Statement& statement, Outcome outcome);
+  static void Rest(Remembered* place);
 
   const std::shared_ptr<Connection> connection_;
   const std::shared_ptr<SharedConnections> shared_;
   const std::shared_ptr<DirectWrites> writes_;
   const std::shared_ptr<Permit> permit_;
   std::vector<Remembered> remembered_;
+  std::bitset<16384> seen_;  // by the checksums of new texts
+  unsigned seen_texts_ = 0;
   Scope scope_ = Scope::kOutside;
   DirectTransaction transaction_{permit_->now_ms};
   uint8_t result_[tuple::kHeaderBytes + Connection::kResultBytes] = {Connection::kResultBytes / 8, 0, 0, 0, tuple::kResultType};

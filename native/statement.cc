@@ -109,7 +109,7 @@ bool Statement::WritesWithRows() const {
 }
 
 uint64_t Statement::Shape() {
-  if (shape_ == 0) shape_ = StatementCosts::ShapeOf(connection_->slot_->name, sql());
+  if (shape_ == 0) shape_ = connection_->ShapeOf(sql());
   return shape_;
 }
 

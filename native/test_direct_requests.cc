@@ -403,3 +403,37 @@ TEST(ASharedConnectionIsClosedWhileItsSchemaIsReadOrWaitsForThat) {
     CHECK(SqlMegabytes(node) == before && node->is_idle());
   }
 }
+
+TEST(ANewTextIsReadWithinItsRequestAndLeavesNoStatement) {
+  TestNode node(256u << 20, 1000);
+  auto connection = node.Connect();
+  auto permit = std::make_shared<engine::Permit>();
+  permit->until_ms = std::numeric_limits<double>::infinity();
+  engine::DirectRequests reads(connection, nullptr, std::make_shared<engine::DirectWrites>(), permit);
+  const auto text = [](int n) { return "SELECT " + std::to_string(n) + " + ?, count(*) FROM sqlite_stmt"; };
+  const auto beginning = [](const std::string& sql) { return std::string(8, 0) + sql + std::string(8 - sql.size() % 8, 0); };
+  for (int n = 0; n < engine::DirectRequests::kLikeTextsMin; n++) {
+    const std::string bytes = beginning(text(n));
+    CHECK(reads.Remember(9, reinterpret_cast<const uint8_t*>(bytes.data()), bytes.size(), Prepare(*connection, text(n))));
+  }
+  Client nobody;
+  const auto answer = [&](const std::vector<uint8_t>& request, size_t bytes) {
+    const std::vector<uint8_t> body(request.begin() + 8, request.begin() + static_cast<ptrdiff_t>(bytes));  // for the sanitizer
+    if (reads.Answer({request[4], 0, {body.data(), body.size()}}, &nobody).when != When::kNow) return std::string("nothing");
+    std::string rows;
+    FormatRows(connection->rows(), &rows);
+    return rows;
+  };
+  const auto whole = [&](const std::vector<uint8_t>& request) { return answer(request, request.size()); };
+  // With each padding. Its own statement is the ninth.
+  for (int n = 10; n < 1'000'000'000; n *= 10) CHECK(whole(Request(9, beginning(text(n)), 1)) == std::to_string(n + 1) + "|9\n");
+
+  std::vector<uint8_t> request = Request(9, beginning(text(11)), 1);
+  for (size_t bytes = 8; bytes < request.size() - 16; bytes += 8) CHECK(answer(request, bytes) == "nothing");
+  request[8] = 1;  // another database
+  CHECK(whole(request) == "nothing");
+  CHECK(whole(Request(8, beginning(text(12)), 1)) == "nothing");
+  CHECK(whole(Request(9, beginning(text(13) + std::string(engine::DirectRequests::kBeginningBytesMax, ' ')), 1)) == "nothing");
+  permit->until_ms = 1;
+  CHECK(whole(Request(9, beginning(text(14)), 1)) == "nothing");
+}

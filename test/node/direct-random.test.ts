@@ -108,6 +108,11 @@ const stepsOfReaders = fc
     return [...habit, ...steps.map((step) => (step.value < 2 ? step : next(step.client, step.value)))]
   })
 
+/** Of a program that writes its values into the text, and a new comment. */
+const stepsOfNewTexts = someSteps.map((steps) =>
+  [...steps, ...steps].map((step, i) => ({ ...step, sql: `${step.sql.replace(/\?1?/g, `${step.value}`)} /* ${i} */` })),
+)
+
 /** More than the 4 KiB of a first message, of a query that comes again and of a new one: few runs get so far by chance. */
 const longResult: Step[] = [
   'SELECT * FROM b',
@@ -136,6 +141,7 @@ async function wholeAnswer(wire: WireClient): Promise<string> {
 }
 
 let directCommits = 0
+let directNewTexts = 0
 
 async function answers(server: TestServer, steps: readonly Step[]): Promise<string[]> {
   // With busyTimeoutMs 0 a lane foretells nothing. These know readers, and no writers, whose reservations would bring time in.
@@ -153,6 +159,7 @@ async function answers(server: TestServer, steps: readonly Step[]): Promise<stri
     else wire.requestExec(sql, ...values)
     all.push(`${client} ${asksForRows ? 'rows' : 'result'} ${sql} ${value}: ${await wholeAnswer(wire)}`)
     if (sql === 'COMMIT') directCommits += server.engine.directRequests - before
+    if (sql.endsWith('*/')) directNewTexts += server.engine.directRequests - before
   }
   return all
 }
@@ -160,7 +167,7 @@ async function answers(server: TestServer, steps: readonly Step[]): Promise<stri
 test('whatever three clients do, nobody can tell which requests needed no JavaScript', async (t) => {
   let direct = 0
   await fc.assert(
-    fc.asyncProperty(fc.oneof(someSteps, stepsOfReaders), fc.boolean(), async (steps, isStream) => {
+    fc.asyncProperty(fc.oneof(someSteps, stepsOfReaders, stepsOfNewTexts), fc.boolean(), async (steps, isStream) => {
       const limits = { busyTimeoutMs: 0 }
       const wireOf = (socket: Socket): Socket => socket
       const one = await startServer(limits, {}, isStream ? { wireOf } : {})
@@ -187,4 +194,5 @@ test('whatever three clients do, nobody can tell which requests needed no JavaSc
   )
   t.true(direct > 100, `${direct} direct requests`)
   t.true(directCommits > 20, `${directCommits} direct transactions`)
+  t.true(directNewTexts > 100, `${directNewTexts} direct requests with new texts`)
 })

@@ -68,6 +68,43 @@ test('also with blanks and comments behind its semicolon, and not with more than
   t.is(await client.value('SELECT count(*) FROM a'), 0)
 })
 
+test('texts that differ only in their values need no JavaScript once there were eight, but for one that comes again', async (t) => {
+  const { server, client } = await start(t)
+  const text = (x: number): string => `INSERT INTO a(x) VALUES(${x} + ifnull(?, 0))`
+  const counts: number[] = []
+  for (let x = 1; x <= 10; x++) counts.push(await direct(server, () => client.exec(text(x))))
+  for (const more of [100, 200]) counts.push(await direct(server, () => client.exec(text(10), more)))
+  t.is(counts.join(''), '000000001101')
+
+  server.replicator.auto = false
+  const before = server.engine.directRequests
+  client.requestExec(text(11), 300)
+  await until(() => server.engine.directRequests > before)
+  const other = await WireClient.open(server)
+  t.is(await other.value('SELECT max(x) FROM a'), 210)
+  server.replicator.commit(server.replicator.lastIndex)
+  t.is(await client.answer(), '13/1')
+  t.is(await other.value('SELECT max(x) FROM a'), 311)
+})
+
+test('a new text that only begins as the others did is not taken for one of them', async (t) => {
+  const preamble = `/*${' '.repeat(2100)}*/` // all that makes their shape
+  for (const [sql, answer, left] of [
+    ['DELETE FROM a WHERE x = 1; DELETE FROM a', '8/7', 0],
+    ['DELETE FROM a RETURNING x', '1 rows yielded when none expected for EXEC request', 8],
+    ['SELECT 1', '1 rows yielded when none expected for EXEC request', 8],
+    ['DELETE FROM nowhere', '1 no such table: nowhere', 8],
+    ['BEGIN', '8/1', 8],
+    ['CREATE TABLE b AS SELECT * FROM a', '8/1', 8],
+    ['', '8/1', 8],
+  ] as const) {
+    const { server, client } = await start(t)
+    for (let x = 1; x <= 8; x++) await client.exec(`${preamble} INSERT INTO a(x) VALUES(${x})`)
+    t.is(await direct(server, async () => t.is(await client.exec(preamble + sql), answer, sql)), 0, sql)
+    t.is(await client.value('SELECT count(*) FROM a'), left)
+  }
+})
+
 test('its answer waits for its entry, in order, and what the client sends meanwhile waits for its answer', async (t) => {
   const { server, client } = await start(t)
   await client.exec(insert, 1)
