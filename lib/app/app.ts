@@ -231,6 +231,7 @@ export class App extends EventEmitter<AppEvents> {
             // It still answers clients: the leader would count on its vote, and not replace it.
             each.#failure = `the member takes no part any more: ${error.code}`
             each.node.declineRoles(each.#failure)
+            each.#ready.release(error)
             each.#announce('failure', error)
           }),
         onEvent: (event) => tell((each) => each.#onNodeEvent(event)),
@@ -285,7 +286,7 @@ export class App extends EventEmitter<AppEvents> {
   /**
    * Resolves once this member belongs to the cluster and has its role. The app keeps trying for ever, and says by
    * `warning` what stands in the way; `timeoutMs` (default: none) and `signal` end only the waiting, with TIMEOUT or
-   * ABORTED. Rejects with CLOSED when the app is closed first.
+   * ABORTED. Rejects with CLOSED when the app is closed first, and with the error of the event `failure` when that comes first.
    */
   async ready(options: CallOptions = {}): Promise<void> {
     refuseUnknown('ready', options, callOptionNames)
