@@ -123,21 +123,24 @@ std::shared_ptr<Database> Restore::Finish(const char** error) {
   else if (bytes_ == 0 || bytes_ % kPageBytes != 0) *error = "not a whole number of pages";
   if (*error != nullptr) return nullptr;
   uint32_t pages = static_cast<uint32_t>(bytes_ / kPageBytes);
-  uint8_t header[100];
+  constexpr uint8_t kEmptyLeaf[] = {0x0d, 0, 0, 0, 0};  // of a table: no free block, no cell
+  uint8_t header[100 + sizeof kEmptyLeaf];
   database_->store_->Read(database_->main_.Get(1), 0, sizeof header, header);
   if (std::memcmp(header, kFileBeginning.data(), kFileBeginning.size()) != 0) {
     *error = "page 1 is not that of an SQLite database in WAL mode with pages of 4096 bytes";
     return nullptr;
   }
   // Page 1 has the size (raft-wire §5.2). With pages behind that a leader would keep them, and its followers would not.
-  const uint32_t stated = wal::GetBigEndian32(header + 28);
-  const bool is_valid = stated > 0 && std::memcmp(header + 24, header + 92, 4) == 0;  // SQLite's file format, §1.3.7
+  // No size and no schema: it was deleted, and C 1.11 has kept its pages.
+  const bool is_deleted = wal::GetBigEndian32(header + 28) == 0 && std::memcmp(header + 100, kEmptyLeaf, sizeof kEmptyLeaf) == 0;
+  const uint32_t stated = is_deleted ? 1 : wal::GetBigEndian32(header + 28);
+  const bool is_valid = is_deleted || (stated > 0 && std::memcmp(header + 24, header + 92, 4) == 0);  // SQLite's file format, §1.3.7
   if (is_valid && stated < pages) {
     pages = stated;
     database_->main_.CutAbove(pages, &database_->unused_);
     checksum_.Apply({pages, {}});
   }
-  if (stated != pages) checksum_.Forget();  // as of a deleted database that C 1.11 has kept
+  if (stated != pages) checksum_.Forget();
   database_->main_pages_ = pages;
   IndexHeader index = database_->spec_;
   index.pages = pages;

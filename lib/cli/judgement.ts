@@ -339,6 +339,7 @@ function saying(server: Server, answers: readonly Answer[]): string {
   if (answer === undefined) return 'was not asked'
   if (answer.problem !== undefined) return answer.problem
   if (!isFrom(server, answer)) return `this address leads to another node, with id ${answer.figures?.id}`
+  if (answer.figures?.divergedAt !== undefined) return "takes no part: its data differ from its leader's"
   if (answer.figures?.disk === 'failed') return 'takes no part: its disk has failed'
   if (onlyStandsStill(answer.figures)) {
     const seconds = Math.floor((answer.figures?.diskWaitMs ?? 0) / 1000)

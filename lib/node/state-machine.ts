@@ -231,7 +231,7 @@ export class StateMachine {
     return sum.toString(16).padStart(12, '0')
   }
 
-  /** Replaces everything by the content of a snapshot. Databases that it does not name are dropped. */
+  /** Replaces everything by the content of a snapshot. Databases that it does not name are dropped, and deleted ones that C 1.11 has kept. */
   async restore(content: AsyncIterable<Uint8Array>): Promise<void> {
     await this.readers.dismiss()
     const decoder = new ContentDecoder()
@@ -260,7 +260,8 @@ export class StateMachine {
         })
       throw cause
     }
-    for (const database of this.#engine.databases()) if (!restored.has(database.name)) this.#engine.drop(database.name)
+    for (const { name, isDeleted } of this.#engine.databases())
+      if (isDeleted || !restored.has(name)) this.#engine.drop(name)
   }
 }
 

@@ -322,16 +322,23 @@ const refetching = ({ files }: RefetchPlan): string =>
   `set ${files.length} files of the log and of snapshots aside (${corruptPrefix}…), so that the next start fetches them from the other members`
 
 function judgeDiverged(index: Index, plan: RefetchPlan | RefetchObstacle): Judgement {
-  const ofLeader =
-    'because' in plan
-      ? `It cannot fetch the leader's, because ${plan.because}. If files were mixed up here, put the right ones back, and delete ${divergedName(index)}.`
-      : "If the leader's are to count: --repair, then start this member."
+  const recovery = `stop all members, and run dqlite recover --force here, which gives up the entries from ${index} on`
+  if ('because' in plan)
+    return {
+      verdict: 'diverged',
+      advice:
+        `${sayDivergence(index)}. It cannot fetch other data, because ${plan.because}. If files were mixed up here, put the right ones back, ` +
+        `and delete ${divergedName(index)}. To go on with what dqlite inspect shows here: copy the directory, ${recovery}.`,
+      repair: undefined,
+    }
   return {
     verdict: 'diverged',
     advice:
-      `${sayDivergence(index)}. Each may have acknowledged writes that the other lacks: dqlite inspect counts the rows of both. ${ofLeader} ` +
-      `If those here are to count: back the leader's up, stop all members, and run dqlite recover --force here, which gives up the entries from ${index} on.`,
-    repair: 'because' in plan ? undefined : refetching(plan),
+      `${sayDivergence(index)}. Each may have acknowledged writes that the other lacks: dqlite inspect counts the rows of both. ` +
+      `If the leader's are to count: --repair, then start this member, which fetches from whoever leads then. Should it stop at this entry ` +
+      `again though that same member has led, its log does not give its data: stop all, and run dqlite recover there. ` +
+      `If those here are to count: back the leader's up, ${recovery}.`,
+    repair: refetching(plan),
   }
 }
 

@@ -5,7 +5,7 @@
  */
 import path from 'node:path'
 import { closedSegmentName, divergedName, parseFileName } from '../codec/data-directory.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import type { Index } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { type Disk, diskFailed, readWhole, writeNew } from './disk.js'
@@ -13,9 +13,22 @@ import type { FoundLog } from './found-log.js'
 import { Repair } from './repair.js'
 import { cutSegment } from './segment.js'
 
-export async function markDiverged(disk: Disk, dir: string, index: Index): Promise<void> {
-  await (await disk.open(path.join(dir, divergedName(index)), 'create')).close()
-  await disk.syncDirectory(dir)
+interface Place {
+  readonly disk: Disk
+  readonly dir: string
+  readonly onWarning: (text: string) => void
+}
+
+/** Never rejects: without the file the next start comes as far as this one. */
+export async function markDiverged({ disk, dir, onWarning }: Place, index: Index): Promise<void> {
+  const file = path.join(dir, divergedName(index))
+  try {
+    await (await disk.open(file, 'create')).close()
+    await disk.syncDirectory(dir)
+  } catch (cause) {
+    const remedy = 'make that empty file yourself, or dqlite doctor and recover will not know that the data differ'
+    onWarning(`cannot create ${file} (${messageOf(cause)}): ${remedy}`)
+  }
 }
 
 /** The first entry of `log` that is known not to fit. Notes that the files which no longer count are to go. */
@@ -34,6 +47,9 @@ export const sayDivergence = (index: Index): string =>
   `Entry ${index} was written by a leader with other data than this member has, and would have damaged them. Either of the two was ` +
   'put back to an old copy or a snapshot of its machine, or has files or memory that are damaged'
 
+export const sayUnfit = (dir: string, index: Index): string =>
+  `${dir} cannot keep its entries from ${index} on: they were written on other data than it has`
+
 /** What a member says when it stops, and at each start from then on. */
 export const diverged = (dir: string, index: Index, cause?: DqliteError): DqliteError =>
   new DqliteError(
@@ -47,11 +63,7 @@ export const diverged = (dir: string, index: Index, cause?: DqliteError): Dqlite
  * Sets the entries from `index` on aside, as a truncation would delete them: at every moment the files are a contiguous log
  * (disk-format §4.6). All segments are closed.
  */
-export async function cutBefore(
-  place: { readonly disk: Disk; readonly dir: string; readonly onWarning: (text: string) => void },
-  { segments }: FoundLog,
-  index: Index,
-): Promise<void> {
+export async function cutBefore(place: Place, { segments }: FoundLog, index: Index): Promise<void> {
   const { disk, dir } = place
   const going = segments.filter(({ last }) => last >= index)
   const keeper = going.find(({ first }) => first < index)

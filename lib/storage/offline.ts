@@ -34,7 +34,7 @@ import { crc32 } from './addon-storage.js'
 import { ofSeveralClusters } from './cluster-mark.js'
 import { refuseForeign } from './diagnosis.js'
 import { type Disk, NodeDisk, blockBytes, diskFailed, writeNew } from './disk.js'
-import { cutBefore } from './divergence.js'
+import { cutBefore, sayUnfit } from './divergence.js'
 import { type Log, highestTerm, lastOf, newestConfiguration } from './found-log.js'
 import { DiskMetadataStore } from './metadata-store.js'
 import { whyStrangers } from './kinship.js'
@@ -136,6 +136,8 @@ export async function readSurvivor(dir: string, options: OfflineOptions = {}): P
     )
   if (forgotten !== undefined)
     options.onWarning?.(`${sayLoss(dir, forgotten)}: recover a member that has them, if there is one. ${lastCopyHint}`)
+  if (findings.divergedAt !== undefined)
+    options.onWarning?.(`${sayUnfit(dir, findings.divergedAt)}, and a recovery gives them up`)
   const [last, led] = [lastOf(findings), lastOf(beforeRecovery(findings))]
   if (led.index < last.index)
     options.onWarning?.(
@@ -253,8 +255,7 @@ function* objectionsTo(
   { isCompared = true, onWarning }: RecoverOptions,
 ): Generator<string> {
   const last = lastOf(beforeRecovery(findings))
-  if (findings.divergedAt !== undefined)
-    yield `${dir} cannot keep its entries from ${findings.divergedAt} on: they were written on other data than it has`
+  if (findings.divergedAt !== undefined) yield sayUnfit(dir, findings.divergedAt)
   for (const other of others) {
     const { name, last: end, log } = other
     const why = whyPreferred(other, dir, findings)

@@ -233,8 +233,7 @@ function openStores(parts: {
     cluster,
     leftOut,
     markDiverged: (index, cause) => {
-      // Without it the next start comes as far as this one.
-      marking = tidy(`note in ${dir} that its member has diverged`, markDiverged(disk, dir, index), onWarning)
+      marking = markDiverged({ disk, dir, onWarning }, index)
       return diverged(dir, index, cause)
     },
     // In place: who was given `restored` keeps it as long as the node lives.

@@ -1,16 +1,21 @@
 /** Members whose logs have the same indexes and terms, and other entries (decision 47): what they say, and both ways out. */
 import test, { type ExecutionContext } from 'ava'
-import { cpSync, readdirSync, rmSync } from 'node:fs'
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { connect } from '../../lib/client/client.js'
+import { encodeContentHeader, encodeDatabaseHeader } from '../../lib/codec/data-directory.js'
+import { Engine } from '../../lib/engine/database.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { inspect } from '../../lib/node/inspection.js'
 import { Node } from '../../lib/node/node.js'
+import { StateMachine } from '../../lib/node/state-machine.js'
 import type { Role } from '../../lib/raft/types.js'
 import { diagnoseDirectory, repairDirectory } from '../../lib/storage/diagnosis.js'
 import { recover } from '../../lib/storage/offline.js'
-import { freeAddresses } from '../app/support.js'
+import { freeAddresses, openApp } from '../app/support.js'
 import { dqlite } from '../support/command.js'
+import { exec, imageOf, replicate } from '../support/engine.js'
+import { inChunks } from '../support/snapshot-content.js'
 import { smallReserve, temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
 
@@ -24,12 +29,19 @@ async function reverted(t: ExecutionContext) {
   const addressOf = (id: number): string => addresses[id - 1]!
   const dirOf = (id: number): string => path.join(root, String(id))
   const failures = new Map<number, DqliteError>()
+  const warnings: string[] = []
   const nodes = new Map<number, Node>()
   const start = async (...ids: number[]): Promise<void> => {
     for (const id of ids) {
       const onFailure = (error: DqliteError): void => void failures.set(id, error)
       const place = { id, address: addressOf(id), dir: dirOf(id) }
-      const node = await Node.start({ ...place, networkLatencyNs: 40_000_000, limits: smallReserve, onFailure })
+      const node = await Node.start({
+        ...place,
+        networkLatencyNs: 40_000_000,
+        limits: smallReserve,
+        onFailure,
+        onWarning: (text) => void warnings.push(text),
+      })
       t.teardown(() => node.close())
       nodes.set(id, node)
     }
@@ -69,7 +81,7 @@ async function reverted(t: ExecutionContext) {
   await start(2, 3)
   await hasCaughtUp([2, 3])
   const assign = (id: number, role: Role) => withClient((client) => client.assign(id, role))
-  return { nodes, failures, start, stop, hasCaughtUp, withClient, write, rows, assign, addressOf, dirOf }
+  return { nodes, failures, warnings, start, stop, hasCaughtUp, withClient, write, rows, assign, addressOf, dirOf }
 }
 
 const marksIn = (dir: string): string[] => readdirSync(dir).filter((name) => name.includes('diverged'))
@@ -110,10 +122,12 @@ test("after the doctor's repair the member has the leader's data, and its own ar
   const { nodes, failures, start, stop, hasCaughtUp, write, addressOf, dirOf } = await reverted(t)
   await write('next')
   await until(() => failures.has(3))
-  t.regex((await dqlite('doctor', '-s', addressOf(1))).stdout, /has stopped at entry \d+, which was written on other/)
+  const { stdout: report } = await dqlite('doctor', '-s', addressOf(1))
+  t.regex(report, /takes no part: its data differ[^]*has stopped at entry \d+, which was written on other/)
   await stop(3)
   const { status, stdout } = await dqlite('doctor', dirOf(3))
   t.is(status, 2)
+  t.regex((await dqlite('last-entry', '--dir', dirOf(3))).stderr, /cannot keep its entries from \d+ on/)
   t.regex(stdout, /\ndiverged: .*--repair, then start.*recover --force.*\n--repair would set \d+ files/)
 
   t.regex((await repairDirectory(dirOf(3)))!, /^set \d+ files aside/)
@@ -165,4 +179,62 @@ test('or it keeps its own by a recovery, which has to be forced', async (t) => {
   await start(1)
   await write('last')
   t.deepEqual(await rows(), ['kept', 'last'])
+})
+
+test('a member that cannot leave its mark says how to make it', async (t) => {
+  const { nodes, failures, warnings, stop, write, dirOf } = await reverted(t)
+  const mark = path.join(dirOf(3), `dqlite-diverged-${nodes.get(1)!.status.lastIndex + 1}`)
+  mkdirSync(mark) // in its way
+  await write('next')
+  await until(() => failures.has(3))
+  await stop(3)
+  t.true(warnings.some((text) => text.includes(mark) && text.includes('make that empty file')))
+  rmSync(mark, { recursive: true })
+  writeFileSync(mark, '')
+  t.is((await diagnoseDirectory(dirOf(3))).verdict, 'diverged')
+})
+
+/** An only member that has a snapshot with this row, and one entry behind that. */
+async function loneMember(t: ExecutionContext, row: string) {
+  const [address] = await freeAddresses(1)
+  const options = { dir: temporaryDirectory(t), address: address!, limits: { snapshotThreshold: 10 } }
+  const app = await openApp(t, options)
+  const db = app.db('db')
+  await db.exec(`CREATE TABLE t (v); CREATE TABLE u AS SELECT '${row}' AS v`)
+  while (app.node.status.lastIndex < 10) await db.exec('INSERT INTO t VALUES (1)')
+  await until(() => app.node.metrics().snapshotsTaken === 1)
+  await db.exec('INSERT INTO t VALUES (2)')
+  await app.close()
+  const name = readdirSync(options.dir).find((each) => /^snapshot[-\d]+$/.test(each))!
+  return { options, snapshot: path.join(options.dir, name) }
+}
+
+test("an only member with another's snapshot is never ready, says why, and goes on with its own", async (t) => {
+  const [{ options, snapshot }, twin] = await Promise.all([loneMember(t, 'own'), loneMember(t, 'other')])
+  const own = readFileSync(snapshot)
+  cpSync(twin.snapshot, snapshot)
+  const app = await openApp(t, options)
+  await t.throwsAsync(app.ready(), { code: 'DATA_DIVERGED' })
+  await app.close()
+  t.regex((await diagnoseDirectory(options.dir)).advice, /cannot fetch other data.*put the right ones back/)
+
+  writeFileSync(snapshot, own)
+  rmSync(path.join(options.dir, marksIn(options.dir)[0]!))
+  t.deepEqual([...(await (await openApp(t, options)).db('db').query('SELECT v FROM u'))], [{ v: 'own' }])
+})
+
+test('the pages that C 1.11 keeps of a deleted database are no difference', async (t) => {
+  const [leader, follower] = [0, 1].map(() => Engine.create({ statementBudgetMs: 10_000 })) as [Engine, Engine]
+  t.teardown(() => Promise.all([leader.close(), follower.close()]))
+  const database = leader.database('db')
+  const connection = database.connect()
+  exec(connection, 'CREATE TABLE t (v); INSERT INTO t VALUES (zeroblob(30000))')
+  replicate(database)
+  const kept = imageOf(database)
+  exec(connection, 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT')
+  kept.set(database.takeCaptured()!.subarray(-4096))
+
+  const content = Buffer.concat([encodeContentHeader(1), encodeDatabaseHeader('db', kept.length, 0), kept])
+  await new StateMachine(follower, { checkpointFrames: 1000 }).restore(inChunks(content, 5000))
+  t.is(follower.find('db'), undefined)
 })
