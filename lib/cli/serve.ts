@@ -182,6 +182,17 @@ function exposeCollector(): void {
   globalThis.gc = runInNewContext('gc') as typeof globalThis.gc
 }
 
+/**
+ * V8 compiles a function when it is first called, and forgets what is not called for long. For a follower that is all a leader does, and
+ * clients would wait for it when it takes over: a quarter of that time. This costs 2 MB.
+ */
+async function compiledAtOnce<T>(load: () => Promise<T>): Promise<T> {
+  for (const flag of ['--no-flush-bytecode', '--no-lazy']) v8.setFlagsFromString(flag)
+  const loaded = await load()
+  v8.setFlagsFromString('--lazy')
+  return loaded
+}
+
 /** Listens at once, so that a taken port is refused before the node starts. */
 async function listenForMetrics(address: string): Promise<MetricsServer> {
   const where = parseAddress(address)
@@ -223,7 +234,7 @@ export async function serve(flags: ServeFlags): Promise<void> {
   const failed = new Promise<DqliteError>((resolve) => (fail = resolve))
 
   // Half of the start of a process, for which neither a wrong flag waits nor a command that needs only `whenAskedToEnd`.
-  const { Node } = await import('../node/node.js')
+  const { Node } = await compiledAtOnce(() => import('../node/node.js'))
   const metrics = flags.metrics === undefined ? undefined : await listenForMetrics(flags.metrics)
   const created = await makeDirectory(options.dir)
   let node: Node | undefined
