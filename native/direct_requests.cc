@@ -73,14 +73,12 @@ DirectRequests::Remembered* DirectRequests::Find(uint8_t type, const uint8_t* bo
   return nullptr;
 }
 
-DirectRequests::Remembered* DirectRequests::FindLike(uint8_t type, const char* sql) {
-  const uint64_t shape = connection_->ShapeOf(sql);
-  const auto is_like = [&](const Remembered& one) { return one.shape == shape && one.type == type; };
-  if (std::ranges::count_if(remembered_, is_like) < kLikeTextsMin) return nullptr;
-  const auto like = std::ranges::find_if(remembered_, [&](const Remembered& one) { return is_like(one) && !one.statement->is_finalized(); });
-  if (like == remembered_.end()) return nullptr;
-  std::rotate(remembered_.begin(), like, like + 1);
-  return remembered_.data();
+Statement* DirectRequests::FindLike(uint8_t type, uint64_t shape) const {
+  int count = 0;
+  for (const Remembered& one : remembered_) {
+    if (one.shape == shape && one.type == type && !one.statement->is_finalized() && ++count == kLikeTextsMin) return one.statement.get();
+  }
+  return nullptr;
 }
 
 // A request (client-protocol §3): 0 words of the body, uint32 · 4 type · 5 schema · 6 unused · 8 body.
@@ -102,26 +100,26 @@ Answerer::Reply DirectRequests::Answer(const Request& request, Asker* asker) {
   if (place == nullptr) return is_in_view ? Reply{} : AnswerNewText(request, asker);
   if (place->statement->is_finalized()) return {};
   if (place->statement->is_boundary()) return bytes == place->beginning.size() ? BeginOrEnd(*place) : Reply{};
-  if (!IsWorthTrying(place) || (is_in_view && place->statement->MayWrite())) return {};
+  if (!IsWorthTrying(place->statement.get(), &place->backoff) || (is_in_view && place->statement->MayWrite())) return {};
   const bool is_shared = !is_in_view && IsShared(place);
   const std::shared_ptr<Statement> statement = is_shared ? place->shared : place->statement;
   if (is_shared && statement->is_read_only() && !statement->connection()->HoldCommitted()) return {};
-  return Run(statement, request, place->beginning.size(), asker);
+  return Run(statement, request, place->beginning.size(), asker, &place->backoff);
 }
 
-bool DirectRequests::IsWorthTrying(Remembered* place) {
-  if (place->rest > 0) {
-    place->rest--;
+bool DirectRequests::IsWorthTrying(Statement* statement, Backoff* backoff) {
+  if (backoff->rest > 0) {
+    backoff->rest--;
     return false;
   }
-  if (place->statement->HasLongStep()) return false;  // now that the database is large
+  if (statement->HasLongStep()) return false;  // now that the database is large
   // A temporary table may have taken the place of the one that a write was for. Nothing of that is captured.
-  if (place->statement->is_read_only() ? permit_->until_ms == Permit::kNever : connection_->has_own_state()) return false;
+  if (statement->is_read_only() ? permit_->until_ms == Permit::kNever : connection_->has_own_state()) return false;
   if (permit_->paused_until_ms != Permit::kNever) {
     if (permit_->now_ms() < permit_->paused_until_ms) return false;
     permit_->paused_until_ms = Permit::kNever;
   }
-  place->next_rest = std::max(place->next_rest - 1, kRestRequestsMin);
+  backoff->next_rest = std::max(backoff->next_rest - 1, kRestRequestsMin);
   return true;
 }
 
@@ -135,22 +133,26 @@ Answerer::Reply DirectRequests::AnswerNewText(const Request& request, Asker* ask
   const size_t room = std::min(bytes, kBeginningBytesMax) - kTextOffset;
   const std::string_view sql(text, strnlen(text, room));
   if (sql.size() == room) return {};
-  Remembered* const like = FindLike(request.type, text);
+  const uint64_t shape = connection_->ShapeOf(text);
+  Statement* const like = FindLike(request.type, shape);
   // One that does come again is for JavaScript, which keeps it compiled.
-  if (like == nullptr || like->statement->is_boundary() || See(sql) || !IsWorthTrying(like)) return {};
+  if (like == nullptr || like->is_boundary() || See(sql)) return {};
+  if (backoffs_.size() >= kRememberedMax) backoffs_.clear();
+  Backoff* const backoff = &backoffs_[shape];
+  if (!IsWorthTrying(like, backoff)) return {};
 
-  if (!connection_->Compile(text, sql.size(), true, true)) return Leave(*like->statement, Outcome::kOverBudget);
+  if (!connection_->Compile(text, sql.size(), true, true)) return Leave(*like, Outcome::kOverBudget, backoff);
   size_t tail = 0;
   const std::shared_ptr<Statement> statement = connection_->TakeCompiled(&tail);
   if (statement == nullptr) return {};
   const bool is_whole = sql.find_first_not_of(" \t\r\n;", tail) == sql.npos;
-  const bool is_like = like->statement->is_read_only() ? statement->is_read_only() : statement->changes_rows();
+  const bool is_like = like->is_read_only() ? statement->is_read_only() : statement->changes_rows();
   const bool wants_rows = request.type == kQuerySqlType;
   if (!is_whole || !is_like || wants_rows != (statement->column_count() > 0) || !statement->is_cacheable() || statement->HasLongStep()) {
-    Rest(like);
+    backoff->Begin();
     return {};
   }
-  return Run(statement, request, kTextOffset + (sql.size() + 8) / 8 * 8, asker);
+  return Run(statement, request, kTextOffset + (sql.size() + 8) / 8 * 8, asker, backoff);
 }
 
 bool DirectRequests::See(std::string_view sql) {
@@ -162,29 +164,28 @@ bool DirectRequests::See(std::string_view sql) {
 }
 
 Answerer::Reply DirectRequests::Run(const std::shared_ptr<Statement>& statement, const Request& request, size_t parameters_offset,
-                                    Asker* asker) {
+                                    Asker* asker, Backoff* backoff) {
   uint32_t values = 0;
   if (statement->Bind(request.body.data, request.body.size, parameters_offset, request.schema, 0, &values) != SQLITE_OK) return {};
   if (values > static_cast<uint32_t>(statement->parameter_count())) return {};
   if (transaction_.is_open() && !transaction_.BeforeRead(statement.get())) return {};
-  if (statement->is_read_only()) return Read(statement.get());
-  return Write(statement, asker);
+  if (statement->is_read_only()) return Read(statement.get(), backoff);
+  return Write(statement, asker, backoff);
 }
 
-Answerer::Reply DirectRequests::Write(const std::shared_ptr<Statement>& statement, Asker* asker) {
+Answerer::Reply DirectRequests::Write(const std::shared_ptr<Statement>& statement, Asker* asker, Backoff* backoff) {
   permit_->is_writing = true;
   const bool has_written = writes_->Write(connection_.get(), statement, asker);
   permit_->is_writing = false;
   if (!writes_->outcome()) return {};
-  int& vain_writes = remembered_.front().vain_writes;
-  vain_writes = has_written ? 0 : std::min(vain_writes + 1, kVainWritesMax);
-  if (!has_written) return Leave(*statement, *writes_->outcome());
+  backoff->vain_writes = has_written ? 0 : std::min(backoff->vain_writes + 1, kVainWritesMax);
+  if (!has_written) return Leave(*statement, *writes_->outcome(), backoff);
   if (statement->connection() != connection_.get()) connection_->LearnSchemaOf(*statement);
   permit_->answered++;
   return {When::kLater};
 }
 
-Answerer::Reply DirectRequests::Read(Statement* statement) {
+Answerer::Reply DirectRequests::Read(Statement* statement, Backoff* backoff) {
   Connection* connection = statement->connection();
   connection->set_has_our_client(connection_->has_our_client());
   connection->set_past(connection_->past());
@@ -198,7 +199,7 @@ Answerer::Reply DirectRequests::Read(Statement* statement) {
   if (outcome != Outcome::kDone || rows.size() > kAnswerBytesMax) {
     rows.Shrink(kAnswerBytesMax);  // one row may have any size, and nobody takes it from a shared connection
     if (connection->in_transaction() == was_in_transaction) statement->TakeBackRun();  // else it does not run again
-    return Leave(*statement, outcome);
+    return Leave(*statement, outcome, backoff);
   }
   if (connection != connection_.get()) connection_->LearnSchemaOf(*statement);
   // Last of all, when the statement has looked: until now nobody else has acknowledged anything.
@@ -220,17 +221,14 @@ Answerer::Reply DirectRequests::BeginOrEnd(const Remembered& boundary) {
   return {When::kNow, {result_, sizeof result_}};
 }
 
-Answerer::Reply DirectRequests::Leave(const Statement& statement, Outcome outcome) {
+Answerer::Reply DirectRequests::Leave(const Statement& statement, Outcome outcome, Backoff* backoff) {
   if (statement.connection()->lacked_schema()) return {};
   if (outcome == Outcome::kOverBudget) permit_->paused_until_ms = permit_->now_ms() + kPauseMs;
   // It may not be what it was, and would be made twice each time. Or these values were unusual, or the process had no processor.
-  Remembered& place = remembered_.front();
-  if (outcome == Outcome::kPart || outcome == Outcome::kOverBudget || place.vain_writes == kVainWritesMax) Rest(&place);
+  if (outcome == Outcome::kPart || outcome == Outcome::kOverBudget || backoff->vain_writes == kVainWritesMax) backoff->Begin();
   return {};
 }
 
-void DirectRequests::Rest(Remembered* place) {
-  place->rest = std::exchange(place->next_rest, std::min(2 * place->next_rest, kRestRequestsMax));
-}
+void DirectRequests::Backoff::Begin() { rest = std::exchange(next_rest, std::min(2 * next_rest, kRestRequestsMax)); }
 
 }  // namespace engine

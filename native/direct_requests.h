@@ -16,6 +16,7 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <unordered_map>
 #include <vector>
 
 #include "answerer.h"
@@ -78,6 +79,15 @@ class DirectRequests final : public Answerer {
   void Forget(const Asker* asker) override { writes_->Forget(asker); }
 
  private:
+  // Of what has been tried in vain.
+  struct Backoff {
+    void Begin();
+
+    int rest = 0;         // so many of its requests are left to JavaScript: see Leave
+    int next_rest = 0;    // doubles with each rest, and shrinks by one with each attempt
+    int vain_writes = 0;  // in a row
+  };
+
   struct Remembered {
     uint8_t type;
     std::string beginning;
@@ -86,32 +96,31 @@ class DirectRequests final : public Answerer {
     std::shared_ptr<Statement> shared;  // the same on a shared connection; nullptr: there is none
     bool begins = false;                // a transaction, if it is a boundary of one
     int unshared = 0;                   // requests until one is asked for: a place may have become free
-    int rest = 0;                       // so many of its requests are left to JavaScript: see Leave
-    int next_rest = 0;                  // doubles with each rest, and shrinks by one with each attempt
-    int vain_writes = 0;                // in a row
+    Backoff backoff = {};
   };
 
   // Nothing, or the place of what `body` begins with; the one used last is the first that is looked at.
   Remembered* Find(uint8_t type, const uint8_t* body, size_t bytes);
-  // The same, of one that differs from this text only in its values, if there are many such.
-  Remembered* FindLike(uint8_t type, const char* sql);
-  bool IsWorthTrying(Remembered* place);
+  // Nothing, or one of many with this shape.
+  Statement* FindLike(uint8_t type, uint64_t shape) const;
+  bool IsWorthTrying(Statement* statement, Backoff* backoff);
   bool IsShared(Remembered* place);  // now
   Reply AnswerNewText(const Request& request, Asker* asker);
   bool See(std::string_view sql);  // true: probably not for the first time
-  Reply Run(const std::shared_ptr<Statement>& statement, const Request& request, size_t parameters_offset, Asker* asker);
-  Reply Read(Statement* statement);
-  Reply Write(const std::shared_ptr<Statement>& statement, Asker* asker);
+  Reply Run(const std::shared_ptr<Statement>& statement, const Request& request, size_t parameters_offset, Asker* asker,
+            Backoff* backoff);
+  Reply Read(Statement* statement, Backoff* backoff);
+  Reply Write(const std::shared_ptr<Statement>& statement, Asker* asker, Backoff* backoff);
   Reply BeginOrEnd(const Remembered& boundary);
   // It was not answered: is it worth trying again?
-  Reply Leave(const Statement& statement, Outcome outcome);
-  static void Rest(Remembered* place);
+  Reply Leave(const Statement& statement, Outcome outcome, Backoff* backoff);
 
   const std::shared_ptr<Connection> connection_;
   const std::shared_ptr<SharedConnections> shared_;
   const std::shared_ptr<DirectWrites> writes_;
   const std::shared_ptr<Permit> permit_;
   std::vector<Remembered> remembered_;
+  std::unordered_map<uint64_t, Backoff> backoffs_;  // of new texts, by shape; at kRememberedMax all are forgotten
   std::bitset<16384> seen_;  // by the checksums of new texts
   unsigned seen_texts_ = 0;
   Scope scope_ = Scope::kOutside;

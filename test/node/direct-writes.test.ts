@@ -225,6 +225,13 @@ test('one that keeps changing nothing is not made twice each time, and comes bac
   t.is(server.engine.directRequests, 2)
 })
 
+test('nor are new texts of one shape that keep changing nothing', async (t) => {
+  const { server, client } = await start(t)
+  const tries = mock.method(server.engine.find('test')!, 'runWrite').mock
+  for (let x = 0; x < 8 + 4 + 16; x++) await client.exec(`DELETE FROM a WHERE x = ${x}`)
+  t.is(tries.callCount(), 4)
+})
+
 test('what the client asks afterwards about its write is about its own', async (t) => {
   const { server, client } = await start(t)
   const lookBack = "SELECT last_insert_rowid() || ' ' || changes() || ' ' || total_changes()"
