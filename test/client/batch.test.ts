@@ -186,6 +186,7 @@ test('nor does a FAIL that stands in the schema, on whichever way the write is m
   const db = await open(t)
   await db.exec(`CREATE TABLE f (v UNIQUE ON CONFLICT FAIL, parent REFERENCES f (v) DEFERRABLE INITIALLY DEFERRED);
     CREATE TRIGGER seven AFTER INSERT ON f WHEN new.v = 7 BEGIN SELECT RAISE(FAIL, 'no seven'); END;
+    CREATE TRIGGER nine BEFORE INSERT ON f WHEN new.v = 9 BEGIN SELECT RAISE(FAIL, 'no nine'); END;
     CREATE TRIGGER eight AFTER INSERT ON f WHEN new.v = 8 BEGIN SELECT RAISE(ABORT, 'no eight'); END`)
   const sql = 'INSERT INTO f (v) VALUES (1), (?)'
   const fails = async (call: Promise<unknown>, code: string, rows: number, calls: Pick<Client, 'exec'> = db) => {
@@ -205,6 +206,7 @@ test('nor does a FAIL that stands in the schema, on whichever way the write is m
   await fails(db.exec(sql, [1]), unique, 1)
 
   await fails(db.exec(sql, [8]), trigger, 0)
+  await fails(db.exec('INSERT INTO f (v) VALUES (9)'), trigger, 0)
   await fails(db.batch([[sql, [1]]]), unique, 0)
   await fails(db.exec(sql, [1], { key: 'once' }), unique, 0)
   await fails(
