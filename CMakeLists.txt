@@ -73,6 +73,9 @@ add_library(core OBJECT
   native/page_file.cc
   native/checksum.cc
   native/vfs.cc
+  native/vfs_commands.cc
+  native/vfs_checkpoint.cc
+  native/vfs_files.cc
   native/image.cc
   native/sql_memory.cc
   native/sqlite_vfs.cc

@@ -322,7 +322,7 @@ void Connection::SetError(int code) {
   }
 }
 
-// SQLite was told that it is memory which lacks: kUnreadable in vfs.cc.
+// SQLite was told that it is memory which lacks: kUnreadable in vfs_files.cc.
 bool Connection::FailIfUnreadable(int code) {
   const std::shared_ptr<vfs::PageFile>& file = vfs_->options().page_file;
   if ((code != SQLITE_NOMEM && code != SQLITE_IOERR_NOMEM) || file == nullptr || file->failure().empty()) return false;

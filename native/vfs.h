@@ -2,7 +2,7 @@
 //
 // Knows pages, frames, the wal-index and its locks. Does not know Raft, SQL, N-API or clients.
 // Beside it: page_store.h keeps the images, sqlite_vfs.h is what SQLite calls, image.h reads and restores a whole database,
-// checksum.h sums it up.
+// checksum.h sums it up. Its members are in vfs.cc, vfs_commands.cc, vfs_checkpoint.cc and vfs_files.cc.
 //
 // Every database has two views. SPEC is what SQLite's shared wal-index header says: all transactions that SQLite has
 // committed. PUB is a copy of the header as of the last published transaction. A reader that may only see what is
@@ -203,6 +203,8 @@ class Database {
     uint32_t last_frame = 0;     // of the log when it began
     uint32_t again_at = 0;       // it begins again when the log has grown to this
   };
+
+  static uint32_t RandomWord();
 
   // --- called by SQLite through the VFS, any thread
   int ReadMain(uint64_t offset, int bytes, uint8_t* out);

@@ -90,7 +90,7 @@ const pageNumberMax = 2 ** 31 - 1
 // raft-wire §5, §5.1; "any" is written as zero and never read:
 //    0: u8 format = 1 · u8 type · 6 bytes any
 //    8: text database
-//       u64 stamp or 0 (native/vfs.cc) · u32 truncate (0) · u8 is_commit · 3 bytes any
+//       u64 stamp or 0 (native/vfs_commands.cc) · u32 truncate (0) · u8 is_commit · 3 bytes any
 //       u32 n · u16 page size · 2 bytes any
 //       n × u64 page number
 //       n × page image

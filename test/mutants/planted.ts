@@ -473,7 +473,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'moves frames that a reader still needs into the main pages',
-    file: 'vfs.cc',
+    file: 'vfs_checkpoint.cc',
     replace: '  for (const File* reader : readers_) limit = std::min(limit, reader->pub_frame);\n',
     by: '',
     tool: 'fuzz',
@@ -481,7 +481,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'frees page images that a reader still needs',
-    file: 'vfs.cc',
+    file: 'vfs_checkpoint.cc',
     replace:
       '  for (const File* reader : readers_) views.insert(views.end(), {reader->pub_frame, reader->spec_frame});\n',
     by: '',
@@ -490,7 +490,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'begins the log again while somebody reads it',
-    file: 'vfs.cc',
+    file: 'vfs_checkpoint.cc',
     replace: 'if (!captured_.empty() || !IsLogUnread() ||',
     by: 'if (!captured_.empty() ||',
     tool: 'fuzz',
@@ -498,7 +498,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'leaves the last page out of what is replicated',
-    file: 'vfs.cc',
+    file: 'vfs_commands.cc',
     replace: '  std::reverse(images_.begin(), images_.end());\n',
     by: '  std::reverse(images_.begin(), images_.end());\n  if (images_.size() > 2) images_.pop_back();\n',
     tool: 'fuzz',
@@ -506,7 +506,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'does not truncate the database of a follower',
-    file: 'vfs.cc',
+    file: 'vfs_commands.cc',
     replace: 'size = GetBigEndian32(images + static_cast<uint64_t>(i) * kPageBytes + 28);',
     by: 'size = std::max(size, GetBigEndian32(images + static_cast<uint64_t>(i) * kPageBytes + 28));',
     tool: 'fuzz',
@@ -514,7 +514,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'keeps the pages that the database no longer has',
-    file: 'vfs.cc',
+    file: 'vfs_checkpoint.cc',
     replace: '  main_.CutAbove(spec_.pages, &unused_);\n',
     by: '',
     tool: 'fuzz',
@@ -530,7 +530,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'gives the write lock to two connections',
-    file: 'vfs.cc',
+    file: 'vfs_files.cc',
     replace: 'if (exclusive_[slot] != nullptr && exclusive_[slot] != file) return SQLITE_BUSY;',
     by: 'if (exclusive_[slot] != nullptr && exclusive_[slot] != file && slot != wal::kWriteLock) return SQLITE_BUSY;',
     tool: 'fuzz',

@@ -1,0 +1,161 @@
+// See vfs.h. Here: how frames become main pages, and which images are freed, beside those who read.
+#include <algorithm>
+#include <cassert>
+#include <cstring>
+
+#include "image.h"
+#include "vfs.h"
+
+namespace vfs {
+
+using wal::GetBigEndian32;
+using wal::IndexHeader;
+
+// A reader of a view that ends at frame M looks for the newest version of a page among the frames up to M, except those
+// that had been moved when it began, and then among the main pages. So frames up to the end of every view in use may be
+// moved at any time: who began before finds them in the log, who begins later finds them in the main pages, and an image
+// that a moved one replaces there is one that nobody looks for any more. The last frame stays until nobody reads.
+uint32_t Database::Backfillable() const {
+  // Not the last one, also after what is speculative is dropped: wal::CheckpointInfo.
+  uint32_t limit = pub_.max_frame == 0 ? 0 : pub_.max_frame - 1;
+  for (const File* reader : readers_) limit = std::min(limit, reader->pub_frame);
+  return std::max(limit, backfilled_);
+}
+
+bool Database::KeepForImages(uint32_t page_number, PageRef before, uint32_t frame) {
+  std::shared_ptr<KeptPage> kept;
+  for (Image* image : open_images_) {
+    if (image->max_frame_ >= frame || !image->Needs(page_number)) continue;
+    if (kept == nullptr) kept = std::make_shared<KeptPage>(store_.get(), before);
+    image->kept_.try_emplace(page_number, kept);  // what it has already is what it saw when it was opened
+  }
+  return kept != nullptr;
+}
+
+// Ahead of Backfill, after which an image has two names; and not held up by readers, beside which the log may grow beyond
+// any memory. Not an image that a later one replaces: that is freed soon.
+void Database::PageOut(uint32_t frames_max) {
+  assert(paged_out_ >= backfilled_);
+  // One more: the last frame is moved beyond the checkpoint's part.
+  const uint64_t until = std::min<uint64_t>(pub_.max_frame, uint64_t{paged_out_} + frames_max + 1);
+  for (; paged_out_ < until; paged_out_++) {
+    Frame& frame = frames_[paged_out_];
+    const uint32_t number = GetBigEndian32(frame.header);
+    if (frame.page == kNoPage || number == 1 || FindFrame(number, pub_.max_frame) != paged_out_ + 1) continue;
+    frame.page = store_->PageOut(frame.page);
+  }
+}
+
+// Costs no copy: the image changes its owner.
+void Database::Backfill(uint32_t max_frame) {
+  for (; backfilled_ < max_frame; backfilled_++) {
+    const Frame& frame = frames_[backfilled_];
+    if (frame.page == kNoPage) continue;  // FreeUnseen was here: a later frame has the page
+    const uint32_t number = GetBigEndian32(frame.header);
+    const PageRef before = main_.Set(number, frame.page);
+    if (!KeepForImages(number, before, backfilled_ + 1) && before != kNoPage) store_->Free(before);
+    main_pages_ = std::max(main_pages_, number);
+  }
+}
+
+// A version of a page between two views in use, neither of which sees it, is garbage. Goes from the end of the log to its
+// beginning, a part at a time, and begins again when the log has grown by as much as it has kept. Leaves out what it has
+// freed before: else each time would take longer, and leave more garbage behind it.
+void Database::FreeUnseen(uint32_t frames_max) {
+  auto& [left, kept, newer, last_frame, again_at] = sweep_;
+  if (left.empty()) {
+    if (spec_.max_frame < again_at) return;
+    left.assign(kept.rbegin(), kept.rend());
+    kept.clear();
+    for (last_frame = std::max(last_frame, backfilled_); last_frame < spec_.max_frame;) left.push_back(++last_frame);
+  }
+  std::vector<uint32_t> views{pub_.max_frame, spec_.max_frame};
+  for (const Transaction& transaction : captured_) views.push_back(transaction.header.max_frame);
+  for (const File* reader : readers_) views.insert(views.end(), {reader->pub_frame, reader->spec_frame});
+  for (const Image* image : open_images_) views.push_back(image->max_frame_);
+  std::sort(views.begin(), views.end());
+  for (; !left.empty() && left.back() > backfilled_ && frames_max > 0; frames_max--, left.pop_back()) {
+    const uint32_t frame = left.back();
+    Frame& place = frames_[frame - 1];
+    if (place.page == kNoPage) continue;
+    const auto [version, is_newest] = newer.try_emplace(GetBigEndian32(place.header), frame);
+    const auto view = std::lower_bound(views.begin(), views.end(), frame);
+    if (is_newest || (view != views.end() && *view < version->second)) {
+      version->second = frame;
+      kept.push_back(frame);
+    } else {
+      store_->Free(place.page);
+      place.page = kNoPage;
+    }
+  }
+  if (!left.empty() && left.back() > backfilled_) return;
+  left.clear();
+  again_at = spec_.max_frame + std::max<uint32_t>(wal::kRegionFrames, static_cast<uint32_t>(newer.size()));
+  newer.clear();
+}
+
+bool Database::Checkpoint() {
+  const bool done = CheckpointPart(UINT32_MAX) == Progress::kDone;
+  FreeUnused(SIZE_MAX);
+  return done;
+}
+
+size_t Database::FreeUnused(size_t images_max) {
+  const WorkerGuard guard(mutex_);
+  for (; images_max > 0 && !unused_.empty(); images_max--) {
+    store_->Free(unused_.back());
+    unused_.pop_back();
+  }
+  if (unused_.empty()) unused_.shrink_to_fit();
+  return unused_.size();
+}
+
+bool Database::Trim(size_t images_max) {
+  const WorkerGuard guard(mutex_);
+  return store_->Trim(images_max);
+}
+
+Progress Database::CheckpointPart(uint32_t frames_max) {
+  const WorkerGuard guard(mutex_);
+  if (spec_.max_frame == 0) return Progress::kDone;
+  if (applying_) return Progress::kSpeculative;
+  if (options_.page_file != nullptr) PageOut(frames_max);
+  const uint32_t limit = Backfillable();
+  const bool reaches = limit - backfilled_ <= frames_max;
+  const uint32_t until = reaches ? limit : backfilled_ + frames_max;
+  if (until > backfilled_) {
+    Backfill(until);
+    // Readers take the first before they look into the log, and writers of the header the second before it.
+    __atomic_store_n(&Info()->backfill_attempted, backfilled_, __ATOMIC_SEQ_CST);
+    __atomic_store_n(&Info()->backfilled, backfilled_, __ATOMIC_SEQ_CST);
+  }
+  if (!reaches) return Progress::kMore;
+  if (!captured_.empty() || !IsLogUnread() || exclusive_[wal::kWriteLock] != nullptr) {
+    FreeUnseen(frames_max);
+    return IsLogUnread() ? Progress::kSpeculative : Progress::kReaders;
+  }
+  assert(std::memcmp(&pub_, &spec_, sizeof pub_) == 0);
+  assert(frames_.size() == spec_.max_frame);
+  Backfill(spec_.max_frame);
+  for (Image* image : open_images_) image->max_frame_ = 0;
+  backfilled_ = 0;
+  paged_out_ = 0;
+  sweep_ = {};
+  frames_.clear();
+  if (frames_.capacity() > 16 * wal::kRegionFrames) frames_.shrink_to_fit();
+  main_.CutAbove(spec_.pages, &unused_);
+  main_pages_ = spec_.pages;
+  IndexHeader header = spec_;
+  header.max_frame = 0;
+  header.change++;
+  header.salt[0]++;
+  header.salt[1] = RandomWord();
+  // The first frame clears region 0; until then nobody looks at it, because max_frame is 0.
+  // Nobody reads, so nobody sees that the two do not fit for a moment.
+  ResetMarks();
+  WriteHeader(header);
+  pub_ = spec_;
+  return Progress::kDone;
+}
+
+}  // namespace vfs
