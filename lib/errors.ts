@@ -150,7 +150,7 @@ const byPrimaryCode = new Map<number, ErrorCode>([
 ])
 
 /**
- * In the code of a FAILURE, above SQLite's bits: the statement has kept what it had changed until then, if anything. A schema can ask for that
+ * In the code of a FAILURE, above SQLite's bits: the statement has kept what it had changed until then. A schema can ask for that
  * (`ON CONFLICT FAIL`, `RAISE(FAIL, …)`), which no client sees in its text. Only for who has sent `asksForFeatures`.
  */
 export const keptChanges = 1 << 16

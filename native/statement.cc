@@ -144,8 +144,10 @@ bool Statement::MayBeginAnew() {
 }
 
 bool Statement::may_have_long_step() const {
-  // A query finds out by itself whether it has much to count, where values are short (sqlite/short_values.c).
-  const bool counts_blindly = (kind_ & kCounts) != 0 && (!read_only_ || connection_->has_extensions_);
+  // A query finds out by itself whether it has much to count, where values are short (sqlite/short_values.c). What is little in
+  // memory are hundreds of reads from a disk.
+  const bool finds_out = read_only_ && !connection_->has_extensions_ && connection_->vfs_->options().page_file == nullptr;
+  const bool counts_blindly = (kind_ & kCounts) != 0 && !finds_out;
   return (kind_ & kDeletes) != 0 || counts_blindly || dqlite_count_steps(handle_) > kInlineStepsMax;
 }
 

@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict'
 import { encodeResponse, messageHeader, responseCodes, statementCodes } from '../codec/client-protocol.js'
 import type { Connection, Prepared, RowsBuffer, Statement, StepOutcome } from '../engine/connection.js'
-import { DqliteError, errorKinds, keptChanges } from '../errors.js'
+import { DqliteError, errorKinds } from '../errors.js'
 import { Lifecycle } from '../lifecycle.js'
 import { AnswerGate } from './answer-gate.js'
 import { ClientTransaction } from './client-transaction.js'
@@ -728,9 +728,7 @@ export class DatabaseHandle {
     if (!this.#afterFailure(failure.message)) return
     // A batch is undone anyway: it need not keep the turn while its failure waits for the commits before it.
     if (this.#isTransactionOfBatch && this.#gate.isAhead && !this.connection.hasWrittenMuch) this.#rollBack()
-    // Outside of a transaction the log tells whether there was anything to keep.
-    const hasKeptNothing = !this.#transaction.isOpen && !this.#gate.hasAppended
-    this.#failure(hasKeptNothing ? { code: failure.code & ~keptChanges, message: failure.message } : failure)
+    this.#failure(failure)
   }
 
   /** SQLite may have rolled everything back, also for a read: one that needs room in the cache writes what was there. */

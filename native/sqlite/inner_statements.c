@@ -11,6 +11,7 @@ typedef struct Run {
   int failure;        // the first that has come from outside to a statement within it
   int has_changed;    // a table, itself or by such a statement
   int has_own_journal;  // not only that of a trial, which shall fail as it would on a worker
+  i64 changes_before;   // of its connection
 } Run;
 
 static _Thread_local Run* innermost;
@@ -66,9 +67,16 @@ static int IsHalfDone(const Vdbe* program) {
   return run != 0 && run->outer == 0 && run->has_changed && !program->readOnly && (program->iStatement == 0 || !run->has_own_journal);
 }
 
+// A table that a trigger has emptied at once shows only in the count, and a module may keep what it was given in memory.
+static int HasNothingToKeep(const Run* run) {
+  const sqlite3* const db = run->program->db;
+  return !run->has_changed && db->nTotalChange == run->changes_before && !dqlite_has_written_to_module(db);
+}
+
 // Where SQLite commits a statement, or undoes it.
 static int Halt(Vdbe* program) {
-  if (RunOf(program) != 0 && innermost->failure != SQLITE_OK) {
+  const Run* const run = RunOf(program);
+  if (run != 0 && run->failure != SQLITE_OK) {
     const int rc = OrFailure(program->db, program->rc);
     if (rc != program->rc) sqlite3VdbeError(program, "%s", sqlite3ErrStr(rc));
     program->rc = rc;
@@ -77,9 +85,14 @@ static int Halt(Vdbe* program) {
   }
   const int would_stay = program->rc == SQLITE_OK || (program->errorAction == OE_Fail && (program->rc & 0xff) == SQLITE_CONSTRAINT);
   if (would_stay) sqlite3VdbeCheckFkImmediate(program);  // as SQLite is about to
+  // Then the two are the same, but that after a FAIL the client cannot know what has stayed.
+  if (program->errorAction == OE_Fail && run != 0 && HasNothingToKeep(run)) program->errorAction = OE_Abort;
   if (IsHalfDone(program)) program->errorAction = OE_Rollback;
   if (IsGivenUp(program->db)) program->errorAction = OE_Abort;  // not OR ROLLBACK, for a NULL that is none
-  if (IsTrial(program)) EndTrial(program);
+  if (IsTrial(program)) {
+    EndTrial(program);
+    if (run != 0) program->usesStmtJournal = run->has_own_journal;  // by that SQLite decides what lack of room or memory undoes
+  }
   return (sqlite3VdbeHalt)(program);
 }
 
@@ -114,7 +127,7 @@ static int Execute(Vdbe* program) {
   const int is_first_step = program->pc == 0;
   const Violations violations = ViolationsOf(program->db);
   Run* const before = innermost;
-  Run run = {program, RunOn(program->db), SQLITE_OK, 0, uses_journal};
+  Run run = {program, RunOn(program->db), SQLITE_OK, 0, uses_journal, program->db->nTotalChange};
   // After a rollback a write might be a transaction of its own. RELEASE and the like are none: a module may clean up.
   for (const Run* outer = run.outer; outer != 0 && !program->readOnly; outer = outer->outer) run.failure = outer->failure;
   innermost = &run;

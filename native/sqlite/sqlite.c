@@ -839,6 +839,7 @@ int dqlite_look_at_program(sqlite3_stmt* statement) {
   int found = LookAtSteps(program->db, program->aOp, program->nOp);
   for (const SubProgram* sub = program->pProgram; sub != 0; sub = sub->pNext)
     found |= LookAtSteps(program->db, sub->aOp, sub->nOp);
+  if (program->expmask != 0) found |= DQLITE_LOOPS;  // for other values its first step makes another plan, as without a partial index
   Firing firing = {{0}, 0};
   if (program->pProgram != 0 && FiresMuch(&firing, 0, program->aOp, program->nOp, 1)) found |= DQLITE_LOOPS;
   return found;

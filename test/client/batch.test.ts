@@ -207,6 +207,7 @@ test('nor does a FAIL that stands in the schema, on whichever way the write is m
 
   await fails(db.exec(sql, [8]), trigger, 0)
   await fails(db.exec('INSERT INTO f (v) VALUES (9)'), trigger, 0)
+  await db.transaction((tx) => fails(tx.exec('INSERT INTO f (v) VALUES (9)'), trigger, 0, tx))
   await fails(db.batch([[sql, [1]]]), unique, 0)
   await fails(db.exec(sql, [1], { key: 'once' }), unique, 0)
   await fails(
@@ -215,6 +216,21 @@ test('nor does a FAIL that stands in the schema, on whichever way the write is m
     0,
   )
   await fails(db.exec('INSERT INTO f VALUES (zeroblob(100000), 5), (1, 1), (1, 1)'), 'SQLITE_CONSTRAINT_FOREIGNKEY', 0)
+})
+
+test('what a trigger has done before a FAIL stays, and is told', async (t) => {
+  const db = await open(t)
+  await db.exec(`CREATE TABLE f (v); CREATE TABLE emptied (v); INSERT INTO emptied VALUES (1);
+    CREATE VIRTUAL TABLE words USING fts5(w, content='', columnsize=0)`)
+  for (const [act, look, rows] of [
+    ['DELETE FROM emptied', 'SELECT v FROM emptied', 0],
+    ["INSERT INTO words (rowid, w) VALUES (1, 'kept'), (2, RAISE(FAIL, 'no'))", "SELECT rowid FROM words('kept')", 1],
+  ] as const) {
+    await db.exec(`CREATE TRIGGER r BEFORE INSERT ON f BEGIN ${act}; SELECT RAISE(FAIL, 'no'); END`)
+    t.like(await t.throwsAsync(db.exec('INSERT INTO f VALUES (1)')), { message: 'no', outcome: 'unknown' }, act)
+    t.is((await db.query(look)).length, rows, act)
+    await db.exec('DROP TRIGGER r')
+  }
 })
 
 test('a call that fails after it has written has an unknown outcome, until its transaction is rolled back', async (t) => {

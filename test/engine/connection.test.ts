@@ -1,5 +1,5 @@
 import { readdirSync } from 'node:fs'
-import { getPriority } from 'node:os'
+import { getPriority, tmpdir } from 'node:os'
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { encodeParameters } from '../../lib/codec/tuple.js'
@@ -318,6 +318,18 @@ test('a query counts a small table on the loop however large the database, and n
   t.is(await outcomeAfter(pages(1000)), 'overBudget')
   t.deepEqual(await queryOnWorker(connection, 'SELECT count(*) FROM ballast'), [[2n]])
   t.true(connection.inTransaction)
+})
+
+test('where pages may be on the disk, every count in a large database has a worker', async (t) => {
+  const engine = Engine.create()
+  t.teardown(() => engine.close())
+  engine.openPageFile(tmpdir(), 2 ** 30)
+  const connection = engine.database('test.db').connect()
+  await execOnWorker(connection, 'CREATE TABLE t(v)')
+  const counting = connection.prepare(Buffer.from('SELECT count(*) FROM t')).statement!
+  t.false(counting.hasLongStep)
+  await execOnWorker(connection, 'INSERT INTO t VALUES(zeroblob(40000000))')
+  t.true(counting.hasLongStep)
 })
 
 test('the statements of a turn share one budget, of which short ones need nothing', async (t) => {
@@ -875,6 +887,24 @@ for (const begin of ['BEGIN', 'BEGIN IMMEDIATE'])
       exec(connection, 'COMMIT')
     }
   })
+
+test('a write in a transaction has a budget if its next values may give it another plan', async (t) => {
+  const { engine, connection } = open({ statementBudgetMs: 1 })
+  t.teardown(() => engine.close())
+  await execOnWorker(connection, 'CREATE TABLE t(k, state, v)')
+  await execOnWorker(connection, "CREATE UNIQUE INDEX live ON t(k) WHERE state = 'live'")
+  await execOnWorker(connection, `INSERT INTO t SELECT i, 'gone', 0 FROM (${count(300_000)})`)
+  exec(connection, 'BEGIN IMMEDIATE')
+  const update = connection.prepare(Buffer.from('UPDATE t SET v = 1 WHERE k = 7 AND state = ?')).statement!
+  update.bind(encodeParameters(['live'], 1), 0, 1, 0)
+  t.is((await update.executeOnWorker()).kind, 'done')
+  update.bind(encodeParameters(['gone'], 1), 0, 1, 0)
+  t.true(update.prefersWorker)
+  t.is(update.execute().kind, 'overBudget')
+  t.is((await update.executeOnWorker()).kind, 'done')
+  t.deepEqual(await queryOnWorker(connection, 'SELECT k FROM t WHERE v'), [[7n]])
+  t.true(connection.inTransaction)
+})
 
 test('a write that joins lists of values prefers a worker: their lengths multiply', (t) => {
   const { engine, connection } = open()

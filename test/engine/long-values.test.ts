@@ -300,6 +300,14 @@ for (const [what, statements] of Object.entries(movedInTransaction))
 for (const [what, statements] of Object.entries(keptInTransaction))
   test(`a write in a transaction runs once, whatever the length of a value, if it ${what}`, inTransaction, statements)
 
+test('a trial for which the database is full ends its transaction, as on a worker', async (t) => {
+  const { compare } = twins(t)
+  for (const sql of ['CREATE TABLE t(v)', 'INSERT INTO t VALUES (1), (2), (3)', 'PRAGMA max_page_count = 3', 'BEGIN'])
+    await compare(sql)
+  t.is(await compare(`UPDATE t SET v = ${text(5000)}`), '13 database or disk is full')
+  t.regex(String(await compare('COMMIT')), /no transaction is active/)
+})
+
 for (const encoding of ['UTF-16le', 'UTF-16be'])
   test(`a text that is long only in ${encoding} is not cut when its statement begins anew`, async (t) => {
     const { loop, compare } = twins(t)
