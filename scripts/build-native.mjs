@@ -1,5 +1,5 @@
 // Compiles the addon by CMakeLists.txt into build/Release/dqlite.node. `--test` builds and runs native_test instead, under ASan
-// and UBSan; `--fuzz TARGET …` native_fuzz; `--compile-tests` only builds both; `--test-addon` the addon, with the tests that use it most.
+// and UBSan; `--fuzz TARGET …` native_fuzz; `--compile-fuzzer` only builds that; `--test-addon` the addon, with the tests that use it most.
 // `--sqlite` with any of these: SQLite too is under the sanitizers, and has its own assertions on.
 // Needs cmake and a C++20 compiler, and nothing of Node but its libuv header, if there is one.
 import { spawnSync } from 'node:child_process'
@@ -146,7 +146,7 @@ if (process.argv[1] === fileURLToPath(import.meta.url)) {
   try {
     if (process.argv[2] === '--test') testNative()
     else if (process.argv[2] === '--fuzz') fuzzNative()
-    else if (process.argv[2] === '--compile-tests') ['native_test', 'native_fuzz'].forEach(buildSanitized)
+    else if (process.argv[2] === '--compile-fuzzer') buildSanitized('native_fuzz')
     else if (process.argv[2] === '--test-addon') testSanitizedAddon()
     else buildNative()
   } catch (error) {
