@@ -62,15 +62,18 @@ uint64_t Database::CommandBytes(uint64_t frames) const {
 }
 
 // These frames in order, without those that a later one of the same page replaces: several transactions write the same
-// pages, and one does after its cache was spilled.
+// pages, and one does after its cache was spilled. Nor pages behind the end of the database, which a spill writes after ROLLBACK TO:
+// C dqlite before 1.18.2 takes the highest number for the size (raft-wire §5.2), and makes no checkpoint of what has holes.
 size_t Database::CollectImages(uint32_t first_frame, uint32_t last_frame) {
   images_.clear();
   const uint32_t count = last_frame - first_frame + 1;
   const uint32_t mask = std::bit_ceil(2 * count) - 1;  // open addressing, at most half full
   const int shift = std::countl_zero(mask);
   seen_.assign(mask + 1, 0);
+  const uint32_t size = GetBigEndian32(frames_[last_frame - 1].header + wal::kFrameSizeOffset);
   for (uint32_t frame = last_frame; frame >= first_frame; frame--) {
     const uint32_t page_number = GetBigEndian32(frames_[frame - 1].header);
+    if (page_number > size && frame != last_frame) continue;  // a command has at least one
     // Scattered: pages come in runs, and each of a run that fell on another would walk all of that.
     uint32_t slot = (page_number * 2654435769u) >> shift;
     while (seen_[slot] != 0 && seen_[slot] != page_number) slot = (slot + 1) & mask;

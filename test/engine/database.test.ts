@@ -1,8 +1,9 @@
 import test from 'ava'
+import { decodeCommand, type FramesCommand } from '../../lib/codec/log-entry.js'
 import { Engine } from '../../lib/engine/database.js'
 import { DqliteError } from '../../lib/errors.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
-import { exec, imageOf, query, replicate } from '../support/engine.js'
+import { exec, execOnWorker, imageOf, query, replicate } from '../support/engine.js'
 import type { Database } from '../../lib/engine/database.js'
 
 function nodes(): { leader: Database; follower: Database; close: () => Promise<void> } {
@@ -19,6 +20,25 @@ function nodes(): { leader: Database; follower: Database; close: () => Promise<v
 const rows = (count: number, from = 0): string =>
   `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count})
    SELECT i + ${from} AS i, hex(zeroblob(400)) || i AS s FROM n`
+
+test('no page behind the end of the database is replicated, though a spill has written it', async (t) => {
+  const { leader, follower, close } = nodes()
+  t.teardown(close)
+  const connection = leader.connect()
+  exec(connection, `CREATE TABLE t AS ${rows(1000)}`)
+  replicate(leader, follower)
+  const size = imageOf(leader).length / 4096
+  exec(connection, `BEGIN; SAVEPOINT s; INSERT INTO t ${rows(50)}; ROLLBACK TO s`)
+  await execOnWorker(connection, "UPDATE t SET s = replace(s, '0', '1')")
+  exec(connection, 'COMMIT')
+  const command = leader.takeCaptured()!
+  t.is(Math.max(...(decodeCommand(command) as FramesCommand).pageNumbers), size)
+  follower.apply(command)
+  leader.publish()
+  exec(connection, `INSERT INTO t ${rows(100)}`)
+  replicate(leader, follower)
+  t.true(imageOf(follower).equals(imageOf(leader)))
+})
 
 test('a captured transaction applied elsewhere gives the identical image', async (t) => {
   const { leader, follower, close } = nodes()
