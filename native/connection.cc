@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "page_file.h"
+#include "sqlite/short_values.h"
 #include "statement_kind.h"
 
 // sqlite/sqlite.c
@@ -33,7 +34,8 @@ extern "C" void dqlite_expire_all(sqlite3* db);
 extern "C" void dqlite_forget_empty_schema(sqlite3* db);
 extern "C" void dqlite_set_cache_kib(sqlite3* db, int kib);
 extern "C" int dqlite_has_savepoint(sqlite3* db);
-extern "C" int dqlite_dirty_pages(sqlite3* db, int most);
+extern "C" int dqlite_pages_to_commit(sqlite3* db, int most);
+extern "C" sqlite3_int64 dqlite_temporary_pages(sqlite3* db, int if_written);
 extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
 extern "C" int dqlite_is_connecting(sqlite3* db);
 extern "C" int dqlite_is_reading_schema(sqlite3* db);
@@ -45,7 +47,7 @@ namespace engine {
 namespace {
 
 // A transaction that has changed as many ends on a worker.
-constexpr int kInlineTransactionPages = 384;
+constexpr int kInlineTransactionPages = DQLITE_INLINE_COPIED_PAGES;
 // SQLite calls after so many steps. The budget is looked at in each tenth call, and in one that is late: a row may take a millisecond.
 constexpr int kProgressOps = 100, kCallsPerLook = 10;
 constexpr std::chrono::microseconds kLateCall{100};
@@ -200,7 +202,7 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
   switch (action) {
     case SQLITE_PRAGMA:
       kind |= kPragma;
-      if (OneOf(a, {"optimize"})) kind |= kRebuilds;
+      if (OneOf(a, {"optimize", "incremental_vacuum"})) kind |= kRebuilds;
       if (OneOf(a, {"wal_checkpoint", "busy_timeout", "read_uncommitted", "locking_mode"})) return SQLITE_DENY;
       // SQLite does not know it, and makes a statement that does nothing.
       if (OneOf(a, {"delete_database"}) && (schema == nullptr || OneOf(schema, {"main"}))) kind |= kDeletesDatabase;
@@ -537,9 +539,10 @@ bool Connection::is_writing() const { return db_ != nullptr && vfs::Vfs::HoldsWr
 bool Connection::HasWrittenMuch() const {
   assert(!busy_);
   if (dqlite_may_merge(db_) != 0) return true;  // a temporary one, too
+  if (dqlite_temporary_pages(db_, 1) > kInlineTransactionPages) return true;
   if (!is_writing()) return false;
   if (has_large_schema_ && dqlite_has_changed_schema(db_) != 0) return true;
-  return database()->OpenFrames() + dqlite_dirty_pages(db_, kInlineTransactionPages) >= kInlineTransactionPages;
+  return database()->OpenFrames() + dqlite_pages_to_commit(db_, kInlineTransactionPages) >= kInlineTransactionPages;
 }
 
 std::optional<bool> Connection::HasName(const std::string& table, const std::string& column) const {

@@ -585,7 +585,10 @@ napi_value ConnectionWithdraw(const Call& call) {
   return call.FromBool(call.Self<ConnectionObject>()->core->Withdraw(ConnectionOf(call)));
 }
 napi_value ConnectionClose(const Call& call) {
-  call.Self<ConnectionObject>()->core->Discard(ConnectionOf(call)->Close());
+  EngineCore* const core = call.Self<ConnectionObject>()->core.get();
+  sql_memory::ClosedFiles files;
+  core->Discard(ConnectionOf(call)->Close());
+  core->Discard(files.Take());
   return call.Undefined();
 }
 
@@ -714,7 +717,10 @@ napi_value StatementRowsOnWorker(const Call& call) { return OnWorker(call, engin
 
 napi_value StatementReset(const Call& call) {
   engine::Statement* statement = StatementOf(call);
-  return call.FromInt(Encode(*statement, statement->Reset()));
+  sql_memory::ClosedFiles files;  // of a sort
+  const Outcome outcome = statement->Reset();
+  call.Self<StatementObject>()->core->Discard(files.Take());
+  return call.FromInt(Encode(*statement, outcome));
 }
 napi_value StatementFinalize(const Call& call) {
   StatementOf(call)->Finalize();

@@ -1,15 +1,20 @@
 // See sql_memory.h.
 #include "sql_memory.h"
 
+#include <fcntl.h>
+#include <unistd.h>
+
 #include <algorithm>
 #include <cassert>
 #include <cerrno>
 #include <cstdlib>
 #include <new>
 #include <utility>
+#include <vector>
 
 // sqlite/sqlite.c
 extern "C" int dqlite_is_compiling(sqlite3* db);
+extern "C" int dqlite_descriptor_of(const sqlite3_file* file);
 
 namespace sql_memory {
 
@@ -23,6 +28,7 @@ namespace {
 constexpr auto kRelaxed = std::memory_order_relaxed;
 
 thread_local Charge* current = nullptr;
+thread_local ClosedFiles* closed_files = nullptr;
 
 // Before each block.
 struct Header {
@@ -157,6 +163,7 @@ namespace {
 struct TemporaryFile {
   // After SQLITE_FULL SQLite would roll a temporary database back, and shorten it, only when that is used the next time.
   static constexpr int kRefused = SQLITE_NOMEM;
+  static constexpr int64_t kLargeBytes = 4 << 20;
 
   sqlite3_io_methods methods;
   const sqlite3_io_methods* host;
@@ -203,6 +210,7 @@ struct TemporaryFile {
     return Of(file)->host->xFileControl(file, op, argument);
   }
   static int Close(sqlite3_file* file) {
+    if (closed_files != nullptr && Of(file)->bytes > kLargeBytes) closed_files->Keep(dqlite_descriptor_of(file));
     Of(file)->SetLength(0);
     return Of(file)->host->xClose(file);
   }
@@ -225,6 +233,23 @@ int OpenTemporaryFile(sqlite3_vfs* host, Limit* limit, sqlite3_file* file, int f
   self->methods.xClose = TemporaryFile::Close;
   file->pMethods = &self->methods;
   return SQLITE_OK;
+}
+
+struct ClosedFiles::Descriptors {
+  std::vector<int> all;
+  ~Descriptors() {
+    for (const int descriptor : all) close(descriptor);
+  }
+};
+
+ClosedFiles::ClosedFiles() : outer_(std::exchange(closed_files, this)) {}
+ClosedFiles::~ClosedFiles() { closed_files = outer_; }
+
+void ClosedFiles::Keep(int descriptor) {
+  const int copy = fcntl(descriptor, F_DUPFD_CLOEXEC, 0);
+  if (copy < 0) return;  // it is closed at once
+  if (descriptors_ == nullptr) descriptors_ = std::make_shared<Descriptors>();
+  descriptors_->all.push_back(copy);
 }
 
 }  // namespace sql_memory

@@ -89,4 +89,23 @@ void Free(void* block);
 int TemporaryFileBytes(const sqlite3_vfs* host);  // szOsFile
 int OpenTemporaryFile(sqlite3_vfs* host, Limit* limit, sqlite3_file* file, int flags, int* out_flags);
 
+// The last close of a file frees its blocks, three megabytes in a millisecond. While this lives, large temporary files that its thread
+// closes stay open here.
+class ClosedFiles {
+ public:
+  ClosedFiles();
+  ~ClosedFiles();
+  ClosedFiles(const ClosedFiles&) = delete;
+  ClosedFiles& operator=(const ClosedFiles&) = delete;
+
+  void Keep(int descriptor);  // a copy of it, if one can be had
+  // They are closed with the last owner of this, on any thread. Null: there are none.
+  std::shared_ptr<void> Take() { return std::move(descriptors_); }
+
+ private:
+  struct Descriptors;
+  std::shared_ptr<Descriptors> descriptors_;
+  ClosedFiles* const outer_;
+};
+
 }  // namespace sql_memory

@@ -30,6 +30,7 @@ extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
 extern "C" int dqlite_yields_counts(sqlite3* db);
 extern "C" void dqlite_spare_journal(sqlite3_stmt* statement);
 extern "C" int dqlite_has_written_to_module(const sqlite3* db);
+extern "C" sqlite3_int64 dqlite_temporary_pages(sqlite3* db, int if_written);
 extern "C" int dqlite_count_steps(sqlite3_stmt* statement);
 extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
 
@@ -153,8 +154,9 @@ bool Statement::may_have_long_step() const {
 
 bool Statement::HasLongStep() {
   if (dqlite_count_steps(handle_) > kInlineStepsMax) return true;
-  return may_have_long_step() && (LookAtProgram() & kLongStep) != 0 &&
-         connection_->database()->LivePages() > DQLITE_INLINE_STEP_PAGES;
+  if (!may_have_long_step() || (LookAtProgram() & kLongStep) == 0) return false;
+  return connection_->database()->LivePages() > DQLITE_INLINE_STEP_PAGES ||
+         dqlite_temporary_pages(connection_->db_, 0) > DQLITE_INLINE_COPIED_PAGES;
 }
 
 // Once for each program: after a change of the schema SQLite makes another, which may have triggers.

@@ -12,7 +12,7 @@ enum Kind : uint32_t {
   kAttach = 2,         // ATTACH, DETACH
   kPragma = 4,
   kPragmaSets = 8,     // … that is not known to read only
-  kRebuilds = 16,      // CREATE INDEX, REINDEX, ANALYZE, ALTER TABLE
+  kRebuilds = 16,      // CREATE INDEX, REINDEX, ANALYZE, ALTER TABLE, PRAGMA optimize and incremental_vacuum
   kVacuum = 32,
   kDeletes = 64,       // DELETE, DROP TABLE, DROP INDEX
   kTemporary = 128,    // anything in the schema `temp`

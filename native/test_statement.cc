@@ -6,6 +6,7 @@
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
+#include <filesystem>
 #include <optional>
 #include <thread>
 
@@ -353,6 +354,22 @@ TEST(AJournalIsInMemoryAtFirstAndUndoesAllOnEitherSideOfThat) {
   }
   const FailingCall failing("open", EMFILE);
   CHECK(ExecAnywhere(*connection, "BEGIN; SAVEPOINT s; UPDATE t SET n = n + 1") != "");
+}
+
+TEST(ALargeTemporaryFileIsClosedByWhoeverTakesIt) {
+  const auto descriptors = [] { return std::ranges::distance(std::filesystem::directory_iterator("/proc/self/fd")); };
+  TestNode node;
+  const auto before = descriptors();
+  for (const int megabytes : {3, 6}) {
+    auto connection = node.Connect();
+    CHECK(ExecAnywhere(*connection, "CREATE TEMP TABLE t AS SELECT zeroblob(" + std::to_string(megabytes << 20) + ")") == "");
+    CHECK(descriptors() > before);
+    sql_memory::ClosedFiles files;
+    connection->Close();
+    CHECK(descriptors() == before + (megabytes == 6 ? 1 : 0));
+    std::thread([taken = files.Take()]() mutable { taken.reset(); }).join();
+    CHECK(descriptors() == before);
+  }
 }
 
 TEST(ATemporaryFileThatFailsLeavesNoHalfStatementInATransaction) {

@@ -148,6 +148,23 @@ static int CountRows(sqlite3* db, BtCursor* cursor, i64* rows) {
   return (sqlite3BtreeCount)(db, cursor, rows);
 }
 
+// DROP, and DELETE without a condition, give back all pages of a tree in one step. That the program has one may not have been seen:
+// a module runs its own, and DROP TABLE IF EXISTS is compiled again when another connection has made the table.
+static int IsTooLargeToFree(const Btree* file) {
+  const sqlite3* const db = file->db;
+  const int is_cheap = file == db->aDb[0].pBt && !ShrinksAtCommit(file);
+  const Pgno pages_max = is_cheap ? DQLITE_INLINE_STEP_PAGES : DQLITE_INLINE_COPIED_PAGES;
+  return GoesBackBy(db, DQLITE_ROLLBACK) && btreePagecount(file->pBt) > pages_max;
+}
+
+static int ClearTree(Btree* file, int root, i64* rows) {
+  return IsTooLargeToFree(file) ? SQLITE_TOOBIG : (sqlite3BtreeClearTable)(file, root, rows);
+}
+
+static int DropTree(Btree* file, int root, int* moved) {
+  return IsTooLargeToFree(file) ? SQLITE_TOOBIG : (sqlite3BtreeDropTable)(file, root, moved);
+}
+
 // To look for a pattern in a text may take the product of their lengths, in one step. Above the first, hundreds of rows
 // are too many between two looks at the budget; above the second one call may take milliseconds.
 enum { DQLITE_COMPARISONS_UNTIMED = 1 << 12, DQLITE_COMPARISONS_MAX = 1 << 20 };

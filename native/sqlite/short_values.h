@@ -7,6 +7,8 @@ extern "C" {
 
 // Of a database with no more pages the loop may give back all, in two milliseconds, or count their rows, in five.
 enum { DQLITE_INLINE_STEP_PAGES = 8192 };
+// And so many it may write, move, or read from a temporary file.
+enum { DQLITE_INLINE_COPIED_PAGES = 384 };
 
 // Why a statement leaves no trace if it is given up.
 enum dqlite_way_back {

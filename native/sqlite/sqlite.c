@@ -215,6 +215,18 @@ static int SelectTotals(struct Fts3Table* table, struct sqlite3_stmt** totals);
 #define sqlite3BtreeCount(...) DQLITE_COUNT_##__VA_ARGS__)
 #define DQLITE_COUNT_sqlite3 (sqlite3BtreeCount)(sqlite3
 #define DQLITE_COUNT_db CountRows(db
+#define sqlite3BtreeClearTable(...) DQLITE_CLEAR_##__VA_ARGS__)
+#define DQLITE_CLEAR_Btree (sqlite3BtreeClearTable)(Btree
+#define DQLITE_CLEAR_p (sqlite3BtreeClearTable)(p
+#define DQLITE_CLEAR_pCur (sqlite3BtreeClearTable)(pCur
+#define DQLITE_CLEAR_pCx (sqlite3BtreeClearTable)(pCx
+#define DQLITE_CLEAR_db ClearTree(db
+#define sqlite3BtreeDropTable(...) DQLITE_DESTROY_##__VA_ARGS__)
+#define DQLITE_DESTROY_Btree (sqlite3BtreeDropTable)(Btree
+#define DQLITE_DESTROY_db DropTree(db
+struct Btree;
+static int ClearTree(struct Btree* file, int root, long long* rows);
+static int DropTree(struct Btree* file, int root, int* moved);
 struct BtCursor;
 static int CountRows(struct sqlite3* db, struct BtCursor* cursor, long long* rows);
 struct BtreePayload;
@@ -403,7 +415,7 @@ int dqlite_is_planned_for(sqlite3_stmt* statement, int parameter, int type, cons
 
 // dqlite_look_at_program
 enum {
-  DQLITE_LOOPS = 1,      // over rows whose number the text does not say, or thousands that it does say
+  DQLITE_LOOPS = 1,      // over rows whose number the text does not say, or hundreds that it does say
   DQLITE_LONG_STEP = 2,  // one that takes as long as a table or an index is large: gives it back, or counts its rows
   DQLITE_VIRTUAL = 4,    // opens a virtual table
 };
@@ -703,13 +715,29 @@ sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement) {
   return bytes;
 }
 
-// Changed pages in the cache, counted up to `most`.
-int dqlite_dirty_pages(sqlite3* db, int most) {
-  const PgHdr* page = sqlite3BtreePager(db->aDb[0].pBt)->pPCache->pDirty;
-  int count = 0;
-  for (; page != 0 && count < most; page = page->pDirtyNext) count++;
-  return count;
+// Each commit moves pages from its end into those that are free: auto_vacuum = FULL.
+static int ShrinksAtCommit(const Btree* file) { return file->pBt->autoVacuum && !file->pBt->incrVacuum; }
+
+// Of a write transaction on `main`: changed pages in the cache, and those that its commit will move. Counted up to `most`.
+int dqlite_pages_to_commit(sqlite3* db, int most) {
+  Btree* const file = db->aDb[0].pBt;
+  u32 count = 0;
+  if (ShrinksAtCommit(file) && file->inTrans == TRANS_WRITE) sqlite3BtreeGetMeta(file, BTREE_FREE_PAGE_COUNT, &count);
+  for (const PgHdr* page = sqlite3BtreePager(file)->pPCache->pDirty; page != 0 && count < (u32)most; page = page->pDirtyNext) count++;
+  return (int)MIN(count, (u32)most);
 }
+
+// Of the temporary database and the attached ones, which are files. `if_written`: only of those that the transaction has written to.
+sqlite3_int64 dqlite_temporary_pages(sqlite3* db, int if_written) {
+  sqlite3_int64 pages = 0;
+  for (const Db* one = db->aDb + 1; one < db->aDb + db->nDb; one++) {
+    if (one->pBt != 0 && (!if_written || one->pBt->inTrans == TRANS_WRITE)) pages += btreePagecount(one->pBt->pBt);
+  }
+  return pages;
+}
+
+// Of a file that the VFS `unix` has opened.
+int dqlite_descriptor_of(const sqlite3_file* file) { return ((const unixFile*)file)->h; }
 
 // The step that has opened the cursor of steps[at]; 0: it comes later, as for the rows of RETURNING.
 static const VdbeOp* OpeningOf(const VdbeOp* steps, int at) {
@@ -745,6 +773,8 @@ static int IsOfSchema(sqlite3* db, const VdbeOp* opening) {
 
 // A text with more values than that has a worker.
 enum { DQLITE_STEPS_MAX = 4000 };
+// Nor is a loop over a list short in a longer program: 150 keys, or 75 rows of five values, take milliseconds with a few indexes.
+enum { DQLITE_LIST_STEPS_MAX = 500 };
 enum { DQLITE_REUSES_MAX = 3 };
 
 // The last step of a loop over the rows of a cursor, or of a co-routine, as VALUES is one.
@@ -761,6 +791,7 @@ static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
   for (int i = 0; i < count; i++) {
     if (EndsLoop(steps, i)) {
       if (steps[i].p2 <= loop_end) found |= DQLITE_LOOPS;  // around another: short ones multiply
+      if (count > DQLITE_LIST_STEPS_MAX) found |= DQLITE_LOOPS;
       loop_end = i;
     }
     switch (steps[i].opcode) {

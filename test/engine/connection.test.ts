@@ -916,6 +916,68 @@ test('a write that joins lists of values prefers a worker: their lengths multipl
   t.false(prefersWorker('SELECT i FROM d UNION ALL SELECT i FROM d RETURNING v'))
 })
 
+test('a write with a list of hundreds of values prefers a worker, one with some does not', (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(v)')
+  const prefersWorker = (sql: string): boolean => connection.prepare(Buffer.from(sql)).statement!.prefersWorker
+  for (const length of [20, 400]) {
+    t.is(prefersWorker(`DELETE FROM t WHERE rowid IN (${Array(length).fill('?').join()})`), length > 20)
+    t.is(prefersWorker(`INSERT INTO t VALUES ${Array(length).fill('(?)').join()}`), length > 20)
+  }
+})
+
+const outcomeOf = (connection: Connection, sql: string): string =>
+  connection.prepare(Buffer.from(sql)).statement!.execute().kind
+const fill = (table: string, pages: number): string =>
+  `INSERT INTO ${table} SELECT zeroblob(4000) FROM (${count(pages)})`
+
+test('a large table is not freed on the loop by a program that did not show it', async (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, "CREATE VIRTUAL TABLE words USING fts5(w, content='')")
+  const emptying = "INSERT INTO words(words) VALUES('delete-all')"
+  t.is(outcomeOf(connection, emptying), 'done')
+  const drop = connection.prepare(Buffer.from('DROP TABLE IF EXISTS t')).statement!
+  await execOnWorker(database.connect(), 'CREATE TABLE t AS SELECT zeroblob(40000000)')
+  t.false(drop.hasLongStep)
+  t.is(drop.execute().kind, 'overBudget')
+  t.is(outcomeOf(connection, emptying), 'overBudget')
+  t.is((await drop.executeOnWorker()).kind, 'done')
+  t.deepEqual(query(connection, "SELECT name FROM sqlite_schema WHERE name = 't'"), [])
+})
+
+for (const mode of ['FULL', 'INCREMENTAL'])
+  test(`pages that auto_vacuum = ${mode} moves are moved by a worker`, async (t) => {
+    const { engine, database, connection } = open()
+    t.teardown(() => engine.close())
+    for (const sql of [`PRAGMA auto_vacuum = ${mode}`, 'VACUUM', 'CREATE TABLE t(v)', fill('t', 600)]) {
+      await execOnWorker(connection, sql)
+      replicate(database)
+    }
+    exec(connection, 'BEGIN; DROP TABLE t')
+    t.is(connection.hasWrittenMuch, mode === 'FULL')
+    t.true(connection.prepare(Buffer.from('PRAGMA incremental_vacuum')).statement!.needsWorker)
+    exec(connection, 'ROLLBACK')
+    t.is(outcomeOf(connection, 'DROP TABLE t'), mode === 'FULL' ? 'overBudget' : 'done')
+  })
+
+test('a large temporary table is emptied, and its changes are undone, by a worker', async (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TEMP TABLE t(v)')
+  for (const pages of [10, 600]) {
+    exec(connection, 'BEGIN')
+    t.false(connection.hasWrittenMuch)
+    await execOnWorker(connection, fill('t', pages))
+    t.is(connection.hasWrittenMuch, pages > 10)
+    t.is(connection.prepare(Buffer.from('DELETE FROM t')).statement!.hasLongStep, pages > 10)
+    await execOnWorker(connection, 'COMMIT')
+  }
+  t.is(outcomeOf(connection, 'DROP TABLE t'), 'overBudget')
+  t.deepEqual(await queryOnWorker(connection, 'SELECT count(*) FROM t'), [[610n]])
+})
+
 test('to drop a virtual table of a large database is a long step, as for any table', (t) => {
   const { engine, connection } = open()
   t.teardown(() => engine.close())
