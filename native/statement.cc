@@ -270,8 +270,9 @@ bool Statement::Begin(Use use, bool on_worker) {
     if (ReadsCommitted() && connection->database()->MayHaveUnannounced() &&
         sqlite3_txn_state(connection->db_, "main") == SQLITE_TXN_NONE)
       rc = connection->OpenCommitted();
-    // The view of a deferred transaction is that of its first read, which has to be here.
-    if (rc == SQLITE_OK && on_worker && sqlite3_txn_state(connection->db_, "main") == SQLITE_TXN_NONE)
+    // The view of a deferred transaction is that of its first read, which has to be here. A savepoint reads only for an index of words.
+    const bool may_read = !is_transaction() || dqlite_may_merge(connection->db_) != 0;
+    if (rc == SQLITE_OK && on_worker && may_read && sqlite3_txn_state(connection->db_, "main") == SQLITE_TXN_NONE)
       rc = connection->Control(&connection->open_view_, Connection::kOpenView);
   }
   if (rc != SQLITE_OK) {

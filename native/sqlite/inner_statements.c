@@ -67,10 +67,13 @@ static int IsHalfDone(const Vdbe* program) {
   return run != 0 && run->outer == 0 && run->has_changed && !program->readOnly && (program->iStatement == 0 || !run->has_own_journal);
 }
 
-// A table that a trigger has emptied at once shows only in the count, and a module may keep what it was given in memory.
+int dqlite_has_unwritten_words(sqlite3* db);  // modules.c
+
+// A table that a trigger has emptied at once shows only in the counts, as does what a module of an extension was given.
 static int HasNothingToKeep(const Run* run) {
-  const sqlite3* const db = run->program->db;
-  return !run->has_changed && db->nTotalChange == run->changes_before && !dqlite_has_written_to_module(db);
+  sqlite3* const db = run->program->db;
+  const int has_counted = run->program->nChange != 0 || db->nTotalChange != run->changes_before;
+  return !run->has_changed && !has_counted && !dqlite_has_unwritten_words(db);
 }
 
 // Where SQLite commits a statement, or undoes it.

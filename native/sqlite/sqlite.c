@@ -773,8 +773,6 @@ static int IsOfSchema(sqlite3* db, const VdbeOp* opening) {
 
 // A text with more values than that has a worker.
 enum { DQLITE_STEPS_MAX = 4000 };
-// Nor is a loop over a list short in a longer program: 150 keys, or 75 rows of five values, take milliseconds with a few indexes.
-enum { DQLITE_LIST_STEPS_MAX = 500 };
 enum { DQLITE_REUSES_MAX = 3 };
 
 // The last step of a loop over the rows of a cursor, or of a co-routine, as VALUES is one.
@@ -791,7 +789,6 @@ static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
   for (int i = 0; i < count; i++) {
     if (EndsLoop(steps, i)) {
       if (steps[i].p2 <= loop_end) found |= DQLITE_LOOPS;  // around another: short ones multiply
-      if (count > DQLITE_LIST_STEPS_MAX) found |= DQLITE_LOOPS;
       loop_end = i;
     }
     switch (steps[i].opcode) {
@@ -861,6 +858,17 @@ static int FiresMuch(Firing* firing, int depth, const VdbeOp* steps, int count, 
   return 0;
 }
 
+// With more steps a list has 150 keys, or 75 rows of five values. With a few indexes those take milliseconds.
+enum { DQLITE_LIST_STEPS_MAX = 500 };
+
+static int HasLongList(const Vdbe* program) {
+  if (program->nOp <= DQLITE_LIST_STEPS_MAX) return 0;
+  for (int i = 0; i < program->nOp; i++) {
+    if (EndsLoop(program->aOp, i)) return 1;
+  }
+  return 0;
+}
+
 int dqlite_count_steps(sqlite3_stmt* statement) { return ((const Vdbe*)statement)->nOp; }
 
 // What the program of a statement may do, with those of its triggers and foreign keys. EXPLAIN says it too, but prepares
@@ -871,6 +879,8 @@ int dqlite_look_at_program(sqlite3_stmt* statement) {
   for (const SubProgram* sub = program->pProgram; sub != 0; sub = sub->pNext)
     found |= LookAtSteps(program->db, sub->aOp, sub->nOp);
   if (program->expmask != 0) found |= DQLITE_LOOPS;  // for other values its first step makes another plan, as without a partial index
+  // One that does without `main` gets no trial, and is not worth the view of that which a worker would give its transaction.
+  if (DbMaskTest(program->btreeMask, 0) && HasLongList(program)) found |= DQLITE_LOOPS;
   Firing firing = {{0}, 0};
   if (program->pProgram != 0 && FiresMuch(&firing, 0, program->aOp, program->nOp, 1)) found |= DQLITE_LOOPS;
   return found;

@@ -231,6 +231,9 @@ test('what a trigger has done before a FAIL stays, and is told', async (t) => {
     t.is((await db.query(look)).length, rows, act)
     await db.exec('DROP TRIGGER r')
   }
+  await db.exec(`CREATE TRIGGER r BEFORE INSERT ON f BEGIN SELECT RAISE(FAIL, 'no'); END;
+    CREATE TRIGGER never AFTER INSERT ON f BEGIN INSERT INTO words (rowid, w) VALUES (3, new.v); END`)
+  t.like(await t.throwsAsync(db.exec('INSERT INTO f VALUES (1)')), { message: 'no', outcome: 'none' })
 })
 
 test('a call that fails after it has written has an unknown outcome, until its transaction is rolled back', async (t) => {

@@ -976,6 +976,13 @@ test('a large temporary table is emptied, and its changes are undone, by a worke
   }
   t.is(outcomeOf(connection, 'DROP TABLE t'), 'overBudget')
   t.deepEqual(await queryOnWorker(connection, 'SELECT count(*) FROM t'), [[610n]])
+
+  // Whose first write to `main` would find a view too old.
+  const list = `INSERT INTO t VALUES ${Array(400).fill('(1)').join()}`
+  exec(connection, `BEGIN; ${list}`)
+  t.false(connection.prepare(Buffer.from(list)).statement!.needsWorker)
+  await execOnWorker(connection, 'SAVEPOINT s')
+  t.false(connection.isReading)
 })
 
 test('to drop a virtual table of a large database is a long step, as for any table', (t) => {
