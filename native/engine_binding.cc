@@ -71,6 +71,7 @@ struct StatementObject {
   std::shared_ptr<engine::Statement> statement;
 };
 struct ImageObject {
+  std::shared_ptr<EngineCore> core;
   vfs::Image image;
 };
 struct RestoreObject {
@@ -408,7 +409,7 @@ napi_value DatabaseApply(const Call& call) {
 
 napi_value DatabaseImage(const Call& call) {
   const DatabaseObject& database = DatabaseOf(call);
-  std::unique_ptr<ImageObject> object(new ImageObject{vfs::Image(database.slot->database)});
+  std::unique_ptr<ImageObject> object(new ImageObject{database.core, vfs::Image(database.slot->database)});
   return NewObject(call.env, database.core->environment->image, std::move(object));
 }
 
@@ -446,7 +447,9 @@ napi_value ImageRead(const Call& call) {
   return bytes == vfs::Image::kChanged ? call.FromInt(-2) : call.FromNumber(static_cast<double>(bytes));
 }
 napi_value ImageClose(const Call& call) {
-  call.Self<ImageObject>()->image.Close();
+  ImageObject* const object = call.Self<ImageObject>();
+  std::shared_ptr<vfs::Database> database = object->image.Close();
+  if (database.use_count() == 1) object->core->Discard(std::move(database));  // deleted or replaced meanwhile
   return call.Undefined();
 }
 

@@ -26,14 +26,17 @@ Image::Image(std::shared_ptr<Database> database) : database_(std::move(database)
 
 Image::~Image() { Close(); }
 
-void Image::Close() {
-  if (database_ == nullptr) return;
+std::shared_ptr<Database> Image::Close() {
+  if (database_ == nullptr) return nullptr;
   {
     const WorkerGuard guard(database_->mutex_);
     std::erase(database_->open_images_, this);
+    for (const auto& [number, kept] : kept_) {
+      if (kept.use_count() == 1 && kept->ref != kNoPage) database_->unused_.push_back(std::exchange(kept->ref, kNoPage));
+    }
     kept_.clear();
   }
-  database_ = nullptr;
+  return std::exchange(database_, nullptr);
 }
 
 size_t Image::Read(uint8_t* out, size_t bytes) {

@@ -12,6 +12,8 @@
 
 #include "checksum.h"
 #include "page_store.h"
+#include <unordered_map>
+
 #include "vfs.h"
 
 namespace vfs {
@@ -45,7 +47,8 @@ class Image {
   // The next bytes; 0: the end. Then and from then on, kFailed: the disk has failed; kChanged, instead of the last bytes: these
   // were not the pages that had been written, as where a bit has turned in memory. Loop thread.
   size_t Read(uint8_t* out, size_t bytes);
-  void Close();
+  // What was kept for it is left to Database::FreeUnused. Gives its share of the database, which may be the last.
+  std::shared_ptr<Database> Close();
 
  private:
   // Not read yet.

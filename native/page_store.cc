@@ -112,6 +112,7 @@ class MemoryPageStore final : public PageStore {
   }
 
   uint64_t Pages() const override { return pages_; }
+  uint64_t Releases() const override { return releases_; }
 
   void Free(PageRef ref) override {
     Slab* slab = reinterpret_cast<Slab*>(ref & ~static_cast<PageRef>(kSlabBytes - 1));
@@ -124,6 +125,7 @@ class MemoryPageStore final : public PageStore {
       Unlink(slab);
       slabs_.erase(slab);
       slabs::Free(slab);
+      releases_++;
     }
   }
 
@@ -198,6 +200,7 @@ class MemoryPageStore final : public PageStore {
   std::unordered_set<Slab*> slabs_;
   Slab* partial_ = nullptr;
   uint64_t pages_ = 0;
+  uint64_t releases_ = 0;
   bool is_trimmed_ = true;
 };
 

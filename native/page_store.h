@@ -25,6 +25,8 @@ class PageStore {
   virtual uint64_t Pages() const = 0;
   // Gives the memory of about so many freed images back to the system, which is dear to get again. False: there were none.
   virtual bool Trim(uint64_t /*images_max*/) { return false; }
+  // How often Free has given a megabyte back by itself, which takes as long as to free a thousand images.
+  virtual uint64_t Releases() const { return 0; }
 
   // --- of a store that has a disk (page_file.h)
   // The image leaves memory if that is short and the disk takes it. Returns its name from now on. Loop thread.

@@ -30,7 +30,6 @@
 #include <mutex>
 #include <optional>
 #include <string>
-#include <unordered_map>
 #include <vector>
 
 #include "checksum.h"
@@ -168,7 +167,8 @@ class Database {
   // look at, however long they take; only headers and the index grow with the log until it begins again. That needs calls
   // for more frames than are written between them: else the images that are not freed yet grow with it, too.
   Progress CheckpointPart(uint32_t frames_max);
-  // A database that has shrunk leaves images that nobody looks at: frees at most so many of them, says how many are left.
+  // A database that has shrunk, transactions that are dropped and an Image that is closed leave images that nobody looks at: frees
+  // at most so many of them, says how many are left.
   size_t FreeUnused(size_t images_max);
   bool Trim(size_t images_max);       // PageStore::Trim
   bool Checkpoint();                  // all of it; false: readers or speculative transactions in the way
@@ -199,7 +199,8 @@ class Database {
   struct Sweep {
     std::vector<uint32_t> left;  // frames that it has yet to look at, the newest last
     std::vector<uint32_t> kept;  // those that it has looked at and not freed, the newest first
-    std::unordered_map<uint32_t, uint32_t> newer;  // page number → the oldest version of it that is kept
+    PageTable newer;             // page number → the frame of its oldest version that is kept. A hash table is slow to free
+    uint32_t pages = 0;          // in that
     uint32_t last_frame = 0;     // of the log when it began
     uint32_t again_at = 0;       // it begins again when the log has grown to this
   };

@@ -2,6 +2,7 @@
 #include <algorithm>
 #include <cassert>
 #include <cstring>
+#include <utility>
 
 #include "image.h"
 #include "vfs.h"
@@ -62,7 +63,7 @@ void Database::Backfill(uint32_t max_frame) {
 // beginning, a part at a time, and begins again when the log has grown by as much as it has kept. Leaves out what it has
 // freed before: else each time would take longer, and leave more garbage behind it.
 void Database::FreeUnseen(uint32_t frames_max) {
-  auto& [left, kept, newer, last_frame, again_at] = sweep_;
+  auto& [left, kept, newer, pages, last_frame, again_at] = sweep_;
   if (left.empty()) {
     if (spec_.max_frame < again_at) return;
     left.assign(kept.rbegin(), kept.rend());
@@ -78,10 +79,12 @@ void Database::FreeUnseen(uint32_t frames_max) {
     const uint32_t frame = left.back();
     Frame& place = frames_[frame - 1];
     if (place.page == kNoPage) continue;
-    const auto [version, is_newest] = newer.try_emplace(GetBigEndian32(place.header), frame);
+    const uint32_t number = GetBigEndian32(place.header);
+    const uint64_t next_version = newer.Get(number);
+    if (next_version == 0) pages++;
     const auto view = std::lower_bound(views.begin(), views.end(), frame);
-    if (is_newest || (view != views.end() && *view < version->second)) {
-      version->second = frame;
+    if (next_version == 0 || (view != views.end() && *view < next_version)) {
+      newer.Set(number, frame);
       kept.push_back(frame);
     } else {
       store_->Free(place.page);
@@ -90,8 +93,8 @@ void Database::FreeUnseen(uint32_t frames_max) {
   }
   if (!left.empty() && left.back() > backfilled_) return;
   left.clear();
-  again_at = spec_.max_frame + std::max<uint32_t>(wal::kRegionFrames, static_cast<uint32_t>(newer.size()));
-  newer.clear();
+  again_at = spec_.max_frame + std::max<uint32_t>(wal::kRegionFrames, std::exchange(pages, 0));
+  newer = {};
 }
 
 bool Database::Checkpoint() {
@@ -102,7 +105,9 @@ bool Database::Checkpoint() {
 
 size_t Database::FreeUnused(size_t images_max) {
   const WorkerGuard guard(mutex_);
-  for (; images_max > 0 && !unused_.empty(); images_max--) {
+  // Where pages are scattered, each of the last ones leaves a megabyte empty.
+  const uint64_t releases_max = store_->Releases() + images_max / 128 + 1;
+  for (; images_max > 0 && !unused_.empty() && store_->Releases() < releases_max; images_max--) {
     store_->Free(unused_.back());
     unused_.pop_back();
   }

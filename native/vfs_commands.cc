@@ -226,7 +226,9 @@ bool Database::DropSpeculative() {
   encoded_ = {};
   sweep_ = {};
   CleanIndex(pub_.max_frame);
-  CutFrames(pub_.max_frame);
+  for (; frames_.size() > pub_.max_frame; frames_.pop_back()) {
+    if (frames_.back().page != kNoPage) unused_.push_back(frames_.back().page);
+  }
   WriteHeader(pub_);
   return true;
 }

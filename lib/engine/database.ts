@@ -463,6 +463,7 @@ export class Database {
   /** Forgets what is captured and not published. Every connection that saw it must be closed before (C4.15). */
   dropSpeculative(): void {
     assert(this.#native.dropSpeculative(), 'a connection is writing')
+    this.#startFreeing()
   }
 
   // ------------------------------------------------------------------------------------------ follower
@@ -543,7 +544,7 @@ export class Database {
     const progress = nativeProgress[this.#native.checkpoint(checkpointPartFrames)]!
     if (progress !== 'done') return progress
     this.#pagesKept = this.#native.pages()
-    if (!this.#isFreeing) this.#freeUnused()
+    this.#startFreeing()
     return progress
   }
 
@@ -588,14 +589,18 @@ export class Database {
     this.#checkpointIfDue(this.checkpoint())
   }
 
-  /** What a database that has shrunk leaves, a part in a turn of the loop. */
+  readonly #startFreeing = (): void => {
+    if (!this.#isFreeing) this.#freeUnused()
+  }
+
+  /** Pages that nobody looks at any more, a part in a turn of the loop. */
   readonly #freeUnused = (): void => {
     this.#isFreeing = this.#native.freeUnused(freePartImages) > 0
     if (this.#isFreeing) setImmediate(this.#freeUnused)
   }
 
   openImage(): DatabaseImage {
-    return new DatabaseImage(this.name, this.#native.openImage())
+    return new DatabaseImage(this.name, this.#native.openImage(), this.#startFreeing)
   }
 
   /** New content, collected beside the old until `finish`. No connection may be open then. */
@@ -611,9 +616,11 @@ export class Database {
 export class DatabaseImage {
   readonly #name: string
   readonly #native: NativeImage
+  readonly #onClosed: () => void
   readonly byteLength: number
 
-  constructor(name: string, native: NativeImage) {
+  constructor(name: string, native: NativeImage, onClosed: () => void) {
+    this.#onClosed = onClosed
     this.#name = name
     this.#native = native
     this.byteLength = native.byteLength()
@@ -637,6 +644,7 @@ export class DatabaseImage {
 
   close(): void {
     this.#native.close()
+    this.#onClosed()
   }
 }
 

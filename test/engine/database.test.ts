@@ -4,6 +4,7 @@ import { Engine } from '../../lib/engine/database.js'
 import { DqliteError } from '../../lib/errors.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { exec, execOnWorker, imageOf, query, replicate } from '../support/engine.js'
+import { until } from '../support/wire.js'
 import type { Database } from '../../lib/engine/database.js'
 
 function nodes(): { leader: Database; follower: Database; close: () => Promise<void> } {
@@ -132,6 +133,53 @@ test('what a database leaves that has shrunk is freed a part in a turn of the lo
   exec(connection, `INSERT INTO t SELECT i, zeroblob(3500) FROM (${rows(3000)})`)
   t.deepEqual(query(connection, 'PRAGMA integrity_check'), [['ok']])
   await close()
+})
+
+for (const left of ['a transaction that is dropped', 'an image that is closed'])
+  test(`the pages of ${left} are freed a part in a turn`, async (t) => {
+    const { leader, close } = nodes()
+    t.teardown(close)
+    const connection = leader.connect()
+    const commit = (sql: string): void => {
+      exec(connection, sql)
+      replicate(leader)
+      while (leader.checkpoint() === 'more');
+    }
+    commit(`CREATE TABLE t AS SELECT i, zeroblob(3500) AS v FROM (${rows(4000)})`)
+    const pages = leader.livePages
+    const update = 'UPDATE t SET v = randomblob(3500)'
+    if (left.includes('image')) {
+      const image = leader.openImage()
+      commit(update)
+      image.close()
+    } else {
+      exec(connection, update)
+      await connection.close()
+      leader.dropSpeculative()
+    }
+    t.true(leader.livePages > pages + 2000)
+    await until(() => leader.livePages === pages)
+  })
+
+test('where pages are scattered the last parts are smaller: each page leaves a megabyte empty', async (t) => {
+  const { leader, close } = nodes()
+  t.teardown(close)
+  const connection = leader.connect()
+  const commit = async (...statements: string[]): Promise<void> => {
+    for (const sql of statements) await execOnWorker(connection, sql)
+    replicate(leader)
+    while (leader.checkpoint() === 'more');
+  }
+  await commit(`CREATE TABLE t AS SELECT i, zeroblob(3500) AS v FROM (${rows(10_000)})`)
+  await commit(...Array.from({ length: 40 }, (_, i) => `UPDATE t SET v = randomblob(3500) WHERE i % 40 = ${i}`))
+  await commit('DROP TABLE t')
+  await commit('VACUUM')
+  let smallParts = 0
+  for (let before = leader.livePages; before > 1; before = leader.livePages) {
+    await new Promise(setImmediate)
+    if (before - leader.livePages < 100) smallParts++
+  }
+  t.true(smallParts >= 3, `${smallParts}`)
 })
 
 test('a commit after a cache spill and a failed statement is captured whole', async (t) => {
