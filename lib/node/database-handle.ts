@@ -716,6 +716,8 @@ export class DatabaseHandle {
    * keeps them (§9.7).
    */
   #stop(): void {
+    // Its commit may be large, and comes with the last row: a worker makes the rest, which nobody gets.
+    if (this.#onWorker && this.#batchSent && this.writesAlone) return this.#produce()
     const outcome = this.#statement.reset()
     if (outcome.kind === 'error') this.#onFailed(outcome) // it may have ended the transaction
     else if (this.#afterStatement()) this.#finish(noBytes)

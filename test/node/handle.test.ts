@@ -542,6 +542,21 @@ test('it ends rows that are held or not taken; their write is kept, and gives th
   }
 })
 
+test('one that a worker has begun is not committed on the loop when it is interrupted', async (t) => {
+  const { one, two } = await start(t)
+  const sql = `INSERT INTO a SELECT -n FROM (${numbers}) RETURNING x, zeroblob(1000)`
+  const statement = one.connection.prepare(Buffer.from(sql)).statement!
+  statement.rows = () => ({ kind: 'overBudget' })
+  statement.reset = () => t.fail('that would commit')
+  const write = new Request()
+  one.query(write, statement, none, 0, 0)
+  await until(() => write.parts === 1)
+  t.true(one.interrupt())
+  t.is(await write.ended(), 'empty')
+  t.is(write.parts, 1)
+  t.regex(await exec(two, 'INSERT INTO a VALUES(-1000)'), /UNIQUE/)
+})
+
 test('a write that has yielded rows is kept also if a worker makes the next ones', async (t) => {
   const { one, two } = await start(t)
   const sql = `INSERT INTO a SELECT -n FROM (${numbers}) RETURNING x`
