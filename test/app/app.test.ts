@@ -211,8 +211,9 @@ test('a spare tells of a new leader, too', async (t) => {
   t.true(leaders.every((id, i) => i === 0 || id !== leaders[i - 1]))
 })
 
+// Serial: beside the clusters of all other tests a standby may not answer a probe in time, and then gets no vote.
 for (const when of ['before', 'after'])
-  test(`a voter that closes does not leave its vote with one that stops just ${when} it gets it`, async (t) => {
+  test.serial(`a voter that closes does not leave its vote with one that stops just ${when} it gets it`, async (t) => {
     const { apps } = await openApps(t, 5, { offlineAfterMs: 600_000, handoverMs: 60_000 })
     await allSee(apps, 'standby,standby,voter,voter,voter')
     const leader = apps.find((app) => app.node.status.state === 'leader')!
