@@ -101,12 +101,13 @@ function couldCommit(core: Core, { others }: Leadership, next: Configuration, le
   return able.length >= majorityOf(voterCount(next))
 }
 
-/** The part of a round's time for which other changes wait for a server that says nothing. */
+/** The part of a round's time for which other changes wait for a server that is reached, and says nothing. */
 const silentPartOfRound = 0.1
 
 /** It keeps all of its time while nobody else wants a change: one of those may replace a voter that has failed. */
-function isSilent({ options }: Core, { silentTicks }: Promotion): boolean {
-  return silentTicks >= Math.max(options.electionTimeoutTicks, options.catchUpRoundTimeoutTicks * silentPartOfRound)
+function isSilent({ options, leadership }: Core, { id, silentTicks }: Promotion): boolean {
+  if (silentTicks < options.electionTimeoutTicks) return false
+  return leadership!.others.get(id)!.mayBeGone || silentTicks >= options.catchUpRoundTimeoutTicks * silentPartOfRound
 }
 
 /** Changes are refused for its sake, except the removal of who is promoted. */

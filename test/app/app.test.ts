@@ -211,7 +211,7 @@ test('a spare tells of a new leader, too', async (t) => {
   t.true(leaders.every((id, i) => i === 0 || id !== leaders[i - 1]))
 })
 
-// Serial: beside the clusters of all other tests a standby may not answer a probe in time, and then gets no vote.
+// Serial: the leader waits for the one that is gone by its ticks, which are slow beside the clusters of all other tests.
 for (const when of ['before', 'after'])
   test.serial(`a voter that closes does not leave its vote with one that stops just ${when} it gets it`, async (t) => {
     const { apps } = await openApps(t, 5, { offlineAfterMs: 600_000, handoverMs: 60_000 })

@@ -292,6 +292,20 @@ test('the promotion of a silent server is taken back by the role that it has', (
   t.is(rolesOf(raft)[3], '4 spare')
 })
 
+test('a server that cannot be reached gives way to another change after an election timeout, one that is only silent later', (t) => {
+  const raft = promoting({ catchUpRoundTimeoutTicks: 100 * electionTimeoutTicks })
+  keepAlive(raft, electionTimeoutTicks)
+  t.is(assign(raft, 3n, 'standby'), 'changeInProgress')
+  raft.step({ type: 'unreachable', to: 4n })
+  t.is(assign(raft, 3n, 'standby'), undefined)
+  t.deepEqual(settle(raft).outcomes, [{ request: t0, result: 'noConnection' }])
+
+  const starting = promoting()
+  starting.step({ type: 'unreachable', to: 4n })
+  keepAlive(starting, electionTimeoutTicks - 1)
+  t.is(assign(starting, 3n, 'standby'), 'changeInProgress')
+})
+
 test('a server that answers while it catches up gives way to no other change, however slow it is', (t) => {
   const raft = promoting()
   keepAlive(raft, electionTimeoutTicks)
