@@ -20,8 +20,8 @@ export interface RaftClockOptions {
   readonly nextTickThatMatters: () => number
   /** So many have passed and changed nothing. */
   readonly onPassed: (ticks: number, nowMs: number) => void
-  /** The same, but the last of them may have changed something. */
-  readonly onDue: (ticks: number, nowMs: number) => void
+  /** The same, but the last of them may have changed something. `lostTicks` have passed besides, while this process stood still. */
+  readonly onDue: (ticks: number, nowMs: number, lostTicks: number) => void
 }
 
 export class RaftClock {
@@ -81,8 +81,9 @@ export class RaftClock {
     // What was sent to a process that stood still is read before it takes anybody for silent.
     const stoodStill = nowMs - dueMs > lateTicksMax * tickMs
     const ticks = stoodStill ? 1 : this.#planned - this.#told
+    const lostTicks = Math.max(0, Math.floor((nowMs - this.#fromMs) / tickMs) - this.#told - ticks)
     this.#told = this.#planned
-    onDue(ticks, nowMs)
+    onDue(ticks, nowMs, lostTicks)
     // A tick lasts `tickMs` at least, and others count on that: from now if it is late, and a timer may be a little early.
     if (this.#isRunning) this.#plan(Math.max(nowMs, dueMs))
   }

@@ -161,7 +161,7 @@ export class RaftDriver implements Replicator {
       clock: options.clock,
       nextTickThatMatters: () => this.#raft.nextTickThatMatters,
       onPassed: (ticks, nowMs) => this.#count(ticks, nowMs),
-      onDue: (ticks, nowMs) => this.#tick(ticks, nowMs),
+      onDue: (ticks, nowMs, lostTicks) => this.#tick(ticks, nowMs, lostTicks),
     })
     this.#watchdog = new Watchdog({ ...options, raft: this.#raft, disk: this.#disk })
     this.#succession = new Succession({
@@ -567,15 +567,17 @@ export class RaftDriver implements Replicator {
   }
 
   /** Alone in its turn as a rule: then it needs no other one for its Ready, which is mostly none. */
-  #tick(ticks: number, now: number): void {
+  #tick(ticks: number, now: number, lostTicks: number): void {
     if (!this.#isRunning()) return
     this.#proposer.appendIfDue()
+    if (lostTicks > 0) this.#raft.step({ type: 'stoodStill', ticks: lostTicks })
     this.#count(ticks, now)
     this.#proposer.onTick(now)
     this.#snapshots.onTick(now)
     this.#intake.onTick()
     this.#pipeline.lookAtOldest()
     this.#noticeRole()
+    this.#watchdog.warnIfReplacedMeanwhile(now, this.#leading !== undefined)
     this.#watchDisk(now)
     this.#succession.ifUnfit(now, this.#isInOffice)
     if (this.#flushDue === undefined) this.#flush()

@@ -108,6 +108,13 @@ export function tickLeader(core: Core): void {
   tickTransfer(core, leadership)
 }
 
+/** The followers' clocks have gone on. By ticks alone a busy host would send a heartbeat in every few turns of its loop, however long. */
+export function leaderStoodStill({ leadership }: Core, ticks: number): void {
+  if (leadership === undefined) return
+  leadership.ticksSinceLeaseQuestion += ticks
+  for (const progress of leadership.others.values()) progress.ticksSinceSend += ticks
+}
+
 /** While nothing is under way: the tick at which the next heartbeat is due, or the look for a majority; else the next one. */
 export function nextTickOfLeader(core: Core): number {
   const leadership = leadershipOf(core)

@@ -46,6 +46,7 @@ import {
   keepingUp,
   leaderPersistFailed,
   leaderPersisted,
+  leaderStoodStill,
   leaderUnreachable,
   nextTickOfLeader,
   propose,
@@ -112,6 +113,9 @@ export class Raft {
       case 'tick':
         if (event.now !== undefined) core.now = event.now
         tick(core)
+        return undefined
+      case 'stoodStill':
+        leaderStoodStill(core, event.ticks)
         return undefined
       case 'receive':
         receive(core, { id: event.from, address: event.address }, event.message, event.isKept === true)

@@ -146,6 +146,8 @@ export type ConfigurationChange =
 export type RaftEvent =
   /** `now`: the host's clock, which goes on while the host is stopped or asleep, in a unit of its choice. */
   | { readonly type: 'tick'; readonly now?: number }
+  /** Before a tick that is late: so many have passed that are not told. We were silent in them; whether others were is not known. */
+  | { readonly type: 'stoodStill'; readonly ticks: number }
   /** `isKept`: entries that the host has held back. They are no sign of life, and count only while their sender is followed. */
   | {
       readonly type: 'receive'

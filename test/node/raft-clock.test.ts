@@ -17,8 +17,8 @@ function clockwork(matters: () => number, then: () => void = () => undefined) {
     clock: () => nowMs,
     nextTickThatMatters: matters,
     onPassed: (ticks) => told.push(`${ticks} passed`),
-    onDue: (ticks) => {
-      told.push(`${ticks} due`)
+    onDue: (ticks, _, lost) => {
+      told.push(lost === 0 ? `${ticks} due` : `${ticks} due, ${lost} lost`)
       then()
     },
   })
@@ -84,7 +84,7 @@ test.serial('a process that stood still takes it for one tick', (t) => {
   standStill(3000)
   pass(500)
   clock.stop()
-  t.deepEqual(told, ['1 due'])
+  t.deepEqual(told, ['1 due, 34 lost'])
 })
 
 test.serial('a timer that is early makes no tick shorter', (t) => {
