@@ -199,7 +199,7 @@ Answerer::Reply DirectRequests::Read(Statement* statement, Backoff* backoff) {
   if (outcome != Outcome::kDone || rows.size() > kAnswerBytesMax) {
     rows.Shrink(kAnswerBytesMax);  // one row may have any size, and nobody takes it from a shared connection
     if (connection->in_transaction() == was_in_transaction) statement->TakeBackRun();  // else it does not run again
-    return Leave(*statement, outcome, backoff);
+    return Leave(*statement, outcome == Outcome::kDone ? Outcome::kPart : outcome, backoff);
   }
   if (connection != connection_.get()) connection_->LearnSchemaOf(*statement);
   // Last of all, when the statement has looked: until now nobody else has acknowledged anything.

@@ -49,6 +49,8 @@ constexpr int kQuickDivisor = 8, kSlowDivisor = 4;
 // A longer value is the work of one step of SQLite's, which no progress handler can stop, and ten rows of them fit
 // between two of its calls: such statements have a worker.
 constexpr int kInlineValueBytesMax = 64 * 1024;
+// But for a lookup, whose values share so many. To hand over one of 100 KB cost the loop twice as much as to copy it.
+constexpr int kLookupBytesMax = 2 << 20;
 // A larger command is encoded by the worker that has committed it.
 constexpr size_t kInlineCommandBytes = 256 * 1024;
 // Larger values do not stay bound after a run: a connection keeps hundreds of statements.
@@ -164,9 +166,21 @@ int Statement::LookAtProgram() {
   const int version = sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_REPREPARE, 0);
   if (version != program_version_) {
     program_ = dqlite_look_at_program(handle_);
+    lookup_values_ = dqlite_count_values_of_lookup(handle_);
     program_version_ = version;
   }
   return program_;
+}
+
+bool Statement::IsLookup() {
+  LookAtProgram();
+  return lookup_values_ > 0;
+}
+
+// Its first step may make another program. And a megabyte are hundreds of reads where pages are on a disk.
+int Statement::InlineValueBytesMax() {
+  if (!read_only_ || !IsLookup() || !IsAsNew() || connection_->vfs_->options().page_file != nullptr) return kInlineValueBytesMax;
+  return std::max(kInlineValueBytesMax, kLookupBytesMax / lookup_values_);
 }
 
 int Statement::Bind(const uint8_t* body, size_t bytes, size_t offset, int schema, uint32_t skip, uint32_t* values, size_t bytes_max) {
@@ -336,7 +350,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
     dqlite_spare_journal(nullptr);
   } else if (!is_limited) {
     run();
-  } else if (dqlite_with_short_values(handle_, kInlineValueBytesMax, way_back, call, &run) != 0) {
+  } else if (dqlite_with_short_values(handle_, InlineValueBytesMax(), way_back, call, &run) != 0) {
     // A read that has failed looks the same there, and has taken the transaction with it.
     outcome = connection->error_.message == Connection::kFailedRead ? Outcome::kError : Outcome::kOverBudget;
   }
@@ -411,6 +425,7 @@ Outcome Statement::RunExecute() {
 Outcome Statement::RunRows(size_t batch_bytes, std::chrono::steady_clock::time_point since) {
   tuple::Buffer* out = &connection_->rows_;
   const auto is_full = [&] {
+    if (IsLookup()) return false;  // its end is a few steps away, and not worth a message
     if (out->size() >= batch_bytes) return true;
     // From a worker each call of the application's functions would take many times as long: it has all of its budget.
     if (rows_left_ || out->size() < kFirstBatchBytes || connection_->has_called_within_budget_) return false;

@@ -135,6 +135,8 @@ class Statement {
   bool LacksLargeSchema();
   bool ChangesLargeSchema();
   int LookAtProgram();
+  bool IsLookup();  // sqlite/short_values.h
+  int InlineValueBytesMax();
 
   std::shared_ptr<Connection> connection_;
   sqlite3_stmt* handle_;
@@ -142,6 +144,7 @@ class Statement {
   bool read_only_ = false;
   int parameter_count_ = 0;
   int program_ = 0;  // what LookAtProgram found
+  int lookup_values_ = 0;
   int program_version_ = -1;
   bool has_large_values_ = false;  // are bound: they go when it has ended, for it may be kept for long
   bool was_slow_ = false;  // over the budget, the last time it ran within a transaction

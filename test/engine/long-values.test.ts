@@ -1,5 +1,5 @@
 /**
- * On the loop no value may be longer than 64 KiB, and what needs one begins anew on a worker. Nobody must be able to tell: every
+ * On the loop only a lookup has values above 64 KiB, and what needs one begins anew on a worker. Nobody must be able to tell: every
  * statement here runs as a node runs it and, on a twin database, on a worker from the start. Answers and databases are the same.
  */
 import { createHash } from 'node:crypto'
@@ -327,3 +327,46 @@ for (const encoding of ['UTF-16le', 'UTF-16be'])
     t.deepEqual(await compare('SELECT sum(length(a)), sum(length(b)) FROM t'), [[99_000n, 66_001n]])
     t.true(loop.moved > 0)
   })
+
+test('a lookup copies its long values on the loop, up to 2 MiB in all; what computes or goes through rows does not', async (t) => {
+  const { loop, compare } = twins(t)
+  await compare('CREATE TABLE file (id INTEGER PRIMARY KEY, name TEXT UNIQUE, parent, data)')
+  await compare("INSERT INTO file VALUES (1, 'a', 1, zeroblob(400000)), (2, 'b', 1, zeroblob(2100000))")
+  const moves = async (sql: string): Promise<boolean> => {
+    const before = loop.moved
+    t.true(Array.isArray(await compare(sql)), sql)
+    return loop.moved > before
+  }
+  for (const sql of [
+    'SELECT data FROM file WHERE id = 1',
+    "SELECT * FROM file WHERE name = 'a' AND parent > 0 LIMIT 1 OFFSET 0",
+    'SELECT up.data FROM file LEFT JOIN file up ON up.id = file.parent WHERE file.id = 2',
+  ])
+    t.false(await moves(sql), sql)
+  for (const sql of [
+    'SELECT data FROM file WHERE id = 2',
+    'SELECT data, data, data, data, data, data FROM file WHERE id = 1',
+    'SELECT hex(data) FROM file WHERE id = 1',
+    'SELECT data FROM file WHERE id < 2',
+    'SELECT data FROM file WHERE id = 1 UNION ALL SELECT data FROM file WHERE id = 1',
+  ])
+    t.true(await moves(sql), sql)
+})
+
+test('a lookup is one message, and none any more when another connection has made a view of its table', async (t) => {
+  const engine = Engine.create({ statementBudgetMs: 10_000 })
+  t.teardown(() => engine.close())
+  const database = engine.database('test.db')
+  const writer = database.connect()
+  const write = async (sql: string): Promise<void> => {
+    t.is((await writer.prepare(Buffer.from(sql)).statement!.executeOnWorker()).kind, 'done')
+    replicate(database)
+  }
+  await write('CREATE TABLE file (id INTEGER PRIMARY KEY, data)')
+  await write('INSERT INTO file VALUES (1, zeroblob(400000))')
+  const lookup = database.connect().prepare(Buffer.from('SELECT data FROM file WHERE id = 1')).statement!
+  t.is(lookup.rows(new RowsBuffer()).kind, 'done')
+  await write('ALTER TABLE file RENAME TO old')
+  await write('CREATE VIEW file AS SELECT id, hex(data) AS data FROM old')
+  t.is(lookup.rows(new RowsBuffer()).kind, 'overBudget')
+})

@@ -55,6 +55,15 @@ test('one large result costs a read this way only for a while, and many for long
   t.true(longer > 32 && longer <= 1024, String(longer))
 })
 
+test('a lookup whose row is too large for this way rests too, and is not made twice each time', async (t) => {
+  const { server, client } = await start(t)
+  await client.exec('UPDATE a SET x = zeroblob(100000) WHERE id = 2')
+  await client.value(byId, 1)
+  t.is(await direct(server, () => client.value(byId, 1)), 1)
+  t.is(((await client.value(byId, 2)) as Uint8Array).length, 100_000)
+  t.is(await direct(server, () => client.value(byId, 1)), 0)
+})
+
 test('it sees what is committed, not what a writer has in flight', async (t) => {
   const { server, client } = await start(t)
   await client.value(byId, 1)
