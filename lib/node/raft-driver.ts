@@ -33,6 +33,7 @@ import { Applier } from './applier.js'
 import { DiskHealth, diskFailure } from './disk-health.js'
 import { Following } from './following.js'
 import { Intake } from './intake.js'
+import { LoopHolds } from './loop-holds.js'
 import type { Replicator } from './replicator.js'
 import type { PageKeeper } from './page-keeper.js'
 import { Persister } from './persister.js'
@@ -127,6 +128,7 @@ export class RaftDriver implements Replicator {
   readonly #requests = new RaftRequests()
   readonly #succession: Succession
   readonly #watchdog: Watchdog
+  readonly #loopHolds: LoopHolds
 
   /** As told last. */
   #readsPermittedUntil = -Infinity
@@ -164,12 +166,14 @@ export class RaftDriver implements Replicator {
       onDue: (ticks, nowMs, lostTicks) => this.#tick(ticks, nowMs, lostTicks),
     })
     this.#watchdog = new Watchdog({ ...options, raft: this.#raft, disk: this.#disk })
+    this.#loopHolds = new LoopHolds({ ...options, onBusy: (isBusy) => this.#raft.step({ type: 'load', isBusy }) })
     this.#succession = new Succession({
       replicator: this,
       raft: this.#raft,
       pipeline: this.#pipeline,
       disk: this.#disk,
       watchdog: this.#watchdog,
+      loopHolds: this.#loopHolds,
       isHeldUp: (id) => this.#sender!.isHeldUp(id),
       keepsBreaking: (id) => this.#transport!.keepsBreaking(id),
       losesClients: options.losesClients,
@@ -577,7 +581,7 @@ export class RaftDriver implements Replicator {
     this.#intake.onTick()
     this.#pipeline.lookAtOldest()
     this.#noticeRole()
-    this.#watchdog.warnIfReplacedMeanwhile(now, this.#leading !== undefined)
+    this.#loopHolds.onTick(now, this.#leading !== undefined)
     this.#watchDisk(now)
     this.#succession.ifUnfit(now, this.#isInOffice)
     if (this.#flushDue === undefined) this.#flush()

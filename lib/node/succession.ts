@@ -1,5 +1,5 @@
 /**
- * Leadership on its way to another member: when this node gives it away (before it stops, because of its disk, when it is stuck or badly connected, or for a new
+ * Leadership on its way to another member: when this node gives it away (before it stops, because of its disk, when it is stuck, busy or badly connected, or for a new
  * term), to whom, and how long requests wait for the next leader. Asks for a transfer as any client would; does not know how Raft carries it
  * out, nor the loop.
  */
@@ -7,6 +7,7 @@ import { findServer, isOnlyVoter, isVoter, majorityOf, voterCount } from '../raf
 import type { Raft } from '../raft/raft.js'
 import type { Index, ServerId } from '../raft/types.js'
 import { pauseBetweenHandovers, type DiskHealth, type GrowingPause } from './disk-health.js'
+import type { LoopHolds } from './loop-holds.js'
 import type { Pipeline, Release } from './pipeline.js'
 import type { Replicator } from './replicator.js'
 import type { Watchdog } from './watchdog.js'
@@ -34,6 +35,7 @@ export interface SuccessionOptions {
   readonly pipeline: Pick<Pipeline, 'isHeldBack' | 'shut' | 'pause' | 'resume' | 'lastIndex' | 'hold'>
   readonly disk: DiskHealth
   readonly watchdog: Watchdog
+  readonly loopHolds: Pick<LoopHolds, 'areConstant'>
   /** Even heartbeats to that member wait for something that is read for it. */
   readonly isHeldUp: (id: ServerId) => boolean
   /** Connections to that member work, and do not last. */
@@ -62,12 +64,15 @@ export class Succession {
   readonly #descriptorPause: GrowingPause
   /** So does this one: everybody's links may be as bad. */
   readonly #linkPause: GrowingPause
+  /** And this: the work may be that of whoever leads. */
+  readonly #loopPause: GrowingPause
   #isTryingLinks = false
 
   constructor(options: SuccessionOptions) {
     this.#options = options
     this.#descriptorPause = pauseBetweenHandovers(options.electionTimeoutMs)
     this.#linkPause = pauseBetweenHandovers(options.electionTimeoutMs)
+    this.#loopPause = pauseBetweenHandovers(options.electionTimeoutMs)
   }
 
   // -------------------------------------------------------------------------------------------- while it lasts
@@ -184,7 +189,7 @@ export class Succession {
   ifUnread(behind: ServerId): void {
     const nowMs = this.#options.clock()
     if (this.#mayHandOver(nowMs))
-      this.#handOverAndPause(this.#nextPeer(behind), 'the disk of this one is not readable', nowMs)
+      this.#handOverAndPause(this.#nextPeer([behind]), 'the disk of this one is not readable', nowMs)
   }
 
   onAskedToTakeOver(by: ServerId): void {
@@ -194,7 +199,7 @@ export class Succession {
 
   /** At every tick. The others would wait for as long as they hear us. `isInOffice`: it leads in Raft, and does not hand over yet. */
   ifUnfit(nowMs: number, isInOffice: boolean): void {
-    const { raft, watchdog, disk, stepDown, onWarning } = this.#options
+    const { raft, watchdog, loopHolds, disk, stepDown, onWarning } = this.#options
     const stuck = watchdog.look(nowMs)
     const isInTheWay = watchdog.lastsWithoutCommit('starvesVoters', nowMs, this.#isInTheWay)
     const losesEntries = watchdog.lastsWithoutCommit('losesEntries', nowMs, this.#losesEntries)
@@ -214,6 +219,14 @@ export class Succession {
     else if (starving !== undefined) this.ifUnread(starving)
     else if (staysFar) this.#onFar(nowMs)
     else if (this.#linksKeepBreaking) this.#onBreaking(nowMs)
+    else if (loopHolds.areConstant) this.#onBusy(nowMs)
+  }
+
+  /** Not to one that is busy itself: between two such a handover takes longer than clients wait, and gains nothing. */
+  #onBusy(nowMs: number): void {
+    const why = 'the event loop of this one is held most of the time; look for long synchronous work in its process'
+    const busy = this.#voters.filter(({ isBusy }) => isBusy).map(({ id }) => id)
+    this.#makeWay(this.#loopPause, why, nowMs, busy)
   }
 
   #onStuck(stuck: string, nowMs: number): void {
@@ -225,9 +238,9 @@ export class Succession {
   }
 
   /** The others must do without our vote: it may not be stored, or not arrive. */
-  #makeWay(pause: GrowingPause, why: string, nowMs: number): void {
+  #makeWay(pause: GrowingPause, why: string, nowMs: number, except: readonly ServerId[] = []): void {
     if (!pause.isOver(nowMs) || !this.#othersSuffice) return
-    const heir = this.#nextPeer()
+    const heir = this.#nextPeer(except)
     if (heir === undefined) return
     pause.begin(nowMs)
     void this.#handOver(heir, why)
@@ -353,10 +366,10 @@ export class Succession {
   }
 
   /** A voter that could lead now, each in its turn. Not Raft's `heir`, who must do without us: we go on storing entries. */
-  #nextPeer(except?: ServerId): ServerId | undefined {
+  #nextPeer(except: readonly ServerId[] = []): ServerId | undefined {
     const { raft } = this.#options
     if (raft.isShortOfVotes) return undefined
-    const peers = this.#wellVotersWith(raft.commitIndex).filter((id) => id !== except)
+    const peers = this.#wellVotersWith(raft.commitIndex).filter((id) => !except.includes(id))
     if (peers.every((id) => this.#tried.has(id))) this.#tried.clear()
     const next = peers.find((id) => !this.#tried.has(id))
     if (next !== undefined) this.#tried.add(next)

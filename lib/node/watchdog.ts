@@ -30,7 +30,7 @@ export class Watchdog {
   /** With whatever needs the disk. */
   readonly #patienceMs: number
   readonly #options: WatchdogOptions
-  readonly #warnings = { stuck: new Seldom(), descriptors: new Seldom(), votes: new Seldom(), loop: new Seldom() }
+  readonly #warnings = { stuck: new Seldom(), descriptors: new Seldom(), votes: new Seldom() }
   /** Oldest first. */
   readonly #refusals = new Set<Promise<unknown>>()
   readonly #refusing: Standstill
@@ -40,10 +40,6 @@ export class Watchdog {
   readonly #shortage: Standstill
   #descriptorsDueMs = 0
   #looksWithoutDescriptor = 0
-  /** The last tick, if this member led then. */
-  #ledAtMs: number | undefined
-  /** The last time between two such ticks that was long enough for an election. */
-  #gap = { ms: 0, endMs: -Infinity }
 
   constructor(options: WatchdogOptions) {
     const { heartbeatMs, electionTimeoutMs, slowDiskMs } = options.limits
@@ -103,20 +99,6 @@ export class Watchdog {
         'do not stop this member: it leads, and too few could vote for the next leader, as voters have lost entries. ' +
           'Start those that are away, or add voters; dqlite doctor -s ADDRESS says more',
       )
-  }
-
-  /** At every tick. The others only see a leader that is silent, and whoever reads their logs looks at the network. */
-  warnIfReplacedMeanwhile(nowMs: number, leads: boolean): void {
-    const { limits, onWarning } = this.#options
-    const ledAtMs = this.#ledAtMs
-    this.#ledAtMs = leads ? nowMs : undefined
-    if (ledAtMs === undefined) return
-    if (nowMs - ledAtMs >= limits.electionTimeoutMs) this.#gap = { ms: nowMs - ledAtMs, endMs: nowMs }
-    if (leads || nowMs - this.#gap.endMs > limits.electionTimeoutMs || !this.#warnings.loop.isDue(nowMs)) return
-    onWarning(
-      `this member has lost its leadership after its event loop stood still for up to ${Math.round(this.#gap.ms)} ms: look for long ` +
-        'synchronous work in its process, or a machine that swaps or was paused; or raise electionTimeoutMs on all members',
-    )
   }
 
   /** At every tick. Nothing else would tell: libuv closes the connections that it has no descriptor for. */

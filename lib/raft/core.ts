@@ -106,7 +106,8 @@ export interface Peer {
  *   bit 2: its disk is slow: it should not lead
  *   bit 3: it has lost entries: it does not campaign, and may vote for nobody of this term (decision 14)
  *   bit 4: its disk has stalled; with bit 2
- *   bits 5–7: so many voters have lately asked it for its vote (strays.ts), or more than seven
+ *   bits 5–6: so many voters have lately asked it for its vote (strays.ts), or more than three
+ *   bit 7: its host is busy with other work most of the time: it would be a slow leader
  *   bits 8–31: for how long it keeps silent, in the unit of `now`; 0: it does not say
  */
 export const featureVoteSilence = 1
@@ -114,12 +115,13 @@ export const featureDiskFull = 2
 export const featureDiskSlow = 4
 export const featureForgetful = 8
 export const featureDiskStalled = 16
+export const featureBusy = 128
 const strayUnit = 2 ** 5
-const straysMax = 7
+const straysMax = 3
 const silenceUnit = 2 ** 8
 const silenceMax = 2 ** 24 - 1
 
-export const toldStrays = (features: number): number => Math.floor((features % silenceUnit) / strayUnit)
+export const toldStrays = (features: number): number => Math.floor(features / strayUnit) & straysMax
 
 /** How long the sender of these features grants no vote after it has sent them; 0: it promises nothing. */
 export function promisedSilence(features: number): number {
@@ -207,6 +209,7 @@ export class Core {
   isDiskFull = false
   isDiskSlow = false
   isDiskStalled = false
+  isBusy = false
   /** Since we last heard a leader. A promise about time: no change of term or state takes it back. */
   ticksSinceLeader = Infinity
   /** Nobody listens where the leader did. A hint that makes us ask earlier, and gets us no vote. */
@@ -305,7 +308,8 @@ export class Core {
       (this.isDiskSlow ? featureDiskSlow : 0) +
       (this.isDiskStalled ? featureDiskStalled : 0)
     const strays = strayUnit * Math.min(this.strays.countAt(this.ticksSinceStart), straysMax)
-    return this.#features + disk + strays + (this.#isForgetfulAt(persisted) ? featureForgetful : 0)
+    const busy = this.isBusy ? featureBusy : 0
+    return this.#features + disk + strays + busy + (this.#isForgetfulAt(persisted) ? featureForgetful : 0)
   }
 
   heardLeader(): void {

@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import {
+  featureBusy,
   featureDiskFull,
   featureDiskSlow,
   featureDiskStalled,
@@ -68,6 +69,10 @@ export class Progress {
   /** Nothing that it says speaks against it as a leader. C members say nothing. */
   get hasGoodDisk(): boolean {
     return (this.features & (featureDiskFull | featureDiskSlow)) === 0
+  }
+
+  get isBusy(): boolean {
+    return (this.features & featureBusy) !== 0
   }
 
   get hasStalledDisk(): boolean {

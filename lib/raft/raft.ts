@@ -90,6 +90,7 @@ type FollowerView = Readonly<
     | 'hasFullDisk'
     | 'hasGoodDisk'
     | 'hasStalledDisk'
+    | 'isBusy'
     | 'isForgetful'
     | 'strays'
   >
@@ -148,6 +149,9 @@ export class Raft {
         core.isDiskFull = event.isFull
         core.isDiskSlow = event.isSlow
         core.isDiskStalled = event.isStalled
+        return undefined
+      case 'load':
+        core.isBusy = event.isBusy
         return undefined
       case 'stepDown':
         if (core.state !== 'leader') return undefined
@@ -464,6 +468,7 @@ export class Raft {
         hasFullDisk,
         hasGoodDisk,
         hasStalledDisk,
+        isBusy,
         isForgetful,
         strays,
       }) => ({
@@ -476,6 +481,7 @@ export class Raft {
         hasFullDisk,
         hasGoodDisk,
         hasStalledDisk,
+        isBusy,
         isForgetful,
         strays,
       }),

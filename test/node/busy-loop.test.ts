@@ -6,8 +6,15 @@ import type { Node } from '../../lib/node/node.js'
 
 const limits = { heartbeatMs: 500, electionTimeoutMs: 3000 }
 
-/** The loop of `member` is held so many times, with a moment in between. The first member leads before. */
-function hold(member: number, times: number, heldMs: number): Promise<{ elections: number; warnings: string[] }> {
+interface Holds {
+  /** Members, of which 1 leads before. */
+  readonly of: readonly number[]
+  readonly times: number
+  readonly heldMs: number
+  readonly freeMs?: number
+}
+
+function hold({ of, times, heldMs, freeMs = 0.01 }: Holds): Promise<{ elections: number; warnings: string[] }> {
   const cluster = new VirtualCluster()
   return cluster.run(async () => {
     const [nodes, warnings]: [Node[], string[]] = [[], []]
@@ -18,30 +25,56 @@ function hold(member: number, times: number, heldMs: number): Promise<{ election
     })
     await cluster.world.run(limits.electionTimeoutMs)
     const before = nodes[0]!.status.term
-    const { process } = cluster.network.station(addressOf(member)).listener!
+    const processes = of.map((member) => cluster.network.station(addressOf(member)).listener!.process)
     for (let time = 0; time < times; time++) {
-      process.pause()
+      for (const process of processes) process.pause()
       await cluster.world.run(heldMs)
-      process.resume()
-      await cluster.world.run(0.01)
+      for (const process of processes) process.resume()
+      await cluster.world.run(freeMs)
     }
     await cluster.world.run(2 * limits.electionTimeoutMs)
     return { elections: nodes[0]!.status.term - before, warnings: [...warnings] }
   })
 }
 
-for (const heldMs of [1000, 2400])
-  test.serial(`a leader whose every turn takes ${heldMs} ms stays the leader`, async (t) => {
-    t.deepEqual(await hold(1, 50, heldMs), { elections: 0, warnings: [] })
+const undisturbed = { elections: 0, warnings: [] }
+
+for (const heldMs of [1000, 2400]) {
+  test.serial(`a leader whose turns take ${heldMs} ms for a while stays the leader`, async (t) => {
+    t.deepEqual(await hold({ of: [1], times: Math.floor(9000 / heldMs), heldMs }), undisturbed)
   })
 
-test.serial('a leader that was replaced while its loop was held says so', async (t) => {
-  const { elections, warnings } = await hold(1, 1, 9000)
-  t.is(elections, 1)
-  t.is(warnings.length, 1)
-  t.regex(warnings[0]!, /event loop stood still for up to 9\d{3} ms.*electionTimeoutMs/)
+  test.serial(`a leader whose turns go on taking ${heldMs} ms hands over`, async (t) => {
+    const { elections, warnings } = await hold({ of: [1], times: 50, heldMs })
+    t.is(elections, 1)
+    t.regex(warnings.join('\n'), /^leadership is handed over to server 2: the event loop of this one is held.*$/)
+  })
+}
+
+test.serial('not one whose loop is free most of the time', async (t) => {
+  t.deepEqual(await hold({ of: [1], times: 50, heldMs: 2000, freeMs: 4000 }), undisturbed)
 })
 
-test.serial('a follower whose loop was held disturbs nobody', async (t) => {
-  t.deepEqual(await hold(2, 3, 9000), { elections: 0, warnings: [] })
+test.serial('nor after one pause of all members', async (t) => {
+  t.deepEqual(await hold({ of: members, times: 1, heldMs: 60_000 }), undisturbed)
+})
+
+test.serial('nor where all are as busy', async (t) => {
+  t.deepEqual(await hold({ of: members, times: 100, heldMs: 1000 }), undisturbed)
+})
+
+test.serial('its heir is one that is not', async (t) => {
+  const { elections, warnings } = await hold({ of: [1, 2], times: 20, heldMs: 1000 })
+  t.is(elections, 1)
+  t.regex(warnings[0]!, /^leadership is handed over to server 3/)
+})
+
+test.serial('a leader that was replaced while its loop was held says so', async (t) => {
+  const { elections, warnings } = await hold({ of: [1], times: 1, heldMs: 9000 })
+  t.is(elections, 1)
+  t.regex(warnings.join('\n'), /^.*event loop stood still for up to 9\d{3} ms.*electionTimeoutMs.*$/)
+})
+
+test.serial('a follower whose loop is held disturbs nobody', async (t) => {
+  t.deepEqual(await hold({ of: [2], times: 9, heldMs: 9000 }), undisturbed)
 })

@@ -244,6 +244,7 @@ test.serial(
       hasFullDisk: false,
       hasGoodDisk: true,
       hasStalledDisk: false,
+      isBusy: false,
       isForgetful: false,
       strays: 0,
     }

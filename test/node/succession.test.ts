@@ -43,6 +43,7 @@ function afterLoss(...voters: readonly string[]) {
     raft,
     pipeline: new Pipeline({ pipelineEntriesMax: 1, pipelineBytesMax: 1, pipelineMsMax: 1 }),
     disk,
+    loopHolds: { areConstant: false },
     watchdog: new Watchdog({
       raft,
       disk,
