@@ -570,6 +570,7 @@ void RunSql(const uint8_t* bytes, size_t size) {
       case 2: {  // leadership is lost: what was not published goes, whatever it was
         connection->Close();
         reader = nullptr;
+        for (size_t sent = 0; 2 * sent < leader->speculative(); sent++) leader.Take();  // the checksum has these already
         if (leader->speculative() > 0) CHECK(leader->DropSpeculative());
         if (program.Next(2) == 0) std::swap(leader, follower);
         connection = leader.Connect();

@@ -77,6 +77,8 @@ export function afflict(cluster: Victims, machine: Machine, how: Ailment, draw: 
         process?.pause()
         return () => process?.resume()
       })
+    case 'busy':
+      return keepBusy(cluster, machine, random.pick([50, 1000, 2000]))
     case 'crashing':
     case 'restarting':
       return inFits(cluster, random, () => {
@@ -104,6 +106,25 @@ export function afflict(cluster: Victims, machine: Machine, how: Ailment, draw: 
       disk.fault = ({ kind }) => (kind === operation ? 'EIO' : undefined)
       return () => void (disk.fault = undefined)
     }
+  }
+}
+
+/** Its application takes `turnMs` of each turn of the loop: what has come meanwhile happens together, and every timer is late. */
+export function keepBusy(cluster: Victims, machine: Machine, turnMs: number): Cure {
+  const ownMs = 0.003 // for the immediates of those events, and not for theirs
+  let isCured = false
+  const turn = (): void => {
+    if (isCured) return
+    machine.process?.pause()
+    cluster.later(turnMs, () => {
+      if (!isCured) machine.process?.resume()
+      cluster.later(ownMs, turn)
+    })
+  }
+  turn()
+  return () => {
+    isCured = true
+    machine.process?.resume()
   }
 }
 

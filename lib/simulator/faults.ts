@@ -4,6 +4,7 @@
  */
 import { beginsWrite, readBatchHeader, segmentHeaderBytes } from '../codec/data-directory.js'
 import { crc32 } from '../storage/addon-storage.js'
+import { keepBusy } from './ailments.js'
 import type { Machine } from './machine.js'
 import type { Fault, FaultKind, Plan, Target } from './plan.js'
 import { Random } from './random.js'
@@ -91,6 +92,9 @@ export class Faults {
         back(fault.forMs, () => process?.resume())
         return
       }
+      case 'busy loop':
+        back(fault.forMs, keepBusy(this.#cluster, machine!, fault.turnMs))
+        return
       case 'partition': {
         const side = (one: Machine): number => (fault.sides >> one.number) & 1
         const links = this.#cluster.machines.flatMap((a) =>

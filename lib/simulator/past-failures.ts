@@ -19,6 +19,7 @@ const later = [
   'crowds',
   'shortage',
   'direct',
+  'busy',
   ...sinceDisorder,
 ] as const satisfies readonly Habit[]
 
@@ -160,63 +161,63 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'discovery.test.ts',
     },
     {
-      run: { seed: 1798441882, brief: true, keep: [], without: ['paging', 'crowds', 'ailments', 'direct'] },
+      run: { seed: 1798441882, brief: true, keep: [], without: ['paging', 'crowds', 'ailments', 'direct', 'busy'] },
       found: 'the simulator asked two rival leaders for a table that it had not made yet',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 201000962, crowds: true, brief: true, without: ['ailments', 'direct'] },
+      run: { seed: 201000962, crowds: true, brief: true, without: ['ailments', 'direct', 'busy'] },
       found: 'the simulator compared databases that had been closed',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1798493414, brief: true, without: ['ailments', 'direct'] },
+      run: { seed: 1798493414, brief: true, without: ['ailments', 'direct', 'busy'] },
       found:
         'a client heard of no member that was added while its sessions lasted, and lost the cluster with the others',
       pinnedBy: 'discovery.test.ts',
     },
     {
-      run: { seed: 1800003411, brief: true, without: ['ailments', 'shortage', 'direct'] },
+      run: { seed: 1800003411, brief: true, without: ['ailments', 'shortage', 'direct', 'busy'] },
       found: 'without a further write no checkpoint came, and pages that had been replaced stayed in memory',
       pinnedBy: 'executor.test.ts',
     },
     {
-      run: { seed: 1900002405, brief: true, without: ['ailments', 'direct'] },
+      run: { seed: 1900002405, brief: true, without: ['ailments', 'direct', 'busy'] },
       found: 'a candidate whose disk stood still raised the term again and again, and nobody else came to campaign',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1920003863, damage: true, brief: true, without: ['ailments', 'direct'] },
+      run: { seed: 1920003863, damage: true, brief: true, without: ['ailments', 'direct', 'busy'] },
       found: 'so did one to whom such a member promised its vote',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1920005096, damage: true, brief: true, without: ['ailments', 'direct'] },
+      run: { seed: 1920005096, damage: true, brief: true, without: ['ailments', 'direct', 'busy'] },
       found: 'a leader whose disk was full and stood still kept a voter waiting, and so had no heir',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1930016572, brief: true, without: ['ailments', 'direct'] },
+      run: { seed: 1930016572, brief: true, without: ['ailments', 'direct', 'busy'] },
       found: 'a leader whose disk stood still believed for good that the disk of the voter who waited for it was full',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1960002375, brief: true, window: '1', without: ['ailments', 'direct'] },
+      run: { seed: 1960002375, brief: true, window: '1', without: ['ailments', 'direct', 'busy'] },
       found: 'one that had nothing to write did not notice that its reads stood still',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 2800059450, brief: true, window: '1', without: ['direct'] },
+      run: { seed: 2800059450, brief: true, window: '1', without: ['direct', 'busy'] },
       found: 'a new leader behind a narrow link tried to hand over before its barrier was committed',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1798774209, brief: true, without: ['direct'] },
+      run: { seed: 1798774209, brief: true, without: ['direct', 'busy'] },
       found: 'a call whose time ended after its database had gone with a leadership said NOT_FOUND',
       pinnedBy: 'client.test.ts',
     },
     {
-      run: { seed: 1798886093, brief: true, without: ['direct'] },
+      run: { seed: 1798886093, brief: true, without: ['direct', 'busy'] },
       found: 'the simulator wanted a leader to make way for a voter that nobody could tell from a dead one',
       pinnedBy: 'simulator.test.ts',
     },

@@ -22,6 +22,7 @@ export type Fault = { readonly at: number; readonly rush?: number } & (
   | { readonly kind: 'power loss of all'; readonly forMs: number }
   | { readonly kind: 'restart'; readonly target: Target; readonly forMs: number }
   | { readonly kind: 'pause'; readonly target: Target; readonly forMs: number }
+  | { readonly kind: 'busy loop'; readonly target: Target; readonly turnMs: number; readonly forMs: number }
   | { readonly kind: 'partition'; readonly sides: number; readonly forMs: number }
   | { readonly kind: 'isolation'; readonly target: Target; readonly way: 'in' | 'out' | 'both'; readonly forMs: number }
   | { readonly kind: 'clog'; readonly target: Target; readonly delayMs: number; readonly forMs: number }
@@ -56,6 +57,7 @@ export const ailments = [
   'full',
   'failing',
   'narrow',
+  'busy',
 ] as const
 export type Ailment = (typeof ailments)[number]
 
@@ -135,12 +137,13 @@ export const habits = [
   'ailments',
   'shortage',
   'direct',
+  'busy',
 ] as const
 export type Habit = (typeof habits)[number]
 
 /** No lower seed has pages on disk: tests and planted faults count on what happens in those. Fresh seeds are far higher. */
 export const pagingSeedMin = 100_000_000
-/** The same for crowds, most ailments, shortage, and direct requests. */
+/** The same for crowds, most ailments, shortage, direct requests, and busy loops. */
 export const laterSeedMin = 200_000_000
 
 const target = (random: Random): Target =>
@@ -166,6 +169,8 @@ function drawFault(random: Random, kind: FaultKind, at: number): Fault {
     case 'restart':
     case 'pause':
       return { at, kind, target: target(random), forMs: long() }
+    case 'busy loop':
+      return { at, kind, target: target(random), turnMs: random.pick([10, 100, 400, 1500]), forMs: 3000 + 2 * long() }
     case 'power loss of all':
       return { at, kind, forMs: long() }
     case 'partition':
@@ -195,6 +200,7 @@ function drawFault(random: Random, kind: FaultKind, at: number): Fault {
   }
 }
 
+/** Those that any seed may have. */
 export const faultKinds: readonly FaultKind[] = [
   'crash',
   'power loss',
@@ -308,10 +314,16 @@ export function drawPlan(
   const ailing = random.fork()
   const ailment = ailing.chance(0.5) &&
     seed >= laterSeedMin &&
-    !without.has('ailments') && { how: ailing.pick(ailments), isHalfCut: ailing.chance(0.3) }
+    !without.has('ailments') && {
+      how: ailing.pick(ailments.filter((how) => how !== 'busy')),
+      isHalfCut: ailing.chance(0.3),
+    }
   const shortage = random.fork()
   const isShort = shortage.chance(0.1) && seed >= laterSeedMin && !without.has('shortage')
   const isDirect = random.fork().chance(0.7) && seed >= laterSeedMin && !without.has('direct')
+  const loops = random.fork()
+  const isBusy = loops.chance(0.2) && seed >= laterSeedMin && !without.has('busy')
+  const staysBusy = isBusy && loops.chance(0.3) && ({ how: 'busy' } as const)
   // Narrow links are a habit, with a stream of their own.
   const kinds = faultKinds
     .filter((kind) => kind !== 'narrow link')
@@ -360,7 +372,8 @@ export function drawPlan(
     hasWatcher: readers.chance(0.15) && !without.has('watcher'),
     pageWeight: isPaging ? paging.pick([1, 2 ** 12, 2 ** 15]) : 1,
     freeBytesMax: limits.map(() => (isShort ? shortage.pick([0, 0, 256 * 1024, Infinity]) : Infinity)),
-    absence: calm.chance(0.5) && !without.has('absence') ? { ...drawAbsence(calm), ...ailment } : undefined,
+    absence:
+      calm.chance(0.5) && !without.has('absence') ? { ...drawAbsence(calm), ...ailment, ...staysBusy } : undefined,
     apps: undefined,
     faults: [
       ...list
@@ -372,6 +385,7 @@ export function drawPlan(
       ...Array.from({ length: isNarrow ? 4 : 0 }, () => drawFault(links, 'narrow link', links.below(safetyMs))),
       ...Array.from({ length: isPaging ? 3 : 0 }, () => drawFault(paging, 'full disk', paging.below(safetyMs))),
       ...Array.from({ length: hasCrowds ? Math.ceil(safetyMs / 6000) : 0 }, () => drawRush(rushes, safetyMs)),
+      ...Array.from({ length: isBusy ? 4 : 0 }, () => drawFault(loops, 'busy loop', loops.below(safetyMs))),
     ],
   }
 }

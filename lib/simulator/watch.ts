@@ -201,6 +201,7 @@ export class Watch {
   readonly #world: World
   readonly #members = new Map<ServerId, Watched>()
   readonly #leaders = new Map<Term, ServerId>()
+  #highestApplied = 0
   /** Fingerprints of all entries that were handed to a disk. */
   readonly #made = new Map<number, Set<number>>()
   /** Durable ones. */
@@ -481,6 +482,16 @@ export class Watch {
     }
   }
 
+  /** What any member has applied a client may have read there (decision 29). Few clients ask at just that moment. */
+  #checkReadsAreFresh({ name, clockMs, readsPermittedUntilMs }: Watched, { lastApplied }: Raft): void {
+    this.#highestApplied = Math.max(this.#highestApplied, lastApplied)
+    check(
+      lastApplied === this.#highestApplied || clockMs >= readsPermittedUntilMs,
+      () =>
+        `stale reads: ${name} may answer from entry ${lastApplied}, and ${this.#highestApplied} was applied elsewhere`,
+    )
+  }
+
   /** What a leader commits may be acknowledged at once: by then nobody answers from what former leaders know (decision 9). */
   #checkSilence(leader: Watched, { term }: Raft): void {
     for (const { name, raft, clockMs, readsPermittedUntilMs } of this.#members.values())
@@ -560,6 +571,7 @@ export class Watch {
       this.#checkComplete(member, raft)
     }
     this.#digest(member, raft)
+    this.#checkReadsAreFresh(member, raft)
     check(
       raft.cachedBytes <= raft.cacheLimitBytes,
       () => `${name} keeps ${raft.cachedBytes} bytes of log in memory; the limit is ${raft.cacheLimitBytes}`,
