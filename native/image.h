@@ -12,8 +12,6 @@
 
 #include "checksum.h"
 #include "page_store.h"
-#include <unordered_map>
-
 #include "vfs.h"
 
 namespace vfs {

@@ -3,7 +3,7 @@
  * (client-protocol §9.1: all session state lives here). Knows the steps of a request from barrier to held response.
  * Does not know sockets, message headers of requests, how the turn of writers is handed on (`Lane` does), what a
  * statement sees (`ViewKeeper`), how a text becomes statements (`StatementCursor`), what may run on the loop (`LoopShare`),
- * what a client knows of its transaction (`ClientTransaction`), or what a held response waits for (`AnswerGate`).
+ * what stays from one request to the next (`Holdings`), or what a held response waits for (`AnswerGate`).
  */
 import assert from 'node:assert/strict'
 import { encodeResponse, messageHeader, responseCodes, statementCodes } from '../codec/client-protocol.js'
@@ -11,9 +11,10 @@ import type { Connection, Prepared, RowsBuffer, Statement, StepOutcome } from '.
 import { DqliteError, errorKinds } from '../errors.js'
 import { Lifecycle } from '../lifecycle.js'
 import { AnswerGate } from './answer-gate.js'
-import { ClientTransaction } from './client-transaction.js'
+import type { ClientTransaction } from './client-transaction.js'
 import type { Work } from './drain.js'
 import type { Executor } from './executor.js'
+import { Holdings } from './holdings.js'
 import type { Lane } from './lane.js'
 import { LoopShare } from './loop-share.js'
 import { afterCommits, type Failure, failures } from './request-failures.js'
@@ -22,7 +23,6 @@ import { onlyEmpty, type Responder, tell, tellError } from './responder.js'
 import { hasStatementAfter } from './sql-bytes.js'
 import { type Owner, StatementCursor } from './statement-cursor.js'
 import { StatementTable } from './statement-table.js'
-import { ViewKeeper } from './view-keeper.js'
 
 type Kind = 'prepare' | 'exec' | 'execSql' | 'query' | 'querySql'
 
@@ -48,12 +48,8 @@ export class DatabaseHandle {
   #closing: Promise<void> | undefined
   /** Settles after the worker's outcome was looked at, also when the handle has been closed meanwhile. */
   #working: Promise<void> | undefined
-  /** The chain that this connection has seen is void: nothing captured here may be appended any more (C1.3). */
-  #abandoned = false
+  readonly #holdings: Holdings
   readonly #transaction: ClientTransaction
-  readonly #view: ViewKeeper
-  /** The drain knows of a transaction, a text of several statements or an answer of several parts here. */
-  #holdsDrain = false
   #onNextWorker: (() => void) | undefined
 
   /** When the wait for the writer's turn ends in BUSY; set by the lane. */
@@ -81,10 +77,10 @@ export class DatabaseHandle {
     this.connection = connection
     this.statements = new StatementTable(statementsMax)
     this.#cursor = new StatementCursor(connection, executor.usesWorkers)
-    this.#transaction = new ClientTransaction(connection)
     this.#share = new LoopShare(executor, connection)
     this.#gate = new AnswerGate(lane, isAtFollower)
-    this.#view = new ViewKeeper(this, this.#gate)
+    this.#holdings = new Holdings(this, executor, this.#gate)
+    this.#transaction = this.#holdings.transaction
   }
 
   get isClosed(): boolean {
@@ -126,16 +122,13 @@ export class DatabaseHandle {
 
   /** Between two requests: the next one may be one that the addon can answer. */
   offer(socket: { offer(answerer: object): void }): void {
-    if (this.#life.is('idle') && !this.#transaction.isLost) this.connection.offer(socket, this.#view.isCommitted)
+    if (this.#life.is('idle') && !this.#transaction.isLost)
+      this.connection.offer(socket, this.#holdings.view.isCommitted)
   }
 
   /** One that the addon has begun goes on as if its requests had come here (decision 45). */
   adoptTransaction(): void {
-    const adopted = this.isIdle ? this.connection.adoptTransaction() : undefined
-    if (adopted === undefined) return
-    this.#transaction.refresh()
-    this.#view.onAdopted(adopted)
-    this.#holdsDrain = this.#executor.drain.begin(this, 'transaction', adopted.ageMs) === undefined
+    if (this.isIdle) this.#holdings.adopt()
   }
 
   /** And the next ones come here, where they can be made to wait. */
@@ -230,7 +223,7 @@ export class DatabaseHandle {
       this.#working = undefined
       if (!this.isClosed) this.#goOn(next)
       // The client went away, or leadership did. What SQLite has committed is in the chain and must be appended, or dropped.
-      else if (!this.#capture()) this.lane.voidTail()
+      else if (!this.#holdings.capture()) this.lane.voidTail()
     }
     const onFailed = (error: unknown): void => {
       if (this.isClosed) this.lane.onInternalError(error)
@@ -411,7 +404,7 @@ export class DatabaseHandle {
       if (lane.replicator.pipelineFull) return this.#waitForRoom()
       return this.#run()
     }
-    if (this.#view.wantsReservation(statement) && lane.reserve(this)) {
+    if (this.#holdings.view.wantsReservation(statement) && lane.reserve(this)) {
       this.#life.move('queued')
       return false
     }
@@ -420,7 +413,7 @@ export class DatabaseHandle {
       const wouldGoBack = this.#gate.isAhead && !this.#transaction.isOpen && !statement.isTransaction
       return wouldGoBack ? this.#waitForCommits() : this.#run()
     }
-    this.#view.forecast.onTurnAsked()
+    this.#holdings.view.forecast.onTurnAsked()
     const { nameClash } = lane
     if (nameClash !== undefined) {
       this.#failure({ code: errorKinds.CANNOT_OPEN.wire, message: nameClash })
@@ -475,7 +468,7 @@ export class DatabaseHandle {
     if (!this.#life.is('room')) return
     this.#goOn(() => {
       if (!this.lane.replicator.isLeader) {
-        this.#refreshTransaction() // VACUUM has taken the turn without one
+        this.#holdings.refresh() // VACUUM has taken the turn without one
         this.#failure(failures.notLeader)
       } else if (this.lane.replicator.pipelineFull) this.#waitForRoom()
       else this.#onTurn()
@@ -502,7 +495,7 @@ export class DatabaseHandle {
     if (!statement.isTransaction && !this.#cursor.hasMore) return true
     const over = this.#holdDrain(statement.isTransaction ? 'transaction' : 'request')
     if (over === undefined) return true
-    this.#refreshTransaction() // an open transaction may need the turn
+    this.#holdings.refresh() // an open transaction may need the turn
     this.#awaitBarrier(over, () => {
       if (this.#enter()) this.#continueText()
     })
@@ -511,16 +504,7 @@ export class DatabaseHandle {
 
   /** As `Drain.begin`. */
   #holdDrain(work: Work): Promise<void> | undefined {
-    if (this.#holdsDrain || this.isAtFollower || this.#responder?.isRepeatable === true) return undefined
-    const over = this.#executor.drain.begin(this, work)
-    this.#holdsDrain = over === undefined
-    return over
-  }
-
-  #releaseDrain(): void {
-    if (!this.#holdsDrain) return
-    this.#holdsDrain = false
-    this.#executor.drain.end(this)
+    return this.#responder?.isRepeatable === true ? undefined : this.#holdings.holdDrain(work)
   }
 
   // ------------------------------------------------------------------------------------------ execution
@@ -529,7 +513,7 @@ export class DatabaseHandle {
   #run(): boolean {
     const statement = this.#statement
     if (!this.#passDrain(statement)) return false
-    this.#view.beforeStatement(statement)
+    this.#holdings.view.beforeStatement(statement)
     if (statement.mayChangeSchema) this.lane.beforeSchemaChange()
     if (!this.#bind()) return false
     this.#onWorker = this.#share.startsOnWorker(statement, this.#cursor.inputBytes, this.#transaction.isOpen)
@@ -650,9 +634,7 @@ export class DatabaseHandle {
     const statement = this.#statement
     if (this.#wantsRows !== (statement.isReadOnly ? !statement.isBoundary : statement.columnCount > 0)) return
     this.#cursor.remember(statementCodes[this.#kind])
-    if (!this.#wantsRows || !this.#transaction.isOpen || !this.#view.beginsReaders(statement)) return
-    if (!this.#executor.drain.isUnderWay && this.lane.checkpointer.restarting === undefined)
-      this.connection.allowTransactions(statement)
+    if (this.#wantsRows) this.#holdings.delegateIfBeginsReaders(statement)
   }
 
   #sendPart(message: Uint8Array): boolean {
@@ -726,10 +708,10 @@ export class DatabaseHandle {
   // ------------------------------------------------------------------------------------------ the end of a request
 
   #onFailed(failure: Failure): void {
-    if (failure.code === errorKinds.BUSY_SNAPSHOT.wire) this.#view.forecast.onWrite()
+    if (failure.code === errorKinds.BUSY_SNAPSHOT.wire) this.#holdings.view.forecast.onWrite()
     if (!this.#afterFailure(failure.message)) return
     // A batch is undone anyway: it need not keep the turn while its failure waits for the commits before it.
-    if (this.#isTransactionOfBatch && this.#gate.isAhead && !this.connection.hasWrittenMuch) this.#rollBack()
+    if (this.#isTransactionOfBatch && this.#gate.isAhead && !this.connection.hasWrittenMuch) this.#holdings.rollBack()
     this.#failure(failure)
   }
 
@@ -745,8 +727,8 @@ export class DatabaseHandle {
 
   /** Looks at what SQLite has committed, and gives the turn back. False: the chain is void, the request is answered. */
   #afterStatement(): boolean {
-    if (!this.#capture()) {
-      this.#refreshTransaction()
+    if (!this.#holdings.capture()) {
+      this.#holdings.refresh()
       // The chain ends before us; earlier statements of this text may be in it.
       const appended = this.#gate.hasAppended
       this.#life.move('idle')
@@ -756,30 +738,8 @@ export class DatabaseHandle {
       tell(responder, appended ? failures.leadershipLost : failures.notLeader)
       return false
     }
-    this.#refreshTransaction()
+    this.#holdings.refresh()
     return true
-  }
-
-  /** False: SQLite has committed what the log refuses. */
-  #capture(): boolean {
-    const lane = this.lane
-    if (lane.holder !== this) return true
-    // One, as a rule. Were a second one left, every later answer would wait for the transaction before its own.
-    for (let bytes; (bytes = lane.database.announceCaptured()) !== 0;) {
-      if (this.#abandoned) continue // dropped with the rest of the chain
-      const index = lane.replicator.propose(lane.database, bytes)
-      if (typeof index === 'string') return false
-      lane.onAppended(index, Math.abs(bytes))
-      this.#gate.onAppended(index)
-    }
-    return true
-  }
-
-  #refreshTransaction(): void {
-    this.#transaction.refresh()
-    const lane = this.lane
-    if (lane.holder === this && !(this.#transaction.isOpen && this.connection.isWriting)) lane.release(this)
-    this.#view.afterStatement()
   }
 
   #result(): Uint8Array {
@@ -828,7 +788,7 @@ export class DatabaseHandle {
     const responder = this.#responder
     this.#responder = undefined
     this.#cursor.forgetBytes()
-    if (!this.#transaction.isOpen) this.#releaseDrain()
+    if (!this.#transaction.isOpen) this.#holdings.releaseDrain()
     return responder !== undefined && this.#interrupted ? onlyEmpty(responder) : responder
   }
 
@@ -904,9 +864,9 @@ export class DatabaseHandle {
       case 'idle':
       case 'queued':
         if (!this.#transaction.isOpen || !this.connection.isReading) return
-        this.#rollBack()
+        this.#holdings.rollBack()
         this.#transaction.onLost(failures.endedReading, this.#life.is('queued'))
-        if (this.#life.is('idle')) return this.#releaseDrain()
+        if (this.#life.is('idle')) return this.#holdings.releaseDrain()
         this.lane.forget(this)
         this.refuseTurn(failures.endedReading)
         return
@@ -922,12 +882,6 @@ export class DatabaseHandle {
     }
   }
 
-  #rollBack(): void {
-    if (!this.#transaction.isOpen) return
-    this.#transaction.rollBack()
-    this.#refreshTransaction()
-  }
-
   /** It had come to its end before it could be interrupted; else that is answered here. */
   #isAlreadyDone(outcome: StepOutcome): boolean {
     this.#isEndingRead = false
@@ -940,7 +894,7 @@ export class DatabaseHandle {
     this.#statement.reset()
     if (!this.#afterStatement()) return
     if (wasInTransaction) this.#transaction.onLost(failures.endedReading, !this.#interrupted)
-    this.#rollBack()
+    this.#holdings.rollBack()
     this.#failure(failures.endedReading)
   }
 
@@ -954,7 +908,7 @@ export class DatabaseHandle {
    * the connection, and appends nothing any more.
    */
   abandon(): Promise<void> {
-    this.#abandoned = true
+    this.#holdings.isAbandoned = true
     if (this.isClosed) return this.close()
     const failure = this.#failureIfAbandoned()
     const responder = this.#end()
@@ -995,27 +949,9 @@ export class DatabaseHandle {
 
   #endSession(): Promise<void> {
     if (this.connection.isBusy) this.connection.interrupt()
-    this.lane.forget(this)
-    this.#view.forecast.onEnd()
-    this.#releaseDrain()
+    this.#holdings.leave()
     this.#life.move('closed')
-    this.#closing =
-      this.#working === undefined ? this.#closeConnection() : this.#working.then(() => this.#closeConnection())
-    return this.#closing
-  }
-
-  async #closeConnection(): Promise<void> {
-    if (this.#executor.usesWorkers && this.connection.inTransaction && this.connection.hasWrittenMuch)
-      await this.#transaction.rollBackOnWorker(this.#cursor.statement).catch(this.lane.onInternalError)
-    try {
-      // Closing frees the statements and undoes what is half done, a statement that yields rows included.
-      this.#cursor.forgetStatement()
-      await this.#executor.closeConnection(this.connection, this.isAtFollower)
-    } catch (error) {
-      this.lane.onInternalError(error)
-    } finally {
-      this.statements.clear() // not before: the collector would free those of all waiting connections in one turn
-      this.lane.onClosed(this)
-    }
+    const close = (): Promise<void> => this.#holdings.close(this.#cursor.takeStatement())
+    return (this.#closing = this.#working?.then(close) ?? close())
   }
 }

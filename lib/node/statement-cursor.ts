@@ -158,9 +158,11 @@ export class StatementCursor {
     else if (this.#owner === 'request') statement?.finalize()
   }
 
-  /** It goes with its connection. */
-  forgetStatement(): void {
+  /** Without giving it back: it goes with its connection. */
+  takeStatement(): Statement | undefined {
+    const statement = this.#statement
     this.#statement = undefined
+    return statement
   }
 
   /** They may be megabytes, and the next request far away. */
