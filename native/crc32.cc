@@ -1,11 +1,13 @@
 #include "crc32.h"
 
 #include <array>
-#include <cassert>
+#include <cstring>
 
 #if defined(__x86_64__)
 #include <cpuid.h>
 #include <immintrin.h>
+#elif defined(__aarch64__)
+#include <sys/auxv.h>
 #endif
 
 namespace {
@@ -196,21 +198,35 @@ uint32_t Crc32(uint32_t crc, const uint8_t* data, size_t bytes) {
   return HasClmul() ? Crc32ByClmul(crc, data, bytes) : Crc32BySlicing(crc, data, bytes);
 }
 
+#elif defined(__aarch64__)
+
+namespace {
+
+// In assembler, as each compiler wants other words for an intrinsic that not every processor has.
+inline uint64_t Reflected(uint64_t word) {
+  __asm__("rbit %0, %0" : "+r"(word));
+  return word;
+}
+
+// CRC32X has our polynomial, but takes the lowest bit first: so it gets every bit in the opposite place. Not by carry-less
+// multiplication, which a Raspberry Pi 4 lacks.
+uint32_t Crc32ByInstruction(uint32_t crc, const uint8_t* data, size_t bytes) {
+  uint64_t remainder = Reflected(crc) >> 32;
+  for (uint64_t word; bytes >= sizeof word; data += sizeof word, bytes -= sizeof word) {
+    std::memcpy(&word, data, sizeof word);
+    __asm__ volatile(".arch_extension crc\n\tcrc32x %w0, %w0, %1" : "+r"(remainder) : "r"(Reflected(__builtin_bswap64(word))));
+  }
+  return Crc32ByByte(static_cast<uint32_t>(Reflected(remainder) >> 32), data, bytes);
+}
+
+}  // namespace
+
+uint32_t Crc32(uint32_t crc, const uint8_t* data, size_t bytes) {
+  static const bool has_instruction = (getauxval(AT_HWCAP) & HWCAP_CRC32) != 0;
+  return has_instruction ? Crc32ByInstruction(crc, data, bytes) : Crc32BySlicing(crc, data, bytes);
+}
+
 #else
-
-bool HasWideClmul() { return false; }
-
-uint32_t Crc32ByWideClmul(uint32_t crc, const uint8_t* data, size_t bytes) {
-  assert(false && "no carry-less multiplication on this processor");
-  return Crc32BySlicing(crc, data, bytes);
-}
-
-bool HasClmul() { return false; }
-
-uint32_t Crc32ByClmul(uint32_t crc, const uint8_t* data, size_t bytes) {
-  assert(false && "no carry-less multiplication on this processor");
-  return Crc32BySlicing(crc, data, bytes);
-}
 
 uint32_t Crc32(uint32_t crc, const uint8_t* data, size_t bytes) { return Crc32BySlicing(crc, data, bytes); }
 

@@ -8,11 +8,13 @@
 
 uint32_t Crc32(uint32_t crc, const uint8_t* data, size_t bytes);
 
-// The four ways behind it, for tests. Crc32ByClmul may only be called where HasClmul() holds, Crc32ByWideClmul where
+// Ways behind it, for tests. Crc32ByClmul may only be called where HasClmul() holds, Crc32ByWideClmul where
 // HasWideClmul() does.
 uint32_t Crc32ByByte(uint32_t crc, const uint8_t* data, size_t bytes);
 uint32_t Crc32BySlicing(uint32_t crc, const uint8_t* data, size_t bytes);
+#if defined(__x86_64__)
 bool HasClmul();
 uint32_t Crc32ByClmul(uint32_t crc, const uint8_t* data, size_t bytes);
 bool HasWideClmul();
 uint32_t Crc32ByWideClmul(uint32_t crc, const uint8_t* data, size_t bytes);
+#endif

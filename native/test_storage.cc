@@ -39,8 +39,10 @@ using Crc32Function = uint32_t (*)(uint32_t, const uint8_t*, size_t);
 
 std::vector<Crc32Function> Crc32Functions() {
   std::vector<Crc32Function> functions{Crc32, Crc32ByByte, Crc32BySlicing};
+#if defined(__x86_64__)
   if (HasClmul()) functions.push_back(Crc32ByClmul);
   if (HasWideClmul()) functions.push_back(Crc32ByWideClmul);
+#endif
   return functions;
 }
 

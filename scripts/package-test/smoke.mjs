@@ -6,6 +6,11 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { Node, connect, DqliteError } from 'dqlite'
 
+// Each processor has its own way to this checksum, and a node alone would agree with a wrong one (disk-format §2).
+const { crc32 } = await import(new URL('storage/addon-storage.js', import.meta.resolve('dqlite')))
+const digits = Buffer.from('123456789')
+for (let cut = 0; cut < 9; cut++) assert.equal(crc32(digits, cut, 9, crc32(digits, 0, cut, 0)), 0x89a1897f)
+
 const probe = net.createServer().listen(0, '127.0.0.1')
 await new Promise((resolve) => probe.once('listening', resolve))
 const address = `127.0.0.1:${probe.address().port}`
