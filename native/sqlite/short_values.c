@@ -53,23 +53,26 @@ int dqlite_with_short_values(sqlite3_stmt* statement, int bytes_max, enum dqlite
 }
 
 int dqlite_count_values_of_lookup(sqlite3_stmt* statement) {
-  // No loop is made of these alone. What a later SQLite adds is not among them, and so gets a worker.
+  // No loop is made of these two kinds alone. What a later SQLite adds is not among them, and so gets a worker.
   static const u8 plain[] = {
-      OP_Init,     OP_Goto,      OP_Halt,         OP_Noop,        OP_Explain,      OP_Transaction, OP_OpenRead,  OP_Variable,
-      OP_Integer,  OP_Int64,     OP_Real,         OP_String,      OP_String8,      OP_Blob,        OP_Null,      OP_Affinity,
-      OP_IsNull,   OP_NotNull,   OP_If,           OP_IfNot,       OP_IfPos,        OP_Eq,          OP_Ne,        OP_Lt,
-      OP_Le,       OP_Gt,        OP_Ge,           OP_OffsetLimit, OP_DecrJumpZero, OP_MustBeInt,   OP_SeekRowid, OP_SeekGE,
-      OP_IdxGT,    OP_IdxRowid,  OP_DeferredSeek, OP_Rowid,       OP_Column,       OP_Copy,        OP_SCopy,     OP_RealAffinity,
-      OP_NullRow,  OP_IfNullRow, OP_ResultRow,
+      OP_Init,    OP_Goto,      OP_Halt,      OP_Noop,         OP_Explain,      OP_Transaction, OP_OpenRead,  OP_Variable,
+      OP_Integer, OP_Int64,     OP_Real,      OP_String,       OP_String8,      OP_Blob,        OP_Null,      OP_Affinity,
+      OP_IsNull,  OP_NotNull,   OP_IfPos,     OP_OffsetLimit,  OP_DecrJumpZero, OP_MustBeInt,   OP_SeekRowid, OP_SeekGE,
+      OP_IdxGT,   OP_IdxRowid,  OP_Rowid,     OP_DeferredSeek, OP_RealAffinity, OP_Column,      OP_NullRow,   OP_IfNullRow,
+      OP_ResultRow,
   };
+  // Any number of these may go through a value that was read once, as for CASE.
+  static const u8 using[] = {OP_Eq, OP_Ne, OP_Lt, OP_Le, OP_Gt, OP_Ge, OP_If, OP_IfNot, OP_Copy, OP_SCopy};
   const Vdbe* const program = (const Vdbe*)statement;
-  int rows = 0, columns = 0;
+  int rows = 0, columns = 0, uses = 0;
   for (const VdbeOp* step = program->aOp; step < program->aOp + program->nOp; step++) {
-    if (memchr(plain, step->opcode, sizeof plain) == 0) return 0;
+    const int is_use = memchr(using, step->opcode, sizeof using) != 0;
+    if (!is_use && memchr(plain, step->opcode, sizeof plain) == 0) return 0;
+    uses += is_use;
     rows += step->opcode == OP_ResultRow;
     columns += step->opcode == OP_Column;
   }
-  return rows == 1 && columns > 0 && !program->explain ? MAX(columns, program->nResColumn) : 0;
+  return rows == 1 && columns > 0 && !program->explain ? MAX(MAX(columns, uses), program->nResColumn) : 0;
 }
 
 // Such a one may write when any statement begins, by statements of its own.

@@ -26,8 +26,8 @@ enum dqlite_way_back {
 int dqlite_with_short_values(sqlite3_stmt* statement, int bytes_max, enum dqlite_way_back way_back, void (*run)(void*), void* argument);
 int dqlite_has_short_values(const sqlite3* db);
 
-// A lookup finds one row by unique keys, and computes nothing: it takes as long as its values take to copy. How many those are at
-// most; 0: this program is none.
+// A lookup finds one row by unique keys, and computes nothing: it takes as long as its values take to copy or compare. For how many
+// it does either; 0: this program is none.
 int dqlite_count_values_of_lookup(sqlite3_stmt* statement);
 
 #ifdef __cplusplus

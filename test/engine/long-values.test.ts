@@ -347,6 +347,7 @@ test('a lookup copies its long values on the loop, up to 2 MiB in all; what comp
     'SELECT data FROM file WHERE id = 2',
     'SELECT data, data, data, data, data, data FROM file WHERE id = 1',
     'SELECT hex(data) FROM file WHERE id = 1',
+    `SELECT CASE data ${'WHEN id THEN 1 '.repeat(20)} END FROM file WHERE id = 1`,
     'SELECT data FROM file WHERE id < 2',
     'SELECT data FROM file WHERE id = 1 UNION ALL SELECT data FROM file WHERE id = 1',
   ])
