@@ -49,6 +49,8 @@ export interface MembershipOptions extends InquiryOptions {
   readonly isSomeDiskBad: () => boolean
   /** While we lead: its disk, as the node knows. */
   readonly hasStalled: (id: ServerId) => boolean
+  /** While we lead: its event loop is held, so that it would give leadership back. */
+  readonly isBusy: (id: ServerId) => boolean
   /** The addresses of the option `cluster` at which a cluster answers that does not know this member. */
   readonly findStrangers: (signal: AbortSignal) => Promise<readonly string[]>
   /** Others are to take the member at our address for offline, and why; undefined: not any more. */
@@ -68,6 +70,7 @@ export const askingNode = (node: Node) =>
     isSomeDiskBad: () => node.isSomeDiskBad,
     hears: (id) => node.hears(id),
     hasStalled: (id) => node.hasStalled(id),
+    isBusy: (id) => node.isBusy(id),
   }) satisfies Partial<MembershipOptions>
 
 /** To find a leader in one look: longer than an election as a rule. */
@@ -506,12 +509,12 @@ export class Membership {
 
   /** One step of leadership towards its domain, if one is due. Gives the time after which to look again, at the latest. */
   async #place(states: readonly MemberState[], signal: AbortSignal): Promise<number> {
-    const { client, identity, targets, hears, onWarning } = this.#options
+    const { client, identity, targets, hears, isBusy, onWarning } = this.#options
     if (signal.aborted) return Infinity
     if (isNowhere(targets, states))
       this.#warn(`leaderDomain is ${targets.leaderDomain}, but no member is in that failure domain`)
     const fit = placedLeaders(targets, states, identity.id)
-    const candidates = fit.filter(({ id, role }) => role === 'spare' || hears(id))
+    const candidates = fit.filter(({ id, role }) => role === 'spare' || (hears(id) && !isBusy(id)))
     const commitIndex = states.find(({ id }) => id === identity.id)?.health?.commitIndex ?? Infinity
     const chosen = this.#placement.choose(performance.now(), candidates, commitIndex)
     if (chosen?.role === 'voter') {

@@ -5,7 +5,7 @@
 import type { NodeLimits } from '../options.js'
 import { Seldom } from '../seldom.js'
 
-/** Ticks are a heartbeat apart at most. With so much more the loop was held: a write takes three such turns. */
+/** A tick that is later finds the loop held: a write takes three such turns. */
 const lateMsMin = 250
 /** Held for so much longer than it was free, it is no single job that will soon be done. */
 const heldMsMax = 10_000
@@ -13,7 +13,7 @@ const heldMsMax = 10_000
 const oneHoldMsMax = 2500
 
 export interface LoopHoldsOptions {
-  readonly limits: Pick<NodeLimits, 'heartbeatMs' | 'electionTimeoutMs'>
+  readonly limits: Pick<NodeLimits, 'electionTimeoutMs'>
   /** It has become so, or ceased to be. */
   readonly onBusy: (isBusy: boolean) => void
   readonly onWarning: (text: string) => void
@@ -25,6 +25,7 @@ export class LoopHolds {
   #tickedAtMs: number | undefined
   /** At that tick. */
   #led = false
+  /** Less the time in which it was free. */
   #heldMs = 0
   /** The last hold that was long enough for an election. */
   #long = { ms: 0, endMs: -Infinity }
@@ -38,23 +39,22 @@ export class LoopHolds {
     return this.#heldMs === heldMsMax
   }
 
-  onTick(nowMs: number, leads: boolean): void {
+  onTick(nowMs: number, lateMs: number, leads: boolean): void {
     const { electionTimeoutMs } = this.#options.limits
     const ms = nowMs - (this.#tickedAtMs ?? nowMs)
-    this.#count(ms)
+    const heldMs = lateMs > lateMsMin ? lateMs : 0
+    this.#count(Math.min(heldMs, oneHoldMsMax) - Math.max(0, ms - heldMs))
     if (this.#led && ms >= electionTimeoutMs) this.#long = { ms, endMs: nowMs }
     if (this.#led && !leads && nowMs - this.#long.endMs <= electionTimeoutMs) this.#warnOfLoss(nowMs)
     this.#tickedAtMs = nowMs
     this.#led = leads
   }
 
-  #count(ms: number): void {
-    const { limits, onBusy } = this.#options
+  #count(changeMs: number): void {
     const wasBusy = this.#heldMs > oneHoldMsMax
-    const changeMs = ms > limits.heartbeatMs + lateMsMin ? Math.min(ms, oneHoldMsMax) : -ms
     this.#heldMs = Math.min(Math.max(0, this.#heldMs + changeMs), heldMsMax)
     const isBusy = this.#heldMs > oneHoldMsMax
-    if (isBusy !== wasBusy) onBusy(isBusy)
+    if (isBusy !== wasBusy) this.#options.onBusy(isBusy)
   }
 
   /** The others have only seen a leader that was silent, and whoever reads their logs looks at the network. */

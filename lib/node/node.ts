@@ -399,6 +399,14 @@ export class Node {
   }
 
   /**
+   * Whether the event loop of another member is held most of the time. Only a leader knows.
+   * @internal
+   */
+  isBusy(member: ServerId): boolean {
+    return this.#driver.report.isBusy(member)
+  }
+
+  /**
    * As in its metrics.
    * @internal
    */

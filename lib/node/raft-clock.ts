@@ -10,6 +10,13 @@
 /** A timer that is more ticks late says that this process stood still, and not how long others were silent. */
 const lateTicksMax = 2
 
+/** Of a timer. */
+export interface Lateness {
+  readonly ms: number
+  /** They have passed, and are never told. */
+  readonly lostTicks: number
+}
+
 export interface RaftClockOptions {
   readonly tickMs: number
   /** Ticks that are told together at most: the host has things to look after, too. */
@@ -20,8 +27,8 @@ export interface RaftClockOptions {
   readonly nextTickThatMatters: () => number
   /** So many have passed and changed nothing. */
   readonly onPassed: (ticks: number, nowMs: number) => void
-  /** The same, but the last of them may have changed something. `lostTicks` have passed besides, while this process stood still. */
-  readonly onDue: (ticks: number, nowMs: number, lostTicks: number) => void
+  /** The same, but the last of them may have changed something. */
+  readonly onDue: (ticks: number, nowMs: number, late: Lateness) => void
 }
 
 export class RaftClock {
@@ -66,8 +73,8 @@ export class RaftClock {
     this.#plan(this.#fromMs + this.#told * this.#options.tickMs)
   }
 
-  #plan(fromMs: number): void {
-    const { clock, tickMs, togetherMax, nextTickThatMatters } = this.#options
+  #plan(fromMs: number, togetherMax = this.#options.togetherMax): void {
+    const { clock, tickMs, nextTickThatMatters } = this.#options
     this.#fromMs = fromMs
     this.#told = 0
     this.#planned = Math.min(togetherMax, nextTickThatMatters())
@@ -83,8 +90,9 @@ export class RaftClock {
     const ticks = stoodStill ? 1 : this.#planned - this.#told
     const lostTicks = Math.max(0, Math.floor((nowMs - this.#fromMs) / tickMs) - this.#told - ticks)
     this.#told = this.#planned
-    onDue(ticks, nowMs, lostTicks)
+    onDue(ticks, nowMs, { ms: nowMs - dueMs, lostTicks })
     // A tick lasts `tickMs` at least, and others count on that: from now if it is late, and a timer may be a little early.
-    if (this.#isRunning) this.#plan(Math.max(nowMs, dueMs))
+    // After a late one no long sleep: that would hide for how much of the time the loop is held.
+    if (this.#isRunning) this.#plan(Math.max(nowMs, dueMs), stoodStill ? 1 : undefined)
   }
 }

@@ -39,7 +39,7 @@ import type { PageKeeper } from './page-keeper.js'
 import { Persister } from './persister.js'
 import { Pipeline, type Release } from './pipeline.js'
 import { Proposer } from './proposer.js'
-import { RaftClock } from './raft-clock.js'
+import { RaftClock, type Lateness } from './raft-clock.js'
 import { raftOptionsOf, tickMsOf, ticksPerHeartbeat, uncommittedBytesMaxOf } from './raft-options.js'
 import { RaftReport, type NodeEvent } from './raft-report.js'
 import { RaftRequests } from './raft-requests.js'
@@ -163,7 +163,7 @@ export class RaftDriver implements Replicator {
       clock: options.clock,
       nextTickThatMatters: () => this.#raft.nextTickThatMatters,
       onPassed: (ticks, nowMs) => this.#count(ticks, nowMs),
-      onDue: (ticks, nowMs, lostTicks) => this.#tick(ticks, nowMs, lostTicks),
+      onDue: (ticks, nowMs, late) => this.#tick(ticks, nowMs, late),
     })
     this.#watchdog = new Watchdog({ ...options, raft: this.#raft, disk: this.#disk })
     this.#loopHolds = new LoopHolds({ ...options, onBusy: (isBusy) => this.#raft.step({ type: 'load', isBusy }) })
@@ -571,17 +571,17 @@ export class RaftDriver implements Replicator {
   }
 
   /** Alone in its turn as a rule: then it needs no other one for its Ready, which is mostly none. */
-  #tick(ticks: number, now: number, lostTicks: number): void {
+  #tick(ticks: number, now: number, late: Lateness): void {
     if (!this.#isRunning()) return
     this.#proposer.appendIfDue()
-    if (lostTicks > 0) this.#raft.step({ type: 'stoodStill', ticks: lostTicks })
+    if (late.lostTicks > 0) this.#raft.step({ type: 'stoodStill', ticks: late.lostTicks })
     this.#count(ticks, now)
     this.#proposer.onTick(now)
     this.#snapshots.onTick(now)
     this.#intake.onTick()
     this.#pipeline.lookAtOldest()
     this.#noticeRole()
-    this.#loopHolds.onTick(now, this.#leading !== undefined)
+    this.#loopHolds.onTick(now, late.ms, this.#leading !== undefined)
     this.#watchDisk(now)
     this.#succession.ifUnfit(now, this.#isInOffice)
     if (this.#flushDue === undefined) this.#flush()

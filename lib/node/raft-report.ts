@@ -116,6 +116,11 @@ export class RaftReport {
     })
   }
 
+  /** As a leader was told last. */
+  isBusy(member: ServerId): boolean {
+    return this.#raft.progress().some(({ id, isBusy }) => id === member && isBusy)
+  }
+
   /** Our own disk, or that of another member as a leader was told last. */
   hasStalled(member: ServerId): boolean {
     if (member === this.#options.id) return this.#options.disk.isStalled

@@ -22,6 +22,8 @@ interface Story {
   /** Begins for 4 when it has been chosen. */
   readonly trouble: Trouble
   readonly gone?: number
+  /** What happens before roles are looked after. */
+  readonly before?: (cluster: VirtualCluster) => Promise<void>
   /** That of a member is its number. */
   readonly leaderDomain?: bigint
   readonly isOver: (seen: Seen) => boolean
@@ -33,7 +35,7 @@ interface Seen {
 }
 
 /** 1 leads, 2 and 3 vote, 4 and 5 are spares. */
-function tell({ trouble, gone, leaderDomain, isOver }: Story): Promise<Seen> {
+function tell({ trouble, gone, before, leaderDomain, isOver }: Story): Promise<Seen> {
   const cluster = new VirtualCluster()
   return cluster.run(async () => {
     const [nodes, disks, warnings]: [Node[], SlowDisk[], string[]] = [[], [], []]
@@ -43,6 +45,7 @@ function tell({ trouble, gone, leaderDomain, isOver }: Story): Promise<Seen> {
     for (let id = 2; id <= 5; id++)
       await cluster.do(() => client.add({ id, address: addressOf(id), role: id <= 3 ? 'voter' : 'spare' }))
     if (gone !== undefined) cutOff(cluster, gone)
+    await before?.(cluster)
     const assign = client.assign.bind(client)
     client.assign = (id, role, options) => {
       if (id === 4n && role === 'voter') trouble(cluster, disks[3]!)
@@ -115,4 +118,24 @@ test.serial('a member that stops waits for no candidate, tries no other, and bla
     setTimeout(() => (isProbing = true), 1500)
   }
   t.deepEqual(await tell({ trouble, gone: 3, isOver: () => isProbing }), { voters: [1n, 2n, 3n], warnings: [] })
+})
+
+test.serial('leadership does not go to its domain while the loop of the member there is held', async (t) => {
+  let turnsLeft = 200
+  const before = async (cluster: VirtualCluster): Promise<void> => {
+    const { process } = cluster.network.station(addressOf(2)).listener!
+    const turn = (): void => {
+      process.pause()
+      setTimeout(() => {
+        process.resume()
+        if (--turnsLeft > 0) setTimeout(turn, 1)
+      }, 400)
+    }
+    await cluster.do(async () => turn())
+    await cluster.until(() => turnsLeft < 150)
+  }
+  const isOver = ({ warnings }: Seen): boolean => warnings.length > 0
+  const { warnings } = await tell({ trouble: () => t.fail(), before, leaderDomain: 2n, isOver })
+  t.regex(warnings[0]!, /^leadership is handed over to member 2/)
+  t.is(turnsLeft, 0)
 })

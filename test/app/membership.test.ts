@@ -39,6 +39,7 @@ const membershipOf = (client: Partial<Client>, options: Partial<MembershipOption
     cluster: () => undefined,
     hears: () => false,
     hasStalled: () => false,
+    isBusy: () => false,
     findStrangers: () => Promise.resolve([]),
     declineRoles: () => undefined,
     onTold: () => undefined,

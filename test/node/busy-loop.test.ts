@@ -53,6 +53,7 @@ for (const heldMs of [1000, 2400]) {
 
 test.serial('not one whose loop is free most of the time', async (t) => {
   t.deepEqual(await hold({ of: [1], times: 50, heldMs: 2000, freeMs: 4000 }), undisturbed)
+  for (const freeMs of [500, 950]) t.deepEqual(await hold({ of: [1], times: 200, heldMs: 350, freeMs }), undisturbed)
 })
 
 test.serial('nor after one pause of all members', async (t) => {

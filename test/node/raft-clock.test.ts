@@ -17,7 +17,7 @@ function clockwork(matters: () => number, then: () => void = () => undefined) {
     clock: () => nowMs,
     nextTickThatMatters: matters,
     onPassed: (ticks) => told.push(`${ticks} passed`),
-    onDue: (ticks, _, lost) => {
+    onDue: (ticks, _, { lostTicks: lost }) => {
       told.push(lost === 0 ? `${ticks} due` : `${ticks} due, ${lost} lost`)
       then()
     },
