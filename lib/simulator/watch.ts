@@ -378,6 +378,8 @@ export class Watch {
         this.#onMessage(member, event)
         return
       case 'tick':
+      case 'stoodStill':
+      case 'load':
       case 'propose':
       case 'reserve':
       case 'share':
