@@ -114,6 +114,8 @@ export class Outbound {
   #backoffMs = backoffStartMs
   /** When a lost connection was last made again without a pause. */
   #triedAtOnceSince = -Infinity
+  /** A process that is killed may lose its connections before its listener: unless that attempt is refused, one more follows a pause. */
+  #triesOnceMore = false
   /** Messages in pieces, waiting for a connection, the end of a snapshot, or the end of the caller's turn. */
   #waiting: Uint8Array[][] = []
   #waitingBytes = 0
@@ -293,7 +295,10 @@ export class Outbound {
         if (before !== undefined && this.#isOutdated(before)) before.socket.destroy()
         if (before?.socket.destroyed === false) return this.#goOn(before)
         this.hasFailed = true
-        if (isRefusal(cause)) this.#options.onRefused()
+        if (isRefusal(cause)) {
+          this.#triesOnceMore = false
+          this.#options.onRefused()
+        }
         this.#lost(
           new DqliteError('NO_CONNECTION', `no connection to ${this.address}: ${(cause as Error).message}`, { cause }),
         )
@@ -328,7 +333,8 @@ export class Outbound {
       if (this.#state !== state) return
       this.#lost(this.#connectionLost())
       // Has the process ended, or only the connection? Trying at once tells; Raft wants to know (`onGone`).
-      if (performance.now() - this.#triedAtOnceSince > this.#options.reconnectMs) this.#connectNow()
+      if (performance.now() - this.#triedAtOnceSince > this.#options.reconnectMs)
+        this.#connectNow({ andOnceMore: true })
     })
     // A write counts as activity while the system takes bytes of it: this fires when a peer has stopped reading.
     // Not as the callback of setTimeout, which is called once: between followers a stream is idle for long.
@@ -375,6 +381,7 @@ export class Outbound {
     const pauseMs = this.#backoffMs
     this.#backoffMs = Math.min(pauseMs * 2, Math.max(this.#options.reconnectMs, backoffStartMs))
     const timer = setTimeout(() => {
+      if (this.#triesOnceMore) return this.#connectNow({ andOnceMore: false })
       this.#state = { name: 'idle' }
       // Only what was sent since then asks for another attempt.
       if (this.#waiting.length > 0 || this.#snapshot !== undefined) this.#connect()
@@ -383,10 +390,11 @@ export class Outbound {
     this.#snapshot?.fail(error)
   }
 
-  #connectNow(): void {
+  #connectNow({ andOnceMore }: { readonly andOnceMore: boolean }): void {
     if (this.#state.name !== 'pausing') return
     clearTimeout(this.#state.timer)
     this.#triedAtOnceSince = performance.now()
+    this.#triesOnceMore = andOnceMore
     this.#connect()
   }
 

@@ -334,6 +334,26 @@ test.serial('that the process of a peer has ended is known at once, however shor
   await a.close()
 })
 
+for (const how of ['refused by a reset', 'made and ended'])
+  test.serial(`also if it has listened a moment longer, so that one more connection is ${how}`, async (t) => {
+    const server = await rawServer((socket) => socket.resume().end())
+    const gone: ServerId[] = []
+    let attempts = 0
+    const fail = (code: string) => Promise.reject(new Error(code, { cause: Object.assign(new Error(code), { code }) }))
+    const a = await member(1n, {
+      reconnectMs: 600_000,
+      onGone: (id) => gone.push(id),
+      dial: (address, options) => {
+        if (++attempts > 2) return fail('ECONNREFUSED')
+        return attempts === 2 && how === 'refused by a reset' ? fail('ECONNRESET') : dial(address, options)
+      },
+    })
+    t.teardown(() => a.close().then(() => server.close()))
+    a.transport.send([to({ id: 2n, address: server.address }, vote(1))])
+    await until(() => gone.length === 1, 'the word that nobody listens')
+    t.is(attempts, 3)
+  })
+
 test.serial('a stream for a member whose address another one has got is refused, and cuts no other', async (t) => {
   const [a, b, namesake] = [await member(1n), await member(2n ** 63n + 2n), await member(1n)]
   t.teardown(() => Promise.all([a.close(), b.close(), namesake.close()]).then(() => undefined))
