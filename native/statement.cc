@@ -49,7 +49,7 @@ constexpr int kQuickDivisor = 8, kSlowDivisor = 4;
 // A longer value is the work of one step of SQLite's, which no progress handler can stop, and ten rows of them fit
 // between two of its calls: such statements have a worker.
 constexpr int kInlineValueBytesMax = 64 * 1024;
-// But for a lookup, whose values share so many. To hand over one of 100 KB cost the loop twice as much as to copy it.
+// But for a lookup, whose values share so many. With a worker one of 70 KB cost the process twice as much.
 constexpr int kLookupBytesMax = 2 << 20;
 // A larger command is encoded by the worker that has committed it.
 constexpr size_t kInlineCommandBytes = 256 * 1024;
@@ -425,7 +425,6 @@ Outcome Statement::RunExecute() {
 Outcome Statement::RunRows(size_t batch_bytes, std::chrono::steady_clock::time_point since) {
   tuple::Buffer* out = &connection_->rows_;
   const auto is_full = [&] {
-    if (IsLookup()) return false;  // its end is a few steps away, and not worth a message
     if (out->size() >= batch_bytes) return true;
     // From a worker each call of the application's functions would take many times as long: it has all of its budget.
     if (rows_left_ || out->size() < kFirstBatchBytes || connection_->has_called_within_budget_) return false;
@@ -437,7 +436,8 @@ Outcome Statement::RunRows(size_t batch_bytes, std::chrono::steady_clock::time_p
   tuple::BeginMessage(out);
   // Also before the first step, in which a write without rows commits.
   while (!out->failed()) {
-    if (begun && out->size() > prefix_bytes && is_full()) {
+    // The end of a lookup is a few steps away, and not worth a message.
+    if (begun && out->size() > prefix_bytes && is_full() && !IsLookup()) {
       tuple::EndRows(out, tuple::kPartMarker);
       if (out->failed()) break;
       return Outcome::kPart;
