@@ -1,5 +1,5 @@
 /**
- * Before a leader leaves because it was asked to, what is half done may end. What has not begun every client takes to the next
+ * Before a leader leaves that still serves its clients, what is half done may end. What has not begun every client takes to the next
  * leader by itself; half a transaction only its program can. Knows who is in the middle of something, and since when; neither SQL
  * nor Raft.
  *

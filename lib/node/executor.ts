@@ -8,13 +8,14 @@ import type { Database } from '../engine/database.js'
 import type { NodeLimits } from '../options.js'
 import { ClientLine } from './client-line.js'
 import { DatabaseHandle } from './database-handle.js'
-import { Drain } from './drain.js'
+import type { Drain } from './drain.js'
 import { Lane, type LaneOptions } from './lane.js'
 import { notLeader } from './request-failures.js'
 import type { Readers } from './state-machine.js'
 
 export interface ExecutorOptions extends LaneOptions {
-  readonly limits: LaneOptions['limits'] & Pick<NodeLimits, 'drainMsMax' | 'statementsMax' | 'rowsBatchBytes'>
+  readonly drain: Drain
+  readonly limits: LaneOptions['limits'] & Pick<NodeLimits, 'statementsMax' | 'rowsBatchBytes'>
   /** False: every statement runs on the loop, however long it takes, so that a simulation replays. */
   readonly usesWorkers?: boolean
 }
@@ -44,7 +45,7 @@ export class Executor implements Readers {
 
   constructor(options: ExecutorOptions) {
     this.#options = options
-    this.drain = new Drain(options.limits.drainMsMax)
+    this.drain = options.drain
     this.drain.onStart = () => this.#handles.forEach((handle) => handle.reclaimTransactions())
     this.usesWorkers = options.usesWorkers ?? true
     this.rows = new RowsBuffer(options.limits.rowsBatchBytes)

@@ -28,6 +28,7 @@ import { type Disk, NodeDisk } from '../storage/disk.js'
 import { openDataDirectory, type OpenedDirectory } from '../storage/open.js'
 import { Allegiance } from './allegiance.js'
 import { stallMsOf } from './disk-health.js'
+import { Drain } from './drain.js'
 import { Executor } from './executor.js'
 import { Fence } from './fence.js'
 import { Gateways } from './gateway.js'
@@ -196,6 +197,7 @@ export class Node {
       if (restored.snapshot !== undefined) await restore(directory, stateMachine, pages)
       seams.onOpened?.({ directory, engine })
       const clientBreaks = new Breaks()
+      const drain = new Drain(limits.drainMsMax)
       const driver = new RaftDriver({
         id,
         address,
@@ -203,6 +205,7 @@ export class Node {
         directory,
         restored,
         stateMachine,
+        drain,
         pages,
         limits,
         snapshotStrategy: checked.snapshotStrategy,
@@ -233,6 +236,7 @@ export class Node {
       const executor = new Executor({
         engine,
         replicator: driver,
+        drain,
         limits,
         usesWorkers: seams.usesWorkers ?? true,
         onInternalError,

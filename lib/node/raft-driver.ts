@@ -31,6 +31,7 @@ import type { OpenedDirectory } from '../storage/open.js'
 import type { ReceivedSnapshot } from '../storage/snapshot-store.js'
 import { Applier } from './applier.js'
 import { DiskHealth, diskFailure } from './disk-health.js'
+import type { Drain } from './drain.js'
 import { Following } from './following.js'
 import { Intake } from './intake.js'
 import { LoopHolds } from './loop-holds.js'
@@ -59,6 +60,8 @@ export interface RaftDriverOptions {
   readonly directory: OpenedDirectory
   readonly restored: OpenedDirectory['restored']
   readonly stateMachine: StateMachine
+  /** Of the transactions of its clients. */
+  readonly drain: Drain
   /** Undefined: all pages are in memory. */
   readonly pages?: PageKeeper | undefined
   readonly limits: NodeLimits
@@ -171,6 +174,7 @@ export class RaftDriver implements Replicator {
       replicator: this,
       raft: this.#raft,
       pipeline: this.#pipeline,
+      drain: options.drain,
       disk: this.#disk,
       watchdog: this.#watchdog,
       loopHolds: this.#loopHolds,

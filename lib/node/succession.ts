@@ -7,6 +7,7 @@ import { findServer, isOnlyVoter, isVoter, majorityOf, voterCount } from '../raf
 import type { Raft } from '../raft/raft.js'
 import type { Index, ServerId } from '../raft/types.js'
 import { pauseBetweenHandovers, type DiskHealth, type GrowingPause } from './disk-health.js'
+import type { Drain } from './drain.js'
 import type { LoopHolds } from './loop-holds.js'
 import type { Pipeline, Release } from './pipeline.js'
 import type { Replicator } from './replicator.js'
@@ -16,6 +17,9 @@ import type { Watchdog } from './watchdog.js'
 const successorLookMs = 500
 /** For so long a member that stops waits for the votes that it has asked for as an heir. */
 const takeOverMsMax = 500
+
+/** A leader that still serves its clients lets their open transactions end. One that does not would wait for them in vain. */
+type When = 'after drain' | 'at once'
 
 export interface SuccessionOptions {
   readonly replicator: Pick<Replicator, 'id' | 'isLeader' | 'isTransferring' | 'transfer' | 'confirm' | 'hold'>
@@ -33,6 +37,7 @@ export interface SuccessionOptions {
     | 'progress'
   >
   readonly pipeline: Pick<Pipeline, 'isHeldBack' | 'shut' | 'pause' | 'resume' | 'lastIndex' | 'hold'>
+  readonly drain: Pick<Drain, 'before' | 'isUnderWay'>
   readonly disk: DiskHealth
   readonly watchdog: Watchdog
   readonly loopHolds: Pick<LoopHolds, 'areConstant'>
@@ -172,8 +177,9 @@ export class Succession {
     const { replicator, raft, disk, pipeline } = this.#options
     // A handover would wait for room, too, and come when its reason is gone.
     if (pipeline.isHeldBack && !disk.isStalled) return
-    if (replicator.isLeader && disk.shouldNotLead(nowMs))
-      this.#handOverAndPause(raft.heir, `the disk of this one is ${disk.state}`, nowMs)
+    if (!replicator.isLeader || !disk.shouldNotLead(nowMs)) return
+    const when = disk.state === 'slow' ? 'after drain' : 'at once'
+    this.#handOverAndPause(raft.heir, when, `the disk of this one is ${disk.state}`, nowMs)
   }
 
   /** Decision 14. */
@@ -181,15 +187,16 @@ export class Succession {
     const { raft, watchdog } = this.#options
     watchdog.warnIfShortOfVotes(nowMs, raft.isShortOfVotes)
     const need = raft.needOfTerm
-    if (need !== undefined && this.#mayHandOver(nowMs))
-      this.#handOverAndPause(need.heir, `server ${need.voter} has lost entries, and votes again in a new term`, nowMs)
+    if (need === undefined || !this.#mayHandOver(nowMs)) return
+    const why = `server ${need.voter} has lost entries, and votes again in a new term`
+    this.#handOverAndPause(need.heir, 'after drain', why, nowMs)
   }
 
   /** Another disk may give `behind` what ours does not. */
   ifUnread(behind: ServerId): void {
     const nowMs = this.#options.clock()
     if (this.#mayHandOver(nowMs))
-      this.#handOverAndPause(this.#nextPeer([behind]), 'the disk of this one is not readable', nowMs)
+      this.#handOverAndPause(this.#nextPeer([behind]), 'at once', 'the disk of this one is not readable', nowMs)
   }
 
   onAskedToTakeOver(by: ServerId): void {
@@ -215,7 +222,8 @@ export class Succession {
     else if (lacksDisks && this.#othersSuffice)
       this.#stepDown('it does not reach voters that others hear, and disks are full or do not answer', nowMs)
     else if (stuck !== undefined) this.#onStuck(stuck, nowMs)
-    else if (locksClientsOut) this.#makeWay(this.#descriptorPause, 'this one has no file descriptor left', nowMs)
+    else if (locksClientsOut)
+      this.#makeWay(this.#descriptorPause, 'after drain', 'this one has no file descriptor left', nowMs)
     else if (starving !== undefined) this.ifUnread(starving)
     else if (staysFar) this.#onFar(nowMs)
     else if (this.#linksKeepBreaking) this.#onBreaking(nowMs)
@@ -226,7 +234,7 @@ export class Succession {
   #onBusy(nowMs: number): void {
     const why = 'the event loop of this one is held most of the time; look for long synchronous work in its process'
     const busy = this.#voters.filter(({ isBusy }) => isBusy).map(({ id }) => id)
-    this.#makeWay(this.#loopPause, why, nowMs, busy)
+    this.#makeWay(this.#loopPause, 'after drain', why, nowMs, busy)
   }
 
   #onStuck(stuck: string, nowMs: number): void {
@@ -234,16 +242,16 @@ export class Succession {
     if (heir === undefined) return
     // Twice: other databases are served between two attempts that fail.
     this.#nextOfferMs = nowMs + 2 * this.#options.electionTimeoutMs
-    void this.#handOver(heir, `this one ${stuck}`)
+    void this.#handOver(heir, 'at once', `this one ${stuck}`)
   }
 
   /** The others must do without our vote: it may not be stored, or not arrive. */
-  #makeWay(pause: GrowingPause, why: string, nowMs: number, except: readonly ServerId[] = []): void {
-    if (!pause.isOver(nowMs) || !this.#othersSuffice) return
+  #makeWay(pause: GrowingPause, when: When, why: string, nowMs: number, except: readonly ServerId[] = []): void {
+    if (!pause.isOver(nowMs) || !this.#othersSuffice || this.#leavesAnyway(when)) return
     const heir = this.#nextPeer(except)
     if (heir === undefined) return
     pause.begin(nowMs)
-    void this.#handOver(heir, why)
+    void this.#handOver(heir, when, why)
   }
 
   /** Those to a majority, and those of clients: these may be on our side of what breaks them, and best off here (decision 38). */
@@ -256,7 +264,8 @@ export class Succession {
 
   #onBreaking(nowMs: number): void {
     if (this.#isTryingLinks) return
-    this.#makeWay(this.#linkPause, 'the connections of this one keep breaking; look at its network', nowMs)
+    const why = 'the connections of this one keep breaking; look at its network'
+    this.#makeWay(this.#linkPause, 'at once', why, nowMs)
   }
 
   /** Heartbeats arrive, and entries end the connection: something on the way damages or refuses what is large. */
@@ -318,7 +327,7 @@ export class Succession {
     // Raft's own knows whose link is the emptiest, but takes nobody with a slow disk.
     const heir = raft.heir ?? this.#nextPeer()
     if (heir === undefined) return
-    await this.#handOver(heir, 'the links of this one are too slow')
+    await this.#handOver(heir, 'at once', 'the links of this one are too slow')
     // If that has timed out, the news of the next term may be on its way, and would put new writes in doubt.
     await roundTrip()
   }
@@ -396,17 +405,23 @@ export class Succession {
     return replicator.isLeader && disk.handoverPause.isOver(nowMs)
   }
 
-  #handOverAndPause(heir: ServerId | undefined, why: string, nowMs: number): void {
-    if (heir === undefined) return
+  #handOverAndPause(heir: ServerId | undefined, when: When, why: string, nowMs: number): void {
+    if (heir === undefined || this.#leavesAnyway(when)) return
     this.#options.disk.handoverPause.begin(nowMs)
-    void this.#handOver(heir, why)
+    void this.#handOver(heir, when, why)
+  }
+
+  /** A drain may outlast the pause between two handovers. */
+  #leavesAnyway(when: When): boolean {
+    return when === 'after drain' && this.#options.drain.isUnderWay
   }
 
   /** Never rejects. */
-  #handOver(heir: ServerId, why: string): Promise<void> {
-    const { replicator, onWarning } = this.#options
+  #handOver(heir: ServerId, when: When, why: string): Promise<void> {
+    const { replicator, drain, onWarning } = this.#options
     onWarning(`leadership is handed over to server ${heir}: ${why}`)
-    return replicator.transfer(heir).catch((error: unknown) => this.#onFailed(error))
+    const transfer = (): Promise<void> => replicator.transfer(heir)
+    return (when === 'at once' ? transfer() : drain.before(transfer)).catch((error: unknown) => this.#onFailed(error))
   }
 
   #onFailed(error: unknown): void {

@@ -4,6 +4,7 @@ import test, { type ExecutionContext } from 'ava'
 import { Engine } from '../../lib/engine/database.js'
 import { errorFromWire } from '../../lib/errors.js'
 import type { DatabaseHandle } from '../../lib/node/database-handle.js'
+import { Drain } from '../../lib/node/drain.js'
 import { Executor } from '../../lib/node/executor.js'
 import { Habits } from '../../lib/node/forecast.js'
 import { nodeLimits, type NodeLimits } from '../../lib/options.js'
@@ -54,6 +55,7 @@ function scene(
     const replicator = Object.assign(new LoopbackReplicator(), { auto: false })
     const onInternalError = (error: unknown) => world.fail(error)
     const executor = new Executor({
+      drain: new Drain(0),
       engine,
       replicator,
       limits: nodeLimits(limits),

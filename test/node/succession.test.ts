@@ -1,6 +1,7 @@
 // When a leader gives its office away for a voter that has lost entries (decision 14), among cores over an instant network.
 import test from 'ava'
 import { DiskHealth } from '../../lib/node/disk-health.js'
+import { Drain } from '../../lib/node/drain.js'
 import { Pipeline } from '../../lib/node/pipeline.js'
 import { Succession } from '../../lib/node/succession.js'
 import { Watchdog } from '../../lib/node/watchdog.js'
@@ -42,6 +43,7 @@ function afterLoss(...voters: readonly string[]) {
     },
     raft,
     pipeline: new Pipeline({ pipelineEntriesMax: 1, pipelineBytesMax: 1, pipelineMsMax: 1 }),
+    drain: new Drain(0),
     disk,
     loopHolds: { areConstant: false },
     watchdog: new Watchdog({

@@ -7,6 +7,7 @@ import type { ExecutionContext } from 'ava'
 import type { Database } from '../../lib/engine/database.js'
 import type { DqliteError } from '../../lib/errors.js'
 import type { Transport } from '../../lib/network/transport.js'
+import { Drain } from '../../lib/node/drain.js'
 import { RaftDriver, type RaftDriverOptions } from '../../lib/node/raft-driver.js'
 import { nodeLimits, type NodeLimits, type ReadConsistency } from '../../lib/options.js'
 import type { Raft } from '../../lib/raft/raft.js'
@@ -138,6 +139,7 @@ export function driven(
     snapshotStrategy: 'static',
     readConsistency,
     clock: () => seen.nowMs,
+    drain: new Drain(0),
     random: () => 0,
     isLoopBusy: () => false,
     losesClients: () => false,

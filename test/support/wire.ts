@@ -18,6 +18,7 @@ import { decodeRows, encodeParameters, type SqlValue } from '../../lib/codec/tup
 import type { ServerWire } from '../../lib/network/dial.js'
 import { DirectSocket } from '../../lib/network/direct-socket.js'
 import { Engine, type EngineOptions } from '../../lib/engine/database.js'
+import { Drain } from '../../lib/node/drain.js'
 import { Executor } from '../../lib/node/executor.js'
 import { Gateways, type GatewaysOptions, type HandedOverPeer } from '../../lib/node/gateway.js'
 import { Handlers } from '../../lib/node/handlers.js'
@@ -60,7 +61,8 @@ export async function startServer(
   const all = nodeLimits({ busyTimeoutMs: hangMs, ...limits })
   const slow: SlowStatement[] = []
   const onSlow = (statement: SlowStatement): void => void slow.push(statement)
-  const executor = new Executor({ engine, replicator, limits: all, onInternalError, onSlow })
+  const drain = new Drain(all.drainMsMax)
+  const executor = new Executor({ engine, replicator, drain, limits: all, onInternalError, onSlow })
   const metadata = { failureDomain: 100, weight: 0 }
   const metrics = (): never => {
     throw new Error('here is no node that could have metrics')
