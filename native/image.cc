@@ -31,10 +31,7 @@ std::shared_ptr<Database> Image::Close() {
   {
     const WorkerGuard guard(database_->mutex_);
     std::erase(database_->open_images_, this);
-    for (const auto& [number, kept] : kept_) {
-      if (kept.use_count() == 1 && kept->ref != kNoPage) database_->unused_.push_back(std::exchange(kept->ref, kNoPage));
-    }
-    kept_.clear();
+    if (kept_.count > 0) database_->abandoned_.push_back(std::exchange(kept_, {}));
   }
   return std::exchange(database_, nullptr);
 }
@@ -49,12 +46,13 @@ size_t Image::Read(uint8_t* out, size_t bytes) {
     PageRef ref;
     {
       const WorkerGuard guard(database_->mutex_);
-      const auto kept = kept_.find(page);
-      const uint32_t frame = kept != kept_.end() ? 0 : database_->FindFrame(page, max_frame_);
-      if (kept != kept_.end()) ref = kept->second->ref;
-      else ref = frame != 0 ? database_->frames_[frame - 1].page : database_->main_.Get(page);
+      ref = kept_.table.Get(page);
+      if (ref == kNoPage) {
+        const uint32_t frame = database_->FindFrame(page, max_frame_);
+        ref = frame != 0 ? database_->frames_[frame - 1].page : database_->main_.Get(page);
+      }
     }
-    if (ref == kNoPage) {
+    if (ref == kNoPage || ref == KeptPages::kNeverWritten) {
       std::memset(out + done, 0, part);  // never written: the page at the pending byte
     } else if (page == 1) {
       uint8_t first[kPageBytes];
@@ -68,9 +66,9 @@ size_t Image::Read(uint8_t* out, size_t bytes) {
     }
     done += part;
     offset_ += part;
-    if (!kept_.empty() && within + part == kPageBytes) {
+    if (kept_.count > 0 && within + part == kPageBytes) {
       const WorkerGuard guard(database_->mutex_);
-      kept_.erase(page);
+      database_->LetGo(&kept_, page);
     }
   }
   if (!expected_) return done;

@@ -7,7 +7,6 @@
 #include <memory>
 #include <optional>
 #include <string>
-#include <unordered_map>
 #include <vector>
 
 #include "checksum.h"
@@ -15,18 +14,6 @@
 #include "vfs.h"
 
 namespace vfs {
-
-// A page image that has left the database and that open images still have to read.
-struct KeptPage {
-  KeptPage(PageStore* in, PageRef of) : store(in), ref(of) {}
-  ~KeptPage() {
-    if (ref != kNoPage) store->Free(ref);
-  }
-  KeptPage(const KeptPage&) = delete;
-  KeptPage& operator=(const KeptPage&) = delete;
-  PageStore* const store;
-  PageRef ref;
-};
 
 // The committed view of one instant, pinned: page after page, with the size in page 1's header equal to the number of
 // pages (disk-format §8). Keeps the old content when the database is replaced or forgotten. It holds up neither the
@@ -54,7 +41,7 @@ class Image {
 
   std::shared_ptr<Database> database_;
   uint32_t max_frame_;  // of the log as it is; 0 once it has begun again
-  std::unordered_map<uint32_t, std::shared_ptr<KeptPage>> kept_;  // by page number
+  KeptPages kept_;
   uint32_t pages_;
   uint64_t offset_ = 0;
   std::optional<uint64_t> expected_;

@@ -72,6 +72,26 @@ TEST_ON_BOTH_STORES(ImagesKeepWhatTheySawWhateverHappensToTheLog) {
   CHECK(images > 100 && begun_again > 20);
 }
 
+TEST_ON_BOTH_STORES(WhatAClosedImageHasKeptIsGivenUpInPartsAndStaysForAnother) {
+  TestNode node;
+  auto connection = node.Connect();
+  CHECK(Exec(*connection, "CREATE TABLE t AS SELECT randomblob(3000) AS v FROM (" + Big(100) + ")").empty());
+  CHECK(node->Publish() && node->Checkpoint());
+  const std::string expected = node.Image();
+  vfs::Image given_up(node.slot()->database), other(node.slot()->database);
+  CHECK(Exec(*connection, "UPDATE t SET v = randomblob(3000)").empty());
+  CHECK(node->Publish() && node->Checkpoint());
+  const size_t kept = node->LivePages() - node->pages();
+  CHECK(kept > 90);
+  given_up.Close();
+  CHECK(node->FreeUnused(10) == kept - 10);
+  std::string content(expected.size(), '\0');
+  CHECK(other.Read(reinterpret_cast<uint8_t*>(content.data()), content.size()) == content.size());
+  CHECK(content == expected);
+  CHECK(node->LivePages() == node->pages() + kept - 10);
+  CHECK(node->FreeUnused(SIZE_MAX) == 0 && node->LivePages() == node->pages());
+}
+
 TEST(AnImageIsPinnedAndRestoresInAnyChunks) {
   TestNode node;
   auto connection = node.Connect();

@@ -43,6 +43,15 @@ class Database;
 class Image;
 class PageFile;
 
+// Pages that have left the database, and that an Image still has to read. Several may have the same one: the last frees it.
+// Nothing is allocated for each: to free as many small blocks as a database has pages holds the loop.
+struct KeptPages {
+  static constexpr PageRef kNeverWritten = 2;  // neither in memory nor on the disk
+  PageTable table;
+  uint32_t count = 0;
+  uint32_t highest = 0;  // none has a higher number
+};
+
 // An open main or WAL file.
 struct File {
   sqlite3_file base;
@@ -242,6 +251,7 @@ class Database {
   bool IsLogUnread() const;
   // Frame `frame` is about to replace `before` as the image of a main page. True: an open image has it now.
   bool KeepForImages(uint32_t page_number, PageRef before, uint32_t frame);
+  void LetGo(KeptPages* kept, uint32_t page_number);
   uint32_t Backfillable() const;         // the log up to here is older than what any reader may look for in the main pages
   void PageOut(uint32_t frames_max);
   void Backfill(uint32_t max_frame);
@@ -278,6 +288,7 @@ class Database {
   uint32_t paged_out_ = 0;             // PageOut has seen the frames up to here
   Sweep sweep_;
   std::vector<PageRef> unused_;        // FreeUnused
+  std::vector<KeptPages> abandoned_;   // likewise, of closed images; none is empty
   bool applying_ = false;              // ApplyPart is under way
   Checksum::Change applied_parts_;     // and has come so far
   uint32_t stated_pages_ = 0;          // the size in page 1, once the open transaction has written that

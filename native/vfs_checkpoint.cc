@@ -24,13 +24,28 @@ uint32_t Database::Backfillable() const {
 }
 
 bool Database::KeepForImages(uint32_t page_number, PageRef before, uint32_t frame) {
-  std::shared_ptr<KeptPage> kept;
+  bool is_kept = false;
   for (Image* image : open_images_) {
     if (image->max_frame_ >= frame || !image->Needs(page_number)) continue;
-    if (kept == nullptr) kept = std::make_shared<KeptPage>(store_.get(), before);
-    image->kept_.try_emplace(page_number, kept);  // what it has already is what it saw when it was opened
+    KeptPages& kept = image->kept_;
+    if (kept.table.Get(page_number) != kNoPage) continue;  // that is what it saw when it was opened
+    kept.table.Set(page_number, before == kNoPage ? KeptPages::kNeverWritten : before);
+    kept.count++;
+    kept.highest = std::max(kept.highest, page_number);
+    is_kept = true;
   }
-  return kept != nullptr;
+  return is_kept;
+}
+
+void Database::LetGo(KeptPages* kept, uint32_t page_number) {
+  const PageRef ref = kept->table.Get(page_number);
+  if (ref == kNoPage) return;
+  kept->table.Set(page_number, kNoPage);
+  kept->count--;
+  const auto shares = [&](const KeptPages& other) { return other.table.Get(page_number) == ref; };
+  if (ref == KeptPages::kNeverWritten || std::any_of(abandoned_.begin(), abandoned_.end(), shares)) return;
+  if (std::none_of(open_images_.begin(), open_images_.end(), [&](const Image* image) { return shares(image->kept_); }))
+    store_->Free(ref);
 }
 
 // Ahead of Backfill, after which an image has two names; and not held up by readers, beside which the log may grow beyond
@@ -112,7 +127,14 @@ size_t Database::FreeUnused(size_t images_max) {
     unused_.pop_back();
   }
   if (unused_.empty()) unused_.shrink_to_fit();
-  return unused_.size();
+  for (; images_max > 0 && !abandoned_.empty() && store_->Releases() < releases_max; images_max--) {
+    KeptPages& kept = abandoned_.back();
+    LetGo(&kept, kept.highest--);
+    if (kept.count == 0) abandoned_.pop_back();
+  }
+  size_t left = unused_.size();
+  for (const KeptPages& kept : abandoned_) left += kept.count;
+  return left;
 }
 
 bool Database::Trim(size_t images_max) {
