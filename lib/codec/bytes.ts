@@ -367,7 +367,8 @@ export class ByteQueue {
     assert(this.#length < n)
     const gather = Buffer.allocUnsafeSlow(n)
     const before = this.#length
-    gather.set(this.take(before), 0)
+    // Not by `take`, which would put megabytes together in fresh memory first.
+    for (let at = 0; at < before; at = before - this.#length) gather.set(this.takeSome(before)!, at)
     this.#gather = gather
     this.#gathered = this.#length = before
   }
