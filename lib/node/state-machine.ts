@@ -231,7 +231,10 @@ export class StateMachine {
     return sum.toString(16).padStart(12, '0')
   }
 
-  /** Replaces everything by the content of a snapshot. Databases that it does not name are dropped, and deleted ones that C 1.11 has kept. */
+  /**
+   * Replaces everything by the content of a snapshot, which leaves the loop to others now and then (`decodeContent`). Databases
+   * that it does not name are dropped, and deleted ones that C 1.11 has kept.
+   */
   async restore(content: AsyncIterable<Uint8Array>): Promise<void> {
     await this.readers.dismiss()
     const decoder = new ContentDecoder()
@@ -247,8 +250,6 @@ export class StateMachine {
           } else if (part.type === 'main') target!.main(part.bytes)
           else target!.wal(part.bytes)
         }
-        // One piece is a few milliseconds of work: heartbeats are answered between two of them.
-        await new Promise(setImmediate)
       }
       decoder.finish()
       target?.finish()

@@ -417,44 +417,65 @@ export class DiskSnapshotStore implements SnapshotStore {
 
 // ------------------------------------------------------------------------------------------------------- reading
 
+/** Each read costs a turn of the loop, which may be long in an application. The first is of one piece: many files are no longer. */
+const readBytesMax = 2 * 1024 * 1024
+/** For so long pieces follow each other, with what their taker does; then others have the loop. */
+const sliceMs = 2
+
+/** The file in chunks, each valid until the next is asked for, which is read meanwhile. However it ends, no read is left running. */
+async function* readAhead(file: DiskFile, name: string): AsyncGenerator<Buffer, void, void> {
+  const read = (into: Buffer, position: number): Promise<number | DqliteError> =>
+    readFully(file, into, position).catch((cause: unknown) => diskFailed(`read ${name}`, cause))
+  const buffers: Buffer[] = []
+  let buffer: Buffer = Buffer.allocUnsafeSlow(pieceBytes)
+  let reading = read(buffer, 0)
+  try {
+    for (let position = 0, i = 0; ; i++) {
+      const bytes = await reading
+      if (bytes instanceof DqliteError) throw bytes
+      const chunk = buffer.subarray(0, bytes)
+      if (bytes < buffer.byteLength) return yield chunk
+      position += bytes
+      buffer = buffers[i % 2] ??= Buffer.allocUnsafeSlow(readBytesMax)
+      reading = read(buffer, position)
+      yield chunk
+    }
+  } finally {
+    await reading
+  }
+}
+
 /**
  * The uncompressed bytes of a snapshot file, raw or a frame, in pieces that are valid until the next one is asked for: a
- * gigabyte in buffers of its own would keep the garbage collector busy, and the loop with it. Throws DATA_CORRUPT.
- * Closes nothing.
+ * gigabyte in buffers of its own would keep the garbage collector busy, and the loop with it. Who takes them need not pause for
+ * the loop's sake. Throws DATA_CORRUPT. Closes nothing.
  */
 export async function* decodeContent(file: DiskFile, name: string): AsyncGenerator<Uint8Array, void, void> {
-  const source = Buffer.allocUnsafeSlow(pieceBytes)
   const target = Buffer.allocUnsafeSlow(pieceBytes)
   const step = new Uint32Array(2)
   let reader: InstanceType<typeof storageAddon.SnapshotFrameReader> | undefined
-  for (let position = 0; ;) {
-    let n: number
-    try {
-      n = await readFully(file, source, position)
-    } catch (cause) {
-      throw diskFailed(`read ${name}`, cause)
-    }
-    position += n
-    for (let at = 0; at < n;) {
+  let sliceEndMs = performance.now() + sliceMs
+  for await (const source of readAhead(file, name)) {
+    for (let at = 0; at < source.byteLength;) {
       try {
-        reader ??= new storageAddon.SnapshotFrameReader(source.subarray(0, Math.min(n, headBytes)))
-        reader.update(source.subarray(at, n), target, step)
+        reader ??= new storageAddon.SnapshotFrameReader(source.subarray(0, headBytes))
+        reader.update(source.subarray(at), target, step)
       } catch (cause) {
         throw notDecoded(name, cause)
       }
       at += step[0]!
       if (step[1]! > 0) yield target.subarray(0, step[1])
       else if (step[0] === 0) throw damaged(name, 'the frame does not go on')
-      // One read may expand to 250 pieces, and who takes them need not wait for anything.
-      if (at < n) await new Promise(setImmediate)
+      if (performance.now() < sliceEndMs) continue
+      await new Promise(setImmediate)
+      sliceEndMs = performance.now() + sliceMs
     }
-    if (n < source.byteLength) break
   }
   // What was taken in may not have been given out yet.
   for (;;) {
     if (reader === undefined || reader.isComplete) break
     try {
-      reader.update(source.subarray(0, 0), target, step)
+      reader.update(target.subarray(0, 0), target, step)
     } catch (cause) {
       throw notDecoded(name, cause)
     }

@@ -1,12 +1,13 @@
 import { randomFillSync } from 'node:crypto'
 import path from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
-import test from 'ava'
+import { mock } from 'node:test'
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
+import test, { type ExecutionContext } from 'ava'
 import type { SnapshotDescription } from '../../lib/raft/types.js'
-import { isFull } from '../../lib/storage/disk.js'
+import { type DiskFile, isFull } from '../../lib/storage/disk.js'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
 import { type OpenedDirectory, openDataDirectory } from '../../lib/storage/open.js'
-import { SnapshotGivenUp } from '../../lib/storage/snapshot-store.js'
+import { SnapshotGivenUp, decodeContent } from '../../lib/storage/snapshot-store.js'
 import { configuration, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 import { until } from '../support/wire.js'
@@ -55,27 +56,79 @@ test('a snapshot is streamed to a frame and back, whatever the pieces', async (t
   }
 })
 
-test('what one read of a snapshot expands to is not given out in one turn of the loop', async (t) => {
+/** The most bytes of it that are given out in one turn of the loop, to a taker that needs so long for a piece. */
+async function mostInTurn(t: ExecutionContext, content: Buffer, pieceMs: number): Promise<number> {
   const { opened } = await withEntries(10)
-  const pages = 2048
-  const content = snapshotContent(pages)
-  content.fill(0, content.byteLength - pages * 4096)
   await take(opened, 7, content)
   const newest = (await opened.snapshots.openNewest())!
-  let [bytesInTurn, mostInTurn, bytes] = [0, 0, 0]
+  let [bytesInTurn, most, nowMs] = [0, 0, performance.now()]
+  const now = mock.method(performance, 'now', () => nowMs)
   let turn = setImmediate(function next() {
     bytesInTurn = 0
     turn = setImmediate(next)
   })
-  for await (const { byteLength } of newest.content) {
-    bytes += byteLength
-    mostInTurn = Math.max(mostInTurn, (bytesInTurn += byteLength))
+  t.teardown(async () => {
+    clearImmediate(turn)
+    now.mock.restore()
+    await newest.close()
+    await opened.close()
+  })
+  const pieces: Buffer[] = []
+  for await (const piece of newest.content) {
+    pieces.push(Buffer.from(piece))
+    nowMs += pieceMs
+    most = Math.max(most, (bytesInTurn += piece.byteLength))
   }
-  clearImmediate(turn)
-  t.is(bytes, content.byteLength)
-  t.true(mostInTurn <= 512 * 1024, `${mostInTurn} bytes in a turn`)
-  await newest.close()
-  await opened.close()
+  t.true(Buffer.concat(pieces).equals(content))
+  return most
+}
+
+/** One read of its file expands to all of it. */
+function zeros(pages: number): Buffer {
+  const content = snapshotContent(pages)
+  return content.fill(0, content.byteLength - pages * 4096)
+}
+
+test.serial('a slow taker of a snapshot gets little in one turn of the loop', async (t) => {
+  t.true((await mostInTurn(t, zeros(2048), 3)) <= 512 * 1024)
+})
+
+test.serial('a quick one gets more: the turns of an application may be long', async (t) => {
+  const most = await mostInTurn(t, zeros(2048), 0.3)
+  t.true(most > 1024 * 1024 && most <= 2 * 1024 * 1024, `${most} bytes in a turn`)
+})
+
+test('a large snapshot is read in few calls', async (t) => {
+  const content = snapshotContent(2048)
+  const read = mock.fn((target: Uint8Array, position: number) => Promise.resolve(content.copy(target, 0, position)))
+  t.true(content.equals(await collected(decodeContent({ read } as unknown as DiskFile, 'snapshot'))))
+  t.is(read.mock.callCount(), 6)
+})
+
+/** The first piece of a file has been given out; the read behind it ends when it is told to fail. */
+async function withReadAhead() {
+  const content = snapshotContent(100)
+  let fail!: (error: Error) => void
+  const read = async (target: Uint8Array, position: number) =>
+    position === 0 ? content.copy(target) : new Promise((_, reject) => (fail = reject))
+  const pieces = decodeContent({ read } as unknown as DiskFile, 'snapshot')
+  await pieces.next()
+  return { pieces, fail }
+}
+
+test('a read ahead that fails is told of when its bytes are asked for', async (t) => {
+  const { pieces, fail } = await withReadAhead()
+  fail(new Error('EIO'))
+  await nextTurn() // by now a rejection would count as unhandled
+  await t.throwsAsync(pieces.next(), { code: 'DISK_FAILED', message: /read snapshot/ })
+})
+
+test('who leaves early waits for the read ahead, as the file is closed next', async (t) => {
+  const { pieces, fail } = await withReadAhead()
+  const left = pieces.return()
+  t.is(await Promise.race([left, nextTurn('waits')]), 'waits')
+  fail(new Error('EIO'))
+  t.true((await left).done)
 })
 
 test('without a snapshot there is none to open', async (t) => {
