@@ -95,6 +95,8 @@ export interface SnapshotStore {
   hurry(): void
 }
 
+/** Pieces are collected up to this before they are written: each write costs a turn of the loop, and wakes a thread. */
+const writeBytes = 1024 * 1024
 /** Written to the disk, not only to the system, at a time. */
 const portionBytes = 4 * 1024 * 1024
 /** At a low rate one for each portion would be so long that the sender takes it for a standstill. */
@@ -283,20 +285,24 @@ export class DiskSnapshotStore implements SnapshotStore {
     })
     try {
       const frame = new storageAddon.SnapshotFrameWriter(contentBytes)
-      const target = Buffer.allocUnsafe(storageAddon.SnapshotFrameWriter.bound(pieceBytes))
+      const pauseBytes = Math.min(portionBytes, Math.ceil(this.#bytesPerSecondMax / pausesPerSecond))
+      const collectedBytesMax = Math.min(writeBytes, pauseBytes, contentBytes)
+      const target = Buffer.allocUnsafe(collectedBytesMax + storageAddon.SnapshotFrameWriter.bound(pieceBytes))
       const structure = new ContentDecoder()
       let seen = 0
       let position = 0
       let synced = 0
       let paced = 0
-      const write = async (bytes: number): Promise<void> => {
+      let collected = frame.begin(target)
+      const write = async (): Promise<void> => {
         try {
           if (this.#yields !== yields) throw systemError(osConstants.errno.ENOSPC, 'make room for the log')
-          await writeAll(file, target.subarray(0, bytes), position)
+          await writeAll(file, target.subarray(0, collected), position)
         } catch (cause) {
           throw contentFailed(cause)
         }
-        position += bytes
+        position += collected
+        collected = 0
         // In small portions: a disk that is handed a whole snapshot at its end has no time for the log meanwhile.
         if (position - synced >= portionBytes) {
           synced = position
@@ -306,22 +312,25 @@ export class DiskSnapshotStore implements SnapshotStore {
           // The databases are in memory already. The next portion gets the same pages, which costs less than fresh ones.
           await file.uncache?.()
         }
-        if (position - paced < Math.min(portionBytes, this.#bytesPerSecondMax / pausesPerSecond)) return
+        if (position - paced < pauseBytes) return
         paced = position
         await pace.after(position)
       }
-      await write(frame.begin(target))
+      await write() // a disk without any room says so before content is asked for
       for await (const chunk of content) {
         seen += chunk.byteLength
         if (seen > contentBytes) throw new DqliteError('MALFORMED', `snapshot content beyond ${contentBytes} bytes`)
         for (const part of structure.push(chunk)) void part // pulled for its checks
-        for (let at = 0; at < chunk.byteLength; at += pieceBytes)
-          await write(frame.update(chunk.subarray(at, at + pieceBytes), target))
+        for (let at = 0; at < chunk.byteLength; at += pieceBytes) {
+          collected += frame.update(chunk.subarray(at, at + pieceBytes), target.subarray(collected))
+          if (collected >= collectedBytesMax || this.#yields !== yields) await write()
+        }
       }
       if (seen < contentBytes)
         throw new DqliteError('MALFORMED', `snapshot content ends after ${seen} of ${contentBytes} bytes`)
       structure.finish()
-      await write(frame.end(target))
+      collected += frame.end(target.subarray(collected))
+      await write()
       try {
         if (isUsed) await file.truncate(position)
         await file.sync()

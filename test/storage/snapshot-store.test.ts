@@ -56,6 +56,21 @@ test('a snapshot is streamed to a frame and back, whatever the pieces', async (t
   }
 })
 
+test('a snapshot is written in few calls, however small its pieces', async (t) => {
+  const writesFor = async (pages: number): Promise<number> => {
+    const { disk, opened } = await withEntries(10)
+    const content = snapshotContent(pages)
+    randomFillSync(content, content.byteLength - (pages - 1) * 4096)
+    let writes = 0
+    disk.fault = ({ kind, path: file }) => void (writes += Number(kind === 'write' && file.includes('content')))
+    await opened.snapshots.take(at(7), content.byteLength, inChunks(content, 4096), noLog)
+    await opened.close()
+    return writes
+  }
+  // The header, each megabyte, the rest.
+  t.deepEqual([await writesFor(100), await writesFor(900)], [2, 5])
+})
+
 /** The most bytes of it that are given out in one turn of the loop, to a taker that needs so long for a piece. */
 async function mostInTurn(t: ExecutionContext, content: Buffer, pieceMs: number): Promise<number> {
   const { opened } = await withEntries(10)
