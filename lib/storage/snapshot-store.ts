@@ -426,28 +426,45 @@ export class DiskSnapshotStore implements SnapshotStore {
 
 // ------------------------------------------------------------------------------------------------------- reading
 
-/** Each read costs a turn of the loop, which may be long in an application. The first is of one piece: many files are no longer. */
+/**
+ * Each read costs a turn of the loop, which may be long in an application. So they double, from one piece up to this; but only while
+ * they are quick, or a slow disk would pass for one that has stalled, and the receiver of a snapshot would give up.
+ */
 const readBytesMax = 2 * 1024 * 1024
+const quickReadMsMax = 250
 /** For so long pieces follow each other, with what their taker does; then others have the loop. */
 const sliceMs = 2
 
 /** The file in chunks, each valid until the next is asked for, which is read meanwhile. However it ends, no read is left running. */
 async function* readAhead(file: DiskFile, name: string): AsyncGenerator<Buffer, void, void> {
-  const read = (into: Buffer, position: number): Promise<number | DqliteError> =>
-    readFully(file, into, position).catch((cause: unknown) => diskFailed(`read ${name}`, cause))
-  const buffers: Buffer[] = []
-  let buffer: Buffer = Buffer.allocUnsafeSlow(pieceBytes)
-  let reading = read(buffer, 0)
-  try {
-    for (let position = 0, i = 0; ; i++) {
-      const bytes = await reading
-      if (bytes instanceof DqliteError) throw bytes
-      const chunk = buffer.subarray(0, bytes)
-      if (bytes < buffer.byteLength) return yield chunk
+  const buffers = [Buffer.alloc(0), Buffer.alloc(0)]
+  let position = 0
+  let nextBytes = pieceBytes
+  function otherBuffer(): Buffer {
+    buffers.reverse()
+    if (buffers[0]!.byteLength < nextBytes) buffers[0] = Buffer.allocUnsafeSlow(nextBytes)
+    return buffers[0]!.subarray(0, nextBytes)
+  }
+  /** Never rejects: nobody may be waiting for it yet. */
+  async function read(target: Buffer): Promise<{ chunk: Buffer; isLast: boolean } | DqliteError> {
+    const [bytes, beganMs] = [target.byteLength, performance.now()]
+    try {
+      const chunk = target.subarray(0, await readFully(file, target, position))
       position += bytes
-      buffer = buffers[i % 2] ??= Buffer.allocUnsafeSlow(readBytesMax)
-      reading = read(buffer, position)
-      yield chunk
+      nextBytes = performance.now() - beganMs > quickReadMsMax ? pieceBytes : Math.min(2 * bytes, readBytesMax)
+      return { chunk, isLast: chunk.byteLength < bytes }
+    } catch (cause) {
+      return diskFailed(`read ${name}`, cause)
+    }
+  }
+  let reading = read(otherBuffer())
+  try {
+    for (;;) {
+      const result = await reading
+      if (result instanceof DqliteError) throw result
+      if (result.isLast) return yield result.chunk
+      reading = read(otherBuffer())
+      yield result.chunk
     }
   } finally {
     await reading
@@ -463,7 +480,7 @@ export async function* decodeContent(file: DiskFile, name: string): AsyncGenerat
   const target = Buffer.allocUnsafeSlow(pieceBytes)
   const step = new Uint32Array(2)
   let reader: InstanceType<typeof storageAddon.SnapshotFrameReader> | undefined
-  let sliceEndMs = performance.now() + sliceMs
+  let sliceEndMs = -Infinity // one pause in any case, also where the clock is a simulation's
   for await (const source of readAhead(file, name)) {
     for (let at = 0; at < source.byteLength;) {
       try {

@@ -113,11 +113,18 @@ test.serial('a quick one gets more: the turns of an application may be long', as
   t.true(most > 1024 * 1024 && most <= 2 * 1024 * 1024, `${most} bytes in a turn`)
 })
 
-test('a large snapshot is read in few calls', async (t) => {
+test.serial('the reads of a snapshot grow while the disk is quick', async (t) => {
   const content = snapshotContent(2048)
-  const read = mock.fn((target: Uint8Array, position: number) => Promise.resolve(content.copy(target, 0, position)))
+  const readKiB: number[] = []
+  let nowMs = performance.now()
+  const now = mock.method(performance, 'now', () => nowMs)
+  t.teardown(() => now.mock.restore())
+  const read = (target: Uint8Array, position: number): Promise<number> => {
+    if (readKiB.push(target.byteLength / 1024) >= 5) nowMs += 1000
+    return Promise.resolve(content.copy(target, 0, position))
+  }
   t.true(content.equals(await collected(decodeContent({ read } as unknown as DiskFile, 'snapshot'))))
-  t.is(read.mock.callCount(), 6)
+  t.deepEqual(readKiB.slice(0, 7), [256, 512, 1024, 2048, 2048, 256, 256])
 })
 
 /** The first piece of a file has been given out; the read behind it ends when it is told to fail. */
