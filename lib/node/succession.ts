@@ -18,9 +18,6 @@ const successorLookMs = 500
 /** For so long a member that stops waits for the votes that it has asked for as an heir. */
 const takeOverMsMax = 500
 
-/** A leader that still serves its clients lets their open transactions end. One that does not would wait for them in vain. */
-type When = 'after drain' | 'at once'
-
 export interface SuccessionOptions {
   readonly replicator: Pick<Replicator, 'id' | 'isLeader' | 'isTransferring' | 'transfer' | 'confirm' | 'hold'>
   readonly raft: Pick<
@@ -176,27 +173,29 @@ export class Succession {
   ifDiskIsBad(nowMs: number): void {
     const { replicator, raft, disk, pipeline } = this.#options
     // A handover would wait for room, too, and come when its reason is gone.
-    if (pipeline.isHeldBack && !disk.isStalled) return
-    if (!replicator.isLeader || !disk.shouldNotLead(nowMs)) return
-    const when = disk.state === 'slow' ? 'after drain' : 'at once'
-    this.#handOverAndPause(raft.heir, when, `the disk of this one is ${disk.state}`, nowMs)
+    const waitsForRoom = (): boolean => pipeline.isHeldBack && !disk.isStalled
+    if (waitsForRoom() || !replicator.isLeader || !disk.shouldNotLead(nowMs)) return
+    const why = `the disk of this one is ${disk.state}`
+    if (disk.state !== 'slow') this.#handOverAndPause(raft.heir, why, nowMs)
+    else this.#drainAndHandOver(disk.handoverPause, why, () => (waitsForRoom() ? [] : [raft.heir]))
   }
 
   /** Decision 14. */
   ifTermIsNeeded(nowMs: number): void {
-    const { raft, watchdog } = this.#options
+    const { raft, watchdog, disk } = this.#options
     watchdog.warnIfShortOfVotes(nowMs, raft.isShortOfVotes)
     const need = raft.needOfTerm
-    if (need === undefined || !this.#mayHandOver(nowMs)) return
+    if (need === undefined) return
     const why = `server ${need.voter} has lost entries, and votes again in a new term`
-    this.#handOverAndPause(need.heir, 'after drain', why, nowMs)
+    this.#drainAndHandOver(disk.handoverPause, why, () => [raft.needOfTerm?.heir])
   }
 
   /** Another disk may give `behind` what ours does not. */
   ifUnread(behind: ServerId): void {
-    const nowMs = this.#options.clock()
-    if (this.#mayHandOver(nowMs))
-      this.#handOverAndPause(this.#nextPeer([behind]), 'at once', 'the disk of this one is not readable', nowMs)
+    const { replicator, disk, clock } = this.#options
+    const nowMs = clock()
+    if (replicator.isLeader && disk.handoverPause.isOver(nowMs))
+      this.#handOverAndPause(this.#nextPeer(this.#peers([behind])), 'the disk of this one is not readable', nowMs)
   }
 
   onAskedToTakeOver(by: ServerId): void {
@@ -222,19 +221,18 @@ export class Succession {
     else if (lacksDisks && this.#othersSuffice)
       this.#stepDown('it does not reach voters that others hear, and disks are full or do not answer', nowMs)
     else if (stuck !== undefined) this.#onStuck(stuck, nowMs)
-    else if (locksClientsOut)
-      this.#makeWay(this.#descriptorPause, 'after drain', 'this one has no file descriptor left', nowMs)
+    else if (locksClientsOut) this.#makeWay(this.#descriptorPause, 'this one has no file descriptor left')
     else if (starving !== undefined) this.ifUnread(starving)
     else if (staysFar) this.#onFar(nowMs)
     else if (this.#linksKeepBreaking) this.#onBreaking(nowMs)
-    else if (loopHolds.areConstant) this.#onBusy(nowMs)
+    else if (loopHolds.areConstant) this.#onBusy()
   }
 
   /** Not to one that is busy itself: between two such a handover takes longer than clients wait, and gains nothing. */
-  #onBusy(nowMs: number): void {
+  #onBusy(): void {
     const why = 'the event loop of this one is held most of the time; look for long synchronous work in its process'
     const busy = this.#voters.filter(({ isBusy }) => isBusy).map(({ id }) => id)
-    this.#makeWay(this.#loopPause, 'after drain', why, nowMs, busy)
+    this.#makeWay(this.#loopPause, why, busy)
   }
 
   #onStuck(stuck: string, nowMs: number): void {
@@ -242,16 +240,12 @@ export class Succession {
     if (heir === undefined) return
     // Twice: other databases are served between two attempts that fail.
     this.#nextOfferMs = nowMs + 2 * this.#options.electionTimeoutMs
-    void this.#handOver(heir, 'at once', `this one ${stuck}`)
+    void this.#handOver(heir, `this one ${stuck}`)
   }
 
   /** The others must do without our vote: it may not be stored, or not arrive. */
-  #makeWay(pause: GrowingPause, when: When, why: string, nowMs: number, except: readonly ServerId[] = []): void {
-    if (!pause.isOver(nowMs) || !this.#othersSuffice || this.#leavesAnyway(when)) return
-    const heir = this.#nextPeer(except)
-    if (heir === undefined) return
-    pause.begin(nowMs)
-    void this.#handOver(heir, when, why)
+  #makeWay(pause: GrowingPause, why: string, except: readonly ServerId[] = []): void {
+    this.#drainAndHandOver(pause, why, () => (this.#othersSuffice ? this.#peers(except) : []))
   }
 
   /** Those to a majority, and those of clients: these may be on our side of what breaks them, and best off here (decision 38). */
@@ -263,9 +257,9 @@ export class Succession {
   }
 
   #onBreaking(nowMs: number): void {
-    if (this.#isTryingLinks) return
+    if (this.#isTryingLinks || !this.#linkPause.isOver(nowMs) || !this.#othersSuffice) return
     const why = 'the connections of this one keep breaking; look at its network'
-    this.#makeWay(this.#linkPause, 'at once', why, nowMs)
+    this.#handOverAndPause(this.#nextPeer(), why, nowMs, this.#linkPause)
   }
 
   /** Heartbeats arrive, and entries end the connection: something on the way damages or refuses what is large. */
@@ -327,7 +321,7 @@ export class Succession {
     // Raft's own knows whose link is the emptiest, but takes nobody with a slow disk.
     const heir = raft.heir ?? this.#nextPeer()
     if (heir === undefined) return
-    await this.#handOver(heir, 'at once', 'the links of this one are too slow')
+    await this.#handOver(heir, 'the links of this one are too slow')
     // If that has timed out, the news of the next term may be on its way, and would put new writes in doubt.
     await roundTrip()
   }
@@ -374,11 +368,15 @@ export class Succession {
     return majorityOf(voterCount(this.#options.raft.configuration))
   }
 
-  /** A voter that could lead now, each in its turn. Not Raft's `heir`, who must do without us: we go on storing entries. */
-  #nextPeer(except: readonly ServerId[] = []): ServerId | undefined {
+  /** Voters that could lead now. Not Raft's `heir`, who must do without us: we go on storing entries. */
+  #peers(except: readonly ServerId[] = []): ServerId[] {
     const { raft } = this.#options
-    if (raft.isShortOfVotes) return undefined
-    const peers = this.#wellVotersWith(raft.commitIndex).filter((id) => !except.includes(id))
+    return raft.isShortOfVotes ? [] : this.#wellVotersWith(raft.commitIndex).filter((id) => !except.includes(id))
+  }
+
+  /** Each in its turn. */
+  #nextPeer(peers = this.#peers()): ServerId | undefined {
+    if (peers.length === 0) return undefined
     if (peers.every((id) => this.#tried.has(id))) this.#tried.clear()
     const next = peers.find((id) => !this.#tried.has(id))
     if (next !== undefined) this.#tried.add(next)
@@ -400,28 +398,46 @@ export class Succession {
       .map(({ id }) => id)
   }
 
-  #mayHandOver(nowMs: number): boolean {
-    const { replicator, disk } = this.#options
-    return replicator.isLeader && disk.handoverPause.isOver(nowMs)
+  /**
+   * Of a leader that still serves its clients: their open transactions may end first. Members come and go meanwhile, so `heirs` is
+   * asked again; and the pause begins only then, or it would hold back a handover that cannot wait.
+   */
+  #drainAndHandOver(pause: GrowingPause, why: string, heirs: () => (ServerId | undefined)[]): void {
+    const { replicator, drain, clock } = this.#options
+    const isDue = (): boolean => replicator.isLeader && pause.isOver(clock())
+    if (drain.isUnderWay || !isDue() || this.#stillThere(heirs()).length === 0) return
+    void drain.before(async () => {
+      if (!isDue()) return
+      pause.begin(clock())
+      const heir = this.#nextPeer(this.#stillThere(heirs()))
+      if (heir !== undefined) await this.#handOver(heir, why)
+    })
   }
 
-  #handOverAndPause(heir: ServerId | undefined, when: When, why: string, nowMs: number): void {
-    if (heir === undefined || this.#leavesAnyway(when)) return
-    this.#options.disk.handoverPause.begin(nowMs)
-    void this.#handOver(heir, when, why)
+  /** Who has just gone counts as heard for a while. Nobody, if the election might need such a one. */
+  #stillThere(heirs: readonly (ServerId | undefined)[]): ServerId[] {
+    const heard = this.#voters.filter(({ isHeard }) => isHeard)
+    const there = heard.filter(({ isReached }) => isReached).map(({ id }) => id)
+    if (there.length < Math.min(heard.length, this.#majority)) return []
+    return heirs.filter((id) => id !== undefined).filter((id) => there.includes(id))
   }
 
-  /** A drain may outlast the pause between two handovers. */
-  #leavesAnyway(when: When): boolean {
-    return when === 'after drain' && this.#options.drain.isUnderWay
+  #handOverAndPause(
+    heir: ServerId | undefined,
+    why: string,
+    nowMs: number,
+    pause = this.#options.disk.handoverPause,
+  ): void {
+    if (heir === undefined) return
+    pause.begin(nowMs)
+    void this.#handOver(heir, why)
   }
 
   /** Never rejects. */
-  #handOver(heir: ServerId, when: When, why: string): Promise<void> {
-    const { replicator, drain, onWarning } = this.#options
+  #handOver(heir: ServerId, why: string): Promise<void> {
+    const { replicator, onWarning } = this.#options
     onWarning(`leadership is handed over to server ${heir}: ${why}`)
-    const transfer = (): Promise<void> => replicator.transfer(heir)
-    return (when === 'at once' ? transfer() : drain.before(transfer)).catch((error: unknown) => this.#onFailed(error))
+    return replicator.transfer(heir).catch((error: unknown) => this.#onFailed(error))
   }
 
   #onFailed(error: unknown): void {

@@ -86,6 +86,7 @@ type FollowerView = Readonly<
     | 'nextIndex'
     | 'state'
     | 'isHeard'
+    | 'isReached'
     | 'mayBeC'
     | 'hasFullDisk'
     | 'hasGoodDisk'
@@ -464,6 +465,7 @@ export class Raft {
         nextIndex,
         state,
         isHeard,
+        isReached,
         mayBeC,
         hasFullDisk,
         hasGoodDisk,
@@ -477,6 +479,7 @@ export class Raft {
         nextIndex,
         state,
         isHeard,
+        isReached,
         mayBeC,
         hasFullDisk,
         hasGoodDisk,

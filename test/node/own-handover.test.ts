@@ -1,70 +1,103 @@
 /** Transactions that cannot be run again, at a leader that hands over by itself: whole nodes, in virtual time. */
 import test from 'ava'
-import { addressOf, members, VirtualCluster } from '../../bench/check/virtual-cluster.js'
+import { addressOf, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { Client } from '../../lib/client/client.js'
 import type { Node } from '../../lib/node/node.js'
 import type { SlowDisk } from '../../lib/simulator/slow-disk.js'
+import type { Process } from '../../lib/simulator/world.js'
 
-/** The drain outlasts the first pause between two handovers. */
-const limits = { heartbeatMs: 100, electionTimeoutMs: 1000, slowDiskMs: 200, drainMsMax: 60_000 }
+/** A disk has stalled after 2 s, and the first pause between two handovers is 12 s. */
+const limits = { heartbeatMs: 100, electionTimeoutMs: 3000, slowDiskMs: 200, drainMsMax: 60_000 }
 
-/** Half a second of it, for member 1. */
-type Trouble = (cluster: VirtualCluster, disk: SlowDisk) => Promise<unknown>
+interface Scene {
+  /** These two are the leader's. */
+  readonly process: Process
+  readonly disk: SlowDisk
+  readonly close: (member: number) => Promise<void>
+  /** Half a second each, with a write to another database. */
+  readonly steps: (count: number, step?: () => Promise<unknown>) => Promise<void>
+}
 
-/** One is open for 50 s of the trouble, beside writes to another database. */
-function transactionDuring(trouble: Trouble) {
+const halfSecond = () => new Promise((resolve) => setTimeout(resolve, 500))
+
+/** What becomes of a transaction that is open meanwhile; who leads a second after it, and what was said of handovers. */
+function transactionDuring(trouble: (scene: Scene) => Promise<void>, voters = 3) {
   const cluster = new VirtualCluster()
+  const processOf = (member: number) => cluster.network.station(addressOf(member)).listener!.process
   return cluster.run(async () => {
     const [nodes, disks, warnings]: [Node[], SlowDisk[], string[]] = [[], [], []]
     const options = { limits, onWarning: (text: string) => warnings.push(text) }
-    for (const id of members) nodes.push(await cluster.start(id, options, (disk) => disks.push(disk)))
-    const outcome = await cluster.do(async () => {
+    for (let id = 1; id <= voters; id++) nodes.push(await cluster.start(id, options, (disk) => disks.push(disk)))
+    const isCommitted = await cluster.do(async () => {
       await using client = new Client({ ...cluster.reach, database: 'one', timeoutMs: 100_000 })
       await using other = new Client({ ...cluster.reach, database: 'other' })
-      for (const id of [2, 3]) await client.add({ id, address: addressOf(id), role: 'voter' })
-      const work = async (tx: Pick<Client, 'exec'>): Promise<string> => {
-        await tx.exec('CREATE TABLE t (a)')
-        for (let i = 1; i <= 100; i++) {
-          await trouble(cluster, disks[0]!)
-          await other.exec(`CREATE TABLE IF NOT EXISTS t${i} (a)`)
-        }
-        return 'committed'
+      for (let id = 2; id <= voters; id++) await client.add({ id, address: addressOf(id), role: 'voter' })
+      await other.exec('CREATE TABLE t (a)')
+      const scene: Scene = {
+        process: processOf(1),
+        disk: disks[0]!,
+        close: (id) =>
+          new Promise((resolve) => cluster.world.after(processOf(id), 0, () => resolve(nodes[id - 1]!.close()))),
+        async steps(count, step = halfSecond) {
+          for (let i = 0; i < count; i++) await step().then(() => other.exec('INSERT INTO t VALUES (1)'))
+        },
       }
-      return await client.transaction(work, { runsMax: 1 }).catch(() => 'failed')
+      const work = (tx: Pick<Client, 'exec'>) => tx.exec('CREATE TABLE t (a)').then(() => trouble(scene))
+      return await client.transaction(work, { runsMax: 1 }).then(
+        () => true,
+        () => false,
+      )
     })
-    for (const disk of disks) disk.thaw()
-    await cluster.until(() => nodes.slice(1).some(({ status }) => status.state === 'leader'))
-    return { outcome, handovers: warnings.filter((text) => text.includes('handed over')).join('\n') }
+    await cluster.world.run(1000)
+    disks[0]!.thaw()
+    const leader = 1 + nodes.findIndex(({ status }) => status.state === 'leader')
+    return { isCommitted, leader, said: warnings.filter((text) => text.includes('handed over')).join('\n') }
   })
 }
 
-const pass = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
+function withSlowDisk({ disk, steps }: Scene): Promise<void> {
+  disk.timing = { ...disk.timing, syncMs: 400 }
+  return steps(12)
+}
 
 test.serial('one whose loop is busy lets them end', async (t) => {
-  const { outcome, handovers } = await transactionDuring(async ({ network }) => {
-    const { process } = network.station(addressOf(1)).listener!
-    process.pause()
-    await pass(500)
-    process.resume()
-  })
-  t.is(outcome, 'committed')
-  t.regex(handovers, /^.*the event loop of this one is held.*$/)
+  const result = await transactionDuring(({ process, steps }) =>
+    steps(80, async () => {
+      process.pause()
+      await halfSecond()
+      process.resume()
+    }),
+  )
+  t.true(result.isCommitted && result.leader > 1)
+  t.regex(result.said, /^.*the event loop of this one is held.*$/)
 })
 
 test.serial('so does one whose disk is slow', async (t) => {
-  const { outcome, handovers } = await transactionDuring((_, disk) => {
-    disk.timing = { ...disk.timing, syncMs: 400 }
-    return pass(500)
-  })
-  t.is(outcome, 'committed')
-  t.regex(handovers, /^.*the disk of this one is slow$/)
+  const result = await transactionDuring(withSlowDisk)
+  t.true(result.isCommitted && result.leader > 1)
+  t.regex(result.said, /^.*the disk of this one is slow$/)
 })
 
-test.serial('one whose disk stalls waits for nobody', async (t) => {
-  const { outcome, handovers } = await transactionDuring((_, disk) => {
-    disk.freeze()
-    return pass(500)
+test.serial('but no longer when that stalls', async (t) => {
+  const result = await transactionDuring(async (scene) => {
+    await withSlowDisk(scene)
+    scene.disk.freeze()
+    await scene.steps(9)
   })
-  t.is(outcome, 'failed')
-  t.regex(handovers, /the disk of this one is stalled/)
+  t.true(!result.isCommitted && result.leader > 1)
+  t.regex(result.said, /^.*the disk of this one is stalled$/)
+})
+
+const whileOneGoes = async (scene: Scene): Promise<void> => {
+  await withSlowDisk(scene)
+  await scene.close(2)
+  await scene.steps(1)
+}
+
+test.serial('its heir is none that has gone meanwhile', async (t) => {
+  t.like(await transactionDuring(whileOneGoes, 5), { isCommitted: true, leader: 3 })
+})
+
+test.serial('and it stays if the others are no majority any more', async (t) => {
+  t.deepEqual(await transactionDuring(whileOneGoes), { isCommitted: true, leader: 1, said: '' })
 })

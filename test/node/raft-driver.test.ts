@@ -248,7 +248,7 @@ test.serial(
       isForgetful: false,
       strays: 0,
     }
-    const able = { matchIndex: 5, nextIndex: 6, state: 'replicate', isHeard: true, ...well } as const
+    const able = { matchIndex: 5, nextIndex: 6, state: 'replicate', isHeard: true, isReached: true, ...well } as const
     const others = [{}, {}, { matchIndex: 4 }, { isHeard: false }, { hasFullDisk: true }, {}].map((lack, i) => ({
       ...able,
       ...lack,
