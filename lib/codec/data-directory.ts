@@ -423,7 +423,7 @@ export function encodeContentHeader(databases: number): Buffer {
   return new ByteWriter(contentHeaderBytes).u64(diskFormat).u64(databases).finish()
 }
 
-function databaseHeaderBytes(name: string): number {
+export function databaseHeaderBytes(name: string): number {
   return pad8(encodeKey(name).byteLength + 1) + 16
 }
 

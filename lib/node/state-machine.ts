@@ -4,7 +4,12 @@
  */
 import { strict as assert } from 'node:assert'
 
-import { ContentDecoder, encodeContentHeader, encodeDatabaseHeader } from '../codec/data-directory.js'
+import {
+  ContentDecoder,
+  databaseHeaderBytes,
+  encodeContentHeader,
+  encodeDatabaseHeader,
+} from '../codec/data-directory.js'
 import { CommandDatabases } from '../codec/log-entry.js'
 import {
   checksumLimit,
@@ -13,7 +18,6 @@ import {
   type Applied,
   type CheckpointProgress,
   type Database,
-  type DatabaseImage,
   type Engine,
 } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
@@ -202,15 +206,21 @@ export class StateMachine {
     // C 1.11 would restore "db1" into "db10", were that there first.
     images.sort((a, b) => a.name.length - b.name.length)
     let contentBytes = encodeContentHeader(images.length).byteLength
-    for (const { name, image } of images)
-      contentBytes += encodeDatabaseHeader(name, image.byteLength, 0).byteLength + image.byteLength
+    for (const { name, image } of images) contentBytes += databaseHeaderBytes(name) + image.byteLength
     async function* content(): AsyncGenerator<Uint8Array> {
       // One for all: with one each, thousands of small databases cost several collections of the whole heap.
       const buffer = Buffer.allocUnsafeSlow(pieceBytes)
       yield encodeContentHeader(images.length)
+      // Small databases share a turn of the loop. The first piece has what is left of this one.
+      let bytesInTurn = pieceBytes
       for (const { name, image } of images) {
         yield encodeDatabaseHeader(name, image.byteLength, 0)
-        yield* pieces(image, buffer)
+        for (let bytes = image.read(buffer); bytes > 0; bytes = image.read(buffer)) {
+          yield buffer.subarray(0, bytes)
+          if ((bytesInTurn += bytes) < pieceBytes) continue
+          await new Promise(setImmediate)
+          bytesInTurn = 0
+        }
       }
     }
     return { contentBytes, content, close: () => images.forEach(({ image }) => image.close()) }
@@ -305,14 +315,5 @@ class RestoreTarget {
   abort(): void {
     if (this.#isOpen) this.#restore.abort()
     this.#isOpen = false
-  }
-}
-
-async function* pieces(image: DatabaseImage, buffer: Buffer): AsyncGenerator<Uint8Array> {
-  for (;;) {
-    const bytes = image.read(buffer)
-    if (bytes === 0) return
-    yield buffer.subarray(0, bytes)
-    await new Promise(setImmediate)
   }
 }

@@ -158,6 +158,22 @@ test('the databases of a snapshot are read through one buffer, however many they
   t.deepEqual([buffers.length, new Set(buffers).size], [3, 1])
 })
 
+test('small databases of a snapshot share turns of the loop', async (t) => {
+  const { machine, server } = await followerOf(t)
+  for (let i = 0; i < 70; i++) await (await WireClient.open(server, `d${i}`)).exec('CREATE TABLE a(x)')
+  const image = machine.openImage()
+  const databasesInTurn = [0]
+  let next = setImmediate(function count() {
+    databasesInTurn.push(0)
+    next = setImmediate(count)
+  })
+  for await (const { byteLength } of image.content())
+    if (byteLength === 8192) databasesInTurn[databasesInTurn.length - 1]!++
+  clearImmediate(next)
+  image.close()
+  t.deepEqual(databasesInTurn, [1, 32, 32, 5])
+})
+
 /** An applier that notes the indexes that it applies; an entry of no bytes cannot be applied. */
 function applierOf(readFrom = (first: number) => [entry(first, new Uint8Array(8))]) {
   const applied: number[] = []
