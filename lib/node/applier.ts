@@ -11,7 +11,8 @@ export interface ApplierOptions {
   readonly stateMachine: StateMachine
   /** Bytes of one turn of the loop. */
   readonly committedBytesMax: number
-  readonly readLog: (first: Index, last: Index, bytesMax: number) => Promise<readonly Entry[]>
+  /** At least the first. */
+  readonly readLog: (first: Index, last: Index) => Promise<readonly Entry[]>
   /** Nothing is applied until it has resolved. */
   readonly pause: () => Promise<void> | undefined
   /** Undefined: all pages are in memory. */
@@ -101,13 +102,13 @@ export class Applier {
   }
 
   async #applyQueued(): Promise<void> {
-    const { stateMachine, committedBytesMax, readLog, pause, isRunning, onApplied } = this.#options
+    const { stateMachine, readLog, pause, isRunning, onApplied } = this.#options
     await pause()
     while (this.#queue.length > 0 && isRunning()) {
       const head = this.#queue[0]!
       if (!hasData(head)) {
         const last = this.#queue.at(-1)!.index
-        const read = await readLog(head.index, last, committedBytesMax)
+        const read = await readLog(head.index, last)
         for (const [at, entry] of read.entries()) this.#queue[at] = entry
         await pause()
       } else if (this.#lacksRoom(head)) {

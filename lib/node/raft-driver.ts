@@ -44,6 +44,7 @@ import { RaftClock, type Lateness } from './raft-clock.js'
 import { raftOptionsOf, tickMsOf, ticksPerHeartbeat, uncommittedBytesMaxOf } from './raft-options.js'
 import { RaftReport, type NodeEvent } from './raft-report.js'
 import { RaftRequests } from './raft-requests.js'
+import { Replay } from './replay.js'
 import { leadershipLost, noRoomToLead, notLeader } from './request-failures.js'
 import { Sender } from './sender.js'
 import { SnapshotKeeper } from './snapshot-keeper.js'
@@ -128,6 +129,7 @@ export class RaftDriver implements Replicator {
   readonly #intake: Intake
   readonly #persister: Persister
   readonly #applier: Applier
+  readonly #replay: Replay
   readonly #requests = new RaftRequests()
   readonly #succession: Succession
   readonly #watchdog: Watchdog
@@ -216,10 +218,14 @@ export class RaftDriver implements Replicator {
       onAppendFailed: (entries, error) => this.#onAppendFailed(entries, error),
       onFailure: (error) => this.#fail(error),
     })
+    this.#replay = new Replay({
+      committedFrom: (first) => (isRunning() ? this.#raft.committedFrom(first) : []),
+      readLog: (first, last) => options.directory.log.read(first, last, limits.committedBytesMax),
+    })
     this.#applier = new Applier({
       stateMachine: options.stateMachine,
       committedBytesMax: limits.committedBytesMax,
-      readLog: (first, last, bytesMax) => options.directory.log.read(first, last, bytesMax),
+      readLog: (first, last) => this.#replay.read(first, last),
       pause: () => this.#abandoning,
       pages: options.pages,
       isRunning,
@@ -803,6 +809,7 @@ export class RaftDriver implements Replicator {
     const { last } = received.description
     await this.#abandoning
     assert(this.#applier.isIdle, 'Raft hands out a snapshot when all before it is applied')
+    this.#replay.forget()
     if (await this.#snapshots.install(received)) {
       this.report.counters.snapshotsInstalled += 1
       this.#step({ type: 'snapshotInstalled', last })

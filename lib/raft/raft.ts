@@ -253,12 +253,7 @@ export class Raft {
     if (hasEntries) entries = core.handToPersist(core.log.lastIndex)
     let committed: readonly Entry[] = nothing
     if (hasCommitted) {
-      committed = core.log.take({
-        first: core.lastHandedToApply + 1,
-        last: core.commitIndex,
-        entriesMax: Infinity,
-        bytesMax: core.options.committedBytesMax,
-      })
+      committed = this.committedFrom(core.lastHandedToApply + 1)
       core.lastHandedToApply += committed.length
     }
     let reads: Ready['reads'] = nothing
@@ -454,6 +449,13 @@ export class Raft {
   /** How many of the `countMax` entries up to `last`, the newest first, fit into so many bytes. */
   entriesWithin(last: Index, countMax: number, bytesMax: number): number {
     return this.#core.log.countWithin(last, countMax, bytesMax)
+  }
+
+  /** What one `Ready` hands out to be applied, when it has come to `first`. */
+  committedFrom(first: Index): readonly Entry[] {
+    const { log, commitIndex, options } = this.#core
+    if (first > commitIndex) return nothing
+    return log.take({ first, last: commitIndex, entriesMax: Infinity, bytesMax: options.committedBytesMax })
   }
 
   /** Leader: what is known of every other server, as copies, which can be compared with later ones; else empty. */
