@@ -64,8 +64,10 @@ const nameBytesMax = 504
 
 /** All pages of any command. */
 const pagesMax = 0xffffffff
-/** Pages of a large command that are applied in one turn of the loop: about a millisecond, in fresh memory. */
+/** Pages of a large command that are applied at once: about a millisecond, in fresh memory. */
 const applyPartPages = 128
+/** After a quicker part another follows in that turn. A follower receives as much as one in a turn, and must not fall behind. */
+const quickPartMsMax = 1.5
 /** Images that nobody looks at any more, freed in one turn of the loop: well under a millisecond. */
 const freePartImages = 1024
 /** Frames of a checkpoint in one turn of the loop: about a millisecond. */
@@ -480,12 +482,19 @@ export class Database {
   }
 
   /**
-   * The same for a large one, a part in a turn of the loop. Nothing may be done to the database until it resolves, except
+   * The same for a large one, a part or two in a turn of the loop. Nothing may be done to the database until it resolves, except
    * reading what was committed before.
    */
   async applyInParts(command: Uint8Array): Promise<void> {
     this.#reclaimer.moved(command.byteLength)
-    for (let from = 0; (from = -this.#applyPart(command, from, applyPartPages)) > 0;) await new Promise(setImmediate)
+    for (let from = 0; ;) {
+      const beganMs = performance.now()
+      from = -this.#applyPart(command, from, applyPartPages)
+      if (from > 0 && performance.now() - beganMs < quickPartMsMax)
+        from = -this.#applyPart(command, from, applyPartPages)
+      if (from <= 0) return
+      await new Promise(setImmediate)
+    }
   }
 
   #applyPart(command: Uint8Array, from: number, pages: number): number {

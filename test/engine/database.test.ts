@@ -1,3 +1,4 @@
+import { mock } from 'node:test'
 import test from 'ava'
 import { decodeCommand, type FramesCommand } from '../../lib/codec/log-entry.js'
 import { Engine } from '../../lib/engine/database.js'
@@ -353,14 +354,32 @@ test('a database that others have replicated may have any name, and nobody conne
 
 test('a closed engine has given its pages back, and what was being applied ends well', async (t) => {
   const { leader, follower, close } = nodes()
-  exec(leader.connect(), `CREATE TABLE t AS ${rows(1000)}`)
+  exec(leader.connect(), `CREATE TABLE t AS ${rows(2000)}`)
   const applied = follower.applyInParts(leader.takeCaptured()!)
+  t.true(follower.isHalfApplied)
   leader.publish()
   t.true(leader.livePages > 200)
   await close()
   t.true(leader.livePages <= 1)
   await applied
 })
+
+for (const [partMs, pages] of [
+  [0, 256],
+  [5, 128],
+] as const)
+  test(`where a part of a large command takes ${partMs} ms, a turn applies ${pages} pages`, async (t) => {
+    const { leader, follower, close } = nodes()
+    exec(leader.connect(), `CREATE TABLE t AS ${rows(2000)}`)
+    const before = follower.livePages
+    let nowMs = 0
+    const now = mock.method(performance, 'now', () => (nowMs += partMs))
+    const applied = follower.applyInParts(leader.takeCaptured()!)
+    now.mock.restore()
+    t.is(follower.livePages - before, pages)
+    await applied
+    await close()
+  })
 
 test('an image stays whole when its database is dropped or replaced', async (t) => {
   const engine = Engine.create()
@@ -415,8 +434,9 @@ test('a deleted database that is being filled again in parts is not to be droppe
   const connection = leader.connect()
   exec(connection, 'CREATE TABLE t(a); BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT')
   replicate(leader, follower)
-  exec(connection, `BEGIN; CREATE TABLE t(a); ${'INSERT INTO t VALUES(zeroblob(8000));'.repeat(100)} COMMIT`)
+  exec(connection, `BEGIN; CREATE TABLE t(a); ${'INSERT INTO t VALUES(zeroblob(8000));'.repeat(200)} COMMIT`)
   const applying = follower.applyInParts(leader.takeCaptured()!)
+  t.true(follower.isHalfApplied)
   t.false(follower.isDeleted)
   await applying
   await close()
