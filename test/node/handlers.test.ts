@@ -414,13 +414,13 @@ test('DUMP knows nothing of a database until its first large entry is applied, a
   const commands: Uint8Array[] = []
   leader.replicator.onCommand = (data) => void commands.push(data)
   const writer = await WireClient.open(leader, 'test.db')
-  await writer.exec('CREATE TABLE a AS SELECT zeroblob(2000000)')
+  await writer.exec('CREATE TABLE a AS SELECT zeroblob(10000000)')
   await writer.exec('INSERT INTO a SELECT * FROM a')
   const [near, far] = createLink()
   follower.gateways.accept({ socket: far, protocol: protocolVersion, rest: new Uint8Array() })
   const stream = new MessageStream({ bodyBytesMax: 2 ** 30 })
   near.on('data', (chunk) => stream.push(chunk))
-  /** A link brings the request within the call: between two parts. */
+  /** A link brings the request within two turns of the loop, and each entry takes ten or more. */
   const dumped = async (): Promise<string | number> => {
     near.write(encodeRequest({ type: 'dump', name: 'test.db' }))
     let message: RawMessage | undefined
@@ -441,7 +441,7 @@ test('DUMP knows nothing of a database until its first large entry is applied, a
     seen.push(await dumped())
     await applying
   }
-  t.deepEqual([...seen, await dumped()], ['1002 database does not exists', 2, 4])
+  t.deepEqual([...seen, await dumped()], ['1002 database does not exists', 10, 20])
 })
 
 test('a database that a snapshot does not name is gone when that is restored', async (t) => {
