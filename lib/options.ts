@@ -210,6 +210,13 @@ export const nodeOptions = {
     10_000,
     'Unanswered AppendEntries per follower; at it, sending waits for an answer.',
   ),
+  groupCommitDelayMsMax: number(
+    5,
+    'ms',
+    0,
+    100,
+    'While four or more write at once and the event loop of the leader is busy, a write waits so long at most for the others, to share their commit; 0: only while an earlier commit is under way.',
+  ),
   minorityDelayMsMax: number(
     5,
     'ms',

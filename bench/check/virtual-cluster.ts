@@ -83,7 +83,7 @@ export class VirtualCluster {
       limits: { statementBudgetMs: 10_000, ...limits },
       disk,
       dial: (to, { signal }) => this.network.dial(process, address, to, signal),
-      seams: { usesWorkers: false, clock: () => process.clockMs, isLoopBusy: () => false, ...seams },
+      seams: { usesWorkers: false, clock: () => process.clockMs, loopIdleMs: () => process.clockMs, ...seams },
     }
     const node = await this.do(() => Node.start(options), process)
     this.#nodes.push({ node, process })

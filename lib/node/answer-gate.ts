@@ -107,6 +107,7 @@ export class AnswerGate {
     this.#release = release
     if (this.#showsSchema) this.#chain.nextEntry!.then(this.#onEntry).catch(this.#chain.onInternalError)
     else if (this.#dependsOn <= this.#replicator.lastApplied) this.#replicator.confirm(this.#onConfirmed)
+    else if (this.#hasAppended) this.#replicator.holdWriter(this.#dependsOn, this.#onReleased)
     else this.#replicator.hold(this.#dependsOn, this.#onReleased)
   }
 

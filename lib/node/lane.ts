@@ -204,7 +204,7 @@ export class Lane {
     this.onAppended(index, Math.abs(announced))
     if (index !== this.#awaitedWrite) {
       this.#awaitedWrite = index
-      replicator.hold(index, this.#onWritten)
+      replicator.holdWriter(index, this.#onWritten)
     }
     return index
   }

@@ -1,18 +1,34 @@
 /**
- * Whether this thread's event loop is at work most of the time. Does not know with what: an application's own work counts,
+ * For how much of the time this thread's event loop is at work. Does not know with what: an application's own work counts,
  * as it leaves as little time for ours.
  */
 
-/** Below this share of the time an entry more costs nobody anything; a single writer keeps a loop busy for half of it. */
-const busyShare = 0.6
+/** For how long the loop has waited for events since it began. */
+export const loopIdleMs = (): number => performance.eventLoopUtilization().idle
 
-/** The answer is about the time since the last call; ask some ten times a second. */
-export function watchLoop(): () => boolean {
-  let last = performance.eventLoopUtilization()
-  return () => {
-    const now = performance.eventLoopUtilization()
-    const { utilization } = performance.eventLoopUtilization(now, last)
-    last = now
-    return utilization > busyShare
+export interface LoopLoadOptions {
+  readonly clock: () => number
+  readonly loopIdleMs: () => number
+}
+
+export class LoopLoad {
+  readonly #options: LoopLoadOptions
+  #sinceMs: number
+  #idleMs: number
+
+  constructor(options: LoopLoadOptions) {
+    this.#options = options
+    this.#sinceMs = options.clock()
+    this.#idleMs = options.loopIdleMs()
+  }
+
+  /** Of the time since the last call. `workShare`: from 0 to 1. */
+  take(): { readonly ms: number; readonly workShare: number } {
+    const [nowMs, idleMs] = [this.#options.clock(), this.#options.loopIdleMs()]
+    const ms = nowMs - this.#sinceMs
+    const workShare = ms > 0 ? 1 - (idleMs - this.#idleMs) / ms : 0
+    this.#sinceMs = nowMs
+    this.#idleMs = idleMs
+    return { ms, workShare }
   }
 }

@@ -129,7 +129,7 @@ export interface NodeSeams {
   readonly segmentBytes?: number
   /** What leases are measured with. */
   readonly clock?: RaftDriverOptions['clock']
-  readonly isLoopBusy?: RaftDriverOptions['isLoopBusy']
+  readonly loopIdleMs?: RaftDriverOptions['loopIdleMs']
   readonly createRaft?: RaftDriverOptions['createRaft']
   /** With `databaseMemoryBytesMax`, where the data directory is none of the operating system. */
   readonly openPageFile?: (engine: Engine, framesMin: number) => KeptFile

@@ -33,7 +33,7 @@ import { Executor } from './executor.js'
 import { Fence } from './fence.js'
 import { Gateways } from './gateway.js'
 import { Handlers, type NodeMetadata } from './handlers.js'
-import { watchLoop } from './loop-load.js'
+import { loopIdleMs } from './loop-load.js'
 import { readMetrics } from './metrics.js'
 import {
   checkNodeOptions,
@@ -212,7 +212,7 @@ export class Node {
         readConsistency: checked.readConsistency,
         clock: seams.clock ?? bootTimeMs,
         random: Math.random,
-        isLoopBusy: seams.isLoopBusy ?? watchLoop(),
+        loopIdleMs: seams.loopIdleMs ?? loopIdleMs,
         losesClients: () => clientBreaks.areFrequent,
         lacksDescriptors: () => disk.lacksDescriptors?.() === true,
         ...(seams.createRaft !== undefined && { createRaft: seams.createRaft }),

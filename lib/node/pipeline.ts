@@ -37,6 +37,8 @@ const sharedEntryBytesMax = 1024 * 1024
  * half is on its way to the disks while the other one runs.
  */
 const companyTransactions = 8
+/** Fewer wait for nobody when nothing is under way: so many meet by chance, and one of them may write without a pause. */
+const companyWritersMin = 4
 /** Fewer wait for the end of the turn: with eight, sixteen writers gained nothing, and their slowest commits took longer. */
 const urgentTransactions = 16
 
@@ -49,6 +51,8 @@ export class Pipeline {
   #gathered: CapturedEntry[] = []
   #gatheredBytes = 0
   #gatheredTransactions = 0
+  /** Somebody waits for what is gathered who has not written it, and may keep other writers waiting meanwhile. */
+  #isGatheredInTheWay = false
   /** The most transactions that were uncommitted at once, less one for each commit since: writers that leave are forgotten. */
   #writers = 0
   /** By ascending index. */
@@ -133,9 +137,23 @@ export class Pipeline {
     return this.#gathered.length < this.#uncommitted.length && !this.#hasGathered(companyTransactions)
   }
 
+  /** Of several writers some have nothing in what is gathered yet, and nothing keeps them from joining it. */
+  get lacksWriters(): boolean {
+    if (this.#writers < companyWritersMin || this.#isGatheredInTheWay || this.#isGatheredFull) return false
+    return this.#gatheredTransactions < Math.min(companyTransactions, this.#writers)
+  }
+
+  /** They have had their time. */
+  forgetAbsentWriters(): void {
+    if (this.lacksWriters) this.#writers = this.#uncommittedTransactions
+  }
+
   /** So many, and half of the writers; or all that there is room for. */
   #hasGathered(transactions: number): boolean {
-    if (this.#gatheredTransactions >= Math.max(transactions, this.#writers / 2)) return true
+    return this.#gatheredTransactions >= Math.max(transactions, this.#writers / 2) || this.#isGatheredFull
+  }
+
+  get #isGatheredFull(): boolean {
     return this.#gatheredBytes >= sharedEntryBytesMax || (this.#gathered.length > 0 && this.isFull)
   }
 
@@ -172,7 +190,14 @@ export class Pipeline {
     const gathered = this.#gathered
     this.#gathered = []
     this.#gatheredBytes = this.#gatheredTransactions = 0
+    this.#isGatheredInTheWay = false
     return gathered
+  }
+
+  /** Somebody else than its writers waits for the entry at `index`. True: that is not in the log yet, and waits for them no more. */
+  hurry(index: Index): boolean {
+    if (index < (this.#gathered[0]?.index ?? Infinity)) return false
+    return (this.#isGatheredInTheWay = true)
   }
 
   /** `release` is called once, in order of index: without an error when `index` is applied, else by `abandon`. */
@@ -188,6 +213,7 @@ export class Pipeline {
   applied(index: Index): readonly CapturedEntry[] {
     const uncommitted = this.#uncommitted
     const bytesBefore = this.#uncommittedBytes
+    const transactionsBefore = this.#uncommittedTransactions
     let count = 0
     while (count < uncommitted.length && uncommitted[count]!.index <= index) {
       this.#uncommittedBytes -= uncommitted[count]!.bytes
@@ -196,7 +222,7 @@ export class Pipeline {
     }
     const committed = count > 0 ? uncommitted.splice(0, count) : noEntries
     if (count > 0) {
-      this.#writers = Math.max(this.#writers - 1, this.#uncommittedTransactions)
+      this.#writers = Math.max(this.#writers - 1, transactionsBefore)
       const { backlogBytes, capturedMs } = committed.at(-1)!
       this.#window.onCommitted(bytesBefore - this.#uncommittedBytes, backlogBytes, performance.now() - capturedMs)
       if (this.#isOverdue) this.lookAtOldest()

@@ -6,7 +6,9 @@ import assert from 'node:assert/strict'
 import { DqliteError } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Raft } from '../raft/raft.js'
+import { Company } from './company.js'
 import type { DiskHealth } from './disk-health.js'
+import { LoopLoad, type LoopLoadOptions } from './loop-load.js'
 import type { Pipeline } from './pipeline.js'
 import type { SnapshotKeeper } from './snapshot-keeper.js'
 import { Standstill } from './standstill.js'
@@ -15,25 +17,29 @@ import type { Thrift } from './thrift.js'
 
 /** Changes and transfers behind a write without room, also of clients that have left; more are told BUSY. */
 const waitingRequestsMax = 16
+/** Below this share of the time an entry more costs nobody anything; a single writer keeps a loop at work for half of it. */
+const busyWorkShare = 0.6
 
-export interface ProposerOptions {
+export interface ProposerOptions extends LoopLoadOptions {
   readonly raft: Omit<Raft, 'ready'>
   readonly pipeline: Pipeline
   readonly snapshots: Pick<SnapshotKeeper, 'admits' | 'awaitedWork'>
   readonly disk: Pick<DiskHealth, 'isStalled'>
   readonly stateMachine: Pick<StateMachine, 'captured'>
   readonly thrift: Pick<Thrift, 'mayWait'>
-  readonly limits: Pick<NodeLimits, 'heartbeatMs' | 'electionTimeoutMs'>
-  readonly clock: () => number
+  readonly limits: Pick<NodeLimits, 'heartbeatMs' | 'electionTimeoutMs' | 'groupCommitDelayMsMax'>
   readonly hasDiskFailed: () => boolean
-  readonly isLoopBusy: () => boolean
+  /** `appendIfDue` would append now, although nothing has happened. */
+  readonly onDue: () => void
   readonly onFailure: (error: unknown) => void
 }
 
 export class Proposer {
   readonly #options: ProposerOptions
-  /** At the last tick. */
+  readonly #load: LoopLoad
+  /** Between the last two ticks. */
   #isLoopBusy = false
+  readonly #company: Company
   /** Those that have to come before room can be made. */
   readonly #commits: Standstill
   #giveWayAtMs = Infinity
@@ -42,12 +48,23 @@ export class Proposer {
 
   constructor(options: ProposerOptions) {
     this.#options = options
-    this.#commits = new Standstill(options.limits.heartbeatMs)
+    const { pipeline, limits, clock, loopIdleMs } = options
+    this.#load = new LoopLoad(options)
+    this.#company = new Company({
+      delayMsMax: limits.groupCommitDelayMsMax,
+      clock,
+      loopIdleMs,
+      onDue: () => {
+        pipeline.forgetAbsentWriters()
+        options.onDue()
+      },
+    })
+    this.#commits = new Standstill(limits.heartbeatMs)
   }
 
   onTick(nowMs: number): void {
-    const { raft, pipeline, snapshots, isLoopBusy } = this.#options
-    this.#isLoopBusy = isLoopBusy()
+    const { raft, pipeline, snapshots } = this.#options
+    this.#isLoopBusy = this.#load.take().workShare > busyWorkShare
     this.#commits.look(nowMs, pipeline.isHeldBack && snapshots.awaitedWork === undefined ? raft.commitIndex : undefined)
   }
 
@@ -57,6 +74,7 @@ export class Proposer {
   }
 
   onLeadershipLost(): void {
+    this.#company.end()
     this.#release()
   }
 
@@ -102,16 +120,18 @@ export class Proposer {
    * However little is in an entry, it wakes the threads of all members and costs each disk a write. So transactions wait for
    * others while an earlier entry is under way, before which theirs cannot be committed, if our disk is still busy with that
    * one or the loop has little time to spare. Else they leave at once: to wait for the network, too, would be half of the
-   * throughput of few writers.
+   * throughput of few writers. A loop with little time also waits for the last of several writers (decision 48).
    */
   get #isGathering(): boolean {
     const { raft, pipeline } = this.#options
+    if (this.#isLoopBusy && pipeline.lacksWriters && this.#company.mayWait()) return true
     const isBusy = this.#isLoopBusy || raft.lastPersisted < raft.lastIndex
     return isBusy && pipeline.hasTimeForCompany
   }
 
   #append(): void {
     const { raft, pipeline, stateMachine, thrift, onFailure } = this.#options
+    this.#company.end()
     const gathered = pipeline.takeGathered()
     if (gathered.length === 0) return
     try {

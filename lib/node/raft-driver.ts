@@ -71,8 +71,8 @@ export interface RaftDriverOptions {
   /** Milliseconds that pass while the process is stopped, too. */
   readonly clock: () => number
   readonly random: () => number
-  /** Asked at every tick: has this thread had little time to spare since? */
-  readonly isLoopBusy: () => boolean
+  /** For how long this thread's loop has waited for events so far. */
+  readonly loopIdleMs: () => number
   /** Connections of clients keep breaking. */
   readonly losesClients: () => boolean
   /** This process could not open a file now. */
@@ -264,7 +264,8 @@ export class RaftDriver implements Replicator {
       limits,
       clock: options.clock,
       hasDiskFailed,
-      isLoopBusy: options.isLoopBusy,
+      loopIdleMs: options.loopIdleMs,
+      onDue: () => this.#flush(),
       onFailure: (error) => this.#fail(error),
     })
   }
@@ -519,6 +520,11 @@ export class RaftDriver implements Replicator {
   }
 
   hold(index: Index, release: Release): void {
+    if (this.#pipeline.hurry(index)) this.#dueFlush()
+    this.holdWriter(index, release)
+  }
+
+  holdWriter(index: Index, release: Release): void {
     if (this.#leading === undefined) return release(leadershipLost())
     if (index <= this.#raft.lastApplied) return release(undefined)
     this.#pipeline.hold(index, release)

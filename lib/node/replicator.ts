@@ -106,6 +106,9 @@ export interface Replicator {
    */
   hold(index: Index, release: (error: DqliteError | undefined) => void): void
 
+  /** As `hold`, for the answer to a write that is in that entry: no other writer waits behind it, so the entry may wait for them. */
+  holdWriter(index: Index, release: (error: DqliteError | undefined) => void): void
+
   /**
    * Resolves when the changed configuration is committed. Rejects (client-protocol §7.9–§7.11, §8.2)
    *   NOT_LEADER      "server is not the leader"                      not leading, or transferring

@@ -275,6 +275,7 @@ export function drawPlan(
     // Clients think for long here: with the default few entries would wait.
     minorityDelayMsMax: room.pick([5, 100]),
   }
+  common.groupCommitDelayMsMax = common.minorityDelayMsMax!
   common.snapshotTrailing = Math.max(common.snapshotThreshold!, shape.pick([4, 16, 128, 8192]))
   // Else hardly anybody is away for long enough to need a snapshot.
   if (random.fork().chance(0.2) && !without.has('compaction')) common.snapshotThreshold = common.snapshotTrailing = 4

@@ -134,8 +134,8 @@ export class Cluster implements Served {
           asksAddon: this.plan.isDirect,
           clusterId: ++this.#starts,
           clock: () => process.clockMs,
-          // In turns, so that every run has seen both.
-          isLoopBusy: () => process.clockMs % 4000 < 2000,
+          // At work for two seconds and idle for two, so that every run has seen both.
+          loopIdleMs: () => 2000 * Math.floor(process.clockMs / 4000) + Math.max(0, (process.clockMs % 4000) - 2000),
           segmentBytes: this.plan.segmentBytes,
           createRaft: this.watch.createRaft(machine),
           openPageFile: (engine, framesMin) => {

@@ -1,5 +1,6 @@
 /** When captured transactions enter the log at once, and when they wait for others while an entry is under way. */
 import test, { type ExecutionContext } from 'ava'
+import { bootTimeMs } from '../../lib/clock.js'
 import type { Engine } from '../../lib/engine/database.js'
 import type { Node } from '../../lib/node/node.js'
 import { clientOf, startNodes } from '../support/nodes.js'
@@ -12,22 +13,23 @@ import { until, WireClient } from '../support/wire.js'
  */
 async function withOneUnderWay(t: ExecutionContext, { isLoopBusy = false, isOwnDisk = true } = {}) {
   const disk = new StoppingDisk()
-  let isAsked = false
-  const answer = (): boolean => {
-    isAsked = true
-    return isLoopBusy
+  let looks = 0
+  const loopIdleMs = (): number => {
+    looks++
+    return isLoopBusy ? 0 : bootTimeMs()
   }
   const size = isOwnDisk ? 1 : 2
   const optionsOf = (id: number) => ({
     // However long the disk is held, no write is kept out for that.
     limits: { pipelineMsMax: 60_000 },
     ...(id === size && { disk }),
-    ...(id === 1 && { seams: { isLoopBusy: answer } }),
+    ...(id === 1 && { seams: { loopIdleMs } }),
   })
   const [node] = (await startNodes(t, size, optionsOf)) as [Node]
   const client = clientOf(t, [node], { sessionsMax: 24 })
   await client.exec('CREATE TABLE a (id INTEGER PRIMARY KEY)')
-  await until(() => isAsked)
+  const before = looks
+  await until(() => looks > before)
   disk.isStopped = true
   t.teardown(() => disk.goOn())
   const writes: Promise<unknown>[] = []

@@ -141,7 +141,7 @@ export function driven(
     clock: () => seen.nowMs,
     drain: new Drain(0),
     random: () => 0,
-    isLoopBusy: () => false,
+    loopIdleMs: () => seen.nowMs,
     losesClients: () => false,
     lacksDescriptors: () => false,
     createRaft: () => core,

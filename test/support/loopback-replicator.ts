@@ -165,6 +165,10 @@ export class LoopbackReplicator implements Replicator {
     else this.#holds.push({ index, release })
   }
 
+  holdWriter(index: Index, release: (error: DqliteError | undefined) => void): void {
+    this.hold(index, release)
+  }
+
   async change(change: ConfigurationChange): Promise<void> {
     this.changes.push(change)
     this.#outcome()
