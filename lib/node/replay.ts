@@ -15,6 +15,7 @@ const quickReadMsMax = 500
 export interface ReplayOptions {
   /** As many as are applied at once; none behind the last one that is committed. */
   readonly committedFrom: (first: Index) => readonly Entry[]
+  /** At least the first. */
   readonly readLog: (first: Index, last: Index) => Promise<readonly Entry[]>
 }
 
@@ -37,10 +38,13 @@ export class Replay {
 
   /** `first`, and any number of those up to `last`. One call at a time, in the order of the log. */
   async read(first: Index, last: Index): Promise<readonly Entry[]> {
-    const ahead = this.#ahead.find((read) => read.first <= first && first <= read.last)
-    if (ahead === undefined) this.forget()
-    const read = await (ahead?.entries ?? this.#read(first, last))
-    const entries = read.filter(({ index }) => first <= index && index <= last)
+    const ahead = await this.#ahead.find((read) => read.first <= first && first <= read.last)?.entries
+    let entries: readonly Entry[] = ahead?.filter(({ index }) => first <= index && index <= last) ?? []
+    // Also where that has ended early: entries that others have written may take more bytes on the disk than Raft counts.
+    if (entries.length === 0) {
+      this.forget()
+      entries = await this.#read(first, last)
+    }
     this.#readOn(first + entries.length)
     return entries
   }

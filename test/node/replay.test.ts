@@ -10,7 +10,13 @@ import type { Entry } from '../../lib/raft/types.js'
 const range = (first: number, last: number): number[] => Array.from({ length: last - first + 1 }, (_, i) => first + i)
 
 /** Of 100 committed entries, `evicted` are only on the disk; the others are only in memory. */
-function replayOf({ evicted = 100, batch = 1, byteLength = 8, onRead = (_first: number): void => undefined }) {
+function replayOf({
+  evicted = 100,
+  batch = 1,
+  byteLength = 8,
+  readMax = 100,
+  onRead = (_first: number): void => undefined,
+}) {
   const entry = (index: number, hasData: boolean): Entry => ({
     type: 'command',
     index,
@@ -21,7 +27,8 @@ function replayOf({ evicted = 100, batch = 1, byteLength = 8, onRead = (_first: 
   const seen = { read: [] as number[], given: [] as number[], running: 0, mostRunning: 0 }
   const replay = new Replay({
     committedFrom: (first) => range(first, Math.min(100, first + batch - 1)).map((i) => entry(i, i > evicted)),
-    async readLog(first, last) {
+    async readLog(first, wanted) {
+      const last = Math.min(wanted, first + readMax - 1)
       seen.read.push(...range(first, last))
       seen.mostRunning = Math.max(seen.mostRunning, ++seen.running)
       for (let i = 0; i < 4; i++) await turn()
@@ -49,6 +56,10 @@ test('each evicted entry is read and given once, in order, however they are aske
     assert.deepEqual([read, given], [range(1, evicted), range(1, evicted)])
   })
   await t.notThrowsAsync(fc.assert(property))
+})
+
+test('where the log gives fewer than were asked for ahead, the rest is read when it is due', async (t) => {
+  t.deepEqual((await replayOf({ batch: 5, readMax: 3 }).run()).given, range(1, 100))
 })
 
 test.serial('six reads overlap; fewer of large entries, and none on a slow disk', async (t) => {
