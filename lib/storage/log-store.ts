@@ -237,6 +237,7 @@ export class DiskLogStore implements LogStore {
   /** Waits for what runs, closes open segments, removes prepared ones. */
   async close(): Promise<void> {
     await this.#maintenance
+    await Promise.allSettled(this.#reads) // told to who asked
     await this.#writer.close()
     await this.#usedSegments.close()
     this.#failed ??= new DqliteError('CLOSED', 'the log is closed')

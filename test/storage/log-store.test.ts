@@ -371,6 +371,22 @@ test('a segment that is being read is not written again under its reader', async
   await opened.close()
 })
 
+test('a close waits for a read that nobody else waits for', async (t) => {
+  const { disk, opened, log } = await fresh()
+  await log.append(entriesBetween(1, 3))
+  const openFile = disk.open.bind(disk)
+  disk.open = async (file, mode) => {
+    for (let turn = 0; mode === 'read' && turn < 100; turn++) await new Promise(setImmediate)
+    return openFile(file, mode)
+  }
+  const ended: string[] = []
+  await Promise.all([
+    log.read(1, 3, 1 << 20).then(() => ended.push('read')),
+    opened.close().then(() => ended.push('close')),
+  ])
+  t.deepEqual(ended, ['read', 'close'])
+})
+
 test('a failed write fails all that wait, and everything after it; its segment is never written again', async (t) => {
   const { disk, opened, log } = await fresh()
   await log.append([configurationEntry(1)])
