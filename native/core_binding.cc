@@ -41,7 +41,7 @@ napi_value EngineCore::RunOnWorker(Job described, Kind kind, Admission::Shape sh
   napi_create_promise(env, &job->deferred, &promise);
   ConnectWithLoop();
   Job* raw = job.get();
-  raw->connection->set_busy(true);
+  raw->SetBusy(true);
   if (running_.empty()) {
     self_ = shared_from_this();
     napi_ref_threadsafe_function(env, tell_loop_);  // the process waits for the answer
@@ -57,16 +57,21 @@ napi_value EngineCore::RunOnWorker(Job described, Kind kind, Admission::Shape sh
     }
     if (tell) doorbell_->Ring();
   };
-  WorkerPool& pool = kind == Kind::kUrgent ? urgent_pool_ : kind == Kind::kCompiling ? compiling_pool_ : pool_;
-  if (!pool.Submit(run, raw->connection.get(), shape)) {
+  if (!PoolOf(kind).Submit(run, raw->connection.get(), shape)) {
     const std::lock_guard guard(mutex_);
-    raw->connection->Interrupt();  // what runs, here, then only says so
+    raw->Interrupt();  // what runs, here, then only says so
     raw->run();
-    raw->connection->BlameLackOfThreads();
+    if (raw->connection != nullptr) raw->connection->BlameLackOfThreads();
     completed_.push_back(raw);
     napi_call_threadsafe_function(tell_loop_, nullptr, napi_tsfn_nonblocking);
   }
   return promise;
+}
+
+WorkerPool& EngineCore::PoolOf(Kind kind) {
+  if (kind == Kind::kQuery) return pool_;
+  if (kind == Kind::kCompiling) return compiling_pool_;
+  return kind == Kind::kUrgent ? urgent_pool_ : discard_pool_;
 }
 
 bool EngineCore::Withdraw(engine::Connection* connection) {
@@ -83,7 +88,7 @@ void EngineCore::Interrupt(engine::Connection* connection) {
 }
 
 void EngineCore::InterruptAll() {
-  for (const std::unique_ptr<Job>& job : running_) job->connection->Interrupt();
+  for (const std::unique_ptr<Job>& job : running_) job->Interrupt();
 }
 
 std::shared_ptr<engine::LoopTurn> EngineCore::SharedLoopTurn() {
@@ -101,6 +106,9 @@ void EngineCore::Discard(std::shared_ptr<void> unused) {
   auto held = std::make_shared<std::shared_ptr<void>>(std::move(unused));
   if (!discard_pool_.Submit([held] { held->reset(); })) held->reset();
 }
+
+// That pool has one thread, which takes its jobs in order.
+napi_value EngineCore::WhenDiscarded() { return RunOnWorker({nullptr, [] {}, [] { return 0; }}, Kind::kDiscarding); }
 
 void EngineCore::Trim() {
 #if defined(__GLIBC__)
@@ -120,7 +128,7 @@ void EngineCore::Stop() {
   discard_pool_.Stop();
   if (vfs->options().page_file != nullptr) vfs->options().page_file->Close();
   doorbell_ = nullptr;
-  for (const std::unique_ptr<Job>& job : running_) job->connection->set_busy(false);
+  for (const std::unique_ptr<Job>& job : running_) job->SetBusy(false);
   functions = nullptr;  // gone with the last connection
 }
 
@@ -186,7 +194,7 @@ void EngineCore::FinishCompleted() {
     assert(place != running_.end());
     const std::unique_ptr<Job> job = std::move(*place);
     running_.erase(place);
-    job->connection->set_busy(false);
+    job->SetBusy(false);
     napi_value number = nullptr;
     napi_create_int32(env, job->finish(), &number);
     napi_resolve_deferred(env, job->deferred, number);

@@ -28,8 +28,15 @@ struct Environment;  // engine_binding.cc
 // Loop thread.
 class EngineCore : public std::enable_shared_from_this<EngineCore> {
  public:
-  // What a worker does with a connection, which is busy meanwhile.
+  // What a worker does, as a rule with a connection, which is busy meanwhile.
   struct Job {
+    void SetBusy(bool is_busy) const {
+      if (connection != nullptr) connection->set_busy(is_busy);
+    }
+    void Interrupt() const {
+      if (connection != nullptr) connection->Interrupt();
+    }
+
     std::shared_ptr<engine::Connection> connection;
     std::function<void()> run;    // worker
     std::function<int()> finish;  // loop: what the promise gets
@@ -41,7 +48,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   ~EngineCore();
 
   // A job waits only for those of its kind. One that is urgent waits for none, and has the priority of the loop.
-  enum class Kind { kQuery, kCompiling, kUrgent };
+  enum class Kind { kQuery, kCompiling, kUrgent, kDiscarding };
   // Returns the promise.
   napi_value RunOnWorker(Job described, Kind kind, Admission::Shape shape = Admission::kNeverHeavy);
   // A job that waits for a thread ends here, as interrupted. False: there is none, or it has one.
@@ -54,6 +61,8 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   std::shared_ptr<engine::LoopTurn> SharedLoopTurn();
   // Frees what nobody uses any more, which takes as long as it is large. Urgent: memory must not pile up behind queries.
   void Discard(std::shared_ptr<void> unused);
+  // A promise that all is freed which was discarded so far: Stop would wait for that on the loop.
+  napi_value WhenDiscarded();
   // A hint: without a thread, or with another C library, it does nothing.
   void Trim();
 
@@ -78,6 +87,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   std::shared_ptr<SqlFunctions> functions;  // nullptr: there are none
 
  private:
+  WorkerPool& PoolOf(Kind kind);
   void ConnectWithLoop();
   static void OnEnvironmentEnds(void* data);
   static void OnTold(napi_env env, napi_value, void* context, void*);

@@ -163,6 +163,9 @@ napi_value EngineDrop(const Call& call) {
   return call.FromBool(true);
 }
 
+// whenFreed() → promise: of what was dropped so far
+napi_value EngineWhenFreed(const Call& call) { return call.Self<EngineObject>()->core->WhenDiscarded(); }
+
 napi_value EngineTrim(const Call& call) {
   call.Self<EngineObject>()->core->Trim();
   return call.Undefined();
@@ -844,6 +847,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
       {
           Method("database", Export<EngineDatabase>),
           Method("drop", Export<EngineDrop>),
+          Method("whenFreed", Export<EngineWhenFreed>),
           Method("openPageFile", Export<EngineOpenPageFile>),
           Method("pausePageFile", Export<EnginePausePageFile>),
           Method("pageFileState", Export<EnginePageFileState>),

@@ -186,6 +186,7 @@ export interface NativeEngine {
   /** `undefined`: not a name that a database can have. A replicated one may have any name and no connections. */
   database(name: Uint8Array, isReplicated: boolean): NativeDatabase | undefined
   drop(name: Uint8Array): boolean
+  whenFreed(): Promise<number>
   /** Once, before the first database; the four below come after it. 0, or -errno. */
   openPageFile(dir: string, memoryBytesMax: number): number
   pausePageFile(isPaused: boolean): void

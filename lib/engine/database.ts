@@ -70,6 +70,8 @@ const applyPartPages = 128
 const quickPartMsMax = 1.5
 /** Images that nobody looks at any more, freed in one turn of the loop: well under a millisecond. */
 const freePartImages = 1024
+/** An engine that closes waits on the loop while so many are freed, about 2 ms; for more it lets the loop go on. */
+const freedAtOncePagesMax = 4096
 /** Frames of a checkpoint in one turn of the loop: about a millisecond. */
 export const checkpointPartFrames = 4096
 /**
@@ -264,8 +266,10 @@ export class Engine {
   async #close(): Promise<void> {
     this.#reclaimer.stop()
     await Promise.all(this.databases().map((database) => database.closeConnections()))
+    const pages = this.databases().reduce((sum, { livePages }) => sum + livePages, 0)
     // Not left to the collector: it does not know how large they are, and the application may keep its closed node.
     for (const { name, isHalfApplied } of this.databases()) if (!isHalfApplied) this.#native.drop(encodeKey(name))
+    if (pages > freedAtOncePagesMax) await this.#native.whenFreed()
     this.#native.stop()
   }
 }

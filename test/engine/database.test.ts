@@ -364,6 +364,18 @@ test('a closed engine has given its pages back, and what was being applied ends 
   await applied
 })
 
+test('the loop goes on while an engine that closes gives many pages back', async (t) => {
+  const engine = Engine.create({ statementBudgetMs: 10_000 })
+  const database = engine.database('test.db')
+  exec(database.connect(), `CREATE TABLE t AS ${rows(30_000)}`)
+  await database.closeConnections()
+  let isClosed = false
+  const closing = engine.close().then(() => (isClosed = true))
+  for (let microtasks = 0; microtasks < 1000; microtasks++) await Promise.resolve()
+  t.false(isClosed)
+  await closing
+})
+
 for (const [partMs, pages] of [
   [0, 256],
   [5, 128],
