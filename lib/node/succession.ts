@@ -68,12 +68,15 @@ export class Succession {
   readonly #linkPause: GrowingPause
   /** And this: the work may be that of whoever leads. */
   readonly #loopPause: GrowingPause
+  /** After a drain that has found no heir: each keeps new transactions waiting. */
+  readonly #drainPause: GrowingPause
   #isTryingLinks = false
 
   constructor(options: SuccessionOptions) {
     this.#options = options
     this.#descriptorPause = pauseBetweenHandovers(options.electionTimeoutMs)
     this.#linkPause = pauseBetweenHandovers(options.electionTimeoutMs)
+    this.#drainPause = pauseBetweenHandovers(options.electionTimeoutMs)
     this.#loopPause = pauseBetweenHandovers(options.electionTimeoutMs)
   }
 
@@ -400,17 +403,20 @@ export class Succession {
 
   /**
    * Of a leader that still serves its clients: their open transactions may end first. Members come and go meanwhile, so `heirs` is
-   * asked again; and the pause begins only then, or it would hold back a handover that cannot wait.
+   * asked again; and the pause begins only with one of them, or it would hold back a handover that cannot wait.
    */
   #drainAndHandOver(pause: GrowingPause, why: string, heirs: () => (ServerId | undefined)[]): void {
     const { replicator, drain, clock } = this.#options
     const isDue = (): boolean => replicator.isLeader && pause.isOver(clock())
-    if (drain.isUnderWay || !isDue() || this.#stillThere(heirs()).length === 0) return
+    if (drain.isUnderWay || !this.#drainPause.isOver(clock())) return
+    if (!isDue() || this.#stillThere(heirs()).length === 0) return
     void drain.before(async () => {
       if (!isDue()) return
-      pause.begin(clock())
       const heir = this.#nextPeer(this.#stillThere(heirs()))
-      if (heir !== undefined) await this.#handOver(heir, why)
+      if (heir === undefined) return this.#drainPause.begin(clock())
+      this.#drainPause.reset()
+      pause.begin(clock())
+      await this.#handOver(heir, why)
     })
   }
 

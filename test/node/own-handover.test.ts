@@ -14,14 +14,17 @@ interface Scene {
   readonly process: Process
   readonly disk: SlowDisk
   readonly close: (member: number) => Promise<void>
+  readonly processOf: (member: number) => Process
   /** Half a second each, with a write to another database. */
   readonly steps: (count: number, step?: () => Promise<unknown>) => Promise<void>
 }
 
+type Trouble = (scene: Scene) => Promise<void>
+
 const halfSecond = () => new Promise((resolve) => setTimeout(resolve, 500))
 
-/** What becomes of a transaction that is open meanwhile; who leads a second after it, and what was said of handovers. */
-function transactionDuring(trouble: (scene: Scene) => Promise<void>, voters = 3) {
+/** What becomes of a transaction that is open meanwhile; who leads a second after it and what comes `afterwards`, and what was said of handovers. */
+function transactionDuring(trouble: Trouble, voters = 3, afterwards?: Trouble) {
   const cluster = new VirtualCluster()
   const processOf = (member: number) => cluster.network.station(addressOf(member)).listener!.process
   return cluster.run(async () => {
@@ -36,6 +39,7 @@ function transactionDuring(trouble: (scene: Scene) => Promise<void>, voters = 3)
       const scene: Scene = {
         process: processOf(1),
         disk: disks[0]!,
+        processOf,
         close: (id) =>
           new Promise((resolve) => cluster.world.after(processOf(id), 0, () => resolve(nodes[id - 1]!.close()))),
         async steps(count, step = halfSecond) {
@@ -43,10 +47,9 @@ function transactionDuring(trouble: (scene: Scene) => Promise<void>, voters = 3)
         },
       }
       const work = (tx: Pick<Client, 'exec'>) => tx.exec('CREATE TABLE t (a)').then(() => trouble(scene))
-      return await client.transaction(work, { runsMax: 1 }).then(
-        () => true,
-        () => false,
-      )
+      const [outcome] = await Promise.allSettled([client.transaction(work, { runsMax: 1 })])
+      await afterwards?.(scene)
+      return outcome.status === 'fulfilled'
     })
     await cluster.world.run(1000)
     disks[0]!.thaw()
@@ -100,4 +103,21 @@ test.serial('its heir is none that has gone meanwhile', async (t) => {
 
 test.serial('and it stays if the others are no majority any more', async (t) => {
   t.deepEqual(await transactionDuring(whileOneGoes), { isCommitted: true, leader: 1, said: '' })
+})
+
+test.serial('having found no heir then does not keep it when its disk stalls', async (t) => {
+  const whileOneIsAway: Trouble = async (scene) => {
+    await withSlowDisk(scene)
+    scene.processOf(2).pause()
+    await scene.steps(9)
+  }
+  const result = await transactionDuring(whileOneIsAway, 3, async ({ processOf, disk, steps }) => {
+    await halfSecond()
+    processOf(2).resume()
+    await halfSecond()
+    disk.freeze()
+    await steps(9)
+  })
+  t.true(result.isCommitted && result.leader > 1)
+  t.regex(result.said, /^.*the disk of this one is stalled$/)
 })
