@@ -215,7 +215,7 @@ export const nodeOptions = {
     'ms',
     0,
     100,
-    'While four or more write at once and the event loop of the leader is busy, a write waits so long at most for the others, to share their commit; 0: only while an earlier commit is under way.',
+    'While the event loop of the leader is busy and four or more commits overlap, a write waits for others to share theirs: as long as two commits take, and so long at most; 0: only while an earlier commit is under way.',
   ),
   minorityDelayMsMax: number(
     5,

@@ -5,6 +5,8 @@
  */
 import { LoopLoad, type LoopLoadOptions } from './loop-load.js'
 
+/** No wait is longer than so many commits take: where these are quick, writers that come by chance are not worth it. */
+const commitsMax = 2
 /** A wait of this length, in which the loop had work for less than this share of the time, was in vain. */
 const vainMsMin = 1
 const vainWorkShareMax = 0.25
@@ -31,13 +33,14 @@ export class Company {
     this.#load = new LoopLoad(options)
   }
 
-  /** Of what is gathered now. The first time that it says yes, the wait begins. */
-  mayWait(): boolean {
+  /** Of what is gathered now. The first time that it says yes, the wait begins. `commitMs`: how long one takes. */
+  mayWait(commitMs: number): boolean {
     if (this.#timer !== undefined) return !this.#isDue
     const { delayMsMax, clock } = this.#options
-    if (delayMsMax === 0 || clock() < this.#restsUntilMs) return false
+    const delayMs = Math.min(delayMsMax, Math.floor(commitsMax * commitMs))
+    if (delayMs === 0 || clock() < this.#restsUntilMs) return false
     this.#load.take()
-    this.#timer = setTimeout(this.#onTimer, delayMsMax)
+    this.#timer = setTimeout(this.#onTimer, delayMs)
     return true
   }
 

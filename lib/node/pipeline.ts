@@ -19,6 +19,10 @@ export interface CapturedEntry {
   backlogBytes: number
   readonly mayBeShared: boolean
   readonly capturedMs: number
+  /** When it entered the log. */
+  appendedMs: number
+  /** The most transactions that were uncommitted at once while it was gathered. */
+  writers: number
 }
 
 export type Release = (error: DqliteError | undefined) => void
@@ -53,7 +57,7 @@ export class Pipeline {
   #gatheredTransactions = 0
   /** Somebody waits for what is gathered who has not written it, and may keep other writers waiting meanwhile. */
   #isGatheredInTheWay = false
-  /** The most transactions that were uncommitted at once, less one for each commit since: writers that leave are forgotten. */
+  /** The most transactions that were uncommitted at once, less one for each commit that had fewer beside it: writers that leave are forgotten. */
   #writers = 0
   /** By ascending index. */
   #held: { readonly index: Index; readonly release: Release }[] = []
@@ -64,6 +68,7 @@ export class Pipeline {
   #isShut = false
   #isPaused = false
   #refusedBytes = 0
+  #commitMs = 0
 
   constructor(limits: PipelineLimits) {
     this.#limits = limits
@@ -76,6 +81,11 @@ export class Pipeline {
 
   get bytes(): number {
     return this.#uncommittedBytes
+  }
+
+  /** From the log to its commit: how long the last entry took. */
+  get commitMs(): number {
+    return this.#commitMs
   }
 
   /** New writers wait. */
@@ -139,13 +149,14 @@ export class Pipeline {
 
   /** Of several writers some have nothing in what is gathered yet, and nothing keeps them from joining it. */
   get lacksWriters(): boolean {
-    if (this.#writers < companyWritersMin || this.#isGatheredInTheWay || this.#isGatheredFull) return false
+    if (this.#gathered.length === 0 || this.#writers < companyWritersMin) return false
+    if (this.#isGatheredInTheWay || this.#isGatheredFull) return false
     return this.#gatheredTransactions < Math.min(companyTransactions, this.#writers)
   }
 
-  /** They have had their time. */
+  /** They have had their time. Those who overlapped with what is gathered may only be waiting for it, as in a `Promise.all`. */
   forgetAbsentWriters(): void {
-    if (this.lacksWriters) this.#writers = this.#uncommittedTransactions
+    if (this.lacksWriters) this.#writers = this.#gathered.at(-1)!.writers
   }
 
   /** So many, and half of the writers; or all that there is room for. */
@@ -174,11 +185,22 @@ export class Pipeline {
       newest.transactions += 1
       newest.bytes += bytes
       newest.backlogBytes += bytes
+      newest.writers = Math.max(newest.writers, this.#uncommittedTransactions)
       return newest.index
     }
     const index = lastIndex + this.#gathered.length + 1
     const backlogBytes = this.#uncommittedBytes
-    const entry = { index, database, transactions: 1, bytes, backlogBytes, mayBeShared, capturedMs: performance.now() }
+    const entry = {
+      index,
+      database,
+      transactions: 1,
+      bytes,
+      backlogBytes,
+      mayBeShared,
+      capturedMs: performance.now(),
+      appendedMs: NaN,
+      writers: this.#uncommittedTransactions,
+    }
     this.#gathered.push(entry)
     this.#uncommitted.push(entry)
     return index
@@ -188,6 +210,7 @@ export class Pipeline {
   takeGathered(): readonly CapturedEntry[] {
     if (this.#gathered.length === 0) return noEntries
     const gathered = this.#gathered
+    for (const entry of gathered) entry.appendedMs = performance.now()
     this.#gathered = []
     this.#gatheredBytes = this.#gatheredTransactions = 0
     this.#isGatheredInTheWay = false
@@ -196,7 +219,7 @@ export class Pipeline {
 
   /** Somebody else than its writers waits for the entry at `index`. True: that is not in the log yet, and waits for them no more. */
   hurry(index: Index): boolean {
-    if (index < (this.#gathered[0]?.index ?? Infinity)) return false
+    if (this.#gathered.length === 0 || index < this.#gathered[0]!.index) return false
     return (this.#isGatheredInTheWay = true)
   }
 
@@ -213,7 +236,6 @@ export class Pipeline {
   applied(index: Index): readonly CapturedEntry[] {
     const uncommitted = this.#uncommitted
     const bytesBefore = this.#uncommittedBytes
-    const transactionsBefore = this.#uncommittedTransactions
     let count = 0
     while (count < uncommitted.length && uncommitted[count]!.index <= index) {
       this.#uncommittedBytes -= uncommitted[count]!.bytes
@@ -222,9 +244,11 @@ export class Pipeline {
     }
     const committed = count > 0 ? uncommitted.splice(0, count) : noEntries
     if (count > 0) {
-      this.#writers = Math.max(this.#writers - 1, transactionsBefore)
-      const { backlogBytes, capturedMs } = committed.at(-1)!
-      this.#window.onCommitted(bytesBefore - this.#uncommittedBytes, backlogBytes, performance.now() - capturedMs)
+      const { backlogBytes, capturedMs, appendedMs, writers } = committed.at(-1)!
+      this.#writers = Math.max(this.#writers - 1, writers, this.#uncommittedTransactions)
+      const nowMs = performance.now()
+      this.#commitMs = nowMs - appendedMs
+      this.#window.onCommitted(bytesBefore - this.#uncommittedBytes, backlogBytes, nowMs - capturedMs)
       if (this.#isOverdue) this.lookAtOldest()
     }
     const held = this.#held

@@ -124,7 +124,7 @@ export class Proposer {
    */
   get #isGathering(): boolean {
     const { raft, pipeline } = this.#options
-    if (this.#isLoopBusy && pipeline.lacksWriters && this.#company.mayWait()) return true
+    if (this.#isLoopBusy && pipeline.lacksWriters && this.#company.mayWait(pipeline.commitMs)) return true
     const isBusy = this.#isLoopBusy || raft.lastPersisted < raft.lastIndex
     return isBusy && pipeline.hasTimeForCompany
   }

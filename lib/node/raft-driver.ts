@@ -589,6 +589,8 @@ export class RaftDriver implements Replicator {
   /** Alone in its turn as a rule: then it needs no other one for its Ready, which is mostly none. */
   #tick(ticks: number, now: number, late: Lateness): void {
     if (!this.#isRunning()) return
+    // At a tick the core may take a log that is applied to its end for one that nobody waits for (decision 14).
+    this.#pipeline.hurry(Infinity)
     this.#proposer.appendIfDue()
     if (late.lostTicks > 0) this.#raft.step({ type: 'stoodStill', ticks: late.lostTicks })
     this.#count(ticks, now)

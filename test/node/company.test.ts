@@ -1,31 +1,34 @@
-/** When writes wait for other writers although no entry is under way (decision 48): a whole node, in virtual time. */
+/** When writes wait for other writers although no entry is under way (decision 48): whole nodes, in virtual time. */
 import test from 'ava'
 import { addressOf, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { Client } from '../../lib/client/client.js'
 import type { Database } from '../../lib/engine/database.js'
+import type { Node } from '../../lib/node/node.js'
 import { Pipeline } from '../../lib/node/pipeline.js'
 import { nodeLimits } from '../../lib/options.js'
+import { Raft } from '../../lib/raft/raft.js'
 
-/** A commit takes less than a millisecond here. */
 const delayMs = 30
-/** The leader has looked at its loop twice by then. */
-const ticksMs = 1100
+/** A tick ends a wait: they are seldom here. */
+const timing = { heartbeatMs: 5000, electionTimeoutMs: 20_000 }
 
 interface Scene {
+  readonly node: Node
   readonly client: Client
-  /** So many writes, each `apartMs` behind the one before. Gives the entries that came of them, and the whole delays that passed. */
-  readonly write: (count: number, apartMs?: number) => Promise<{ entries: number; delays: number }>
+  /** So many writes, each `apartMs` behind the one before. Gives the entries that came of them, and how long all took, in tens of ms. */
+  readonly write: (count: number, apartMs?: number) => Promise<{ entries: number; ms: number }>
   /** From now on the leader's loop has work all the time, or never. */
   readonly setBusy: (isBusy: boolean) => void
 }
 
 const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
+const twoTicks = () => pause(2 * timing.heartbeatMs + 100)
 
-/** A leader with a busy loop, which has just had so many writers at once. */
+/** A leader with a busy loop, which has just had so many writers at once; a commit takes `commitMs`. */
 function withWriters<T>(
   writers: number,
   story: (scene: Scene) => Promise<T>,
-  { groupCommitDelayMsMax = delayMs, asksAddon = true } = {},
+  { groupCommitDelayMsMax = delayMs, asksAddon = true, commitMs = 20, isOnlyVoter = false } = {},
 ) {
   const cluster = new VirtualCluster()
   const { world } = cluster
@@ -33,59 +36,80 @@ function withWriters<T>(
     let loop = { isBusy: true, sinceMs: 0, idleMs: 0 }
     const loopIdleMs = (): number => loop.idleMs + (loop.isBusy ? 0 : world.now - loop.sinceMs)
     const setBusy: Scene['setBusy'] = (isBusy) => (loop = { isBusy, sinceMs: world.now, idleMs: loopIdleMs() })
-    const node = await cluster.start(1, { limits: { groupCommitDelayMsMax }, seams: { loopIdleMs, asksAddon } })
+    const options = { limits: { groupCommitDelayMsMax, ...timing }, seams: { loopIdleMs, asksAddon } }
+    // An only voter waits for its disk, about so long; else the network is exact.
+    const node = await cluster.start(1, options, (disk) => {
+      if (isOnlyVoter) disk.timing = { ...disk.timing, syncMs: commitMs }
+    })
+    const forgotten = isOnlyVoter ? { index: 1e9, term: node.status.term } : undefined
+    await cluster.start(2, {
+      limits: timing,
+      seams: { createRaft: (core, restored) => new Raft(core, { ...restored, forgotten }) },
+    })
+    cluster.network.clog(addressOf(1), addressOf(2), commitMs)
     return cluster.do(async () => {
       await using client = new Client({ ...cluster.reach, addresses: [addressOf(1)], database: 'one', sessionsMax: 32 })
       const write: Scene['write'] = async (count, apartMs = 0) => {
         const [before, beganMs] = [node.status.lastIndex, world.now]
         const insert = (i: number) => pause(1 + i * apartMs).then(() => client.exec('INSERT INTO t VALUES (1)'))
         await Promise.all(Array.from({ length: count }, (_, i) => insert(i)))
-        return { entries: node.status.lastIndex - before, delays: Math.floor((world.now - beganMs) / delayMs) }
+        return { entries: node.status.lastIndex - before, ms: 10 * Math.floor((world.now - beganMs) / 10) }
       }
+      if (!isOnlyVoter) await client.add({ id: 2, address: addressOf(2), role: 'voter' }, { force: true })
       await client.exec('CREATE TABLE t (a)')
       await Promise.all(Array.from({ length: 16 }, () => client.query('SELECT 1')))
-      await pause(ticksMs)
+      await twoTicks()
       await write(writers)
-      return await story({ client, write, setBusy })
+      return await story({ node, client, write, setBusy })
     })
   })
 }
+
+const together = { entries: 1, ms: 20 }
+/** The first leaves at once, the others when it is committed. */
+const inTwo = { entries: 2, ms: 40 }
 
 for (const asksAddon of [true, false])
   test.serial(
     `writers that come one by one share an entry, ${asksAddon ? 'without' : 'with'} JavaScript`,
     async (t) => {
-      const story = async ({ write }: Scene) => [await write(5, 3), await write(5, 3), await write(5, 3)]
-      t.deepEqual(await withWriters(5, story, { asksAddon }), Array(3).fill({ entries: 1, delays: 0 }))
+      const story = async ({ write }: Scene) => [await write(5, 1), await write(5, 1), await write(5, 1)]
+      t.deepEqual(await withWriters(5, story, { asksAddon }), [together, together, together])
     },
   )
 
 test.serial('eight wait for no more', async (t) => {
-  t.deepEqual(await withWriters(16, ({ write }) => write(8, 3)), { entries: 1, delays: 0 })
+  t.deepEqual(await withWriters(16, ({ write }) => write(8, 1)), together)
 })
 
-test.serial('one, two and three writers wait for nobody', async (t) => {
-  for (const count of [1, 2, 3])
-    t.deepEqual(await withWriters(count, ({ write }) => write(count, 3)), { entries: count, delays: 0 })
+test.serial('two and three writers wait for nobody', async (t) => {
+  for (const count of [2, 3]) t.deepEqual(await withWriters(count, ({ write }) => write(count, 1)), inTwo)
 })
 
 test.serial('nobody waits with a delay of 0, nor where the loop has time to spare', async (t) => {
-  const alone = { entries: 5, delays: 0 }
-  t.deepEqual(await withWriters(5, ({ write }) => write(5, 3), { groupCommitDelayMsMax: 0 }), alone)
+  t.deepEqual(await withWriters(5, ({ write }) => write(5, 1), { groupCommitDelayMsMax: 0 }), inTwo)
   const withIdleLoop = await withWriters(5, async ({ write, setBusy }) => {
     setBusy(false)
-    await pause(ticksMs)
-    return write(5, 3)
+    await twoTicks()
+    return write(5, 1)
   })
-  t.deepEqual(withIdleLoop, alone)
+  t.like(withIdleLoop, { entries: 5 })
 })
 
-test.serial('writers that have left are waited for once, and no longer than the delay', async (t) => {
-  const writes = await withWriters(16, async ({ write }) => [await write(1), await write(1)])
-  t.deepEqual(writes, [
-    { entries: 1, delays: 1 },
-    { entries: 1, delays: 0 },
-  ])
+for (const [commitMs, waitMs] of [
+  [20, delayMs],
+  [10, 20],
+] as const)
+  test.serial(
+    `writers that have left are waited for once, ${waitMs} ms where a commit takes ${commitMs}`,
+    async (t) => {
+      const story = async ({ write }: Scene) => [(await write(1)).ms, (await write(1)).ms]
+      t.deepEqual(await withWriters(16, story, { commitMs }), [waitMs + commitMs, commitMs])
+    },
+  )
+
+test.serial('where two commits take less than a millisecond nobody waits', async (t) => {
+  t.like(await withWriters(5, ({ write }) => write(5, 1), { commitMs: 0 }), { entries: 5 })
 })
 
 for (const [who, count] of [
@@ -93,17 +117,17 @@ for (const [who, count] of [
   ['everybody', 5],
 ] as const)
   test.serial(`after a wait in which the loop stood idle and ${who} came, nobody waits for a while`, async (t) => {
-    const entries = await withWriters(5, async ({ write, setBusy }) => {
-      const afterBurst = async (): Promise<number> => (await write(5).then(() => write(5, 3))).entries
+    const writes = await withWriters(5, async ({ write, setBusy }) => {
+      const afterBurst = () => write(5).then(() => write(5, 1))
       setBusy(false)
-      await write(count, 5)
+      await write(count, 6)
       setBusy(true)
       await pause(4 * delayMs)
       const resting = await afterBurst()
-      await pause(6 * delayMs)
+      await pause(4 * delayMs)
       return [resting, await afterBurst()]
     })
-    t.deepEqual(entries, [5, 1])
+    t.deepEqual(writes, [inTwo, together])
   })
 
 test.serial('a transaction that has seen what is gathered does not wait for writers who wait for it', async (t) => {
@@ -112,8 +136,25 @@ test.serial('a transaction that has seen what is gathered does not wait for writ
     await pause(5)
     return await client.transaction((tx) => tx.query('SELECT count(*) FROM t').then(() => writing))
   })
-  t.deepEqual(written, { entries: 1, delays: 0 })
+  t.deepEqual(written, together)
 })
+
+test.serial(
+  'an only voter whose standby has lost entries does not begin a new term over writes that wait',
+  async (t) => {
+    const story = async ({ node, client, write }: Scene): Promise<number> => {
+      await client.add({ id: 2, address: addressOf(2), role: 'standby' })
+      const { term } = node.status
+      // Most of the time something waits, and nothing is under way.
+      for (const endMs = performance.now() + 3 * timing.electionTimeoutMs; performance.now() < endMs;)
+        await write(5, 20)
+      await pause(2 * timing.electionTimeoutMs)
+      return node.status.term - term
+    }
+    const options = { isOnlyVoter: true, commitMs: 90, groupCommitDelayMsMax: 100 }
+    t.is(await withWriters(5, story, options), 1, 'but when nobody writes')
+  },
+)
 
 test.serial('nor does what fills an entry by itself wait, or anything when there is no room for others', (t) => {
   const lacksWriters = (bytes: number, { isShut = false } = {}): boolean => {
