@@ -143,6 +143,7 @@ export async function torture(flags: TortureFlags): Promise<void> {
   const capabilities = await findCapabilities(dir, plan.nemeses)
   const missing = new Map(capabilities.missing)
   if (whyNot !== undefined) missing.set('vanish', whyNot)
+  if (nodes === 1) missing.set('transfer', 'it takes two nodes')
   const wanted = plan.nemeses?.find((name) => missing.has(name))
   if (wanted !== undefined) {
     if (flags.dir === undefined) await rm(dir, { recursive: true })

@@ -31,6 +31,8 @@ const shownMax = 8
 const patienceMsDefault = 90_000
 /** For a call of a worker once all is well again; then the cluster counts as unavailable. */
 const pulseMsMax = 30_000
+/** A nemesis that was tried so often, and has never done anything, shows a cluster that refuses it, or tests nothing. */
+const vainTriesMax = 6
 
 export interface CampaignOptions {
   readonly dir: string
@@ -114,6 +116,7 @@ export class Campaign {
   readonly #tally: Tally = { calls: 0, ok: 0, failed: 0, unknown: 0 }
   readonly #errors = new Map<string, number>()
   readonly #faults = new Map<string, number>()
+  readonly #tries = new Map<NemesisName, number>()
   readonly #anomalies: Anomaly[] = []
   readonly #files: string[] = []
   readonly #networks = new Map<NetworkName, string>()
@@ -134,6 +137,9 @@ export class Campaign {
     const { networks, phases } = this.#options
     for (const [i, network] of networks.entries())
       if (!(await this.#runOn(network, Math.ceil((phases * (i + 1)) / networks.length)))) break
+    for (const [name, tries] of this.#tries)
+      if (tries >= vainTriesMax && !this.#faults.has(name))
+        this.#report([{ name: 'no-fault', text: `${name} was tried ${tries} times, and never took effect` }])
     return {
       phases: this.#phases,
       tally: this.#tally,
@@ -328,6 +334,7 @@ export class Campaign {
         if (this.#deck.length === 0) this.#deck = chance.shuffled(this.#nemeses)
         const name = this.#deck.pop()!
         tries++
+        this.#tries.set(name, (this.#tries.get(name) ?? 0) + 1)
         const fault: Fault | undefined = await nemeses[name](cluster, chance)
         if (fault === undefined) continue
         begun.push(fault)

@@ -24,6 +24,8 @@ type Nemesis = (cluster: TortureCluster, chance: Chance) => Promise<Fault | unde
 /** Long enough to catch up under faults; whoever is not added by then is the business of healing. */
 const changeMs = 4_000
 const hourMs = 3_600_000
+/** An eighth of a segment. */
+const ballastBytes = 1_000_000
 
 const names = (members: readonly Member[]) => members.map(({ name }) => name).join(' ')
 
@@ -167,19 +169,23 @@ export const nemeses = {
     }
   },
 
-  /** A member that stops because of it is started again once there is room. */
+  /** A member has segments prepared and makes room by itself: ballast is written until it says that it has none. */
   async 'full-disk'(cluster, chance) {
     const one = await victim(cluster, chance)
     if (one?.disk === undefined) return undefined
     const { disk } = one
-    one.mayEnd = true
-    await disk.fill()
+    const endMs = performance.now() + changeMs
+    do {
+      await disk.fill()
+      if (!(await writeBallast(cluster))) break
+    } while (!one.saysFull && performance.now() < endMs)
     return {
-      text: `full disk of ${one.name}`,
+      text: `full disk of ${one.name}${one.saysFull ? '' : ', not noticed'}`,
+      isInVain: !one.saysFull,
       async end() {
         if (!cluster.members.includes(one)) return
         await disk.empty()
-        await cluster.revive(one)
+        await cluster.revive(one) // another nemesis may have ended it, and its start found no room
       },
     }
   },
@@ -243,6 +249,15 @@ const neededNetworks: Partial<Record<NemesisName, NetworkName>> = {
 
 export const isPossibleOn = (network: NetworkName, name: NemesisName): boolean =>
   (neededNetworks[name] ?? network) === network
+
+/** For the log: the database stays small. False: it was refused, or took long. */
+async function writeBallast({ admin }: TortureCluster): Promise<boolean> {
+  const written = await attempt(async () => {
+    await admin.exec('CREATE TABLE IF NOT EXISTS ballast (id INTEGER PRIMARY KEY, v)', [], { timeoutMs: changeMs })
+    await admin.exec('REPLACE INTO ballast VALUES (1, randomblob(?))', [ballastBytes], { timeoutMs: changeMs })
+  })
+  return written !== undefined
+}
 
 /** A change of the cluster that may fail while other things do. Its value (true if it has none), or undefined. */
 async function attempt<T>(change: () => Promise<T>): Promise<(T extends void ? true : T) | undefined> {

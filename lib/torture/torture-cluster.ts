@@ -39,15 +39,13 @@ export interface Member {
   readonly clock: WrongClock | undefined
   node: NodeProcess | undefined
   isPaused: boolean
-  /** Its disk was full in this life: it may end by itself, saying so. */
-  mayEnd: boolean
+  /** Its process has said that it has no room, and not yet that it has some again. */
+  saysFull: boolean
 }
 
-/** A full disk excuses no crash, and no end for another reason: `end` is how it ended, and its last words. */
-const isExcused = ({ mayEnd }: Member, end: string): boolean =>
-  mayEnd &&
-  end.includes('ended with status 1:') &&
-  /dqlite: (?!warning).*(?:ENOSPC|no space|no room|disk is full).*$/i.test(end)
+/** A full disk ends no member that runs, but a start may need room. `why`: how that ended, and its last words. */
+const lacksRoomToStart = (why: string): boolean =>
+  why.includes('ended with status 1:') && /dqlite: (?!warning).*(?:ENOSPC|no space|no room|disk is full).*$/i.test(why)
 
 export interface TortureClusterOptions {
   readonly dir: string
@@ -147,7 +145,7 @@ export class TortureCluster {
       clock: await clocks?.make(name, chance.between(0, ratePpmMax)),
       node: undefined,
       isPaused: false,
-      mayEnd: false,
+      saysFull: false,
     }
     this.members.push(member)
     await this.revive(member)
@@ -163,6 +161,8 @@ export class TortureCluster {
       ...noRepairFlags,
       ...(member === this.members[0] ? pagesOnDiskFlags : []),
     ]
+    member.saysFull = false
+    const isDiskFull = member.disk?.isFull === true
     try {
       const node = await NodeProcess.start({
         id: member.id,
@@ -176,16 +176,17 @@ export class TortureCluster {
         onLine: (line) => {
           const [, text] = /^dqlite: warning: internal error: (.*)/.exec(line) ?? []
           if (text !== undefined) this.internalErrors.push(`${member.name}: ${text}`)
+          if (line.startsWith('dqlite: warning: the disk is full')) member.saysFull = true
+          if (line.startsWith('dqlite: warning: there is room again')) member.saysFull = false
         },
       })
       member.node = node
       member.isPaused = false
-      member.mayEnd = member.disk?.isFull === true
       void node.ended.then((how) => this.#noticeEnd(member, node, how))
       return true
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error
-      this.#noteDeath(member, `does not start: ${error.message}`)
+      if (!isDiskFull || !lacksRoomToStart(error.message)) this.#noteDeath(member, `does not start: ${error.message}`)
       return false
     }
   }
@@ -196,7 +197,7 @@ export class TortureCluster {
   }
 
   #noteDeath(member: Member, end: string): void {
-    if (!isExcused(member, end)) this.deaths.push(`${member.name} ${end}`)
+    this.deaths.push(`${member.name} ${end}`)
   }
 
   async kill(member: Member): Promise<void> {
@@ -253,17 +254,10 @@ export class TortureCluster {
     }
     let lastError: unknown
     for (;;) {
-      for (const member of this.members) {
-        // There is room, so a full disk excuses nobody who has ended by now from starting.
-        if (member.node === undefined || member.node.hasEnded) member.mayEnd = false
+      for (const member of this.members)
         if (!(await this.revive(member))) throw new DqliteError('NO_CONNECTION', `${member.name} does not come back`)
-      }
       try {
-        if (await this.#isWhole()) {
-          // Whoever got over a full disk has to go on.
-          for (const member of this.members) member.mayEnd = false
-          return
-        }
+        if (await this.#isWhole()) return
       } catch (error) {
         if (!(error instanceof DqliteError)) throw error
         lastError = error

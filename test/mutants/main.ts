@@ -26,6 +26,7 @@ const triesMax: Readonly<Record<Tool, number>> = {
   core: 1500,
   crash: 8,
   torture: 10,
+  disks: 3,
   reads: 2,
   fuzz: 10,
   direct: 1,
@@ -76,7 +77,8 @@ function runTool(product: string, { tool, notices, profile }: PlantedFault, ...o
 }
 
 /** In a simulation, where a seed is the same run again. */
-const isReplayed = (fault: PlantedFault): boolean => !isNative(fault) && !['torture', 'reads'].includes(fault.tool)
+const isReplayed = (fault: PlantedFault): boolean =>
+  !isNative(fault) && !['torture', 'disks', 'reads'].includes(fault.tool)
 
 /** What the tool says. It has noticed something only if it says so by its status: one that cannot run fails too. */
 function probe(fault: PlantedFault): { readonly hasNoticed: boolean; readonly words: string } {

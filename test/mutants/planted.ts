@@ -16,6 +16,7 @@ export const tools = [
   'core',
   'crash',
   'torture',
+  'disks',
   'reads',
   'fuzz',
   'direct',
@@ -855,4 +856,5 @@ export const plantedFaults: readonly PlantedFault[] = [
   ...planted,
   ...againFor('sim', simulated),
   ...againFor('torture', tortured),
+  ...againFor('disks', { 'stops when there is no room for a segment': /node-died/ }),
 ]

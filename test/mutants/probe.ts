@@ -46,8 +46,10 @@ const probes: Readonly<Record<Tool, Probe>> = {
   core: { run: (seed) => simulate({ seed, swarm: (drawn) => ({ ...drawn, ...profiles[profile as Profile] }) }) },
   /** Enumeration of power losses. */
   crash: { from: [1, 2, 3, 4, 5, 6], run: (seed) => enumerateCrashes(seed, statesPerSeed, noCrashCounts()) },
-  /** Processes under faults. */
-  torture: { run: tortureNodes },
+  /** Processes under faults that make another leader, while clients read what others write. */
+  torture: { run: (seed) => tortureNodes(seed, 24, 'register,append', 'partition,one-way,kill,pause') },
+  /** Processes whose disks are full. */
+  disks: { run: (seed) => tortureNodes(seed, 8, 'set', 'full-disk') },
   /** Processes whose leader only its readers can reach. */
   reads: { run: readFromOldLeader },
   /** SQL on the VFS beside plain SQLite. */
@@ -56,12 +58,9 @@ const probes: Readonly<Record<Tool, Probe>> = {
   direct: { run: (seed) => fuzzNative('native-request', seed) },
 }
 
-/**
- * So many faults, not seconds: on a busy machine they take longer, and are as many. They are those that make another leader,
- * while clients read what others write.
- */
-function tortureNodes(seed: number): void {
-  const what = ['--faults', '24', '--workload', 'register,append', '--nemesis', 'partition,one-way,kill,pause']
+/** So many faults, not seconds: on a busy machine they take longer, and are as many. */
+function tortureNodes(seed: number, faults: number, workloads: string, nemeses: string): void {
+  const what = ['--faults', String(faults), '--workload', workloads, '--nemesis', nemeses]
   const args = [cliPath, 'torture', '--seed', String(seed), ...what]
   const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
   if (status === 0) return

@@ -208,14 +208,15 @@ test.serial('a client that the faults have left of no use is noticed, though new
   t.deepEqual(report.anomalies, [{ name: 'unavailable', text: 'planted' }])
 })
 
-test.serial('a transfer that is refused is not counted as a fault', async (t) => {
+test.serial('a transfer that is refused is no fault, and six of them without one are an anomaly', async (t) => {
   const real = Object.getOwnPropertyDescriptor(Client.prototype, 'transfer')!
   t.teardown(() => void Object.defineProperty(Client.prototype, 'transfer', real))
   Client.prototype.transfer = () => Promise.reject(new DqliteError('TIMEOUT', 'planted'))
-  const options = { nodes: 2, nemeses: ['transfer'], length: { faults: 1 } } as const
+  const options = { nodes: 2, nemeses: ['transfer'], length: { faults: 6 } } as const
   const { report, said } = await runWith(t, options, [['ids', workloads.ids]])
   t.regex(said.join(), /transfer to n\d, refused/)
   t.is(report.faults.size, 0)
+  t.deepEqual(names(report), ['no-fault'])
 })
 
 test.serial('a history of reads alone proves nothing', async (t) => {

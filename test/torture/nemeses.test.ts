@@ -189,42 +189,28 @@ test.serial('what the terminal says to all processes does not reach members', (t
   for (const one of three.cluster.members) t.is(statOf(one)[2], String(one.node!.pid))
 })
 
-withDisks('full-disk leaves no room, and gives it back', async (t) => {
-  const fault = await begin(t, 'full-disk')
-  const { disk, dir } = member(fault.text)
-  t.is(await disk!.freeBytes(), 0)
-  await t.throwsAsync(writeFile(path.join(dir, 'one-more'), 'x'), { code: 'ENOSPC' })
+withDisks('full-disk leaves no room until the member has noticed, and gives it back', async (t) => {
+  // Not the first member, which has its pages on that disk, too: this one needs a new segment to notice.
+  const fault = await begin(t, 'full-disk', (text) => /n[23]$/.test(text))
+  const { disk, dir, saysFull } = member(fault.text)
+  t.true(saysFull)
+  await t.throwsAsync(writeFile(path.join(dir, 'one-more'), Buffer.alloc(32 << 20)), { code: 'ENOSPC' })
+  await rm(path.join(dir, 'one-more'), { force: true })
   await fault.end()
   t.true((await disk!.freeBytes()) > 0)
   await three.cluster.heal()
 })
 
-withDisks('a disk that was full excuses nobody once the cluster is whole again', async (t) => {
+test.serial('a kill that comes too late excuses no crash', async (t) => {
   const { cluster } = three
-  const fault = await begin(t, 'full-disk')
-  await fault.end()
-  await cluster.heal()
-  const one = member(fault.text)
-  one.node!.signal('SIGKILL')
-  await one.node!.ended
-  t.is(cluster.deaths.length, 1)
-  t.regex(cluster.deaths.splice(0)[0]!, new RegExp(`^${one.name} ended with SIGKILL`))
-  await cluster.heal()
-})
-
-test.serial('neither a full disk nor a kill that comes too late excuses a crash', async (t) => {
-  const { cluster } = three
-  const [full, killed] = cluster.members as [Member, Member]
-  full.mayEnd = true
-  full.node!.signal('SIGALRM')
-  await full.node!.ended
+  const [killed] = cluster.members as [Member]
   killed.node!.signal('SIGALRM')
   // Without a turn of the loop, in which its end would be heard of.
   while (!readFileSync(`/proc/${killed.node!.pid}/stat`, 'utf8').includes(') Z ')) continue
   await cluster.kill(killed)
   const deaths = cluster.deaths.splice(0).map((text) => text.split(':')[0])
   await cluster.heal()
-  t.deepEqual(deaths, [`${full.name} ended with SIGALRM`, `${killed.name} ended with SIGALRM`])
+  t.deepEqual(deaths, [`${killed.name} ended with SIGALRM`])
 })
 
 withDisks('a lone member on a full disk stops to acknowledge, and goes on when there is room', async (t) => {

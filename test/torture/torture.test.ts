@@ -139,6 +139,7 @@ const refused: readonly (readonly [readonly string[], RegExp])[] = [
   [['--nemesis', ''], /option --nemesis is ""/],
   [['--network', 'moon'], /option --network is "moon"; it must be all, or of namespaces, proxy/],
   [['--network', 'proxy', '--nemesis', 'kill,vanish'], /option --nemesis vanish does not go with --network proxy/],
+  [['--nodes', '1', '--nemesis', 'transfer'], /option --nemesis transfer is not possible here: it takes two nodes/],
   [['--read-consistency', 'maybe'], /option --read-consistency is "maybe"/],
   [['--dir', ''], /option --dir is ""/],
   [['--dir', '/proc/nowhere'], /option --dir: cannot use \/proc\/nowhere/],
