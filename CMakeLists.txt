@@ -27,7 +27,7 @@ set(WARNINGS -Wall -Wextra)
 if(DQLITE_WERROR)
   list(APPEND WARNINGS -Werror)
 endif()
-set(CMAKE_EXPORT_COMPILE_COMMANDS ${DQLITE_NATIVE_TEST}) # for test/mutants, which compiles one file in another version
+set(CMAKE_EXPORT_COMPILE_COMMANDS ON) # for test/mutants, which compiles one file in another version
 # Most of a file's time goes to the standard templates, the same in each: so those of a target are compiled as one.
 option(CMAKE_UNITY_BUILD "compile the files of a target together" ON)
 set(CMAKE_UNITY_BUILD_BATCH_SIZE 0)

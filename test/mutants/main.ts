@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { parseArgs } from 'node:util'
 import ts from 'typescript'
-import { buildFuzzer, buildFuzzerWith } from './native-build.js'
+import { buildFuzzer, buildWith, type Program } from './native-build.js'
 import { isNative, pathOf, plantedFaults, tools, type PlantedFault, type Tool } from './planted.js'
 import { notNoticed, writeReport } from './report.js'
 
@@ -25,6 +25,8 @@ const triesMax: Readonly<Record<Tool, number>> = {
   apps: 300,
   core: 1500,
   crash: 8,
+  recorded: 2,
+  syncs: 1,
   torture: 10,
   disks: 3,
   reads: 2,
@@ -59,11 +61,15 @@ function compiled(source: string): string {
   return outputText
 }
 
+/** Of a fault in C++. */
+const programOf = (fault: PlantedFault): Program | undefined =>
+  !isNative(fault) ? undefined : fault.tool === 'syncs' ? 'dqlite' : 'native_fuzz'
+
 /** A copy of what runs, beside links to what it needs. */
-function copyProduct(): string {
+function copyProduct(program: Program | undefined): string {
   const copy = mkdtempSync(path.join(tmpdir(), 'dqlite-mutants-'))
   cpSync(path.join(root, 'dist'), path.join(copy, 'dist'), { recursive: true })
-  for (const name of ['node_modules', 'build', 'prebuilds', 'native', 'test'])
+  for (const name of ['node_modules', 'native', 'test', ...(program === 'dqlite' ? [] : ['build', 'prebuilds'])])
     symlinkSync(path.join(root, name), path.join(copy, name))
   for (const name of ['package.json', 'ava.config.js'])
     writeFileSync(path.join(copy, name), readFileSync(path.join(root, name)))
@@ -78,13 +84,14 @@ function runTool(product: string, { tool, notices, profile }: PlantedFault, ...o
 
 /** In a simulation, where a seed is the same run again. */
 const isReplayed = (fault: PlantedFault): boolean =>
-  !isNative(fault) && !['torture', 'disks', 'reads'].includes(fault.tool)
+  !isNative(fault) && !['recorded', 'torture', 'disks', 'reads'].includes(fault.tool)
 
 /** What the tool says. It has noticed something only if it says so by its status: one that cannot run fails too. */
 function probe(fault: PlantedFault): { readonly hasNoticed: boolean; readonly words: string } {
-  const copy = copyProduct()
+  const program = programOf(fault)
+  const copy = copyProduct(program)
   try {
-    if (isNative(fault)) buildFuzzerWith(root, fault.file, mutated(fault), copy)
+    if (program !== undefined) buildWith(program, root, fault.file, mutated(fault), copy)
     else writeFileSync(path.join(copy, 'dist/lib', fault.file.replace(/\.ts$/, '.js')), compiled(mutated(fault)))
     const { status, stdout, stderr, signal } = runTool(copy, fault)
     if (status === 3) {
@@ -102,7 +109,7 @@ function probe(fault: PlantedFault): { readonly hasNoticed: boolean; readonly wo
 }
 
 function plant(chosen: readonly PlantedFault[], isWritten: boolean): boolean {
-  if (chosen.some(isNative)) buildFuzzer(root)
+  if (chosen.some((fault) => programOf(fault) === 'native_fuzz')) buildFuzzer(root)
   let missed = 0
   for (const fault of chosen) {
     const { hasNoticed, words } = probe(fault)

@@ -15,6 +15,8 @@ export const tools = [
   'apps',
   'core',
   'crash',
+  'recorded',
+  'syncs',
   'torture',
   'disks',
   'reads',
@@ -701,6 +703,22 @@ const planted: readonly PlantedFault[] = [
     notices: /acknowledged|damaged|starts/,
   },
   {
+    name: 'does not ask io_uring for a durable write',
+    file: 'log_writer.cc',
+    replace: 'sqe->rw_flags = RWF_DSYNC;',
+    by: '',
+    tool: 'syncs',
+    notices: /by io_uring survives a power loss/,
+  },
+  {
+    name: 'does not sync what its thread has written to the log',
+    file: 'log_writer.cc',
+    replace: 'return fdatasync(write.fd) == 0 ? static_cast<int64_t>(done) : -errno;',
+    by: 'return static_cast<int64_t>(done);',
+    tool: 'syncs',
+    notices: /by thread survives a power loss/,
+  },
+  {
     name: 'skips the entry that has waited for room for pages',
     file: 'node/applier.ts',
     replace: 'await this.#options.pages!.whenRoom()',
@@ -842,6 +860,13 @@ const tortured: Readonly<Record<string, RegExp>> = {
   'lets reads show what is not committed': /incompatible-order|lost-|nonlinearizable|realtime|G1a|unwritten/,
 }
 
+/** Those that the record of a real run must show, too. */
+const recorded: Readonly<Record<string, RegExp>> = {
+  'says that entries are durable when they are queued': /member \d, step \d+/,
+  'does not sync a file before it is renamed': /member \d, step \d+/,
+  'does not sync the name of a new segment': /member \d, step \d+/,
+}
+
 /** And those that the simulator must: by what its clients saw, or by the lease that is left. */
 const simulated: Readonly<Record<string, RegExp>> = {
   'answers reads after its lease has ended': /no serial order/,
@@ -855,6 +880,7 @@ const againFor = (tool: Tool, notices: Readonly<Record<string, RegExp>>): Plante
 export const plantedFaults: readonly PlantedFault[] = [
   ...planted,
   ...againFor('sim', simulated),
+  ...againFor('recorded', recorded),
   ...againFor('torture', tortured),
   ...againFor('disks', { 'stops when there is no room for a segment': /node-died/ }),
 ]

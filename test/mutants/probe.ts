@@ -46,12 +46,16 @@ const probes: Readonly<Record<Tool, Probe>> = {
   core: { run: (seed) => simulate({ seed, swarm: (drawn) => ({ ...drawn, ...profiles[profile as Profile] }) }) },
   /** Enumeration of power losses. */
   crash: { from: [1, 2, 3, 4, 5, 6], run: (seed) => enumerateCrashes(seed, statesPerSeed, noCrashCounts()) },
+  /** The same on the record of a real run. */
+  recorded: { run: () => runTests('storage/recorded-run') },
+  /** What a real file system has after a power loss. */
+  syncs: { run: () => runTests('storage/power-loss') },
   /** Processes under faults that make another leader, while clients read what others write. */
   torture: { run: (seed) => tortureNodes(seed, 24, 'register,append', 'partition,one-way,kill,pause') },
   /** Processes whose disks are full. */
   disks: { run: (seed) => tortureNodes(seed, 8, 'set', 'full-disk') },
   /** Processes whose leader only its readers can reach. */
-  reads: { run: readFromOldLeader },
+  reads: { run: () => runTests('e2e/reads', '*only its readers*') },
   /** SQL on the VFS beside plain SQLite. */
   fuzz: { run: (seed) => fuzzNative('native-sql', seed) },
   /** Requests that are answered without JavaScript. */
@@ -68,12 +72,12 @@ function tortureNodes(seed: number, faults: number, workloads: string, nemeses: 
   throw new Error([...new Set(found.map((line) => line.trim())), stderr.trim()].join('; '))
 }
 
-function readFromOldLeader(): void {
+function runTests(file: string, titles = '*'): void {
   const ava = path.join(root, 'node_modules/ava/entrypoints/cli.mjs')
-  const args = [ava, '--tap', '--match=*only its readers*', 'dist/test/e2e/reads.test.js']
+  const args = [ava, '--tap', `--match=${titles}`, `dist/test/${file}.test.js`]
   const { status, stdout, stderr } = spawnSync(process.execPath, args, { cwd: root, encoding: 'utf8' })
   if (status === 0) return
-  const failed = [...stdout.matchAll(/^not ok \d+ - (.*)\n(?: .*\n)*? +message: (.*)$/gm)]
+  const failed = [...stdout.matchAll(/^not ok \d+ - (.*)\n(?: .*\n)*? +message: (?:>-\n +)?(.*(?:\n {6}.*)*)$/gm)]
   throw new Error(failed.map(([, title, message]) => `${title!}: ${message!}`).join('; ') || stdout + stderr)
 }
 
