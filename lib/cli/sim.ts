@@ -113,6 +113,9 @@ function planFromFlags(flags: SimFlags): Plan {
     minutes: minutes === undefined ? (long ? longMinutes : Infinity) : wholeNumber('--minutes', minutes, 1, minutesMax),
   }
   if (kind === 'crashes') return { kind, ...many }
+  // One beyond it could not be repeated with --seed.
+  if (many.from + many.count - 1 > seedMax)
+    throw badFlag('--from', String(many.from), `at most ${seedMax + 1 - many.count} for ${many.count} seeds`)
   return { kind, manner: mannerOf(flags), past: from === undefined ? pastFailures : [], ...many }
 }
 

@@ -314,7 +314,7 @@ export const brokenCores: Readonly<Record<string, BrokenCore>> = {
   'reads a clock that stands still with its host': {
     createRaft: (options, restored) => new Raft(options, restored),
     notices: /stale read/,
-    swarm: { ...leases, clocksStop: true },
+    swarm: { ...leases, leadersClockStops: true },
   },
   'forgets that it has forgotten': {
     firstSeed: 18,

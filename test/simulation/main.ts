@@ -7,10 +7,10 @@ import { addCounts, noCounts } from './checkers.js'
 import { simulate } from './simulate.js'
 import { profiles, type Profile, type Swarm } from './swarm.js'
 
-function number(name: string, text: string | undefined, fallback: number): number {
+function number(name: string, text: string | undefined, fallback: number, min = 0): number {
   const value = text === undefined ? fallback : Number(text)
-  if (Number.isSafeInteger(value) && value >= 0) return value
-  return refuse(`--${name} must be a whole number`)
+  if (Number.isSafeInteger(value) && value >= min) return value
+  return refuse(`--${name} must be a whole number from ${min}`)
 }
 
 function refuse(text: string): never {
@@ -74,6 +74,6 @@ const profile = values.profile === undefined ? {} : profiles[values.profile as P
 const replay = values.profile === undefined ? '' : ` --profile="${values.profile}"`
 const passed =
   values.seed === undefined
-    ? runMany(number('from', values.from, 1), number('seeds', values.seeds, 500), profile, replay)
+    ? runMany(number('from', values.from, 1), number('seeds', values.seeds, 500, 1), profile, replay)
     : runOne(number('seed', values.seed, 0), profile, values.quiet)
 process.exitCode = passed ? 0 : 1

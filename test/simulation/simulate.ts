@@ -81,6 +81,8 @@ interface Host {
   /** Microsteps by which its clock is behind, because it stood still. */
   clockLag: number
   pausedAt: number
+  /** During the last stop. */
+  clockStands: boolean
   readonly random: Random
   /** Grows with every start and crash: tasks of an earlier life do nothing. */
   life: number
@@ -294,6 +296,7 @@ class Cluster implements World {
       tickSteps,
       clockLag: 0,
       pausedAt: 0,
+      clockStands: false,
       random,
       life: 0,
       missed: undefined,
@@ -326,8 +329,8 @@ class Cluster implements World {
   }
 
   /** As the host reads it: a tick is `stepsPerTick` by its own clock, however long it takes. */
-  #clockOf({ tickSteps, clockLag, missed, pausedAt }: Host): number {
-    const stands = this.#swarm.clocksStop && missed !== undefined
+  #clockOf({ tickSteps, clockLag, missed, pausedAt, clockStands }: Host): number {
+    const stands = clockStands && missed !== undefined
     return (((stands ? pausedAt : this.#now) - clockLag) * stepsPerTick) / tickSteps
   }
 
@@ -378,7 +381,9 @@ class Cluster implements World {
   #pause(host: Host): void {
     host.missed = []
     host.pausedAt = this.#now
-    this.#say(host.server, () => 'is stopped')
+    // Decision 9: only a leader's must go on. That of another one stands still every second time.
+    host.clockStands = this.#swarm.leadersClockStops || (host.server.raft?.state !== 'leader' && !host.clockStands)
+    this.#say(host.server, () => `is stopped${host.clockStands ? ', with its clock' : ''}`)
     if (this.#random.chance(0.5)) this.#noticeGone(host.server.id)
     const { life } = host
     this.#later(this.#random.interval(this.#swarm.pauseTicks * stepsPerTick), () => {
@@ -390,7 +395,7 @@ class Cluster implements World {
     const { missed } = host
     if (missed === undefined) return
     this.#say(host.server, () => 'goes on')
-    if (this.#swarm.clocksStop) host.clockLag += this.#now - host.pausedAt
+    if (host.clockStands) host.clockLag += this.#now - host.pausedAt
     host.missed = undefined
     // A read may be the first thing it does.
     this.checker.checkLease(host.server)

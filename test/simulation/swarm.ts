@@ -47,8 +47,8 @@ export interface Swarm {
   readonly lateReady: number
   /** Clocks run at different rates: a tick takes so many microsteps more or less, of `stepsPerTick`. */
   readonly clockDrift: number
-  /** Stopped hosts find their clock where it was when they were stopped. No clock for leases does that. */
-  readonly clocksStop: boolean
+  /** A leader that was stopped finds its clock where it was, as every other stopped server may. No clock for leases does that. */
+  readonly leadersClockStops: boolean
   /** Election timeouts that are long beside the network and the heartbeat, so that leases are. */
   readonly hasLongTerms: boolean
   /** Chance that a partition is one link only. */
@@ -123,7 +123,7 @@ export function drawSwarm(random: Random): Swarm {
     notifyEach: random.chance(0.5),
     lateReady: sometimes(0.4, () => random.pick([0.1, 0.5])),
     clockDrift: sometimes(0.4, () => random.between(1, 4)),
-    clocksStop: false,
+    leadersClockStops: false,
     hasLongTerms: false,
     singleLink: random.pick([0, 0.5]),
     goneNoticed: random.pick([0, 0.5, 1]),

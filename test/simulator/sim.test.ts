@@ -52,6 +52,10 @@ const refused: readonly (readonly [readonly string[], RegExp])[] = [
   [['--seed', '1', '--keep', '9999'], /option --keep is "9999"; it must be a whole number from 0 to \d+\n/],
   [['--seed', `${faultless}`, '--keep', '0'], /option --keep is "0"; it must be empty: this seed has no faults\n/],
   [['--seed', '1', '--without', 'rain'], /option --without is "rain"; it must be all, or of loss, splitting/],
+  [
+    ['--from', '4294967295', '--seeds', '3'],
+    /option --from is "4294967295"; it must be at most 4294967293 for 3 seeds/,
+  ],
   [['--keep', '1'], /option --keep does not go with many seeds/],
   [['--crash', '--seed', '1'], /option --seed does not go with --crash/],
   [['--sedes', '5'], /unknown option '--sedes'/],
