@@ -8,11 +8,11 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import net from 'node:net'
 import { setImmediate as turn } from 'node:timers/promises'
+import { joinAll } from '../../lib/cli/local-cluster.js'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { Client } from '../../lib/client/client.js'
 import { encodeHandshake, encodeRequest, protocolVersion } from '../../lib/codec/client-protocol.js'
 import { encodeParameters } from '../../lib/codec/tuple.js'
-import { DqliteError } from '../../lib/errors.js'
 import { temporaryDirectory } from '../support/temporary.js'
 
 const MiB = 1024 * 1024
@@ -26,10 +26,10 @@ const connectionBytesMax = 1024 * 1024
 const rssBytes = (pid: number): number =>
   Number(/VmRSS:\s+(\d+) kB/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))![1]) * 1024
 
-async function startNode(t: ExecutionContext, flags: readonly string[] = []): Promise<NodeProcess> {
+async function startNode(t: ExecutionContext, flags: readonly string[] = [], id = 1n): Promise<NodeProcess> {
   const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
-  const node = await NodeProcess.start({ id: 1n, address: `127.0.0.1:${port!}`, dir, flags })
+  const node = await NodeProcess.start({ id, address: `127.0.0.1:${port!}`, dir, flags })
   t.teardown(async () => {
     await node.kill('SIGKILL')
   })
@@ -63,9 +63,12 @@ async function floods(socket: net.Socket, bytes: Buffer): Promise<void> {
 }
 
 test('a thousand clients that never read cost bounded memory, and those who read are served', async (t) => {
-  const node = await startNode(t)
+  const nodes = [await startNode(t), await startNode(t, [], 2n), await startNode(t, [], 3n)] as const
+  const [node] = nodes
   const { address } = node.options
-  const client = new Client({ addresses: [address], database: 'app', timeoutMs: 60_000 })
+  const addresses = nodes.map(({ options }) => options.address)
+  await joinAll(addresses)
+  const client = new Client({ addresses, database: 'app', timeoutMs: 60_000 })
   t.teardown(() => client.close({ timeoutMs: 1 }))
   await client.exec('CREATE TABLE a (id INTEGER PRIMARY KEY, filling TEXT); CREATE TABLE b (word)')
   await client.exec(
@@ -98,10 +101,9 @@ test('a thousand clients that never read cost bounded memory, and those who read
   const grown = rssBytes(node.pid) - before
   t.log(`${Math.round(grown / MiB)} MiB for ${connections} connections`)
   t.true(grown < connections * connectionBytesMax, `${grown} bytes`)
-  t.is(node.lastWords, '')
+  t.notRegex(node.lastWords, /internal error/)
+  t.false(node.hasEnded)
   await node.kill('SIGKILL')
-  const again = await NodeProcess.start(node.options)
-  t.teardown(() => again.kill('SIGKILL'))
   const found = await client.query('SELECT id FROM a WHERE id > 0 ORDER BY id')
   t.deepEqual(
     found.map(({ id }) => Number(id)),
@@ -110,36 +112,30 @@ test('a thousand clients that never read cost bounded memory, and those who read
 })
 
 test('writers beyond what may wait are told BUSY, the others are served in order, and nothing acknowledged is lost', async (t) => {
-  const node = await startNode(t, ['--set', 'writersQueuedMax=20'])
-  const options = { addresses: [node.options.address], database: 'app', retryBusy: false }
-  const holder = new Client(options)
+  const node = await startNode(t, ['--set', 'writersQueuedMax=20', '--set', 'busyTimeoutMs=600000'])
+  const options = { addresses: [node.options.address], database: 'app', retryBusy: false, timeoutMs: 120_000 }
+  const [holder, observer] = [new Client(options), new Client(options)]
   const writers = Array.from({ length: 60 }, () => new Client(options))
-  t.teardown(() => Promise.all([holder, ...writers].map((client) => client.close({ timeoutMs: 1 }))))
+  t.teardown(() => Promise.all([holder, observer, ...writers].map((client) => client.close({ timeoutMs: 1 }))))
   await holder.exec('CREATE TABLE a (id INTEGER PRIMARY KEY, writer INTEGER UNIQUE)')
   for (const writer of writers) await writer.query('SELECT 1')
-  let all: Promise<unknown>[] = []
+  const write = (i: number) => writers[i]!.exec('INSERT INTO a (writer) VALUES (?)', [i])
+  const arrivals = Array.from({ length: 20 }, (_, i) => (i * 7) % 20)
+  const waiting: Promise<unknown>[] = []
   await holder.transaction(async (transaction) => {
     await transaction.exec('INSERT INTO a (writer) VALUES (-1)')
-    all = writers.map((writer, i) => writer.exec('INSERT INTO a (writer) VALUES (?)', [i]))
-    let refused = 0
-    await new Promise<void>((resolve) => {
-      for (const one of all)
-        one.catch(() => {
-          refused += 1
-          if (refused === writers.length - 20) resolve()
-        })
-    })
+    // Not in the order in which they have connected.
+    for (const i of arrivals) {
+      waiting.push(write(i))
+      while ((await observer.metrics())!.writersQueued < waiting.length) continue
+    }
+    for (let i = arrivals.length; i < writers.length; i++) await t.throwsAsync(write(i), { code: 'BUSY' })
   })
-  const answers = await Promise.allSettled(all)
-  const busy = answers.filter(
-    (answer) => answer.status === 'rejected' && answer.reason instanceof DqliteError && answer.reason.code === 'BUSY',
-  )
-  t.is(busy.length, writers.length - 20)
-  const found = await holder.query('SELECT writer FROM a WHERE writer >= 0 ORDER BY writer')
-  const served = answers.flatMap((answer, i) => (answer.status === 'fulfilled' ? [i] : []))
+  await Promise.all(waiting)
+  const found = await holder.query('SELECT writer FROM a WHERE writer >= 0 ORDER BY id')
   t.deepEqual(
     found.map(({ writer }) => Number(writer)),
-    served,
+    arrivals,
   )
 })
 
