@@ -3,9 +3,11 @@
  * Knows neither systems nor workloads.
  */
 import { Command, CommanderError, InvalidArgumentError } from 'commander'
-import { mkdir, mkdtemp, rm, statfs, writeFile } from 'node:fs/promises'
+import { access, constants, mkdtemp, rm, statfs, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { makeDirectories } from '../lib/directories.js'
+import { messageOf } from '../lib/errors.js'
 import { check, checkable, type Checkable } from './check/check.js'
 import { cleanUp } from './clean-up.js'
 import { describeMachine, packageVersion, projectRoot } from './machine.js'
@@ -153,7 +155,23 @@ function findSystems(wanted: readonly SystemName[]) {
   return { systems, missing, versions }
 }
 
+/** Before the minutes of measuring, not after them. */
+async function makePlaceFor(flag: string, file: string): Promise<void> {
+  const dir = path.dirname(path.resolve(file))
+  try {
+    await makeDirectories(dir)
+    await access(dir, constants.W_OK)
+  } catch (cause) {
+    throw new InvalidArgumentError(`option ${flag}: cannot write ${file}: ${messageOf(cause)}`)
+  }
+}
+
 async function bench(flags: Flags): Promise<void> {
+  const beganAt = new Date()
+  const file =
+    flags.json ?? path.join(projectRoot, 'bench', 'results', `${beganAt.toISOString().replaceAll(':', '-')}.json`)
+  await makePlaceFor('--json', file)
+  if (flags.chart !== undefined) await makePlaceFor('--chart', flags.chart)
   const isQuick = flags.quick ?? false
   const wanted = flags.systems ?? (isQuick ? (['ours', 'c'] as const) : systemNames)
   const { systems, missing, versions } = findSystems(wanted)
@@ -163,7 +181,6 @@ async function bench(flags: Flags): Promise<void> {
   const dir = await dataDirectory()
   const machine = await describeMachine(dir)
   say(Object.values(machine).join(', '))
-  const beganAt = new Date()
   const suite = new Suite(systems, {
     dir,
     only: flags.only ?? (isQuick ? quickParts : parts),
@@ -174,7 +191,8 @@ async function bench(flags: Flags): Promise<void> {
   })
   const groups = await suite.run()
   if (process.stderr.isTTY) process.stderr.write('\r\x1b[K')
-  const left = suite.leftOut.map((what) => `${what}: no time was left`)
+  const left = [...suite.notAsked, ...suite.leftOut.map((what) => `${what}: no time was left`)]
+  if (groups.length === 0) throw new Error(`nothing was measured${left.map((line) => `; ${line}`).join('')}`)
 
   const report: Report = {
     version: await packageVersion(),
@@ -188,8 +206,6 @@ async function bench(flags: Flags): Promise<void> {
   }
   for (const group of groups) say(terminalTable(group))
   for (const line of left) say(`not measured: ${line}`)
-  const file = flags.json ?? path.join(projectRoot, 'bench', 'results', `${report.beganAt.replaceAll(':', '-')}.json`)
-  await mkdir(path.dirname(path.resolve(file)), { recursive: true })
   await writeFile(file, `${JSON.stringify(report, undefined, 2)}\n`)
   say(`figures: ${file}`)
   if (flags.chart !== undefined) await writeFile(flags.chart, chart(report))

@@ -61,6 +61,9 @@ export const quickParts = parts.filter((part) => !['batch', 'deferred', 'reading
 export const furtherParts = ['growth', 'loop', 'settings', 'followers', 'paging', 'tls'] as const
 export type Part = (typeof parts)[number] | (typeof furtherParts)[number]
 
+/** The others take part in these. */
+const commonParts: readonly Part[] = ['insert', 'select', 'mixed', 'transaction']
+
 export const fastLatencyMs = 20
 const heavyQueries = 5
 /**
@@ -123,6 +126,15 @@ export class Suite {
     return this.#timeLimit.leftOut
   }
 
+  /** In a line each: what was asked for, and only a dqlite can be asked. */
+  get notAsked(): readonly string[] {
+    const { etcd, rqlite, sqlite, disk } = this.#systems
+    const others = Object.entries({ etcd, rqlite, 'SQLite alone': sqlite, 'bare disk': disk }).filter(([, is]) => is)
+    const unasked = this.#options.only.filter((part) => !commonParts.includes(part))
+    if (others.length === 0 || unasked.length === 0) return []
+    return [`${unasked.join(', ')} of ${others.map(([name]) => name).join(', ')}: only dqlite is asked these`]
+  }
+
   async run(): Promise<readonly Group[]> {
     if (loadParts.some((part) => this.#isWanted(part)) && this.#hasTimeFor('load', 'start')) await this.#underLoad()
     if (this.#isWanted('fill') && this.#hasTimeFor('fill', 'fill')) await this.#fill()
@@ -175,7 +187,8 @@ export class Suite {
   }
 
   #add(name: string, title: string, columns: readonly Column[], questions: readonly Question[]): void {
-    if (questions.length > 0) this.#groups.push({ name, title, columns, questions })
+    const answered = questions.filter(({ answers }) => Object.keys(answers).length > 0)
+    if (answered.length > 0) this.#groups.push({ name, title, columns, questions: answered })
   }
 
   /** Everything that clusters answer that stay up for it. */
