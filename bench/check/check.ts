@@ -13,6 +13,7 @@ import { setUpTable } from '../systems/own-load.js'
 import { askProbe } from '../probe.js'
 import { compare, sentence, type Counts, type Recorded } from './compare.js'
 import { differences, readExact, recordCommand, recordExact } from './exact.js'
+import { countInstructions, hasCallgrind } from './instructions.js'
 import { countableEvents, PerfCounter, type PerfEvent } from './probes.js'
 import { Load, scenarios, type Scenario } from './scenarios.js'
 import { countSimulated } from './simulated-counts.js'
@@ -20,6 +21,8 @@ import { countSimulated } from './simulated-counts.js'
 const recordFile = path.join(projectRoot, 'bench', 'expected-counts.json')
 const warmUpWindows = 3
 const windows = 5
+/** As a test that is skipped, by automake's convention. */
+const notCheckedStatus = 77
 const platform = `Node.js ${process.versions.node.split('.')[0]!}, ${process.arch}`
 
 export const checkable = ['simulated', 'processes'] as const
@@ -75,9 +78,21 @@ async function measureScenario(
   return Object.fromEntries(entries)
 }
 
-async function measureAll({ dir, say, progress }: CheckOptions): Promise<Counts> {
+async function measureAll(options: CheckOptions): Promise<Counts> {
+  const { dir, say, progress } = options
   const { usable, missing } = countableEvents()
-  for (const count of missing) say(`not counted: ${count} (perf stat cannot do it here)`)
+  for (const count of missing) say(`not counted: ${count} of processes (perf stat cannot do it here)`)
+  const counts = await measureProcesses(usable, options)
+  if (!missing.includes('instructions')) return counts
+  if (!hasCallgrind()) {
+    say('not counted: simulated instructions in their place (there is no valgrind)')
+    return counts
+  }
+  progress('counting: simulated instructions, by callgrind, for some minutes')
+  return { ...counts, ...(await countInstructions(dir)) }
+}
+
+async function measureProcesses(usable: readonly PerfEvent[], { dir, progress }: CheckOptions): Promise<Counts> {
   const preload = fileURLToPath(new URL('allocations.js', import.meta.url))
   // How many entries a follower would get together is up to the machine; the simulated counts have that.
   const flags = ['--set', 'minorityDelayMsMax=0']
@@ -107,9 +122,9 @@ async function readRecorded(): Promise<Recorded> {
 /** The exit status. */
 export async function check(options: CheckOptions): Promise<number> {
   const checks = { simulated: checkSimulated, processes: checkProcesses }
-  let status = 0
-  for (const each of options.only) status = Math.max(status, await checks[each](options))
-  return status
+  const statuses: number[] = []
+  for (const each of options.only) statuses.push(await checks[each](options))
+  return statuses.includes(1) ? 1 : Math.max(...statuses)
 }
 
 async function checkSimulated({ record, say, progress }: CheckOptions): Promise<number> {
@@ -145,6 +160,10 @@ async function checkProcesses(options: CheckOptions): Promise<number> {
   const verdicts = compare(recorded, counts, platform)
   say('')
   for (const verdict of verdicts) say(`${verdict.verdict.padEnd(8)}${sentence(verdict)}`)
+  if (verdicts.every(({ verdict }) => verdict === 'skipped' || verdict === 'new')) {
+    say('NOT CHECKED: no count of processes could be compared here; record them before a change, with --record')
+    return notCheckedStatus
+  }
   const worse = verdicts.filter(({ verdict }) => verdict === 'worse')
   if (worse.length === 0) return 0
   say(`${worse.length} of ${verdicts.length} counts got worse: ${worse.map(({ name }) => name).join('; ')}`)

@@ -28,6 +28,12 @@ const segmentBytes = 1024 * 1024
 /** Of virtual time: whatever follows from a request has happened by then. */
 const settleMs = 1000
 
+/** Told when the requests that count begin, and when they have ended. */
+export interface Marks {
+  readonly onBegin: () => unknown
+  readonly onEnd: () => unknown
+}
+
 /** Several messages may leave in one piece: they are counted where they arrive. */
 class CountedRaft extends Raft {
   onMessage: ((type: string) => void) | undefined
@@ -95,7 +101,7 @@ class CountedCluster {
   }
 
   /** A second window of the same requests counts: in the first one connections are made and statements prepared. */
-  async measure(scenario: Scenario): Promise<Counts> {
+  async measure(scenario: Scenario, marks?: Marks): Promise<Counts> {
     const cluster = this.#cluster
     return cluster.run(async () => {
       this.#watchNetwork()
@@ -112,8 +118,10 @@ class CountedCluster {
       await cluster.until(() => this.#counts['between members: pieces'] !== undefined)
       await cluster.world.run(settleMs)
       this.#counts = {}
+      marks?.onBegin()
       await cluster.do(() => load.window())
       await cluster.world.run(settleMs)
+      marks?.onEnd()
       const counts = Object.entries(this.#counts).sort(([a], [b]) => (a < b ? -1 : 1))
       await cluster.do(() => load.close())
       return Object.fromEntries(counts)
@@ -122,8 +130,8 @@ class CountedCluster {
 }
 
 /** A cluster of its own for each: what one costs more does not move the others. */
-export async function countSimulated(): Promise<SimulatedCounts> {
+export async function countSimulated(scenarios = simulatedScenarios, marks?: Marks): Promise<SimulatedCounts> {
   const counts: Record<string, Counts> = {}
-  for (const scenario of simulatedScenarios) counts[scenario.title] = await new CountedCluster().measure(scenario)
+  for (const scenario of scenarios) counts[scenario.title] = await new CountedCluster().measure(scenario, marks)
   return counts
 }

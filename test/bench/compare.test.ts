@@ -60,7 +60,7 @@ test('instructions and allocations of another platform are not compared, system 
   const verdicts = compare({ platform, counts }, doubled, 'Node.js 24, arm64')
   t.deepEqual(
     verdicts.map(({ verdict }) => verdict),
-    ['skipped', 'worse', 'skipped'],
+    ['skipped', 'skipped', 'worse', 'skipped'],
   )
 })
 

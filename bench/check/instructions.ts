@@ -1,0 +1,60 @@
+/**
+ * Instructions of the simulated requests, by callgrind: for machines whose processor counts none for `perf`, and without the
+ * moods of real processes. Client, three nodes and the simulator are one process, and counted together. V8 neither optimizes
+ * nor collects there: when it does so is chance, and would be much of the count.
+ */
+import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import { readFile } from 'node:fs/promises'
+import { loadavg, uptime } from 'node:os'
+import path from 'node:path'
+import { text } from 'node:stream/consumers'
+import { fileURLToPath } from 'node:url'
+import { cleanUp } from '../clean-up.js'
+import type { Counts } from './compare.js'
+import { simulatedScenarios } from './scenarios.js'
+import { countSimulated } from './simulated-counts.js'
+
+/** callgrind acts when a function of C is entered; nobody else calls these two. */
+const marks = {
+  flags: ['--zero-before=uv_uptime', '--dump-before=uv_loadavg'],
+  onBegin(): void {
+    gc!()
+    uptime()
+  },
+  onEnd: loadavg,
+}
+/** With room for all that the requests allocate. */
+const v8Flags = [
+  '--no-opt',
+  '--always-sparkplug',
+  '--predictable',
+  '--expose-gc',
+  '--min-semi-space-size=128',
+  '--max-semi-space-size=128',
+]
+/** Each takes a minute there. */
+const scenarios = simulatedScenarios.filter(({ clients }) => clients === 1)
+const thisFile = fileURLToPath(import.meta.url)
+
+export const hasCallgrind = (): boolean => spawnSync('valgrind', ['--tool=callgrind', '--help']).status === 0
+
+/** Per request. Leaves its files in `dir`. */
+export async function countInstructions(dir: string): Promise<Counts> {
+  const output = path.join(dir, 'callgrind')
+  const node = [process.execPath, ...v8Flags, thisFile]
+  const flags = ['--tool=callgrind', '--quiet', `--callgrind-out-file=${output}`, ...marks.flags]
+  const child = spawn('valgrind', [...flags, ...node], { stdio: ['ignore', 'ignore', 'pipe'] })
+  cleanUp.addChild(child)
+  const [said, [status]] = await Promise.all([text(child.stderr), once(child, 'close') as Promise<[number | null]>])
+  if (status !== 0) throw new Error(`callgrind ended with status ${status}: ${said.trim()}`)
+  const counts: Record<string, number> = {}
+  for (const [at, { kind, steps }] of scenarios.entries()) {
+    const total = /^totals: (\d+)/m.exec(await readFile(`${output}.${at + 1}`, 'utf8'))
+    if (total === null) throw new Error(`callgrind has not counted the ${kind}s`)
+    counts[`${kind}, 1 client: simulated instructions of all`] = Number(total[1]) / steps
+  }
+  return counts
+}
+
+if (process.argv[1] === thisFile) await countSimulated(scenarios, marks)
