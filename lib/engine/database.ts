@@ -269,7 +269,8 @@ export class Engine {
     const pages = this.databases().reduce((sum, { livePages }) => sum + livePages, 0)
     // Not left to the collector: it does not know how large they are, and the application may keep its closed node.
     for (const { name, isHalfApplied } of this.databases()) if (!isHalfApplied) this.#native.drop(encodeKey(name))
-    if (pages > freedAtOncePagesMax) await this.#native.whenFreed()
+    // A virtual clock would run on meanwhile, for as long as chance has it.
+    if (pages > freedAtOncePagesMax && this.#clock === undefined) await this.#native.whenFreed()
     this.#native.stop()
   }
 }
