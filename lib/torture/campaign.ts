@@ -232,7 +232,6 @@ export class Campaign {
     if (hasRecovered) found.push(...(await this.#verdict(cluster, played)))
     found.push(...troublesOf(cluster))
     const tally = this.#count(workload)
-    if (tally.ok === 0) found.push({ name: 'unavailable', text: 'not one call succeeded' })
     say(
       `${String(phase + 1).padStart(3)} ${name.padEnd(8)} ${inWords(tally)}; ${faults.length === 0 ? 'no faults' : faults.join(', ')}; ` +
         (found.length === 0 ? 'holds' : `DOES NOT HOLD: ${[...new Set(found.map((each) => each.name))].join(', ')}`),

@@ -44,7 +44,7 @@ const explainedByFaults: ReadonlySet<DqliteError['code']> = new Set([
 
 export const isInexplicable = ({ code }: DqliteError): boolean => !explainedByFaults.has(code)
 
-/** At the end of a phase in which only reads have succeeded. If none of these writes either, that is an anomaly. */
+/** After a phase whose faults have let no write through. If none of these writes either, that is an anomaly. */
 const lateStepsMax = 40
 
 /** Moments of all histories: every beginning and every end is one. */
@@ -54,7 +54,6 @@ export abstract class Recording<Call extends Span> {
   readonly calls: Call[] = []
   readonly errors = new Map<string, number>()
   readonly #inexplicable: Anomaly[] = []
-  #hasRead = false
   #hasWritten = false
 
   /** `isRead`: whatever became of it, nothing has happened. */
@@ -63,8 +62,7 @@ export abstract class Recording<Call extends Span> {
     try {
       await act()
       call.outcome = 'done'
-      if (isRead) this.#hasRead = true
-      else this.#hasWritten = true
+      this.#hasWritten ||= !isRead
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error
       call.outcome = isRead ? 'none' : error.outcome
@@ -84,12 +82,12 @@ export abstract class Recording<Call extends Span> {
   }
 
   async judge(worker: Worker): Promise<Anomaly[]> {
-    for (let steps = 0; this.#hasRead && !this.#hasWritten && steps < lateStepsMax; steps++) await this.step(worker)
+    for (let steps = 0; !this.#hasWritten && steps < lateStepsMax; steps++) await this.step(worker)
     const before = this.calls.length
     const found = [...this.#inexplicable, ...(await this.judgeHistory(worker))]
     const refused = this.calls.slice(before).filter(({ outcome }) => outcome !== 'done').length
     if (refused > 0) found.push({ name: 'unavailable', text: `${refused} reads failed although nothing else does` })
-    if (this.#hasRead && !this.#hasWritten) found.push({ name: 'unavailable', text: 'not one write succeeded' })
+    if (!this.#hasWritten) found.push({ name: 'unavailable', text: 'not one write succeeded' })
     return found
   }
 

@@ -230,6 +230,18 @@ test.serial('a history of reads alone proves nothing', async (t) => {
   t.deepEqual(report.anomalies, [{ name: 'unavailable', text: 'not one write succeeded' }])
 })
 
+test.serial('a phase whose faults let no call through holds, if writes succeed after them', async (t) => {
+  const workload = workloads.append()
+  const step = workload.step.bind(workload)
+  workload.step = (worker) => {
+    if (worker.name !== 'last') worker.client.transaction = () => Promise.reject(new DqliteError('NO_LEADER', 'planted'))
+    return step(worker)
+  }
+  const { report } = await run(t, ['append', () => workload])
+  t.true(report.errors.has('NO_LEADER'))
+  t.deepEqual(report.anomalies, [])
+})
+
 test.serial('a transfer that is in the ledger and has moved nothing is an anomaly', async (t) => {
   const workload = workloads.bank()
   const setUp = workload.setUp.bind(workload)
