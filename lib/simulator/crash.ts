@@ -159,7 +159,8 @@ function keyOf({ name, promised: { term, votedFor, snapshot, last, entries } }: 
   return `${name} t${term} v${votedFor} s${snapshot} l${last}/${entries.get(last)} `
 }
 
-function diskOf(state: DiskState): FaultyDisk {
+/** A disk with what a power loss has left. To be given to `abandon` afterwards. */
+export function diskOf(state: DiskState): FaultyDisk {
   const disk = new FaultyDisk({ seed: 1, defer: queueMicrotask, monotonicMs: () => 1 })
   for (const [file, image] of state) disk.poke(file, image)
   return disk
@@ -217,7 +218,7 @@ async function openState(disk: FaultyDisk, where: string, counts: CrashCounts): 
 }
 
 /** What still runs in the background comes to nothing. */
-function abandon(disk: FaultyDisk): void {
+export function abandon(disk: FaultyDisk): void {
   disk.fault = () => 'crash'
 }
 
@@ -231,30 +232,33 @@ function checkOpened({ restored, log }: OpenedDirectory, where: string, promised
   )
 }
 
+/** Gives an empty engine the snapshot of a directory, of index 0 if it has none. `entries` are those behind it. */
+export async function restoreInto(engine: Engine, { restored, snapshots }: OpenedDirectory) {
+  const stateMachine = new StateMachine(engine, { checkpointFrames: 1000 })
+  const newest = await snapshots.openNewest()
+  if (newest !== undefined) await stateMachine.restore(newest.content).finally(() => newest.close())
+  const index = restored.snapshot?.last.index ?? 0
+  return { stateMachine, index, entries: restored.entries.filter((entry) => entry.index > index) }
+}
+
 /** What the state machine makes of it is what the members had at that index. */
 async function checkDatabases(
-  { restored, snapshots }: OpenedDirectory,
+  opened: OpenedDirectory,
   where: string,
   watch: Watch,
   counts: CrashCounts,
 ): Promise<void> {
   const engine = Engine.create()
   try {
-    const stateMachine = new StateMachine(engine, { checkpointFrames: 1000 })
-    const newest = await snapshots.openNewest()
-    if (newest !== undefined) {
-      await stateMachine.restore(newest.content)
-      await newest.close()
-    }
+    const { stateMachine, index: snapshotIndex, entries } = await restoreInto(engine, opened)
     const compare = (index: number): void => {
       const digest = watch.digestAt(index)
       if (digest === undefined) return
       counts.databases++
       check(digestOf(engine) === digest, () => `${where}: its databases at ${index} are not what they were`)
     }
-    compare(restored.snapshot?.last.index ?? 0)
-    for (const entry of restored.entries) {
-      if (entry.index <= (restored.snapshot?.last.index ?? 0)) continue
+    compare(snapshotIndex)
+    for (const entry of entries) {
       if (watch.committed.get(entry.index) !== entry.term) break
       stateMachine.apply(entry)
       compare(entry.index)

@@ -9,9 +9,8 @@ import { freePorts } from '../../lib/cli/node-process.js'
 import { Client } from '../../lib/client/client.js'
 import { Engine } from '../../lib/engine/database.js'
 import { Node } from '../../lib/node/node.js'
-import { StateMachine } from '../../lib/node/state-machine.js'
 import { CrashModel, type DiskState } from '../../lib/simulator/crash-model.js'
-import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
+import { abandon, diskOf, restoreInto } from '../../lib/simulator/crash.js'
 import { openDataDirectory, type OpenedDirectory } from '../../lib/storage/open.js'
 import { query } from '../support/engine.js'
 import { recordedDir, RecordingDisk } from '../support/recording-disk.js'
@@ -71,14 +70,11 @@ async function record(t: ExecutionContext): Promise<Member[]> {
   return members
 }
 
-async function rowsOf({ restored, snapshots }: OpenedDirectory): Promise<number> {
+async function rowsOf(opened: OpenedDirectory): Promise<number> {
   const engine = Engine.create(limits)
   try {
-    const stateMachine = new StateMachine(engine, { checkpointFrames: 1000 })
-    const newest = await snapshots.openNewest()
-    if (newest !== undefined) await stateMachine.restore(newest.content).finally(() => newest.close())
-    for (const entry of restored.entries)
-      if (entry.index > (restored.snapshot?.last.index ?? 0)) stateMachine.apply(entry)
+    const { stateMachine, entries } = await restoreInto(engine, opened)
+    for (const entry of entries) stateMachine.apply(entry)
     const connection = engine.database('app').connect()
     const [[verdict], [rows]] = ['PRAGMA integrity_check', 'SELECT count(*) FROM t'].flatMap((sql) =>
       query(connection, sql),
@@ -95,8 +91,7 @@ async function problemOf(
   promised: Member['promised'],
   countsRows: boolean,
 ): Promise<string | undefined> {
-  const disk = new FaultyDisk({ seed: 1, defer: queueMicrotask })
-  for (const [file, image] of state) disk.poke(file, image)
+  const disk = diskOf(state)
   try {
     const options = { dir: recordedDir, disk, segmentBytes, autoRecovery: false, logCacheBytesMax: 2 ** 30 }
     const opened = await openDataDirectory(options)
@@ -107,7 +102,7 @@ async function problemOf(
   } catch (error) {
     return String(error)
   } finally {
-    disk.fault = () => 'crash' // what still runs in the background comes to nothing
+    abandon(disk)
   }
 }
 
