@@ -8,6 +8,7 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import net from 'node:net'
 import { setImmediate as turn } from 'node:timers/promises'
+import { areIdentical, convergedCopies } from '../../lib/cli/evidence.js'
 import { joinAll } from '../../lib/cli/local-cluster.js'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { Client } from '../../lib/client/client.js'
@@ -63,7 +64,9 @@ async function floods(socket: net.Socket, bytes: Buffer): Promise<void> {
 }
 
 test('a thousand clients that never read cost bounded memory, and those who read are served', async (t) => {
-  const nodes = [await startNode(t), await startNode(t, [], 2n), await startNode(t, [], 3n)] as const
+  // Longer than a busy machine keeps a process waiting: if the leader loses its place, the flood has done it.
+  const flags = ['--set', 'electionTimeoutMs=10000']
+  const nodes = [await startNode(t, flags), await startNode(t, flags, 2n), await startNode(t, flags, 3n)] as const
   const [node] = nodes
   const { address } = node.options
   const addresses = nodes.map(({ options }) => options.address)
@@ -74,6 +77,7 @@ test('a thousand clients that never read cost bounded memory, and those who read
   await client.exec(
     'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 20000) INSERT INTO a SELECT -i, hex(zeroblob(500)) FROM n',
   )
+  const { term } = (await client.metrics({ address }))!
   const before = rssBytes(node.pid)
   const scan = query('SELECT * FROM a')
   const small = Buffer.concat(Array.from({ length: 1000 }, () => query('SELECT * FROM a LIMIT 30')))
@@ -101,14 +105,17 @@ test('a thousand clients that never read cost bounded memory, and those who read
   const grown = rssBytes(node.pid) - before
   t.log(`${Math.round(grown / MiB)} MiB for ${connections} connections`)
   t.true(grown < connections * connectionBytesMax, `${grown} bytes`)
-  t.notRegex(node.lastWords, /internal error/)
-  t.false(node.hasEnded)
+  t.like(await client.metrics({ address }), { state: 'leader', term })
+  t.is(node.lastWords, '')
   await node.kill('SIGKILL')
+  const again = await NodeProcess.start(node.options)
+  t.teardown(() => again.kill('SIGKILL'))
   const found = await client.query('SELECT id FROM a WHERE id > 0 ORDER BY id')
   t.deepEqual(
     found.map(({ id }) => Number(id)),
     acknowledged,
   )
+  t.true(areIdentical(await convergedCopies(addresses, 'app')))
 })
 
 test('writers beyond what may wait are told BUSY, the others are served in order, and nothing acknowledged is lost', async (t) => {
