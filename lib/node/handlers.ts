@@ -24,6 +24,7 @@ import { Batch } from './batch.js'
 import type { DatabaseHandle } from './database-handle.js'
 import type { Responder } from './responder.js'
 import type { Executor } from './executor.js'
+import type { Release } from './pipeline.js'
 import type { Replicator } from './replicator.js'
 import { failures } from './request-failures.js'
 
@@ -87,12 +88,16 @@ const waitsForHandover: ReadonlySet<Request['type']> = new Set([
   'leader',
 ])
 
-/** The rest of a request that waits, unless its client has left by then. */
-function later<Args extends unknown[]>(client: Client, run: (...args: Args) => void): (...args: Args) => void {
-  let isGone = false
-  client.onGone = () => (isGone = true)
+/**
+ * The rest of a request that waits, unless its client has left by then. Nothing of that one is kept: no limit counts its bytes any
+ * more, and it may come again and again. Closures of one function share what they keep, so the caller's must not wait, too.
+ */
+function later<Args extends unknown[]>(asker: Client, rest: (...args: Args) => void): (...args: Args) => void {
+  let waiting: { readonly client: Client; readonly run: typeof rest } | undefined = { client: asker, run: rest }
+  asker.onGone = () => (waiting = undefined)
   return (...args) => {
-    if (isGone) return
+    if (waiting === undefined) return
+    const { client, run } = waiting
     client.onGone = undefined
     try {
       run(...args)
@@ -287,7 +292,8 @@ export class Handlers {
     const answer = (): void => {
       stopWaiting()
       const { tip } = lane
-      this.#replicator.hold(tip, (error) => (error ? client.fail(error) : client.answer(encodeResponse.version(tip))))
+      const tell: Release = (error) => (error ? client.fail(error) : client.answer(encodeResponse.version(tip)))
+      this.#replicator.hold(tip, later(client, tell))
     }
     const timer = setTimeout(answer, Math.min(waitMs, watchMsMax))
     if (lane.tip !== version || waitMs === 0) return answer()
@@ -387,11 +393,16 @@ export class Handlers {
   #whenCurrent(client: Client, read: () => void): void {
     const replicator = this.#replicator
     if (!replicator.needsBarrier && replicator.mayAnswerRead) return read()
-    const goOn = later(client, (error: DqliteError | undefined) => {
+    const goOn: Release = (error) => {
       if (error === undefined) read()
       else if (error.code === 'DATABASE_FULL') client.fail(error)
       else sayNotLeader(client)
-    })
+    }
+    this.#confirm(later(client, goOn))
+  }
+
+  #confirm(goOn: Release): void {
+    const replicator = this.#replicator
     const confirm = (): void => replicator.confirm((error) => setImmediate(goOn, error))
     if (replicator.needsBarrier) replicator.barrier().then(confirm, goOn)
     else confirm()
