@@ -63,7 +63,7 @@ export interface ListenerOptions {
   readonly connectionsPerAddressMax?: number
   /** Peer streams at once; one more is closed at once. */
   readonly peersMax?: number
-  /** Connections that have not sent their protocol word; one more, and the oldest of those who have most is closed. */
+  /** Connections that have not sent their protocol word, or only a part of a CONNECT; one more, and the oldest of those who have most is closed. */
   readonly arrivalsMax?: number
   /** For the TLS handshake and the protocol word, and for the rest of a CONNECT that has begun. */
   readonly handshakeTimeoutMs?: number
@@ -436,7 +436,8 @@ class Arrival {
       this.#release()
       return () => this.#door.options.onClient({ socket: this.#socket, protocol, rest })
     }
-    if (!this.#become('peer')) throw new DqliteError('BUSY', 'no room for another peer')
+    // Until that is whole: a peer's place is never taken from it, and members need those.
+    if (!this.#become('stranger')) throw new DqliteError('BUSY', 'no room for another stranger')
     this.#limitTime(this.#door.options.handshakeTimeoutMs ?? handshakeTimeoutMsDefault)
     this.#connect = new MessageStream({ bodyBytesMax: connectBytesMax })
     this.#connect.push(rest)
@@ -448,6 +449,10 @@ class Arrival {
     if (message === undefined) return undefined
     const request = decodeRequest(message)
     assert(request.type === 'connect')
+    if (!this.#become('peer')) {
+      this.#door.refused(this.from, 'it says that it is a member, and too many others do')
+      throw new DqliteError('BUSY', 'no room for another peer')
+    }
     this.#release()
     const { id, address } = request
     return () => this.#door.options.onPeer({ id, address, socket: this.#socket, rest: stream.takeRest() })

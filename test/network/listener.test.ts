@@ -222,7 +222,8 @@ test('with all places of clients taken one more is closed, and a peer still gets
 })
 
 test('strangers and peers are bounded: who has waited longest makes room', async (t) => {
-  const heard = await listen(t, { arrivalsMax: 1, peersMax: 1 })
+  const warnings: string[] = []
+  const heard = await listen(t, { arrivalsMax: 1, peersMax: 1, onWarning: (text) => warnings.push(text) })
   const first = await heard.connect()
   const second = await heard.connect()
   await closed(first)
@@ -232,8 +233,26 @@ test('strangers and peers are bounded: who has waited longest makes room', async
   third.write(connect)
   await closed(third)
   t.is(heard.peers.length, 1)
+  t.deepEqual(warnings, [
+    'a connection from 127.0.0.1 was refused: it says that it is a member, and too many others do',
+  ])
   second.destroy()
   await heard.close()
+})
+
+test('who has only begun a CONNECT is a stranger, and keeps no member out', async (t) => {
+  const heard = await listen(t, { arrivalsMax: 2, peersMax: 1, handshakeTimeoutMs: 3_600_000 })
+  const slow = await heard.connect()
+  slow.write(connect.subarray(0, -1))
+  const later = await heard.connect()
+  later.write(Buffer.concat([word, leader]))
+  await until(() => heard.clients.length === 1, 'a client, whose bytes have come after those')
+  const member = await heard.connect()
+  member.write(connect)
+  await until(() => heard.peers.length === 1 || member.closed, 'the member')
+  t.is(heard.peers.length, 1)
+  await Promise.all([heard.connect(), heard.connect()])
+  await closed(slow)
 })
 
 test('of strangers it is the address with the most of them that makes room', async (t) => {
