@@ -105,7 +105,7 @@ export const nodeOptions = {
     'bytes',
     1 * MiB,
     64 * GiB,
-    'Client messages that are arriving or not yet answered, all together; beyond, who sends more of a large one is disconnected.',
+    'Client messages that are arriving or not yet answered, all together; beyond, who does not take the rows of a large one is disconnected, then who sends more of one.',
   ),
   outgoingBytesMax: number(
     1 * GiB,

@@ -81,7 +81,7 @@ export interface GatewaysOptions {
 export class Gateways {
   readonly #options: GatewaysOptions
   readonly #gateways = new Set<Gateway>()
-  readonly #incoming: Incoming = { bytes: 0 }
+  readonly #incoming: Incoming = { bytes: 0, makeRoom: () => this.#makeRoom() }
   readonly #line: ClientLine
   readonly #unsent: UnsentAnswers
   readonly #timer: NodeJS.Timeout
@@ -122,6 +122,14 @@ export class Gateways {
     gateway.start(client.rest)
   }
 
+  /** At the cost of those who keep a large request and do not take its rows, the longest first: that has no other end. */
+  #makeRoom(): boolean {
+    const hasRoom = (): boolean => this.#incoming.bytes <= this.#options.limits.incomingBytesMax
+    const hoarding = [...this.#gateways].filter(({ hoardsSinceMs }) => hoardsSinceMs !== undefined)
+    for (const gateway of hoarding.sort((a, b) => a.hoardsSinceMs! - b.hoardsSinceMs!)) if (!hasRoom()) gateway.drop()
+    return hasRoom()
+  }
+
   #warnOfLimit(): void {
     if (!this.#limitWarning.isDue(performance.now())) return
     this.#options.onWarning?.(
@@ -143,6 +151,8 @@ export class Gateways {
 /** What all clients have sent and nobody has answered yet. */
 interface Incoming {
   bytes: number
+  /** False: they are still above their limit. */
+  readonly makeRoom: () => boolean
 }
 
 type Decoded = { request: Request; message: RawMessage } | { request: undefined; error: unknown }
@@ -262,8 +272,10 @@ class Gateway implements Client {
     this.#bufferedBytes += chunk.length
     this.#incoming.bytes += chunk.length
     // Who has only small requests under way is not to blame.
-    if (this.#incoming.bytes > this.#options.limits.incomingBytesMax && this.#bufferedBytes > readAheadBytesMax)
-      return this.#onGone()
+    if (this.#incoming.bytes > this.#options.limits.incomingBytesMax && this.#bufferedBytes > readAheadBytesMax) {
+      if (!this.#incoming.makeRoom()) this.#onGone()
+      if (this.#isClosed) return
+    }
     if (this.#isBusy) this.#lookAhead()
     else if (this.#isInLine || !this.#line.tryNow(this.#pump)) {
       this.#joinLine()
@@ -354,6 +366,12 @@ class Gateway implements Client {
   #countRunning(bytes: number): void {
     this.#incoming.bytes += bytes - this.#runningBytes
     this.#runningBytes = bytes
+  }
+
+  /** Since when a large request has waited for its client to take rows. */
+  get hoardsSinceMs(): number | undefined {
+    const isWaiting = this.#afterDrain !== undefined && this.#socket.writableNeedDrain
+    return isWaiting && this.#runningBytes > readAheadBytesMax ? this.#noRoomSinceMs : undefined
   }
 
   /** Nothing is under way: the next request may be one that needs no JavaScript. */
@@ -586,6 +604,11 @@ class Gateway implements Client {
 
   readonly #onGone = (): void => this.#end({ isBreak: this.#texts !== undefined || this.#asker?.isWaiting === true })
   readonly #onReset = (): void => this.#end({ isBreak: true })
+
+  /** For the sake of others. That says nothing of the network. */
+  drop(): void {
+    this.#end({ isBreak: false })
+  }
 
   #end({ isBreak }: { readonly isBreak: boolean }): void {
     if (this.#isClosed) return

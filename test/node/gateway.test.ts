@@ -1155,6 +1155,27 @@ test('a large request counts towards that limit until it is answered', async (t)
   t.is(await holder.value('SELECT length(?)', value), value.length)
 })
 
+test('at that limit a large query whose rows are not read makes room, and no more of them than it takes', async (t) => {
+  const server = await startServer({ incomingBytesMax: 1024 * 1024 })
+  t.teardown(() => server.close())
+  const endless = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT zeroblob(1000) FROM n WHERE ?'
+  const stuck = async (bytes: number) => {
+    const client = await WireClient.open(server)
+    t.teardown(() => client.socket.destroy())
+    client.socket.pause()
+    client.requestQuery(endless, '1'.padEnd(bytes))
+    const end = server.ends.get(client.socket.localPort!)!
+    await until(() => end.writableNeedDrain)
+    return end
+  }
+  const ends = [await stuck(100), await stuck(400 * 1024), await stuck(400 * 1024)]
+  const polite = await WireClient.open(server)
+  t.is(await polite.value('SELECT length(?)', 'x'.repeat(500 * 1024)), 500 * 1024)
+  const [isSmallClosed, ...areLargeClosed] = ends.map((end) => end.destroyed)
+  t.false(isSmallClosed)
+  t.deepEqual(areLargeClosed.sort(), [false, true])
+})
+
 test('how long the other machine is silent is known of TCP, and of nothing else', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
