@@ -7,7 +7,10 @@ import type { NodeMetrics } from '../codec/node-metrics.js'
 
 const againMs = 100
 
-export type Standing = Pick<NodeMetrics, 'state' | 'leader' | 'disk' | 'lastIndex' | 'lastApplied'>
+export type Standing = Pick<
+  NodeMetrics,
+  'state' | 'leader' | 'disk' | 'term' | 'lastTerm' | 'lastIndex' | 'lastApplied' | 'isCatchingUp' | 'conflictIndex'
+>
 
 /** The end of a sentence about it, if that is still so after `patienceMs`. `ask` gives undefined for C dqlite, which does not say. */
 export async function whyOutdated(
@@ -24,9 +27,14 @@ export async function whyOutdated(
   return undefined
 }
 
-function judge({ state, leader, disk, lastApplied }: Standing, storedIndex: number): string | undefined {
+function judge(standing: Standing, storedIndex: number): string | undefined {
+  const { state, leader, disk, term, lastTerm, lastApplied, isCatchingUp, conflictIndex } = standing
   if (leader === undefined) return 'hears no leader (it is a spare, removed or cut off, or nobody leads)'
   if (state === 'leader') return undefined // its dump waits until it is current
   if (disk !== 'good' && disk !== 'slow') return `has a ${disk} disk`
+  if (isCatchingUp) return 'has lost entries, and not fetched them all again'
+  // With an entry of this term it follows this leader: the contradiction was somebody else's.
+  if (conflictIndex !== undefined && lastTerm < term)
+    return `takes nothing from its leader, which contradicts its entry ${conflictIndex}`
   return lastApplied < storedIndex ? `has applied only ${lastApplied} of its ${storedIndex} entries` : undefined
 }
