@@ -4,9 +4,9 @@
  * as the log has a command at that index. C dqlite does not heed it. Does not know how the difference is noticed.
  */
 import path from 'node:path'
-import { closedSegmentName, divergedName, parseFileName } from '../codec/data-directory.js'
+import { closedSegmentName, divergedName, parseFileName, recoveringFileName } from '../codec/data-directory.js'
 import { DqliteError, messageOf } from '../errors.js'
-import type { Index } from '../raft/types.js'
+import type { EntryId, Index } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { type Disk, diskFailed, readWhole, writeNew } from './disk.js'
 import type { FoundLog } from './found-log.js'
@@ -31,9 +31,27 @@ export async function markDiverged({ disk, dir, onWarning }: Place, index: Index
   }
 }
 
+const markedAmong = (names: readonly string[]): Index[] =>
+  names.map(parseFileName).flatMap((parsed) => (parsed?.kind === 'diverged' ? [parsed.index] : []))
+
+/**
+ * A repair sets the log aside from its end, so the marked entry goes before the data that it did not fit. Throws DATA_CORRUPT if
+ * some of those are left: whoever meets that sets the rest aside. `forgotten`: the bound which that repair has written first.
+ */
+export function refuseHalfSetAside(names: readonly string[], log: FoundLog, forgotten: EntryId): void {
+  // A recovery takes that entry away, too, and is meant to keep the rest.
+  if (names.includes(recoveringFileName) || (log.snapshot === undefined && log.entries.length === 0)) return
+  const gone = markedAmong(names).find((index) => index >= log.next && index <= forgotten.index)
+  if (gone !== undefined)
+    throw new DqliteError(
+      'DATA_CORRUPT',
+      `dqlite doctor --repair was interrupted: a part of the data that entry ${gone} did not fit is still here. Run it again`,
+    )
+}
+
 /** The first entry of `log` that is known not to fit. Notes that the files which no longer count are to go. */
 export function findDivergence(names: readonly string[], log: FoundLog, repair: Repair): Index | undefined {
-  const marked = names.map(parseFileName).flatMap((parsed) => (parsed?.kind === 'diverged' ? [parsed.index] : []))
+  const marked = markedAmong(names)
   if (marked.length === 0) return undefined
   const snapshotIndex = log.snapshot?.name.index ?? 0
   const first = log.entries.find(

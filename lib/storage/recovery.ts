@@ -23,7 +23,7 @@ import type { ClusterId, EntryId, Index, ServerId } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
 import { corrupt, refused, rejoin } from './advice.js'
 import { type Disk, diskFailed } from './disk.js'
-import { findDivergence } from './divergence.js'
+import { findDivergence, refuseHalfSetAside } from './divergence.js'
 import { type FoundLog, LogReader, checkFirstEntry, newestConfiguration } from './found-log.js'
 import { checkMetadata, readMetadata } from './found-metadata.js'
 import { blameNewer, chooseSnapshot, pairSnapshots, setAsideNewer } from './found-snapshots.js'
@@ -98,6 +98,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
   setAsideNewer(reading, listing, choice, log)
   checkFirstEntry(dir, log)
   if (forgotten === undefined) await refuseRenamed(reading, names, log.next)
+  else refuseHalfSetAside(names, log, forgotten)
   checkMetadata(reading, found, log)
   let leftOut = idsAmong(names, 'leftOut')
   if (names.includes(recoveringFileName)) {

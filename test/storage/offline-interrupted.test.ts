@@ -225,6 +225,17 @@ for (const [kind, make] of Object.entries(toRepair))
     }
   })
 
+test('after an interrupted repair of a member that has diverged no start, and no other repair, keeps its data', async (t) => {
+  const tool = (disk: FaultyDisk) => repairDirectory(dir, { disk })
+  for (const original of [await diverged(9), await diverged(109, 'a snapshot')])
+    for await (const disk of interrupted(original, tool)) {
+      const files = disk.paths().join(' ')
+      t.deepEqual((await found(disk))?.data ?? [undefined], [undefined], files)
+      await tool(disk)
+      t.deepEqual((await found(disk))!.data, [undefined], files)
+    }
+})
+
 test('a last copy whose recovery was interrupted is not set aside, to be fetched from those who wait for it', async (t) => {
   const tool = (disk: FaultyDisk) => recover(dir, servers, { disk, isForced: true })
   const original = await killed('a snapshot')
