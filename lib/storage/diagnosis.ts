@@ -45,6 +45,7 @@ import {
   type RefetchPlan,
   asSentence,
   findingOf,
+  giveUpReserve,
   planRefetch,
   prepareRefetch,
   sayBound,
@@ -586,8 +587,10 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       }
       case 'rejoin': {
         hasChanged = true
+        await giveUpReserve(disk, dir, names)
         await options.onRejoin?.()
-        return `moved the files to ${await quarantine(disk, dir, names)}; add this machine as a member with a new id`
+        const kept = names.filter((name) => name !== reserveFileName)
+        return `moved the files to ${await quarantine(disk, dir, kept)}; add this machine as a member with a new id`
       }
       case 'unreadable':
         // A failure that comes and goes would be in no diagnosis.

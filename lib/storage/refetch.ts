@@ -246,9 +246,8 @@ export async function prepareRefetch(options: {
       },
     )
   const prefix = setAsidePrefix(Date.now())
+  await giveUpReserve(disk, dir, names)
   try {
-    // The disk may be full as well. A start would delete it, but later.
-    if (names.includes(reserveFileName)) await disk.unlink(path.join(dir, reserveFileName))
     await writeNew(disk, dir, catchUpFileName, [encodeCatchUp(plan.forgotten, crc32)])
     // From the end, and snapshots last: an open segment has its place from what is before it, and would be another log alone.
     for (const kind of ['openSegment', 'closedSegment', 'snapshot', 'snapshotMeta'] as const) {
@@ -265,6 +264,14 @@ export async function prepareRefetch(options: {
     throw diskFailed(`set the log of ${dir} aside`, error)
   }
   return { plan, prefix }
+}
+
+/** Before a repair: the disk may be full as well. A start would delete it, but later. */
+export async function giveUpReserve(disk: Disk, dir: string, names: readonly string[]): Promise<void> {
+  if (!names.includes(reserveFileName)) return
+  await disk.unlink(path.join(dir, reserveFileName)).catch((cause: unknown) => {
+    throw diskFailed(`delete ${reserveFileName} in ${dir}`, cause)
+  })
 }
 
 /** Nothing is lacking any more: the bound goes. */

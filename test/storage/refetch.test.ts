@@ -774,6 +774,16 @@ test('who has lost the entry of its recovery does not fetch from those that were
   t.false(names(disk).some((name) => name.startsWith('corrupt-')))
 })
 
+test('the reserve makes room for a new identity, and is not kept in quarantine', async (t) => {
+  const { disk } = await written()
+  disk.poke(file('metadata1'), undefined)
+  disk.poke(file('tmp-reserve'), Buffer.alloc(64 * 1024))
+  disk.capacityBytes = disk.usedBytes
+  const onRejoin = async () => void t.is(await disk.freeBytes(), 64 * 1024)
+  t.regex((await repairDirectory(dir, { disk, onRejoin }))!, /quarantine-\d+/)
+  t.false(names(disk).some((name) => name.endsWith('tmp-reserve')))
+})
+
 test('a damaged log is set aside on a full disk too, by its reserve', async (t) => {
   const { disk } = await written({ stop: 'kill' })
   disk.poke(file('tmp-reserve'), Buffer.alloc(64 * 1024))
