@@ -22,6 +22,7 @@ export interface DemoFlags extends MemberFlags, GoTlsFlags {
   readonly verbose?: boolean
 }
 
+const findTable = "SELECT 1 FROM sqlite_master WHERE name = 'model'"
 const createTable = 'CREATE TABLE IF NOT EXISTS model (key TEXT, value TEXT, UNIQUE(key))'
 // Bytes both ways: a body need not be text that JavaScript can hold.
 const select = 'SELECT CAST(value AS BLOB) FROM model WHERE key = ?'
@@ -41,7 +42,9 @@ export async function demo(flags: DemoFlags): Promise<void> {
       if (flags.verbose === true) narrate(app)
       // A leader of C dqlite lets no writer wait.
       const db = app.db('demo', { retryBusy: true })
-      await db.exec(createTable, [], { signal: ending })
+      // Asked first: a full disk refuses every write, also one that would change nothing, and reads are still served.
+      if ((await db.query(findTable, [], { signal: ending })).length === 0)
+        await db.exec(createTable, [], { signal: ending })
       const server = http.createServer((request, response) => void answer(db, request, response))
       // Nobody listens before the member is ready: who can connect can ask.
       server.listen({ host, port })

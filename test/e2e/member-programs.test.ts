@@ -3,14 +3,21 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readdirSync } from 'node:fs'
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import net from 'node:net'
+import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { cliPath, NodeProcess } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/index.js'
+import { findCapabilities } from '../../lib/torture/campaign.js'
+import { SmallDisk } from '../../lib/torture/surroundings.js'
 import { freeAddresses, openApps, until } from '../app/support.js'
 import { dqlite } from '../support/command.js'
 import { temporaryDirectory } from '../support/temporary.js'
+import { unless } from '../support/unless.js'
+
+const probed = mkdtempSync(path.join(tmpdir(), 'dqlite-demo-'))
+const { missing } = await findCapabilities(probed, ['full-disk']).finally(() => rmSync(probed, { recursive: true }))
 
 /** Resolves once it has said that it is ready. */
 async function start(t: ExecutionContext, tool: string, dir: string, ...flags: string[]): Promise<NodeProcess> {
@@ -66,6 +73,20 @@ test('three demos: what one was told the others answer, also after the leader wa
 
   const [fresh] = await freeAddresses(1)
   await refused(t, /somebody else listens at/, 'demo', '-D', dir, '-a', left[0]!, '-d', fresh!)
+})
+
+unless(missing.get('full-disk'))('a demo starts on a full disk, and answers what it has', async (t) => {
+  const disk = await SmallDisk.mount(temporaryDirectory(t))
+  t.teardown(() => disk.unmount())
+  const [api, own] = (await freeAddresses(2)) as [string, string]
+  const demo = () => start(t, 'demo', disk.dir, '-a', api, '-d', own)
+  const first = await demo()
+  await ask(api, 'k', { method: 'PUT', body: 'v' })
+  await first.stop()
+  await disk.fill()
+  await demo()
+  t.deepEqual(await ask(api, 'k'), [200, 'v'])
+  t.regex((await ask(api, 'k', { method: 'PUT', body: 'w' })).join(), /^500,.*full/)
 })
 
 test('a demo that is told BUSY, as a leader of C dqlite does at once, tries again', async (t) => {
