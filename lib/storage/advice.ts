@@ -3,7 +3,7 @@
  * there is one. Does not know which damage calls for which.
  */
 import path from 'node:path'
-import { parseFileName } from '../codec/data-directory.js'
+import { parseFileName, setAsidePrefix } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
 import type { Configuration, Index } from '../raft/types.js'
 
@@ -50,11 +50,11 @@ const quoted = (word: string): string => (/^[\w@%+=:,./-]+$/.test(word) ? word :
 const filesNamedMax = 16
 
 /**
- * What the steps take goes to a new directory beside this one: nothing from an earlier day is overwritten, and a command that is
+ * What the steps take goes to a new directory in this one, which may be a volume with nothing lasting beside it: nothing from an earlier day is overwritten, and a command that is
  * run twice does nothing. It ends with a word that does no harm if the full stop is copied with it.
  */
 function withAside(dir: string, steps: (aside: string) => readonly string[]): string {
-  const aside = quoted(`${path.resolve(dir)}.set-aside-${Date.now()}`)
+  const aside = quoted(path.resolve(dir, `${setAsidePrefix(Date.now())}by-hand`))
   return [`mkdir -m 700 ${aside}`, ...steps(aside), 'sync', 'echo done'].join(' && ')
 }
 

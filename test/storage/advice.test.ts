@@ -65,6 +65,7 @@ async function stopped(t: ExecutionContext, { last = 150, snapshots = [] as numb
       const before = contentsOf(home)
       run()
       t.throws(run, { message: /exists/ })
+      t.deepEqual(fs.readdirSync(home), [path.basename(dir)], 'it may be a volume, with no room beside it')
       const after = contentsOf(home)
       t.true(
         before.every((bytes) => after.includes(bytes)),
@@ -85,10 +86,9 @@ const commandIn = (text: string): string => /mkdir .* echo done\./.exec(text)![0
 
 const contentsOf = (home: string): string[] =>
   fs
-    .readdirSync(home)
-    .flatMap((dir) =>
-      fs.readdirSync(path.join(home, dir)).map((name) => fs.readFileSync(path.join(home, dir, name), 'latin1')),
-    )
+    .readdirSync(home, { recursive: true, encoding: 'utf8' })
+    .map((name) => path.join(home, name))
+    .flatMap((file) => (fs.statSync(file).isFile() ? [fs.readFileSync(file, 'latin1')] : []))
 
 /** Below 0: from the end. */
 function flip(file: string, offset: number): void {

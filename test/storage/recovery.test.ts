@@ -445,13 +445,13 @@ test('damage before entries that were written later is refused', async (t) => {
   flip(disk, 'open-1', closed.first.byteLength - 1)
   await refuses(t, disk, {
     code: 'DATA_CORRUPT',
-    message: /open-1 .*checksum.*but open-2.*mv \/data\/open-2 \/data\.set-aside-\d+\/ && sync/,
+    message: /open-1 .*checksum.*but open-2.*mv \/data\/open-2 \/data\/corrupt-\d+-by-hand\/ && sync/,
   })
   flip(disk, 'open-1', 5000)
   await refuses(t, disk, {
     code: 'DATA_CORRUPT',
     message:
-      /open-1 .*checksum.*later is whole.*mv \/data\/open-2 \/data\.set-aside-\d+\/ && truncate -s \d+ \/data\/open-1 /,
+      /open-1 .*checksum.*later is whole.*mv \/data\/open-2 \/data\/corrupt-\d+-by-hand\/ && truncate -s \d+ \/data\/open-1 /,
   })
   disk.poke(file('open-1'), Buffer.alloc(segmentBytes))
   await refuses(t, disk, { code: 'DATA_CORRUPT', message: /open-1 .*nothing was written/ })
@@ -521,7 +521,7 @@ test('a gap is refused', async (t) => {
   disk.poke(file(files[1]!), undefined)
   const after = files.slice(2).map(file).join(' ')
   const message = new RegExp(
-    `^${files[2]} .*no file holds the entries from \\d+ to \\d+.* && mv ${after} /data.set-aside-\\d+/`,
+    `^${files[2]} .*no file holds the entries from \\d+ to \\d+.* && mv ${after} /data/corrupt-\\d+-by-hand/`,
   )
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
   for (const name of files.slice(2)) disk.poke(file(name), undefined)
@@ -673,7 +673,7 @@ test('the result of an interrupted truncation beside the original: the original 
 test('segments that overlap otherwise are refused', async (t) => {
   const { disk } = await written({ last: 10, stop: 'close' })
   disk.poke(file('0000000000000005-0000000000000012'), disk.peek(file('0000000000000001-0000000000000010')))
-  const message = /^0+5-0+12 .*holds some of its entries too.* && mv \/data\/0+5-0+12 \/data\.set-aside-\d+\//
+  const message = /^0+5-0+12 .*holds some of its entries too.* && mv \/data\/0+5-0+12 \/data\/corrupt-\d+-by-hand\//
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
   // The command it names resolves it.
   disk.poke(file('0000000000000005-0000000000000012'), undefined)
@@ -687,7 +687,7 @@ test('a segment inside another one is refused, and the command moves that one on
   const [first, second] = segments(disk)
   t.truthy(second)
   disk.poke(file('0000000000000003-0000000000000005'), disk.peek(file(first!)))
-  const message = /^0+3-0+5 .*holds some of its entries too.*: mkdir -m 700 \S+ && mv \/data\/0+3-0+5 \/data\.set/
+  const message = /^0+3-0+5 .*holds some of its entries too.*: mkdir -m 700 \S+ && mv \/data\/0+3-0+5 \/data\/corrupt-/
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
 })
 
@@ -701,7 +701,7 @@ test('a log that went on after an interrupted truncation is refused, and the com
   await again.close()
   disk.poke(file('0000000000000001-0000000000000010'), original)
   const message =
-    /^0+7-0+9 .*was cut after entry 6 .* went on in 0+7-0+9.* && mv \/data\/0+1-0+10 \/data\.set-aside-\d+\//
+    /^0+7-0+9 .*was cut after entry 6 .* went on in 0+7-0+9.* && mv \/data\/0+1-0+10 \/data\/corrupt-\d+-by-hand\//
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
   disk.poke(file('0000000000000001-0000000000000010'), undefined)
   const third = await open(disk)
@@ -718,7 +718,7 @@ test('what a truncation of C dqlite left half done is refused by name: a cut seg
   await again.close()
   disk.poke(file(second!), later)
   const message = new RegExp(
-    `^${second} .*from 7 to ${Number(first!.split('-')[1])}.* && mv /data/${second} /data.set-aside-\\d+/`,
+    `^${second} .*from 7 to ${Number(first!.split('-')[1])}.* && mv /data/${second} /data/corrupt-\\d+-by-hand/`,
   )
   await refuses(t, disk, { code: 'DATA_CORRUPT', message })
   disk.poke(file(second!), undefined)
