@@ -234,7 +234,8 @@ test.serial('a phase whose faults let no call through holds, if writes succeed a
   const workload = workloads.append()
   const step = workload.step.bind(workload)
   workload.step = (worker) => {
-    if (worker.name !== 'last') worker.client.transaction = () => Promise.reject(new DqliteError('NO_LEADER', 'planted'))
+    if (worker.name !== 'last')
+      worker.client.transaction = () => Promise.reject(new DqliteError('NO_LEADER', 'planted'))
     return step(worker)
   }
   const { report } = await run(t, ['append', () => workload])

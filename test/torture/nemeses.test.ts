@@ -239,6 +239,26 @@ withDisks('a lone member on a full disk stops to acknowledge, and goes on when t
   }
 })
 
+withDisks('a full disk excuses a start that says it lacks room, and no other', async (t) => {
+  const { cluster, stop } = await startCluster(1)
+  try {
+    const [member] = cluster.members as [Member]
+    const data = path.join(member.dir, 'data')
+    await cluster.kill(member)
+    await writeFile(path.join(data, 'dqlite-member-2'), '')
+    await member.disk!.fill()
+    t.is(await member.disk!.freeBytes(), 0)
+    t.false(await cluster.revive(member))
+    t.regex(cluster.deaths.splice(0).join(), /^n1 does not start: .*directory of member 2/)
+    await rm(data, { recursive: true })
+    await member.disk!.fill()
+    t.false(await cluster.revive(member), 'a founder needs room')
+    t.deepEqual(cluster.deaths, [])
+  } finally {
+    await stop()
+  }
+})
+
 withClocks('clock sets the time of day of a member', async (t) => {
   const { cluster } = three
   const leader = (await cluster.leader())!
