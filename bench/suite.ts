@@ -9,11 +9,12 @@ import { databasesColumns, databasesTitle, measureDatabases } from './workloads/
 import {
   failoverColumns,
   handoverColumns,
+  measureEtcdFailover,
   measureFailover,
   measureHandover,
   type Handover,
 } from './workloads/failover.js'
-import { fillColumns, measureFill } from './workloads/fill.js'
+import { fillColumns, fillDqlite, fillEtcd, fillSqlite } from './workloads/fill.js'
 import { followerCases, followersColumns, followersRows, measureReads, readers } from './workloads/followers.js'
 import {
   growDatabase,
@@ -29,7 +30,15 @@ import { loadCases, loadColumns, measureLoad, titleOf } from './workloads/load.j
 import { loopCases, loopColumns, loopSettings, loopSizeMB, measureLoop } from './workloads/loop.js'
 import { measurePaging, pagingCases, pagingColumns, pagingRows, pagingSystems } from './workloads/paging.js'
 import { settingCases } from './workloads/settings.js'
-import { scanColumns, scanWithGo, scanWithOurs, setUpScan } from './workloads/scan.js'
+import {
+  scanColumns,
+  scanEtcd,
+  scanSqlite,
+  scanWithGo,
+  scanWithOurs,
+  setUpEtcdScan,
+  setUpScan,
+} from './workloads/scan.js'
 import { tlsCases, withTls } from './workloads/tls.js'
 import type { Column, Figures, Group, Question } from './report/measurement.js'
 import { limitOf } from './report/limit.js'
@@ -61,8 +70,14 @@ export const quickParts = parts.filter((part) => !['batch', 'deferred', 'reading
 export const furtherParts = ['growth', 'loop', 'settings', 'followers', 'paging', 'tls'] as const
 export type Part = (typeof parts)[number] | (typeof furtherParts)[number]
 
-/** The others take part in these. */
-const commonParts: readonly Part[] = ['insert', 'select', 'mixed', 'transaction']
+const requests: readonly Part[] = ['insert', 'select', 'mixed', 'transaction']
+/** What the others take part in. None has several databases in one log, and who is alone has no leader to lose. */
+const partsOfOthers: readonly { key: keyof Systems; name: string; asked: readonly Part[] }[] = [
+  { key: 'etcd', name: 'etcd', asked: [...requests, 'scan', 'fill', 'failover'] },
+  { key: 'rqlite', name: 'rqlite', asked: requests },
+  { key: 'sqlite', name: 'SQLite alone', asked: [...requests, 'scan', 'fill'] },
+  { key: 'disk', name: 'bare disk', asked: ['insert'] },
+]
 
 export const fastLatencyMs = 20
 const heavyQueries = 5
@@ -102,6 +117,24 @@ interface Subject {
   readonly name: string
 }
 
+interface NamedCluster extends Subject {
+  readonly cluster: DqliteCluster
+}
+
+interface Timing {
+  readonly title: string
+  readonly latencyMs: number | undefined
+  readonly rounds: number
+}
+
+/** Where each system is asked in its own way. */
+interface Entrant extends Subject {
+  readonly measure: () => Promise<Figures>
+}
+
+const entrant = (name: string, measure: Entrant['measure']): Entrant => ({ name, measure })
+const measureEntrant = ({ measure }: Entrant) => measure()
+
 /** With our client as the load, on a fresh table. */
 async function measureOwn(system: RunningDqlite, load: OwnLoad): Promise<Figures> {
   await system.setUp()
@@ -126,13 +159,12 @@ export class Suite {
     return this.#timeLimit.leftOut
   }
 
-  /** In a line each: what was asked for, and only a dqlite can be asked. */
+  /** In a line for each of the others: what was asked for, and is not asked of it. */
   get notAsked(): readonly string[] {
-    const { etcd, rqlite, sqlite, disk } = this.#systems
-    const others = Object.entries({ etcd, rqlite, 'SQLite alone': sqlite, 'bare disk': disk }).filter(([, is]) => is)
-    const unasked = this.#options.only.filter((part) => !commonParts.includes(part))
-    if (others.length === 0 || unasked.length === 0) return []
-    return [`${unasked.join(', ')} of ${others.map(([name]) => name).join(', ')}: only dqlite is asked these`]
+    return partsOfOthers.flatMap(({ key, name, asked }) => {
+      const unasked = this.#options.only.filter((part) => !asked.includes(part))
+      return this.#systems[key] && unasked.length > 0 ? [`${name}, which is not asked for ${unasked.join(', ')}`] : []
+    })
   }
 
   async run(): Promise<readonly Group[]> {
@@ -195,7 +227,7 @@ export class Suite {
   async #underLoad(): Promise<void> {
     const { dqlite, loadgen, etcd, rqlite, sqlite, disk } = this.#systems
     const ours: RunningDqlite[] = []
-    const others: RunningSystem[] = []
+    const others: OtherCluster[] = []
     this.#options.progress('starting the clusters')
     try {
       for (const system of dqlite) ours.push(await RunningDqlite.start(system, this.#newDir(system.name), loadgen))
@@ -205,7 +237,7 @@ export class Suite {
       const bareDisk = disk ? [new Alone('disk', this.#newDir('disk'))] : []
       await this.#loads(ours, others, sqliteAlone, bareDisk)
       if (this.#isWanted('databases')) await this.#databases(ours)
-      if (this.#isWanted('scan') && this.#hasTimeFor('scan', 'scan')) await this.#scan(ours)
+      if (this.#isWanted('scan') && this.#hasTimeFor('scan', 'scan')) await this.#scan(ours, others)
       if (this.#isWanted('heavy')) await this.#heavy(ours)
     } finally {
       await Promise.all([...ours, ...others].map((each) => each.stop()))
@@ -268,17 +300,26 @@ export class Suite {
     this.#add('databases', 'several databases', databasesColumns, questions)
   }
 
-  async #scan(ours: readonly RunningDqlite[]): Promise<void> {
-    const { loadgen } = this.#systems
-    const { seconds } = this.#options
-    for (const system of ours) await setUpScan(system)
-    const questions: Question[] = []
-    if (loadgen !== undefined)
-      questions.push(
-        await this.#inTurn('go-dqlite', ours, (system) => scanWithGo(system, loadgen, Math.max(1, seconds / 2))),
-      )
-    questions.push(await this.#inTurn('our client', ours, (system) => scanWithOurs(system, Math.max(1, seconds / 2))))
-    this.#add('scan', 'scan of 100,000 rows of 4 columns', scanColumns, questions)
+  async #scan(ours: readonly RunningDqlite[], others: readonly OtherCluster[]): Promise<void> {
+    const { loadgen, sqlite } = this.#systems
+    const seconds = Math.max(1, this.#options.seconds / 2)
+    const etcd = others.find(({ name }) => name === 'etcd')
+    const inGo: Entrant[] = []
+    const inNode: Entrant[] = []
+    for (const system of ours) {
+      await setUpScan(system)
+      if (loadgen !== undefined) inGo.push(entrant(system.name, () => scanWithGo(system, loadgen, seconds)))
+      inNode.push(entrant(system.name, () => scanWithOurs(system, seconds)))
+    }
+    if (etcd !== undefined) {
+      await setUpEtcdScan(etcd)
+      inGo.push(entrant(etcd.name, () => scanEtcd(etcd, seconds)))
+    }
+    if (sqlite) inNode.push(entrant('SQLite alone', () => scanSqlite(this.#newDir('scan sqlite'), seconds)))
+    this.#add('scan', 'scan of 100,000 rows of 4 columns', scanColumns, [
+      await this.#inTurn('read by Go', inGo, measureEntrant),
+      await this.#inTurn('read by Node', inNode, measureEntrant),
+    ])
   }
 
   async #heavy(ours: readonly RunningDqlite[]): Promise<void> {
@@ -296,11 +337,15 @@ export class Suite {
 
   async #fill(): Promise<void> {
     const rows = this.#options.isQuick ? 100_000 : 1_000_000
-    const { dqlite } = this.#systems
+    const { dqlite, etcd, sqlite } = this.#systems
     const rounds = this.#options.isQuick ? 1 : Math.min(this.#options.rounds, 3)
-    const measure = (system: DqliteSystem) => measureFill(system, this.#newDir(`fill ${system.name}`), rows)
+    const filling = (name: string, fill: (dir: string) => Promise<Figures>) =>
+      entrant(name, () => fill(this.#newDir(`fill ${name}`)))
+    const entrants = dqlite.map((system) => filling(system.name, (dir) => fillDqlite(system, dir, rows)))
+    if (etcd !== undefined) entrants.push(filling('etcd', (dir) => fillEtcd(etcd, dir, rows)))
+    if (sqlite) entrants.push(filling('SQLite alone', (dir) => fillSqlite(dir, rows)))
     const title = `${rows.toLocaleString('en-US')} rows of 100 B`
-    this.#add('fill', 'fill', fillColumns, [await this.#inTurn(title, dqlite, measure, rounds)])
+    this.#add('fill', 'fill', fillColumns, [await this.#inTurn(title, entrants, measureEntrant, rounds)])
   }
 
   /** Clusters of their own, each with its table, for as long as `use` takes. */
@@ -413,7 +458,7 @@ export class Suite {
   /** With default timing, and with that for a network of 20 ms: clusters of their own, which lose their leaders. */
   async #leaderGoes(): Promise<void> {
     const { isQuick, rounds } = this.#options
-    const timings = [
+    const timings: Timing[] = [
       { title: 'default timing', latencyMs: undefined, rounds: isQuick ? 1 : Math.min(rounds, 5) },
       { title: `network latency ${fastLatencyMs} ms`, latencyMs: fastLatencyMs, rounds: isQuick ? 2 : rounds },
     ]
@@ -423,7 +468,7 @@ export class Suite {
       // One timing for each, and no cluster that nobody asks.
       const part = timing.latencyMs === undefined ? 'handover' : 'failover'
       if (isQuick && !(this.#isWanted(part) && this.#hasTimeFor(part, part))) continue
-      const clusters: (Subject & { readonly cluster: DqliteCluster })[] = []
+      const clusters: NamedCluster[] = []
       try {
         for (const system of this.#systems.dqlite)
           clusters.push({
@@ -431,14 +476,7 @@ export class Suite {
             cluster: await DqliteCluster.start(system, this.#newDir(`failover ${system.name}`), timing.latencyMs),
           })
         if (this.#isWanted('failover') && !(isQuick && part === 'handover'))
-          failover.push(
-            await this.#inTurn(
-              timing.title,
-              clusters,
-              ({ cluster }) => measureFailover(cluster, this.#systems.loadgen),
-              timing.rounds,
-            ),
-          )
+          failover.push(await this.#failover(timing, clusters))
         const ways: readonly (readonly [Handover, string])[] = [
           ['SIGTERM', 'leader gets SIGTERM'],
           ['transfer', 'leadership transferred'],
@@ -460,5 +498,17 @@ export class Suite {
     }
     this.#add('failover', 'leader killed', failoverColumns, failover)
     this.#add('handover', 'leader leaves', handoverColumns, handover)
+  }
+
+  async #failover({ title, latencyMs, rounds }: Timing, clusters: readonly NamedCluster[]): Promise<Question> {
+    const { loadgen, etcd: programs } = this.#systems
+    const entrants = clusters.map(({ name, cluster }) => entrant(name, () => measureFailover(cluster, loadgen)))
+    const etcd = programs && (await OtherCluster.start('etcd', programs, this.#newDir('failover etcd'), latencyMs))
+    if (etcd !== undefined) entrants.push(entrant(etcd.name, () => measureEtcdFailover(etcd)))
+    try {
+      return await this.#inTurn(title, entrants, measureEntrant, rounds)
+    } finally {
+      await etcd?.stop()
+    }
   }
 }

@@ -17,7 +17,7 @@ import (
 	"math/rand"
 	"net/http"
 	"os"
-	"sort"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,12 +30,13 @@ import (
 var (
 	system     = flag.String("system", "", "etcd or rqlite")
 	addresses  = flag.String("addr", "", "comma separated addresses; the first is the one that is asked")
-	workload   = flag.String("workload", "insert", "setup, insert, select, mixed or transaction")
+	workload   = flag.String("workload", "insert", "setup, insert, select, mixed or transaction; etcd: fill, last, scan, failover")
 	clients    = flag.Int("clients", 1, "concurrent clients")
 	seconds    = flag.Float64("seconds", 6, "measured seconds")
 	warmup     = flag.Float64("warmup", 1, "seconds before measuring")
 	valueBytes = flag.Int("value-size", 1024, "bytes of a value")
 	rows       = flag.Int("rows", 10000, "preloaded rows")
+	pids       = flag.String("pids", "", "comma separated processes of the addresses, for failover")
 )
 
 const statementsPerTransaction = 10
@@ -165,7 +166,7 @@ func quantile(sorted []time.Duration, fraction float64) float64 {
 	if len(sorted) == 0 {
 		return 0
 	}
-	return float64(sorted[min(len(sorted)-1, int(fraction*float64(len(sorted))))]) / 1e6
+	return milliseconds(sorted[min(len(sorted)-1, int(fraction*float64(len(sorted))))])
 }
 
 func main() {
@@ -177,6 +178,21 @@ func main() {
 		die(c.setup(*rows, value))
 		fmt.Println("{}")
 		return
+	}
+	if large, ok := largeWorkloads[*workload]; ok {
+		c, err := connect()
+		die(err)
+		e, ok := c.(etcd)
+		if !ok {
+			die(fmt.Errorf("only etcd is asked for %s", *workload))
+		}
+		result, err := large(e)
+		die(err)
+		die(json.NewEncoder(os.Stdout).Encode(result))
+		return
+	}
+	if !slices.Contains([]string{"insert", "select", "mixed", "transaction"}, *workload) {
+		die(fmt.Errorf("no workload %q", *workload))
 	}
 	var failures atomic.Int64
 	var first atomic.Value
@@ -224,8 +240,8 @@ func main() {
 	for _, each := range latencies {
 		all = append(all, each...)
 	}
-	sort.Slice(all, func(i, j int) bool { return all[i] < all[j] })
-	result := map[string]any{
+	slices.Sort(all)
+	result := figures{
 		"ops_per_s": float64(len(all)) / *seconds, "p50_ms": quantile(all, 0.5), "p99_ms": quantile(all, 0.99),
 		"busy": 0, "errors": failures.Load(),
 	}

@@ -1,11 +1,11 @@
 /**
  * What nothing distributed can beat on this machine: SQLite alone (WAL, synchronous=FULL, one connection in one process,
  * no network; more writers do not make it quicker, since it lets one write at a time) and the bare disk (4 KiB written
- * with O_DSYNC, one after the other, into a file that was written before). Both work in a child process.
+ * with O_DSYNC, one after the other, into a file that was written before). Both bear their load in a child process.
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, constants, fsyncSync, openSync, writeSync } from 'node:fs'
+import { closeSync, constants, fsyncSync, mkdirSync, openSync, writeSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -44,9 +44,10 @@ function diskOperation(dir: string): () => void {
   return () => writeSync(synchronous, block, 0, blockBytes, (n++ % fileBlocks) * blockBytes)
 }
 
-function openSqlite(dir: string): Sqlite {
+export function openSqlite(dir: string): Sqlite {
   const found = findSqlite()
   if ('missing' in found) throw new Error(found.missing)
+  mkdirSync(dir, { recursive: true })
   const db = found.open(path.join(dir, 'alone.db'))
   db.pragma('journal_mode = WAL')
   db.pragma('synchronous = FULL')

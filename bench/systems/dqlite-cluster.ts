@@ -33,7 +33,7 @@ export class DqliteCluster {
   private constructor(system: DqliteSystem, dir: string) {
     this.system = system
     this.#pidDir = path.join(dir, 'pids')
-    this.#forget = cleanUp.add(() => this.#stopNodes())
+    this.#forget = cleanUp.add(() => this.stopNodes())
   }
 
   static async start(system: DqliteSystem, dir: string, networkLatencyMs?: number): Promise<DqliteCluster> {
@@ -107,26 +107,18 @@ export class DqliteCluster {
     }
   }
 
-  /** Brings back whoever has been killed or stopped. */
+  /** Brings back whoever has been killed or stopped, all at once. */
   async restartDead(): Promise<void> {
-    for (const [i, node] of this.#nodes.entries())
-      if (node.hasEnded) this.#nodes[i] = await this.#startNode(node.options)
-    await this.#writePids()
-  }
-
-  /** Stops every node and lets all of them start at once. */
-  async stopNodes(): Promise<void> {
-    await this.#stopNodes()
-  }
-
-  async startNodes(): Promise<void> {
-    const started = await Promise.all(this.#nodes.map((node) => this.#startNode(node.options)))
-    this.#nodes.splice(0, this.#nodes.length, ...started)
+    await Promise.all(
+      this.#nodes.map(async (node, i) => {
+        if (node.hasEnded) this.#nodes[i] = await this.#startNode(node.options)
+      }),
+    )
     await this.#writePids()
   }
 
   async stop(): Promise<void> {
-    await this.#stopNodes()
+    await this.stopNodes()
     this.#forget()
   }
 
@@ -142,7 +134,7 @@ export class DqliteCluster {
     }
   }
 
-  async #stopNodes(): Promise<void> {
+  async stopNodes(): Promise<void> {
     const late = await Promise.allSettled(this.#starting)
     const more = late.flatMap((result) => (result.status === 'fulfilled' ? [result.value] : []))
     await Promise.all([...this.#nodes, ...more].map((node) => node.stop()))

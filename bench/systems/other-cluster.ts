@@ -7,7 +7,7 @@ import { mkdir } from 'node:fs/promises'
 import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { goLoad, runGenerator } from './generator.js'
-import { startServer, stopServer } from './server-process.js'
+import { hasEnded, startServer, stopServer } from './server-process.js'
 import { preloadedRows, valueBytes, type LoadOptions, type LoadResult, type RunningSystem } from './system.js'
 
 export interface OtherPrograms {
@@ -19,63 +19,71 @@ type Kind = 'etcd' | 'rqlite'
 
 const size = 3
 const quotaBytes = 8 * 2 ** 30 // etcd refuses to write beyond 2 GiB otherwise
+const putsPerTxnMax = 1000 // for a fill; 128 otherwise
 
-async function startEtcd(server: string, dir: string, ports: readonly number[]) {
+/** How one member is started, the first time and later. */
+type Start = () => Promise<ChildProcess>
+
+function etcdMembers(server: string, dirs: readonly string[], ports: readonly number[], latencyMs?: number): Start[] {
   const clientUrl = (i: number) => `http://127.0.0.1:${ports[i]!}`
   const peerUrl = (i: number) => `http://127.0.0.1:${ports[size + i]!}`
-  const members = Array.from({ length: size }, (_, i) => `n${i}=${peerUrl(i)}`).join()
-  const start = (i: number) =>
-    startServer(
-      server,
-      [
-        ...['--name', `n${i}`, '--data-dir', path.join(dir, String(i + 1)), '--initial-cluster', members],
-        ...['--listen-peer-urls', peerUrl(i), '--initial-advertise-peer-urls', peerUrl(i)],
-        ...['--listen-client-urls', clientUrl(i), '--advertise-client-urls', clientUrl(i)],
-        ...['--quota-backend-bytes', String(quotaBytes)],
-      ],
-      /ready to serve client requests|serving (insecure )?client/,
-    )
-  // None is ready before the others are there.
-  return Promise.all(Array.from({ length: size }, (_, i) => start(i)))
+  const members = dirs.map((_, i) => `n${i}=${peerUrl(i)}`).join()
+  // What dqlite makes of this latency.
+  const timing =
+    latencyMs === undefined ? [] : [`--heartbeat-interval=${1.5 * latencyMs}`, `--election-timeout=${15 * latencyMs}`]
+  return dirs.map(
+    (dir, i) => () =>
+      startServer(
+        server,
+        [
+          ...['--name', `n${i}`, '--data-dir', dir, '--initial-cluster', members],
+          ...['--listen-peer-urls', peerUrl(i), '--initial-advertise-peer-urls', peerUrl(i)],
+          ...['--listen-client-urls', clientUrl(i), '--advertise-client-urls', clientUrl(i)],
+          ...['--quota-backend-bytes', String(quotaBytes), '--max-txn-ops', String(putsPerTxnMax), ...timing],
+        ],
+        /ready to serve client requests|serving (insecure )?client/,
+      ),
+  )
 }
 
-async function startRqlite(server: string, dir: string, ports: readonly number[]) {
-  const children: ChildProcess[] = []
-  for (let i = 0; i < size; i++)
-    children.push(
-      await startServer(
+function rqliteMembers(server: string, dirs: readonly string[], ports: readonly number[]): Start[] {
+  return dirs.map(
+    (dir, i) => () =>
+      startServer(
         server,
         [
           ...['-node-id', String(i + 1), '-http-addr', `127.0.0.1:${ports[i]!}`],
           ...['-raft-addr', `127.0.0.1:${ports[size + i]!}`],
           ...(i === 0 ? [] : ['-join', `127.0.0.1:${ports[size]!}`]),
-          path.join(dir, String(i + 1)),
+          dir,
         ],
         /is now Leader|successfully joined cluster|entering leader state/,
       ),
-    )
-  return children
+  )
 }
 
 export class OtherCluster implements RunningSystem {
   readonly name: Kind
-  readonly #programs: OtherPrograms
+  readonly dirs: readonly string[]
+  readonly #load: string
   readonly #addresses: readonly string[]
-  readonly #children: readonly ChildProcess[]
+  readonly #members: readonly Start[]
+  readonly #children: ChildProcess[] = []
 
-  private constructor(name: Kind, programs: OtherPrograms, addresses: readonly string[], children: ChildProcess[]) {
+  private constructor(name: Kind, programs: OtherPrograms, dir: string, ports: readonly number[], latencyMs?: number) {
     this.name = name
-    this.#programs = programs
-    this.#addresses = addresses
-    this.#children = children
+    this.dirs = Array.from({ length: size }, (_, i) => path.join(dir, String(i + 1)))
+    this.#load = programs.load
+    this.#addresses = ports.slice(0, size).map((port) => `127.0.0.1:${port}`)
+    this.#members = (name === 'etcd' ? etcdMembers : rqliteMembers)(programs.server, this.dirs, ports, latencyMs)
   }
 
-  static async start(name: Kind, programs: OtherPrograms, dir: string): Promise<OtherCluster> {
+  /** `latencyMs`: of the network that etcd's timing is for. Default: its own timing. */
+  static async start(name: Kind, programs: OtherPrograms, dir: string, latencyMs?: number): Promise<OtherCluster> {
     await mkdir(dir, { recursive: true })
-    const ports = await freePorts(2 * size)
-    const children = await (name === 'etcd' ? startEtcd : startRqlite)(programs.server, dir, ports)
-    const addresses = ports.slice(0, size).map((port) => `127.0.0.1:${port}`)
-    return new OtherCluster(name, programs, addresses, children)
+    const cluster = new OtherCluster(name, programs, dir, await freePorts(2 * size), latencyMs)
+    await cluster.restartDead()
+    return cluster
   }
 
   get pids(): readonly number[] {
@@ -83,16 +91,36 @@ export class OtherCluster implements RunningSystem {
   }
 
   async setUp(): Promise<void> {
-    const more = ['--workload', 'setup', '--rows', String(preloadedRows), '--value-size', String(valueBytes)]
-    await runGenerator(this.#programs.load, [...this.#flags(), ...more])
+    await this.ask('setup', { rows: preloadedRows, 'value-size': valueBytes })
   }
 
   run(options: LoadOptions): Promise<LoadResult> {
-    return goLoad(this.#programs.load, this.#flags(), options)
+    return goLoad(this.#load, this.#flags(), options)
   }
 
-  async stop(): Promise<void> {
+  /** The figures of one workload of bench/go. */
+  async ask(workload: string, flags: Readonly<Record<string, string | number>>): Promise<Record<string, number>> {
+    const more = Object.entries({ workload, ...flags }).map(([name, value]) => `--${name}=${value}`)
+    return (await runGenerator(this.#load, [...this.#flags(), ...more])) as Record<string, number>
+  }
+
+  /** Starts whoever does not run. */
+  async restartDead(): Promise<void> {
+    const start = async (i: number): Promise<void> => {
+      const child = this.#children[i]
+      if (child === undefined || hasEnded(child)) this.#children[i] = await this.#members[i]!()
+    }
+    // No member of etcd is ready before the others are there; those of rqlite join the first.
+    if (this.name === 'etcd') await Promise.all(this.#members.map((_, i) => start(i)))
+    else for (const i of this.#members.keys()) await start(i)
+  }
+
+  async stopNodes(): Promise<void> {
     await Promise.all(this.#children.map(stopServer))
+  }
+
+  stop(): Promise<void> {
+    return this.stopNodes()
   }
 
   #flags(): string[] {

@@ -8,6 +8,7 @@ import { DqliteError } from '../../lib/errors.js'
 import type { Column, Figures } from '../report/measurement.js'
 import type { DqliteCluster } from '../systems/dqlite-cluster.js'
 import { runGenerator } from '../systems/generator.js'
+import type { OtherCluster } from '../systems/other-cluster.js'
 
 export const failoverColumns: readonly Column[] = [{ key: 'ms', title: 'next write after ms', unit: 'ms' }]
 export const handoverColumns: readonly Column[] = [
@@ -40,10 +41,20 @@ export async function measureFailover(cluster: DqliteCluster, loadgen: string | 
       await client.close()
     }
   }
+  await mend(cluster)
+  return { ms }
+}
+
+export async function measureEtcdFailover(cluster: OtherCluster): Promise<Figures> {
+  const { ms } = await cluster.ask('failover', { pids: cluster.pids.join() })
+  await mend(cluster)
+  return { ms: ms! }
+}
+
+async function mend(cluster: DqliteCluster | OtherCluster): Promise<void> {
   await cluster.restartDead()
   // The returned node has to catch up before the next leader may die; nothing says when it has.
   await sleep(settleMs)
-  return { ms }
 }
 
 export type Handover = 'SIGTERM' | 'transfer' | 'transfer under transactions'
@@ -99,7 +110,6 @@ export async function measureHandover(cluster: DqliteCluster, how: Handover): Pr
     isRunning = false
     await client.close()
   }
-  await cluster.restartDead()
-  await sleep(settleMs)
+  await mend(cluster)
   return { gapMs, failed, written }
 }

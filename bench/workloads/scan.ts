@@ -1,9 +1,10 @@
 /** All of a table of 100,000 rows with four columns, again and again: rows per second. */
-import { Client } from '../../lib/client/client.js'
 import { quantile } from '../report/statistics.js'
 import type { Column, Figures } from '../report/measurement.js'
+import { openSqlite } from '../systems/alone.js'
 import type { RunningDqlite } from '../systems/dqlite.js'
 import { runGenerator } from '../systems/generator.js'
+import type { OtherCluster } from '../systems/other-cluster.js'
 
 export const scanColumns: readonly Column[] = [
   { key: 'rowsPerSecond', title: 'rows per second', unit: 'count' },
@@ -14,52 +15,83 @@ export const scanColumns: readonly Column[] = [
 const rows = 100_000
 const batch = 1000
 const select = 'SELECT id, name, score, data FROM big'
+const createTable = 'CREATE TABLE big (id INTEGER PRIMARY KEY, name TEXT, score REAL, data BLOB)'
+const fill = `WITH RECURSIVE c(i) AS (SELECT ? UNION ALL SELECT i + 1 FROM c WHERE i + 1 < ?)
+  INSERT INTO big SELECT i, printf('name-%015d', i), i * 0.5, CAST(printf('%032d', i) AS BLOB) FROM c`
+/** Name, score and data together, as etcd has one value for a key. */
+const etcdValueBytes = 20 + 8 + 32
 
 export async function setUpScan({ cluster }: RunningDqlite): Promise<void> {
-  const client = cluster.connect()
-  try {
-    await client.exec('DROP TABLE IF EXISTS big')
-    await client.exec('CREATE TABLE big (id INTEGER PRIMARY KEY, name TEXT, score REAL, data BLOB)')
-    const fill = `WITH RECURSIVE c(i) AS (SELECT ? UNION ALL SELECT i + 1 FROM c WHERE i + 1 < ?)
-      INSERT INTO big SELECT i, printf('name-%015d', i), i * 0.5, CAST(printf('%032d', i) AS BLOB) FROM c`
-    for (let row = 0; row < rows; row += batch) await client.exec(fill, [row, row + batch])
-  } finally {
-    await client.close()
-  }
+  await using client = cluster.connect()
+  await client.exec('DROP TABLE IF EXISTS big')
+  await client.exec(createTable)
+  for (let row = 0; row < rows; row += batch) await client.exec(fill, [row, row + batch])
 }
+
+export async function setUpEtcdScan(etcd: OtherCluster): Promise<void> {
+  await etcd.ask('fill', { rows, 'value-size': etcdValueBytes })
+}
+
+const figuresOfGo = ({ rows_per_s, p50_ms, firstrow_p50_ms }: Record<string, unknown>): Figures => ({
+  rowsPerSecond: Number(rows_per_s),
+  p50Ms: Number(p50_ms),
+  firstRowMs: Number(firstrow_p50_ms),
+})
 
 export async function scanWithGo({ cluster }: RunningDqlite, loadgen: string, seconds: number): Promise<Figures> {
   const args = ['--workload', 'scan', '--warmup', '0.5', '--seconds', String(seconds)]
-  const result = await runGenerator(loadgen, ['--addr', cluster.addresses.join(), ...args])
-  const { rows_per_s, p50_ms, firstrow_p50_ms } = result as Record<string, number>
-  return { rowsPerSecond: rows_per_s!, p50Ms: p50_ms!, firstRowMs: firstrow_p50_ms! }
+  return figuresOfGo(await runGenerator(loadgen, ['--addr', cluster.addresses.join(), ...args]))
+}
+
+export async function scanEtcd(etcd: OtherCluster, seconds: number): Promise<Figures> {
+  return figuresOfGo(await etcd.ask('scan', { rows, seconds }))
 }
 
 export async function scanWithOurs({ cluster }: RunningDqlite, seconds: number): Promise<Figures> {
-  const client = new Client({ addresses: cluster.addresses, database: 'bench' })
+  await using client = cluster.connect()
+  return await timeScans(seconds, async (onRow) => {
+    for await (const row of client.stream(select, [], { rowMode: 'array' })) onRow(row)
+  })
+}
+
+/** In this process. */
+export async function scanSqlite(dir: string, seconds: number): Promise<Figures> {
+  const db = openSqlite(dir)
   try {
-    // As go-dqlite has its warm-up: whoever is measured first would pay for V8's compiling.
-    for await (const row of client.stream(select, [], { rowMode: 'array' })) void row
-    const wholeMs: number[] = []
-    const firstMs: number[] = []
-    for (let spentMs = 0; spentMs < seconds * 1000 || wholeMs.length === 0; spentMs += wholeMs.at(-1)!) {
-      const beganMs = performance.now()
-      let count = 0
-      for await (const row of client.stream(select, [], { rowMode: 'array' })) {
-        if (count++ === 0) firstMs.push(performance.now() - beganMs)
-        if (row.length !== 4) throw new Error('a row has four columns')
-      }
-      if (count !== rows) throw new Error(`${count} rows instead of ${rows}`)
-      wholeMs.push(performance.now() - beganMs)
-    }
-    const totalMs = wholeMs.reduce((sum, ms) => sum + ms, 0)
-    for (const list of [wholeMs, firstMs]) list.sort((a, b) => a - b)
-    return {
-      rowsPerSecond: (rows * wholeMs.length) / (totalMs / 1000),
-      p50Ms: quantile(wholeMs, 0.5),
-      firstRowMs: quantile(firstMs, 0.5),
-    }
+    db.exec(createTable)
+    db.prepare(fill).run(0n, BigInt(rows))
+    const statement = db.prepare(select).raw()
+    return await timeScans(seconds, (onRow) => {
+      for (const row of statement.iterate()) onRow(row)
+    })
   } finally {
-    await client.close()
+    db.close()
+  }
+}
+
+async function timeScans(
+  seconds: number,
+  scan: (onRow: (row: readonly unknown[]) => void) => Promise<void> | void,
+): Promise<Figures> {
+  // As go-dqlite has its warm-up: whoever is measured first would pay for V8's compiling.
+  await scan(() => undefined)
+  const wholeMs: number[] = []
+  const firstMs: number[] = []
+  let spentMs = 0
+  for (; spentMs < seconds * 1000; spentMs += wholeMs.at(-1)!) {
+    const beganMs = performance.now()
+    let count = 0
+    await scan((row) => {
+      if (count++ === 0) firstMs.push(performance.now() - beganMs)
+      if (row.length !== 4) throw new Error('a row has four columns')
+    })
+    if (count !== rows) throw new Error(`${count} rows instead of ${rows}`)
+    wholeMs.push(performance.now() - beganMs)
+  }
+  for (const list of [wholeMs, firstMs]) list.sort((a, b) => a - b)
+  return {
+    rowsPerSecond: (rows * wholeMs.length) / (spentMs / 1000),
+    p50Ms: quantile(wholeMs, 0.5),
+    firstRowMs: quantile(firstMs, 0.5),
   }
 }
