@@ -7,10 +7,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { surveyCluster } from '../../lib/cli/survey.js'
 import { connect } from '../../lib/client/client.js'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
-import { DqliteError } from '../../lib/errors.js'
-import { dial, type Dial } from '../../lib/network/dial.js'
 import { until } from '../app/support.js'
 import { dqlite } from '../support/command.js'
+import { Firewall } from '../support/firewall.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
 
@@ -24,17 +23,8 @@ const surveyLater: typeof surveyCluster = async (options) => {
 const limits = { heartbeatMs: 100, electionTimeoutMs: 1500 }
 
 test('members that answer and do not reach each other are told apart from those that are about to elect', async (t) => {
-  let isCut = false
-  const sockets = new Set<net.Socket>()
-  const nodes = await startNodes(t, 3, {
-    limits,
-    dial: async (address, options) => {
-      if (isCut) throw new DqliteError('NO_CONNECTION', 'the cable is out')
-      const socket = await dial(address, options)
-      sockets.add(socket)
-      return socket
-    },
-  })
+  const firewall = new Firewall()
+  const nodes = await startNodes(t, 3, { limits, dial: firewall.dial })
   const ask = { addresses: [nodes[0]!.address], answerTimeoutMs: 10_000, electionMs: 60_000 }
   const well = await surveyCluster(ask)
   t.is(well.diagnosis.verdict, 'healthy', well.diagnosis.advice)
@@ -47,8 +37,7 @@ test('members that answer and do not reach each other are told apart from those 
   t.is(well.answers.length, 3)
   t.true(well.answers.every(({ figures, answerMs }) => figures?.unreached.length === 0 && answerMs !== undefined))
 
-  isCut = true
-  for (const socket of sockets) socket.destroy()
+  firewall.shut()
   for (;;) {
     const { diagnosis } = await surveyLater({ ...ask, electionMs: 0 })
     if (diagnosis.verdict !== 'noLeader' || !diagnosis.advice.includes('They do not reach each other')) continue
@@ -57,7 +46,7 @@ test('members that answer and do not reach each other are told apart from those 
     t.regex(diagnosis.advice, /\d \(127\.0\.0\.1:\d+\) cannot connect to \d \(127\.0\.0\.1:\d+\)/)
     break
   }
-  isCut = false
+  firewall.open()
   const again = await surveyCluster(ask)
   t.is(again.diagnosis.verdict, 'healthy', again.diagnosis.advice)
 })
@@ -79,25 +68,17 @@ test('a cluster is not healthy while the disk of a follower stands still', async
 })
 
 test('a cluster is not healthy while the answers of a voter do not reach the leader', async (t) => {
-  let isCut = false
-  const sockets = new Set<net.Socket>()
-  const cuttable: Dial = async (address, options) => {
-    if (isCut) throw new DqliteError('NO_CONNECTION', 'a firewall lets nothing out')
-    const socket = await dial(address, options)
-    sockets.add(socket)
-    return socket
-  }
-  const nodes = await startNodes(t, 3, (id) => (id === 3 ? { limits, dial: cuttable } : { limits }))
+  const firewall = new Firewall()
+  const nodes = await startNodes(t, 3, (id) => (id === 3 ? { limits, dial: firewall.dial } : { limits }))
   const ask = { addresses: [nodes[0]!.address], answerTimeoutMs: 10_000 }
-  isCut = true
-  for (const socket of sockets) socket.destroy()
+  firewall.shut()
   await until(async () => {
     const { verdict, advice } = (await surveyLater({ ...ask, electionMs: 0 })).diagnosis
     return verdict === 'degraded' && /not heard by the leader: 3 \(.*\)\. One more that fails/.test(advice)
   }, 'degraded')
   // It shows nothing of this, so it does not wait for its end.
   t.regex((await dqlite('cluster', 'status', '-s', nodes[0]!.address, '--timeout', '3600000')).stdout, /leads/)
-  isCut = false
+  firewall.open()
   const { diagnosis } = await surveyCluster({ ...ask, electionMs: 60_000 })
   t.is(diagnosis.verdict, 'healthy', diagnosis.advice)
 })

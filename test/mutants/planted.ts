@@ -865,6 +865,7 @@ const recorded: Readonly<Record<string, RegExp>> = {
   'says that entries are durable when they are queued': /member \d, step \d+/,
   'does not sync a file before it is renamed': /member \d, step \d+/,
   'does not sync the name of a new segment': /member \d, step \d+/,
+  'removes the segments of a tail in any order': /member \d, step \d+/,
 }
 
 /** And those that the simulator must: by what its clients saw, or by the lease that is left. */

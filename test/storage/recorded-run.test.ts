@@ -1,6 +1,7 @@
 /**
  * Power losses at every step of a real run: real threads, sockets, files and log writer, whose order of calls no simulation
  * chooses. Both of two voters have all that a client was told is committed; a standby that joins late installs a snapshot.
+ * At last it votes, too, and a leader that is cut off loses the end of its log.
  */
 import fs from 'node:fs'
 import path from 'node:path'
@@ -13,9 +14,10 @@ import { CrashModel, type DiskState } from '../../lib/simulator/crash-model.js'
 import { abandon, diskOf, restoreInto } from '../../lib/simulator/crash.js'
 import { openDataDirectory, type OpenedDirectory } from '../../lib/storage/open.js'
 import { query } from '../support/engine.js'
+import { Firewall } from '../support/firewall.js'
 import { recordedDir, RecordingDisk } from '../support/recording-disk.js'
 import { temporaryDirectory } from '../support/temporary.js'
-import { until } from '../support/wire.js'
+import { until, WireClient } from '../support/wire.js'
 
 const segmentBytes = 64 * 1024
 const limits = { snapshotThreshold: 4, snapshotTrailing: 4, diskReserveBytes: 16 * 1024, statementBudgetMs: 10_000 }
@@ -37,9 +39,18 @@ async function record(t: ExecutionContext): Promise<Member[]> {
     disk: new RecordingDisk(),
     promised: { index: 0, rows: 0 },
   }))
+  const firewalls = addresses.map(() => new Firewall())
   const start = async (at: number): Promise<Node> => {
-    const { dir, disk } = members[at]!
-    const node = await Node.start({ id: at + 1, address: addresses[at]!, dir, disk, limits, seams: { segmentBytes } })
+    const [{ dir, disk }, { dial }] = [members[at]!, firewalls[at]!]
+    const node = await Node.start({
+      id: at + 1,
+      address: addresses[at]!,
+      dir,
+      disk,
+      dial,
+      limits,
+      seams: { segmentBytes },
+    })
     t.teardown(() => node.close())
     return node
   }
@@ -66,8 +77,28 @@ async function record(t: ExecutionContext): Promise<Member[]> {
   await until(() => nodes[2]!.metrics().snapshotsInstalled > 0)
   await writeSome()
   await write(2 * segmentBytes)
+  await client.assign(3, 'voter')
+  const old = addresses.indexOf((await client.leader()).address)
+  await loseEntries(nodes[old]!, firewalls[old]!)
+  t.deepEqual(await client.query('SELECT id FROM t WHERE id < 0'), [])
   for (const node of nodes.reverse()) await node.close()
   return members
+}
+
+/** The leader stores writes that nobody else gets, across the end of a segment, and then the next leader's entries in their place. */
+async function loseEntries(leader: Node, firewall: Firewall): Promise<void> {
+  const open = () => WireClient.open({ port: Number(leader.address.split(':')[1]) }, 'app')
+  const writers = [await open(), await open()]
+  firewall.shut()
+  for (const [i, writer] of writers.entries()) {
+    const { lastIndex } = leader.status
+    writer.requestExec('INSERT INTO t VALUES (?, randomblob(40000))', -1 - i)
+    await until(() => leader.status.lastPersisted > lastIndex)
+  }
+  const { lastTerm } = leader.status
+  await until(() => leader.status.lastTerm > lastTerm)
+  firewall.open()
+  for (const writer of writers) await writer.end()
 }
 
 async function rowsOf(opened: OpenedDirectory): Promise<number> {
