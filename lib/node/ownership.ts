@@ -10,10 +10,11 @@ import { DqliteError } from '../errors.js'
 import { bootstrapIds } from '../options.js'
 import { epochOf, type ClusterId, type Configuration, type ServerId, type Term } from '../raft/types.js'
 import type { OpenedDirectory } from '../storage/open.js'
+import { sayBound } from '../storage/refetch.js'
 import type { NodeOptions } from './node-options.js'
 
 type Restored = OpenedDirectory['restored']
-type Claimant = Pick<NodeOptions, 'address' | 'dir' | 'onEmpty' | 'keepsIdentity'> & {
+type Claimant = Pick<NodeOptions, 'address' | 'dir' | 'onEmpty' | 'keepsIdentity' | 'membersSeen'> & {
   readonly id: ServerId
   /** Of the cluster that it may found. Default: by chance. */
   readonly clusterId: ClusterId | undefined
@@ -32,12 +33,34 @@ export async function takePossession(
   const whose = checkWhose(restored, claimant, warn)
   // A wrong mark would have the right member refused.
   if (usesMark && whose === 'its own') await directory.mark(claimant.id)
-  if (isWithoutEntries(restored) && restored.term > 0)
+  return isWithoutEntries(restored) && restored.term > 0 ? withoutLog(restored, claimant, warn) : restored
+}
+
+/**
+ * Term and vote without an entry. Who had some must not take the first part of the log that it is sent for all of it: that of a
+ * founder names it as the only voter (decision 14). A vote shows that it had, as who has no entry gives none; so does being a voter.
+ */
+function withoutLog(
+  restored: Restored,
+  { id, dir, membersSeen = [] }: Claimant,
+  warn: (text: string) => void,
+): Restored {
+  const { term, votedFor } = restored
+  const finding = `${dir} holds no entries, though this member took part in term ${term}`
+  const wasVoter = bootstrapIds.includes(id) || membersSeen.some((each) => each.id === id && each.role === 'voter')
+  if (votedFor === undefined && !wasVoter) {
     warn(
-      `${claimant.dir} holds no entries, though this member took part in term ${restored.term}: that is right only for one that never got any. ` +
-        `It can neither lead nor vote until a leader has sent it the log; if none does: dqlite doctor ${claimant.dir}`,
+      `${finding}: that is right only for one that never got any. It waits for a leader to send it the log. ` +
+        `If it had some, stop it now, as it may vote without what it has acknowledged: dqlite doctor ${dir}`,
     )
-  return restored
+    return restored
+  }
+  const forgotten = { term, index: Infinity }
+  warn(
+    `${finding}: it has lost them, and waits for a leader to send them again. Until it has ${sayBound(forgotten)} it does not ` +
+      `campaign, and votes only for members that have it. If no leader comes, stop it: dqlite doctor ${dir}`,
+  )
+  return { ...restored, forgotten }
 }
 
 /** With the log and vote of another member a voter breaks its own promises: its vote may elect one who lacks what it has stored. */

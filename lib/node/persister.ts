@@ -3,12 +3,17 @@
  * snapshot, a truncation, entries, and only then the messages that promise them. Entries alone do not wait for those before them to
  * be durable; everything else waits for what is before it and holds what is after. Does not know what a failure means for the node.
  */
-import type { Entry, Envelope, Ready, SnapshotDescription } from '../raft/types.js'
+import type { Entry, EntryId, Envelope, Ready, SnapshotDescription } from '../raft/types.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import type { ReceivedSnapshot } from '../storage/snapshot-store.js'
 
 export interface PersisterOptions {
   readonly directory: OpenedDirectory
+  /**
+   * A loss of entries of which the directory says nothing yet. It is noted before anything else is stored, and no sooner: files that
+   * are brought back until then count as before, and an only voter would wait for a leader for ever.
+   */
+  readonly unnotedLoss: EntryId | undefined
   readonly takeReceived: (snapshot: SnapshotDescription) => ReceivedSnapshot
   readonly install: (received: ReceivedSnapshot) => Promise<void>
   readonly send: (messages: readonly Envelope[]) => void
@@ -26,9 +31,11 @@ export class Persister {
   #waiting = 0
   #unsavedVotes = 0
   #isBroken = false
+  #unnotedLoss: EntryId | undefined
 
   constructor(options: PersisterOptions) {
     this.#options = options
+    this.#unnotedLoss = options.unnotedLoss
   }
 
   /** Everything that was asked for is done, but for entries: those are with the log, whose `close` waits. */
@@ -47,8 +54,10 @@ export class Persister {
   }
 
   persist({ vote, snapshot, truncateAfter, entries, messagesAfterPersist }: Ready): void {
-    if (vote === undefined && snapshot === undefined && truncateAfter === undefined && this.#waiting === 0)
-      return this.#append(entries, messagesAfterPersist)
+    const areEntriesAll = vote === undefined && snapshot === undefined && truncateAfter === undefined
+    const loss = areEntriesAll && entries.length === 0 ? undefined : this.#unnotedLoss
+    if (areEntriesAll && loss === undefined && this.#waiting === 0) return this.#append(entries, messagesAfterPersist)
+    if (loss !== undefined) this.#unnotedLoss = undefined
     const { directory, takeReceived, install, hasFailed, onFailure } = this.#options
     const received = snapshot === undefined ? undefined : takeReceived(snapshot)
     this.#waiting += 1
@@ -60,6 +69,7 @@ export class Persister {
           await received?.discard()
           return
         }
+        if (loss !== undefined) await directory.noteForgotten(loss)
         if (vote !== undefined) await metadata.save(vote)
         if (received !== undefined) await install(received)
         if (truncateAfter !== undefined) await log.truncateAfter(truncateAfter)

@@ -209,6 +209,7 @@ export class RaftDriver implements Replicator {
     })
     this.#persister = new Persister({
       directory: options.directory,
+      unnotedLoss: options.directory.restored.forgotten === undefined ? restored.forgotten : undefined,
       takeReceived: (snapshot) => this.#snapshots.takeReceived(snapshot),
       install: (received) => this.#install(received),
       send: (messages) => this.#send(messages),

@@ -13,7 +13,7 @@ import { LeftOut } from './left-out.js'
 import { DiskLogStore, type LogStore } from './log-store.js'
 import { DiskMetadataStore, type MetadataStore } from './metadata-store.js'
 import { type Findings, readDirectory } from './recovery.js'
-import { type Owner, endRefetch, findingOf, prepareRefetch, sayBound } from './refetch.js'
+import { type Owner, endRefetch, findingOf, prepareRefetch, sayBound, writeBound } from './refetch.js'
 import { Room } from './room.js'
 import { DiskSnapshotStore, type SnapshotStore } from './snapshot-store.js'
 import { mark, marksIn } from './member-mark.js'
@@ -83,6 +83,8 @@ export interface OpenedDirectory {
   markDiverged(index: Index, cause: DqliteError): DqliteError
   /** Raft has its own list: empties `restored.entries`, whose data keep whole segments in memory. */
   releaseEntries(): void
+  /** Of a log that is gone as a whole: no entry of it was behind this one. Waits for room. */
+  noteForgotten(bound: EntryId): Promise<void>
   /** What was forgotten is here again. */
   remembered(): Promise<void>
   /** Before this member takes part; see vote-silence.ts. */
@@ -238,6 +240,7 @@ function openStores(parts: {
     },
     // In place: who was given `restored` keeps it as long as the node lives.
     releaseEntries: () => void (findings.entries.length = 0),
+    noteForgotten: (bound) => room.insist('note that entries are lost', () => writeBound(disk, dir, bound)),
     remembered: () => endRefetch(disk, dir),
     keepVoteSilence: (silenceMs) => keepVoteSilence({ disk, dir, silenceMs, onWarning }),
     close: () =>

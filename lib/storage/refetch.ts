@@ -248,7 +248,7 @@ export async function prepareRefetch(options: {
   const prefix = setAsidePrefix(Date.now())
   await giveUpReserve(disk, dir, names)
   try {
-    await writeNew(disk, dir, catchUpFileName, [encodeCatchUp(plan.forgotten, crc32)])
+    await writeBound(disk, dir, plan.forgotten)
     // From the end, and snapshots last: an open segment has its place from what is before it, and would be another log alone.
     for (const kind of ['openSegment', 'closedSegment', 'snapshot', 'snapshotMeta'] as const) {
       const files = plan.files.filter((name) => parseFileName(name)?.kind === kind)
@@ -265,6 +265,9 @@ export async function prepareRefetch(options: {
   }
   return { plan, prefix }
 }
+
+export const writeBound = (disk: Disk, dir: string, forgotten: EntryId): Promise<void> =>
+  writeNew(disk, dir, catchUpFileName, [encodeCatchUp(forgotten, crc32)])
 
 /** Before a repair: the disk may be full as well. A start would delete it, but later. */
 export async function giveUpReserve(disk: Disk, dir: string, names: readonly string[]): Promise<void> {

@@ -4,6 +4,7 @@ import path from 'node:path'
 import { addressOf, members, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { Client, connect } from '../../lib/client/client.js'
+import { configurationBytes } from '../../lib/codec/log-entry.js'
 import { encodeInstallSnapshotHeader } from '../../lib/codec/peer-protocol.js'
 import { DqliteError } from '../../lib/errors.js'
 import type { NodeOptions } from '../../lib/node/node-options.js'
@@ -11,6 +12,7 @@ import { Node } from '../../lib/node/node.js'
 import type { NodeLimits } from '../../lib/options.js'
 import { FaultyDisk, type DiskOperation, type Fault } from '../../lib/simulator/faulty-disk.js'
 import type { SlowDisk } from '../../lib/simulator/slow-disk.js'
+import { openDataDirectory } from '../../lib/storage/open.js'
 import { barrier } from '../raft/support.js'
 import { configurationEntry } from '../support/entries.js'
 import { FakeMember } from '../support/fake-member.js'
@@ -166,17 +168,57 @@ test('a founder whose first start was interrupted, or found no room, is a cluste
   }
 })
 
+/** Removes segments and snapshots, and gives them by their names. */
+function takeLog(disk: TestDisk): (readonly [string, Buffer])[] {
+  const files = disk.paths().filter((name) => /(?:open|snapshot|\d{16})-/.test(name))
+  const taken = files.map((name) => [name, disk.peek(name)!] as const)
+  for (const name of files) disk.poke(name, undefined)
+  return taken
+}
+
 test('a founder that has lost its log founds no second cluster, and says why it does not lead', async (t) => {
   const { all } = await cluster(t, 1)
   const { node, disk, options, warnings } = all[0]!
   await node.close()
-  for (const name of disk.paths()) if (/(?:open|snapshot|\d{16})-/.test(name)) disk.poke(name, undefined)
+  const files = takeLog(disk)
   all[0]!.node = await Node.start(options)
   t.deepEqual(all[0]!.node.status.servers, [])
   t.not(all[0]!.node.status.state, 'leader')
   t.is(warnings.length, 1)
   t.regex(warnings[0]!, /holds no entries, though this member took part in term 1: .* dqlite doctor /)
+  await all[0]!.node.close()
+  takeLog(disk)
+  for (const [name, bytes] of files) disk.poke(name, bytes)
+  all[0]!.node = await Node.start(options)
+  t.is(all[0]!.node.status.state, 'leader', 'with its files back')
 })
+
+for (const [who, id, votedFor, membersSeen] of [
+  ['a founder', 1n, undefined, []],
+  ['one that has voted', 2n, 3n, []],
+  ['one that was seen as a voter', 2n, undefined, [{ id: 2n, address: 'a:1', role: 'voter' }]],
+] as const)
+  test(`${who} without a log does not lead when the part that it is sent names it as the only voter`, async (t) => {
+    const address = `127.0.0.1:${(await freePorts(1))[0]!}`
+    const disk = new TestDisk(1)
+    const opened = await openDataDirectory({ dir: '/memory', disk, autoRecovery: true, logCacheBytesMax: 0 })
+    await opened.metadata.save({ term: 2, votedFor })
+    await opened.close()
+    const options = { id, address, dir: '/memory', disk, membersSeen, seams: { segmentBytes }, onWarning: t.log }
+    const first = await Node.start(options)
+    t.teardown(() => first.close())
+    const leader = await FakeMember.start(3n, address)
+    t.teardown(() => leader.stop())
+    const configuration = { servers: [{ id, address, role: 'voter' }] } as const
+    const entries = [{ ...configurationEntry(1), configuration, byteLength: configurationBytes(configuration) }]
+    leader.send({ type: 'appendEntries', term: 2, prev: { index: 0, term: 0 }, commitIndex: 1, entries })
+    await until(() => first.status.lastPersisted > 0)
+    t.true(first.status.isCatchingUp)
+    await first.close()
+    const again = await Node.start(options)
+    t.teardown(() => again.close())
+    t.like(again.status, { state: 'follower', lastIndex: 1, isCatchingUp: true })
+  })
 
 test('a node stops and starts on a full disk, with everything that it acknowledged', async (t) => {
   const { all, client } = await cluster(t, 1)
