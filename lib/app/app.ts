@@ -218,6 +218,13 @@ export class App extends EventEmitter<AppEvents> {
         keepsIdentity: true,
         membersSeen: seen,
         onEmpty: (founds) => {
+          // The founder's id is only a guess then, and whoever has it must not be named for removal.
+          if (founds && known === undefined)
+            checkIsNobodys(
+              dir,
+              seen.filter(({ id }) => id !== 0n),
+              identity,
+            )
           checkWasNotAlone(dir, identity, seen)
           if (founds) checkHasNoCluster(dir, identity, seen)
           else checkWasNoVoter(dir, identity, seen)
@@ -238,7 +245,7 @@ export class App extends EventEmitter<AppEvents> {
       })
     let node = await start()
     try {
-      if (known === undefined) checkIsNobodys(dir, node, identity)
+      if (known === undefined) checkIsNobodys(dir, node.status.servers, identity)
       await files.removeTemporaryFiles(dir)
       // The only one who votes needs nobody's leave for a new address, and could not ask for it: it leads nobody under
       // an address that the others do not know.
@@ -533,9 +540,10 @@ export class App extends EventEmitter<AppEvents> {
 /** For a while: the cluster does not wait for those that take long. */
 const ownCalls = (ended: Promise<unknown>): Promise<void> => forAWhile(ended, ownCallsMs)
 
-/** The cluster has another address for this member, and nobody but it votes. */
+/** The cluster has another address for this member, and nobody but it votes. A part of a log may say so of any founder. */
 function mustRename(node: Node, { id, address }: files.Identity): boolean {
-  const { servers } = node.status
+  const { servers, isCatchingUp } = node.status
+  if (isCatchingUp) return false
   const self = servers.find((each) => each.id === id)
   const voters = servers.filter(({ role }) => role === 'voter')
   return self !== undefined && self.address !== address && voters.length === 1 && voters[0] === self

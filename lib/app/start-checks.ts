@@ -12,8 +12,7 @@ import * as files from './identity.js'
 import { askTwice, probeTimeoutMs } from './inquiry.js'
 
 /** Where no file tells its id, the one that we have made up must not take a member's directory over, as that of a C node. */
-export function checkIsNobodys(dir: string, node: Node, { id, address }: files.Identity): void {
-  const { servers } = node.status
+export function checkIsNobodys(dir: string, servers: readonly Server[], { id, address }: files.Identity): void {
   const owner = servers.find((each) => each.address === address)
   // Nobody but itself: it is new, or a founder whose first start was interrupted.
   if (owner?.id === id || servers.every((each) => each.id === id)) return

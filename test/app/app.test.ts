@@ -10,8 +10,10 @@ import type { AppOptions } from '../../lib/app/app-options.js'
 import { App, type MemberChange } from '../../lib/app/app.js'
 import { founderId, readMembers, writeIdentity, writeMembers } from '../../lib/app/identity.js'
 import type { Client } from '../../lib/client/client.js'
+import { catchUpFileName, encodeCatchUp } from '../../lib/codec/data-directory.js'
 import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
+import { crc32 } from '../../lib/storage/addon-storage.js'
 import { recover } from '../../lib/storage/offline.js'
 import { abortedCall, isKept } from '../support/garbage.js'
 import { temporaryDirectory } from '../support/temporary.js'
@@ -472,6 +474,25 @@ test('a voter that is elected under an address which the cluster does not have y
   await moved.ready({ timeoutMs: 30_000 })
   await others[0]!.db('t').exec('CREATE TABLE k (v)')
   t.is((await moved.cluster.members()).find(({ id }) => id === moved.id)?.address, address!)
+})
+
+test('a founder that has moved is not taken for the only voter while it fetches its log again', async (t) => {
+  const dir = temporaryDirectory(t)
+  const [before, address] = (await freeAddresses(2)) as [string, string]
+  await (await openApp(t, { dir, address: before })).close()
+  writeFileSync(path.join(dir, catchUpFileName), encodeCatchUp({ term: 1, index: 1000 }, crc32))
+  const app = await openApp(t, { dir, address })
+  t.like(app.node.status, { state: 'follower', isCatchingUp: true })
+})
+
+test('a spare without a log that has lost its info.yaml is not told to remove the founder', async (t) => {
+  const dir = temporaryDirectory(t)
+  const [other, address] = (await freeAddresses(2)) as [string, string]
+  await writeMembers(dir, [
+    { id: founderId, address: other, role: 'voter' },
+    { id: 7n, address, role: 'spare' },
+  ])
+  await t.throwsAsync(openApp(t, { dir, address }), { message: /is the directory of member 7, but has no info.yaml/ })
 })
 
 test('a directory that has lost its info.yaml is not taken for the founder’s, whatever the address', async (t) => {
