@@ -154,7 +154,7 @@ function judgeLed(survey: Survey, leader: Answer): Judgement {
   const lacking = [
     ...(missing.length > 0 ? [`missing: ${names(missing)}`] : []),
     ...(full.length > 0 ? [`with a full disk: ${names(serversOf(full))}`] : []),
-    ...(failed.length > 0 ? [`with a disk that has failed: ${names(serversOf(failed))}`] : []),
+    ...(failed.length > 0 ? [`taking no part: ${names(serversOf(failed))}`] : []),
     ...(still.length > 0 ? [`with a disk that stands still: ${names(serversOf(still))}`] : []),
     ...(deaf.length > 0 ? [`without a word from the leader: ${names(serversOf(deaf))}`] : []),
     ...(unheard.length > 0 ? [`not heard by the leader: ${names(serversOf(unheard))}`] : []),
@@ -177,7 +177,9 @@ function judgeLed(survey: Survey, leader: Answer): Judgement {
               `Start the missing ones, or look at why this machine does not reach them; one that does not come back is removed and replaced under a new id.`,
             ]
           : full.length + failed.length > 0
-            ? [`Make room on full disks; a node whose disk has failed is started again on a good one.`]
+            ? [
+                `Make room on full disks. Who takes no part has said why in its last message: keep its directory, and if its disk has failed, start it again on a good one.`,
+              ]
             : []),
         ...(still.length > 0
           ? [`Look at a disk that stands still (dmesg, iostat); when it goes on, so does its member.`]
@@ -235,7 +237,9 @@ function judgeLeaderless(survey: Survey): Judgement {
       'noMajority',
       `There is no leader because no majority is there: ${sayCount(survey)}, ${majority} are needed. ` +
         (missing.length > 0 ? `Missing: ${names(missing)}. ` : '') +
-        (failed.length > 0 ? `Taking no part because their disks have failed: ${names(serversOf(failed))}. ` : '') +
+        (failed.length > 0
+          ? `Taking no part, because their disks have failed or as their last messages say: ${names(serversOf(failed))}. `
+          : '') +
         (named.length > 0 ? `${named.join(', ')} is still named as the leader, but does not answer. ` : '') +
         `Start ${missing.length + failed.length === 1 ? 'it' : 'them'} on the directories that they had; nothing else is safe, and nothing is lost meanwhile. If they are gone for good: ` +
         `dqlite doctor DIR and dqlite last-entry on every surviving directory, then dqlite recover. But if they were replaced, ask the new ones first: ` +
@@ -312,6 +316,9 @@ function whyNobodyWins(here: readonly Voter[], missing: readonly Server[], major
   if (whole.length < majority)
     return (
       `${names(serversOf(lacking))} lost entries, and votes only for a member that has them. ` +
+      (whole.length === 0
+        ? 'What has been fetched so far may not name all members: start the others, if any are down. '
+        : '') +
       (missing.length > 0
         ? `Start ${names(missing)} on the directory that it had. ${noRecovery}`
         : `If no one is elected soon, nobody here can show that it has them, and nobody will: then stop all, and dqlite recover the best copy. ${lastCopyHint}.`)
@@ -340,7 +347,7 @@ function saying(server: Server, answers: readonly Answer[]): string {
   if (answer.problem !== undefined) return answer.problem
   if (!isFrom(server, answer)) return `this address leads to another node, with id ${answer.figures?.id}`
   if (answer.figures?.divergedAt !== undefined) return "takes no part: its data differ from its leader's"
-  if (answer.figures?.disk === 'failed') return 'takes no part: its disk has failed'
+  if (answer.figures?.disk === 'failed') return 'takes no part: its disk has failed, or as its last message says'
   if (onlyStandsStill(answer.figures)) {
     const seconds = Math.floor((answer.figures?.diskWaitMs ?? 0) / 1000)
     const what = seconds === 0 ? 'stalled' : `stored nothing for ${seconds} s`

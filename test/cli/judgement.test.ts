@@ -130,6 +130,12 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     'noLeader',
     /stop all, and dqlite recover the best copy(?!.*Do not recover)/,
   ],
+  [
+    'a founder that has fetched only the beginning of its log again',
+    withFigures(answers(serversOf('voter'), [undefined]), [{ isCatchingUp: true }]),
+    'noLeader',
+    /may not name all members: start the others, if any are down\..*dqlite recover/,
+  ],
   ['no majority, and the dead one is named', answers(three, ['-', '-', 1]), 'noMajority', /h1:1 is still named/],
   [
     'a majority without a leader',
@@ -251,7 +257,7 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     'no majority, because a disk has failed',
     withFigures(answers(three, [undefined, undefined, '-']), [{}, { disk: 'failed' }]),
     'noMajority',
-    /Missing: 3 \(h3:1\)\. Taking no part because their disks have failed: 2 \(h2:1\)/,
+    /Missing: 3 \(h3:1\)\. Taking no part, because their disks have failed or as their last messages say: 2 \(h2:1\)/,
   ],
   [
     'a leader without room',
