@@ -12,6 +12,7 @@ import {
   type Index,
   type ServerId,
   type Term,
+  configurationBytesMax,
 } from '../raft/types.js'
 import { ByteReader, ByteWriter, type Crc32, encodeKey, malformed, pad8 } from './bytes.js'
 import { decodeConfiguration, encodeConfiguration } from './log-entry.js'
@@ -372,8 +373,6 @@ export function readEntryHeader(view: DataView, offset: number): { term: Term; t
 // ---------------------------------------------------------------------------------------------- snapshot metadata
 
 const snapshotMetaHeaderBytes = 32
-/** No snapshot can be taken of a larger one. */
-export const configurationBytesMax = 1024 * 1024
 
 export interface SnapshotMeta {
   readonly configuration: Configuration

@@ -14,8 +14,6 @@ import {
   requestBytesMask,
   type Request,
 } from '../codec/client-protocol.js'
-import { configurationBytesMax } from '../codec/data-directory.js'
-import { configurationBytes } from '../codec/log-entry.js'
 import type { NodeMetrics } from '../codec/node-metrics.js'
 import type { Engine } from '../engine/database.js'
 import { DqliteError, errorKinds } from '../errors.js'
@@ -327,16 +325,10 @@ export class Handlers {
     return true
   }
 
-  /** Raft would commit what no log is read with again, and what no snapshot holds: every member would stop for good. */
+  /** Raft would commit what no log is read with again: every member would stop for good. */
   #add(client: Client, id: bigint, address: string): void {
     if (this.#refuseMembership(client)) return
     if (id === 0n) return client.failure(errorKinds.SQLITE_ERROR.wire, 'server ID is not valid')
-    const { servers } = this.#replicator.configuration()
-    if (configurationBytes({ servers: [...servers, { id, address, role: 'spare' }] }) > configurationBytesMax)
-      return client.failure(
-        errorKinds.SQLITE_ERROR.wire,
-        `the configuration would take more than ${configurationBytesMax} bytes`,
-      )
     this.#change(client, { type: 'add', id, address })
   }
 

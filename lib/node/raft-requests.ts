@@ -3,7 +3,7 @@
  * proof of it. Knows the codes and texts in which clients hear of the end; does not know when Raft answers.
  */
 import { DqliteError } from '../errors.js'
-import type { Outcome, RaftEvent, Refusal } from '../raft/types.js'
+import { configurationBytesMax, type Outcome, type RaftEvent, type Refusal } from '../raft/types.js'
 import type { Release } from './pipeline.js'
 import { notLeader } from './request-failures.js'
 
@@ -117,6 +117,8 @@ function refusalError(refusal: Refusal, event: RaftEvent): DqliteError {
       return new DqliteError('SQLITE_ERROR', 'server ID already in use')
     case 'duplicateAddress':
       return new DqliteError('SQLITE_ERROR', 'server address already in use')
+    case 'tooLarge':
+      return new DqliteError('SQLITE_ERROR', `the configuration would take more than ${configurationBytesMax} bytes`)
     case 'unknownId':
       if (event.type === 'change' && event.change.type === 'assign')
         return new DqliteError('SQLITE_ERROR', 'Resource not found')

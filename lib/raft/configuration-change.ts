@@ -3,6 +3,7 @@
  * caught up. That a change is in force as soon as it is in the log, and ends when it is committed, is leader.ts.
  */
 import {
+  configurationByteLength,
   findServer,
   isOnlyVoter,
   isVoter,
@@ -18,12 +19,21 @@ import { advanceCommit, appendEntry } from './leader.js'
 import { hasCommittedInTerm, type Leadership, type Promotion } from './leadership.js'
 import type { Progress } from './progress.js'
 import { finishRound } from './questions.js'
-import type { Configuration, ConfigurationChange, Refusal, Role, ServerId } from './types.js'
+import {
+  configurationBytesMax,
+  type Configuration,
+  type ConfigurationChange,
+  type Refusal,
+  type Role,
+  type ServerId,
+} from './types.js'
 
 /** raft-wire §6.7, dissertation §4.1: one server at a time. */
 export function change(core: Core, request: number, { ...wish }: ConfigurationChange): Refusal | undefined {
   const { leadership } = core
   if (leadership === undefined || leadership.transfer !== undefined) return 'notLeader'
+  // First: who is told to wait keeps its address in memory.
+  if (wish.type === 'add' && isTooLarge(core.configuration, wish.id, wish.address)) return 'tooLarge'
   const { promotion } = leadership
   // Whoever removes the server that is to catch up does not want to wait for it: its address may be wrong.
   const isGivenUp =
@@ -48,6 +58,11 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
   else appendConfiguration(core, leadership, request, next)
   return undefined
 }
+
+/** It would be committed, and stop every member at its next snapshot. */
+const isTooLarge = (configuration: Configuration, id: ServerId, address: string): boolean =>
+  address.length > configurationBytesMax ||
+  configurationByteLength(withServer(configuration, id, address)) > configurationBytesMax
 
 function whyImpossible(configuration: Configuration, wish: ConfigurationChange): Refusal | undefined {
   const server = findServer(configuration, wish.id)

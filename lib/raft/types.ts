@@ -13,6 +13,8 @@ export const termsPerEpoch = 1_000_000
 export const epochOf = (term: Term): number => Math.floor(term / termsPerEpoch)
 /** Far above what a log reaches, and far below the indexes that stand for questions. No snapshot that says more is taken. */
 export const indexMax: Index = 2 ** 51
+/** Encoded. No snapshot can be taken of a larger one, and no member is added beyond it. */
+export const configurationBytesMax = 1024 * 1024
 /** 32 bits, never 0, drawn by a founder of ours (decision 36). Raft itself knows none. */
 export type ClusterId = number
 /** 64 bits: ids are random in the dqlite world and do not fit a number. 0n is never a server. */
@@ -196,6 +198,7 @@ export type Refusal =
   | 'changeInProgress'
   | 'duplicateId'
   | 'duplicateAddress'
+  | 'tooLarge'
   | 'unknownId'
   | 'badRole'
   | 'badTarget'

@@ -77,6 +77,13 @@ test('changes that make no sense are refused and change nothing (raft-wire §6.7
   t.is(ask(server(), { type: 'remove', id: 2n }), 'notLeader')
 })
 
+test('the size of the configuration is judged as it is when the change is made, and what is too large does not wait', (t) => {
+  const raft = server({ configuration: members('1') })
+  const add = (id: bigint) => ask(raft, { type: 'add', id, address: String(id).repeat(600_000) })
+  t.is(add(2n), undefined)
+  t.is(add(3n), 'tooLarge')
+})
+
 test('the last voter can neither be removed nor demoted: nobody could commit any more', (t) => {
   const raft = server({ configuration: members('1', '2s') })
   t.is(ask(raft, { type: 'remove', id: 1n }), 'badTarget')
