@@ -49,6 +49,8 @@ export interface InboundOptions extends ReceivingOptions {
   /** Asked before each chunk, and when the peer has said its cluster. False: the connection ends. */
   readonly isAdmitted: (cluster: ClusterId | undefined) => boolean
   readonly onBytes: () => void
+  /** More has come of a message that `isAmidLarge`. */
+  readonly onLarge: () => void
 }
 
 /** Messages of one peer. While a snapshot's content is read, the socket gives only what its reader asks for. */
@@ -63,6 +65,8 @@ export class Inbound {
   /** Of that message: when it began, or was last told of. */
   #toldAtMs = 0
   #receivedBytes = 0
+  /** `#receivedBytes` when the last message was complete. */
+  #wholeAtBytes = 0
 
   constructor(peer: PeerConnection, options: InboundOptions) {
     const { id, address } = peer
@@ -95,6 +99,11 @@ export class Inbound {
     return this.#peer.socket.destroyed
   }
 
+  /** A message has begun of which much is in memory. */
+  get isAmidLarge(): boolean {
+    return this.#timer !== undefined && !this.isDestroyed && this.#receivedBytes - this.#wholeAtBytes > progressBytes
+  }
+
   get isOfC(): boolean {
     return this.#stream.isOfC
   }
@@ -121,6 +130,7 @@ export class Inbound {
       if (cluster !== before && !this.#options.isAdmitted(cluster)) return this.destroy()
       if (received === undefined) return this.#awaitRest()
       if (this.#timer !== undefined) this.#stopTimer()
+      this.#wholeAtBytes = this.#receivedBytes
       const { message } = received
       if (message.type !== 'installSnapshot') {
         this.#options.onMessage(id, address, message, cluster)
@@ -147,6 +157,7 @@ export class Inbound {
       this.#toldAtMs = performance.now()
       this.#limitTime()
     } else if (term !== undefined) this.#tellArriving(term)
+    if (this.isAmidLarge) this.#options.onLarge()
   }
 
   #tellArriving(term: Term): void {

@@ -17,8 +17,8 @@ import { Outbound, type SendingOptions } from './outbound.js'
 export interface TransportOptions extends SendingOptions, ReceivingOptions {
   /** Why whoever said CONNECT is not listened to; undefined: it is. Asked again whenever bytes come. Default: everybody is. */
   readonly whyNotPeer?: (peer: PeerConnection, cluster?: ClusterId) => string | undefined
-  /** How many servers the configuration has. Default: none. */
-  readonly members?: () => number
+  /** The servers of the configuration. Default: none. */
+  readonly members?: () => readonly { readonly id: ServerId }[]
   /** Something to this peer was lost. Never called from within `send`; once for all that was lost in a turn. */
   readonly onUnreachable: (to: ServerId) => void
   /** A connection to this peer has ended, and at its address nobody listens any more. */
@@ -29,6 +29,11 @@ export interface TransportOptions extends SendingOptions, ReceivingOptions {
 
 /** Peers at once in each direction, besides the members; beyond, the one that has been idle for longest loses its connection. */
 const peersMax = 256
+/**
+ * Of those, in the middle of a large message, which may take hundreds of megabytes; beyond, the one that began first loses its
+ * connection. A leader whom this member does not know yet sends such, and for a moment the one before it.
+ */
+const largeStrangersMax = 2
 
 export class Transport {
   readonly #options: TransportOptions
@@ -39,6 +44,8 @@ export class Transport {
   /** Everything that `close` waits for. */
   readonly #running = new Set<Promise<unknown>>()
   readonly #unreachable = new Set<ServerId>()
+  /** Those who are no members, and were last seen amid a large message; the first that began comes first. */
+  readonly #largeStrangers = new Set<ServerId>()
   readonly #warnedAtMs = new Map<ServerId, number>()
   #closing: Promise<void> | undefined
 
@@ -51,7 +58,7 @@ export class Transport {
 
   /** With fewer than there are members, each round of a leader would end the connections that it has just begun. */
   get #streamsMax(): number {
-    return peersMax + (this.#options.members?.() ?? 0)
+    return peersMax + (this.#options.members?.().length ?? 0)
   }
 
   #warn(id: ServerId, text: string): void {
@@ -198,6 +205,7 @@ export class Transport {
       ...this.#options,
       onWarning: (text) => this.#warn(id, text),
       isAdmitted: (cluster) => this.#admits(peer, cluster),
+      onLarge: () => this.#noteLarge(id),
       onBytes: () => {
         if (this.#inbound.get(id) !== inbound) return
         this.#outbound.get(id)?.heard()
@@ -220,6 +228,20 @@ export class Transport {
     this.#inbound.delete(id)
     if (this.#inbound.size >= this.#streamsMax) evictOldest(this.#inbound)
     this.#inbound.set(id, inbound)
+  }
+
+  #noteLarge(id: ServerId): void {
+    const large = this.#largeStrangers
+    if (large.has(id) || this.#options.members?.().some((member) => member.id === id) === true) return
+    for (const each of large) if (this.#inbound.get(each)?.isAmidLarge !== true) large.delete(each)
+    const [first] = large.add(id)
+    if (large.size <= largeStrangersMax) return
+    large.delete(first!)
+    this.#inbound.get(first!)!.destroy()
+    this.#warn(
+      first!,
+      `the connection from server ${first!.toString()} was closed: too many who are no members send large messages at once`,
+    )
   }
 
   /** A member that has moved displaces its old connection once. Two with one id do so to each other, and neither gets far. */

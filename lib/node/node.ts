@@ -252,7 +252,7 @@ export class Node {
         dial: credentials === undefined ? dialPlain : tlsDial(dialPlain, credentials),
         cluster: directory.cluster,
         whyNotPeer: (peer, cluster) => whyNotCertified?.(peer) ?? allegiance.whyNot(cluster) ?? fence.whyNot(peer.id),
-        members: () => driver.configuration().servers.length,
+        members: () => driver.configuration().servers,
         messageTimeoutMs: limits.requestTimeoutMs,
         connectTimeoutMs: limits.connectTimeoutMs,
         reconnectMs: limits.reconnectMs,

@@ -890,6 +890,24 @@ test('a message that has begun and does not go on ends its connection, silence b
   await one.close()
 })
 
+test('of those who are no members two may be in the middle of a large message; members are not counted', async (t) => {
+  const one = await member(1n, { members: () => [{ id: 2n }] })
+  t.teardown(() => one.close())
+  const begin = (id: bigint): net.Socket => {
+    const socket = new net.Socket()
+    const rest = Buffer.concat(encodeMessage({ type: 'requestVoteResult', term: 1, granted: true, preVote: false }, id))
+    one.transport.accept({ id, address: '127.0.0.1:2', socket, rest })
+    socket.emit('data', Buffer.concat(encodeMessage(append(1, 1, MiB), id)).subarray(0, -8))
+    return socket
+  }
+  const sockets = [2n, 3n, 4n, 5n].map(begin)
+  t.deepEqual(
+    sockets.map(({ destroyed }) => destroyed),
+    [false, true, false, false],
+  )
+  t.regex(one.warnings.join(), /^the connection from server 3 was closed: .*no members/)
+})
+
 test('who is not the peer that it says it is does not get in, and is reported', async (t) => {
   const one = await member(1n, { whyNotPeer: ({ id }) => (id === 2n ? 'it is somebody else' : undefined) })
   const other = await connectTo(one.address)
@@ -933,7 +951,7 @@ test('among too many peers the one that is silent for longest loses its connecti
 
 test('a round to hundreds of members reaches the first of them', async (t) => {
   const absent = Array.from({ length: 300 }, (_, i) => ({ id: BigInt(3 + i), address: nobodyThere() }))
-  const [one, two] = [await member(1n, { members: () => 2 + absent.length }), await member(2n)]
+  const [one, two] = [await member(1n, { members: () => [{ id: 1n }, { id: 2n }, ...absent] }), await member(2n)]
   t.teardown(() => Promise.all([one.close(), two.close()]))
   one.transport.send([two, ...absent].map((peer) => to(peer, vote(1))))
   await until(() => two.received.length > 0, 'the message')
