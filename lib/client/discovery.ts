@@ -90,6 +90,8 @@ const probesMax = 10
 const searchesMax = 64
 /** Members that are remembered beside the addresses the caller gave. */
 const membersMax = 1000
+/** Servers, which may name ever new ones, of which a search keeps connection and answer; others are dialled again, and not told of. */
+const keptMax = 100
 const backoff = { firstMs: 50, maxMs: 500 }
 /** Why questions end to which nobody waits for the answer. One for all, as nobody looks at it: an error costs its stack. */
 const unwanted = new AbortReason('ABORTED', 'the answer is not needed any more')
@@ -588,6 +590,10 @@ class Search {
     }
   }
 
+  #note(address: string, finding: string): void {
+    if (this.#findings.size < keptMax || this.#findings.has(address)) this.#findings.set(address, finding)
+  }
+
   /** Gives the other server that this one names. Never throws: what went wrong is a finding. */
   async #ask(address: string): Promise<string | undefined> {
     const { signal } = this.#controller
@@ -604,15 +610,15 @@ class Search {
         this.#end()
         return undefined
       }
-      if (signal.aborted || this.#known.has(address)) session.close()
+      if (signal.aborted || this.#known.has(address) || this.#known.size >= keptMax) session.close()
       else this.#known.set(address, session)
-      this.#findings.set(address, leader === undefined ? 'knows no leader' : `says ${leader} leads`)
+      this.#note(address, leader === undefined ? 'knows no leader' : `says ${leader} leads`)
       return leader === address ? undefined : leader
     } catch (error) {
       if (signal.aborted) return undefined
-      this.#findings.set(address, findingOf(error, this.#options.probeTimeoutMs))
+      this.#note(address, findingOf(error, this.#options.probeTimeoutMs))
       const isRefused = error instanceof DqliteError && error.outcome === 'none' && !error.retryable
-      if (isRefused) this.#refusals.add(address)
+      if (isRefused && this.#options.addresses().includes(address)) this.#refusals.add(address)
       else this.#refusals.delete(address)
       return undefined
     } finally {

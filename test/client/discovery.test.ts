@@ -238,6 +238,26 @@ test('a load balancer that has led to a spare, which knows nobody, is dialled ag
   t.is((await client.leader()).address, leader.address)
 })
 
+test('servers that name ever new leaders cost a bounded number of connections', async (t) => {
+  let hints = 0
+  const server = await fakeServer(t, () => void (server.leader = `hint-${++hints}`))
+  const sockets: net.Socket[] = []
+  const toServer: NonNullable<ClientOptions['dial']> = async (_address, options) => {
+    const socket = await dial(server.address, options)
+    sockets.push(socket)
+    return socket
+  }
+  const addresses = Array.from({ length: 50 }, (_, i) => `host-${i}`)
+  const givenUp = new AbortController()
+  const client = clientOf(t, addresses, { dial: toServer, timeoutMs: 600_000 })
+  const failed = failure(t, client.query('SELECT 1', [], { signal: givenUp.signal }))
+  await until(() => sockets.length > 250)
+  const open = sockets.filter((socket) => socket.writable).length
+  givenUp.abort()
+  await failed
+  t.true(open <= 100 + 10, `${open} are open`)
+})
+
 test('at most ten servers are asked at once', async (t) => {
   let dialling = 0
   let most = 0
