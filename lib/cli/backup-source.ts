@@ -9,7 +9,7 @@ const againMs = 100
 
 export type Standing = Pick<
   NodeMetrics,
-  'state' | 'leader' | 'disk' | 'term' | 'lastTerm' | 'lastIndex' | 'lastApplied' | 'isCatchingUp' | 'conflictIndex'
+  'state' | 'leader' | 'disk' | 'lastIndex' | 'lastApplied' | 'isCatchingUp' | 'conflictIndex'
 >
 
 /** The end of a sentence about it, if that is still so after `patienceMs`. `ask` gives undefined for C dqlite, which does not say. */
@@ -28,13 +28,13 @@ export async function whyOutdated(
 }
 
 function judge(standing: Standing, storedIndex: number): string | undefined {
-  const { state, leader, disk, term, lastTerm, lastApplied, isCatchingUp, conflictIndex } = standing
+  const { state, leader, disk, lastApplied, isCatchingUp, conflictIndex } = standing
   if (leader === undefined) return 'hears no leader (it is a spare, removed or cut off, or nobody leads)'
   if (state === 'leader') return undefined // its dump waits until it is current
   if (disk !== 'good' && disk !== 'slow') return `has a ${disk} disk`
-  if (isCatchingUp) return 'has lost entries, and not fetched them all again'
-  // With an entry of this term it follows this leader: the contradiction was somebody else's.
-  if (conflictIndex !== undefined && lastTerm < term)
-    return `takes nothing from its leader, which contradicts its entry ${conflictIndex}`
+  if (isCatchingUp)
+    return 'has lost entries, and cannot tell that it has them all again (if it stays so: dqlite cluster transfer)'
+  // Whichever leader that was: one that is put back to an old copy may begin the same term again.
+  if (conflictIndex !== undefined) return `has a committed entry, ${conflictIndex}, that a leader has contradicted`
   return lastApplied < storedIndex ? `has applied only ${lastApplied} of its ${storedIndex} entries` : undefined
 }

@@ -66,7 +66,7 @@ test('a member that has become a spare gives its old copy with a warning, and no
 
 test('a source is waited for until it has applied what it had at first; a full or stuck follower is outdated', async (t) => {
   const leader = { id: '1', address: 'a:1' }
-  const log = { term: 3, lastTerm: 3, lastIndex: 9, lastApplied: 9, isCatchingUp: false }
+  const log = { lastIndex: 9, lastApplied: 9, isCatchingUp: false }
   const well: Standing = { state: 'follower', leader, disk: 'good', ...log }
   const why = (patienceMs: number, ...answers: Partial<Standing>[]) =>
     whyOutdated(async () => ({ ...well, ...(answers.shift() ?? t.fail('asked once more')) }), patienceMs)
@@ -74,9 +74,8 @@ test('a source is waited for until it has applied what it had at first; a full o
   t.is(await why(0, { lastApplied: 3 }), 'has applied only 3 of its 9 entries')
   t.is(await why(0, { disk: 'full' }), 'has a full disk')
   t.is(await why(0, { disk: 'full', state: 'leader' }), undefined)
-  t.is(await why(0, { isCatchingUp: true }), 'has lost entries, and not fetched them all again')
-  t.is(await why(0, { conflictIndex: 5, lastTerm: 2 }), 'takes nothing from its leader, which contradicts its entry 5')
-  t.is(await why(0, { conflictIndex: 5 }), undefined, 'somebody else has contradicted it')
+  t.regex((await why(0, { isCatchingUp: true }))!, /^has lost entries/)
+  t.regex((await why(0, { conflictIndex: 5 }))!, /entry, 5, that a leader has contradicted/)
   t.is(await whyOutdated(async () => undefined, 0), undefined)
 })
 
