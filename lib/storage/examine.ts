@@ -411,7 +411,7 @@ class Examiner {
       if (name === reserveFileName) continue
       if (parseFileName(name)?.kind === 'temporary')
         this.#odd(`${name} is a temporary file of an interrupted write, which a start deletes`)
-      else if (name.startsWith(corruptPrefix)) this.#odd(`${name} was set aside by an earlier start, and is never read`)
+      else if (name.startsWith(corruptPrefix)) this.#odd(`${name} was set aside, and is never read`)
       else if (name === 'database')
         this.#odd(`${name} is left from disk mode (dqlite 1.12 to 1.18.2): nothing in it counts`)
       else if (parseFileName(name) === undefined && /^(metadata\d|open-|snapshot-|\d+-\d+)/.test(name))

@@ -100,6 +100,8 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
   if (forgotten === undefined) await refuseRenamed(reading, names, log.next)
   else refuseHalfSetAside(names, log, forgotten)
   checkMetadata(reading, found, log)
+  // Its old marks go before the file of a recovery, without which they would tell of a repair.
+  const divergedAt = findDivergence(names, log, repair)
   let leftOut = idsAmong(names, 'leftOut')
   if (names.includes(recoveringFileName)) {
     // A log that is being fetched again may name the members from before an earlier recovery.
@@ -116,7 +118,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
     quarantined: quarantinedAmong(names),
     clusters: clustersAmong(names),
     leftOut,
-    divergedAt: findDivergence(names, log, repair),
+    divergedAt,
     repair: () => repair.run(),
   }
 }

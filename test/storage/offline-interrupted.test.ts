@@ -2,12 +2,13 @@
 import { hash } from 'node:crypto'
 import path from 'node:path'
 import test from 'ava'
-import { divergedName, encodeMetadata } from '../../lib/codec/data-directory.js'
+import { catchUpFileName, divergedName, encodeCatchUp, encodeMetadata } from '../../lib/codec/data-directory.js'
 import { configurationBytes } from '../../lib/codec/log-entry.js'
 import { DqliteError } from '../../lib/errors.js'
 import { epochOf, type Server } from '../../lib/raft/types.js'
 import { CrashModel, type DiskState } from '../../lib/simulator/crash-model.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
+import { crc32 } from '../../lib/storage/addon-storage.js'
 import { diagnoseDirectory, repairDirectory } from '../../lib/storage/diagnosis.js'
 import { recover } from '../../lib/storage/offline.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
@@ -183,6 +184,15 @@ for (const [where, index, from] of [
       t.like(await diagnoseDirectory(dir, { disk }), { verdict: 'healthy' }, files)
     }
   })
+
+test('that of one that was fetching its log, interrupted twice, is not taken for a repair', async (t) => {
+  const tool = (disk: FaultyDisk) => recover(dir, servers.slice(0, 2), { disk, isForced: true })
+  const disk = await diverged(9)
+  disk.poke(path.join(dir, catchUpFileName), encodeCatchUp({ term: 3, index: Infinity }, crc32))
+  disk.fault = ({ kind, path: file }) => (kind === 'unlink' && file.includes('diverged') ? 'EIO' : undefined)
+  await t.throwsAsync(tool(disk), { code: 'DISK_FAILED' })
+  for await (const again of interrupted(disk, tool)) await t.notThrowsAsync(tool(again), again.paths().join(' '))
+})
 
 test('the mark of an entry that is gone, or in a snapshot, keeps nobody from starting, and goes', async (t) => {
   for (const index of [100, 113]) {
