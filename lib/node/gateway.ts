@@ -73,9 +73,14 @@ export interface GatewaysOptions {
   readonly onPeer?: (peer: HandedOverPeer) => void
   /** False: JavaScript serves every request that gets here, so that both ways can be tried with the same requests. */
   readonly asksAddon?: boolean | undefined
+  /** In place of `hoardingMsDefault`, for a test. */
+  readonly hoardingMs?: number
   /** Default: as the system tells. */
   readonly silenceMs?: (socket: ServerWire) => number | undefined
 }
+
+/** Who has taken no rows for so long does not count as a reader at `incomingBytesMax`. */
+const hoardingMsDefault = 1000
 
 /** All client connections of a node, those from its own process too. */
 export class Gateways {
@@ -87,6 +92,7 @@ export class Gateways {
   readonly #timer: NodeJS.Timeout
   #isClosed = false
   readonly #limitWarning = new Seldom()
+  readonly #roomWarning = new Seldom()
 
   constructor(options: GatewaysOptions) {
     this.#options = options
@@ -124,9 +130,15 @@ export class Gateways {
 
   /** At the cost of those who keep a large request and do not take its rows, the longest first: that has no other end. */
   #makeRoom(): boolean {
-    const hasRoom = (): boolean => this.#incoming.bytes <= this.#options.limits.incomingBytesMax
-    const hoarding = [...this.#gateways].filter(({ hoardsSinceMs }) => hoardsSinceMs !== undefined)
+    const { limits, hoardingMs = hoardingMsDefault } = this.#options
+    const hasRoom = (): boolean => this.#incoming.bytes <= limits.incomingBytesMax
+    const beforeMs = performance.now() - hoardingMs
+    const hoarding = [...this.#gateways].filter(({ hoardsSinceMs = Infinity }) => hoardsSinceMs <= beforeMs)
     for (const gateway of hoarding.sort((a, b) => a.hoardsSinceMs! - b.hoardsSinceMs!)) if (!hasRoom()) gateway.drop()
+    if (this.#roomWarning.isDue(performance.now()))
+      this.#options.onWarning?.(
+        `a client was disconnected: requests under way take more than ${limits.incomingBytesMax} bytes; send fewer or smaller ones, or raise incomingBytesMax`,
+      )
     return hasRoom()
   }
 
@@ -168,6 +180,12 @@ const progressBytes = 64 * 1024
 
 /** Of the statements of a slow request; the rest is left out. */
 const shownBytesMax = 64 * 1024
+
+/** What V8 keeps of each statement of a batch that is decoded, about: five times as much as the shortest takes on the wire. */
+const statementBytes = 160
+
+const bytesOf = (request: Request, { body }: RawMessage): number =>
+  body.length + (request.type === 'batch' ? request.statements.length * statementBytes : 0)
 
 /** The SQL of a request; `undefined`: it has none. */
 function textsOf(request: Request, handle: DatabaseHandle | undefined): readonly Uint8Array[] | undefined {
@@ -342,7 +360,7 @@ class Gateway implements Client {
       }
       if (this.#timer !== undefined) this.#stopTimer()
       this.#isBusy = true
-      if (next.request !== undefined) this.#countRunning(next.message.body.length)
+      if (next.request !== undefined) this.#countRunning(bytesOf(next.request, next.message))
       this.#serve(next)
       if (this.#outBytes >= gatheredBytesMax) this.#flush()
       if (!this.#isBusy && this.#bufferedBytes > 0 && this.#line.isShareOver) {

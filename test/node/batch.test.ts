@@ -19,6 +19,22 @@ async function start(t: ExecutionContext): Promise<{ server: TestServer; client:
   return { server, client, other }
 }
 
+test('what its decoded statements take counts towards incomingBytesMax, and is free again afterwards', async (t) => {
+  const server = await startServer({ incomingBytesMax: 1024 * 1024 })
+  t.teardown(() => server.close())
+  const open = () => WireClient.open(server)
+  const [holder, client, other] = [await open(), await open(), await open()]
+  const value = 'x'.repeat(500 * 1024)
+  await holder.exec('BEGIN IMMEDIATE')
+  client.request(batch(...Array.from({ length: 5000 }, () => 'SELECT 1')))
+  await until(() => server.executor.writersQueued === 1)
+  other.requestQuery('SELECT length(?)', value)
+  t.is(await other.raw(), undefined)
+  await client.end()
+  await until(() => server.executor.writersQueued === 0)
+  t.is(await holder.value('SELECT length(?)', value), value.length)
+})
+
 test('INTERRUPT while it waits for its turn: nothing of it happens', async (t) => {
   const { server, client, other } = await start(t)
   for (const texts of [

@@ -1155,15 +1155,16 @@ test('a large request counts towards that limit until it is answered', async (t)
   t.is(await holder.value('SELECT length(?)', value), value.length)
 })
 
+const endlessRows = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT zeroblob(1000) FROM n WHERE ?'
+
 test('at that limit a large query whose rows are not read makes room, and no more of them than it takes', async (t) => {
-  const server = await startServer({ incomingBytesMax: 1024 * 1024 })
+  const server = await startServer({ incomingBytesMax: 1024 * 1024 }, {}, { hoardingMs: 0 })
   t.teardown(() => server.close())
-  const endless = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT zeroblob(1000) FROM n WHERE ?'
   const stuck = async (bytes: number) => {
     const client = await WireClient.open(server)
     t.teardown(() => client.socket.destroy())
     client.socket.pause()
-    client.requestQuery(endless, '1'.padEnd(bytes))
+    client.requestQuery(endlessRows, '1'.padEnd(bytes))
     const end = server.ends.get(client.socket.localPort!)!
     await until(() => end.writableNeedDrain)
     return end
@@ -1174,6 +1175,21 @@ test('at that limit a large query whose rows are not read makes room, and no mor
   const [isSmallClosed, ...areLargeClosed] = ends.map((end) => end.destroyed)
   t.false(isSmallClosed)
   t.deepEqual(areLargeClosed.sort(), [false, true])
+  t.regex(server.warnings.join(), /^a client was disconnected: .*incomingBytesMax/)
+})
+
+test('one whose client has just taken rows does not', async (t) => {
+  const server = await startServer({ incomingBytesMax: 1024 * 1024 }, {}, { hoardingMs: Infinity })
+  t.teardown(() => server.close())
+  const [reader, sender] = [await WireClient.open(server), await WireClient.open(server)]
+  t.teardown(() => reader.socket.destroy())
+  reader.socket.pause()
+  reader.requestQuery(endlessRows, '1'.padEnd(700 * 1024))
+  const end = server.ends.get(reader.socket.localPort!)!
+  await until(() => end.writableNeedDrain)
+  sender.requestQuery('SELECT length(?)', 'x'.repeat(500 * 1024))
+  t.is(await sender.raw(), undefined)
+  t.false(end.destroyed)
 })
 
 test('how long the other machine is silent is known of TCP, and of nothing else', async (t) => {

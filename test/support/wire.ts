@@ -44,7 +44,7 @@ export interface TestServer {
   close(): Promise<void>
 }
 
-export interface ServerSeams extends Pick<GatewaysOptions, 'silenceMs' | 'asksAddon' | 'breaks'> {
+export interface ServerSeams extends Pick<GatewaysOptions, 'silenceMs' | 'hoardingMs' | 'asksAddon' | 'breaks'> {
   readonly wireOf?: ((socket: Socket) => ServerWire) | undefined
 }
 
