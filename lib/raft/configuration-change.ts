@@ -60,9 +60,9 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
 }
 
 /** It would be committed, and stop every member at its next snapshot. */
-const isTooLarge = (configuration: Configuration, id: ServerId, address: string): boolean =>
+const isTooLarge = ({ servers }: Configuration, id: ServerId, address: string): boolean =>
   address.length > configurationBytesMax ||
-  configurationByteLength(withServer(configuration, id, address)) > configurationBytesMax
+  configurationByteLength({ servers: [...servers, { id, address, role: 'spare' }] }) > configurationBytesMax
 
 function whyImpossible(configuration: Configuration, wish: ConfigurationChange): Refusal | undefined {
   const server = findServer(configuration, wish.id)
