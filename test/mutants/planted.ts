@@ -330,8 +330,8 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'tells a watcher of a change before it is committed',
     file: 'node/handlers.ts',
-    replace: 'this.#replicator.hold(tip, (error)',
-    by: 'this.#replicator.hold(0, (error)',
+    replace: 'this.#replicator.hold(tip, later(',
+    by: 'this.#replicator.hold(0, later(',
     tool: 'sim',
     notices: /the watcher has not heard/,
   },
