@@ -9,11 +9,6 @@ import type { ReceivedSnapshot } from '../storage/snapshot-store.js'
 
 export interface PersisterOptions {
   readonly directory: OpenedDirectory
-  /**
-   * A loss of entries of which the directory says nothing yet. It is noted before anything else is stored, and no sooner: files that
-   * are brought back until then count as before, and an only voter would wait for a leader for ever.
-   */
-  readonly unnotedLoss: EntryId | undefined
   readonly takeReceived: (snapshot: SnapshotDescription) => ReceivedSnapshot
   readonly install: (received: ReceivedSnapshot) => Promise<void>
   readonly send: (messages: readonly Envelope[]) => void
@@ -35,7 +30,6 @@ export class Persister {
 
   constructor(options: PersisterOptions) {
     this.#options = options
-    this.#unnotedLoss = options.unnotedLoss
   }
 
   /** Everything that was asked for is done, but for entries: those are with the log, whose `close` waits. */
@@ -51,6 +45,14 @@ export class Persister {
   /** Behind what was asked for. `work` must not reject. */
   after(work: () => Promise<void>): void {
     this.#tail = this.#tail.then(work)
+  }
+
+  /**
+   * Of entries, of which the directory says nothing yet. It is written before anything else is, and no sooner: files that are
+   * brought back until then count as before, and an only voter would wait for a leader for ever.
+   */
+  noteLoss(bound: EntryId): void {
+    this.#unnotedLoss = bound
   }
 
   persist({ vote, snapshot, truncateAfter, entries, messagesAfterPersist }: Ready): void {

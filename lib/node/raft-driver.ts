@@ -17,6 +17,7 @@ import type {
   Configuration,
   ConfigurationChange,
   Entry,
+  EntryId,
   Envelope,
   Index,
   InstallSnapshot,
@@ -209,7 +210,6 @@ export class RaftDriver implements Replicator {
     })
     this.#persister = new Persister({
       directory: options.directory,
-      unnotedLoss: options.directory.restored.forgotten === undefined ? restored.forgotten : undefined,
       takeReceived: (snapshot) => this.#snapshots.takeReceived(snapshot),
       install: (received) => this.#install(received),
       send: (messages) => this.#send(messages),
@@ -219,6 +219,8 @@ export class RaftDriver implements Replicator {
       onAppendFailed: (entries, error) => this.#onAppendFailed(entries, error),
       onFailure: (error) => this.#fail(error),
     })
+    if (restored.forgotten !== undefined && options.directory.restored.forgotten === undefined)
+      this.#persister.noteLoss(restored.forgotten)
     this.#replay = new Replay({
       committedFrom: (first) => (isRunning() ? this.#raft.committedFrom(first) : []),
       readLog: (first, last) => options.directory.log.read(first, last, limits.committedBytesMax),
@@ -646,6 +648,15 @@ export class RaftDriver implements Replicator {
   }
 
   /** The core needs the bound no longer. Should the disk keep it all the same, the next start finds it met. */
+  #forget(bound: EntryId): void {
+    this.#isForgetful = true
+    this.#persister.noteLoss(bound)
+    this.#options.onWarning(
+      'this member is sent entries that it has committed as the only voter: its log is lost, or its id was used before. ' +
+        `Until it has an entry of term ${bound.term} it does not campaign`,
+    )
+  }
+
   #remember(): void {
     this.#isForgetful = false
     this.#options.onWarning(`all that was lost has come back (up to entry ${this.#raft.lastPersisted})`)
@@ -689,6 +700,7 @@ export class RaftDriver implements Replicator {
   }
 
   #handle(ready: Ready): void {
+    if (!this.#isForgetful && this.#raft.forgotten !== undefined) this.#forget(this.#raft.forgotten)
     // Beside the disk write: a follower's copy counts even if ours is late (dissertation §10.2.1).
     this.#send(this.#persister.isSavingVote ? ready.messages.filter(leadsToNoVote) : ready.messages)
     // What a failed disk was to hold is promised to nobody.

@@ -5,13 +5,14 @@
 import assert from 'node:assert/strict'
 import { compactedTermMax, isSameEntry, lastUnambiguous } from './ambiguity.js'
 import { campaign, isOwnLogPersisted } from './candidate.js'
-import { isVoter, voterCount } from './configuration.js'
+import { isOnlyVoter, isVoter, voterCount } from './configuration.js'
 import { endLeadership } from './leader.js'
 import { questionBase } from './questions.js'
 import type { Core, Peer } from './core.js'
 import type {
   AppendEntries,
   AppendEntriesResult,
+  Configuration,
   Entry,
   EntryId,
   Index,
@@ -105,7 +106,12 @@ export function handleAppendEntries(core: Core, from: Peer, message: AppendEntri
   }
   if (position < entries.length) {
     if (!core.hasRoomForEntries) return
-    for (; position < entries.length; position++) core.append(entries[position]!)
+    for (; position < entries.length; position++) {
+      const entry = entries[position]!
+      if (entry.type === 'configuration' && entry.index <= message.commitIndex)
+        noticeLoss(core, entry.configuration, message.commitIndex)
+      core.append(entry)
+    }
   }
   core.verifiedIndex = Math.max(core.verifiedIndex, covered)
 
@@ -117,6 +123,14 @@ export function handleAppendEntries(core: Core, from: Peer, message: AppendEntri
   // A heartbeat is answered at once, whatever the disk does: the leader is to know that we are alive.
   if (entries.length === 0) acceptAppend(core, from, Math.min(covered, core.lastPersisted))
   else acceptOncePersisted(core, from, covered)
+}
+
+/**
+ * Of a configuration that is committed, and that we lack. If we are its only voter we had it: our log is lost, or our id was
+ * somebody else's. With only that part of the log we would lead at once, a second cluster (decision 14).
+ */
+function noticeLoss(core: Core, configuration: Configuration, commitIndex: Index): void {
+  if (isOnlyVoter(configuration, core.id)) core.forgotten ??= { term: core.term, index: commitIndex }
 }
 
 function holds(core: Core, entry: Entry): boolean {
@@ -269,6 +283,7 @@ export function handleInstallSnapshot(core: Core, from: Peer, message: InstallSn
     acceptOncePersisted(core, from, last.index)
     return
   }
+  noticeLoss(core, snapshot.configuration, last.index)
   core.installing = { snapshot, isHandedOut: false }
 }
 

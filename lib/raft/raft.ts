@@ -382,7 +382,10 @@ export class Raft {
   get leaseUntil(): number {
     return this.#core.leadership?.leaseUntil ?? -Infinity
   }
-  /** What this server has lost and not got back: until then it does not campaign, and votes only for who has it. */
+  /**
+   * What this server has lost and not got back: until then it does not campaign, and votes only for who has it. A loss that a
+   * leader's message has shown must be stored before the next Ready.
+   */
   get forgotten(): EntryId | undefined {
     return this.#core.forgotten
   }

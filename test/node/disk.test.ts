@@ -193,10 +193,11 @@ test('a founder that has lost its log founds no second cluster, and says why it 
   t.is(all[0]!.node.status.state, 'leader', 'with its files back')
 })
 
-for (const [who, id, votedFor, membersSeen] of [
-  ['a founder', 1n, undefined, []],
-  ['one that has voted', 2n, 3n, []],
-  ['one that was seen as a voter', 2n, undefined, [{ id: 2n, address: 'a:1', role: 'voter' }]],
+for (const [who, id, votedFor, membersSeen, commitIndex] of [
+  ['a founder', 1n, undefined, [], 0],
+  ['one that has voted', 2n, 3n, [], 0],
+  ['one that was seen as a voter', 2n, undefined, [{ id: 2n, address: 'a:1', role: 'voter' }], 0],
+  ['one that is told of later commits', 2n, undefined, [], 9],
 ] as const)
   test(`${who} without a log does not lead when the part that it is sent names it as the only voter`, async (t) => {
     const address = `127.0.0.1:${(await freePorts(1))[0]!}`
@@ -211,7 +212,7 @@ for (const [who, id, votedFor, membersSeen] of [
     t.teardown(() => leader.stop())
     const configuration = { servers: [{ id, address, role: 'voter' }] } as const
     const entries = [{ ...configurationEntry(1), configuration, byteLength: configurationBytes(configuration) }]
-    leader.send({ type: 'appendEntries', term: 2, prev: { index: 0, term: 0 }, commitIndex: 1, entries })
+    leader.send({ type: 'appendEntries', term: 2, prev: { index: 0, term: 0 }, commitIndex, entries })
     await until(() => first.status.lastPersisted > 0)
     t.true(first.status.isCatchingUp)
     await first.close()

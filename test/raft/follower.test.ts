@@ -651,6 +651,29 @@ test('who fetches a lost log back reads of a time when it was alone, and goes on
   t.deepEqual([raft.lastIndex, raft.conflictIndex, raft.leader?.id], [4, undefined, 3n])
 })
 
+test('who is sent what it has committed alone has lost it, though nothing else says so, and does not lead on it', (t) => {
+  const alone = members('1')
+  for (const message of [
+    append(3, [0, 0], [configurationEntry(1, 1, alone), command(2, 1)], 5),
+    installSnapshot(3, [2, 1], alone),
+  ]) {
+    const raft = server({ entries: [], term: 0 })
+    receive(raft, 2n, message)
+    settle(raft)
+    tick(raft, 100)
+    t.like(raft, { state: 'follower', term: 3, lastIndex: 2, forgotten: { term: 3 } })
+    receive(raft, 2n, append(3, [2, 1], [configurationEntry(3, 1, three), command(4, 3), command(5, 3)], 5))
+    settle(raft)
+    t.is(raft.forgotten, undefined)
+  }
+})
+
+test('who is made the only voter has lost nothing', (t) => {
+  const raft = server({ term: 2, configuration: members('1', '2') })
+  receive(raft, 2n, append(2, [1, 1], [configurationEntry(2, 2, members('1', '2s'))], 1))
+  t.is(raft.forgotten, undefined)
+})
+
 test('the acknowledgement of the last entry that was lost does not say that entries are lost (decision 14)', (t) => {
   const raft = server({ term: 2, forgotten: { index: 3, term: 2 } })
   const featuresAfter = (index: number, prevTerm: number): number[] => {
