@@ -416,7 +416,7 @@ export class DatabaseHandle {
     this.#holdings.view.forecast.onTurnAsked()
     const { nameClash } = lane
     if (nameClash !== undefined) {
-      this.#failure({ code: errorKinds.CANNOT_OPEN.wire, message: nameClash })
+      this.#failure(nameClash)
       return false
     }
     const admission = lane.acquire(this)

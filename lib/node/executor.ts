@@ -90,6 +90,10 @@ export class Executor implements Readers {
     return handle
   }
 
+  get lanes(): Iterable<Lane> {
+    return this.#lanes.values()
+  }
+
   get #handles(): DatabaseHandle[] {
     return [...this.#lanes.values()].flatMap((lane) => [...lane.handles])
   }

@@ -9,7 +9,7 @@ import assert from 'node:assert/strict'
 import type { SlowStatement } from '../channels.js'
 import { encodeResponse } from '../codec/client-protocol.js'
 import type { Database, Engine } from '../engine/database.js'
-import type { DqliteError } from '../errors.js'
+import { errorKinds, type DqliteError } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
 import { Checkpointer, type CheckpointLimits } from './checkpointer.js'
@@ -32,6 +32,7 @@ export interface LaneOptions {
 
 interface Owner {
   readonly isStopping: boolean
+  readonly lanes: Iterable<Lane>
   /** It has no connections left. */
   onLaneIdle(lane: Lane): void
 }
@@ -106,13 +107,30 @@ export class Lane {
    * Why nothing may be written to this database, if it is new. C 1.11 applies an entry to the first database whose name
    * begins with the entry's.
    */
-  get nameClash(): string | undefined {
-    if (this.tip > 0 || !this.replicator.leadsC || this.database.livePages > 1) return undefined
+  get nameClash(): Failure | undefined {
+    if (!this.#isNew || !this.replicator.leadsC) return undefined
     const { name } = this.database
+    const refused = `database ${JSON.stringify(name)} is not created`
     const longer = this.#engine.databases().find((other) => other.name !== name && other.name.startsWith(name))
-    if (longer === undefined) return undefined
-    const [ours, theirs] = [JSON.stringify(name), JSON.stringify(longer.name)]
-    return `database ${ours} is not created: a member of C dqlite would take it for ${theirs}; choose a name with which no other begins`
+    if (longer !== undefined) {
+      const message = `${refused}: a member of C dqlite would take it for ${JSON.stringify(longer.name)}; choose a name with which no other begins`
+      return { code: errorKinds.CANNOT_OPEN.wire, message }
+    }
+    // Its writers have passed here before this one was opened.
+    const shorter = [...this.#owner.lanes].find(
+      (other) => other !== this && name.startsWith(other.database.name) && other.#isNew && other.#hasWriters,
+    )
+    if (shorter === undefined) return undefined
+    const message = `${refused} before ${JSON.stringify(shorter.database.name)} is, which a member of C dqlite would take for it; try again`
+    return { code: errorKinds.BUSY.wire, message }
+  }
+
+  get #isNew(): boolean {
+    return this.tip === 0 && this.database.livePages <= 1
+  }
+
+  get #hasWriters(): boolean {
+    return this.holder !== undefined || this.writersQueued > 0
   }
 
   // -------------------------------------------------------------------------------------------------- the turn

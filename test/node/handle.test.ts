@@ -300,6 +300,16 @@ test('with a member of C dqlite no database is created with whose name that of a
   t.deepEqual([await create('t'), await create('tests')], ['ok', 'ok'])
 })
 
+test('nor does one with a longer name overtake one that is being created', async (t) => {
+  const { executor, replicator } = await start(t)
+  replicator.leadsC = true
+  const short = executor.open('db1')
+  t.is(await exec(short, 'BEGIN; CREATE TABLE b(x)'), 'ok')
+  const long = executor.open('db10')
+  t.regex(await exec(long, 'CREATE TABLE b(x)'), /^5 database "db10" is not created before "db1"/)
+  t.deepEqual([await exec(short, 'COMMIT'), await exec(long, 'CREATE TABLE b(x)')], ['ok', 'ok'])
+})
+
 // ------------------------------------------------------------------------------------------ the turn
 
 test('a write that cannot be bound, or that throws, gives the turn back', async (t) => {
