@@ -3,6 +3,7 @@
  */
 import type { NodeLimits } from '../options.js'
 import type { RaftOptions } from '../raft/raft.js'
+import { configurationBytesMax } from '../raft/types.js'
 
 /** Five ticks a heartbeat: timeouts are noticed a fifth of a heartbeat late at most (C dqlite: a whole one). */
 export const ticksPerHeartbeat = 5
@@ -19,8 +20,8 @@ const lagMsMax = 500
 /** Five small commits a second. With less to a majority, and more to send, a leader makes way (decision 38). */
 const linkBytesPerMsMin = 40
 
-/** Room for configurations and barriers beside the transactions that are under way. */
-const configurationsBytesMax = 64 * 1024
+/** Room for a configuration and for barriers beside the transactions that are under way. */
+const besideBytesMax = configurationBytesMax + 64 * 1024
 
 export const tickMsOf = (limits: NodeLimits): number => Math.max(1, Math.floor(limits.heartbeatMs / ticksPerHeartbeat))
 
@@ -45,7 +46,7 @@ export function raftOptionsOf(limits: NodeLimits): Omit<RaftOptions, 'id' | 'ran
     // The driver asks writers to wait at the limit (pipelineFull); a commit that is under way must not be refused.
     pipelineEntriesMax: Number.MAX_SAFE_INTEGER,
     // Finite all the same: a follower bounds by it what waits for its disk. `propose` stays below.
-    pipelineBytesMax: uncommittedBytesMaxOf(limits) + configurationsBytesMax,
+    pipelineBytesMax: uncommittedBytesMaxOf(limits) + besideBytesMax,
     logCacheBytesMax: limits.logCacheBytesMax,
     committedBytesMax: limits.committedBytesMax,
     restTicksMax: ticks(restMsMax),

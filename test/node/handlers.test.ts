@@ -4,7 +4,7 @@ import { encodeParameters, type SqlValue } from '../../lib/codec/tuple.js'
 import { decodeResponse, encodeRequest, protocolVersion, type ClientRequest } from '../../lib/codec/client-protocol.js'
 import { MessageStream, type RawMessage } from '../../lib/codec/message-stream.js'
 import { createLink } from '../../lib/network/link.js'
-import { startNodes } from '../support/nodes.js'
+import { clientOf, startNodes } from '../support/nodes.js'
 import { StateMachine } from '../../lib/node/state-machine.js'
 import { collected, inChunks } from '../support/snapshot-content.js'
 import { startServer, summary, until, WireClient } from '../support/wire.js'
@@ -385,6 +385,16 @@ test('a member that the log or a snapshot could not hold is not added', async (t
   t.is(await add(2n, 'a'.repeat(600_000)), 'empty')
   t.is(await add(3n, 'b'.repeat(600_000)), '1 the configuration would take more than 1048576 bytes')
   t.is(node!.status.servers.length, 2)
+})
+
+test('the largest change of members leaves the writers beside it their room', async (t) => {
+  const limits = { pipelineBytesMax: 256 * 1024, transactionBytesMax: 512 * 1024 }
+  const nodes = await startNodes(t, 2, { limits })
+  const [admin, writer] = [clientOf(t, nodes), clientOf(t, nodes)]
+  await writer.exec('CREATE TABLE a (x)')
+  const adding = admin.add({ id: 3, address: `${'a'.repeat(900_000)}:1`, role: 'spare' })
+  while (nodes.some(({ status }) => status.servers.length < 3)) await writer.exec('INSERT INTO a VALUES (1)')
+  await t.notThrowsAsync(adding)
 })
 
 test('DUMP knows nothing of a database until its first snapshot is restored, and the old one during the next', async (t) => {
