@@ -15,7 +15,7 @@ import { fixedPath } from '../directories.js'
 import { DqliteError, ifAnswered } from '../errors.js'
 import { Log } from '../logger.js'
 import { withAbsolutePaths } from '../network/credentials.js'
-import { refuseWildcard } from '../network/dial.js'
+import { isAddress, refuseWildcard } from '../network/dial.js'
 import { Node } from '../node/node.js'
 import { checkNodeOptions } from '../node/node-options.js'
 import type { NodeEvent } from '../node/raft-report.js'
@@ -200,6 +200,13 @@ export class App extends EventEmitter<AppEvents> {
       address,
     }
     const seen = await files.readMembers(dir)
+    // The founder's id is only a guess then, and the beginning of any member's log would bear it out.
+    if (known === undefined && isFounder)
+      checkIsNobodys(
+        dir,
+        seen.filter(({ id }) => id !== 0n),
+        identity,
+      )
     if (known !== undefined && known.address !== address) await checkHasLeft(dir, known, seen, { ...options, address })
     let app: App | undefined
     // What happens before there is an app is told when somebody can listen, and nothing before it.
@@ -218,13 +225,6 @@ export class App extends EventEmitter<AppEvents> {
         keepsIdentity: true,
         membersSeen: seen,
         onEmpty: (founds) => {
-          // The founder's id is only a guess then, and whoever has it must not be named for removal.
-          if (founds && known === undefined)
-            checkIsNobodys(
-              dir,
-              seen.filter(({ id }) => id !== 0n),
-              identity,
-            )
           checkWasNotAlone(dir, identity, seen)
           if (founds) checkHasNoCluster(dir, identity, seen)
           else checkWasNoVoter(dir, identity, seen)
@@ -267,7 +267,9 @@ export class App extends EventEmitter<AppEvents> {
         )
       }
       if (known?.address !== address) await files.writeIdentity(dir, identity)
-      const addresses = [...new Set([address, ...addressesToAsk(seen), ...cluster])]
+      // Anybody can add a member under any text, and a client refuses to begin with such a one.
+      const listed = addressesToAsk(seen).filter((each) => options.dial !== undefined || isAddress(each))
+      const addresses = [...new Set([address, ...listed, ...cluster])]
       // go-dqlite writes its files before it founds the cluster, and may have got no further: nothing tells which it is.
       if (isFoundedAgain)
         early.push(() =>

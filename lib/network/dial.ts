@@ -36,6 +36,16 @@ export function parseAddress(address: string): ParsedAddress {
   return { kind: 'tcp', host: v6 ?? name!, port }
 }
 
+export function isAddress(text: string): boolean {
+  try {
+    parseAddress(text)
+    return true
+  } catch (error) {
+    if (error instanceof DqliteError) return false
+    throw error
+  }
+}
+
 /** Every address of this machine, in all its spellings: no name for it that others could use. */
 const wildcard = /^(?:(?:\[[0:.]+\]|[0.]+)(?::\d+)?|[0:]+)$/
 

@@ -495,6 +495,27 @@ test('a spare without a log that has lost its info.yaml is not told to remove th
   await t.throwsAsync(openApp(t, { dir, address }), { message: /is the directory of member 7, but has no info.yaml/ })
 })
 
+test('a joiner without info.yaml does not pass for the founder by the beginning of the log', async (t) => {
+  const dir = temporaryDirectory(t)
+  const [other, address] = (await freeAddresses(2)) as [string, string]
+  await (await openApp(t, { dir, address: other })).close()
+  rmSync(path.join(dir, 'info.yaml'))
+  await writeMembers(dir, [
+    { id: founderId, address: other, role: 'voter' },
+    { id: 7n, address, role: 'voter' },
+  ])
+  await t.throwsAsync(openApp(t, { dir, address }), { message: /is the directory of member 7, but has no info.yaml/ })
+})
+
+test('a member that was added under what is no address keeps nobody from opening', async (t) => {
+  const { apps, addresses } = await openApps(t, 1)
+  const [{ dir }] = apps as [App]
+  await apps[0]!.close()
+  await writeMembers(dir, [...(await readMembers(dir)), { id: 8n, address: 'tcp://127.0.0.9:9000', role: 'spare' }])
+  const again = await openApp(t, { dir, address: addresses[0]! })
+  await t.notThrowsAsync(again.db('app').exec('CREATE TABLE t (a)'))
+})
+
 test('a directory that has lost its info.yaml is not taken for the founder’s, whatever the address', async (t) => {
   const { apps, addresses } = await openApps(t, 3)
   await allSee(apps, 'voter,voter,voter')
