@@ -108,7 +108,7 @@ export function handleAppendEntries(core: Core, from: Peer, message: AppendEntri
     if (!core.hasRoomForEntries) return
     for (; position < entries.length; position++) {
       const entry = entries[position]!
-      if (entry.type === 'configuration' && entry.index <= message.commitIndex)
+      if (entry.type === 'configuration' && isPast(core, entry, message))
         noticeLoss(core, entry.configuration, message.commitIndex)
       core.append(entry)
     }
@@ -124,6 +124,13 @@ export function handleAppendEntries(core: Core, from: Peer, message: AppendEntri
   if (entries.length === 0) acceptAppend(core, from, Math.min(covered, core.lastPersisted))
   else acceptOncePersisted(core, from, covered)
 }
+
+/**
+ * Whether a configuration that has no voter but us is committed. A leader that has just started may not know; but one of a later
+ * term that has not needed our vote was elected under another, and none follows before that commit (dissertation §4.1).
+ */
+const isPast = (core: Core, { index, term }: EntryId, { commitIndex }: AppendEntries): boolean =>
+  index <= commitIndex || (term < core.term && core.votedFor === undefined)
 
 /**
  * Of a configuration that is committed, and that we lack. If we are its only voter we had it: our log is lost, or our id was

@@ -655,6 +655,7 @@ test('who is sent what it has committed alone has lost it, though nothing else s
   const alone = members('1')
   for (const message of [
     append(3, [0, 0], [configurationEntry(1, 1, alone), command(2, 1)], 5),
+    append(3, [0, 0], [configurationEntry(1, 1, alone), command(2, 1)], 0),
     installSnapshot(3, [2, 1], alone),
   ]) {
     const raft = server({ entries: [], term: 0 })
@@ -669,9 +670,12 @@ test('who is sent what it has committed alone has lost it, though nothing else s
 })
 
 test('who is made the only voter has lost nothing', (t) => {
-  const raft = server({ term: 2, configuration: members('1', '2') })
-  receive(raft, 2n, append(2, [1, 1], [configurationEntry(2, 2, members('1', '2s'))], 1))
-  t.is(raft.forgotten, undefined)
+  // Also if the one that has made it so had to be elected again.
+  for (const vote of [{ term: 2 }, { term: 3, votedFor: 2n }]) {
+    const raft = server({ ...vote, configuration: members('1', '2') })
+    receive(raft, 2n, append(vote.term, [1, 1], [configurationEntry(2, 2, members('1', '2s'))], 1))
+    t.like(raft, { lastIndex: 2, forgotten: undefined })
+  }
 })
 
 test('the acknowledgement of the last entry that was lost does not say that entries are lost (decision 14)', (t) => {
