@@ -540,6 +540,11 @@ export class Database {
     return this.#isLocal
   }
 
+  /** Of the committed view. */
+  get pages(): number {
+    return this.#native.pages()
+  }
+
   /** Page images: those of the database, and older and newer ones of the WAL. */
   get livePages(): number {
     return this.#native.livePages()

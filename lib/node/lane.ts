@@ -126,7 +126,7 @@ export class Lane {
   }
 
   get #isNew(): boolean {
-    return this.tip === 0 && this.database.livePages <= 1
+    return this.tip === 0 && this.database.pages <= 1
   }
 
   get #hasWriters(): boolean {

@@ -304,7 +304,7 @@ test('nor does one with a longer name overtake one that is being created', async
   const { executor, replicator } = await start(t)
   replicator.leadsC = true
   const short = executor.open('db1')
-  t.is(await exec(short, 'BEGIN; CREATE TABLE b(x)'), 'ok')
+  t.is(await exec(short, 'BEGIN; CREATE TABLE b(x); INSERT INTO b VALUES (zeroblob(20000000))'), 'ok')
   const long = executor.open('db10')
   t.regex(await exec(long, 'CREATE TABLE b(x)'), /^5 database "db10" is not created before "db1"/)
   t.deepEqual([await exec(short, 'COMMIT'), await exec(long, 'CREATE TABLE b(x)')], ['ok', 'ok'])

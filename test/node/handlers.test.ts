@@ -392,9 +392,13 @@ test('the largest change of members leaves the writers beside it their room', as
   const nodes = await startNodes(t, 2, { limits })
   const [admin, writer] = [clientOf(t, nodes), clientOf(t, nodes)]
   await writer.exec('CREATE TABLE a (x)')
+  let isAdding = true
   const adding = admin.add({ id: 3, address: `${'a'.repeat(900_000)}:1`, role: 'spare' })
-  while (nodes.some(({ status }) => status.servers.length < 3)) await writer.exec('INSERT INTO a VALUES (1)')
-  await t.notThrowsAsync(adding)
+  const write = async (): Promise<void> => {
+    do await writer.exec('INSERT INTO a VALUES (1)')
+    while (isAdding)
+  }
+  await t.notThrowsAsync(Promise.all([adding.finally(() => (isAdding = false)), write()]))
 })
 
 test('DUMP knows nothing of a database until its first snapshot is restored, and the old one during the next', async (t) => {
