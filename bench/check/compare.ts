@@ -36,7 +36,7 @@ interface Rule {
 
 export const rules: readonly Rule[] = [
   { suffix: 'instructions', insert: 0.25, select: 0.1, slack: 0, isOfPlatform: true },
-  { suffix: 'simulated instructions of all', insert: 0.05, select: 0.03, slack: 0, isOfPlatform: true },
+  { suffix: 'simulated instructions of all', insert: 0.03, select: 0.03, slack: 0, isOfPlatform: true },
   { suffix: 'system calls', insert: 0.3, select: 0.15, slack: 0, isOfPlatform: false },
   { suffix: 'allocated bytes', insert: 0.2, select: 0.1, slack: 100, isOfPlatform: true },
 ]

@@ -24,8 +24,11 @@ const marks = {
   },
   onEnd: loadavg,
 }
-/** With room for all that the requests allocate. */
+/** The segments of simulated disks bring collections about, which would be a fifth of an insert. */
+const withoutCollections = ['--toggle-collect=v8::internal::Heap::CollectGarbage(*', '--collect-atstart=yes']
+/** With room for all that the requests allocate, and no collection in steps, which go by the clock. */
 const v8Flags = [
+  '--no-incremental-marking',
   '--no-opt',
   '--always-sparkplug',
   '--predictable',
@@ -43,7 +46,7 @@ export const hasCallgrind = (): boolean => spawnSync('valgrind', ['--tool=callgr
 export async function countInstructions(dir: string): Promise<Counts> {
   const output = path.join(dir, 'callgrind')
   const node = [process.execPath, ...v8Flags, thisFile]
-  const flags = ['--tool=callgrind', '--quiet', `--callgrind-out-file=${output}`, ...marks.flags]
+  const flags = ['--tool=callgrind', '--quiet', `--callgrind-out-file=${output}`, ...marks.flags, ...withoutCollections]
   const child = spawn('valgrind', [...flags, ...node], { stdio: ['ignore', 'ignore', 'pipe'] })
   cleanUp.addChild(child)
   const [said, [status]] = await Promise.all([text(child.stderr), once(child, 'close') as Promise<[number | null]>])
