@@ -436,7 +436,7 @@ class Arrival {
       this.#release()
       return () => this.#door.options.onClient({ socket: this.#socket, protocol, rest })
     }
-    // Until that is whole: a peer's place is never taken from it, and members need those.
+    // A stranger until its CONNECT is whole: nobody displaces a peer, so slow ones would keep members out.
     if (!this.#become('stranger')) throw new DqliteError('BUSY', 'no room for another stranger')
     this.#limitTime(this.#door.options.handshakeTimeoutMs ?? handshakeTimeoutMsDefault)
     this.#connect = new MessageStream({ bodyBytesMax: connectBytesMax })

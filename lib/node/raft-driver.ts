@@ -647,7 +647,7 @@ export class RaftDriver implements Replicator {
     })
   }
 
-  /** The core needs the bound no longer. Should the disk keep it all the same, the next start finds it met. */
+  /** The core has seen in a leader's message that entries are lost here. */
   #forget(bound: EntryId): void {
     this.#isForgetful = true
     this.#persister.noteLoss(bound)
@@ -657,6 +657,7 @@ export class RaftDriver implements Replicator {
     )
   }
 
+  /** The core needs the bound no longer. Should the disk keep it all the same, the next start finds it met. */
   #remember(): void {
     this.#isForgetful = false
     this.#options.onWarning(`all that was lost has come back (up to entry ${this.#raft.lastPersisted})`)

@@ -50,8 +50,9 @@ const quoted = (word: string): string => (/^[\w@%+=:,./-]+$/.test(word) ? word :
 const filesNamedMax = 16
 
 /**
- * What the steps take goes to a new directory in this one, which may be a volume with nothing lasting beside it: nothing from an earlier day is overwritten, and a command that is
- * run twice does nothing. It ends with a word that does no harm if the full stop is copied with it.
+ * What the steps take goes to a new directory in this one, which may be a volume with nothing lasting beside it. Nothing from an
+ * earlier day is overwritten, and a command that is run twice does nothing. It ends with a word that does no harm if the full stop is
+ * copied with it.
  */
 function withAside(dir: string, steps: (aside: string) => readonly string[]): string {
   const aside = quoted(path.resolve(dir, `${setAsidePrefix(Date.now())}by-hand`))
