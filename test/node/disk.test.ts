@@ -211,7 +211,8 @@ for (const [who, id, votedFor, membersSeen, commitIndex] of [
     const leader = await FakeMember.start(3n, address)
     t.teardown(() => leader.stop())
     const configuration = { servers: [{ id, address, role: 'voter' }] } as const
-    const entries = [{ ...configurationEntry(1), configuration, byteLength: configurationBytes(configuration) }]
+    // Of the leader's own term: an older one would show the loss by itself.
+    const entries = [{ ...configurationEntry(1, 2), configuration, byteLength: configurationBytes(configuration) }]
     leader.send({ type: 'appendEntries', term: 2, prev: { index: 0, term: 0 }, commitIndex, entries })
     await until(() => first.status.lastPersisted > 0)
     t.true(first.status.isCatchingUp)
