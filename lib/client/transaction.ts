@@ -46,6 +46,13 @@ export interface PinnedOptions {
   readonly onEnded: OnEnded | undefined
 }
 
+interface Doubt {
+  /** From 0, in the order of the calls. */
+  readonly number: number
+  readonly certain: DqliteError
+  readonly reword: (text: string) => string
+}
+
 const rollbackTimeoutMs = 2000
 
 export function checkCallback(callback: unknown): void {
@@ -91,7 +98,9 @@ export class Pinned {
   /** Errors that came from the session, not from the callback's own logic. */
   readonly #own: WeakSet<DqliteError>
   /** Errors of calls that may have left something in the transaction, and what they are once that is undone. */
-  readonly #doubts = new WeakMap<DqliteError, { certain: DqliteError; reword: (text: string) => string }>()
+  readonly #doubts = new WeakMap<DqliteError, Doubt>()
+  /** How many of them there have been. */
+  doubtCount = 0
 
   constructor(options: PinnedOptions, own = new WeakSet<DqliteError>()) {
     this.#own = own
@@ -190,11 +199,14 @@ export class Pinned {
     this.#resting?.letGo()
   }
 
-  /** What a callback has thrown, after its rollback: nothing is left of a call that was done in part. */
-  undone(error: unknown): unknown {
+  /**
+   * What a callback has thrown, after its rollback: nothing is left of a call that was done in part, unless it is one of the
+   * `doubtsBefore` its savepoint.
+   */
+  undone(error: unknown, doubtsBefore = 0): unknown {
     if (!(error instanceof DqliteError)) return error
     const doubt = this.#doubts.get(error)
-    if (doubt === undefined) return error
+    if (doubt === undefined || doubt.number < doubtsBefore) return error
     // What the callback has added stays, and the stack that leads to who called.
     const { certain, reword } = doubt
     return Object.assign(certain, error, { message: reword(messageOf(error)), stack: reword(String(error.stack)) })
@@ -303,7 +315,11 @@ export class Pinned {
     const shown = withOutcome(this.#mayHaveKeptRows(error, call.sql) ? doneInPart(error) : error, call)
     if (shown.outcome !== 'unknown') return shown
     const [doubtful, plain] = [shown.message, error.message]
-    this.#doubts.set(shown, { certain: nothingHappened(error), reword: (text) => text.replace(doubtful, () => plain) })
+    this.#doubts.set(shown, {
+      number: this.doubtCount++,
+      certain: nothingHappened(error),
+      reword: (text) => text.replace(doubtful, () => plain),
+    })
     return shown
   }
 
@@ -357,6 +373,8 @@ export class Transaction extends Calls {
   readonly #pinned: Pinned
   /** Set when the callback has returned: the failures of calls that it has not awaited. */
   #unheard: unknown[] | undefined
+  /** Of the calls before its savepoint, which its rollback does not reach. */
+  #doubtsBefore = 0
 
   /** @internal */
   constructor(pinned: Pinned) {
@@ -389,7 +407,7 @@ export class Transaction extends Calls {
    * @internal
    */
   undone(error: DqliteError): DqliteError {
-    return this.#pinned.undone(error) as DqliteError
+    return this.#pinned.undone(error, this.#doubtsBefore) as DqliteError
   }
 
   /** @internal */
@@ -437,13 +455,14 @@ export class Transaction extends Calls {
     const inner = new Transaction(pinned)
     try {
       await inner.#beginWith(`SAVEPOINT ${name}`, limits?.())
+      inner.#doubtsBefore = pinned.doubtCount
       try {
         const value = await inner.call(callback)
         await inner.#endWith(`RELEASE ${name}`, limits?.())
         return value
       } catch (error) {
         await inner.#undo(name)
-        throw pinned.undone(error)
+        throw pinned.undone(error, inner.#doubtsBefore)
       }
     } finally {
       inner.end()

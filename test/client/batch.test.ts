@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { Client, type ClientOptions } from '../../lib/client/client.js'
+import type { Transaction } from '../../lib/client/transaction.js'
 import { DqliteError } from '../../lib/errors.js'
 import { clientOf, fakeServer } from '../support/client-setup.js'
 import { startOwnCluster } from '../support/cluster.js'
@@ -260,6 +261,20 @@ test('a call that fails after it has written has an unknown outcome, until its t
     await db.transaction((tx) => fails(tx.transaction(act), 'none', tx))
     await fails(db.transaction(act), 'none', db)
     await fails(db.transaction(act, { key: 'once' }), 'none', db)
+  }
+})
+
+test('a nested transaction that throws the error of an earlier call has not undone that call', async (t) => {
+  const db = await open(t)
+  const act = (tx: Transaction) => t.throwsAsync(tx.exec('INSERT OR FAIL INTO k (v) VALUES (1), (1)'))
+  for (const earlier of [act, (tx: Transaction) => tx.transaction(act)]) {
+    const outermost = db.transaction(async (tx) => {
+      const error = await earlier(tx)
+      t.like(await t.throwsAsync(tx.transaction(() => Promise.reject(error))), { outcome: 'unknown' })
+      t.is((await tx.query('SELECT v FROM k')).length, 1)
+      throw error
+    })
+    t.like(await t.throwsAsync(outermost), { code: 'SQLITE_CONSTRAINT_UNIQUE', outcome: 'none' })
   }
 })
 
