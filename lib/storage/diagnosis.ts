@@ -63,6 +63,8 @@ export type DirectoryVerdict =
   | 'shortLog'
   /** Files of one cluster were copied over those of another. */
   | 'twoClusters'
+  /** Or those of one member. */
+  | 'twoMembers'
   /** `dqlite recover` was interrupted: the log names the old members or the new ones. */
   | 'recoverAgain'
   /** Its member has met an entry that was written on other data: somebody has to choose. */
@@ -181,6 +183,16 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
   const clusters = clustersAmong(names)
   if (clusters.length > 1 && (content?.last.index !== 0 || forgotten !== undefined))
     return { verdict: 'twoClusters', advice: `${ofSeveralClusters(dir, clusters)}.`, repair: undefined }
+  const marked = idsAmong(names, 'memberMark')
+  if (marked.length > 1 && content?.term !== 0)
+    return {
+      verdict: 'twoMembers',
+      advice:
+        `${dir} has the marks of members ${marked.join(' and ')}: one directory was copied into another, and with another's log or vote ` +
+        `acknowledged writes can be lost. Put this member's own files into an empty directory (after dqlite recover: only the recovered ones). ` +
+        `If they are gone, remove it from the cluster, and add it again with an empty directory and a NEW id.`,
+      repair: undefined,
+    }
   // Also where that was interrupted, and files without entries are left.
   const wasEmptied = found.metadata.length === 0 && names.some((name) => name.startsWith(quarantinePrefix))
   if (content !== undefined && names.includes(recoveringFileName) && !wasEmptied)
@@ -601,6 +613,7 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
       case 'noEntries':
       case 'shortLog':
       case 'twoClusters':
+      case 'twoMembers':
       case 'recoverAgain':
       case 'catchingUp':
       case 'onlyCopy':

@@ -8,7 +8,7 @@ import { freePorts } from '../../lib/cli/node-process.js'
 import { catchUpFileName, encodeCatchUp } from '../../lib/codec/data-directory.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { Node } from '../../lib/node/node.js'
-import { repairDirectory } from '../../lib/storage/diagnosis.js'
+import { diagnoseDirectory, repairDirectory } from '../../lib/storage/diagnosis.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { recover } from '../../lib/storage/offline.js'
 import { removeDirectory, temporaryDirectory } from '../support/temporary.js'
@@ -58,6 +58,16 @@ test('the directory of one member is refused to another, whichever address that 
   rmSync(path.join(swapped.dir, 'dqlite-member-2'))
   await (await Node.start(swapped)).close()
   t.deepEqual(marksOf(2), ['dqlite-member-1'])
+})
+
+test('the doctor does not call a directory healthy that was copied into another, where no member starts', async (t) => {
+  const { root, addresses, first } = await twoMembers(t)
+  await first.close()
+  const dir = path.join(root, '2')
+  cpSync(path.join(root, '1'), dir, { recursive: true })
+  for (const id of [1, 2])
+    await t.throwsAsync(Node.start({ id, address: addresses[id - 1]!, dir }), { message: /is the directory of member/ })
+  t.like(await diagnoseDirectory(dir), { verdict: 'twoMembers', repair: undefined })
 })
 
 test('nor does another one set its log aside when that is damaged', async (t) => {
