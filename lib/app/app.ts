@@ -14,7 +14,7 @@ import { addressesToAsk, isAmong, SearchLine } from '../client/discovery.js'
 import { fixedPath } from '../directories.js'
 import { DqliteError, ifAnswered } from '../errors.js'
 import { Log } from '../logger.js'
-import { withAbsolutePaths } from '../network/credentials.js'
+import { forRereading } from '../network/credentials.js'
 import { isAddress, refuseWildcard } from '../network/dial.js'
 import { Node } from '../node/node.js'
 import { checkNodeOptions } from '../node/node-options.js'
@@ -180,7 +180,7 @@ export class App extends EventEmitter<AppEvents> {
     const limits = checkOptions(options)
     options = { ...options, ...ownAdditionsToSql(options) }
     const dir = fixedPath(options.dir)
-    if (options.tls !== undefined) options = { ...options, tls: withAbsolutePaths(options.tls) }
+    if (options.tls !== undefined) options = { ...options, tls: forRereading(options.tls) }
     const { cluster = [] } = options
     const known = await files.readIdentity(dir)
     const address = options.address ?? known?.address ?? defaultAddress()

@@ -64,10 +64,10 @@ export class Credentials {
 
   /** Throws BAD_OPTION that names the option of `tls` and why it cannot be used. */
   constructor(options: TlsOptions, { address, onWarning = () => undefined }: CredentialsOptions = {}) {
-    this.#options = withAbsolutePaths(options)
+    this.#options = forRereading(options)
     this.#address = address
     this.#warn = onWarning
-    this.#hasFiles = materials.some((name) => pathOf(options[name]) !== undefined)
+    this.#hasFiles = materials.some((name) => pathOf(this.#options[name]) !== undefined)
     // Before the contents: a file that changes in between is read again.
     this.#marks = this.#marksOfFiles()
     this.#loaded = this.#load()
@@ -116,7 +116,6 @@ export class Credentials {
     if (this.#marksOfFiles() === this.#marks) return
     try {
       this.reload()
-      this.#warned = ''
     } catch (error) {
       // Half of them may have been replaced so far: the next connection looks again.
       const text = `the changed TLS files are not used: ${(error as Error).message}`
@@ -130,6 +129,7 @@ export class Credentials {
     const marks = this.#marksOfFiles()
     const loaded = this.#load()
     this.#marks = marks
+    this.#warned = ''
     if (loaded.digest !== this.#loaded.digest) this.#loaded = loaded
   }
 
@@ -317,15 +317,32 @@ function checkUsage(certificate: X509Certificate, usage: string, role: string): 
 
 // ----------------------------------------------------------------------------------------------------- options
 
-/** Files are read again, and the application may change its working directory. Throws BAD_OPTION for what is no option `tls`. */
-export function withAbsolutePaths(options: TlsOptions): TlsOptions {
+/**
+ * Files are read again: their paths become absolute, as the application may change its working directory, and a pipe becomes its
+ * content, as opening it again would hold the loop until somebody writes. Throws BAD_OPTION for what is no option `tls`.
+ */
+export function forRereading(options: TlsOptions): TlsOptions {
   checkShape(options)
-  const absolute = (name: Material): string | Uint8Array => {
+  const lasting = (name: Material): string | Uint8Array => {
     const path = pathOf(options[name])
-    return path === undefined || isAbsolute(path) ? options[name] : resolve(path)
+    if (path === undefined) return options[name]
+    if (isPipe(path)) return bytesOf(name, path)
+    return isAbsolute(path) ? path : resolve(path)
   }
-  return { ...options, cert: absolute('cert'), key: absolute('key'), ca: absolute('ca') }
+  return { ...options, cert: lasting('cert'), key: lasting('key'), ca: lasting('ca') }
 }
+
+function isPipe(path: string): boolean {
+  try {
+    return statSync(path).isFIFO()
+  } catch {
+    // Reading it says what is wrong.
+    return false
+  }
+}
+
+/** What would be quoted as a path that cannot be read, with a key that may be in it. */
+const beginInBase64 = Buffer.from('-----BEGIN').toString('base64').slice(0, 12)
 
 function checkShape(options: unknown): asserts options is TlsOptions {
   if (typeof options !== 'object' || options === null || Array.isArray(options))
@@ -338,6 +355,8 @@ function checkShape(options: unknown): asserts options is TlsOptions {
     const value = values[name]
     if ((typeof value !== 'string' && !(value instanceof Uint8Array)) || value.length === 0)
       throw bad(`option tls.${name} is missing; it must be PEM or the path of a PEM file`)
+    if (typeof value === 'string' && value.startsWith(beginInBase64))
+      throw bad(`option tls.${name} is PEM in base64; it must be decoded first`)
   }
   const { serverName } = values
   if (serverName !== undefined && (typeof serverName !== 'string' || !/^[A-Za-z0-9.:_-]+$/.test(serverName)))
@@ -355,9 +374,7 @@ const beginInUtf16 = Buffer.from('-----BEGIN', 'utf16le')
 function read(name: Material, value: string | Uint8Array): Buffer {
   const bytes = bytesOf(name, value)
   if (bytes.includes(beginInUtf16))
-    throw bad(
-      `option tls.${name}: ${pathOf(value) ?? 'its text'} is in UTF-16, which iconv -f UTF-16 -t UTF-8 converts`,
-    )
+    throw bad(`option tls.${name}: ${saySource(name, value)} is in UTF-16, which iconv -f UTF-16 -t UTF-8 converts`)
   return Buffer.from(bytes.toString('latin1').replaceAll('\xef\xbb\xbf', ''), 'latin1')
 }
 
@@ -370,7 +387,14 @@ function bytesOf(name: Material, value: string | Uint8Array): Buffer {
     return readFileSync(path)
   } catch (cause) {
     const code = (cause as NodeJS.ErrnoException).code ?? 'unknown error'
-    // What should name a key's file may be a key that was passed by mistake. The cause would say it, too.
-    throw bad(`option tls.${name}: ${name === 'key' ? 'the file' : path} cannot be read (${code})`)
+    // Without the cause, which says the path.
+    throw bad(`option tls.${name}: ${saySource(name, path)} cannot be read (${code})`)
   }
+}
+
+/** What should name a key's file may be a key that was passed by mistake. */
+function saySource(name: Material, value: string | Uint8Array): string {
+  const path = pathOf(value)
+  if (path === undefined) return 'its text'
+  return name === 'key' ? 'the file' : path
 }

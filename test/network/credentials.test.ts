@@ -1,6 +1,7 @@
 import test from 'ava'
+import { execFileSync, spawn } from 'node:child_process'
 import { X509Certificate } from 'node:crypto'
-import { renameSync, writeFileSync } from 'node:fs'
+import { renameSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { mock } from 'node:test'
 import { DqliteError } from '../../lib/errors.js'
@@ -187,7 +188,7 @@ test('a file in UTF-16 is refused with its name and its encoding', (t) => {
     writeFileSync(file, littleEndian)
     t.throws(() => new Credentials({ ...good, [name]: file }), {
       code: 'BAD_OPTION',
-      message: `option tls.${name}: ${file} is in UTF-16, which iconv -f UTF-16 -t UTF-8 converts`,
+      message: `option tls.${name}: ${name === 'key' ? 'the file' : file} is in UTF-16, which iconv -f UTF-16 -t UTF-8 converts`,
     })
     t.throws(() => new Credentials({ ...good, [name]: littleEndian.swap16() }), { message: /its text is in UTF-16/ })
   }
@@ -199,6 +200,26 @@ test('no key is ever part of a message, whatever was passed for its path', (t) =
     const error = t.throws(() => new Credentials({ ...good, key }), { code: 'BAD_OPTION' })
     t.false(`${error.stack} ${String(error.cause)}`.includes(body.slice(0, 20)))
   }
+  // As in a secret of Kubernetes.
+  const encoded = Buffer.from(good.key + good.cert).toString('base64')
+  for (const name of ['cert', 'key', 'ca'])
+    t.throws(() => new Credentials({ ...good, [name]: encoded }), {
+      message: `option tls.${name} is PEM in base64; it must be decoded first`,
+    })
+})
+
+test('a pipe is read once, and a renewal of the other files does not wait for it', (t) => {
+  const dir = temporaryDirectory(t)
+  const files = { cert: good.cert, key: path.join(dir, 'key'), ca: path.join(dir, 'ca') }
+  writeFileSync(files.ca, good.ca)
+  execFileSync('mkfifo', [files.key])
+  spawn('sh', ['-c', 'printf %s "$KEY" >"$0"', files.key], { env: { KEY: good.key } })
+  const credentials = new Credentials(files)
+  rmSync(files.key) // or to open it again would hang the test
+  const more = good.ca + new Authority().issue({ names: ['other'] }).ca
+  writeFileSync(files.ca, more)
+  credentials.reload()
+  t.is(credentials.current.pem.ca.toString(), more)
 })
 
 test('files that change are read again, a link that changes too; what cannot be used changes nothing and is said once', async (t) => {
@@ -235,4 +256,12 @@ test('files that change are read again, a link that changes too; what cannot be 
   write(good)
   await until(() => inUse() === good.cert)
   t.is(warnings.length, 1)
+
+  // The same mistake at the next renewal is said again, however the last one was made good.
+  for (const count of [2, 3]) {
+    writeFileSync(files.key, other.key)
+    await until(() => inUse() === good.cert && warnings.length === count)
+    write(good)
+    credentials.reload()
+  }
 })
