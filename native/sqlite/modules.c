@@ -143,6 +143,23 @@ static void CallIfFewMatch(const Fts5ExtensionApi* api, Fts5Context* row, sqlite
   if (MayCompare(context, 16 * matches * others)) function(api, row, context, count, values);
 }
 
+// For each word of what is to match, FTS5 copies the list of those before it. A word has two bytes at least.
+static int SearchIfShort(sqlite3_vtab_cursor* cursor, int plan, const char* kinds, int count, sqlite3_value** values) {
+  const sqlite3* const db = ((Fts5Table*)cursor->pVtab)->pConfig->db;
+  for (int i = 0; i < count; i++) {
+    const int type = sqlite3_value_type(values[i]);
+    if ((type == SQLITE_TEXT || type == SQLITE_BLOB) && !HasTimeFor(db, ProductOfLengths(values[i], values[i]) / 4)) return SQLITE_TOOBIG;
+  }
+  return fts5FilterMethod(cursor, plan, kinds, count, values);
+}
+
+// With `aggregate` one row of dbstat is a walk through all pages of a table.
+static int SumOffTheLoop(sqlite3_vtab_cursor* cursor, int plan, const char* kinds, int count, sqlite3_value** values) {
+  const int has_aggregate = (plan & 0x04) != 0;
+  if (has_aggregate && !HasTimeFor(((StatTable*)cursor->pVtab)->db, LARGEST_INT64)) return SQLITE_TOOBIG;
+  return statFilter(cursor, plan, kinds, count, values);
+}
+
 // FTS3 would call an index damaged that has only some rows of another table. FTS5 does not compare those either.
 static int CheckOwnContent(sqlite3_vtab* table, const char* schema, const char* name, int is_quick, char** problem) {
   return ((Fts3Table*)table)->zContentTbl != 0 ? SQLITE_OK : fts3IntegrityMethod(table, schema, name, is_quick, problem);
@@ -255,7 +272,7 @@ static Module* ModuleOf(sqlite3* db, const char* name) { return sqlite3HashFind(
 
 // Before the connection's first statement.
 int dqlite_mend_modules(sqlite3* db) {
-  static sqlite3_module fts3, fts5;  // SQLite's own are constant
+  static sqlite3_module fts3, fts5, dbstat;  // SQLite's own are constant
   sqlite3_mutex* const mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_STATIC_APP1);
   sqlite3_mutex_enter(mutex);
   if (fts5.xIntegrity == 0) {
@@ -269,10 +286,14 @@ int dqlite_mend_modules(sqlite3* db) {
     fts5.xUpdate = UpdateBesideSecureDelete;
     fts5.xBegin = BeginWithoutTotals;
     fts3.xDisconnect = fts5.xDisconnect = DisconnectInTurn;
+    fts5.xFilter = SearchIfShort;
+    dbstat = *ModuleOf(db, "dbstat")->pModule;
+    dbstat.xFilter = SumOffTheLoop;
   }
   sqlite3_mutex_leave(mutex);
   ModuleOf(db, "fts3")->pModule = ModuleOf(db, "fts4")->pModule = &fts3;
   ModuleOf(db, "fts5")->pModule = &fts5;
+  ModuleOf(db, "dbstat")->pModule = &dbstat;
   for (Fts5Auxiliary* each = ((Fts5Global*)ModuleOf(db, "fts5")->pAux)->pAux; each != 0; each = each->pNext) {
     if (each->xFunc == fts5GetLocaleFunction) continue;
     each->pUserData = (void*)each->xFunc;

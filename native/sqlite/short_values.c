@@ -193,28 +193,41 @@ static int DropTree(Btree* file, int root, int* moved) {
 enum { DQLITE_COMPARISONS_UNTIMED = 1 << 12, DQLITE_COMPARISONS_MAX = 1 << 20 };
 
 // Where values have to be short, on our loop, a long search fails as a long value does: a worker begins anew.
-static int MayCompare(sqlite3_context* context, i64 comparisons) {
-  sqlite3* const db = sqlite3_context_db_handle(context);
+static int HasTimeFor(const sqlite3* db, i64 comparisons) {
   if (!dqlite_has_short_values(db) || db->xProgress == 0) return 1;
   if (comparisons <= DQLITE_COMPARISONS_UNTIMED) return 1;
-  if (comparisons <= DQLITE_COMPARISONS_MAX && db->xProgress(db->pProgressArg) == 0) return 1;
+  return comparisons <= DQLITE_COMPARISONS_MAX && db->xProgress(db->pProgressArg) == 0;
+}
+
+static int MayCompare(sqlite3_context* context, i64 comparisons) {
+  if (HasTimeFor(sqlite3_context_db_handle(context), comparisons)) return 1;
   sqlite3_result_error_toobig(context);
   return 0;
 }
 
-static int MaySearch(sqlite3_context* context, sqlite3_value** values) {
-  return MayCompare(context, (i64)sqlite3_value_bytes(values[0]) * sqlite3_value_bytes(values[1]));
-}
+static i64 ProductOfLengths(sqlite3_value* one, sqlite3_value* other) { return (i64)sqlite3_value_bytes(one) * sqlite3_value_bytes(other); }
 
-#define DQLITE_LIMITED(name, function)                                             \
-  static void name(sqlite3_context* context, int count, sqlite3_value** values) {  \
-    if (count < 2 || MaySearch(context, values)) function(context, count, values); \
+#define DQLITE_LIMITED(name, function)                                                                              \
+  static void name(sqlite3_context* context, int count, sqlite3_value** values) {                                   \
+    if (count < 2 || MayCompare(context, ProductOfLengths(values[0], values[1]))) function(context, count, values); \
   }
 DQLITE_LIMITED(LimitedLike, likeFunc)
 DQLITE_LIMITED(LimitedTrim, trimFunc)
 DQLITE_LIMITED(LimitedInstr, instrFunc)
 DQLITE_LIMITED(LimitedReplace, replaceFunc)
 DQLITE_LIMITED(LimitedUnhex, unhexFunc)
+
+// Each key of the one is compared with each of the other, and has five or six bytes at least.
+static void LimitedPatch(sqlite3_context* context, int count, sqlite3_value** values) {
+  if (MayCompare(context, ProductOfLengths(values[0], values[1]) / 32)) jsonPatchFunc(context, count, values);
+}
+
+// Its length is looked at when it is whole. At worst half of the text is brackets, and the rest items that are indented as often.
+static void LimitedPretty(sqlite3_context* context, int count, sqlite3_value** values) {
+  const i64 indents = MIN(ProductOfLengths(values[0], values[0]) / 16, DQLITE_COMPARISONS_MAX);
+  const int indent_bytes = MAX(count < 2 ? 0 : sqlite3_value_bytes(values[1]), 4);
+  if (MayCompare(context, indents * indent_bytes)) jsonPrettyFunc(context, count, values);
+}
 
 // Once, when SQLite is initialized. In its own table of functions: for a LIKE that was added it would use no index.
 void dqlite_limit_searches(void) {
@@ -226,6 +239,8 @@ void dqlite_limit_searches(void) {
         if (each->xSFunc == instrFunc) each->xSFunc = LimitedInstr;
         if (each->xSFunc == replaceFunc) each->xSFunc = LimitedReplace;
         if (each->xSFunc == unhexFunc) each->xSFunc = LimitedUnhex;
+        if (each->xSFunc == jsonPatchFunc) each->xSFunc = LimitedPatch;
+        if (each->xSFunc == jsonPrettyFunc) each->xSFunc = LimitedPretty;
       }
     }
   }

@@ -828,6 +828,27 @@ test('a long search for a pattern is left to a worker, and so are a few that are
   t.regex(query(connection, "EXPLAIN QUERY PLAN SELECT x FROM t WHERE x LIKE 'a%'")[0]![3] as string, /^SEARCH/)
 })
 
+test('so are a long patch of JSON, a long text for MATCH, and the sums of dbstat; short ones are not', async (t) => {
+  const { engine, database, connection } = open({ statementBudgetMs: 10_000 })
+  t.teardown(() => engine.close())
+  exec(connection, "BEGIN; CREATE VIRTUAL TABLE texts USING fts5(x); INSERT INTO texts VALUES ('a'); COMMIT")
+  replicate(database)
+  const object = (keys: number) => `'${JSON.stringify({ ...Array<number>(keys).fill(1) })}'`
+  const queries = (size: number) => [
+    `SELECT json_patch(${object(size)}, ${object(size)})`,
+    `SELECT jsonb_patch(${object(size)}, ${object(size)})`,
+    `SELECT json_pretty(${object(size)})`,
+    `SELECT json_pretty(${object(20)}, '${' '.repeat(size)}')`,
+    `SELECT x FROM texts WHERE texts MATCH '${'a '.repeat(size)}' ORDER BY rank`,
+  ]
+  for (const sql of queries(20)) t.is(query(connection, sql).length, 1)
+  for (const sql of [...queries(1200), "SELECT pgsize FROM dbstat('main', TRUE) WHERE name = 'texts_data'"]) {
+    t.throws(() => query(connection, sql), { message: 'overBudget' }, sql.slice(0, 40))
+    t.is((await queryOnWorker(connection, sql)).length, 1)
+  }
+  t.is(query(connection, "SELECT pgsize FROM dbstat WHERE name = 'texts_data'").length, 1)
+})
+
 test('no client chooses where the process keeps temporary files', (t) => {
   const { engine, connection } = open()
   t.teardown(() => engine.close())
