@@ -537,6 +537,7 @@ export class Client extends Calls {
   /**
    * Hands leadership to this voter, or to one that the leader picks. Calls of clients wait meanwhile.
    * Resolves when the old leader has left its office: should the successor fail just then, another one is elected, as `leader()` tells.
+   * If none takes over in an election timeout it rejects with outcome `'unknown'`: one that had stood still may do so later.
    */
   transfer(id?: ServerId | number, options: CallOptions = {}): Promise<void> {
     return this.#askCluster((cluster) => cluster.transfer(id, options))

@@ -11,7 +11,7 @@ import type { Role, ServerId } from '../raft/types.js'
 import { run, type Call, type Executor } from './call-executor.js'
 import { callOptionNames, memberCallOptionNames, type CallOptions } from './call-options.js'
 import type { AddOptions, DumpedDatabase, LeaderInfo, MemberCallOptions } from './client-options.js'
-import { checkedTimeout, Deadline, knownNotSent, nothingHappened } from './deadline.js'
+import { checkedTimeout, Deadline, knownNotSent, nothingHappened, outcomeUnknown } from './deadline.js'
 import { isAmong, listOf, membersAt, membersOf, type Discovery, type Member } from './discovery.js'
 import type { Lend } from './leases.js'
 import { leaderLost, type Pool } from './pool.js'
@@ -323,6 +323,11 @@ const refusals: Readonly<Record<string, (id: string) => string>> = {
 
 function inWords(error: unknown, request: ClientRequest): unknown {
   if (!(error instanceof DqliteError) || !('id' in request)) return error
+  // The leader has given up, but cannot take back that it has told the other to campaign (decision 9).
+  if (request.type === 'transfer' && error.message === 'leadership transfer failed')
+    return toldToCaller(
+      outcomeUnknown(error, 'nobody has taken over in time; one who was asked still may, when it goes on'),
+    )
   const words = refusals[`${request.type}: ${error.message}`]?.(String(request.id))
   if (words === undefined) return error
   return toldToCaller(new DqliteError(error.code, words, error.wire === undefined ? {} : { wire: error.wire }))

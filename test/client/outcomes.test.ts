@@ -169,6 +169,13 @@ test('OR FAIL keeps no rows in a batch, nor after another error than a constrain
   t.is(await told(t, db.exec('INSERT OR FAIL')), 'DATABASE_FULL none')
 })
 
+test('a transfer that has timed out may still happen; one that was refused does not', async (t) => {
+  const transfer = [refused(1, 'leadership transfer failed'), refused(1, 'server ID is not valid')]
+  const db = clientOf(t, [await answering(t, { transfer })])
+  t.is(await told(t, db.transfer(2)), 'SQLITE_ERROR unknown')
+  t.is(await told(t, db.transfer(2)), 'SQLITE_ERROR none')
+})
+
 test('a batch that goes one by one runs again after a lost COMMIT only if it may, and heeds its signal', async (t) => {
   const { signal, abort } = aborting()
   const server = await answering(t, { COMMIT: [lost, lost], BEGIN: [abort] })
