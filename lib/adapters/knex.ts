@@ -217,6 +217,8 @@ export function dqlite(database: Client): typeof Knex.Client {
       const rows = connection.isInTransaction
         ? connection.streamAtOnce(sql, bindings)
         : connection.stream(sql, bindings)
+      // Our pipeline and the consumer's together have more listeners than Node.js expects.
+      stream.setMaxListeners(2 * stream.getMaxListeners())
       await pipeline(Readable.from(rows), stream)
     }
   }

@@ -4,6 +4,8 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { PassThrough } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
 import { dqlite } from '../../lib/adapters/knex.js'
 import { DqliteError } from '../../lib/errors.js'
 import { clientOf, startNodes } from '../support/nodes.js'
@@ -357,6 +359,16 @@ test('Knex: a stream is read as it is asked for, and can be left', async (t) => 
   await until(() => (db.client as { pool: { numUsed(): number } }).pool.numUsed() === 0)
 })
 
+test('Knex: a stream in a pipeline is not taken for a leak of listeners', async (t) => {
+  const db = await knex(t, 'piped')
+  const warnings: string[] = []
+  const note = ({ name }: Error): number => warnings.push(name)
+  process.on('warning', note)
+  t.teardown(() => process.off('warning', note))
+  await pipeline(db.select({ n: 1 }).stream(), new PassThrough({ objectMode: true }).resume())
+  t.deepEqual(warnings, [])
+})
+
 test('Knex: a transaction that only reads does not wait for one that writes', async (t) => {
   const db = await knex(t, 'readers')
   await createTables(db)
@@ -399,6 +411,15 @@ test('Knex: migrations go up and down, once each', async (t) => {
   )
   t.is(await codeOf(db.migrate.latest(config)), 'SQLITE_ERROR')
   t.false(await db.schema.hasTable('half'))
+
+  // As docs/adapters.md advises: what `down` does and its record go together.
+  const rollBack = () => db.transaction((trx) => trx.migrate.rollback(config))
+  await db.raw("create trigger kept before delete on knex_migrations begin select raise(abort, 'kept'); end")
+  t.is(await codeOf(rollBack()), 'SQLITE_CONSTRAINT_TRIGGER')
+  t.true(await db.schema.hasTable('a'))
+  await db.raw('drop trigger kept')
+  t.deepEqual(await rollBack(), [1, ['1_table.cjs']])
+  t.false(await db.schema.hasTable('a'))
 })
 
 for (const named of [{}, { tableName: 'history', schemaName: 'main' }])
