@@ -153,6 +153,16 @@ static int SearchIfShort(sqlite3_vtab_cursor* cursor, int plan, const char* kind
   return fts5FilterMethod(cursor, plan, kinds, count, values);
 }
 
+// FTS3 keeps all rows of a word in one block, and goes through that in one step. A byte takes as long as eight comparisons.
+static int ReadBlockIfShort(Fts3Table* table, sqlite3_int64 id, char** block, int* bytes, int* loaded_bytes) {
+  const int rc = (sqlite3Fts3ReadBlock)(table, id, block, bytes, loaded_bytes);
+  if (rc != SQLITE_OK || block == 0 || HasTimeFor(table->db, 8 * (i64)*bytes)) return rc;
+  sqlite3_free(*block);
+  *block = 0;
+  PassOn(table->db, SQLITE_TOOBIG);
+  return SQLITE_TOOBIG;
+}
+
 // With `aggregate` one row of dbstat is a walk through all pages of a table.
 static int SumOffTheLoop(sqlite3_vtab_cursor* cursor, int plan, const char* kinds, int count, sqlite3_value** values) {
   const int has_aggregate = (plan & 0x04) != 0;

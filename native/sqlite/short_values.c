@@ -188,6 +188,15 @@ static int DropTree(Btree* file, int root, int* moved) {
   return IsTooLargeToFree(file) ? SQLITE_TOOBIG : (sqlite3BtreeDropTable)(file, root, moved);
 }
 
+// It asks for the budget by the pages of trees, and not by those of long values.
+static int CheckTrees(sqlite3* db, Btree* file, Pgno* roots, Mem* rows, int count, int problems_max, int* problems, char** text) {
+  if (!GoesBackBy(db, DQLITE_ROLLBACK) || btreePagecount(file->pBt) <= DQLITE_INLINE_STEP_PAGES)
+    return (sqlite3BtreeIntegrityCheck)(db, file, roots, rows, count, problems_max, problems, text);
+  *problems = 1;  // or the result is not looked at
+  *text = 0;
+  return SQLITE_TOOBIG;
+}
+
 // To look for a pattern in a text may take the product of their lengths, in one step. Above the first, hundreds of rows
 // are too many between two looks at the budget; above the second one call may take milliseconds.
 enum { DQLITE_COMPARISONS_UNTIMED = 1 << 12, DQLITE_COMPARISONS_MAX = 1 << 20 };
@@ -197,6 +206,12 @@ static int HasTimeFor(const sqlite3* db, i64 comparisons) {
   if (!dqlite_has_short_values(db) || db->xProgress == 0) return 1;
   if (comparisons <= DQLITE_COMPARISONS_UNTIMED) return 1;
   return comparisons <= DQLITE_COMPARISONS_MAX && db->xProgress(db->pProgressArg) == 0;
+}
+
+// A short value behind a long one is reached through all pages of that, each of which takes as long as 256 comparisons.
+static int ReadOverflowingColumn(VdbeCursor* cursor, int column, u32 type, i64 offset, u32 row_version, u32 column_version, Mem* value) {
+  if (!HasTimeFor(value->db, offset / 16)) return SQLITE_TOOBIG;
+  return (vdbeColumnFromOverflow)(cursor, column, type, offset, row_version, column_version, value);
 }
 
 static int MayCompare(sqlite3_context* context, i64 comparisons) {
@@ -217,9 +232,10 @@ DQLITE_LIMITED(LimitedInstr, instrFunc)
 DQLITE_LIMITED(LimitedReplace, replaceFunc)
 DQLITE_LIMITED(LimitedUnhex, unhexFunc)
 
-// Each key of the one is compared with each of the other, and has five or six bytes at least.
+// Each key of the patch is compared with all that the target has by then. A key takes five or six bytes at least.
 static void LimitedPatch(sqlite3_context* context, int count, sqlite3_value** values) {
-  if (MayCompare(context, ProductOfLengths(values[0], values[1]) / 32)) jsonPatchFunc(context, count, values);
+  const i64 comparisons = ProductOfLengths(values[0], values[1]) / 32 + ProductOfLengths(values[1], values[1]) / 64;
+  if (MayCompare(context, comparisons)) jsonPatchFunc(context, count, values);
 }
 
 // Its length is looked at when it is whole. At worst half of the text is brackets, and the rest items that are indented as often.

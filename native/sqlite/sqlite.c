@@ -165,6 +165,10 @@ static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoi
 #define DQLITE_NODE_Rtree (nodeAcquire)(Rtree
 #define DQLITE_NODE_pRtree (nodeAcquire)(pRtree
 #define DQLITE_NODE_RTREE_OF_CURSOR(cursor) AcquireUnlessFailed(RTREE_OF_CURSOR(cursor)
+#define sqlite3Fts3ReadBlock(...) DQLITE_BLOCK_##__VA_ARGS__)
+#define DQLITE_BLOCK_Fts3Table (sqlite3Fts3ReadBlock)(Fts3Table
+#define DQLITE_BLOCK_p ReadBlockIfShort(p
+struct Fts3Table;
 struct Rtree;
 struct RtreeNode;
 struct Fts5Config;
@@ -183,6 +187,7 @@ static void LoadSkipListOf(int page, struct Fts5Index* index, struct Fts5SegIter
 static void TakeWordToWrite(struct Fts5Index* index, struct Fts5Structure* segments, struct Fts5Hash* words, const char** word,
                             int* word_bytes, const unsigned char** rows, int* bytes);
 static int AcquireUnlessFailed(struct Rtree* tree, long long number, struct RtreeNode* parent, struct RtreeNode** node);
+static int ReadBlockIfShort(struct Fts3Table* table, long long id, char** block, int* bytes, int* loaded_bytes);
 // And for damaged_indexes.c.
 #define fts5DoSecureDelete(...) DQLITE_ERASE_##__VA_ARGS__)
 #define DQLITE_ERASE_Fts5Index (fts5DoSecureDelete)(Fts5Index
@@ -197,7 +202,6 @@ static int AcquireUnlessFailed(struct Rtree* tree, long long number, struct Rtre
 #define DQLITE_TOTALS_Fts3Table (sqlite3Fts3SelectDoctotal)(Fts3Table
 #define DQLITE_TOTALS_p SelectTotals(p
 #define DQLITE_TOTALS_pTab SelectTotals(pTab
-struct Fts3Table;
 struct Fts5ExprNearset;
 static void EraseIfSound(struct Fts5Index* index, struct Fts5SegIter* row);
 static void ReadPositions(struct Fts5Index* index, struct Fts5SegIter* row, void* context,
@@ -224,7 +228,18 @@ static int SelectTotals(struct Fts3Table* table, struct sqlite3_stmt** totals);
 #define sqlite3BtreeDropTable(...) DQLITE_DESTROY_##__VA_ARGS__)
 #define DQLITE_DESTROY_Btree (sqlite3BtreeDropTable)(Btree
 #define DQLITE_DESTROY_db DropTree(db
+#define sqlite3BtreeIntegrityCheck(...) DQLITE_CHECK_##__VA_ARGS__)
+#define DQLITE_CHECK_sqlite3 (sqlite3BtreeIntegrityCheck)(sqlite3
+#define DQLITE_CHECK_db CheckTrees(db
+#define vdbeColumnFromOverflow(...) DQLITE_COLUMN_##__VA_ARGS__)
+#define DQLITE_COLUMN_VdbeCursor (vdbeColumnFromOverflow)(VdbeCursor
+#define DQLITE_COLUMN_pC ReadOverflowingColumn(pC
+struct VdbeCursor;
+static int ReadOverflowingColumn(struct VdbeCursor* cursor, int column, unsigned type, long long offset, unsigned row_version,
+                                 unsigned column_version, struct sqlite3_value* value);
 struct Btree;
+static int CheckTrees(struct sqlite3* db, struct Btree* file, unsigned* roots, struct sqlite3_value* rows, int count, int problems_max,
+                      int* problems, char** text);
 static int ClearTree(struct Btree* file, int root, long long* rows);
 static int DropTree(struct Btree* file, int root, int* moved);
 struct BtCursor;

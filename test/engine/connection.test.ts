@@ -836,7 +836,7 @@ test('so are a long patch of JSON, a long text for MATCH, and the sums of dbstat
   const object = (keys: number) => `'${JSON.stringify({ ...Array<number>(keys).fill(1) })}'`
   const queries = (size: number) => [
     `SELECT json_patch(${object(size)}, ${object(size)})`,
-    `SELECT jsonb_patch(${object(size)}, ${object(size)})`,
+    `SELECT jsonb_patch('{}', ${object(size)})`,
     `SELECT json_pretty(${object(size)})`,
     `SELECT json_pretty(${object(20)}, '${' '.repeat(size)}')`,
     `SELECT x FROM texts WHERE texts MATCH '${'a '.repeat(size)}' ORDER BY rank`,
@@ -847,6 +847,36 @@ test('so are a long patch of JSON, a long text for MATCH, and the sums of dbstat
     t.is((await queryOnWorker(connection, sql)).length, 1)
   }
   t.is(query(connection, "SELECT pgsize FROM dbstat WHERE name = 'texts_data'").length, 1)
+})
+
+test('so are a column behind a huge value, the check of a large database, and a frequent word of FTS4', async (t) => {
+  const { engine, database, connection } = open({ statementBudgetMs: 10_000 })
+  t.teardown(() => engine.close())
+  const write = async (sql: string): Promise<void> => {
+    t.deepEqual(await execOnWorker(connection, sql), { kind: 'done' })
+    replicate(database)
+  }
+  await write('CREATE TABLE files(id INTEGER PRIMARY KEY, data, name)')
+  await write("CREATE VIRTUAL TABLE texts USING fts4(x, content='')")
+  const queries = [
+    'SELECT max(name) FROM files',
+    'PRAGMA quick_check(files)',
+    "SELECT 1 FROM texts WHERE x MATCH 'the NEAR end' LIMIT 1",
+  ]
+  await write("INSERT INTO files VALUES (1, zeroblob(1000000), 'small')")
+  await write(`INSERT INTO texts(docid, x) SELECT i, 'the end' FROM (${count(2000)})`)
+  for (const sql of queries) t.is(query(connection, sql).length, 1)
+  await write("INSERT INTO files VALUES (2, zeroblob(40000000), 'huge')")
+  await write(`INSERT INTO texts(docid, x) SELECT 2000 + i, 'the end' FROM (${count(60_000)})`)
+  for (const sql of queries) {
+    t.throws(() => query(connection, sql), { message: 'overBudget' }, sql)
+    t.is((await queryOnWorker(connection, sql)).length, 1)
+  }
+  // Nor is its list merged on the loop, and nothing stays of the attempt.
+  const optimize = "INSERT INTO texts(texts) VALUES ('optimize')"
+  t.throws(() => exec(connection, optimize), { message: 'overBudget' })
+  await write(optimize)
+  t.deepEqual(await queryOnWorker(connection, "SELECT count(*) FROM texts WHERE x MATCH 'the NEAR end'"), [[62_000n]])
 })
 
 test('no client chooses where the process keeps temporary files', (t) => {
