@@ -139,7 +139,7 @@ export class Changes {
       const pauseMs = notBeforeMs - performance.now()
       if (pauseMs > 0) await end.sleep(pauseMs)
       end.check()
-      while (this.#count === seen) await end.race(this.#ask())
+      while (this.#count === seen) await end.raceShared(this.#ask())
       end.check()
       if (this.#turns.take('read')) return
       end.restart()

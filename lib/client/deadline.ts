@@ -144,6 +144,12 @@ export class Deadline {
     })
   }
 
+  /** As `race`, for a promise that serves many and may take long: it keeps nothing of who gives up. */
+  async raceShared<T>(promise: Promise<T>): Promise<T> {
+    await latchOf(promise).wait(this)
+    return promise
+  }
+
   /** For a step that has an alternative: it gets `msMax`, or half of what is left, and ends at `signal`, too. */
   async part<T>(msMax: number, act: (part: Deadline) => Promise<T>, signal?: AbortSignal): Promise<T> {
     this.check()
@@ -237,6 +243,19 @@ export class Latch {
       deadline.listen(waiter)
     })
   }
+}
+
+const latches = new WeakMap<Promise<unknown>, Latch>()
+
+/** Released when it has settled, either way. */
+function latchOf(promise: Promise<unknown>): Latch {
+  const known = latches.get(promise)
+  if (known !== undefined) return known
+  const latch = new Latch()
+  latches.set(promise, latch)
+  const release = (): void => latch.release()
+  promise.then(release, release)
+  return latch
 }
 
 const sentRemark = '; the request had been sent'

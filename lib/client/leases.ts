@@ -177,7 +177,7 @@ export class Leases {
     let session: Session | undefined
     try {
       const asked = followers.position()
-      const position = 'then' in asked ? await deadline.part(probeTimeoutMs, (part) => part.race(asked)) : asked
+      const position = 'then' in asked ? await deadline.part(probeTimeoutMs, (part) => part.raceShared(asked)) : asked
       address = followers.choose(position)
       if (address === undefined) return undefined
       const acquired = (session = await this.#pool.acquire(use, deadline, address))

@@ -304,6 +304,14 @@ test('a search that goes on keeps nothing of the calls that have given up', asyn
   await patient
 })
 
+test('nor does the one question that serves all reads at followers, or all who watch', async (t) => {
+  const ignorant = await fakeServer(t)
+  ignorant.leader = undefined
+  const db = clientOf(t, [ignorant], { timeoutMs: 60_000, readFrom: 'follower' })
+  t.false(await isKept(await abortedCall((signal) => db.query('SELECT 1', [], { signal }))))
+  t.false(await isKept(await abortedCall((signal) => db.watch('SELECT 1', [], { signal }).next())))
+})
+
 test('a call that needs another leader late in the closing of its client finds it', async (t) => {
   const [first, second] = await twoServers(t)
   const arrived = new Promise<FakeConnection>((resolve) => {
