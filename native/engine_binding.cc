@@ -661,17 +661,26 @@ napi_value StatementBind(const Call& call) {
   return rc == SQLITE_OK || rc == tuple::kUnbound ? call.FromNumber(2.0 * values + (rc == tuple::kUnbound)) : call.FromInt(-2);
 }
 
+// Not by the loop: those of a sort, or the journal of a savepoint, which any statement that ends the transaction closes.
+template <typename Step>
+Outcome ClosingFilesElsewhere(const Call& call, Step step) {
+  sql_memory::ClosedFiles files;
+  const Outcome outcome = step();
+  call.Self<StatementObject>()->core->Discard(files.Take());
+  return outcome;
+}
+
 // Outcomes are as Encode gives them, here and below.
 napi_value StatementExecute(const Call& call) {
   engine::Statement* statement = StatementOf(call);
-  return call.FromInt(Encode(*statement, statement->Execute()));
+  return call.FromInt(Encode(*statement, ClosingFilesElsewhere(call, [&] { return statement->Execute(); })));
 }
 
 // rows(target, offset, batchBytes) → outcome + 16 × bytes of the message. It is in target if it fits there, else still in
 // the connection (takeRows).
 napi_value StatementRows(const Call& call) {
   engine::Statement* statement = StatementOf(call);
-  const Outcome outcome = statement->Rows(call.Size(2));
+  const Outcome outcome = ClosingFilesElsewhere(call, [&] { return statement->Rows(call.Size(2)); });
   tuple::Buffer& rows = statement->connection()->rows();
   const size_t bytes = outcome == Outcome::kDone || outcome == Outcome::kPart ? rows.size() : 0;
   const Bytes target = call.GetBytes(0);
@@ -723,10 +732,7 @@ napi_value StatementRowsOnWorker(const Call& call) { return OnWorker(call, engin
 
 napi_value StatementReset(const Call& call) {
   engine::Statement* statement = StatementOf(call);
-  sql_memory::ClosedFiles files;  // of a sort
-  const Outcome outcome = statement->Reset();
-  call.Self<StatementObject>()->core->Discard(files.Take());
-  return call.FromInt(Encode(*statement, outcome));
+  return call.FromInt(Encode(*statement, ClosingFilesElsewhere(call, [&] { return statement->Reset(); })));
 }
 napi_value StatementFinalize(const Call& call) {
   StatementOf(call)->Finalize();
