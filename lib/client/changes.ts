@@ -3,13 +3,14 @@
  * database has changed, and only while somebody waits. Does not know what has changed: the query is run again to find out.
  */
 import { isDeepStrictEqual } from 'node:util'
+import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError, toldToCaller } from '../errors.js'
 import { checkedNumber, refuseUnknown } from '../options.js'
 import { callOptionNames, checkCount, checkText, type QueryOptions } from './call-options.js'
 import { run } from './call-executor.js'
 import type { Calls } from './calls.js'
 import { copyOf } from './own-values.js'
-import { checkRowOptions, type RowList } from './row-shape.js'
+import { checkRowOptions, type Row, type RowList } from './row-shape.js'
 import type { Parameters } from './session-commands.js'
 import { AbortReason, Deadline, untilAny } from './deadline.js'
 import { Leases } from './leases.js'
@@ -108,7 +109,7 @@ export class Changes {
   ): AsyncGenerator<T, void> {
     let seen = 0
     let notBeforeMs = -Infinity
-    let before: unknown
+    let before: readonly SqlValue[] = []
     const signals = [signal, left, this.#closed.signal]
     try {
       for (;;) {
@@ -116,9 +117,9 @@ export class Changes {
         seen = this.#count // a query that begins now shows all of that
         const rows = await untilAny(signals, query).finally(() => this.#turns.leave('read'))
         notBeforeMs = performance.now() + pauseMs
-        const copy = structuredClone([rows, rows.columns]) // the program may change what it gets
-        if (isDeepStrictEqual(copy, before)) continue
-        before = copy
+        const values = valuesOf(rows)
+        if (areSame(values, before)) continue
+        before = copyOf(values) // the program may change what it gets
         yield rows
       }
     } catch (error) {
@@ -170,6 +171,17 @@ export class Changes {
     ).finally(() => (this.#asking = undefined)))
   }
 }
+
+/** All of a result in one list, which is compared and copied several times as quickly as its rows are. */
+function valuesOf(rows: RowList<unknown>): SqlValue[] {
+  const values: SqlValue[] = [rows.columns.length, ...rows.columns]
+  for (const row of rows) for (const value of Object.values(row as Row)) values.push(value)
+  return values
+}
+
+const areSame = (one: readonly SqlValue[], other: readonly SqlValue[]): boolean =>
+  one.length === other.length &&
+  one.every((value, i) => Object.is(value, other[i]) || isDeepStrictEqual(value, other[i]))
 
 /** A generator puts `return` and `throw` behind a `next` that waits, and the next change may never come: they end that wait. */
 function leavable<T>(results: AsyncGenerator<T, void>, left: AbortController): AsyncGenerator<T, void> {

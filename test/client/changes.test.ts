@@ -153,6 +153,23 @@ test('rows come again when only the name of a column is another', async (t) => {
   t.deepEqual((await results.next()).value?.columns, ['m'])
 })
 
+test('bytes and dates are compared by what they hold, also when the program has changed its own', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec("CREATE TABLE v (b, d DATE); INSERT INTO v VALUES (x'01', '2020-01-01'); CREATE TABLE other (x)")
+  let runs = 0
+  const query = db.query.bind(db)
+  db.query = ((...args: Parameters<typeof query>) => query(...args).finally(() => runs++)) as typeof db.query
+  const watch = db.watch<{ b: Uint8Array; d: Date }>('SELECT b, d FROM v', [], { pauseMs: 0 })
+  const [first] = (await watch.next()).value!
+  first!.b[0] = 2
+  first!.d.setUTCFullYear(2021)
+  const next = watch.next()
+  await db.exec('INSERT INTO other VALUES (1)')
+  await until(() => runs >= 2)
+  await db.exec("UPDATE v SET b = x'02', d = '2021-01-01'")
+  t.deepEqual([...(await next).value!], [first])
+})
+
 test('without a leader it says so, instead of letting old rows pass for new ones', async (t) => {
   const { nodes, db } = await start(t, 1, { probeTimeoutMs: 100, timeoutMs: 1000 })
   let next = watched(db)
