@@ -158,7 +158,7 @@ test('bytes and dates are compared by what they hold, also when the program has 
   await db.exec("CREATE TABLE v (b, d DATE); INSERT INTO v VALUES (x'01', '2020-01-01'); CREATE TABLE other (x)")
   let runs = 0
   const query = db.query.bind(db)
-  db.query = ((...args: Parameters<typeof query>) => query(...args).finally(() => runs++)) as typeof db.query
+  db.query = (...args: Parameters<typeof query>) => query(...args).finally(() => runs++)
   const watch = db.watch<{ b: Uint8Array; d: Date }>('SELECT b, d FROM v', [], { pauseMs: 0 })
   const [first] = (await watch.next()).value!
   first!.b[0] = 2
