@@ -17,6 +17,7 @@ import type { ServeFlags } from './serve.js'
 import { collectList } from './flag-values.js'
 import { endOnSignalsAsFirstProcess } from './interruption.js'
 import { addMemberFlags } from './member-flags.js'
+import { writeOutputWhole } from './output.js'
 import type { RestoreFlags } from './restore.js'
 import type { ShellFlags } from './shell.js'
 import type { SimFlags } from './sim.js'
@@ -382,6 +383,7 @@ process.stderr.on('error', () => undefined) // nobody is left to be told
 /** A member does not need to be heard: it serves, and stops, though its output has no reader or no room. */
 const isMember = (): boolean => /^dqlite (?:serve|demo)$/.test(asked().name)
 let hasOutputFailed = false
+writeOutputWhole()
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   if (isMember()) return
   // Nobody reads on: `dqlite … | head`. It ends as by SIGPIPE, with work undone.

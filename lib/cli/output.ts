@@ -3,12 +3,30 @@
  * database or the network. Does not know what is said.
  */
 import type stringWidth from 'string-width'
+import { fstatSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { asLine, printable } from '../logger.js'
 
 const require = createRequire(import.meta.url)
 
 export const say = (text = ''): void => void process.stdout.write(`${text}\n`)
+
+/**
+ * To a file Node.js writes standard output once, and does not look how much was taken: on a disk that is full, if only for a moment, a
+ * dump would lack its end or a part, and no write would have failed.
+ */
+export function writeOutputWhole(): void {
+  const { stdout } = process
+  if (!fstatSync(stdout.fd).isFile()) return
+  stdout._write = (bytes: Buffer, _encoding, done) => {
+    try {
+      writeFileSync(stdout.fd, bytes)
+    } catch (error) {
+      return done(error as Error)
+    }
+    done()
+  }
+}
 
 /** To whoever runs the command, beside its output: one line. */
 export const tell = (text: string): void => void process.stderr.write(`dqlite: ${asLine(text)}\n`)

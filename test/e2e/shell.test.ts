@@ -220,6 +220,16 @@ test('an output that cannot be written is a failure', async (t) => {
   t.regex(stderr, /^dqlite: the output cannot be written: ENOSPC.*\n$/)
 })
 
+test('so is one of whose last write the file takes only a part', async (t) => {
+  const [address] = t.context.cluster.addresses as [string]
+  const command = [process.execPath, cliPath, 'shell', '-s', address, 'app', 'SELECT hex(zeroblob(2000))']
+  const child = spawn('sh', ['-c', 'ulimit -f 1; exec "$@" >"$0"', path.join(t.context.dir, 'cut'), ...command])
+  let stderr = ''
+  child.stderr.setEncoding('utf8').on('data', (text: string) => (stderr += text))
+  t.deepEqual(await once(child, 'close'), [1, null])
+  t.regex(stderr, /^dqlite: the output cannot be written: EFBIG.*\n$/)
+})
+
 test('a directory as standard input is no empty script', async (t) => {
   const [address] = t.context.cluster.addresses as [string]
   const dir = openSync(t.context.dir, 'r')
