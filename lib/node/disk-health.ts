@@ -31,7 +31,9 @@ export const stallMsOf = (limits: Pick<NodeLimits, 'slowDiskMs' | 'electionTimeo
 
 /** A snapshot that found no room, own or received: the next attempt. */
 const snapshotPauseMinMs = 2000
-const snapshotPauseMaxMs = 300_000
+const takePauseMaxMs = 300_000
+/** Less, for the cluster may commit nothing until this member has it. */
+const receivePauseMaxMs = 60_000
 /** Leadership goes elsewhere because of the disk: the next time. In election timeouts, and in ms. */
 const handoverPauseMinTimeouts = 4
 const handoverPauseMaxMs = 600_000
@@ -62,9 +64,14 @@ export class GrowingPause {
     return nowMs >= this.#untilMs
   }
 
+  /** This one only: the next is as long as it would have been. */
+  end(): void {
+    this.#untilMs = -Infinity
+  }
+
   reset(): void {
     this.#nextMs = this.#leastMs
-    this.#untilMs = -Infinity
+    this.end()
   }
 }
 
@@ -151,8 +158,8 @@ export interface DiskHealthOptions {
 
 export class DiskHealth {
   /** Snapshots of our own, and received ones, that found no room; leadership that went elsewhere. */
-  readonly takePause = new GrowingPause(snapshotPauseMinMs, snapshotPauseMaxMs)
-  readonly receivePause = new GrowingPause(snapshotPauseMinMs, snapshotPauseMaxMs)
+  readonly takePause = new GrowingPause(snapshotPauseMinMs, takePauseMaxMs)
+  readonly receivePause = new GrowingPause(snapshotPauseMinMs, receivePauseMaxMs)
   readonly handoverPause: GrowingPause
   /** Why new writers are refused, in words for a client. */
   outOfRoom: string | undefined

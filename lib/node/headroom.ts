@@ -36,6 +36,7 @@ export class Headroom {
   /** `#takenBytes` at which no slack may be left. */
   #takenBytesMax = Infinity
   #isWritingSnapshot = false
+  #missing: { readonly bytes: number; readonly onRoom: () => void } | undefined
 
   constructor(directory: Directory, databases: { readonly bytes: number }, backlog: Backlog) {
     this.#directory = directory
@@ -85,9 +86,13 @@ export class Headroom {
     await snapshot.finally(() => (this.#isWritingSnapshot = false))
   }
 
-  /** A leader's snapshot has not fitted, which may be far larger than our databases. Counts until the next measurement. */
-  onNoRoom(): void {
+  /**
+   * A leader's snapshot of so many bytes has not fitted, which may be far larger than our databases. Counts until the next
+   * measurement. `onRoom`: when that much has become free; never if it seems to be already, as under a quota. Never rejects.
+   */
+  async onNoRoom(bytes: number, onRoom: () => void): Promise<void> {
     this.#slackBytes = -Infinity
+    this.#missing = (await this.#directory.freeBytes()) < bytes ? { bytes, onRoom } : undefined
   }
 
   /** Measures once for each segment. Raft knows of them already. */
@@ -123,7 +128,12 @@ export class Headroom {
     const takenBytes = this.#takenBytes
     const formerBytes = this.#isWritingSnapshot ? this.#takenBytesMax : -Infinity
     const neededBytes = databaseBytes + marginSegments * this.#directory.segmentBytes
-    const slackBytes = (await this.#directory.freeBytes()) - neededBytes
+    const freeBytes = await this.#directory.freeBytes()
+    if (this.#missing !== undefined && freeBytes >= this.#missing.bytes) {
+      this.#missing.onRoom()
+      this.#missing = undefined
+    }
+    const slackBytes = freeBytes - neededBytes
     // An entry takes its size when it is stored, and may add as much to the databases when it is applied.
     const moreBytes = (slackBytes - unpersistedBytes - unappliedBytes) / 2
     // What a snapshot has written is no loss, see `during`. More than all of it is.

@@ -355,7 +355,7 @@ export class SnapshotKeeper {
       onWarning(`snapshot ${snapshot.last.index} from ${from} was not stored: ${why}${again}`)
       if (!isFull(error)) return
       disk.pauseReceiving(clock(), { lackedRoom: true })
-      this.#headroom.onNoRoom()
+      void this.#headroom.onNoRoom(contentBytes, () => disk.receivePause.end())
       return
     }
     if (!isRunning() || this.#hasReceived()) {

@@ -221,4 +221,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'the simulator wanted a leader to make way for a voter that nobody could tell from a dead one',
       pinnedBy: 'simulator.test.ts',
     },
+    {
+      run: { seed: 1799053628, brief: true },
+      found: 'a voter that had had no room for a snapshot refused the next one for minutes after room had come',
+      pinnedBy: 'snapshot-keeper.test.ts',
+    },
   ]

@@ -255,6 +255,40 @@ test.serial('those that are not stored are told of once a minute, however many a
   t.deepEqual(seen.warnings, Array(2).fill('snapshot 20 from there was not stored: no snapshot'))
 })
 
+/** A member for which every snapshot of its leader is too large; `freeBytes` is what its disk says. */
+function lacking(t: ExecutionContext, freeBytes: number) {
+  const { arrive, hold, did, pass, directory } = keeping(t)
+  const disk = { freeBytes }
+  directory.freeBytes = async () => disk.freeBytes
+  const isTriedAfter = async (ms: number): Promise<boolean> => {
+    pass(ms)
+    await did()
+    const end = hold('receive 30')
+    const arrived = arrive(snapshotAt(30))
+    const isTried = (await did()).includes('receive 30')
+    if (isTried) end(noRoom)
+    await arrived
+    await did()
+    return isTried
+  }
+  return { disk, isTriedAfter }
+}
+
+test.serial("the pause after a leader's that found no room ends when there is enough, once", async (t) => {
+  const { disk, isTriedAfter } = lacking(t, 0)
+  for (const ms of [0, 2000, 4000, 8000]) t.true(await isTriedAfter(ms))
+  t.false(await isTriedAfter(2000))
+  disk.freeBytes = 2 ** 30
+  t.true(await isTriedAfter(2000))
+  t.false(await isTriedAfter(2000), 'room that has not helped, as under a quota, is no news')
+})
+
+test.serial('where the disk does not tell that room has come, the pause grows to a minute', async (t) => {
+  const { isTriedAfter } = lacking(t, Infinity)
+  for (let attempt = 0; attempt < 8; attempt++) t.true(await isTriedAfter(60_000))
+  t.false(await isTriedAfter(59_000))
+})
+
 test.serial("where a leader's has found no room, the log before our own goes", async (t) => {
   const { apply, arrive, hold, did, pass, directory } = keeping(t)
   await apply(10)
