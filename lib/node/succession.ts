@@ -71,6 +71,8 @@ export class Succession {
   /** After a drain that has found no heir: each keeps new transactions waiting. */
   readonly #drainPause: GrowingPause
   #isTryingLinks = false
+  /** What was committed when a full or stalled disk last made us try. */
+  #triedAtIndex: Index | undefined
 
   constructor(options: SuccessionOptions) {
     this.#options = options
@@ -179,8 +181,13 @@ export class Succession {
     const waitsForRoom = (): boolean => pipeline.isHeldBack && !disk.isStalled
     if (waitsForRoom() || !replicator.isLeader || !disk.shouldNotLead(nowMs)) return
     const why = `the disk of this one is ${disk.state}`
-    if (disk.state !== 'slow') this.#handOverAndPause(raft.heir, why, nowMs)
-    else this.#drainAndHandOver(disk.handoverPause, why, () => (waitsForRoom() ? [] : [raft.heir]))
+    if (disk.state === 'slow')
+      return this.#drainAndHandOver(disk.handoverPause, why, () => (waitsForRoom() ? [] : [raft.heir]))
+    const { heir, commitIndex, lastIndex } = raft
+    // A handover waits until all is committed. Attempts in vain would only lengthen the pause before the one that can succeed.
+    if (heir === undefined || (commitIndex < lastIndex && commitIndex === this.#triedAtIndex)) return
+    this.#triedAtIndex = commitIndex
+    this.#handOverAndPause(heir, why, nowMs)
   }
 
   /** Decision 14. */

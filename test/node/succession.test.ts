@@ -1,4 +1,4 @@
-// When a leader gives its office away for a voter that has lost entries (decision 14), among cores over an instant network.
+// When a leader gives its office away, for a voter that has lost entries (decision 14) or for its disk, among cores over an instant network.
 import test from 'ava'
 import { DiskHealth } from '../../lib/node/disk-health.js'
 import { Drain } from '../../lib/node/drain.js'
@@ -7,6 +7,7 @@ import { Succession } from '../../lib/node/succession.js'
 import { Watchdog } from '../../lib/node/watchdog.js'
 import { featureForgetful, featureVoteSilence } from '../../lib/raft/core.js'
 import { questionBase } from '../../lib/raft/questions.js'
+import type { Raft } from '../../lib/raft/raft.js'
 import {
   appended,
   Cluster,
@@ -18,16 +19,22 @@ import {
   refused,
 } from '../raft/support.js'
 
-/** The first of these voters leads, and the second has lost its log and fetched it again. A tick is a millisecond. */
+/** The first of these voters leads, and the second has lost its log and fetched it again. */
 function afterLoss(...voters: readonly string[]) {
   const cluster = new Cluster(members(...voters))
   const raft = cluster.elect()
   cluster.loseLog(2n)
   cluster.tick(electionTimeoutTicks)
+  return succeeding(cluster, raft)
+}
+
+/** A tick is a millisecond. */
+function succeeding(cluster: Cluster, raft: Raft) {
   let nowMs = 0
+  const room = { isFull: false }
   const warnings: string[] = []
   const limits = { slowDiskMs: 1, electionTimeoutMs: electionTimeoutTicks, heartbeatMs: 1 }
-  const disk = new DiskHealth({ dir: '/data', room: { isFull: false }, limits, tickMs: 1, onWarning: () => {} })
+  const disk = new DiskHealth({ dir: '/data', room, limits, tickMs: 1, onWarning: () => {} })
   const succession = new Succession({
     replicator: {
       id: raft.id,
@@ -63,13 +70,14 @@ function afterLoss(...voters: readonly string[]) {
     clock: () => nowMs,
     onWarning: () => {},
   })
-  const run = (): void => {
-    for (let ticks = 0; ticks < 6 * electionTimeoutTicks; ticks++, nowMs++) {
+  const run = (timeouts = 6): void => {
+    for (let ticks = 0; ticks < timeouts * electionTimeoutTicks; ticks++, nowMs++) {
+      succession.ifDiskIsBad(nowMs)
       succession.ifTermIsNeeded(nowMs)
       cluster.tick()
     }
   }
-  return { cluster, raft, run, warnings }
+  return { cluster, raft, room, run, warnings }
 }
 
 for (const [name, [begin, end]] of Object.entries(obstacles))
@@ -132,4 +140,24 @@ test('no term is needed for what a voter had before its loss, whatever it answer
   t.is(raft.needOfTerm, undefined)
   receive(raft, 2n, appended(raft.term, raft.lastIndex, featureVoteSilence | featureForgetful))
   t.deepEqual(raft.needOfTerm, { voter: 2n, heir: 3n })
+})
+
+test('a full leader hands over as soon as the others commit, however long they could not', (t) => {
+  const cluster = new Cluster(members('1', '2', '3'))
+  const { raft, room, run } = succeeding(cluster, cluster.elect())
+  for (const id of [1n, 3n]) cluster.get(id).isDiskStuck = true
+  cluster.propose()
+  room.isFull = true
+  run(70)
+  t.is(raft.state, 'leader')
+  cluster.resumeDisk(3n)
+  run(1)
+  t.not(cluster.leader.id, raft.id)
+  t.deepEqual(
+    cluster
+      .get(raft.id)
+      .outcomes.map(({ result }) => result)
+      .slice(0, -1),
+    ['timedOut'],
+  )
 })
