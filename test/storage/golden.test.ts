@@ -39,8 +39,9 @@ const missing = goldenMissing()
 const goldenTest = unless(missing)
 const withParser = unless(fs.existsSync(parserProgram) ? undefined : 'the reader is not here')
 /** Nobody changes these. */
-const originals = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-golden-'))
+let originals: string
 test.before(() => {
+  originals = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-golden-'))
   if (missing === undefined) unpackGolden(originals)
 })
 test.after.always(() => fs.rmSync(originals, { recursive: true, force: true }))
