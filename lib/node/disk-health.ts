@@ -270,6 +270,11 @@ export class DiskHealth {
     )
   }
 
+  /** Not only at the next `look`: a write that got in before it would wait for room, with an unknown outcome. */
+  onLeading(leader: LeaderView): void {
+    this.outOfRoom = this.#whyOutOfRoom(leader)
+  }
+
   /** At every tick; `leader`: what it knows, if we lead. What the others are to be told, if that has changed. */
   look(
     nowMs: number,

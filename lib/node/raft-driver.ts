@@ -634,6 +634,7 @@ export class RaftDriver implements Replicator {
     }
     if (this.#leading === undefined && state === 'leader') {
       this.#leading = { term, shownIndex: this.#raft.lastIndex }
+      this.#disk.onLeading(this.#raft)
     }
     this.#succession.notice()
     this.following.notice()

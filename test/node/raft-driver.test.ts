@@ -18,6 +18,15 @@ const removal = { type: 'remove', id: 3n } as const
 
 // ------------------------------------------------------------------------------------------------ the disk
 
+test.serial('a member whose disk was full before it led refuses writes at once, not from the next tick on', (t) => {
+  const { driver, directory, become } = driven(t)
+  directory.room.isFull = true
+  directory.room.onChange!()
+  t.is(driver.outOfRoom, undefined, 'that is for a leader to say')
+  become({ state: 'leader' })
+  t.regex(String(driver.outOfRoom), /no room in \/data of the leader/)
+})
+
 test.serial('nothing overtakes a vote or a truncation, and no promise leaves before its write has ended', async (t) => {
   for (const [first, what] of [
     [{ vote }, 'vote'],
