@@ -294,6 +294,8 @@ export class RaftDriver implements Replicator {
       this.#watchDisk(clock())
     }
     this.#afterStep()
+    // Or until its first tick it would tell a leader that it has room, and writes would be let in on the strength of that.
+    if (directory.room.isFull) this.#watchDisk(clock())
   }
 
   /** Waits for what is being written or sent from disk; later events are ignored. */

@@ -27,6 +27,11 @@ test.serial('a member whose disk was full before it led refuses writes at once, 
   t.regex(String(driver.outOfRoom), /no room in \/data of the leader/)
 })
 
+test.serial('a member that starts on a full disk says so with its first answer, not from its first tick on', (t) => {
+  const { steps } = driven(t, {}, 'lease', undefined, { startsFull: true })
+  t.deepEqual(steps, [{ type: 'disk', isFull: true, isSlow: false, isStalled: false }])
+})
+
 test.serial('nothing overtakes a vote or a truncation, and no promise leaves before its write has ended', async (t) => {
   for (const [first, what] of [
     [{ vote }, 'vote'],

@@ -34,6 +34,7 @@ export function driven(
   limits: Partial<NodeLimits> = {},
   readConsistency: ReadConsistency = 'lease',
   pages?: RaftDriverOptions['pages'],
+  { startsFull = false } = {},
 ) {
   mock.timers.reset()
   mock.timers.enable({ apis: ['setTimeout', 'setInterval'] })
@@ -78,7 +79,7 @@ export function driven(
     freeBytes: async () => Infinity,
     remembered: () => work('remembered'),
     room: {
-      isFull: false,
+      isFull: startsFull,
       addPreparer: () => undefined,
       sweep: async () => undefined,
       onChange: undefined as (() => void) | undefined,
