@@ -270,8 +270,8 @@ export class DiskHealth {
     )
   }
 
-  /** Not only at the next `look`: a write that got in before it would wait for room, with an unknown outcome. */
-  onLeading(leader: LeaderView): void {
+  /** After each step. Until the next `look` a write would be refused for no reason, or get in and wait for room with an unknown outcome. */
+  whileLeading(leader: LeaderView): void {
     this.outOfRoom = this.#whyOutOfRoom(leader)
   }
 

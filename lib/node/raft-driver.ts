@@ -634,10 +634,8 @@ export class RaftDriver implements Replicator {
       this.#loseLeadership()
       if (this.#dying !== undefined) return this.#fail(this.#dying)
     }
-    if (this.#leading === undefined && state === 'leader') {
-      this.#leading = { term, shownIndex: this.#raft.lastIndex }
-      this.#disk.onLeading(this.#raft)
-    }
+    if (this.#leading === undefined && state === 'leader') this.#leading = { term, shownIndex: this.#raft.lastIndex }
+    if (this.#leading !== undefined) this.#disk.whileLeading(this.#raft)
     this.#succession.notice()
     this.following.notice()
     this.#permitReads()

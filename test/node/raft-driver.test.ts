@@ -32,6 +32,16 @@ test.serial('a member that starts on a full disk says so with its first answer, 
   t.deepEqual(steps, [{ type: 'disk', isFull: true, isSlow: false, isStalled: false }])
 })
 
+test.serial('a leader refuses writes from the step in which no majority has room, to that in which one has', (t) => {
+  const { driver, become } = driven(t)
+  become({ state: 'leader', hasMajorityWithRoom: true })
+  t.is(driver.outOfRoom, undefined)
+  become({ hasMajorityWithRoom: false })
+  t.regex(String(driver.outOfRoom), /too many members have no room/)
+  become({ hasMajorityWithRoom: true })
+  t.is(driver.outOfRoom, undefined)
+})
+
 test.serial('nothing overtakes a vote or a truncation, and no promise leaves before its write has ended', async (t) => {
   for (const [first, what] of [
     [{ vote }, 'vote'],
