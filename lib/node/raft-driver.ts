@@ -185,6 +185,7 @@ export class RaftDriver implements Replicator {
       keepsBreaking: (id) => this.#transport!.keepsBreaking(id),
       losesClients: options.losesClients,
       stepDown: () => this.#step({ type: 'stepDown' }),
+      heartbeatMs: limits.heartbeatMs,
       electionTimeoutMs: limits.electionTimeoutMs,
       pipelineMsMax: limits.pipelineMsMax,
       isLed: () => this.#leading !== undefined || this.leader() !== undefined,
@@ -445,7 +446,7 @@ export class RaftDriver implements Replicator {
   }
 
   get outOfRoom(): string | undefined {
-    return this.#disk.outOfRoom
+    return this.#succession.awaitsHeir ? undefined : this.#disk.outOfRoom
   }
 
   propose(database: Database, announced: number): Index | Refusal {
@@ -634,8 +635,10 @@ export class RaftDriver implements Replicator {
       this.#loseLeadership()
       if (this.#dying !== undefined) return this.#fail(this.#dying)
     }
-    if (this.#leading === undefined && state === 'leader') this.#leading = { term, shownIndex: this.#raft.lastIndex }
+    const begins = this.#leading === undefined && state === 'leader'
+    if (begins) this.#leading = { term, shownIndex: this.#raft.lastIndex }
     if (this.#leading !== undefined) this.#disk.whileLeading(this.#raft)
+    if (begins) this.#succession.onLeading()
     this.#succession.notice()
     this.following.notice()
     this.#permitReads()
@@ -742,6 +745,7 @@ export class RaftDriver implements Replicator {
     if (this.outOfRoom !== undefined) this.#pipeline.wakeRoomWaiters() // to be refused
     if (this.#lacksRoomToLead) this.#requests.refuseBarriers(noRoomToLead)
     this.#succession.ifDiskIsBad(now)
+    this.#succession.reviewWaitForHeir(now)
     this.#succession.ifTermIsNeeded(now)
     this.#takeSnapshotIfDue()
   }

@@ -45,6 +45,7 @@ export interface SuccessionOptions {
   /** Nor do those of clients. */
   readonly losesClients: () => boolean
   readonly stepDown: () => void
+  readonly heartbeatMs: number
   readonly electionTimeoutMs: number
   readonly pipelineMsMax: number
   /** This node leads, or knows who does. */
@@ -73,6 +74,9 @@ export class Succession {
   #isTryingLinks = false
   /** What was committed when a full or stalled disk last made us try. */
   #triedAtIndex: Index | undefined
+  /** By then a new leader has heard the voters that are there. */
+  #heardByMs = -Infinity
+  #awaitsHeir = false
 
   constructor(options: SuccessionOptions) {
     this.#options = options
@@ -172,6 +176,32 @@ export class Succession {
     if (!replicator.isLeader || !isOnlyVoter(raft.configuration, replicator.id)) return
     pipeline.shut()
     await within(timeoutMs, this.#whenCommitted())
+  }
+
+  /** It has begun to lead on a full disk, and has yet to hear who could take over: new writers wait, instead of being refused. */
+  get awaitsHeir(): boolean {
+    return this.#awaitsHeir
+  }
+
+  onLeading(): void {
+    const { clock, heartbeatMs } = this.#options
+    const nowMs = clock()
+    this.#heardByMs = nowMs + heartbeatMs
+    this.reviewWaitForHeir(nowMs)
+  }
+
+  /** After each `ifDiskIsBad`, which has begun a handover if it could. */
+  reviewWaitForHeir(nowMs: number): void {
+    const { replicator, disk, pipeline } = this.#options
+    const awaitsHeir =
+      nowMs < this.#heardByMs &&
+      replicator.isLeader &&
+      disk.outOfRoom !== undefined &&
+      this.#voters.some(({ matchIndex, hasFullDisk }) => matchIndex === 0 && !hasFullDisk)
+    if (awaitsHeir === this.#awaitsHeir) return
+    this.#awaitsHeir = awaitsHeir
+    if (awaitsHeir) pipeline.pause()
+    else pipeline.resume()
   }
 
   /** A leader's disk is full, slow or has stalled. */

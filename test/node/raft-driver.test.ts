@@ -1,5 +1,5 @@
 /** What the driver owes the core, and who waits for it, in orders of events that whole nodes seldom meet. */
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { DqliteError } from '../../lib/errors.js'
 import type { RaftDriver } from '../../lib/node/raft-driver.js'
 import type { Envelope } from '../../lib/raft/types.js'
@@ -41,6 +41,57 @@ test.serial('a leader refuses writes from the step in which no majority has room
   become({ hasMajorityWithRoom: true })
   t.is(driver.outOfRoom, undefined)
 })
+
+/** Begins to lead two other voters on a full disk. They have not answered yet. */
+function electedWhenFull(t: ExecutionContext, { isKnown = true } = {}) {
+  const node = driven(t)
+  const servers = [1n, 2n, 3n].map((id) => ({ id, address: String(id), role: 'voter' as const }))
+  const others = [2n, 3n].map((id) => ({ id, matchIndex: 0 }))
+  node.directory.room.isFull = isKnown
+  node.become({
+    state: 'leader',
+    hasMajorityWithRoom: true,
+    configuration: { servers },
+    progress: () => others as never,
+  })
+  node.directory.room.isFull = true
+  if (!isKnown) node.directory.room.onChange!()
+  return { ...node, others }
+}
+
+test.serial('writers wait at a new leader with a full disk until it has heard of an heir, and hands over', (t) => {
+  const { driver, core, steps, pass } = electedWhenFull(t)
+  t.deepEqual([driver.outOfRoom, driver.pipelineFull], [undefined, true])
+  pass(tickMs)
+  t.deepEqual([driver.outOfRoom, driver.pipelineFull], [undefined, true])
+  core.heir = 2n
+  pass(tickMs)
+  t.like(
+    steps.find(({ type }) => type === 'transfer'),
+    { to: 2n },
+  )
+  core.isTransferring = true
+  pass(tickMs)
+  t.false(driver.pipelineFull)
+})
+
+test.serial('so they do where it finds its disk full only with its first entry', (t) => {
+  const { driver } = electedWhenFull(t, { isKnown: false })
+  t.deepEqual([driver.outOfRoom, driver.pipelineFull], [undefined, true])
+})
+
+for (const reason of ['all have answered', 'a heartbeat has passed'])
+  test.serial(`a new leader with a full disk and no heir refuses those who wait when ${reason}`, async (t) => {
+    const { driver, others, pass } = electedWhenFull(t)
+    const waiting = driver.whenPipelineHasRoom()
+    t.is(await fate(waiting), 'waits')
+    if (reason === 'all have answered') for (const one of others) one.matchIndex = 1
+    else pass(4 * tickMs)
+    pass(tickMs)
+    t.is(await fate(waiting), 'done')
+    t.regex(String(driver.outOfRoom), /no room in \/data of the leader/)
+    t.false(driver.pipelineFull)
+  })
 
 test.serial('nothing overtakes a vote or a truncation, and no promise leaves before its write has ended', async (t) => {
   for (const [first, what] of [

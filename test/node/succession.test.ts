@@ -64,6 +64,7 @@ function succeeding(cluster: Cluster, raft: Raft) {
     losesClients: () => false,
     keepsBreaking: () => false,
     stepDown: () => raft.step({ type: 'stepDown' }),
+    heartbeatMs: limits.heartbeatMs,
     electionTimeoutMs: electionTimeoutTicks,
     pipelineMsMax: 1,
     isLed: () => raft.leader !== undefined,
