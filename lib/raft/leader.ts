@@ -367,8 +367,10 @@ function isTooLargeForProbe({ log }: Core, index: Index): boolean {
 function sendProbe(core: Core, progress: Progress, limit: Index): void {
   const { nextIndex } = progress
   let last = nextIndex - 1
-  // What it does not answer need not carry entries again and again.
-  if (progress.unansweredProbes === 0 && maySendEntries(core, progress))
+  // What it does not answer need not carry entries again and again, whatever older messages it answers meanwhile. For a C member
+  // `isProbing` does not say that: a new probe may have waited for the heartbeat (probeFurther).
+  const isRepeated = progress.unansweredProbes > 0 || (progress.isProbing && !progress.mayBeC)
+  if (!isRepeated && maySendEntries(core, progress))
     for (let bytes = 0; last < limit; last++) {
       bytes += core.log.at(last + 1).byteLength
       if (bytes > probeBytesMax) break

@@ -226,4 +226,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'a voter that had had no room for a snapshot refused the next one for minutes after room had come',
       pinnedBy: 'snapshot-keeper.test.ts',
     },
+    {
+      run: { seed: 3700001435, brief: true },
+      found: 'behind a narrow link a leader sent the entries of a probe with each heartbeat, while older answers came',
+      pinnedBy: 'leader.test.ts',
+    },
   ]

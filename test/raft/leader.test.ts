@@ -196,6 +196,16 @@ test('a probe without an answer is repeated each heartbeat, without its entries 
   }
 })
 
+test('nor do answers to something else bring them back: on a narrow link each copy would wait behind the last', (t) => {
+  const raft = server({ log: [2] })
+  elect(raft)
+  for (let times = 0; times < 3; times++) {
+    receive(raft, 2n, appended(raft.term, 1))
+    tick(raft, testOptions.heartbeatTicks)
+    t.deepEqual(appendsTo(settle(raft).messages, 2n), [[2]])
+  }
+})
+
 test('a refused probe goes back to where the follower says, at once (dissertation §3.5, raft-wire §6.4)', (t) => {
   const raft = server({ log: [2, 2, 2, 2, 2, 2, 2] })
   elect(raft)
