@@ -10,8 +10,10 @@ const termsWithoutRest = 2
 const firstRestTimeouts = 4
 
 export class Backoff {
-  /** No campaign before this tick. From the beginning of the last term: who has led for longer owes nothing. */
-  untilTick = 0
+  /** From the beginning of the last term: who has led for longer owes nothing. */
+  #untilTick = 0
+  /** The same for what it did before its start, which is a guess. */
+  #guessedUntilTick = 0
   readonly #firstTicks: number
   readonly #ticksMax: number
   #terms = 0
@@ -22,15 +24,31 @@ export class Backoff {
     this.#ticksMax = Math.max(restTicksMax, this.#firstTicks)
   }
 
+  /** No campaign before this tick. */
+  get untilTick(): number {
+    return Math.max(this.#untilTick, this.#guessedUntilTick)
+  }
+
+  /** `terms` in a row have come to nothing, and it led the last. It may fail whenever it leads, and be started again at once. */
+  onStarted(terms: number): void {
+    const excess = terms - termsWithoutRest
+    if (excess > 0) this.#guessedUntilTick = this.#restAfter(excess - 1)
+  }
+
+  /** Somebody campaigns who cannot have its vote: a guess must not keep back the only one who can win. */
+  onRefused(tick: number): void {
+    this.#guessedUntilTick = Math.min(this.#guessedUntilTick, tick + this.#firstTicks / firstRestTimeouts)
+  }
+
   /** `chanceTicks`: or two that have split the vote would rest, and split it, in step. */
   onTermBegun(tick: number, chanceTicks: number): void {
     const excess = ++this.#terms - termsWithoutRest
-    if (excess > 0) this.untilTick = tick + chanceTicks + this.#restAfter(excess - 1)
+    if (excess > 0) this.#untilTick = tick + chanceTicks + this.#restAfter(excess - 1)
   }
 
   /** To make way. With the longest log, or the shortest timeout, it would be the likeliest to win. */
   onSteppedDown(tick: number): void {
-    this.untilTick = Math.max(this.untilTick, tick + this.#restAfter(this.#stepDowns++))
+    this.#untilTick = Math.max(this.#untilTick, tick + this.#restAfter(this.#stepDowns++))
   }
 
   #restAfter(rests: number): number {
@@ -39,6 +57,6 @@ export class Backoff {
 
   /** Another one leads, and commits. */
   reset(): void {
-    this.untilTick = this.#terms = this.#stepDowns = 0
+    this.#untilTick = this.#guessedUntilTick = this.#terms = this.#stepDowns = 0
   }
 }

@@ -158,7 +158,10 @@ export function handleRequestVote(core: Core, from: Peer, message: RequestVote):
   const term = preVote ? message.term - 1 : message.term
   if (term > core.term) becomeFollower(core, term)
   const isGranted = isGrantable(core, from, message)
-  if (preVote && !isGranted) moveUpInLine(core)
+  if (preVote && !isGranted) {
+    moveUpInLine(core)
+    core.backoff.onRefused(core.ticksSinceStart)
+  }
   // Only entries of a later term can have replaced the change by which it takes us for a voter.
   if (message.last.term < core.log.lastTerm) core.isInTheWay = true
   answer(core, from, message, isGranted)

@@ -231,4 +231,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'behind a narrow link a leader sent the entries of a probe with each heartbeat, while older answers came',
       pinnedBy: 'leader.test.ts',
     },
+    {
+      run: { seed: 1799064807, brief: true },
+      found: 'a member whose log failed at each write was started again and again, and won every election',
+      pinnedBy: 'backoff.test.ts',
+    },
   ]

@@ -7,9 +7,12 @@ import {
   barrier,
   electionTimeoutTicks,
   leader,
+  logOf,
   receive,
+  requestVote,
   server,
   settle,
+  three,
   tick,
   voteResult,
 } from './support.js'
@@ -87,5 +90,31 @@ test('it is forgotten when another leader commits, and not when that one is mere
     receive(raft, 3n, append(raft.term + 1, [1, 1], [barrier(2, raft.term + 1)], commitIndex))
     settle(raft)
     t.deepEqual(beginTerms(raft, 2), commitIndex === 2 ? [1, 1] : [8, 16])
+  }
+})
+
+/** Started on a log that ends with the barriers of these terms, the last of which it has led unless `votedFor` says otherwise. */
+function restarted(terms: readonly number[], votedFor = 1n): Raft {
+  const entries = [...logOf(three, 1), ...terms.map((term, position) => barrier(position + 3, term))]
+  return server({ restTicksMax, entries, term: terms.at(-1)!, votedFor })
+}
+
+test('a start does not end a rest: the log tells of the terms that came to nothing', (t) => {
+  const rests = [
+    [2, 3, 4],
+    [2, 3, 4, 7],
+  ].map((terms) => beginTerm(restarted(terms)))
+  t.deepEqual(rests, [4, 8])
+  for (const raft of [restarted([2, 3]), restarted([2, 3, 3]), restarted([2, 3, 4], 2n)]) t.true(beginTerm(raft) < 1)
+})
+
+test('the rest after a start is cut short when somebody asks who cannot have our vote: we may be the only one to win', (t) => {
+  for (const [index, term, timeouts] of [
+    [6, 5, 8],
+    [5, 4, 1],
+  ] as const) {
+    const raft = restarted([2, 3, 4, 5])
+    receive(raft, 2n, requestVote(6, [index, term], { preVote: true }))
+    t.is(beginTerm(raft), timeouts)
   }
 })
