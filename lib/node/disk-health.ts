@@ -37,13 +37,16 @@ const receivePauseMaxMs = 60_000
 /** Leadership goes elsewhere because of the disk: the next time. In election timeouts, and in ms. */
 const handoverPauseMinTimeouts = 4
 const handoverPauseMaxMs = 600_000
+/** So long after a pause, the reason for the next one is taken for a new trouble. */
+const pauseForgottenMs = 600_000
 
-/** Doubles each time, from the least to the most, until it is reset. */
+/** Doubles each time, from the least to the most, until it is reset or forgotten. */
 export class GrowingPause {
   readonly #leastMs: number
   readonly #mostMs: number
   #nextMs: number
   #untilMs = -Infinity
+  #forgottenAtMs = -Infinity
 
   constructor(leastMs: number, mostMs: number) {
     this.#leastMs = leastMs
@@ -51,13 +54,13 @@ export class GrowingPause {
     this.#nextMs = leastMs
   }
 
-  get nextMs(): number {
-    return this.#nextMs
-  }
-
-  begin(nowMs: number): void {
-    this.#untilMs = nowMs + this.#nextMs
-    this.#nextMs = Math.min(this.#mostMs, this.#nextMs * 2)
+  /** Gives its length. */
+  begin(nowMs: number): number {
+    const ms = nowMs < this.#forgottenAtMs ? this.#nextMs : this.#leastMs
+    this.#untilMs = nowMs + ms
+    this.#forgottenAtMs = this.#untilMs + pauseForgottenMs
+    this.#nextMs = Math.min(this.#mostMs, ms * 2)
+    return ms
   }
 
   isOver(nowMs: number): boolean {
@@ -228,10 +231,10 @@ export class DiskHealth {
     for (const pause of [this.takePause, this.receivePause, this.handoverPause]) pause.reset()
   }
 
-  /** A received snapshot was not stored. The leader is told "full" in any case: it has no other word for "not now". */
-  pauseReceiving(nowMs: number, { lackedRoom }: { lackedRoom: boolean }): void {
-    this.receivePause.begin(nowMs)
+  /** A received snapshot was not stored. The leader is told "full" in any case: it has no other word for "not now". Gives for how long. */
+  pauseReceiving(nowMs: number, { lackedRoom }: { lackedRoom: boolean }): number {
     this.#lackedRoom = lackedRoom
+    return this.receivePause.begin(nowMs)
   }
 
   refusesSnapshots(nowMs: number): boolean {

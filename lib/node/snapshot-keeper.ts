@@ -259,11 +259,11 @@ export class SnapshotKeeper {
   #postpone(error: Error): void {
     const { disk, directory, clock, onWarning } = this.#options
     const fate = isFull(error) ? 'found no room' : 'was given up'
+    const pauseMs = disk.takePause.begin(clock())
     onWarning(
       `a snapshot of ${this.#contentBytes} bytes ${fate} in ${directory.dir}, so the log is not cut: ` +
-        `${error.message}; the next attempt comes in ${disk.takePause.nextMs} ms`,
+        `${error.message}; the next attempt comes in ${pauseMs} ms`,
     )
-    disk.takePause.begin(clock())
   }
 
   /**
@@ -349,12 +349,10 @@ export class SnapshotKeeper {
       if (error instanceof DqliteError && error.code === 'DISK_FAILED' && !isHarmless(error))
         return this.#options.onFailure(error)
       // The connection broke or the disk is full: the leader sends it again.
-      if (!this.#notStoredWarning.isDue(clock()) && !isFull(error)) return
-      const why = messageOf(error)
-      const again = isFull(error) ? `; the next one is taken in ${disk.receivePause.nextMs} ms. ${ifNoRoomComes}` : ''
-      onWarning(`snapshot ${snapshot.last.index} from ${from} was not stored: ${why}${again}`)
-      if (!isFull(error)) return
-      disk.pauseReceiving(clock(), { lackedRoom: true })
+      const notStored = `snapshot ${snapshot.last.index} from ${from} was not stored: ${messageOf(error)}`
+      if (!isFull(error)) return this.#notStoredWarning.isDue(clock()) ? onWarning(notStored) : undefined
+      const pauseMs = disk.pauseReceiving(clock(), { lackedRoom: true })
+      onWarning(`${notStored}; the next one is taken in ${pauseMs} ms. ${ifNoRoomComes}`)
       void this.#headroom.onNoRoom(contentBytes, () => disk.receivePause.end())
       return
     }

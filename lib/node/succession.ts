@@ -450,7 +450,7 @@ export class Succession {
     void drain.before(async () => {
       if (!isDue()) return
       const heir = this.#nextPeer(this.#stillThere(heirs()))
-      if (heir === undefined) return this.#drainPause.begin(clock())
+      if (heir === undefined) return void this.#drainPause.begin(clock())
       this.#drainPause.reset()
       pause.begin(clock())
       await this.#handOver(heir, why)

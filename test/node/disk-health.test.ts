@@ -88,16 +88,28 @@ test('a pause grows from the least to the most, and begins anew after a reset', 
   const pause = new GrowingPause(10, 60)
   t.true(pause.isOver(0))
   const lengths = Array.from({ length: 5 }, () => {
-    const { nextMs } = pause
-    pause.begin(1000)
-    t.false(pause.isOver(1000 + nextMs - 1))
-    t.true(pause.isOver(1000 + nextMs))
-    return nextMs
+    const ms = pause.begin(1000)
+    t.false(pause.isOver(1000 + ms - 1))
+    t.true(pause.isOver(1000 + ms))
+    return ms
   })
   t.deepEqual(lengths, [10, 20, 40, 60, 60])
   pause.reset()
-  t.is(pause.nextMs, 10)
   t.true(pause.isOver(0))
+  t.is(pause.begin(0), 10)
+})
+
+test('it begins anew, too, when there was no reason for one for ten minutes', (t) => {
+  for (const [quietMs, ms] of [
+    [599_999, 40],
+    [600_000, 10],
+  ] as const) {
+    const pause = new GrowingPause(10, 60)
+    pause.begin(0)
+    const overMs = 10 + pause.begin(10)
+    pause.end()
+    t.is(pause.begin(overMs + quietMs), ms)
+  }
 })
 
 test('a full disk takes no snapshot, and gives leadership away after each pause; room ends the pause', (t) => {
