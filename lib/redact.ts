@@ -8,8 +8,9 @@
 const charactersMax = 2000
 
 // In this order: comments; names in quotes; parameters; words; values as text, blob or number. What is cut off has no end.
+// Brackets belong to a parameter's name, as in Tcl, and may hold a lone quote: nothing is shown from there on.
 const parts =
-  /--[^\n]*|\/\*[\s\S]*?(?:\*\/|$)|"[^"]*(?:"|$)|`[^`]*(?:`|$)|\[[^\]]*(?:\]|$)|[?:@$]\w+|x?'[^']*(?:'|$)(?:'[^']*(?:'|$))*|[a-z_\u0080-\uffff][\w$\u0080-\uffff]*|(?:\d|\.\d)(?:[\w.]|(?<=e)[-+](?=\d))*/gi
+  /--[^\n]*|\/\*[\s\S]*?(?:\*\/|$)|"[^"]*(?:"|$)|`[^`]*(?:`|$)|\[[^\]]*(?:\]|$)|\?\w+|[:@$#][\w$:\u0080-\uffff]+(?:\([\s\S]*)?|x?'[^']*(?:'|$)(?:'[^']*(?:'|$))*|[a-z_\u0080-\uffff][\w$\u0080-\uffff]*|(?:\d|\.\d)(?:[\w.]|(?<=e)[-+](?=\d))*/gi
 
 /** Once comments are gone and words are one space apart. Of two ends in quotes (`"a""b"`) both are one part. */
 const quoted = /`[^`]*(?:`|$)|\[[^\]]*(?:\]|$)|"[^"]*(?:"|$)(?:"[^"]*(?:"|$))*/g
@@ -49,6 +50,7 @@ export function withoutValues(sql: string, hasName: (table: string, column?: str
   const text = (isCut ? sql.slice(0, charactersMax) : sql)
     .replace(parts, (part) => {
       if (part.startsWith('--') || part.startsWith('/*')) return ' '
+      if (/^[:@$#].*\(/.test(part)) return `${part.slice(0, part.indexOf('('))} …`
       return /^(?:x?'|\.?\d)/i.test(part) ? '?' : part
     })
     .replace(/\s+/g, ' ')

@@ -22,6 +22,10 @@ const cases: readonly (readonly [sql: string, shown: string])[] = [
   // What stands where nothing but a name can is one everywhere.
   ['select "a" as "b" from "c" order by "b", "c", "d"', 'select ? as "b" from "c" order by "b", "c", ?'],
   ['SELECT ?1, :name, @x2, $y FROM a2b', 'SELECT ?1, :name, @x2, $y FROM a2b'],
+  // SQLite takes what is in brackets behind a parameter for a part of its name, quotes too.
+  ["SELECT $a::b(it's), 'secret'", 'SELECT $a::b …'],
+  ["SELECT #é(--), '\nsecret'", 'SELECT #é …'],
+  ["SELECT my$f('secret')", 'SELECT my$f(?)'],
   ["SELECT 1 -- password 'x'\n, 2 /* 3 */", 'SELECT ? , ?'],
   ["SELECT 'never ends", 'SELECT ?'],
   ["SELECT 'a' 'b'", 'SELECT ? ?'],
