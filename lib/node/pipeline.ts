@@ -66,7 +66,7 @@ export class Pipeline {
   /** The oldest entry is late: what got in behind it would be later. */
   #isOverdue = false
   #isShut = false
-  #isPaused = false
+  #pauses = 0
   #refusedBytes = 0
   #commitMs = 0
 
@@ -90,7 +90,7 @@ export class Pipeline {
 
   /** New writers wait. */
   get isFull(): boolean {
-    if (this.#isShut || this.#isPaused || this.#refusedBytes > 0 || this.#isOverdue) return true
+    if (this.#isShut || this.#pauses > 0 || this.#refusedBytes > 0 || this.#isOverdue) return true
     return this.#uncommitted.length >= this.#limits.pipelineEntriesMax || this.#uncommittedBytes >= this.#window.bytes
   }
 
@@ -110,13 +110,13 @@ export class Pipeline {
     this.#isShut = true
   }
 
-  /** There is no room until `resume`: what is under way runs out. */
+  /** There is no room until each of these has had its `resume`: what is under way runs out. */
   pause(): void {
-    this.#isPaused = true
+    this.#pauses++
   }
 
   resume(): void {
-    this.#isPaused = false
+    this.#pauses--
     if (!this.isFull) this.wakeRoomWaiters()
   }
 

@@ -21,6 +21,16 @@ const entry = (index: number, data: Uint8Array | undefined): CommandEntry => ({
   data,
 })
 
+test('writers wait until every reason for a pause has ended', (t) => {
+  const pipeline = new Pipeline({ pipelineEntriesMax: 9, pipelineBytesMax: 99, pipelineMsMax: Infinity })
+  pipeline.pause()
+  pipeline.pause()
+  pipeline.resume()
+  t.true(pipeline.isFull)
+  pipeline.resume()
+  t.false(pipeline.isFull)
+})
+
 test('an answer is released once: with its entry, in whatever order it was held, or with the leadership', (t) => {
   const pipeline = new Pipeline({ pipelineEntriesMax: 9, pipelineBytesMax: 99, pipelineMsMax: Infinity })
   const released: string[] = []
