@@ -6,11 +6,16 @@
 export const warningPauseMs = 60_000
 
 export class Seldom {
+  readonly #pauseMs: number
   #lastMs = -Infinity
 
-  /** True the first time, and then not again for `warningPauseMs`. */
+  constructor(pauseMs = warningPauseMs) {
+    this.#pauseMs = pauseMs
+  }
+
+  /** True the first time, and then not again for its pause. */
   isDue(nowMs: number): boolean {
-    if (nowMs - this.#lastMs < warningPauseMs) return false
+    if (nowMs - this.#lastMs < this.#pauseMs) return false
     this.#lastMs = nowMs
     return true
   }

@@ -43,6 +43,9 @@ export interface TakenSnapshot {
   readonly durationMs: number
 }
 
+/** A member may run short of room for months, and work. */
+const shortageWarningPauseMs = 3_600_000
+
 export interface SnapshotKeeperOptions {
   readonly directory: OpenedDirectory
   /** Where the databases come from; undefined: from the log alone. */
@@ -84,7 +87,6 @@ export class SnapshotKeeper {
   readonly #headroom: Headroom
   /** End of the newest whose trailing entries have gone. */
   #cutAt: Index = 0
-  #hasWarnedOfRoom = false
   /** At the start, or after the last cut. */
   #isFragmented: boolean
   /** At the newest one. */
@@ -93,6 +95,7 @@ export class SnapshotKeeper {
   #received: ReceivedSnapshot | undefined
   /** A peer may send what cannot be stored as fast as it likes. */
   readonly #notStoredWarning = new Seldom()
+  readonly #shortageWarning = new Seldom(shortageWarningPauseMs)
 
   constructor(options: SnapshotKeeperOptions) {
     this.#options = options
@@ -233,19 +236,17 @@ export class SnapshotKeeper {
 
   /** What the log keeps before the newest snapshot is for others, and for bad luck: without room there is no next snapshot. */
   async #cutTrailing(): Promise<void> {
-    const { directory, raft, trimLog, isRunning, onFailure, onWarning } = this.#options
+    const { directory, raft, trimLog, isRunning, clock, onFailure, onWarning } = this.#options
     const { log, room, snapshots, dir, segmentBytes } = directory
     // Each of the last few may be as large as the databases.
     const trailing = Math.max(1, raft.entriesWithin(this.#lastIndex, nodeOptions.snapshotTrailing.min, segmentBytes))
     this.#cutAt = this.#lastIndex
     try {
       trimLog(snapshots.newest!, trailing)
-      if (this.#headroom.isShort && !this.#hasWarnedOfRoom) {
-        this.#hasWarnedOfRoom = true
+      if (this.#headroom.isShort && this.#shortageWarning.isDue(clock()))
         onWarning(
           `room is short in ${dir}: while that lasts snapshots come sooner, and the log before them is not kept; free some`,
         )
-      }
       await log.compact(this.#cutAt - trailing + 1)
       this.#isFragmented = log.isFragmented
       await room.sweep()

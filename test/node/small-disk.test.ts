@@ -61,6 +61,18 @@ for (const size of [1, 3])
     })
   })
 
+test.serial('that room is short is said again after an hour', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { disks, warnings, write } = await started(cluster, 1, 20)
+    disks[0]!.platters.capacityBytes = 2500 * KiB
+    await write(300)
+    await cluster.world.run(3_600_000)
+    await write(300)
+    t.deepEqual(warnings, Array(2).fill('room is short in /data'))
+  })
+})
+
 for (const size of [1, 3])
   test.serial(`${size} of them are not left full by transactions as large as the database`, async (t) => {
     const cluster = new VirtualCluster()
