@@ -185,15 +185,15 @@ const areSame = (one: readonly SqlValue[], other: readonly SqlValue[]): boolean 
 
 /** A generator puts `return` and `throw` behind a `next` that waits, and the next change may never come: they end that wait. */
 function leavable<T>(results: AsyncGenerator<T, void>, left: AbortController): AsyncGenerator<T, void> {
-  const leaving =
-    <A, B>(end: (argument: A) => B) =>
-    (argument: A): B => {
-      left.abort()
-      return end(argument)
-    }
+  const end = results.return.bind(results)
+  const leave: typeof end = (value) => {
+    left.abort()
+    return end(value)
+  }
+  const leaveWith = async (error: unknown): Promise<never> => {
+    await leave()
+    throw error
+  }
   // With `node --frozen-intrinsics` an assignment would throw.
-  return Object.defineProperties(results, {
-    return: { value: leaving(results.return.bind(results)) },
-    throw: { value: leaving(results.throw.bind(results)) },
-  })
+  return Object.defineProperties(results, { return: { value: leave }, throw: { value: leaveWith } })
 }

@@ -131,6 +131,14 @@ test('it can be left while its next rows are waited for, as a stream of Node doe
   await until(() => stream.closed)
 })
 
+test('an error that is thrown into it comes back, as from any generator', async (t) => {
+  const { db } = await start(t)
+  const results = db.watch('SELECT n FROM t')
+  await results.next()
+  const error = new Error('of the consumer')
+  await t.throwsAsync(results.throw(error), { is: error })
+})
+
 for (const how of ['it is left', 'its client closes'])
   test(`its query is ended when ${how}`, async (t) => {
     let isRunning = false
