@@ -31,6 +31,10 @@ export interface Call {
   readonly retryBusy?: boolean | undefined
   readonly timeoutMs?: number | undefined
   readonly signal?: AbortSignal | undefined
+  /** Of a stream: its reader has left, though it may not have ended yet. */
+  readonly isLeft?: () => boolean
+  /** Ends it as `signal` does, unless a transaction would go with its session. */
+  readonly givenUp?: AbortSignal | undefined
 }
 
 /** May a part of this call stay, whatever the server says of the rest? Nothing of a batch does. */

@@ -471,6 +471,7 @@ export class Client extends Calls {
     const tx = new Transaction(pinned)
     try {
       const value = await whole.race(tx.call(callback))
+      whole.checkByClock()
       const timeoutMs = Math.max(1, Math.min(pinned.options.timeoutMs, whole.remainingMs))
       const deadline = new Deadline({ timeoutMs, signals: [signal], what: 'COMMIT' })
       try {

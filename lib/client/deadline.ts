@@ -109,6 +109,12 @@ export class Deadline {
     if (this.#error) throw this.#error
   }
 
+  /** As `check`, after work that may have kept the timer from firing. Not while it is paused. */
+  checkByClock(): void {
+    if (this.remainingMs === 0) this.#onTimer()
+    this.check()
+  }
+
   /** One listener at a time: a call does one thing at a time. */
   listen(listener: (error: DqliteError) => void): void {
     assert(!this.#listener)

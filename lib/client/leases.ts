@@ -20,7 +20,8 @@ import { leaderLost, type Pool } from './pool.js'
 import type { Session } from './session.js'
 
 const retryBackoff = { firstMs: 10, maxMs: 500 }
-const drainMs = 1000
+/** See `Lease.drainMs`. */
+export const drainMs = 1000
 
 /** The first answer has come, or the last error. */
 export type OnEnded = (call: Call, startMs: number, error: unknown) => void
@@ -108,7 +109,7 @@ export class Leases {
     if (held !== undefined) await held
     const timeoutMs = call.timeoutMs ?? this.#defaults.timeoutMs
     const startMs = performance.now()
-    const deadline = new Deadline({ timeoutMs, signals: [call.signal], what: call.what })
+    const deadline = new Deadline({ timeoutMs, signals: [call.signal, call.givenUp], what: call.what })
     // Not before: a deadline may refuse its options.
     if (isWhole) this.#pool.enter()
     const retryBusy = call.retryBusy ?? this.#defaults.retryBusy

@@ -3,10 +3,11 @@
  */
 import { queryChannel } from '../channels.js'
 import type { SqlValue } from '../codec/tuple.js'
-import { toldToCaller } from '../errors.js'
+import { type DqliteError, toldToCaller } from '../errors.js'
 import { noting, type Act, type Executor } from './call-executor.js'
 import type { QueryOptions } from './call-options.js'
 import { afterSending, hear, stopHearing, type Deadline } from './deadline.js'
+import { drainMs } from './leases.js'
 import { rowOptionsOf, shaper } from './row-shape.js'
 import {
   checkReplicated,
@@ -38,6 +39,8 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
   #tail: Promise<void> | undefined
   /** How it ended at its signal, until somebody asks. */
   #end: Promise<IteratorResult<Arrived, undefined>> | undefined
+  #isLeft = false
+  readonly #givenUp = new AbortController()
 
   constructor(executor: Executor, command: Command, parameters: Parameters, options: QueryOptions) {
     this.#batches = this.#receive(executor, command, parameters, options)
@@ -63,6 +66,10 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
     try {
       if (before !== undefined) await before
       return await this.#await()
+    } catch (error) {
+      const isGivenUp = this.#givenUp.signal.aborted && (error as Partial<DqliteError>).code === 'ABORTED'
+      if (isGivenUp) return { done: true, value: undefined }
+      throw error
     } finally {
       if (this.#tail === tail) this.#tail = undefined
       done()
@@ -88,7 +95,10 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
   }
 
   async return(): Promise<IteratorResult<R, undefined>> {
-    await this.#batches.return(undefined)
+    this.#isLeft = true
+    // A generator puts this behind a `next` that waits, and the query may compute for long.
+    const timer = this.#tail && setTimeout(() => this.#givenUp.abort(), drainMs)
+    await this.#batches.return(undefined).finally(() => clearTimeout(timer))
     this.#arrived = undefined // also what came for a next() that was waiting
     this.#end = undefined
     return { done: true, value: undefined }
@@ -109,7 +119,9 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
     options: QueryOptions,
   ): AsyncGenerator<Arrived, undefined, undefined> {
     const rowOptions = rowOptionsOf(executor, options)
-    const call = { holdsSession: true, ...queryCall(command, options) }
+    const query = queryCall(command, options)
+    const givenUp = query.isRead ? this.#givenUp.signal : undefined
+    const call = { holdsSession: true, isLeft: () => this.#isLeft, givenUp, ...query }
     const traced = queryChannel.hasSubscribers ? tracedStream(executor.database, call) : undefined
     const start: Act<Awaited<ReturnType<typeof startQuery>>> = (session, deadline) => {
       checkReplicated(executor, session, command)

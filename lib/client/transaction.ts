@@ -55,6 +55,8 @@ interface Doubt {
 
 const rollbackTimeoutMs = 2000
 
+const streamIsOpen = 'a stream of this transaction is open: read it to its end, or leave its loop'
+
 export function checkCallback(callback: unknown): void {
   if (typeof callback !== 'function')
     throw new DqliteError('BAD_PARAMETER', 'transaction takes a function, async (tx) => { … }')
@@ -88,7 +90,8 @@ export class Pinned {
   readonly open: Transaction[] = []
   /** Why there is no transaction any more. */
   failure: DqliteError | undefined
-  #isStreaming = false
+  /** The call of the stream that has the session. */
+  #stream: Call | undefined
   #resting: Progress | undefined
   #isBusy = false
   /** A statement failed: SQLite may have rolled everything back (ON CONFLICT ROLLBACK, disk full). */
@@ -132,7 +135,7 @@ export class Pinned {
       this.#checkOpen(tx)
       this.#suspicion ??= this.session.discardedFailure
       if (this.#suspicion) await this.#verify(deadline)
-      if (call.holdsSession) this.#isStreaming = true
+      if (call.holdsSession) this.#stream = call
       const value = await act(this.session, deadline)
       onEnded?.(call, startMs, undefined)
       return {
@@ -146,13 +149,13 @@ export class Pinned {
         wake: () => (this.#resting = undefined),
         release: () => {
           deadline.dispose()
-          if (call.holdsSession) this.#isStreaming = false
+          if (call.holdsSession) this.#stream = undefined
           leave?.()
         },
       }
     } catch (error) {
       deadline.dispose()
-      if (leave && call.holdsSession) this.#isStreaming = false
+      if (leave && call.holdsSession) this.#stream = undefined
       leave?.()
       const shown = this.#judgeCall(error, call)
       onEnded?.(call, startMs, shown)
@@ -262,11 +265,12 @@ export class Pinned {
     this.#checkOpen(tx)
     if (tx !== this.open.at(-1))
       throw new DqliteError('CLOSED', 'use the innermost transaction: one that is nested in this one is still open')
-    if (this.#isStreaming)
-      throw new DqliteError(
-        'SQLITE_ERROR',
-        'a stream of this transaction is open: read it to its end, or leave its loop',
-      )
+    if (this.#isStreaming) throw new DqliteError('SQLITE_ERROR', streamIsOpen)
+  }
+
+  /** One that was left ends by itself, and calls wait for that: Node's streams do not. */
+  get #isStreaming(): boolean {
+    return this.#stream !== undefined && this.#stream.isLeft?.() !== true
   }
 
   #checkOpen(tx: Transaction): void {
@@ -288,7 +292,9 @@ export class Pinned {
       await deadline.race(before)
     } catch (error) {
       void before.then(leave) // never rejects; the next one still waits for the one before
-      throw error
+      // It was asked for before the stream had its turn, whose reader may be waiting for it.
+      if (!(this.#isStreaming && error instanceof DqliteError && error.code === 'TIMEOUT')) throw error
+      throw new DqliteError('TIMEOUT', `${error.message}; ${streamIsOpen}`, { cause: error, retry: 'safe' })
     }
     this.#isBusy = true
     return leave

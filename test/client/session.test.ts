@@ -224,6 +224,20 @@ test('a stream that was left while somebody waited for a row has no more of them
   t.deepEqual(await stream.next(), { done: true, value: undefined })
 })
 
+for (const batches of [0, 1])
+  test(`a stream that is left while batch ${batches + 1} does not come gives up its session, and ends that wait`, async (t) => {
+    const server = await fakeServer(t, (request, connection) => {
+      if (!isQuery(request.type)) return undefined
+      return batches === 0 ? 'answered' : connection.send(batch(0, 1, false))
+    })
+    const db = clientOf(t, [server], { sessionsMax: 1, timeoutMs: 30_000 })
+    const stream = db.stream('SELECT n')
+    if (batches === 1) await stream.next()
+    const ends = await Promise.all([stream.next(), stream.return()])
+    t.deepEqual(ends, Array(2).fill({ done: true, value: undefined }))
+    await db.exec('NEXT')
+  })
+
 test('leaving a stream sends INTERRUPT and drains to EMPTY, whichever way the server answers it', async (t) => {
   for (const late of [true, false]) {
     let finish: (connection: FakeConnection) => void = () => undefined

@@ -1,3 +1,4 @@
+import { Readable } from 'node:stream'
 import { setTimeout as pause } from 'node:timers/promises'
 import test from 'ava'
 import type { Transaction } from '../../lib/client/transaction.js'
@@ -486,6 +487,35 @@ test('while a stream of a transaction is open other calls are refused, and leavi
   })
   t.is(server.asked('interrupt'), 1)
   t.deepEqual(sqlOf(server).slice(-2), ['INSERT', 'COMMIT'])
+})
+
+test('so does leaving it through a stream of Node, which does not wait for its end', async (t) => {
+  const server = await fakeServer(t, (request, connection) =>
+    request.type === 'querySql' ? connection.send(rowsMessage(['n'], Array(99).fill([1]), { done: false })) : undefined,
+  )
+  await clientOf(t, [server]).transaction(async (tx) => {
+    for await (const row of Readable.from(tx.stream('SELECT n'))) if (row) break
+    await tx.exec('INSERT')
+  })
+  t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'SELECT n', 'INSERT', 'COMMIT'])
+})
+
+test('a call that has waited in vain behind a stream of its transaction says so', async (t) => {
+  await clientOf(t, [await fakeServer(t)]).transaction(async (tx) => {
+    await using one = tx.stream('SELECT 1')
+    const first = one.next()
+    const behind = failure(t, tx.stream('SELECT 2', [], { timeoutMs: 20 }).next())
+    await first
+    t.regex((await behind).message, /longer than 20 ms; a stream of this transaction is open/)
+  })
+})
+
+test('a transaction whose time has ended during synchronous work is not committed', async (t) => {
+  const server = await fakeServer(t)
+  const timeoutMs = 200
+  const work = async (): Promise<void> => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, timeoutMs)
+  const error = await failure(t, clientOf(t, [server]).transaction(work, { timeoutMs }))
+  t.deepEqual([error.code, error.outcome, server.asked('COMMIT')], ['TIMEOUT', 'none', 0])
 })
 
 test('a stream of a transaction that is aborted between two rows ends the transaction with an error that says so', async (t) => {
