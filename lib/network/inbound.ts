@@ -219,13 +219,18 @@ class InboundContent implements AsyncIterable<Uint8Array>, AsyncIterator<Uint8Ar
   readonly #timer: NodeJS.Timeout
   #isDiscarding = false
   #hasEnded = false
+  #whyCut = 'the connection ended before the snapshot was complete'
   #wake: (() => void) | undefined
 
   constructor(stream: PeerMessageStream, socket: Wire, progressTimeoutMs: number, on: ContentEvents) {
     this.#stream = stream
     this.#socket = socket
     this.#on = on
-    this.#timer = setTimeout(() => socket.destroy(), progressTimeoutMs)
+    this.#timer = setTimeout(() => {
+      const who = this.#wake === undefined ? 'the disk of this member took' : 'its sender sent'
+      this.#whyCut = `${who} nothing of the snapshot for ${progressTimeoutMs} ms (installSnapshotTimeoutMs)`
+      socket.destroy()
+    }, progressTimeoutMs)
     socket.pause()
   }
 
@@ -247,8 +252,7 @@ class InboundContent implements AsyncIterable<Uint8Array>, AsyncIterator<Uint8Ar
       }
       // The checksum behind it was read, and nothing else is there to be waited for.
       if (this.#stream.contentRemaining === 0) continue
-      if (this.#socket.destroyed)
-        throw new DqliteError('CONNECTION_LOST', 'the connection ended before the snapshot was complete')
+      if (this.#socket.destroyed) throw new DqliteError('CONNECTION_LOST', this.#whyCut)
       this.#socket.resume()
       await new Promise<void>((resolve) => (this.#wake = resolve))
     }

@@ -236,4 +236,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'a member whose log failed at each write was started again and again, and won every election',
       pinnedBy: 'backoff.test.ts',
     },
+    {
+      run: { seed: 3800002818, brief: true },
+      found: 'the simulator let a snapshot pause for less than a turn of its sender, and no warning named that limit',
+      pinnedBy: 'transport.test.ts',
+    },
   ]

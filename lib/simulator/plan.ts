@@ -325,6 +325,8 @@ export function drawPlan(
   const loops = random.fork()
   const isBusy = loops.chance(0.2) && seed >= laterSeedMin && !without.has('busy')
   const staysBusy = isBusy && loops.chance(0.3) && ({ how: 'busy' } as const)
+  // The short one is no longer than a turn of that loop, and so forbids every snapshot from there.
+  for (const own of staysBusy ? limits : []) own.installSnapshotTimeoutMs = 30_000
   // Narrow links are a habit, with a stream of their own.
   const kinds = faultKinds
     .filter((kind) => kind !== 'narrow link')

@@ -783,10 +783,12 @@ test.serial('a sender that stops, and a reader that never reads, end the inbound
     raw.write(Buffer.concat([header, Buffer.alloc(1000)]))
     content = undefined
     await until(() => content !== undefined, 'snapshot')
-    if (reads) await t.throwsAsync(drain(content!), { code: 'CONNECTION_LOST' })
+    if (!reads) await closed(raw)
+    const who = reads ? 'its sender sent' : 'the disk of this member took'
+    const message = `${who} nothing of the snapshot for 150 ms (installSnapshotTimeoutMs)`
+    await t.throwsAsync(drain(content!), { code: 'CONNECTION_LOST', message })
     await closed(raw)
   }
-  t.pass()
   await a.close()
 })
 
