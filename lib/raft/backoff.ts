@@ -3,6 +3,12 @@
  * wait anew; if its timeouts are shorter than theirs, and than its way to them, none of them ever comes to campaign. Does not know why its
  * terms end.
  */
+import type { ServerId, Term } from './types.js'
+
+interface BackoffOptions {
+  readonly electionTimeoutTicks: number
+  readonly restTicksMax?: number
+}
 
 /** Votes are split now and then: so many terms in a row mean nothing. */
 const termsWithoutRest = 2
@@ -10,45 +16,27 @@ const termsWithoutRest = 2
 const firstRestTimeouts = 4
 
 export class Backoff {
-  /** From the beginning of the last term: who has led for longer owes nothing. */
-  #untilTick = 0
-  /** The same for what it did before its start, which is a guess. */
-  #guessedUntilTick = 0
+  /** No campaign before this tick. From the beginning of the last term: who has led for longer owes nothing. */
+  untilTick = 0
   readonly #firstTicks: number
   readonly #ticksMax: number
   #terms = 0
   #stepDowns = 0
 
-  constructor({ electionTimeoutTicks, restTicksMax = 0 }: { electionTimeoutTicks: number; restTicksMax?: number }) {
+  constructor({ electionTimeoutTicks, restTicksMax = 0 }: BackoffOptions) {
     this.#firstTicks = firstRestTimeouts * electionTimeoutTicks
     this.#ticksMax = Math.max(restTicksMax, this.#firstTicks)
-  }
-
-  /** No campaign before this tick. */
-  get untilTick(): number {
-    return Math.max(this.#untilTick, this.#guessedUntilTick)
-  }
-
-  /** `terms` in a row have come to nothing, and it led the last. It may fail whenever it leads, and be started again at once. */
-  onStarted(terms: number): void {
-    const excess = terms - termsWithoutRest
-    if (excess > 0) this.#guessedUntilTick = this.#restAfter(excess - 1)
-  }
-
-  /** Somebody campaigns who cannot have its vote: a guess must not keep back the only one who can win. */
-  onRefused(tick: number): void {
-    this.#guessedUntilTick = Math.min(this.#guessedUntilTick, tick + this.#firstTicks / firstRestTimeouts)
   }
 
   /** `chanceTicks`: or two that have split the vote would rest, and split it, in step. */
   onTermBegun(tick: number, chanceTicks: number): void {
     const excess = ++this.#terms - termsWithoutRest
-    if (excess > 0) this.#untilTick = tick + chanceTicks + this.#restAfter(excess - 1)
+    if (excess > 0) this.untilTick = tick + chanceTicks + this.#restAfter(excess - 1)
   }
 
   /** To make way. With the longest log, or the shortest timeout, it would be the likeliest to win. */
   onSteppedDown(tick: number): void {
-    this.#untilTick = Math.max(this.#untilTick, tick + this.#restAfter(this.#stepDowns++))
+    this.untilTick = Math.max(this.untilTick, tick + this.#restAfter(this.#stepDowns++))
   }
 
   #restAfter(rests: number): number {
@@ -57,6 +45,29 @@ export class Backoff {
 
   /** Another one leads, and commits. */
   reset(): void {
-    this.#untilTick = this.#guessedUntilTick = this.#terms = this.#stepDowns = 0
+    this.untilTick = this.#terms = this.#stepDowns = 0
+  }
+}
+
+/** The same rest, kept by a voter for whom it has followed last: one that dies whenever it leads, and is started again, forgets its own. */
+export class Incumbent {
+  readonly #backoff: Backoff
+  #id: ServerId | undefined
+  #term: Term = 0
+
+  constructor(options: BackoffOptions) {
+    this.#backoff = new Backoff(options)
+  }
+
+  onLeader(id: ServerId, term: Term, tick: number): void {
+    if (term === this.#term) return
+    if (id !== this.#id) this.#backoff.reset()
+    this.#id = id
+    this.#term = term
+    this.#backoff.onTermBegun(tick, 0)
+  }
+
+  shouldRest(id: ServerId, tick: number): boolean {
+    return id === this.#id && tick < this.#backoff.untilTick
   }
 }

@@ -158,10 +158,7 @@ export function handleRequestVote(core: Core, from: Peer, message: RequestVote):
   const term = preVote ? message.term - 1 : message.term
   if (term > core.term) becomeFollower(core, term)
   const isGranted = isGrantable(core, from, message)
-  if (preVote && !isGranted) {
-    moveUpInLine(core)
-    core.backoff.onRefused(core.ticksSinceStart)
-  }
+  if (preVote && !isGranted) moveUpInLine(core)
   // Only entries of a later term can have replaced the change by which it takes us for a voter.
   if (message.last.term < core.log.lastTerm) core.isInTheWay = true
   answer(core, from, message, isGranted)
@@ -176,6 +173,8 @@ function isGrantable(core: Core, from: Peer, { term, last, preVote }: RequestVot
   if (core.log.lastIndex === 0 && forgotten === undefined) return false
   if (forgotten !== undefined && !isUpToDate(last, forgotten)) return false
   if (!preVote && core.votedFor !== undefined && core.votedFor !== from.id) return false
+  // Ours (decision 38). A handover has no pre-vote.
+  if (preVote && core.incumbent.shouldRest(from.id, core.ticksSinceStart)) return false
   // 5. Dissertation §3.6.1: the candidate's log is at least as up-to-date. Ours counts with what the disk has yet to
   //    write.
   if (isFromBeforeRecovery(core, from.id, last)) return false

@@ -3,7 +3,7 @@
  * indexes; does not know why they change: follower.ts, candidate.ts and leader.ts decide.
  */
 import assert from 'node:assert/strict'
-import { Backoff } from './backoff.js'
+import { Backoff, Incumbent } from './backoff.js'
 import type { Campaign } from './candidate.js'
 import { ConfigurationHistory, isOnlyVoter, isVoter, voterCount } from './configuration.js'
 import type { Leadership } from './leadership.js'
@@ -201,6 +201,7 @@ export class Core {
   electionElapsedTicks = 0
   electionTimeoutTicks = 0
   readonly backoff: Backoff
+  readonly incumbent: Incumbent
   readonly strays: Strays
   readonly silenceTicks: number
   /** Silence on votes after start. */
@@ -242,6 +243,7 @@ export class Core {
   ) {
     this.id = options.id
     this.backoff = new Backoff(options)
+    this.incumbent = new Incumbent(options)
     this.strays = new Strays(options)
     this.log = new Log(options.logCacheBytesMax, restored.snapshot, restored.entries)
     // A metadata file older than the log would let us vote twice in the log's last term.

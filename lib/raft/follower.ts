@@ -173,6 +173,7 @@ function follow(core: Core, from: Peer, term: Term): boolean {
   if (term > core.term || core.state !== 'follower') becomeFollower(core, term)
   if (core.leader?.id !== from.id || core.leader.address !== from.address) {
     core.leader = from
+    core.incumbent.onLeader(from.id, term, core.ticksSinceStart)
     // Whoever was gone, it is not this one.
     if (core.isLeaderGone) core.resetElectionTimer()
     core.isLeaderGone = false
@@ -198,15 +199,6 @@ export function leaderGone(core: Core, id: ServerId): void {
 export function started(core: Core): void {
   if (core.state !== 'follower' || !core.canCampaign) return
   campaignAfter(core, Math.max(core.silenceTicks, core.quietTicks), placeInLine(core, undefined))
-  if (core.votedFor === core.id && core.log.lastTerm === core.term) core.backoff.onStarted(barrenTerms(core))
-}
-
-/** How many terms at the end of the log have left nothing but barriers. */
-function barrenTerms({ log }: Core): number {
-  let terms = 0
-  for (let index = log.lastIndex; index >= log.firstIndex && log.at(index).type === 'barrier'; index--)
-    if (log.termAt(index - 1) !== log.termAt(index)) terms++
-  return terms
 }
 
 function campaignAfter(core: Core, silenceTicks: number, turn: number): void {

@@ -40,6 +40,7 @@ export function becomeLeader(core: Core, { isStart = false } = {}): void {
   core.campaign = undefined
   core.leader = undefined
   core.electionElapsedTicks = 0
+  core.incumbent.onLeader(core.id, core.term, core.ticksSinceStart)
   const leadership = new Leadership()
   core.leadership = leadership
   leadership.firstOwnIndex = core.log.lastIndex + 1

@@ -1,18 +1,17 @@
 /** Decision 38: who begins term after term leaves the others more and more time. */
 import test from 'ava'
 import type { Raft } from '../../lib/raft/raft.js'
+import type { ServerId } from '../../lib/raft/types.js'
 import {
   append,
   appended,
   barrier,
   electionTimeoutTicks,
   leader,
-  logOf,
   receive,
   requestVote,
   server,
   settle,
-  three,
   tick,
   voteResult,
 } from './support.js'
@@ -93,28 +92,33 @@ test('it is forgotten when another leader commits, and not when that one is mere
   }
 })
 
-/** Started on a log that ends with the barriers of these terms, the last of which it has led unless `votedFor` says otherwise. */
-function restarted(terms: readonly number[], votedFor = 1n): Raft {
-  const entries = [...logOf(three, 1), ...terms.map((term, position) => barrier(position + 3, term))]
-  return server({ restTicksMax, entries, term: terms.at(-1)!, votedFor })
+/** Follows these in turn, each for a heartbeat of a new term. */
+function follow(raft: Raft, ...leaders: readonly ServerId[]): Raft {
+  for (const id of leaders) receive(raft, id, append(raft.term + 1, [1, 1], [], 1))
+  settle(raft)
+  return raft
 }
 
-test('a start does not end a rest: the log tells of the terms that came to nothing', (t) => {
-  const rests = [
-    [2, 3, 4],
-    [2, 3, 4, 7],
-  ].map((terms) => beginTerm(restarted(terms)))
-  t.deepEqual(rests, [4, 8])
-  for (const raft of [restarted([2, 3]), restarted([2, 3, 3]), restarted([2, 3, 4], 2n)]) t.true(beginTerm(raft) < 1)
+/** Whether that server, with the longest of logs, gets a pre-vote so many election timeouts later. */
+function grantsAfter(raft: Raft, timeouts: number, id: ServerId): boolean {
+  tick(raft, timeouts * electionTimeoutTicks)
+  settle(raft)
+  receive(raft, id, requestVote(raft.term + 1, [99, raft.term], { preVote: true }))
+  return raft.ready()!.messages.some(({ message }) => message.type === 'requestVoteResult' && message.granted)
+}
+
+test('a start does not end a rest: voters keep it, too, for whom they have followed term after term', (t) => {
+  const raft = follow(server({ restTicksMax }), 2n, 2n, 2n)
+  t.deepEqual([grantsAfter(raft, 3, 2n), grantsAfter(raft, 0, 3n), grantsAfter(raft, 1, 2n)], [false, true, true])
+  follow(raft, 2n)
+  t.deepEqual([grantsAfter(raft, 7, 2n), grantsAfter(raft, 1, 2n)], [false, true])
 })
 
-test('the rest after a start is cut short when somebody asks who cannot have our vote: we may be the only one to win', (t) => {
-  for (const [index, term, timeouts] of [
-    [6, 5, 8],
-    [5, 4, 1],
-  ] as const) {
-    const raft = restarted([2, 3, 4, 5])
-    receive(raft, 2n, requestVote(6, [index, term], { preVote: true }))
-    t.is(beginTerm(raft), timeouts)
-  }
+test('they count only terms in a row: not across those of another leader, or their own', (t) => {
+  t.true(grantsAfter(follow(server(), 2n, 2n, 3n, 2n, 2n), 1, 2n))
+  const raft = follow(server(), 2n, 2n)
+  beginTerm(raft)
+  receive(raft, 2n, voteResult(raft.term, true, false))
+  t.is(raft.state, 'leader')
+  t.true(grantsAfter(follow(raft, 2n), 1, 2n))
 })
