@@ -48,9 +48,11 @@ export class Presence {
     const before = this.#mute
     this.#mute = new Map()
     const judged = states.map((state) => {
-      const { id, role, health } = state
+      const { id, role, metadata, health } = state
       let mute = before.get(id)
       if (role !== 'spare') {
+        // It may die again and again: to be down neither clears it nor counts against it.
+        if (metadata === undefined && mute !== undefined && !hears(id)) this.#mute.set(id, mute)
         if (health === undefined || id === self || hears(id)) return state
         mute = { sinceMs: mute?.sinceMs ?? nowMs, untilMs: nowMs }
       } else if (mute === undefined || nowMs - mute.untilMs >= muteRestTimes * offlineAfterMs) return state

@@ -8,10 +8,12 @@ const breaksMax = 4
 const periodMs = 15_000
 
 export class Breaks {
+  total = 0
   /** Newest first. */
   #timesMs: readonly number[] = []
 
   count(): void {
+    this.total++
     this.#timesMs = [performance.now(), ...this.#timesMs].slice(0, breaksMax)
   }
 

@@ -138,6 +138,11 @@ export class Transport {
     return this.#outbound.get(to)?.breaks.areFrequent === true
   }
 
+  /** How many connections to that peer were lost after it had been heard. */
+  breaksOf(to: ServerId): number {
+    return this.#outbound.get(to)?.breaks.total ?? 0
+  }
+
   /** Peers that were to be told something and could not be connected to, the last time that was tried. */
   get unreached(): ServerId[] {
     return [...this.#outbound].filter(([, { hasFailed }]) => hasFailed).map(([id]) => id)

@@ -376,14 +376,19 @@ export class Node {
   }
 
   /**
-   * Whether a member with a role does not answer, or cannot be connected to. Only a leader knows.
+   * Whether a member with a role does not answer, cannot be connected to, or keeps coming back in vain. Only a leader knows.
    * @internal
    */
   get isSomebodySilent(): boolean {
-    const { unreached } = this.#transport
-    return this.#driver.report
-      .followers()
-      .some(({ id, role, isHeard }) => role !== 'spare' && (!isHeard || unreached.includes(id)))
+    return [...this.#hearing().values()].includes(false)
+  }
+
+  /** Of each other member with a role. */
+  #hearing(): Map<ServerId, boolean> {
+    const { report } = this.#driver
+    const useless = [...this.#transport.unreached, ...report.stuck()]
+    const followers = report.followers().filter(({ role }) => role !== 'spare')
+    return new Map(followers.map(({ id, isHeard }) => [id, isHeard && !useless.includes(id)]))
   }
 
   /**
@@ -427,12 +432,11 @@ export class Node {
   }
 
   /**
-   * Whether this member has a role, and answers. Only a leader knows.
+   * Whether this member has a role, and is not silent in that sense. Only a leader knows.
    * @internal
    */
   hears(member: ServerId): boolean {
-    if (this.#transport.unreached.includes(member)) return false
-    return this.#driver.report.followers().some(({ id, role, isHeard }) => id === member && role !== 'spare' && isHeard)
+    return this.#hearing().get(member) === true
   }
 
   /**

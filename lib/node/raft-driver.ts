@@ -202,6 +202,7 @@ export class RaftDriver implements Replicator {
       isRunning,
       hasDiskFailed,
       isApplying: () => this.#isApplying,
+      breaksOf: (id) => this.#transport!.breaksOf(id),
       leader: () => this.leader(),
     })
     this.following = new Following({

@@ -11,6 +11,7 @@ import type { DiskHealth } from './disk-health.js'
 import { RaftCounters } from './metrics.js'
 import type { CapturedEntry, Pipeline } from './pipeline.js'
 import type { Replicator } from './replicator.js'
+import { Setbacks } from './setbacks.js'
 import type { StateMachine } from './state-machine.js'
 import type { TakenSnapshot } from './snapshot-keeper.js'
 
@@ -36,6 +37,7 @@ export interface RaftReportOptions {
   readonly hasDiskFailed: () => boolean
   readonly stateMachine: Pick<StateMachine, 'checksum' | 'divergedAt'>
   readonly isApplying: () => boolean
+  readonly breaksOf: (id: ServerId) => number
   readonly leader: Replicator['leader']
   readonly onEvent: (event: NodeEvent) => void
 }
@@ -44,6 +46,7 @@ export class RaftReport {
   readonly counters = new RaftCounters()
   readonly #options: RaftReportOptions
   readonly #raft: RaftReportOptions['raft']
+  readonly #setbacks = new Setbacks()
   /** What was told last. */
   #toldLeader: ServerId | undefined
   #toldTerm: Term = 0
@@ -104,6 +107,16 @@ export class RaftReport {
       const lag = matchIndex === 0 ? {} : { lagEntries: lastIndex - matchIndex }
       return [{ id, address, role, ...lag, state, isHeard }]
     })
+  }
+
+  /** Of a leader: members with a role that keep coming back, and store nothing. Counts from the first time that it is asked. */
+  stuck(): ServerId[] {
+    const { term, commitIndex, configuration } = this.#raft
+    const laggards = this.#raft
+      .progress()
+      .filter(({ id, matchIndex }) => matchIndex < commitIndex && findServer(configuration, id)?.role !== 'spare')
+      .map(({ id, matchIndex }) => ({ id, matchIndex, breaks: this.#options.breaksOf(id) }))
+    return this.#setbacks.look(term, laggards)
   }
 
   /** As a leader was told: that of another voter is full, or that of anybody with a role has stalled. */

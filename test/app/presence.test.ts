@@ -36,3 +36,14 @@ test.serial('one that was mute is a candidate again at once when nobody else is 
   t.deepEqual([counts('standby'), counts('standby'), counts('spare')], [true, false, false])
   t.true(counts('spare', { id: 3n, role: 'voter' }))
 })
+
+test.serial('one that is mute whenever it runs stays so while it is down, but that time is no evidence', (t) => {
+  const down: MemberState = { id: 4n, role: 'standby' }
+  const countsAfter = (...looks: MemberState[]): boolean => {
+    const presence = presenceOf(t, { hears: (id) => id !== 4n, hasStalled: () => false })
+    const look = (fourth: MemberState) => presence.withoutMute([answering(1n), answering(2n), answering(3n), fourth])
+    return looks.map(look).at(-1)![3]!.metadata !== undefined
+  }
+  t.false(countsAfter(answering(4n, 'standby'), down, answering(4n, 'standby')))
+  t.true(countsAfter(answering(4n, 'standby'), down, down, answering(4n, 'spare')))
+})
