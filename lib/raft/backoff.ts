@@ -67,6 +67,11 @@ export class Incumbent {
     this.#backoff.onTermBegun(tick, 0)
   }
 
+  /** Ours was won by nobody: it may be the only one who can. */
+  onRoundLost(): void {
+    this.#backoff.untilTick = 0
+  }
+
   shouldRest(id: ServerId, tick: number): boolean {
     return id === this.#id && tick < this.#backoff.untilTick
   }

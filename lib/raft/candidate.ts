@@ -115,6 +115,7 @@ export function voterUnreachable(core: Core, id: ServerId): void {
 export function tickCandidate(core: Core): void {
   core.electionElapsedTicks++
   if (core.ticksUntilTimeout > 0) return
+  core.incumbent.onRoundLost()
   if (core.canCampaign) campaign(core)
   else becomeFollower(core, core.term)
 }

@@ -109,9 +109,13 @@ function grantsAfter(raft: Raft, timeouts: number, id: ServerId): boolean {
 
 test('a start does not end a rest: voters keep it, too, for whom they have followed term after term', (t) => {
   const raft = follow(server({ restTicksMax }), 2n, 2n, 2n)
-  t.deepEqual([grantsAfter(raft, 3, 2n), grantsAfter(raft, 0, 3n), grantsAfter(raft, 1, 2n)], [false, true, true])
-  follow(raft, 2n)
-  t.deepEqual([grantsAfter(raft, 7, 2n), grantsAfter(raft, 1, 2n)], [false, true])
+  t.deepEqual([grantsAfter(raft, 1, 2n), grantsAfter(raft, 0, 3n)], [false, true])
+})
+
+test('until they have campaigned in vain themselves, for it may be the only one who can win; anew after its next term', (t) => {
+  const raft = follow(server({ restTicksMax }), 2n, 2n, 2n)
+  t.true(grantsAfter(raft, 2, 2n))
+  t.false(grantsAfter(follow(raft, 2n), 1, 2n))
 })
 
 test('they count only terms in a row: not across those of another leader, or their own', (t) => {
