@@ -50,7 +50,7 @@ export function withoutValues(sql: string, hasName: (table: string, column?: str
   const text = (isCut ? sql.slice(0, charactersMax) : sql)
     .replace(parts, (part) => {
       if (part.startsWith('--') || part.startsWith('/*')) return ' '
-      if (/^[:@$#].*\(/.test(part)) return `${part.slice(0, part.indexOf('('))} …`
+      if (/^[:@$#].*\(/s.test(part)) return `${part.slice(0, part.indexOf('('))} …`
       return /^(?:x?'|\.?\d)/i.test(part) ? '?' : part
     })
     .replace(/\s+/g, ' ')

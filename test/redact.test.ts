@@ -25,6 +25,7 @@ const cases: readonly (readonly [sql: string, shown: string])[] = [
   // SQLite takes what is in brackets behind a parameter for a part of its name, quotes too.
   ["SELECT $a::b(it's), 'secret'", 'SELECT $a::b …'],
   ["SELECT #é(--), '\nsecret'", 'SELECT #é …'],
+  ["SELECT :a\u2028(1), 'secret'", 'SELECT :a …'],
   ["SELECT my$f('secret')", 'SELECT my$f(?)'],
   ["SELECT 1 -- password 'x'\n, 2 /* 3 */", 'SELECT ? , ?'],
   ["SELECT 'never ends", 'SELECT ?'],
