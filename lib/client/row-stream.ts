@@ -121,7 +121,9 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
     const rowOptions = rowOptionsOf(executor, options)
     const query = queryCall(command, options)
     const givenUp = query.isRead ? this.#givenUp.signal : undefined
-    const call = { holdsSession: true, isLeft: () => this.#isLeft, givenUp, ...query }
+    // Not while a write is under way: nobody would hear that it has failed, and its transaction would go on.
+    const isLeft = (): boolean => this.#isLeft && (query.isRead || this.#columns !== undefined)
+    const call = { holdsSession: true, isLeft, givenUp, ...query }
     const traced = queryChannel.hasSubscribers ? tracedStream(executor.database, call) : undefined
     const start: Act<Awaited<ReturnType<typeof startQuery>>> = (session, deadline) => {
       checkReplicated(executor, session, command)

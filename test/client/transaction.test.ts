@@ -500,6 +500,20 @@ test('so does leaving it through a stream of Node, which does not wait for its e
   t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'SELECT n', 'INSERT', 'COMMIT'])
 })
 
+test('not so a stream whose write is under way: nobody would hear that it has failed', async (t) => {
+  const sql = 'INSERT INTO t VALUES (1) RETURNING n'
+  const server = await fakeServer(t)
+  failing(server, sql, 1, (connection) => connection.fail(19, 'constraint failed'))
+  const work = async (tx: Transaction): Promise<void> => {
+    const rows = tx.stream(sql)
+    const first = rows.next().catch(() => undefined)
+    await new Promise(setImmediate) // it is sent, and its answer has to come through a socket
+    await Promise.all([rows.return(), tx.exec('INSERT'), first])
+  }
+  t.regex((await failure(t, clientOf(t, [server]).transaction(work))).message, /stream/)
+  t.is(server.asked('COMMIT'), 0)
+})
+
 test('a call that has waited in vain behind a stream of its transaction says so', async (t) => {
   await clientOf(t, [await fakeServer(t)]).transaction(async (tx) => {
     await using one = tx.stream('SELECT 1')
