@@ -46,6 +46,9 @@ class KnexConnection extends Connection {
   place: Connection | undefined
   /** It is a stream that gives it back in this moment, not who has taken it: he may have a transaction on it. */
   isOfClosingStream = false
+  /** Knex's mark: a query has run beyond its `timeout`, and nobody waits for it any more. */
+  declare __knex__disposed?: unknown
+  readonly givenUp = new AbortController()
 }
 
 /** What is said of foreign keys on an anonymous connection holds for its pool, which with Knex's own clients is one connection. */
@@ -148,6 +151,7 @@ export function dqlite(database: Client): typeof Knex.Client {
       const { place, isOfClosingStream } = connection
       connection.place = undefined
       connection.isOfClosingStream = false
+      if (connection.__knex__disposed !== undefined) connection.givenUp.abort()
       if (!isOfClosingStream) await connection.end()
       if (place !== undefined) await super.releaseConnection(place)
     }
@@ -183,7 +187,7 @@ export function dqlite(database: Client): typeof Knex.Client {
     async _query(connection: KnexConnection, query: KnexQuery): Promise<KnexQuery> {
       if (!query.sql) throw new Error('The query is empty')
       const { rows, changes, lastInsertRowid } = await connection
-        .execute(onlyIfMissing(query.sql, this.config.migrations), query.bindings)
+        .execute(onlyIfMissing(query.sql, this.config.migrations), query.bindings, connection.givenUp.signal)
         .catch(async (error: unknown) => {
           // Knex says no ROLLBACK after a COMMIT that failed, and gives the connection to others.
           if (query.sql === 'COMMIT;') await connection.rollback()

@@ -20,6 +20,7 @@ import {
   type TransactionSettings,
 } from 'kysely'
 import { Client } from '../client/client.js'
+import { hear, stopHearing } from '../client/deadline.js'
 import { quoted } from '../client/sql-text.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
@@ -202,8 +203,12 @@ class DqliteConnection implements DatabaseConnection {
     let rows: R[] = []
     // A transaction would be lost with a query that is aborted.
     const inTime = this.inner.isInTransaction ? undefined : signal
+    const source = this.inner.stream(sql, parameters, inTime)
+    // There it is left instead, and at once: Kysely says COMMIT without waiting for this generator.
+    const leave = (): void => void source[Symbol.asyncIterator]().return?.()
+    if (signal !== undefined && inTime === undefined) hear(signal, leave)
     try {
-      for await (const row of this.inner.stream(sql, parameters, inTime)) {
+      for await (const row of source) {
         if (rows.push(row as R) < chunkRows) continue
         yield { rows }
         rows = []
@@ -211,6 +216,8 @@ class DqliteConnection implements DatabaseConnection {
     } catch (error) {
       if (isCancelled(error, signal)) return
       throw error
+    } finally {
+      if (signal !== undefined) stopHearing(signal, leave)
     }
     if (rows.length > 0) yield { rows }
   }

@@ -429,10 +429,15 @@ test.serial(
 test.serial('Knex expects: a query that takes too long is given up, and others go on', async (t) => {
   const quiet = (): void => undefined
   const log = { warn: quiet, error: quiet, debug: quiet, deprecate: quiet }
-  const db = makeKnex({ client: dqlite(await open('timeout')), log, pool: { min: 0, max: 2 } })
+  // One session: the next query waits for it.
+  const db = makeKnex({
+    client: dqlite(await open('timeout', { sessionsMax: 1, timeoutMs: 30_000 })),
+    log,
+    pool: { min: 0, max: 2 },
+  })
   t.teardown(() => db.destroy())
-  const endless =
-    'with recursive c(n) as (select 1 union all select n + 1 from c where n < 30000000) select sum(n) from c'
-  await t.throwsAsync(async () => void (await db.raw(endless).timeout(100)), { name: 'KnexTimeoutError' })
-  t.deepEqual(await db.raw('select 1 as one'), [{ one: 1 }])
+  const endless = 'with recursive c(n) as (select 1 union all select n + 1 from c) select sum(n) from c'
+  for (let i = 0; i < 3; i++)
+    await t.throwsAsync(async () => void (await db.raw(endless).timeout(100)), { name: 'KnexTimeoutError' })
+  t.deepEqual(await db.raw('select 1 as one').timeout(20_000), [{ one: 1 }])
 })

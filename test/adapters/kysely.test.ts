@@ -373,6 +373,20 @@ test('Kysely: a stream whose signal is aborted ends at the leader; a transaction
   t.deepEqual((await sql`select * from kept`.execute(db)).rows, [])
 })
 
+test('Kysely: a transaction commits after its stream was aborted while a row was awaited', async (t) => {
+  const db = await kysely('awaited')
+  await db.transaction().execute(async (tx) => {
+    await sql`create table kept (n integer)`.execute(tx)
+    const controller = new AbortController()
+    const query = tx.selectFrom(sql<{ n: number }>`(select 1 as n union all select 2)`.as('two')).selectAll()
+    const row = query.stream({ signal: controller.signal }).next()
+    await new Promise(setImmediate) // the query is sent, and its answer has to come through a socket
+    controller.abort(new Error('enough'))
+    await t.throwsAsync(row, { message: 'enough' })
+  })
+  t.deepEqual((await sql`select * from kept`.execute(db)).rows, [])
+})
+
 test('Kysely: two migrators at once run each migration once; one that fails leaves nothing', async (t) => {
   const runs: string[] = []
   const migrations: Record<string, Migration> = {
