@@ -151,7 +151,7 @@ export function dqlite(database: Client): typeof Knex.Client {
       const { place, isOfClosingStream } = connection
       connection.place = undefined
       connection.isOfClosingStream = false
-      if (connection.__knex__disposed !== undefined) connection.givenUp.abort()
+      if (!isOfClosingStream && connection.__knex__disposed !== undefined) connection.givenUp.abort()
       if (!isOfClosingStream) await connection.end()
       if (place !== undefined) await super.releaseConnection(place)
     }
