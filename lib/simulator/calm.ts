@@ -181,16 +181,22 @@ export class Calm {
   /**
    * Members that refuse to start with a damaged disk count as dead, and so do those that lack what they acknowledged, are
    * away, or were replaced since. Of the living who has the newest log knows who votes: whom it must win, if it can be won.
+   * If it may not campaign, a change that only it has is of no use: then so does the newest of those who may.
    */
   #hasLostMajority(): boolean {
     const present = this.#cluster.machines.filter((machine) => !this.#absent.includes(machine))
     const newest = newestOf(present)
     // Who runs has no log: all who have one must have said why they do not run.
     if (newest === undefined) return present.every(({ life, raft }) => life === 'refused' || raft !== undefined)
-    const voters = newest.configuration.servers.filter(({ role }) => role === 'voter')
     const isAlive = (machine: Machine): boolean => machine.life !== 'refused' && machine.raft?.forgotten === undefined
-    const dead = voters.filter(({ id }) => !present.some((one) => one.id === id && isAlive(one)))
-    return voters.length > 0 && dead.length * 2 >= voters.length
+    const cannotWin = ({ configuration }: Raft): boolean => {
+      const voters = configuration.servers.filter(({ role }) => role === 'voter')
+      const dead = voters.filter(({ id }) => !present.some((one) => one.id === id && isAlive(one)))
+      return voters.length > 0 && dead.length * 2 >= voters.length
+    }
+    const mayCampaign = ({ id, raft }: Machine): boolean =>
+      raft !== undefined && (isVoter(raft.configuration, id) || isVoter(raft.committedConfiguration.configuration, id))
+    return cannotWin(newest) || cannotWin(newestOf(present.filter(mayCampaign)) ?? newest)
   }
 }
 

@@ -241,4 +241,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'the simulator let a snapshot pause for less than a turn of its sender, and no warning named that limit',
       pinnedBy: 'transport.test.ts',
     },
+    {
+      run: { seed: 4100014362, brief: true, window: 'max' },
+      found: 'the simulator counted voters by a change that only a standby had',
+      pinnedBy: 'simulator.test.ts',
+    },
   ]
