@@ -59,9 +59,16 @@ function whyCopy(members: readonly Answer[]): string | undefined {
 
 /** Not who has what the leader has: then it was another one that contradicted it. */
 function whyContradicted(members: readonly Answer[], [leader]: readonly Answer[]): string | undefined {
-  const lastTerm = leader?.figures?.lastTerm
-  const one = members.find(({ figures }) => figures?.conflictIndex !== undefined && figures.lastTerm !== lastTerm)
-  if (one === undefined || lastTerm === undefined) return undefined
+  if (leader?.figures === undefined) return undefined
+  const { lastIndex, lastTerm, followers } = leader.figures
+  const one = members.find(({ address, figures }) => {
+    if (figures?.conflictIndex === undefined) return false
+    // Older copies go through the same terms again: then only what it has acknowledged tells.
+    const known = followers.find((follower) => follower.address === address)
+    const isUnmatched = known !== undefined && lastIndex - (known.lagEntries ?? lastIndex) < figures.conflictIndex
+    return figures.lastTerm !== lastTerm || isUnmatched
+  })
+  if (one === undefined) return undefined
   return (
     `${one.address} has a committed entry, ${one.figures!.conflictIndex}, that a leader contradicts: the others were started on older copies of ` +
     `their directories, recovered, founded anew, or have lost entries. It may have the only copy of acknowledged writes, and loses them at its next start, or by a snapshot: ` +

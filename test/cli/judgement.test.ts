@@ -100,9 +100,17 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     'notOneCluster',
     /h3:1 has a committed entry, 7, .*copy its directory first/,
   ],
+  ...[third({ state: 'probe', lagEntries: 94 }), third({ state: 'probe', lagEntries: 100 })].map(
+    (leader, i): (typeof cases)[number] => [
+      `older copies that have come to the third's term contradict it, which has acknowledged ${['less', 'nothing'][i]}`,
+      withFigures(answers(three, [1, 1, 1]), [leader, {}, { conflictIndex: 7 }]),
+      'notOneCluster',
+      /h3:1 has a committed entry, 7, /,
+    ],
+  ),
   [
     'one that was contradicted, but not by this leader',
-    withFigures(answers(three, [1, 1, 1]), [{}, {}, { conflictIndex: 7 }]),
+    withFigures(answers(three, [1, 1, 1]), [third({ lagEntries: 93 }), {}, { conflictIndex: 7 }]),
     'healthy',
     /Nothing to do/,
   ],
