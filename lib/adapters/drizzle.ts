@@ -44,6 +44,7 @@ import {
   valuesOf,
   type Answer,
 } from './adapter-connection.js'
+import { pastCache } from './drizzle-cache.js'
 import { inMigration } from './sql-migrations.js'
 
 /** Drizzle's own; the compiler says when one is missing. */
@@ -81,6 +82,8 @@ function runResult(sql: string, { rows, changes = 0, lastInsertRowid }: Answer<u
 /** A cache has one entry for a query, whether all its rows are asked for or the first: so both get all. */
 class DqlitePreparedQuery extends RemotePreparedQuery {
   static override readonly [entityKind]: string = 'DqlitePreparedQuery'
+  /** For a batch, which goes past Drizzle's way to the cache. */
+  writtenTables: string[] = []
 
   override mapGetResult(rows: unknown[]): unknown {
     return super.mapGetResult(rows[0])
@@ -96,7 +99,6 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
   readonly #schema: RelationalSchemaConfig<S> | undefined
   readonly #logger: Logger
   readonly #cache: Cache
-  readonly #options: { readonly logger: Logger; readonly cache: Cache }
 
   constructor(
     calls: Client | Transaction,
@@ -108,7 +110,6 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
     this.#calls = calls
     this.#dialect = dialect
     this.#schema = schema
-    this.#options = options
     this.#logger = options.logger
     this.#cache = options.cache
   }
@@ -124,7 +125,7 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
   ): RemotePreparedQuery {
     const isMapped = fields !== undefined || mapper !== undefined
     const { run, logger, cache } = { run: this.#callback(isMapped), logger: this.#logger, cache: this.#cache }
-    return new DqlitePreparedQuery(
+    const prepared = new DqlitePreparedQuery(
       run,
       query,
       logger,
@@ -136,6 +137,8 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
       isInArrayMode,
       mapper,
     )
+    if (metadata !== undefined && metadata.type !== 'select') prepared.writtenTables = metadata.tables
+    return prepared
   }
 
   /** Drizzle maps rows from arrays; what it does not map its users see, and they expect objects. */
@@ -163,7 +166,11 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
       const { sql, params } = each.getQuery()
       return [sql, valuesOf(params)] as const
     })
-    const results = await this.#calls.batch<unknown[]>(items, { rowMode: 'array', ...raw })
+    const tables = prepared.flatMap((each) => (each instanceof DqlitePreparedQuery ? each.writtenTables : []))
+    const results = await pastCache(this.#cache, async (bypass) => {
+      await bypass.onMutate({ tables })
+      return this.#calls.batch<unknown[]>(items, { rowMode: 'array', ...raw })
+    })
     return results.map((result, i) => {
       const { rows } = result
       const each = prepared[i]!
@@ -186,9 +193,9 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
     const { behavior = 'immediate' } = config
     const calls = this.#calls
     let wrapper: { readonly error: Error; readonly cause: DqliteError } | undefined
-    const inner = async (tx: Transaction): Promise<T> => {
+    const inner = async (tx: Transaction, cache: Cache): Promise<T> => {
       try {
-        const done = callback(new DqliteTransaction(this.#on(tx), this.#dialect, this.#schema))
+        const done = callback(new DqliteTransaction(this.#on(tx, cache), this.#dialect, this.#schema))
         // As it is written for better-sqlite3: Drizzle would run nothing of it.
         if (typeof (done as Partial<Promise<T>> | undefined)?.then !== 'function')
           throw new DqliteError('BAD_PARAMETER', 'transaction takes an async function that awaits its queries')
@@ -202,8 +209,8 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
     }
     try {
       return await (calls instanceof Transaction
-        ? calls.transaction(inner)
-        : calls.transaction(inner, { mode: behavior }))
+        ? calls.transaction((tx) => inner(tx, this.#cache))
+        : pastCache(this.#cache, (bypass) => calls.transaction((tx) => inner(tx, bypass), { mode: behavior })))
     } catch (error) {
       if (wrapper === undefined || wrapper.cause !== error) throw error
       // No assignment, which throws: it may be the program's own, and frozen.
@@ -231,8 +238,8 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
     return row![0] ?? 0
   }
 
-  #on(calls: Client | Transaction): DqliteSession<F, S> {
-    return new DqliteSession(calls, this.#dialect, this.#schema, this.#options)
+  #on(calls: Client | Transaction, cache = this.#cache): DqliteSession<F, S> {
+    return new DqliteSession(calls, this.#dialect, this.#schema, { logger: this.#logger, cache })
   }
 }
 

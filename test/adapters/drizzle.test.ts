@@ -3,6 +3,7 @@ import { eq, relations, sql } from 'drizzle-orm'
 import { Cache } from 'drizzle-orm/cache/core'
 import { drizzle as betterDrizzle } from 'drizzle-orm/better-sqlite3'
 import { blob, integer, numeric, real, sqliteTable, text, type BaseSQLiteDatabase } from 'drizzle-orm/sqlite-core'
+import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
@@ -391,6 +392,57 @@ test('Drizzle: a cache has one answer for all rows and for the first, and can be
   t.is(cache.kept.size, 0)
   t.deepEqual([await query.get(), await query], [all[0], all])
   t.is(cache.kept.size, 1)
+})
+
+async function cachedAges(name: string, options: Parameters<typeof open>[1] = {}) {
+  const cache = new Kept()
+  const db = drizzle(await open(name, options), { cache })
+  await db.run(sql.raw(tables[0]!))
+  await db.insert(person).values({ name: 'Ada', age: 36 })
+  const ageIn = async (on: Pick<typeof db, 'select'>): Promise<number> =>
+    (await on.select({ age: person.age }).from(person))[0]!.age!
+  return { cache, db, ageIn }
+}
+
+test('Drizzle: a transaction that runs again does not find its lost write in the cache', async (t) => {
+  const network = lossyNetwork()
+  const { db, ageIn } = await cachedAges('cache-again', { dial: network.dial })
+  let runs = 0
+  await db.transaction(async (tx) => {
+    await tx.update(person).set({ age: (await ageIn(tx)) + 1 })
+    await ageIn(tx)
+    if (++runs === 1) network.cutAfter('fatal')
+    await tx.run(sql`select 'fatal'`)
+  })
+  t.deepEqual([runs, await ageIn(db)], [2, 37])
+})
+
+test('Drizzle: a cache keeps nothing that was rolled back, nor what was read before a commit or a batch', async (t) => {
+  const { db, ageIn } = await cachedAges('cache-ends')
+  const undone = db.transaction(async (tx) => {
+    await tx.update(person).set({ age: 1 })
+    t.is(await ageIn(tx), 1)
+    tx.rollback()
+  })
+  await t.throwsAsync(undone, { message: 'Rollback' })
+  t.is(await ageIn(db), 36)
+  await db.transaction(async (tx) => {
+    await tx.transaction((inner) => inner.update(person).set({ age: 2 }))
+    t.deepEqual([await ageIn(db), await ageIn(tx)], [36, 2])
+  })
+  t.is(await ageIn(db), 2)
+  await db.batch([db.update(person).set({ age: 3 })])
+  t.is(await ageIn(db), 3)
+})
+
+test('Drizzle: a cache that fails behind a commit is a warning, and no failure of the transaction', async (t) => {
+  const { cache, db } = await cachedAges('cache-fails')
+  const warned = once(process, 'warning')
+  await db.transaction(async (tx) => {
+    await tx.update(person).set({ age: 2 })
+    cache.onMutate = () => Promise.reject(new Error('away'))
+  })
+  t.regex(String(await warned), /cache .* person.*: away/)
 })
 
 function migrationsFolder(steps: readonly string[]): string {
