@@ -121,6 +121,9 @@ export const quarantinePrefix = 'quarantine-'
 export const quarantineName = (nowMs: number, owner: ServerId | undefined): string =>
   `${quarantinePrefix}${nowMs}${owner === undefined ? '' : `-of-${owner}`}`
 
+export const newestQuarantine = (names: readonly string[]): string | undefined =>
+  names.toSorted().findLast((name) => name.startsWith(quarantinePrefix))
+
 export const quarantinedAmong = (names: readonly string[]): ServerId[] =>
   names.flatMap((name) => /^quarantine-\d+-of-(\d+)$/.exec(name)?.[1] ?? []).map(BigInt)
 

@@ -16,6 +16,8 @@ import {
   idsAmong,
   parseFileName,
   quarantineName,
+  newestQuarantine,
+  quarantinedAmong,
   quarantinePrefix,
   recoveringFileName,
   setAsidePrefix,
@@ -669,20 +671,38 @@ const quarantineOrder = Object.keys({
   temporary: true,
 } satisfies Record<FileName['kind'], true>)
 
+const inQuarantineOrder = (names: readonly string[]): string[] =>
+  quarantineOrder.flatMap((kind) => names.filter((name) => parseFileName(name)?.kind === kind).sort())
+
 async function quarantine(disk: Disk, dir: string, names: readonly string[]): Promise<string> {
-  const aside = path.join(dir, quarantineName(Date.now(), idsAmong(names, 'memberMark')[0]))
+  const folder =
+    (await unfinishedQuarantine(disk, dir, names)) ?? quarantineName(Date.now(), idsAmong(names, 'memberMark')[0])
+  const aside = path.join(dir, folder)
   try {
     await disk.createDirectory(aside)
     await disk.syncDirectory(dir)
-    for (const kind of quarantineOrder)
-      for (const name of names.filter((each) => parseFileName(each)?.kind === kind).sort()) {
-        await disk.rename(path.join(dir, name), path.join(aside, name))
-        // Or a power loss may keep the next rename, and not this one.
-        await disk.syncDirectory(aside)
-        await disk.syncDirectory(dir)
-      }
+    for (const name of inQuarantineOrder(names)) {
+      await disk.rename(path.join(dir, name), path.join(aside, name))
+      // Or a power loss may keep the next rename, and not this one.
+      await disk.syncDirectory(aside)
+      await disk.syncDirectory(dir)
+    }
   } catch (cause) {
     throw diskFailed(`move the files of ${dir} to ${aside}`, cause)
   }
   return aside
+}
+
+/** The newest, if it is of this member and all in it comes before all that is left. In two folders a log would look damaged. */
+async function unfinishedQuarantine(disk: Disk, dir: string, names: readonly string[]): Promise<string | undefined> {
+  const folder = newestQuarantine(names)
+  if (folder === undefined || quarantinedAmong([folder])[0] !== idsAmong(names, 'memberMark')[0]) return undefined
+  const aside = path.join(dir, folder)
+  const moved = await disk.list(aside).catch((cause: NodeJS.ErrnoException) => {
+    if (cause.code !== 'EACCES' && cause.code !== 'ENOTDIR') throw diskFailed(`list ${aside}`, cause)
+  })
+  if (moved === undefined || moved.some((name) => parseFileName(name) !== undefined && names.includes(name)))
+    return undefined
+  const all = [...inQuarantineOrder(moved), ...inQuarantineOrder(names)]
+  return inQuarantineOrder(all).every((name, i) => name === all[i]) ? folder : undefined
 }

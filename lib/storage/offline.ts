@@ -11,7 +11,7 @@ import {
   clustersAmong,
   lastCopyHint,
   lockFileName,
-  quarantinePrefix,
+  newestQuarantine,
   segmentHeaderBytes,
   writeBatchPreamble,
   writeEntryHeader,
@@ -128,7 +128,7 @@ export async function readSurvivor(dir: string, options: OfflineOptions = {}): P
     onWarning: options.onWarning ?? (() => undefined),
   })
   const { entries, snapshot, clusters, forgotten, marked } = findings
-  const quarantine = names.toSorted().findLast((name) => name.startsWith(quarantinePrefix))
+  const quarantine = newestQuarantine(names)
   if (quarantine !== undefined && findings.next === 1 && forgotten === undefined)
     throw new DqliteError(
       'BAD_OPTION',

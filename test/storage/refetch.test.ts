@@ -650,6 +650,40 @@ test('a directory that was being emptied when the doctor was interrupted is no m
   t.deepEqual([...verdicts], ['rejoin', 'empty'])
 })
 
+test('a repair that is run again fills the folder that it had begun, and none of an earlier member', async (t) => {
+  const folders = (disk: FaultyDisk): Set<string> =>
+    new Set(names(disk).flatMap((name) => /^quarantine-.*\//.exec(name) ?? []))
+  const withoutVote = async (): Promise<FaultyDisk> => {
+    const { disk } = await written()
+    disk.poke(file('metadata1'), undefined)
+    return disk
+  }
+  const laterMs = async (): Promise<void> => {
+    for (const startMs = Date.now(); Date.now() === startMs;) await new Promise(setImmediate)
+  }
+  let resumed = 0
+  for (let at = 1, isDone = false; !isDone; at++) {
+    const disk = await withoutVote()
+    let renames = 0
+    disk.fault = ({ kind }) => (kind === 'rename' && ++renames >= at ? 'crash' : undefined)
+    isDone = (await repairDirectory(dir, { disk }).catch(() => undefined)) !== undefined
+    disk.fault = undefined
+    disk.kill()
+    await laterMs()
+    if ((await repairDirectory(dir, { disk })) !== undefined) resumed++
+    t.is(folders(disk).size, 1, `rename ${at}`)
+  }
+  t.true(resumed > 2)
+
+  const disk = await withoutVote()
+  await repairDirectory(dir, { disk })
+  const next = await withoutVote()
+  for (const name of closed(next)) disk.poke(file(name), next.peek(file(name)))
+  await laterMs()
+  await repairDirectory(dir, { disk })
+  t.is(folders(disk).size, 2)
+})
+
 test('a log that ends before its snapshot is no healthy one, and a repair leaves what shows it', async (t) => {
   const disk = await installed(200)
   for (const name of names(disk)) if (/^\d{16}-|^open-/.test(name)) disk.poke(file(name), undefined)
