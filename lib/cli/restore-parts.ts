@@ -80,7 +80,7 @@ export async function restoreInParts(
       onFinished()
     })
   } catch (error) {
-    await dropParts(client, run).catch((cause: Error) =>
+    await dropParts(client, work.answerMs, run).catch((cause: Error) =>
       tell(`warning: tables ${partPrefix}… may be left, which the next restore drops: ${cause.message}`),
     )
     throw error
@@ -100,10 +100,12 @@ async function nameIndexes({ indexes }: RestorePlan, run: string, tx: Transactio
 }
 
 /** What a restore has left that was cut short. No VACUUM: members of C dqlite 1.11 do not survive one. */
-export async function dropParts(client: Client, run = ''): Promise<void> {
+export async function dropParts(client: Client, answerMs: number, run = ''): Promise<void> {
   // The newest first: under auto_vacuum the later ones would move into the gap, all in one transaction.
   const tables = await client.query<{ name: string }>(
     "SELECT name FROM sqlite_master WHERE type = 'table' ORDER BY rowid DESC",
+    [],
+    { timeoutMs: answerMs },
   )
   const parts = tables.filter(({ name }) => isPart(name) && name.endsWith(run))
   if (parts.length === 0) return

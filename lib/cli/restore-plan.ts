@@ -158,6 +158,8 @@ async function orderOfKey(source: SqliteFile, tableText: string): Promise<string
 /** Who waits is told of each row, and may end every call but a COMMIT. */
 export interface RestoreWork {
   readonly signal: AbortSignal
+  /** After so long without an answer to a small query the cluster counts as dead. */
+  readonly answerMs: number
   /** Rejects if others have filled the database. */
   readonly checkTarget: (target: Client | Transaction) => Promise<void>
   readonly onRow: () => void

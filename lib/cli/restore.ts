@@ -9,7 +9,7 @@ import type { Client } from '../client/client.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { checksumFile, functionsOfLeader, sha256Of } from './backup.js'
-import { clientFromFlags } from './cluster-client.js'
+import { millisecondsFrom, clientFromFlags } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { abortOnSignals, orAborted } from './interruption.js'
 import { say, tell } from './output.js'
@@ -70,7 +70,12 @@ export async function restoreFile(
     await asked.metrics({ signal }).finally(() => asked.close()) // a dead cluster is noticed within --timeout
     const client = await clientFromFlags(flags, { database, timeoutMs: callMs, sessionsMax: 1 })
     try {
-      await copy(source, plan, client, { database, isLarge: byteLength > wholeBytesMax, signal })
+      await copy(source, plan, client, {
+        database,
+        isLarge: byteLength > wholeBytesMax,
+        signal,
+        answerMs: millisecondsFrom(flags.timeout),
+      })
       return { plan, sha256 }
     } finally {
       await client.close({ timeoutMs: 1000 })
@@ -131,21 +136,21 @@ const sumBeside = (file: string): Promise<string | undefined> =>
     throw new DqliteError('BAD_PARAMETER', `cannot read ${checksumFile(file)}`, { cause })
   })
 
-interface Target {
+interface Target extends Pick<RestoreWork, 'signal' | 'answerMs'> {
   readonly database: string
   readonly isLarge: boolean
-  readonly signal: AbortSignal
 }
 
 async function copy(source: SqliteFile, plan: RestorePlan, client: Client, target: Target): Promise<void> {
   await checkTarget(client, target.database)
-  await dropParts(client) // of a restore that was cut short
+  await dropParts(client, target.answerMs) // of a restore that was cut short
   let handled = 0
   let isFinished = false
   // Each row is written and read again.
   const progress = new Progress('restore', () => handled / Math.max(1, 2 * plan.rows))
   const work: RestoreWork = {
     signal: target.signal,
+    answerMs: target.answerMs,
     checkTarget: (tx) => checkTarget(tx, target.database),
     onRow: () => void handled++,
     onRecomputed: ({ name, stored }) =>

@@ -846,6 +846,19 @@ test('a restore in parts whose last rows are lost with the leader does not call 
   t.regex(await failureOf(address, file, 'copy'), /nothing was restored: run it again/)
 })
 
+test('a restore in parts does not wait beyond --timeout for a dead cluster to drop them', async (t) => {
+  const { dir, address, gate } = await startBehindGate(t, small)
+  const file = await largeFile(dir, address)
+  let isDead = false
+  gate.onRequest = (bytes) => {
+    if (isDead) return 'is lost'
+    isDead = bytes.includes('RENAME TO')
+    return isDead ? 'has no answer' : 'arrives'
+  }
+  const { stderr } = await dqlite('restore', '-s', address, '--timeout', '2000', file, 'copy')
+  t.regex(stderr, /may be left.* 2000 ms[^]*nothing was restored/)
+})
+
 test('a restore in parts that cannot drop them says so', async (t) => {
   const { dir, address, gate } = await startBehindGate(t, small)
   const file = await largeFile(dir, address)
