@@ -12,7 +12,7 @@ import { rowList, shaper, type Row, type RowList } from './row-shape.js'
 import { execResult, rowidAs, type ExecResult, type Parameters } from './session-commands.js'
 import { Deadline } from './deadline.js'
 import type { Session } from './session.js'
-import { firstWord, transactionWordIn, yieldsRows } from './sql-text.js'
+import { firstWord, hasSeveralStatements, transactionWordIn, yieldsRows } from './sql-text.js'
 import type { Transaction } from './transaction.js'
 
 /** One statement of a batch: a text, a text with its values, or ``db.sql`…` ``. */
@@ -70,7 +70,8 @@ export function batchStatements(items: readonly BatchItem[], options: BatchOptio
         'BAD_PARAMETER',
         `statement ${i + 1} is ${word.toUpperCase()}: a batch is one transaction by itself`,
       )
-    return { sql, parameters: copyOf(parameters), isQuery: yieldsRows(sql) }
+    const beginsWithSetting = word === 'pragma' && hasSeveralStatements(sql)
+    return { sql, parameters: copyOf(parameters), isQuery: yieldsRows(sql) && !beginsWithSetting }
   })
 }
 

@@ -59,7 +59,7 @@ import { Pool } from './pool.js'
 import { lockHint } from './refusals.js'
 import { checkedDial, type Session } from './session.js'
 import { foreignKeysOff, refuseForeignKeysOff, checkBatchSelfContained, checkSelfContained } from './session-state.js'
-import { aboutForeignKeys, onlyReads } from './sql-text.js'
+import { aboutForeignKeys, changesNothing } from './sql-text.js'
 import { tracedTransaction, tracedWhole } from './tracing.js'
 import { checkCallback, Pinned, Transaction, type TransactionMode } from './transaction.js'
 import { Changes, type WatchOptions } from './changes.js'
@@ -352,7 +352,7 @@ export class Client extends Calls {
     if (statements.length === 0) return []
     for (const { sql } of statements) refuseForeignKeysOff(sql)
     const rowOptions = rowOptionsOf(this.executor, options)
-    const isRead = statements.every(({ sql }) => onlyReads(sql))
+    const isRead = statements.every(({ sql }) => changesNothing(sql))
     const call: Call = {
       what: 'the batch',
       sql: asOneText(statements.map(({ sql }) => sql)),

@@ -17,6 +17,7 @@ import {
   anyReturnsRows,
   firstWord,
   hasSeveralStatements,
+  changesNothing,
   mayLeaveTransactionOpen,
   onlyReads,
   withoutTail,
@@ -27,7 +28,10 @@ import {
 
 /** What came of a write. */
 export interface ExecResult {
-  /** A bigint where a number would lie, and always with `integers: 'bigint'`. */
+  /**
+   * Only if this call has inserted a row with a rowid. Otherwise, as behind an upsert that has updated, it may be that of
+   * another call: use `RETURNING`. A bigint where a number would lie, and always with `integers: 'bigint'`.
+   */
   readonly lastInsertRowid: number | bigint
   /** Rows changed by the last INSERT, UPDATE or DELETE. Other statements repeat what the one before them said. */
   readonly changes: number
@@ -234,12 +238,13 @@ export async function collect<R>(
 }
 
 export function queryCall(command: Command, options: QueryOptions): Call & { readonly sql: string } {
-  const isRead = onlyReads(textOf(command))
+  const mayAskFollower = onlyReads(textOf(command))
+  const isRead = mayAskFollower || changesNothing(textOf(command))
   return {
     what: 'the query',
     sql: textOf(command),
     isRead,
-    mayAskFollower: isRead,
+    mayAskFollower,
     isRepeatable: checkedFlag('idempotent', options.idempotent) === true || isRead,
     retryBusy: checkedFlag('retryBusy', options.retryBusy),
     timeoutMs: options.timeoutMs,

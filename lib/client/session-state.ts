@@ -60,8 +60,9 @@ export function checkSelfContained(sql: string): void {
   refuseLookBacks(statements)
   if (/foreign_keys/i.test(sql)) refuseLateOff(statements)
   refuseOnlySettings(statements)
-  const last = statements.at(-1)?.statement ?? ''
-  if (aboutForeignKeys(last) === 'off') refuseLoneSetting(last)
+  const behindWork = statements.slice(statements.findLastIndex(({ statement }) => !isSetting(statement)) + 1)
+  const lastSwitch = behindWork.flatMap(({ statement }) => switchesOfForeignKeys(statement)).at(-1)
+  if (lastSwitch === 'off') refuseLoneSetting(foreignKeysOff)
 }
 
 /** For a batch that gets any session. */

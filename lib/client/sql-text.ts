@@ -206,6 +206,26 @@ export function pragmaOf(sql: string): { readonly name: string; readonly says: S
   return { name: name.toLowerCase(), says }
 }
 
+/** They only ask, with a value too. */
+const askingPragmas = new Set(
+  'table_info table_xinfo table_list index_list index_info index_xinfo foreign_key_list foreign_key_check integrity_check quick_check'.split(
+    ' ',
+  ),
+)
+/** And these without one. Not all others do: `optimize` writes. */
+const tellingPragmas = new Set(
+  'user_version application_id schema_version page_count page_size freelist_count auto_vacuum encoding journal_mode foreign_keys database_list collation_list function_list module_list compile_options'.split(
+    ' ',
+  ),
+)
+
+/** As `onlyReads`, but with the PRAGMAs that only ask, which no follower takes. */
+export function changesNothing(sql: string): boolean {
+  const pragma = pragmaOf(sql)
+  if (pragma === undefined) return onlyReads(sql)
+  return askingPragmas.has(pragma.name) || (pragma.says === 'asks' && tellingPragmas.has(pragma.name))
+}
+
 /** May this single statement write when it is sent as a query? An ALTER that checks the rows has a column, and so passes for one. */
 export const writesAsQuery = (sql: string): boolean =>
   writesRows(sql) || firstWord(sql) === 'alter' || pragmaOf(sql)?.name === 'optimize'
@@ -218,11 +238,7 @@ export function aboutForeignKeys(sql: string): Switch | undefined {
 
 const pragmaWithValue = /\bpragma\b\s*(?:[^\s.=(;]+\s*\.\s*)?([^\s.=(;]+)\s*[=(]/gi
 /** With a value they ask, do something at once, or set what the database keeps. */
-const harmlessPragmas = new Set(
-  'table_info table_xinfo table_list index_list index_info index_xinfo foreign_key_list foreign_key_check integrity_check quick_check optimize incremental_vacuum user_version application_id'.split(
-    ' ',
-  ),
-)
+const harmlessPragmas = new Set([...askingPragmas, 'optimize', 'incremental_vacuum', 'user_version', 'application_id'])
 
 /** Tables that only their connection sees, and that hide others of the same name. A quoted schema may be `temp`. */
 const mayCreateTemporary = /(?:^|;)\s*create\s(?:\s*temp(?:orary)?\b|[^;(]*?(?:\btemp|'')\s*\.)/i

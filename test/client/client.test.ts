@@ -101,6 +101,25 @@ test('a write during which leadership was lost has an unknown outcome and is not
   t.is(second.asked('INSERT'), 0)
 })
 
+test('a PRAGMA that only asks is sent again; one that may write is not', async (t) => {
+  const askedAgain = async (sql: string): Promise<number> => {
+    const servers = await twoServers(t)
+    failover(servers, sql, (connection) => connection.close())
+    const outcome = await clientOf(t, servers)
+      .query(sql)
+      .then(
+        () => 'answered',
+        ({ outcome }: { outcome: string }) => outcome,
+      )
+    t.is(outcome, servers[1].asked(sql) === 0 ? 'unknown' : 'answered', sql)
+    return servers[1].asked(sql)
+  }
+  for (const sql of ['PRAGMA user_version', 'pragma main.TABLE_INFO("a b");', 'PRAGMA integrity_check'])
+    t.is(await askedAgain(sql), 1, sql)
+  for (const sql of ['PRAGMA user_version = 2', 'PRAGMA incremental_vacuum', 'PRAGMA of_tomorrow'])
+    t.is(await askedAgain(sql), 0, sql)
+})
+
 test('an idempotent write is sent again', async (t) => {
   for (const act of [
     (connection: FakeConnection) => connection.close(),

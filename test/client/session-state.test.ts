@@ -26,6 +26,9 @@ const working: Forms = {
   'by the option': (db) => db.transaction((tx) => tx.exec(rebuild), { foreignKeys: false }),
   'by the option, with a key, and said again': (db) =>
     db.transaction((tx) => tx.batch([off, rebuild]), { foreignKeys: false, key: 'k' }),
+  'with a setting behind the work': (db) => db.exec(`${both}; PRAGMA foreign_keys = ON; PRAGMA user_version = 2`),
+  'with a setting before the work, in one item of a batch': (db) =>
+    db.transaction((tx) => tx.batch([`PRAGMA legacy_alter_table = ON; ${rebuild}`]), { foreignKeys: false }),
   'in one text': (db) => db.exec(`BEGIN; COMMIT; ${off}; BEGIN; ${both}; COMMIT`),
 }
 for (const [how, migrate] of Object.entries(working))
@@ -40,6 +43,8 @@ const inVain: Forms = {
   'by a call of its own': (db) => db.exec(off).then(() => db.exec(rebuild)),
   'by a query': (db) => db.query(`/* ; */ pragma "FOREIGN_KEYS"('no')`),
   'with only settings behind it': (db) => db.exec(`${off}; PRAGMA legacy_alter_table = ON; -- then`),
+  'behind other work, with only settings behind it': (db) =>
+    db.exec(`CREATE TABLE more (a); ${off}; PRAGMA legacy_alter_table = ON`).then(() => db.exec(rebuild)),
   'behind BEGIN': (db) => db.exec(`BEGIN; ${both}; COMMIT`),
   'for the second time, behind BEGIN': (db) => db.exec(`${off}; PRAGMA foreign_keys = ON; BEGIN; ${both}; COMMIT`),
   'with a key': (db) => db.exec(both, [], { key: 'k' }),
