@@ -1,9 +1,16 @@
 /**
  * TypeORM's query runner: a connection of its own, with the log and the events that TypeORM expects around each statement.
  * Knows that TypeORM only counts its transactions, and ends whichever is the innermost: where that would be the wrong one, or
- * one cannot be rolled back, all are undone and the runner is released. Does not know entities.
+ * one cannot be rolled back, all are undone and the runner is released. Does not know how entities are stored.
  */
-import { QueryFailedError, QueryResult, QueryRunnerAlreadyReleasedError, TransactionNotStartedError } from 'typeorm'
+import {
+  QueryFailedError,
+  QueryResult,
+  QueryRunnerAlreadyReleasedError,
+  TransactionNotStartedError,
+  type EntityMetadata,
+  type ObjectLiteral,
+} from 'typeorm'
 import type { AbstractSqliteDriver } from 'typeorm/driver/sqlite-abstract/AbstractSqliteDriver.js'
 import { AbstractSqliteQueryRunner } from 'typeorm/driver/sqlite-abstract/AbstractSqliteQueryRunner.js'
 import type { IsolationLevel } from 'typeorm/driver/types/IsolationLevel.js'
@@ -19,6 +26,7 @@ import { DqliteError } from '../errors.js'
 import { nothing, plain, raw, type Answer } from './adapter-connection.js'
 import { LentConnection } from './lent-connection.js'
 import { refuseLossOfKeys, refuseLossOfRows, type Rebuild } from './rebuild.js'
+import { GivenIds } from './typeorm-ids.js'
 
 /** Of a row of RETURNING: how many its statement gave. TypeORM hands them to its driver one by one. */
 export const rowsWrittenWith = new WeakMap<Row, number>()
@@ -54,6 +62,9 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   #failure: DqliteError | undefined
   /** Between its copy and its DROP. */
   #rebuild: Rebuild | undefined
+  readonly #ids = new GivenIds()
+  /** What errors have said of the open transaction: it may be tried again, or its COMMIT may have happened. */
+  #fate: 'retryable' | 'inDoubt' | undefined
 
   /** It is in `inTransaction` for as long as it is in one. */
   constructor(driver: AbstractSqliteDriver, database: Client, inTransaction: Set<DqliteQueryRunner>) {
@@ -78,7 +89,20 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   async destroy(): Promise<void> {
     this.isReleased = true
     this.#inTransaction.delete(this)
+    if (this.#committing === undefined) this.#onEnd({ isUndone: true })
     await this.#connection.close()
+  }
+
+  /** As `GivenIds.note`. */
+  onGenerated(metadata: EntityMetadata, entity: ObjectLiteral): void {
+    if (this.#connection.isInTransaction) this.#ids.note(metadata, entity)
+  }
+
+  /** After a rollback of the program's own, entities stay as with TypeORM's driver. */
+  #onEnd({ isUndone }: { isUndone: boolean }): void {
+    if (isUndone && this.#fate === 'retryable') this.#ids.takeBack()
+    else this.#ids.forget()
+    this.#fate = undefined
   }
 
   override async beforeMigration(): Promise<void> {
@@ -109,12 +133,19 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
     if (this.#wouldEndAnother()) throw await this.#abandon(outOfOrder())
     const depth = this.transactionDepth
     try {
-      await this.#changeDepth(() => super.rollbackTransaction())
+      await this.#changeDepth(() => (this.#fate === 'inDoubt' ? this.#leaveInDoubt() : super.rollbackTransaction()))
     } catch (cause) {
       if (depth > 0 && this.transactionDepth === depth)
         await this.#abandon(new DqliteError('SQLITE_ERROR', 'a transaction could not be undone alone', { cause }))
       throw cause
     }
+  }
+
+  /** Without an event: subscribers would undo what belongs to rows that may be committed. */
+  async #leaveInDoubt(): Promise<void> {
+    await this.query('ROLLBACK')
+    this.isTransactionActive = false
+    this.transactionDepth = 0
   }
 
   /** TypeORM's ends whichever transaction is the innermost, and takes that for its own. Here all fail if it is another. */
@@ -255,14 +286,22 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
 
   async #send(sql: string, parameters: readonly unknown[]): Promise<Answer> {
     this.#connection.admit()
+    if (sql === 'ROLLBACK') this.#onEnd({ isUndone: true }) // now: other statements may end before it does
     const answer = this.#connection.execute(sql, parameters)
     if (sql === 'COMMIT') this.#committing = answer
     if (this.#connection.isInTransaction) this.#inTransaction.add(this)
     try {
       return await (sql === 'ROLLBACK' ? this.#connection.admitNothingDuring(answer) : answer)
+    } catch (error) {
+      if (error instanceof DqliteError && sql === 'COMMIT' && error.outcome === 'unknown') this.#fate = 'inDoubt'
+      else if (error instanceof DqliteError && error.retryable) this.#fate ??= 'retryable'
+      throw error
     } finally {
       if (sql === 'COMMIT') this.#committing = undefined
-      if (!this.#connection.isInTransaction) this.#inTransaction.delete(this)
+      if (!this.#connection.isInTransaction) {
+        this.#inTransaction.delete(this)
+        this.#onEnd({ isUndone: false })
+      }
     }
   }
 }

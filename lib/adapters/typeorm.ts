@@ -117,7 +117,20 @@ export class DqliteDataSource extends DataSource {
 
 type Callback<T> = (manager: EntityManager) => Promise<T>
 
+/** What inserts have generated, on its way into entities. */
+const generatedMaps = new WeakSet<object>()
+
 class DqliteEntityManager extends EntityManager {
+  override merge<Entity extends ObjectLiteral>(
+    target: EntityTarget<Entity>,
+    entity: Entity,
+    ...values: DeepPartial<Entity>[]
+  ): Entity {
+    if (this.queryRunner instanceof DqliteQueryRunner && generatedMaps.has(values[0] as object))
+      this.queryRunner.onGenerated(this.dataSource.getMetadata(target), entity)
+    return super.merge(target, entity, ...values)
+  }
+
   override async transaction<T>(first: IsolationLevel | Callback<T>, second?: Callback<T>): Promise<T> {
     const [isolationLevel, callback] = typeof first === 'function' ? [undefined, first] : [first, second!]
     checkCallback(callback)
@@ -196,7 +209,9 @@ class DqliteDriver extends BetterSqlite3Driver {
         // As TypeORM's own driver: `save` converts an id itself.
         return column.createValueMap(column.isGenerated ? value : this.prepareHydratedValue(value, column))
       })
-    return OrmUtils.mergeDeep({}, ...values)
+    const generated: ObjectLiteral = OrmUtils.mergeDeep({}, ...values)
+    generatedMaps.add(generated)
+    return generated
   }
 }
 

@@ -240,6 +240,70 @@ test('TypeORM: a write whose answer is lost has an unknown outcome, and is done 
   t.deepEqual(await names(manager), ['insert', 'commit'])
 })
 
+test('TypeORM: an entity that is saved again behind a lost transaction does not overwrite the row that has got its id', async (t) => {
+  const { dial, cutAfter } = lossyNetwork()
+  const { manager } = await sourceOn(await open('lost-ids', { dial }))
+  const saveAgain = async (name: string, write: (tx: EntityManager, one: Partial<Person>) => Promise<unknown>) => {
+    const one = { name, pets: [{ name: `of ${name}` }] } as Partial<Person>
+    const work = () =>
+      manager.transaction(async (tx) => {
+        await write(tx, one)
+        await tx.query("SELECT 'fatal'")
+      })
+    cutAfter('fatal')
+    t.like(await t.throwsAsync(work(), failed), { driverError: { outcome: 'none', retryable: true } })
+    await addWithPet(manager, `before ${name}`)
+    await work()
+  }
+  await saveAgain('saved', (tx, one) => tx.transaction((inner) => inner.save(person, one)))
+  await saveAgain('inserted', (tx, one) => tx.insert(person, one))
+  t.deepEqual(await names(manager), ['before saved', 'saved', 'before inserted', 'inserted'])
+  const pets = await manager.find(pet, { relations: { owner: true }, order: { id: 'ASC' } })
+  t.deepEqual(
+    pets.map(({ name, owner }) => `${name}: ${owner!.name}`),
+    ['Rex: before saved', 'of saved: saved', 'Rex: before inserted'],
+  )
+})
+
+test('TypeORM: an entity keeps an id that it was given, or that is committed, or may be', async (t) => {
+  const { dial, cutAfter } = lossyNetwork()
+  const runner = (await sourceOn(await open('kept-ids', { dial }))).createQueryRunner()
+  const people: Partial<Person>[] = [{ name: 'committed' }, { name: 'in doubt' }, { name: 'given', id: 7 }]
+  await runner.manager.save(person, people[0]!)
+  cutAfter('COMMIT')
+  await t.throwsAsync(runner.manager.save(person, people[1]!))
+  const lost = runner.manager.transaction(async (tx) => {
+    await tx.save(person, people[2]!)
+    cutAfter('fatal')
+    await tx.query("SELECT 'fatal'")
+  })
+  await t.throwsAsync(lost)
+  t.deepEqual(
+    people.map(({ id }) => id),
+    [1, 2, 7],
+  )
+})
+
+test('TypeORM: subscribers do not hear of a rollback where the COMMIT may have happened', async (t) => {
+  const { dial, cutAfter } = lossyNetwork()
+  const source = await sourceOn(await open('in-doubt', { dial }))
+  const heard: string[] = []
+  source.subscribers.push({
+    afterTransactionCommit: () => void heard.push('commit'),
+    beforeTransactionRollback: () => void heard.push('before rollback'),
+    afterTransactionRollback: () => void heard.push('rollback'),
+  })
+  const { manager } = source.createQueryRunner()
+  for (const write of [() => addWithPet(manager, 'Ada'), () => manager.transaction((tx) => add(tx, 'Grace'))]) {
+    cutAfter('COMMIT')
+    t.like(await t.throwsAsync(write(), failed), { driverError: { outcome: 'unknown' } })
+  }
+  t.deepEqual([heard, await names(manager)], [[], ['Ada', 'Grace']])
+  await t.throwsAsync(addWithPet(manager, 'Ada'), failed)
+  await addWithPet(manager, 'Barbara')
+  t.deepEqual(heard, ['before rollback', 'rollback', 'commit'])
+})
+
 test('TypeORM: statements that are under way when their transaction is rolled back are not done without it', async (t) => {
   const { manager } = await sourceOn(await open('late'))
   const late: Promise<unknown>[] = []
