@@ -25,13 +25,17 @@ class Bypass extends Cache {
 
   /** Drizzle's own queries give names. */
   onMutate({ tables }: MutationOption): Promise<void> {
-    for (const table of tables as string[]) this.written.add(table)
+    this.note(tables as string[])
     return Promise.resolve()
+  }
+
+  note(tables: readonly string[]): void {
+    for (const table of tables) this.written.add(table)
   }
 }
 
 /** `cache` hears of the tables that `work` has written when it is over, however: its outcome may be unknown. */
-export async function pastCache<T>(cache: Cache, work: (bypass: Cache) => Promise<T>): Promise<T> {
+export async function pastCache<T>(cache: Cache, work: (bypass: Bypass) => Promise<T>): Promise<T> {
   const bypass = new Bypass()
   try {
     return await work(bypass)

@@ -167,8 +167,8 @@ class DqliteSession<F extends Schema, S extends Relations> extends SQLiteSession
       return [sql, valuesOf(params)] as const
     })
     const tables = prepared.flatMap((each) => (each instanceof DqlitePreparedQuery ? each.writtenTables : []))
-    const results = await pastCache(this.#cache, async (bypass) => {
-      await bypass.onMutate({ tables })
+    const results = await pastCache(this.#cache, (bypass) => {
+      bypass.note(tables)
       return this.#calls.batch<unknown[]>(items, { rowMode: 'array', ...raw })
     })
     return results.map((result, i) => {

@@ -12,26 +12,25 @@ interface Given {
 }
 
 export class GivenIds {
-  #given: Given[] = []
+  readonly #given: Given[] = []
+  #isLost = false
 
-  /** Just before it gets what its insert has generated. */
-  note({ generatedColumns }: EntityMetadata, entity: ObjectLiteral): void {
+  /** `merge` gives the entity what its insert has generated; behind a subscriber that may be when the transaction is lost. */
+  give({ generatedColumns }: EntityMetadata, entity: ObjectLiteral, merge: () => void): void {
     for (const column of generatedColumns) {
       const before: unknown = column.getEntityValue(entity)
-      if (column.generationStrategy === 'increment' && (before === undefined || before === null))
+      if (column.generationStrategy !== 'uuid' && (before === undefined || before === null))
         this.#given.push({ entity: new WeakRef(entity), column, before })
     }
+    merge()
+    if (this.#isLost) this.takeBack()
   }
 
   takeBack(): void {
-    for (const { entity, column, before } of this.#given) {
+    this.#isLost = true
+    for (const { entity, column, before } of this.#given.splice(0)) {
       const kept = entity.deref()
       if (kept !== undefined) column.setEntityValue(kept, before)
     }
-    this.forget()
-  }
-
-  forget(): void {
-    this.#given = []
   }
 }

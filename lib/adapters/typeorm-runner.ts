@@ -1,16 +1,9 @@
 /**
  * TypeORM's query runner: a connection of its own, with the log and the events that TypeORM expects around each statement.
  * Knows that TypeORM only counts its transactions, and ends whichever is the innermost: where that would be the wrong one, or
- * one cannot be rolled back, all are undone and the runner is released. Does not know how entities are stored.
+ * one cannot be rolled back, all are undone and the runner is released. Does not know entities.
  */
-import {
-  QueryFailedError,
-  QueryResult,
-  QueryRunnerAlreadyReleasedError,
-  TransactionNotStartedError,
-  type EntityMetadata,
-  type ObjectLiteral,
-} from 'typeorm'
+import { QueryFailedError, QueryResult, QueryRunnerAlreadyReleasedError, TransactionNotStartedError } from 'typeorm'
 import type { AbstractSqliteDriver } from 'typeorm/driver/sqlite-abstract/AbstractSqliteDriver.js'
 import { AbstractSqliteQueryRunner } from 'typeorm/driver/sqlite-abstract/AbstractSqliteQueryRunner.js'
 import type { IsolationLevel } from 'typeorm/driver/types/IsolationLevel.js'
@@ -28,8 +21,8 @@ import { LentConnection } from './lent-connection.js'
 import { refuseLossOfKeys, refuseLossOfRows, type Rebuild } from './rebuild.js'
 import { GivenIds } from './typeorm-ids.js'
 
-/** Of a row of RETURNING: how many its statement gave. TypeORM hands them to its driver one by one. */
-export const rowsWrittenWith = new WeakMap<Row, number>()
+/** Of a row of RETURNING: how many its statement gave, and the ids of its transaction. TypeORM hands them to its driver one by one. */
+export const writeOf = new WeakMap<Row, { readonly rows: number; readonly ids: GivenIds | undefined }>()
 
 const outOfOrder = (): DqliteError =>
   new DqliteError(
@@ -62,7 +55,7 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   #failure: DqliteError | undefined
   /** Between its copy and its DROP. */
   #rebuild: Rebuild | undefined
-  readonly #ids = new GivenIds()
+  #ids = new GivenIds()
   /** What errors have said of the open transaction: it may be tried again, or its COMMIT may have happened. */
   #fate: 'retryable' | 'inDoubt' | undefined
 
@@ -93,15 +86,10 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
     await this.#connection.close()
   }
 
-  /** As `GivenIds.note`. */
-  onGenerated(metadata: EntityMetadata, entity: ObjectLiteral): void {
-    if (this.#connection.isInTransaction) this.#ids.note(metadata, entity)
-  }
-
   /** After a rollback of the program's own, entities stay as with TypeORM's driver. */
   #onEnd({ isUndone }: { isUndone: boolean }): void {
     if (isUndone && this.#fate === 'retryable') this.#ids.takeBack()
-    else this.#ids.forget()
+    this.#ids = new GivenIds()
     this.#fate = undefined
   }
 
@@ -209,7 +197,8 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
     const listeners = new BroadcasterResult()
     const beganMs = performance.now()
     try {
-      const result = resultOf(sql, await this.#execute(sql, parameters ?? []))
+      const ids = this.#connection.isInTransaction ? this.#ids : undefined
+      const result = resultOf(sql, await this.#execute(sql, parameters ?? []), ids)
       const durationMs = performance.now() - beganMs
       if (options.maxQueryExecutionTime && durationMs > options.maxQueryExecutionTime)
         logger.logQuerySlow(durationMs, sql, parameters, this)
@@ -306,13 +295,14 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   }
 }
 
-function resultOf(sql: string, { rows, changes, lastInsertRowid }: Answer): QueryResult {
+function resultOf(sql: string, { rows, changes, lastInsertRowid }: Answer, ids: GivenIds | undefined): QueryResult {
   const result = new QueryResult()
   if (!yieldsRows(sql)) return Object.assign(result, { affected: changes ?? 0, raw: lastInsertRowid })
   result.raw = result.records = plain(rows)
   if (writesRows(sql)) {
     result.affected = rows.length
-    for (const row of rows) rowsWrittenWith.set(row, rows.length)
+    const write = { rows: rows.length, ids }
+    for (const row of rows) writeOf.set(row, write)
   }
   return result
 }

@@ -28,7 +28,8 @@ import { checkCallback } from '../client/transaction.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
 import { checkDatabase } from './adapter-connection.js'
-import { DqliteQueryRunner, rowsWrittenWith } from './typeorm-runner.js'
+import type { GivenIds } from './typeorm-ids.js'
+import { DqliteQueryRunner, writeOf } from './typeorm-runner.js'
 
 /** What TypeORM takes for any database, without `type`. */
 export interface DqliteDataSourceOptions extends Omit<BaseDataSourceOptions, 'type' | 'poolSize' | 'extra'> {
@@ -117,8 +118,8 @@ export class DqliteDataSource extends DataSource {
 
 type Callback<T> = (manager: EntityManager) => Promise<T>
 
-/** What inserts have generated, on its way into entities. */
-const generatedMaps = new WeakSet<object>()
+/** Of what an insert in a transaction has generated, on its way into entities. */
+const idsOf = new WeakMap<object, GivenIds>()
 
 class DqliteEntityManager extends EntityManager {
   override merge<Entity extends ObjectLiteral>(
@@ -126,9 +127,11 @@ class DqliteEntityManager extends EntityManager {
     entity: Entity,
     ...values: DeepPartial<Entity>[]
   ): Entity {
-    if (this.queryRunner instanceof DqliteQueryRunner && generatedMaps.has(values[0] as object))
-      this.queryRunner.onGenerated(this.dataSource.getMetadata(target), entity)
-    return super.merge(target, entity, ...values)
+    const merge = (): Entity => super.merge(target, entity, ...values)
+    const ids = idsOf.get(values[0] as object)
+    if (ids === undefined) return merge()
+    ids.give(this.dataSource.getMetadata(target), entity, merge)
+    return entity
   }
 
   override async transaction<T>(first: IsolationLevel | Callback<T>, second?: Callback<T>): Promise<T> {
@@ -201,7 +204,8 @@ class DqliteDriver extends BetterSqlite3Driver {
     entities: number,
   ): ObjectLiteral | undefined {
     // Where some were ignored nothing tells whose rows the others are.
-    if (rowsWrittenWith.get(row) !== entities) return undefined
+    const write = writeOf.get(row)
+    if (write?.rows !== entities) return undefined
     const values = metadata.columns
       .filter(({ databaseName }) => Object.hasOwn(row, databaseName))
       .map((column) => {
@@ -210,7 +214,7 @@ class DqliteDriver extends BetterSqlite3Driver {
         return column.createValueMap(column.isGenerated ? value : this.prepareHydratedValue(value, column))
       })
     const generated: ObjectLiteral = OrmUtils.mergeDeep({}, ...values)
-    generatedMaps.add(generated)
+    if (write.ids !== undefined) idsOf.set(generated, write.ids)
     return generated
   }
 }

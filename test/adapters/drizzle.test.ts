@@ -394,6 +394,17 @@ test('Drizzle: a cache has one answer for all rows and for the first, and can be
   t.is(cache.kept.size, 1)
 })
 
+test('Drizzle: a batch is a call at once, with the values that it has then', async (t) => {
+  const client = await open('batch-at-once')
+  const db = drizzle(client)
+  await db.run(sql.raw(tables[0]!))
+  const picture = Buffer.of(1)
+  const stored = db.batch([db.insert(person).values({ name: 'Ada', picture }).returning({ picture: person.picture })])
+  picture[0] = 2
+  await client.close()
+  t.deepEqual(await stored, [[{ picture: Buffer.of(1) }]])
+})
+
 async function cachedAges(name: string, options: Parameters<typeof open>[1] = {}) {
   const cache = new Kept()
   const db = drizzle(await open(name, options), { cache })

@@ -1,6 +1,7 @@
 import anyTest from 'ava'
 import fc from 'fast-check'
 import assert from 'node:assert/strict'
+import { EventEmitter, once } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
 import {
   DataSource,
@@ -263,6 +264,32 @@ test('TypeORM: an entity that is saved again behind a lost transaction does not 
     pets.map(({ name, owner }) => `${name}: ${owner!.name}`),
     ['Rex: before saved', 'of saved: saved', 'Rex: before inserted'],
   )
+})
+
+test('TypeORM: nor does one with another kind of id keep it, which comes only behind the rollback', async (t) => {
+  const { dial, cutAfter } = lossyNetwork()
+  const row = new EntitySchema<{ id?: number }>({ name: 'row', columns: { id: { ...id, generated: 'rowid' } } })
+  const source = await sourceOn(await open('late-ids', { dial }), { entities: [row] })
+  const steps = new EventEmitter()
+  source.subscribers.push({
+    afterQuery: async ({ query }) => {
+      if (!query.startsWith('INSERT')) return
+      steps.emit('inserted')
+      await once(steps, 'undone')
+    },
+  })
+  const one: { id?: number } = {}
+  let saving: Promise<unknown> | undefined
+  const lost = source.transaction(async (tx) => {
+    saving = tx.save(row, one)
+    await once(steps, 'inserted')
+    cutAfter('fatal')
+    await tx.query("SELECT 'fatal'")
+  })
+  t.like(await t.throwsAsync(lost, failed), { driverError: { retryable: true } })
+  steps.emit('undone')
+  await saving
+  t.is(one.id, undefined)
 })
 
 test('TypeORM: an entity keeps an id that it was given, or that is committed, or may be', async (t) => {
