@@ -186,7 +186,7 @@ export function mayLeaveTransactionOpen(sql: string): boolean {
 }
 
 const plainPragma =
-  /^[\s;]*pragma\s+(?:\w+\s*\.\s*)?(?<name>\w+)\s*(?:(?:==?|\()\s*(?:\+\s*)?(?<value>(?:-\s*)?[\w.][\w.+-]*|'[^']*'|"[^"]*")(?:\s*\))?[\s;]*|;[\s;]*)?$/i
+  /^[\s;]*pragma\s+(?:\w+\s*\.\s*)?(?<name>\w+)\s*(?:(?:==?|\()\s*(?:\+\s*)?(?<value>(?:-\s*)?[\w.\x80-\uffff][\w.+\x80-\uffff-]*|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\])(?:\s*\))?[\s;]*|;[\s;]*)?$/i
 
 type Switch = 'asks' | 'on' | 'off'
 

@@ -114,7 +114,14 @@ test('a PRAGMA that only asks is sent again; one that may write is not', async (
     t.is(outcome, servers[1].asked(sql) === 0 ? 'unknown' : 'answered', sql)
     return servers[1].asked(sql)
   }
-  for (const sql of ['PRAGMA user_version', 'pragma main.TABLE_INFO("a b");', 'PRAGMA integrity_check'])
+  for (const sql of [
+    'PRAGMA user_version',
+    'pragma main.TABLE_INFO("a b");',
+    'PRAGMA index_list(`a-b`)',
+    'PRAGMA table_info([a b])',
+    'PRAGMA table_info(größe)',
+    'PRAGMA integrity_check',
+  ])
     t.is(await askedAgain(sql), 1, sql)
   for (const sql of ['PRAGMA user_version = 2', 'PRAGMA incremental_vacuum', 'PRAGMA of_tomorrow'])
     t.is(await askedAgain(sql), 0, sql)
