@@ -77,7 +77,7 @@ export class Instances {
     return instance
   }
 
-  /** `key` names this one request: however often it comes, it is done once, and says the same each time. */
+  /** `key` names this one request: however often it comes, it is done once, and says the same from then on. A refusal is not kept. */
   async create(name, key) {
     if (typeof name !== 'string' || !/^[a-z][a-z0-9-]{0,62}$/.test(name))
       throw new Refusal(400, 'name must be 1 to 63 small letters, digits and hyphens, a letter first')

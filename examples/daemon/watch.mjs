@@ -81,7 +81,8 @@ export class Watch {
     const last = request.headers['last-event-id']
     if (last !== undefined && !/^\d{1,15}$/.test(last)) throw new Refusal(400, 'Last-Event-ID is the id of an event')
     response.writeHead(200, { 'Content-Type': 'text/event-stream', 'Cache-Control': 'no-store' })
-    const isOpen = () => !response.destroyed && !response.writableEnded
+    // A response that waits behind another one does not hear that its connection has ended.
+    const isOpen = () => !request.socket.destroyed && !response.destroyed && !response.writableEnded
     const send = (type, data, id) => {
       if (!isOpen()) return
       response.write(`${id === undefined ? '' : `id: ${id}\n`}event: ${type}\ndata: ${JSON.stringify(data)}\n\n`)

@@ -288,3 +288,25 @@ test('strangers hold only so many connections, none once they are refused, and d
   await Promise.race(silent.map(closed))
   t.is(await daemons[0]!.kill('SIGTERM'), 0)
 })
+
+test('requests for events that wait behind another one end with their connection', async (t) => {
+  const { addresses } = await startService(t, 1)
+  const [host, port] = addresses[0]!.split(':')
+  const events = 'GET /1.0/events HTTP/1.1\r\nHost: any\r\n\r\n'
+  const watch = (times: number): tls.TLSSocket => {
+    const socket = tls.connect({ ...client, host, port: Number(port) })
+    t.teardown(() => socket.destroy())
+    socket.write(events.repeat(times))
+    return socket
+  }
+  // Who is let in fails for its header, and takes no place.
+  const isFull = async (): Promise<boolean> =>
+    (await ask(`https://${addresses[0]!}/1.0/events`, { headers: { 'Last-Event-ID': 'x' } })).status === 503
+  const many = watch(99)
+  watch(1)
+  await until(isFull, 'a hundred watchers')
+  many.destroy()
+  const isLetIn = async (): Promise<boolean> => String(await once(watch(1), 'data')).startsWith('HTTP/1.1 200')
+  await until(isLetIn, 'the place of the first')
+  await t.notThrowsAsync(until(isLetIn, 'the place of one behind it'))
+})
