@@ -1,5 +1,5 @@
 /**
- * SQL for logs and traces: the text of a statement without the values that stand in it. Does not parse. SQLite takes text in
+ * SQL for logs and traces: the text of a statement, and of its error, without the values that stand in it. Does not parse. SQLite takes text in
  * double quotes for a value where no column has that name, so it stays only if it is a name that the statement has where
  * nothing else can stand, or one that the schema has.
  */
@@ -73,4 +73,20 @@ function onlyNames(text: string, hasName: (table: string, column?: string) => bo
   return text.replace(quoted, (part) =>
     names.has(part) || (/^"[^"]+"$/.test(part) && isInSchema(part.slice(1, -1))) ? part : '?',
   )
+}
+
+/** What the modules for full text say of a search that they do not understand. Only a column can be the statement's own. */
+const aboutSearch = /(no such column|unknown special query|malformed MATCH expression): (.*)/s
+
+/** SQLite repeats what it does not understand, and that can be a piece of a value. `shownSql`: its statement, without them. */
+export function errorWithoutValues(text: string, shownSql: string): string {
+  // The search for quotes takes the square of the length.
+  const unquoted =
+    text.length <= charactersMax
+      ? text.replace(/(?<!\w)["'].*["'](?!\w)/s, '?')
+      : `${text.slice(0, charactersMax).replace(/(?<!\w)["'].*/s, '?')} …`
+  return unquoted.replace(aboutSearch, (all, what: string, rest: string) => {
+    const words = new Set(shownSql.split(/[^\w\u0080-\uffff]+/))
+    return rest.split('.').every((name) => words.has(name)) ? all : `${what}: ?`
+  })
 }

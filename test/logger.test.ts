@@ -116,6 +116,21 @@ test('a statement of a batch that ends in a comment does not turn the values of 
   ])
 })
 
+test('the error of a slow statement shows no value either', async (t) => {
+  const lines: Line[] = []
+  const logger = pinoInto(lines, 'info')
+  const client = clientOf(t, await startNodes(t, 1, { logger, limits: { slowStatementMs: 5 } }), { logger, slowMs: 0 })
+  await t.throwsAsync(client.query(`SELECT json_extract('{}', ? || (${slowSql}))`, ['secret']), { message: /secret/ })
+  t.deepEqual(
+    lines.filter(({ sql }) => String(sql).includes('json_extract')).map(({ msg, error }) => [msg, error]),
+    [
+      ['slow statement', 'bad JSON path: ?'],
+      ['slow call', 'bad JSON path: ?'],
+    ],
+  )
+  t.notRegex(JSON.stringify(lines), /secret/)
+})
+
 test('a statement that holds the loop for all its time is slow, too', async (t) => {
   const lines: Line[] = []
   const nap = (): null => {

@@ -20,6 +20,7 @@ import { parseAddress } from '../network/dial.js'
 import { dialThroughProxy } from '../network/dial-proxy.js'
 import type { NodeOptions } from '../node/node-options.js'
 import type { Node } from '../node/node.js'
+import { errorWithoutValues } from '../redact.js'
 import {
   nodeLimitNames,
   type NodeLimits,
@@ -210,7 +211,7 @@ const tell = (text: string): void => void process.stderr.write(`dqlite: ${asLine
 function sayWhatIsSlow(): void {
   subscribe('dqlite:slow', (message) => {
     const { database, sqlWithoutValues, durationMs, error } = message as NodeMessages['dqlite:slow']
-    const outcome = error === undefined ? '' : ` (${error})`
+    const outcome = error === undefined ? '' : ` (${errorWithoutValues(error, sqlWithoutValues)})`
     tell(`slow statement, ${Math.round(durationMs)} ms, database ${database}: ${sqlWithoutValues}${outcome}`)
   })
 }

@@ -20,7 +20,7 @@ import {
   type ClientLimits,
 } from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
-import { asOneText, withoutValues } from '../redact.js'
+import { asOneText, errorWithoutValues, withoutValues } from '../redact.js'
 import {
   batchIn,
   batchOn,
@@ -692,8 +692,7 @@ export class Client extends Calls {
     const durationMs = performance.now() - startMs
     const { database, slowMs = slowMsDefault } = this.#options
     if (durationMs < slowMs) return
-    const err = error === undefined ? {} : { err: error }
-    this.#log?.write('warn', { sql: sql && withoutValues(sql), durationMs, ...err }, 'slow call')
+    this.#log?.write('warn', { ...shownOfCall(sql, error), durationMs }, 'slow call')
     // What is wrong with a listener, at once or later, says nothing of the call.
     new Promise((resolve) => resolve(this.#options.onSlow?.({ database, sql, durationMs, error }))).catch(
       (cause: unknown) => {
@@ -717,4 +716,12 @@ export async function connect(options: ClientOptions & { readonly signal?: Abort
 /** A key is looked for under the write lock, which an earlier try has until it is committed or never will be. */
 function modeOf({ mode = 'immediate', key }: TransactionOptions): TransactionMode {
   return key !== undefined && mode === 'deferred' ? 'immediate' : mode
+}
+
+/** For a log. Not the error itself: its stack and its cause repeat its words. */
+function shownOfCall(text: string | undefined, error: unknown): Record<string, unknown> {
+  const sql = text && withoutValues(text)
+  if (error === undefined) return { sql }
+  const kind = error instanceof DqliteError && { code: error.code, outcome: error.outcome }
+  return { sql, error: errorWithoutValues(messageOf(error), sql ?? ''), ...kind }
 }

@@ -11,7 +11,7 @@ import type { Channel } from 'node:diagnostics_channel'
 import { queryChannel, transactionChannel, type QueryTrace, type TransactionTrace } from '../channels.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
-import { withoutValues } from '../redact.js'
+import { errorWithoutValues, withoutValues } from '../redact.js'
 
 export interface InstrumentOptions {
   /** Default: that of the global tracer provider, named `dqlite`. */
@@ -27,15 +27,6 @@ interface Enclosing {
 }
 
 const ignore = (): void => undefined
-
-/** Of an error's text; the search for its quotes takes the square of it. */
-const errorCharactersMax = 2000
-
-/** SQLite quotes what it does not understand, and that can be a piece of a value. */
-function withoutQuoted(text: string): string {
-  if (text.length <= errorCharactersMax) return text.replace(/(?<!\w)["'].*["'](?!\w)/s, '?')
-  return `${text.slice(0, errorCharactersMax).replace(/(?<!\w)["'].*/s, '?')} …`
-}
 
 /** Begins to make spans of every client in this process. What it gives ends it. */
 export function instrument(options: InstrumentOptions = {}): () => void {
@@ -79,7 +70,8 @@ export function instrument(options: InstrumentOptions = {}): () => void {
     const span = spans.get(told)
     // A transaction may throw anything, and what is thrown here ends the process.
     const text: unknown = error instanceof Error ? error.message : error
-    span?.setStatus({ code: SpanStatusCode.ERROR, message: typeof text === 'string' ? withoutQuoted(text) : '' })
+    const shown = typeof text === 'string' ? errorWithoutValues(text, 'sql' in told ? withoutValues(told.sql) : '') : ''
+    span?.setStatus({ code: SpanStatusCode.ERROR, message: shown })
     if (!(error instanceof DqliteError))
       return void span?.setAttribute('error.type', error instanceof Error ? error.name : '_OTHER')
     span?.setAttribute('error.type', error.code)

@@ -7,7 +7,7 @@ import { nodeChannels, type NodeMessages, type NodeName, type SlowStatement } fr
 import type { DqliteError } from '../errors.js'
 import { asLine, Log, type Logger } from '../logger.js'
 import type { ServerId } from '../raft/types.js'
-import { withoutValues } from '../redact.js'
+import { errorWithoutValues, withoutValues } from '../redact.js'
 import type { NodeEvent } from './raft-report.js'
 
 export interface ReporterOptions {
@@ -99,7 +99,8 @@ export class Reporter {
     this.slowStatements += 1
     const { database, sql } = statement
     const sqlWithoutValues = this.withoutValues(sql, database)
-    this.#log.write('warn', { ...statement, sql: sqlWithoutValues }, 'slow statement')
+    const error = statement.error && errorWithoutValues(statement.error, sqlWithoutValues)
+    this.#log.write('warn', { ...statement, sql: sqlWithoutValues, error }, 'slow statement')
     if (nodeChannels.slow.hasSubscribers) nodeChannels.slow.publish({ node: this.node, ...statement, sqlWithoutValues })
   }
 
