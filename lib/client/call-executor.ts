@@ -55,7 +55,7 @@ export function withOutcome(error: DqliteError, call: Call): DqliteError {
 export interface Progress {
   readonly given: number
   /** Its session is closed, and nobody may ever ask again. */
-  readonly letGo: () => void
+  readonly letGo: (reason?: DqliteError) => void
 }
 
 export interface Lease<T> {

@@ -225,7 +225,7 @@ export class Pool {
     for (const session of [...this.#idle, ...this.#idleAtFollower]) session.close()
     for (const session of this.#opening) session.close(closed())
     for (const session of [...this.#busy]) session.close(reason)
-    for (const { letGo } of this.#resting.values()) letGo()
+    for (const { letGo } of this.#resting.values()) letGo(reason)
     this.#silence.stop()
   }
 

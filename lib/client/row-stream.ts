@@ -142,10 +142,10 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
       this.#end.catch(() => undefined) // told to who asks
     }
     // A signal may live as long as the process.
-    const letGo = (): void => {
+    const letGo = (reason?: DqliteError): void => {
       if (call.signal !== undefined) stopHearing(call.signal, onAbort)
       deadline.dispose()
-      traced?.end()
+      traced?.end(reason)
     }
     let batch = value.first
     try {

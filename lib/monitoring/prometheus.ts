@@ -82,6 +82,11 @@ const series: Readonly<Record<string, Series>> = {
     followerLabels,
     ofFollowers(({ lagEntries }) => lagEntries),
   ),
+  dqlite_raft_follower_gets_snapshot: gauges(
+    'Whether a member is being sent a snapshot; only of a leader. A new leader knows no lag of such a one.',
+    followerLabels,
+    ofFollowers(({ state }) => Number(state === 'snapshot')),
+  ),
   dqlite_raft_follower_up: gauges(
     'Whether a member answers; only of a leader, which does not ask spares.',
     followerLabels,

@@ -76,7 +76,7 @@ export function readMetrics(parts: MeasuredParts, withStatements: boolean): Node
   const { reporter, directory, engine, driver, executor, transport, gateways } = parts
   const { counters, checksum, divergedAt } = driver.report
   const { servers } = driver.configuration()
-  const leader = driver.leader()
+  const { leader } = driver.report
   return {
     ...reporter.node,
     role: servers.find((server) => server.id === driver.id)?.role,

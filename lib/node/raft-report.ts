@@ -71,6 +71,11 @@ export class RaftReport {
     return { state, term, commitIndex, lastIndex, lastTerm, lastApplied, lastPersisted, isCatchingUp, disk }
   }
 
+  /** One that has stopped knows none: it would hide that the others have none. */
+  get leader(): ReturnType<RaftReportOptions['leader']> {
+    return this.#options.isRunning() ? this.#options.leader() : undefined
+  }
+
   get conflictIndex(): Index | undefined {
     return this.#raft.conflictIndex
   }

@@ -11,6 +11,7 @@ import test from 'ava'
 import { AsyncResource } from 'node:async_hooks'
 import { instrument } from '../../lib/monitoring/opentelemetry.js'
 import { clientOf, startNodes } from '../support/nodes.js'
+import { until } from '../support/wire.js'
 
 const exporter = new InMemorySpanExporter()
 const provider = new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] })
@@ -131,6 +132,35 @@ test.serial('an error says nothing of what stands in quotes', async (t) => {
   t.deepEqual(
     spansOf('quotes').map(({ status }) => status.message),
     ['unrecognized token: ?', 'near ?: syntax error', 'bad JSON path: ?'],
+  )
+})
+
+test.serial('nor of what MATCH looks for; a column that the statement names stays', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1), { database: 'words' })
+  await client.exec('CREATE VIRTUAL TABLE five USING fts5(a); CREATE VIRTUAL TABLE four USING fts4(a)')
+  t.teardown(instrument())
+  for (const [table, words] of [
+    ['five', 'anna-secret'],
+    ['five', '*secret'],
+    ['four', '(secret'],
+  ] as const)
+    await t.throwsAsync(client.query(`SELECT * FROM ${table} WHERE ${table} MATCH ?`, [words]), { message: /secret/ })
+  await t.throwsAsync(client.query('SELECT five.missing FROM five'))
+  t.deepEqual(
+    spansOf('words').map(({ status }) => status.message),
+    ['no such column: ?', 'unknown special query: ?', 'malformed MATCH expression: ?', 'no such column: five.missing'],
+  )
+})
+
+test.serial('a stream that its client has closed has failed', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1), { database: 'cut' })
+  t.teardown(instrument())
+  await client.stream('VALUES (1), (2)').next()
+  await client.close({ timeoutMs: 0 })
+  await until(() => spansOf('cut').length > 0)
+  t.deepEqual(
+    spansOf('cut').map(({ attributes }) => attributes['error.type']),
+    ['ABORTED'],
   )
 })
 

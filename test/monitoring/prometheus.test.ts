@@ -42,6 +42,31 @@ test('a scrape says what the node says, in base units', async (t) => {
   t.true(json.every(({ help }) => help.length > 0))
 })
 
+test('a member that is closed knows no leader', async (t) => {
+  const [, follower] = await startNodes(t, 2)
+  const registry = new Registry()
+  collectMetrics(follower!, registry)
+  t.is(samplesOf(await registry.metrics()).get('dqlite_raft_leader_known'), 1)
+  await follower!.close()
+  t.is(samplesOf(await registry.metrics()).get('dqlite_raft_leader_known'), 0)
+})
+
+test('who is sent a snapshot shows, though the leader does not know its lag', async (t) => {
+  const [node] = await startNodes(t, 1)
+  const follower = { address: 'h:1', role: 'voter', isHeard: true } as const
+  const followers = [
+    { ...follower, id: '2', state: 'snapshot' },
+    { ...follower, id: '3', state: 'replicate' },
+  ] as const
+  const registry = new Registry()
+  collectMetrics({ metrics: () => ({ ...node!.metrics(), followers }) }, registry)
+  const samples = samplesOf(await registry.metrics())
+  t.deepEqual(
+    [2, 3].map((id) => samples.get(`dqlite_raft_follower_gets_snapshot{id="${id}",address="h:1",role="voter"}`)),
+    [1, 0],
+  )
+})
+
 test('a scrape does not ask for statements, which it does not show', async (t) => {
   const [node] = await startNodes(t, 1)
   const told: NodeMetrics[] = []
