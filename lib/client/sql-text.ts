@@ -186,14 +186,14 @@ export function mayLeaveTransactionOpen(sql: string): boolean {
 }
 
 const plainPragma =
-  /^[\s;]*pragma\s+(?:\w+\s*\.\s*)?(?<name>\w+)\s*(?:(?:==?|\()\s*(?:\+\s*)?(?<value>(?:-\s*)?[\w.\x80-\uffff][\w.+\x80-\uffff-]*|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\])(?:\s*\))?[\s;]*|;[\s;]*)?$/i
+  /^[\s;]*pragma\s+(?:\w+\s*\.\s*)?(?<name>\w+)\s*(?:(?:==?|\()\s*(?:\+\s*)?(?<value>(?:-\s*)?[^\s;()='"`[+-][^\s;()='"`[]*|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\])(?:\s*\))?[\s;]*|;[\s;]*)?$/i
 
 type Switch = 'asks' | 'on' | 'off'
 
 /** As our SQLite reads a switch: of a number only its whole part counts, and what it does not know is off. */
 function isOn(name: string, value: string): boolean {
   if (name === 'secure_delete' && /^fast$/i.test(value)) return true
-  const number = Number(/^['"]?(0x[\da-f]+|\d+)/i.exec(value)?.[1] ?? /^(?:on|true|yes)$/i.test(value))
+  const number = Number(/^['"`[]?(0x[\da-f]+|\d+)/i.exec(value)?.[1] ?? /^(?:on|true|yes)$/i.test(value))
   return name === 'max_page_count' ? number > 0 : number > 0 && number < 2 ** 31
 }
 

@@ -6,6 +6,7 @@ import {
   mayBeSeveralStatements,
   anyOpensTransaction,
   onlyReads,
+  pragmaOf,
   otherCountOfValues,
   opensTransaction,
   transactionWordIn,
@@ -174,6 +175,7 @@ test('millions of apostrophes, spaces or comments are judged as few are', (t) =>
 test('a million semicolons or brackets are not gone through once for each', (t) => {
   t.false(mayBeSeveralStatements(`SELECT 1${';'.repeat(1_000_000)}`))
   t.false(countsChanges('['.repeat(1_000_000)))
+  t.is(pragmaOf(`PRAGMA table_info(${'\u00a0'.repeat(20_000)}(`), undefined)
 })
 
 test('PRAGMA foreign_keys is known however its words are quoted, and behind empty statements', (t) => {
