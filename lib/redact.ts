@@ -75,18 +75,20 @@ function onlyNames(text: string, hasName: (table: string, column?: string) => bo
   )
 }
 
-/** What the modules for full text say of a search that they do not understand. Only a column can be the statement's own. */
-const aboutSearch = /(no such column|unknown special query|malformed MATCH expression): (.*)/s
+/** Behind these SQLite repeats a value without quotes, as of what MATCH looks for; or a name, which the statement may show. */
+const beforeValue =
+  /(no such (?:column|table|function|database)|unknown special query|malformed MATCH expression|parse error in rank function|hex literal too big): (.*)/s
 
 /** SQLite repeats what it does not understand, and that can be a piece of a value. `shownSql`: its statement, without them. */
-export function errorWithoutValues(text: string, shownSql: string): string {
+export function errorWithoutValues(message: string, shownSql: string): string {
+  const [text] = message.split('\nparams: ', 1) as [string] // of Drizzle's errors, which may end a transaction
   // The search for quotes takes the square of the length.
   const unquoted =
     text.length <= charactersMax
       ? text.replace(/(?<!\w)["'].*["'](?!\w)/s, '?')
       : `${text.slice(0, charactersMax).replace(/(?<!\w)["'].*/s, '?')} …`
-  return unquoted.replace(aboutSearch, (all, what: string, rest: string) => {
-    const words = new Set(shownSql.split(/[^\w\u0080-\uffff]+/))
-    return rest.split('.').every((name) => words.has(name)) ? all : `${what}: ?`
-  })
+  const isShown = (name: string): boolean => name === 'main' || shownSql.includes(name)
+  return unquoted
+    .replace(beforeValue, (all, what: string, rest: string) => (rest.split('.').every(isShown) ? all : `${what}: ?`))
+    .replace(/(?<=CHECK constraint failed: ).*/s, (condition) => withoutValues(condition))
 }

@@ -1,7 +1,7 @@
 /** SQL as logs show it: nothing that is a value is left, everything else is. */
 import test from 'ava'
 import fc from 'fast-check'
-import { asOneText, withoutValues } from '../lib/redact.js'
+import { asOneText, errorWithoutValues, withoutValues } from '../lib/redact.js'
 
 const cases: readonly (readonly [sql: string, shown: string])[] = [
   ["SELECT * FROM user WHERE name = 'O''Brien' AND age > 30", 'SELECT * FROM user WHERE name = ? AND age > ?'],
@@ -108,4 +108,23 @@ test('a text of many tables and many quoted words does not ask for each word in 
   )
   t.false(shown.includes('"'))
   t.true(questions < 1000, `${questions} questions`)
+})
+
+test('an error keeps the names that its statement shows, and nothing else that may be a value', (t) => {
+  const sql = 'SELECT a$b, `my col` FROM t WHERE rank MATCH ?'
+  for (const [text, shown = text] of [
+    ['no such column: a$b'],
+    ['no such column: my col'],
+    ['no such table: main.t'],
+    ['UNIQUE constraint failed: person.name'],
+    ['CHECK constraint failed: is_adult'],
+    ['CHECK constraint failed: a<>4111', 'CHECK constraint failed: a<>?'],
+    ['no such table: secret', 'no such table: ?'],
+    ['no such function: secret', 'no such function: ?'],
+    ['no such database: secret', 'no such database: ?'],
+    ['parse error in rank function: secret words', 'parse error in rank function: ?'],
+    ['hex literal too big: 0x41111111111111111', 'hex literal too big: ?'],
+    ['Failed query: delete from t where a = ?\nparams: secret', 'Failed query: delete from t where a = ?'],
+  ] as [string, string?][])
+    t.is(errorWithoutValues(text, sql), shown)
 })

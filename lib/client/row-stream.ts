@@ -141,13 +141,13 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
       this.#end = this.#batches.next()
       this.#end.catch(() => undefined) // told to who asks
     }
+    let batch = value.first
     // A signal may live as long as the process.
     const letGo = (reason?: DqliteError): void => {
       if (call.signal !== undefined) stopHearing(call.signal, onAbort)
       deadline.dispose()
-      traced?.end(reason)
+      traced?.end(batch.done ? undefined : reason)
     }
-    let batch = value.first
     try {
       for (;;) {
         this.#columns = [...batch.columns] // the caller's, who may sort them

@@ -152,16 +152,17 @@ test.serial('nor of what MATCH looks for; a column that the statement names stay
   )
 })
 
-test.serial('a stream that its client has closed has failed', async (t) => {
+test.serial('a stream that its client has closed has failed, unless all its rows had come', async (t) => {
   const client = clientOf(t, await startNodes(t, 1), { database: 'cut' })
   t.teardown(instrument())
+  await client.stream('WITH RECURSIVE c (x) AS (VALUES (1) UNION ALL SELECT x FROM c) SELECT x FROM c').next()
   await client.stream('VALUES (1), (2)').next()
   await client.close({ timeoutMs: 0 })
-  await until(() => spansOf('cut').length > 0)
-  t.deepEqual(
-    spansOf('cut').map(({ attributes }) => attributes['error.type']),
-    ['ABORTED'],
-  )
+  await until(() => spansOf('cut').length === 2)
+  t.deepEqual(Object.fromEntries(spansOf('cut').map(({ name, attributes }) => [name, attributes['error.type']])), {
+    'WITH cut': 'ABORTED',
+    'VALUES cut': undefined,
+  })
 })
 
 test.serial('an integer that is too large for a number is not shown', async (t) => {
