@@ -9,6 +9,7 @@ import { fstatSync } from 'node:fs'
 import { rmdir } from 'node:fs/promises'
 import path from 'node:path'
 import { subscribe } from 'node:diagnostics_channel'
+import { isatty } from 'node:tty'
 import v8 from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { makeDirectories } from '../directories.js'
@@ -139,7 +140,7 @@ function hasParentOnStdin(): boolean {
  * Resolves when the operator or the parent wants the process to end. With `stdin` also when standard input closes, if it
  * is a pipe or a socket: the /dev/null of service managers and containers says nothing, and a terminal is not read, since
  * it belongs to whoever is in the foreground, and says good-bye with SIGHUP. Signals often come twice (from the terminal,
- * and from npm): the first counts. `onHangUp`: what SIGHUP means where there is no terminal.
+ * and from npm): the first counts. `onHangUp`: what SIGHUP means unless a terminal has gone.
  */
 export function whenAskedToEnd({
   stdin,
@@ -151,7 +152,10 @@ export function whenAskedToEnd({
   return new Promise((resolve) => {
     for (const signal of ['SIGTERM', 'SIGINT', 'SIGQUIT', 'SIGPWR'] as const)
       process.on(signal, () => resolve(undefined))
-    process.on('SIGHUP', onHangUp === undefined || process.stdin.isTTY ? () => resolve(undefined) : onHangUp)
+    const hadTerminal = isatty(0)
+    process.on('SIGHUP', () =>
+      onHangUp === undefined || (hadTerminal && !isatty(0)) ? resolve(undefined) : onHangUp(),
+    )
     if (!stdin || !hasParentOnStdin()) return
     for (const event of ['end', 'close', 'error'] as const) process.stdin.once(event, () => resolve(undefined))
     process.stdin.resume()

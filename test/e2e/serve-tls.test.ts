@@ -1,14 +1,16 @@
 /** `dqlite` with mutual TLS as operators meet it: flags, certificates that are replaced, SIGHUP. Real processes and files. */
 import test, { type ExecutionContext } from 'ava'
-import { spawn, spawnSync } from 'node:child_process'
+import { execFile, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import tls from 'node:tls'
+import { promisify } from 'node:util'
 import { cliPath, freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/index.js'
 import { Authority } from '../support/certificates.js'
 import { temporaryDirectory } from '../support/temporary.js'
+import { terminalMissing } from '../support/terminal.js'
 import { until } from '../support/wire.js'
 
 const authority = new Authority()
@@ -101,6 +103,33 @@ test('serve and all who ask it speak TLS, and SIGHUP reads certificates again wh
   t.false(node.lastWords.includes('PRIVATE'))
   await db.exec('INSERT INTO t VALUES (1)')
   t.is(await node.stop(), 'status 0')
+})
+
+/** Says what the program answers to SIGHUP; one more must end it when its terminal is gone. Node.js 20 aborts at such an exit. */
+const hangUp = `
+import os, pty, resource, signal, subprocess, sys
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+master, slave = pty.openpty()
+child = subprocess.Popen(sys.argv[1:], stdin=slave, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+try:
+    child.stdout.readline()
+    child.send_signal(signal.SIGHUP)
+    print(child.stderr.readline())
+    os.close(master)
+    child.send_signal(signal.SIGHUP)
+    child.wait(60)
+finally:
+    child.kill()
+`
+const atPty = terminalMissing === undefined ? test : test.skip
+
+atPty('at a terminal SIGHUP reads certificates again, too, until that terminal is gone', async (t) => {
+  const { dir, flags, write } = files(t)
+  write(authority.issue({ names }))
+  const [port] = await freePorts(1)
+  const serve = ['serve', '--id', '1', '--address', `127.0.0.1:${port}`, '--dir', path.join(dir, 'data'), ...flags]
+  const { stdout } = await promisify(execFile)('python3', ['-c', hangUp, process.execPath, cliPath, ...serve])
+  t.regex(stdout, /the TLS files were read again/)
 })
 
 const key = authority.issue().key
