@@ -84,6 +84,9 @@ const statusTable = (members: readonly MemberStatus[]): string =>
     ]),
   )
 
+/** By then a leader and the voters that have just started have heard each other. */
+const ledMs = 3000
+
 /** Status 2: a member does not answer, a voter is of no help, or nobody leads. */
 export const status = (flags: MembershipFlags): Promise<void> =>
   withClient(flags, async (client) => {
@@ -92,15 +95,17 @@ export const status = (flags: MembershipFlags): Promise<void> =>
       addresses: await addressesFrom(flags),
       answerTimeoutMs: answerMs,
       electionMs: millisecondsFrom(flags.timeout),
-      isLeaderEnough: true,
+      ledMs,
       ...tlsFromFlags(flags),
     })
     const members = await Promise.all(diagnosis.members.map((member) => statusOf(client, member)))
     // A voter that answers, and helps no write, does not show in the table.
-    const isHidden = diagnosis.verdict === 'degraded' && !diagnosis.mayPass && members.every(({ answers }) => answers)
+    const isHidden = diagnosis.verdict === 'degraded' && members.every(({ answers }) => answers)
     const isAmiss = isHidden || diagnosis.leader === undefined || diagnosis.verdict === 'notOneCluster'
-    if (flags.json === true) say(plainJson(members))
-    else {
+    if (flags.json === true) {
+      say(plainJson(members))
+      if (isAmiss) tell(diagnosis.advice)
+    } else {
       say(statusTable(members))
       for (const { address, problem } of members) if (problem !== undefined) say(asLine(`! ${address}: ${problem}`))
       if (isAmiss) say(`! ${asLine(diagnosis.advice)}`)

@@ -26,8 +26,8 @@ export interface SurveyOptions {
   readonly answerTimeoutMs: number
   /** An election may be under way: a majority of which some know no leader is asked again for so long. */
   readonly electionMs: number
-  /** For who shows no verdict: once somebody leads, nothing else that may pass is waited for. */
-  readonly isLeaderEnough?: boolean
+  /** For so long instead, if that is less, once somebody leads. */
+  readonly ledMs?: number
   readonly tls?: TlsOptions
 }
 
@@ -42,7 +42,9 @@ export async function surveyCluster(
 ): Promise<{ answers: MemberAnswer[]; diagnosis: ClusterDiagnosis }> {
   for (const address of options.addresses) parseAddress(address)
   const dialer = options.tls === undefined ? dial : tlsDial(dial, new Credentials(options.tls))
-  const endsAt = performance.now() + options.electionMs
+  const { electionMs, ledMs = electionMs } = options
+  const startMs = performance.now()
+  let ledSinceMs: number | undefined
   for (;;) {
     const answers = await askAll(options, dialer)
     if (answers.every(({ problem }) => problem !== undefined))
@@ -51,8 +53,10 @@ export async function surveyCluster(
         `no member answers: ${answers.map(({ address, problem }) => `${address}: ${problem}`).join('; ')}`,
       )
     const diagnosis = judgeSurvey(answers)
-    const isEnough = options.isLeaderEnough === true && diagnosis.leader !== undefined
-    if (!diagnosis.mayPass || isEnough || performance.now() > endsAt) return { answers, diagnosis }
+    const nowMs = performance.now()
+    ledSinceMs = diagnosis.leader === undefined ? undefined : (ledSinceMs ?? nowMs)
+    const isOver = nowMs > Math.min(startMs + electionMs, (ledSinceMs ?? Infinity) + ledMs)
+    if (!diagnosis.mayPass || isOver) return { answers, diagnosis }
     await new Promise((resolve) => setTimeout(resolve, againMs))
   }
 }

@@ -76,8 +76,12 @@ test('a cluster is not healthy while the answers of a voter do not reach the lea
     const { verdict, advice } = (await surveyLater({ ...ask, electionMs: 0 })).diagnosis
     return verdict === 'degraded' && /not heard by the leader: 3 \(.*\)\. One more that fails/.test(advice)
   }, 'degraded')
-  // It shows nothing of this, so it does not wait for its end.
-  t.regex((await dqlite('cluster', 'status', '-s', nodes[0]!.address, '--timeout', '3600000')).stdout, /leads/)
+  // With a leader it does not wait for all of its time.
+  const status = (...flags: string[]) =>
+    dqlite('cluster', 'status', '-s', nodes[0]!.address, '--timeout', '3600000', ...flags)
+  const [table, json] = await Promise.all([status(), status('--json')])
+  t.deepEqual([table.status, json.status], [2, 2])
+  for (const text of [table.stdout, json.stderr]) t.regex(text, /not heard by the leader: 3/)
   firewall.open()
   const { diagnosis } = await surveyCluster({ ...ask, electionMs: 60_000 })
   t.is(diagnosis.verdict, 'healthy', diagnosis.advice)
