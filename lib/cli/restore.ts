@@ -183,10 +183,11 @@ async function copy(source: SqliteFile, plan: RestorePlan, client: Client, targe
 }
 
 async function checkTarget(target: Calls, database: string): Promise<void> {
-  if ((await namesIn(target)).length > 0)
+  const [name] = await namesIn(target)
+  if (name !== undefined)
     throw new DqliteError(
       'BAD_PARAMETER',
-      `database ${database} is not empty: restore fills an empty one. Restore under another name, or drop its tables first`,
+      `database ${database} is not empty (it has ${name}): restore fills an empty one. Restore under another name, or drop its tables first`,
     )
   // Texts travel, and are compared, as their bytes.
   const [letter] = await target.query<{ bytes: string }>("SELECT hex('a') AS bytes")

@@ -54,6 +54,12 @@ export const batchOptionNames: Readonly<Record<keyof BatchOptions, true>> = {
 /** The batch is the transaction. */
 const transactionWords = new Set(['begin', 'commit', 'end', 'rollback', 'savepoint', 'release'])
 
+/** The word, in capitals, for which this text cannot be part of a batch. */
+export function boundaryIn(sql: string): string | undefined {
+  const word = transactionWordIn(sql) ?? firstWord(sql)
+  return transactionWords.has(word) ? word.toUpperCase() : undefined
+}
+
 export function batchStatements(items: readonly BatchItem[], options: BatchOptions): BatchStatement[] {
   checkedFlag('idempotent', options.idempotent)
   checkedFlag('retryBusy', options.retryBusy)
@@ -64,13 +70,10 @@ export function batchStatements(items: readonly BatchItem[], options: BatchOptio
     const { sql, parameters } = partsOf(item)
     checkText(`batch, statement ${i + 1},`, sql, parameters)
     checkCount(`statement ${i + 1}`, sql, parameters)
-    const word = transactionWordIn(sql) ?? firstWord(sql)
-    if (transactionWords.has(word))
-      throw new DqliteError(
-        'BAD_PARAMETER',
-        `statement ${i + 1} is ${word.toUpperCase()}: a batch is one transaction by itself`,
-      )
-    const beginsWithSetting = word === 'pragma' && hasSeveralStatements(sql)
+    const word = boundaryIn(sql)
+    if (word !== undefined)
+      throw new DqliteError('BAD_PARAMETER', `statement ${i + 1} is ${word}: a batch is one transaction by itself`)
+    const beginsWithSetting = firstWord(sql) === 'pragma' && hasSeveralStatements(sql)
     return { sql, parameters: copyOf(parameters), isQuery: yieldsRows(sql) && !beginsWithSetting }
   })
 }

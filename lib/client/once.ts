@@ -14,6 +14,7 @@ import { DqliteError } from '../errors.js'
 import { refuseHalfCharacter } from '../options.js'
 import {
   batchStatements,
+  boundaryIn,
   type BatchItem,
   type BatchOptions,
   type BatchResult,
@@ -136,6 +137,9 @@ export async function execOnce(
   { key, sql, parameters, timeoutMs, signal }: KeyedExec,
   rowOptions: RowOptions,
 ): Promise<ExecResult> {
+  const word = boundaryIn(sql)
+  if (word !== undefined)
+    throw new DqliteError('BAD_PARAMETER', `${word} in a write with a key, which is one transaction by itself`)
   const expires = expiry.isDue
   // As without a key, none may yield rows: a query would not say its changes.
   const statements = batchStatements(keyedWrite(key, sql, parameters, expires), {}).map((one) => ({

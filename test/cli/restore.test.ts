@@ -768,7 +768,7 @@ test("a table whose name only begins as that of a part is somebody's: the databa
   for (const name of ['dqlite_restore_1', 'dqlite_restore_2024_log', 'dqlite_restore_1st_20240131']) {
     await using target = await connect({ addresses: [address], database: name })
     await target.exec(`CREATE TABLE ${name} (x)`)
-    t.regex(await failureOf(address, file, name), /is not empty/, name)
+    t.regex(await failureOf(address, file, name), /is not empty \(it has dqlite_restore_/, name)
     t.deepEqual([...(await target.query('SELECT name FROM sqlite_master'))], [{ name }])
   }
 })

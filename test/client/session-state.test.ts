@@ -69,6 +69,14 @@ test('who only speaks of it, or switches them on, is not refused; a wrong option
   )
 })
 
+test('BEGIN with a key is refused in words that know of no batch', async (t) => {
+  const db = await open('keyed-begin')
+  await t.throwsAsync(db.exec('BEGIN; CREATE TABLE t (a); COMMIT', [], { key: 'k' }), {
+    code: 'BAD_PARAMETER',
+    message: /^BEGIN in a write with a key/,
+  })
+})
+
 test('a setting or a temporary thing that nothing in its call uses is refused', async (t) => {
   const db = await withFamily('lone')
   const trigger = 'CREATE TEMP TRIGGER g AFTER INSERT ON parent BEGIN SELECT 1; INSERT INTO child VALUES (new.id); END'
