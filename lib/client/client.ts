@@ -488,7 +488,7 @@ export class Client extends Calls {
       await pinned.rollback()
       throw pinned.undone(error)
     } finally {
-      pinned.end()
+      pinned.end(whole.error)
     }
   }
 

@@ -15,9 +15,9 @@ import type { Prepared, PreparedText, Result, Session } from './session.js'
 import {
   anyOpensTransaction,
   anyReturnsRows,
+  changesNothing,
   firstWord,
   hasSeveralStatements,
-  changesNothing,
   mayLeaveTransactionOpen,
   onlyReads,
   withoutTail,

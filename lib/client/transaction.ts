@@ -195,11 +195,11 @@ export class Pinned {
     this.session.forget(text)
   }
 
-  /** The end, whichever it was: the session goes back without anything of ours on it. */
-  end(): void {
+  /** The end, whichever it was: the session goes back without anything of ours on it. `cut`: why it was not let finish. */
+  end(cut: DqliteError | undefined): void {
     for (const text of this.#texts) this.session.forget(text)
     this.#texts.clear()
-    this.#resting?.letGo()
+    this.#resting?.letGo(cut)
   }
 
   /**

@@ -165,6 +165,24 @@ test.serial('a stream that its client has closed has failed, unless all its rows
   })
 })
 
+test.serial('so has one whose transaction is aborted', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1), { database: 'cut-within' })
+  t.teardown(instrument())
+  const stop = new AbortController()
+  const aborted = client.transaction(
+    async (tx) => {
+      await tx.stream('WITH RECURSIVE c (x) AS (VALUES (1) UNION ALL SELECT x FROM c) SELECT x FROM c').next()
+      stop.abort()
+      await new Promise(() => undefined)
+    },
+    { signal: stop.signal },
+  )
+  await t.throwsAsync(aborted, { code: 'ABORTED' })
+  const span = (): ReadableSpan | undefined => spansOf('cut-within').find(({ name }) => name.startsWith('WITH'))
+  await until(() => span() !== undefined)
+  t.is(span()!.attributes['error.type'], 'ABORTED')
+})
+
 test.serial('an integer that is too large for a number is not shown', async (t) => {
   const client = clientOf(t, await startNodes(t, 1), { database: 'large' })
   t.teardown(instrument())
