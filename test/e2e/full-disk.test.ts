@@ -71,6 +71,11 @@ class Disk {
     this.#ballast = path.join(dir, 'ballast')
   }
 
+  /** So that there is room for a snapshot of all that a test writes, too. */
+  enlarge(): void {
+    execFileSync('mount', ['-o', `remount,size=${3 * diskMiB}m`, this.dir], { stdio: 'pipe' })
+  }
+
   /** To the last byte. */
   fill(): void {
     const file = openSync(this.#ballast, 'a')
@@ -197,7 +202,8 @@ mounted(
   'a leader on a full disk hands over: clients are refused nothing, and it catches up when there is room',
   async (t) => {
     const { members, client } = await cluster(t, 3)
-    const [first] = members
+    const [first, ...others] = members
+    for (const { disk } of others) disk.enlarge()
     await insert(client, 0)
     first!.disk.fill()
     const written = [0]
