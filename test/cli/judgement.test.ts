@@ -40,6 +40,11 @@ const third = (known: Partial<Figures['followers'][number]>): Partial<Figures> =
   followers: [{ id: '3', address: 'h3:1', role: 'voter', state: 'replicate', isHeard: true, lagEntries: 0, ...known }],
 })
 
+/** Of one that has acknowledged nothing a leader says no lag. */
+const unmatchedThird: Partial<Figures> = {
+  followers: [{ id: '3', address: 'h3:1', role: 'voter', state: 'probe', isHeard: true }],
+}
+
 const summed = (lastApplied: number, checksum: string): Partial<Figures> => ({ lastApplied, checksum })
 
 const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
@@ -100,16 +105,20 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     'notOneCluster',
     /h3:1 has a committed entry, 7, .*copy its directory first/,
   ],
-  ...[third({ state: 'probe', lagEntries: 94 }), third({ state: 'probe', lagEntries: 100 })].map(
-    (leader, i): (typeof cases)[number] => [
-      `older copies that have come to the third's term contradict it, which has acknowledged ${['less', 'nothing'][i]}`,
-      withFigures(answers(three, [1, 1, 1]), [leader, {}, { conflictIndex: 7 }]),
-      'notOneCluster',
-      /h3:1 has a committed entry, 7, /,
-    ],
-  ),
+  ...[third({ state: 'probe', lagEntries: 94 }), unmatchedThird].map((leader, i): (typeof cases)[number] => [
+    `older copies that have come to the third's term contradict it, which has acknowledged ${['less', 'nothing'][i]}`,
+    withFigures(answers(three, [1, 1, 1]), [leader, {}, { conflictIndex: 7 }]),
+    'notOneCluster',
+    /h3:1 has a committed entry, 7, /,
+  ]),
   [
     'one that was contradicted, but not by this leader',
+    withFigures(answers(three, [1, 1, 1]), [{}, {}, { conflictIndex: 7 }]),
+    'healthy',
+    /Nothing to do/,
+  ],
+  [
+    'one that was contradicted, and has acknowledged that entry to this leader',
     withFigures(answers(three, [1, 1, 1]), [third({ lagEntries: 93 }), {}, { conflictIndex: 7 }]),
     'healthy',
     /Nothing to do/,

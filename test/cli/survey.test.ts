@@ -80,6 +80,7 @@ test('a cluster is not healthy while the answers of a voter do not reach the lea
   const status = (...flags: string[]) =>
     dqlite('cluster', 'status', '-s', nodes[0]!.address, '--timeout', '3600000', ...flags)
   const [table, json] = await Promise.all([status(), status('--json')])
+  t.regex(table.stdout, /leads/)
   t.deepEqual([table.status, json.status], [2, 2])
   for (const text of [table.stdout, json.stderr]) t.regex(text, /not heard by the leader: 3/)
   firewall.open()
