@@ -77,6 +77,10 @@ const series: Readonly<Record<string, Series>> = {
   dqlite_raft_catching_up: gauge('Whether entries are missing that it may have acknowledged.', (m) =>
     Number(m.isCatchingUp),
   ),
+  dqlite_raft_conflict_index: gauge(
+    'Committed entry of this member that a leader has contradicted; 0: there is none.',
+    ({ conflictIndex = 0 }) => conflictIndex,
+  ),
   dqlite_raft_follower_lag_entries: gauges(
     'Entries that a member has not acknowledged; only of a leader.',
     followerLabels,
