@@ -72,3 +72,12 @@ export async function residentBytes(pid: number): Promise<number> {
   const text = await readFile(`/proc/${pid}/status`, 'latin1')
   return Number(/^VmRSS:\s+(\d+) kB$/m.exec(text)?.[1] ?? 0) * 1024
 }
+
+/** What the system holds of all that was written to those who have connected to `port`. It is in no process's resident memory. */
+export async function queuedBytes(port: number): Promise<number> {
+  // sl, local_address, rem_address, st (01: established), tx_queue
+  const sockets = (await readFile('/proc/net/tcp', 'latin1')).matchAll(/^ *\d+: \w+:(\w+) \S+ 01 (\w+):/gm)
+  return [...sockets]
+    .filter(([, local]) => parseInt(local!, 16) === port)
+    .reduce((sum, [, , queued]) => sum + parseInt(queued!, 16), 0)
+}

@@ -28,6 +28,7 @@ import {
 import { heavyColumns, measureHeavyQuery } from './workloads/heavy-query.js'
 import { loadCases, loadColumns, measureLoad, titleOf } from './workloads/load.js'
 import { loopCases, loopColumns, loopSettings, loopSizeMB, measureLoop } from './workloads/loop.js'
+import { measureOverload, overloadCases, overloadColumns, overloadTitle } from './workloads/overload.js'
 import { measurePaging, pagingCases, pagingColumns, pagingRows, pagingSystems } from './workloads/paging.js'
 import { settingCases } from './workloads/settings.js'
 import {
@@ -67,7 +68,7 @@ export const parts = [...loadParts, 'fill', 'failover', 'handover'] as const
 /** One database, and one kind of transactions: on a slow machine the rest would take the time of failover and handover. */
 export const quickParts = parts.filter((part) => !['batch', 'deferred', 'reading', 'databases'].includes(part))
 /** Only when they are asked for by name: they take minutes, and C dqlite takes no part. */
-export const furtherParts = ['growth', 'loop', 'settings', 'followers', 'paging', 'tls'] as const
+export const furtherParts = ['growth', 'loop', 'settings', 'followers', 'paging', 'tls', 'overload'] as const
 export type Part = (typeof parts)[number] | (typeof furtherParts)[number]
 
 const requests: readonly Part[] = ['insert', 'select', 'mixed', 'transaction']
@@ -179,6 +180,7 @@ export class Suite {
     if (this.#isWanted('followers')) await this.#followers(ours)
     if (this.#isWanted('paging')) await this.#paging()
     if (this.#isWanted('tls')) await this.#tls(ours)
+    if (this.#isWanted('overload')) await this.#overload(ours)
     return this.#groups
   }
 
@@ -453,6 +455,18 @@ export class Suite {
       }
     })
     this.#add('tls', 'mutual TLS, our client', loadColumns, questions)
+  }
+
+  async #overload(ours: DqliteSystem): Promise<void> {
+    const questions: Question[] = []
+    const times = { warmupSeconds: 1, seconds: this.#options.seconds }
+    await this.#withClusters([ours], async (system) => {
+      for (const one of overloadCases)
+        questions.push(
+          await this.#inTurn(overloadTitle(one), [system], () => measureOverload(system, { ...one, ...times })),
+        )
+    })
+    this.#add('overload', 'overload', overloadColumns, questions)
   }
 
   /** With default timing, and with that for a network of 20 ms: clusters of their own, which lose their leaders. */
