@@ -45,10 +45,19 @@ napi_value Accept(const Call& call) {
   return call.FromNumber(accept4(static_cast<int>(call.Number(0)), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
 }
 
+// limitUnsent(fd, bytes): beyond so many that it could not send yet the system takes no more. What is on its way does not count.
+napi_value LimitUnsent(const Call& call) {
+  const int bytes = static_cast<int>(call.Number(1));
+  // A Unix socket refuses: it has such a limit of its own.
+  setsockopt(static_cast<int>(call.Number(0)), IPPROTO_TCP, TCP_NOTSENT_LOWAT, &bytes, sizeof bytes);
+  return nullptr;
+}
+
 // What needs no libuv.
 void ExportDescriptorCalls(Napi::Object exports) {
   AddFunction(exports, "silenceMs", Export<SilenceMs>);
   AddFunction(exports, "accept", Export<Accept>);
+  AddFunction(exports, "limitUnsent", Export<LimitUnsent>);
 }
 
 }  // namespace

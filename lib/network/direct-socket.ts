@@ -32,7 +32,11 @@ type NativeSocketClass = new (fd: number, onEvent: (event: number, value: number
 
 /** Absent where the addon was compiled without libuv's header. */
 const { DirectSocket: NativeSocket } = addon as { readonly DirectSocket?: NativeSocketClass }
-const { silenceMs, accept } = addon as Readonly<Record<'silenceMs' | 'accept', (fd: number) => number>>
+const { silenceMs, accept, limitUnsent } = addon as {
+  readonly silenceMs: (fd: number) => number
+  readonly accept: (fd: number) => number
+  readonly limitUnsent: (fd: number, bytes: number) => void
+}
 
 /** In the order of native/socket_binding.cc. */
 const socketEvents = { data: 0, unsent: 1, writable: 2, end: 3, error: 4 } as const
@@ -51,10 +55,22 @@ interface Handle {
   readStart?(): number
 }
 
+/** Undefined: it has none, or not any more. */
+function descriptorOf(owner: object): number | undefined {
+  const fd = (owner as { readonly _handle?: Handle | null })._handle?.fd
+  return fd !== undefined && fd >= 0 ? fd : undefined
+}
+
+/** Of what is written and the other end has no room for, the system keeps about `bytesMax`. The rest waits with the writer. */
+export function limitUnsentBytes(socket: Socket, bytesMax: number): void {
+  const fd = descriptorOf(socket)
+  if (fd !== undefined) limitUnsent(fd, bytesMax)
+}
+
 /** The next connection that waits at this server, which Node would take in a later turn of the loop. Undefined: none does. */
 export function acceptNext(server: Server): Socket | undefined {
-  const listening = (server as { readonly _handle?: Handle | null })._handle?.fd
-  const fd = listening !== undefined && listening >= 0 ? accept(listening) : -1
+  const listening = descriptorOf(server)
+  const fd = listening === undefined ? -1 : accept(listening)
   return fd < 0 ? undefined : new Socket({ fd, readable: true, writable: true })
 }
 
@@ -121,9 +137,8 @@ export class DirectSocket extends EventEmitter implements ServerWire {
    * Infinity: it has hung up. Undefined where nobody can tell: a Unix socket, a connection without one of ours.
    */
   static silenceMs(wire: ServerWire): number | undefined {
-    const socket = wire instanceof DirectSocket ? wire.#socket : wire
-    const fd = (socket as { readonly _handle?: Handle | null })._handle?.fd
-    const ms = fd !== undefined && fd >= 0 ? silenceMs(fd) : -1
+    const fd = descriptorOf(wire instanceof DirectSocket ? wire.#socket : wire)
+    const ms = fd === undefined ? -1 : silenceMs(fd)
     return ms < 0 ? undefined : ms
   }
 

@@ -27,7 +27,7 @@ import type { ServerId } from '../raft/types.js'
 import { Seldom } from '../seldom.js'
 import type { Credentials } from './credentials.js'
 import { parseAddress, type ParsedAddress } from './dial.js'
-import { acceptNext } from './direct-socket.js'
+import { acceptNext, limitUnsentBytes } from './direct-socket.js'
 import { TlsAcceptor, whyUnauthorized } from './tls.js'
 
 /** A client after its protocol word. `rest` is what has been read behind it; the socket is not read until somebody does. */
@@ -96,6 +96,11 @@ const bindPatienceMs = 500
 const bindRetryMs = 10
 /** Whoever is silent is asked by TCP whether it is still there; `vanishedMs` of a node is longer. */
 const keepAliveDelayMs = 5_000
+/**
+ * In the system, for a client that does not read; then its socket is full. Linux would take up to 4 MiB for each, which no limit
+ * of ours sees: a few hundred have all that the machine allows TCP, and the streams of members are throttled with theirs.
+ */
+const clientUnsentBytesMax = 256 * 1024
 /** Word, and the header of the first message up to its type. */
 const typeOffset = handshakeBytes + 4
 /** What every TLS connection begins with, and no dqlite one: a handshake record (RFC 8446 §5.1). */
@@ -434,6 +439,7 @@ class Arrival {
         throw new DqliteError('BUSY', 'no room for another client')
       }
       this.#release()
+      limitUnsentBytes(this.#socket, clientUnsentBytesMax)
       return () => this.#door.options.onClient({ socket: this.#socket, protocol, rest })
     }
     // A stranger until its CONNECT is whole: nobody displaces a peer, so slow ones would keep members out.
