@@ -41,7 +41,7 @@ CallLimit::~CallLimit() {
   {
     const std::lock_guard guard(mutex_);
     stopping_ = true;
-    wakes_.notify_one();
+    wakes_.NotifyAll();
   }
   watcher_.join();
 }
@@ -53,7 +53,7 @@ void CallLimit::Begin() {
   if (!is_asleep_.load()) return;
   const std::lock_guard guard(mutex_);
   is_asleep_.store(false);
-  wakes_.notify_one();
+  wakes_.NotifyAll();
 }
 
 bool CallLimit::End() {
@@ -80,12 +80,12 @@ void CallLimit::Watch() {
       waited = {};
     } else if ((call & kState) == 0) {
       is_asleep_.store(true);
-      if (call_.load() == call) wakes_.wait(lock, [this] { return stopping_ || !is_asleep_.load(); });
+      if (call_.load() == call) wakes_.Wait(&lock, [this] { return stopping_ || !is_asleep_.load(); });
       is_asleep_.store(false);
       continue;
     } else if ((call & kState) == kRunning && waited >= max_) {
       if (call_.compare_exchange_strong(call, call - kRunning + kEnded)) terminate_(isolate_);
     }
-    if (wakes_.wait_for(lock, pause) == std::cv_status::timeout) waited += pause;
+    if (!wakes_.WaitFor(&lock, pause, [this] { return stopping_; })) waited += pause;
   }
 }

@@ -7,10 +7,11 @@
 
 #include <atomic>
 #include <chrono>
-#include <condition_variable>
 #include <cstdint>
 #include <mutex>
 #include <thread>
+
+#include "steady_condition.h"
 
 class CallLimit {
  public:
@@ -40,7 +41,7 @@ class CallLimit {
   std::atomic<uint64_t> call_{0};
   std::atomic<bool> is_asleep_{false};
   std::mutex mutex_;  // held by the watcher but while it waits
-  std::condition_variable wakes_;
+  SteadyCondition wakes_;
   bool stopping_ = false;
   std::thread watcher_;
 };

@@ -116,7 +116,7 @@ void SqlFunctions::Ask(const Question& question) {
   Asked asked{question};
   asked_.push_back(&asked);
   if (is_told_) {
-    asks_.notify_one();
+    asks_.NotifyAll();
   } else {
     is_told_ = true;
     tell_loop_();
@@ -144,7 +144,7 @@ void SqlFunctions::Serve() {
   is_due_ = false;
   {
     std::unique_lock lock(mutex_);
-    while (Clock::now() < end && asks_.wait_for(lock, kPauseMax, [this] { return !asked_.empty(); })) {
+    while (Clock::now() < end && asks_.WaitFor(&lock, kPauseMax, [this] { return !asked_.empty(); })) {
       Asked* asked = asked_.front();
       asked_.pop_front();
       lock.unlock();

@@ -24,6 +24,7 @@
 #include "call_limit.h"
 #include "connection.h"
 #include "sqlite3.h"
+#include "steady_condition.h"
 
 // Loop thread, except what SQLite calls.
 class SqlFunctions : public std::enable_shared_from_this<SqlFunctions> {
@@ -108,7 +109,7 @@ class SqlFunctions : public std::enable_shared_from_this<SqlFunctions> {
   bool is_due_ = false;  // Serve comes in the loop's next turn
 
   std::mutex mutex_;
-  std::condition_variable asks_;
+  SteadyCondition asks_;
   std::deque<Asked*> asked_;
   bool is_told_ = false;  // the loop knows that somebody asks
   bool stopped_ = false;

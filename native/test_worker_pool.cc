@@ -12,6 +12,7 @@
 
 #include "native_test.h"
 #include "sqlite3.h"
+#include "steady_condition.h"
 #include "worker_pool.h"
 
 // proc(5): the state follows the name, which is in parentheses.
@@ -25,6 +26,24 @@ static std::set<pid_t> Threads() {
   std::set<pid_t> threads;
   for (const auto& each : std::filesystem::directory_iterator("/proc/self/task")) threads.insert(std::stoi(each.path().filename()));
   return threads;
+}
+
+// With a limit by one clock and a condition by another, one of the two waits would end at once, or never.
+TEST(ASteadyConditionWaitsUntilItIsSoOrTheTimeIsOver) {
+  std::mutex mutex;
+  SteadyCondition condition;
+  bool is_so = false;
+  std::unique_lock lock(mutex);
+  CHECK(!condition.WaitFor(&lock, std::chrono::milliseconds(1), [&] { return is_so; }));
+  std::thread other([&, waiter = gettid()] {
+    while (!IsAsleep(waiter)) std::this_thread::yield();
+    const std::lock_guard guard(mutex);
+    is_so = true;
+    condition.NotifyAll();
+  });
+  CHECK(condition.WaitFor(&lock, std::chrono::hours(1), [&] { return is_so; }));
+  lock.unlock();
+  other.join();
 }
 
 TEST(NoMoreYoungJobsRunThanAreAllowed) {

@@ -109,7 +109,7 @@ void WorkerPool::Work(std::list<pthread_t>::iterator self) {
     } else if (NeedsThread(next)) {
       is_watched_ = true;
       // Nobody tells this thread of a job that comes meanwhile and may start sooner.
-      stops_.wait_for(lock, std::min(next.wait, admission_.youth()), [this] { return stopping_; });
+      stops_.WaitFor(&lock, std::min(next.wait, admission_.youth()), [this] { return stopping_; });
       is_watched_ = false;
     } else if (is_wanted) {
       is_wanted = Sleep(&lock);
@@ -140,7 +140,7 @@ bool WorkerPool::Sleep(std::unique_lock<std::mutex>* lock) {
   idle_++;
   for (;;) {
     lock->unlock();
-    const timespec until{time(nullptr) + kIdleSecondsMax, 0};
+    const timespec until{time(nullptr) + kIdleSecondsMax, 0};  // if the clock is set, an idle thread ends sooner or later
     const int error = sem_timedwait(&wakes_, &until) == 0 ? 0 : errno;
     lock->lock();
     if (error == 0) return true;
@@ -162,7 +162,7 @@ void WorkerPool::JoinEnded(std::unique_lock<std::mutex>* lock) {
 void WorkerPool::Stop() {
   std::unique_lock lock(mutex_);
   stopping_ = true;
-  stops_.notify_all();
+  stops_.NotifyAll();
   jobs_.clear();
   for (; idle_ > 0; idle_--) sem_post(&wakes_);
   std::list<pthread_t> threads;

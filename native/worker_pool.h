@@ -8,7 +8,6 @@
 #include <semaphore.h>
 
 #include <chrono>
-#include <condition_variable>
 #include <cstddef>
 #include <deque>
 #include <functional>
@@ -17,6 +16,7 @@
 #include <thread>
 
 #include "admission.h"
+#include "steady_condition.h"
 
 class WorkerPool {
  public:
@@ -67,7 +67,7 @@ class WorkerPool {
   std::mutex mutex_;
   // No condition variable: who signals one of glibc may have to wait until those who were woken before have run.
   sem_t wakes_;
-  std::condition_variable stops_;  // for the thread that waits for NextJob; only Stop signals it, which waits anyway
+  SteadyCondition stops_;  // for the thread that waits for NextJob; only Stop signals it, which waits anyway
   std::deque<Queued> jobs_;
   Admission admission_;
   bool is_watched_ = false;  // a thread waits for NextJob

@@ -176,6 +176,14 @@ test('timers and clocks are the globals, which a simulation replaces', (t) => {
   t.deepEqual(offences, [])
 })
 
+test('the addon does not wait by the clocks of the standard library, which in prebuilt binaries are the time of day', (t) => {
+  const native = path.join(root, 'native')
+  const waiting = readdirSync(native)
+    .filter((name) => /^(?!test_).*\.(cc|h)$/.test(name))
+    .filter((name) => /\b(wait|try_lock|try_acquire)_(for|until)\(/.test(readFileSync(path.join(native, name), 'utf8')))
+  t.deepEqual(waiting, [], 'take a SteadyCondition')
+})
+
 test('a file name is unique within lib/, so that a name alone is an address', (t) => {
   const seen = new Map<string, string>()
   const offences: string[] = []
