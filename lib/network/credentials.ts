@@ -98,6 +98,7 @@ export class Credentials {
     const look = (): void => {
       const { leftMs, isEnding } = this.time
       const { subject, validTo } = firstToEnd(this.#loaded)
+      if (!isEnding) warned = undefined // the clock may have been ahead
       if (!isEnding || (warned?.validTo === validTo && leftMs >= warned.againBelowMs)) return
       warned = { validTo, againBelowMs: leftMs < 0 ? -Infinity : leftMs / 2 }
       this.#warn(

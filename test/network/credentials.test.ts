@@ -175,6 +175,22 @@ test.serial('a certificate that is replaced by one that is ending as well is war
   t.deepEqual(told, ['first', 'second'])
 })
 
+test.serial('a clock that was ahead once does not silence the warnings', (t) => {
+  const beganMs = Date.now()
+  const pem = authority.issue({ notAfter: new Date(beganMs + 600 * 60_000) })
+  mock.timers.enable({ apis: ['setInterval'] })
+  t.teardown(() => mock.timers.reset())
+  const { now } = Date
+  t.teardown(() => void (Date.now = now))
+  const told: string[] = []
+  t.teardown(new Credentials(pem, { onWarning: (text) => told.push(/expire./.exec(text)![0]) }).watch())
+  for (const minutes of [700, 0, 590, 700]) {
+    Date.now = () => beganMs + minutes * 60_000
+    mock.timers.tick(2 * 60_000)
+  }
+  t.deepEqual(told, ['expired', 'expires', 'expired'])
+})
+
 test('certificates are read as editors leave them: with a mark, CRLF, and one taken out by #', (t) => {
   const ca = `\ufeff${good.ca}${good.ca.replace(/^/gm, '# ')}\n${good.ca}`.replaceAll('\n', '\r\n')
   t.notThrows(() => new Credentials({ ...good, ca }))
