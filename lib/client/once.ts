@@ -28,6 +28,11 @@ import type { Transaction } from './transaction.js'
 
 /** How long a key is kept: from the later of the client's and the leader's clock, until the earlier. One of them may be wrong. */
 const keepMs = 7 * 24 * 60 * 60 * 1000
+/**
+ * A key that is stamped before 2020 is from a machine that had just started without a clock: when that was, nobody knows. It stays,
+ * unless the clocks are still there.
+ */
+const believableMs = Date.UTC(2020, 0)
 /** Old keys that one write deletes at most: what comes in at most also goes. */
 const expiredMax = 10
 /** A client that has left no old key looks again after so long. The statement needs a worker, while all other writers wait. */
@@ -44,7 +49,7 @@ const createKeys = [
   `CREATE INDEX IF NOT EXISTS ${keysTable}_at ON ${keysTable} (at)`,
 ]
 const leadersNowMs = "strftime('%s') * 1000"
-const expireKeys = `DELETE FROM ${keysTable} WHERE key IN (SELECT key FROM ${keysTable} WHERE at < min(?, ${leadersNowMs}) - ${keepMs} ORDER BY at LIMIT ${expiredMax})`
+const expireKeys = `DELETE FROM ${keysTable} WHERE key IN (SELECT key FROM ${keysTable} WHERE at >= (?1 >= ${believableMs}) * ${believableMs} AND at < min(?1, ${leadersNowMs}) - ${keepMs} ORDER BY at LIMIT ${expiredMax})`
 const insertKey = `INSERT INTO ${keysTable} (key, at, write, value) VALUES (?, max(?, ${leadersNowMs}), ?, ?)`
 const startWrite = `INSERT INTO ${keysTable} (key, at, write) VALUES (?, max(?, ${leadersNowMs}), ?)`
 /** What is no INSERT, UPDATE or DELETE repeats the changes of the last one, which would be that of the key. */

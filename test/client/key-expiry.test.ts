@@ -53,6 +53,22 @@ for (const how of ['exec', 'transaction'])
     t.deepEqual(await db.query('SELECT x FROM a'), [{ x: 'behind' }, { x: 'ahead' }])
   })
 
+test.serial('a key that was written in 1970 stays when the clocks are set, and goes if they are not', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  const { now } = Date
+  t.teardown(() => void (Date.now = now))
+  const write = async (nowMs: number): Promise<number> => {
+    Date.now = () => nowMs
+    await db.exec('INSERT INTO a VALUES (1)', [], { key: 'k' })
+    return (await db.query('SELECT 1 FROM a')).length
+  }
+  await db.exec('CREATE TABLE a(x)')
+  await write(now() - hourMs)
+  await db.exec('UPDATE dqlite_keys SET at = 60000')
+  t.is(await write(now()), 1)
+  t.is(await write(2 * weekMs), 2)
+})
+
 test.serial('a first write with a key that fails leaves the database empty, as a restore wants it', async (t) => {
   const db = clientOf(t, await startNodes(t, 1))
   await t.throwsAsync(db.exec('INSERT INTO a VALUES (1)', [], { key: 'k' }), { message: 'no such table: a' })
