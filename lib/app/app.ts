@@ -224,6 +224,9 @@ export class App extends EventEmitter<AppEvents> {
         dir,
         keepsIdentity: true,
         membersSeen: seen,
+        onMembersFound: (servers) => {
+          if (known === undefined) checkIsNobodys(dir, servers, identity)
+        },
         onEmpty: (founds) => {
           checkWasNotAlone(dir, identity, seen)
           if (founds) checkHasNoCluster(dir, identity, seen)
@@ -245,7 +248,6 @@ export class App extends EventEmitter<AppEvents> {
       })
     let node = await start()
     try {
-      if (known === undefined) checkIsNobodys(dir, node.status.servers, identity)
       await files.removeTemporaryFiles(dir)
       // The only one who votes needs nobody's leave for a new address, and could not ask for it: it leads nobody under
       // an address that the others do not know.

@@ -100,6 +100,11 @@ export interface NodeOptions {
    */
   readonly onEmpty?: (isFounder: boolean) => void
   /**
+   * With the members that the directory knows, before the node takes part; what it throws refuses the start.
+   * @internal
+   */
+  readonly onMembersFound?: (servers: readonly Server[]) => void
+  /**
    * The caller keeps the id in the directory, which needs no mark then, and tells the cluster of a new address, which needs no warning.
    * @internal
    */
@@ -173,6 +178,7 @@ export const nodeOptionNames: Readonly<Record<keyof NodeOptions, boolean>> = {
   disk: false,
   seams: false,
   onEmpty: false,
+  onMembersFound: false,
   keepsIdentity: false,
   membersSeen: false,
   onWarning: true,

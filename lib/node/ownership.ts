@@ -14,7 +14,10 @@ import { sayBound } from '../storage/refetch.js'
 import type { NodeOptions } from './node-options.js'
 
 type Restored = OpenedDirectory['restored']
-type Claimant = Pick<NodeOptions, 'address' | 'dir' | 'onEmpty' | 'keepsIdentity' | 'membersSeen'> & {
+type Claimant = Pick<
+  NodeOptions,
+  'address' | 'dir' | 'onEmpty' | 'onMembersFound' | 'keepsIdentity' | 'membersSeen'
+> & {
   readonly id: ServerId
   /** Of the cluster that it may found. Default: by chance. */
   readonly clusterId: ClusterId | undefined
@@ -145,11 +148,12 @@ async function bootstrap(
  */
 function checkWhose(
   { entries, snapshot, votedFor, forgotten }: Restored,
-  { id, address, dir, keepsIdentity }: Claimant,
+  { id, address, dir, keepsIdentity, onMembersFound }: Claimant,
   warn: (text: string) => void,
 ): 'its own' | 'in doubt' {
   const newest = entries.findLast((entry) => entry.type === 'configuration')
   const { servers } = newest?.configuration ?? snapshot?.configuration ?? { servers: [] }
+  onMembersFound?.(servers)
   const owner = servers.find((server) => server.address === address)
   const self = servers.find((server) => server.id === id)
   // An only member has nobody to mislead, and may take whichever port is free.

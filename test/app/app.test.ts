@@ -13,6 +13,7 @@ import type { Client } from '../../lib/client/client.js'
 import { catchUpFileName, encodeCatchUp } from '../../lib/codec/data-directory.js'
 import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
+import { Node } from '../../lib/node/node.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { recover } from '../../lib/storage/offline.js'
 import { abortedCall, isKept } from '../support/garbage.js'
@@ -493,6 +494,13 @@ test('a spare without a log that has lost its info.yaml is not told to remove th
     { id: 7n, address, role: 'spare' },
   ])
   await t.throwsAsync(openApp(t, { dir, address }), { message: /is the directory of member 7, but has no info.yaml/ })
+})
+
+test('the directory of a Node is said to lack an info.yaml, not to have a wrong one', async (t) => {
+  const dir = temporaryDirectory(t)
+  const [address] = (await freeAddresses(1)) as [string]
+  await (await Node.start({ id: 1, address, dir })).close()
+  await t.throwsAsync(openApp(t, { dir, address }), { message: /is the directory of member 1, but has no info.yaml/ })
 })
 
 test('a joiner without info.yaml does not pass for the founder by the beginning of the log', async (t) => {
