@@ -143,6 +143,14 @@ export function commandDatabase(data: Uint8Array): string | undefined {
   return reader.key()
 }
 
+/** Of a FRAMES command: a leader of ours has written it. Those of C dqlite have no stamp. */
+export function isStamped(data: Uint8Array): boolean {
+  const reader = new ByteReader(data)
+  reader.bytes(8)
+  reader.key()
+  return reader.u64() !== 0n
+}
+
 /** As `commandDatabase`, for a log: most commands begin as the one before, whose name is known then. */
 export class CommandDatabases {
   #prefix: Uint8Array = Buffer.alloc(0)

@@ -20,6 +20,7 @@ import {
   type SnapshotReport,
 } from '../storage/examine.js'
 import { rowsOf } from './local-rows.js'
+import { sayPrefixPair } from './name-prefixes.js'
 import { StateMachine } from './state-machine.js'
 
 export type { MetadataReport, SegmentReport, SnapshotReport }
@@ -80,14 +81,14 @@ export async function inspect(dir: string, options: { readonly disk?: Disk } = {
     configuration: configuration && { index: configuration.index, servers: configuration.configuration.servers },
   }
   try {
-    const { databases, refusal } = await rebuild(content)
+    const { databases, remarks } = await rebuild(content)
     const problems = databases.flatMap(({ name, problems }) =>
       problems.map((problem) => `database ${name}: ${problem}`),
     )
     return {
       ...found,
       databases,
-      irregularities: [...irregularities, ...(refusal === undefined ? [] : [refusal]), ...problems],
+      irregularities: [...irregularities, ...remarks, ...problems],
     }
   } catch (cause) {
     if (!(cause instanceof Error)) throw cause
@@ -97,8 +98,8 @@ export async function inspect(dir: string, options: { readonly disk?: Disk } = {
 
 interface Rebuilt {
   readonly databases: DatabaseReport[]
-  /** Why they are not those of the whole log. */
-  readonly refusal: string | undefined
+  /** Why they are not those of the whole log, or not those that C dqlite has. */
+  readonly remarks: readonly string[]
 }
 
 async function rebuild(content: DirectoryContent): Promise<Rebuilt> {
@@ -133,10 +134,11 @@ function checkPageFile(file: PageFile | undefined): void {
 
 async function replay(engine: Engine, content: DirectoryContent): Promise<Rebuilt> {
   const stateMachine = new StateMachine(engine, nodeLimits())
+  const remarks: string[] = []
+  stateMachine.onPrefixPair = (pair) => void remarks.push(sayPrefixPair(pair))
   const snapshot = content.snapshot()
   if (snapshot !== undefined) await stateMachine.restore(snapshot)
   let applied = 0
-  let refusal: string | undefined
   try {
     for await (const entry of content.entries()) {
       // `apply` makes one part of a checkpoint, and what that does not reach stays in memory.
@@ -146,11 +148,11 @@ async function replay(engine: Engine, content: DirectoryContent): Promise<Rebuil
     }
   } catch (error) {
     if (stateMachine.divergedAt === undefined) throw error
-    refusal = `${messageOf(error)}. ${sayDivergence(stateMachine.divergedAt)}. The rows are those before that entry`
+    remarks.push(`${messageOf(error)}. ${sayDivergence(stateMachine.divergedAt)}. The rows are those before that entry`)
   }
   const databases: DatabaseReport[] = []
   for (const database of engine.databases()) if (!database.isDeleted) databases.push(await describe(database))
-  return { databases, refusal }
+  return { databases, remarks }
 }
 
 async function describe(database: Database): Promise<DatabaseReport> {

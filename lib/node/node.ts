@@ -35,6 +35,7 @@ import { Gateways } from './gateway.js'
 import { Handlers, type NodeMetadata } from './handlers.js'
 import { loopIdleMs } from './loop-load.js'
 import { readMetrics } from './metrics.js'
+import { sayPrefixPair } from './name-prefixes.js'
 import {
   checkNodeOptions,
   nodeOptionNames,
@@ -192,6 +193,9 @@ export class Node {
         onWarning: warn,
       })
       const stateMachine = new StateMachine(engine, limits)
+      stateMachine.onPrefixPair = (pair) => {
+        if (pair.isOfC) warn(sayPrefixPair(pair))
+      }
       const pages = keepPages(engine, directory, limits, seams)
       const restored = await takePossession(directory, { ...options, id, clusterId: seams.clusterId }, warn)
       if (restored.snapshot !== undefined) await restore(directory, stateMachine, pages)

@@ -10,7 +10,7 @@ import {
   encodeContentHeader,
   encodeDatabaseHeader,
 } from '../codec/data-directory.js'
-import { CommandDatabases } from '../codec/log-entry.js'
+import { CommandDatabases, isStamped } from '../codec/log-entry.js'
 import {
   checksumLimit,
   framesPerCheckpointPart,
@@ -22,6 +22,7 @@ import {
 } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { Entry, Index } from '../raft/types.js'
+import { longerName, type PrefixPair } from './name-prefixes.js'
 import { WalImageReader } from './wal-image.js'
 
 /**
@@ -54,6 +55,8 @@ const largeEntryBytes = 1024 * 1024
 export class StateMachine {
   /** Set by who lets them in. */
   readers: Readers = { dismiss: () => Promise.resolve(), onInTheWay: () => undefined }
+  /** Set by who tells of them. */
+  onPrefixPair: (pair: PrefixPair) => void = () => undefined
   /** The entry that was refused with DATA_DIVERGED (decision 47). */
   divergedAt: Index | undefined
   readonly #engine: Engine
@@ -92,7 +95,7 @@ export class StateMachine {
     assert(entry.data !== undefined, 'evicted entries are read back before they are applied')
     const name = this.#names.of(entry.data)
     if (name === undefined) return
-    const database = this.#engine.replicated(name)
+    const database = this.#targetOf(name, entry.data)
     database.isArriving = database.isLocal
     await database.applyInParts(entry.data).catch((error: unknown) => this.#refuse(entry, error))
     database.isArriving = false
@@ -104,6 +107,15 @@ export class StateMachine {
       if (progress !== 'more' && (progress !== 'readers' || frames <= 0)) return
       await new Promise(setImmediate)
     }
+  }
+
+  #targetOf(name: string, command: Uint8Array): Database {
+    const database = this.#engine.replicated(name)
+    if (!database.isLocal) return database
+    const earlier = this.#engine.databases().flatMap((other) => (other.isLocal ? [] : other.name))
+    const longer = longerName(name, earlier)
+    if (longer !== undefined) this.onPrefixPair({ name, longer, isOfC: !isStamped(command) })
+    return database
   }
 
   #refuse({ index }: Entry, error: unknown): never {
@@ -170,7 +182,7 @@ export class StateMachine {
     const name = this.#names.of(entry.data)
     // OPEN, UNDO and CHECKPOINT come from old logs and mean nothing to this engine (raft-wire §5).
     if (name === undefined) return
-    const database = this.#engine.replicated(name)
+    const database = this.#targetOf(name, entry.data)
     let applied: Applied
     try {
       applied = database.apply(entry.data)
@@ -249,12 +261,17 @@ export class StateMachine {
     await this.readers.dismiss()
     const decoder = new ContentDecoder()
     const restored = new Set<string>()
+    let longestName = 0
     let target: RestoreTarget | undefined
     try {
       for await (const piece of content) {
         for (const part of decoder.push(piece)) {
           if (part.type === 'database') {
             target?.finish()
+            // Ours have the shorter names first.
+            const longer = part.name.length < longestName ? longerName(part.name, restored) : undefined
+            if (longer !== undefined) this.onPrefixPair({ name: part.name, longer, isOfC: true })
+            longestName = Math.max(longestName, part.name.length)
             restored.add(part.name)
             target = new RestoreTarget(this.#engine.replicated(part.name), part.mainBytes, part.walBytes)
           } else if (part.type === 'main') target!.main(part.bytes)

@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { surveyCluster } from '../../lib/cli/survey.js'
 import type { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
+import { inspect } from '../../lib/node/inspection.js'
 import { cVersion } from '../support/cluster.js'
 import { ask, play } from '../support/exchange.js'
 import {
@@ -291,6 +292,20 @@ test('no database is begun whose pages a C member would write into one with a lo
   await create('db100')
   await cluster.with((db) => db.exec('INSERT INTO db1 VALUES (1)'), { database: 'db1' })
   for (const name of ['db1', 'db10', 'db100']) await cluster.identical(name)
+})
+
+test('who takes over from C is warned of names that 1.11 has kept in one file, and so is who inspects', async (t) => {
+  const cluster = await MixedCluster.start(t, ['C'])
+  const [member] = cluster.members
+  for (const database of ['a', 'ab', 'shop_log', 'shop'])
+    await cluster.with((db) => db.exec(`CREATE TABLE ${database} (x)`), { database })
+  await member!.stop()
+  const warning = /database "shop" was made after "shop_log" by C dqlite/
+  const remarks = (await inspect(member!.options.dir)).irregularities.filter((text) => text.includes('made after'))
+  t.is(remarks.length, 1)
+  t.regex(remarks[0]!, warning)
+  await member!.start('ours')
+  await eventually('the warning', () => warning.test(member!.lastWords))
 })
 
 test('reads from followers and watches go on whichever kind leads, and no C member is read from', async (t) => {
