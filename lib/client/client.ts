@@ -3,7 +3,7 @@
  * again. Does not know when a single request is sent again (leases.ts), nor bytes or sockets.
  */
 import type { SqlValue } from '../codec/tuple.js'
-import { DqliteError, messageOf, toldToCaller } from '../errors.js'
+import { DqliteError, toldToCaller } from '../errors.js'
 import type { NodeMetrics } from '../codec/node-metrics.js'
 import { queryChannel, transactionChannel } from '../channels.js'
 import { Log } from '../logger.js'
@@ -20,7 +20,7 @@ import {
   type ClientLimits,
 } from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
-import { asOneText, errorWithoutValues, withoutValues } from '../redact.js'
+import { asOneText } from '../redact.js'
 import {
   batchIn,
   batchOn,
@@ -59,6 +59,7 @@ import { Pool } from './pool.js'
 import { lockHint } from './refusals.js'
 import { checkedDial, type Session } from './session.js'
 import { foreignKeysOff, refuseForeignKeysOff, checkBatchSelfContained, checkSelfContained } from './session-state.js'
+import { slowCallTeller, timedAs } from './slow-calls.js'
 import { aboutForeignKeys, changesNothing } from './sql-text.js'
 import { tracedTransaction, tracedWhole } from './tracing.js'
 import { checkCallback, Pinned, Transaction, type TransactionMode } from './transaction.js'
@@ -72,7 +73,6 @@ const rerunBackoff = { firstMs: 5, maxMs: 250 }
  * node (decision 35), and the callback may be one that waits for a write of another connection.
  */
 const deferredRunsMax = 3
-const slowMsDefault = 500
 /** A client that closes gives up when it has looked for a leader for so long in vain: calls that need one fail with CLOSED. */
 const lastSearchMs = 5000
 
@@ -150,9 +150,9 @@ export class Client extends Calls {
       keepsSettings,
       onSession,
     })
-    const { database, logger, onSlow } = options
+    const { database, logger } = options
     this.#log = logger && new Log({ database }, logger)
-    if (onSlow !== undefined || logger !== undefined) this.#onEnded = this.#tellIfSlow.bind(this)
+    this.#onEnded = slowCallTeller(options, this.#log)
     this.#keepsSettings = keepsSettings
     const { timeoutMs, staleMsMax } = this.#limits
     const reads = { staleMsMax, probeTimeoutMs, neighbour: neighbour?.address, isLedHere: () => discovery.isLedHere }
@@ -424,7 +424,7 @@ export class Client extends Calls {
           this.executor.rowDefaults,
         )
       })
-    return this.#timed(sql, () =>
+    return timedAs(sql, this.#onEnded, () =>
       queryChannel.hasSubscribers ? tracedWhole(this.executor.database, { sql }, act) : act(),
     )
   }
@@ -456,7 +456,7 @@ export class Client extends Calls {
       })
     }
     try {
-      return await this.#timed(sql, () => lend(call, begin))
+      return await timedAs(sql, this.#onEnded, () => lend(call, begin))
     } catch (error) {
       throw toldToCaller(error)
     }
@@ -475,7 +475,7 @@ export class Client extends Calls {
       const timeoutMs = Math.max(1, Math.min(pinned.options.timeoutMs, whole.remainingMs))
       const deadline = new Deadline({ timeoutMs, signals: [signal], what: 'COMMIT' })
       try {
-        await this.#timed('COMMIT', () => pinned.commit(deadline))
+        await timedAs('COMMIT', this.#onEnded, () => pinned.commit(deadline))
       } catch (error) {
         throw toldToCaller(error)
       } finally {
@@ -675,31 +675,6 @@ export class Client extends Calls {
       })
     }
   }
-
-  /** For what is not one lease with a text of its own. */
-  #timed<T>(sql: string, act: () => Promise<T>): Promise<T> {
-    if (this.#onEnded === undefined) return act()
-    const startMs = performance.now()
-    const ended = act()
-    ended.then(
-      () => this.#tellIfSlow({ sql }, startMs, undefined),
-      (error: unknown) => this.#tellIfSlow({ sql }, startMs, error),
-    )
-    return ended
-  }
-
-  #tellIfSlow({ sql }: Pick<Call, 'sql'>, startMs: number, error: unknown): void {
-    const durationMs = performance.now() - startMs
-    const { database, slowMs = slowMsDefault } = this.#options
-    if (durationMs < slowMs) return
-    this.#log?.write('warn', { ...shownOfCall(sql, error), durationMs }, 'slow call')
-    // What is wrong with a listener, at once or later, says nothing of the call.
-    new Promise((resolve) => resolve(this.#options.onSlow?.({ database, sql, durationMs, error }))).catch(
-      (cause: unknown) => {
-        process.emitWarning(`onSlow of a dqlite client throws: ${messageOf(cause)}`, 'DqliteWarning')
-      },
-    )
-  }
 }
 
 /** A client that has found the leader. Rejects with NO_LEADER or TIMEOUT after `timeoutMs`, and with BAD_OPTION. */
@@ -716,12 +691,4 @@ export async function connect(options: ClientOptions & { readonly signal?: Abort
 /** A key is looked for under the write lock, which an earlier try has until it is committed or never will be. */
 function modeOf({ mode = 'immediate', key }: TransactionOptions): TransactionMode {
   return key !== undefined && mode === 'deferred' ? 'immediate' : mode
-}
-
-/** For a log. Not the error itself: its stack and its cause repeat its words. */
-function shownOfCall(text: string | undefined, error: unknown): Record<string, unknown> {
-  const sql = text && withoutValues(text)
-  if (error === undefined) return { sql }
-  const kind = error instanceof DqliteError && { code: error.code, outcome: error.outcome }
-  return { sql, error: errorWithoutValues(messageOf(error), sql ?? ''), ...kind }
 }

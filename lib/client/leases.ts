@@ -24,7 +24,7 @@ const retryBackoff = { firstMs: 10, maxMs: 500 }
 export const drainMs = 1000
 
 /** The first answer has come, or the last error. */
-export type OnEnded = (call: Call, startMs: number, error: unknown) => void
+export type OnEnded = (call: Pick<Call, 'sql'>, startMs: number, error: unknown) => void
 
 /** Runs `act` on a session, again on another one where that is safe. The lease must be released. */
 export type Lend = <T>(
