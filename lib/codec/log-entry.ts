@@ -148,7 +148,7 @@ export function isStamped(data: Uint8Array): boolean {
   const reader = new ByteReader(data)
   reader.bytes(8)
   reader.key()
-  return reader.u64() !== 0n
+  return reader.remaining >= 8 && reader.u64() !== 0n
 }
 
 /** As `commandDatabase`, for a log: most commands begin as the one before, whose name is known then. */

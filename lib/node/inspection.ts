@@ -20,7 +20,6 @@ import {
   type SnapshotReport,
 } from '../storage/examine.js'
 import { rowsOf } from './local-rows.js'
-import { sayPrefixPair } from './name-prefixes.js'
 import { StateMachine } from './state-machine.js'
 
 export type { MetadataReport, SegmentReport, SnapshotReport }
@@ -135,7 +134,8 @@ function checkPageFile(file: PageFile | undefined): void {
 async function replay(engine: Engine, content: DirectoryContent): Promise<Rebuilt> {
   const stateMachine = new StateMachine(engine, nodeLimits())
   const remarks: string[] = []
-  stateMachine.onPrefixPair = (pair) => void remarks.push(sayPrefixPair(pair))
+  const remark = (text: string): void => void remarks.push(text)
+  stateMachine.onConfusedNames = { madeByC: remark, madeByOurs: remark }
   const snapshot = content.snapshot()
   if (snapshot !== undefined) await stateMachine.restore(snapshot)
   let applied = 0

@@ -15,7 +15,7 @@ import type { Index } from '../raft/types.js'
 import { Checkpointer, type CheckpointLimits } from './checkpointer.js'
 import type { DatabaseHandle } from './database-handle.js'
 import { Forecast, Habits } from './forecast.js'
-import { longerName } from './name-prefixes.js'
+import { isTakenFor } from './name-prefixes.js'
 import type { Replicator } from './replicator.js'
 import { type Failure, failures } from './request-failures.js'
 import { Reservation } from './reservation.js'
@@ -112,12 +112,9 @@ export class Lane {
     if (!this.#isNew || !this.replicator.leadsC) return undefined
     const { name } = this.database
     const refused = `database ${JSON.stringify(name)} is not created`
-    const longer = longerName(
-      name,
-      this.#engine.databases().map((other) => other.name),
-    )
+    const longer = this.#engine.databases().find((other) => isTakenFor(name, other.name))
     if (longer !== undefined) {
-      const message = `${refused}: a member of C dqlite would take it for ${JSON.stringify(longer)}; choose a name with which no other begins`
+      const message = `${refused}: a member of C dqlite would take it for ${JSON.stringify(longer.name)}; choose a name with which no other begins`
       return { code: errorKinds.CANNOT_OPEN.wire, message }
     }
     // Its writers have passed here before this one was opened.

@@ -4,21 +4,14 @@
  * written a log, nor which will read it.
  */
 
-/** A database that came after one whose name begins with its own. */
-export interface PrefixPair {
-  readonly name: string
-  readonly longer: string
-  /** Else a leader of ours has made it, and both are whole. */
-  readonly isOfC: boolean
-}
+export const isTakenFor = (name: string, other: string): boolean => other.length > name.length && other.startsWith(name)
 
-export const longerName = (name: string, earlier: Iterable<string>): string | undefined =>
-  [...earlier].find((other) => other !== name && other.startsWith(name))
+const pair = (name: string, longer: string): string =>
+  `database ${JSON.stringify(name)} was made after ${JSON.stringify(longer)}`
 
-export function sayPrefixPair({ name, longer, isOfC }: PrefixPair): string {
-  const pair = `database ${JSON.stringify(name)} was made after ${JSON.stringify(longer)}`
-  return isOfC
-    ? `${pair} by C dqlite. If that was 1.11 (1.18 is sound), it has kept both in one file, and here both are damaged: ` +
-        'write nothing with members of ours, and copy the rows out of members of C (docs/migrating.md)'
-    : `${pair}, and C dqlite 1.11 would write both into one file: give it this directory only after the next snapshot`
-}
+export const sayMadeByC = (name: string, longer: string): string =>
+  `${pair(name, longer)} by C dqlite. If that was 1.11 (1.18 is sound), it has kept both in one file, and here both are damaged: ` +
+  'write nothing with members of ours, and copy the rows out of members of C (docs/migrating.md)'
+
+export const sayMadeByOurs = (name: string, longer: string): string =>
+  `${pair(name, longer)}, and C dqlite 1.11 would write both into one file: give it this directory only after the next snapshot`

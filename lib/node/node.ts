@@ -35,7 +35,6 @@ import { Gateways } from './gateway.js'
 import { Handlers, type NodeMetadata } from './handlers.js'
 import { loopIdleMs } from './loop-load.js'
 import { readMetrics } from './metrics.js'
-import { sayPrefixPair } from './name-prefixes.js'
 import {
   checkNodeOptions,
   nodeOptionNames,
@@ -193,9 +192,7 @@ export class Node {
         onWarning: warn,
       })
       const stateMachine = new StateMachine(engine, limits)
-      stateMachine.onPrefixPair = (pair) => {
-        if (pair.isOfC) warn(sayPrefixPair(pair))
-      }
+      stateMachine.onConfusedNames = { madeByC: warn }
       const pages = keepPages(engine, directory, limits, seams)
       const restored = await takePossession(directory, { ...options, id, clusterId: seams.clusterId }, warn)
       if (restored.snapshot !== undefined) await restore(directory, stateMachine, pages)

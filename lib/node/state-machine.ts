@@ -22,7 +22,7 @@ import {
 } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
 import type { Entry, Index } from '../raft/types.js'
-import { longerName, type PrefixPair } from './name-prefixes.js'
+import { isTakenFor, sayMadeByC, sayMadeByOurs } from './name-prefixes.js'
 import { WalImageReader } from './wal-image.js'
 
 /**
@@ -55,8 +55,11 @@ const largeEntryBytes = 1024 * 1024
 export class StateMachine {
   /** Set by who lets them in. */
   readers: Readers = { dismiss: () => Promise.resolve(), onInTheWay: () => undefined }
-  /** Set by who tells of them. */
-  onPrefixPair: (pair: PrefixPair) => void = () => undefined
+  /**
+   * Told of names that C 1.11 confuses, by who has made the later database. Without a listener nobody looks: that goes through
+   * all databases for each new one.
+   */
+  onConfusedNames: Partial<Record<'madeByC' | 'madeByOurs', (text: string) => void>> = {}
   /** The entry that was refused with DATA_DIVERGED (decision 47). */
   divergedAt: Index | undefined
   readonly #engine: Engine
@@ -112,9 +115,10 @@ export class StateMachine {
   #targetOf(name: string, command: Uint8Array): Database {
     const database = this.#engine.replicated(name)
     if (!database.isLocal) return database
-    const earlier = this.#engine.databases().flatMap((other) => (other.isLocal ? [] : other.name))
-    const longer = longerName(name, earlier)
-    if (longer !== undefined) this.onPrefixPair({ name, longer, isOfC: !isStamped(command) })
+    const { madeByC, madeByOurs } = this.onConfusedNames
+    const [tell, say] = isStamped(command) ? [madeByOurs, sayMadeByOurs] : [madeByC, sayMadeByC]
+    const longer = tell && this.#engine.databases().find((other) => isTakenFor(name, other.name) && !other.isLocal)
+    if (longer !== undefined) tell!(say(name, longer.name))
     return database
   }
 
@@ -269,8 +273,9 @@ export class StateMachine {
           if (part.type === 'database') {
             target?.finish()
             // Ours have the shorter names first.
-            const longer = part.name.length < longestName ? longerName(part.name, restored) : undefined
-            if (longer !== undefined) this.onPrefixPair({ name: part.name, longer, isOfC: true })
+            const earlier = part.name.length < longestName ? [...restored] : []
+            const longer = earlier.find((other) => isTakenFor(part.name, other))
+            if (longer !== undefined) this.onConfusedNames.madeByC?.(sayMadeByC(part.name, longer))
             longestName = Math.max(longestName, part.name.length)
             restored.add(part.name)
             target = new RestoreTarget(this.#engine.replicated(part.name), part.mainBytes, part.walBytes)

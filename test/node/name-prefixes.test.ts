@@ -3,7 +3,6 @@ import test from 'ava'
 import { encodeContentHeader, encodeDatabaseHeader } from '../../lib/codec/data-directory.js'
 import { Engine } from '../../lib/engine/database.js'
 import { inspect } from '../../lib/node/inspection.js'
-import type { PrefixPair } from '../../lib/node/name-prefixes.js'
 import { Node } from '../../lib/node/node.js'
 import { StateMachine } from '../../lib/node/state-machine.js'
 import { freeAddress } from '../support/cluster.js'
@@ -39,10 +38,10 @@ test('a snapshot with the longer name first is one of C, and is told of', async 
   const engine = Engine.create()
   t.teardown(() => engine.close())
   const stateMachine = new StateMachine(engine, { checkpointFrames: 1000 })
-  const pairs: PrefixPair[] = []
-  stateMachine.onPrefixPair = (pair) => void pairs.push(pair)
+  const told: string[] = []
+  stateMachine.onConfusedNames = { madeByC: (text) => void told.push(text.split('.')[0]!) }
   const names = ['a', 'ab', 'shop_log', 'log', 'shop']
   const databases = names.map((name) => encodeDatabaseHeader(name, 0, 0))
   await stateMachine.restore(inChunks(Buffer.concat([encodeContentHeader(names.length), ...databases]), 1000))
-  t.deepEqual(pairs, [{ name: 'shop', longer: 'shop_log', isOfC: true }])
+  t.deepEqual(told, ['database "shop" was made after "shop_log" by C dqlite'])
 })
