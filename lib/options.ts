@@ -70,7 +70,7 @@ export const nodeOptions = {
     'ms',
     0,
     60_000,
-    'A leader that hands over waits for each open transaction until that is so old; then it is rolled back. New ones wait meanwhile. Keep it well below handoverMs and the timeoutMs of clients.',
+    'A leader that hands over waits for each open transaction until that is so old; then it is rolled back. New ones wait meanwhile. A member that closes gives answers as long to leave. Keep it well below handoverMs and the timeoutMs of clients.',
   ),
   statementBudgetMs: number(
     2,

@@ -90,6 +90,8 @@ export const isShortWrite = ({ syscall, code }: NodeJS.ErrnoException): boolean 
 /** The server's end of one. */
 export interface ServerWire extends Wire {
   readonly writableNeedDrain: boolean
+  /** Bytes that `destroy` would throw away. */
+  readonly writableLength: number
   /** `done`: the bytes are not needed any more, and may become others. */
   write(chunk: Uint8Array, done?: (error?: Error | null) => void): boolean
   cork(): void

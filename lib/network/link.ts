@@ -52,6 +52,8 @@ class End extends EventEmitterAsyncResource implements ServerWire {
   readonly #mayDeliver: () => boolean
   destroyed = false
   writableNeedDrain = false
+  /** The other end has them at once. */
+  readonly writableLength = 0
   /** Nobody has asked for data yet, or nobody wants any. */
   #isFlowing = false
   #hasPaused = false

@@ -60,6 +60,7 @@ export interface GatewaysOptions {
     | 'vanishedMs'
     | 'idleTransactionMsMax'
     | 'statementBudgetMs'
+    | 'drainMsMax'
   >
   /** Told of failures that no client can be blamed for; the client gets "leader exec failed". */
   readonly onInternalError: (error: unknown) => void
@@ -606,13 +607,13 @@ class Gateway implements Client {
 
   /**
    * Bytes that do not decode: what was answered before still leaves, then the connection ends (§1.5). It has its place until
-   * then, for `requestTimeoutMs` at most if nobody reads.
+   * then, for `timeoutMs` at most if nobody reads.
    */
-  #hangUp(): void {
+  #hangUp(timeoutMs = this.#options.limits.requestTimeoutMs): void {
     this.#flush()
     this.#release()
     const socket = this.#socket
-    const tooLong = setTimeout(() => socket.destroy(), this.#options.limits.requestTimeoutMs)
+    const tooLong = setTimeout(() => socket.destroy(), timeoutMs)
     socket.on('close', () => {
       clearTimeout(tooLong)
       this.#onClosed()
@@ -692,15 +693,22 @@ class Gateway implements Client {
 
   /**
    * A request may be on its way, and a mere end of the connection would leave its client in doubt whether it has run. So it is
-   * answered beforehand; who has asked nothing finds that before the end.
+   * answered beforehand; who has asked nothing finds that before the end. An answer that the system has not taken yet may be
+   * that of a commit: it has `drainMsMax` to leave.
    */
-  close(): Promise<void> {
+  async close(): Promise<void> {
+    const socket = this.#socket
     if (!this.#isClosed && !this.#isBusy) {
       this.#out.push(encodeResponse.failure(errorKinds.NOT_LEADER.wire, 'server is shutting down'))
-      this.#flush()
+      if (socket.writableLength === 0) this.#flush()
+      else
+        await new Promise<void>((resolve) => {
+          socket.on('close', () => resolve())
+          this.#hangUp(this.#options.limits.drainMsMax)
+        })
     }
     this.#onGone()
-    this.#socket.destroy() // of one that was hung up
+    socket.destroy() // of one that was hung up
     return this.#closing
   }
 }

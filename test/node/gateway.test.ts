@@ -2,7 +2,9 @@ import { mock } from 'node:test'
 import test from 'ava'
 import { Connection } from '../../lib/engine/connection.js'
 import { EventEmitter } from 'node:events'
+import type { Socket } from 'node:net'
 import { encodeRequest, legacyProtocolVersion, protocolVersion } from '../../lib/codec/client-protocol.js'
+import { encodeParameters } from '../../lib/codec/tuple.js'
 import type { ServerWire } from '../../lib/network/dial.js'
 import { DirectSocket } from '../../lib/network/direct-socket.js'
 import { createLink } from '../../lib/network/link.js'
@@ -902,6 +904,7 @@ test('a client that sends much and reads nothing is not read any further', async
 /** A connection whose other end takes nothing. */
 class StuckWire extends EventEmitter implements ServerWire {
   writableNeedDrain = false
+  writableLength = 0
   destroyed = false
   #isPaused = false
   write = (): boolean => !this.writableNeedDrain
@@ -1203,6 +1206,42 @@ test('how long the other machine is silent is known of TCP, and of nothing else'
   do await client.ask({ type: 'leader' })
   while (hasBeenSilent(50))
   t.is(DirectSocket.silenceMs(createLink()[1]), undefined)
+})
+
+for (const [kind, wireOf] of [
+  ["the addon's sockets", undefined],
+  ["Node's sockets, as with TLS", (socket: Socket) => socket],
+] as const)
+  test(`the answer of a commit that the system has not taken yet outlives the close: ${kind}`, async (t) => {
+    const server = await startServer({ drainMsMax: 60_000 }, {}, wireOf && { wireOf })
+    t.teardown(() => server.close())
+    const client = await WireClient.open(server)
+    await client.exec('CREATE TABLE a(x)')
+    const statements = ['INSERT INTO a VALUES (1)', 'SELECT zeroblob(20000000)'].map((sql, i) => ({
+      sql,
+      isQuery: i > 0,
+      params: encodeParameters([], 1),
+    }))
+    client.socket.pause()
+    client.send(encodeRequest({ type: 'batch', databaseId: 0n, statements }))
+    await until(() => client.socket.readableLength > 0)
+    const closed = server.gateways.closeAll()
+    client.socket.resume()
+    t.is(await client.answer(), '1/1')
+    t.like(await client.rows(), { rows: [[{ length: 20_000_000 }]] })
+    t.is(await client.answer(), '10250 server is shutting down')
+    await closed
+  })
+
+test('an answer that nobody takes holds a close up for drainMsMax only', async (t) => {
+  const server = await startServer({ drainMsMax: 20, requestTimeoutMs: 600_000 })
+  t.teardown(() => server.close())
+  const wire = Object.assign(new StuckWire(), { writableLength: 1 })
+  server.gateways.accept({ socket: wire, protocol: protocolVersion, rest: new Uint8Array() })
+  const closed = server.gateways.closeAll()
+  t.false(wire.destroyed)
+  await closed
+  t.true(wire.destroyed)
 })
 
 test('closing all gateways ends connections in every state', async (t) => {
