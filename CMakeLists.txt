@@ -36,6 +36,7 @@ set(VENDOR ${CMAKE_SOURCE_DIR}/native/vendor)
 add_library(vendor OBJECT
   native/sqlite/sqlite.c)
 target_compile_definitions(vendor PRIVATE
+  HAVE_LOCALTIME_R=1 # localtime() reads the environment each time, also on a worker, while a write to process.env may free it
   SQLITE_THREADSAFE=2
   SQLITE_DEFAULT_MEMSTATUS=0
   SQLITE_DEFAULT_FOREIGN_KEYS=1
@@ -60,6 +61,7 @@ target_compile_definitions(vendor PRIVATE
   SQLITE_ENABLE_STMTVTAB
   SQLITE_ENABLE_UPDATE_DELETE_LIMIT
   SQLITE_LIKE_DOESNT_MATCH_BLOBS)
+target_compile_options(vendor PRIVATE -ffp-contract=off) # or arm64 would round bm25() otherwise than x64
 set_target_properties(vendor PROPERTIES UNITY_BUILD OFF)
 target_include_directories(vendor PUBLIC ${VENDOR} ${VENDOR}/lz4)
 set(LZ4_SOURCES ${VENDOR}/lz4/lz4.c ${VENDOR}/lz4/lz4hc.c ${VENDOR}/lz4/lz4frame.c ${VENDOR}/lz4/xxhash.c)
@@ -185,10 +187,11 @@ else()
   # Node unloads an addon with the last Worker that has used it. Linked by zig it would leave its static destructors with
   # libc, which calls them at exit.
   target_link_options(dqlite PRIVATE LINKER:-z,nodelete)
-  # gcc exports what it makes of the standard templates, and node has some of them too: ours are meant.
-  target_link_options(dqlite PRIVATE $<$<CXX_COMPILER_ID:GNU>:LINKER:-Bsymbolic-functions>)
+  # Compilers export operator new, what they make of the standard templates, and LZ4. The process has some of them too: ours are meant.
+  file(CONFIGURE OUTPUT exports.map CONTENT "{ global: napi_register_module_v1; node_api_module_get_api_version_v1; local: *; };\n")
+  target_link_options(dqlite PRIVATE LINKER:--version-script=exports.map)
   # The C++ runtime goes into the binary where the compiler has it as an archive: what is left to find on another
-  # machine is libc. Hidden, so that it never meets the one inside node.
+  # machine is libc.
   include(CheckCXXSourceCompiles)
   set(STATIC_RUNTIME -static-libstdc++ -static-libgcc)
   set(CMAKE_REQUIRED_LINK_OPTIONS ${STATIC_RUNTIME})
@@ -198,7 +201,7 @@ else()
     target_compile_options(bindings PRIVATE ${SANITIZE})
     target_link_options(dqlite PRIVATE ${SANITIZE})
   elseif(HAVE_STATIC_RUNTIME AND CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
-    target_link_options(dqlite PRIVATE ${STATIC_RUNTIME} -Wl,--exclude-libs,ALL)
+    target_link_options(dqlite PRIVATE ${STATIC_RUNTIME})
   endif()
   target_link_libraries(dqlite PRIVATE bindings core vendor Threads::Threads ${CMAKE_DL_LIBS} m)
 endif()

@@ -136,7 +136,8 @@ class MemoryPageStore final : public PageStore {
     for (Slab* slab = partial_; slab != nullptr; slab = slab->next) {
       if (images >= images_max) return true;
       images += slab->freed - slab->trimmed;
-      std::sort(slab->free + slab->trimmed, slab->free + slab->freed);
+      // With a comparison of its own: libc++'s sort of plain numbers brings that of long double along (scripts/symbols.mjs).
+      std::sort(slab->free + slab->trimmed, slab->free + slab->freed, [](auto a, auto b) { return a < b; });
       while (slab->trimmed < slab->freed) {
         const size_t first = slab->free[slab->trimmed];
         size_t count = 0;

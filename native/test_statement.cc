@@ -320,6 +320,22 @@ TEST(WithoutADirectoryForTemporaryFilesAStatementSaysSo) {
   CHECK(Exec(*connection, "CREATE TEMP TABLE copy AS SELECT a FROM t") == "");
 }
 
+#if defined(__GLIBC__)
+// A worker that read it would crash while JavaScript adds to process.env.
+TEST(LocalTimeDoesNotReadTheEnvironment) {
+  TestNode node;
+  auto connection = WithThousandRows(node, 1);
+  const auto local = [&] { return Query(*connection, "SELECT unixepoch(1e9, 'unixepoch', 'localtime')"); };
+  const auto before = local();
+  setenv("TZ", "ODD-5:17", 1);
+  CHECK(local() == before);
+  tzset();  // as Node does when process.env.TZ is written
+  CHECK(local() != before);
+  unsetenv("TZ");
+  tzset();
+}
+#endif
+
 TEST(ALargeWriteNeedsATemporaryFileOnlyIfItMayHaveToBeUndoneAlone) {
   TestNode node;
   auto connection = WithThousandRows(node, 9000);

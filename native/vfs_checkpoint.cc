@@ -89,7 +89,7 @@ void Database::FreeUnseen(uint32_t frames_max) {
   for (const Transaction& transaction : captured_) views.push_back(transaction.header.max_frame);
   for (const File* reader : readers_) views.insert(views.end(), {reader->pub_frame, reader->spec_frame});
   for (const Image* image : open_images_) views.push_back(image->max_frame_);
-  std::sort(views.begin(), views.end());
+  std::sort(views.begin(), views.end(), [](auto a, auto b) { return a < b; });  // not libc++'s own: see page_store.cc
   for (; !left.empty() && left.back() > backfilled_ && frames_max > 0; frames_max--, left.pop_back()) {
     const uint32_t frame = left.back();
     Frame& place = frames_[frame - 1];

@@ -23,6 +23,7 @@ import path from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { compile, uvInclude } from './build-native.mjs'
 import { fetchSources } from './fetch-sources.mjs'
+import { faultsOfSymbols } from './symbols.mjs'
 
 const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..')
 const at = (...parts) => path.join(root, ...parts)
@@ -122,7 +123,13 @@ function byZig(zig, target) {
     '-DCMAKE_SHARED_LINKER_FLAGS=-s',
     `-DDQLITE_UV_INCLUDE=${uvInclude()}`,
   ])
-  keep(target, path.join(dir, 'Release', 'dqlite.node'), 'zig')
+  const built = path.join(dir, 'Release', 'dqlite.node')
+  const faults = faultsOfSymbols(
+    execFileSync('nm', ['-D', '--with-symbol-versions', built], { encoding: 'utf8' }),
+    target.libc,
+  )
+  if (faults.length > 0) throw new Error(faults.join('; '))
+  keep(target, built, 'zig')
 }
 
 const isMusl = process.report.getReport().header.glibcVersionRuntime === undefined

@@ -154,3 +154,23 @@ test('the development tools are installed also under NODE_ENV=production and npm
   t.regex(said, /^ci .*--include=dev/m)
   t.regex(said, /^ci .*--no-dry-run/m)
 })
+
+test('a prebuilt binary is refused for symbols that would fail on other machines', async (t) => {
+  const { faultsOfSymbols } = (await import(path.join(ours, 'scripts/symbols.mjs'))) as {
+    faultsOfSymbols: (text: string, libc: string) => string[]
+  }
+  const sound = [
+    '                 w __cxa_finalize',
+    '                 U exp@GLIBC_2.17',
+    '                 U memcpy@GLIBC_2.17',
+    '                 U napi_throw',
+    '00000000000a1c30 T napi_register_module_v1',
+    '                 U strlen@GLIBC_2.17',
+    '                 U uv_close',
+  ].join('\n')
+  t.deepEqual(faultsOfSymbols(sound, 'glibc'), [])
+  t.deepEqual(faultsOfSymbols(`${sound}\n00000000000a1c30 W _Znwm`, 'glibc'), ['it exports _Znwm'])
+  t.deepEqual(faultsOfSymbols(`${sound}\n                 U gettid`, 'glibc'), ['its glibc lacks gettid'])
+  t.deepEqual(faultsOfSymbols(`${sound}\n                 U gettid`, 'musl'), [])
+  t.deepEqual(faultsOfSymbols(sound.replace('U exp', 'U pow'), 'glibc'), ['it does not take from libc exp'])
+})

@@ -268,6 +268,7 @@ static struct {
 } variables[] = {{"SQLITE_TMPDIR", 0}, {"TMPDIR", 0}};
 
 int dqlite_remember_variables(const char* unused) {
+  tzset();  // else glibc reads TZ in the first localtime_r. Node calls it again when process.env.TZ is written
   for (int i = 0; i < ArraySize(variables); i++) {
     const char* const value = getenv(variables[i].name);
     free(variables[i].value);  // from before a sqlite3_shutdown
