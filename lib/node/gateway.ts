@@ -246,6 +246,8 @@ class Gateway implements Client {
   #out: Uint8Array[] = []
   #outBytes = 0
   #afterDrain: (() => void) | undefined
+  /** The last request has failed while its client took no rows: what is unsent is of no use to anybody. */
+  #isAnswerVoid = false
 
   constructor(
     client: AcceptedClient,
@@ -400,6 +402,7 @@ class Gateway implements Client {
   }
 
   #watch(request: Request): void {
+    this.#isAnswerVoid = false
     this.#texts = textsOf(request, this.handle)
     if (this.#texts !== undefined) this.#sinceMs = this.#noRoomSinceMs = performance.now()
   }
@@ -527,6 +530,7 @@ class Gateway implements Client {
   }
 
   failure(code: number, text: string): void {
+    this.#isAnswerVoid = this.#afterDrain !== undefined
     if (this.#texts !== undefined) this.#unwatch(this.#texts, text)
     this.answer(encodeResponse.failure(code, text))
   }
@@ -700,7 +704,7 @@ class Gateway implements Client {
     const socket = this.#socket
     if (!this.#isClosed && !this.#isBusy) {
       this.#out.push(encodeResponse.failure(errorKinds.NOT_LEADER.wire, 'server is shutting down'))
-      if (socket.writableLength === 0) this.#flush()
+      if (socket.writableLength === 0 || this.#isAnswerVoid) this.#flush()
       else
         await new Promise<void>((resolve) => {
           socket.on('close', () => resolve())

@@ -245,6 +245,23 @@ test('the only voter lets a transaction end before it closes', async (t) => {
   await t.notThrowsAsync(created)
 })
 
+test('rows that nobody takes, of a read that has failed, do not hold a close up', async (t) => {
+  const server = await startServer({ drainMsMax: 60_000 })
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  const end = server.ends.get(client.socket.localPort!)!
+  client.socket.pause()
+  client.requestQuery(
+    'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT zeroblob(20000000) FROM n',
+  )
+  await until(() => end.writableNeedDrain)
+  await server.replicator.loseLeadership()
+  const closed = server.gateways.closeAll()
+  t.true(end.destroyed)
+  await closed
+  client.socket.destroy()
+})
+
 for (const drainMsMax of [0, 20])
   test(`a transaction that does not end within ${drainMsMax} ms is rolled back, and the leader leaves`, async (t) => {
     const nodes = await startNodes(t, 3, { limits: { ...limits, drainMsMax } })
