@@ -148,9 +148,20 @@ export function nodeOptions(options: AppOptions): Omit<NodeOptions, 'id' | 'addr
   }
 }
 
+/** A sandbox may forbid the question. */
+function interfaces(): ReturnType<typeof os.networkInterfaces> {
+  try {
+    return os.networkInterfaces()
+  } catch (cause) {
+    throw new DqliteError('BAD_OPTION', 'option address is missing, and the system does not tell its addresses', {
+      cause,
+    })
+  }
+}
+
 /** As go-dqlite: the first address of the first interface that others can reach (client-protocol §12.1). */
 export function defaultAddress(): string {
-  for (const addresses of Object.values(os.networkInterfaces())) {
+  for (const addresses of Object.values(interfaces())) {
     const found = addresses?.find((each) => !each.internal)
     if (found === undefined) continue
     return found.family === 'IPv6' ? `[${found.address}]:${defaultPort}` : `${found.address}:${defaultPort}`

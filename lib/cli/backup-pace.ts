@@ -11,7 +11,12 @@ const restMsMin = 2
 /** Each thread by itself: the priority of a process is that of its first one only, and files are read and written by others. */
 export function comeLast(): void {
   const threads = existsSync('/proc/self/task') ? readdirSync('/proc/self/task') : [process.pid] // a chroot has no /proc
-  for (const thread of threads) os.setPriority(Number(thread), os.constants.priority.PRIORITY_LOW)
+  for (const thread of threads)
+    try {
+      os.setPriority(Number(thread), os.constants.priority.PRIORITY_LOW)
+    } catch {
+      // The thread has ended, or a sandbox forbids it. The work keeps its pace all the same, and is worth more than a courtesy.
+    }
 }
 
 export interface BackupPaceOptions {

@@ -1,6 +1,7 @@
 /** A member for life: founding, joining, changing its address, handing over, leaving. Real nodes, in this process. */
 import test from 'ava'
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import os from 'node:os'
 import path from 'node:path'
 import { mock } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
@@ -494,6 +495,14 @@ test('a spare without a log that has lost its info.yaml is not told to remove th
     { id: 7n, address, role: 'spare' },
   ])
   await t.throwsAsync(openApp(t, { dir, address }), { message: /is the directory of member 7, but has no info.yaml/ })
+})
+
+test.serial('where the system does not tell its addresses, an app asks for one', async (t) => {
+  const refused = mock.method(os, 'networkInterfaces', () => {
+    throw new Error('Unknown system error 97')
+  })
+  t.teardown(() => refused.mock.restore())
+  await t.throwsAsync(App.open({ dir: temporaryDirectory(t) }), { code: 'BAD_OPTION', message: /address is missing/ })
 })
 
 test('the directory of a Node is said to lack an info.yaml, not to have a wrong one', async (t) => {
