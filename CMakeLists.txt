@@ -143,6 +143,7 @@ if(DQLITE_NATIVE_TEST)
     native/test_storage.cc
     native/test_support.cc)
   add_library(test_extension MODULE native/test_extension.c)
+  set_target_properties(test_extension PROPERTIES C_VISIBILITY_PRESET default) # as most are built
   target_include_directories(test_extension PRIVATE ${VENDOR})
   add_dependencies(native_test test_extension)
   target_compile_definitions(native_test PRIVATE TEST_EXTENSION="$<TARGET_FILE:test_extension>")

@@ -1,4 +1,6 @@
 // Tests of what applications add to SQL: extensions (test_extension.c is one) and functions.
+#include <dlfcn.h>
+
 #include <chrono>
 #include <thread>
 
@@ -26,6 +28,17 @@ TEST(ExtensionsAreOnEveryConnectionAndNothingOfSqlLoadsOne) {
   }
   auto without = node.Connect();
   CHECK(Query(*without, "SELECT shout('a')").find("no such function") != std::string::npos);
+}
+
+TEST(ExtensionsShareNoVariableWithThoseOfAnotherSqlite) {
+  {
+    engine::Extensions extensions;
+    CHECK(extensions.Add(TEST_EXTENSION, "").empty());
+    CHECK(dlsym(RTLD_DEFAULT, "sqlite3_api") == nullptr);
+  }
+  void* const of_another = dlopen(TEST_EXTENSION, RTLD_NOW | RTLD_GLOBAL);
+  CHECK(engine::Extensions().Add(TEST_EXTENSION, "").starts_with("another SQLite"));
+  dlclose(of_another);
 }
 
 // As a function of the application: asks before each call whether there is any use in it.

@@ -320,6 +320,18 @@ TEST(WithoutADirectoryForTemporaryFilesAStatementSaysSo) {
   CHECK(Exec(*connection, "CREATE TEMP TABLE copy AS SELECT a FROM t") == "");
 }
 
+TEST(RandomIsSeededAlsoWithoutAFreeDescriptor) {
+  TestNode node;
+  const FailingCall failing("open", EMFILE);
+  const auto first = [] {
+    uint64_t value = 0;
+    sqlite3_randomness(0, nullptr);  // seeded anew
+    sqlite3_randomness(sizeof value, &value);
+    return value;
+  };
+  CHECK(first() != first());
+}
+
 #if defined(__GLIBC__)
 // A worker that read it would crash while JavaScript adds to process.env.
 TEST(LocalTimeDoesNotReadTheEnvironment) {

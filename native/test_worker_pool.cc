@@ -1,5 +1,6 @@
 // Tests of the worker pool: when its jobs start, how it stops, what its threads have.
 #include <pthread.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 #include <atomic>
@@ -35,7 +36,7 @@ TEST(ASteadyConditionWaitsUntilItIsSoOrTheTimeIsOver) {
   bool is_so = false;
   std::unique_lock lock(mutex);
   CHECK(!condition.WaitFor(&lock, std::chrono::milliseconds(1), [&] { return is_so; }));
-  std::thread other([&, waiter = gettid()] {
+  std::thread other([&, waiter = static_cast<pid_t>(syscall(SYS_gettid))] {
     while (!IsAsleep(waiter)) std::this_thread::yield();
     const std::lock_guard guard(mutex);
     is_so = true;

@@ -4,7 +4,6 @@
 #include <atomic>
 #include <cstring>
 #include <new>
-#include <random>
 #include <utility>
 
 #include "image.h"
@@ -39,8 +38,9 @@ void MakeFirstPage(uint8_t* page) {
 }  // namespace
 
 uint32_t Database::RandomWord() {
-  static thread_local std::mt19937 generator{std::random_device{}()};
-  return static_cast<uint32_t>(generator());
+  uint32_t word = 0;
+  sqlite3_randomness(sizeof word, &word);  // std::random_device may open a file, and throws if it cannot
+  return word;
 }
 
 Database::Database(std::string name, const Options& options)

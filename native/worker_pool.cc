@@ -2,7 +2,6 @@
 #include "worker_pool.h"
 
 #include <sys/resource.h>
-#include <sys/syscall.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -100,8 +99,8 @@ bool WorkerPool::Summon(std::unique_lock<std::mutex>* lock) {
 }
 
 void WorkerPool::Work(std::list<pthread_t>::iterator self) {
-  // Of this thread only, on Linux; refused: no matter. glibc has gettid() only from 2.30 on.
-  if (!is_urgent_) setpriority(PRIO_PROCESS, static_cast<id_t>(syscall(SYS_gettid)), kNice);
+  // Of this thread only, on Linux; refused: no matter.
+  if (!is_urgent_) setpriority(PRIO_PROCESS, 0, kNice);
   std::unique_lock lock(mutex_);
   for (bool is_wanted = true; !stopping_;) {
     const Next next = NextJob();

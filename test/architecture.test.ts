@@ -176,12 +176,19 @@ test('timers and clocks are the globals, which a simulation replaces', (t) => {
   t.deepEqual(offences, [])
 })
 
-test('the addon does not wait by the clocks of the standard library, which in prebuilt binaries are the time of day', (t) => {
+/** Sources of the addon whose code, without comments, has this. */
+function nativeFilesWith(pattern: RegExp): string[] {
   const native = path.join(root, 'native')
-  const waiting = readdirSync(native)
-    .filter((name) => /^(?!test_).*\.(cc|h)$/.test(name))
-    .filter((name) => /\b(wait|try_lock|try_acquire)_(for|until)\(/.test(readFileSync(path.join(native, name), 'utf8')))
-  t.deepEqual(waiting, [], 'take a SteadyCondition')
+  const codeOf = (name: string): string => readFileSync(path.join(native, name), 'utf8').replace(/\/\/.*/g, '')
+  return readdirSync(native).filter((name) => /^(?!test_).*\.(cc|h)$/.test(name) && pattern.test(codeOf(name)))
+}
+
+test('the addon does not wait by the clocks of the standard library, which in prebuilt binaries are the time of day', (t) => {
+  t.deepEqual(nativeFilesWith(/\b(wait|try_lock|try_acquire)_(for|until)\(/), [], 'take a SteadyCondition')
+})
+
+test('the addon has no std::random_device, which in prebuilt binaries opens a file and ends the process if it cannot', (t) => {
+  t.deepEqual(nativeFilesWith(/random_device/), [])
 })
 
 test('a file name is unique within lib/, so that a name alone is an address', (t) => {

@@ -91,7 +91,7 @@ struct sqlite3_stmt;
 static int Compile(struct sqlite3* db, const char* sql, int bytes, unsigned flags, struct Vdbe* old, struct sqlite3_stmt** statement,
                    const char** tail);
 #define getenv dqlite_remembered_variable
-#define SQLITE_EXTRA_INIT_MUTEXED dqlite_remember_variables
+#define SQLITE_EXTRA_INIT_MUTEXED dqlite_initialize
 // When VACUUM has committed the database it would still write the rest of its copy, which is thrown away, and fail if that did.
 // `pOut` is the file of VACUUM INTO.
 #define sqlite3BtreeCommit(...) DQLITE_END_##__VA_ARGS__)
@@ -260,6 +260,7 @@ static _Thread_local int is_rolling_back;
 #undef sqlite3BtreeCommit
 #undef getenv
 char* getenv(const char* name);
+#include <sys/random.h>
 
 // SQLite would read the environment for each temporary file, also on a worker, while a write to process.env may free it.
 static struct {
@@ -267,8 +268,7 @@ static struct {
   char* value;
 } variables[] = {{"SQLITE_TMPDIR", 0}, {"TMPDIR", 0}};
 
-int dqlite_remember_variables(const char* unused) {
-  tzset();  // else glibc reads TZ in the first localtime_r. Node calls it again when process.env.TZ is written
+static int RememberVariables(void) {
   for (int i = 0; i < ArraySize(variables); i++) {
     const char* const value = getenv(variables[i].name);
     free(variables[i].value);  // from before a sqlite3_shutdown
@@ -283,6 +283,23 @@ char* dqlite_remembered_variable(const char* name) {
     if (strcmp(name, variables[i].name) == 0) return variables[i].value;
   }
   return 0;
+}
+
+// Where SQLite cannot open /dev/urandom, as without a free descriptor, it seeds random() by the time and the pid, for good.
+static int RandomBytes(sqlite3_vfs* vfs, int bytes, char* out) {
+  return getrandom(out, (size_t)bytes, 0) == bytes ? bytes : unixRandomness(vfs, bytes, out);
+}
+
+// An extension calls SQLite through its variable `sqlite3_api`. Opened with RTLD_GLOBAL all share one, which leads to the SQLite
+// that has loaded one last: that may be node:sqlite's.
+static void* OpenLibrary(sqlite3_vfs* vfs, const char* path) { return dlopen(path, RTLD_NOW | RTLD_LOCAL); }
+
+int dqlite_initialize(const char* unused) {
+  sqlite3_vfs* const host = vfsList;  // "unix"; sqlite3_vfs_find would begin the initialization again
+  host->xRandomness = RandomBytes;
+  host->xDlOpen = OpenLibrary;
+  tzset();  // else glibc reads TZ in the first localtime_r. Node calls it again when process.env.TZ is written
+  return RememberVariables();
 }
 
 // SQLite would call a schema malformed for anything behind the semicolon of a row, even a blank. That of C dqlite passes over it,
