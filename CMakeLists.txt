@@ -5,6 +5,13 @@
 cmake_minimum_required(VERSION 3.18)
 project(dqlite C CXX)
 
+# Elsewhere it would compile, and then misread messages, or write beyond 2 GiB to the wrong place.
+include(TestBigEndian)
+test_big_endian(IS_BIG_ENDIAN)
+if(IS_BIG_ENDIAN OR NOT CMAKE_SIZEOF_VOID_P EQUAL 8)
+  message(FATAL_ERROR "dqlite needs a little-endian processor with 64 bits")
+endif()
+
 set(CMAKE_C_STANDARD 11)
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
@@ -15,6 +22,7 @@ option(DQLITE_NATIVE_TEST "build native_test under sanitizers instead of the add
 option(DQLITE_SANITIZE_ADDON "build the addon under sanitizers (npm run test:sanitized)" OFF)
 option(DQLITE_CHECK_SQLITE "in those two: SQLite as well, with its own assertions" OFF)
 option(DQLITE_WERROR "warnings are errors: for those who develop it, not for those who install it" OFF)
+option(DQLITE_SMALL "a quarter smaller, for up to a tenth more time in SQLite: the package has four binaries" OFF)
 set(DQLITE_SANITIZERS "address,undefined" CACHE STRING "for -fsanitize in those builds")
 set(DQLITE_UV_INCLUDE "" CACHE STRING "folder of uv.h; empty: completions reach the loop by a thread-safe function")
 
@@ -26,6 +34,10 @@ set(CMAKE_CXX_FLAGS_RELEASE "-O2 -UNDEBUG") # asserts stay on, also with zig, wh
 set(WARNINGS -Wall -Wextra)
 if(DQLITE_WERROR)
   list(APPEND WARNINGS -Werror)
+endif()
+if(DQLITE_SMALL)
+  add_compile_options(-ffunction-sections -fdata-sections)
+  add_link_options(LINKER:--gc-sections)
 endif()
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON) # for test/mutants, which compiles one file in another version
 # Most of a file's time goes to the standard templates, the same in each: so those of a target are compiled as one.
@@ -62,6 +74,7 @@ target_compile_definitions(vendor PRIVATE
   SQLITE_ENABLE_UPDATE_DELETE_LIMIT
   SQLITE_LIKE_DOESNT_MATCH_BLOBS)
 target_compile_options(vendor PRIVATE -ffp-contract=off) # or arm64 would round bm25() otherwise than x64
+target_compile_options(vendor PRIVATE $<$<BOOL:${DQLITE_SMALL}>:-Os>)
 set_target_properties(vendor PROPERTIES UNITY_BUILD OFF)
 target_include_directories(vendor PUBLIC ${VENDOR} ${VENDOR}/lz4)
 set(LZ4_SOURCES ${VENDOR}/lz4/lz4.c ${VENDOR}/lz4/lz4hc.c ${VENDOR}/lz4/lz4frame.c ${VENDOR}/lz4/xxhash.c)

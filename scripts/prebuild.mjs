@@ -114,6 +114,7 @@ function byZig(zig, target) {
   const zigTarget = `-target ${target.zig} -dynamic`
   compile(dir, [
     '-DCMAKE_BUILD_TYPE=Release',
+    '-DDQLITE_SMALL=ON',
     '-DCMAKE_SYSTEM_NAME=Linux',
     `-DCMAKE_SYSTEM_PROCESSOR=${target.zig.split('-')[0]}`,
     `-DCMAKE_C_COMPILER=${tool('zig-cc', `cc ${zigTarget}`)}`,
