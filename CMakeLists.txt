@@ -22,7 +22,7 @@ option(DQLITE_NATIVE_TEST "build native_test under sanitizers instead of the add
 option(DQLITE_SANITIZE_ADDON "build the addon under sanitizers (npm run test:sanitized)" OFF)
 option(DQLITE_CHECK_SQLITE "in those two: SQLite as well, with its own assertions" OFF)
 option(DQLITE_WERROR "warnings are errors: for those who develop it, not for those who install it" OFF)
-option(DQLITE_SMALL "a quarter smaller, for up to a tenth more time in SQLite: the package has four binaries" OFF)
+option(DQLITE_SMALL "a quarter smaller, for up to an eighth more time in SQLite: the package has four binaries" OFF)
 set(DQLITE_SANITIZERS "address,undefined" CACHE STRING "for -fsanitize in those builds")
 set(DQLITE_UV_INCLUDE "" CACHE STRING "folder of uv.h; empty: completions reach the loop by a thread-safe function")
 
