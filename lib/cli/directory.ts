@@ -114,7 +114,7 @@ async function placeOf(dir: string): Promise<string> {
 }
 
 function directory(dir: string): string {
-  if (dir === '') throw new DqliteError('BAD_OPTION', 'option --dir is ""; it must not be empty')
+  if (dir === '') throw new DqliteError('BAD_OPTION', 'the data directory is ""; it must not be empty')
   return dir
 }
 

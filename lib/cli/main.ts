@@ -11,7 +11,7 @@ import type { AddFlags, MembershipFlags } from './cluster.js'
 import { addClusterFlags } from './cluster-flags.js'
 import type { BenchmarkFlags } from './benchmark.js'
 import type { DemoFlags } from './demo.js'
-import type { DirectoryFlags, InspectFlags, RecoverFlags } from './directory.js'
+import type { DirectoryFlags, RecoverFlags } from './directory.js'
 import type { DoctorFlags } from './doctor.js'
 import type { ServeFlags } from './serve.js'
 import { collectList } from './flag-values.js'
@@ -208,18 +208,29 @@ addClusterFlags(program.command('top'), 'time for one answer of one member (defa
 
 program.commandsGroup('Look after data directories:')
 
-program
-  .command('inspect')
-  .description('show what is in a data directory: files, configuration, rows, and everything odd; changes nothing')
-  .requiredOption('--dir <dir>', 'data directory')
-  .option('--json', 'as JSON')
-  .action(async (flags: InspectFlags) => (await import('./directory.js')).inspect(flags))
+/** Not for `recover`, which would take the second directory behind `--other` for the one to be rewritten. */
+const takesDirectory = (command: Command): Command =>
+  command.argument('[dir]', 'data directory').option('--dir <dir>', 'the same, as serve takes it')
 
-program
-  .command('last-entry')
+function directoryGiven(command: Command): string | undefined {
+  const [[argument], { dir }] = [command.args, command.opts<Partial<DirectoryFlags>>()]
+  if (argument !== undefined && dir !== undefined) command.error('the data directory is given twice')
+  return argument ?? dir
+}
+
+const withDirectory = (command: Command): DirectoryFlags => ({
+  ...command.opts(),
+  dir: directoryGiven(command) ?? command.error('the data directory is missing'),
+})
+
+takesDirectory(program.command('inspect'))
+  .description('show what is in a data directory: files, configuration, rows, and everything odd; changes nothing')
+  .option('--json', 'as JSON')
+  .action(async (_dir, _flags, command: Command) => (await import('./directory.js')).inspect(withDirectory(command)))
+
+takesDirectory(program.command('last-entry'))
   .description('print index and term of the last entry in the data directory of a stopped node')
-  .requiredOption('--dir <dir>', 'data directory')
-  .action(async (flags: DirectoryFlags) => (await import('./directory.js')).lastEntry(flags))
+  .action(async (_dir, _flags, command: Command) => (await import('./directory.js')).lastEntry(withDirectory(command)))
 
 program
   .command('recover')
@@ -239,14 +250,15 @@ program
   .option('--force', 'even if another member is better, or none was compared: what only the others have is lost')
   .action(async (flags: RecoverFlags) => (await import('./directory.js')).recover(flags))
 
-addClusterFlags(program.command('doctor [dir]'), 'time for one answer of one member (default: 2000)')
+addClusterFlags(takesDirectory(program.command('doctor')), 'time for one answer of one member (default: 2000)')
   .description('explain a data directory, or a running cluster, and what is safe to do; status 2 if something is wrong')
   .addOption(new Option('--cluster <list>').hideHelp())
   .option('--seconds <s>', 'how long a majority without a leader is asked again (default: two election timeouts)')
   .option('--id <n>', 'id of the member whose directory it is')
   .option('--repair', 'do what is safe; damaged files are moved aside, never deleted')
   .option('--json', 'as JSON')
-  .action(async (dir: string | undefined, { addresses, ...flags }: DoctorFlags, command: Command) => {
+  .action(async (_dir, { addresses, ...flags }: DoctorFlags, command: Command) => {
+    const dir = directoryGiven(command)
     // Who names a directory does not mean the cluster of DQLITE_ADDRESSES.
     const isMeant =
       addresses !== undefined && (dir === undefined || command.getOptionValueSource('addresses') !== 'env')

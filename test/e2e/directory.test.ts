@@ -153,6 +153,20 @@ test('a directory that is not there, or holds nothing, is refused and not made',
   t.deepEqual(readdirSync(empty), [])
 })
 
+test('what only looks takes its directory as an argument or as --dir, and recover only by name', async (t) => {
+  const dir = temporaryDirectory(t)
+  const [port] = await freePorts(1)
+  await (await NodeProcess.start({ id: 1n, address: `127.0.0.1:${port}`, dir })).stop()
+  for (const command of [['inspect', '--json'], ['last-entry'], ['doctor']]) {
+    const [plain, named] = [await dqlite(...command, dir), await dqlite(...command, '--dir', dir)]
+    t.like(plain, { status: 0, stderr: '' })
+    t.like(named, { status: 0, stderr: '', stdout: plain.stdout })
+    await refuses(t, [...command, dir, '--dir', dir], /given twice/)
+    await refuses(t, command, /data directory/)
+  }
+  await refuses(t, ['recover', '--cluster', '[]', '--other', dir, dir], /too many arguments|required option '--dir/)
+})
+
 test('recover compares with nothing but data directories, and warns of an address that cannot be dialled', async (t) => {
   const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
