@@ -246,7 +246,7 @@ class Gateway implements Client {
   #out: Uint8Array[] = []
   #outBytes = 0
   #afterDrain: (() => void) | undefined
-  /** The last request has failed while its client took no rows: what is unsent is of no use to anybody. */
+  /** The last request, a read, has failed while its client took no rows: what is unsent is of no use to anybody. */
   #isAnswerVoid = false
 
   constructor(
@@ -530,7 +530,8 @@ class Gateway implements Client {
   }
 
   failure(code: number, text: string): void {
-    this.#isAnswerVoid = this.#afterDrain !== undefined
+    // Rows that must be taken in time are those of a write, of which only this says that nothing has happened.
+    this.#isAnswerVoid = this.#afterDrain !== undefined && this.#takeTimer === undefined
     if (this.#texts !== undefined) this.#unwatch(this.#texts, text)
     this.answer(encodeResponse.failure(code, text))
   }

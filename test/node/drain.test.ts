@@ -262,6 +262,22 @@ test('rows that nobody takes, of a read that has failed, do not hold a close up'
   client.socket.destroy()
 })
 
+test('the refusal behind the rows of a write has time to leave: only it says that nothing has happened', async (t) => {
+  const server = await startServer({ drainMsMax: 60_000 })
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  await client.exec('CREATE TABLE a(x)')
+  const end = server.ends.get(client.socket.localPort!)!
+  client.socket.pause()
+  client.requestQuery('INSERT INTO a VALUES (1), (2) RETURNING zeroblob(20000000)')
+  await until(() => end.writableNeedDrain)
+  await server.replicator.loseLeadership()
+  const closed = server.gateways.closeAll()
+  client.socket.resume()
+  t.is(await client.rows(), '10250 not leader')
+  await closed
+})
+
 for (const drainMsMax of [0, 20])
   test(`a transaction that does not end within ${drainMsMax} ms is rolled back, and the leader leaves`, async (t) => {
     const nodes = await startNodes(t, 3, { limits: { ...limits, drainMsMax } })
