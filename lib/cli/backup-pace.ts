@@ -2,18 +2,25 @@
  * Leaves a machine to those who work for others on it: a process comes last, and its large work takes its time. Does not know
  * what the work is.
  */
-import { existsSync, readdirSync } from 'node:fs'
+import { readdirSync } from 'node:fs'
 import os from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const restMsMin = 2
 
+function threads(): number[] {
+  try {
+    return readdirSync('/proc/self/task').map(Number)
+  } catch {
+    return [process.pid] // a chroot has no /proc, and a sandbox may forbid it
+  }
+}
+
 /** Each thread by itself: the priority of a process is that of its first one only, and files are read and written by others. */
 export function comeLast(): void {
-  const threads = existsSync('/proc/self/task') ? readdirSync('/proc/self/task') : [process.pid] // a chroot has no /proc
-  for (const thread of threads)
+  for (const thread of threads())
     try {
-      os.setPriority(Number(thread), os.constants.priority.PRIORITY_LOW)
+      os.setPriority(thread, os.constants.priority.PRIORITY_LOW)
     } catch {
       // The thread has ended, or a sandbox forbids it. The work keeps its pace all the same, and is worth more than a courtesy.
     }
