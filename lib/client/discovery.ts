@@ -114,7 +114,7 @@ export class Discovery {
   #members: readonly Member[] = []
   #listedAtMs = -Infinity
   #leader: string | undefined
-  /** Whoever it was that disappointed last. */
+  /** Whoever it was that disappointed last, until the member in this process names another leader. */
   #former: string | undefined
   #search: Search | undefined
   /** Asked since a leader was last found, and without an answer; the longest ago first. */
@@ -157,8 +157,9 @@ export class Discovery {
    * The leader that the member in this process has, unless it has disappointed since. Nobody else's word counts beside it: a
    * member that has lost its directory may have founded another cluster under an address of ours.
    */
-  get own(): string | undefined {
+  own(): string | undefined {
     const leader = this.#options.neighbour?.leader()
+    if (leader !== undefined && leader !== this.#former) this.#former = undefined
     return leader === this.#former ? undefined : leader
   }
 
@@ -190,6 +191,7 @@ export class Discovery {
       this.learn(await membersAt(session, deadline))
     } catch (error) {
       if (!session.isUsable) throw error
+      session.endIfLeaving(error)
     }
   }
 
@@ -209,7 +211,7 @@ export class Discovery {
     for (;;) {
       deadline.check()
       if (this.#closed.signal.aborted) throw closed()
-      const leader = this.own ?? this.#leader
+      const leader = this.own() ?? this.#leader
       const session = leader === undefined ? await this.#join(deadline) : await this.#tryAgain(leader, deadline)
       if (session) return session
     }
@@ -379,7 +381,7 @@ export class Discovery {
       addresses: () => this.#unansweredLast(new Set([...this.addresses, ...listed])),
       isPatient,
       line: this.#options.searches,
-      likely: () => this.own,
+      likely: () => this.own(),
       ask: async (address, probe, known) => {
         this.#unanswered.delete(address)
         if (this.#unanswered.size < membersMax) this.#unanswered.add(address)

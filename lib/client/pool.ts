@@ -93,7 +93,7 @@ export class Pool {
       // Somebody may have learned meanwhile that this is not the leader; the first request will say so.
       const session =
         follower === undefined
-          ? (takeIdle(this.#idle, discovery.own) ?? (await this.#open(deadline)))
+          ? (takeIdle(this.#idle, discovery.own()) ?? (await this.#open(deadline)))
           : (takeIdle(this.#idleAtFollower, follower) ?? (await this.#openAtFollower(deadline, follower)))
       try {
         if (this.#isDestroyed) throw closed()

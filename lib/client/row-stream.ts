@@ -161,7 +161,7 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
           if (call.signal !== undefined) stopHearing(call.signal, onAbort)
           lease.wake()
         }
-        if (arrived.given < arrived.rows.length && deadline.error)
+        if (deadline.error && (arrived.given < arrived.rows.length || !batch.done))
           throw lease.judge(call.isRead ? deadline.error : afterSending(deadline.error))
         if (batch.done) return undefined
         deadline.restart()

@@ -264,12 +264,18 @@ export class Session {
       deadline,
     )
     if (db instanceof DqliteError) throw db
+    if (servers instanceof DqliteError) this.endIfLeaving(servers)
     this.#databaseId = db.id
     this.#takesManyValues = this.#isOurs = (db.features & knowsBatch) !== 0
     this.#hasPositions = (db.features & knowsPositions) !== 0
     this.#requestBytesMax = Math.min(this.#messageBytesMax, db.features & requestBytesMask || Infinity)
     if (!this.#isOurs && !this.isAtFollower) await this.#preventSpills(deadline)
     return servers instanceof DqliteError ? [] : servers.servers
+  }
+
+  /** For a failure that its caller can do without. A member that stops refuses one request: the next would be left in doubt. */
+  endIfLeaving(error: unknown): void {
+    if (error instanceof DqliteError && error.code === 'NOT_LEADER') throw this.#fail(error)
   }
 
   /**
@@ -487,6 +493,7 @@ export class Session {
    * instead (client-protocol §9.7).
    */
   async cancel(): Promise<void> {
+    if (this.#failure) return this.#end() // its deadline may serve another session next
     assert(this.#isBusy)
     try {
       this.#write([encodeRequest({ type: 'interrupt' })])
@@ -720,6 +727,6 @@ export class Result {
   async cancel(): Promise<void> {
     if (this.isDone) return
     this.isDone = true
-    if (this.#session.isUsable) await this.#session.cancel()
+    await this.#session.cancel()
   }
 }

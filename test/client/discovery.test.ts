@@ -184,6 +184,27 @@ for (const [how, answer, connections] of [
     t.deepEqual([questions > 0, server.asked('DELETE'), server.connections.length], [true, 1, connections])
   })
 
+for (const [which, membersAgeMsMax, skipped] of [
+  ['before it', 1, 1],
+  ['behind OPEN', 60_000, 0],
+] as const)
+  test(`a write is not sent to a member that stops, whose one refusal has answered the question for the members ${which}`, async (t) => {
+    let stopped: FakeConnection | undefined
+    const server = await fakeServer(t, (_request, connection) => {
+      if (connection === stopped) return connection.close()
+      if (stopped !== undefined || server.asked('cluster') <= skipped) return undefined
+      stopped = connection
+      return connection.fail(10250, 'server is shutting down')
+    })
+    server.isOurs = true
+    const db = clientOf(t, [server], { membersAgeMsMax, sessionsMax: 1 })
+    await db.exec('INSERT 1')
+    await listAges()
+    await db.exec('INSERT 2')
+    t.truthy(stopped)
+    t.deepEqual([server.asked('INSERT 1'), server.asked('INSERT 2')], [1, 1])
+  })
+
 test('of the calls that find the list old only one asks', async (t) => {
   const server = await fakeServer(t)
   const discovery = new Discovery({
@@ -389,6 +410,23 @@ test('the member in the same process is believed who leads, until that one disap
   await ours.stop()
   await db.exec('INSERT 3', [], { idempotent: true })
   t.is(foreign.asked('INSERT 3'), 1)
+})
+
+test('the member in the same process is believed again when a leader that has disappointed returns after another', async (t) => {
+  const [first, second] = [await fakeServer(t), await fakeServer(t)]
+  const told = { leader: first.address }
+  const neighbour = { address: 'here', connect: () => undefined, leader: () => told.leader, members: () => [] }
+  const db = new Client({ addresses: [second.address], database: 'app', timeoutMs: 30_000 }, { neighbour })
+  t.teardown(() => db.close({ timeoutMs: 1 }))
+  first.script = (_request, connection, sql) => {
+    if (sql !== 'INSERT 1') return undefined
+    told.leader = second.address
+    return connection.fail(10250, 'not leader')
+  }
+  await db.exec('INSERT 1')
+  told.leader = first.address // the second one may be frozen, with our session
+  await db.exec('INSERT 2')
+  t.deepEqual([second.asked('INSERT 1'), second.asked('INSERT 2'), first.asked('INSERT 2')], [1, 0, 1])
 })
 
 test('a search that has waited in line first asks only whom the member in the same process follows by then', async (t) => {

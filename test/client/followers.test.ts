@@ -152,6 +152,17 @@ async function startClient(t: ExecutionContext, options: Partial<ClientOptions> 
   return { leader, follower, unanswered, position, db, who, whoInHaste }
 }
 
+test('rows of a follower that do not decode are asked of the leader', async (t) => {
+  const { follower, who } = await startClient(t)
+  t.is(await who(), 'follower')
+  const { script } = follower
+  follower.script = (request, connection, sql) =>
+    request.type === 'querySql'
+      ? connection.send(rowsMessage(['who'], [['follower']]).fill(0xd7, 24, 25)) // there is no such type
+      : script(request, connection, sql)
+  t.is(await who(), 'leader')
+})
+
 test('a follower that falls silent in the middle of a query is given up, one that is only slow is not', async (t) => {
   const { follower, unanswered, who } = await startClient(t, { probeTimeoutMs: 100 })
   while ((await who()) !== 'follower');

@@ -1,8 +1,10 @@
 import { once } from 'node:events'
+import type { Duplex } from 'node:stream'
 import { mock } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
 import test from 'ava'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
+import { dial } from '../../lib/network/dial.js'
 import { clientOf, failure, fakeServer } from '../support/client-setup.js'
 import { rowsMessage, type FakeConnection } from '../support/fake-server.js'
 
@@ -143,6 +145,27 @@ test('the refusal by which a member that stops ends a connection is told as that
   )
   t.regex(error.message, /closed the connection; nothing was sent/)
   t.true(error.retryable)
+})
+
+test('a stream that is aborted between two batches gives its place back, also when its server has gone', async (t) => {
+  const batches = [1, 2].map((n) => rowsMessage(['n'], [[n]], { done: false }))
+  const server = await fakeServer(t, (_request, connection, sql) =>
+    sql === 'SELECT many' ? connection.send(...batches) : undefined,
+  )
+  const sockets: Duplex[] = []
+  const db = clientOf(t, [server], {
+    sessionsMax: 1,
+    timeoutMs: 10_000,
+    dial: async (address, options) => sockets[sockets.push(await dial(address, options)) - 1]!,
+  })
+  const stop = new AbortController()
+  const stream = db.stream('SELECT many', [], { signal: stop.signal })
+  await stream.next()
+  server.connections[0]!.socket.end()
+  await once(sockets[0]!, 'close')
+  stop.abort()
+  await t.notThrowsAsync(db.exec('INSERT 1'))
+  t.is((await failure(t, stream.next())).code, 'ABORTED')
 })
 
 test('bytes that nobody asked for end the session, not a later call', async (t) => {
