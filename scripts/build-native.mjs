@@ -3,7 +3,7 @@
 // `--sqlite` with any of these: SQLite too is under the sanitizers, and has its own assertions on.
 // Needs cmake and a C++20 compiler, and nothing of Node but its libuv header, if there is one.
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, realpathSync, rmSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -40,7 +40,18 @@ export function uvInclude() {
   return ''
 }
 
+/** CMake refuses what it has written down before the checkout was moved, copied, or mounted under another name. */
+function forgetOtherPlace(dir) {
+  const cache = path.join(dir, 'CMakeCache.txt')
+  if (!existsSync(cache)) return
+  const [, written = ''] = /^CMAKE_CACHEFILE_DIR:INTERNAL=(.*)$/m.exec(readFileSync(cache, 'utf8')) ?? []
+  if (existsSync(written) && realpathSync(written) === realpathSync(dir)) return
+  rmSync(path.join(dir, 'CMakeFiles'), { recursive: true, force: true })
+  rmSync(cache)
+}
+
 export function compile(dir, options, { quietly = false, target = 'all' } = {}) {
+  forgetOtherPlace(dir)
   // In a checkout warnings are errors; who installs a package may have a compiler that we have not seen.
   const strict = existsSync(path.join(root, 'tsconfig.json')) ? 'ON' : 'OFF'
   run('cmake', ['-S', root, '-B', dir, `-DDQLITE_WERROR=${strict}`, ...options], { quietly })

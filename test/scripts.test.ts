@@ -117,6 +117,20 @@ test('an installation compiles anew where it finds what CMake left in another pl
   t.is(status, 0, said)
 })
 
+test('a checkout that was moved builds, and one that was not keeps what CMake has made', (t) => {
+  const project = new Project(t, 'scripts')
+  project.write('CMakeLists.txt', 'cmake_minimum_required(VERSION 3.18)\nproject(small NONE)\n')
+  project.write('native/sqlite/sources.json', '{"tarballs":[]}')
+  project.write('native/vendor/.sources')
+  execFileSync('cmake', ['-S', project.root, '-B', project.at('elsewhere')])
+  renameSync(project.at('elsewhere'), project.at('build'))
+  const { status, said } = project.node(['scripts/build-native.mjs'])
+  t.is(status, 0, said)
+  project.write('build/CMakeFiles/object', 'compiled')
+  t.is(project.node(['scripts/build-native.mjs']).status, 0)
+  t.is(readFileSync(project.at('build/CMakeFiles/object'), 'utf8'), 'compiled')
+})
+
 test('without a binary the error names a command that compiles it, also where npm runs no install scripts', (t) => {
   const project = new Project(t, 'package.json', 'dist/lib/addon.js', 'node_modules/node-gyp-build')
   const { said } = project.node(['dist/lib/addon.js'])
