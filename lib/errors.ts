@@ -184,6 +184,12 @@ export function messageOf(error: unknown): string {
   }
 }
 
+/** As V8 says it of a buffer, or Node from 24 on of one that is not filled with zeros. */
+export const isAllocationFailure = (error: unknown): boolean =>
+  error instanceof RangeError &&
+  (error.message === 'Array buffer allocation failed' ||
+    (error as NodeJS.ErrnoException).code === 'ERR_MEMORY_ALLOCATION_FAILED')
+
 /** For a question that may well go unanswered. Undefined: it has failed with an error of ours. */
 export async function ifAnswered<T>(answer: Promise<T>): Promise<T | undefined> {
   try {

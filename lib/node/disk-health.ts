@@ -9,7 +9,7 @@
  * answer at all is judged by a stopwatch (decision 37).
  */
 import type { DiskState } from '../codec/node-metrics.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, isAllocationFailure } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
 import { isMissing } from '../storage/disk.js'
@@ -337,8 +337,7 @@ export function diskFailure(error: unknown, dir: string): DqliteError {
 function remedyFor(cause: unknown, dir: string): string {
   if ((cause as NodeJS.ErrnoException | undefined)?.code === 'EFBIG')
     return ': start it again where files may be larger (ulimit -f, LimitFSIZE)'
-  if (cause instanceof RangeError && cause.message.includes('allocation failed'))
-    return '; its disk is not at fault: start it again with more memory'
+  if (isAllocationFailure(cause)) return '; its disk is not at fault: start it again with more memory'
   const first = isMissing(cause)
     ? `: files of ${dir} were removed or moved while it ran. If it was only renamed, start the node on it (not on a copy)`
     : `; nothing is acknowledged that its disk does not hold. Look at the disk of ${dir} (dmesg, smartctl); when it works start the node again`

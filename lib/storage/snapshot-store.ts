@@ -18,7 +18,7 @@ import {
   snapshotMetaFileName,
   temporaryPrefix,
 } from '../codec/data-directory.js'
-import { DqliteError, messageOf } from '../errors.js'
+import { DqliteError, isAllocationFailure, messageOf } from '../errors.js'
 import type { SnapshotDescription } from '../raft/types.js'
 import { crc32, storageAddon } from './addon-storage.js'
 import { newerFormat } from './advice.js'
@@ -48,9 +48,9 @@ const headBytes = 19
 /** Nothing has come of a snapshot, and nothing is wrong with the disk: another one may be tried. */
 export class SnapshotGivenUp extends DqliteError {}
 
-/** As LZ4 says it, or V8 of a buffer. */
+/** As LZ4 says it, or Node of a buffer. */
 const isNoMemory = (error: unknown): boolean =>
-  ['ERROR_allocation_failed', 'Array buffer allocation failed'].includes(messageOf(error))
+  messageOf(error) === 'ERROR_allocation_failed' || isAllocationFailure(error)
 
 /** NFS and others say only at an fsync that they are full. Here that is no worse than at a write: the file is thrown away. */
 function contentFailed(cause: unknown): DqliteError {

@@ -4,6 +4,7 @@ import { mock } from 'node:test'
 import { connect, DqliteError, Node } from '../../lib/index.js'
 import { diskFailure } from '../../lib/node/disk-health.js'
 import { freeAddresses } from '../app/support.js'
+import { allocationFailures } from '../support/allocation-failures.js'
 import { temporaryDirectory } from '../support/temporary.js'
 
 test.afterEach.always(() => mock.restoreAll())
@@ -53,7 +54,7 @@ for (const [what, caller] of [
     t.deepEqual([...(await db.query("SELECT 'next' AS a"))], [{ a: 'next' }])
   })
 
-test.serial('a log without memory is not blamed on the disk', (t) => {
-  const cause = t.throws(() => new ArrayBuffer(2 ** 50))
-  t.regex(diskFailure(new DqliteError('DISK_FAILED', 'no entry', { cause }), '/data').message, /with more memory$/)
-})
+for (const [who, cause] of Object.entries(allocationFailures))
+  test.serial(`a log without memory is not blamed on the disk, as ${who} says it`, (t) => {
+    t.regex(diskFailure(new DqliteError('DISK_FAILED', 'no entry', { cause }), '/data').message, /with more memory$/)
+  })

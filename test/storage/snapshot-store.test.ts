@@ -8,6 +8,7 @@ import { type DiskFile, isFull } from '../../lib/storage/disk.js'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
 import { type OpenedDirectory, openDataDirectory } from '../../lib/storage/open.js'
 import { SnapshotGivenUp, decodeContent } from '../../lib/storage/snapshot-store.js'
+import { allocationFailures } from '../support/allocation-failures.js'
 import { configuration, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 import { until } from '../support/wire.js'
@@ -537,21 +538,25 @@ test.serial('a snapshot for which LZ4 gets no memory is not taken for a damaged 
   t.is(snapshots(disk).length, 2)
 })
 
-test.serial('a snapshot that there is no memory to write is given up, and the next one is taken', async (t) => {
-  const { disk, opened } = await withEntries(10)
-  const { SnapshotFrameWriter } = storageAddon
-  class WithoutMemory extends SnapshotFrameWriter {
-    override begin(): never {
-      Object.assign(storageAddon, { SnapshotFrameWriter })
-      throw new Error('ERROR_allocation_failed')
-    }
-  }
-  Object.assign(storageAddon, { SnapshotFrameWriter: WithoutMemory })
-  await t.throwsAsync(take(opened, 7, snapshotContent(1)), { instanceOf: SnapshotGivenUp })
-  await take(opened, 7, snapshotContent(1))
-  await opened.close()
-  t.is(snapshots(disk).length, 2)
-})
+for (const [who, error] of Object.entries({ LZ4: new Error('ERROR_allocation_failed'), ...allocationFailures }))
+  test.serial(
+    `a snapshot that there is no memory to write, as ${who} says it, is given up, and the next one is taken`,
+    async (t) => {
+      const { disk, opened } = await withEntries(10)
+      const { SnapshotFrameWriter } = storageAddon
+      class WithoutMemory extends SnapshotFrameWriter {
+        override begin(): never {
+          Object.assign(storageAddon, { SnapshotFrameWriter })
+          throw error
+        }
+      }
+      Object.assign(storageAddon, { SnapshotFrameWriter: WithoutMemory })
+      await t.throwsAsync(take(opened, 7, snapshotContent(1)), { instanceOf: SnapshotGivenUp })
+      await take(opened, 7, snapshotContent(1))
+      await opened.close()
+      t.is(snapshots(disk).length, 2)
+    },
+  )
 
 test('a disk that fails several times in a row during an installation is left with no half of a snapshot', async (t) => {
   const content = snapshotContent(1)
