@@ -117,16 +117,17 @@ export async function dial(address: string, options: DialOptions, localAddress?:
   const { timeoutMs, signal } = options
   if (parsed.kind === 'tcp' && parsed.port === 0) throw badAddress(address, 'port 0 is for listening')
   if (signal?.aborted === true) throw aborted(address, signal)
-  const socket =
+  const connect = (host?: string): net.Socket =>
     parsed.kind === 'tcp'
       ? net.connect({
-          host: parsed.host,
+          host: host ?? parsed.host,
           port: parsed.port,
           noDelay: true,
           lookup,
           ...(localAddress && { localAddress }),
         })
       : net.connect({ path: parsed.path })
+  let socket = connect()
   return new Promise((resolve, reject) => {
     const settle = (error: DqliteError | undefined): void => {
       clearTimeout(timer)
@@ -142,14 +143,25 @@ export async function dial(address: string, options: DialOptions, localAddress?:
       () => settle(new DqliteError('NO_CONNECTION', `${address} did not accept a connection within ${timeoutMs} ms`)),
       timeoutMs,
     )
-    socket.once('connect', onConnect)
-    signal?.addEventListener('abort', onAbort, { once: true })
     // Stays: an error before the owner listens must not end the process. 'close' follows it and cannot be missed,
     // because `socket.destroyed` tells.
-    socket.on('error', (cause) =>
-      settle(new DqliteError('NO_CONNECTION', `cannot connect to ${address}: ${explain(cause)}`, { cause })),
-    )
+    const onError = (cause: Error): void => {
+      const slow = slowAddress(cause)
+      if (slow !== undefined) socket = connect(slow).once('connect', onConnect).on('error', onError)
+      else settle(new DqliteError('NO_CONNECTION', `cannot connect to ${address}: ${explain(cause)}`, { cause }))
+    }
+    socket.once('connect', onConnect).on('error', onError)
+    signal?.addEventListener('abort', onAbort, { once: true })
   })
+}
+
+/**
+ * Node gives each address of a name but the last 250 ms, even if the system has connected by then. One that is far away, or was
+ * dialled before a long turn of the loop, may be the only one that listens.
+ */
+function slowAddress(error: Error): string | undefined {
+  const attempts = (error instanceof AggregateError ? error.errors : []) as { code?: string; address?: string }[]
+  return attempts.find(({ code }) => code === 'ETIMEDOUT')?.address
 }
 
 /** Those that run, or have just ended. */
@@ -189,6 +201,7 @@ const explanations: Readonly<Record<string, string>> = {
 
 /** In words, where we have any, with the code that one can look for. */
 function explain(cause: Error): string {
+  if (cause instanceof AggregateError) return [...new Set((cause.errors as Error[]).map(explain))].join('; ')
   const { code = '' } = cause as NodeJS.ErrnoException
   const words = explanations[code]
   return words === undefined ? cause.message : `${words} (${code})`
@@ -226,6 +239,9 @@ export function guarded(custom: Dial): Dial {
           throw new DqliteError('BAD_OPTION', 'option dial gave something that is not a net.Socket or tls.TLSSocket')
         // As dial's own: an error before the owner listens must not end the process.
         socket.on('error', () => socket.destroy())
+        // Its 'close' may be over, and would be waited for.
+        if (socket.destroyed) throw new DqliteError('NO_CONNECTION', 'option dial gave a socket that is closed')
+        socket.setTimeout(0).removeAllListeners('timeout') // that was for connecting, and the owner sets its own
         if (isSettled) socket.destroy()
         else settle(undefined, socket.setNoDelay(true)) // or a message may wait 40 ms for the receipt of the last
       }

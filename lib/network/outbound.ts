@@ -7,7 +7,7 @@ import type net from 'node:net'
 import { types } from 'node:util'
 import type { Crc32 } from '../codec/bytes.js'
 import { encodeChecksumOf, encodeConnect } from '../codec/peer-protocol.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import type { ClusterId, ServerId } from '../raft/types.js'
 import { Breaks } from './breaks.js'
 import { type Dial, dial, type ServerWire, whenClosed } from './dial.js'
@@ -21,6 +21,8 @@ const keepAliveDelayMs = 60_000
 const backoffStartMs = 50
 /** While there is no connection only the newest messages wait: older ones are stale when it comes (C keeps 3). */
 const messagesWithoutConnectionMax = 8
+/** A member that stops or starts makes one or two attempts fail in other ways than by a refusal. */
+const failuresBeforeWarning = 3
 
 /** What a stream between members needs of a connection. */
 interface PeerWire extends ServerWire {
@@ -69,6 +71,8 @@ export interface OutboundOptions extends SendingOptions {
   readonly onLost: () => void
   /** Nobody listens at the peer's address any more. */
   readonly onRefused: () => void
+  /** Attempts to connect keep failing, and not because nobody listens. Once until there has been a connection. */
+  readonly onFailing?: (why: string) => void
   /** What must have settled before all is closed. */
   readonly track: (promise: Promise<unknown>) => void
 }
@@ -112,6 +116,8 @@ export class Outbound {
   readonly #options: OutboundOptions
   #state: OutboundState = { name: 'idle' }
   #backoffMs = backoffStartMs
+  /** Since the last connection; refusals do not count. */
+  #failures = 0
   /** When a lost connection was last made again without a pause. */
   #triedAtOnceSince = -Infinity
   /** A process that is killed may lose its connections before its listener: unless that attempt is refused, one more follows a pause. */
@@ -295,13 +301,12 @@ export class Outbound {
         if (before !== undefined && this.#isOutdated(before)) before.socket.destroy()
         if (before?.socket.destroyed === false) return this.#goOn(before)
         this.hasFailed = true
+        const why = messageOf(cause)
         if (isRefusal(cause)) {
           this.#triesOnceMore = false
           this.#options.onRefused()
-        }
-        this.#lost(
-          new DqliteError('NO_CONNECTION', `no connection to ${this.address}: ${(cause as Error).message}`, { cause }),
-        )
+        } else if (++this.#failures === failuresBeforeWarning) this.#options.onFailing?.(why)
+        this.#lost(new DqliteError('NO_CONNECTION', `no connection to ${this.address}: ${why}`, { cause }))
       },
     )
     this.#options.track(attempt)
@@ -324,6 +329,7 @@ export class Outbound {
     }
     this.#state = state
     this.hasFailed = false
+    this.#failures = 0
     this.#unansweredSince = undefined
     this.#unacknowledgedSince = undefined
     this.#options.track(whenClosed(connection))

@@ -23,7 +23,7 @@ export interface TransportOptions extends SendingOptions, ReceivingOptions {
   readonly onUnreachable: (to: ServerId) => void
   /** A connection to this peer has ended, and at its address nobody listens any more. */
   readonly onGone?: (id: ServerId) => void
-  /** A peer's connection was closed because of what it sent. At most once a minute per peer, however often it comes. */
+  /** A peer's connection was closed because of what it sent, or none can be made. At most once a minute per peer, however often it comes. */
   readonly onWarning?: (text: string) => void
 }
 
@@ -294,6 +294,7 @@ export class Transport {
         to,
         onLost: () => this.#reportUnreachable(to),
         onRefused: () => this.#options.onGone?.(to),
+        onFailing: (why) => this.#warn(to, `server ${to.toString()} at ${address} is not reached: ${why}`),
         track: (promise) => void this.#track(promise),
       })
     } else this.#outbound.delete(to)

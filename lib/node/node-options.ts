@@ -74,7 +74,8 @@ export interface NodeOptions {
   readonly extensions?: readonly (string | Extension)[]
   /**
    * How connections to peers are made; default: TCP or Unix sockets by address. What it gives (a `net.Socket`, also a
-   * `tls.TLSSocket`) carries the dqlite stream from its first byte on: an HTTP upgrade is over by then.
+   * `tls.TLSSocket`) carries the dqlite stream from its first byte on: an HTTP upgrade is over by then. Its
+   * `setTimeout` and listeners of 'timeout' end there. Why it keeps failing is told by `onWarning`, unless nobody listens.
    */
   readonly dial?: Dial
   /**

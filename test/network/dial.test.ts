@@ -108,6 +108,20 @@ test("an application's dial that hangs is given up in time, and a socket that co
   await server.close()
 })
 
+test("a socket that an application's dial gives when it is closed already is a failure of that dial", async (t) => {
+  const closed = new net.Socket().destroy()
+  await once(closed, 'close')
+  await t.throwsAsync(guarded(() => Promise.resolve(closed))('a:1', { timeoutMs: 60_000 }), { code: 'NO_CONNECTION' })
+})
+
+test("the time limit of an application's dial does not end the connection later", async (t) => {
+  const limited = new net.Socket().setTimeout(60_000, () => limited.destroy())
+  t.teardown(() => limited.destroy())
+  await guarded(() => Promise.resolve(limited))('a:1', { timeoutMs: 60_000 })
+  limited.emit('timeout') // as for the limit that a stream between members sets
+  t.false(limited.destroyed)
+})
+
 test("an application's dial may throw, reject with anything, or give something else", async (t) => {
   const options = { timeoutMs: 1000 }
   const throwing = (error: unknown) =>

@@ -3,16 +3,17 @@ import test, { type ExecutionContext } from 'ava'
 import dns from 'node:dns'
 import { once } from 'node:events'
 import net from 'node:net'
+import { mock } from 'node:test'
 import { dial } from '../../lib/network/dial.js'
 
 /** An address with this name, and the look-ups that were begun: each ends when it is called. */
-async function named(t: ExecutionContext, name: string) {
+async function named(t: ExecutionContext, name: string, hosts = ['127.0.0.1']) {
   const server = net.createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
   await once(server, 'listening')
   const lookups: ((error: Error | null) => void)[] = []
   const { lookup } = dns
-  const held: net.LookupFunction = (_, __, done) =>
-    void lookups.push((error) => done(error, [{ address: '127.0.0.1', family: 4 }]))
+  const found = hosts.map((address) => ({ address, family: 4 }))
+  const held: net.LookupFunction = (_, __, done) => void lookups.push((error) => done(error, found))
   Object.assign(dns, { lookup: held })
   t.teardown(() => {
     Object.assign(dns, { lookup })
@@ -44,4 +45,25 @@ test.serial('an address that came too late for one attempt serves the next, but 
   for (; lookups.length === 1; next = dial(address, patient)) (await next).destroy()
   lookups[1]!(null)
   ;(await next).destroy()
+})
+
+test.serial('of two addresses the slow one is tried again when the other refuses', async (t) => {
+  const { address, lookups } = await named(t, 'two.example', ['127.0.0.1', '127.0.0.2'])
+  const dialled = dial(address, patient)
+  // Timers come before sockets: to Node it is as if the first address were far away.
+  const heldMs = net.getDefaultAutoSelectFamilyAttemptTimeout() + 50
+  setImmediate(() => lookups[0]!(null))
+  setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, heldMs))
+  const socket = await dialled
+  t.is(socket.remoteAddress, '127.0.0.1')
+  socket.destroy()
+})
+
+test.serial('a name whose addresses all fail has the reason of each', async (t) => {
+  const errors = ['EADDRNOTAVAIL', 'ECONNREFUSED'].map((code) => Object.assign(new Error(`connect ${code}`), { code }))
+  const connect = mock.method(net, 'connect', () => new net.Socket().destroy(new AggregateError(errors)))
+  t.teardown(() => connect.mock.restore())
+  await t.throwsAsync(dial('localhost:1', patient), {
+    message: 'cannot connect to localhost:1: connect EADDRNOTAVAIL; nobody listens there (ECONNREFUSED)',
+  })
 })

@@ -168,6 +168,28 @@ test.serial('large entries arrive as others do', async (t) => {
   await Promise.all([a.close(), b.close(), c.close()])
 })
 
+test.serial('why a peer cannot be connected to is told once, unless nobody listens there', async (t) => {
+  let [forbidden, refused] = [0, 0]
+  const a = await member(1n, {
+    reconnectMs: 1,
+    dial: (address, options) => {
+      if (address === 'proxied:1') return Promise.reject(new Error(`HTTP 403 for attempt ${++forbidden}`))
+      refused++
+      return dial(address, options)
+    },
+  })
+  t.teardown(() => a.close())
+  const peers = [
+    { id: 2n, address: 'proxied:1' },
+    { id: 3n, address: nobodyThere() },
+  ]
+  await until(() => {
+    a.transport.send(peers.map((peer) => to(peer, vote(1))))
+    return forbidden > 5 && refused > 5
+  }, 'several attempts')
+  t.deepEqual(a.warnings, ['server 2 at proxied:1 is not reached: HTTP 403 for attempt 3'])
+})
+
 test.serial('the messages of one call to one peer are one write', async (t) => {
   const chunks: Buffer[] = []
   const server = await rawServer((socket) => socket.on('data', (chunk) => chunks.push(chunk)))
