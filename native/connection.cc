@@ -249,6 +249,7 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       [[fallthrough]];
     case SQLITE_SAVEPOINT:
       kind |= kTransaction;
+      if (OneOf(a, {"COMMIT", "RELEASE"})) kind |= kMayCommit;
       break;
     case SQLITE_CREATE_INDEX:
     case SQLITE_REINDEX:

@@ -635,12 +635,13 @@ napi_value ConnectionTakeRows(const Call& call) {
 engine::Statement* StatementOf(const Call& call) { return call.Self<StatementObject>()->statement.get(); }
 
 // info(): bit 0 read-only · 1 VACUUM · 2 may be cached · 3 BEGIN, COMMIT and the like · 4 may have a long step ·
-// 5 as 3, but not of a savepoint · 6 INSERT, UPDATE or DELETE · from bit 7: parameters
+// 5 as 3, but not of a savepoint · 6 INSERT, UPDATE or DELETE · 7 COMMIT or RELEASE · from bit 8: parameters
 napi_value StatementInfo(const Call& call) {
   const engine::Statement* statement = StatementOf(call);
   return call.FromInt(statement->is_read_only() | statement->is_vacuum() << 1 | statement->is_cacheable() << 2 |
                       statement->is_transaction() << 3 | statement->may_have_long_step() << 4 |
-                      statement->is_boundary() << 5 | statement->changes_rows() << 6 | statement->parameter_count() << 7);
+                      statement->is_boundary() << 5 | statement->changes_rows() << 6 | statement->may_commit() << 7 |
+                      statement->parameter_count() << 8);
 }
 napi_value StatementColumnCount(const Call& call) { return call.FromInt(StatementOf(call)->column_count()); }
 napi_value StatementIsAsNew(const Call& call) { return call.FromBool(StatementOf(call)->IsAsNew()); }

@@ -109,6 +109,7 @@ class Statement {
   bool has_given_rows() const { return rows_left_; }  // after Begin: this is a further batch
   bool is_transaction() const;  // BEGIN, COMMIT and the like: go to a worker if the transaction is large
   bool is_boundary() const;     // one of those, and not about a savepoint
+  bool may_commit() const;      // one of those: COMMIT or RELEASE
 
   // Ends it early: a read stops; a write that has begun to yield rows is complete and commits.
   Outcome Reset();

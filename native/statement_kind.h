@@ -24,6 +24,7 @@ enum Kind : uint32_t {
   kGoesStale = 8192,   // SQLite would not prepare it again after each change of the schema that concerns it
   kForgetsSchema = 16384,  // a PRAGMA that is allowed at some times only
   kSetsConnection = 32768,  // something may stay in the connection: a setting, or what is temporary
+  kMayCommit = 65536,  // COMMIT, RELEASE
 };
 
 }  // namespace engine

@@ -407,6 +407,8 @@ export class Statement {
   readonly isTransaction: boolean
   /** One of those, and not about a savepoint. */
   readonly isBoundary: boolean
+  /** One of those: COMMIT or RELEASE. */
+  readonly mayCommit: boolean
   /** It writes anything else than rows of tables other than `sqlite_schema`. */
   readonly mayChangeSchema: boolean
   readonly parameterCount: number
@@ -438,7 +440,8 @@ export class Statement {
     this.#mayHaveLongStep = (info & 16) !== 0
     this.isBoundary = (info & 32) !== 0
     this.mayChangeSchema = !this.isReadOnly && !this.isTransaction && (info & 64) === 0
-    this.parameterCount = info >> 7
+    this.mayCommit = (info & 128) !== 0
+    this.parameterCount = info >> 8
   }
 
   /** For the cache: of its text, its program and the values that are bound. */

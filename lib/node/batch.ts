@@ -177,7 +177,7 @@ export class Batch implements Responder {
         // SQLite may have kept the transaction open, e.g. for a deferred constraint.
         return this.#refuse(() => this.#client.failure(code, text))
       case 'rollback':
-        // A handover may be in the way, which may fail, and the client writes on.
+        // As for lack of memory. The client would write on in it.
         if (this.#handle.connection.inTransaction) void this.#handle.close()
         return this.#conclude(this.#refusal)
       case 'over':

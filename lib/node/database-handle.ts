@@ -400,8 +400,9 @@ export class DatabaseHandle {
       return false
     }
     if (lane.holder === this) {
-      // Any statement of an open write transaction may be its commit, which needs room in the pipeline.
-      if (lane.replicator.pipelineFull) return this.#waitForRoom()
+      // Only a commit needs room in the pipeline, which on a full disk may never come.
+      const mayCommit = statement.mayCommit || !this.#transaction.isOpen
+      if (mayCommit && lane.replicator.pipelineFull) return this.#waitForRoom()
       return this.#run()
     }
     if (this.#holdings.view.wantsReservation(statement) && lane.reserve(this)) {

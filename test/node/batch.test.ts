@@ -1,6 +1,9 @@
 /** BATCH as one transaction among other clients: what interrupts it, and what it may not hold up. */
 import test, { type ExecutionContext } from 'ava'
+import { mock } from 'node:test'
 import { encodeRequest, type ClientRequest } from '../../lib/codec/client-protocol.js'
+import { Connection } from '../../lib/engine/connection.js'
+import { DqliteError } from '../../lib/errors.js'
 import { settled, startServer, until, WireClient, type TestServer } from '../support/wire.js'
 
 const batch = (...texts: string[]): ClientRequest => ({
@@ -214,7 +217,7 @@ test('the answers of batches that are not taken count for outgoingBytesMax', asy
   t.is(server.gateways.connections, 1)
 })
 
-test('one whose ROLLBACK is refused leaves no transaction, in which later writes would be lost', async (t) => {
+test('its ROLLBACK waits for no room in the pipeline, so no handover can refuse it', async (t) => {
   const { server, client, other } = await start(t)
   const { replicator } = server
   replicator.mayAnswerRead = false
@@ -223,15 +226,21 @@ test('one whose ROLLBACK is refused leaves no transaction, in which later writes
   replicator.mayAnswerRead = true
   replicator.pipelineEntriesMax = 0
   replicator.confirmed()
-  await new Promise(setImmediate)
-  // A handover begins while it waits for room, and fails.
-  replicator.isLeader = false
-  replicator.isTransferring = true
-  replicator.pipelineEntriesMax = 1000
-  replicator.commit()
   t.regex(await client.answer(), /UNIQUE/)
-  replicator.becomeLeader()
-  replicator.handedOver()
+  replicator.pipelineEntriesMax = 1000
+  t.is(await client.exec('INSERT INTO a VALUES(2)'), '1/1')
+  t.is(await other.value('SELECT sum(x) FROM a'), 2)
+})
+
+test.serial('one whose ROLLBACK is refused leaves no transaction, in which later writes would be lost', async (t) => {
+  const { client, other } = await start(t)
+  const lend = mock.method(Connection.prototype, 'lend', (sql: Uint8Array) => {
+    if (String(sql) === 'ROLLBACK') throw new DqliteError('SQLITE_ERROR', 'out of memory', { wire: 7 })
+    return undefined
+  })
+  t.teardown(() => lend.mock.restore())
+  client.request(batch('INSERT INTO a VALUES(1), (1)'))
+  t.regex(await client.answer(), /UNIQUE/)
   t.is(await client.exec('INSERT INTO a VALUES(2)'), '12 no database opened')
   t.is(await other.exec('INSERT INTO a VALUES(3)'), '1/1')
 })

@@ -458,26 +458,46 @@ test('a full pipeline makes writers wait, not fail', async (t) => {
   for (const client of writers) t.regex(await client.answer(), /\/1$/)
 })
 
-test('a COMMIT waits for room in the pipeline', async (t) => {
+for (const [begin, commit] of [
+  ['BEGIN IMMEDIATE', 'COMMIT'],
+  ['BEGIN IMMEDIATE', 'END'],
+  ['SAVEPOINT s', 'RELEASE s'],
+] as const)
+  test(`${commit} waits for room in the pipeline`, async (t) => {
+    const server = await startServer()
+    t.teardown(() => server.close())
+    await byHand(server)
+    server.replicator.pipelineEntriesMax = 1
+    const [writer, other] = await clients(server, 2)
+    t.is(await writer!.exec(begin), '0/0')
+    t.is(await writer!.exec('INSERT INTO a VALUES(1)'), '1/1')
+    const full = await WireClient.open(server, 'another')
+    full.requestExec('CREATE TABLE b(x)')
+    await until(() => server.replicator.holds === 1)
+    writer!.requestExec(commit)
+    await settled()
+    t.is(server.replicator.holds, 1)
+    t.is(await other!.value('SELECT count(*) FROM a'), 0)
+    server.replicator.commit()
+    t.is(await full.answer(), '0/0')
+    await until(() => server.replicator.holds === 1)
+    server.replicator.commit()
+    t.is(await writer!.answer(), '1/1')
+  })
+
+test('what cannot commit does not wait for room, which on a full disk may never come', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
   await byHand(server)
   server.replicator.pipelineEntriesMax = 1
-  const [writer, other] = await clients(server, 2)
-  t.is(await writer!.exec('BEGIN IMMEDIATE'), '0/0')
-  t.is(await writer!.exec('INSERT INTO a VALUES(1)'), '1/1')
+  const [writer] = await clients(server, 1)
+  await writer!.exec('BEGIN IMMEDIATE')
   const full = await WireClient.open(server, 'another')
   full.requestExec('CREATE TABLE b(x)')
-  await until(() => server.replicator.holds === 1)
-  writer!.requestExec('COMMIT')
-  await settled()
-  t.is(server.replicator.holds, 1)
-  t.is(await other!.value('SELECT count(*) FROM a'), 0)
-  server.replicator.commit()
-  t.is(await full.answer(), '0/0')
-  await until(() => server.replicator.holds === 1)
-  server.replicator.commit()
-  t.is(await writer!.answer(), '1/1')
+  await until(() => server.replicator.pipelineFull)
+  for (const sql of ['SAVEPOINT s', 'INSERT INTO a VALUES(1)', 'ROLLBACK TO s', 'ROLLBACK'])
+    t.regex(await writer!.exec(sql), /^\d+\/\d+$/)
+  t.true(server.replicator.pipelineFull)
 })
 
 test('many pipelined writes of many clients all commit', async (t) => {
