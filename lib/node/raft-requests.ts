@@ -134,7 +134,7 @@ function refusalError(refusal: Refusal, event: RaftEvent): DqliteError {
     case 'noMajorityLeft':
       return new DqliteError(
         'SQLITE_ERROR',
-        'without this vote the cluster would stop, for too many other voters do not answer or have stalled disks: ' +
+        'without this vote the cluster would stop, for too many other voters do not answer or have full or stalled disks: ' +
           'bring them back, or remove those first (dqlite doctor names them)',
       )
     case 'stalledTarget':

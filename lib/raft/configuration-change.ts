@@ -35,9 +35,7 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
   // First: who is told to wait keeps its address in memory.
   if (wish.type === 'add' && isTooLarge(core.configuration, wish.id, wish.address)) return 'tooLarge'
   const { promotion } = leadership
-  // Whoever removes the server that is to catch up does not want to wait for it: its address may be wrong.
-  const isGivenUp =
-    promotion !== undefined && ((wish.type === 'remove' && wish.id === promotion.id) || isSilent(core, promotion))
+  const isGivenUp = promotion !== undefined && (withdraws(core, wish, promotion) || isSilent(core, promotion))
   // A leader that has committed nothing of its term may hold a change that a previous one has already replaced.
   const isBusy =
     core.configurations.newest.index > core.commitIndex ||
@@ -58,6 +56,11 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
   else appendConfiguration(core, leadership, request, next)
   return undefined
 }
+
+/** Who removes the server that is to catch up, or asks for the role that it has, does not want to wait: its address may be wrong, or it leaves. */
+const withdraws = ({ configuration }: Core, wish: ConfigurationChange, { id }: Promotion): boolean =>
+  wish.id === id &&
+  (wish.type === 'remove' || (wish.type === 'assign' && wish.role === findServer(configuration, id)?.role))
 
 /** It would be committed, and stop every member at its next snapshot. */
 const isTooLarge = ({ servers }: Configuration, id: ServerId, address: string): boolean =>
@@ -111,7 +114,9 @@ function couldCommit(core: Core, { others }: Leadership, next: Configuration, le
     if (role !== 'voter') return false
     if (id === core.id) return !(wasCountedOn && core.isDiskStalled)
     const progress = others.get(id)!
-    return isThere(progress) && !(wasCountedOn && progress.hasStalledDisk)
+    // A full disk has its reserve for this entry, and not for those before it (decision 13).
+    const lacksRoom = progress.hasFullDisk && progress.matchIndex < core.log.lastIndex
+    return isThere(progress) && !(wasCountedOn && (progress.hasStalledDisk || lacksRoom))
   })
   return able.length >= majorityOf(voterCount(next))
 }
@@ -125,7 +130,7 @@ function isSilent({ options, leadership }: Core, { id, silentTicks }: Promotion)
   return leadership!.others.get(id)!.mayBeGone || silentTicks >= options.catchUpRoundTimeoutTicks * silentPartOfRound
 }
 
-/** Changes are refused for its sake, except the removal of who is promoted. */
+/** Changes are refused for its sake, except one that withdraws it. */
 export function awaitsPromotion(core: Core): boolean {
   const promotion = core.leadership?.promotion
   return promotion !== undefined && !isSilent(core, promotion)

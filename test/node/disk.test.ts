@@ -270,6 +270,8 @@ test('where all disks are full writes are refused, reads served, members changed
   t.deepEqual(await rows(client), written)
   const leader = all.find(({ node }) => node.status.state === 'leader')!
   const spare = all.find((member) => member !== leader && member.node.status.disk === 'full')!
+  // One that was full first has been spared the last entries, and is not counted on until the leader knows that it has them.
+  await until(() => leader.node.metrics().followers.every(({ lagEntries }) => lagEntries === 0))
   await client.assign(spare.node.id, 'standby')
   await client.assign(spare.node.id, 'voter')
   for (const { disk } of all) disk.free()

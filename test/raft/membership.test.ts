@@ -299,6 +299,16 @@ test('the promotion of a silent server is taken back by the role that it has', (
   t.is(rolesOf(raft)[3], '4 spare')
 })
 
+test('so is that of one that is about to catch up: it may be leaving', (t) => {
+  const raft = promoting()
+  receive(raft, 4n, refused(2, 3, 0))
+  t.is(assign(raft, 4n, 'voter'), 'changeInProgress')
+  t.is(assign(raft, 4n, 'spare'), undefined)
+  t.deepEqual(settle(raft).outcomes, [{ request: t0, result: 'noConnection' }])
+  for (const id of [2n, 4n]) receive(raft, id, appended(2, raft.lastIndex))
+  t.is(rolesOf(raft)[3], '4 spare')
+})
+
 test('a server that cannot be reached gives way to another change after an election timeout, one that is only silent later', (t) => {
   const raft = promoting({ catchUpRoundTimeoutTicks: 100 * electionTimeoutTicks })
   keepAlive(raft, electionTimeoutTicks)
@@ -547,12 +557,19 @@ test('and while a voter has lost entries that could commit the change in place o
 })
 
 const stalled = { type: 'disk', isFull: false, isSlow: true, isStalled: true } as const
+const full = { type: 'disk', isFull: true, isSlow: false, isStalled: false } as const
 
 for (const [name, befall] of Object.entries<(cluster: Cluster) => unknown>({
   'is silent': (cluster) => [cluster.cut.add(3n), cluster.tick(2 * electionTimeoutTicks)],
   'has just ended': (cluster) => [cluster.cut.add(3n), cluster.step(1n, { type: 'gone', server: 3n })],
   'has just lost its connection': (cluster) => [cluster.cut.add(3n), cluster.step(1n, { type: 'unreachable', to: 3n })],
   'has stalled': (cluster) => [cluster.step(3n, stalled), cluster.tick(electionTimeoutTicks)],
+  'is full and behind': (cluster) => [
+    cluster.step(3n, full),
+    cluster.tick(electionTimeoutTicks),
+    cluster.step(1n, { type: 'propose', entries: [{ type: 'barrier' }] }),
+    cluster.tick(electionTimeoutTicks),
+  ],
 }))
   test(`while one voter of three ${name}, only its own vote can be taken (decision 37)`, (t) => {
     const cluster = new Cluster(members('1', '2', '3'))
@@ -564,6 +581,14 @@ for (const [name, befall] of Object.entries<(cluster: Cluster) => unknown>({
     }
     t.is(ask(raft, { type: 'remove', id: 3n }), undefined)
   })
+
+test('a full voter that has all entries is counted on: its reserve takes the change', (t) => {
+  const cluster = new Cluster(members('1', '2', '3'))
+  const raft = cluster.elect()
+  cluster.step(3n, full)
+  cluster.tick(electionTimeoutTicks)
+  t.is(ask(raft, { type: 'remove', id: 2n }), undefined)
+})
 
 test('the vote of one that is gone can be taken: the last follower may store entries, though a call of its disk hangs', (t) => {
   const cluster = new Cluster(members('1', '2', '3'))
