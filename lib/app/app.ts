@@ -100,6 +100,7 @@ export class App extends EventEmitter<AppEvents> {
   readonly #membership: Membership
   readonly #addresses: readonly string[]
   readonly #databases = new Map<string, Client>()
+  /** With options, or replaced while they close. */
   readonly #custom = new Set<Client>()
   /** Not for `cluster`, which looks after the members meanwhile. */
   readonly #searches = new SearchLine()
@@ -356,6 +357,7 @@ export class App extends EventEmitter<AppEvents> {
     }
     const known = this.#databases.get(name)
     if (known !== undefined && !known.isClosed) return known
+    if (known !== undefined) this.#custom.add(known)
     const client = this.#client({ database: name })
     this.#databases.set(name, client)
     return client

@@ -28,6 +28,7 @@ import {
   placedLeaders,
   roleAtStart,
   successors,
+  wouldTakeMajority,
 } from './roles.js'
 import type { MemberState, RoleChange, RoleTargets } from './roles.js'
 
@@ -89,6 +90,8 @@ const spareLookMsMax = 10_000
 const hasRoleText = 'server role is not valid'
 /** Of the time to hand over, what is kept for leadership: a replacement that has to catch up may need all that it gets. */
 const leadershipPart = 0.25
+/** Of what is left of that time, how long a member that says nothing is waited for at most. */
+const probePart = 0.25
 /** Changes in a row; then others have their turn, too. */
 const changesMax = 100
 
@@ -572,7 +575,7 @@ export class Membership {
     const endMs = performance.now() + timeoutMs
     const left = (): number => Math.max(1, endMs - performance.now())
     const call = (): CallOptions => ({ timeoutMs: left(), signal })
-    const probeMs = (): number => Math.min(left(), probeTimeoutMs)
+    const probeMs = (): number => Math.min(Math.ceil(left() * probePart), probeTimeoutMs)
     const members = (this.#members = await client.members(call()))
     if (members.length < 2) return
     const states = await this.#inquiry.withHealth(members, await this.#inquiry.states(members, probeMs()), probeMs())
@@ -585,7 +588,10 @@ export class Membership {
     if (isLeading() && (isReplaced || states.some((each) => isVoter(each) && each.metadata !== undefined)))
       await client.transfer(undefined, call())
     const now = status().servers.map(({ id, role }) => ({ ...states.find((each) => each.id === id), id, role }))
+    const self = members.find(({ id }) => id === identity.id)
     if (isReplaced || hasSurplusVote(targets, now, identity.id)) await client.assign(identity.id, 'spare', call())
+    // The leader may be promoting us, and go by what we have acknowledged before we were gone. This withdraws it.
+    else if (self !== undefined && wouldTakeMajority(states, self.id)) await client.assign(self.id, self.role, call())
   }
 
   /** True if one of them was given it by `endMs`. Who has it already was given it for another member that leaves. */

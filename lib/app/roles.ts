@@ -255,6 +255,12 @@ export function hasSurplusVote(targets: RoleTargets, members: readonly MemberSta
   return areTooMany && others.length < voters.length && withRoom(others.filter(isOnline)).length > 0
 }
 
+/** Of one that leaves without a vote: if it were given one just now, those who stay would be no majority. */
+export function wouldTakeMajority(members: readonly MemberState[], self: ServerId): boolean {
+  const voters = members.filter(({ role }) => role === 'voter')
+  return voters.every(({ id }) => id !== self) && 2 * voters.filter(isOnline).length <= voters.length + 1
+}
+
 /** What `adjustment` may leave to be desired, though it has nothing to suggest: worth another look soon. */
 export function isWanting(members: readonly MemberState[]): boolean {
   return members.length >= membersMin && members.some((each) => !isOnline(each) && each.role !== 'spare')

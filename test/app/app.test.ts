@@ -497,6 +497,19 @@ test('a spare without a log that has lost its info.yaml is not told to remove th
   await t.throwsAsync(openApp(t, { dir, address }), { message: /is the directory of member 7, but has no info.yaml/ })
 })
 
+test('an app waits for the calls of a client that is closing, also when its database was asked for again', async (t) => {
+  const { apps } = await openApps(t, 1, { limits: { drainMsMax: 0 } })
+  const app = apps[0]!
+  const db = app.db('app')
+  await db.exec('CREATE TABLE t(x)')
+  let closed: Promise<unknown> | undefined
+  await db.transaction(async (tx) => {
+    closed = Promise.all([db.close(), app.db('app'), app.close()])
+    for (let i = 0; i < 200; i++) await tx.exec('INSERT INTO t VALUES (1)')
+  })
+  await t.notThrowsAsync(closed!)
+})
+
 test.serial('where the system does not tell its addresses, an app asks for one', async (t) => {
   const refused = mock.method(os, 'networkInterfaces', () => {
     throw new Error('Unknown system error 97')

@@ -90,6 +90,42 @@ test('who finds no replacement gives its vote up all the same if too many vote b
   }
 })
 
+for (const [beside, roles, expected] of [
+  ['the only voter', ['voter', 'spare', 'spare', 'spare'], ['4 spare']],
+  ['two voters of three', ['voter', 'voter', 'gone', 'spare'], ['4 spare']],
+  ['three voters', ['voter', 'voter', 'voter', 'spare'], []],
+] as const)
+  test(`who leaves ends a promotion of its own only if that would take the majority along: beside ${beside}`, async (t) => {
+    const servers = roles.map((role, i): Server => ({ ...members[i]!, role: role === 'gone' ? 'voter' : role }))
+    const asked: string[] = []
+    const client: Partial<Client> = {
+      members: () => Promise.resolve(servers),
+      describe: (options) =>
+        roles[Number(idAt(options?.address)) - 1] === 'gone'
+          ? Promise.reject(new DqliteError('NO_CONNECTION', 'gone'))
+          : Promise.resolve({ failureDomain: 0n, weight: 0n }),
+      assign: (id, role) => Promise.resolve(void asked.push(`${id} ${role}`)),
+    }
+    const status = () => ({ isCatchingUp: false, leader: members[0], servers })
+    await membershipOf(client, { dir: '/nowhere', identity: members[3]!, isLeading: () => false, status }).handOver(
+      60_000,
+    )
+    t.deepEqual(asked, [...expected])
+  })
+
+test('a member that says nothing does not get all of a short time to hand over', async (t) => {
+  const limitsMs: number[] = []
+  const client: Partial<Client> = {
+    members: () => Promise.resolve(members),
+    describe: (options) => {
+      limitsMs.push(options!.timeoutMs!)
+      return Promise.reject(new DqliteError('TIMEOUT', 'silent'))
+    },
+  }
+  await membershipOf(client, { dir: '/nowhere' }).handOver(1000)
+  t.true(limitsMs[0]! <= 250, String(limitsMs))
+})
+
 test('a successor keeps its vote though one question to it is lost', async (t) => {
   let losses = 0
   const asked = await handOver(60_000, async () => void (losses = 1), { isProbeLost: () => losses-- > 0 })
