@@ -87,6 +87,8 @@ export class SnapshotKeeper {
   readonly #headroom: Headroom
   /** End of the newest whose trailing entries have gone. */
   #cutAt: Index = 0
+  /** The last cut has found no room, which a rename or an unlink may need. */
+  #cutAgainAtMs = Infinity
   /** At the start, or after the last cut. */
   #isFragmented: boolean
   /** At the newest one. */
@@ -95,6 +97,7 @@ export class SnapshotKeeper {
   #received: ReceivedSnapshot | undefined
   /** A peer may send what cannot be stored as fast as it likes. */
   readonly #notStoredWarning = new Seldom()
+  readonly #notCutWarning = new Seldom()
   readonly #shortageWarning = new Seldom(shortageWarningPauseMs)
 
   constructor(options: SnapshotKeeperOptions) {
@@ -128,7 +131,8 @@ export class SnapshotKeeper {
     const { directory, disk, clock, isRunning } = this.#options
     if (this.#taking !== undefined || !isRunning()) return
     const needsCut = this.#headroom.isShort || this.#isFragmented
-    if (needsCut && this.#cutAt < this.#lastIndex) return this.#begin(this.#cutTrailing())
+    if (needsCut && (this.#cutAt < this.#lastIndex || clock() >= this.#cutAgainAtMs))
+      return this.#begin(this.#cutTrailing())
     const entries = applied - this.#lastIndex
     if (entries <= 0 || !(this.#isDue(entries) || this.#isDueSooner())) return
     // A leader's disk may be behind the others' at every apply. It is enough that the log has been given the entry: a snapshot
@@ -236,11 +240,12 @@ export class SnapshotKeeper {
 
   /** What the log keeps before the newest snapshot is for others, and for bad luck: without room there is no next snapshot. */
   async #cutTrailing(): Promise<void> {
-    const { directory, raft, trimLog, isRunning, clock, onFailure, onWarning } = this.#options
+    const { directory, raft, limits, trimLog, isRunning, clock, onFailure, onWarning } = this.#options
     const { log, room, snapshots, dir, segmentBytes } = directory
     // Each of the last few may be as large as the databases.
     const trailing = Math.max(1, raft.entriesWithin(this.#lastIndex, nodeOptions.snapshotTrailing.min, segmentBytes))
     this.#cutAt = this.#lastIndex
+    this.#cutAgainAtMs = Infinity
     try {
       trimLog(snapshots.newest!, trailing)
       if (this.#headroom.isShort && this.#shortageWarning.isDue(clock()))
@@ -252,8 +257,9 @@ export class SnapshotKeeper {
       await room.sweep()
       if (isRunning()) await this.#headroom.measure()
     } catch (error) {
-      if (isNoRoom(error)) onWarning(messageOf(error))
-      else onFailure(error)
+      if (!isNoRoom(error)) return onFailure(error)
+      this.#cutAgainAtMs = clock() + limits.diskRetryMs
+      if (this.#notCutWarning.isDue(clock())) onWarning(messageOf(error))
     }
   }
 

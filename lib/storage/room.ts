@@ -12,7 +12,7 @@
  */
 import path from 'node:path'
 import { temporaryPrefix } from '../codec/data-directory.js'
-import { type Disk, createAnew, diskFailed, isNoRoom, tidy } from './disk.js'
+import { type Disk, createAnew, diskFailed, isMissing, isNoRoom, tidy } from './disk.js'
 
 /** A temporary name: the next start deletes it, C dqlite's too, and has that much room to start with (disk-format §5). */
 export const reserveFileName = `${temporaryPrefix}reserve`
@@ -33,6 +33,8 @@ export class Room {
   readonly #sweepers: (() => Promise<boolean>)[] = []
   /** Give back what is not needed; true if something was. The reserve comes after all of them. */
   readonly #relievers: (() => Promise<boolean>)[] = []
+  /** Give back what would free more room, could it be finished; true if something was. Only for who has to wait otherwise. */
+  readonly #lastResorts: (() => Promise<boolean>)[] = []
   /** Prepare what should be there; true if it is. */
   readonly #preparers: (() => Promise<boolean>)[] = []
   #isReserved = false
@@ -71,6 +73,10 @@ export class Room {
     this.#relievers.push(relieve)
   }
 
+  addLastResort(giveUp: () => Promise<boolean>): void {
+    this.#lastResorts.push(giveUp)
+  }
+
   addPreparer(prepare: () => Promise<boolean>): void {
     this.#preparers.push(prepare)
   }
@@ -95,7 +101,7 @@ export class Room {
   async wait(what: string, cause: unknown): Promise<void> {
     if (!isNoRoom(cause) || this.#isClosed) throw diskFailed(what, cause)
     this.declareFull(what)
-    const isRelieved = await this.relieve({ withReserve: true })
+    const isRelieved = await this.relieve({ withReserve: true, isAwaited: true })
     // A look that was under way may have found room meanwhile, and then no other would follow.
     this.declareFull(what)
     if (isRelieved) return
@@ -112,16 +118,25 @@ export class Room {
     for (const sweep of this.#sweepers) await this.#inTurn(sweep)
   }
 
-  /** Gives back whatever is not needed now. True: try again at once. */
-  relieve({ withReserve }: { readonly withReserve: boolean }): Promise<boolean> {
+  /** Gives back whatever is not needed now; `isAwaited`: something cannot be written without. True: try again at once. */
+  relieve({
+    withReserve,
+    isAwaited = false,
+  }: {
+    readonly withReserve: boolean
+    readonly isAwaited?: boolean
+  }): Promise<boolean> {
     return this.#inTurn(async () => {
       let isRelieved = false
       for (const relieve of this.#relievers) isRelieved = (await relieve()) || isRelieved
       if (!isRelieved && withReserve && this.#isReserved) {
+        await this.#options.disk.unlink(this.#reservePath).catch((cause: unknown) => {
+          if (!isMissing(cause)) throw cause
+        })
         this.#isReserved = false
-        await this.#options.disk.unlink(this.#reservePath)
         return true
       }
+      if (isAwaited) for (const giveUp of this.#lastResorts) isRelieved ||= await giveUp()
       return isRelieved
     }).catch((cause: unknown) => {
       this.#options.onWarning(diskFailed('give room back', cause).message)

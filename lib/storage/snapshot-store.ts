@@ -48,6 +48,8 @@ const headBytes = 19
 /** Nothing has come of a snapshot, and nothing is wrong with the disk: another one may be tried. */
 export class SnapshotGivenUp extends DqliteError {}
 
+const noRoomBesideLog = (): Error => systemError(osConstants.errno.ENOSPC, 'make room for the log')
+
 /** As LZ4 says it, or Node of a buffer. */
 const isNoMemory = (error: unknown): boolean =>
   messageOf(error) === 'ERROR_allocation_failed' || isAllocationFailure(error)
@@ -142,6 +144,8 @@ export class DiskSnapshotStore implements SnapshotStore {
   /** Snapshots of our own that are being written; and how often they were to make room for the log. */
   readonly #taking = new Set<Promise<unknown>>()
   #yields = 0
+  /** Set while a snapshot of our own waits for the barrier. Resolves when its file is gone. */
+  #giveWay: (() => Promise<unknown>) | undefined
   /** Of what is being written. */
   readonly #paces = new Set<Pace>()
   /** The content of the last one that was replaced: the next is written over it. */
@@ -158,6 +162,7 @@ export class DiskSnapshotStore implements SnapshotStore {
     this.#onWarning = options.onWarning
     options.room.addSweeper(() => this.#usedContent.giveUp())
     options.room.addReliever(() => this.#yield())
+    options.room.addLastResort(async () => (await this.#giveWay?.()) !== undefined)
     this.#newest = options.snapshots.at(-1)
     this.#names = [...options.older, ...options.snapshots.map((s) => s.name)]
   }
@@ -184,7 +189,17 @@ export class DiskSnapshotStore implements SnapshotStore {
     } finally {
       this.#taking.delete(writing)
     }
-    await this.#publish(description, contentBytes, temporary)
+    // The barrier waits for entries, and these may wait for the room that the snapshot has.
+    const barrier = (): Promise<void> =>
+      new Promise<void>((resolve, reject) => {
+        this.#giveWay = () => {
+          reject(noRoomBesideLog())
+          return Promise.allSettled([published])
+        }
+        this.#barrier().then(resolve, reject)
+      }).finally(() => (this.#giveWay = undefined))
+    const published = this.#publish(description, contentBytes, temporary, barrier)
+    await published
   }
 
   /** A snapshot that is being written may be what has filled the disk: it can come later, entries cannot. */
@@ -296,7 +311,7 @@ export class DiskSnapshotStore implements SnapshotStore {
       let collected = frame.begin(target)
       const write = async (): Promise<void> => {
         try {
-          if (this.#yields !== yields) throw systemError(osConstants.errno.ENOSPC, 'make room for the log')
+          if (this.#yields !== yields) throw noRoomBesideLog()
           await writeAll(file, target.subarray(0, collected), position)
         } catch (cause) {
           throw contentFailed(cause)
@@ -361,7 +376,12 @@ export class DiskSnapshotStore implements SnapshotStore {
    * Metadata first, then the content under its name: from then on the snapshot exists (disk-format §7.1). Until then the content
    * waits under a name that says whose it is: by that a start tells an interruption from content that was lost.
    */
-  #publish(description: SnapshotDescription, contentBytes: number, temporary: string): Promise<void> {
+  #publish(
+    description: SnapshotDescription,
+    contentBytes: number,
+    temporary: string,
+    barrier = this.#barrier,
+  ): Promise<void> {
     const published = this.#turn.then(async () => {
       const { index, term } = description.last
       const before = this.#names.at(-1)
@@ -374,7 +394,7 @@ export class DiskSnapshotStore implements SnapshotStore {
       const content = path.join(this.#dir, snapshotFileName(name))
       const waiting = path.join(this.#dir, temporaryPrefix + snapshotFileName(name))
       try {
-        await this.#barrier()
+        await barrier()
         await this.#disk.rename(temporary, waiting)
         await this.#disk.syncDirectory(this.#dir)
         await writeNew(this.#disk, this.#dir, snapshotMetaFileName(name), [encodeSnapshotMeta(description, crc32)])

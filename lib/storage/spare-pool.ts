@@ -112,7 +112,7 @@ export class SparePool {
       } catch (cause) {
         if (isNoRoom(cause) && !this.#room.isClosed) {
           // Nobody can be refused what has been taken on: who needs one waits. The reserve is for smaller things.
-          if (await this.#room.relieve({ withReserve: false })) continue
+          if (await this.#room.relieve({ withReserve: false, isAwaited: this.#waiting.length > 0 })) continue
           // Closed meanwhile, it would never say when to look again.
           if (this.#room.isClosed) continue
           this.#waitsForRoom = true

@@ -302,3 +302,24 @@ test.serial("where a leader's has found no room, the log before our own goes", a
   pass(tickMs)
   t.deepEqual(await did(), ['compact 7'])
 })
+
+test.serial('a cut that has found no room itself is tried again, as no further snapshot may fit', async (t) => {
+  const { apply, arrive, hold, did, pass, directory } = keeping(t, { diskRetryMs: 1000 })
+  await apply(10)
+  directory.snapshots.newest = snapshotAt(10)
+  const end = hold('receive 30')
+  const arrived = arrive(snapshotAt(30))
+  await did()
+  end(noRoom)
+  await arrived
+  await did()
+  const endCut = hold('compact 7')
+  const cutsAfter = async (ms: number): Promise<string[]> => {
+    pass(ms)
+    return (await did()).filter((what) => what.startsWith('compact'))
+  }
+  t.deepEqual(await cutsAfter(tickMs), ['compact 7'])
+  endCut(noRoom)
+  await did()
+  t.deepEqual([await cutsAfter(tickMs), await cutsAfter(1000), await cutsAfter(1000)], [[], ['compact 7'], []])
+})

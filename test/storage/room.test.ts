@@ -231,6 +231,38 @@ test('a snapshot that fills the disk makes room for the log', async (t) => {
   await until(() => !room.isFull)
 })
 
+for (const [what, entries] of [
+  ['a segment', entriesBetween(2, 60, 1000)],
+  ['the end of a large entry', [commandEntry(2, 6 * segmentBytes)]],
+] as const)
+  test(`so does one that is written, and waits for entries that wait for ${what}`, async (t) => {
+    const { disk, log, snapshots } = await prepared(t)
+    const good = snapshotContent(200)
+    let appended: Promise<unknown> | undefined
+    disk.fault = ({ kind, path }: DiskOperation) => {
+      if (kind !== 'sync' || !path.includes('tmp-snapshot') || appended !== undefined) return undefined
+      disk.capacityBytes = disk.usedBytes
+      appended = Promise.all(entries.map((entry) => log.append([entry])))
+      return undefined
+    }
+    const description = { last: { index: 1, term: 1 }, configuration: { servers: [] }, configurationIndex: 1 }
+    const error = await t.throwsAsync(snapshots.take(description, good.byteLength, inChunks(good, 4096), () => 0))
+    t.true(isNoRoom(error))
+    t.false(disk.paths().some((name) => name.includes('snapshot')))
+    disk.capacityBytes = Infinity
+    await appended
+  })
+
+test('a reserve that could not be removed at first is given up at the next attempt', async (t) => {
+  const { disk, opened } = await prepared(t)
+  let failures = 1
+  disk.fault = ({ kind, path }: DiskOperation) =>
+    kind === 'unlink' && path === reserve && failures-- > 0 ? 'ENOSPC' : undefined
+  t.false(await opened.room.relieve({ withReserve: true }))
+  t.true(await opened.room.relieve({ withReserve: true }))
+  t.is(disk.peek(reserve), undefined)
+})
+
 test('a failed fsync is not "no room", whatever it says', (t) => {
   t.true(isNoRoom(systemError(28, 'write')))
   t.true(isNoRoom(systemError(28, 'fallocate')))
