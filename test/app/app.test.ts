@@ -504,7 +504,9 @@ test('an app waits for the calls of a client that is closing, also when its data
   await db.exec('CREATE TABLE t(x)')
   let closed: Promise<unknown> | undefined
   await db.transaction(async (tx) => {
-    closed = Promise.all([db.close(), app.db('app'), app.close()])
+    const closing = db.close()
+    app.db('app')
+    closed = Promise.all([closing, app.close()])
     for (let i = 0; i < 200; i++) await tx.exec('INSERT INTO t VALUES (1)')
   })
   await t.notThrowsAsync(closed!)
