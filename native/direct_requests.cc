@@ -30,7 +30,7 @@ constexpr size_t kTextOffset = 8;
 
 bool DirectRequests::Remember(uint8_t type, const uint8_t* beginning, size_t bytes,
                               std::shared_ptr<Statement> statement) {
-  if (bytes > kBeginningBytesMax) return false;
+  if (bytes > kBeginningBytesMax || statement->draws_lots()) return false;
   if (!statement->is_read_only() && !statement->changes_rows()) return false;
   const uint64_t shape = statement->Shape();
   Remembered next{type, std::string(reinterpret_cast<const char*>(beginning), bytes), std::move(statement), shape, nullptr};
@@ -148,7 +148,8 @@ Answerer::Reply DirectRequests::AnswerNewText(const Request& request, Asker* ask
   const bool is_whole = sql.find_first_not_of(" \t\r\n;", tail) == sql.npos;
   const bool is_like = like->is_read_only() ? statement->is_read_only() : statement->changes_rows();
   const bool wants_rows = request.type == kQuerySqlType;
-  if (!is_whole || !is_like || wants_rows != (statement->column_count() > 0) || !statement->is_cacheable() || statement->HasLongStep()) {
+  if (!is_whole || !is_like || wants_rows != (statement->column_count() > 0) || !statement->is_cacheable() ||
+      statement->HasLongStep() || statement->draws_lots()) {
     backoff->Begin();
     return {};
   }

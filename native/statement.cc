@@ -103,6 +103,7 @@ bool Statement::depends_on_connection() const {
 bool Statement::is_transaction() const { return (kind_ & kTransaction) != 0; }
 bool Statement::is_boundary() const { return (kind_ & kBoundary) != 0; }
 bool Statement::may_commit() const { return (kind_ & kMayCommit) != 0; }
+bool Statement::draws_lots() const { return (kind_ & kRandom) != 0; }
 
 bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransaction | kAttach | kPragmaSets)) == 0; }
 

@@ -41,6 +41,20 @@ async function direct(server: TestServer, run: () => Promise<unknown>): Promise<
   return server.engine.directRequests - before
 }
 
+test('none draws lots: it would draw again whenever it has changed nothing, and so more often than it says', async (t) => {
+  const { server, client } = await start(t)
+  // Of one shape, which goes by the beginning of a text.
+  const text = (x: number | '?', condition: string): string =>
+    `INSERT INTO a(x) SELECT ${x} WHERE ${' '.repeat(2100)}${condition} IS NOT NULL`
+  for (let x = 0; x < 10; x++) await client.exec(text(x, 'abs(1)'))
+  t.is(await direct(server, () => client.exec(text(10, 'abs(1)'))), 1)
+  const count = await direct(server, async () => {
+    t.is(await client.exec(text(11, 'random()')), '12/1')
+    for (const x of [12, 13, 14]) t.is(await client.exec(text('?', 'random()'), x), `${x + 1}/1`)
+  })
+  t.is(count, 0)
+})
+
 test('a write is remembered, and answered for other values and beside other writers', async (t) => {
   const { server, client } = await start(t)
   t.is(await client.exec(insert, 'a'), '1/1')
