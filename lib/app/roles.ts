@@ -255,10 +255,11 @@ export function hasSurplusVote(targets: RoleTargets, members: readonly MemberSta
   return areTooMany && others.length < voters.length && withRoom(others.filter(isOnline)).length > 0
 }
 
-/** Of one that leaves without a vote: if it were given one just now, those who stay would be no majority. */
+/** Of one that leaves without a vote: if it were given one just now, those who stay, if any, would be no majority. */
 export function wouldTakeMajority(members: readonly MemberState[], self: ServerId): boolean {
   const voters = members.filter(({ role }) => role === 'voter')
-  return voters.every(({ id }) => id !== self) && 2 * voters.filter(isOnline).length <= voters.length + 1
+  const staying = voters.filter(isOnline).length
+  return voters.every(({ id }) => id !== self) && staying > 0 && 2 * staying <= voters.length + 1
 }
 
 /** What `adjustment` may leave to be desired, though it has nothing to suggest: worth another look soon. */

@@ -316,7 +316,7 @@ const refusals: Readonly<Record<string, (id: string) => string>> = {
   'remove: server ID is not valid': (id) => `no member has the id ${id}`,
   'assign: Resource not found': (id) => `no member has the id ${id}, or it has that role already`,
   'assign: no connection to remote server available': (id) =>
-    `member ${id} could not be reached, or did not catch up with the others; it is no voter. Assigned again, it goes on from where it is`,
+    `member ${id} could not be reached, or did not catch up with the others, or its disk is full or stalled; it is no voter. Assigned again, it goes on from where it is`,
   'transfer: Resource not found': () => 'there is nobody to hand over to: no other member is a voter',
   'transfer: server ID is not valid': (id) => `member ${id} leads already, or no voter has that id`,
 }

@@ -15,7 +15,7 @@ import {
 } from './configuration.js'
 import type { Core } from './core.js'
 import { canElect, hasForgetfulVoter } from './electors.js'
-import { advanceCommit, appendEntry } from './leader.js'
+import { advanceCommit, appendEntry, hasMajorityWithRoom } from './leader.js'
 import { hasCommittedInTerm, type Leadership, type Promotion } from './leadership.js'
 import type { Progress } from './progress.js'
 import { finishRound } from './questions.js'
@@ -40,7 +40,7 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
   const isBusy =
     core.configurations.newest.index > core.commitIndex ||
     !leadership.hasVote ||
-    (promotion !== undefined && !isGivenUp) ||
+    (promotion !== undefined && !isGivenUp && !asksForSameRole(core, wish)) ||
     !hasCommittedInTerm(core)
   if (isBusy) return 'changeInProgress'
   const { configuration } = core
@@ -58,9 +58,11 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
 }
 
 /** Who removes the server that is to catch up, or asks for the role that it has, does not want to wait: its address may be wrong, or it leaves. */
-const withdraws = ({ configuration }: Core, wish: ConfigurationChange, { id }: Promotion): boolean =>
-  wish.id === id &&
-  (wish.type === 'remove' || (wish.type === 'assign' && wish.role === findServer(configuration, id)?.role))
+const withdraws = (core: Core, wish: ConfigurationChange, { id }: Promotion): boolean =>
+  wish.id === id && (wish.type === 'remove' || asksForSameRole(core, wish))
+
+const asksForSameRole = ({ configuration }: Core, wish: ConfigurationChange): boolean =>
+  wish.type === 'assign' && wish.role === findServer(configuration, wish.id)?.role
 
 /** It would be committed, and stop every member at its next snapshot. */
 const isTooLarge = ({ servers }: Configuration, id: ServerId, address: string): boolean =>
@@ -183,6 +185,8 @@ export function advancePromotion(core: Core, leadership: Leadership, promotion: 
   const isFast = promotion.ticks < core.options.electionTimeoutTicks
   // A transfer hands over the log as it is: the change waits.
   if ((progress.matchIndex === lastIndex || isFast) && leadership.transfer === undefined) {
+    // It may be the one for whose room all writes would wait.
+    if (progress.hasFullDisk && hasMajorityWithRoom(core)) return giveUp(core, leadership, promotion)
     leadership.promotion = undefined
     const { request, id } = promotion
     const next = withRole(core.configuration, id, 'voter')

@@ -93,6 +93,7 @@ test('who finds no replacement gives its vote up all the same if too many vote b
 for (const [beside, roles, expected] of [
   ['the only voter', ['voter', 'spare', 'spare', 'spare'], ['4 spare']],
   ['two voters of three', ['voter', 'voter', 'gone', 'spare'], ['4 spare']],
+  ['a voter that leaves, too', ['gone', 'spare', 'spare', 'spare'], []],
   ['three voters', ['voter', 'voter', 'voter', 'spare'], []],
 ] as const)
   test(`who leaves ends a promotion of its own only if that would take the majority along: beside ${beside}`, async (t) => {

@@ -1,4 +1,5 @@
 import test from 'ava'
+import { featureDiskFull } from '../../lib/raft/core.js'
 import {
   append,
   appended,
@@ -306,6 +307,20 @@ test('so is that of one that is about to catch up: it may be leaving', (t) => {
   t.is(assign(raft, 4n, 'spare'), undefined)
   t.deepEqual(settle(raft).outcomes, [{ request: t0, result: 'noConnection' }])
   for (const id of [2n, 4n]) receive(raft, id, appended(2, raft.lastIndex))
+  t.is(rolesOf(raft)[3], '4 spare')
+})
+
+test('who asks for the role that it has does not wait for the promotion of another, and does not end it', (t) => {
+  const raft = promoting()
+  t.is(assign(raft, 3n, 'voter'), 'badRole')
+  t.true(raft.isPromoting)
+})
+
+test('one whose disk has filled up while it caught up gets no vote', (t) => {
+  const raft = promoting()
+  for (const id of [2n, 3n]) receive(raft, id, appended(2, raft.lastIndex))
+  receive(raft, 4n, appended(2, raft.lastIndex, 1 + featureDiskFull))
+  t.deepEqual(settle(raft).outcomes, [{ request: t0, result: 'noConnection' }])
   t.is(rolesOf(raft)[3], '4 spare')
 })
 
