@@ -128,9 +128,11 @@ export async function dial(address: string, options: DialOptions, localAddress?:
         })
       : net.connect({ path: parsed.path })
   let socket = connect()
+  let slowTimer: NodeJS.Timeout | undefined
   return new Promise((resolve, reject) => {
     const settle = (error: DqliteError | undefined): void => {
       clearTimeout(timer)
+      clearTimeout(slowTimer)
       signal?.removeEventListener('abort', onAbort)
       socket.off('connect', onConnect)
       if (error === undefined) return resolve(socket)
@@ -146,14 +148,19 @@ export async function dial(address: string, options: DialOptions, localAddress?:
     // Stays: an error before the owner listens must not end the process. 'close' follows it and cannot be missed,
     // because `socket.destroyed` tells.
     const onError = (cause: Error): void => {
+      const error = new DqliteError('NO_CONNECTION', `cannot connect to ${address}: ${explain(cause)}`, { cause })
       const slow = slowAddress(cause)
-      if (slow !== undefined) socket = connect(slow).once('connect', onConnect).on('error', onError)
-      else settle(new DqliteError('NO_CONNECTION', `cannot connect to ${address}: ${explain(cause)}`, { cause }))
+      if (slow === undefined) return settle(error)
+      socket = connect(slow).once('connect', onConnect).on('error', onError)
+      slowTimer = setTimeout(settle, slowAddressMsMax, error)
     }
     socket.once('connect', onConnect).on('error', onError)
     signal?.addEventListener('abort', onAbort, { once: true })
   })
 }
+
+/** For the second attempt at such an address. Then the dial fails: it may be dead, and another one listen again by now. */
+const slowAddressMsMax = 1000
 
 /**
  * Node gives each address of a name but the last 250 ms, even if the system has connected by then. One that is far away, or was

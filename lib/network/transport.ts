@@ -46,7 +46,7 @@ export class Transport {
   readonly #unreachable = new Set<ServerId>()
   /** Those who are no members, and were last seen amid a large message; the first that began comes first. */
   readonly #largeStrangers = new Set<ServerId>()
-  readonly #warnedAtMs = new Map<ServerId, number>()
+  readonly #warnedAtMs = new Map<ServerId | string, number>()
   #closing: Promise<void> | undefined
 
   /** Large entries that are being summed. */
@@ -61,7 +61,8 @@ export class Transport {
     return peersMax + (this.#options.members?.().length ?? 0)
   }
 
-  #warn(id: ServerId, text: string): void {
+  /** `id`: or an address that we dial, whose warning must not hide what a peer's own connection causes. */
+  #warn(id: ServerId | string, text: string): void {
     const nowMs = performance.now()
     for (const [each, atMs] of this.#warnedAtMs) if (nowMs - atMs >= warningPauseMs) this.#warnedAtMs.delete(each)
     // Whoever connects chooses his id.
@@ -294,7 +295,7 @@ export class Transport {
         to,
         onLost: () => this.#reportUnreachable(to),
         onRefused: () => this.#options.onGone?.(to),
-        onFailing: (why) => this.#warn(to, `server ${to.toString()} at ${address} is not reached: ${why}`),
+        onFailing: (why) => this.#warn(address, `server ${to.toString()} at ${address} is not reached: ${why}`),
         track: (promise) => void this.#track(promise),
       })
     } else this.#outbound.delete(to)

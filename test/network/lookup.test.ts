@@ -67,3 +67,15 @@ test.serial('a name whose addresses all fail has the reason of each', async (t) 
     message: 'cannot connect to localhost:1: connect EADDRNOTAVAIL; nobody listens there (ECONNREFUSED)',
   })
 })
+
+test.serial('one that never answers does not get all the time: the other may listen again soon', async (t) => {
+  const errors = [{ code: 'ETIMEDOUT', address: '127.0.0.2' }, { code: 'ECONNREFUSED' }].map((fields) =>
+    Object.assign(new Error(fields.code), fields),
+  )
+  const silent = new net.Socket()
+  const sockets = [silent, new net.Socket().destroy(new AggregateError(errors))]
+  const connect = mock.method(net, 'connect', () => sockets.pop())
+  t.teardown(() => connect.mock.restore())
+  await t.throwsAsync(dial('localhost:1', { timeoutMs: 10_000 }), { message: /ETIMEDOUT; nobody listens there/ })
+  t.true(silent.destroyed)
+})

@@ -188,6 +188,10 @@ test.serial('why a peer cannot be connected to is told once, unless nobody liste
     return forbidden > 5 && refused > 5
   }, 'several attempts')
   t.deepEqual(a.warnings, ['server 2 at proxied:1 is not reached: HTTP 403 for attempt 3'])
+  const broken = await dial(a.address, { timeoutMs: 60_000 })
+  t.teardown(() => broken.destroy())
+  broken.write(Buffer.concat([encodeConnect(2n, 'proxied:1', crc32, 1n, undefined), Buffer.alloc(64, 0xff)]))
+  await until(() => a.warnings.length === 2, 'it hides no other warning of that peer')
 })
 
 test.serial('the messages of one call to one peer are one write', async (t) => {
