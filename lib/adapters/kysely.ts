@@ -156,6 +156,8 @@ class DqliteDriver implements Driver {
 class DqliteConnection implements DatabaseConnection {
   readonly inner: LentConnection
   #running = new AbortController()
+  /** Ours, which are waited for: they are not cancelled with a query before them, and its failure may be theirs. */
+  readonly #said = new WeakSet<CompiledQuery>()
 
   constructor(database: Client) {
     this.inner = new LentConnection(database)
@@ -172,14 +174,16 @@ class DqliteConnection implements DatabaseConnection {
   }
 
   async say(sql: string): Promise<void> {
-    await this.executeQuery(CompiledQuery.raw(sql))
+    const query = CompiledQuery.raw(sql)
+    this.#said.add(query)
+    await this.executeQuery(query)
   }
 
-  async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
+  async executeQuery<R>(query: CompiledQuery): Promise<QueryResult<R>> {
     this.inner.admit()
-    const { signal } = this.#running
+    const signal = this.#said.has(query) ? undefined : this.#running.signal
     const { rows, changes, lastInsertRowid } = await this.inner
-      .execute<R>(sql, parameters, signal)
+      .execute<R>(query.sql, query.parameters, signal)
       .catch((error: unknown) => {
         if (isCancelled(error, signal)) return nothing()
         throw error

@@ -348,6 +348,24 @@ test('Kysely: a query whose signal is aborted is stopped where it runs, and its 
   t.deepEqual((await sql`select 1 as n`.execute(db)).rows, [{ n: 1 }])
 })
 
+test('Kysely: a transaction that is lost with a query which nobody awaits does not say that it is committed', async (t) => {
+  const db = await kysely('unawaited')
+  await sql`create table lost (n integer)`.execute(db)
+  const endless = sql`with recursive c(n) as (select 1 union all select n + 1 from c) select max(n) from c`
+  const controller = new AbortController()
+  const options = { signal: controller.signal, inflightQueryAbortStrategy: 'cancel query' } as const
+  let running: Promise<unknown> | undefined
+  const committed = db.transaction().execute(async (tx) => {
+    await sql`insert into lost values (1)`.execute(tx)
+    running = t.throwsAsync(tx.executeQuery(endless.compile(db), options))
+    await new Promise(setImmediate) // it is sent
+    setImmediate(() => controller.abort(new Error('enough'))) // when COMMIT waits behind it
+  })
+  await t.throwsAsync(committed, { code: 'ABORTED' })
+  await running
+  t.deepEqual((await sql`select * from lost`.execute(db)).rows, [])
+})
+
 test('Kysely: a stream whose signal is aborted ends at the leader; a transaction goes on', async (t) => {
   const db = await kysely('aborted')
   const endless = sql`with recursive c(n) as (select 1 union all select n + 1 from c) select n from c where n < 100000`
