@@ -227,9 +227,11 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
       if (this.#failure !== undefined && sql !== 'ROLLBACK') throw this.#failure
       const aside = setsAside.exec(sql)?.[1]
       if (aside !== undefined) return await this.#setAside(sql, aside)
-      const rebuild = (this.#rebuild = rebuildOf(sql) ?? this.#rebuild)
+      const rebuild = this.#rebuild
       if (rebuild !== undefined && drops.exec(sql)?.[1] === rebuild.original) return await this.#drop(sql, rebuild)
-      return await this.#send(sql, parameters)
+      const answer = await this.#send(sql, parameters)
+      this.#rebuild = rebuildOf(sql) ?? this.#rebuild
+      return answer
     } catch (error) {
       if (!(error instanceof DqliteError) || !/^(ROLLBACK TO )?SAVEPOINT typeorm_/.test(sql)) throw error
       // What cannot be undone alone takes all with it, and so is undone: TypeORM would try the same savepoint for ever.

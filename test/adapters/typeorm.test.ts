@@ -399,6 +399,18 @@ test('TypeORM: a rebuild outside of a migration keeps the rows that refer to its
   await runner.release()
 })
 
+test('TypeORM: a rebuild whose copy has failed does not switch keys off for a later DROP', async (t) => {
+  const client = await open('rebuild-failed')
+  const runner = (await sourceOn(client)).createQueryRunner()
+  await client.exec(`CREATE TABLE "whole" ("id" integer PRIMARY KEY, "a" text); INSERT INTO whole (id) VALUES (1);
+    CREATE TABLE part (id REFERENCES whole); INSERT INTO part VALUES (1)`)
+  const column = (await runner.getTable('whole'))!.findColumnByName('a')!
+  const required = Object.assign(column.clone(), { isNullable: false })
+  await t.throwsAsync(runner.changeColumn('whole', column, required), { message: /NOT NULL/ })
+  await t.throwsAsync(runner.query('DROP TABLE "whole"'), { message: /FOREIGN KEY/ })
+  await runner.release()
+})
+
 for (const isInTransaction of [true, false])
   test(`TypeORM: keys still refer to a table whose rebuild is undone, ${isInTransaction ? 'in' : 'without'} a transaction`, async (t) => {
     const client = await open(`undone-${isInTransaction}`)
