@@ -100,8 +100,7 @@ export const status = (flags: MembershipFlags): Promise<void> =>
     })
     const members = await Promise.all(diagnosis.members.map((member) => statusOf(client, member)))
     // A voter that answers, and helps no write, does not show in the table.
-    const isHidden = diagnosis.verdict === 'degraded' && members.every(({ answers }) => answers)
-    const isAmiss = isHidden || diagnosis.leader === undefined || diagnosis.verdict === 'notOneCluster'
+    const isAmiss = diagnosis.verdict !== 'healthy'
     if (flags.json === true) {
       say(plainJson(members))
       if (isAmiss) tell(diagnosis.advice)

@@ -145,10 +145,13 @@ function judgeLed(survey: Survey, leader: Answer): Judgement {
       `${address} leads, and no write can be stored: ${full.length === 1 ? 'the disk' : 'the disks'} of ${names(serversOf(full))} ` +
         `${full.length === 1 ? 'is' : 'are'} full. Nothing is lost; reads go on, unless it came to lead without room for its first entry. Make room there: the nodes notice by themselves and take writes again.`,
     )
-  const { unheard, lost, behind, isProbed } = noHelp(
-    here.filter((voter) => !unable.includes(voter) && !deaf.includes(voter)),
-    leader,
+  const able = here.filter((voter) => !unable.includes(voter) && !deaf.includes(voter))
+  const { unheard, lost, behind, isProbed } = noHelp(able, leader)
+  // A leader of C dqlite must be told whom: it may choose the one that lost entries.
+  const heir = able.find(
+    (voter) => voter.server.address !== address && ![...unheard, ...lost, ...behind].includes(voter),
   )
+  const transfer = `run dqlite cluster transfer${heir === undefined ? '' : ` ${heir.server.id}`}.`
   const useless = unheard.length + lost.length + behind.length
   if (missing.length + unable.length + deaf.length + useless === 0) return judgeHealthy(survey, leader)
   const lacking = [
@@ -194,7 +197,7 @@ function judgeLed(survey: Survey, leader: Answer): Judgement {
           : []),
         ...(lost.length > 0
           ? [
-              `Who lost entries fetches them; if it has them all and stays so, ${here.length - failed.length - lost.length >= majority ? 'run dqlite cluster transfer.' : keepLeader}`,
+              `Who lost entries fetches them; if it has them all and stays so, ${here.length - failed.length - lost.length >= majority ? transfer : keepLeader}`,
             ]
           : []),
         ...(behind.length > 0
@@ -322,6 +325,12 @@ function whyNobodyWins(here: readonly Voter[], missing: readonly Server[], major
       (missing.length > 0
         ? `Start ${names(missing)} on the directory that it had. ${noRecovery}`
         : `If no one is elected soon, nobody here can show that it has them, and nobody will: then stop all, and dqlite recover the best copy. ${lastCopyHint}.`)
+    )
+  const empty = whole.filter(({ figures }) => figures.lastIndex === 0)
+  if (whole.length - empty.length < majority)
+    return (
+      `Without a log, and so without a vote: ${names(serversOf(empty))}. Start ${missing.length > 0 ? `them, and ${names(missing)},` : 'them'} on the ` +
+      `directories that they had. Only if too many of those are gone for good: stop all, and dqlite recover the best copy.`
     )
   const newest = whole.reduce((best, one) => (isAsNew(best.figures, one.figures) ? best : one))
   const { lastIndex, lastTerm } = newest.figures

@@ -6,6 +6,10 @@ import { majorityOf } from '../raft/configuration.js'
 import { epochOf, type Server } from '../raft/types.js'
 import { type Answer, type Survey, isAsNew, isFrom } from './answers.js'
 
+/** By its own word, whatever it was asked by: a load balancer, or another name of its host. */
+const isSelf = ({ id, address }: Server, { figures }: Answer): boolean =>
+  figures?.id === String(id) && figures.address === address
+
 /** What is certain comes first: a guess may advise an empty directory for the only copy. */
 export function whyNotOneCluster({ speaking, members, leaders, view }: Survey): string | undefined {
   const clusters = [...new Set(speaking.flatMap(({ figures }) => figures?.cluster ?? []))]
@@ -18,7 +22,10 @@ export function whyNotOneCluster({ speaking, members, leaders, view }: Survey): 
       `the rows). A member changes its cluster only with an empty directory and a new id.`
     )
   }
-  const strangers = members.filter(({ servers }) => !servers.some(({ id }) => view.some((server) => server.id === id)))
+  // One that has only the beginning of the log knows the members of long ago.
+  const strangers = members.filter(
+    (one) => !view.some((server) => isSelf(server, one) || one.servers.some(({ id }) => id === server.id)),
+  )
   if (strangers.length > 0)
     return (
       `${strangers.map(({ address }) => address).join(', ')} and ${members.find((one) => !strangers.includes(one))?.address ?? '-'} have no ` +
@@ -115,7 +122,7 @@ export function orphansOf(leaders: readonly Answer[], members: readonly Answer[]
       one.figures !== undefined &&
       !isAsNew(figures, one.figures) &&
       !(endsWithRecovery && one.figures.lastIndex < figures.lastIndex - 1) &&
-      !servers.some((server) => server.address === one.address) &&
+      !servers.some((server) => server.address === one.address || isSelf(server, one)) &&
       one.servers.some(({ id }) => id === self?.id),
   )
 }

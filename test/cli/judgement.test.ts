@@ -50,6 +50,36 @@ const summed = (lastApplied: number, checksum: string): Partial<Figures> => ({ l
 const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
   ['a leader and everybody', answers(three, [1, 1, 1]), 'healthy', /h1:1 leads and all 3 of 3/],
   [
+    'a follower answers under another name, too, and later than its leader',
+    withFigures(
+      [...answers(three, [1, 1, 1]), { address: 'balancer:1', servers: three, leader: three[0]! }],
+      [{}, {}, {}, { id: '2', address: 'h2:1', lastIndex: 101 }],
+    ),
+    'healthy',
+    /Nothing to do/,
+  ],
+  [
+    'a new standby has only the beginning of the log, whose members are all gone',
+    withFigures(
+      [
+        ...answers(serversOf('voter', 'standby'), [1]),
+        { address: 'h2:1', servers: [{ id: 9n, address: 'founder:1', role: 'voter' }] },
+      ],
+      [{}, { id: '2', address: 'h2:1', lastIndex: 5, lastTerm: 1, disk: 'full' }],
+    ),
+    'healthy',
+    /disks are full or stand still could not replace a voter now: 2/,
+  ],
+  [
+    'two voters have empty directories',
+    withFigures(
+      [nobody[0]!, { address: 'h2:1', servers: [] }, { address: 'h3:1', servers: [] }],
+      [{}, { lastIndex: 0, lastTerm: 0 }, { lastIndex: 0, lastTerm: 0 }],
+    ),
+    'noLeader',
+    /Without a log, and so without a vote: 2 \(h2:1\), 3 \(h3:1\)\..*dqlite recover/,
+  ],
+  [
     'a voter has stalled',
     withFigures(answers(three, [1, 1, 1]), [{}, {}, { disk: 'stalled' }]),
     'degraded',
@@ -328,7 +358,7 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     'a voter that lost entries, under a leader of C',
     withFigures(answers(three, [1, 1, 1]), [undefined, {}, { isCatchingUp: true }]),
     'degraded',
-    /with lost entries: 3 \(h3:1\)\. One more that fails stops all writes\..*dqlite cluster transfer/,
+    /with lost entries: 3 \(h3:1\)\. One more that fails stops all writes\..*dqlite cluster transfer 2\./,
   ],
   [
     'two voters that lost entries',

@@ -7,6 +7,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { surveyCluster } from '../../lib/cli/survey.js'
 import { connect } from '../../lib/client/client.js'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
+import type { DqliteError } from '../../lib/errors.js'
+import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 import { until } from '../app/support.js'
 import { dqlite } from '../support/command.js'
 import { Firewall } from '../support/firewall.js'
@@ -86,6 +88,19 @@ test('a cluster is not healthy while the answers of a voter do not reach the lea
   firewall.open()
   const { diagnosis } = await surveyCluster({ ...ask, electionMs: 60_000 })
   t.is(diagnosis.verdict, 'healthy', diagnosis.advice)
+})
+
+test('cluster status ends with 2 where all disks are full', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  const [node] = await startNodes(t, 1, () => ({ disk, dir: '/memory', seams: { segmentBytes: 65_536 } }))
+  t.teardown(() => void (disk.capacityBytes = Infinity))
+  disk.capacityBytes = disk.usedBytes
+  const db = clientOf(t, [node!])
+  for (let i = 0; node!.status.disk !== 'full'; i++)
+    await db.exec(`PRAGMA user_version = ${i + 1}`).catch((error: DqliteError) => t.is(error.code, 'DATABASE_FULL'))
+  const { status, stdout } = await dqlite('cluster', 'status', '-s', node!.address)
+  t.is(status, 2)
+  t.regex(stdout, /no write can be stored/)
 })
 
 test('an address that is none is refused before anybody is asked', async (t) => {
