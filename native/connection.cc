@@ -243,7 +243,7 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       break;
     case SQLITE_FUNCTION:
       if (OneOf(b, {"count"})) kind |= kCounts;
-      if (OneOf(b, {"random"})) kind |= kRandom;
+      if (OneOf(b, {"random", "randomblob"})) kind |= kRandom;
       break;
     case SQLITE_TRANSACTION:
       kind |= kBoundary;

@@ -51,6 +51,7 @@ test('none draws lots: it would draw again whenever it has changed nothing, and 
   const count = await direct(server, async () => {
     t.is(await client.exec(text(11, 'random()')), '12/1')
     for (const x of [12, 13, 14]) t.is(await client.exec(text('?', 'random()'), x), `${x + 1}/1`)
+    for (const x of [15, 16, 17]) t.is(await client.exec(text('?', 'randomblob(1)'), x), `${x + 1}/1`)
   })
   t.is(count, 0)
 })

@@ -202,7 +202,7 @@ test.serial('a read that loses its transaction without JavaScript is not run aga
   server.engine.permitReads(Infinity)
   const [client, writer] = [await WireClient.open(server), await WireClient.open(server)]
   await writer.exec('CREATE TABLE sizes(n); INSERT INTO sizes VALUES(60000)')
-  const sql = `SELECT length(max(${Array(400).fill('randomblob(n * ?1)').join()})) AS n FROM sizes`
+  const sql = `SELECT length(max(${Array(400).fill("printf('%.*c', n * ?1, 'x')").join()})) AS n FROM sizes`
   const id = await prepare(client, sql)
   await client.exec('BEGIN')
   for (let i = 0; i < 2; i++) t.like(await query(client, id, 0), { rows: [[1]] })
