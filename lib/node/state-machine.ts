@@ -242,9 +242,11 @@ export class StateMachine {
     return { contentBytes, content, close: () => images.forEach(({ image }) => image.close()) }
   }
 
-  /** Of all pages, with those of the WALs. */
+  /** What a snapshot would take: neither older images in the WALs, nor pages that were never written. */
   get bytes(): number {
-    return this.#engine.databases().reduce((pages, { livePages }) => pages + livePages, 0) * pageBytes
+    return (
+      this.#engine.databases().reduce((sum, { pages, livePages }) => sum + Math.min(pages, livePages), 0) * pageBytes
+    )
   }
 
   /** Of all databases, in hexadecimal digits: the same on members that have applied the same. Undefined: one has none. */

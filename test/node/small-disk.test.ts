@@ -61,6 +61,16 @@ for (const size of [1, 3])
     })
   })
 
+test.serial('write-ahead logs, which no snapshot holds, do not make one seem too large', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { disks, warnings, write } = await started(cluster, 1, 2, { checkpointFrames: 10_000 })
+    disks[0]!.platters.capacityBytes = 1500 * KiB
+    await write(500)
+    t.deepEqual(warnings, ['room is short in /data'])
+  })
+})
+
 test.serial('that room is short is said again after an hour', async (t) => {
   const cluster = new VirtualCluster()
   await cluster.run(async () => {
