@@ -151,6 +151,12 @@ export class DiskLogStore implements LogStore {
     await this.#writer.barrier()
   }
 
+  /** Every entry appended so far will be durable. */
+  async drain(): Promise<void> {
+    await this.#gate
+    await this.#writer.drain()
+  }
+
   truncateAfter(index: Index): Promise<void> {
     if (this.#failed !== undefined) return Promise.reject(this.#failed)
     if (index >= this.#lastIndex) return this.#gate ?? Promise.resolve()

@@ -202,7 +202,7 @@ function openStores(parts: {
     dir,
     snapshots: findings.snapshot === undefined ? [] : [findings.snapshot],
     older: findings.olderSnapshots,
-    barrier: () => log.barrier(),
+    log,
     room,
     bytesPerSecondMax: options.snapshotBytesPerSecondMax ?? Infinity,
     onWarning,

@@ -43,6 +43,8 @@ export class Room {
   #timer: NodeJS.Timeout | undefined
   /** The reserve and the relief, one after the other. */
   #turn: Promise<unknown> = Promise.resolve()
+  /** Nothing is prepared before it has settled. */
+  #lent: Promise<unknown> | undefined
   #waiting: (() => void)[] = []
   /** Unlike those who wait to write, these come after the reserve. */
   #untilNotFull: (() => void)[] = []
@@ -111,6 +113,11 @@ export class Room {
   /** Or the directory is closed. */
   async whenNotFull(): Promise<void> {
     if (this.#isFull && !this.#isClosed) await new Promise<void>((resolve) => this.#untilNotFull.push(resolve))
+  }
+
+  /** So many bytes are being written. On a full disk they may have been given the reserve, which a spare segment must not take. */
+  lend(bytes: number, written: Promise<unknown>): void {
+    if (this.#isFull && bytes <= this.#options.reserveBytes) this.#lent = Promise.allSettled([written])
   }
 
   /** As `relieve`, but disturbs nothing that is being written. */
@@ -190,6 +197,8 @@ export class Room {
   }
 
   async #retry(): Promise<boolean> {
+    await this.#lent
+    if (this.#isClosed) return false
     for (const prepare of this.#preparers) if (!(await prepare())) return false
     // Who waits comes before the reserve.
     if (this.#waiting.length > 0) return false

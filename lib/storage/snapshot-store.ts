@@ -114,6 +114,13 @@ export interface VerifiedSnapshot extends StoredSnapshot {
   readonly databases: readonly { readonly name: string; readonly mainBytes: number; readonly walBytes: number }[]
 }
 
+interface Log {
+  /** Every entry so far gets into a closed segment (disk-format §7.1). */
+  barrier(): Promise<void>
+  /** And before that onto the disk. */
+  drain(): Promise<void>
+}
+
 export interface SnapshotStoreOptions {
   readonly disk: Disk
   readonly dir: string
@@ -121,8 +128,7 @@ export interface SnapshotStoreOptions {
   readonly snapshots: readonly StoredSnapshot[]
   /** Names of older ones, which were not looked into. */
   readonly older: readonly SnapshotName[]
-  /** Every entry so far gets into a closed segment (disk-format §7.1). */
-  readonly barrier: () => Promise<void>
+  readonly log: Log
   readonly room: Room
   /** A rate at which the disk still has time for the log. */
   readonly bytesPerSecondMax: number
@@ -132,7 +138,8 @@ export interface SnapshotStoreOptions {
 export class DiskSnapshotStore implements SnapshotStore {
   readonly #disk: Disk
   readonly #dir: string
-  readonly #barrier: () => Promise<void>
+  readonly #log: Log
+  readonly #room: Room
   readonly #bytesPerSecondMax: number
   readonly #onWarning: (text: string) => void
   /** All on disk, oldest first. */
@@ -144,7 +151,7 @@ export class DiskSnapshotStore implements SnapshotStore {
   /** Snapshots of our own that are being written; and how often they were to make room for the log. */
   readonly #taking = new Set<Promise<unknown>>()
   #yields = 0
-  /** Set while a snapshot of our own waits for the barrier. Resolves when its file is gone. */
+  /** Set while a snapshot of our own waits for entries before its barrier. Resolves when its file is gone. */
   #giveWay: (() => Promise<unknown>) | undefined
   /** Of what is being written. */
   readonly #paces = new Set<Pace>()
@@ -157,7 +164,8 @@ export class DiskSnapshotStore implements SnapshotStore {
     this.#usedContent = new UsedFiles({ ...options, kind: 'old-snapshot', filesMax: 1 })
     this.#disk = options.disk
     this.#dir = options.dir
-    this.#barrier = options.barrier
+    this.#log = options.log
+    this.#room = options.room
     this.#bytesPerSecondMax = options.bytesPerSecondMax
     this.#onWarning = options.onWarning
     options.room.addSweeper(() => this.#usedContent.giveUp())
@@ -183,6 +191,7 @@ export class DiskSnapshotStore implements SnapshotStore {
   ): Promise<void> {
     const writing = this.#writeContent(contentBytes, content, logBytes)
     this.#taking.add(writing)
+    this.#room.lend(contentBytes, writing)
     let temporary: string
     try {
       temporary = await writing
@@ -190,15 +199,17 @@ export class DiskSnapshotStore implements SnapshotStore {
       this.#taking.delete(writing)
     }
     // The barrier waits for entries, and these may wait for the room that the snapshot has.
-    const barrier = (): Promise<void> =>
+    const drained = (): Promise<void> =>
       new Promise<void>((resolve, reject) => {
         this.#giveWay = () => {
           reject(noRoomBesideLog())
           return Promise.allSettled([published])
         }
-        this.#barrier().then(resolve, reject)
+        this.#log.drain().then(resolve, reject)
       }).finally(() => (this.#giveWay = undefined))
-    const published = this.#publish(description, contentBytes, temporary, barrier)
+    const published = this.#publish(description, contentBytes, temporary, () =>
+      Promise.all([this.#log.barrier(), drained()]),
+    )
     await published
   }
 
@@ -380,7 +391,7 @@ export class DiskSnapshotStore implements SnapshotStore {
     description: SnapshotDescription,
     contentBytes: number,
     temporary: string,
-    barrier = this.#barrier,
+    barrier = (): Promise<unknown> => this.#log.barrier(),
   ): Promise<void> {
     const published = this.#turn.then(async () => {
       const { index, term } = description.last

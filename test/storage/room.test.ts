@@ -1,5 +1,6 @@
 /** A disk that is full for a while: what was promised stays, what waits goes on by itself, nothing is said too early. */
 import test, { type ExecutionContext } from 'ava'
+import { setTimeout as pause } from 'node:timers/promises'
 import type { Entry } from '../../lib/raft/types.js'
 import { commandEntry, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { FaultyDisk, type DiskOperation } from '../../lib/simulator/faulty-disk.js'
@@ -24,6 +25,7 @@ const open = (disk: FaultyDisk, options: Partial<OpenOptions> = {}): Promise<Ope
     ...options,
   })
 const same = (a: readonly Entry[], b: readonly Entry[]) => a.map(described).join('\n') === b.map(described).join('\n')
+const firstSnapshot = { last: { index: 1, term: 1 }, configuration: { servers: [] }, configurationIndex: 1 }
 const reserve = `${dir}/tmp-reserve`
 const openSegments = (disk: FaultyDisk): string[] => disk.paths().filter((name) => name.includes('/open-'))
 
@@ -245,13 +247,47 @@ for (const [what, entries] of [
       appended = Promise.all(entries.map((entry) => log.append([entry])))
       return undefined
     }
-    const description = { last: { index: 1, term: 1 }, configuration: { servers: [] }, configurationIndex: 1 }
-    const error = await t.throwsAsync(snapshots.take(description, good.byteLength, inChunks(good, 4096), () => 0))
+    const error = await t.throwsAsync(snapshots.take(firstSnapshot, good.byteLength, inChunks(good, 4096), () => 0))
     t.true(isNoRoom(error))
     t.false(disk.paths().some((name) => name.includes('snapshot')))
     disk.capacityBytes = Infinity
     await appended
   })
+
+test('not for entries that have come since: it is about to free more than it has', async (t) => {
+  const { disk, log, snapshots, room } = await prepared(t)
+  const good = snapshotContent(200)
+  const rename = disk.rename.bind(disk)
+  let goOn: (() => void) | undefined
+  disk.rename = async (from, to) => {
+    if (from.includes('/open-') && goOn === undefined) await new Promise<void>((resolve) => (goOn = resolve))
+    return rename(from, to)
+  }
+  const taken = snapshots.take(firstSnapshot, good.byteLength, inChunks(good, 4096), () => 0)
+  await until(() => goOn !== undefined)
+  disk.capacityBytes = disk.usedBytes
+  const appended = Promise.all([t.notThrowsAsync(taken), log.append(entriesBetween(2, 60, 1000))])
+  await until(() => room.isFull)
+  await room.relieve({ withReserve: false, isAwaited: true })
+  disk.capacityBytes = Infinity
+  goOn!()
+  await appended
+})
+
+test('nothing is prepared in the room of the reserve while a snapshot is written into it', async (t) => {
+  const { snapshots, room } = await prepared(t)
+  const good = snapshotContent(2)
+  let preparations = 0
+  room.addPreparer(() => Promise.resolve(++preparations > 0))
+  room.declareFull('go on')
+  const content = (async function* () {
+    await pause(50) // the room's timer has come by then
+    t.is(preparations, 0)
+    yield good
+  })()
+  await snapshots.take(firstSnapshot, good.byteLength, content, () => 0)
+  await until(() => !room.isFull)
+})
 
 test('a reserve that could not be removed at first is given up at the next attempt', async (t) => {
   const { disk, opened } = await prepared(t)
