@@ -151,6 +151,10 @@ export class DiskLogStore implements LogStore {
     await this.#writer.barrier()
   }
 
+  get isCloseHeldUp(): boolean {
+    return this.#writer.isCloseHeldUp
+  }
+
   /** Every entry appended so far will be durable. */
   async drain(): Promise<void> {
     await this.#gate

@@ -128,6 +128,7 @@ export class SegmentWriter {
   /** Not closed yet, in order, the one above included. */
   readonly #openSegments = new Set<OpenSegment>()
   #closing: Promise<void> = Promise.resolve()
+  #isCloseHeldUp = false
   #isBusy = false
   #onIdle: (() => void) | undefined
   #failed: DqliteError | undefined
@@ -423,19 +424,34 @@ export class SegmentWriter {
     if (open.writesPending === 0) this.#closeSegment(open)
   }
 
+  /** A segment could not be closed, and is tried again: where the file system copies what it changes, that takes room. */
+  get isCloseHeldUp(): boolean {
+    return this.#isCloseHeldUp
+  }
+
+  async #insistToClose(what: string, act: () => Promise<void>): Promise<void> {
+    await this.#options.room.insist(what, () =>
+      act().catch((cause: unknown) => {
+        this.#isCloseHeldUp = true
+        throw cause
+      }),
+    )
+    this.#isCloseHeldUp = false
+  }
+
   /** In order, off the path of acknowledgements: what is in an open segment is durable already. */
   #closeSegment(open: OpenSegment): void {
     this.#closing = this.#closing.then(async () => {
       if (this.#failed !== undefined) return
-      const { disk, dir, room, onClosed } = this.#options
+      const { disk, dir, onClosed } = this.#options
       const { segment, file } = open
       const name = closedSegmentName(segment.first, segment.last)
       try {
         assert(file !== undefined)
-        await room.insist(`cut ${segment.name}`, () => file.truncate(open.used))
+        await this.#insistToClose(`cut ${segment.name}`, () => file.truncate(open.used))
         await file.sync()
         await file.close()
-        await room.insist(`rename ${segment.name}`, () =>
+        await this.#insistToClose(`rename ${segment.name}`, () =>
           disk.rename(path.join(dir, segment.name), path.join(dir, name)),
         )
         segment.name = name

@@ -119,6 +119,8 @@ interface Log {
   barrier(): Promise<void>
   /** And before that onto the disk. */
   drain(): Promise<void>
+  /** A segment waits for room to be closed. */
+  readonly isCloseHeldUp: boolean
 }
 
 export interface SnapshotStoreOptions {
@@ -151,8 +153,8 @@ export class DiskSnapshotStore implements SnapshotStore {
   /** Snapshots of our own that are being written; and how often they were to make room for the log. */
   readonly #taking = new Set<Promise<unknown>>()
   #yields = 0
-  /** Set while a snapshot of our own waits for entries before its barrier. Resolves when its file is gone. */
-  #giveWay: (() => Promise<unknown>) | undefined
+  /** Set while a snapshot of our own waits for the barrier. True: its file is gone. */
+  #giveWay: (() => Promise<boolean>) | undefined
   /** Of what is being written. */
   readonly #paces = new Set<Pace>()
   /** The content of the last one that was replaced: the next is written over it. */
@@ -170,7 +172,7 @@ export class DiskSnapshotStore implements SnapshotStore {
     this.#onWarning = options.onWarning
     options.room.addSweeper(() => this.#usedContent.giveUp())
     options.room.addReliever(() => this.#yield())
-    options.room.addLastResort(async () => (await this.#giveWay?.()) !== undefined)
+    options.room.addLastResort(async () => (await this.#giveWay?.()) === true)
     this.#newest = options.snapshots.at(-1)
     this.#names = [...options.older, ...options.snapshots.map((s) => s.name)]
   }
@@ -198,19 +200,24 @@ export class DiskSnapshotStore implements SnapshotStore {
     } finally {
       this.#taking.delete(writing)
     }
-    // The barrier waits for entries, and these may wait for the room that the snapshot has.
-    const drained = (): Promise<void> =>
-      new Promise<void>((resolve, reject) => {
-        this.#giveWay = () => {
-          reject(noRoomBesideLog())
-          return Promise.allSettled([published])
-        }
-        this.#log.drain().then(resolve, reject)
-      }).finally(() => (this.#giveWay = undefined))
-    const published = this.#publish(description, contentBytes, temporary, () =>
-      Promise.all([this.#log.barrier(), drained()]),
+    const published: Promise<void> = this.#publish(description, contentBytes, temporary, () =>
+      this.#barrierThatGivesWay(published),
     )
     await published
+  }
+
+  /** The barrier may wait for the room that the snapshot has. Entries behind it do not count: they are about to get more. */
+  #barrierThatGivesWay(published: Promise<void>): Promise<unknown> {
+    let isDrained = false
+    return new Promise((resolve, reject) => {
+      this.#giveWay = async () => {
+        if (isDrained && !this.#log.isCloseHeldUp) return false
+        reject(noRoomBesideLog())
+        await Promise.allSettled([published])
+        return true
+      }
+      Promise.all([this.#log.barrier(), this.#log.drain().then(() => (isDrained = true))]).then(resolve, reject)
+    }).finally(() => (this.#giveWay = undefined))
   }
 
   /** A snapshot that is being written may be what has filled the disk: it can come later, entries cannot. */

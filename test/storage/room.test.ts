@@ -274,6 +274,16 @@ test('not for entries that have come since: it is about to free more than it has
   await appended
 })
 
+test('but for a segment that finds no room to be closed', async (t) => {
+  const { disk, snapshots } = await prepared(t)
+  const good = snapshotContent(200)
+  disk.fault = ({ kind, path }: DiskOperation) =>
+    kind === 'rename' && path.includes('/open-') && disk.paths().some((name) => name.includes('snapshot'))
+      ? 'ENOSPC'
+      : undefined
+  t.true(isNoRoom(await t.throwsAsync(snapshots.take(firstSnapshot, good.byteLength, inChunks(good, 4096), () => 0))))
+})
+
 test('nothing is prepared in the room of the reserve while a snapshot is written into it', async (t) => {
   const { snapshots, room } = await prepared(t)
   const good = snapshotContent(2)
