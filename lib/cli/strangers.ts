@@ -23,8 +23,11 @@ export function whyNotOneCluster({ speaking, members, leaders, view }: Survey): 
     )
   }
   // One that has only the beginning of the log knows the members of long ago.
+  const best = members.find(({ servers }) => servers === view)?.figures
+  const isBehind = (one: Answer): boolean =>
+    view.some((server) => isSelf(server, one)) && (best === undefined || isAsNew(best, one.figures!))
   const strangers = members.filter(
-    (one) => !view.some((server) => isSelf(server, one) || one.servers.some(({ id }) => id === server.id)),
+    (one) => !isBehind(one) && !one.servers.some(({ id }) => view.some((server) => server.id === id)),
   )
   if (strangers.length > 0)
     return (

@@ -71,6 +71,18 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     /disks are full or stand still could not replace a voter now: 2/,
   ],
   [
+    'a spare runs on the directory of another cluster, whose log is the newer one',
+    withFigures(
+      [
+        ...answers(serversOf('voter', 'spare'), [1]),
+        { address: 'h2:1', servers: [{ id: 9n, address: 'founder:1', role: 'voter' }] },
+      ],
+      [{}, { id: '2', address: 'h2:1', lastIndex: 500 }],
+    ),
+    'notOneCluster',
+    /no member in common/,
+  ],
+  [
     'two voters have empty directories',
     withFigures(
       [nobody[0]!, { address: 'h2:1', servers: [] }, { address: 'h3:1', servers: [] }],
