@@ -1,6 +1,8 @@
 /** A node or a client that gets no memory. A file of its own: Node's allocator is replaced. */
 import test from 'ava'
+import { kMaxLength } from 'node:buffer'
 import { mock } from 'node:test'
+import { isAllocationFailure } from '../../lib/errors.js'
 import { connect, DqliteError, Node } from '../../lib/index.js'
 import { diskFailure } from '../../lib/node/disk-health.js'
 import { freeAddresses } from '../app/support.js'
@@ -58,3 +60,9 @@ for (const [who, cause] of Object.entries(allocationFailures))
   test.serial(`a log without memory is not blamed on the disk, as ${who} says it`, (t) => {
     t.regex(diskFailure(new DqliteError('DISK_FAILED', 'no entry', { cause }), '/data').message, /with more memory$/)
   })
+
+test.serial('this Node says it in one of these ways', (t) => {
+  const bytesOfNoMachine = 2 ** 50
+  t.true(isAllocationFailure(t.throws(() => new ArrayBuffer(bytesOfNoMachine))))
+  if (kMaxLength > bytesOfNoMachine) t.true(isAllocationFailure(t.throws(() => Buffer.allocUnsafe(bytesOfNoMachine))))
+})
