@@ -603,8 +603,10 @@ export async function repairDirectory(dir: string, options: DiagnosisOptions = {
         hasChanged = true
         await giveUpReserve(disk, dir, names)
         await options.onRejoin?.()
-        const kept = names.filter((name) => name !== reserveFileName)
-        return `moved the files to ${await quarantine(disk, dir, kept)}; add this machine as a member with a new id`
+        const kept = names.filter((name) => !name.endsWith(reserveFileName))
+        const aside = await quarantine(disk, dir, kept)
+        await Promise.allSettled([disk.unlink(path.join(dir, reserveFileName))]) // it is empty, and a start deletes it, too
+        return `moved the files to ${aside}; add this machine as a member with a new id`
       }
       case 'unreadable':
         // A failure that comes and goes would be in no diagnosis.

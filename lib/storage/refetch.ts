@@ -18,7 +18,7 @@ import {
 import { DqliteError } from '../errors.js'
 import type { Configuration, EntryId, Index, Role, Server, ServerId } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
-import { type Disk, diskFailed, writeNew } from './disk.js'
+import { type Disk, diskFailed, isNoRoom, writeNew } from './disk.js'
 import { examineDirectory, type Examination, type SegmentReport } from './examine.js'
 import { listingOf } from './listing.js'
 import { reserveFileName } from './room.js'
@@ -269,12 +269,18 @@ export async function prepareRefetch(options: {
 export const writeBound = (disk: Disk, dir: string, forgotten: EntryId): Promise<void> =>
   writeNew(disk, dir, catchUpFileName, [encodeCatchUp(forgotten, crc32)])
 
-/** Before a repair: the disk may be full as well. A start would delete it, but later. */
+/** Before a repair: the disk may be full as well. An empty one stays if it can: without it the damage may not show (decision 26). */
 export async function giveUpReserve(disk: Disk, dir: string, names: readonly string[]): Promise<void> {
   if (!names.includes(reserveFileName)) return
-  await disk.unlink(path.join(dir, reserveFileName)).catch((cause: unknown) => {
-    throw diskFailed(`delete ${reserveFileName} in ${dir}`, cause)
-  })
+  try {
+    // Replaced, not cut: it may be root's file, or a link.
+    await writeNew(disk, dir, reserveFileName, []).catch(async (cause: unknown) => {
+      if (!isNoRoom(cause)) throw cause
+      await disk.unlink(path.join(dir, reserveFileName))
+    })
+  } catch (cause) {
+    throw diskFailed(`empty ${reserveFileName} in ${dir}`, cause)
+  }
 }
 
 /** Nothing is lacking any more: the bound goes. */

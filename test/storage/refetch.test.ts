@@ -906,3 +906,18 @@ test('a bad sector in the older snapshot keeps nobody from fetching a damaged lo
   }
   await refetches(t, disk, { term: 3, index: 120 })
 })
+
+test('an open segment of a single write does not get the numbers of a lost file after an interrupted refetch', async (t) => {
+  for (const failing of ['catch-up', 'open-']) {
+    const { disk } = await written()
+    const again = await open(disk)
+    await again.log.append([commandEntry(121, 400, 3)])
+    disk.kill()
+    disk.poke(file('tmp-reserve'), Buffer.alloc(4096))
+    disk.poke(file(closed(disk).sort().at(-1)!), undefined)
+    disk.fault = ({ kind, path }) => (kind === 'rename' && path.includes(failing) ? 'EIO' : undefined)
+    await t.throwsAsync(open(disk, 1n), { code: 'DISK_FAILED' })
+    disk.fault = undefined
+    await refetches(t, disk, { term: 3, index: Infinity })
+  }
+})
