@@ -7,6 +7,7 @@ import path from 'node:path'
 import { wasOnlyMember } from '../codec/app-files.js'
 import {
   catchUpFileName,
+  clustersAmong,
   encodeCatchUp,
   idsAmong,
   metadataFileName,
@@ -18,6 +19,7 @@ import {
 import { DqliteError } from '../errors.js'
 import type { Configuration, EntryId, Index, Role, Server, ServerId } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
+import { ofSeveralClusters } from './cluster-mark.js'
 import { type Disk, diskFailed, isNoRoom, writeNew } from './disk.js'
 import { examineDirectory, type Examination, type SegmentReport } from './examine.js'
 import { listingOf } from './listing.js'
@@ -233,6 +235,8 @@ export async function prepareRefetch(options: {
 }): Promise<{ readonly plan: RefetchPlan; readonly prefix: string }> {
   const { disk, dir, owner, cause } = options
   const names = await disk.list(dir)
+  const clusters = clustersAmong(names)
+  if (clusters.length > 1) throw new DqliteError('BAD_OPTION', ofSeveralClusters(dir, clusters))
   const found = await examineDirectory({ dir, disk })
   if (found.readFailure !== undefined) throw found.readFailure
   if (found.refusal?.code === 'DISK_FAILED') throw found.refusal

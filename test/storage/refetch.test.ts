@@ -921,3 +921,12 @@ test('an open segment of a single write does not get the numbers of a lost file 
     await refetches(t, disk, { term: 3, index: Infinity })
   }
 })
+
+test('a directory into which one of another cluster was copied is refused as it is, though its log seems damaged', async (t) => {
+  const { disk } = await written()
+  flip(disk, closed(disk)[1]!)
+  for (const id of ['00000001', '00000002']) disk.poke(file(`dqlite-cluster-${id}`), Buffer.alloc(0))
+  const before = names(disk)
+  await t.throwsAsync(open(disk, 1n), { code: 'BAD_OPTION', message: /marks of several clusters/ })
+  t.deepEqual(names(disk), before)
+})
