@@ -17,7 +17,13 @@
  *   away is the operator's consent. C dqlite sets such files aside silently; we do not (disk-format §5,
  *   recommendations).
  */
-import { type SnapshotName, closedSegmentName, diskFormat, formatOf } from '../codec/data-directory.js'
+import {
+  type SnapshotName,
+  closedSegmentName,
+  diskFormat,
+  formatOf,
+  snapshotFileName,
+} from '../codec/data-directory.js'
 import type { DqliteError } from '../errors.js'
 import type { Configuration, Entry, EntryId, Index, Term } from '../raft/types.js'
 import { crc32 } from './addon-storage.js'
@@ -91,6 +97,18 @@ export function checkFirstEntry(dir: string, { entries: [first], segments, openN
   const { name } = segments[0]!
   throw refused(
     corrupt(openNames.get(name) ?? name, 'entry 1 is not a configuration; the file before it may be missing'),
+    restoreAdvice(dir),
+  )
+}
+
+/** Snapshots are ordered by term, and one that C dqlite has installed may end with the entry of a recovery, whose term is 1. */
+export function checkSeam(dir: string, { snapshot, first }: FoundLog): void {
+  if (snapshot === undefined || first <= snapshot.name.index + 1) return
+  throw refused(
+    corrupt(
+      snapshotFileName(snapshot.name),
+      `the log goes on from another snapshot, which ends with entry ${first - 1} of an earlier term`,
+    ),
     restoreAdvice(dir),
   )
 }

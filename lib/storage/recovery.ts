@@ -24,7 +24,7 @@ import { crc32 } from './addon-storage.js'
 import { corrupt, refused, rejoin } from './advice.js'
 import { type Disk, diskFailed } from './disk.js'
 import { findDivergence, refuseHalfSetAside } from './divergence.js'
-import { type FoundLog, LogReader, checkFirstEntry, newestConfiguration } from './found-log.js'
+import { type FoundLog, LogReader, checkFirstEntry, checkSeam, newestConfiguration } from './found-log.js'
 import { checkMetadata, readMetadata } from './found-metadata.js'
 import { blameNewer, chooseSnapshot, pairSnapshots, setAsideNewer } from './found-snapshots.js'
 import { endLeavingOut } from './left-out.js'
@@ -97,6 +97,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
     })
   setAsideNewer(reading, listing, choice, log)
   checkFirstEntry(dir, log)
+  checkSeam(dir, log)
   if (forgotten === undefined) await refuseRenamed(reading, names, log.next)
   else refuseHalfSetAside(names, log, forgotten)
   checkMetadata(reading, found, log)

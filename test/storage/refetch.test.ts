@@ -930,3 +930,17 @@ test('a directory into which one of another cluster was copied is refused as it 
   await t.throwsAsync(open(disk, 1n), { code: 'BAD_OPTION', message: /marks of several clusters/ })
   t.deepEqual(names(disk), before)
 })
+
+test('a snapshot that ends with the entry of a recovery is not passed over for one of a later term', async (t) => {
+  const { disk } = await written()
+  const opened = await open(disk)
+  const content = snapshotContent(3)
+  const description = { last: { index: 200, term: 3 }, configuration: threeVoters, configurationIndex: 1 }
+  await (await opened.snapshots.receive(description, content.byteLength, inChunks(content, 4096))).install()
+  await opened.log.reset(201)
+  await opened.close()
+  for (const name of names(disk).filter((each) => each.startsWith('snapshot-')))
+    disk.poke(file(name.replace('-3-200-', '-1-300-')), disk.peek(file(name)))
+  await t.throwsAsync(open(disk), { code: 'DATA_CORRUPT', message: /ends with entry 300 of an earlier term/ })
+  await refetches(t, disk, { term: 3, index: 300 })
+})
