@@ -47,6 +47,8 @@ export function tickFollower(core: Core): void {
   }
   // A write under way: we would ask for votes with less than we are about to have. The next tick looks again.
   else if (isOwnLogPersisted(core)) campaign(core)
+  // That may be for long. Who decides alone would take the last word of its leader for another cluster's.
+  else if (!core.decidesAlone) core.leader = undefined
 }
 
 // ------------------------------------------------------------------------------------------------ AppendEntries

@@ -564,6 +564,17 @@ test('while a snapshot is installed entries are dropped silently and heartbeats 
   t.is(raft.state, 'follower', 'nor does it campaign')
 })
 
+test('a voter whose write does not end stops naming a leader that has gone silent', (t) => {
+  const raft = server({ term: 2 })
+  receive(raft, 2n, append(2, [1, 1], [command(2, 2)]))
+  take(raft)
+  tick(raft, 100)
+  t.is(raft.state, 'follower')
+  t.is(raft.leader, undefined)
+  receive(raft, 2n, append(2, [2, 2]))
+  t.is(raft.leader?.id, 2n)
+})
+
 test('a snapshot waits until what was handed out before is applied, and nothing else is handed out beside it', (t) => {
   const raft = server({ log: [2, 2] })
   receive(raft, 2n, append(2, [3, 2], [], 3))
