@@ -71,16 +71,14 @@ export function handleAppendEntries(core: Core, from: Peer, message: AppendEntri
   const { log } = core
 
   if (prev.index > log.lastIndex) {
-    // A refusal would have the snapshot sent again while it is being installed. This promises nothing, and says that we are at it.
-    if (core.installing !== undefined && prev.index < questionBase) acceptAppend(core, from, 0)
-    else rejectAppend(core, from, prev.index, log.lastIndex)
+    lack(core, from, prev.index, log.lastIndex)
     return
   }
   // What is committed here is equal on every leader (dissertation §3.6.3): no need to compare, and it may be compacted.
   if (prev.index > core.commitIndex && log.termAt(prev.index) !== prev.term) {
     // Nothing above the last entry of at most this term can match: spare the leader the steps in between.
     const hint = log.lastIndexWithTermUpTo(prev.term, core.commitIndex, prev.index - 1)
-    rejectAppend(core, from, prev.index, hint)
+    lack(core, from, prev.index, hint)
     return
   }
   if (prev.index > 0 && prev.index <= core.commitIndex && !mayHold(core, prev)) {
@@ -125,6 +123,12 @@ export function handleAppendEntries(core: Core, from: Peer, message: AppendEntri
   // A heartbeat is answered at once, whatever the disk does: the leader is to know that we are alive.
   if (entries.length === 0) acceptAppend(core, from, Math.min(covered, core.lastPersisted))
   else acceptOncePersisted(core, from, covered)
+}
+
+/** A refusal would have a snapshot sent again while it is being installed. That success promises nothing, and says that we are at it. */
+function lack(core: Core, leader: Peer, index: Index, hint: Index): void {
+  if (core.installing !== undefined && index < questionBase) acceptAppend(core, leader, 0)
+  else rejectAppend(core, leader, index, hint)
 }
 
 /**

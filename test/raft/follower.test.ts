@@ -564,6 +564,14 @@ test('while a snapshot is installed entries are dropped silently and heartbeats 
   t.is(raft.state, 'follower', 'nor does it campaign')
 })
 
+test('nor is a heartbeat refused for a stale tail that the snapshot is about to replace', (t) => {
+  const raft = server({ term: 3, log: [2, 2, 2, 2, 2] })
+  receive(raft, 2n, installSnapshot(3, [4, 3]))
+  take(raft)
+  receive(raft, 2n, append(3, [4, 3], [], 4))
+  t.deepEqual(results(raft).now, [appended(3, 0, features)])
+})
+
 test('a voter whose write does not end stops naming a leader that has gone silent', (t) => {
   const raft = server({ term: 2 })
   receive(raft, 2n, append(2, [1, 1], [command(2, 2)]))
