@@ -326,7 +326,9 @@ function isSame(one: EntryId, other: EntryId): boolean {
 export function handleTimeoutNow(core: Core, from: Peer, message: TimeoutNow): void {
   if (core.state !== 'follower' || core.leader?.id !== from.id) return
   if (message.term !== core.term) return
-  if (!isVoter(core.configuration, core.id) || core.installing !== undefined || core.forgotten !== undefined) return
+  // By the newest configuration: the one that gives us our vote may be among what our disk has yet to write.
+  if (!isVoter(core.configurations.newest.configuration, core.id)) return
+  if (core.installing !== undefined || core.forgotten !== undefined) return
   if (message.last.index !== core.log.lastIndex || message.last.term !== core.log.lastTerm) return
   if (isOwnLogPersisted(core)) campaign(core, { isTransfer: true })
   // C 1.11 asks right behind its last entries, and only once. To wait is no more than a message that is late.

@@ -4,6 +4,7 @@ import {
   appended,
   Cluster,
   command,
+  configurationEntry,
   electionTimeoutTicks,
   installSnapshot,
   leader,
@@ -217,6 +218,14 @@ test('who is asked while it writes its last entries campaigns when its disk has 
       [3, true],
     ],
   )
+})
+
+test('also if it is one of those entries that makes it a voter', (t) => {
+  const raft = server({ term: 2, configuration: members('1s', '2', '3') })
+  receive(raft, 2n, append(2, [1, 1], [configurationEntry(2, 2, three)]))
+  receive(raft, 2n, timeoutNow(2, [2, 2]))
+  settle(raft)
+  t.true(raft.isTakingOver)
 })
 
 test('but not if the leader has gone on meanwhile, or another one leads', (t) => {
