@@ -146,6 +146,8 @@ async function runWorker(db: Client, { reads, keySize, valueSize }: Plan, signal
       if (kind === 'query') await db.query(select, [key], { signal })
       else await db.exec(upsert, [key, value], { signal })
     } catch (error) {
+      // The member has failed. Every call is now refused at once: going on would leave no turn to timers and signals.
+      if (db.isClosed) throw error
       if (!signal.aborted) track.failed(kind, start, error as Error)
       continue
     }

@@ -3,7 +3,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { mkdtempSync, readdirSync, renameSync, rmSync } from 'node:fs'
 import net from 'node:net'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
@@ -164,4 +164,22 @@ test('a benchmark waits for its members, and writes what it has when it is inter
   const gone = once(member.child, 'close')
   member.child.kill('SIGTERM')
   t.deepEqual((await gone).slice(0, 2), [0, null])
+})
+
+test('a benchmark whose member fails ends with the reason, long before its time is over', async (t) => {
+  t.timeout(60_000)
+  const dir = temporaryDirectory(t)
+  const [address] = (await freeAddresses(1)) as [string]
+  const flags = ['-D', dir, '-d', address, '--driver', '-c', address, '--duration', '3600', '--workers', '4']
+  const child = spawn(process.execPath, [cliPath, 'benchmark', ...flags], { stdio: ['ignore', 'ignore', 'pipe'] })
+  t.teardown(() => child.kill('SIGKILL'))
+  const [ended, said] = [once(child, 'close'), child.stderr.toArray()]
+  await using db = await connect({ addresses: [address], database: 'benchmark' })
+  await until(
+    async () => (await db.query('SELECT 1 FROM model LIMIT 1').catch(() => [])).length > 0,
+    'the driver writes',
+  )
+  renameSync(path.join(dir, address), path.join(dir, 'moved'))
+  t.deepEqual(await ended, [1, null])
+  t.regex((await said).join(''), /This node takes no part any more/)
 })
