@@ -9,7 +9,6 @@ import type { MemberAnswer } from './survey.js'
 
 /** One look at the whole cluster. */
 export interface Look {
-  readonly atMs: number
   readonly diagnosis: Pick<ClusterDiagnosis, 'verdict' | 'leader' | 'voters' | 'votersAnswering' | 'members'>
   readonly answers: readonly Pick<MemberAnswer, 'address' | 'answerMs' | 'figures'>[]
 }
@@ -56,14 +55,22 @@ export interface ClusterReport {
   readonly statements: readonly StatementReport[]
 }
 
-/** What was counted between two looks; `undefined`: the node has started anew, or was not seen before. */
-function counted(
+/**
+ * Between two looks, by the node's own clock: a look ends only when the slowest member has answered. `undefined`: the node has
+ * started anew, or was not seen before.
+ */
+function secondsBetween(before: NodeMetrics | undefined, now: NodeMetrics | undefined): number | undefined {
+  if (before === undefined || now === undefined || now.uptimeMs <= before.uptimeMs) return undefined
+  return (now.uptimeMs - before.uptimeMs) / 1000
+}
+
+function rate(
   before: NodeMetrics | undefined,
   now: NodeMetrics | undefined,
-  read: (m: NodeMetrics) => number,
+  name: 'transactions' | 'lastApplied',
 ): number | undefined {
-  if (before === undefined || now === undefined || now.uptimeMs < before.uptimeMs) return undefined
-  return Math.max(0, read(now) - read(before))
+  const seconds = secondsBetween(before, now)
+  return seconds === undefined ? undefined : Math.max(0, now![name] - before![name]) / seconds
 }
 
 /** Of what was counted in between. Buckets say between which bounds a duration was: the rest is a straight line. */
@@ -101,22 +108,20 @@ function statementsBetween(before: NodeMetrics, now: NodeMetrics, seconds: numbe
 
 export function reportOf(before: Look | undefined, now: Look): ClusterReport {
   const { verdict, leader, voters, votersAnswering, members } = now.diagnosis
-  const seconds = before === undefined ? 0 : (now.atMs - before.atMs) / 1000
-  const rate = (count: number | undefined): number | undefined =>
-    count === undefined || seconds <= 0 ? undefined : count / seconds
   const metricsOf = (look: Look | undefined, address: string | undefined): NodeMetrics | undefined =>
     look?.answers.find((answer) => answer.address === address)?.figures
   const [was, leading] = [metricsOf(before, leader), metricsOf(now, leader)]
-  const isSame = counted(was, leading, () => 0) !== undefined
+  const seconds = secondsBetween(was, leading)
+  const isSame = seconds !== undefined
   return {
     verdict,
     leader,
     voters,
     votersAnswering,
-    transactionsPerSecond: rate(counted(was, leading, ({ transactions }) => transactions)),
+    transactionsPerSecond: rate(was, leading, 'transactions'),
     commitMs: isSame ? quantilesBetween(was!.commitDurations, leading!.commitDurations) : undefined,
     appendMs: isSame ? quantilesBetween(was!.appendDurations, leading!.appendDurations) : undefined,
-    statements: isSame && seconds > 0 ? statementsBetween(was!, leading!, seconds) : [],
+    statements: isSame ? statementsBetween(was!, leading!, seconds) : [],
     members: members.map(({ id, address, role, answers, says }) => {
       const metrics = answers ? metricsOf(now, address) : undefined
       return {
@@ -127,7 +132,7 @@ export function reportOf(before: Look | undefined, now: Look): ClusterReport {
         answers,
         answerMs: now.answers.find((answer) => answer.address === address)?.answerMs,
         lagEntries: leading?.followers.find((follower) => follower.id === String(id))?.lagEntries,
-        entriesPerSecond: rate(counted(metricsOf(before, address), metrics, ({ lastApplied }) => lastApplied)),
+        entriesPerSecond: rate(metricsOf(before, address), metrics, 'lastApplied'),
         metrics,
       }
     }),

@@ -57,7 +57,7 @@ class Observer {
     })
     if (diagnosis.verdict === 'healthy') this.#seen.clear()
     for (const { address } of diagnosis.members) this.#seen.add(address)
-    const look = { atMs: performance.now(), diagnosis, answers }
+    const look = { diagnosis, answers }
     const report = reportOf(this.#before, look)
     this.#before = look
     return report

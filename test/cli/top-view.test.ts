@@ -23,7 +23,6 @@ function look(atMs: number, metrics: Partial<NodeMetrics>): Look {
   }))
   const ours = { ...exampleMetrics, address: leader, state: 'leader' as const, uptimeMs: atMs, ...metrics }
   return {
-    atMs,
     diagnosis: { verdict: 'degraded', leader, voters: 3, votersAnswering: 2, members },
     answers: [
       { address: leader, answerMs: 1.26, figures: ours },
@@ -82,6 +81,12 @@ test('statements are those that have taken time between two looks, the heaviest 
   ])
   t.regex(lines([...later, statement('new', 2, 4000)])[10]!, /^200.0% .*SELECT new/)
   t.notRegex(lines([statement('unseen', 2, 4000), ...later.slice(1)]).join(), /unseen/)
+})
+
+test('rates are by the clock of who has counted: a look may have waited for another member since', (t) => {
+  const before = look(1000, { transactions: 0, lastApplied: 0 })
+  const report = reportOf(before, look(4000, { uptimeMs: 3000, transactions: 100, lastApplied: 80 }))
+  t.deepEqual([report.transactionsPerSecond, report.members[0]!.entriesPerSecond], [50, 40])
 })
 
 test('the first look, and one after a restart, have no rates', (t) => {
