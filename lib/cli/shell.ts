@@ -46,7 +46,7 @@ export async function shell(database: string, command: string | undefined, flags
     // Ctrl-C the client is closed, which ends the script at its next question.
     drained: () =>
       stdout.writableNeedDrain ? once(stdout, 'drain', { signal: interrupted }).catch(() => undefined) : undefined,
-    columns: () => (stdout.isTTY ? stdout.columns : undefined),
+    columns: () => (stdout.isTTY && stdout.columns > 0 ? stdout.columns : undefined),
   })
   try {
     if (isInteractive) {

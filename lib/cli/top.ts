@@ -86,7 +86,8 @@ async function live(observer: Observer, intervalMs: number): Promise<void> {
   const { stdin, stdout } = process
   let lines: (size: { columns: number; rows: number }) => string[] = () => ['asking the cluster …']
   const draw = (): void => {
-    const { columns, rows } = stdout
+    // A serial console says 0, and so may the terminal of a container.
+    const [columns, rows] = [stdout.columns || 80, stdout.rows || 24]
     const shown = [`dqlite top, ${new Date().toLocaleTimeString('en-GB')}, every ${intervalMs / 1000} s; q ends it`]
     shown.push(...lines({ columns, rows: rows - 1 }))
     const text = shown.map((line) => line.slice(0, columns) + screen.clearLine).join('\r\n')

@@ -67,6 +67,15 @@ for (const [name, key] of [
     t.true(run.output.endsWith('\u001b[?25h\u001b[?1049l'), 'the cursor and the other screen are back')
   })
 
+atPty('a terminal that does not know its size gets more than empty lines', async (t) => {
+  const sizeless = ['sh', '-c', 'stty rows 0 cols 0; exec "$@"', 'sh', process.execPath, cliPath]
+  const run = await atTerminal([...sizeless, 'top', '-s', '127.0.0.1:1'], [['\u001b[J', 'q']])
+  t.regex(run.output, /q ends it.*asking the cluster/s)
+  const { addresses } = await startProcesses(t, { networkLatencyMs: 500 })
+  const shell = ['shell', '-s', addresses.join(), '-m', 'table', 'any', 'SELECT 12345 AS id']
+  t.regex((await atTerminal([...sizeless, ...shell], [])).output, /│ 12345 │/)
+})
+
 atPty('what a member says instead of an answer does not steer the terminal', async (t) => {
   const refusal = encodeResponse.failure(1, 'in\u001b[35m\nviolet')
   const member = createServer((socket) => socket.on('error', () => undefined).once('data', () => socket.write(refusal)))
