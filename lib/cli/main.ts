@@ -405,8 +405,8 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     hasOutputFailed = true
     process.exitCode = 1
   }
-  // That one ends by itself, when it has taken away its processes, mounts and directory.
-  if (asked().name !== 'dqlite torture') process.exit()
+  // These end by themselves, when they have taken away their processes, mounts and directory.
+  if (!/^dqlite (?:start|torture)$/.test(asked().name)) process.exit()
 })
 
 try {

@@ -173,6 +173,7 @@ export async function start(flags: StartFlags): Promise<void> {
 
   const ending = new AbortController()
   void whenAskedToEnd({ stdin: false }).then(() => ending.abort())
+  process.stdout.on('error', () => ending.abort())
   let cluster: LocalCluster | undefined
   try {
     say('dqlite: three nodes on this machine, each a process with its data on disk')

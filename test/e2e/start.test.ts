@@ -2,7 +2,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -91,4 +91,15 @@ test.serial('a directory that is not empty is refused in one line', async (t) =>
   const { status, stderr } = await start(t, '--once', '--dir', tmpdir()).ended
   t.is(status, 1)
   t.regex(stderr, /^dqlite: .* is not empty; a new cluster needs an empty directory\n$/)
+})
+
+test.serial('when nobody reads on, it takes its temporary directory away', async (t) => {
+  t.timeout(120_000)
+  const parent = temporaryDirectory(t)
+  const env = { ...process.env, TMPDIR: parent }
+  const child = spawn(process.execPath, [cliPath, 'start', ...brief], { stdio: ['ignore', 'pipe', 'ignore'], env })
+  t.teardown(() => child.kill('SIGKILL'))
+  child.stdout.once('data', () => child.stdout.destroy())
+  t.deepEqual(await once(child, 'close'), [141, null])
+  t.deepEqual(readdirSync(parent), [])
 })
