@@ -24,6 +24,12 @@ export async function shell(database: string, command: string | undefined, flags
     throw new DqliteError('BAD_OPTION', `unknown format ${flags.format}; it must be tabular or json`)
   if (flags.mode !== undefined && !isMode(flags.mode))
     throw new DqliteError('BAD_OPTION', `option --mode is ${flags.mode}; it must be one of ${modes.join(', ')}`)
+  // Node has put that in the place of the bytes, and it would be stored.
+  if (command?.includes('\ufffd') === true)
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      'COMMAND is not UTF-8, or has U+FFFD: convert it, or write char(65533) if that is meant',
+    )
   // Node reads it as an empty file.
   if (command === undefined && fstatSync(0).isDirectory())
     throw new DqliteError('BAD_PARAMETER', 'standard input is a directory')

@@ -120,6 +120,15 @@ test('a file that is not UTF-8 is refused', async (t) => {
   t.regex((await runHere('latin', `.import ${file} t`)).failure, /is not UTF-8/)
 })
 
+test('an argument that is not UTF-8 is refused before any of it runs', async (t) => {
+  const shell = ['shell', '-s', cluster.addresses[0]!, 'latin-argument']
+  // As Node.js hands over the ü of Latin-1.
+  const { status, stderr } = await dqlite(...shell, "CREATE TABLE t (a); INSERT INTO t VALUES ('M\ufffdller')")
+  t.is(status, 1)
+  t.regex(stderr, /is not UTF-8/)
+  t.is((await dqlite(...shell, '.tables')).stdout, '')
+})
+
 test('a dump keeps the bytes of a text that is not UTF-8', async (t) => {
   const run = (database: string, script: string) => dqliteWith(script, 'shell', '-s', cluster.addresses[0]!, database)
   const script = "CREATE TABLE t (a, b, c); INSERT INTO t VALUES (CAST(x'4dfc27' AS TEXT), 'ü', x'ff'); .dump"
