@@ -62,10 +62,10 @@ export class Calm {
       check(areServed, () => 'liveness: a new client is served, and one that has been through the faults is not')
     }
     // What was under way ends, one way or the other.
-    const agreedAt = world.events
+    const begun = [...operations.history]
     await world.run(20_000)
     // Not what began since: without a majority the last reader asks for ever.
-    const open = operations.history.find(({ outcome, began }) => outcome === 'running' && began <= agreedAt)
+    const open = begun.find(({ outcome }) => outcome === 'running')
     check(open === undefined, () => `liveness: a call of ${open!.client} has not ended, long after its time was up`)
     for (const machine of machines) {
       watch.compareDatabases(machine)

@@ -17,6 +17,8 @@ export class Operations {
   readonly #world: World
   readonly #watch: Watch
   #nextValue = 1
+  /** Not the world's events: a call often begins in the one in which another has ended, and is later all the same. */
+  #moment = 0
   /** The first list, as the watcher has seen it last. */
   #watched: readonly number[] = []
 
@@ -84,7 +86,7 @@ export class Operations {
     const operation: Operation = {
       client: name,
       accesses,
-      began: this.#world.events,
+      began: ++this.#moment,
       ended: undefined,
       outcome: 'running',
     }
@@ -97,7 +99,7 @@ export class Operations {
       operation.outcome = error instanceof DqliteError && error.outcome === 'none' ? 'none' : 'unknown'
       this.#world.trace(`${name}: ${String(error)}`)
     }
-    operation.ended = this.#world.events
+    operation.ended = ++this.#moment
     for (const access of operation.accesses) {
       if (access.type !== 'append') continue
       if (operation.outcome === 'done') this.#watch.onAcknowledged(access.value)

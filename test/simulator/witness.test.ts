@@ -6,6 +6,8 @@ import { encodeMetadata } from '../../lib/codec/data-directory.js'
 import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
 import type { MeasuredParts } from '../../lib/node/metrics.js'
 import { checkBounds, checkIdle } from '../../lib/simulator/bounds.js'
+import { checkHistory } from '../../lib/simulator/history.js'
+import { Operations } from '../../lib/simulator/operations.js'
 import { ailments, drawPlan, type Fault, habits } from '../../lib/simulator/plan.js'
 import { Random } from '../../lib/simulator/random.js'
 import type { Machine } from '../../lib/simulator/machine.js'
@@ -331,4 +333,13 @@ test.serial('damage that meets no file, and an error that meets no operation, ar
     { at: 0, kind: 'disk error', target: 1, operation: 'none' },
   )
   t.deepEqual((await new Cluster({ ...plan, limits: plan.limits.map(() => ({})) }).run()).faults, {})
+})
+
+test('a read that begins in the very event in which a write was acknowledged must see it', async (t) => {
+  const watch = { expectToken: () => undefined, onAcknowledged: () => undefined }
+  const operations = new Operations(drawPlan(5), new World(1), watch as never)
+  const stale = { exec: () => Promise.resolve(), query: () => Promise.resolve([]) }
+  await operations.append(stale as never, 'writer', 0)
+  await operations.read(stale as never, 'reader', 0)
+  t.throws(() => checkHistory(operations.history), { message: /^the append of 1 to 0 is lost/ })
 })
