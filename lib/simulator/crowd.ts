@@ -25,6 +25,8 @@ const habitual = 'reading transaction'
 /** One call, and the operation of the history that it is. */
 class Call {
   readonly accesses: Access[] = []
+  /** Those of its operation. */
+  earlierRuns: Access[][] = []
   #planned: readonly Access[] = []
 
   constructor(
@@ -100,6 +102,7 @@ async function transaction(
   // By the first query a node foretells whether it writes.
   const sql = onlyReads ? `${readSql} LIMIT 1` : readSql
   const run = async (tx: Transaction): Promise<number[][]> => {
+    if (call.accesses.some(({ type }) => type === 'read')) call.earlierRuns.push([...call.accesses])
     const lists: number[][] = []
     for (const access of accesses) {
       if (access.type === 'append') await tx.exec(appendSql, [access.key, tokenOf(access.value)])
@@ -199,8 +202,11 @@ export class Crowd {
       const options = isImpatient ? impatient(random) : {}
       const who = `crowd (${isImpatient ? 'impatient ' : ''}${name})`
       const call = new Call(client, options, random, keys, this.#operations, this.#watch)
-      if (await this.#operations.operate(who, call.accesses, () => manners[name]!(call)))
-        this.#watch.counts.callsOfCrowds++
+      const act = (earlierRuns: Access[][]): Promise<unknown> => {
+        call.earlierRuns = earlierRuns
+        return manners[name]!(call)
+      }
+      if (await this.#operations.operate(who, call.accesses, act)) this.#watch.counts.callsOfCrowds++
     }
     const work = async (client: Client, keys: readonly number[]): Promise<void> => {
       for (let left = callsEach; left > 0 && !isOver(); left--) {

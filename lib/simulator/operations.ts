@@ -82,17 +82,23 @@ export class Operations {
   }
 
   /** One operation of the history; `act` may add to its accesses. True: it was done. */
-  async operate(name: string, accesses: Access[], act: () => Promise<unknown>): Promise<boolean> {
+  async operate(
+    name: string,
+    accesses: Access[],
+    act: (earlierRuns: Access[][]) => Promise<unknown>,
+  ): Promise<boolean> {
+    const earlierRuns: Access[][] = []
     const operation: Operation = {
       client: name,
       accesses,
+      earlierRuns,
       began: ++this.#moment,
       ended: undefined,
       outcome: 'running',
     }
     this.history.push(operation)
     try {
-      await act()
+      await act(earlierRuns)
       operation.outcome = 'done'
     } catch (error) {
       this.#judge(error)
@@ -143,12 +149,12 @@ export class Operations {
 
   async #transaction(client: Client, name: string, wanted: readonly { key: number; reads: boolean }[]): Promise<void> {
     const accesses: Access[] = []
-    await this.operate(name, accesses, async () => {
+    await this.operate(name, accesses, async (earlierRuns) => {
       await client.transaction(
         async (tx) => {
           // It may run again: what came of an earlier run did not happen.
           for (const access of accesses) if (access.type === 'append') this.#watch.forgetToken(access.value)
-          accesses.length = 0
+          if (accesses.length > 0) earlierRuns.push(accesses.splice(0))
           for (const { key, reads } of wanted) {
             if (reads) {
               const values = await readList(tx, key)

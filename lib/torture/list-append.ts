@@ -35,6 +35,8 @@ export interface Span {
 export interface Operation extends Span {
   /** Of its last run, and no read that was not answered. */
   readonly accesses: Access[]
+  /** The same of runs that were given up for another one. */
+  readonly earlierRuns?: Access[][]
 }
 
 /** Something that no correct database lets its clients see. */
@@ -68,15 +70,21 @@ const describe = (operation: Operation): string =>
  *   … -realtime                          with rt as well: a serial order exists, but not in real time
  */
 export function findAnomalies(operations: readonly Operation[]): Anomaly[] {
-  const internal = operations.flatMap(findInternal)
+  const givenUp = operations.flatMap(earlierRunsOf)
+  const internal = [...operations, ...givenUp].flatMap(findInternal)
   if (internal.length > 0) return internal
-  const history = new History(operations.flatMap(withReadsApart))
+  // Only their reads: the last run may append the same values.
+  const earlierReads = givenUp.flatMap(withReadsApart).filter(({ outcome }) => outcome === 'done')
+  const history = new History([...operations.flatMap(withReadsApart), ...earlierReads])
   for (const find of [findInReads, findInLists, findLost, findInOrder]) {
     const found = find(history)
     if (found.length > 0) return found
   }
   return []
 }
+
+const earlierRunsOf = ({ client, began, ended, earlierRuns = [] }: Operation): Operation[] =>
+  earlierRuns.map((accesses) => ({ client: `an earlier run of ${client}`, began, ended, outcome: 'none', accesses }))
 
 /**
  * A program acts on what it reads before it knows how its transaction ends (opacity). So what one that is not done has seen of

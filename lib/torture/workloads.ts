@@ -130,12 +130,13 @@ class AppendWorkload extends Recording<Operation> implements TortureWorkload {
   async #run(worker: Worker, plan: readonly Access[]): Promise<void> {
     const { client, chance } = worker
     const isRead = plan.every(({ type }) => type === 'read')
-    const call: Operation = { ...this.span(worker), accesses: [] }
+    const earlierRuns: Access[][] = []
+    const call: Operation = { ...this.span(worker), accesses: [], earlierRuns }
     const mode = isRead || chance.happens(0.2) ? 'deferred' : 'immediate'
     await this.record(call, isRead, () =>
       client.transaction(
         async (tx) => {
-          call.accesses.length = 0
+          if (call.accesses.length > 0) earlierRuns.push(call.accesses.splice(0))
           for (const access of plan) {
             if (access.type === 'append') {
               call.accesses.push(access)

@@ -253,3 +253,19 @@ test.serial('a transfer that is in the ledger and has moved nothing is an anomal
   const { report } = await run(t, ['bank', () => workload])
   t.deepEqual(names(report), ['wrong-balance', 'wrong-balance'])
 })
+
+test.serial('what a transaction has read counts, though it runs again and reads something else', async (t) => {
+  const workload = workloads.append()
+  const judge = workload.judge.bind(workload)
+  workload.judge = (worker) => {
+    const transaction = worker.client.transaction.bind(worker.client)
+    const dirty = { exec: () => Promise.resolve(), query: () => Promise.resolve([['999999']]) }
+    worker.client.transaction = async (callback, options) => {
+      await callback(dirty as never)
+      return transaction(callback, options)
+    }
+    return judge(worker)
+  }
+  const { report } = await run(t, ['append', () => workload])
+  t.regex(report.anomalies[0]?.text ?? 'none', /999999/)
+})
