@@ -300,7 +300,8 @@ export class Campaign {
     const timeoutMs = callTimeoutsMs[number % callTimeoutsMs.length]!
     const place = chance.one(clientPlaces)
     const readFrom = number < workersCount / 2 ? 'leader' : 'follower'
-    const client = await cluster.client({ database, timeoutMs, probeTimeoutMs: 200, sessionsMax: 1, readFrom }, place)
+    const { sessionsMax = 1 } = workload
+    const client = await cluster.client({ database, timeoutMs, probeTimeoutMs: 200, sessionsMax, readFrom }, place)
     try {
       while (!signal.aborted) {
         await workload.step({ name: `w${number + 1}`, client, chance })

@@ -7,6 +7,7 @@ import { pathToFileURL } from 'node:url'
 import { inspect } from 'node:util'
 import type { Client } from '../client/client.js'
 import { DqliteError } from '../errors.js'
+import { clientOptions } from '../options.js'
 import type { Anomaly, Span } from './list-append.js'
 import { Recording, type TortureWorkload, type Worker } from './workloads.js'
 
@@ -48,6 +49,8 @@ export async function loadWorkload(file: string): Promise<() => TortureWorkload>
 }
 
 class OwnWorkload extends Recording<OwnCall> implements TortureWorkload {
+  /** As its application has: a step may make a call while another one is open. */
+  readonly sessionsMax = clientOptions.sessionsMax.default
   readonly #module: WorkloadModule
   /** The first: one defect shows in many steps. */
   #broken: Anomaly | undefined

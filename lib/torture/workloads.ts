@@ -19,6 +19,8 @@ export interface TortureWorkload {
   readonly calls: readonly Span[]
   /** By code: what failed calls failed with. */
   readonly errors: ReadonlyMap<string, number>
+  /** Of each worker's client. One, unless it says so: a session that a fault has cost then shows. */
+  readonly sessionsMax?: number
   /** Before anything fails. */
   setUp(client: Client): Promise<void>
   /** One call of one worker. Operating errors are part of the history; others are thrown. */

@@ -70,3 +70,14 @@ for (const [what, source, words] of [
     t.is(stdout, '')
     t.is(status, 1)
   })
+
+test('a step may write while it reads a stream, as with any client', async (t) => {
+  const { status, stdout } = await torture(
+    t,
+    `export const setUp = (db) => db.exec('CREATE TABLE t (a)')
+     export async function step(db) { for await (const _ of db.stream('SELECT 1')) await db.exec('INSERT INTO t VALUES (1)') }
+     export const check = (db, steps) => steps.filter(({ outcome }) => outcome === 'done').length > 1`,
+  )
+  t.regex(stdout, /^ +1 own .*; holds$/m)
+  t.is(status, 0)
+})
