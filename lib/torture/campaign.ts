@@ -135,8 +135,20 @@ export class Campaign {
 
   async run(): Promise<Report> {
     const { networks, phases } = this.#options
-    for (const [i, network] of networks.entries())
-      if (!(await this.#runOn(network, Math.ceil((phases * (i + 1)) / networks.length)))) break
+    // It would end this process, and leave paused members and their disks behind. The first: one defect shows in many steps.
+    let hasStrayed = false
+    const onStray = (error: unknown): void => {
+      const text = `nobody has caught this; is an await missing? ${error instanceof Error ? error.stack : String(error)}`
+      if (!hasStrayed) this.#report([{ name: 'defect', text }])
+      hasStrayed = true
+    }
+    process.on('uncaughtException', onStray).on('unhandledRejection', onStray)
+    try {
+      for (const [i, network] of networks.entries())
+        if (!(await this.#runOn(network, Math.ceil((phases * (i + 1)) / networks.length)))) break
+    } finally {
+      process.off('uncaughtException', onStray).off('unhandledRejection', onStray)
+    }
     for (const [name, tries] of this.#tries)
       if (tries >= vainTriesMax && !this.#faults.has(name))
         this.#report([{ name: 'no-fault', text: `${name} was tried ${tries} times, and never took effect` }])

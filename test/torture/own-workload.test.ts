@@ -81,3 +81,16 @@ test('a step may write while it reads a stream, as with any client', async (t) =
   t.regex(stdout, /^ +1 own .*; holds$/m)
   t.is(status, 0)
 })
+
+test('an error that nobody waits for is an anomaly, and the run ends in order', async (t) => {
+  const { status, stdout, stderr } = await torture(
+    t,
+    `export function setUp() {}
+     export function step(db) { db.exec('INSERT INTO nowhere VALUES (1)') }
+     export function check() {}`,
+  )
+  t.is(stderr, '')
+  t.regex(stdout, /^ +defect: nobody has caught this; is an await missing\? .*no such table: nowhere/m)
+  t.regex(stdout, /^anomalies +1: defect 1$/m)
+  t.is(status, 1)
+})
