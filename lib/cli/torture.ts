@@ -14,6 +14,7 @@ import { loadWorkload } from '../torture/own-workload.js'
 import { workloadNames, workloads, type WorkloadName } from '../torture/workloads.js'
 import { readConsistencies } from '../options.js'
 import { chosen, wholeNumber } from './flag-values.js'
+import { orAborted } from './interruption.js'
 import { cliPath } from './node-process.js'
 import { say } from './output.js'
 import { whenAskedToEnd } from './serve.js'
@@ -133,9 +134,13 @@ export async function torture(flags: TortureFlags): Promise<void> {
       whyNot = why
     }
   }
+  // Before a user's module is loaded, which may wait for ever.
+  const ending = new AbortController()
+  const tooEarly = new DqliteError('ABORTED', 'asked to end before anything was tested')
+  void whenAskedToEnd({ stdin: isInNamespaces() }).then(() => ending.abort(tooEarly))
   const played: CampaignOptions['workloads'] =
     'file' in plan.workloads
-      ? new Map([['own', await loadWorkload(plan.workloads.file)]])
+      ? new Map([['own', await orAborted(loadWorkload(plan.workloads.file), ending.signal)]])
       : new Map(plan.workloads.map((name) => [name, workloads[name]]))
   const dir = await emptyDirectory(flags.dir)
   // Only now: the process that waits outside of the namespaces needs no client.
@@ -160,8 +165,6 @@ export async function torture(flags: TortureFlags): Promise<void> {
   if (whyNot !== undefined) say(`not here: a network of the kernel's, with namespaces: ${whyNot}`)
   for (const [name, why] of missing) if (plan.nemeses === undefined) say(`not here: ${name}: ${why}`)
 
-  const ending = new AbortController()
-  void whenAskedToEnd({ stdin: isInNamespaces() }).then(() => ending.abort())
   // Ctrl-C ends a `tee` behind us first, and a terminal that closes takes the output with it.
   process.stdout.on('error', () => ending.abort())
   const options = {
@@ -179,7 +182,7 @@ export async function torture(flags: TortureFlags): Promise<void> {
   const report = await new Campaign({ ...options, signal: ending.signal }, capabilities).run()
   if (report.phases === 0 && report.anomalies.length === 0) {
     await rm(dir, { recursive: true, force: true })
-    throw new DqliteError('ABORTED', 'asked to end before anything was tested')
+    throw tooEarly
   }
   summarize(report, inWords(report.tally))
   if (ending.signal.aborted) say(`ended early, as asked: ${report.phases} of ${phases} phases were begun`)

@@ -23,6 +23,8 @@ import { firstLine } from './surroundings.js'
 /** Tells a process that it was started by `runInNamespaces`. */
 const insideVariable = 'DQLITE_TORTURE_INSIDE'
 const port = 9001
+/** Signals closer than this are one: npm hands on what the terminal has said to us as well. */
+const sameSignalMs = 1000
 const clientAddress = (place: ClientPlace): string => `10.0.0.${clientPlaces.indexOf(place) + 3}`
 
 const unshare = (): string[] => [
@@ -51,7 +53,8 @@ export async function whyNoNamespaces(): Promise<string | undefined> {
 /**
  * Runs Node.js with these arguments where a `KernelNetwork` can be. Resolves with its exit status. Its standard input
  * closes when it should end, and so when we are gone; with it everything ends that it has started. `detached`: that is all
- * it hears. Ctrl-C, which the terminal says to all processes at once, would meet a program of the network at work.
+ * it hears. Ctrl-C, which the terminal says to all processes at once, would meet a program of the network at work. Who
+ * asks again waits no longer: it is killed.
  */
 export async function runInNamespaces(args: readonly string[], { detached = false } = {}): Promise<number> {
   const command = ['sh', '-c', 'ip link set lo up && exec "$@"', 'sh', process.execPath, ...args]
@@ -60,7 +63,13 @@ export async function runInNamespaces(args: readonly string[], { detached = fals
     env: { ...process.env, [insideVariable]: '1' },
     detached,
   })
-  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const) process.on(signal, () => child.stdin.end())
+  let askedMs: number | undefined
+  const onSignal = (): void => {
+    askedMs ??= performance.now()
+    if (performance.now() - askedMs > sameSignalMs) child.kill('SIGKILL')
+    else child.stdin.end()
+  }
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const) process.on(signal, onSignal)
   const [status] = (await once(child, 'close')) as [number | null]
   return status ?? 1
 }

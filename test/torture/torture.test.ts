@@ -118,6 +118,45 @@ inNamespaces('a tool that is killed while a member is paused takes all processes
   await t.notThrowsAsync(seen((states) => states.length === 0, 'no process'))
 })
 
+/** A run of this module, once that has said `stuck`. */
+async function stuckIn(t: ExecutionContext, source: string) {
+  const dir = temporaryDirectory(t)
+  const file = path.join(dir, 'mine.mjs')
+  await writeFile(file, source)
+  const brief = '--nodes 1 --nemesis none --network proxy'.split(' ')
+  const run = start(t, '--workload', file, '--dir', path.join(dir, 'run'), ...brief)
+  await until(() => run.said.stdout.includes('stuck'), 'the module')
+  return { ...run, dir }
+}
+
+test.serial('Ctrl-C ends a run whose module is still being loaded', async (t) => {
+  const { pid, said, ended } = await stuckIn(
+    t,
+    "console.log('stuck'); await new Promise((go) => setTimeout(go, 20000))",
+  )
+  process.kill(-pid, 'SIGINT')
+  t.is((await ended)[0], 1)
+  t.is(said.stderr, 'dqlite: asked to end before anything was tested\n')
+})
+
+inNamespaces('Ctrl-C again ends a run whose module never yields, with all of its processes', async (t) => {
+  const { pid, said, ended, dir } = await stuckIn(
+    t,
+    `export function setUp() {
+       console.log('stuck')
+       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20000)
+       console.log('free')
+     }
+     export function step() {}
+     export function check() {}`,
+  )
+  const again = setInterval(() => process.kill(-pid, 'SIGINT'), 1500)
+  const [status] = await ended.finally(() => clearInterval(again))
+  t.notRegex(said.stdout, /free/)
+  t.is(status, 1)
+  await until(() => statesIn(dir).length === 0, 'no process')
+})
+
 test('the help names every nemesis and every workload', (t) => {
   const { stdout } = torture('--help')
   for (const name of [...workloadNames, ...nemesisNames])
