@@ -88,6 +88,8 @@ void Free(void* block);
 // For xOpen: a file without a name, of the VFS `host`, whose length counts; beyond the limit writing fails.
 int TemporaryFileBytes(const sqlite3_vfs* host);  // szOsFile
 int OpenTemporaryFile(sqlite3_vfs* host, Limit* limit, sqlite3_file* file, int flags, int* out_flags);
+// Counts now what the open transaction has added to temporary tables and only its COMMIT may write. False: refused.
+bool ClaimTemporaryFiles(sqlite3* db);
 
 // The last close of a file frees its blocks, three megabytes in a millisecond. While this lives, large temporary files that its thread
 // closes stay open here.

@@ -367,6 +367,11 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   if (outcome == Outcome::kOverBudget && !own_transaction && sqlite3_get_autocommit(connection->db_)) outcome = Outcome::kError;
   // What has stayed is not run again. With OR FAIL it does, also if a function finds the budget used up as the statement halts.
   if (outcome == Outcome::kOverBudget && is_trial && keeps_changes_) outcome = Outcome::kError;
+  // A COMMIT is refused nothing.
+  if (!read_only_ && outcome != Outcome::kOverBudget && !sql_memory::ClaimTemporaryFiles(connection->db_)) {
+    sqlite3_reset(handle_);
+    outcome = Outcome::kError;
+  }
   if (outcome == Outcome::kOverBudget || outcome == Outcome::kError) {
     if (!read_only_ && connection->database()->speculative() > captured) {
       outcome = Outcome::kError;

@@ -769,6 +769,17 @@ sqlite3_int64 dqlite_temporary_pages(sqlite3* db, int if_written) {
   return pages;
 }
 
+// Gives each file of those that were written to the control `op`, with the length that its pages need. False: one has refused.
+int dqlite_tell_temporary_lengths(sqlite3* db, int op) {
+  for (const Db* one = db->aDb + 1; one < db->aDb + db->nDb; one++) {
+    if (one->pBt == 0 || one->pBt->inTrans != TRANS_WRITE) continue;
+    i64 bytes = (i64)btreePagecount(one->pBt->pBt) * one->pBt->pBt->pageSize;
+    const int rc = sqlite3OsFileControl(sqlite3BtreePager(one->pBt)->fd, op, &bytes);
+    if (rc != SQLITE_OK && rc != SQLITE_NOTFOUND) return 0;  // not found: it has no file yet, and no COMMIT makes one
+  }
+  return 1;
+}
+
 // Of a file that the VFS `unix` has opened.
 int dqlite_descriptor_of(const sqlite3_file* file) { return ((const unixFile*)file)->h; }
 

@@ -212,3 +212,26 @@ test.serial('a read that loses its transaction without JavaScript is not run aga
   t.regex(await client.exec('COMMIT'), /no transaction is active/)
   t.like(await query(client, id, 1), { rows: [[7]] })
 })
+
+const smallSteps = {
+  alone: `INSERT INTO c SELECT b FROM ${rows(1)}`,
+  'in a transaction': `BEGIN; INSERT INTO c SELECT b FROM ${rows(1)}; COMMIT`,
+  'that fail half way': `INSERT OR FAIL INTO c SELECT b FROM ${rows(1)} UNION ALL SELECT NULL`,
+}
+
+for (const [name, sql] of Object.entries(smallSteps))
+  test.serial(
+    `a temporary table does not outgrow the limit by steps that only their commit writes: ${name}`,
+    async (t) => {
+      const server = await start(t, { sqlMemoryBytesMax: 4 * MiB })
+      const [client, other] = [await WireClient.open(server), await WireClient.open(server)]
+      await client.exec(`CREATE TEMP TABLE c (b NOT NULL); INSERT INTO c SELECT b FROM ${rows(4)}`)
+      let [mebibytes, answer] = [3, '']
+      while (++mebibytes < 40 && !noFiles.test((answer = await client.exec(sql))));
+      t.regex(answer, noFiles)
+      t.is(await client.value('SELECT count(*) FROM c'), mebibytes * 32)
+      t.is(await other.exec('CREATE TEMP TABLE d (b); INSERT INTO d VALUES (1)'), '1/1')
+      t.notRegex(await client.exec('DELETE FROM c'), /too big/)
+      t.notRegex(await client.exec(sql), /too big/)
+    },
+  )
