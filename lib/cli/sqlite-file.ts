@@ -27,6 +27,8 @@ const deterministic = 1
 
 /** Of a file, which may be larger than readFile takes. */
 const partBytes = 16 * 1024 * 1024
+/** SQLite's: no database is shorter. */
+const pageBytesMin = 512
 
 /** A row that a CHECK would refuse now is no damage, and comes back like any other: the CHECK may look at the clock. */
 export const checksOff = 'PRAGMA ignore_check_constraints = ON'
@@ -74,7 +76,11 @@ export class SqliteFile {
     try {
       const parts: Buffer[] = []
       const stream: AsyncIterable<Buffer> = createReadStream(file, { highWaterMark: partBytes })
-      for await (const part of stream) parts.push(part)
+      for await (const part of stream) {
+        // A pipe may bring the header in pieces.
+        if (parts.length === 1 && parts[0]!.length < pageBytesMin) parts[0] = Buffer.concat([parts[0]!, part])
+        else parts.push(part)
+      }
       return parts
     } catch (cause) {
       throw new DqliteError('BAD_PARAMETER', `cannot read ${file}`, { cause })
@@ -265,7 +271,7 @@ export async function logBeside(file: string): Promise<string | undefined> {
 }
 
 function checkHeader(file: string, header: Buffer): void {
-  if (header.length < 512 || header.toString('latin1', 0, 15) !== 'SQLite format 3')
+  if (header.length < pageBytesMin || header.toString('latin1', 0, 15) !== 'SQLite format 3')
     throw new DqliteError(
       'BAD_PARAMETER',
       `${file} is no SQLite database; unpack it if it is compressed, and read SQL with dqlite shell … DATABASE < ${file}`,

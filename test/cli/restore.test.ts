@@ -2,10 +2,13 @@
 import anyTest, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import fs, { existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
 import net from 'node:net'
 import path from 'node:path'
+import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
+import { mock } from 'node:test'
 import { cliPath, freePorts } from '../../lib/cli/node-process.js'
 import { restoreFile } from '../../lib/cli/restore.js'
 import { planOf } from '../../lib/cli/restore-plan.js'
@@ -263,6 +266,21 @@ test('a checksum that cannot be read is not taken for none', async (t) => {
 test('who restores a dump in SQL is told what reads it', async (t) => {
   const dump = Buffer.from('BEGIN;\nCREATE TABLE t (a);\nCOMMIT;\n')
   await t.throwsAsync(SqliteFile.open('a.sql', dump.length, [dump]), { message: /dqlite shell .* < a\.sql/ })
+})
+
+test('a file comes whole through a pipe that brings its header in pieces', async (t) => {
+  const { dir, address } = await start(t)
+  const source = await connect({ addresses: [address], database: 'source' })
+  t.teardown(() => source.close())
+  await source.exec('CREATE TABLE t (a)')
+  const bytes = readFileSync(await fileOf(source, dir))
+  const pieces = [bytes.subarray(0, 10), bytes.subarray(10, 300), bytes.subarray(300)]
+  mock.method(fs, 'createReadStream', () => Readable.from(pieces), { times: 1 })
+  syncBuiltinESMExports()
+  const parts = await SqliteFile.read('pipe').finally(syncBuiltinESMExports)
+  const file = await SqliteFile.open('pipe', bytes.length, parts)
+  t.teardown(() => file.close())
+  t.is(await file.problem(), undefined)
 })
 
 test('a schema that is not UTF-8 is refused, not changed', async (t) => {
