@@ -132,7 +132,11 @@ function aggregate(name: string, definition: AggregateFunction): Parts {
     throw bad(
       `start of ${name} is an object, which all groups of all queries would share; give a function that makes one: () => []`,
     )
-  const begin = (): Group => ({ state: typeof start === 'function' ? (start as () => unknown)() : start })
+  const begin = (): Group => {
+    const state = typeof start === 'function' ? (start as () => unknown)() : start
+    refusePromise(state)
+    return { state }
+  }
   const changing = (change: AggregateFunction['step']): ((...values: unknown[]) => Group) =>
     telling((group: Group = begin(), ...values: unknown[]) => {
       const next = change(group.state, ...values)

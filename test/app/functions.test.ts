@@ -141,6 +141,7 @@ test('what goes wrong in a function is the error of its statement, which changes
     cut: () => 'a\0b',
     huge: () => 2n ** 64n,
     wait: { step: (_: unknown, value: number) => Promise.resolve(value) },
+    begun: { start: () => Promise.reject(new Error('no start')), step: (n: number, value: number) => n + value },
     ended: { start: 0, step: (n: number) => n + 1, result: () => { throw new Error('no result') } }, // prettier-ignore
   })
   await db.exec('CREATE TABLE k (v)')
@@ -165,6 +166,7 @@ test('what goes wrong in a function is the error of its statement, which changes
     ['cut()', /text with NUL/],
     ['huge()', /beyond 64 bits/],
     ['wait(1)', /gave a promise/],
+    ['begun(1)', /gave a promise/],
     ['ended()', /no result/],
   ] as const)
     await t.throwsAsync(db.query(`SELECT ${call}`), { code: 'SQLITE_ERROR', message }, call)
