@@ -243,7 +243,6 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       break;
     case SQLITE_FUNCTION:
       if (OneOf(b, {"count"})) kind |= kCounts;
-      if (OneOf(b, {"random", "randomblob"})) kind |= kRandom;
       break;
     case SQLITE_TRANSACTION:
       kind |= kBoundary;

@@ -30,7 +30,7 @@ constexpr size_t kTextOffset = 8;
 
 bool DirectRequests::Remember(uint8_t type, const uint8_t* beginning, size_t bytes,
                               std::shared_ptr<Statement> statement) {
-  if (bytes > kBeginningBytesMax || statement->draws_lots()) return false;
+  if (bytes > kBeginningBytesMax || statement->DrawsLots()) return false;
   if (!statement->is_read_only() && !statement->changes_rows()) return false;
   const uint64_t shape = statement->Shape();
   Remembered next{type, std::string(reinterpret_cast<const char*>(beginning), bytes), std::move(statement), shape, nullptr};
@@ -113,6 +113,7 @@ bool DirectRequests::IsWorthTrying(Statement* statement, Backoff* backoff) {
     return false;
   }
   if (statement->HasLongStep()) return false;  // now that the database is large
+  if (statement->DrawsLots()) return false;    // now that it has a trigger
   // A temporary table may have taken the place of the one that a write was for. Nothing of that is captured.
   if (statement->is_read_only() ? permit_->until_ms == Permit::kNever : connection_->has_own_state()) return false;
   if (permit_->paused_until_ms != Permit::kNever) {
@@ -149,7 +150,7 @@ Answerer::Reply DirectRequests::AnswerNewText(const Request& request, Asker* ask
   const bool is_like = like->is_read_only() ? statement->is_read_only() : statement->changes_rows();
   const bool wants_rows = request.type == kQuerySqlType;
   if (!is_whole || !is_like || wants_rows != (statement->column_count() > 0) || !statement->is_cacheable() ||
-      statement->HasLongStep() || statement->draws_lots()) {
+      statement->HasLongStep() || statement->DrawsLots()) {
     backoff->Begin();
     return {};
   }

@@ -57,7 +57,7 @@ constexpr size_t kInlineCommandBytes = 256 * 1024;
 constexpr size_t kKeptValuesBytesMax = 4096;
 // After a trial that was given up: for its values, or its journal, it may be so each time, however quick it is.
 constexpr int kRunsWithoutTrial = 16;
-constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4;  // of what dqlite_look_at_program finds
+constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4, kRandom = 8;  // of what dqlite_look_at_program finds
 // SQLite looks at the budget only where it jumps, and fills a list for IN without: so many steps are 4,000 values, and take 4 ms.
 constexpr int kInlineStepsMax = 12000;
 
@@ -103,7 +103,7 @@ bool Statement::depends_on_connection() const {
 bool Statement::is_transaction() const { return (kind_ & kTransaction) != 0; }
 bool Statement::is_boundary() const { return (kind_ & kBoundary) != 0; }
 bool Statement::may_commit() const { return (kind_ & kMayCommit) != 0; }
-bool Statement::draws_lots() const { return (kind_ & kRandom) != 0; }
+bool Statement::DrawsLots() { return (LookAtProgram() & kRandom) != 0; }
 
 bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransaction | kAttach | kPragmaSets)) == 0; }
 

@@ -110,7 +110,7 @@ class Statement {
   bool is_transaction() const;  // BEGIN, COMMIT and the like: go to a worker if the transaction is large
   bool is_boundary() const;     // one of those, and not about a savepoint
   bool may_commit() const;      // one of those: COMMIT or RELEASE
-  bool draws_lots() const;      // by random() or its like: a second run, for what came of the first, would change the odds
+  bool DrawsLots();             // by random() or its like: a second run, for what came of the first, would change the odds
 
   // Ends it early: a read stops; a write that has begun to yield rows is complete and commits.
   Outcome Reset();

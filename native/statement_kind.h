@@ -25,7 +25,6 @@ enum Kind : uint32_t {
   kForgetsSchema = 16384,  // a PRAGMA that is allowed at some times only
   kSetsConnection = 32768,  // something may stay in the connection: a setting, or what is temporary
   kMayCommit = 65536,  // COMMIT, RELEASE
-  kRandom = 131072,    // random(), randomblob()
 };
 
 }  // namespace engine

@@ -161,7 +161,7 @@ static int Prepare(sqlite3* db, const char* sql, int bytes, unsigned flags, Vdbe
   const int had_schema = DbHasProperty(db, 0, DB_SchemaLoaded) || (db->mDbFlags & DBFLAG_SchemaChange) != 0;
   if (rc == SQLITE_OK) rc = (sqlite3LockAndPrepare)(db, sql, bytes, flags, old, statement, tail);
   // It may have another trigger by now, with which it would have got no trial.
-  if (rc == SQLITE_OK && old != 0 && IsTrial(old) && (dqlite_look_at_program(*statement) & ~DQLITE_LOOPS) != 0) {
+  if (rc == SQLITE_OK && old != 0 && IsTrial(old) && (dqlite_look_at_program(*statement) & (DQLITE_LONG_STEP | DQLITE_VIRTUAL)) != 0) {
     sqlite3_finalize(*statement);
     *statement = 0;
     sqlite3Error(db, rc = SQLITE_TOOBIG);

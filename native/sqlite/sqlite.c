@@ -451,6 +451,7 @@ enum {
   DQLITE_LOOPS = 1,      // over rows whose number the text does not say, or hundreds that it does say
   DQLITE_LONG_STEP = 2,  // one that takes as long as a table or an index is large: gives it back, or counts its rows
   DQLITE_VIRTUAL = 4,    // opens a virtual table
+  DQLITE_RANDOM = 8,     // calls random() or randomblob()
 };
 
 // SQLite forgets an interrupt when no statement runs. R-Tree keeps one of its own running until the transaction ends, which
@@ -869,6 +870,12 @@ static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
       case OP_Count:
         found |= DQLITE_LONG_STEP;
         break;
+      case OP_Function:
+      case OP_PureFunc: {  // as in a CHECK, pure or not
+        const FuncDef* const function = steps[i].p4.pCtx->pFunc;
+        if (function->xSFunc == randomFunc || function->xSFunc == randomBlob) found |= DQLITE_RANDOM;
+        break;
+      }
     }
   }
   return found;

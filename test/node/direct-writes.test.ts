@@ -56,6 +56,24 @@ test('none draws lots: it would draw again whenever it has changed nothing, and 
   t.is(count, 0)
 })
 
+test('nor by a CHECK, or by a trigger that is younger than the statement, for as long as that is there', async (t) => {
+  const { server, client } = await start(t)
+  let x = 0
+  const thrice = (sql: string): Promise<number> =>
+    direct(server, async () => {
+      for (let i = 0; i < 3; i++) await client.exec(sql, ++x)
+    })
+  await client.exec('CREATE TABLE b(x CHECK (random() <> 0.5))')
+  t.is(await thrice('INSERT INTO b VALUES(?)'), 0)
+
+  t.is(await thrice(insert), 2)
+  await client.exec('CREATE TRIGGER lot BEFORE INSERT ON a WHEN new.x < 0 AND random() BEGIN SELECT RAISE(IGNORE); END')
+  await client.exec(insert, -1)
+  t.is(await thrice(insert), 0)
+  await client.exec('DROP TRIGGER lot')
+  t.is(await thrice(insert), 2)
+})
+
 test('a write is remembered, and answered for other values and beside other writers', async (t) => {
   const { server, client } = await start(t)
   t.is(await client.exec(insert, 'a'), '1/1')
