@@ -68,8 +68,8 @@ export interface Disk {
   open(path: string, mode: 'read' | 'write' | 'create'): Promise<DiskFile>
   rename(from: string, to: string): Promise<void>
   unlink(path: string): Promise<void>
-  /** Where there are hard links: whether the file has one, or may have. Never rejects. */
-  hasOtherNames?(path: string): Promise<boolean>
+  /** Where there are links and rights: the file is known to have no other name, and may be written. Never rejects. */
+  isOwn?(path: string): Promise<boolean>
   /** What may still be written there; Infinity where the system does not say. Never rejects. */
   freeBytes?(dir: string): Promise<number>
   /** Creates the file if it is missing. `undefined`: somebody else holds the lock. */
@@ -247,7 +247,7 @@ const descriptorRetryMs = 20
 const nameLookPauseMs = 1000
 
 const { files } = storageAddon
-const { O_RDONLY, O_WRONLY, O_RDWR, O_CREAT, O_EXCL, O_DIRECT } = fs.constants
+const { O_RDONLY, O_WRONLY, O_RDWR, O_CREAT, O_EXCL, O_DIRECT, O_NOFOLLOW } = fs.constants
 const openFlags = { read: O_RDONLY, write: O_RDWR, create: O_WRONLY | O_CREAT | O_EXCL }
 
 /** The result of a system call; throws what its -errno stands for. */
@@ -503,12 +503,12 @@ export class NodeDisk implements Disk {
     return bytes >= 0 ? bytes : Infinity
   }
 
-  async hasOtherNames(file: string): Promise<boolean> {
-    const handle = await this.open(file, 'read').catch(() => undefined)
-    if (handle === undefined) return true
+  async isOwn(file: string): Promise<boolean> {
+    const handle = await this.#openFile(file, openFlags.write | O_NOFOLLOW).catch(() => undefined)
+    if (handle === undefined) return false
     const links = await files.links(handle.fd)
     await Promise.allSettled([handle.close()])
-    return links !== 1
+    return links === 1
   }
 
   async lock(file: string, attempt = 1): Promise<DiskLock | undefined> {

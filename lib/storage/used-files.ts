@@ -48,7 +48,7 @@ export class UsedFiles {
   /**
    * Takes files out of their names, in order. Durable when resolved; then `isFree` says which of them nobody reads any
    * more: those may be written again. The others keep their content for who has them open, and only lose their name. So does
-   * one that has another name: it is part of a copy by hard links.
+   * one that has another name, as part of a copy by hard or symbolic links, and one that may only be read.
    */
   async put(files: readonly string[], isFree: (file: string) => boolean): Promise<void> {
     if (files.length === 0) return
@@ -63,8 +63,7 @@ export class UsedFiles {
     } finally {
       if (renamed.length > 0) await disk.syncDirectory(dir)
       for (const { from, to } of renamed)
-        if (!isFree(from) || (disk.hasOtherNames !== undefined && (await disk.hasOtherNames(to))))
-          await this.#remove(to)
+        if (!isFree(from) || (disk.isOwn !== undefined && !(await disk.isOwn(to)))) await this.#remove(to)
         else if (this.#kept.length < filesMax) this.#kept.push(to)
         else this.#surplus.push(to)
     }

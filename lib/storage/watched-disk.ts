@@ -41,7 +41,7 @@ export function watchDisk(disk: Disk): WatchedDisk {
     syncDirectory: (dir) => watch(`sync ${dir}`, disk.syncDirectory(dir)),
     rename: (from, to) => watch(`rename ${from}`, disk.rename(from, to)),
     unlink: (name) => watch(`remove ${name}`, disk.unlink(name)),
-    hasOtherNames: (name) => watch(`open ${name}`, disk.hasOtherNames?.(name) ?? Promise.resolve(false)),
+    isOwn: (name) => watch(`open ${name}`, disk.isOwn?.(name) ?? Promise.resolve(true)),
     freeBytes: (dir) => watch(`measure ${dir}`, disk.freeBytes?.(dir) ?? Promise.resolve(Infinity)),
     createDirectory: (dir) => disk.createDirectory(dir),
     lock: (name) => disk.lock(name),

@@ -326,6 +326,32 @@ test('an old file that is also part of a copy by hard links is neither written a
   t.like(fs.statSync(copy), { nlink: 1, size: linked.length })
 })
 
+test('nor is one to which only a symbolic link in the directory leads', async (t) => {
+  const dir = temporaryDirectory(t)
+  const [link, elsewhere] = [path.join(dir, 'link'), path.join(temporaryDirectory(t), 'file')]
+  fs.writeFileSync(elsewhere, 'content')
+  fs.symlinkSync(elsewhere, link)
+  const used = new UsedFiles({ disk: new NodeDisk(), dir, kind: 'old', filesMax: 1, onWarning: (text) => t.fail(text) })
+  await used.put([link], () => true)
+  t.deepEqual([used.take(), fs.readdirSync(dir)], [undefined, []])
+  await used.close()
+  t.is(fs.readFileSync(elsewhere, 'utf8'), 'content')
+})
+
+test('an old file that may only be read is deleted, and not kept to be written again', (t) => {
+  const modules = ['../disk.js', '../used-files.js'].map((name) => path.resolve(openModule, name))
+  // In a process of its own: root may write everything.
+  const script = `Promise.all(${JSON.stringify(modules)}.map((name) => import(name))).then(async ([d, u]) => {
+    const dir = ${JSON.stringify(temporaryDirectory(t))}
+    if (process.getuid() === 0) { fs.chownSync(dir, 65534, 65534); process.setuid(65534) }
+    fs.writeFileSync(dir + '/file', 'content', { mode: 0o400 })
+    const used = new u.UsedFiles({ disk: new d.NodeDisk(), dir, kind: 'old', filesMax: 1, onWarning: console.log })
+    await used.put([dir + '/file'], () => true)
+    console.log(String(used.take()), fs.readdirSync(dir))
+  })`
+  t.is(spawnSync(process.execPath, ['-e', script], { encoding: 'utf8' }).stdout, 'undefined []\n')
+})
+
 test('a process may exit with a write in flight', (t) => {
   const dir = temporaryDirectory(t)
   const entriesModule = path.resolve(fileURLToPath(import.meta.url), '../../support/entries.js')
