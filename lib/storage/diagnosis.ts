@@ -168,8 +168,11 @@ function judgeDirectory(
           : `members ${configuration.servers.map((server) => `${server.id} ${server.role}`).join(', ')}`)
   const judged = judge(dir, found, names, owner)
   if (!isInUse) return { dir, isInUse, summary, files, ...judged }
-  // What is read beside a running node may be half written: only the node knows.
-  const isBad = judged.verdict !== 'healthy' && judged.verdict !== 'startRepairs' && judged.verdict !== 'empty'
+  // What is read beside a running node may be half written: only the node knows. But not a finished file that is still there.
+  const isBad =
+    judged.verdict === 'startRepairs'
+      ? damagedFiles(found).some((file) => names.includes(file))
+      : judged.verdict !== 'healthy' && judged.verdict !== 'empty'
   const advice = isBad
     ? `A node runs here, so files may have changed while they were read. ${judged.advice}`
     : `A node runs here. Nothing to do; ask the cluster with dqlite doctor -s ADDRESS.`
@@ -268,9 +271,7 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       torn === undefined
         ? 'As far as these files tell, nothing that was acknowledged is lost.'
         : `The end of ${torn.file} is cut off, and kept as ${corruptPrefix}… if there is room: an interrupted write as a rule, but if the disk has damaged it, it may have been acknowledged.`
-    const damaged = [...found.snapshots, ...found.segments.filter(({ kind }) => kind === 'closed')]
-      .filter(({ problem }) => problem !== undefined)
-      .map(({ file }) => file)
+    const damaged = damagedFiles(found)
     const what =
       damaged.length === 0
         ? 'Start the node: it puts right what is left of an interrupted stop.'
@@ -332,6 +333,12 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
     repair: emptying(dir),
   }
 }
+
+/** Of those that are finished. */
+const damagedFiles = ({ snapshots, segments }: Examination): string[] =>
+  [...snapshots, ...segments.filter(({ kind }) => kind === 'closed')]
+    .filter(({ problem }) => problem !== undefined)
+    .map(({ file }) => file)
 
 const refetching = ({ files }: RefetchPlan): string =>
   `set ${files.length} files of the log and of snapshots aside (${corruptPrefix}…), so that the next start fetches them from the other members`

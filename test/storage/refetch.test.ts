@@ -610,6 +610,18 @@ test('damage that costs nothing is not blamed on an interrupted stop', async (t)
   await diagnosed(t, disk, 'startRepairs', new RegExp(`^Damaged: ${older}\\. .*Look at the disk`))
 })
 
+test('it is told beside a running node, too, unless the file has gone while it was read', async (t) => {
+  const { disk, older } = await withOlderSnapshotDamaged()
+  await disk.lock(file('dqlite-lock'))
+  await diagnosed(t, disk, 'startRepairs', new RegExp(`^A node runs here, .* Damaged: ${older}\\. .*Look at the disk`))
+  const open = disk.open.bind(disk)
+  disk.open = (name, mode) => {
+    if (name === file(older)) disk.poke(name, undefined)
+    return open(name, mode)
+  }
+  t.like(await diagnoseDirectory(dir, { disk }), { isInUse: true, verdict: 'healthy' })
+})
+
 test('a repair sets a damaged older snapshot aside', async (t) => {
   const { disk, older } = await withOlderSnapshotDamaged()
   const content = disk.peek(file(older))
