@@ -20,7 +20,7 @@ import {
   names,
   sortAnswers,
 } from './answers.js'
-import { orphansOf, outsidersOf, whyNotOneCluster } from './strangers.js'
+import { isSelf, orphansOf, outsidersOf, whyNotOneCluster } from './strangers.js'
 
 export type ClusterVerdict =
   | 'healthy'
@@ -378,12 +378,13 @@ function remarksOf({ speaking, members, view, voters, leaders }: Survey): string
   for (const { address, servers } of members)
     if (keyOf(servers) !== keyOf(view) && !isSpareIn(view, address))
       remarks.push(`${address} knows other members (${names(servers)}): it is behind, or a change is under way`)
-  for (const { address, servers, figures } of speaking) {
+  for (const one of speaking) {
+    const { address, servers, figures } = one
     if (servers.length === 0) {
       if (figures?.isCatchingUp !== true) remarks.push(`${address} belongs to no cluster yet, or is a spare`)
     } else if (!view.some((server) => server.address === address)) {
       // Behind a load balancer, or another name of its host.
-      const behind = view.find((server) => String(server.id) === figures?.id && server.address === figures.address)
+      const behind = view.find((server) => isSelf(server, one))
       remarks.push(
         behind === undefined
           ? `${address} is no member any more, or has another address`

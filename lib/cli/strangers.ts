@@ -7,7 +7,7 @@ import { epochOf, type Server } from '../raft/types.js'
 import { type Answer, type Survey, isAsNew, isFrom } from './answers.js'
 
 /** By its own word, whatever it was asked by: a load balancer, or another name of its host. */
-const isSelf = ({ id, address }: Server, { figures }: Answer): boolean =>
+export const isSelf = ({ id, address }: Server, { figures }: Answer): boolean =>
   figures?.id === String(id) && figures.address === address
 
 /** What is certain comes first: a guess may advise an empty directory for the only copy. */
