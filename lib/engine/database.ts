@@ -631,7 +631,7 @@ export class Database {
   }
 }
 
-/** The committed view of one instant. Nothing waits for it: what is replaced before it was read is kept for it. */
+/** The committed view of one instant. What is replaced before it was read is kept for it; only the log of a database that has shrunk waits. */
 export class DatabaseImage {
   readonly #name: string
   readonly #native: NativeImage
