@@ -7,7 +7,7 @@ import path from 'node:path'
 import { type Metadata, encodeMetadata, metadataFileName, metadataSlot } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
 import type { ServerId, Term } from '../raft/types.js'
-import { type Disk, type DiskFile, diskFailed, writeAll } from './disk.js'
+import { type Disk, type DiskFile, diskFailed, writeAll, writeNew } from './disk.js'
 import type { Room } from './room.js'
 
 export interface MetadataStore {
@@ -59,7 +59,14 @@ export class DiskMetadataStore implements MetadataStore {
     const slot = metadataSlot(metadata.version)
     const isNew = !this.#exists[slot]
     const name = path.join(this.#dir, metadataFileName(slot))
-    const file = (this.#files[slot] ??= await this.#disk.open(name, isNew ? 'create' : 'write'))
+    let file: DiskFile
+    try {
+      file = this.#files[slot] ??= await this.#disk.open(name, isNew ? 'create' : 'write')
+    } catch (error) {
+      if (isNew || (error as NodeJS.ErrnoException).code !== 'EACCES') throw error
+      // A start writes only the newer file, and so has not noticed that this one may only be read.
+      return writeNew(this.#disk, this.#dir, metadataFileName(slot), [encodeMetadata(metadata)])
+    }
     await writeAll(file, encodeMetadata(metadata), 0)
     if (isNew) {
       await file.sync()

@@ -1,5 +1,7 @@
+import { constants } from 'node:os'
 import test from 'ava'
 import { decodeMetadata, encodeMetadata } from '../../lib/codec/data-directory.js'
+import { systemError } from '../../lib/storage/disk.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 
@@ -46,6 +48,24 @@ test('the higher version counts', async (t) => {
   t.is(opened.restored.votedFor, 2n)
   await opened.metadata.save({ term: 5, votedFor: undefined })
   t.is(state(disk, 2)?.version, 6)
+  await opened.close()
+})
+
+test('an older file that may only be read is replaced when its turn comes', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  const older = encodeMetadata({ version: 4, term: 3, votedFor: 1n })
+  disk.poke(`${dir}/metadata1`, encodeMetadata({ version: 5, term: 4, votedFor: 2n }))
+  disk.poke(`${dir}/metadata2`, older)
+  const openFile = disk.open.bind(disk)
+  disk.open = (name, mode) =>
+    mode === 'write' && disk.peek(name)?.equals(older) === true
+      ? Promise.reject(systemError(constants.errno.EACCES, 'open', name))
+      : openFile(name, mode)
+  const opened = await open(disk)
+  await opened.metadata.save({ term: 5, votedFor: 3n })
+  t.deepEqual(state(disk, 2), { version: 6, term: 5, votedFor: 3n })
+  for (const term of [6, 7]) await opened.metadata.save({ term, votedFor: undefined })
+  t.deepEqual([state(disk, 1)?.term, state(disk, 2)?.term], [6, 7])
   await opened.close()
 })
 
