@@ -426,11 +426,15 @@ function judgeWithoutEntries(
   const own = members.find((server) => server.id === id)
   const isEmpty = `The log is empty, though this member took part in term ${term}`
   const files = `Segments (named like ${closedSegmentName(1, 9)}, or open-1) and snapshots are missing: if they are elsewhere, bring them back.`
+  const founding =
+    term === 1 && (id === undefined || bootstrapIds.includes(id))
+      ? `Or for a founder (id 1, or an application without the option cluster) whose first start was interrupted: a start founds a NEW cluster. `
+      : ''
   if (votedFor === undefined && own?.role !== 'voter')
     return {
       verdict: 'noEntries',
       advice:
-        `${isEmpty}. That is right only for a member that never got an entry: then start it, and the leader sends it everything. ` +
+        `${isEmpty}. That is right only for a member that never got an entry: then start it, and the leader sends it everything. ${founding}` +
         `If it had entries, they are lost here. ${files} Otherwise, if the other members are well (dqlite doctor -s ADDRESS), remove ` +
         `this one from the cluster, and add it again with an empty directory and a NEW id; if there are no others, restore a backup.`,
       repair: undefined,

@@ -740,6 +740,16 @@ test('a log that is gone is no healthy directory: the vote, or the role that it 
   await diagnosed(t, voted, 'empty', /NEW id/)
 })
 
+test('in term 1 without a vote or an entry, the doctor says that a founder founds a cluster', async (t) => {
+  const disk = new FaultyDisk({ seed: 1 })
+  const opened = await open(disk)
+  await opened.metadata.save({ term: 1, votedFor: undefined })
+  await opened.close()
+  await diagnosed(t, disk, 'noEntries', /founder.*first start was interrupted.*founds a NEW cluster/)
+  t.regex((await diagnoseDirectory(dir, { disk, id: 1n })).advice, /founds a NEW cluster/)
+  t.notRegex((await diagnoseDirectory(dir, { disk, id: 2n })).advice, /founds/)
+})
+
 test('the doctor repairs nothing while a node runs', async (t) => {
   const { disk } = await written()
   const running = await open(disk)
