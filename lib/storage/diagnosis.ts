@@ -506,6 +506,8 @@ function explainSegment(report: SegmentReport): FileDiagnosis {
   const { file, kind, entries, firstIndex, lastIndex, tail, problem } = report
   const range = entries === 0 ? 'no entry' : `entries ${firstIndex} to ${lastIndex}`
   const damaged = `damaged: ${problem}; good up to ${entries === 0 ? 'nothing' : `entry ${lastIndex}`}`
+  if (kind === 'open' && tail === 'none' && problem !== undefined)
+    return { file, isBad: true, means: `cannot be read: ${problem}` }
   if (kind === 'open' && tail !== 'damaged') {
     const means =
       entries === 0 && tail !== 'torn'

@@ -131,6 +131,17 @@ test('files of another user, as after a start by root, do not send the operator 
   t.regex(advice, /chown -R/)
 })
 
+test('an open segment that cannot be read is not said to be waiting for entries', async (t) => {
+  const { disk } = await written({ stop: 'kill' })
+  const segment = names(disk).find((name) => name.startsWith('open-'))!
+  const openFile = disk.open.bind(disk)
+  disk.open = (name, mode) =>
+    name === file(segment) ? Promise.reject(systemError(constants.errno.EACCES, 'open', name)) : openFile(name, mode)
+  const { isBad, means } = (await diagnoseDirectory(dir, { disk })).files.find((each) => each.file === segment)!
+  t.true(isBad)
+  t.regex(means, /^cannot be read: EACCES/)
+})
+
 test('damage in an open segment, before its last write, is fetched from the others too', async (t) => {
   const { disk } = await written({ stop: 'kill' })
   const segment = names(disk).find((name) => name.startsWith('open-'))!
