@@ -29,7 +29,7 @@ import { crc32 } from './addon-storage.js'
 import { type Disk, NodeDisk, diskFailed, isMissing, readFully, readWhole } from './disk.js'
 import { lastOf, segmentBytesMax } from './found-log.js'
 import { isUnfinished } from './found-snapshots.js'
-import { type ClosedFile, listingOf } from './listing.js'
+import { type ClosedFile, listedButMissing, listingOf } from './listing.js'
 import { type Findings, readDirectory } from './recovery.js'
 import { reserveFileName } from './room.js'
 import { type Segment, configurationBehind, entryAt, scanSegment } from './segment.js'
@@ -199,7 +199,7 @@ class Examiner {
   async #read(name: string, bytesMax: number): Promise<{ bytes: Buffer; problem?: string }> {
     try {
       const bytes = await readWhole(this.#disk, path.join(this.#dir, name), bytesMax)
-      if (bytes === undefined) return { bytes: Buffer.alloc(0), problem: 'it vanished while the directory was read' }
+      if (bytes === undefined) return { bytes: Buffer.alloc(0), problem: listedButMissing }
       return bytes.byteLength > bytesMax ? { bytes, problem: `it is longer than ${bytesMax} bytes` } : { bytes }
     } catch (cause) {
       this.#noteFailure(name, cause)

@@ -53,6 +53,9 @@ export function listingOf(names: readonly string[]): Listing {
   return listing
 }
 
+export const listedButMissing =
+  'it is a symbolic link whose target is missing (ls -l), or it vanished while the directory was read'
+
 /** A file that was listed. Rejects with DATA_CORRUPT if it is gone, or longer. */
 export async function readListed(
   { disk, dir }: { readonly disk: Disk; readonly dir: string },
@@ -62,7 +65,7 @@ export async function readListed(
   const bytes = await readWhole(disk, path.join(dir, name), bytesMax).catch((cause: unknown) => {
     throw diskFailed(`read ${name}`, cause)
   })
-  if (bytes === undefined) throw corrupt(name, 'it vanished while the directory was read')
+  if (bytes === undefined) throw corrupt(name, listedButMissing)
   if (bytes.byteLength > bytesMax) throw corrupt(name, `it is longer than ${bytesMax} bytes`)
   return bytes
 }

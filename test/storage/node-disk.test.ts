@@ -8,6 +8,7 @@ import { Worker } from 'node:worker_threads'
 import test, { type ExecutionContext } from 'ava'
 import { diskFailure } from '../../lib/node/disk-health.js'
 import { storageAddon } from '../../lib/storage/addon-storage.js'
+import { diagnoseDirectory } from '../../lib/storage/diagnosis.js'
 import {
   NodeDisk,
   blockBytes,
@@ -350,6 +351,16 @@ test('an old file that may only be read is deleted, and not kept to be written a
     console.log(String(used.take()), fs.readdirSync(dir))
   })`
   t.is(spawnSync(process.execPath, ['-e', script], { encoding: 'utf8' }).stdout, 'undefined []\n')
+})
+
+test('of a link that leads nowhere, a start and the doctor say that it may be one', async (t) => {
+  const dir = temporaryDirectory(t)
+  fs.symlinkSync(path.join(dir, 'not-mounted', 'open-1'), path.join(dir, 'open-1'))
+  const message = /a symbolic link whose target is missing/
+  await t.throwsAsync(openDataDirectory({ dir, ...options }), { code: 'DATA_CORRUPT', message })
+  const { files, advice } = await diagnoseDirectory(dir)
+  t.regex(files[0]!.means, message)
+  t.regex(advice, message)
 })
 
 test('a process may exit with a write in flight', (t) => {
