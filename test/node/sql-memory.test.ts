@@ -235,3 +235,14 @@ for (const [name, sql] of Object.entries(smallSteps))
       t.notRegex(await client.exec(sql), /too big/)
     },
   )
+
+test.serial('who makes small temporary tables at the limit can still write, and make room', async (t) => {
+  const client = await WireClient.open(await start(t, { sqlMemoryBytesMax: 4 * MiB }))
+  await client.exec(`CREATE TABLE a (x); CREATE TEMP TABLE c AS SELECT b FROM ${rows(24)}`)
+  for (const size of [100_000, 3000])
+    for (let count = 0; !noFiles.test(await client.exec(`INSERT INTO c VALUES (zeroblob(${size}))`)); count++)
+      if (count > 200) throw new Error('it is not refused')
+  for (let i = 0; i < 20; i++) await client.exec(`CREATE TEMP TABLE d${i} (x)`)
+  t.is(await client.exec('INSERT INTO a VALUES (1)'), '1/1')
+  t.notRegex(await client.exec('DELETE FROM c'), /too big/)
+})
