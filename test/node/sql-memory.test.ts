@@ -246,3 +246,15 @@ test.serial('who makes small temporary tables at the limit can still write, and 
   t.is(await client.exec('INSERT INTO a VALUES (1)'), '1/1')
   t.notRegex(await client.exec('DELETE FROM c'), /too big/)
 })
+
+test.serial('a temporary index of words, which only commits write, does not outgrow the limit', async (t) => {
+  const client = await WireClient.open(await start(t, { sqlMemoryBytesMax: 4 * MiB }))
+  await client.exec(`CREATE VIRTUAL TABLE temp.f USING fts5(words, content = '', columnsize = 0);
+    INSERT INTO f (f, rank) VALUES ('automerge', 0), ('crisismerge', 1000)`)
+  const halfMebibyte = `INSERT INTO f (rowid, words) SELECT ?, group_concat(hex(randomblob(8192)), ' ') FROM ${rows(1)}`
+  let [steps, answer] = [0, '']
+  while (++steps < 80 && !noFiles.test((answer = await client.exec(halfMebibyte, steps))));
+  t.regex(answer, noFiles)
+  t.regex(await client.exec(halfMebibyte, steps), noFiles)
+  t.notRegex(await client.exec('DROP TABLE f'), /too big/)
+})
