@@ -65,6 +65,7 @@ struct ConnectionObject {
   std::shared_ptr<engine::Connection> connection;
   std::shared_ptr<engine::DirectRequests> direct_requests;
   size_t tail = 0;
+  std::shared_ptr<tuple::Buffer> given_rows = nullptr;  // while they count as the memory of SQL
 };
 struct StatementObject {
   std::shared_ptr<EngineCore> core;
@@ -608,11 +609,18 @@ napi_value ConnectionRowsBytes(const Call& call) {
 // Memory that a batch may keep for the next one. A larger message is given away with its memory.
 constexpr size_t kRowsKeptBytes = 1 << 20;
 
+// disownRows(): the message that was given last does not count any more. It is freed only when V8 collects it.
+napi_value ConnectionDisownRows(const Call& call) {
+  if (const auto given = std::move(call.Self<ConnectionObject>()->given_rows)) sql_memory::Disown(given->data());
+  return call.Undefined();
+}
+
 // giveRows(): the message, if it is a large one; else undefined
 napi_value ConnectionGiveRows(const Call& call) {
   tuple::Buffer& rows = ConnectionOf(call)->rows();
   if (rows.size() <= kRowsKeptBytes) return call.Undefined();
-  auto given = std::make_unique<tuple::Buffer>(std::move(rows));
+  auto given = std::make_shared<tuple::Buffer>(std::move(rows));
+  call.Self<ConnectionObject>()->given_rows = given;
   uint8_t* data = given->data();
   const size_t size = given->size();
   return OwningBuffer(call.Self<ConnectionObject>()->core, std::move(given), data, size);
@@ -812,6 +820,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("rowsBytes", Export<ConnectionRowsBytes>),
           Method("takeRows", Export<ConnectionTakeRows>),
           Method("giveRows", Export<ConnectionGiveRows>),
+          Method("disownRows", Export<ConnectionDisownRows>),
           Method("remember", Export<ConnectionRemember>),
           Method("forget", Export<ConnectionForget>),
           Method("setScope", Export<ConnectionSetScope>),

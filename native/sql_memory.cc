@@ -139,6 +139,11 @@ void Free(void* block) {
   if (header.account != nullptr) GiveBack(header.account, header.bytes);
 }
 
+void Disown(void* block) {
+  Header* const header = HeaderOf(block);
+  if (header->account != nullptr) GiveBack(std::exchange(header->account, nullptr), header->bytes);
+}
+
 namespace {
 
 // When the program is loaded, because SQLite takes another allocator only before its first use.

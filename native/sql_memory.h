@@ -84,6 +84,8 @@ Charge* ExchangeCharge(Charge* charge);
 // As realloc and free. SQLite's allocator is made of them from the start of the program.
 void* Reallocate(void* block, size_t bytes);
 void Free(void* block);
+// From now on it counts for nobody.
+void Disown(void* block);
 
 // For xOpen: a file without a name, of the VFS `host`, whose length counts; beyond the limit writing fails.
 int TemporaryFileBytes(const sqlite3_vfs* host);  // szOsFile

@@ -71,6 +71,7 @@ export interface NativeConnection {
   takeRows(target: Uint8Array, offset: number): void
   /** The message with its memory, if it is a large one. */
   giveRows(): Uint8Array | undefined
+  disownRows(): void
   /**
    * Requests of this type whose body begins with so many bytes of `body` ask for this statement. False: it is none that
    * could be answered without JavaScript.

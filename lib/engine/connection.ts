@@ -112,6 +112,7 @@ export class Connection {
   #closing: Promise<void> | undefined
   #inTransaction = false
   #hasRemembered = false
+  #hasGivenRows = false
   #wasOffered = false
   #hasAllowedTransactions = false
   #scope: number = nativeScope.outside
@@ -339,6 +340,7 @@ export class Connection {
       this.#native.interrupt()
       await this.#running
     }
+    this.disownRows()
     this.#cache.clear()
     this.#native.close()
     this.#onClosed()
@@ -380,9 +382,17 @@ export class Connection {
     }
   }
 
+  /** The last batch was handed on, or dropped. A large one counts as the memory of SQL until then. */
+  disownRows(): void {
+    if (this.#hasGivenRows) this.#native.disownRows()
+    this.#hasGivenRows = false
+  }
+
   /** For Statement: moves the message that a worker has made. */
   takeRows(target: RowsBuffer): void {
+    this.disownRows()
     const given = this.#native.giveRows()
+    this.#hasGivenRows = given !== undefined
     if (given !== undefined) return target.replace(given)
     const bytes = this.#native.rowsBytes()
     target.reserve(bytes)

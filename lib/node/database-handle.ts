@@ -661,6 +661,7 @@ export class DatabaseHandle {
   }
 
   #passPart(message: Uint8Array): boolean {
+    this.connection.disownRows()
     if (!this.#responder!.part(message, this.#resume)) {
       if (this.#life.is('running')) this.#life.move('sending') // the socket may have failed and closed this handle
       return false
@@ -789,6 +790,7 @@ export class DatabaseHandle {
     const responder = this.#responder
     this.#responder = undefined
     this.#cursor.forgetBytes()
+    this.connection.disownRows()
     if (!this.#transaction.isOpen) this.#holdings.releaseDrain()
     return responder !== undefined && this.#interrupted ? onlyEmpty(responder) : responder
   }

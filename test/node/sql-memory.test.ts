@@ -258,3 +258,11 @@ test.serial('a temporary index of words, which only commits write, does not outg
   t.regex(await client.exec(halfMebibyte, steps), noFiles)
   t.notRegex(await client.exec('DROP TABLE f'), /too big/)
 })
+
+for (const count of [1, 8])
+  test.serial(`large rows that have left do not count until they are collected: ${count} in a result`, async (t) => {
+    const client = await WireClient.open(await start(t))
+    const sql = `SELECT zeroblob(${2 * MiB}) FROM (VALUES ${Array(count).fill('(1)').join()})`
+    for (let i = 0; i < 8 / count; i++) t.is((await client.query(sql)).rows.length, count)
+    t.is(await client.value('SELECT length(randomblob(13000000))'), 13_000_000)
+  })
