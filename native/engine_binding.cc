@@ -608,6 +608,8 @@ napi_value ConnectionRowsBytes(const Call& call) {
 
 // Memory that a batch may keep for the next one. A larger message is given away with its memory.
 constexpr size_t kRowsKeptBytes = 1 << 20;
+// While memory is short: it fits into what a connection may always have, which may be idle from now on.
+constexpr size_t kFewRowsKeptBytes = 64 << 10;
 
 // disownRows(): the message that was given last does not count any more. It is freed only when V8 collects it.
 napi_value ConnectionDisownRows(const Call& call) {
@@ -634,7 +636,7 @@ napi_value ConnectionTakeRows(const Call& call) {
   assert(offset <= target.size && rows.size() <= target.size - offset);
   std::memcpy(target.data + offset, rows.data(), rows.size());
   rows.Clear();
-  rows.Shrink(kRowsKeptBytes);
+  rows.Shrink(ConnectionOf(call)->IsMemoryShort() ? kFewRowsKeptBytes : kRowsKeptBytes);
   return call.Undefined();
 }
 

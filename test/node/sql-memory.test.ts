@@ -266,3 +266,10 @@ for (const count of [1, 8])
     for (let i = 0; i < 8 / count; i++) t.is((await client.query(sql)).rows.length, count)
     t.is(await client.value('SELECT length(randomblob(13000000))'), 13_000_000)
   })
+
+test.serial('idle clients that once have read a large row leave room for others', async (t) => {
+  const server = await start(t)
+  for (let clients = 0; clients < 24; clients++)
+    t.is((await (await WireClient.open(server)).query('SELECT zeroblob(1000000)')).rows.length, 1)
+  t.is(await (await WireClient.open(server)).value(concatenated(4)), 4 * MiB)
+})
