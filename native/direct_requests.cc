@@ -104,7 +104,10 @@ Answerer::Reply DirectRequests::Answer(const Request& request, Asker* asker) {
   const bool is_shared = !is_in_view && IsShared(place);
   const std::shared_ptr<Statement> statement = is_shared ? place->shared : place->statement;
   if (is_shared && statement->is_read_only() && !statement->connection()->HoldCommitted()) return {};
-  return Run(statement, request, place->beginning.size(), asker, &place->backoff);
+  const int version = statement->program_version();
+  const Reply reply = Run(statement, request, place->beginning.size(), asker, &place->backoff);
+  if (is_shared && !statement->is_finalized() && statement->program_version() != version) shared_->DropIfLarge(statement.get());
+  return reply;
 }
 
 bool DirectRequests::IsWorthTrying(Statement* statement, Backoff* backoff) {

@@ -75,6 +75,12 @@ std::shared_ptr<Statement> SharedConnections::Share(const Statement& own) {
   return shared;
 }
 
+void SharedConnections::DropIfLarge(Statement* shared) {
+  if (shared->MemoryBytes() <= kStatementBytesMax) return;
+  statements_.erase(shared->sql());
+  shared->Finalize();
+}
+
 void SharedConnections::LetGo() {
   if (reader_.connection != nullptr && reader_.reading == nullptr) reader_.connection->LetGo();
 }

@@ -35,6 +35,8 @@ class SharedConnections {
   // If IsReady: the same statement on a shared connection, which is finalized by Close. nullptr: it needs its own, there is no
   // place, or IsReady says no now.
   std::shared_ptr<Statement> Share(const Statement& own);
+  // Of a shared one that SQLite has compiled again: finalizes it if it has become too large. The caller keeps it.
+  void DropIfLarge(Statement* shared);
   // Before a checkpoint, which readers hold up.
   void LetGo();
   // With the last client's connection. The next Share opens them again. Gives what Connection::Close does.

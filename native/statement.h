@@ -75,6 +75,7 @@ class Statement {
   int column_count() const { return sqlite3_column_count(handle_); }
   // Of its text, its program and the values that are bound. Not while its connection is busy.
   int MemoryBytes() const { return sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_MEMUSED, 0); }
+  int program_version() const { return sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_REPREPARE, 0); }  // how often it was compiled again
   uint64_t Shape();  // the same for texts that differ only in their values
   // Likely to run long: goes through rows, also in a trigger, builds an index, or was slow the last time. For writes that may
   // not be interrupted, and for everything when the loop has had enough. Also such a write whose program is of an older schema.

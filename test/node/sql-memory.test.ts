@@ -273,3 +273,22 @@ test.serial('idle clients that once have read a large row leave room for others'
     t.is((await (await WireClient.open(server)).query('SELECT zeroblob(1000000)')).rows.length, 1)
   t.is(await (await WireClient.open(server)).value(concatenated(4)), 4 * MiB)
 })
+
+test.serial(
+  'statements that a new schema has made large do not stay with the connections that clients share',
+  async (t) => {
+    const server = await start(t, { statementBudgetMs: 10_000 })
+    server.engine.permitReads(Infinity)
+    const client = await WireClient.open(server)
+    await client.exec(`CREATE VIEW v AS SELECT '' a`)
+    const statementIds = []
+    for (let i = 0; i < 20; i++) statementIds.push(await prepare(client, `SELECT length(a) + ${i} FROM v`))
+    for (const id of [...statementIds, ...statementIds]) await query(client, id)
+    await client.exec(`DROP VIEW v; CREATE VIEW v AS SELECT iif(1 IN (${[...Array(5000).keys()].join()}), 'x', '') a`)
+    for (const [i, statementId] of statementIds.entries()) {
+      t.like(await query(client, statementId), { rows: [[1 + i]] })
+      await client.ask({ type: 'finalize', databaseId: 0, statementId })
+    }
+    t.is(await client.value('SELECT length(randomblob(9000000))'), 9_000_000)
+  },
+)
