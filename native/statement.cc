@@ -357,6 +357,8 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
     // A read that has failed looks the same there, and has taken the transaction with it.
     outcome = connection->error_.message == Connection::kFailedRead ? Outcome::kError : Outcome::kOverBudget;
   }
+  // SQLite's copy of their names, which was counted, has gone with the old program.
+  if (columns_.count() > 0 && program_version() != columns_version_) columns_.Clear();
   if (outcome == Outcome::kError && charge.has_stopped_compiling() && dqlite_is_expired(handle_) != 0)
     outcome = Outcome::kOverBudget;
   // The COMMIT around it has no budget.

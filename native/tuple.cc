@@ -208,9 +208,14 @@ Columns::Kind Columns::KindOf(const char* declared_type) {
   return sqlite3_stricmp(declared_type, "BOOLEAN") == 0 ? Kind::kBoolean : Kind::kPlain;
 }
 
+void Columns::Clear() {
+  std::vector<Kind>().swap(kinds_);
+  std::string().swap(prefix_);
+}
+
 void Columns::Load(sqlite3_stmt* statement) {
   const int count = sqlite3_column_count(statement);
-  kinds_.clear();
+  Clear();
   const uint64_t word = static_cast<uint64_t>(count);
   prefix_.assign(reinterpret_cast<const char*>(&word), 8);
   for (int i = 0; i < count; i++) {

@@ -90,6 +90,7 @@ class Columns {
  public:
   // Reads names and declared types. They stay until the statement is prepared again by SQLite.
   void Load(sqlite3_stmt* statement);
+  void Clear();  // and gives their memory back
   int count() const { return static_cast<int>(kinds_.size()); }
   void AppendPrefix(Buffer* out) const { out->Append(prefix_.data(), prefix_.size()); }  // count and names (§4.3)
   // False: SQLite has no memory to hand out a value. `plain_nulls`: NULL is NULL in typed columns, too.

@@ -147,6 +147,42 @@ test('garbage collection in any order gives everything back', async (t) => {
   t.is(stdout, 'flat\n')
 })
 
+for (const [name, column] of [
+  ['runs', '1'],
+  ['fails', 'json(char(0x7b))'],
+])
+  test(`a statement that is compiled again and ${name} keeps nothing of the names that its columns had`, async (t) => {
+    const { stdout } = await node(
+      `
+      import { RowsBuffer } from ${JSON.stringify(new URL('connection.js', engine).href)}
+      const connection = Engine.create({ statementBudgetMs: 10_000 }).database('a').connect()
+      async function define(column) {
+        await execOnWorker(connection, 'DROP VIEW IF EXISTS v')
+        await execOnWorker(connection, 'CREATE TEMP VIEW v AS SELECT ' + column)
+      }
+      const kept = []
+      async function rounds(count) {
+        for (let i = 0; i < count; i++) {
+          await define('1 AS ' + 'x'.repeat(500_000))
+          const { statement } = connection.prepare(Buffer.from('SELECT * FROM v'))
+          kept.push(statement)
+          await statement.rowsOnWorker(new RowsBuffer())
+          statement.reset()
+          await define('${column} AS a')
+          statement.rows(new RowsBuffer())
+          if (i % 10 === 0) gc()
+        }
+        return process.memoryUsage().rss
+      }
+      const before = await rounds(40)
+      const grown = (await rounds(200)) - before
+      console.log(grown < 50e6 ? 'flat' : 'grown by ' + grown)
+    `,
+      '--expose-gc',
+    )
+    t.is(stdout, 'flat\n')
+  })
+
 test('a worker may run while nobody holds the engine any more', async (t) => {
   const { stdout } = await node(
     `
