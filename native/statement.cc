@@ -165,7 +165,7 @@ bool Statement::HasLongStep() {
 
 // Once for each program: after a change of the schema SQLite makes another, which may have triggers.
 int Statement::LookAtProgram() {
-  const int version = sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_REPREPARE, 0);
+  const int version = program_version();
   if (version != program_version_) {
     program_ = dqlite_look_at_program(handle_);
     lookup_values_ = dqlite_count_values_of_lookup(handle_);
@@ -460,7 +460,7 @@ Outcome Statement::RunRows(size_t batch_bytes, std::chrono::steady_clock::time_p
     if (!begun) {
       // The first step may have prepared the statement again, after a schema change.
       begun = true;
-      const int version = sqlite3_stmt_status(handle_, SQLITE_STMTSTATUS_REPREPARE, 0);
+      const int version = program_version();
       if (version != columns_version_) {
         columns_.Load(handle_);
         columns_version_ = version;
