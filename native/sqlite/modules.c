@@ -253,16 +253,22 @@ int dqlite_may_merge(sqlite3* db) {
   return 0;
 }
 
-// And has some of that only in memory, until then.
-int dqlite_has_unwritten_words(sqlite3* db) {
+// And has some of that only in memory, until then. `schema`: only an index that is there; 0: any.
+static int HasUnwrittenWords(sqlite3* db, const char* schema) {
   for (int i = 0; i < db->nVTrans; i++) {
     const sqlite3_vtab* const table = db->aVTrans[i]->pVtab;
     if (table == 0) continue;  // dropped
-    if (table->pModule->xSync == fts3SyncMethod && ((const Fts3Table*)table)->nPendingData > 0) return 1;
-    if (table->pModule->xSync == fts5SyncMethod && ((const Fts5FullTable*)table)->pStorage->bTotalsValid) return 1;
+    const char* its_schema = 0;
+    if (table->pModule->xSync == fts3SyncMethod && ((const Fts3Table*)table)->nPendingData > 0)
+      its_schema = ((const Fts3Table*)table)->zDb;
+    if (table->pModule->xSync == fts5SyncMethod && ((const Fts5FullTable*)table)->pStorage->bTotalsValid)
+      its_schema = ((const Fts5Table*)table)->pConfig->zDb;
+    if (its_schema != 0 && (schema == 0 || sqlite3StrICmp(its_schema, schema) == 0)) return 1;
   }
   return 0;
 }
+
+int dqlite_has_unwritten_words(sqlite3* db) { return HasUnwrittenWords(db, 0); }
 
 // R-Tree takes an interrupted read of a node for a handle that has expired, and opens another: a search would go on to its next row.
 static int AcquireUnlessFailed(Rtree* tree, i64 number, RtreeNode* parent, RtreeNode** node) {

@@ -770,14 +770,14 @@ sqlite3_int64 dqlite_temporary_pages(sqlite3* db, int if_written) {
   return pages;
 }
 
-int dqlite_has_unwritten_words(sqlite3* db);  // modules.c
+static int HasUnwrittenWords(sqlite3* db, const char* schema);  // modules.c
 
 // Gives each file of those that were written to the control `op`, with the length that its pages need. False: one has refused.
-// A page stands for what an index of words has yet to write, which may be all that it ever does.
+// A page stands for what an index of words there has yet to write, which may be all that it ever does.
 int dqlite_tell_temporary_lengths(sqlite3* db, int op) {
   for (const Db* one = db->aDb + 1; one < db->aDb + db->nDb; one++) {
     if (one->pBt == 0 || one->pBt->inTrans != TRANS_WRITE) continue;
-    i64 bytes = ((i64)btreePagecount(one->pBt->pBt) + dqlite_has_unwritten_words(db)) * one->pBt->pBt->pageSize;
+    i64 bytes = ((i64)btreePagecount(one->pBt->pBt) + HasUnwrittenWords(db, one->zDbSName)) * one->pBt->pBt->pageSize;
     const int rc = sqlite3OsFileControl(sqlite3BtreePager(one->pBt)->fd, op, &bytes);
     if (rc != SQLITE_OK && rc != SQLITE_NOTFOUND) return 0;  // not found: it has no file yet, and no COMMIT makes one
   }

@@ -259,6 +259,22 @@ test.serial('a temporary index of words, which only commits write, does not outg
   t.notRegex(await client.exec('DROP TABLE f'), /too big/)
 })
 
+for (const module of ['fts4', 'fts5'])
+  test.serial(
+    `who has temporary tables at the limit can still write to an index of words in main: ${module}`,
+    async (t) => {
+      const client = await WireClient.open(await start(t, { sqlMemoryBytesMax: 4 * MiB }))
+      await client.exec(
+        `CREATE VIRTUAL TABLE f USING ${module}(words); CREATE TEMP TABLE c AS SELECT b FROM ${rows(24)}`,
+      )
+      for (const size of [100_000, 3000])
+        for (let count = 0; !noFiles.test(await client.exec(`INSERT INTO c VALUES (zeroblob(${size}))`)); count++)
+          if (count > 200) throw new Error('it is not refused')
+      t.is(await client.exec(`INSERT INTO f VALUES ('a word')`), '1/1')
+      t.regex(await client.exec('DELETE FROM f WHERE rowid = 1'), /^\d+\/1$/)
+    },
+  )
+
 for (const count of [1, 8])
   test.serial(`large rows that have left do not count until they are collected: ${count} in a result`, async (t) => {
     const client = await WireClient.open(await start(t))
