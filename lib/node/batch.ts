@@ -62,8 +62,8 @@ export class Batch implements Responder {
     return this.#stage === 'statements'
   }
 
-  get holdsAnswers(): boolean {
-    return this.isInBatch && this.#answerBytes <= pipelinedBytesMax
+  holdsAnswer(bytes: number): boolean {
+    return this.isInBatch && this.#answerBytes + bytes <= pipelinedBytesMax
   }
 
   get mustFinish(): boolean {

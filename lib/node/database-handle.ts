@@ -643,7 +643,7 @@ export class DatabaseHandle {
     // Who has no rows yet can ask the next leader. A write does not wait: it would keep the turn.
     const refused = this.#holdDrain('request')
     const over = this.#statement.isReadOnly ? refused : undefined
-    if (over === undefined && this.#mayPass()) return this.#passPart(message)
+    if (over === undefined && this.#mayPass(message)) return this.#passPart(message)
     this.#held = message
     this.#life.move('holdingPart')
     if (over === undefined) this.#gate.wait(this.#onPartReleased)
@@ -751,13 +751,13 @@ export class DatabaseHandle {
     return message
   }
 
-  #mayPass(): boolean {
-    return this.#responder?.holdsAnswers === true || this.#gate.mayLeave()
+  #mayPass(message: Uint8Array): boolean {
+    return this.#responder?.holdsAnswer?.(message.byteLength) === true || this.#gate.mayLeave()
   }
 
   #finish(message: Uint8Array): void {
     this.#cursor.giveBack()
-    this.#conclude(message, this.#mayPass())
+    this.#conclude(message, this.#mayPass(message))
   }
 
   #failure(failure: Failure): void {

@@ -15,7 +15,7 @@ export interface Responder {
    * Rows and results are kept until a COMMIT is answered, which waits for all that they show (C2.5). So they do not wait
    * themselves, with the writer's turn. A failure waits itself.
    */
-  readonly holdsAnswers?: boolean
+  holdsAnswer?(bytes: number): boolean
   /** It ends a transaction that its client does not know of, and so would never end: INTERRUPT comes after it. */
   readonly mustFinish?: boolean
   /** However far it has come, its client can take all of it to the next leader. */

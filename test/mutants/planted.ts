@@ -745,7 +745,7 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'answers a batch that only reads before what it has seen is committed',
     file: 'node/database-handle.ts',
-    replace: 'this.#responder?.holdsAnswers === true || this.#gate.mayLeave()',
+    replace: 'this.#responder?.holdsAnswer?.(message.byteLength) === true || this.#gate.mayLeave()',
     by: '(this.#responder?.isRepeatable === true && !this.#gate.hasAppended) || this.#gate.mayLeave()',
     tool: 'crowds',
     notices: lost,

@@ -140,6 +140,21 @@ test('those with large answers do not pile up behind a slow commit', async (t) =
   for (const reader of readers) t.like(await reader.rows(), { rows: [[1]] })
 })
 
+test('nor do those whose last answer is the large one, in a single message', async (t) => {
+  const { server, client, other } = await start(t)
+  const { replicator, executor } = server
+  await client.exec('CREATE TABLE b(x); INSERT INTO b VALUES(zeroblob(1000000))')
+  const readers = [client, await WireClient.open(server), await WireClient.open(server)]
+  replicator.auto = false
+  other.requestExec('INSERT INTO a VALUES(1)')
+  await until(() => replicator.holds === 1)
+  for (const reader of readers) reader.request(batch('SELECT x FROM b WHERE rowid = 1'))
+  await until(() => replicator.holds > 1 && replicator.holds + executor.writersQueued === 4)
+  t.is(executor.writersQueued, 2)
+  replicator.commit()
+  for (const reader of readers) t.like(await reader.rows(), { rows: [[Buffer.alloc(1_000_000)]], parts: 1 })
+})
+
 for (const [what, sql, answer] of [
   ['only reads', 'SELECT x FROM a', /^rows/],
   ['changes nothing', 'INSERT OR IGNORE INTO a VALUES(1)', /^0\/0$/],
