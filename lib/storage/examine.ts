@@ -157,11 +157,12 @@ class Examiner {
   }
 
   async examine(): Promise<Examination> {
-    const names = (await this.#disk.list(this.#dir)).sort()
     const isInUse =
       (await this.#disk.isLocked(path.join(this.#dir, lockFileName))) ||
       (await this.#disk.otherWriter?.(this.#dir)) !== undefined
     if (isInUse) this.#odd('a node uses this directory: its files may change while they are read')
+    // Only now: a lock that is held was waited for, while its node went on.
+    const names = (await this.#disk.list(this.#dir)).sort()
     const otherFiles = names.filter((name) => name !== lockFileName && parseFileName(name) === undefined)
     const metadata = await this.#metadata(names)
     const snapshots = await this.#snapshots(names)

@@ -633,6 +633,21 @@ test('it is told beside a running node, too, unless the file has gone while it w
   t.like(await diagnoseDirectory(dir, { disk }), { isInUse: true, verdict: 'healthy' })
 })
 
+test('what a running node removes while the doctor waits for its lock is not missed', async (t) => {
+  const { disk, older } = await withOlderSnapshotDamaged()
+  await disk.lock(file('dqlite-lock'))
+  const isLocked = disk.isLocked.bind(disk)
+  disk.isLocked = (name) => {
+    for (const gone of [older, `${older}.meta`]) disk.poke(file(gone), undefined)
+    return isLocked(name)
+  }
+  const { files } = await diagnoseDirectory(dir, { disk })
+  t.deepEqual(
+    files.filter(({ isBad }) => isBad),
+    [],
+  )
+})
+
 test('a repair sets a damaged older snapshot aside', async (t) => {
   const { disk, older } = await withOlderSnapshotDamaged()
   const content = disk.peek(file(older))
