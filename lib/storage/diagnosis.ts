@@ -252,7 +252,9 @@ function judge(dir: string, found: Examination, names: readonly string[], owner:
       listingOf(names).closed.at(-1)?.last ?? 0,
       ...found.segments.map(({ entries, lastIndex }) => (entries > 0 ? lastIndex : 0)),
     )
-    if (end > 0 && end < content.last.index)
+    // The content was read after the segments, and a running node has appended meanwhile.
+    const hasGrown = found.isInUse && found.snapshots.every(({ index }) => index <= end)
+    if (end > 0 && end < content.last.index && !hasGrown)
       return {
         verdict: 'shortLog',
         advice:

@@ -992,3 +992,17 @@ test('a snapshot that ends with the entry of a recovery is not passed over for o
   await t.throwsAsync(open(disk), { code: 'DATA_CORRUPT', message: /ends with entry 300 of an earlier term/ })
   await refetches(t, disk, { term: 3, index: 300 })
 })
+
+test('a log that grows while the doctor reads it does not end before a snapshot', async (t) => {
+  const { disk } = await written()
+  const running = await open(disk)
+  const list = disk.list.bind(disk)
+  let index = 120
+  disk.list = async (name) => {
+    await running.log.append([commandEntry(++index, 400, 3)])
+    return list(name)
+  }
+  t.like(await diagnoseDirectory(dir, { disk }), { isInUse: true, verdict: 'healthy' })
+  disk.list = list
+  await running.close()
+})
