@@ -118,15 +118,22 @@ export interface DiagnosisOptions extends Owner {
 }
 
 const ofEveryVolume = 'lost+found'
+/** At a running node's files, while something seems wrong: it renames and removes them as they are read. The last look counts. */
+const looksMax = 3
 
 /** Rejects with DISK_FAILED if the directory cannot be read, with DIRECTORY_FOREIGN if it is nobody's. */
 export async function diagnoseDirectory(dir: string, options: DiagnosisOptions = {}): Promise<DirectoryDiagnosis> {
   const disk = options.disk ?? new NodeDisk()
-  const found = await examineDirectory({ dir, disk })
-  const names = await disk.list(dir).catch((cause: unknown) => {
-    throw diskFailed(`read ${dir}`, cause)
-  })
-  return judgeDirectory(dir, found, names.sort(), options)
+  for (let looks = 1; ; looks++) {
+    const found = await examineDirectory({ dir, disk })
+    const names = await disk.list(dir).catch((cause: unknown) => {
+      throw diskFailed(`read ${dir}`, cause)
+    })
+    const diagnosis = judgeDirectory(dir, found, names.sort(), options)
+    const { isInUse, verdict, files } = diagnosis
+    const isWell = (verdict === 'healthy' || verdict === 'catchingUp') && !files.some(({ isBad }) => isBad)
+    if (!isInUse || isWell || looks === looksMax) return diagnosis
+  }
 }
 
 /** Throws DIRECTORY_FOREIGN for somebody else's: what is not there would read as a member without entries. */

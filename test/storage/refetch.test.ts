@@ -1006,3 +1006,20 @@ test('a log that grows while the doctor reads it does not end before a snapshot'
   disk.list = list
   await running.close()
 })
+
+test('a segment that a running node renames while the doctor reads is not missed: it looks again', async (t) => {
+  const { disk } = await written()
+  const running = await open(disk)
+  await running.log.append([commandEntry(121, 400, 3)])
+  const openFile = disk.open.bind(disk)
+  let index = 121
+  disk.open = async (name, mode) => {
+    if (mode === 'read' && path.basename(name).startsWith('open-') && index === 121)
+      while (disk.peek(name) !== undefined) await running.log.append([commandEntry(++index, 400, 3)])
+    return openFile(name, mode)
+  }
+  const { verdict, files } = await diagnoseDirectory(dir, { disk })
+  t.true(index > 121)
+  t.deepEqual([verdict, files.filter(({ isBad }) => isBad)], ['healthy', []])
+  await running.close()
+})
