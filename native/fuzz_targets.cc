@@ -183,7 +183,7 @@ std::vector<std::string> RestoreSeeds() {
   node->Publish(2);
   const std::string image = node.Image();
   return {std::string("\0\2", 2) + image, std::string("\7\2", 2) + image, std::string("\0\3", 2) + image,
-          std::string("\2\2", 2) + image + "x"};
+          std::string("\2\2", 2) + image + "x", std::string("\0\3", 2) + image + std::string(wal::kPageBytes, 'x')};
 }
 
 void RunRestore(const uint8_t* bytes, size_t size) {
@@ -202,7 +202,10 @@ void RunRestore(const uint8_t* bytes, size_t size) {
   vfs::Image image(restored);
   std::string again(image.bytes(), '\0');
   CHECK(image.Read(reinterpret_cast<uint8_t*>(again.data()), again.size()) == again.size());
-  CHECK(again.size() == size - 2);
+  // All of it, or as much as page 1 says (raft-wire §5.2); of a deleted database that page alone.
+  const uint64_t stated = std::max<uint32_t>(wal::GetBigEndian32(bytes + 2 + 28), 1);
+  CHECK(again.size() == size - 2 || (again.size() < size - 2 && again.size() == stated * wal::kPageBytes));
+  CHECK(std::memcmp(again.data() + 100, bytes + 2 + 100, again.size() - 100) == 0);  // behind the header
 }
 
 // ------------------------------------------------------------------------------------------------- LZ4 frames
