@@ -625,6 +625,12 @@ test('it is told beside a running node, too, unless the file has gone while it w
   const { disk, older } = await withOlderSnapshotDamaged()
   await disk.lock(file('dqlite-lock'))
   await diagnosed(t, disk, 'startRepairs', new RegExp(`^A node runs here, .* Damaged: ${older}\\. .*Look at the disk`))
+  // At each look: a later one would hide what the first has made of it.
+  const [content, isLocked] = [disk.peek(file(older)), disk.isLocked.bind(disk)]
+  disk.isLocked = (name) => {
+    disk.poke(file(older), content)
+    return isLocked(name)
+  }
   const open = disk.open.bind(disk)
   disk.open = (name, mode) => {
     if (name === file(older)) disk.poke(name, undefined)
@@ -641,6 +647,11 @@ test('what a running node removes while the doctor waits for its lock is not mis
     for (const gone of [older, `${older}.meta`]) disk.poke(file(gone), undefined)
     return isLocked(name)
   }
+  const { snapshots, segments } = await examineDirectory({ dir, disk }) // one look
+  t.deepEqual(
+    [...snapshots, ...segments].filter(({ problem }) => problem !== undefined),
+    [],
+  )
   const { files } = await diagnoseDirectory(dir, { disk })
   t.deepEqual(
     files.filter(({ isBad }) => isBad),
