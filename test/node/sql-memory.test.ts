@@ -39,6 +39,13 @@ async function hoard(client: WireClient): Promise<void> {
   }
 }
 
+/** Adds to the temporary table `c`, which is nearly there, until even a small row is refused. */
+async function fillTemporaryFiles(client: WireClient): Promise<void> {
+  for (const size of [100_000, 3000])
+    for (let count = 0; !noFiles.test(await client.exec(`INSERT INTO c VALUES (zeroblob(${size}))`)); count++)
+      if (count > 200) throw new Error('it is not refused')
+}
+
 async function prepare(client: WireClient, sql: string): Promise<number> {
   const answer = await client.ask({ type: 'prepare', databaseId: 0n, sql, schema: 0 })
   if (answer.type !== 'stmt') throw new Error(JSON.stringify(answer))
@@ -239,9 +246,7 @@ for (const [name, sql] of Object.entries(smallSteps))
 test.serial('who makes small temporary tables at the limit can still write, and make room', async (t) => {
   const client = await WireClient.open(await start(t, { sqlMemoryBytesMax: 4 * MiB }))
   await client.exec(`CREATE TABLE a (x); CREATE TEMP TABLE c AS SELECT b FROM ${rows(24)}`)
-  for (const size of [100_000, 3000])
-    for (let count = 0; !noFiles.test(await client.exec(`INSERT INTO c VALUES (zeroblob(${size}))`)); count++)
-      if (count > 200) throw new Error('it is not refused')
+  await fillTemporaryFiles(client)
   for (let i = 0; i < 20; i++) await client.exec(`CREATE TEMP TABLE d${i} (x)`)
   t.is(await client.exec('INSERT INTO a VALUES (1)'), '1/1')
   t.notRegex(await client.exec('DELETE FROM c'), /too big/)
@@ -267,9 +272,7 @@ for (const module of ['fts4', 'fts5'])
       await client.exec(
         `CREATE VIRTUAL TABLE f USING ${module}(words); CREATE TEMP TABLE c AS SELECT b FROM ${rows(24)}`,
       )
-      for (const size of [100_000, 3000])
-        for (let count = 0; !noFiles.test(await client.exec(`INSERT INTO c VALUES (zeroblob(${size}))`)); count++)
-          if (count > 200) throw new Error('it is not refused')
+      await fillTemporaryFiles(client)
       t.is(await client.exec(`INSERT INTO f VALUES ('a word')`), '1/1')
       t.regex(await client.exec('DELETE FROM f WHERE rowid = 1'), /^\d+\/1$/)
     },
