@@ -8,15 +8,11 @@ import { sync } from '../directories.js'
 import { DqliteError } from '../errors.js'
 import { asLine } from '../logger.js'
 import { nodeLimits } from '../options.js'
-import {
-  type DirectoryDiagnosis,
-  type DirectoryVerdict,
-  diagnoseDirectory,
-  repairDirectory,
-} from '../storage/diagnosis.js'
+import { type DirectoryDiagnosis, type DirectoryVerdict, diagnoseDirectory } from '../storage/diagnosis.js'
 import { NodeDisk } from '../storage/disk.js'
 import { marksIn } from '../storage/member-mark.js'
 import type { Owner } from '../storage/refetch.js'
+import { repairDirectory } from '../storage/treatment.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { warnOfRootsFiles } from './file-owners.js'
 import { memberId, wholeNumber } from './flag-values.js'

@@ -5,7 +5,8 @@ import fs from 'node:fs'
 import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { Node, inspect, lastEntry, recover } from '../../lib/index.js'
-import { diagnoseDirectory, repairDirectory } from '../../lib/storage/diagnosis.js'
+import { diagnoseDirectory } from '../../lib/storage/diagnosis.js'
+import { repairDirectory } from '../../lib/storage/treatment.js'
 import { temporaryDirectory } from '../support/temporary.js'
 
 const start = (dir: string): Promise<Node> => Node.start({ id: 1, address: '127.0.0.1:9001', bind: false, dir })
