@@ -166,10 +166,10 @@ bool Statement::HasLongStep() {
 // Once for each program: after a change of the schema SQLite makes another, which may have triggers.
 int Statement::LookAtProgram() {
   const int version = program_version();
-  if (version != program_version_) {
+  if (version != looked_at_version_) {
     program_ = dqlite_look_at_program(handle_);
     lookup_values_ = dqlite_count_values_of_lookup(handle_);
-    program_version_ = version;
+    looked_at_version_ = version;
   }
   return program_;
 }

@@ -148,7 +148,7 @@ class Statement {
   int parameter_count_ = 0;
   int program_ = 0;  // what LookAtProgram found
   int lookup_values_ = 0;
-  int program_version_ = -1;
+  int looked_at_version_ = -1;
   bool has_large_values_ = false;  // are bound: they go when it has ended, for it may be kept for long
   bool was_slow_ = false;  // over the budget, the last time it ran within a transaction
   int runs_without_trial_ = 0;
