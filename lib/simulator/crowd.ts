@@ -25,8 +25,7 @@ const habitual = 'reading transaction'
 /** One call, and the operation of the history that it is. */
 class Call {
   readonly accesses: Access[] = []
-  /** Those of its operation. */
-  earlierRuns: Access[][] = []
+  readonly earlierRuns: Access[][] = []
   #planned: readonly Access[] = []
 
   constructor(
@@ -202,11 +201,8 @@ export class Crowd {
       const options = isImpatient ? impatient(random) : {}
       const who = `crowd (${isImpatient ? 'impatient ' : ''}${name})`
       const call = new Call(client, options, random, keys, this.#operations, this.#watch)
-      const act = (earlierRuns: Access[][]): Promise<unknown> => {
-        call.earlierRuns = earlierRuns
-        return manners[name]!(call)
-      }
-      if (await this.#operations.operate(who, call.accesses, act)) this.#watch.counts.callsOfCrowds++
+      const act = (): Promise<unknown> => manners[name]!(call)
+      if (await this.#operations.operate(who, call.accesses, act, call.earlierRuns)) this.#watch.counts.callsOfCrowds++
     }
     const work = async (client: Client, keys: readonly number[]): Promise<void> => {
       for (let left = callsEach; left > 0 && !isOver(); left--) {

@@ -81,13 +81,13 @@ export class Operations {
       }
   }
 
-  /** One operation of the history; `act` may add to its accesses. True: it was done. */
+  /** One operation of the history; `act` may add to its accesses, and to those of earlier runs. True: it was done. */
   async operate(
     name: string,
     accesses: Access[],
-    act: (earlierRuns: Access[][]) => Promise<unknown>,
+    act: () => Promise<unknown>,
+    earlierRuns: Access[][] = [],
   ): Promise<boolean> {
-    const earlierRuns: Access[][] = []
     const operation: Operation = {
       client: name,
       accesses,
@@ -98,7 +98,7 @@ export class Operations {
     }
     this.history.push(operation)
     try {
-      await act(earlierRuns)
+      await act()
       operation.outcome = 'done'
     } catch (error) {
       this.#judge(error)
@@ -149,7 +149,8 @@ export class Operations {
 
   async #transaction(client: Client, name: string, wanted: readonly { key: number; reads: boolean }[]): Promise<void> {
     const accesses: Access[] = []
-    await this.operate(name, accesses, async (earlierRuns) => {
+    const earlierRuns: Access[][] = []
+    const act = async (): Promise<void> => {
       await client.transaction(
         async (tx) => {
           // It may run again: what came of an earlier run did not happen.
@@ -169,7 +170,8 @@ export class Operations {
         },
         { timeoutMs: 8000 },
       )
-    })
+    }
+    await this.operate(name, accesses, act, earlierRuns)
   }
 
   async #pad(client: Client, key: number, bytes: number): Promise<void> {
