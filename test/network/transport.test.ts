@@ -2,6 +2,7 @@ import test from 'ava'
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import net from 'node:net'
+import { mock } from 'node:test'
 import { runInNewContext } from 'node:vm'
 import {
   encodeChecksumOf,
@@ -227,17 +228,37 @@ test.serial('a new address of a peer is a new stream, and the old one ends', asy
   await next.close()
 })
 
-test.serial('a peer that is not there is reported, not hammered, and reached once it is back', async (t) => {
+test.serial('a peer that is not there is reported, and dialled after pauses that double', async (t) => {
+  const peer = { id: 2n, address: nobodyThere() }
+  let nowMs = 0
+  const dialledAtMs: number[] = []
+  const a = await member(1n, {
+    dial: () => {
+      dialledAtMs.push(nowMs)
+      return Promise.reject(new Error('no route'))
+    },
+  })
+  mock.timers.enable({ apis: ['setTimeout'] })
+  t.teardown(() => mock.timers.reset())
+  while (nowMs < 1200) {
+    a.transport.send([to(peer, vote(1))])
+    await new Promise(setImmediate)
+    nowMs += 2
+    mock.timers.tick(2)
+  }
+  // The last two are `reconnectMs`.
+  t.deepEqual(dialledAtMs, [0, 50, 150, 350, 750, 1150])
+  t.deepEqual(new Set(a.unreachable), new Set([2n]))
+  t.true(a.unreachable.length >= dialledAtMs.length)
+  await a.close()
+})
+
+test.serial('a peer that was not there is reached once it is back', async (t) => {
   const gone = { address: nobodyThere() }
   const peer = { id: 2n, address: gone.address }
   const a = await member(1n)
-  const timer = setInterval(() => a.transport.send([to(peer, vote(1))]), 2)
-  await new Promise((resolve) => setTimeout(resolve, 1000))
-  clearInterval(timer)
-  t.true(a.unreachable.length >= 3)
-  t.true(a.unreachable.every((id) => id === 2n))
-  // 50 + 100 + 200 + 400 + 400 ms of pauses.
-  t.true(a.dials >= 3 && a.dials <= 7, `${a.dials} attempts`)
+  a.transport.send([to(peer, vote(1))])
+  await until(() => a.unreachable.length > 0, 'reported')
   const listener = await Listener.listen({
     bind: gone.address,
     connectionsMax: 1,
@@ -249,7 +270,6 @@ test.serial('a peer that is not there is reported, not hammered, and reached onc
     },
   })
   let back = false
-  await until(() => a.dials > 0, 'dials')
   // One message in the pause is enough: it is sent when the pause is over.
   a.transport.send([to(peer, vote(2))])
   await until(() => back, 'reconnected')
