@@ -118,6 +118,8 @@ export class Campaign {
   readonly #faults = new Map<string, number>()
   readonly #tries = new Map<NemesisName, number>()
   readonly #anomalies: Anomaly[] = []
+  /** What nobody has caught, until its phase ends. */
+  readonly #strays: Anomaly[] = []
   readonly #files: string[] = []
   readonly #networks = new Map<NetworkName, string>()
   #phases = 0
@@ -139,7 +141,7 @@ export class Campaign {
     let hasStrayed = false
     const onStray = (error: unknown): void => {
       const text = `nobody has caught this; is an await missing? ${error instanceof Error ? error.stack : String(error)}`
-      if (!hasStrayed) this.#report([{ name: 'defect', text }])
+      if (!hasStrayed) this.#strays.push({ name: 'defect', text })
       hasStrayed = true
     }
     process.on('uncaughtException', onStray).on('unhandledRejection', onStray)
@@ -148,6 +150,7 @@ export class Campaign {
         if (!(await this.#runOn(network, Math.ceil((phases * (i + 1)) / networks.length)))) break
     } finally {
       process.off('uncaughtException', onStray).off('unhandledRejection', onStray)
+      this.#report(this.#strays)
     }
     for (const [name, tries] of this.#tries)
       if (tries >= vainTriesMax && !this.#faults.has(name))
@@ -242,7 +245,7 @@ export class Campaign {
       hasRecovered = false
     }
     if (hasRecovered) found.push(...(await this.#verdict(cluster, played)))
-    found.push(...troublesOf(cluster))
+    found.push(...troublesOf(cluster), ...this.#strays.splice(0))
     const tally = this.#count(workload)
     say(
       `${String(phase + 1).padStart(3)} ${name.padEnd(8)} ${inWords(tally)}; ${faults.length === 0 ? 'no faults' : faults.join(', ')}; ` +

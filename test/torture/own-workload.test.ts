@@ -90,6 +90,7 @@ test('an error that nobody waits for is an anomaly, and the run ends in order', 
      export function check() {}`,
   )
   t.is(stderr, '')
+  t.regex(stdout, /^ +1 own .*; DOES NOT HOLD: defect$/m)
   t.regex(stdout, /^ +defect: nobody has caught this; is an await missing\? .*no such table: nowhere/m)
   t.regex(stdout, /^anomalies +1: defect 1$/m)
   t.is(status, 1)
