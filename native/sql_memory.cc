@@ -15,7 +15,8 @@
 // sqlite/sqlite.c
 extern "C" int dqlite_is_compiling(sqlite3* db);
 extern "C" int dqlite_descriptor_of(const sqlite3_file* file);
-extern "C" int dqlite_tell_temporary_lengths(sqlite3* db, int op);
+extern "C" int dqlite_claim_temporary_pages(sqlite3* db);
+extern "C" const int dqlite_claim_control;
 
 namespace sql_memory {
 
@@ -170,8 +171,6 @@ struct TemporaryFile {
   // After SQLITE_FULL SQLite would roll a temporary database back, and shorten it, only when that is used the next time.
   static constexpr int kRefused = SQLITE_NOMEM;
   static constexpr int64_t kLargeBytes = 4 << 20;
-  // A control of ours, as SQLITE_FCNTL_SIZE_HINT; for that the host cuts a file that is mapped. SQLite leaves us the numbers above 100.
-  static constexpr int kClaim = 1000;
 
   sqlite3_io_methods methods;
   const sqlite3_io_methods* host;
@@ -213,7 +212,7 @@ struct TemporaryFile {
     return rc;
   }
   static int Control(sqlite3_file* file, int op, void* argument) {
-    if (op == kClaim) return Of(file)->Reach(*static_cast<sqlite3_int64*>(argument)) ? SQLITE_OK : kRefused;
+    if (op == dqlite_claim_control) return Of(file)->Reach(*static_cast<sqlite3_int64*>(argument)) ? SQLITE_OK : kRefused;
     // A sorter has the room taken before it writes.
     if (op == SQLITE_FCNTL_SIZE_HINT && !Of(file)->Reach(*static_cast<sqlite3_int64*>(argument))) return kRefused;
     return Of(file)->host->xFileControl(file, op, argument);
@@ -244,7 +243,7 @@ int OpenTemporaryFile(sqlite3_vfs* host, Limit* limit, sqlite3_file* file, int f
   return SQLITE_OK;
 }
 
-bool ClaimTemporaryFiles(sqlite3* db) { return dqlite_tell_temporary_lengths(db, TemporaryFile::kClaim) != 0; }
+bool ClaimTemporaryFiles(sqlite3* db) { return dqlite_claim_temporary_pages(db) != 0; }
 
 struct ClosedFiles::Descriptors {
   std::vector<int> all;

@@ -52,6 +52,11 @@ static void Drop(void (*unlink)(struct sqlite3*, int, const char*), struct sqlit
 struct sqlite3_vfs;
 struct sqlite3_file;
 static int OpenStatementJournal(struct sqlite3_vfs* vfs, const char* name, struct sqlite3_file* file, int flags, int spill_bytes);
+#define pagerOpentemp(...) DQLITE_SPILL_##__VA_ARGS__)
+#define DQLITE_SPILL_Pager (pagerOpentemp)(Pager
+#define DQLITE_SPILL_pPager OpenIfClaimed(pPager
+struct Pager;
+static int OpenIfClaimed(struct Pager* pager, struct sqlite3_file* file, int flags);
 #define isSetNullAction(...) DQLITE_NULLING_##__VA_ARGS__)
 #define DQLITE_NULLING_Parse (isSetNullAction)(Parse
 #define DQLITE_NULLING_pParse IsWithinSetNull(pParse
@@ -770,16 +775,33 @@ sqlite3_int64 dqlite_temporary_pages(sqlite3* db, int if_written) {
   return pages;
 }
 
+// A control of ours, as SQLITE_FCNTL_SIZE_HINT; for that the host cuts a file that is mapped. SQLite leaves us the numbers above 100.
+const int dqlite_claim_control = 1000;
+
+// Has the length of a temporary file counted (sql_memory.h), with pages that are only in the cache. It may be refused.
+static int ClaimPages(Pager* pager, i64 more_pages) {
+  i64 bytes = (pager->dbSize + more_pages) * pager->pageSize;
+  const int rc = sqlite3OsFileControl(pager->fd, dqlite_claim_control, &bytes);
+  return rc == SQLITE_NOTFOUND ? SQLITE_OK : rc;  // it has no file yet, and no COMMIT makes one
+}
+
+// A rollback gives an open file the length that the database had, and stops half way if that is refused. So all pages are claimed
+// when the file is opened, and at each commit (commits.c).
+static int OpenIfClaimed(Pager* pager, sqlite3_file* file, int flags) {
+  int rc = (pagerOpentemp)(pager, file, flags);
+  if (rc == SQLITE_OK) rc = ClaimPages(pager, 0);
+  if (rc != SQLITE_OK) sqlite3OsClose(file);
+  return rc;
+}
+
 static int HasUnwrittenWords(sqlite3* db, const char* schema);  // modules.c
 
-// Gives each file of those that were written to the control `op`, with the length that its pages need. False: one has refused.
+// Of each file that the transaction may write. False: one has refused.
 // A page stands for what an index of words there has yet to write, which may be all that it ever does.
-int dqlite_tell_temporary_lengths(sqlite3* db, int op) {
+int dqlite_claim_temporary_pages(sqlite3* db) {
   for (const Db* one = db->aDb + 1; one < db->aDb + db->nDb; one++) {
     if (one->pBt == 0 || one->pBt->inTrans != TRANS_WRITE) continue;
-    i64 bytes = ((i64)btreePagecount(one->pBt->pBt) + HasUnwrittenWords(db, one->zDbSName)) * one->pBt->pBt->pageSize;
-    const int rc = sqlite3OsFileControl(sqlite3BtreePager(one->pBt)->fd, op, &bytes);
-    if (rc != SQLITE_OK && rc != SQLITE_NOTFOUND) return 0;  // not found: it has no file yet, and no COMMIT makes one
+    if (ClaimPages(sqlite3BtreePager(one->pBt), HasUnwrittenWords(db, one->zDbSName)) != SQLITE_OK) return 0;
   }
   return 1;
 }

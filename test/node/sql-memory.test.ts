@@ -252,6 +252,42 @@ test.serial('who makes small temporary tables at the limit can still write, and 
   t.notRegex(await client.exec('DELETE FROM c'), /too big/)
 })
 
+/** Two clients take all temporary files: one with a large file, and one the eighth that is left to small ones. */
+async function takeTemporaryFiles(server: TestServer): Promise<void> {
+  for (const mebibytes of [24, 3]) {
+    const client = await WireClient.open(server)
+    await client.exec(`CREATE TEMP TABLE c AS SELECT b FROM ${rows(mebibytes)}`)
+    await fillTemporaryFiles(client)
+  }
+}
+
+for (const schema of ['temp', 'attached'])
+  test.serial(`a table that was only in memory, and is refused its file, stays whole: ${schema}`, async (t) => {
+    const server = await start(t, { sqlMemoryBytesMax: 4 * MiB })
+    const client = await WireClient.open(server)
+    await client.exec(`ATTACH '' AS attached; CREATE TABLE a (x); CREATE TABLE ${schema}.c AS SELECT b FROM ${rows(1)}`)
+    await takeTemporaryFiles(server)
+    t.regex(await client.exec(`INSERT INTO c SELECT b FROM ${rows(3)}`), noFiles)
+    t.is(await client.value('PRAGMA integrity_check'), 'ok')
+    t.is(await client.value('SELECT sum(length(b)) FROM c'), MiB)
+    t.is(await client.exec('INSERT INTO a VALUES (1)'), '1/1')
+  })
+
+test.serial(
+  'what a commit has added to a temporary index of words beyond the limit stops no other write',
+  async (t) => {
+    const client = await WireClient.open(await start(t, { sqlMemoryBytesMax: 4 * MiB }))
+    await client.exec(`CREATE TABLE a (x); CREATE TEMP TABLE c AS SELECT b FROM ${rows(27)};
+    CREATE VIRTUAL TABLE temp.f USING fts5(words, content = '', columnsize = 0);
+    INSERT INTO f (f, rank) VALUES ('automerge', 0), ('crisismerge', 1000)`)
+    const fewPages = `INSERT INTO f (rowid, words) VALUES (?, hex(randomblob(8000)) || ' ' || hex(randomblob(8000)))`
+    for (let steps = 1; !noFiles.test(await client.exec(fewPages, steps)); steps++)
+      if (steps > 200) throw new Error('it is not refused')
+    t.is(await client.exec('INSERT INTO a VALUES (1)'), '1/1')
+    t.notRegex(await client.exec('DROP TABLE f'), /too big/)
+  },
+)
+
 test.serial('a temporary index of words, which only commits write, does not outgrow the limit', async (t) => {
   const client = await WireClient.open(await start(t, { sqlMemoryBytesMax: 4 * MiB }))
   await client.exec(`CREATE VIRTUAL TABLE temp.f USING fts5(words, content = '', columnsize = 0);
