@@ -373,6 +373,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   // A COMMIT is refused nothing.
   if (!read_only_ && outcome != Outcome::kOverBudget && !sql_memory::ClaimTemporaryFiles(connection->db_)) {
     sqlite3_reset(handle_);
+    TakeBackChanges();
     outcome = Outcome::kError;
   }
   if (outcome == Outcome::kOverBudget || outcome == Outcome::kError) {
@@ -533,6 +534,12 @@ void Statement::TakeBackRun() {
   if (part_.ends_run) connection_->costs_->TakeBackRun(shape_, part_);
 }
 
+// It fails after its end. SQLite has counted its rows, which it does not for a statement whose own commit fails.
+void Statement::TakeBackChanges() {
+  const Past now = connection_->past();
+  if (dqlite_counts_changes(handle_) != 0) dqlite_set_changes(connection_->db_, 0, now.total_changes - now.changes);
+}
+
 void Statement::CloseAround(Outcome* result) {
   Connection* connection = connection_.get();
   Outcome& outcome = *result;
@@ -558,9 +565,7 @@ void Statement::CloseAround(Outcome* result) {
         connection->error_ = commit_error;  // a deferred foreign key, or too big
         outcome = Outcome::kError;
         keeps_changes_ = false;
-        // SQLite has counted its rows, which it does not for a statement whose own commit fails.
-        const Past now = connection->past();
-        if (dqlite_counts_changes(handle_) != 0) dqlite_set_changes(connection->db_, 0, now.total_changes - now.changes);
+        TakeBackChanges();
       }
       break;
     }

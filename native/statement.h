@@ -127,6 +127,7 @@ class Statement {
 
   void FailToBind(int code, const sql_memory::Charge& charge);
   void FreeLargeValues();
+  void TakeBackChanges();
   void CloseAround(Outcome* outcome);
   void CountCost(Outcome outcome);
   Outcome RunExecute();

@@ -252,6 +252,14 @@ test.serial('who makes small temporary tables at the limit can still write, and 
   t.notRegex(await client.exec('DELETE FROM c'), /too big/)
 })
 
+test.serial('rows that were refused their room in a temporary table are not counted as changes', async (t) => {
+  const client = await WireClient.open(await start(t, { sqlMemoryBytesMax: 4 * MiB }))
+  await client.exec(`CREATE TEMP TABLE c AS SELECT b FROM ${rows(24)}`)
+  await fillTemporaryFiles(client)
+  const counts = await client.query('SELECT changes(), total_changes() - (count(*) - 24 * 32) FROM c')
+  t.deepEqual(counts.rows, [[0, 0]])
+})
+
 /** Two clients take all temporary files: one with a large file, and one the eighth that is left to small ones. */
 async function takeTemporaryFiles(server: TestServer): Promise<void> {
   for (const mebibytes of [24, 3]) {
