@@ -269,9 +269,8 @@ bool Statement::Begin(Use use, bool on_worker) {
       }
     } else if (!read_only_ && (kind_ & (kVacuum | kPragma | kTransaction | kAttach)) == 0) {
       // What OR FAIL has kept in a temporary table is captured by nobody: only a transaction around it lets it be run again
-      // after its budget. And only before the commit can what a statement has added there be refused (Run).
-      const bool may_write_own = connection->has_own_state_ && (changes_rows() || dqlite_temporary_pages(connection->db_, 0) > 0);
-      if (on_worker || WritesWithRows() || may_write_own) {
+      // after its budget.
+      if (on_worker || WritesWithRows() || (connection->has_own_state_ && changes_rows())) {
         around_ = Around::kWrite;
         connection->around_ = true;
         rc = connection->Control(&connection->begin_write_, "BEGIN IMMEDIATE");

@@ -260,6 +260,13 @@ test.serial('rows that were refused their room in a temporary table are not coun
   t.deepEqual(counts.rows, [[0, 0]])
 })
 
+test.serial('with temporary tables a change of the schema writes to no other database than its own', async (t) => {
+  const client = await WireClient.open(await start(t))
+  await client.exec(`ATTACH '' AS attached; CREATE TEMP TABLE c (b); CREATE TABLE a (x)`)
+  t.is(await client.value('PRAGMA attached.page_count'), 0)
+  t.is(await client.exec('PRAGMA query_only = ON; CREATE TABLE IF NOT EXISTS a (x)'), '0/0')
+})
+
 /** Two clients take all temporary files: one with a large file, and one the eighth that is left to small ones. */
 async function takeTemporaryFiles(server: TestServer): Promise<void> {
   for (const mebibytes of [24, 3]) {
