@@ -22,6 +22,12 @@ static void EncodeFrame(Wal* wal, unsigned page_number, unsigned size_pages, uns
   memcpy(header + 16, &number, 8);
 }
 
+// A commit writes the changed pages of a temporary database, those of earlier transactions too, once they are a quarter of the cache.
+// One that has changed none itself writes nothing. SQLite would take them for written all the same, and lose them.
+static int FlushesCache(Pager* pager, int is_commit) {
+  return !(pager->tempFile && pager->eState < PAGER_WRITER_CACHEMOD) && (pagerFlushOnCommit)(pager, is_commit);
+}
+
 // A temporary database may keep its new pages in the cache.
 static int CommitOne(Btree* database, const char* super_journal) {
   const int is_temporary = database != database->db->aDb[0].pBt && database->inTrans == TRANS_WRITE;

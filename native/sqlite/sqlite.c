@@ -111,6 +111,10 @@ static int Compile(struct sqlite3* db, const char* sql, int bytes, unsigned flag
 #define DQLITE_COMMIT_pBt CommitMainLast(pBt
 struct Btree;
 static int CommitMainLast(struct Btree* database, const char* super_journal);
+#define pagerFlushOnCommit(...) DQLITE_FLUSH_##__VA_ARGS__)
+#define DQLITE_FLUSH_Pager (pagerFlushOnCommit)(Pager
+#define DQLITE_FLUSH_pPager FlushesCache(pPager
+static int FlushesCache(struct Pager* pager, int is_commit);
 #define walEncodeFrame(...) DQLITE_FRAME_##__VA_ARGS__)
 #define DQLITE_FRAME_Wal (walEncodeFrame)(Wal
 #define DQLITE_FRAME_p EncodeFrame(p

@@ -110,3 +110,19 @@ test('a join with LIKE has the same rows with an index and without', (t) => {
         t.is(value(sql('')), value(sql('NOT INDEXED')), sql(''))
       }
 })
+
+for (const [name, change] of [
+  ['BEGIN IMMEDIATE', 'BEGIN IMMEDIATE; COMMIT'],
+  ['a write to main', 'INSERT INTO t VALUES (1)'],
+  ['a write of no row', 'DELETE FROM c WHERE rowid = 0'],
+] as const)
+  test(`a commit that has not changed a temporary table keeps its pages that are not written yet: ${name}`, (t) => {
+    const { run, value } = start(t, 'CREATE TABLE t (a); COMMIT')
+    const numbers = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 400) SELECT i FROM n'
+    run(`CREATE TEMP TABLE c AS SELECT i, zeroblob(3000) b FROM (${numbers})`) // it fits into the cache
+    run('BEGIN; INSERT INTO c SELECT * FROM c LIMIT 150; ROLLBACK') // that does not, and makes the file
+    run(change)
+    run('INSERT INTO c SELECT * FROM c')
+    t.is(value('PRAGMA temp.integrity_check'), 'ok')
+    t.is(Number(value('SELECT sum(i) FROM c')), 400 * 401)
+  })
