@@ -5,6 +5,7 @@
 import path from 'node:path'
 import { appFiles, clusterFile, infoFile, wasOnlyMember } from '../codec/app-files.js'
 import {
+  catchUpFileName,
   closedSegmentName,
   clustersAmong,
   corruptPrefix,
@@ -119,8 +120,10 @@ export async function diagnoseDirectory(dir: string, options: DiagnosisOptions =
     })
     const diagnosis = judgeDirectory(dir, found, names.sort(), options)
     const { isInUse, verdict, files } = diagnosis
-    const isWell = (verdict === 'healthy' || verdict === 'catchingUp') && !files.some(({ isBad }) => isBad)
-    if (!isInUse || isWell || looks === looksMax) return diagnosis
+    const hasBadFile = files.some(({ file, isBad }) => isBad && file !== catchUpFileName)
+    const isWell = (verdict === 'healthy' || verdict === 'catchingUp') && !hasBadFile
+    // A read that has failed is not the node's doing, and may not fail again.
+    if (!isInUse || isWell || found.readFailure !== undefined || looks === looksMax) return diagnosis
   }
 }
 

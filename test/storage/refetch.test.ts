@@ -1035,3 +1035,30 @@ test('a segment that a running node renames while the doctor reads is not missed
   t.deepEqual([verdict, files.filter(({ isBad }) => isBad)], ['healthy', []])
   await running.close()
 })
+
+test('a read that fails only once beside a running node is told: no later look hides it', async (t) => {
+  const { disk } = await written()
+  await disk.lock(file('dqlite-lock'))
+  const openFile = disk.open.bind(disk)
+  disk.open = (name, mode) => {
+    if (name !== file(closed(disk)[0]!)) return openFile(name, mode)
+    disk.open = openFile
+    return Promise.reject(systemError(constants.errno.EIO, 'open'))
+  }
+  t.like(await diagnoseDirectory(dir, { disk }), { isInUse: true, verdict: 'unreadable' })
+})
+
+test('one look is enough beside a running node that catches up', async (t) => {
+  const { disk } = await written()
+  flip(disk, closed(disk)[1]!)
+  const running = await open(disk, 1n)
+  const isLocked = disk.isLocked.bind(disk)
+  let looks = 0
+  disk.isLocked = (name) => {
+    looks++
+    return isLocked(name)
+  }
+  t.like(await diagnoseDirectory(dir, { disk }), { isInUse: true, verdict: 'catchingUp' })
+  t.is(looks, 1)
+  await running.close()
+})
