@@ -41,6 +41,7 @@ import {
 } from './advice.js'
 import { type ClosedFile, type Listing, readListed } from './listing.js'
 import type { Reading } from './recovery.js'
+import { sayRenamed } from './renamed.js'
 import {
   type ScannedSegment,
   type Segment,
@@ -50,12 +51,10 @@ import {
   isUnplaced,
   lacksOnlyFormat,
   scanSegment,
+  segmentBytesMax,
   wholeEnd,
 } from './segment.js'
 import type { StoredSnapshot } from './snapshot-store.js'
-
-/** Segments are 8 MiB, or as long as one huge entry; a file beyond is not read. */
-export const segmentBytesMax = 2 ** 32 - 2
 
 export interface Log {
   readonly snapshot: StoredSnapshot | undefined
@@ -120,7 +119,7 @@ export class LogReader {
   /** Without those that are found to be left from a truncation. */
   readonly #closed: ClosedFile[]
   readonly #open: readonly string[]
-  readonly #areOpenOurs: boolean
+  readonly #listing: Listing
   /** What interrupted truncations wrote. */
   readonly #cuts: ClosedFile[] = []
   readonly #entries: EntryCache
@@ -133,7 +132,7 @@ export class LogReader {
     this.#snapshotIndex = snapshot?.name.index ?? 0
     this.#closed = [...listing.closed]
     this.#open = listing.open.map(({ name }) => name)
-    this.#areOpenOurs = listing.areOpenOurs
+    this.#listing = listing
     this.#entries = new EntryCache(reading.logCacheBytesMax)
   }
 
@@ -241,15 +240,15 @@ export class LogReader {
     while (from > 0 && files[from - 1]!.last + 1 === files[from]!.first) from--
     const run = files.slice(from)
     const first = run[0]?.first ?? snapshotIndex + 1
-    if (first > snapshotIndex + 1)
-      throw refused(
-        corrupt(
-          run[0]!.name,
-          `no file holds the entries from ${(files[from - 1]?.last ?? snapshotIndex) + 1} to ${first - 1}`,
-        ),
-        this.#lossAdvice(run[0]!.name, (files[from - 1]?.last ?? snapshotIndex) + 1),
-      )
-    return run
+    if (first <= snapshotIndex + 1) return run
+    const missing = (files[from - 1]?.last ?? snapshotIndex) + 1
+    throw refused(
+      corrupt(
+        run[0]!.name,
+        `no file holds the entries from ${missing} to ${first - 1}${sayRenamed(this.#listing, first - 1)}`,
+      ),
+      this.#lossAdvice(run[0]!.name, missing),
+    )
   }
 
   /** Before they are deleted: by their names alone they might be of another history, whose files were copied in. */
@@ -283,7 +282,7 @@ export class LogReader {
           corrupt(ended.name, `${ended.problem}, but ${name}, which is written later, holds something`),
           this.#lossAdvice(name, next),
         )
-      const scanned = scanSegment(bytes, name, next, crc32, this.#areOpenOurs)
+      const scanned = scanSegment(bytes, name, next, crc32, this.#listing.areOpenOurs)
       const { segment, damage, goodBytes } = scanned
       if (lacksOnlyFormat(bytes, scanned, crc32))
         throw refused(corrupt(name, damage!.problem), this.#formatAdvice(segment, bytes))

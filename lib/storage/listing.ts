@@ -25,6 +25,8 @@ export interface Listing {
   readonly contents: Map<string, SnapshotName>
   readonly metas: Map<string, SnapshotName>
   readonly temporary: string[]
+  /** Of none of our kinds. */
+  readonly foreign: string[]
   /** Known by our reserve: it is made when those of earlier runs are closed, and a start of C dqlite deletes it. */
   readonly areOpenOurs: boolean
 }
@@ -37,10 +39,12 @@ export function listingOf(names: readonly string[]): Listing {
     contents: new Map(),
     metas: new Map(),
     temporary: [],
+    foreign: [],
     areOpenOurs: names.includes(reserveFileName),
   }
   for (const name of names.toSorted()) {
     const parsed = parseFileName(name)
+    if (parsed === undefined) listing.foreign.push(name)
     if (parsed?.kind === 'metadata') listing.metadata.set(parsed.slot, name)
     if (parsed?.kind === 'closedSegment') listing.closed.push({ name, first: parsed.first, last: parsed.last })
     if (parsed?.kind === 'openSegment') listing.open.push({ name, counter: parsed.counter })

@@ -98,7 +98,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
   setAsideNewer(reading, listing, choice, log)
   checkFirstEntry(dir, log)
   checkSeam(dir, log)
-  if (forgotten === undefined) await refuseRenamed(reading, names, log.next)
+  if (forgotten === undefined) await refuseRenamed(reading, listing, log.next)
   else refuseHalfSetAside(names, log, forgotten)
   checkMetadata(reading, found, log)
   // Its old marks go before the file of a recovery, without which they would tell of a repair.

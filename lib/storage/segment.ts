@@ -23,6 +23,9 @@ import { messageOf } from '../errors.js'
 import type { Configuration, Entry, Index, Term } from '../raft/types.js'
 import { newerFormat } from './advice.js'
 
+/** Segments are 8 MiB, or as long as one huge entry; a file beyond is not read. */
+export const segmentBytesMax = 2 ** 32 - 2
+
 export interface EntryPlace {
   readonly term: Term
   readonly typeCode: number

@@ -376,6 +376,18 @@ for (const stop of ['kill', 'close'] as const)
     await refuses(t, disk, { code: 'DIRECTORY_FOREIGN', message: /^snapshot-1-4-1.meta.gz seems/ })
   })
 
+for (const [place, which] of ['first', 'second'].entries())
+  test(`the refusal for a ${which} segment that was compressed names it, and no copy`, async (t) => {
+    const { disk } = await written({ last: 160, bytes: 400, stop: 'close' })
+    const names = segments(disk).sort()
+    for (const name of [names[place]!, names[2]!]) disk.poke(file(`${name}.gz`), Buffer.from('packed'))
+    disk.poke(file(names[place]!), undefined)
+    const namesIt = (text: string): boolean => text.match(/[\d-]+\.gz/g)?.join() === `${names[place]}.gz`
+    await refuses(t, disk, { code: 'DATA_CORRUPT', message: namesIt })
+    const { advice } = await diagnoseDirectory(dir, { disk })
+    t.true(namesIt(advice), advice)
+  })
+
 test('a shorter segment with other entries is not deleted as what a truncation has left', async (t) => {
   const { disk } = await written({ last: 3, stop: 'close' })
   const other = (await written({ last: 5, bytes: 72, stop: 'close' })).disk
