@@ -78,20 +78,26 @@ function warnOfAddress(address: string): void {
   }
 }
 
+const unnamed = 'the member with'
+
 /** `INDEX TERM` as last-entry prints it, with or without a name and `=` before it; or a directory. */
 export function survivorFrom(text: string): Survivor | string {
   const match = /^(?:(.+)=)?\s*(\d{1,15})[ ,]+(\d{1,15})\s*$/.exec(text)
   if (match !== null)
     return {
-      name: match[1] ?? `the member with ${match[2]} ${match[3]}`,
+      name: match[1] ?? `${unnamed} ${match[2]} ${match[3]}`,
       last: { index: Number(match[2]), term: Number(match[3]) },
     }
   if (text === '') throw new DqliteError('BAD_OPTION', `option --other is ""; it must be a directory, or "INDEX TERM"`)
   return text
 }
 
-/** One directory under two names would look like two members that were compared. */
+/** One directory under two names, or one name twice, would look like two members that were compared. Two may end alike. */
 async function refuseTwice(dir: string, others: readonly (Survivor | string)[]): Promise<void> {
+  const names = others.flatMap((each) => (typeof each === 'string' || each.name.startsWith(unnamed) ? [] : each.name))
+  const twice = names.find((name, i) => names.indexOf(name) !== i)
+  if (twice !== undefined)
+    throw new DqliteError('BAD_OPTION', `--other ${twice} is given twice: each member counts once`)
   const seen = new Map([[await placeOf(dir), dir]])
   for (const name of others) {
     if (typeof name !== 'string') continue

@@ -94,6 +94,7 @@ test('a cluster that lost two of three voters goes on from one directory, and fr
   const link = path.join(dir, 'link')
   symlinkSync(second, link)
   await refuses(t, [...recover, '--other', data], /is the same directory as/)
+  await refuses(t, [...recover, '--other', 'b=1 1', '--other', 'b=1 1'], /--other b is given twice/)
   await refuses(
     t,
     [...recover, '--other', foreign],
