@@ -478,7 +478,7 @@ export class ByteQueue {
       }
       left -= rest
       this.#offset = 0
-      this.#head++
+      this.#chunks[this.#head++] = empty // no limit counts it any more
     }
     if (this.#head === this.#chunks.length) {
       this.#chunks = []

@@ -1,6 +1,7 @@
 import test from 'ava'
 import fc from 'fast-check'
 import { ByteQueue, ByteReader, ByteWriter, decodeKey, encodeKey, pad8 } from '../../lib/codec/bytes.js'
+import { isKept } from '../support/garbage.js'
 
 test('every primitive reads back what was written', (t) => {
   fc.assert(
@@ -153,4 +154,16 @@ test('a text behind 2 GiB is found, as the name of the second file of a large du
   const reader = new ByteReader(bytes)
   reader.bytes(2 ** 31 + 8)
   t.is(reader.text(), 'a-wal')
+})
+
+test('a queue keeps no chunk that was taken, also while it is never empty', async (t) => {
+  const queue = new ByteQueue()
+  const push = (): WeakRef<object> => {
+    const chunk = new Uint8Array(4096)
+    queue.push(chunk)
+    return new WeakRef(chunk)
+  }
+  const [taken, begun] = [push(), push()]
+  queue.skip(4097)
+  t.deepEqual([await isKept(taken), await isKept(begun), queue.length], [false, true, 4095])
 })
