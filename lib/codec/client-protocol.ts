@@ -454,6 +454,8 @@ function byCode<K extends string, L extends Layout>(table: Record<K, L>): ([K, L
   return result
 }
 
+export const interruptCode: number = requests.interrupt.code
+
 /** The message type of CONNECT: what tells a peer from a client (raft-wire §1.1). */
 export const connectCode: number = requests.connect.code
 /** Of its body, id and address; addresses are short. A longer one ends the connection. */

@@ -60,6 +60,12 @@ export class MessageStream {
     return { type: header.type, schema: header.schema, body: this.#queue.take(header.bodyBytes) }
   }
 
+  /** Of the message that comes next, once its header is here. */
+  get nextType(): number | undefined {
+    if (this.#header !== undefined) return this.#header.type
+    return this.#queue.length < messageHeaderBytes ? undefined : this.#queue.peekWord().high & 0xff
+  }
+
   #readHeader(): Header | undefined {
     if (this.#queue.length < messageHeaderBytes) return undefined
     const { low, high } = this.#queue.peekWord()

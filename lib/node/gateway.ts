@@ -12,6 +12,7 @@ import {
   connectBytesMax,
   decodeRequest,
   encodeResponse,
+  interruptCode,
   legacyProtocolVersion,
   type Request,
 } from '../codec/client-protocol.js'
@@ -241,7 +242,7 @@ class Gateway implements Client {
   #noRoomSinceMs = 0
   /** When it was first seen to hold the write lock with nothing coming or leaving since. */
   #idleSinceMs: number | undefined
-  /** The message behind the running request. */
+  /** An INTERRUPT behind the running request. Any other stays in the stream, where it is counted and not decoded. */
   #ahead: Decoded | undefined
   #out: Uint8Array[] = []
   #outBytes = 0
@@ -324,7 +325,8 @@ class Gateway implements Client {
 
   /** While a request runs: is the next one an INTERRUPT for it? */
   #lookAhead(): void {
-    const ahead = (this.#ahead ??= this.#next())
+    if (this.#stream.nextType === interruptCode) this.#ahead ??= this.#next()
+    const ahead = this.#ahead
     if (ahead?.request?.type === 'interrupt') {
       // Taken out first: the interrupted request may be answered, and the next one started, inside the call.
       this.#ahead = undefined

@@ -729,7 +729,7 @@ test('INTERRUPT is heard behind more requests than are read ahead', async (t) =>
   client.requestExec('CREATE TABLE a(x)')
   client.request({ type: 'leader' })
   // Its last word is the one too much.
-  const sql = `SELECT count(*) FROM (${many}) a`.padEnd(64 * 1024 - 25)
+  const sql = `SELECT count(*) FROM (${many}) a`.padEnd(64 * 1024 - 41)
   client.requestQuery(sql, 2 ** 50)
   await until(() => server.replicator.lastIndex > 0)
   await settled()
@@ -1156,6 +1156,23 @@ test('a large request counts towards that limit until it is answered', async (t)
   await first.end()
   await until(() => server.executor.writersQueued === 0)
   t.is(await holder.value('SELECT length(?)', value), value.length)
+})
+
+test('so do small requests that wait behind another one', async (t) => {
+  const server = await startServer({ incomingBytesMax: 1024 * 1024 })
+  t.teardown(() => server.close())
+  const [holder, late] = [await WireClient.open(server), await WireClient.open(server)]
+  await holder.exec('BEGIN IMMEDIATE')
+  for (let writers = 1; writers <= 20; writers++) {
+    const client = await WireClient.open(server)
+    client.socket.cork()
+    client.requestExec('CREATE TABLE a(x)')
+    client.requestQuery('SELECT length(?)', 'x'.repeat(30 * 1024))
+    client.socket.uncork()
+    await until(() => server.executor.writersQueued === writers)
+  }
+  late.requestQuery('SELECT length(?)', 'x'.repeat(600 * 1024))
+  t.is(await late.raw(), undefined)
 })
 
 const endlessRows = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT zeroblob(1000) FROM n WHERE ?'
