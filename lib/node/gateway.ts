@@ -293,16 +293,19 @@ class Gateway implements Client {
     this.#stream.push(chunk)
     this.#bufferedBytes += chunk.length
     this.#incoming.bytes += chunk.length
-    // Who has only small requests under way is not to blame.
-    if (this.#incoming.bytes > this.#options.limits.incomingBytesMax && this.#bufferedBytes > readAheadBytesMax) {
-      if (!this.#incoming.makeRoom()) this.#onGone()
-      if (this.#isClosed) return
-    }
+    if (this.#endIfNoRoomFor(this.#bufferedBytes)) return
     if (this.#isBusy) this.#lookAhead()
     else if (this.#isInLine || !this.#line.tryNow(this.#pump)) {
       this.#joinLine()
       this.#limitReadAhead()
     }
+  }
+
+  /** True: the connection has ended. Who has only small requests under way is not to blame. */
+  #endIfNoRoomFor(ownBytes: number): boolean {
+    const isTooMuch = ownBytes > readAheadBytesMax && this.#incoming.bytes > this.#options.limits.incomingBytesMax
+    if (isTooMuch && !this.#incoming.makeRoom()) this.#onGone()
+    return this.#isClosed
   }
 
   #next(): Decoded | undefined {
@@ -364,10 +367,13 @@ class Gateway implements Client {
         break
       }
       if (this.#timer !== undefined) this.#stopTimer()
+      // A batch may have become large only now.
+      const bytes = next.request === undefined ? 0 : bytesOf(next.request, next.message)
+      if (this.#endIfNoRoomFor(bytes)) break
       this.#isBusy = true
-      if (next.request !== undefined) this.#countRunning(bytesOf(next.request, next.message))
+      this.#countRunning(bytes)
       this.#serve(next)
-      if (this.#outBytes >= gatheredBytesMax) this.#flush()
+      if (this.#outBytes >= gatheredBytesMax || this.#out.length >= gatheredAnswersMax) this.#flush()
       if (!this.#isBusy && this.#bufferedBytes > 0 && this.#line.isShareOver) {
         this.#joinLine()
         break

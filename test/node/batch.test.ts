@@ -38,6 +38,26 @@ test('what its decoded statements take counts towards incomingBytesMax, and is f
   t.is(await holder.value('SELECT length(?)', value), value.length)
 })
 
+test('beyond incomingBytesMax one that is large only when it is decoded is refused, too; a small one is not', async (t) => {
+  const server = await startServer({ incomingBytesMax: 1024 * 1024 })
+  t.teardown(() => server.close())
+  const holder = await WireClient.open(server)
+  await holder.exec('BEGIN IMMEDIATE')
+  const waits = async (statements: number): Promise<boolean> => {
+    const client = await WireClient.open(server)
+    const { connections } = server.gateways
+    const { writersQueued } = server.executor
+    client.request(batch(...Array.from({ length: statements }, () => 'SELECT 1')))
+    await until(() => server.executor.writersQueued > writersQueued || server.gateways.connections < connections)
+    return server.executor.writersQueued > writersQueued
+  }
+  // 60,000 bytes on the wire, 300,000 here.
+  const fates: boolean[] = []
+  for (const statements of [1500, 1500, 1500, 1500, 1500, 100]) fates.push(await waits(statements))
+  t.deepEqual(fates, [true, true, true, true, false, true])
+  t.regex(server.warnings.join(), /^a client was disconnected: .*incomingBytesMax/)
+})
+
 test('INTERRUPT while it waits for its turn: nothing of it happens', async (t) => {
   const { server, client, other } = await start(t)
   for (const texts of [
