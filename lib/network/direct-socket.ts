@@ -43,6 +43,8 @@ const socketEvents = { data: 0, unsent: 1, writable: 2, end: 3, error: 4 } as co
 
 /** Bytes that the system has not taken; beyond, the writer is asked to wait for 'drain'. */
 const highWaterBytes = 64 * 1024
+/** The same: each takes hundreds of bytes, however small it is. */
+const highWaterChunks = 256
 
 /** The system takes bytes for as long as the other end reads them. What is beyond waits for the next turn of the loop. */
 const sendBytesMax = 512 * 1024
@@ -285,7 +287,7 @@ export class DirectSocket extends EventEmitter implements ServerWire {
     if (this.#unsent.length === 0) this.#awaitWritable()
     this.#unsent.push({ chunk, done })
     this.#unsentBytes += chunk.byteLength
-    if (this.#unsentBytes > highWaterBytes) this.writableNeedDrain = true
+    if (this.#unsentBytes > highWaterBytes || this.#unsent.length > highWaterChunks) this.writableNeedDrain = true
   }
 
   #awaitWritable(): void {

@@ -176,6 +176,8 @@ const readAheadBytesMax = 64 * 1024
 
 /** Answers to requests that came together share a write. At so many bytes they leave: only then it shows whether they are taken. */
 const gatheredBytesMax = 64 * 1024
+/** Or at so many: a small one takes far more memory than it has bytes. */
+const gatheredAnswersMax = 256
 
 /** Of a request that has begun this much must come in `requestTimeoutMs`, or all of it. */
 const progressBytes = 64 * 1024

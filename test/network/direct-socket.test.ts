@@ -138,6 +138,17 @@ test('what the system does not take waits, in order, and says when there is room
   await until(() => finished === 24, 'all memory is given back')
 })
 
+test('many small chunks that wait fill it as a few large ones do', async (t) => {
+  const { client, server } = await pair(t)
+  client.pause()
+  let bytes = 16
+  while (server.write(Buffer.alloc(16))) bytes += 16
+  t.true(server.writableLength <= 8192, `${server.writableLength} bytes wait`)
+  const drained = once(server, 'drain')
+  t.is((await read(client, bytes)).length, bytes)
+  await drained
+})
+
 test('corked chunks leave together, large ones too', async (t) => {
   const { client, server } = await pair(t)
   const content = numbered(MiB)

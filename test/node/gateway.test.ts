@@ -721,6 +721,21 @@ test('INTERRUPT of a read for which FTS5 writes does not cost the transaction', 
   t.is(await client.value('SELECT count(*) FROM texts'), 1)
 })
 
+test('of thousands of small answers that their client does not take only hundreds are made', async (t) => {
+  const server = await startServer({ statementBudgetMs: 1000 })
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  t.teardown(() => client.socket.destroy())
+  const end = server.ends.get(client.socket.localPort!)!
+  client.socket.pause()
+  const requests = Buffer.alloc(1024 * 1024, encodeRequest({ type: 'interrupt' }))
+  while (!end.writableNeedDrain) {
+    if (!client.socket.writableNeedDrain) client.send(requests)
+    await settled()
+  }
+  t.true(end.writableLength <= 1024 * 16, `${end.writableLength / 16} answers wait`)
+})
+
 test('INTERRUPT is heard behind more requests than are read ahead', async (t) => {
   const server = await startServer({}, { statementBudgetMs: 1 })
   t.teardown(() => server.close())
