@@ -21,6 +21,8 @@ const keepAliveDelayMs = 60_000
 const backoffStartMs = 50
 /** While there is no connection only the newest messages wait: older ones are stale when it comes (C keeps 3). */
 const messagesWithoutConnectionMax = 8
+/** For each of hundreds who are no members. They get only short answers, which take several times their bytes. */
+const strangerQueueBytesMax = 64 * 1024
 /** A member that stops or starts makes one or two attempts fail in other ways than by a refusal. */
 const failuresBeforeWarning = 3
 
@@ -67,6 +69,8 @@ export interface SendingOptions {
 export interface OutboundOptions extends SendingOptions {
   /** Who is meant: whoever else has got the address refuses the stream. */
   readonly to: ServerId
+  /** Default: it is a member. */
+  readonly isStranger?: () => boolean
   /** A message was lost. May be called from within `queue` and `flush`. */
   readonly onLost: () => void
   /** Nobody listens at the peer's address any more. */
@@ -149,13 +153,18 @@ export class Outbound {
     const queued = this.queuedBytes
     // One entry may be larger than the queue, and has heartbeats before and behind it.
     const largest = queued === 0 ? bytes : Math.max(bytes, this.#largestBytes)
-    if (queued + bytes - largest > this.#options.sendQueueBytesMax) {
+    if (this.#isTooMuch(queued + bytes - largest)) {
       this.#options.onLost()
       return
     }
     this.#largestBytes = largest
     this.#waiting.push(pieces)
     this.#waitingBytes += bytes
+  }
+
+  #isTooMuch(bytes: number): boolean {
+    const { sendQueueBytesMax, isStranger } = this.#options
+    return bytes > sendQueueBytesMax || (bytes > strangerQueueBytesMax && isStranger?.() === true)
   }
 
   /** Lets out what waits, as far as it may leave. */

@@ -17,7 +17,7 @@ import { Outbound, type SendingOptions } from './outbound.js'
 export interface TransportOptions extends SendingOptions, ReceivingOptions {
   /** Why whoever said CONNECT is not listened to; undefined: it is. Asked again whenever bytes come. Default: everybody is. */
   readonly whyNotPeer?: (peer: PeerConnection, cluster?: ClusterId) => string | undefined
-  /** The servers of the configuration. Default: none. */
+  /** The servers of the configuration. Default: none, and as much may wait for anybody as for a member. */
   readonly members?: () => readonly { readonly id: ServerId }[]
   /** Something to this peer was lost. Never called from within `send`; once for all that was lost in a turn. */
   readonly onUnreachable: (to: ServerId) => void
@@ -293,6 +293,7 @@ export class Transport {
       outbound = new Outbound(address, {
         ...this.#options,
         to,
+        isStranger: () => this.#options.members?.().every(({ id }) => id !== to) === true,
         onLost: () => this.#reportUnreachable(to),
         onRefused: () => this.#options.onGone?.(to),
         onFailing: (why) => this.#warn(address, `server ${to.toString()} at ${address} is not reached: ${why}`),

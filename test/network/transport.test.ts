@@ -956,6 +956,24 @@ test('of those who are no members two may be in the middle of a large message; m
   t.regex(one.warnings.join(), /^the connection from server 3 was closed: .*no members/)
 })
 
+test('little waits for who is no member, and reads nothing', async (t) => {
+  const queuedFor = async (id: ServerId): Promise<number> => {
+    const server = await rawServer((socket) => socket.pause())
+    const one = await member(1n, { members: () => [{ id: 2n }], sendQueueBytesMax: MiB })
+    t.teardown(() => one.close().then(() => server.close()))
+    const answer = to({ id, address: server.address }, vote(1))
+    one.transport.send([answer])
+    await until(() => server.sockets.length === 1 && one.transport.queuedBytes === 0, 'connection')
+    while (one.unreachable.length === 0) {
+      one.transport.send(Array.from({ length: 500 }, () => answer))
+      await new Promise(setImmediate)
+    }
+    return one.transport.queuedBytes
+  }
+  t.true((await queuedFor(2n)) > MiB / 2)
+  t.true((await queuedFor(3n)) < MiB / 8)
+})
+
 test('who is not the peer that it says it is does not get in, and is reported', async (t) => {
   const one = await member(1n, { whyNotPeer: ({ id }) => (id === 2n ? 'it is somebody else' : undefined) })
   const other = await connectTo(one.address)
