@@ -57,7 +57,10 @@ export class Persister {
 
   persist({ vote, snapshot, truncateAfter, entries, messagesAfterPersist }: Ready): void {
     const areEntriesAll = vote === undefined && snapshot === undefined && truncateAfter === undefined
-    const loss = areEntriesAll && entries.length === 0 ? undefined : this.#unnotedLoss
+    const writesNothing = areEntriesAll && entries.length === 0
+    // As at each heartbeat, for as long as a disk stands still or a snapshot waits for room.
+    if (writesNothing && messagesAfterPersist.length === 0) return
+    const loss = writesNothing ? undefined : this.#unnotedLoss
     if (areEntriesAll && loss === undefined && this.#waiting === 0) return this.#append(entries, messagesAfterPersist)
     if (loss !== undefined) this.#unnotedLoss = undefined
     const { directory, takeReceived, install, hasFailed, onFailure } = this.#options

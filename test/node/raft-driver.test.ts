@@ -5,6 +5,7 @@ import type { RaftDriver } from '../../lib/node/raft-driver.js'
 import type { Envelope } from '../../lib/raft/types.js'
 import { driven, fate, settled, snapshotAt, tickMs } from '../support/driven.js'
 import { commandEntry } from '../support/entries.js'
+import { isKept } from '../support/garbage.js'
 
 const vote = { term: 2, votedFor: 2n }
 const broken = new DqliteError('DISK_FAILED', 'cannot write: EIO')
@@ -109,6 +110,21 @@ test.serial('nothing overtakes a vote or a truncation, and no promise leaves bef
     hand({ messagesAfterPersist: to('c') })
     t.deepEqual(await did(), ['send c'])
   }
+})
+
+test.serial('nothing is kept of the heartbeats that are answered while a write does not end', async (t) => {
+  const { hand, hold, did } = driven(t)
+  const endVote = hold('vote')
+  const answerHeartbeat = (): WeakRef<object> => {
+    const entries: never[] = []
+    hand({ entries, messages: to('leader') })
+    return new WeakRef(entries)
+  }
+  hand({ vote })
+  const answered = answerHeartbeat()
+  t.deepEqual(await did(), ['send leader', 'vote'])
+  t.false(await isKept(answered))
+  endVote()
 })
 
 test.serial('a Ready that is handled only in part ends the node, and not the process', async (t) => {
