@@ -161,7 +161,8 @@ export class Credentials {
       const why =
         whyNot(certificate, this.nameOf(this.#address)) ??
         whyNotFrom(authorities, chain, pem.ca) ??
-        whyLapsed(authorities, chain, pem.ca)
+        whyLapsed(authorities, chain, pem.ca) ??
+        whyNoAuthority(authorities, chain, pem.ca)
       if (why !== undefined)
         throw bad(`option tls.cert: other members would refuse the certificate of ${this.#address}: ${why}`)
     }
@@ -242,6 +243,14 @@ function whyLapsed(authorities: X509Certificate[], chain: X509Certificate[], ca:
   const lapsed = [...chain.slice(1), ...authorities].filter((each) => whyOutOfTime(each) !== undefined)
   const missed = firstMissed(lapsed, authorities, chain, ca)
   return missed && `its authority ${oneLine(missed.subject)} ${whyOutOfTime(missed)}`
+}
+
+/** Of the end of a chain TLS asks less: an old root has no extensions, and one that is marked as trusted may be anybody's. */
+function whyNoAuthority(authorities: X509Certificate[], chain: X509Certificate[], ca: Buffer): string | undefined {
+  if (ca.includes('BEGIN TRUSTED')) return undefined
+  const unfit = [...chain.slice(1), ...authorities].filter((each) => !each.ca && each.subject !== each.issuer)
+  const missed = firstMissed(unfit, authorities, chain, ca)
+  return missed && `its issuer ${oneLine(missed.subject)} is no authority: it lacks basicConstraints=CA:TRUE`
 }
 
 /** Ours, or that of an authority which it cannot do without: the one that expires first. */

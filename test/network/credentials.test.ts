@@ -119,6 +119,18 @@ test("the authorities that a member's certificate comes from must be valid now; 
   t.notThrows(() => of(authority, oldRoot.cert + authority.cert, oldBetween.cert))
 })
 
+test("who has issued a member's certificate must be an authority; others in ca need not", (t) => {
+  const leaf = new Authority('tests only: leaf', authority, { mayIssue: false })
+  const of = (issuer: Authority, ca: string, chain = ''): Credentials => {
+    const { cert, key } = issuer.issue({ names: ['127.0.0.1'] })
+    return new Credentials({ cert: cert + chain, key, ca }, { address: '127.0.0.1:1' })
+  }
+  t.throws(() => of(leaf, authority.cert, leaf.cert), { message: /would refuse .*leaf is no authority/ })
+  t.throws(() => of(leaf, leaf.cert + authority.cert), { message: /would refuse .*leaf is no authority/ })
+  t.notThrows(() => of(authority, leaf.cert + authority.cert, leaf.cert))
+  t.notThrows(() => new Credentials({ ...good, ca: good.cert + good.ca }, { address: '127.0.0.1:1' }))
+})
+
 test('the time of a certificate is that of the first authority to end which it cannot do without', (t) => {
   const days = (count: number): { notAfter: Date } => ({ notAfter: new Date(Date.now() + count * dayMs) })
   const root = new Authority('tests only: root', undefined, days(9))

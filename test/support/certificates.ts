@@ -20,6 +20,8 @@ export interface CertificateOptions {
   readonly notAfter?: Date
   /** Extended key usages; default: none listed, so everything. */
   readonly usages?: readonly ('server' | 'client')[]
+  /** Of an authority. False: its certificate does not say that it is one. */
+  readonly mayIssue?: boolean
 }
 
 // --------------------------------------------------------------------------------------------------------------- DER
@@ -107,7 +109,7 @@ export class Authority {
     const publicKey = createPublicKey(this.#privateKey)
     const signer = parent ?? this
     const by = { commonName: signer.#commonName, privateKey: signer.#privateKey }
-    this.cert = certificate({ commonName, publicKey }, by, true, options)
+    this.cert = certificate({ commonName, publicKey }, by, options.mayIssue ?? true, options)
   }
 
   /** As the option `tls` takes it, with this authority as `ca`. */
