@@ -405,7 +405,7 @@ function remarksOf({ speaking, members, view, voters, leaders }: Survey): string
   if (leaders.length === 1)
     for (const server of voters) {
       const answer = speaking.find((one) => isFrom(server, one))
-      if (answer !== undefined && answer.leader?.address !== leaders[0]!.address)
+      if (answer !== undefined && answer.figures?.disk !== 'failed' && answer.leader?.address !== leaders[0]!.address)
         remarks.push(`${server.address} does not hear the leader: it is cut off from it, or has just started`)
     }
   if (voters.length === 2) remarks.push('two voters: either one that fails stops writes; three survive a failure')

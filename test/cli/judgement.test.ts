@@ -448,6 +448,13 @@ test('spares that name nobody are nothing to remark; voters that do not hear the
   t.regex(judgeSurvey(behind).remarks.join(), /h3:1 knows other members/)
 })
 
+test('a voter that has stopped is not said to be cut off', (t) => {
+  const stopped = withFigures(answers(three, [1, 1, undefined]), [{}, {}, { disk: 'failed' }])
+  const { remarks, advice } = judgeSurvey(stopped)
+  t.deepEqual(remarks, [])
+  t.regex(advice, /h3:1/)
+})
+
 test('a survivor is a directory, or what last-entry printed, with or without a name', (t) => {
   t.deepEqual(survivorFrom('n2=1580 3'), { name: 'n2', last: { index: 1580, term: 3 } })
   t.like(survivorFrom('1580 3\n'), { last: { index: 1580, term: 3 } })
