@@ -8,6 +8,7 @@ import { rename, rm, writeFile } from 'node:fs/promises'
 import type { Calls } from '../client/calls.js'
 import type { Member } from '../client/discovery.js'
 import { DqliteError } from '../errors.js'
+import { asLine } from '../logger.js'
 import { parseCsv } from './csv.js'
 import { importRows } from './import-rows.js'
 import { isMode, modes } from './render.js'
@@ -34,7 +35,8 @@ const commands: Readonly<Record<string, Command>> = {
     argumentsMax: 0,
     act: async (shell, _, signal) => {
       const members = await shell.client.members({ signal })
-      const line = ({ id, address, role }: Member): string => `${id.toString(16)}|${address}|${goRoleNames[role]}\n`
+      const line = ({ id, address, role }: Member): string =>
+        `${id.toString(16)}|${asLine(address)}|${goRoleNames[role]}\n`
       if (shell.isJson) shell.write(`${goMembers(members)}\n`)
       else shell.write(members.map(line).join(''))
     },

@@ -86,7 +86,8 @@ test('an address that a client has added steers no terminal', async (t) => {
   const run = (...args: string[]) => dqlite('cluster', ...args, '-s', cluster.addresses[0]!)
   await using client = new Client({ addresses: cluster.addresses })
   await client.add({ id: 2n, address: '@\u001b[2J', role: 'spare' })
-  for (const { stdout, stderr } of await Promise.all([run('status'), run('remove', '3')])) {
+  const shell = dqlite('shell', '-s', cluster.addresses[0]!, 'app', '.cluster')
+  for (const { stdout, stderr } of await Promise.all([run('status'), run('remove', '3'), shell])) {
     t.true((stdout + stderr).includes(String.raw`@\x1b[2J`))
     t.false((stdout + stderr).includes('\u001b'))
   }
