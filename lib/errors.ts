@@ -54,7 +54,11 @@ export const errorKinds = {
   SQLITE_CONSTRAINT_FOREIGNKEY: { wire: 787, retry: 'no', meaning: 'a row would refer to one that is not there' },
   SQLITE_CONSTRAINT_NOTNULL: { wire: 1299, retry: 'no', meaning: 'NULL where a value must be' },
   SQLITE_CONSTRAINT_CHECK: { wire: 275, retry: 'no', meaning: 'a value that a CHECK refuses' },
-  SQLITE_CONSTRAINT_TRIGGER: { wire: 1811, retry: 'no', meaning: 'a trigger refuses it, by RAISE' },
+  SQLITE_CONSTRAINT_TRIGGER: {
+    wire: 1811,
+    retry: 'no',
+    meaning: 'a trigger refuses it, by RAISE; or a foreign key, by RESTRICT',
+  },
   SQLITE_CONSTRAINT_DATATYPE: { wire: 3091, retry: 'no', meaning: 'a value of the wrong type for a STRICT table' },
   SQLITE_CONSTRAINT: { wire: 19, retry: 'no', meaning: 'another constraint; `wire` says which' },
   /** Any other SQLite result, with its extended code in `DqliteError.wire`. */
@@ -79,7 +83,8 @@ export const errorKinds = {
   },
   DIRECTORY_FOREIGN: {
     retry: 'no',
-    meaning: 'not a data directory of ours, of a newer format, or with a file that was renamed',
+    meaning:
+      'a directory of a newer format, or with a file that was renamed; to a tool, also one that is no data directory',
   },
   DATA_CORRUPT: {
     retry: 'no',

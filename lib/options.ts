@@ -177,7 +177,7 @@ export const nodeOptions = {
     'ms',
     10_000,
     3_600_000,
-    'A transaction whose client is on a machine that has not even acknowledged anything for so long is rolled back.',
+    'A transaction whose client is on a machine that has not even acknowledged anything for so long is rolled back, at most half as long later.',
   ),
   idleTransactionMsMax: number(
     60_000,
@@ -417,7 +417,7 @@ export const clientOptions = {
     'bytes',
     4 * KiB,
     4 * GiB - 8,
-    'Largest request, and largest message of a response; beyond, the call fails with TOO_BIG.',
+    'Largest request, and largest message of a response; beyond, the call fails with TOO_BIG. Keep it well above rowsBatchBytes of the nodes: small rows, too, come so many at once.',
   ),
 } as const satisfies Record<string, NumberOption>
 
