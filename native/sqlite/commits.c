@@ -28,22 +28,21 @@ static int FlushesCache(Pager* pager, int is_commit) {
   return !(pager->tempFile && pager->eState < PAGER_WRITER_CACHEMOD) && (pagerFlushOnCommit)(pager, is_commit);
 }
 
-// A temporary database may keep its new pages in the cache.
-static int CommitOne(Btree* database, const char* super_journal) {
-  const int is_temporary = database != database->db->aDb[0].pBt && database->inTrans == TRANS_WRITE;
-  const int rc = is_temporary ? ClaimPages(sqlite3BtreePager(database), 0) : SQLITE_OK;
-  return rc == SQLITE_OK ? (sqlite3BtreeCommitPhaseOne)(database, super_journal) : rc;
+// A temporary database may keep its new pages in the cache. Of the pager, since VACUUM commits past the tree.
+static int CommitIfClaimed(Pager* pager, const char* super_journal, int is_unsynced) {
+  const int rc = pager->tempFile ? ClaimPages(pager, 0) : SQLITE_OK;
+  return rc == SQLITE_OK ? (sqlite3PagerCommitPhaseOne)(pager, super_journal, is_unsynced) : rc;
 }
 
 // With a WAL the first phase of a commit is final, and SQLite begins with the main database. If a temporary one found no room for
 // its pages after that, COMMIT would fail and be replicated all the same.
 static int CommitMainLast(Btree* database, const char* super_journal) {
   const sqlite3* const db = database->db;
-  if (db->aDb[0].pBt->inTrans != TRANS_WRITE) return CommitOne(database, super_journal);
+  if (db->aDb[0].pBt->inTrans != TRANS_WRITE) return (sqlite3BtreeCommitPhaseOne)(database, super_journal);
   if (database != db->aDb[0].pBt) return SQLITE_OK;  // it has had its turn
   int rc = SQLITE_OK;
   for (int i = db->nDb - 1; i >= 0 && rc == SQLITE_OK; i--) {
-    if (db->aDb[i].pBt != 0) rc = CommitOne(db->aDb[i].pBt, super_journal);
+    if (db->aDb[i].pBt != 0) rc = (sqlite3BtreeCommitPhaseOne)(db->aDb[i].pBt, super_journal);
   }
   return rc;
 }

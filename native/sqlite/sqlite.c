@@ -111,6 +111,11 @@ static int Compile(struct sqlite3* db, const char* sql, int bytes, unsigned flag
 #define DQLITE_COMMIT_pBt CommitMainLast(pBt
 struct Btree;
 static int CommitMainLast(struct Btree* database, const char* super_journal);
+#define sqlite3PagerCommitPhaseOne(...) DQLITE_PAGES_##__VA_ARGS__)
+#define DQLITE_PAGES_Pager (sqlite3PagerCommitPhaseOne)(Pager
+#define DQLITE_PAGES_pBt CommitIfClaimed(pBt
+#define DQLITE_PAGES_pDestPager CommitIfClaimed(pDestPager
+static int CommitIfClaimed(struct Pager* pager, const char* super_journal, int is_unsynced);
 #define pagerFlushOnCommit(...) DQLITE_FLUSH_##__VA_ARGS__)
 #define DQLITE_FLUSH_Pager (pagerFlushOnCommit)(Pager
 #define DQLITE_FLUSH_pPager FlushesCache(pPager

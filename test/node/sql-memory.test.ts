@@ -288,6 +288,18 @@ for (const schema of ['temp', 'attached'])
     t.is(await client.exec('INSERT INTO a VALUES (1)'), '1/1')
   })
 
+test.serial('what VACUUM has added to an attached database stops no write to main', async (t) => {
+  const server = await start(t, { sqlMemoryBytesMax: 4 * MiB })
+  const client = await WireClient.open(server)
+  await client.exec(`ATTACH '' AS attached; CREATE TABLE a (x); PRAGMA attached.cache_size = 5;
+    CREATE TABLE attached.c AS SELECT b FROM ${rows(1)}`)
+  // One page more, which stays in the cache.
+  await client.exec('PRAGMA attached.cache_size = 4000; PRAGMA attached.auto_vacuum = FULL; VACUUM attached')
+  t.is(await client.value('PRAGMA attached.auto_vacuum'), 1)
+  await takeTemporaryFiles(server)
+  t.is(await client.exec('INSERT INTO a VALUES (1)'), '1/1')
+})
+
 test.serial(
   'what a commit has added to a temporary index of words beyond the limit stops no other write',
   async (t) => {
