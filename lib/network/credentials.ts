@@ -402,9 +402,12 @@ function bytesOf(name: Material, value: string | Uint8Array): Buffer {
   }
 }
 
-/** What should name a key's file may be a key that was passed by mistake. */
+/** DER begins with the byte of a sequence. The path may have been made absolute. */
+const derInBase64 = /(?:^|\/)M[A-I][A-Za-z0-9+/]{60}/
+
+/** What should name a file may be a key that was passed by mistake, also in the place of a certificate. */
 function saySource(name: Material, value: string | Uint8Array): string {
   const path = pathOf(value)
   if (path === undefined) return 'its text'
-  return name === 'key' ? 'the file' : path
+  return name === 'key' || derInBase64.test(path) ? 'the file' : path
 }

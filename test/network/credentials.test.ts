@@ -228,6 +228,10 @@ test('no key is ever part of a message, whatever was passed for its path', (t) =
     const error = t.throws(() => new Credentials({ ...good, key }), { code: 'BAD_OPTION' })
     t.false(`${error.stack} ${String(error.cause)}`.includes(body.slice(0, 20)))
   }
+  for (const name of ['cert', 'ca'])
+    t.throws(() => new Credentials({ ...good, [name]: body }), {
+      message: new RegExp(`^option tls.${name}: the file cannot be read \\(E[A-Z]+\\)$`),
+    })
   // As in a secret of Kubernetes.
   const encoded = Buffer.from(good.key + good.cert).toString('base64')
   for (const name of ['cert', 'key', 'ca'])
