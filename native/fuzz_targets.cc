@@ -307,6 +307,7 @@ class Program {
  public:
   Program(const uint8_t* bytes, size_t size) : at_(bytes), end_(bytes + size) {}
   bool done() const { return at_ >= end_; }
+  void UseTemporaryTable() { has_temporary_table_ = true; }
   uint32_t Next(uint32_t below) { return done() ? 0 : *at_++ % below; }
   std::string Number() { return std::to_string(Next(250)); }
   std::string Table() { return "t" + std::to_string(Next(3)); }
@@ -344,11 +345,12 @@ class Program {
   }
   std::string Statement() {
     const std::string table = Table();
+    const std::string schema = has_temporary_table_ && table == "t2" ? "temp." : "";
     switch (Next(36)) {
-      case 0: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY, k, v)";
-      case 1: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY AUTOINCREMENT, k UNIQUE, v NOT NULL)";
-      case 2: return "CREATE TABLE " + table + "(id INTEGER, k TEXT, v, PRIMARY KEY(k, id)) WITHOUT ROWID";
-      case 3: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY, k INT REFERENCES " + Table() + " ON DELETE CASCADE, v)";
+      case 0: return "CREATE TABLE " + schema + table + "(id INTEGER PRIMARY KEY, k, v)";
+      case 1: return "CREATE TABLE " + schema + table + "(id INTEGER PRIMARY KEY AUTOINCREMENT, k UNIQUE, v NOT NULL)";
+      case 2: return "CREATE TABLE " + schema + table + "(id INTEGER, k TEXT, v, PRIMARY KEY(k, id)) WITHOUT ROWID";
+      case 3: return "CREATE TABLE " + schema + table + "(id INTEGER PRIMARY KEY, k INT REFERENCES " + Table() + " ON DELETE CASCADE, v)";
       case 4: return "DROP TABLE " + table;
       case 5: return "CREATE INDEX i" + Number() + " ON " + table + "(" + (Next(2) == 0 ? "k" : "v, k") + ")";
       case 6: return "CREATE TRIGGER r" + std::to_string(Next(3)) + " AFTER INSERT ON " + table + " BEGIN UPDATE " + Table() + " SET v = new.k WHERE id = 1; END";
@@ -375,11 +377,11 @@ class Program {
       case 27: return Next(2) == 0 ? "PRAGMA auto_vacuum=" + std::to_string(Next(3)) : "PRAGMA cache_size=" + std::to_string(Next(30));
       case 28: return Next(2) == 0 ? "REINDEX" : "ANALYZE";
       case 29: return "REPLACE INTO " + table + "(id, v) VALUES(1, 1), (" + (Next(2) == 0 ? "'v'" : Number()) + ", 1)";
-      case 30: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY, k INT, v ANY) STRICT";
-      case 31: return "CREATE TABLE " + table + "(id INTEGER PRIMARY KEY, k REFERENCES " + Table() + " DEFERRABLE INITIALLY DEFERRED, v CHECK(k IS NOT " + Number() + "))";
+      case 30: return "CREATE TABLE " + schema + table + "(id INTEGER PRIMARY KEY, k INT, v ANY) STRICT";
+      case 31: return "CREATE TABLE " + schema + table + "(id INTEGER PRIMARY KEY, k REFERENCES " + Table() + " DEFERRABLE INITIALLY DEFERRED, v CHECK(k IS NOT " + Number() + "))";
       case 32: return "CREATE TRIGGER r" + std::to_string(Next(3)) + " AFTER INSERT ON " + table + " WHEN new.k % 7 = 3 BEGIN SELECT RAISE(" + (Next(2) == 0 ? "FAIL" : "ABORT") + ", 'no'); END";
       case 33: return "INSERT INTO " + table + "(k, v) VALUES(" + Number() + ", 1), (" + Value() + ", " + AnyValue() + ")";
-      case 34: return "CREATE VIRTUAL TABLE " + table + " USING " + std::array{"fts5", "rtree_i32", "fts4", "rtree_i32"}[Next(4)] + "(id, k, v)";
+      case 34: return "CREATE VIRTUAL TABLE " + schema + table + " USING " + std::array{"fts5", "rtree_i32", "fts4", "rtree_i32"}[Next(4)] + "(id, k, v)";
       default: return "INSERT INTO " + table + "(k, v) VALUES(" + Value() + ", " + AnyValue() + ")";
     }
   }
@@ -387,6 +389,7 @@ class Program {
  private:
   const uint8_t* at_;
   const uint8_t* end_;
+  bool has_temporary_table_ = false;
 };
 
 const char* const kContent[] = {
@@ -521,7 +524,7 @@ void RunBoth(Program* program, engine::Connection& connection, PlainConnection& 
 
 std::vector<std::string> SqlSeeds() {
   std::vector<std::string> seeds;
-  for (uint64_t seed = 1; seed <= 6; seed++) {
+  for (const uint64_t seed : {1, 2, 3, 4, 5, 6, 16, 17, 18, 19, 20, 21}) {
     TestRandom random(seed);
     // Tables first, so that most of what follows has something to do.
     std::string bytes(1, static_cast<char>(seed));
@@ -538,7 +541,9 @@ std::vector<std::string> SqlSeeds() {
 void RunSql(const uint8_t* bytes, size_t size) {
   Program program(bytes, size);
   // Bit 0: large transactions are refused · 1: the first leader has pages on disk · 2: the other one · 3: 16 stay in memory
-  const uint32_t how = program.Next(16);
+  // 4: t2 is a temporary table, larger than its cache
+  const uint32_t how = program.Next(32);
+  if (how & 16) program.UseTemporaryTable();
   const auto make_node = [how](bool is_on_disk) {
     if (is_on_disk) test_memory_pages_max = how & 8 ? 16 : 0;
     TestNode node(how & 1 ? 256 << 10 : 256 << 20);
@@ -547,7 +552,15 @@ void RunSql(const uint8_t* bytes, size_t size) {
   };
   TestNode leader = make_node(how & 2), follower = make_node(how & 4);
   PlainDatabase plain;
-  auto connection = leader.Connect();
+  const auto connect_writer = [&] {
+    auto writer = leader.Connect();
+    if (!(how & 16)) return writer;
+    const std::string fill = "PRAGMA temp.cache_size=20; CREATE TEMP TABLE t2(id INTEGER PRIMARY KEY, k, v); INSERT INTO t2(k, v) " + Big(150);
+    CHECK(Exec(*writer, fill).empty());
+    CHECK(plain.writer().Exec("PRAGMA temp_store=MEMORY; " + fill).empty());  // with a file it would lose the same pages
+    return writer;
+  };
+  auto connection = connect_writer();
   auto reader = std::make_unique<Reader>(leader, follower, plain);
   // Any step may read all pages, several times. A long program on a large database ends early, or it would be taken for a hang.
   constexpr uint64_t kPageStepsMax = 100000;
@@ -576,10 +589,10 @@ void RunSql(const uint8_t* bytes, size_t size) {
         for (size_t sent = 0; 2 * sent < leader->speculative(); sent++) leader.Take();  // the checksum has these already
         if (leader->speculative() > 0) CHECK(leader->DropSpeculative());
         if (program.Next(2) == 0) std::swap(leader, follower);
-        connection = leader.Connect();
         const std::string image = leader.Image();
         CHECK(image == follower.Image());
         plain.Load(image);
+        connection = connect_writer();
         reader = std::make_unique<Reader>(leader, follower, plain);
         CompareContent("the writer", *connection, plain.writer());
         break;
@@ -613,6 +626,8 @@ void RunSql(const uint8_t* bytes, size_t size) {
       }
       default:
         if (program.Next(3) == 0) Replicate(leader, follower);
+        // Changed pages stay in a large one beyond their commit, and are many for a small one.
+        if (how & 16) CHECK(Exec(*connection, "PRAGMA temp.cache_size=" + std::to_string(1 << program.Next(9))).empty());
     }
   }
   reader->Follow();
