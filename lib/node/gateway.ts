@@ -248,6 +248,8 @@ class Gateway implements Client {
   #ahead: Decoded | undefined
   #out: Uint8Array[] = []
   #outBytes = 0
+  /** Written to a socket of Node's since it was last seen empty: that counts only their bytes. */
+  #keptAnswers = 0
   #afterDrain: (() => void) | undefined
   /** The last request, a read, has failed while its client took no rows: what is unsent is of no use to anybody. */
   #isAnswerVoid = false
@@ -361,7 +363,7 @@ class Gateway implements Client {
   readonly #pump = (): void => {
     if (this.#isPumping || this.#isClosed) return
     this.#isPumping = true
-    while (!this.#isBusy && !this.#isClosed && !this.#socket.writableNeedDrain) {
+    while (!this.#isBusy && !this.#isClosed && !this.#isFull) {
       const next = this.#next()
       if (next === undefined) {
         // Bytes of a request may be here for as long as they like only while we are to blame.
@@ -386,7 +388,7 @@ class Gateway implements Client {
     this.#flush()
     if (this.#isBusy) {
       if (this.#bufferedBytes > 0 || this.#isPaused) this.#lookAhead()
-    } else if (this.#isInLine || this.#socket.writableNeedDrain) {
+    } else if (this.#isInLine || this.#isFull) {
       this.#limitReadAhead()
     } else if (this.#isPaused) {
       this.#isPaused = false
@@ -438,7 +440,7 @@ class Gateway implements Client {
     const before = this.#bufferedBytes
     this.#timer = setTimeout(() => {
       // A large request on a slow line goes on; and who has not taken our answers is limited by that.
-      const isExcused = this.#bufferedBytes - before >= progressBytes || this.#socket.writableNeedDrain
+      const isExcused = this.#bufferedBytes - before >= progressBytes || this.#isFull
       if (isExcused) this.#limitTime()
       else this.#onGone()
     }, this.#options.limits.requestTimeoutMs)
@@ -599,13 +601,26 @@ class Gateway implements Client {
     this.#out = []
     this.#outBytes = 0
     const socket = this.#socket
-    if (out.length === 1) socket.write(out[0]!)
+    if (socket instanceof Socket) this.#keptAnswers = out.length + (socket.writableLength > 0 ? this.#keptAnswers : 0)
+    const onTaken = this.#keptAnswers >= gatheredAnswersMax ? this.#onTaken : undefined
+    if (out.length === 1) socket.write(out[0]!, onTaken)
     else {
       socket.cork()
-      for (const message of out) socket.write(message)
+      out.forEach((message, i) => socket.write(message, i === out.length - 1 ? onTaken : undefined))
       socket.uncork()
     }
     if (socket.writableNeedDrain) this.#unsent.add(socket, out, this.handle?.connection.valueBytes ?? 0)
+  }
+
+  /** No request starts until 'drain', or `#onTaken`. */
+  get #isFull(): boolean {
+    return this.#socket.writableNeedDrain || this.#keptAnswers >= gatheredAnswersMax
+  }
+
+  readonly #onTaken = (error?: Error | null): void => {
+    if (error) return // the connection ends
+    this.#keptAnswers = 0
+    this.#joinLine()
   }
 
   /**

@@ -736,6 +736,21 @@ test('of thousands of small answers that their client does not take only hundred
   t.true(end.writableLength <= 1024 * 16, `${end.writableLength / 16} answers wait`)
 })
 
+test("so too on a socket of Node's, as with TLS; and all come when it takes them", async (t) => {
+  let end!: Socket
+  const server = await startServer({ statementBudgetMs: 1000 }, {}, { wireOf: (socket) => (end = socket) })
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  end.cork() // as if the system had no room
+  const interrupt = encodeRequest({ type: 'interrupt' })
+  const count = 10_000
+  client.send(Buffer.alloc(count * interrupt.length, interrupt))
+  await until(() => end.isPaused())
+  t.true(end.writableLength <= 512 * 16, `${end.writableLength / 16} answers wait`)
+  end.uncork()
+  for (let i = 0; i < count; i++) t.is(await client.answer(), 'empty')
+})
+
 test('INTERRUPT is heard behind more requests than are read ahead', async (t) => {
   const server = await startServer({}, { statementBudgetMs: 1 })
   t.teardown(() => server.close())
