@@ -62,6 +62,11 @@ static int OpenIfClaimed(struct Pager* pager, struct sqlite3_file* file, int fla
 #define DQLITE_NULLING_pParse IsWithinSetNull(pParse
 struct FKey;
 static int IsWithinSetNull(struct Parse* parse, struct FKey* key);
+#define sqlite3SrcListLookup(...) DQLITE_TARGET_##__VA_ARGS__)
+#define DQLITE_TARGET_Parse (sqlite3SrcListLookup)(Parse
+#define DQLITE_TARGET_pParse FindTarget(pParse
+struct SrcList;
+static struct Table* FindTarget(struct Parse* parse, struct SrcList* names);
 #define sqlite3ExprFunction(...) DQLITE_CALL_##__VA_ARGS__)
 #define DQLITE_CALL_Parse (sqlite3ExprFunction)(Parse
 #define DQLITE_CALL_pParse ParseCall(pParse
@@ -548,6 +553,18 @@ static void Drop(void (*unlink)(sqlite3*, int, const char*), sqlite3* db, int sc
 static int IsWithinSetNull(Parse* parse, FKey* key) {
   const TriggerPrg* const last = sqlite3ParseToplevel(parse)->pTriggerPrg;
   return (isSetNullAction)(parse, key) && last->pProgram != 0 && last->pProgram->aOp == 0;
+}
+
+// VACUUM makes each index anew by its text, which names no schema. SQLite would give it to a temporary table of that name, and the
+// database would be left without it.
+static Table* FindTarget(Parse* parse, SrcList* names) {
+  const sqlite3* const db = parse->db;
+  SrcItem* const name = &names->a[0];
+  if ((db->mDbFlags & DBFLAG_Vacuum) != 0 && !db->init.busy && !name->fg.fixedSchema && name->u4.zDatabase == 0) {
+    name->u4.pSchema = db->aDb[db->init.iDb].pSchema;  // of the copy
+    name->fg.fixedSchema = 1;
+  }
+  return (sqlite3SrcListLookup)(parse, names);
 }
 
 // A longer journal goes to a file. At SQLite's 64 KiB an insert of ten rows has the loop make one, and takes twice as long.

@@ -126,3 +126,15 @@ for (const [name, change] of [
     t.is(value('PRAGMA temp.integrity_check'), 'ok')
     t.is(Number(value('SELECT sum(i) FROM c')), 400 * 401)
   })
+
+for (const [kind, temporary] of [
+  ['table', 'CREATE TEMP TABLE t (a)'],
+  ['view', 'CREATE TEMP VIEW t AS SELECT 1 a'],
+] as const)
+  test(`VACUUM keeps the indexes of a table that has the name of a temporary ${kind}`, (t) => {
+    const { run, value } = start(t, 'CREATE TABLE t (a); CREATE UNIQUE INDEX i ON t (a); COMMIT')
+    run(`INSERT INTO t VALUES (1); ${temporary}; VACUUM`)
+    t.throws(() => run('INSERT INTO main.t VALUES (1)'), { message: /UNIQUE constraint failed/ })
+    t.is(value('SELECT group_concat(name) FROM temp.sqlite_schema'), 't')
+    t.is(value('PRAGMA integrity_check'), 'ok')
+  })
