@@ -190,8 +190,11 @@ static int DropTree(Btree* file, int root, int* moved) {
 
 // It asks for the budget by the pages of trees, and not by those of long values.
 static int CheckTrees(sqlite3* db, Btree* file, Pgno* roots, Mem* rows, int count, int problems_max, int* problems, char** text) {
-  if (!GoesBackBy(db, DQLITE_ROLLBACK) || btreePagecount(file->pBt) <= DQLITE_INLINE_STEP_PAGES)
-    return (sqlite3BtreeIntegrityCheck)(db, file, roots, rows, count, problems_max, problems, text);
+  if (!GoesBackBy(db, DQLITE_ROLLBACK) || btreePagecount(file->pBt) <= DQLITE_INLINE_STEP_PAGES) {
+    const int rc = (sqlite3BtreeIntegrityCheck)(db, file, roots, rows, count, problems_max, problems, text);
+    // To make room in the cache it writes what the transaction has changed. Once that is refused it calls each page damaged.
+    return rc == SQLITE_OK ? sqlite3BtreePager(file)->errCode : rc;
+  }
   *problems = 1;  // or the result is not looked at
   *text = 0;
   return SQLITE_TOOBIG;

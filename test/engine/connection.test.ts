@@ -733,6 +733,18 @@ test('a RELEASE that is refused for its size leaves no transaction, in which lat
   t.false(connection.inTransaction)
 })
 
+test('a check of integrity that finds its transaction too big says so, and calls no page damaged', (t) => {
+  const { engine, database, connection } = open({ transactionBytesMax: 256 * 1024, statementBudgetMs: 10_000 })
+  t.teardown(() => engine.close())
+  const insert = (rows: number): string => `INSERT INTO t SELECT zeroblob(3000) FROM (${count(rows)});`
+  exec(connection, `CREATE TABLE t(x); ${insert(50).repeat(3)}`)
+  replicate(database)
+  exec(connection, `BEGIN; ${insert(100)} PRAGMA cache_size = 5`) // all is in the cache, until other pages need room
+  t.throws(() => query(connection, 'PRAGMA integrity_check(1)'), { message: /too big.*rolled back/ })
+  t.false(connection.inTransaction)
+  t.deepEqual(query(connection, 'PRAGMA integrity_check'), [['ok']])
+})
+
 test('a transaction that was too big does not end a later one', (t) => {
   const { engine, connection } = open({ transactionBytesMax: 128 * 1024 })
   t.teardown(() => engine.close())
