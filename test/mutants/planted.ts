@@ -460,8 +460,8 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'answers the next client with what is left of the last',
     file: 'node/gateway.ts',
-    replace: 'socket.write(out[0]!)\n',
-    by: '{ socket.write(out[0]!); if (out[0]!.length === 24) socket.write(out[0]!) }\n',
+    replace: 'socket.write(out[0]!, onTaken)\n',
+    by: '{ socket.write(out[0]!, onTaken); if (out[0]!.length === 24) socket.write(out[0]!) }\n',
     tool: 'sim',
     notices: /a client got BAD_RESPONSE|released early: \d+ is in no entry/,
   },
