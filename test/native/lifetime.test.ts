@@ -12,8 +12,10 @@ const imports = `
   import { Engine } from ${JSON.stringify(engine.href)}
   import { endless, exec, execOnWorker, query, queryOnWorker, replicate } from ${JSON.stringify(support.href)}
 `
+/** Ends a process that hangs. Under TSan the slowest takes over 20 s alone, and they all run at once. */
+const hungAfterMs = 180_000
 const node = (source: string, ...flags: string[]): Promise<{ stdout: string; stderr: string }> =>
-  run(process.execPath, [...flags, '--input-type=module', '--eval', imports + source], { timeout: 30_000 })
+  run(process.execPath, [...flags, '--input-type=module', '--eval', imports + source], { timeout: hungAfterMs })
 
 test('a process exits while a worker runs a statement', async (t) => {
   const { stdout } = await node(`
