@@ -134,6 +134,8 @@ function testSanitizedAddon() {
 // two headers of a wal-index without a lock, and compares them. V8 ends jobs of its own, and looks up what it traces, also in calls of the addon.
 const noRaces =
   /Location is file descriptor|#[12] (walIndexTryHdr|walTryBeginRead) |#1 v8::platform::(DefaultJobState|tracing)::/
+// A pool joins a thread that has ended idle at its next job, or when it stops. `process.exit` comes before either.
+const endedIdle = /SUMMARY: ThreadSanitizer: thread leak .*\/worker_pool\.cc:/
 
 /** In some processes TSan names none of the addon's functions. Without addr2line they stay unnamed, and the report counts. */
 function withNames(report, addon) {
@@ -149,7 +151,7 @@ function failAtRaces(dir, addon) {
     .flatMap((name) => readFileSync(path.join(dir, name), 'utf8').split('==================\n'))
     .filter((report) => report.split('\n\n', 2).some((access) => access.includes('dqlite.node')))
     .map((report) => withNames(report, addon))
-    .filter((report) => !noRaces.test(report))
+    .filter((report) => !noRaces.test(report) && !endedIdle.test(report))
   if (ours.length > 0) throw new Error(`${ours[0]}dqlite: TSan has ${ours.length} reports about the addon in ${dir}`)
 }
 
