@@ -135,7 +135,7 @@ function testSanitizedAddon() {
 const noRaces =
   /Location is file descriptor|#[12] (walIndexTryHdr|walTryBeginRead) |#1 v8::platform::(DefaultJobState|tracing)::/
 // A pool joins a thread that has ended idle at its next job, or when it stops. `process.exit` comes before either.
-const endedIdle = /SUMMARY: ThreadSanitizer: thread leak .*\/worker_pool\.cc:/
+const endedIdle = /WARNING: ThreadSanitizer: thread leak .*#2 WorkerPool::Summon\(/s
 
 /** In some processes TSan names none of the addon's functions. Without addr2line they stay unnamed, and the report counts. */
 function withNames(report, addon) {
