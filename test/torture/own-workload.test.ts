@@ -83,10 +83,11 @@ test('a step may write while it reads a stream, as with any client', async (t) =
 })
 
 test('an error that nobody waits for is an anomaly, and the run ends in order', async (t) => {
+  // Only the first is reported. With the limit of an impatient worker that is a timeout, where the machine is busy.
   const { status, stdout, stderr } = await torture(
     t,
     `export function setUp() {}
-     export function step(db) { db.exec('INSERT INTO nowhere VALUES (1)') }
+     export function step(db) { db.exec('INSERT INTO nowhere VALUES (1)', [], { timeoutMs: 60_000 }) }
      export function check() {}`,
   )
   t.is(stderr, '')
