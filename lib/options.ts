@@ -126,7 +126,7 @@ export const nodeOptions = {
     'bytes',
     16 * MiB,
     1024 * GiB,
-    'Memory of SQL beyond 1 MiB for each connection, all together; temporary files may have 8 times as much. Who asks for more fails with SQLITE_TOOBIG, and its transaction is rolled back.',
+    'Memory of SQL beyond 1 MiB for each connection, all together; temporary files may have 8 times as much, and the uncommitted pages of other databases than the one that asks as much again. Who asks for more fails with SQLITE_TOOBIG, and its transaction is rolled back.',
   ),
   writersQueuedMax: number(
     10_000,

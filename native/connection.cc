@@ -60,6 +60,8 @@ constexpr int kOwedBoundariesMax = 16;
 // SQLite's may quote a value of a gigabyte, which fits neither a string of JavaScript nor Answerer::kAnswerBytesMax.
 constexpr size_t kMessageBytesMax = 16 * 1024;
 constexpr const char* kFailedTooBig = "transaction too big: its pages need more than transactionBytesMax, rolled back";
+constexpr const char* kFailedBesideOthers =
+    "transaction too big for now: those of other databases have more pages than sqlMemoryBytesMax uncommitted, rolled back";
 constexpr const char* kFailedMemory =
     "statement too big: with the others of this node it needs more memory than sqlMemoryBytesMax, rolled back with its transaction";
 constexpr const char* kFailedFiles =
@@ -307,8 +309,8 @@ bool Connection::ShallEnd() {
 
 void Connection::SetError(int code) {
   const sql_memory::Charge* const charge = sql_memory::CurrentCharge();
-  if (vfs::Vfs::TakeTooBig(db_)) {
-    SetError(SQLITE_TOOBIG, kFailedTooBig);
+  if (const vfs::TooBig why = vfs::Vfs::TakeTooBig(db_); why != vfs::TooBig::kNo) {
+    SetError(SQLITE_TOOBIG, why == vfs::TooBig::kAlone ? kFailedTooBig : kFailedBesideOthers);
   } else if (vfs::Vfs::TakeDeleteRefused(db_)) {
     SetError(code, "PRAGMA delete_database must be the only change of its transaction, rolled back");
   } else if (code == SQLITE_IOERR_GETTEMPPATH) {
@@ -396,7 +398,8 @@ void Connection::LetGo() {
 void Connection::EndRolledBack(bool was_writing) {
   const bool is_open = !sqlite3_get_autocommit(db_);
   const bool has_lost_writes = was_writing && sqlite3_txn_state(db_, nullptr) != SQLITE_TXN_WRITE;
-  const bool ends_all = has_lost_writes || error_.message == kFailedTooBig || error_.message == kFailedRead;
+  const bool ends_all = has_lost_writes || error_.message == kFailedTooBig || error_.message == kFailedBesideOthers ||
+                        error_.message == kFailedRead;
   if (is_open ? !ends_all : sqlite3_txn_state(db_, "main") == SQLITE_TXN_NONE) return;
   dqlite_roll_back(db_);
 }

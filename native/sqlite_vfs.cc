@@ -184,7 +184,7 @@ int VfsMethods::Open(sqlite3_vfs* methods, sqlite3_filename name, sqlite3_file* 
   if (!is_wal && ((flags & SQLITE_OPEN_MAIN_DB) == 0 || self->connecting_ == nullptr)) return SQLITE_CANTOPEN;
   std::shared_ptr<Database> database = self->FindDatabase(path);
   if (database == nullptr) return SQLITE_CANTOPEN;
-  new (file) File{{&kFileMethods}, std::move(database), is_wal, 0, false, false, false, 0, 0, nullptr};
+  new (file) File{{&kFileMethods}, std::move(database), is_wal, 0, false, false, TooBig::kNo, 0, 0, nullptr};
   if (out_flags != nullptr) *out_flags = flags;
   return SQLITE_OK;
 }
@@ -286,14 +286,12 @@ bool Vfs::TakeDeleteRefused(sqlite3* db) {
 
 bool Vfs::IsTooBig(sqlite3* db) {
   const File* file = MainFileOf(db);
-  return file != nullptr && file->too_big;
+  return file != nullptr && file->too_big != TooBig::kNo;
 }
 
-bool Vfs::TakeTooBig(sqlite3* db) {
+TooBig Vfs::TakeTooBig(sqlite3* db) {
   File* file = MainFileOf(db);
-  if (file == nullptr || !file->too_big) return false;
-  file->too_big = false;
-  return true;
+  return file == nullptr ? TooBig::kNo : std::exchange(file->too_big, TooBig::kNo);
 }
 
 }  // namespace vfs

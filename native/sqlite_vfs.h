@@ -49,7 +49,7 @@ class Vfs {
   static void DeleteAtCommit(sqlite3* db);     // of the write transaction that it has open
   static bool TakeDeleteRefused(sqlite3* db);  // was a deletion refused because of other changes? Forgets it
   static bool IsTooBig(sqlite3* db);
-  static bool TakeTooBig(sqlite3* db);  // was a commit refused because of command_bytes_max? Forgets it
+  static TooBig TakeTooBig(sqlite3* db);  // was a commit refused for its size? Forgets it
 
  private:
   friend struct VfsMethods;

@@ -1,7 +1,9 @@
 // Tests of the VFS's commands: what is captured of a transaction, what is too big, and what a follower refuses to apply.
 #include <cstring>
 #include <memory>
+#include <optional>
 #include <string>
+#include <vector>
 
 #include "test_vfs_support.h"
 
@@ -158,6 +160,78 @@ TEST(ATransactionBeyondTheLimitIsRefused) {
   leader->Publish();
   CHECK(leader.Image() == follower.Image());
   CheckImage(leader.Image());
+}
+
+TEST(WhatIsUnpublishedCountsUntilItIsPublishedOrGone) {
+  std::optional<TestNode> node(std::in_place);
+  const auto counted = node->vfs()->options().unpublished_bytes;
+  auto connection = node->Connect();
+  CHECK(ExecAnywhere(*connection, "PRAGMA cache_size = 10; CREATE TABLE t(v); INSERT INTO t VALUES(zeroblob(900000))").empty());
+  CHECK(*counted == 0);
+  node->Commit();
+  const std::string large = "INSERT INTO t VALUES(zeroblob(3 << 20))";
+  CHECK(ExecAnywhere(*connection, "BEGIN; " + large).empty() && *counted > 1900000);
+  CHECK(Exec(*connection, "ROLLBACK").empty() && *counted == 0);
+  CHECK(ExecAnywhere(*connection, "BEGIN; INSERT INTO t VALUES(1); SAVEPOINT s; " + large + "; ROLLBACK TO s; COMMIT").empty());
+  CHECK(*counted == 0);
+  for (const bool publishes : {true, false}) {
+    CHECK(ExecAnywhere(*connection, large).empty() && *counted > 2 << 20);
+    if (publishes) node->Commit();
+    CHECK(publishes || (*node)->DropSpeculative());
+    CHECK(*counted == 0);
+  }
+  connection = node->Connect();
+  CHECK(ExecAnywhere(*connection, large).empty() && *counted > 2 << 20);
+  connection = nullptr;
+  node.reset();
+  CHECK(*counted == 0);
+}
+
+// The others have too much during one statement only, and each page of that is in turn the first to be refused.
+TEST(ATransactionThatIsRefusedBesideOthersLeavesNothing) {
+  const std::vector<std::string> steps = {
+      "INSERT INTO f SELECT printf('word%d %.*c', value, 9000, 'x') FROM json_each('[1,2,3]')",
+      "SAVEPOINT s",
+      "INSERT INTO t VALUES(zeroblob(20000))",
+      "SELECT 1 FROM pragma_integrity_check WHERE integrity_check <> 'ok'",
+      "ANALYZE",
+      "ALTER TABLE t ADD COLUMN w; CREATE INDEX j ON t(v, w)",
+      "RELEASE s; COMMIT",
+  };
+  for (const std::string& crowded : steps) {
+    int refusals = 0;
+    for (int pages = 205; pages < 262; pages++) {
+      const TestNode node;
+      const vfs::Options& options = node.vfs()->options();
+      const auto connection = node.Connect();
+      CHECK(Exec(*connection,
+                 "CREATE TABLE pad(v); CREATE TABLE t(v); CREATE INDEX i ON t(v); CREATE VIRTUAL TABLE f USING fts5(v); "
+                 "CREATE VIRTUAL TABLE r USING rtree(id, a, b); CREATE VIRTUAL TABLE old USING fts4(v); CREATE TRIGGER g AFTER "
+                 "INSERT ON t BEGIN INSERT INTO r VALUES(1, 1, 2); INSERT INTO old VALUES('a word'); END; PRAGMA cache_size = 2")
+                .empty());
+      node.Commit();
+      const std::string before = node.Image();
+      std::string error = ExecAnywhere(*connection, "BEGIN; INSERT INTO pad VALUES(zeroblob(4092 * " + std::to_string(pages) + "))");
+      for (auto step = steps.begin(); step != steps.end() && error.empty(); ++step) {
+        const int64_t of_others = *step == crowded ? options.sql_memory_bytes_max + 1 : 0;
+        *options.unpublished_bytes += of_others;
+        error = ExecAnywhere(*connection, *step);
+        *options.unpublished_bytes -= of_others;
+      }
+      node.Commit();
+      CHECK(!connection->in_transaction() && node->is_idle() && *options.unpublished_bytes == 0);
+      if (error.empty()) {
+        CHECK(Query(*connection, "PRAGMA integrity_check") == "ok\n");
+        CHECK(Query(*connection, "SELECT (SELECT count(*) FROM f('word2')), (SELECT count(*) FROM old WHERE v MATCH 'word'), "
+                                 "(SELECT count(*) FROM r), w FROM t") == "1|1|1|NULL\n");
+        continue;
+      }
+      refusals++;
+      CHECK(error.starts_with("transaction too big for now") && node.Image() == before);
+    }
+    if (refusals == 0) std::fprintf(stderr, "never refused: %s\n", crowded.c_str());
+    CHECK(refusals > 0);
+  }
 }
 
 TEST(BrokenCommandsAreRefusedAndChangeNothing) {

@@ -64,7 +64,7 @@ Database::Database(std::string name, const Options& options)
   ResetMarks();
 }
 
-Database::~Database() = default;
+Database::~Database() { options_.unpublished_bytes->fetch_sub(unpublished_bytes_, std::memory_order_relaxed); }
 
 wal::CheckpointInfo* Database::Info() const {
   return reinterpret_cast<wal::CheckpointInfo*>(regions_[0].get() + 2 * sizeof(IndexHeader));

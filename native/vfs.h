@@ -52,6 +52,9 @@ struct KeptPages {
   uint32_t highest = 0;  // none has a higher number
 };
 
+// Why a frame was refused: Options.
+enum class TooBig : uint8_t { kNo, kAlone, kBesideOthers };
+
 // An open main or WAL file.
 struct File {
   sqlite3_file base;
@@ -60,7 +63,7 @@ struct File {
   uint8_t shared;  // bit per lock slot
   bool delete_requested;  // PRAGMA delete_database ran in the open write transaction
   bool delete_refused;    // and its commit had other changes
-  bool too_big;           // the last commit was refused for its size
+  TooBig too_big;         // the last commit was refused for its size
   // Ends of the two views when it began to read: what it looks at is one of them.
   uint32_t pub_frame;
   uint32_t spec_frame;
@@ -117,7 +120,10 @@ struct Options {
   // A transaction whose FRAMES command would be larger is refused at its commit, and rolled back by SQLite.
   uint64_t command_bytes_max = 256u << 20;
   // A statement that would take the memory of all connections beyond it fails: sql_memory.h.
+  // So does a transaction beyond its first MiB, while other databases have as much that is not published.
   int64_t sql_memory_bytes_max = int64_t{2} << 30;
+  // Beyond the first MiB of each database that has a copy of these options. Any thread.
+  std::shared_ptr<std::atomic<int64_t>> unpublished_bytes = std::make_shared<std::atomic<int64_t>>(0);
   std::shared_ptr<PageFile> page_file;  // nullptr: all images are in memory
 };
 
@@ -246,6 +252,8 @@ class Database {
   bool AddFrame(uint32_t page_number, uint32_t size_pages, const uint8_t* image);
   void NoteCookie(uint32_t page_number, const uint8_t* image);
   void OnWriteUnlocked();
+  void CountUnpublished();  // in Options::unpublished_bytes
+  TooBig WhyNotWrite(const File& writer, uint64_t frames) const;  // so many in the open transaction
   bool HasReaders() const;
   // The log may begin again: nobody looks into it, and no image has pages behind the end of the database.
   bool IsLogUnread() const;
@@ -291,6 +299,7 @@ class Database {
   std::vector<KeptPages> abandoned_;   // likewise, of closed images; none is empty
   bool applying_ = false;              // ApplyPart is under way
   Checksum::Change applied_parts_;     // and has come so far
+  int64_t unpublished_bytes_ = 0;      // our part of Options::unpublished_bytes
   uint32_t stated_pages_ = 0;          // the size in page 1, once the open transaction has written that
   std::atomic<uint32_t> schema_cookie_{0};
   uint32_t worker_commits_ = 0;

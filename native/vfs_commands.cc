@@ -20,6 +20,9 @@ namespace {
 
 constexpr uint64_t Pad8(uint64_t n) { return (n + 7) & ~static_cast<uint64_t>(7); }
 
+// So many a transaction may always write, and a database have unpublished without being counted: small ones go on, and pay nothing.
+constexpr uint32_t kOwnFrames = (1 << 20) / kPageBytes;
+
 // In the 16 high bits of a command's tx_id: the others are the checksum of the database before it. C dqlite writes 0 there, and
 // ignores it; up to 1.5 it numbered transactions (raft-wire §5.1).
 constexpr uint64_t kStampTag = 0xd951;
@@ -42,6 +45,7 @@ void Database::OnWriteUnlocked() {
   const IndexHeader header = Headers()[0];
   if (header.max_frame == spec_.max_frame) {
     CutFrames(spec_.max_frame);  // rolled back, or nothing was written
+    CountUnpublished();
     return;
   }
   assert(header.max_frame > spec_.max_frame);
@@ -49,12 +53,30 @@ void Database::OnWriteUnlocked() {
   assert(GetBigEndian32(frames_[header.max_frame - 1].header + wal::kFrameSizeOffset) == header.pages);
   captured_.push_back({header, spec_.max_frame + 1, header.max_frame, header.pages < spec_.pages});
   CutFrames(header.max_frame);
+  CountUnpublished();
   if (pub_.max_frame == 0) {
     // The first frame of a log brings new salts. A snapshot must have those of the log, also the one before it.
     std::memcpy(pub_.salt, header.salt, sizeof pub_.salt);
     wal::SetChecksum(&pub_);
   }
   spec_ = header;
+}
+
+void Database::CountUnpublished() {
+  const int64_t frames = static_cast<int64_t>(frames_.size()) - pub_.max_frame;
+  const int64_t bytes = std::max<int64_t>(0, frames - kOwnFrames) * kPageBytes;
+  if (bytes != unpublished_bytes_)
+    options_.unpublished_bytes->fetch_add(bytes - std::exchange(unpublished_bytes_, bytes), std::memory_order_relaxed);
+}
+
+// Only the others count: a transaction that has the node to itself is never refused for less than command_bytes_max.
+TooBig Database::WhyNotWrite(const File& writer, uint64_t frames) const {
+  if (CommandBytes(frames) > options_.command_bytes_max) return TooBig::kAlone;
+  // SQLite overlooks some errors. The others may have gone by its commit, which would keep a statement that is half done.
+  if (writer.too_big == TooBig::kBesideOthers) return TooBig::kBesideOthers;
+  if (frames <= kOwnFrames || spec_.max_frame + frames <= frames_.size()) return TooBig::kNo;  // or written again
+  const int64_t of_others = options_.unpublished_bytes->load(std::memory_order_relaxed) - unpublished_bytes_;
+  return of_others > options_.sql_memory_bytes_max ? TooBig::kBesideOthers : TooBig::kNo;
 }
 
 uint64_t Database::CommandBytes(uint64_t frames) const {
@@ -210,6 +232,7 @@ bool Database::Publish(size_t count) {
   if (encoded_.last_frame <= pub_.max_frame) encoded_ = {};
   taken_ -= std::min(taken_, count);
   announced_ -= std::min(announced_, count);
+  CountUnpublished();
   return true;
 }
 
@@ -230,6 +253,7 @@ bool Database::DropSpeculative() {
     if (frames_.back().page != kNoPage) unused_.push_back(frames_.back().page);
   }
   WriteHeader(pub_);
+  CountUnpublished();
   return true;
 }
 

@@ -89,9 +89,9 @@ int Database::WriteWal(uint64_t offset, int bytes, const uint8_t* data) {
   if (index < spec_.max_frame || index > frames_.size()) return SQLITE_IOERR_WRITE;
   if (within == 0 && bytes == static_cast<int>(wal::kFrameHeaderBytes)) {
     const bool commits = GetBigEndian32(data + wal::kFrameSizeOffset) != 0;
-    if (CommandBytes(index + 1 - spec_.max_frame) > options_.command_bytes_max) {
+    if (const TooBig why = WhyNotWrite(*writer, index + 1 - spec_.max_frame); why != TooBig::kNo) {
       // Before its commit, a spill: only "disk full" makes SQLite roll back whatever state the statement is in.
-      writer->too_big = true;
+      writer->too_big = why;
       return commits ? SQLITE_TOOBIG : SQLITE_FULL;
     }
     // In a deleted database BEGIN IMMEDIATE itself mends the size in page 1. The deletion follows that commit.
@@ -100,6 +100,7 @@ int Database::WriteWal(uint64_t offset, int bytes, const uint8_t* data) {
       return SQLITE_ERROR;
     }
     if (index == frames_.size()) frames_.push_back(Frame{{}, kNoPage});
+    CountUnpublished();
     std::memcpy(frames_[index].header, data, wal::kFrameHeaderBytes);
     return SQLITE_OK;
   }
@@ -182,7 +183,7 @@ int Database::Lock(File* file, int first, int count, int flags) {
     exclusive_[slot] = file;
     if (slot == wal::kWriteLock) {
       file->delete_requested = false;
-      file->too_big = false;
+      file->too_big = TooBig::kNo;
       stated_pages_ = 0;
     }
   }

@@ -194,6 +194,31 @@ test.serial('an application gets TOO_BIG, also for what its functions return', a
   t.deepEqual([...(await db.query('SELECT x FROM a'))], [])
 })
 
+test.serial('the transactions of other databases stop a large one, until they end, and no small one', async (t) => {
+  const server = await start(t)
+  const open = async (name: string): Promise<WireClient> => {
+    const client = await WireClient.open(server, name)
+    await client.exec('CREATE TABLE a(x)')
+    return client
+  }
+  const [first, second, third] = [await open('first'), await open('second'), await open('third')]
+  const insert = (mebibytes: number): string => `INSERT INTO a SELECT b FROM ${rows(mebibytes)}`
+  const done = /^\d+\/\d+$/
+  const refused = /^18 transaction too big for now: those of other databases .* sqlMemoryBytesMax .* rolled back$/
+  for (const end of ['ROLLBACK', 'COMMIT']) {
+    t.regex(await first.exec(`BEGIN; ${insert(12)}`), done)
+    t.regex(await second.exec(`BEGIN; ${insert(24)}`), done, 'its own pages do not count')
+    t.regex(await third.exec(insert(2)), refused)
+    t.regex(await third.exec(`BEGIN; ${insert(0.5)}; COMMIT`), done)
+    t.regex(await first.exec(insert(2)), refused)
+    t.regex(await first.exec('COMMIT'), /no transaction is active/)
+    t.regex(await second.exec(end), done)
+    t.regex(await third.exec(insert(2)), done)
+  }
+  const counts = await Promise.all([first, second, third].map((client) => client.value('SELECT count(*) / 32 FROM a')))
+  t.deepEqual(counts, [0, 24, 5])
+})
+
 test('texts that the node keeps compiled for idle clients leave room for others', async (t) => {
   const server = await start(t)
   const list = Array.from({ length: 3000 }, (_, i) => i).join()
