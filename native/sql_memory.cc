@@ -175,7 +175,7 @@ struct TemporaryFile {
   sqlite3_io_methods methods;
   const sqlite3_io_methods* host;
   Limit* limit;
-  int64_t bytes;
+  int64_t bytes;  // as it is counted
   int64_t written_bytes = 0;  // so long it is for certain; `bytes` may only have been asked for
 
   static TemporaryFile* Of(sqlite3_file* file) {
@@ -208,7 +208,7 @@ struct TemporaryFile {
   static int Truncate(sqlite3_file* file, sqlite3_int64 length) {
     const int rc = Of(file)->host->xTruncate(file, length);
     Of(file)->written_bytes = std::min<int64_t>(Of(file)->written_bytes, length);
-    if (rc == SQLITE_OK) Of(file)->SetLength(length);
+    if (rc == SQLITE_OK) Of(file)->SetLength(std::max<int64_t>(length, kFileBytesMin));
     return rc;
   }
   static int Control(sqlite3_file* file, int op, void* argument) {
@@ -239,6 +239,10 @@ int OpenTemporaryFile(sqlite3_vfs* host, Limit* limit, sqlite3_file* file, int f
   self->methods.xTruncate = TemporaryFile::Truncate;
   self->methods.xFileControl = TemporaryFile::Control;
   self->methods.xClose = TemporaryFile::Close;
+  if (!self->Reach(kFileBytesMin)) {
+    std::exchange(file->pMethods, nullptr)->xClose(file);
+    return TemporaryFile::kRefused;
+  }
   file->pMethods = &self->methods;
   return SQLITE_OK;
 }

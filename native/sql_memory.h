@@ -21,6 +21,8 @@ inline constexpr int64_t kOwnBytes = 1 << 20;
 inline constexpr int64_t kSmallBytes = 8 << 20;
 // Temporary files may be so many times as large as the limit of memory: a sort writes all its rows, up to twice.
 inline constexpr int64_t kFileBytesPerByte = 8;
+// Each counts as at least so long, which bounds their descriptors. With less SQLite makes none, unless it is told to.
+inline constexpr int64_t kFileBytesMin = 2 << 20;
 // A call that has gone deeper gets no memory there. SQLite follows a chain of views, CTEs or generated columns by recursion,
 // however long, and copies each link. Later passes over the copy take up to four times as much; a Worker of Node has 4 MiB.
 inline constexpr uintptr_t kStackBytesMax = 768 << 10;

@@ -16,6 +16,8 @@ const rows = (mebibytes: number): string =>
     SELECT i, printf('%32760s', '') || printf('%8d', i) b FROM n)`
 const concatenated = (mebibytes: number): string => `SELECT length(group_concat(b, '')) FROM ${rows(mebibytes)}`
 const sorted = (mebibytes: number): string => `SELECT count(*) FROM (SELECT 1 FROM ${rows(mebibytes)} GROUP BY b)`
+const withShortFile = (name: string): string =>
+  `ATTACH '' AS ${name}; PRAGMA ${name}.cache_size = 1; CREATE TABLE ${name}.c AS SELECT zeroblob(100000)`
 
 async function start(t: ExecutionContext, options: EngineOptions = {}): Promise<TestServer> {
   const server = await startServer({}, { sqlMemoryBytesMax, ...options })
@@ -219,6 +221,21 @@ test.serial('the transactions of other databases stop a large one, until they en
   t.deepEqual(counts, [0, 24, 5])
 })
 
+test.serial('short temporary files count, too, so clients cannot take all descriptors', async (t) => {
+  const server = await start(t)
+  const clients = await Promise.all(Array.from({ length: 7 }, () => WireClient.open(server)))
+  const answers: string[] = []
+  for (const client of clients) for (let i = 0; i < 10; i++) answers.push(await client.exec(withShortFile(`d${i}`)))
+  const files = answers.findIndex((answer) => noFiles.test(answer))
+  t.is(files, (8 * sqlMemoryBytesMax) / (2 * MiB))
+  t.true(answers.slice(files).every((answer) => noFiles.test(answer)))
+  const last = clients.at(-1)!
+  t.is(await last.exec('CREATE TABLE a(x); INSERT INTO a VALUES (1)'), '1/1')
+  await clients[0]!.exec('DETACH d0')
+  await last.exec('CREATE TABLE d9.c AS SELECT zeroblob(100000) x')
+  t.is(await last.value('SELECT length(x) FROM d9.c'), 100_000)
+})
+
 test('texts that the node keeps compiled for idle clients leave room for others', async (t) => {
   const server = await start(t)
   const list = Array.from({ length: 3000 }, (_, i) => i).join()
@@ -294,9 +311,9 @@ test.serial('with temporary tables a change of the schema writes to no other dat
 
 /** Two clients take all temporary files: one with a large file, and one the eighth that is left to small ones. */
 async function takeTemporaryFiles(server: TestServer): Promise<void> {
-  for (const mebibytes of [24, 3]) {
+  for (const mebibytes of [16, 3]) {
     const client = await WireClient.open(server)
-    await client.exec(`CREATE TEMP TABLE c AS SELECT b FROM ${rows(mebibytes)}`)
+    await client.exec(`PRAGMA temp.cache_size = 100; CREATE TEMP TABLE c AS SELECT b FROM ${rows(mebibytes)}`)
     await fillTemporaryFiles(client)
   }
 }
@@ -305,11 +322,16 @@ for (const schema of ['temp', 'attached'])
   test.serial(`a table that was only in memory, and is refused its file, stays whole: ${schema}`, async (t) => {
     const server = await start(t, { sqlMemoryBytesMax: 4 * MiB })
     const client = await WireClient.open(server)
-    await client.exec(`ATTACH '' AS attached; CREATE TABLE a (x); CREATE TABLE ${schema}.c AS SELECT b FROM ${rows(1)}`)
+    await client.exec(`ATTACH '' AS attached; CREATE TABLE a (x); PRAGMA ${schema}.cache_size = 800;
+      CREATE TABLE ${schema}.c AS SELECT b FROM ${rows(2.5)}`)
+    // Room for a file, and not for the table in it.
+    const other = await WireClient.open(server)
+    await other.exec(withShortFile('d'))
     await takeTemporaryFiles(server)
+    await other.exec('DETACH d')
     t.regex(await client.exec(`INSERT INTO c SELECT b FROM ${rows(3)}`), noFiles)
     t.is(await client.value('PRAGMA integrity_check'), 'ok')
-    t.is(await client.value('SELECT sum(length(b)) FROM c'), MiB)
+    t.is(await client.value('SELECT sum(length(b)) FROM c'), 2.5 * MiB)
     t.is(await client.exec('INSERT INTO a VALUES (1)'), '1/1')
   })
 
@@ -317,8 +339,8 @@ test.serial('what VACUUM has added to an attached database stops no write to mai
   const server = await start(t, { sqlMemoryBytesMax: 4 * MiB })
   const client = await WireClient.open(server)
   await client.exec(`ATTACH '' AS attached; CREATE TABLE a (x); PRAGMA attached.cache_size = 5;
-    CREATE TABLE attached.c AS SELECT b FROM ${rows(1)}`)
-  // One page more, which stays in the cache.
+    CREATE TABLE attached.c AS SELECT b FROM ${rows(2)}`)
+  // One page more, which stays in the cache; and beyond what any file counts.
   await client.exec('PRAGMA attached.cache_size = 4000; PRAGMA attached.auto_vacuum = FULL; VACUUM attached')
   t.is(await client.value('PRAGMA attached.auto_vacuum'), 1)
   await takeTemporaryFiles(server)
