@@ -319,8 +319,8 @@ export class DiskHealth {
     if (leader.hasMajorityWithRoom) return undefined
     // Which of the two it is the others do not say (`pauseReceiving`).
     return (
-      'database or disk is full: nothing can be committed, for too many members have no room, or pause after a snapshot ' +
-      'that they could not install (their logs say which); nothing was written'
+      'database or disk is full: nothing can be committed, for too many members have no room, do not answer, or pause after ' +
+      'a snapshot that they could not install (their logs say which); nothing was written'
     )
   }
 }
