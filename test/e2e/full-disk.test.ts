@@ -32,12 +32,11 @@ const patience = { answerTimeoutMs: 10_000, electionMs: 60_000 }
 const MiB = 1024 * 1024
 /** Three segments and the reserve take 40 MiB. */
 const diskMiB = 56
-/** Alone, at the default timing: there the first request comes before the first tick. */
-const flagsFor = (size: number): string[] => [
-  '--set',
-  'diskRetryMs=100',
-  ...(size > 1 ? ['--network-latency-ns', '20000000'] : []),
-]
+/**
+ * The default timing: there the first request comes before the first tick. And beside a full voter, another that is silent for
+ * an election timeout rightly has writes refused.
+ */
+const flags = ['--set', 'diskRetryMs=100']
 
 /** A disk of its own, unmounted in the end. */
 function mountDisk(dir: string): () => void {
@@ -117,7 +116,6 @@ class Disk {
 async function cluster(t: ExecutionContext, size: number) {
   t.timeout(180_000)
   const root = temporaryDirectory(t)
-  const flags = flagsFor(size)
   const addresses = (await freePorts(size)).map((port) => `127.0.0.1:${port}`)
   const members: { process: NodeProcess; readonly disk: Disk; restart: () => Promise<void> }[] = []
   for (const [i, address] of addresses.entries()) {
