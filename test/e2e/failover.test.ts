@@ -67,7 +67,7 @@ test.serial('a leader that is stopped and continued finds a successor and follow
 })
 
 test.serial('a follower that is killed and comes back is not noticed by the writers, and has everything', async (t) => {
-  const cluster = await startProcesses(t)
+  const cluster = await startProcesses(t, { networkLatencyMs: 400 })
   const workload = await startWorkload(t, cluster)
   await sleep(writeMs)
   const leader = await cluster.leader()
@@ -77,11 +77,9 @@ test.serial('a follower that is killed and comes back is not noticed by the writ
   await cluster.restart(follower)
   await sleep(writeMs)
   await workload.stop()
-  // On a machine that stands still for longer than the election timeout the leader may change for its own reasons.
-  if ((await cluster.leader()) === leader) {
-    t.is(workload.ledger.unknown.size, 0)
-    t.is(workload.ledger.refused, 0)
-  } else t.log('the leader changed meanwhile')
+  t.is((await cluster.leader()).options.id, leader.options.id)
+  t.is(workload.ledger.unknown.size, 0)
+  t.is(workload.ledger.refused, 0)
   await holds(t, cluster, workload)
 })
 

@@ -31,8 +31,8 @@ test.serial('a leader that was stopped and goes on gives no stale read (disserta
       sessionsMax: readersMax,
     })
     try {
-      await writer.exec('CREATE TABLE IF NOT EXISTS v (n INTEGER)')
-      await writer.exec('INSERT INTO v VALUES (?)', [2 * round - 1])
+      await writer.exec('CREATE TABLE IF NOT EXISTS v (n INTEGER)', [], { idempotent: true })
+      await writer.exec('INSERT INTO v VALUES (?)', [2 * round - 1], { idempotent: true })
       const read = () => reader.query('SELECT max(n) AS n FROM v').then((rows) => rows[0]!['n'])
       // Sessions with the leader, all at work.
       t.deepEqual(
@@ -44,8 +44,9 @@ test.serial('a leader that was stopped and goes on gives no stale read (disserta
       try {
         const next = await cluster.leader()
         t.not(next.options.id, leader.options.id)
-        const other = new Client({ addresses: [next.options.address], database: 'reads', timeoutMs: 20_000 })
-        await other.exec('INSERT INTO v VALUES (?)', [2 * round])
+        const addresses = cluster.addresses.filter((address) => address !== leader.options.address)
+        const other = new Client({ addresses, database: 'reads', timeoutMs: 20_000 })
+        await other.exec('INSERT INTO v VALUES (?)', [2 * round], { idempotent: true })
         await other.close()
         // Acknowledged. These reads begin after it, and lie in the sockets of the one that is stopped.
         const reads = Array.from({ length: readersMax }, read)

@@ -62,6 +62,12 @@ async function begin(t: ExecutionContext, name: NemesisName, isWanted: (text: st
   throw new Error(`no seed makes ${name} do what is wanted`)
 }
 
+/** The cluster's own `leader` does not wait for an election to end. */
+async function leaderOfThree(): Promise<Member> {
+  const { address } = await three.cluster.admin.leader({ timeoutMs: 60_000 })
+  return three.cluster.members.find((one) => one.address === address)!
+}
+
 const member = (text: string): Member => {
   const found = three.cluster.members.find(({ name }) => text.split(/\W/).includes(name))
   if (found === undefined) throw new Error(`nobody is named in ${text}`)
@@ -137,7 +143,7 @@ test.serial('corrupt garbles connections, and turns bits between members', async
 test.serial('a partition of the leader from all others makes another lead, and clients find it', async (t) => {
   const { cluster } = three
   await cluster.heal()
-  const leader = (await cluster.leader())!
+  const leader = await leaderOfThree()
   const fault = await begin(t, 'partition', (text) =>
     new RegExp(`^partition ${leader.name}( c2| c3)* \\| .*c1`).test(text),
   )
@@ -160,7 +166,7 @@ test.serial('membership adds one and takes one away', async (t) => {
 })
 
 test.serial('transfer makes another lead', async (t) => {
-  const leader = (await three.cluster.leader())!
+  const leader = await leaderOfThree()
   await begin(t, 'transfer', (text) => !text.includes('refused'))
   t.not((await three.cluster.leader())?.name, leader.name)
 })
@@ -261,7 +267,7 @@ withDisks('a full disk excuses a start that says it lacks room, and no other', a
 
 withClocks('clock sets the time of day of a member', async (t) => {
   const { cluster } = three
-  const leader = (await cluster.leader())!
+  const leader = await leaderOfThree()
   const offsetMs = async () => {
     const [row] = await cluster.admin.query("SELECT unixepoch('now') AS now")
     return Number(row!.now) * 1000 - Date.now()
