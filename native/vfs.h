@@ -253,7 +253,7 @@ class Database {
   void NoteCookie(uint32_t page_number, const uint8_t* image);
   void OnWriteUnlocked();
   void CountUnpublished();  // in Options::unpublished_bytes
-  TooBig WhyNotWrite(const File& writer, uint64_t frames) const;  // so many in the open transaction
+  TooBig WhyNotWrite(uint64_t frames) const;  // so many in the open transaction
   bool HasReaders() const;
   // The log may begin again: nobody looks into it, and no image has pages behind the end of the database.
   bool IsLogUnread() const;

@@ -70,10 +70,8 @@ void Database::CountUnpublished() {
 }
 
 // Only the others count: a transaction that has the node to itself is never refused for less than command_bytes_max.
-TooBig Database::WhyNotWrite(const File& writer, uint64_t frames) const {
+TooBig Database::WhyNotWrite(uint64_t frames) const {
   if (CommandBytes(frames) > options_.command_bytes_max) return TooBig::kAlone;
-  // SQLite overlooks some errors. The others may have gone by its commit, which would keep a statement that is half done.
-  if (writer.too_big == TooBig::kBesideOthers) return TooBig::kBesideOthers;
   if (frames <= kOwnFrames || spec_.max_frame + frames <= frames_.size()) return TooBig::kNo;  // or written again
   const int64_t of_others = options_.unpublished_bytes->load(std::memory_order_relaxed) - unpublished_bytes_;
   return of_others > options_.sql_memory_bytes_max ? TooBig::kBesideOthers : TooBig::kNo;

@@ -89,7 +89,7 @@ int Database::WriteWal(uint64_t offset, int bytes, const uint8_t* data) {
   if (index < spec_.max_frame || index > frames_.size()) return SQLITE_IOERR_WRITE;
   if (within == 0 && bytes == static_cast<int>(wal::kFrameHeaderBytes)) {
     const bool commits = GetBigEndian32(data + wal::kFrameSizeOffset) != 0;
-    if (const TooBig why = WhyNotWrite(*writer, index + 1 - spec_.max_frame); why != TooBig::kNo) {
+    if (const TooBig why = WhyNotWrite(index + 1 - spec_.max_frame); why != TooBig::kNo) {
       // Before its commit, a spill: only "disk full" makes SQLite roll back whatever state the statement is in.
       writer->too_big = why;
       return commits ? SQLITE_TOOBIG : SQLITE_FULL;
