@@ -551,7 +551,8 @@ bool Connection::HasWrittenMuch() const {
 
 std::optional<bool> Connection::HasName(const std::string& table, const std::string& column) const {
   assert(!busy_ && db_ != nullptr);
-  if (has_large_schema_ && dqlite_has_schema(db_) == 0) return std::nullopt;
+  // To read it a writer may have to spill a page. If that is refused its transaction is gone, and its client would not be told.
+  if ((has_large_schema_ || is_writing()) && dqlite_has_schema(db_) == 0) return std::nullopt;
   return sqlite3_table_column_metadata(db_, "main", table.c_str(), column.empty() ? nullptr : column.c_str(), nullptr,
                                        nullptr, nullptr, nullptr, nullptr) == SQLITE_OK;
 }

@@ -305,7 +305,7 @@ export class Connection {
     this.#native.serveOurClient()
   }
 
-  /** The schema has this table, or this column of it. `undefined`: it is large, and not read yet. */
+  /** The schema has this table, or this column of it. `undefined`: it is not read yet, and is large or this one writes. */
   hasName(table: string, column = ''): boolean | undefined {
     this.assertIdle()
     return this.#native.hasName(table, column)

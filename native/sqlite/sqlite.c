@@ -373,10 +373,11 @@ static int LoadSchema(sqlite3* db, int schema, char** message, unsigned flags) {
   return SQLITE_INTERRUPT;
 }
 
-// When SQLite reads a schema it does not ask what became of this. After an interrupt it would plan without statistics for good.
+// When SQLite reads a schema it does not ask what became of this. After an interrupt it would plan without statistics for good. And
+// where a page had to be spilled for them, and was refused, it has rolled the transaction back: the rest would commit by itself.
 static int LoadStatistics(int* callers_rc, sqlite3* db, int schema) {
   const int rc = (sqlite3AnalysisLoad)(db, schema);
-  if (rc == SQLITE_INTERRUPT) *callers_rc = rc;
+  if (rc == SQLITE_INTERRUPT || rc == SQLITE_FULL || (rc & 0xff) == SQLITE_IOERR) *callers_rc = rc;
   return rc;
 }
 

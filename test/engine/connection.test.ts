@@ -745,6 +745,29 @@ test('a check of integrity that finds its transaction too big says so, and calls
   t.deepEqual(query(connection, 'PRAGMA integrity_check'), [['ok']])
 })
 
+for (const reader of ['a text', 'a step', 'a name for the log'])
+  test(`a transaction that is found too big as statistics are read does not go on without a word: ${reader}`, (t) => {
+    const { engine, database, connection } = open({ transactionBytesMax: 256 * 1024, statementBudgetMs: 10_000 })
+    t.teardown(() => engine.close())
+    const statistics = `INSERT INTO sqlite_stat1 SELECT 't', NULL, '1 ' || hex(zeroblob(1500)) FROM (${count(50)});`
+    exec(connection, `CREATE TABLE t(x); ANALYZE; ${statistics.repeat(3)}`)
+    replicate(database)
+    const insert = 'INSERT INTO t VALUES (1)'
+    const statement = prepared(connection, insert)
+    exec(connection, `BEGIN; CREATE TABLE undone(x); INSERT INTO t SELECT zeroblob(3000) FROM (${count(100)})`)
+    // All is in the cache, until the statistics need room.
+    exec(connection, 'PRAGMA cache_size = 5; PRAGMA writable_schema = RESET')
+    if (reader === 'a name for the log') database.hasName('t')
+    const failure = reader === 'a step' ? statement.execute() : t.throws(() => exec(connection, insert))
+    t.regex('message' in failure ? failure.message : failure.kind, /too big.*rolled back/)
+    t.false(connection.inTransaction)
+    replicate(database)
+    t.deepEqual(query(database.connect(), 'SELECT count(*) FROM t'), [[0n]])
+    exec(database.connect(), 'CREATE TABLE other(x)') // the version that the schema had in the transaction
+    replicate(database)
+    t.throws(() => query(connection, 'SELECT * FROM undone'), { message: /no such table/ })
+  })
+
 test('a transaction that was too big does not end a later one', (t) => {
   const { engine, connection } = open({ transactionBytesMax: 128 * 1024 })
   t.teardown(() => engine.close())
