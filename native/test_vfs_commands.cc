@@ -190,6 +190,7 @@ TEST(WhatIsUnpublishedCountsUntilItIsPublishedOrGone) {
 // The others have too much during one statement only, and each page of that is in turn the first to be refused.
 TEST(ATransactionThatIsRefusedBesideOthersLeavesNothing) {
   const std::vector<std::string> steps = {
+      "INSERT INTO f(f) VALUES('rebuild')",
       "INSERT INTO f SELECT printf('word%d %.*c', value, 9000, 'x') FROM json_each('[1,2,3]')",
       "SAVEPOINT s",
       "INSERT INTO t VALUES(zeroblob(20000))",
@@ -207,7 +208,8 @@ TEST(ATransactionThatIsRefusedBesideOthersLeavesNothing) {
       CHECK(Exec(*connection,
                  "CREATE TABLE pad(v); CREATE TABLE t(v); CREATE INDEX i ON t(v); CREATE VIRTUAL TABLE f USING fts5(v); "
                  "CREATE VIRTUAL TABLE r USING rtree(id, a, b); CREATE VIRTUAL TABLE old USING fts4(v); CREATE TRIGGER g AFTER "
-                 "INSERT ON t BEGIN INSERT INTO r VALUES(1, 1, 2); INSERT INTO old VALUES('a word'); END; PRAGMA cache_size = 2")
+                 "INSERT ON t BEGIN INSERT INTO r VALUES(1, 1, 2); INSERT INTO old VALUES('a word'); END; "
+                 "INSERT INTO f VALUES('earlier'); PRAGMA cache_size = 2")
                 .empty());
       node.Commit();
       const std::string before = node.Image();
@@ -220,8 +222,8 @@ TEST(ATransactionThatIsRefusedBesideOthersLeavesNothing) {
       }
       node.Commit();
       CHECK(!connection->in_transaction() && node->is_idle() && *options.unpublished_bytes == 0);
+      CHECK(Query(*connection, "PRAGMA integrity_check") == "ok\n");
       if (error.empty()) {
-        CHECK(Query(*connection, "PRAGMA integrity_check") == "ok\n");
         CHECK(Query(*connection, "SELECT (SELECT count(*) FROM f('word2')), (SELECT count(*) FROM old WHERE v MATCH 'word'), "
                                  "(SELECT count(*) FROM r), w FROM t") == "1|1|1|NULL\n");
         continue;

@@ -8,12 +8,6 @@ static int CheckCurrentIndex(sqlite3_vtab* table, const char* schema, const char
   return rc != SQLITE_OK ? rc : fts5IntegrityMethod(table, schema, name, is_quick, problem);
 }
 
-// Without memory to read its totals, FTS5 may remember zeros for them beyond the rollback. The next write would store those.
-static int BeginWithoutTotals(sqlite3_vtab* table) {
-  ((Fts5FullTable*)table)->pStorage->bTotalsValid = 0;
-  return fts5BeginMethod(table);
-}
-
 // FTS5 would keep these if they are not stored: after a rollback, or from the speculative view.
 static int LoadAllSettings(Fts5Config* settings, int version) {
   sqlite3_free(settings->zRank);
@@ -121,6 +115,14 @@ static int UpdateBesideSecureDelete(sqlite3_vtab* given, int count, sqlite3_valu
     rc = sqlite3Fts5StorageOptimize(table->pStorage);
   }
   return rc != SQLITE_OK ? rc : fts5UpdateMethod(given, count, values, rowid);
+}
+
+// A statement within may roll the transaction back, and FTS5 goes on for a while after it has heard of that. It would remember
+// wrong totals: PRAGMA integrity_check would call the index damaged, and the next write would make it so.
+static int UpdateOrForget(sqlite3_vtab* table, int count, sqlite3_value** values, sqlite3_int64* rowid) {
+  const int rc = UpdateBesideSecureDelete(table, count, values, rowid);
+  if (((Fts5Table*)table)->pConfig->db->nVTrans == 0) fts5RollbackMethod(table);
+  return rc;
 }
 
 // bm25, highlight and snippet of FTS5 compare each match in the row with each phrase, and snippet with each match. A match has a byte
@@ -299,8 +301,7 @@ int dqlite_mend_modules(sqlite3* db) {
     fts3.xIntegrity = CheckOwnContent;
     fts5 = *ModuleOf(db, "fts5")->pModule;
     fts5.xIntegrity = CheckCurrentIndex;
-    fts5.xUpdate = UpdateBesideSecureDelete;
-    fts5.xBegin = BeginWithoutTotals;
+    fts5.xUpdate = UpdateOrForget;
     fts3.xDisconnect = fts5.xDisconnect = DisconnectInTurn;
     fts5.xFilter = SearchIfShort;
     dbstat = *ModuleOf(db, "dbstat")->pModule;
