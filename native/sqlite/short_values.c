@@ -59,7 +59,7 @@ int dqlite_count_values_of_lookup(sqlite3_stmt* statement) {
       OP_Integer, OP_Int64,     OP_Real,      OP_String,       OP_String8,      OP_Blob,        OP_Null,      OP_Affinity,
       OP_IsNull,  OP_NotNull,   OP_IfPos,     OP_OffsetLimit,  OP_DecrJumpZero, OP_MustBeInt,   OP_SeekRowid, OP_SeekGE,
       OP_IdxGT,   OP_IdxRowid,  OP_Rowid,     OP_DeferredSeek, OP_RealAffinity, OP_Column,      OP_NullRow,   OP_IfNullRow,
-      OP_ResultRow,
+      OP_ResultRow, OP_ReleaseReg,  // the last only with SQLITE_DEBUG
   };
   // Any number of these may go through a value that was read once, as for CASE.
   static const u8 using[] = {OP_Eq, OP_Ne, OP_Lt, OP_Le, OP_Gt, OP_Ge, OP_If, OP_IfNot, OP_Copy, OP_SCopy};
