@@ -168,7 +168,7 @@ test.serial('membership adds one and takes one away', async (t) => {
 test.serial('transfer makes another lead', async (t) => {
   const leader = await leaderOfThree()
   await begin(t, 'transfer', (text) => !text.includes('refused'))
-  t.not((await three.cluster.leader())?.name, leader.name)
+  t.not((await leaderOfThree()).name, leader.name)
 })
 
 test.serial('a rolling restart replaces every process', async (t) => {
