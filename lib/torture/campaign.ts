@@ -27,7 +27,10 @@ const thinkMsMax = 20
 const pairs = 0.4
 /** Anomalies of one phase in the report; one defect shows in many. */
 const shownMax = 8
-/** For what a workload does while nothing fails. At it the run goes on without it, or it could not even be asked to end. */
+/**
+ * For what a workload does while nothing fails, and for the beginning and the end of a fault. At it the run goes on without it, or it
+ * could not even be asked to end, and histories would grow until memory is full.
+ */
 const patienceMsDefault = 90_000
 /** For a call of a worker once all is well again; then the cluster counts as unavailable. */
 const pulseMsMax = 30_000
@@ -281,7 +284,7 @@ export class Campaign {
     }
   }
 
-  async #inTime<T>(what: string, work: Promise<T>): Promise<T> {
+  async #inTime<T>(what: string, work: Promise<T> | T): Promise<T> {
     const { patienceMs = patienceMsDefault } = this.#options
     let timer: NodeJS.Timeout | undefined
     const late = new Promise<never>((_, reject) => {
@@ -350,14 +353,14 @@ export class Campaign {
         const name = this.#deck.pop()!
         tries++
         this.#tries.set(name, (this.#tries.get(name) ?? 0) + 1)
-        const fault: Fault | undefined = await nemeses[name](cluster, chance)
+        const fault = await this.#inTime<Fault | undefined>(`the nemesis ${name}`, nemeses[name](cluster, chance))
         if (fault === undefined) continue
         begun.push(fault)
         faults.push(fault.text)
         if (!fault.isInVain) this.#faults.set(name, (this.#faults.get(name) ?? 0) + 1)
       }
       await rest(500, 2500)
-      for (const fault of begun.reverse()) await fault.end()
+      for (const fault of begun.reverse()) await this.#inTime(`the end of "${fault.text}"`, fault.end())
     }
   }
 

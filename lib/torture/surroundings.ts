@@ -58,16 +58,10 @@ export class SmallDisk {
     this.#isFull = true
     const file = await open(this.#filler, 'a')
     try {
-      let bytes = fillBytes
-      while (bytes >= 1) {
-        try {
-          const { bytesWritten } = await file.write(Buffer.alloc(bytes))
-          if (bytesWritten < bytes) bytes >>= 1
-        } catch (error) {
-          if (!(error instanceof Error && 'code' in error && error.code === 'ENOSPC')) throw error
-          bytes >>= 1
-        }
-      }
+      // What does not fit is written in part: only a disk without a free byte refuses.
+      for (const bytes = Buffer.alloc(fillBytes); ;) await file.write(bytes)
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ENOSPC') throw error
     } finally {
       await file.close()
     }

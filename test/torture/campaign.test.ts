@@ -8,6 +8,7 @@ import path from 'node:path'
 import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { Campaign, type CampaignOptions, type Report } from '../../lib/torture/campaign.js'
+import { nemeses } from '../../lib/torture/nemeses.js'
 import { workloads, type TortureWorkload } from '../../lib/torture/workloads.js'
 import { temporaryDirectory } from '../support/temporary.js'
 
@@ -128,6 +129,25 @@ test.serial('a step that never ends is an anomaly, and the end of the run', asyn
   t.deepEqual(report.anomalies[0], { name: 'unavailable', text: 'a step has not ended after 10 ms' })
   t.is(report.phases, 1)
 })
+
+const never = () => new Promise<never>(() => undefined)
+for (const [what, nemesis] of [
+  ['the nemesis reset', never],
+  ['the end of "a planted fault"', () => Promise.resolve({ text: 'a planted fault', end: never })],
+] as const)
+  test.serial(`if ${what} never ends, that is an anomaly, and the workers stop`, async (t) => {
+    const { reset } = nemeses
+    t.teardown(() => void Object.assign(nemeses, { reset }))
+    Object.assign(nemeses, { reset: nemesis })
+    const workload = workloads.ids()
+    workload.setUp = workload.step = () => Promise.resolve()
+    const { report } = await runWith(t, { patienceMs: 10, nemeses: ['reset'] }, [
+      ['idle', () => workload],
+      ['set', workloads.set],
+    ])
+    t.deepEqual(report.anomalies[0], { name: 'unavailable', text: `${what} has not ended after 10 ms` })
+    t.is(report.phases, 1)
+  })
 
 test.serial('ids that no call has taken are an anomaly', async (t) => {
   const workload = workloads.ids()

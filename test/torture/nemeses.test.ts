@@ -4,7 +4,7 @@
  */
 import test, { type ExecutionContext } from 'ava'
 import { readFileSync } from 'node:fs'
-import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, open, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { DqliteError } from '../../lib/errors.js'
@@ -243,6 +243,30 @@ withDisks('a lone member on a full disk stops to acknowledge, and goes on when t
   } finally {
     await stop()
   }
+})
+
+withDisks('a disk is filled in few writes, also if its member makes room whenever it is full', async (t) => {
+  const disk = await SmallDisk.mount(temporaryDirectory(t))
+  t.teardown(() => disk.unmount())
+  let reserveBytes = 1024 * 1024
+  const reserve = await open(path.join(disk.dir, 'reserve'), 'w')
+  t.teardown(() => reserve.close())
+  await reserve.write(Buffer.alloc(reserveBytes))
+  const handles = Object.getPrototypeOf(reserve) as { write: (bytes: Buffer) => Promise<unknown> }
+  const { write } = handles
+  t.teardown(() => void (handles.write = write))
+  let [writes, refusals] = [0, 0]
+  handles.write = function (bytes) {
+    writes++
+    return write.call(this, bytes).catch(async (error: unknown) => {
+      refusals++
+      await reserve.truncate((reserveBytes -= 16 * 1024))
+      throw error
+    })
+  }
+  await disk.fill()
+  t.true(refusals > 0)
+  t.true(writes < 200, `${writes} writes`)
 })
 
 withDisks('a full disk excuses a start that says it lacks room, and no other', async (t) => {
