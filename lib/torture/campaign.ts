@@ -36,6 +36,8 @@ const patienceMsDefault = 90_000
 const pulseMsMax = 30_000
 /** A nemesis that was tried so often, and has never done anything, shows a cluster that refuses it, or tests nothing. */
 const vainTriesMax = 6
+/** Phases that have held, with a history in memory and a database on the small disks. At it they get their last look, and go. */
+const heldMax = 10
 
 export interface CampaignOptions {
   readonly dir: string
@@ -193,15 +195,14 @@ export class Campaign {
     })
     try {
       while (this.#phases < phases && signal?.aborted !== true) {
+        if (this.#held.length === heldMax && !((await this.#lookAgain(cluster)) && (await this.#forgetHeld(cluster))))
+          return false
         const hasRecovered = await this.#phase(cluster, this.#phases)
         this.#phases++
         // Nothing can be said of a cluster that does not come back.
         if (!hasRecovered) return false
       }
-      if (signal?.aborted === true) return false
-      if (this.#nemeses.length > 0 && !(await this.#restartAll(cluster))) return false
-      await this.#lookAgain(cluster)
-      return true
+      return signal?.aborted !== true && (await this.#lookAgain(cluster))
     } finally {
       this.#networks.set(name, network.summary)
       await cluster.stop({ keepsData: this.#anomalies.length > 0 })
@@ -273,14 +274,31 @@ export class Campaign {
     }
   }
 
-  /** At what earlier phases left behind: later ones must not have changed it. */
-  async #lookAgain(cluster: TortureCluster): Promise<void> {
+  /** At what earlier phases left behind: later ones must not have changed it. False if the cluster did not come back. */
+  async #lookAgain(cluster: TortureCluster): Promise<boolean> {
+    if (this.#nemeses.length > 0 && !(await this.#restartAll(cluster))) return false
     for (const played of this.#held) {
       const found = await this.#verdict(cluster, played)
       if (found.length === 0) continue
+      this.#held = this.#held.filter((each) => each !== played)
       this.#options.say(`${played.database} does not hold any more`)
       this.#report(found)
       await this.#keep(played)
+    }
+    return true
+  }
+
+  /** False if the cluster refuses to delete a database. */
+  async #forgetHeld(cluster: TortureCluster): Promise<boolean> {
+    try {
+      for (const { database } of this.#held.splice(0)) {
+        await using client = await cluster.client({ database })
+        await client.transaction((tx) => tx.exec('PRAGMA delete_database'))
+      }
+      return true
+    } catch (error) {
+      this.#report([anomalyOf(error)])
+      return false
     }
   }
 

@@ -103,6 +103,34 @@ test.serial('what held is looked at again after later phases', async (t) => {
   t.is(report.files.length, 1)
 })
 
+test.serial('after ten phases what held gets its last look and goes, and what does not hold stays', async (t) => {
+  const looks: number[] = []
+  const tables: Record<string, unknown> = {}
+  const make = (): TortureWorkload => {
+    const workload = workloads.ids()
+    const phase = looks.push(0)
+    workload.judge = async () => {
+      const isLost = ++looks[phase - 1]! === 2 && phase === 2
+      if (phase === 11)
+        for (const database of ['ids-1', 'ids-2', 'ids-10']) {
+          await using client = new Client({ addresses, database })
+          tables[database] = (await client.query("SELECT 1 FROM sqlite_schema WHERE name = 'taken'")).length
+        }
+      return isLost ? [{ name: 'lost-id', text: 'it was there' }] : []
+    }
+    workload.setUp = async (client) => {
+      await workloads.ids().setUp(client)
+      addresses = [(await client.leader()).address]
+    }
+    return workload
+  }
+  let addresses: string[] = []
+  const { report } = await runWith(t, { phases: 11 }, [['ids', make]])
+  t.deepEqual(looks, Array<number>(11).fill(2))
+  t.deepEqual(tables, { 'ids-1': 0, 'ids-2': 1, 'ids-10': 0 })
+  t.deepEqual(names(report), ['lost-id'])
+})
+
 test.serial('a member that dies of the end of the run has died', async (t) => {
   const program =
     "import{isMainThread}from'node:worker_threads';isMainThread&&process.stdin.on('end',()=>process.kill(process.pid,'SIGKILL'))"
