@@ -311,6 +311,7 @@ void Connection::SetError(int code) {
   const sql_memory::Charge* const charge = sql_memory::CurrentCharge();
   if (const vfs::TooBig why = vfs::Vfs::TakeTooBig(db_); why != vfs::TooBig::kNo) {
     SetError(SQLITE_TOOBIG, why == vfs::TooBig::kAlone ? kFailedTooBig : kFailedBesideOthers);
+    error_.is_of_transaction = true;
   } else if (vfs::Vfs::TakeDeleteRefused(db_)) {
     SetError(code, "PRAGMA delete_database must be the only change of its transaction, rolled back");
   } else if (code == SQLITE_IOERR_GETTEMPPATH) {
@@ -331,7 +332,7 @@ void Connection::SetError(int code) {
 bool Connection::FailIfUnreadable(int code) {
   const std::shared_ptr<vfs::PageFile>& file = vfs_->options().page_file;
   if ((code != SQLITE_NOMEM && code != SQLITE_IOERR_NOMEM) || file == nullptr || file->failure().empty()) return false;
-  SetError(SQLITE_IOERR_READ, kFailedRead);
+  SetError(SQLITE_IOERR_READ, sqlite3_errstr(SQLITE_IOERR_READ));
   return true;
 }
 
@@ -398,8 +399,7 @@ void Connection::LetGo() {
 void Connection::EndRolledBack(bool was_writing) {
   const bool is_open = !sqlite3_get_autocommit(db_);
   const bool has_lost_writes = was_writing && sqlite3_txn_state(db_, nullptr) != SQLITE_TXN_WRITE;
-  const bool ends_all = has_lost_writes || error_.message == kFailedTooBig || error_.message == kFailedBesideOthers ||
-                        error_.message == kFailedRead;
+  const bool ends_all = has_lost_writes || error_.is_of_transaction || error_.is_of_disk();
   if (is_open ? !ends_all : sqlite3_txn_state(db_, "main") == SQLITE_TXN_NONE) return;
   dqlite_roll_back(db_);
 }

@@ -27,7 +27,10 @@ struct Error {
   static constexpr int kKeptChanges = 1 << 16;
 
   int code = 0;  // SQLite's extended code
-  std::string message;
+  std::string message;  // decides nothing: a trigger may raise any
+  bool is_of_transaction = false;  // that is too big, and must not go on
+
+  bool is_of_disk() const { return (code & 0xff) == SQLITE_IOERR; }
 };
 
 // Its beginning, without a torn character.
@@ -142,7 +145,6 @@ class Connection : public std::enable_shared_from_this<Connection> {
   friend class Statement;
   static constexpr const char* kTouch = "SELECT 1 FROM sqlite_schema LIMIT 1";  // reads the schema
   static constexpr const char* kOpenView = "PRAGMA main.schema_version";        // does not
-  static constexpr const char* kFailedRead = "disk I/O error";
 
   Connection() = default;
   int Step(sqlite3_stmt* handle);  // of BEGIN and the like: to the end

@@ -247,7 +247,7 @@ bool Statement::Begin(Use use, bool on_worker) {
   }
   if (connection->active_ != nullptr) connection->active_->Reset();
   part_.ends_run = false;  // if it cannot begin there is none to take back
-  connection->error_.message.clear();  // EndRolledBack would take an old one for this statement's
+  connection->error_ = {};  // EndRolledBack would take an old one for this statement's
   if ((kind_ & kDeletesDatabase) != 0 && !connection->RequestDeletion()) return false;
   past_ = connection->past();
   use_ = use;
@@ -354,7 +354,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
     run();
   } else if (dqlite_with_short_values(handle_, InlineValueBytesMax(), way_back, call, &run) != 0) {
     // A read that has failed looks the same there, and has taken the transaction with it.
-    outcome = connection->error_.message == Connection::kFailedRead ? Outcome::kError : Outcome::kOverBudget;
+    outcome = connection->error_.is_of_disk() ? Outcome::kError : Outcome::kOverBudget;
   }
   // SQLite's copy of their names, which was counted, has gone with the old program.
   if (columns_.count() > 0 && program_version() != columns_version_) columns_.Clear();

@@ -768,6 +768,20 @@ for (const reader of ['a text', 'a step', 'a name for the log'])
     t.throws(() => query(connection, 'SELECT * FROM undone'), { message: /no such table/ })
   })
 
+test('a trigger that aborts with the words of a lost transaction ends only its statement', (t) => {
+  const { engine, connection } = open({ transactionBytesMax: 128 * 1024 })
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(x); CREATE TABLE report(words)')
+  const tooBig = t.throws(() => exec(connection, `INSERT INTO t SELECT zeroblob(3000) FROM (${count(50)})`))
+  exec(connection, 'CREATE TRIGGER refuse BEFORE INSERT ON report BEGIN SELECT RAISE(ABORT, new.words); END')
+  exec(connection, 'BEGIN; INSERT INTO t VALUES (1)')
+  for (const message of ['disk I/O error', tooBig.message]) {
+    t.throws(() => exec(connection, `INSERT INTO report VALUES ('${message}')`), { message: `1811 ${message}` })
+    t.true(connection.inTransaction, message)
+  }
+  t.deepEqual(query(connection, 'SELECT x FROM t'), [[1n]])
+})
+
 test('a transaction that was too big does not end a later one', (t) => {
   const { engine, connection } = open({ transactionBytesMax: 128 * 1024 })
   t.teardown(() => engine.close())
