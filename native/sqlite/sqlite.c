@@ -373,11 +373,14 @@ static int LoadSchema(sqlite3* db, int schema, char** message, unsigned flags) {
   return SQLITE_INTERRUPT;
 }
 
-// When SQLite reads a schema it does not ask what became of this. After an interrupt it would plan without statistics for good. And
-// where a page had to be spilled for them, and was refused, it has rolled the transaction back: the rest would commit by itself.
+static int IsFromOutside(const sqlite3* db, int rc);
+
+// When SQLite reads a schema it does not ask what became of this. After an interrupt, or a row too long for the loop, it would plan
+// without statistics for good. And where a page had to be spilled for them, and was refused, it has rolled the transaction back: the
+// rest would commit by itself.
 static int LoadStatistics(int* callers_rc, sqlite3* db, int schema) {
   const int rc = (sqlite3AnalysisLoad)(db, schema);
-  if (rc == SQLITE_INTERRUPT || rc == SQLITE_FULL || (rc & 0xff) == SQLITE_IOERR) *callers_rc = rc;
+  if (IsFromOutside(db, rc)) *callers_rc = rc;
   return rc;
 }
 

@@ -768,6 +768,21 @@ for (const reader of ['a text', 'a step', 'a name for the log'])
     t.throws(() => query(connection, 'SELECT * FROM undone'), { message: /no such table/ })
   })
 
+test('statistics that are too long for the loop do not leave a connection without the others', async (t) => {
+  const { engine, database, connection } = open({ statementBudgetMs: 10_000 })
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(a, b); CREATE INDEX good ON t(a); CREATE INDEX bad ON t(b); ANALYZE')
+  const rows = "('t', NULL, '1000 ' || hex(zeroblob(40000))), ('t', 'good', '1000 1'), ('t', 'bad', '1000 1000')"
+  await execOnWorker(connection, `INSERT INTO sqlite_stat1 VALUES ${rows}`)
+  replicate(database)
+  const sql = 'SELECT * FROM t WHERE a = 1 AND b = 1'
+  const read = prepared(connection, sql)
+  exec(connection, 'PRAGMA writable_schema = RESET')
+  const { kind } = read.rows(new RowsBuffer())
+  t.regex(query(connection, `EXPLAIN QUERY PLAN ${sql}`).join(), /good/)
+  t.is(kind, 'overBudget')
+})
+
 test('a trigger that aborts with the words of a lost transaction ends only its statement', (t) => {
   const { engine, connection } = open({ transactionBytesMax: 128 * 1024 })
   t.teardown(() => engine.close())
