@@ -352,6 +352,8 @@ static int LoadInAnyEncoding(sqlite3* db, int schema, char** message, unsigned f
   return (sqlite3InitOne)(db, schema, message, flags);
 }
 
+static int IsFromOutside(const sqlite3* db, int rc);
+
 // With PRAGMA writable_schema SQLite takes what it has read for the whole schema after any error, an interrupt too, and then writes
 // without the indexes that it has not seen. That is meant for repairs: here it is only for a schema that is damaged, and read to its end.
 static int LoadSchema(sqlite3* db, int schema, char** message, unsigned flags) {
@@ -368,12 +370,12 @@ static int LoadSchema(sqlite3* db, int schema, char** message, unsigned flags) {
   rc = (sqlite3InitOne)(db, schema, message, flags);
   db->xProgress = watched.handler;
   db->pProgressArg = watched.argument;
-  if (rc != SQLITE_OK || (!watched.has_stopped && !sqlite3_is_interrupted(db))) return rc;
+  // That of its query of sqlite_schema, which may have rolled the transaction back.
+  const int overlooked = watched.has_stopped || sqlite3_is_interrupted(db) ? SQLITE_INTERRUPT : db->errCode;
+  if (rc != SQLITE_OK || !IsFromOutside(db, overlooked)) return rc;
   sqlite3ResetOneSchema(db, schema);
-  return SQLITE_INTERRUPT;
+  return overlooked;
 }
-
-static int IsFromOutside(const sqlite3* db, int rc);
 
 // When SQLite reads a schema it does not ask what became of this. After an interrupt, or a row too long for the loop, it would plan
 // without statistics for good. And where a page had to be spilled for them, and was refused, it has rolled the transaction back: the

@@ -768,6 +768,29 @@ for (const reader of ['a text', 'a step', 'a name for the log'])
     t.throws(() => query(connection, 'SELECT * FROM undone'), { message: /no such table/ })
   })
 
+test('nor does one that is found too big as a damaged schema is read for its repair, which takes two reads', (t) => {
+  const outcomes = new Set<string>()
+  // Each page of the schema spills one of the transaction: some of these reach the limit only in the second read.
+  for (let views = 2; views <= 40; views += 2) {
+    const { engine, database, connection } = open({ transactionBytesMax: 256 * 1024, statementBudgetMs: 10_000 })
+    t.teardown(() => engine.close())
+    exec(connection, 'CREATE TABLE t(x); CREATE TABLE bad(x)')
+    for (let i = 0; i < views; i++) exec(connection, `CREATE VIEW v${i} AS SELECT '${'x'.repeat(3000)}'`)
+    exec(connection, "PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = 'CREATE nonsense' WHERE name = 'bad'")
+    replicate(database)
+    exec(connection, `BEGIN; INSERT INTO t SELECT zeroblob(3000) FROM (${count(100)})`)
+    exec(connection, 'PRAGMA cache_size = 5; PRAGMA writable_schema = RESET; PRAGMA writable_schema = ON')
+    let said = 'done'
+    try {
+      exec(connection, 'INSERT INTO t VALUES (1)')
+    } catch (error) {
+      said = (error as Error).message.replace(/:.*/, '')
+    }
+    outcomes.add(`${said}, ${connection.inTransaction ? 'open' : 'gone'}`)
+  }
+  t.deepEqual([...outcomes], ['done, open', 'transaction too big, gone'])
+})
+
 test('statistics that are too long for the loop do not leave a connection without the others', async (t) => {
   const { engine, database, connection } = open({ statementBudgetMs: 10_000 })
   t.teardown(() => engine.close())
