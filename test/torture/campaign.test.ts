@@ -164,8 +164,8 @@ for (const [what, nemesis] of [
   ['the end of "a planted fault"', () => Promise.resolve({ text: 'a planted fault', end: never })],
 ] as const)
   test.serial(`if ${what} never ends, that is an anomaly, and the workers stop`, async (t) => {
-    const { reset } = nemeses
-    t.teardown(() => void Object.assign(nemeses, { reset }))
+    const real = { ...nemeses }
+    t.teardown(() => void Object.assign(nemeses, real))
     Object.assign(nemeses, { reset: nemesis })
     const workload = workloads.ids()
     workload.setUp = workload.step = () => Promise.resolve()
