@@ -321,13 +321,25 @@ int dqlite_initialize(const char* unused) {
   return RememberVariables();
 }
 
+static int IsFromOutside(const sqlite3* db, int rc);
+
+// To compile, SQLite and its modules run statements, and go on after some that fail: for the statistics of an R*Tree, for PRAGMA
+// table_list. Such a failure may have rolled the transaction back, and what follows would commit by itself.
+static int FailForRollback(sqlite3* db, sqlite3_stmt** statement) {
+  sqlite3_finalize(*statement);
+  *statement = 0;
+  sqlite3Error(db, SQLITE_ABORT_ROLLBACK);
+  return SQLITE_ABORT_ROLLBACK;
+}
+
 // SQLite would call a schema malformed for anything behind the semicolon of a row, even a blank. That of C dqlite passes over it,
 // and a database that was edited by hand would be readable only until one of us leads.
 static int Compile(sqlite3* db, const char* sql, int bytes, unsigned flags, Vdbe* old, sqlite3_stmt** statement, const char** tail) {
   const int is_row_of_schema = db->init.busy && sql == db->init.azInit[4];
+  const int was_in_transaction = !db->autoCommit;
   const int rc = (sqlite3Prepare)(db, sql, bytes, flags, old, statement, tail);
   if (is_row_of_schema) *tail = "";
-  return rc;
+  return was_in_transaction && db->autoCommit && !IsFromOutside(db, rc) ? FailForRollback(db, statement) : rc;
 }
 
 typedef struct {
@@ -351,8 +363,6 @@ static int LoadInAnyEncoding(sqlite3* db, int schema, char** message, unsigned f
   *message = 0;
   return (sqlite3InitOne)(db, schema, message, flags);
 }
-
-static int IsFromOutside(const sqlite3* db, int rc);
 
 // With PRAGMA writable_schema SQLite takes what it has read for the whole schema after any error, an interrupt too, and then writes
 // without the indexes that it has not seen. That is meant for repairs: here it is only for a schema that is damaged, and read to its end.

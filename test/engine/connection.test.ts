@@ -768,6 +768,17 @@ for (const reader of ['a text', 'a step', 'a name for the log'])
     t.throws(() => query(connection, 'SELECT * FROM undone'), { message: /no such table/ })
   })
 
+/** What is said of `act`, and what has become of the transaction. */
+function fateOf(connection: Connection, act: () => void): string {
+  let said = 'done'
+  try {
+    act()
+  } catch (error) {
+    said = (error as Error).message.replace(/.*too big.*rolled back/, 'too big')
+  }
+  return `${said}, ${connection.inTransaction ? 'open' : 'gone'}`
+}
+
 test('nor does one that is found too big as a damaged schema is read for its repair, which takes two reads', (t) => {
   const outcomes = new Set<string>()
   // Each page of the schema spills one of the transaction: some of these reach the limit only in the second read.
@@ -780,16 +791,43 @@ test('nor does one that is found too big as a damaged schema is read for its rep
     replicate(database)
     exec(connection, `BEGIN; INSERT INTO t SELECT zeroblob(3000) FROM (${count(100)})`)
     exec(connection, 'PRAGMA cache_size = 5; PRAGMA writable_schema = RESET; PRAGMA writable_schema = ON')
-    let said = 'done'
-    try {
-      exec(connection, 'INSERT INTO t VALUES (1)')
-    } catch (error) {
-      said = (error as Error).message.replace(/:.*/, '')
-    }
-    outcomes.add(`${said}, ${connection.inTransaction ? 'open' : 'gone'}`)
+    outcomes.add(fateOf(connection, () => exec(connection, 'INSERT INTO t VALUES (1)')))
   }
-  t.deepEqual([...outcomes], ['done, open', 'transaction too big, gone'])
+  t.deepEqual([...outcomes], ['done, open', 'too big, gone'])
 })
+
+// SQLite goes on without the statistics of an R*Tree that has auxiliary columns, and without the columns of a table that it only lists.
+for (const [sql, isStale] of [
+  ['INSERT INTO box VALUES (2, 0, 1, 2)', false],
+  ['INSERT INTO box VALUES (2, 0, 1, 2)', true],
+  ['PRAGMA table_list', false],
+] as const)
+  test(`nor one that is found too big as a text is compiled${isStale ? ' again' : ''}: ${sql}`, (t) => {
+    const { engine, database, connection: first } = open({ transactionBytesMax: 256 * 1024 })
+    t.teardown(() => engine.close())
+    exec(first, 'CREATE TABLE t(x); CREATE TABLE pages(x); CREATE VIRTUAL TABLE box USING rtree(id, a, b, +c)')
+    exec(first, `INSERT INTO pages SELECT zeroblob(3000) FROM (${count(35)});`.repeat(2))
+    exec(first, 'INSERT INTO box VALUES (1, 0, 1, 2); ANALYZE')
+    replicate(database)
+    const outcomes = new Set<string>()
+    // Each page that is read spills one of the transaction: the limit is reached at one read of the statement after another.
+    for (let pages = 40; pages < 70; pages++) {
+      const connection = database.connect()
+      const stale = isStale ? prepared(connection, sql) : undefined
+      exec(connection, `BEGIN; INSERT INTO t SELECT zeroblob(3000) FROM (${count(100)}); PRAGMA cache_size = 1`)
+      outcomes.add(
+        fateOf(connection, () => {
+          query(connection, `SELECT count(x) FROM (SELECT x FROM pages LIMIT ${pages})`)
+          exec(connection, 'PRAGMA writable_schema = RESET')
+          const outcome = (stale ?? prepared(connection, sql)).execute()
+          if (outcome.kind === 'error') throw new Error(outcome.message)
+        }),
+      )
+      connection.close()
+    }
+    t.deepEqual([...outcomes], ['done, open', 'too big, gone'])
+    t.is(replicate(database), 0)
+  })
 
 test('statistics that are too long for the loop do not leave a connection without the others', async (t) => {
   const { engine, database, connection } = open({ statementBudgetMs: 10_000 })
