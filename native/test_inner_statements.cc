@@ -137,6 +137,26 @@ TEST(AMergeOfFts4IsInterruptedAnywhere) {
   FailEach<Interruption>(kSegments, {{"INSERT INTO f(f) VALUES('merge=9,2')"}}, "SELECT rowid FROM f WHERE f MATCH 'one OR two'");
 }
 
+// SQLite connects a table when a text first names it, and that runs statements, too.
+TEST(TheFirstUseOfAModuleIsInterruptedAnywhere) {
+  for (const std::string module : {"rtree(a, b, c, +d)", "rtree(a, b, c)", "fts3(a, b, c)", "fts4(a, b, c)", "fts5(a, b, c)"}) {
+    const std::string schema =
+        "CREATE VIRTUAL TABLE f USING " + module + "; INSERT INTO f(a, b, c) VALUES(1, 1, 2); ANALYZE; PRAGMA writable_schema = RESET";
+    const Step insert = {"INSERT INTO f(a, b, c) VALUES(2, 3, 4)"};
+    FailEach<Interruption>(schema.c_str(), {insert}, "SELECT a FROM f");
+    FailEach<Interruption>(schema.c_str(), {{"PRAGMA table_list(f)", Use::kRows}, insert}, "SELECT a FROM f");
+  }
+}
+
+TEST(AnRTreeThatLacksATableOfItsOwnTakesNoRows) {
+  for (const std::string columns : {"a, b, c, +d", "a, b, c"}) {
+    const std::string schema = "CREATE VIRTUAL TABLE f USING rtree(" + columns + "); DROP TABLE f_parent; PRAGMA writable_schema = RESET";
+    Scene scene(schema.c_str());
+    CHECK(scene.Run({"INSERT INTO f(a, b, c) VALUES(1, 1, 2)"}) == kFailed);
+    CHECK(scene.Run({"DELETE FROM f"}) == kFailed);
+  }
+}
+
 TEST(Fts3IsNoWayAroundTheEngine) {
   const TestNode node;
   CHECK(Exec(*node.Connect(), "CREATE TABLE t(a); CREATE VIRTUAL TABLE f USING fts3(a)").empty());

@@ -14,7 +14,14 @@ typedef struct Run {
   i64 changes_before;   // of its connection
 } Run;
 
+// To compile a text SQLite runs statements, too: for the schema, to connect a virtual table, for PRAGMA table_list.
+typedef struct {
+  const sqlite3* db;
+  int failure;  // as that of a Run
+} Compilation;
+
 static _Thread_local Run* innermost;
+static _Thread_local Compilation* compiling;  // the innermost
 
 static Run* RunOn(const sqlite3* db) { return innermost != 0 && innermost->program->db == db ? innermost : 0; }
 // None while it is reset.
@@ -38,6 +45,7 @@ static int IsFromOutside(const sqlite3* db, int rc) {
 // Of an inner statement that has ended.
 static void PassOn(sqlite3* db, int rc) {
   if (!IsFromOutside(db, rc)) return;
+  if (compiling != 0 && compiling->db == db && compiling->failure == SQLITE_OK) compiling->failure = rc;
   for (Run* run = RunOn(db); run != 0; run = run->outer) {
     if (run->failure == SQLITE_OK) run->failure = rc;
     // Its transaction may be gone. SQLite has made its cursors fail; this keeps it from opening others.
@@ -47,8 +55,10 @@ static void PassOn(sqlite3* db, int rc) {
 
 // What a module has said, or what it should have.
 static int OrFailure(const sqlite3* db, int rc) {
+  if (IsFromOutside(db, rc)) return rc;
   const Run* const run = RunOn(db);
-  return run == 0 || run->failure == SQLITE_OK || IsFromOutside(db, rc) ? rc : run->failure;
+  if (run != 0 && run->failure != SQLITE_OK) return run->failure;
+  return compiling != 0 && compiling->db == db && compiling->failure != SQLITE_OK ? compiling->failure : rc;
 }
 
 static void NoteChange(const BtCursor* cursor) {
@@ -155,17 +165,26 @@ static int Execute(Vdbe* program) {
   return rc;
 }
 
+static int Discard(sqlite3* db, sqlite3_stmt** statement, int rc) {
+  sqlite3_finalize(*statement);
+  *statement = 0;
+  sqlite3Error(db, rc);
+  return rc;
+}
+
 static int Prepare(sqlite3* db, const char* sql, int bytes, unsigned flags, Vdbe* old, sqlite3_stmt** statement, const char** tail) {
   *statement = 0;
   int rc = BeforeChange(db);  // nobody has looked at what this program does
   const int had_schema = DbHasProperty(db, 0, DB_SchemaLoaded) || (db->mDbFlags & DBFLAG_SchemaChange) != 0;
+  Compilation compilation = {db, SQLITE_OK};
+  Compilation* const before = compiling;
+  compiling = &compilation;
   if (rc == SQLITE_OK) rc = (sqlite3LockAndPrepare)(db, sql, bytes, flags, old, statement, tail);
+  compiling = before;
+  if (compilation.failure != SQLITE_OK && !IsFromOutside(db, rc)) rc = Discard(db, statement, compilation.failure);
   // It may have another trigger by now, with which it would have got no trial.
-  if (rc == SQLITE_OK && old != 0 && IsTrial(old) && (dqlite_look_at_program(*statement) & (DQLITE_LONG_STEP | DQLITE_VIRTUAL)) != 0) {
-    sqlite3_finalize(*statement);
-    *statement = 0;
-    sqlite3Error(db, rc = SQLITE_TOOBIG);
-  }
+  if (rc == SQLITE_OK && old != 0 && IsTrial(old) && (dqlite_look_at_program(*statement) & (DQLITE_LONG_STEP | DQLITE_VIRTUAL)) != 0)
+    rc = Discard(db, statement, SQLITE_TOOBIG);
   // PRAGMA writable_schema = RESET: as in RememberSchemaChange.
   if (had_schema && !db->autoCommit && !DbHasProperty(db, 0, DB_SchemaLoaded)) db->mDbFlags |= DBFLAG_SchemaChange;
   PassOn(db, rc);

@@ -272,6 +272,14 @@ static int HasUnwrittenWords(sqlite3* db, const char* schema) {
 
 int dqlite_has_unwritten_words(sqlite3* db) { return HasUnwrittenWords(db, 0); }
 
+// With auxiliary columns R-Tree forgets that it could not read its statistics, or compile the statements by which it writes. It would
+// go on without those, and take every row without keeping one.
+static int InitRtreeWhole(Rtree* tree, sqlite3* db, const char* schema, const char* name, int is_new) {
+  int rc = (rtreeSqlInit)(tree, db, schema, name, is_new);
+  if (rc == SQLITE_OK && tree->pDeleteParent == 0) sqlite3Error(db, rc = OrFailure(db, SQLITE_CORRUPT_VTAB));  // the last of them
+  return rc;
+}
+
 // R-Tree takes an interrupted read of a node for a handle that has expired, and opens another: a search would go on to its next row.
 static int AcquireUnlessFailed(Rtree* tree, i64 number, RtreeNode* parent, RtreeNode** node) {
   const int rc = OrFailure(tree->db, SQLITE_OK);

@@ -184,6 +184,9 @@ static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoi
 #define DQLITE_NODE_Rtree (nodeAcquire)(Rtree
 #define DQLITE_NODE_pRtree (nodeAcquire)(pRtree
 #define DQLITE_NODE_RTREE_OF_CURSOR(cursor) AcquireUnlessFailed(RTREE_OF_CURSOR(cursor)
+#define rtreeSqlInit(...) DQLITE_RTREE_##__VA_ARGS__)
+#define DQLITE_RTREE_Rtree (rtreeSqlInit)(Rtree
+#define DQLITE_RTREE_pRtree InitRtreeWhole(pRtree
 #define sqlite3Fts3ReadBlock(...) DQLITE_BLOCK_##__VA_ARGS__)
 #define DQLITE_BLOCK_Fts3Table (sqlite3Fts3ReadBlock)(Fts3Table
 #define DQLITE_BLOCK_p ReadBlockIfShort(p
@@ -205,6 +208,7 @@ static void SkipUnlessEmptied(struct Fts5Index* index, struct Fts5SegIter* rows,
 static void LoadSkipListOf(int page, struct Fts5Index* index, struct Fts5SegIter* rows);
 static void TakeWordToWrite(struct Fts5Index* index, struct Fts5Structure* segments, struct Fts5Hash* words, const char** word,
                             int* word_bytes, const unsigned char** rows, int* bytes);
+static int InitRtreeWhole(struct Rtree* tree, struct sqlite3* db, const char* schema, const char* name, int is_new);
 static int AcquireUnlessFailed(struct Rtree* tree, long long number, struct RtreeNode* parent, struct RtreeNode** node);
 static int ReadBlockIfShort(struct Fts3Table* table, long long id, char** block, int* bytes, int* loaded_bytes);
 // And for damaged_indexes.c.
@@ -321,25 +325,13 @@ int dqlite_initialize(const char* unused) {
   return RememberVariables();
 }
 
-static int IsFromOutside(const sqlite3* db, int rc);
-
-// To compile, SQLite and its modules run statements, and go on after some that fail: for the statistics of an R*Tree, for PRAGMA
-// table_list. Such a failure may have rolled the transaction back, and what follows would commit by itself.
-static int FailForRollback(sqlite3* db, sqlite3_stmt** statement) {
-  sqlite3_finalize(*statement);
-  *statement = 0;
-  sqlite3Error(db, SQLITE_ABORT_ROLLBACK);
-  return SQLITE_ABORT_ROLLBACK;
-}
-
 // SQLite would call a schema malformed for anything behind the semicolon of a row, even a blank. That of C dqlite passes over it,
 // and a database that was edited by hand would be readable only until one of us leads.
 static int Compile(sqlite3* db, const char* sql, int bytes, unsigned flags, Vdbe* old, sqlite3_stmt** statement, const char** tail) {
   const int is_row_of_schema = db->init.busy && sql == db->init.azInit[4];
-  const int was_in_transaction = !db->autoCommit;
   const int rc = (sqlite3Prepare)(db, sql, bytes, flags, old, statement, tail);
   if (is_row_of_schema) *tail = "";
-  return was_in_transaction && db->autoCommit && !IsFromOutside(db, rc) ? FailForRollback(db, statement) : rc;
+  return rc;
 }
 
 typedef struct {
@@ -363,6 +355,8 @@ static int LoadInAnyEncoding(sqlite3* db, int schema, char** message, unsigned f
   *message = 0;
   return (sqlite3InitOne)(db, schema, message, flags);
 }
+
+static int IsFromOutside(const sqlite3* db, int rc);
 
 // With PRAGMA writable_schema SQLite takes what it has read for the whole schema after any error, an interrupt too, and then writes
 // without the indexes that it has not seen. That is meant for repairs: here it is only for a schema that is damaged, and read to its end.
