@@ -148,6 +148,28 @@ TEST(TheFirstUseOfAModuleIsInterruptedAnywhere) {
   }
 }
 
+TEST(ATableOfAnExtensionThatIgnoresAnInterruptAsItIsConnectedIsConnectedAnew) {
+  static int connects = 0;
+  static sqlite3_module careless = LaterTable::Methods();
+  careless.xConnect = [](sqlite3* db, void* own, int count, const char* const* words, sqlite3_vtab** table, char** error) {
+    if (connects++ % 2 == 0) sqlite3_exec(db, "SELECT fail(9)", nullptr, nullptr, nullptr);
+    return LaterTable::Methods().xConnect(db, own, count, words, table, error);
+  };
+  careless.xCreate = careless.xConnect;
+  careless.xDestroy = careless.xDisconnect;
+  const TestNode node;
+  const auto connection = node.Connect([](sqlite3* db, engine::Connection* own) {
+    sqlite3_create_module(db, "careless", &careless, nullptr);
+    return InstallCareless(db, own);
+  });
+  for (const char* sql : {"INSERT INTO careless VALUES('')", "CREATE VIRTUAL TABLE t USING careless", "INSERT INTO t VALUES('')"}) {
+    CHECK(Exec(*connection, "PRAGMA writable_schema = RESET").empty());
+    connects = 0;
+    CHECK(Exec(*connection, sql) == "interrupted");
+    CHECK(Exec(*connection, sql).empty() && connects == 2);
+  }
+}
+
 TEST(AnRTreeThatLacksATableOfItsOwnTakesNoRows) {
   for (const std::string columns : {"a, b, c, +d", "a, b, c"}) {
     const std::string schema = "CREATE VIRTUAL TABLE f USING rtree(" + columns + "); DROP TABLE f_parent; PRAGMA writable_schema = RESET";

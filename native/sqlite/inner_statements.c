@@ -191,6 +191,16 @@ static int Prepare(sqlite3* db, const char* sql, int bytes, unsigned flags, Vdbe
   return rc;
 }
 
+// A table stays connected after the statement has failed, with whatever it has not learned then.
+static int ConnectTable(sqlite3* db, Table* table, Module* module, Constructor construct, char** message) {
+  const int rc = (vtabCallConstructor)(db, table, module, construct, message);
+  const int failure = OrFailure(db, SQLITE_OK);
+  if (rc != SQLITE_OK || failure == SQLITE_OK) return rc;
+  sqlite3VtabDisconnect(db, table);
+  *message = sqlite3DbStrDup(db, sqlite3ErrStr(failure));
+  return failure;
+}
+
 static int MayRunOthers(const VdbeOp* steps, int count) {
   for (const VdbeOp* step = steps; step < steps + count; step++) {
     if (step->p4type == P4_VTAB || step->opcode == OP_VCheck) return 1;

@@ -151,6 +151,13 @@ static void EncodeFrame(struct Wal* wal, unsigned page_number, unsigned size_pag
 #define sqlite3VtabSavepoint(...) DQLITE_SAVEPOINT_##__VA_ARGS__)
 #define DQLITE_SAVEPOINT_sqlite3 (sqlite3VtabSavepoint)(sqlite3
 #define DQLITE_SAVEPOINT_db TellModulesOfSavepoint(db
+#define vtabCallConstructor(...) DQLITE_CONNECT_##__VA_ARGS__)
+#define DQLITE_CONNECT_sqlite3 (vtabCallConstructor)(sqlite3
+#define DQLITE_CONNECT_db ConnectTable(db
+struct Module;
+struct sqlite3_vtab;
+typedef int (*Constructor)(struct sqlite3*, void*, int, const char* const*, struct sqlite3_vtab**, char**);
+static int ConnectTable(struct sqlite3* db, struct Table* table, struct Module* module, Constructor construct, char** message);
 static int Execute(struct Vdbe* program);
 static int Halt(struct Vdbe* program);
 static int Prepare(struct sqlite3* db, const char* sql, int bytes, unsigned flags, struct Vdbe* old, struct sqlite3_stmt** statement,
