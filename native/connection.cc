@@ -323,7 +323,8 @@ void Connection::SetError(int code) {
     SetError(code, "database or disk is full: no room for a temporary file of the statement; free some in the temporary "
                    "directory, or name another in SQLITE_TMPDIR");
   } else if (!FailIfUnreadable(code)) {
-    const std::string_view message = sqlite3_errmsg(db_);
+    // With other words than these, clients take SQLITE_NOMEM for "not leader".
+    const std::string_view message = code == SQLITE_NOMEM ? sqlite3_errstr(code) : sqlite3_errmsg(db_);
     SetError(code, std::string(Shortened(message, kMessageBytesMax)) + (message.size() > kMessageBytesMax ? "…" : ""));
   }
 }

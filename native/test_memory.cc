@@ -94,6 +94,17 @@ TEST(WithoutMemoryFts5KeepsItsTotals) {
                      "SELECT rowid FROM f('one')");
 }
 
+TEST(WithoutMemoryOnceFts5KeepsItsRank) {
+  FailEach<PassingShortage>("CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES('one');"
+                            "INSERT INTO f(f, rank) VALUES('rank', 'bm25(3)'); PRAGMA writable_schema = RESET",
+                            {{"SELECT CAST(rank * 1e12 AS int) FROM f('one')", Use::kRows}}, "SELECT a FROM f");
+}
+
+// SQLite has words of its own for that.
+TEST(WithoutMemoryForTheTemporaryDatabaseItIsMemoryThatLacks) {
+  FailEach<PassingShortage>(kTable, {{"SELECT count(*) FROM temp.sqlite_schema", Use::kRows}}, kSelect);
+}
+
 TEST(AWriteWhoseRowsFindNoRoomDoesNotStayInItsTransaction) {
   const Scene scene(kTable);
   CHECK(Exec(*scene.connection, "BEGIN").empty());

@@ -8,13 +8,18 @@ static int CheckCurrentIndex(sqlite3_vtab* table, const char* schema, const char
   return rc != SQLITE_OK ? rc : fts5IntegrityMethod(table, schema, name, is_quick, problem);
 }
 
+// One for which there is no memory FTS5 would leave out, and rank by its default from then on.
+static void TakeSetting(Fts5Config* settings, const char* name, sqlite3_value* value, int* is_bad) {
+  PassOn(settings->db, (sqlite3Fts5ConfigSetValue)(settings, name, value, is_bad));
+}
+
 // FTS5 would keep these if they are not stored: after a rollback, or from the speculative view.
 static int LoadAllSettings(Fts5Config* settings, int version) {
   sqlite3_free(settings->zRank);
   sqlite3_free(settings->zRankArgs);
   settings->zRank = settings->zRankArgs = 0;
   settings->bSecureDelete = 0;
-  const int rc = (sqlite3Fts5ConfigLoad)(settings, version);
+  const int rc = OrFailure(settings->db, (sqlite3Fts5ConfigLoad)(settings, version));
   if (IsFromOutside(settings->db, rc)) settings->pgsz = 0;  // its word for "load them again"
   return rc;
 }

@@ -191,6 +191,10 @@ static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoi
 #define DQLITE_NODE_Rtree (nodeAcquire)(Rtree
 #define DQLITE_NODE_pRtree (nodeAcquire)(pRtree
 #define DQLITE_NODE_RTREE_OF_CURSOR(cursor) AcquireUnlessFailed(RTREE_OF_CURSOR(cursor)
+#define sqlite3Fts5ConfigSetValue(...) DQLITE_SETTING_##__VA_ARGS__)
+#define DQLITE_SETTING_Fts5Config (sqlite3Fts5ConfigSetValue)(Fts5Config
+#define DQLITE_SETTING_pTab (sqlite3Fts5ConfigSetValue)(pTab
+#define DQLITE_SETTING_pConfig TakeSetting(pConfig
 #define rtreeSqlInit(...) DQLITE_RTREE_##__VA_ARGS__)
 #define DQLITE_RTREE_Rtree (rtreeSqlInit)(Rtree
 #define DQLITE_RTREE_pRtree InitRtreeWhole(pRtree
@@ -209,6 +213,7 @@ struct Fts5Storage;
 struct Fts5Structure;
 struct Fts5Hash;
 static int LoadAllSettings(struct Fts5Config* settings, int version);
+static void TakeSetting(struct Fts5Config* settings, const char* name, struct sqlite3_value* value, int* is_bad);
 static int CopyRank(struct Fts5Config* settings, struct Fts5Cursor* cursor, struct sqlite3_value* given);
 static int EmptyIndex(struct Fts5Storage* storage);
 static void SkipUnlessEmptied(struct Fts5Index* index, struct Fts5SegIter* rows, int page);
