@@ -792,6 +792,8 @@ test('nor does one that is found too big as a damaged schema is read for its rep
     exec(connection, `BEGIN; INSERT INTO t SELECT zeroblob(3000) FROM (${count(100)})`)
     exec(connection, 'PRAGMA cache_size = 5; PRAGMA writable_schema = RESET; PRAGMA writable_schema = ON')
     outcomes.add(fateOf(connection, () => exec(connection, 'INSERT INTO t VALUES (1)')))
+    if (!connection.inTransaction)
+      t.is(query(connection, `SELECT * FROM v${views - 1}`).length, 1, 'no half of it stays')
   }
   t.deepEqual([...outcomes], ['done, open', 'too big, gone'])
 })
