@@ -804,7 +804,7 @@ for (const [sql, isStale] of [
   ['INSERT INTO box VALUES (2, 0, 1, 2)', true],
   ['PRAGMA table_list', false],
 ] as const)
-  test(`nor one that is found too big as a text is compiled${isStale ? ' again' : ''}: ${sql}`, (t) => {
+  test(`nor one that is found too big as a text is compiled${isStale ? ' again' : ''}: ${sql}`, async (t) => {
     const { engine, database, connection: first } = open({ transactionBytesMax: 256 * 1024 })
     t.teardown(() => engine.close())
     exec(first, 'CREATE TABLE t(x); CREATE TABLE pages(x); CREATE VIRTUAL TABLE box USING rtree(id, a, b, +c)')
@@ -825,7 +825,7 @@ for (const [sql, isStale] of [
           if (outcome.kind === 'error') throw new Error(outcome.message)
         }),
       )
-      connection.close()
+      await connection.close()
     }
     t.deepEqual([...outcomes], ['done, open', 'too big, gone'])
     t.is(replicate(database), 0)

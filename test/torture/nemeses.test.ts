@@ -49,10 +49,15 @@ test.before(async () => void (three = await startCluster(3)))
 test.after.always(async () => three?.stop())
 
 /** Begins with the first of many seeds for which the fault is as wanted. */
-async function begin(t: ExecutionContext, name: NemesisName, isWanted: (text: string) => boolean = () => true) {
+async function begin(
+  t: ExecutionContext,
+  name: NemesisName,
+  isWanted: (text: string) => boolean = () => true,
+  chance?: Chance,
+) {
   tried.add(name)
   for (let seed = 1; seed < 50; seed++) {
-    const fault = await nemeses[name](three.cluster, new Chance(seed))
+    const fault = await nemeses[name](three.cluster, chance ?? new Chance(seed))
     if (fault !== undefined && isWanted(fault.text)) {
       t.log(fault.text)
       return fault
@@ -196,8 +201,10 @@ test.serial('what the terminal says to all processes does not reach members', (t
 })
 
 withDisks('full-disk leaves no room until the member has noticed, and gives it back', async (t) => {
-  // Not the first member, which has its pages on that disk, too: this one needs a new segment to notice.
-  const fault = await begin(t, 'full-disk', (text) => /n[23]$/.test(text))
+  // Not the first member, which has its pages on that disk, too: this one needs a new segment to notice. And no other before it:
+  // while two have not found their room again, nothing is written.
+  const last = Object.assign(new Chance(1), { happens: () => false, one: <T>(all: readonly T[]) => all.at(-1)! })
+  const fault = await begin(t, 'full-disk', (text) => !text.endsWith('not noticed'), last)
   const { disk, dir, saysFull } = member(fault.text)
   t.true(saysFull)
   await t.throwsAsync(writeFile(path.join(dir, 'one-more'), Buffer.alloc(32 << 20)), { code: 'ENOSPC' })
