@@ -37,7 +37,7 @@ const pulseMsMax = 30_000
 /** A nemesis that was tried so often, and has never done anything, shows a cluster that refuses it, or tests nothing. */
 const vainTriesMax = 6
 /** Phases that have held, with a history in memory and a database on the small disks. At it they get their last look, and go. */
-const heldMax = 10
+const heldPhasesMax = 10
 
 export interface CampaignOptions {
   readonly dir: string
@@ -195,7 +195,10 @@ export class Campaign {
     })
     try {
       while (this.#phases < phases && signal?.aborted !== true) {
-        if (this.#held.length === heldMax && !((await this.#lookAgain(cluster)) && (await this.#forgetHeld(cluster))))
+        if (
+          this.#held.length === heldPhasesMax &&
+          !((await this.#lookAgain(cluster)) && (await this.#forgetHeld(cluster)))
+        )
           return false
         const hasRecovered = await this.#phase(cluster, this.#phases)
         this.#phases++

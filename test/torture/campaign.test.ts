@@ -163,7 +163,7 @@ for (const [what, nemesis] of [
   ['the nemesis reset', never],
   ['the end of "a planted fault"', () => Promise.resolve({ text: 'a planted fault', end: never })],
 ] as const)
-  test.serial(`if ${what} never ends, that is an anomaly, and the workers stop`, async (t) => {
+  test.serial(`if ${what} never ends, that is an anomaly, and the end of the run`, async (t) => {
     const real = { ...nemeses }
     t.teardown(() => void Object.assign(nemeses, real))
     Object.assign(nemeses, { reset: nemesis })
