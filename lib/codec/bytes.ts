@@ -49,6 +49,11 @@ export class ByteReader {
     return this.#bytes.length - this.offset
   }
 
+  /** Another reader, at the same place. */
+  copy(): ByteReader {
+    return new ByteReader(this.#bytes, this.offset)
+  }
+
   #take(n: number): number {
     const at = this.offset
     if (n > this.#bytes.length - at) throw malformed(`${n} bytes expected, ${this.#bytes.length - at} left`)
@@ -117,11 +122,11 @@ export class ByteReader {
 
   /** The bytes of a text without its NUL and padding. No NUL in what is left: malformed (client-protocol §2). */
   textBytes(): Uint8Array {
-    return this.#bytes.subarray(this.offset, this.#takeText())
+    return this.#bytes.subarray(this.offset, this.skipText())
   }
 
   /** Gives where its NUL is. */
-  #takeText(): number {
+  skipText(): number {
     const end = this.#nextNul()
     // The padding must be there, whatever it holds.
     this.#take(pad8(end - this.offset + 1))
@@ -132,7 +137,7 @@ export class ByteReader {
   text(): string {
     if (this.#bytes.length > bufferOffsetMax) return asBuffer(this.textBytes()).toString('utf8')
     // A view costs more than a short string.
-    return (this.#buffer ??= asBuffer(this.#bytes)).toString('utf8', this.offset, this.#takeText())
+    return (this.#buffer ??= asBuffer(this.#bytes)).toString('utf8', this.offset, this.skipText())
   }
 
   /** For comparing: database names and addresses. Bytes that are not UTF-8 are malformed. */

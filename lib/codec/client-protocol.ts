@@ -96,7 +96,7 @@ export type Request =
   | { readonly type: 'transfer'; readonly id: bigint }
   | { readonly type: 'describe'; readonly format: bigint }
   | { readonly type: 'weight'; readonly weight: bigint }
-  | { readonly type: 'batch'; readonly databaseId: bigint; readonly statements: readonly BatchStatement[] }
+  | { readonly type: 'batch'; readonly databaseId: bigint; readonly statements: BatchStatements }
   | { readonly type: 'position' }
   /** Answered when the member, in this term, has applied this index. */
   | { readonly type: 'reach'; readonly term: number; readonly index: number }
@@ -110,6 +110,11 @@ export interface BatchStatement {
   /** Where its parameter tuple begins in the message's body, and how long it is. */
   readonly params: number
   readonly paramsBytes: number
+}
+
+/** They are well-formed, and each is decoded when it is reached: to make objects of all would hold the loop. */
+export interface BatchStatements extends Iterable<BatchStatement, undefined> {
+  readonly length: number
 }
 
 export interface ClientBatchStatement {
@@ -301,36 +306,58 @@ function boundedLength(r: ByteReader): number {
   return length
 }
 
-/** A message with more closes its connection: a statement is an object here, and small ones would be millions. */
+/** A message with more closes its connection: all are checked at once. */
 export const batchStatementsMax = 100_000
 
 /**
  * u64 count, then per statement: u64 1 for a query, else 0; text SQL; u64 length of the tuple; the tuple, which is one
  * word of zeros where there are no parameters.
  */
-const batchStatements: Field<readonly BatchStatement[], readonly ClientBatchStatement[]> = {
+const batchStatements: Field<BatchStatements, readonly ClientBatchStatement[]> = {
   read(r) {
-    const count = r.index()
-    if (count > batchStatementsMax) throw malformed(`a batch of ${count} statements`)
-    const statements: BatchStatement[] = []
-    for (let i = 0; i < count; i++) {
-      const isQuery = r.u64() === 1n
-      const sql = r.textBytes()
-      const length = boundedLength(r)
-      if (length === 0 || length % 8 !== 0) throw malformed(`a tuple of ${length} bytes`)
-      statements.push({ isQuery, sql, params: r.offset, paramsBytes: length })
-      r.bytes(length)
+    const length = r.index()
+    if (length > batchStatementsMax) throw malformed(`a batch of ${length} statements`)
+    const first = r.copy()
+    for (let i = 0; i < length; i++) {
+      r.skip(8)
+      r.skipText()
+      r.skip(tupleLength(r))
     }
-    return statements
+    return new CheckedStatements(first, length)
   },
   write(w, statements) {
     w.u64(statements.length)
-    for (const { isQuery, sql, params } of statements) {
-      w.u64(isQuery ? 1 : 0).text(sql)
-      if (params.byteLength === 0) w.u64(8).u64(0)
-      else w.u64(params.byteLength).raw(params)
-    }
+    for (const statement of statements) writeBatchStatement(w, statement)
   },
+}
+function tupleLength(r: ByteReader): number {
+  const length = boundedLength(r)
+  if (length === 0 || length % 8 !== 0) throw malformed(`a tuple of ${length} bytes`)
+  return length
+}
+function writeBatchStatement(w: ByteWriter, { isQuery, sql, params }: ClientBatchStatement): void {
+  w.u64(isQuery ? 1 : 0).text(sql)
+  if (params.byteLength === 0) w.u64(8).u64(0)
+  else w.u64(params.byteLength).raw(params)
+}
+class CheckedStatements implements BatchStatements {
+  readonly #first: ByteReader
+  readonly length: number
+
+  constructor(first: ByteReader, length: number) {
+    this.#first = first
+    this.length = length
+  }
+
+  *[Symbol.iterator](): Generator<BatchStatement, undefined> {
+    const r = this.#first.copy()
+    for (let i = 0; i < this.length; i++) {
+      const isQuery = r.u64() === 1n
+      const sql = r.textBytes()
+      const paramsBytes = tupleLength(r)
+      yield { isQuery, sql, params: r.skip(paramsBytes), paramsBytes }
+    }
+  }
 }
 
 /** Fields in the order of the wire. Keys that start with `_` are on the wire only. */
@@ -360,9 +387,15 @@ function readFields(
 }
 
 function writeMessage(layout: Layout, value: object, schema: number): Buffer {
-  const writer = new ByteWriter()
-  writer.u32(0).u8(layout.code).u8(schema).u16(0)
+  const writer = beginMessage(layout, schema)
   for (const [key, field] of layout.fields) field.write(writer, (value as Record<string, unknown>)[key], schema)
+  return finishMessage(writer)
+}
+
+const beginMessage = ({ code }: Layout, schema: number): ByteWriter =>
+  new ByteWriter().u32(0).u8(code).u8(schema).u16(0)
+
+function finishMessage(writer: ByteWriter): Buffer {
   const message = writer.finish()
   message.writeUInt32LE(bodyWords(message.length - messageHeaderBytes), 0)
   return message
@@ -497,6 +530,27 @@ export function encodeRequest(request: ClientRequest): Buffer {
       throw new DqliteError('BAD_PARAMETER', 'a text sent to the server cannot contain NUL')
   }
   return writeMessage(requests[request.type], request, 'schema' in request ? request.schema : 0)
+}
+
+/** As `encodeRequest` for a BATCH, statement by statement: its caller may pause between two. */
+export class BatchWriter {
+  readonly #writer = beginMessage(requests.batch, 0)
+  #missing: number
+
+  constructor(databaseId: bigint, count: number) {
+    this.#writer.u64(databaseId).u64(count)
+    this.#missing = count
+  }
+
+  add(statement: ClientBatchStatement): void {
+    writeBatchStatement(this.#writer, statement)
+    this.#missing--
+  }
+
+  finish(): Buffer {
+    assert(this.#missing === 0)
+    return finishMessage(this.#writer)
+  }
 }
 
 // ----------------------------------------------------------------------------------------------------- responses

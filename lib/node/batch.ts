@@ -3,7 +3,7 @@
  * ROLLBACK. The answers of the statements are kept until the transaction is committed and leave together. Knows their
  * order; how one of them runs is the handle's business.
  */
-import { responseCodes, type BatchStatement } from '../codec/client-protocol.js'
+import { responseCodes, type BatchStatement, type BatchStatements } from '../codec/client-protocol.js'
 import { DqliteError, errorKinds, keptChanges } from '../errors.js'
 import type { DatabaseHandle } from './database-handle.js'
 import { failures } from './request-failures.js'
@@ -36,7 +36,8 @@ export class Batch implements Responder {
   readonly isRepeatable = true
   readonly #client: Client
   readonly #handle: DatabaseHandle
-  readonly #statements: readonly BatchStatement[]
+  readonly #count: number
+  readonly #statements: Iterator<BatchStatement, undefined>
   readonly #body: Uint8Array
   readonly #answers: Uint8Array[] = []
   #answerBytes = 0
@@ -51,10 +52,11 @@ export class Batch implements Responder {
   #isStepping = false
   #isDue = false
 
-  constructor(client: Client, handle: DatabaseHandle, statements: readonly BatchStatement[], body: Uint8Array) {
+  constructor(client: Client, handle: DatabaseHandle, statements: BatchStatements, body: Uint8Array) {
     this.#client = client
     this.#handle = handle
-    this.#statements = statements
+    this.#count = statements.length
+    this.#statements = statements[Symbol.iterator]()
     this.#body = body
   }
 
@@ -71,7 +73,7 @@ export class Batch implements Responder {
   }
 
   start(): void {
-    if (this.#statements.length === 0) {
+    if (this.#count === 0) {
       this.#client.failure(errorKinds.SQLITE_ERROR.wire, 'a batch needs a statement')
       return
     }
@@ -113,7 +115,7 @@ export class Batch implements Responder {
       case 'begin':
         return handle.execSql(this, begin, noParams, 0, 0)
       case 'statements': {
-        const { isQuery, sql, params, paramsBytes } = this.#statements[this.#next]!
+        const { isQuery, sql, params, paramsBytes } = this.#statements.next().value!
         const values = this.#body.subarray(0, params + paramsBytes) // they are taken to reach to the end
         if (isQuery) handle.querySql(this, sql, values, params, 1)
         else handle.execSql(this, sql, values, params, 1)
@@ -150,7 +152,7 @@ export class Batch implements Responder {
           return this.#refuse(() => this.#client.failure(errorKinds.TOO_BIG.wire, text))
         }
         this.#next++
-        if (this.#next === this.#statements.length) this.#stage = 'commit'
+        if (this.#next === this.#count) this.#stage = 'commit'
         break
       case 'commit':
         return this.#conclude(() => this.#send())
@@ -167,7 +169,7 @@ export class Batch implements Responder {
     const hasDoneNothing = this.#stage === 'statements' || (this.#stage === 'commit' && !this.#handle.hasAppended)
     if (code === errorKinds.LEADERSHIP_LOST.wire && hasDoneNothing)
       return this.#refuse(() => tell(this.#client, failures.notLeader))
-    const which = `statement ${this.#next + 1} of ${this.#statements.length}: `
+    const which = `statement ${this.#next + 1} of ${this.#count}: `
     switch (this.#stage) {
       case 'begin':
         return this.#conclude(() => this.#client.failure(code, text))

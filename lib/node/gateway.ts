@@ -10,6 +10,7 @@
 import { Socket } from 'node:net'
 import {
   connectBytesMax,
+  type BatchStatements,
   decodeRequest,
   encodeResponse,
   interruptCode,
@@ -185,19 +186,17 @@ const progressBytes = 64 * 1024
 /** Of the statements of a slow request; the rest is left out. */
 const shownBytesMax = 64 * 1024
 
-/** What V8 keeps of each statement of a batch that is decoded, about: five times as much as the shortest takes on the wire. */
-const statementBytes = 160
-
-const bytesOf = (request: Request, { body }: RawMessage): number =>
-  body.length + (request.type === 'batch' ? request.statements.length * statementBytes : 0)
-
 /** The SQL of a request; `undefined`: it has none. */
-function textsOf(request: Request, handle: DatabaseHandle | undefined): readonly Uint8Array[] | undefined {
+function textsOf(request: Request, handle: DatabaseHandle | undefined): Iterable<Uint8Array> | undefined {
   if ('sql' in request) return [request.sql]
-  if ('statements' in request) return request.statements.map(({ sql }) => sql)
+  if ('statements' in request) return textsOfBatch(request.statements)
   if (request.type !== 'exec' && request.type !== 'query') return undefined
   const text = handle?.statements.text(request.statementId)
   return text && [text]
+}
+
+function* textsOfBatch(statements: BatchStatements): Generator<Uint8Array> {
+  for (const { sql } of statements) yield sql
 }
 
 class Gateway implements Client {
@@ -238,7 +237,7 @@ class Gateway implements Client {
    * Statements of the request that runs, and when it began; later by the time in which its rows had no room. What is answered
    * at once may be slow, too: a function is not stopped for the budget.
    */
-  #texts: readonly Uint8Array[] | undefined
+  #texts: Iterable<Uint8Array> | undefined
   #sinceMs = 0
   /** While there is an `#afterDrain`: since when the client has to read. */
   #noRoomSinceMs = 0
@@ -371,11 +370,8 @@ class Gateway implements Client {
         break
       }
       if (this.#timer !== undefined) this.#stopTimer()
-      // A batch may have become large only now.
-      const bytes = next.request === undefined ? 0 : bytesOf(next.request, next.message)
-      if (this.#endIfNoRoomFor(bytes)) break
       this.#isBusy = true
-      this.#countRunning(bytes)
+      this.#countRunning(next.request === undefined ? 0 : next.message.body.length)
       this.#serve(next)
       if (this.#outBytes >= gatheredBytesMax || this.#out.length >= gatheredAnswersMax) this.#flush()
       if (!this.#isBusy && this.#bufferedBytes > 0 && this.#line.isShareOver) {
@@ -420,7 +416,7 @@ class Gateway implements Client {
   }
 
   /** Its answer leaves, all of it, or nobody waits for it any more. */
-  #unwatch(texts: readonly Uint8Array[], error?: string): void {
+  #unwatch(texts: Iterable<Uint8Array>, error?: string): void {
     this.#texts = undefined
     const endMs = this.#afterDrain === undefined ? performance.now() : this.#noRoomSinceMs
     const durationMs = endMs - this.#sinceMs

@@ -116,14 +116,12 @@ test('a batch is a list of texts with their tuples, and no tuple may leave the m
     '0100000000000000 4200000000000000 1000000000000000 0100000001000000 0700000000000000' // QUERY "B", 7
   t.is(bytes.toString('hex'), hex(expected).toString('hex'))
   const message = cut(bytes)
-  t.deepEqual(decodeRequest(message), {
-    type: 'batch',
-    databaseId: 0n,
-    statements: [
-      { isQuery: false, sql: Buffer.from('A'), params: 40, paramsBytes: 8 },
-      { isQuery: true, sql: Buffer.from('B'), params: 72, paramsBytes: 16 },
-    ],
-  })
+  const decoded = decodeRequest(message)
+  t.like(decoded, { type: 'batch', databaseId: 0n, statements: { length: 2 } })
+  t.deepEqual('statements' in decoded && [...decoded.statements], [
+    { isQuery: false, sql: Buffer.from('A'), params: 40, paramsBytes: 8 },
+    { isQuery: true, sql: Buffer.from('B'), params: 72, paramsBytes: 16 },
+  ])
   for (let length = 0; length < message.body.length; length += 8)
     t.throws(() => decodeRequest({ ...message, body: message.body.subarray(0, length) }), { code: 'MALFORMED' })
   const lying = Buffer.from(message.body)

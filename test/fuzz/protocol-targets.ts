@@ -87,7 +87,7 @@ const requestsToSend: readonly ClientRequest[] = [
 function toSend(request: Request, body: Uint8Array): ClientRequest | undefined {
   if (request.type === 'assign' && request.role === undefined) return undefined
   if (request.type === 'batch') {
-    const statements = request.statements.map(({ isQuery, sql, params, paramsBytes }) => ({
+    const statements = Array.from(request.statements, ({ isQuery, sql, params, paramsBytes }) => ({
       isQuery,
       sql,
       params: body.subarray(params, params + paramsBytes),

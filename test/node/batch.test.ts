@@ -1,6 +1,8 @@
 /** BATCH as one transaction among other clients: what interrupts it, and what it may not hold up. */
 import test, { type ExecutionContext } from 'ava'
 import { mock } from 'node:test'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { encodeRequest, type ClientRequest } from '../../lib/codec/client-protocol.js'
 import { Connection } from '../../lib/engine/connection.js'
 import { DqliteError } from '../../lib/errors.js'
@@ -22,40 +24,22 @@ async function start(t: ExecutionContext): Promise<{ server: TestServer; client:
   return { server, client, other }
 }
 
-test('what its decoded statements take counts towards incomingBytesMax, and is free again afterwards', async (t) => {
-  const server = await startServer({ incomingBytesMax: 1024 * 1024 })
-  t.teardown(() => server.close())
-  const open = () => WireClient.open(server)
-  const [holder, client, other] = [await open(), await open(), await open()]
-  const value = 'x'.repeat(500 * 1024)
-  await holder.exec('BEGIN IMMEDIATE')
-  client.request(batch(...Array.from({ length: 5000 }, () => 'SELECT 1')))
-  await until(() => server.executor.writersQueued === 1)
-  other.requestQuery('SELECT length(?)', value)
-  t.is(await other.raw(), undefined)
-  await client.end()
-  await until(() => server.executor.writersQueued === 0)
-  t.is(await holder.value('SELECT length(?)', value), value.length)
-})
-
-test('beyond incomingBytesMax one that is large only when it is decoded is refused, too; a small one is not', async (t) => {
-  const server = await startServer({ incomingBytesMax: 1024 * 1024 })
-  t.teardown(() => server.close())
-  const holder = await WireClient.open(server)
-  await holder.exec('BEGIN IMMEDIATE')
-  const waits = async (statements: number): Promise<boolean> => {
-    const client = await WireClient.open(server)
-    const { connections } = server.gateways
-    const { writersQueued } = server.executor
-    client.request(batch(...Array.from({ length: statements }, () => 'SELECT 1')))
-    await until(() => server.executor.writersQueued > writersQueued || server.gateways.connections < connections)
-    return server.executor.writersQueued > writersQueued
+// Alone, as the heap is that of all tests here.
+test.serial('those that wait take no heap for each statement, which incomingBytesMax would not bound', async (t) => {
+  const { server, client } = await start(t)
+  setFlagsFromString('--expose-gc')
+  const collect = runInNewContext('gc') as () => void
+  const heapBytes = (): number => {
+    collect()
+    return process.memoryUsage().heapUsed
   }
-  // 60,000 bytes on the wire, 300,000 here.
-  const fates: boolean[] = []
-  for (const statements of [1500, 1500, 1500, 1500, 1500, 100]) fates.push(await waits(statements))
-  t.deepEqual(fates, [true, true, true, true, false, true])
-  t.regex(server.warnings.join(), /^a client was disconnected: .*incomingBytesMax/)
+  const message = encodeRequest(batch(...Array<string>(50_000).fill('SELECT 1')))
+  await client.exec('BEGIN IMMEDIATE')
+  const before = heapBytes()
+  for (let i = 0; i < 4; i++) (await WireClient.open(server)).send(message)
+  await until(() => server.executor.writersQueued === 4)
+  const grown = heapBytes() - before
+  t.true(grown < message.length, `${grown} bytes`)
 })
 
 test('INTERRUPT while it waits for its turn: nothing of it happens', async (t) => {
