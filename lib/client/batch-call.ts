@@ -3,7 +3,7 @@
  * know the request get them one after the other. Does not know sessions' fates, nor what is sent again.
  */
 import { batchStatementsMax } from '../codec/client-protocol.js'
-import { encodeParameters, type RowOptions, type Rows, type SqlValue } from '../codec/tuple.js'
+import type { RowOptions } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { checkedFlag } from '../options.js'
 import { checkCount, checkText, type CallOptions } from './call-options.js'
@@ -11,7 +11,7 @@ import { copyOf } from './own-values.js'
 import { rowList, shaper, type Row, type RowList } from './row-shape.js'
 import { execResult, rowidAs, type ExecResult, type Parameters } from './session-commands.js'
 import { Deadline } from './deadline.js'
-import type { Session } from './session.js'
+import type { BatchStatement, Session } from './session.js'
 import { firstWord, hasSeveralStatements, transactionWordIn, yieldsRows } from './sql-text.js'
 import type { Transaction } from './transaction.js'
 
@@ -34,12 +34,6 @@ export interface BatchOptions extends CallOptions, RowOptions {
 export interface BatchResult<R = Row> extends ExecResult {
   /** Of what has rows; else empty. `changes` and `lastInsertRowid` are then 0. */
   readonly rows: RowList<R>
-}
-
-export interface BatchStatement {
-  readonly sql: string
-  readonly parameters: Parameters
-  readonly isQuery: boolean
 }
 
 export const batchOptionNames: Readonly<Record<keyof BatchOptions, true>> = {
@@ -66,16 +60,27 @@ export function batchStatements(items: readonly BatchItem[], options: BatchOptio
   if (!Array.isArray(items)) throw new DqliteError('BAD_PARAMETER', 'batch takes an array of statements')
   if (items.length > batchStatementsMax)
     throw new DqliteError('TOO_BIG', `a batch of ${items.length} statements: at most ${batchStatementsMax} may be`)
+  /** Most statements of a large batch share a few texts, and to examine one costs more than to copy its values. */
+  const examined = new Map<string, { readonly count: number; readonly isQuery: boolean }>()
   return Array.from(items as readonly BatchItem[], (item, i) => {
     const { sql, parameters } = partsOf(item)
-    checkText(`batch, statement ${i + 1},`, sql, parameters)
-    checkCount(`statement ${i + 1}`, sql, parameters)
-    const word = boundaryIn(sql)
-    if (word !== undefined)
-      throw new DqliteError('BAD_PARAMETER', `statement ${i + 1} is ${word}: a batch is one transaction by itself`)
-    const beginsWithSetting = firstWord(sql) === 'pragma' && hasSeveralStatements(sql)
-    return { sql, parameters: copyOf(parameters), isQuery: yieldsRows(sql) && !beginsWithSetting }
+    let known = examined.get(sql)
+    if (known === undefined || !Array.isArray(parameters) || parameters.length !== known.count) {
+      checkStatement(i + 1, sql, parameters)
+      const beginsWithSetting = firstWord(sql) === 'pragma' && hasSeveralStatements(sql)
+      known = { count: parameters.length, isQuery: yieldsRows(sql) && !beginsWithSetting }
+      examined.set(sql, known)
+    }
+    return { sql, parameters: copyOf(parameters), isQuery: known.isQuery }
   })
+}
+
+function checkStatement(number: number, sql: string, parameters: Parameters): void {
+  checkText(`batch, statement ${number},`, sql, parameters)
+  checkCount(`statement ${number}`, sql, parameters)
+  const word = boundaryIn(sql)
+  if (word !== undefined)
+    throw new DqliteError('BAD_PARAMETER', `statement ${number} is ${word}: a batch is one transaction by itself`)
 }
 
 function partsOf(item: BatchItem): { sql: string; parameters: Parameters } {
@@ -96,21 +101,21 @@ export async function batchOn<R>(
   rowOptions: RowOptions,
   deadline: Deadline,
 ): Promise<BatchResult<R>[]> {
-  const encoded = statements.map(({ sql, parameters, isQuery }) => {
-    if (sql.includes('\0')) throw new DqliteError('BAD_PARAMETER', 'a text sent to the server cannot contain NUL')
-    return { isQuery, sql, params: encodeParameters(parameters, 1) }
+  const results: BatchResult<R>[] = []
+  let rows: unknown[] = []
+  await session.batch(statements, rowOptions, deadline, (answer) => {
+    if (!('rows' in answer)) {
+      const { lastInsertRowid, changes } = execResult(answer, rowOptions)
+      results.push({ lastInsertRowid, changes, rows: rowList<R>([], []) })
+      return
+    }
+    const shape = shaper(answer.columns, options.rowMode)
+    for (const row of answer.rows) rows.push(shape(row))
+    if (!answer.done) return
+    results.push(onlyRows(rowList<R>(rows, answer.columns)))
+    rows = []
   })
-  const answers = await session.batch(encoded, rowOptions, deadline)
-  return answers.map((answer, i) => {
-    if (answer instanceof DqliteError)
-      throw new DqliteError(answer.code, `the batch is committed; of statement ${i + 1}: ${answer.message}`, {
-        cause: answer,
-        retry: 'unknown',
-      })
-    if ('rows' in answer) return onlyRows(listOf<R>(answer, options.rowMode))
-    const { lastInsertRowid, changes } = execResult(answer, rowOptions)
-    return { lastInsertRowid, changes, rows: rowList<R>([], []) }
-  })
+  return results
 }
 
 /** One after the other in a transaction that is open; `timeoutMs` is for all together. */
@@ -147,9 +152,3 @@ export async function batchIn<R>(
 }
 
 const onlyRows = <R>(rows: RowList<R>): BatchResult<R> => ({ changes: 0, lastInsertRowid: 0, rows })
-
-function listOf<R>({ columns, rows }: Pick<Rows, 'columns' | 'rows'>, rowMode: BatchOptions['rowMode']): RowList<R> {
-  const shape = shaper(columns, rowMode)
-  const list = rows.map((row: SqlValue[]) => shape(row))
-  return rowList(list, columns)
-}

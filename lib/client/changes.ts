@@ -18,6 +18,7 @@ import { Places } from './places.js'
 import { Pool, type PoolOptions } from './pool.js'
 import type { Session } from './session.js'
 import { onlyReads } from './sql-text.js'
+import { Stint } from './stint.js'
 
 /** `timeoutMs` is for each run of the query, and once more for its wait behind other watches. */
 export interface WatchOptions extends Omit<QueryOptions, 'idempotent' | 'retryBusy'> {
@@ -109,7 +110,7 @@ export class Changes {
   ): AsyncGenerator<T, void> {
     let seen = 0
     let notBeforeMs = -Infinity
-    let before: readonly SqlValue[] = []
+    const before = new LastResult()
     const signals = [signal, left, this.#closed.signal]
     try {
       for (;;) {
@@ -117,10 +118,8 @@ export class Changes {
         seen = this.#count // a query that begins now shows all of that
         const rows = await untilAny(signals, query).finally(() => this.#turns.leave('read'))
         notBeforeMs = performance.now() + pauseMs
-        const values = valuesOf(rows)
-        if (areSame(values, before)) continue
-        before = copyOf(values) // the program may change what it gets
-        yield rows
+        const hasChanged = await before.replace(rows)
+        if (hasChanged && !signals.some((each) => each?.aborted)) yield rows
       }
     } catch (error) {
       if (!this.#closed.signal.aborted && !left.aborted) throw toldToCaller(error)
@@ -172,11 +171,31 @@ export class Changes {
   }
 }
 
-/** All of a result in one list, which is compared and copied several times as quickly as its rows are. */
-function valuesOf(rows: RowList<unknown>): SqlValue[] {
-  const values: SqlValue[] = [rows.columns.length, ...rows.columns]
-  for (const row of rows) for (const value of Object.values(row as Row)) values.push(value)
-  return values
+/** As lists of values, which are compared and copied several times as quickly as rows are: its names, then one for each stint. */
+class LastResult {
+  readonly #lists: (readonly SqlValue[])[] = []
+
+  /** True: these rows are others. */
+  async replace(rows: RowList<unknown>): Promise<boolean> {
+    let hasChanged = this.#put(0, [rows.length, ...rows.columns])
+    const stint = new Stint()
+    let [lists, next] = [1, 0]
+    while (next < rows.length) {
+      if (stint.pause) await stint.pause
+      const values: SqlValue[] = []
+      for (; next < rows.length && !stint.pause; stint.add(rows.columns.length))
+        for (const value of Object.values(rows[next++] as Row)) values.push(value)
+      if (this.#put(lists++, values)) hasChanged = true
+    }
+    this.#lists.length = lists
+    return hasChanged
+  }
+
+  #put(at: number, values: readonly SqlValue[]): boolean {
+    if (areSame(values, this.#lists[at] ?? [])) return false
+    this.#lists[at] = copyOf(values) // the program may change what it gets
+    return true
+  }
 }
 
 const areSame = (one: readonly SqlValue[], other: readonly SqlValue[]): boolean =>

@@ -29,7 +29,6 @@ import {
   type BatchItem,
   type BatchOptions,
   type BatchResult,
-  type BatchStatement,
 } from './batch-call.js'
 import { run, type Act, type Call, type Executor, type Lease } from './call-executor.js'
 import type { CallOptions, ExecOptions } from './call-options.js'
@@ -57,7 +56,7 @@ import { Leases, type Lend, type OnEnded, type Steps } from './leases.js'
 import { checkKey, execOnce, KeyExpiry, onceIn } from './once.js'
 import { Pool } from './pool.js'
 import { lockHint } from './refusals.js'
-import { checkedDial, type Session } from './session.js'
+import { checkedDial, type BatchStatement, type Session } from './session.js'
 import { foreignKeysOff, refuseForeignKeysOff, checkBatchSelfContained, checkSelfContained } from './session-state.js'
 import { slowCallTeller, timedAs } from './slow-calls.js'
 import { aboutForeignKeys, changesNothing } from './sql-text.js'
@@ -350,12 +349,14 @@ export class Client extends Calls {
     options: BatchOptions,
   ): Promise<BatchResult<R>[]> {
     if (statements.length === 0) return []
-    for (const { sql } of statements) refuseForeignKeysOff(sql)
+    const texts = statements.map(({ sql }) => sql)
+    const distinct = [...new Set(texts)]
+    for (const sql of distinct) refuseForeignKeysOff(sql)
     const rowOptions = rowOptionsOf(this.executor, options)
-    const isRead = statements.every(({ sql }) => changesNothing(sql))
+    const isRead = distinct.every(changesNothing)
     const call: Call = {
       what: 'the batch',
-      sql: asOneText(statements.map(({ sql }) => sql)),
+      sql: asOneText(texts),
       batchSize: statements.length,
       isRead,
       isRepeatable: isRead || options.idempotent === true,

@@ -12,16 +12,10 @@ import { createHash } from 'node:crypto'
 import { encodeParameters, type RowOptions } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { refuseHalfCharacter } from '../options.js'
-import {
-  batchStatements,
-  boundaryIn,
-  type BatchItem,
-  type BatchOptions,
-  type BatchResult,
-  type BatchStatement,
-} from './batch-call.js'
+import { batchStatements, boundaryIn, type BatchItem, type BatchOptions, type BatchResult } from './batch-call.js'
 import type { CallOptions } from './call-options.js'
 import { execResult, type ExecResult, type Parameters } from './session-commands.js'
+import type { BatchStatement } from './session.js'
 import { Deadline, outcomeUnknown } from './deadline.js'
 import { writesRows } from './sql-text.js'
 import type { Transaction } from './transaction.js'

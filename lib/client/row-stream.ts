@@ -17,6 +17,7 @@ import {
   type Command,
   type Parameters,
 } from './session-commands.js'
+import { Stint } from './stint.js'
 import { tracedStream } from './tracing.js'
 
 /** Rows that have arrived, and how many of them were given to the consumer. */
@@ -24,6 +25,8 @@ interface Arrived {
   readonly rows: readonly SqlValue[][]
   readonly shape: (row: SqlValue[]) => unknown
   readonly deadline: Deadline
+  /** For the rows of a write, which are all here at once. */
+  readonly stint: Stint
   given: number
 }
 
@@ -79,11 +82,15 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
   #take(): IteratorYieldResult<R> | undefined {
     const arrived = this.#arrived
     if (arrived === undefined || arrived.given === arrived.rows.length || arrived.deadline.error) return undefined
-    return { done: false, value: arrived.shape(arrived.rows[arrived.given++]!) as R }
+    if (arrived.stint.pause) return undefined
+    const row = arrived.rows[arrived.given++]!
+    arrived.stint.add(row.length)
+    return { done: false, value: arrived.shape(row) as R }
   }
 
   async #await(): Promise<IteratorResult<R, undefined>> {
     for (;;) {
+      if (this.#arrived?.stint.pause) await this.#arrived.stint.pause
       const row = this.#take()
       if (row !== undefined) return row
       const next = this.#end ?? this.#batches.next()
@@ -151,7 +158,8 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
     try {
       for (;;) {
         this.#columns = [...batch.columns] // the caller's, who may sort them
-        const arrived = { rows: batch.rows, shape: shaper(batch.columns, options.rowMode), deadline, given: 0, letGo }
+        const shape = shaper(batch.columns, options.rowMode)
+        const arrived = { rows: batch.rows, shape, deadline, stint: new Stint(), given: 0, letGo }
         deadline.pause()
         lease.rest(arrived)
         if (call.signal !== undefined) hear(call.signal, onAbort)

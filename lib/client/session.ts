@@ -9,6 +9,7 @@ import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import {
   asksForFeatures,
+  BatchWriter,
   decodeResponse,
   encodeHandshake,
   encodeRequest,
@@ -20,7 +21,6 @@ import {
   requestBytesMask,
   responseCodes,
   unrecognizedRequestText,
-  type ClientBatchStatement,
   type ClientRequest,
   type Position,
   type Response,
@@ -41,6 +41,7 @@ import { isShortWrite, isSystemSocket, type Wire } from '../network/dial.js'
 import { afterSending, type Deadline } from './deadline.js'
 import { inWords, meantByC, tailText } from './refusals.js'
 import { hasSeveralStatements, setsConnection } from './sql-text.js'
+import { Stint } from './stint.js'
 
 /**
  * Opens a connection to a member's address, within `timeoutMs`: a socket that carries the dqlite stream from its first
@@ -70,6 +71,12 @@ export interface PreparedText {
   isClosed: boolean
 }
 
+export interface BatchStatement {
+  readonly sql: string
+  readonly parameters: readonly SqlValue[]
+  readonly isQuery: boolean
+}
+
 /** What it is on one session. */
 export interface Prepared {
   readonly id: number
@@ -90,6 +97,13 @@ const announcedBytesMax = 2 ** 32
 const announcedByHttp = Buffer.from('HTTP').readUInt32LE() * 8
 /** A FINALIZE waits so long for a request to go with. The statement takes the server's memory, and a session may stay idle for ever. */
 const finalizeMs = 1000
+/** To encode a statement of a batch, or to take its answer, is about as much work as so many values are. */
+const statementValues = 10
+/** A date or a text that is not ASCII takes the longer the more bytes it has: so many count as one value more. */
+const valueBytes = 16
+
+const valuesIn = ({ rows, columns }: Rows, { body }: RawMessage): number =>
+  rows.length * columns.length + body.length / valueBytes
 
 export class Session {
   readonly address: string
@@ -426,43 +440,65 @@ export class Session {
     )
   }
 
-  /** A BATCH: the server has run all of it, or nothing. Rows whose values the policy refuses come as that error. */
+  /**
+   * A BATCH: the server has run all of it, or nothing. `take` gets each result, and rows part by part. A value that the policy
+   * refuses is thrown behind the last of them.
+   */
   async batch(
-    statements: readonly ClientBatchStatement[],
+    statements: readonly BatchStatement[],
     rowOptions: RowOptions,
     deadline: Deadline,
-  ): Promise<(ResponseOf<'result'> | Rows | DqliteError)[]> {
+    take: (answer: ResponseOf<'result'> | Rows) => void,
+  ): Promise<void> {
     // Not tried: dqlite 1.11 leaves a request that it does not know without an answer.
     if (!this.#isOurs) throw new DqliteError('PARSE', unrecognizedRequestText)
-    this.#begin([this.#encode({ type: 'batch', databaseId: BigInt(this.databaseId), statements })], deadline)
+    const stint = new Stint()
+    this.#begin([await this.#encodeBatch(statements, stint)], deadline)
+    let refusal: DqliteError | undefined
     try {
-      const answers: (ResponseOf<'result'> | Rows | DqliteError)[] = []
-      for (const { isQuery } of statements)
-        answers.push(isQuery ? await this.#receiveAllRows(rowOptions) : this.#expect(await this.#receive(), 'result'))
-      return answers
+      for (let i = 0; i < statements.length;) {
+        if (stint.pause) await stint.pause
+        const message = await this.#receive()
+        stint.add(statementValues)
+        if (!statements[i]!.isQuery) {
+          take(this.#expect(message, 'result'))
+          i++
+          continue
+        }
+        let rows: Rows
+        try {
+          rows = this.#rowsOf(message, rowOptions)
+        } catch (cause) {
+          if (!(cause instanceof DqliteError && cause.code === 'UNSAFE_INTEGER')) throw cause
+          const text = `the batch is committed; of statement ${i + 1}: ${cause.message}`
+          refusal ??= new DqliteError(cause.code, text, { cause, retry: 'unknown' })
+          rows = this.#rowsOf(message, { ...rowOptions, integers: 'bigint' })
+        }
+        stint.add(valuesIn(rows, message))
+        take(rows)
+        if (rows.done) i++
+      }
     } finally {
       this.#end()
     }
+    if (refusal !== undefined) throw refusal
   }
 
-  async #receiveAllRows(options: RowOptions): Promise<Rows | DqliteError> {
-    const all: SqlValue[][] = []
-    let refusal: DqliteError | undefined
-    for (;;) {
-      const message = await this.#receive()
-      if (message.type !== responseCodes.rows) throw this.#unexpected(this.#decode(message), 'rows')
-      const decode = (rowOptions: RowOptions): Rows => this.#understand(() => decodeRows(message.body, rowOptions))
-      let rows: Rows
-      try {
-        rows = decode(options)
-      } catch (error) {
-        if (!(error instanceof DqliteError && error.code === 'UNSAFE_INTEGER')) throw error
-        refusal ??= error
-        rows = decode({ ...options, integers: 'bigint' })
-      }
-      for (const row of rows.rows) all.push(row)
-      if (rows.done) return refusal ?? { ...rows, rows: all }
+  async #encodeBatch(statements: readonly BatchStatement[], stint: Stint): Promise<Buffer> {
+    const writer = new BatchWriter(BigInt(this.databaseId), statements.length)
+    for (const { isQuery, sql, parameters } of statements) {
+      if (stint.pause) await stint.pause
+      if (sql.includes('\0')) throw new DqliteError('BAD_PARAMETER', 'a text sent to the server cannot contain NUL')
+      this.#hasSettings ||= setsConnection(sql)
+      writer.add({ isQuery, sql, params: encodeParameters(parameters, 1) })
+      stint.add(statementValues + parameters.length)
     }
+    return this.#fitting(writer.finish())
+  }
+
+  #rowsOf(message: RawMessage, options: RowOptions): Rows {
+    if (message.type !== responseCodes.rows) throw this.#unexpected(this.#decode(message), 'rows')
+    return this.#understand(() => decodeRows(message.body, options))
   }
 
   // ------------------------------------------------------------------------------------------------ for Result
@@ -471,6 +507,7 @@ export class Session {
   async receiveRows(result: Result): Promise<Rows> {
     let message: RawMessage
     try {
+      if (result.stint.pause) await result.stint.pause
       message = await this.#receive()
       if (message.type !== responseCodes.rows) throw this.#unexpected(this.#decode(message), 'rows')
     } catch (error) {
@@ -480,6 +517,7 @@ export class Session {
     }
     // A value that the caller's policy refuses is not the connection's fault: the rest can still be drained.
     const rows = this.#understand(() => decodeRows(message.body, result.options))
+    result.stint.add(valuesIn(rows, message))
     if (rows.done) {
       result.isDone = true
       this.#end()
@@ -563,9 +601,11 @@ export class Session {
 
   #encode(request: ClientRequest): Buffer {
     // Some act when they are prepared already.
-    const statements = request.type === 'batch' ? request.statements : 'sql' in request ? [request] : []
-    this.#hasSettings ||= statements.some(({ sql }) => setsConnection(String(sql)))
-    const message = encodeRequest(request)
+    if ('sql' in request) this.#hasSettings ||= setsConnection(String(request.sql))
+    return this.#fitting(encodeRequest(request))
+  }
+
+  #fitting(message: Buffer): Buffer {
     const bodyBytes = message.length - messageHeaderBytes
     // A server would close the connection, and nobody would know why.
     if (bodyBytes > this.#requestBytesMax)
@@ -710,6 +750,7 @@ export class Session {
 export class Result {
   readonly #session: Session
   readonly options: RowOptions
+  readonly stint = new Stint()
   /** The session has seen its end, or what came in place of it. */
   isDone = false
 
