@@ -1,4 +1,4 @@
-/** For how long large work holds the event loops of three nodes: an application that embeds one has the same loop. */
+/** For how long large work holds the event loops of three nodes, and that of its caller: an application that embeds a node has both in one. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { Client } from '../../lib/client/client.js'
@@ -7,11 +7,13 @@ import type { Column, Figures } from '../report/measurement.js'
 import { quantile } from '../report/statistics.js'
 import type { DqliteCluster } from '../systems/dqlite-cluster.js'
 import { keyOf } from '../systems/own-load.js'
+import { watchLoop } from './loop-watch.js'
 
 export const loopColumns: readonly Column[] = [
   { key: 'maxMs', title: 'held, longest ms', unit: 'ms' },
   { key: 'p99Ms', title: 'p99 ms', unit: 'ms' },
   { key: 'long', title: 'times over 10 ms', unit: 'count' },
+  { key: 'callerMaxMs', title: "the caller's, longest ms", unit: 'ms' },
   { key: 'seconds', title: 'work s', unit: 'seconds' },
 ]
 
@@ -62,6 +64,22 @@ export const loopCases: readonly { readonly title: string; readonly before?: Wor
     },
   },
   {
+    title: 'a scan of their keys',
+    async work(client) {
+      for await (const row of client.stream('SELECT rowid, key FROM kv')) void row
+    },
+  },
+  {
+    title: 'a batch of 10,000 updates',
+    work: (client) =>
+      client.batch(
+        Array.from({ length: 10_000 }, (_, i) => [
+          'UPDATE kv SET value = randomblob(length(value)) WHERE rowid = ?',
+          [i + 1],
+        ]),
+      ),
+  },
+  {
     title: 'a value of 30 MB is sent, changed and deleted in a transaction',
     work: (client) =>
       client.transaction(async (tx) => {
@@ -92,23 +110,28 @@ export async function measureLoop(
 ): Promise<Figures> {
   const client = new Client({ addresses: cluster.addresses, database: 'bench', sessionsMax: clients, timeoutMs })
   const ask = () => Promise.all(cluster.pids.map((pid) => askProbe<number[]>(pid)))
+  const own = watchLoop()
   try {
     await before?.(client, cluster)
     // Twice: a long answer holds the loop itself.
     await ask()
     await ask()
+    own.take()
     const beganMs = performance.now()
     await work(client, cluster)
     await whenAllHaveApplied(client, cluster)
     const seconds = (performance.now() - beganMs) / 1000
+    const callerMaxMs = own.take().reduce((a, b) => Math.max(a, b), 0)
     const byNode = (await ask()).map((heldMs) => heldMs.sort((a, b) => a - b))
     return {
       maxMs: Math.max(...byNode.map((heldMs) => heldMs.at(-1) ?? 0)),
       p99Ms: Math.max(...byNode.map((heldMs) => quantile(heldMs, 0.99))),
       long: byNode.flat().filter((ms) => ms > 10).length,
+      callerMaxMs,
       seconds,
     }
   } finally {
+    own.stop()
     await client.close()
   }
 }
