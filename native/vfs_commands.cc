@@ -7,6 +7,7 @@
 #include <string_view>
 #include <utility>
 
+#include "sql_memory.h"
 #include "vfs.h"
 
 namespace vfs {
@@ -21,7 +22,7 @@ namespace {
 constexpr uint64_t Pad8(uint64_t n) { return (n + 7) & ~static_cast<uint64_t>(7); }
 
 // So many a transaction may always write, and a database have unpublished without being counted: small ones go on, and pay nothing.
-constexpr uint32_t kOwnFrames = (1 << 20) / kPageBytes;
+constexpr uint32_t kOwnFrames = sql_memory::kOwnBytes / kPageBytes;
 
 // In the 16 high bits of a command's tx_id: the others are the checksum of the database before it. C dqlite writes 0 there, and
 // ignores it; up to 1.5 it numbered transactions (raft-wire §5.1).
