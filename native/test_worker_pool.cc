@@ -7,6 +7,7 @@
 #include <chrono>
 #include <filesystem>
 #include <fstream>
+#include <optional>
 #include <set>
 #include <string>
 #include <thread>
@@ -80,6 +81,25 @@ TEST(StopDoesNotWaitForTheStartOfAJobThatItForgets) {
   while (!IsAsleep(*added.begin())) std::this_thread::yield();
   may_end = true;
   pool.Stop();
+}
+
+// A thread keeps its stack until it is joined, and so long no other can have its pthread_t.
+TEST(AThreadThatHasEndedIdleIsJoinedAtTheNextJobOrAtTheEnd) {
+  for (const bool stops : {false, true}) {
+    constexpr size_t kThreads = 20;
+    std::set<pthread_t> names;
+    std::optional<WorkerPool> pool;
+    for (size_t i = 0; i < kThreads; i++) {
+      if (stops || !pool) pool.emplace(1, 1, std::chrono::milliseconds(1), 0);
+      std::atomic<pid_t> thread{0};
+      CHECK(pool->Submit([&] {
+        names.insert(pthread_self());
+        thread = static_cast<pid_t>(syscall(SYS_gettid));
+      }));
+      while (thread == 0 || Threads().contains(thread)) std::this_thread::yield();
+    }
+    CHECK(names.size() < kThreads);
+  }
 }
 
 TEST(NoJobWaitsForTheEndOfALongOne) {

@@ -10,7 +10,6 @@
 #include <iterator>
 #include <memory>
 
-static constexpr time_t kIdleSecondsMax = 10;
 // When there are more threads than processors, the loop comes first: its work is short and everybody waits for it.
 static constexpr int kNice = 10;
 // As much as the loop has. SQLite goes as deep as an expression or a pattern does, and musl would give a thread 128 KiB.
@@ -40,8 +39,8 @@ static std::chrono::nanoseconds ProcessorTimeOfThread() {
   return std::chrono::seconds(time.tv_sec) + std::chrono::nanoseconds(time.tv_nsec);
 }
 
-WorkerPool::WorkerPool(size_t threads_max, size_t processors, Clock::duration youth)
-    : threads_max_(threads_max), admission_(processors, youth) {
+WorkerPool::WorkerPool(size_t threads_max, size_t processors, Clock::duration youth, time_t idle_seconds_max)
+    : threads_max_(threads_max), idle_seconds_max_(idle_seconds_max), admission_(processors, youth) {
   sem_init(&wakes_, 0, 0);
 }
 
@@ -140,7 +139,7 @@ bool WorkerPool::Sleep(std::unique_lock<std::mutex>* lock) {
   idle_++;
   for (;;) {
     lock->unlock();
-    const timespec until{time(nullptr) + kIdleSecondsMax, 0};  // if the clock is set, an idle thread ends sooner or later
+    const timespec until{time(nullptr) + idle_seconds_max_, 0};  // if the clock is set, an idle thread ends sooner or later
     const int error = sem_timedwait(&wakes_, &until) == 0 ? 0 : errno;
     lock->lock();
     if (error == 0) return true;

@@ -9,6 +9,7 @@
 
 #include <chrono>
 #include <cstddef>
+#include <ctime>
 #include <deque>
 #include <functional>
 #include <list>
@@ -24,7 +25,7 @@ class WorkerPool {
 
   // For what nobody else waits for: its threads have a processor when the loop needs none.
   explicit WorkerPool(size_t threads_max, size_t processors = std::thread::hardware_concurrency(),
-                      Clock::duration youth = std::chrono::milliseconds(10));
+                      Clock::duration youth = std::chrono::milliseconds(10), time_t idle_seconds_max = 10);
   // For what others wait for: no job waits for another below `threads_max`, and each has as much right to a processor as the loop.
   struct Urgent {};
   WorkerPool(Urgent, size_t threads_max);
@@ -63,6 +64,7 @@ class WorkerPool {
   void JoinEnded(std::unique_lock<std::mutex>* lock);
 
   const size_t threads_max_;
+  const time_t idle_seconds_max_;
   bool is_urgent_ = false;
   std::mutex mutex_;
   // No condition variable: who signals one of glibc may have to wait until those who were woken before have run.
