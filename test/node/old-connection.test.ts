@@ -1,5 +1,6 @@
 /** A connection that has lived through something answers as a new one does. On the wire: our client replaces some of them. */
 import test, { type ExecutionContext } from 'ava'
+import { clientOf, startNodes } from '../support/nodes.js'
 import { startServer, WireClient } from '../support/wire.js'
 
 async function start(t: ExecutionContext, schema: string) {
@@ -99,4 +100,15 @@ test('a temporary table is not freed under a statement, within which another fin
     t.regex(await old.exec(insert), /TEXT column t\.a$/)
     await run(old, change)
   }
+})
+
+test('an R*Tree with auxiliary columns keeps the rows of a connection whose first use of it was too much for the loop', async (t) => {
+  const nodes = await startNodes(t, 1, { limits: { statementBudgetMs: 1 } })
+  const db = clientOf(t, nodes)
+  // It looks for its own statistics among all these.
+  await db.exec(`CREATE VIRTUAL TABLE box USING rtree(id, low, high, +name); ANALYZE;
+    WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 100000) INSERT INTO sqlite_stat1 SELECT i, NULL, '1' FROM n`)
+  const newcomer = clientOf(t, nodes)
+  for (const id of [1, 2]) await newcomer.exec("INSERT INTO box VALUES (?, 0, 1, 'a')", [id])
+  t.deepEqual([...(await db.query('SELECT id FROM box'))], [{ id: 1 }, { id: 2 }])
 })
