@@ -421,7 +421,7 @@ bool Connection::RequestDeletion() {
 // The statements that this file runs itself, prepared once.
 int Connection::Control(sqlite3_stmt** cached, const char* sql) {
   dqlite_clear_interrupt(db_);  // none is meant for them
-  sql_memory::Charge charge(account_, cached == &touch_);  // that one may read a new schema
+  sql_memory::Charge charge(account_, cached != &touch_);  // that one may read a new schema
   if (*cached == nullptr) {
     const int rc = sqlite3_prepare_v3(db_, sql, -1, SQLITE_PREPARE_PERSISTENT, cached, nullptr);
     if (rc != SQLITE_OK) {
@@ -463,7 +463,7 @@ bool Connection::IsMemoryShort() const {
 }
 
 bool Connection::MeasureSchema() {
-  const sql_memory::Charge charge(account_, false);
+  const sql_memory::Charge charge(account_, true);
   return has_large_schema_ = dqlite_is_schema_larger(db_, budget_.count() * kSchemaBytesPerMs) != 0;
 }
 
@@ -488,7 +488,7 @@ bool Connection::Compile(const char* sql, size_t bytes, bool terminated, bool ha
   if (bytes == 0 || error_.code != 0) return true;
   prepared_kind_ = 0;
   const char* rest = sql + bytes;
-  sql_memory::Charge charge(account_, !IsOwedMemory({sql, bytes}));
+  sql_memory::Charge charge(account_, IsOwedMemory({sql, bytes}));
   if (lacked_schema_ && busy_) dqlite_forget_old_schema(db_);  // as for LearnSchemaOf
   const bool was_in_transaction = !sqlite3_get_autocommit(db_);
   BeginBudget(has_budget, &charge);  // of time, too: a virtual table runs statements when it is named first

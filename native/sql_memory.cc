@@ -65,7 +65,9 @@ struct Books {
 
   // `total`: with what is asked for, which makes `own` of it the asker's.
   static bool Refuses(Refusal what, int64_t total, int64_t most, int64_t own) {
-    if (current == nullptr || !current->may_refuse_ || total <= (own > kSmallBytes ? most - most / 8 : most)) return false;
+    if (current == nullptr) return false;
+    const int64_t allowed = current->is_owed_ ? most * kOwedBytesPerByte : own > kSmallBytes ? most - most / 8 : most;
+    if (total <= allowed) return false;
     current->refusal_ = what;
     return true;
   }
@@ -103,9 +105,9 @@ OpenAccount NewAccount(std::shared_ptr<Limit> limit) { return OpenAccount(new Ac
 
 void CloseAccount::operator()(Account* account) const { GiveBack(account, 1); }
 
-Charge::Charge(const OpenAccount& account, bool may_refuse)
+Charge::Charge(const OpenAccount& account, bool is_owed)
     : account_(account.get()),
-      may_refuse_(may_refuse),
+      is_owed_(is_owed),
       bytes_before_(account->bytes.load(kRelaxed)),
       outer_(std::exchange(current, this)),
       stack_end_(StackPosition() - kStackBytesMax) {}

@@ -19,6 +19,9 @@ namespace sql_memory {
 inline constexpr int64_t kOwnBytes = 1 << 20;
 // A call that has taken more memory, or a longer file, is refused at seven eighths of a limit. The rest is for the others.
 inline constexpr int64_t kSmallBytes = 8 << 20;
+// One that is owed its memory, as a COMMIT is, only at so many times a limit, which is more than the others can keep. Even that may
+// run any SQL: an index of words writes to its tables then, and those may have triggers.
+inline constexpr int64_t kOwedBytesPerByte = 2;
 // Temporary files may be so many times as large as the limit of memory: a sort writes all its rows, up to twice.
 inline constexpr int64_t kFileBytesPerByte = 8;
 // Each counts as at least so long, which bounds their descriptors. With less SQLite makes none, unless it is told to.
@@ -47,7 +50,7 @@ enum class Refusal { kNone, kMemory, kFiles, kStack };
 // One call of SQLite: while it lives, what this thread takes is the account's. Outside of any nothing is counted.
 class Charge {
  public:
-  explicit Charge(const OpenAccount& account, bool may_refuse = true);
+  explicit Charge(const OpenAccount& account, bool is_owed = false);
   ~Charge();
   Charge(const Charge&) = delete;
   Charge& operator=(const Charge&) = delete;
@@ -68,7 +71,7 @@ class Charge {
  private:
   friend struct Books;
   Account* const account_;
-  const bool may_refuse_;
+  const bool is_owed_;
   const int64_t bytes_before_;
   Charge* const outer_;
   const std::thread::id thread_ = std::this_thread::get_id();

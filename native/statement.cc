@@ -338,7 +338,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   const dqlite_way_back way_back = is_trial ? DQLITE_JOURNAL : may_be_undone ? DQLITE_ROLLBACK : DQLITE_NO_CHANGE;
   const auto begun = std::chrono::steady_clock::now();
   const size_t captured = read_only_ ? 0 : connection->database()->speculative();
-  sql_memory::Charge charge(connection->account_, !is_boundary());
+  sql_memory::Charge charge(connection->account_, is_boundary());
   connection->BeginBudget(!on_worker && may_be_undone, &charge);
   const bool is_limited = !on_worker && !connection->has_extensions_ && (may_be_undone || may_begin_anew);
   if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
@@ -369,7 +369,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   if (outcome == Outcome::kOverBudget && !own_transaction && sqlite3_get_autocommit(connection->db_)) outcome = Outcome::kError;
   // What has stayed is not run again. With OR FAIL it does, also if a function finds the budget used up as the statement halts.
   if (outcome == Outcome::kOverBudget && is_trial && keeps_changes_) outcome = Outcome::kError;
-  // A COMMIT is refused nothing.
+  // A COMMIT would get them beyond the limit.
   if (!read_only_ && outcome != Outcome::kOverBudget && !sql_memory::ClaimTemporaryFiles(connection->db_)) {
     sqlite3_reset(handle_);
     TakeBackChanges();

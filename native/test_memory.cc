@@ -94,6 +94,14 @@ TEST(WithoutMemoryFts5KeepsItsTotals) {
                      "SELECT rowid FROM f('one')");
 }
 
+TEST(WithoutMemoryOnceTheCommitOfWordsIsWholeOrNone) {
+  for (const std::string module : {"fts4", "fts5"}) {
+    const std::string schema = "CREATE VIRTUAL TABLE f USING " + module + "(a); INSERT INTO f VALUES('one')";
+    FailEach<PassingShortage>(schema.c_str(), {{"BEGIN"}, {"INSERT INTO f VALUES('one more')"}, {"COMMIT"}},
+                              "SELECT rowid FROM f WHERE f MATCH 'one'");
+  }
+}
+
 TEST(WithoutMemoryOnceFts5KeepsItsRank) {
   FailEach<PassingShortage>("CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES('one');"
                             "INSERT INTO f(f, rank) VALUES('rank', 'bm25(3)'); PRAGMA writable_schema = RESET",

@@ -135,6 +135,24 @@ test.serial('who has taken all stops no small statement, no commit, and no other
   t.is(await newcomer.exec('INSERT INTO a VALUES (1)'), '97/1')
 })
 
+for (const [module, own, sql, error] of [
+  ['fts5', 'f_data', concatenated(40), noMemory],
+  ['fts4', 'f_segdir', sorted(100), noFiles],
+] as const)
+  test.serial(`a commit has a limit, too, for a trigger on the tables that ${module} writes then`, async (t) => {
+    const client = await WireClient.open(await start(t, { sqlMemoryBytesMax: 4 * MiB }))
+    await client.exec(`CREATE TABLE a(x); CREATE VIRTUAL TABLE f USING ${module}(x);
+      CREATE TRIGGER greedy AFTER INSERT ON ${own} BEGIN ${sql}; END`)
+    t.is(await client.exec("BEGIN; INSERT INTO a VALUES (1); INSERT INTO f VALUES ('word')"), '1/1')
+    t.regex(await client.exec('COMMIT'), error)
+    t.regex(await client.exec('COMMIT'), /no transaction is active/)
+    // A worker has a transaction around a single write.
+    t.regex(await client.exec(`INSERT INTO f SELECT 'word' FROM ${rows(1)} WHERE length(zeroblob(i << 12))`), error)
+    t.is(await client.exec("DROP TRIGGER greedy; INSERT INTO f VALUES ('word')"), '1/1')
+    t.is(await client.value("SELECT (SELECT count(*) FROM a) + count(*) FROM f WHERE f MATCH 'word'"), 1)
+    t.is(await client.value('PRAGMA integrity_check'), 'ok')
+  })
+
 test.serial('a query for which there is just enough has its columns and its rows', async (t) => {
   const client = await WireClient.open(await start(t))
   await client.query('SELECT 1')
