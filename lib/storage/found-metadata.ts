@@ -1,19 +1,23 @@
 /**
  * Term and vote as a start finds them (disk-format §3). Refused if one of the two files is missing though the other one is not the
  * first ever written, or is damaged, or older than it can be: the newer one may be gone, with a vote, and who votes twice in a term
- * elects two leaders. C dqlite takes what is left. Of the log it knows only the highest term and the members.
+ * elects two leaders. C dqlite takes what is left. Of the log it knows only the highest term, also of what was lost of it,
+ * and the members.
  */
 import {
   type Metadata,
+  catchUpFileName,
   decodeMetadata,
   formatOf,
   isNewerFormat,
+  lastCopyHint,
   metadataBytes,
   metadataFileName,
   metadataSlot,
   whyMisplaced,
 } from '../codec/data-directory.js'
 import { DqliteError } from '../errors.js'
+import type { EntryId } from '../raft/types.js'
 import { corrupt, newerFormat, recoverCommand, refused, rejoin } from './advice.js'
 import { type Log, highestTerm, newestConfiguration } from './found-log.js'
 import { type Listing, readListed } from './listing.js'
@@ -68,14 +72,20 @@ export function checkMetadata(
   { dir, lostMetadata = 'refuse', onWarning }: Reading,
   found: FoundMetadata,
   log: Log,
+  forgotten: EntryId | undefined,
 ): void {
-  const loss = lossIn(found, log)
+  const loss = lossIn(found, log, forgotten)
   if (loss === undefined || lostMetadata === 'accept') return
-  if (lostMetadata === 'refuse') throw refused(loss, metadataAdvice(dir, log))
+  if (lostMetadata === 'refuse')
+    throw refused(loss, metadataAdvice(dir, log) + (forgotten === undefined ? '' : `. ${lastCopyHint}`))
   onWarning(`in ${dir}, ${loss.message}. If this is half a copy, the end of its log may be missing, too`)
 }
 
-function lossIn({ metadata, slots, short, damaged }: FoundMetadata, log: Log): DqliteError | undefined {
+function lossIn(
+  { metadata, slots, short, damaged }: FoundMetadata,
+  log: Log,
+  forgotten: EntryId | undefined,
+): DqliteError | undefined {
   for (const error of damaged.values()) return error
   const isEmpty = log.entries.length === 0 && log.snapshot === undefined
   if (metadata.version === 0 && !isEmpty)
@@ -95,6 +105,12 @@ function lossIn({ metadata, slots, short, damaged }: FoundMetadata, log: Log): D
     return corrupt(
       metadataFileName(metadataSlot(metadata.version)),
       `term ${metadata.term}, but entries of term ${term}`,
+    )
+  // Who has set its log aside votes without an entry that would show this.
+  if (forgotten !== undefined && forgotten.term > metadata.term)
+    return corrupt(
+      metadataFileName(metadataSlot(metadata.version || 1)),
+      `${metadata.version === 0 ? 'term and vote are missing' : `term ${metadata.term}`}, but ${catchUpFileName} was written in term ${forgotten.term}`,
     )
   return undefined
 }

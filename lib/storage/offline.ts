@@ -343,7 +343,7 @@ async function mustBeData(disk: Disk, dir: string): Promise<readonly string[]> {
  * election, in the term that it finds (raft-wire §6.3), and may not write entries into one in which somebody else did.
  */
 function nextEpoch(dir: string, findings: Findings): Term {
-  const highest = Math.max(findings.metadata.term, highestTerm(findings))
+  const highest = Math.max(findings.metadata.term, highestTerm(findings), findings.forgotten?.term ?? 0)
   const term = (epochOf(highest) + 1) * termsPerEpoch
   if (term > termMax)
     throw new DqliteError('DATA_CORRUPT', `${dir} has term ${highest}, too high for a recovery: restore a backup`)

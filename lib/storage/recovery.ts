@@ -100,7 +100,7 @@ export async function readDirectory(options: RecoveryOptions): Promise<Findings>
   checkSeam(dir, log)
   if (forgotten === undefined) await refuseRenamed(reading, listing, log.next)
   else refuseHalfSetAside(names, log, forgotten)
-  checkMetadata(reading, found, log)
+  checkMetadata(reading, found, log, forgotten)
   // Its old marks go before the file of a recovery, without which they would tell of a repair.
   const divergedAt = findDivergence(names, log, repair)
   let leftOut = idsAmong(names, 'leftOut')

@@ -79,10 +79,13 @@ export function planRefetch(found: Examination, names: readonly string[], owner:
   if (state?.version === undefined || state.term === undefined) return { because: 'term and vote are missing' }
   if (state.version > 1 && metadata.length < 2)
     return { because: `${metadataFileName(metadataSlot(state.version + 1))} is missing, with perhaps a newer vote` }
-  const termSeen = [...segments, ...snapshots].reduce((term, one) => Math.max(term, one.term), 0)
+  const termSeen = [...segments, ...snapshots].reduce(
+    (term, one) => Math.max(term, one.term),
+    found.forgotten?.term ?? 0,
+  )
   if (termSeen > state.term)
     return {
-      because: `${state.file} says term ${state.term}, and there are entries of term ${termSeen}: a vote is lost`,
+      because: `${state.file} says term ${state.term}, and it has seen term ${termSeen}: a vote is lost`,
     }
 
   const end = endOfLog(found, names)
@@ -180,10 +183,9 @@ export const asSentence = (text: string): string => (text.endsWith('.') ? text :
 export const findingOf = (refusal: Error): string =>
   asSentence((refusal.cause instanceof DqliteError ? refusal.cause : refusal).message)
 
-function furthest(one: EntryId, other: EntryId | undefined): EntryId {
-  if (other === undefined || one.term > other.term) return one
-  return other.term > one.term || other.index > one.index ? other : one
-}
+/** The bound from `before` is of no later term. */
+const furthest = (bound: EntryId, before: EntryId | undefined): EntryId =>
+  before?.term === bound.term && before.index > bound.index ? before : bound
 
 function newestConfiguration({ segments, snapshots, withoutContent }: Examination): SegmentReport['configuration'] {
   let newest: SegmentReport['configuration']

@@ -144,7 +144,7 @@ test('one without a mark, as C dqlite leaves it, is not started as another membe
 
   // The successor may have had the whole log, and fetch it again.
   const catchUp = path.join(root, '2', catchUpFileName)
-  writeFileSync(catchUp, encodeCatchUp({ term: 9, index: 99 }, crc32))
+  writeFileSync(catchUp, encodeCatchUp({ term: voter.status.term, index: 99 }, crc32))
   const forgetful = await start(9, 2)
   await forgetful.close()
   t.regex(warnings.splice(0).join('\n'), /as member 2, and this one is started as member 9/)

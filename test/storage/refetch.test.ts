@@ -4,7 +4,14 @@ import path from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { closedSegmentName, decodeCatchUp, encodeCatchUp } from '../../lib/codec/data-directory.js'
 import { configurationBytes, encodeConfiguration } from '../../lib/codec/log-entry.js'
-import type { Configuration, ConfigurationEntry, Entry, EntryId, Role } from '../../lib/raft/types.js'
+import {
+  type Configuration,
+  type ConfigurationEntry,
+  type Entry,
+  type EntryId,
+  type Role,
+  termsPerEpoch,
+} from '../../lib/raft/types.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { diagnoseDirectory, type DirectoryVerdict } from '../../lib/storage/diagnosis.js'
 import { systemError } from '../../lib/storage/disk.js'
@@ -252,6 +259,32 @@ async function damaged(
   return disk
 }
 
+test('who fetches its log, and loses term and vote before it has an entry, is refused like any other', async (t) => {
+  const losses: [string[], Buffer | undefined, RegExp][] = [
+    [['metadata1', 'metadata2'], undefined, /term and vote are missing/],
+    [['metadata1', 'metadata2'], Buffer.alloc(0), /term and vote are missing/],
+    // The other one is the first ever written, and may be alone.
+    [['metadata2'], undefined, /term 2, but catch-up .* term 3.*a vote is lost/],
+  ]
+  for (const [lost, left, message] of losses) {
+    const disk = await damaged(threeVoters)
+    await refetches(t, disk, { term: 3, index: 120 })
+    for (const name of lost) disk.poke(file(name), left)
+    const before = names(disk)
+    await t.throwsAsync(open(disk, 1n), { code: 'DATA_CORRUPT', message })
+    t.deepEqual(names(disk), before)
+    await diagnosed(t, disk, 'rejoin', /NEW id/)
+  }
+})
+
+test('a recovery of such a member does not begin an epoch again that only its bound still tells of', async (t) => {
+  const { disk } = await written()
+  disk.poke(file('catch-up'), encodeCatchUp({ term: termsPerEpoch + 5, index: 500 }, crc32))
+  for (const name of ['metadata1', 'metadata2']) disk.poke(file(name), undefined)
+  await recover(dir, threeVoters.servers, { disk, isForced: true })
+  t.is((await restoredAfter(disk)).term, 2 * termsPerEpoch)
+})
+
 test('whatever a crash leaves while files are set aside, the bound holds or nothing has begun', async (t) => {
   let sawBound = 0
   let sawNothing = 0
@@ -444,7 +477,7 @@ test('the bound is behind all that may have been there, and the newest members d
   // What was lost before counts, too.
   t.is(plan({ forgotten: { term: 2, index: 500 } }), '3/100')
   t.is(plan({ forgotten: { term: 3, index: 500 } }), '3/500')
-  t.is(plan({ forgotten: { term: 4, index: 1 } }), '4/1')
+  t.regex(plan({ forgotten: { term: 4, index: 1 } }), /a vote is lost/)
 
   t.regex(plan({ refusal: undefined }), /not damaged/)
   t.regex(plan({ metadata: [] }), /term and vote are missing/)
