@@ -562,7 +562,8 @@ export class Client extends Calls {
 
   /**
    * A copy of a database, as of one instant: the client's by default. From the leader it has all that was acknowledged before the
-   * call, as a query has; the given member may lag. It passes through memory as a whole.
+   * call, as a query has; the given member may lag. It passes through memory as a whole. A `timeoutMs` above the client's
+   * is for the bytes, not for finding the leader.
    */
   dump(name = this.#options.database, options: MemberCallOptions = {}): Promise<DumpedDatabase> {
     return this.#askCluster((cluster) => cluster.dump(name, options))

@@ -170,7 +170,9 @@ export class ClusterCalls {
   async dump(name: string | undefined, options: MemberCallOptions): Promise<DumpedDatabase> {
     if (typeof name !== 'string') throw new DqliteError('BAD_OPTION', 'dump needs the name of a database')
     options = ownOptions('dump', options, memberCallOptionNames)
-    return this.#readFrom(options, async (address) => {
+    // A long time limit is meant for the bytes: a leader is looked for no longer than by any call.
+    const searchMs = Math.min(options.timeoutMs ?? Infinity, this.#reach.timeoutMs)
+    return this.#readFrom({ ...options, timeoutMs: searchMs }, async (address) => {
       const request = { type: 'dump', name, isForLeader: options.address === undefined } as const
       try {
         const { files } = await this.#askAt(address, request, 'files', 'dump', options, dumpBytesMax)
@@ -246,12 +248,10 @@ export class ClusterCalls {
 
   /** From the given member, or from the leader, and from the next when that one is lost. */
   async #readFrom<T>(options: MemberCallOptions, read: (address: string) => Promise<T>): Promise<T> {
-    const { address: named, ...first } = options
-    // A long time limit is meant for the bytes: the next leader is looked for no longer than by any call.
-    const again = { ...first, timeoutMs: Math.min(first.timeoutMs ?? Infinity, this.#reach.timeoutMs) }
+    const { address: named, ...search } = options
     if (named !== undefined) return read(named)
     for (let tries = 1; ; tries++) {
-      const { address } = await this.leader(tries === 1 ? first : again)
+      const { address } = await this.leader(search)
       try {
         return await read(address)
       } catch (error) {

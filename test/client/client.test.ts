@@ -746,6 +746,13 @@ for (const what of ['dump', 'metrics'] as const) {
   })
 }
 
+test('the long time limit of a dump is not spent on the search for a leader', async (t) => {
+  const [server] = await twoServers(t)
+  server.leader = undefined
+  const error = await failure(t, clientOf(t, [server], { timeoutMs: 100 }).dump('app', { timeoutMs: 86_400_000 }))
+  t.is(error.code, 'NO_LEADER')
+})
+
 test('a dump that loses its connection each time is not asked for without end', async (t) => {
   const server = await fakeServer(t)
   const error = await failure(t, clientOf(t, [server]).dump())
