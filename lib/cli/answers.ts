@@ -20,7 +20,12 @@ export type Figures = Pick<
   | 'unreached'
   | 'followers'
 > &
-  Partial<Pick<NodeMetrics, 'id' | 'address' | 'cluster' | 'conflictIndex' | 'lastApplied' | 'checksum' | 'divergedAt'>>
+  Partial<
+    Pick<
+      NodeMetrics,
+      'id' | 'address' | 'cluster' | 'conflictIndex' | 'commitIndex' | 'lastApplied' | 'checksum' | 'divergedAt'
+    >
+  >
 
 export interface Answer {
   readonly address: string

@@ -146,7 +146,7 @@ function judgeLed(survey: Survey, leader: Answer): Judgement {
         `${full.length === 1 ? 'is' : 'are'} full. Nothing is lost; reads go on, unless it came to lead without room for its first entry. Make room there: the nodes notice by themselves and take writes again.`,
     )
   const able = here.filter((voter) => !unable.includes(voter) && !deaf.includes(voter))
-  const { unheard, lost, behind, isProbed } = noHelp(able, leader)
+  const { unheard, lost, behind, isBrief } = noHelp(able, leader, awaitedBy(leader, survey))
   // A leader of C dqlite must be told whom: it may choose the one that lost entries.
   const heir = able.find(
     (voter) => voter.server.address !== address && ![...unheard, ...lost, ...behind].includes(voter),
@@ -204,7 +204,7 @@ function judgeLed(survey: Survey, leader: Answer): Judgement {
           ? [`Who takes no new entries is being brought up; if it stays so, its warnings or the leader's say why.`]
           : []),
       ].join(' '),
-    missing.length + unable.length === 0 && (deaf.length + unheard.length > 0 || isProbed),
+    missing.length + unable.length === 0 && (deaf.length + unheard.length > 0 || isBrief),
   )
 }
 
@@ -275,13 +275,26 @@ const knownTo = (leader: Answer, server: Server): FollowerMetrics | undefined =>
   leader.figures?.followers.find(({ id }) => id === String(server.id))
 
 /**
+ * Who has to catch up before anything new is committed. As a rule nobody: a majority has what is committed, until one of those
+ * fails or is removed.
+ */
+function awaitedBy(leader: Answer, { voters, majority }: Survey): Server[] {
+  const { lastIndex = 0, commitIndex = 0 } = leader.figures ?? {}
+  const heard = voters.filter((voter) => knownTo(leader, voter)?.isHeard !== false)
+  const lagging = heard.filter((voter) => lastIndex - (knownTo(leader, voter)?.lagEntries ?? 0) < commitIndex)
+  return heard.length - lagging.length < majority ? lagging : []
+}
+
+/**
  * Of voters that name the leader and have a good disk, those that could not stand in for one that fails. Only the leader knows
- * whose answers arrive and who gets its entries; one of C dqlite does not say. `isProbed`: as for a moment after each election.
+ * whose answers arrive and who gets its entries; one of C dqlite does not say. `isBrief`: as for a moment after each election,
+ * or change of members.
  */
 function noHelp(
   voters: readonly Voter[],
   leader: Answer,
-): Record<'unheard' | 'lost' | 'behind', Voter[]> & { isProbed: boolean } {
+  awaited: readonly Server[],
+): Record<'unheard' | 'lost' | 'behind', Voter[]> & { isBrief: boolean } {
   const known = ({ server }: Voter): FollowerMetrics | undefined => knownTo(leader, server)
   const unheard = voters.filter((voter) => known(voter)?.isHeard === false)
   const heard = voters.filter((voter) => !unheard.includes(voter))
@@ -292,8 +305,10 @@ function noHelp(
     const state = known(voter)?.state ?? 'replicate'
     return state === 'replicate' && isOfOldTerm(voter) ? 'probe' : state
   }
-  const behind = heard.filter((voter) => !lost.includes(voter) && stateOf(voter) !== 'replicate')
-  return { unheard, lost, behind, isProbed: behind.some((voter) => stateOf(voter) === 'probe') }
+  const behind = heard.filter(
+    (voter) => !lost.includes(voter) && (stateOf(voter) !== 'replicate' || awaited.includes(voter.server)),
+  )
+  return { unheard, lost, behind, isBrief: behind.some((voter) => stateOf(voter) !== 'snapshot') }
 }
 
 const noRecovery = 'Do not recover while a majority can come back.'

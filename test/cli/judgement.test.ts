@@ -343,6 +343,32 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     /Nothing to do/,
   ],
   [
+    'a voter that lacks committed entries, which a majority has without it',
+    withFigures(answers(three, [1, 1, 1]), [{ ...third({ lagEntries: 50 }), commitIndex: 99 }, {}, {}]),
+    'healthy',
+    /Nothing to do/,
+  ],
+  ...[50, 1].map((lagEntries): (typeof cases)[number] => [
+    `a voter that is ${lagEntries} behind, beside which another was removed`,
+    withFigures(answers([three[0]!, three[2]!], [1, 1]), [{ ...third({ lagEntries }), commitIndex: 99 }, {}]),
+    ...(lagEntries === 1
+      ? (['healthy', /Nothing to do/] as const)
+      : (['degraded', /not yet taking new entries: 3 \(h3:1\)\. No write can be stored now/] as const)),
+  ]),
+  [
+    'a voter that lacks committed entries, beside one that is missing',
+    withFigures(answers(three, [1, '-', 1]), [
+      {
+        followers: [...third({ id: '2', isHeard: false }).followers!, ...third({ lagEntries: 50 }).followers!],
+        commitIndex: 99,
+      },
+      {},
+      {},
+    ]),
+    'degraded',
+    /missing: 2 \(h2:1\); not yet taking new entries: 3 \(h3:1\)\. No write can be stored now/,
+  ],
+  [
     'a voter that hears the leader, and is not heard',
     withFigures(answers(three, [1, 1, 1]), [third({ isHeard: false }), {}, {}]),
     'degraded',
