@@ -133,8 +133,14 @@ const quarantineOrder = Object.keys({
   temporary: true,
 } satisfies Record<FileName['kind'], true>)
 
+/** As text, open-10 would come before open-9. */
+function byNumbers(one: string, other: string): number {
+  const padded = (name: string): string => name.replace(/\d+/g, (digits) => digits.padStart(20, '0'))
+  return padded(one) < padded(other) ? -1 : 1
+}
+
 const inQuarantineOrder = (names: readonly string[]): string[] =>
-  quarantineOrder.flatMap((kind) => names.filter((name) => parseFileName(name)?.kind === kind).sort())
+  quarantineOrder.flatMap((kind) => names.filter((name) => parseFileName(name)?.kind === kind).sort(byNumbers))
 
 async function quarantine(disk: Disk, dir: string, names: readonly string[]): Promise<string> {
   const folder =

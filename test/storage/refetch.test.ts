@@ -733,6 +733,10 @@ test('a directory that was being emptied when the doctor was interrupted is no m
   t.deepEqual([...verdicts], ['rejoin', 'empty'])
 })
 
+async function laterMs(): Promise<void> {
+  for (const startMs = Date.now(); Date.now() === startMs;) await new Promise(setImmediate)
+}
+
 test('a repair that is run again fills the folder that it had begun, and none of an earlier member', async (t) => {
   const folders = (disk: FaultyDisk): Set<string> =>
     new Set(names(disk).flatMap((name) => /^quarantine-.*\//.exec(name) ?? []))
@@ -740,9 +744,6 @@ test('a repair that is run again fills the folder that it had begun, and none of
     const { disk } = await written()
     disk.poke(file('metadata1'), undefined)
     return disk
-  }
-  const laterMs = async (): Promise<void> => {
-    for (const startMs = Date.now(); Date.now() === startMs;) await new Promise(setImmediate)
   }
   let resumed = 0
   for (let at = 1, isDone = false; !isDone; at++) {
@@ -765,6 +766,38 @@ test('a repair that is run again fills the folder that it had begun, and none of
   await laterMs()
   await repairDirectory(dir, { disk })
   t.is(folders(disk).size, 2)
+})
+
+test('so it does with the mark of its member, whose id stays refused wherever it was interrupted', async (t) => {
+  for (let at = 1, isDone = false; !isDone; at++) {
+    const { disk } = await written()
+    disk.poke(file('metadata1'), undefined)
+    for (const name of ['dqlite-member-2', 'dqlite-cluster-0000000a']) disk.poke(file(name), Buffer.alloc(0))
+    const log = closed(disk)
+    let renames = 0
+    disk.fault = ({ kind }) => (kind === 'rename' && ++renames >= at ? 'crash' : undefined)
+    isDone = (await repairDirectory(dir, { disk }).catch(() => undefined)) !== undefined
+    disk.fault = undefined
+    disk.kill()
+    await laterMs()
+    await repairDirectory(dir, { disk })
+    const [folder, ...more] = (await disk.list(dir)).filter((name) => name.startsWith('quarantine-'))
+    t.deepEqual(more, [], `rename ${at}`)
+    for (const name of log) t.truthy(disk.peek(file(`${folder}/${name}`)), `rename ${at}`)
+    const opened = await open(disk)
+    await opened.close()
+    t.like(opened, { quarantined: [2n], restored: { term: 0 } })
+  }
+})
+
+test('files go into quarantine from old to new, also where a number has one more digit', async (t) => {
+  const disk = await installed(99, 100)
+  disk.poke(file('metadata1'), undefined)
+  for (const name of ['open-9', 'open-10']) disk.poke(file(name), Buffer.alloc(8))
+  const moved: string[] = []
+  disk.fault = ({ kind, path: name }) => void (kind === 'rename' && moved.push(path.basename(name)))
+  await repairDirectory(dir, { disk })
+  t.regex(moved.join(' '), /snapshot-3-99-\d+ snapshot-3-100-\d+ snapshot-3-99-.* open-9 open-10/)
 })
 
 test('a log that ends before its snapshot is no healthy one, and a repair leaves what shows it', async (t) => {
