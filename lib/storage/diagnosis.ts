@@ -447,12 +447,18 @@ function judgeWithoutEntries(
       advice: `${isEmpty} and ${proof}: it had entries. ${files} It was the only member, and nobody else has them: otherwise ${fromBackup}.`,
       repair: undefined,
     }
+  // A start draws the same conclusion (decision 14), unless it takes this for a founding that was interrupted.
+  const start =
+    votedFor === undefined && founding !== ''
+      ? ''
+      : `Or, if the other voters are also a majority without it, start it as it is: it fetches the log, and until it has ` +
+        `${sayBound({ term, index: Infinity })}, it does not campaign and votes only for members that have it. `
   return {
     verdict: 'rejoin',
     advice:
       `${isEmpty} and ${proof}: it had entries. ${files} Otherwise, if the other members are well (dqlite doctor -s ADDRESS): remove this ` +
-      `member from the cluster, and add it again with an empty directory and a NEW id (not 1, which founds a cluster of its own). ` +
-      `If they are not, recover the cluster from one of their directories (dqlite recover); if there are no others, restore a backup.`,
+      `member from the cluster, and add it again with an empty directory and a NEW id (not 1, which founds a cluster of its own). ${start}` +
+      `If they are not well, recover the cluster from one of their directories (dqlite recover); if there are no others, restore a backup.`,
     repair: emptying(dir),
   }
 }

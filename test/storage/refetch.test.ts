@@ -840,6 +840,7 @@ test('a log that is gone is no healthy directory: the vote, or the role that it 
 
   const voted = await gone(3n)
   await diagnosed(t, voted, 'rejoin', /term 4 and voted: it had entries.*dqlite recover/)
+  await diagnosed(t, voted, 'rejoin', /majority without it, start it as it is: .*a term after 4/)
   t.regex((await repairDirectory(dir, { disk: voted }))!, /quarantine-\d+/)
   await diagnosed(t, voted, 'empty', /NEW id/)
 })
@@ -852,6 +853,7 @@ test('in term 1 without a vote or an entry, the doctor says that a founder found
   await diagnosed(t, disk, 'noEntries', /founder.*first start was interrupted.*founds a NEW cluster/)
   t.regex((await diagnoseDirectory(dir, { disk, id: 1n })).advice, /founds a NEW cluster/)
   t.notRegex((await diagnoseDirectory(dir, { disk, id: 2n })).advice, /founds/)
+  t.notRegex((await diagnoseDirectory(dir, { disk, id: 1n, members: threeVoters.servers })).advice, /start it/)
 })
 
 test('the doctor repairs nothing while a node runs', async (t) => {
