@@ -14,7 +14,7 @@ import { marksIn } from '../storage/member-mark.js'
 import type { Owner } from '../storage/refetch.js'
 import { repairDirectory } from '../storage/treatment.js'
 import type { ClusterFlags } from './cluster-flags.js'
-import { warnOfRootsFiles } from './file-owners.js'
+import { warnOfRootsFiles, writeProtectedIn } from './file-owners.js'
 import { memberId, wholeNumber } from './flag-values.js'
 import { plainJson, say, sayTable } from './output.js'
 import { tlsFromFlags } from './tls-flags.js'
@@ -137,9 +137,14 @@ async function withMount(diagnosis: DirectoryDiagnosis): Promise<DirectoryDiagno
   const { dir, verdict, isInUse } = diagnosis
   if (!fine.has(verdict) || isInUse) return diagnosis
   const why = await whyUnwritable(dir)
-  if (why === undefined) return diagnosis
-  const advice = `No node starts here, because ${why}: look at the disk (dmesg, fsck). By its files alone it is ${verdict}: ${diagnosis.advice}`
-  return { ...diagnosis, verdict: 'readOnly', advice, repair: undefined }
+  const readOnly = (finding: string): DirectoryDiagnosis => {
+    const advice = `${finding}. By its files alone it is ${verdict}: ${diagnosis.advice}`
+    return { ...diagnosis, verdict: 'readOnly', advice, repair: undefined }
+  }
+  if (why !== undefined) return readOnly(`No node starts here, because ${why}: look at the disk (dmesg, fsck)`)
+  const file = writeProtectedIn(dir)
+  if (file === undefined) return diagnosis
+  return readOnly(`A start may have to write ${file}, and its owner may not: run chmod -R u+w on the directory`)
 }
 
 // ------------------------------------------------------------------------------------------------------ cluster

@@ -81,7 +81,7 @@ export type DirectoryVerdict =
   | 'newerFormat'
   /** The disk does not give a file. */
   | 'unreadable'
-  /** Its files would do, but their file system takes no writes. */
+  /** Its files would do, but their file system takes no writes, or their owner may not write them. */
   | 'readOnly'
 
 export interface FileDiagnosis {

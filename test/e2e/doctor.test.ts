@@ -1,7 +1,7 @@
 /** `dqlite doctor` as operators meet it: processes, statuses, one line per refusal. */
 import test from 'ava'
 import { execFile, spawnSync } from 'node:child_process'
-import { chownSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { chmodSync, chownSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -327,6 +327,22 @@ asRoot('root is told of the files that its recovery leaves among those of a user
   for (const name of readdirSync(dir)) chownSync(path.join(dir, name), 65534, 65534)
   writeFileSync(path.join(dir, 'join'), '')
   t.regex((await doctor(dir)).stderr, /join in .* belongs to root/)
+})
+
+test('a directory that its owner may not write, or whose lock it may not, needs attention', async (t) => {
+  const dir = temporaryDirectory(t)
+  const opened = await openDataDirectory({ dir, autoRecovery: true, logCacheBytesMax: 0, segmentBytes: 16_384 })
+  await opened.close()
+  const paths = [dir, path.join(dir, 'dqlite-lock')]
+  // Root writes whatever the mode.
+  if (process.getuid?.() === 0) for (const each of paths) chownSync(each, 65534, 65534)
+  for (const each of paths) {
+    chmodSync(each, 0o500)
+    const { status, stdout } = await doctor(dir)
+    chmodSync(each, 0o700)
+    t.is(status, 2)
+    t.true(stdout.includes(`\nreadOnly: A start may have to write ${each}, and its owner may not`), stdout)
+  }
 })
 
 /** For `unshare`: the command that follows sees `dir` as read-only. */
