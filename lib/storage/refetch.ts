@@ -6,6 +6,7 @@
 import path from 'node:path'
 import { wasOnlyMember } from '../codec/app-files.js'
 import {
+  type Metadata,
   catchUpFileName,
   clustersAmong,
   encodeCatchUp,
@@ -23,11 +24,14 @@ import { ofSeveralClusters } from './cluster-mark.js'
 import { type Disk, diskFailed, isNoRoom, writeNew } from './disk.js'
 import { examineDirectory, type Examination, type SegmentReport } from './examine.js'
 import { listingOf } from './listing.js'
+import { Repair } from './repair.js'
 import { reserveFileName } from './room.js'
 
 export interface RefetchPlan {
   /** No lost entry was behind this one; the index is Infinity if the end of the log is not to be believed. */
   readonly forgotten: EntryId
+  /** Term and vote, which stay. */
+  readonly metadata: Metadata
   /** To be set aside: everything of the log and of snapshots. */
   readonly files: readonly string[]
 }
@@ -94,6 +98,7 @@ export function planRefetch(found: Examination, names: readonly string[], owner:
   if (because !== undefined) return { because }
   return {
     forgotten: furthest({ term: state.term, index: end ?? Infinity }, found.forgotten),
+    metadata: { version: state.version, term: state.term, votedFor: state.votedFor },
     files: names.filter((name) => {
       const kind = parseFileName(name)?.kind
       return kind === 'closedSegment' || kind === 'openSegment' || kind === 'snapshot' || kind === 'snapshotMeta'
@@ -253,6 +258,10 @@ export async function prepareRefetch(options: {
     )
   const prefix = setAsidePrefix(Date.now())
   await giveUpReserve(disk, dir, names)
+  // Or a power loss may keep the bound and not its term, which would look like a lost vote.
+  const repair = new Repair({ disk, dir, onWarning: () => undefined })
+  repair.settle(plan.metadata)
+  await repair.run()
   try {
     await writeBound(disk, dir, plan.forgotten)
     // From the end, and snapshots last: an open segment has its place from what is before it, and would be another log alone.

@@ -277,6 +277,20 @@ test('who fetches its log, and loses term and vote before it has an entry, is re
   }
 })
 
+test('a term that a killed member had not synced is durable before a bound has it', async (t) => {
+  const { disk } = await written()
+  const opened = await open(disk)
+  disk.fault = ({ kind, path: name }) => (kind === 'sync' && name === file('metadata1') ? 'crash' : undefined)
+  await t.throwsAsync(opened.metadata.save({ term: 4, votedFor: undefined }))
+  disk.kill()
+  t.notDeepEqual(disk.peekDurable(file('metadata1')), disk.peek(file('metadata1')))
+  flip(disk, closed(disk)[1]!)
+  disk.fault = ({ kind, path: name }) => (kind === 'rename' && !name.includes('catch-up') ? 'crash' : undefined)
+  await t.throwsAsync(open(disk, 1n))
+  t.is(decodeCatchUp(disk.peekDurable(file('catch-up'))!, crc32).term, 4)
+  t.deepEqual(disk.peekDurable(file('metadata1')), disk.peek(file('metadata1')))
+})
+
 test('a recovery of such a member does not begin an epoch again that only its bound still tells of', async (t) => {
   const { disk } = await written()
   disk.poke(file('catch-up'), encodeCatchUp({ term: termsPerEpoch + 5, index: 500 }, crc32))
