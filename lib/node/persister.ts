@@ -48,7 +48,7 @@ export class Persister {
   }
 
   /**
-   * Of entries, of which the directory says nothing yet. It is written before anything else is, and no sooner: files that are
+   * Of entries, of which the directory says nothing yet. It is written with the next thing that is, and no sooner: files that are
    * brought back until then count as before, and an only voter would wait for a leader for ever.
    */
   noteLoss(bound: EntryId): void {
@@ -74,8 +74,11 @@ export class Persister {
           await received?.discard()
           return
         }
-        if (loss !== undefined) await directory.noteForgotten(loss)
+        // A new term takes away the vote that has shown the loss. But a bound above the stored term would tell of a lost vote.
+        const isLossFirst = loss !== undefined && loss.term <= directory.restored.term
+        if (isLossFirst) await directory.noteForgotten(loss)
         if (vote !== undefined) await metadata.save(vote)
+        if (loss !== undefined && !isLossFirst) await directory.noteForgotten(loss)
         if (received !== undefined) await install(received)
         if (truncateAfter !== undefined) await log.truncateAfter(truncateAfter)
         this.#append(entries, messagesAfterPersist)
