@@ -150,10 +150,11 @@ export async function startQuery(
   deadline: Deadline,
 ): Promise<{ result: Result; first: Rows }> {
   const ready = readyOn(session, command, parameters) ?? (await prepareFirst(session, command, parameters, deadline))
-  const result = session.query(requestFor('query', session, ready, parameters), rowOptions, deadline)
+  const isWrite = writesRows(textOf(command))
+  const result = session.query(requestFor('query', session, ready, parameters), rowOptions, deadline, isWrite)
   try {
     // A write is committed behind its last row: who left before would not hear that this has failed.
-    return { result, first: await (writesRows(textOf(command)) ? allRows(result) : result.next()) }
+    return { result, first: await (isWrite ? allRows(result) : result.next()) }
   } catch (error) {
     await endQuietly(result)
     throw error
@@ -222,7 +223,8 @@ export async function collect<R>(
   deadline: Deadline,
 ): Promise<RowList<R>> {
   const ready = readyOn(session, command, parameters) ?? (await prepareFirst(session, command, parameters, deadline))
-  const result = session.query(requestFor('query', session, ready, parameters), rowOptions, deadline)
+  const isWrite = writesRows(textOf(command))
+  const result = session.query(requestFor('query', session, ready, parameters), rowOptions, deadline, isWrite)
   const rows: unknown[] = []
   try {
     for (;;) {

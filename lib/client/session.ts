@@ -124,6 +124,11 @@ export class Session {
   #receiver: Receiver | undefined
   #deadline: Deadline | undefined
   #isBusy = false
+  /**
+   * The answer that is due is read as it comes, however slowly it is taken. So is that of a write, which is kept whole anyway: other
+   * writers wait for its rows to leave, and a member that stops gives it `drainMsMax`.
+   */
+  #readsAhead = false
   #discardedFailure: DqliteError | undefined
   #exchanges = 0
   /** Answers that nobody waits for. */
@@ -138,7 +143,7 @@ export class Session {
   /** The server has applied its log up to here. */
   #reachedIndex = 0
   #failure: DqliteError | undefined
-  /** That is the failure: what it has said before is still read. */
+  /** That is the failure, or a break on the way: what it has said before is still read. */
   #hasServerEnded = false
   #hasSettings = false
   #isMute = false
@@ -159,7 +164,8 @@ export class Session {
     socket.on('data', this.#onData)
     const isOfSystem = isSystemSocket(socket)
     socket.on('error', (cause: Error) => {
-      if (this.#isMute) return
+      if (!this.isUsable || this.#isMute) return
+      this.#hasServerEnded = true
       // The refusal of a member that stops is never read then: Node.js has closed the socket.
       const retry = this.#needsWholeWrite && isOfSystem && isShortWrite(cause) ? 'safe' : 'unknown'
       this.close(
@@ -416,9 +422,10 @@ export class Session {
   }
 
   /** A request that is answered by rows. The session is busy until the result is done or cancelled. */
-  query(request: ClientRequest, rowsOptions: RowOptions, deadline: Deadline): Result {
+  query(request: ClientRequest, rowsOptions: RowOptions, deadline: Deadline, isWrite = false): Result {
     if (request.type === 'querySql') this.#refuseTail(String(request.sql))
     this.#begin([this.#encode(request)], deadline)
+    this.#readsAhead = isWrite
     if (request.type === 'querySql') this.#querySql = String(request.sql)
     return new Result(this, rowsOptions)
   }
@@ -454,6 +461,7 @@ export class Session {
     if (!this.#isOurs) throw new DqliteError('PARSE', unrecognizedRequestText)
     const stint = new Stint()
     this.#begin([await this.#encodeBatch(statements, stint)], deadline)
+    this.#readsAhead = true
     let refusal: DqliteError | undefined
     try {
       for (let i = 0; i < statements.length;) {
@@ -581,7 +589,7 @@ export class Session {
 
   #end(): void {
     if (!this.#isBusy) return
-    this.#isBusy = false
+    this.#isBusy = this.#readsAhead = false
     this.#deadline?.unlisten()
     this.#deadline = undefined
     if (this.#failure) return
@@ -641,7 +649,7 @@ export class Session {
       this.#receiver = undefined
       resolve(message)
     } else if (this.#isBusy) {
-      this.#socket.pause() // the consumer is slower than the server: the rest waits in the kernel
+      if (!this.#readsAhead) this.#socket.pause() // the consumer is slower than the server: the rest waits in the kernel
     } else {
       const wasAsked = this.#skippable > 0
       const message = this.#take()

@@ -1,6 +1,7 @@
 /** Large results and batches leave the event loop to others in between. Turns are counted, not milliseconds. */
 import test, { type ExecutionContext } from 'ava'
-import { Duplex } from 'node:stream'
+import { Duplex, Readable } from 'node:stream'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { BatchItem } from '../../lib/client/batch-call.js'
 import type { Client } from '../../lib/client/client.js'
 import type { Row } from '../../lib/client/row-shape.js'
@@ -22,7 +23,10 @@ interface Turns {
 }
 
 /** The answer to a request with the mark comes at once when its last rows are there, as from a socket that has filled up. */
-async function start(t: ExecutionContext): Promise<{ db: Client; turns: Turns }> {
+async function start(
+  t: ExecutionContext,
+  deliver = (wire: Duplex, answer: Buffer): unknown => wire.push(answer),
+): Promise<{ db: Client; turns: Turns }> {
   const turns = { now: 0, sent: NaN, answered: NaN }
   const gathering = async (address: string): Promise<Duplex> => {
     const socket = await dial(address, { timeoutMs: 30_000 })
@@ -39,7 +43,7 @@ async function start(t: ExecutionContext): Promise<{ db: Client; turns: Turns }>
       gathered.push(chunk)
       if (!Buffer.concat(gathered.slice(-2)).subarray(-8).equals(endOfRows)) return
       turns.answered = turns.now
-      wire.push(Buffer.concat(gathered))
+      deliver(wire, Buffer.concat(gathered))
       gathered = undefined
     })
     socket.on('error', (error) => wire.destroy(error))
@@ -96,6 +100,33 @@ for (const [what, sql] of [
     t.true(seen.size >= turnsMin, `${seen.size} turns`)
     t.true(idsOf(rows) === ids)
   })
+
+const write = `UPDATE t SET x = 1 RETURNING id, x ${mark}`
+const writes: [string, (db: Client) => Promise<Row[]>][] = [
+  ['a batch', async (db) => (await db.batch([write]))[0]!.rows],
+  ['a query that writes', (db) => db.query(write)],
+  ['a stream that writes', (db) => Readable.from(db.stream(write)).toArray()],
+]
+for (const [what, rowsOf] of writes)
+  test.serial(`the answer to ${what} is read as it comes: a leader that stops does not wait for pauses`, async (t) => {
+    const { db } = await start(t, async (wire, answer) => {
+      const third = Math.ceil(answer.length / 3)
+      for (let at = 0; at < answer.length; at += third) {
+        wire.push(answer.subarray(at, at + third))
+        await nextTurn()
+      }
+      wire.destroy()
+    })
+    t.true(idsOf(await rowsOf(db)) === ids)
+  })
+
+test.serial('an answer that has arrived counts, though its connection is reset in a pause', async (t) => {
+  const { db } = await start(t, (wire, answer) => {
+    wire.push(answer)
+    setImmediate(() => wire.destroy(new Error('read ECONNRESET')))
+  })
+  t.true(idsOf(await db.query(write)) === ids)
+})
 
 test.serial('a stream that is left while it pauses gives nothing more, and its session back', async (t) => {
   const { db } = await start(t)
