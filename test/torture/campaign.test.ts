@@ -5,12 +5,15 @@
 import test, { type ExecutionContext } from 'ava'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
+import { mock } from 'node:test'
 import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { Campaign, type CampaignOptions, type Report } from '../../lib/torture/campaign.js'
 import { nemeses } from '../../lib/torture/nemeses.js'
+import { TortureCluster } from '../../lib/torture/torture-cluster.js'
 import { workloads, type TortureWorkload } from '../../lib/torture/workloads.js'
 import { temporaryDirectory } from '../support/temporary.js'
+import { until } from '../support/wire.js'
 
 /** One member, to which nothing is done; each workload has one phase. */
 const run = (t: ExecutionContext, ...named: Named[]) => runWith(t, {}, named)
@@ -316,4 +319,80 @@ test.serial('what a transaction has read counts, though it runs again and reads 
   }
   const { report } = await run(t, ['append', () => workload])
   t.regex(report.anomalies[0]?.text ?? 'none', /999999/)
+})
+
+// ------------------------------------------------------------------------------------------------ without processes
+
+/** In place of a cluster of no members, whose clients succeed; `instead` is what it does otherwise. */
+function standIn(t: ExecutionContext, instead: Partial<TortureCluster> = {}, ofClients: Partial<Client> = {}): void {
+  const done = () => Promise.resolve()
+  const client = {
+    exec: done,
+    transaction: done,
+    close: done,
+    [Symbol.asyncDispose]: done,
+    query: () => Promise.resolve([['ok']]),
+    ...ofClients,
+  }
+  const cluster = {
+    members: [],
+    addresses: [],
+    deaths: [],
+    internalErrors: [],
+    client: () => Promise.resolve(client),
+    leader: done,
+    heal: done,
+    stop: done,
+    ...instead,
+  }
+  const start = mock.method(TortureCluster, 'start', () => Promise.resolve(cluster as never))
+  t.teardown(() => start.mock.restore())
+}
+
+const idle = (): TortureWorkload => ({
+  calls: [],
+  errors: new Map(),
+  setUp: () => Promise.resolve(),
+  step: () => Promise.resolve(),
+  judge: () => Promise.resolve([]),
+})
+
+/** No time is left for a fault. */
+const atOnce = { length: { seconds: 0 } } as const
+
+test.serial('the workers stop when a fault never begins', async (t) => {
+  let [opened, closed] = [0, 0]
+  const client = { close: () => Promise.resolve(void closed++) }
+  standIn(t, { client: () => Promise.resolve((opened++, client as never)) })
+  const real = { ...nemeses }
+  t.teardown(() => void Object.assign(nemeses, real))
+  Object.assign(nemeses, { reset: never })
+  let isOver = false
+  t.teardown(() => void (isOver = true))
+  const workload = { ...idle(), step: () => (isOver ? never() : Promise.resolve()) }
+  await runWith(t, { patienceMs: 10, nemeses: ['reset'] }, [['idle', () => workload]])
+  t.true(opened > 1)
+  await until(() => closed === opened)
+})
+
+test.serial('a member that does not come back for the look after ten phases ends the run', async (t) => {
+  let heals = 0
+  const heal = () => (++heals > 10 ? Promise.reject(new DqliteError('NO_CONNECTION', 'planted')) : Promise.resolve())
+  standIn(t, { heal })
+  const { report } = await runWith(t, { ...atOnce, phases: 11, nemeses: ['reset'] }, [['idle', idle]])
+  t.deepEqual(report.anomalies, [{ name: 'unavailable', text: 'planted' }])
+  t.is(report.phases, 10)
+})
+
+test.serial('so does a cluster that refuses to delete their databases, and its data is kept', async (t) => {
+  const stops: unknown[] = []
+  standIn(
+    t,
+    { stop: (options) => Promise.resolve(void stops.push(options)) },
+    { transaction: () => Promise.reject(new DqliteError('BUSY', 'planted')) },
+  )
+  const { report } = await runWith(t, { ...atOnce, phases: 11 }, [['idle', idle]])
+  t.deepEqual(report.anomalies, [{ name: 'unavailable', text: 'planted' }])
+  t.is(report.phases, 10)
+  t.deepEqual(stops, [{ keepsData: true }])
 })
