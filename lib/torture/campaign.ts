@@ -11,6 +11,7 @@ import { DqliteError } from '../errors.js'
 import { Chance } from './chance.js'
 import { FaultyNetwork } from './faulty-network.js'
 import { refusingFollowers } from './follower-reads.js'
+import { inTime } from './in-time.js'
 import { KernelNetwork } from './kernel-network.js'
 import type { Anomaly } from './list-append.js'
 import { isPossibleOn, nemeses, nemesisNames, type Fault, type NemesisName } from './nemeses.js'
@@ -305,20 +306,8 @@ export class Campaign {
     }
   }
 
-  async #inTime<T>(what: string, work: Promise<T> | T): Promise<T> {
-    const { patienceMs = patienceMsDefault } = this.#options
-    let timer: NodeJS.Timeout | undefined
-    const late = new Promise<never>((_, reject) => {
-      timer = setTimeout(
-        () => reject(new DqliteError('TIMEOUT', `${what} has not ended after ${patienceMs} ms`)),
-        patienceMs,
-      )
-    })
-    try {
-      return await Promise.race([work, late])
-    } finally {
-      clearTimeout(timer)
-    }
+  #inTime<T>(what: string, work: Promise<T> | T): Promise<T> {
+    return inTime(what, work, this.#options.patienceMs ?? patienceMsDefault)
   }
 
   #report(found: readonly Anomaly[]): void {
