@@ -143,12 +143,10 @@ export class Campaign {
 
   async run(): Promise<Report> {
     const { networks, phases } = this.#options
-    // It would end this process, and leave paused members and their disks behind. The first: one defect shows in many steps.
-    let hasStrayed = false
+    // It would end this process, and leave paused members and their disks behind. The first of a phase: one defect shows in many steps.
     const onStray = (error: unknown): void => {
       const text = `nobody has caught this; is an await missing? ${error instanceof Error ? error.stack : String(error)}`
-      if (!hasStrayed) this.#strays.push({ name: 'defect', text })
-      hasStrayed = true
+      if (this.#strays.length === 0) this.#strays.push({ name: 'defect', text })
     }
     process.on('uncaughtException', onStray).on('unhandledRejection', onStray)
     try {

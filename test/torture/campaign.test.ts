@@ -396,3 +396,16 @@ test.serial('so does a cluster that refuses to delete their databases, and its d
   t.is(report.phases, 10)
   t.deepEqual(stops, [{ keepsData: true }])
 })
+
+test.serial('no phase holds that has an error which nobody has caught, though an earlier one had one', async (t) => {
+  standIn(t)
+  const judge = (): Promise<[]> => {
+    // Only the campaign's listener: the others would end this test.
+    const onStray = process.listeners('uncaughtException').at(-1)!
+    for (const text of ['first', 'second']) onStray(new Error(text), 'unhandledRejection')
+    return Promise.resolve([])
+  }
+  const { report, said } = await runWith(t, { ...atOnce, phases: 2 }, [['stray', () => ({ ...idle(), judge })]])
+  t.is(said.filter((line) => line.endsWith('DOES NOT HOLD: defect')).length, 2)
+  t.deepEqual(names(report), ['defect', 'defect'])
+})
