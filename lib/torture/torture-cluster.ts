@@ -10,6 +10,7 @@ import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
 import { NodeProcess } from '../cli/node-process.js'
 import type { Chance } from './chance.js'
+import { inTime } from './in-time.js'
 import type { ClientPlace, Network, Site } from './network.js'
 import type { SmallDisk, WrongClock, WrongClocks } from './surroundings.js'
 
@@ -246,7 +247,12 @@ export class TortureCluster {
    * All processes run, and the configuration has as many voters as there should be, all of them ours. Rejects if that
    * does not come true in time although nothing fails any more.
    */
-  async heal(): Promise<void> {
+  heal(): Promise<void> {
+    // Later than the limit between its steps, whose error says more.
+    return inTime('the recovery', this.#heal(), 2 * healMs)
+  }
+
+  async #heal(): Promise<void> {
     const deadlineMs = performance.now() + healMs
     for (const member of this.members) {
       await member.disk?.empty()

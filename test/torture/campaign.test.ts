@@ -9,6 +9,8 @@ import { mock } from 'node:test'
 import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { Campaign, type CampaignOptions, type Report } from '../../lib/torture/campaign.js'
+import { Chance } from '../../lib/torture/chance.js'
+import { FaultyNetwork } from '../../lib/torture/faulty-network.js'
 import { nemeses } from '../../lib/torture/nemeses.js'
 import { TortureCluster } from '../../lib/torture/torture-cluster.js'
 import { workloads, type TortureWorkload } from '../../lib/torture/workloads.js'
@@ -408,4 +410,18 @@ test.serial('no phase holds that has an error which nobody has caught, though an
   const { report, said } = await runWith(t, { ...atOnce, phases: 2 }, [['stray', () => ({ ...idle(), judge })]])
   t.is(said.filter((line) => line.endsWith('DOES NOT HOLD: defect')).length, 2)
   t.deepEqual(names(report), ['defect', 'defect'])
+})
+
+test.serial('a recovery ends though one of its steps does not', async (t) => {
+  t.teardown(() => mock.reset())
+  mock.timers.enable({ apis: ['setTimeout'] })
+  // The first is the start of the member.
+  const revive = mock.method(TortureCluster.prototype, 'revive', (): Promise<boolean> => never())
+  revive.mock.mockImplementationOnce(() => Promise.resolve(true))
+  const dir = temporaryDirectory(t)
+  const chance = new Chance(1)
+  const starting = TortureCluster.start({ dir, nodes: 1, network: new FaultyNetwork(dir, chance), chance })
+  while (revive.mock.callCount() < 2) await new Promise(setImmediate)
+  mock.timers.tick(180_000)
+  await t.throwsAsync(starting, { message: 'the recovery has not ended after 180000 ms' })
 })
