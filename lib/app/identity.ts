@@ -13,7 +13,9 @@
 import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { readdir, readFile } from 'node:fs/promises'
+import { createRequire } from 'node:module'
 import path from 'node:path'
+import type * as Yaml from 'yaml'
 import { appFiles, clusterFile, infoFile, joinFile } from '../codec/app-files.js'
 import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
@@ -45,8 +47,21 @@ export function generateId(
   return id === 0n ? 1n << 32n : id
 }
 
-/** Only when there is something to read or write: it is half of the modules that a command of the shell would load. */
-const yaml = () => import('yaml')
+const require = createRequire(import.meta.url)
+/** Now: a package.json that cannot be opened, as without a free descriptor, Node.js takes for absent for good. */
+const yamlFile = require.resolve('yaml')
+
+/**
+ * Only when there is something to read or write: it is half of the modules that a command of the shell would load. Not by
+ * `import`, which remembers a failure.
+ */
+function yaml(): typeof Yaml {
+  try {
+    return require(yamlFile) as typeof Yaml
+  } catch (cause) {
+    throw failed('load', 'the package yaml', cause)
+  }
+}
 
 /** Undefined: nobody has lived here yet. */
 export async function readIdentity(dir: string): Promise<Identity | undefined> {
@@ -63,7 +78,7 @@ export async function readIdentity(dir: string): Promise<Identity | undefined> {
 }
 
 export async function writeIdentity(dir: string, { id, address }: Identity): Promise<void> {
-  const { stringify } = await yaml()
+  const { stringify } = yaml()
   await replace(path.join(dir, infoFile), stringify({ ID: id, Address: address, Role: 0 }))
 }
 
@@ -105,7 +120,7 @@ export async function readMembersFile(file: string): Promise<Server[]> {
 
 export async function writeMembers(dir: string, members: readonly Server[]): Promise<void> {
   const list = members.map(({ id, address, role }) => ({ ID: id, Address: address, Role: roles.indexOf(role) }))
-  const { stringify } = await yaml()
+  const { stringify } = yaml()
   await replace(path.join(dir, clusterFile), stringify(list))
 }
 
@@ -176,7 +191,7 @@ async function readYaml(file: string): Promise<unknown> {
     .toString()
     .replace(/^\ufeff/, '')
     .replaceAll(/\r\n?/g, '\n')
-  const { parse } = await yaml()
+  const { parse } = yaml()
   try {
     return parse(text, { intAsBigInt: true, logLevel: 'error' }) as unknown
   } catch (cause) {

@@ -62,6 +62,29 @@ test('a leader that needs no file still says that it has no descriptor for new c
   )
 })
 
+test('an app that had no descriptor to load its parser of YAML opens when there are some', async (t) => {
+  const short = `
+    import fs from 'node:fs'
+    import { syncBuiltinESMExports } from 'node:module'
+    import { App } from ${library}
+    const [dir, address] = process.argv.slice(1)
+    fs.writeFileSync(dir + '/info.yaml', 'ID: 3297041220608546238\\nAddress: ' + address)
+    // Somebody else takes the one with which the file was read.
+    const taken = []
+    const { readFile } = fs.promises
+    const readWith = (read) => { fs.promises.readFile = read; syncBuiltinESMExports() }
+    readWith((file) => readFile(file).finally(() => { try { for (;;) taken.push(fs.openSync('/dev/null')) } catch {} }))
+    const { name, code, message } = await App.open({ dir }).catch((error) => error)
+    readWith(readFile)
+    for (const fd of taken) fs.closeSync(fd)
+    await (await App.open({ dir })).close()
+    console.log(name, code, message)`
+  const node = [process.execPath, '--input-type=module', '-e', short, temporaryDirectory(t)]
+  const command = ['-c', 'ulimit -n 256; exec "$@"', 'sh', ...node, ...(await freeAddresses(1))]
+  const { stdout } = await promisify(execFile)('sh', command, { timeout: 60_000 })
+  t.regex(stdout, /^DqliteError DISK_FAILED cannot load the package yaml: /)
+})
+
 const withLimits = spawnSync('prlimit', ['--version']).status === 0 ? test : test.skip
 
 withLimits(
