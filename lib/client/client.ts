@@ -173,10 +173,13 @@ export class Client extends Calls {
       database,
       rowDefaults: { integers, dates },
       lease: this.#forSql(this.#leases.whole),
-      transact: (call, act, instead) =>
-        this.#leases.inSteps(({ lend }) =>
-          this.#runOrElse(lend, call, act, (timeoutMs) => this.#inPlaceOf(call, lend, instead, timeoutMs)),
-        ),
+      transact: (call, act, instead) => {
+        const whole = () =>
+          this.#leases.inSteps(({ lend }) =>
+            this.#runOrElse(lend, call, act, (timeoutMs) => this.#inPlaceOf(call, lend, instead, timeoutMs)),
+          )
+        return queryChannel.hasSubscribers ? tracedWhole(database, call, whole) : whole()
+      },
       remember: () => undefined,
       forget: (text) => {
         this.#pool.forEach((session) => {
@@ -340,7 +343,11 @@ export class Client extends Calls {
     options = ownOptions('batch', options, batchOptionNames)
     const statements = batchStatements(items, options)
     if (!this.#keepsSettings) checkBatchSelfContained(statements)
-    return this.#leases.inSteps((steps) => this.#batch(steps, statements, options))
+    const act = (): Promise<BatchResult<R>[]> =>
+      this.#leases.inSteps((steps) => this.#batch(steps, statements, options))
+    if (!queryChannel.hasSubscribers || statements.length === 0) return act()
+    const sql = asOneText(statements.map(({ sql }) => sql))
+    return tracedWhole(this.executor.database, { sql, batchSize: statements.length }, act)
   }
 
   async #batch<R>(
@@ -375,18 +382,15 @@ export class Client extends Calls {
   }
 
   /** `instead` gets the rest of the call's time where the server cannot do `act`, which says so by PARSE. */
-  #runOrElse<T>(lend: Lend, call: Call, act: Act<T>, instead: (timeoutMs: number) => Promise<T>): Promise<T> {
+  async #runOrElse<T>(lend: Lend, call: Call, act: Act<T>, instead: (timeoutMs: number) => Promise<T>): Promise<T> {
     const { database } = this.executor
-    const either = async (): Promise<T> => {
-      const startMs = performance.now()
-      try {
-        return await run({ database, lease: this.#forSql(lend) }, call, act)
-      } catch (error) {
-        if (!(error instanceof DqliteError && error.code === 'PARSE')) throw error
-        return instead(Math.max(1, (call.timeoutMs ?? this.#limits.timeoutMs) - (performance.now() - startMs)))
-      }
+    const startMs = performance.now()
+    try {
+      return await run({ database, lease: this.#forSql(lend) }, call, act)
+    } catch (error) {
+      if (!(error instanceof DqliteError && error.code === 'PARSE')) throw error
+      return instead(Math.max(1, (call.timeoutMs ?? this.#limits.timeoutMs) - (performance.now() - startMs)))
     }
-    return queryChannel.hasSubscribers ? tracedWhole(database, call, either) : either()
   }
 
   /** A transaction that stands for one call: its BEGIN and COMMIT go by that call's options, and not by the client's. */

@@ -214,3 +214,16 @@ test.serial(
     )
   },
 )
+
+test.serial('every call that a closed client refuses is one span', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1), { database: 'closed' })
+  await client.close()
+  t.teardown(instrument())
+  await t.throwsAsync(client.exec('DELETE FROM a'))
+  await t.throwsAsync(client.batch(['DELETE FROM a', 'SELECT 1']))
+  await t.throwsAsync(client.query('INSERT INTO a VALUES (1) RETURNING x'))
+  t.deepEqual(
+    spansOf('closed').map(({ name, attributes }) => [name, attributes['error.type']]),
+    ['DELETE', 'BATCH', 'INSERT'].map((word) => [`${word} closed`, 'CLOSED']),
+  )
+})
