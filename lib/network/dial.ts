@@ -100,6 +100,15 @@ export interface ServerWire extends Wire {
   destroySoon(): void
 }
 
+/**
+ * With TLS Node takes a write for idle until all of it has left; only the handle below shows that it moves. Undefined without
+ * TLS, or where that handle is not as we know it.
+ */
+export function unsentBelowTls(socket: Wire): number | undefined {
+  type Handle = { readonly _parent?: { readonly writeQueueSize?: number } }
+  return (socket as { readonly _handle?: Handle | null })._handle?._parent?.writeQueueSize
+}
+
 export interface DialOptions {
   readonly timeoutMs: number
   readonly signal?: AbortSignal

@@ -10,7 +10,7 @@ import { encodeChecksumOf, encodeConnect } from '../codec/peer-protocol.js'
 import { DqliteError, messageOf } from '../errors.js'
 import type { ClusterId, ServerId } from '../raft/types.js'
 import { Breaks } from './breaks.js'
-import { type Dial, dial, type ServerWire, whenClosed } from './dial.js'
+import { type Dial, dial, type ServerWire, unsentBelowTls, whenClosed } from './dial.js'
 import { DirectSocket } from './direct-socket.js'
 
 const silenceTimeoutMsDefault = 10_000
@@ -484,15 +484,6 @@ export class Outbound {
       throw cause
     }
   }
-}
-
-/**
- * With TLS Node takes a write for idle until all of it has left; only the handle below shows that it moves. Undefined without
- * TLS, or where that handle is not as we know it.
- */
-function unsentBelowTls(socket: net.Socket): number | undefined {
-  type Handle = { readonly _parent?: { readonly writeQueueSize?: number } }
-  return (socket as { readonly _handle?: Handle | null })._handle?._parent?.writeQueueSize
 }
 
 /** Resolves when the system has the bytes: memory stays at one chunk, whatever the snapshot, and the chunk may be reused. */
