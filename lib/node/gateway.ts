@@ -22,7 +22,7 @@ import { Asker } from '../engine/asker.js'
 import { DqliteError, errorKinds } from '../errors.js'
 import type { SlowStatement } from '../channels.js'
 import type { Breaks } from '../network/breaks.js'
-import type { ServerWire } from '../network/dial.js'
+import { unsentBelowTls, type ServerWire } from '../network/dial.js'
 import { DirectSocket } from '../network/direct-socket.js'
 import { requestBytesMaxOf, type NodeLimits } from '../options.js'
 import type { ServerId } from '../raft/types.js'
@@ -243,6 +243,8 @@ class Gateway implements Client {
   #noRoomSinceMs = 0
   /** When it was first seen to hold the write lock with nothing coming or leaving since. */
   #idleSinceMs: number | undefined
+  /** At the last look for that: a large row leaves for long after it was written. */
+  #unsentBytesSeen = 0
   /** An INTERRUPT behind the running request. Any other stays in the stream, where it is counted and not decoded. */
   #ahead: Decoded | undefined
   #out: Uint8Array[] = []
@@ -687,6 +689,9 @@ class Gateway implements Client {
     const { lane } = handle
     const { limits, onWarning } = this.#options
     const nowMs = performance.now()
+    const unsentBytes = unsentBelowTls(this.#socket) ?? this.#socket.writableLength
+    if (unsentBytes !== this.#unsentBytesSeen) this.#idleSinceMs = undefined
+    this.#unsentBytesSeen = unsentBytes
     const sinceMs = (this.#idleSinceMs ??= nowMs)
     const isWanted = lane.writersQueued > 0 || lane.wantedAtMs > sinceMs
     if (!isWanted || nowMs - sinceMs < limits.idleTransactionMsMax) return

@@ -1047,6 +1047,34 @@ test('so does one that takes no rows in it; one whose statement runs is not sile
   t.is((await busy.ask({ type: 'interrupt' })).type, 'empty')
 })
 
+test.serial('nor is one that takes a large row, however long that lasts', async (t) => {
+  const idleTransactionMsMax = 10
+  mock.timers.enable({ apis: ['setInterval'] })
+  t.teardown(() => mock.timers.reset())
+  const server = await startServer({ idleTransactionMsMax })
+  t.teardown(() => server.close())
+  const [slow, other] = [await WireClient.open(server), await WireClient.open(server)]
+  const end = server.ends.get(slow.socket.localPort!)!
+  await slow.exec('BEGIN IMMEDIATE')
+  slow.socket.pause()
+  slow.requestQuery('SELECT zeroblob(40000000)')
+  const written = other.exec('CREATE TABLE t (a)')
+  await until(() => end.writableLength > 0 && server.executor.writersQueued === 1)
+  const lookAfterTheLimit = async (): Promise<void> => {
+    const sinceMs = performance.now()
+    await until(() => performance.now() - sinceMs > idleTransactionMsMax)
+    mock.timers.tick(idleTransactionMsMax / 2)
+  }
+  for (let looks = 0; looks < 3; looks++) {
+    for (const before = end.writableLength; end.writableLength === before; await new Promise(setImmediate))
+      slow.socket.read()
+    await lookAfterTheLimit()
+    if (!t.deepEqual(server.warnings, [])) return
+  }
+  while (server.warnings.length === 0) await lookAfterTheLimit()
+  t.is(await written, '0/0')
+})
+
 test('a client whose machine is gone while it reads what it has written holds nobody up', async (t) => {
   const unheard = new Set<ServerWire>()
   const server = await startServer({}, {}, { silenceMs: (socket) => (unheard.has(socket) ? 20_000 : 0) })
