@@ -500,6 +500,19 @@ test('so does leaving it through a stream of Node, which does not wait for its e
   t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'SELECT n', 'INSERT', 'COMMIT'])
 })
 
+test('a stream that Node leaves only later is ended by its return()', async (t) => {
+  const server = await fakeServer(t, (request, connection) =>
+    request.type === 'querySql' ? connection.send(rowsMessage(['n'], Array(99).fill([1]), { done: false })) : undefined,
+  )
+  await clientOf(t, [server]).transaction(async (tx) => {
+    const rows = tx.stream('SELECT n')
+    await Readable.from(rows).find(() => true)
+    await rows.return()
+    await tx.exec('INSERT')
+  })
+  t.deepEqual(sqlOf(server), ['BEGIN IMMEDIATE', 'SELECT n', 'INSERT', 'COMMIT'])
+})
+
 test('not so a stream whose write is under way: nobody would hear that it has failed', async (t) => {
   const sql = 'INSERT INTO t VALUES (1) RETURNING n'
   const server = await fakeServer(t)
