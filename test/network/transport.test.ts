@@ -280,9 +280,12 @@ test.serial('a peer that was not there is reached once it is back', async (t) =>
 test.serial('without a send there is no attempt', async (t) => {
   const gone = { address: nobodyThere() }
   const a = await member(1n)
+  mock.timers.enable({ apis: ['setTimeout'] })
+  t.teardown(() => mock.timers.reset())
   a.transport.send([to({ id: 2n, address: gone.address }, vote(1))])
-  await until(() => a.unreachable.length === 1, 'report')
-  await new Promise((resolve) => setTimeout(resolve, 300))
+  while (a.unreachable.length === 0) await new Promise(setImmediate)
+  mock.timers.runAll()
+  await new Promise(setImmediate)
   t.is(a.dials, 1)
   await a.close()
 })

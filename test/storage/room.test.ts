@@ -1,6 +1,6 @@
 /** A disk that is full for a while: what was promised stays, what waits goes on by itself, nothing is said too early. */
 import test, { type ExecutionContext } from 'ava'
-import { setTimeout as pause } from 'node:timers/promises'
+import { mock } from 'node:test'
 import type { Entry } from '../../lib/raft/types.js'
 import { commandEntry, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { FaultyDisk, type DiskOperation } from '../../lib/simulator/faulty-disk.js'
@@ -284,14 +284,18 @@ test('but for a segment that finds no room to be closed', async (t) => {
   t.true(isNoRoom(await t.throwsAsync(snapshots.take(firstSnapshot, good.byteLength, inChunks(good, 4096), () => 0))))
 })
 
-test('nothing is prepared in the room of the reserve while a snapshot is written into it', async (t) => {
+test.serial('nothing is prepared in the room of the reserve while a snapshot is written into it', async (t) => {
   const { snapshots, room } = await prepared(t)
   const good = snapshotContent(2)
   let preparations = 0
   room.addPreparer(() => Promise.resolve(++preparations > 0))
+  mock.timers.enable({ apis: ['setTimeout'] })
+  t.teardown(() => mock.timers.reset())
   room.declareFull('go on')
   const content = (async function* () {
-    await pause(50) // the room's timer has come by then
+    mock.timers.runAll() // the room's
+    mock.timers.reset()
+    await new Promise(setImmediate) // this disk needs no turn of the loop
     t.is(preparations, 0)
     yield good
   })()
