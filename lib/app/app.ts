@@ -132,6 +132,9 @@ export class App extends EventEmitter<AppEvents> {
     readonly node: Node
   }) {
     super()
+    // Private only to TypeScript.
+    if (!(parts?.node instanceof Node))
+      throw new DqliteError('BAD_OPTION', 'an App is not made by new: await App.open(options)')
     const { options, dir, limits, identity, node, addresses } = parts
     this.id = identity.id
     this.address = identity.address

@@ -105,6 +105,9 @@ export class Node {
     readonly metadata: NodeMetadata
     readonly metrics: (withStatements: boolean) => NodeMetrics
   }) {
+    // Private only to TypeScript.
+    if (!(parts?.driver instanceof RaftDriver))
+      throw new DqliteError('BAD_OPTION', 'a Node is not made by new: await Node.start(options)')
     this.id = parts.checked.id
     this.address = parts.checked.address
     this.#directory = parts.directory

@@ -761,6 +761,13 @@ test('a member that is ready knows who leads, whatever its role', async (t) => {
   t.pass()
 })
 
+test('who tries new, as for a Client, is told what opens an App and starts a Node', (t) => {
+  for (const given of [[], [{ dir: 'data', address: '127.0.0.1:9001' }]]) {
+    t.throws(() => Reflect.construct(App, given) as App, { code: 'BAD_OPTION', message: /await App\.open/ })
+    t.throws(() => Reflect.construct(Node, given) as Node, { code: 'BAD_OPTION', message: /await Node\.start/ })
+  }
+})
+
 test('an option that no member can be reached by, or joined by, is refused', async (t) => {
   const dir = temporaryDirectory(t)
   const [own] = await freeAddresses(1)
