@@ -48,6 +48,9 @@ export const batchOptionNames: Readonly<Record<keyof BatchOptions, true>> = {
 /** The batch is the transaction. */
 const transactionWords = new Set(['begin', 'commit', 'end', 'rollback', 'savepoint', 'release'])
 
+/** A longer text of a batch is examined each time. V8 hashes it by its length alone: thousands of one length in a Map take seconds. */
+const examinedCharactersMax = 16_383
+
 /** The word, in capitals, for which this text cannot be part of a batch. */
 export function boundaryIn(sql: string): string | undefined {
   const word = transactionWordIn(sql) ?? firstWord(sql)
@@ -69,7 +72,7 @@ export function batchStatements(items: readonly BatchItem[], options: BatchOptio
       checkStatement(i + 1, sql, parameters)
       const beginsWithSetting = firstWord(sql) === 'pragma' && hasSeveralStatements(sql)
       known = { count: parameters.length, isQuery: yieldsRows(sql) && !beginsWithSetting }
-      examined.set(sql, known)
+      if (sql.length <= examinedCharactersMax) examined.set(sql, known)
     }
     return { sql, parameters: copyOf(parameters), isQuery: known.isQuery }
   })

@@ -357,10 +357,10 @@ export class Client extends Calls {
   ): Promise<BatchResult<R>[]> {
     if (statements.length === 0) return []
     const texts = statements.map(({ sql }) => sql)
-    const distinct = [...new Set(texts)]
-    for (const sql of distinct) refuseForeignKeysOff(sql)
+    const unrepeated = texts.filter((sql, i) => sql !== texts[i - 1])
+    for (const sql of unrepeated) refuseForeignKeysOff(sql)
     const rowOptions = rowOptionsOf(this.executor, options)
-    const isRead = distinct.every(changesNothing)
+    const isRead = unrepeated.every(changesNothing)
     const call: Call = {
       what: 'the batch',
       sql: asOneText(texts),

@@ -153,6 +153,12 @@ test.serial('a watch compares a large result in several turns, and notices a cha
     await db.exec('UPDATE t SET x = 1 WHERE id = ?', [id])
     t.deepEqual((await watch.next()).value![id - 1], { id, x: 1 })
   }
+  // The same rows again are not given.
+  const [answered, next] = [turns.answered, watch.next()]
+  await db.exec('CREATE TABLE other (x)')
+  while (turns.answered === answered) await nextTurn()
+  await db.exec('UPDATE t SET x = 2 WHERE id = 1')
+  t.deepEqual((await next).value![0], { id: 1, x: 2 })
   // Whole stints, behind others that stay as they were.
   await db.exec('DELETE FROM t WHERE id > ?', [rowCount / 2])
   t.is((await watch.next()).value!.length, rowCount / 2)
