@@ -77,10 +77,13 @@ export class Calm {
     if (plan.hasWatcher && !this.#hasLostMajority() && this.#hasFirstMember()) operations.checkWatcher()
   }
 
-  /** Of those whose addresses the first clients were given: of others they may never have heard. A spare need know nobody. */
+  /** Of those whose addresses the first clients were given: of others they may never have heard. A spare need know nobody, and one that does not start tells nothing. */
   #hasFirstMember(): boolean {
     const { machines, plan } = this.#cluster
-    const given = machines.slice(0, plan.members).map(({ station }) => station.address)
+    const given = machines
+      .slice(0, plan.members)
+      .filter(({ life }) => life !== 'refused')
+      .map(({ station }) => station.address)
     const servers = newestOf(machines)?.configuration.servers ?? []
     return servers.some(({ address, role }) => role !== 'spare' && given.includes(address))
   }

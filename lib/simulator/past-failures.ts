@@ -246,4 +246,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'the simulator counted voters by a change that only a standby had',
       pinnedBy: 'simulator.test.ts',
     },
+    {
+      run: { seed: 4230003206, brief: true, damage: true },
+      found: 'the simulator wanted clients served that knew only a member which no longer started',
+      pinnedBy: 'simulator.test.ts',
+    },
   ]
