@@ -128,7 +128,7 @@ test.serial('an answer that has arrived counts, though its connection is reset i
   t.true(idsOf(await db.query(write)) === ids)
 })
 
-test.serial('a stream that is left while it pauses gives nothing more, and its session back', async (t) => {
+test.serial('a stream that is left while it pauses gives nothing more', async (t) => {
   const { db } = await start(t)
   const stream = db.stream('UPDATE t SET x = 1 RETURNING id')
   for (let i = 0; i < stintValuesMax; i++) await stream.next()

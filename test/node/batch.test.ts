@@ -1,11 +1,10 @@
 /** BATCH as one transaction among other clients: what interrupts it, and what it may not hold up. */
 import test, { type ExecutionContext } from 'ava'
 import { mock } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import { encodeRequest, type ClientRequest } from '../../lib/codec/client-protocol.js'
 import { Connection } from '../../lib/engine/connection.js'
 import { DqliteError } from '../../lib/errors.js'
+import { collectGarbage } from '../support/garbage.js'
 import { settled, startServer, until, WireClient, type TestServer } from '../support/wire.js'
 
 const batch = (...texts: string[]): ClientRequest => ({
@@ -27,10 +26,8 @@ async function start(t: ExecutionContext): Promise<{ server: TestServer; client:
 // Alone, as the heap is that of all tests here.
 test.serial('those that wait take no heap for each statement, which incomingBytesMax would not bound', async (t) => {
   const { server, client } = await start(t)
-  setFlagsFromString('--expose-gc')
-  const collect = runInNewContext('gc') as () => void
   const heapBytes = (): number => {
-    collect()
+    collectGarbage()
     return process.memoryUsage().heapUsed
   }
   const message = encodeRequest(batch(...Array<string>(50_000).fill('SELECT 1')))

@@ -751,6 +751,17 @@ async function laterMs(): Promise<void> {
   for (const startMs = Date.now(); Date.now() === startMs;) await new Promise(setImmediate)
 }
 
+/** It is killed at that rename, and the next one has another millisecond for its folder. True: it had ended before. */
+async function repairUntilRename(disk: FaultyDisk, at: number): Promise<boolean> {
+  let renames = 0
+  disk.fault = ({ kind }) => (kind === 'rename' && ++renames >= at ? 'crash' : undefined)
+  const isDone = (await repairDirectory(dir, { disk }).catch(() => undefined)) !== undefined
+  disk.fault = undefined
+  disk.kill()
+  await laterMs()
+  return isDone
+}
+
 test('a repair that is run again fills the folder that it had begun, and none of an earlier member', async (t) => {
   const folders = (disk: FaultyDisk): Set<string> =>
     new Set(names(disk).flatMap((name) => /^quarantine-.*\//.exec(name) ?? []))
@@ -762,12 +773,7 @@ test('a repair that is run again fills the folder that it had begun, and none of
   let resumed = 0
   for (let at = 1, isDone = false; !isDone; at++) {
     const disk = await withoutVote()
-    let renames = 0
-    disk.fault = ({ kind }) => (kind === 'rename' && ++renames >= at ? 'crash' : undefined)
-    isDone = (await repairDirectory(dir, { disk }).catch(() => undefined)) !== undefined
-    disk.fault = undefined
-    disk.kill()
-    await laterMs()
+    isDone = await repairUntilRename(disk, at)
     if ((await repairDirectory(dir, { disk })) !== undefined) resumed++
     t.is(folders(disk).size, 1, `rename ${at}`)
   }
@@ -788,12 +794,7 @@ test('so it does with the mark of its member, whose id stays refused wherever it
     disk.poke(file('metadata1'), undefined)
     for (const name of ['dqlite-member-2', 'dqlite-cluster-0000000a']) disk.poke(file(name), Buffer.alloc(0))
     const log = closed(disk)
-    let renames = 0
-    disk.fault = ({ kind }) => (kind === 'rename' && ++renames >= at ? 'crash' : undefined)
-    isDone = (await repairDirectory(dir, { disk }).catch(() => undefined)) !== undefined
-    disk.fault = undefined
-    disk.kill()
-    await laterMs()
+    isDone = await repairUntilRename(disk, at)
     await repairDirectory(dir, { disk })
     const [folder, ...more] = (await disk.list(dir)).filter((name) => name.startsWith('quarantine-'))
     t.deepEqual(more, [], `rename ${at}`)

@@ -3,10 +3,14 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 
-export async function isKept(reference: WeakRef<object>): Promise<boolean> {
-  await turn() // a WeakRef keeps what it has until the end of the turn
+export function collectGarbage(): void {
   setFlagsFromString('--expose-gc')
   runInNewContext('gc()')
+}
+
+export async function isKept(reference: WeakRef<object>): Promise<boolean> {
+  await turn() // a WeakRef keeps what it has until the end of the turn
+  collectGarbage()
   return reference.deref() !== undefined
 }
 
