@@ -18,7 +18,7 @@ import { Places } from './places.js'
 import { Pool, type PoolOptions } from './pool.js'
 import type { Session } from './session.js'
 import { onlyReads } from './sql-text.js'
-import { Stint } from './stint.js'
+import { Stint, stintValuesMax } from './stint.js'
 
 /** `timeoutMs` is for each run of the query, and once more for its wait behind other watches. */
 export interface WatchOptions extends Omit<QueryOptions, 'idempotent' | 'retryBusy'> {
@@ -171,7 +171,7 @@ export class Changes {
   }
 }
 
-/** As lists of values, which are compared and copied several times as quickly as rows are: its names, then one for each stint. */
+/** As lists of values, which are compared and copied several times as quickly as rows are: its names, then its rows in equal parts. */
 class LastResult {
   readonly #lists: (readonly SqlValue[])[] = []
 
@@ -179,12 +179,14 @@ class LastResult {
   async replace(rows: RowList<unknown>): Promise<boolean> {
     let hasChanged = this.#put(0, [rows.length, ...rows.columns])
     const stint = new Stint()
+    const rowsPerList = Math.ceil(stintValuesMax / rows.columns.length)
     let [lists, next] = [1, 0]
     while (next < rows.length) {
       if (stint.pause) await stint.pause
       const values: SqlValue[] = []
-      for (; next < rows.length && !stint.pause; stint.add(rows.columns.length))
-        for (const value of Object.values(rows[next++] as Row)) values.push(value)
+      for (const end = Math.min(next + rowsPerList, rows.length); next < end; next++)
+        for (const value of Object.values(rows[next] as Row)) values.push(value)
+      stint.add(values.length)
       if (this.#put(lists++, values)) hasChanged = true
     }
     this.#lists.length = lists

@@ -20,6 +20,20 @@ interface Turns {
   /** Of the last request with the mark, and of its answer. */
   sent: number
   answered: number
+  /** What the clock says that each takes. */
+  ms: number
+}
+
+/** A machine that stands still would look like long turns: this clock goes on by a millisecond at most, unless `turns` say more. */
+function steadyClock(t: ExecutionContext, turns: Turns): void {
+  const realNow = performance.now.bind(performance)
+  let [nowMs, realMs, turn] = [realNow(), realNow(), turns.now]
+  performance.now = () => {
+    nowMs += Math.min(1, realNow() - realMs) + Math.min(1, turns.now - turn) * turns.ms
+    ;[realMs, turn] = [realNow(), turns.now]
+    return nowMs
+  }
+  t.teardown(() => Reflect.deleteProperty(performance, 'now'))
 }
 
 /** The answer to a request with the mark comes at once when its last rows are there, as from a socket that has filled up. */
@@ -27,7 +41,7 @@ async function start(
   t: ExecutionContext,
   deliver = (wire: Duplex, answer: Buffer): unknown => wire.push(answer),
 ): Promise<{ db: Client; turns: Turns }> {
-  const turns = { now: 0, sent: NaN, answered: NaN }
+  const turns = { now: 0, sent: NaN, answered: NaN, ms: 0 }
   const gathering = async (address: string): Promise<Duplex> => {
     const socket = await dial(address, { timeoutMs: 30_000 })
     let gathered: Buffer[] | undefined
@@ -59,6 +73,7 @@ async function start(
     next = setImmediate(count)
   })
   t.teardown(() => clearImmediate(next))
+  steadyClock(t, turns)
   return { db, turns }
 }
 
@@ -153,13 +168,16 @@ test.serial('a watch compares a large result in several turns, and notices a cha
     await db.exec('UPDATE t SET x = 1 WHERE id = ?', [id])
     t.deepEqual((await watch.next()).value![id - 1], { id, x: 1 })
   }
-  // The same rows again are not given.
+  // The same rows again are not given, though stints are of another length now.
   const [answered, next] = [turns.answered, watch.next()]
   await db.exec('CREATE TABLE other (x)')
   while (turns.answered === answered) await nextTurn()
+  turns.ms = 64
+  while (turns.now - turns.answered < 2 * ofQuery) await nextTurn()
+  turns.ms = 0
   await db.exec('UPDATE t SET x = 2 WHERE id = 1')
   t.deepEqual((await next).value![0], { id: 1, x: 2 })
-  // Whole stints, behind others that stay as they were.
+  // Whole parts, behind others that stay as they were.
   await db.exec('DELETE FROM t WHERE id > ?', [rowCount / 2])
   t.is((await watch.next()).value!.length, rowCount / 2)
 })
