@@ -196,7 +196,8 @@ export class ClusterCalls {
 
   /**
    * A request that the leader alone serves and that changes something. BUSY means that another change is under way, of an
-   * App that manages roles perhaps: nothing has happened, and its end is waited for.
+   * App that manages roles perhaps, or that a voter has to catch up first: nothing has happened, and the end of that is
+   * waited for.
    */
   async #tell(request: ClientRequest, what: string, options: CallOptions): Promise<void> {
     refuseUnknown(what, options, callOptionNames)

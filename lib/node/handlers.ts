@@ -337,7 +337,7 @@ export class Handlers {
     const replicator = this.#replicator
     const propose = (): Promise<void> => this.#propose(change)
     const takesVote = change.type === 'remove' || (change.type === 'assign' && change.role !== 'voter')
-    const leaves = takesVote && change.id === replicator.id && !replicator.awaitsPromotion
+    const leaves = takesVote && change.id === replicator.id && !replicator.mustKeepVote
     this.#answerEmpty(client, leaves ? this.#afterDrain(undefined, propose) : propose())
   }
 

@@ -434,8 +434,8 @@ export class RaftDriver implements Replicator {
     return this.#raft.configuration
   }
 
-  get awaitsPromotion(): boolean {
-    return this.#raft.awaitsPromotion
+  get mustKeepVote(): boolean {
+    return this.#raft.mustKeepVote
   }
 
   get leadsC(): boolean {

@@ -137,6 +137,12 @@ function refusalError(refusal: Refusal, event: RaftEvent): DqliteError {
         'without this vote the cluster would stop, for too many other voters do not answer or have full or stalled disks: ' +
           'bring them back, or remove those first (dqlite doctor names them)',
       )
+    case 'voterBehind':
+      return new DqliteError(
+        'BUSY',
+        'without this vote all calls would wait for a voter that is behind: ' +
+          'try again when that one has caught up (LAG in dqlite top), or add another voter first',
+      )
     case 'stalledTarget':
       return new DqliteError('SQLITE_ERROR', "leadership transfer failed: the successor's disk has stalled")
     case 'pipelineFull':

@@ -42,8 +42,8 @@ export interface Replicator {
   /** The newest configuration in this node's log, committed or not. No servers: never configured. */
   configuration(): Configuration
 
-  /** This node leads, and a member is catching up for its vote: changes about others are refused meanwhile. */
-  readonly awaitsPromotion: boolean
+  /** This node leads, and its own removal or demotion would be refused now, as while a member has to catch up. */
+  readonly mustKeepVote: boolean
 
   /** This node leads, and a member of C dqlite has taken entries from it. */
   readonly leadsC: boolean
@@ -114,6 +114,7 @@ export interface Replicator {
    *   NOT_LEADER      "server is not the leader"                      not leading, or transferring
    *   LEADERSHIP_LOST "server has lost leadership"                    before it was committed
    *   BUSY            "a configuration change is already in progress"
+   *   BUSY            "without this vote all calls would wait for a voter that is behind: …"
    *   SQLITE_ERROR    "server ID already in use" | "server address already in use"         add
    *   SQLITE_ERROR    "Resource not found" | "server role is not valid"                    assign: unknown id | same role
    *   SQLITE_ERROR    "no connection to remote server available"                           assign: never caught up

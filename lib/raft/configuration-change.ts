@@ -1,6 +1,7 @@
 /**
  * Changes of the configuration, one server at a time: added, removed, or given another role, a voter's not before it has
- * caught up. That a change is in force as soon as it is in the log, and ends when it is committed, is leader.ts.
+ * caught up; nor is a vote taken before those have who must make up for it. That a change is in force as soon as it is in the
+ * log, and ends when it is committed, is leader.ts.
  */
 import {
   configurationByteLength,
@@ -50,7 +51,10 @@ export function change(core: Core, request: number, { ...wish }: ConfigurationCh
   if (refusal !== undefined) return refusal
   const next = changed(configuration, wish)
   if (endsElections(core, leadership, next)) return 'tooFewVotes'
-  if (isVoter(configuration, wish.id) && !couldCommit(core, leadership, next, wish.id)) return 'noMajorityLeft'
+  if (isVoter(configuration, wish.id)) {
+    if (!couldCommit(core, leadership, next, wish.id)) return 'noMajorityLeft'
+    if (standsInForLaggard(core, leadership, wish.id)) return 'voterBehind'
+  }
   if (promotion !== undefined) giveUp(core, leadership, promotion)
   if (wish.type === 'assign') assign(core, leadership, request, wish.id, wish.role)
   else appendConfiguration(core, leadership, request, next)
@@ -123,6 +127,30 @@ function couldCommit(core: Core, { others }: Leadership, next: Configuration, le
   return able.length >= majorityOf(voterCount(next))
 }
 
+/**
+ * Dissertation §4.2.1, the other way round: without this voter all commits would wait for one that is behind. Nothing is kept of
+ * who asks, so that no other change has to wait: that may be the removal of the one that is behind.
+ */
+function standsInForLaggard(core: Core, leadership: Leadership, leaving: ServerId): boolean {
+  const voters = core.configuration.servers.filter(({ role }) => role === 'voter')
+  const majority = majorityOf(voters.length - 1)
+  // Then no more of the others are needed than now.
+  if (majority < majorityOf(voters.length)) return false
+  const isCurrent = (id: ServerId): boolean => id === core.id || keepsUp(leadership, leadership.others.get(id)!)
+  const progress = leadership.others.get(leaving)
+  const hasBadDisk =
+    progress === undefined ? core.isDiskFull || core.isDiskStalled : progress.hasFullDisk || progress.hasStalledDisk
+  // It is of no help, and a repair must not wait.
+  if (hasBadDisk || !isCurrent(leaving)) return false
+  return voters.filter(({ id }) => id !== leaving && isCurrent(id)).length < majority
+}
+
+/** It is not known to lack what was committed a while ago, or before our time: a leader is often replaced in order to be removed. */
+function keepsUp({ lag, firstOwnIndex }: Leadership, progress: Progress): boolean {
+  const mayHave = progress.state === 'probe' ? progress.nextIndex - 1 : progress.matchIndex
+  return isThere(progress) && mayHave >= Math.max(lag.overdue, firstOwnIndex - 1)
+}
+
 /** The part of a round's time for which other changes wait for a server that is reached, and says nothing. */
 const silentPartOfRound = 0.1
 
@@ -132,10 +160,13 @@ function isSilent({ options, leadership }: Core, { id, silentTicks }: Promotion)
   return leadership!.others.get(id)!.mayBeGone || silentTicks >= options.catchUpRoundTimeoutTicks * silentPartOfRound
 }
 
-/** Changes are refused for its sake, except one that withdraws it. */
-export function awaitsPromotion(core: Core): boolean {
-  const promotion = core.leadership?.promotion
-  return promotion !== undefined && !isSilent(core, promotion)
+/** A leader that asked to lose its vote would be refused: for the sake of a promotion, or because too few others keep up. */
+export function mustKeepVote(core: Core): boolean {
+  const { leadership } = core
+  if (leadership === undefined) return false
+  const { promotion, hasVote } = leadership
+  if (promotion !== undefined && !isSilent(core, promotion)) return true
+  return hasVote && standsInForLaggard(core, leadership, core.id)
 }
 
 function assign(core: Core, leadership: Leadership, request: number, id: ServerId, role: Role): void {

@@ -54,7 +54,10 @@ export interface RaftOptions {
   readonly quietTicks?: number
   /** Up to this the rest of `Backoff` doubles. Default: it does not. */
   readonly restTicksMax?: number
-  /** Who lacks what has been committed for so long, or up to twice as long, is not named for reads. Default: no limit. */
+  /**
+   * Who lacks what has been committed for so long, or up to twice as long, is not named for reads, nor counted on when a vote is
+   * taken. Default: no limit.
+   */
   readonly lagTicksMax?: number
   /** Without it, or without `lease`, whose questions are timed, no leader takes itself for far. */
   readonly link?: LinkOptions

@@ -35,7 +35,7 @@ import {
   started,
   tickFollower,
 } from './follower.js'
-import { awaitsPromotion, change, serverGone } from './configuration-change.js'
+import { change, mustKeepVote, serverGone } from './configuration-change.js'
 import { isShortOfVotes } from './electors.js'
 import { abdicateIfDue, heir, isLeaving, needOfTerm, targetGone, targetUnreachable, transfer } from './handover.js'
 import {
@@ -366,9 +366,9 @@ export class Raft {
   get isPromoting(): boolean {
     return this.#core.leadership?.promotion !== undefined
   }
-  /** Leader: and other changes are refused meanwhile, as they are not for one that has long been silent. */
-  get awaitsPromotion(): boolean {
-    return awaitsPromotion(this.#core)
+  /** Leader: its own removal or demotion would be refused now, as while a member has to catch up. */
+  get mustKeepVote(): boolean {
+    return mustKeepVote(this.#core)
   }
   /** A leader whose term has begun in the log: everything committed before it is known (dissertation §6.4). */
   get hasCommittedInTerm(): boolean {

@@ -207,6 +207,8 @@ export type Refusal =
   | 'tooFewVotes'
   /** Too few of the voters that would be left could store this very change. */
   | 'noMajorityLeft'
+  /** Without that vote commits would wait for a voter that is behind; try again when it has caught up. */
+  | 'voterBehind'
   | 'stalledTarget'
   /** A bounded number of entries or bytes waits to be committed; try again when the commit index has moved. */
   | 'pipelineFull'

@@ -156,7 +156,7 @@ test('what is going to be refused has no drain before it', async (t) => {
   replicator.servers = [...replicator.servers, { id: 2n, address: 'there', role: 'voter' }]
   for (const id of [1n, 9n]) await two.ask({ type: 'transfer', id })
   await two.ask({ type: 'assign', id: 1n, role: 'voter' })
-  replicator.awaitsPromotion = true
+  replicator.mustKeepVote = true
   await two.ask({ type: 'remove', id: 1n })
   t.is(replicator.changes.length, 6)
 })

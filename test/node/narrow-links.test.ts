@@ -96,6 +96,35 @@ test.serial('so it does by a snapshot', arrivesOnce, {
   },
 })
 
+for (const [whom, id] of [
+  ['a follower', 2],
+  ['the leader', 1],
+] as const)
+  test.serial(`calls are served while the removal of ${whom} waits for a far voter to catch up`, async (t) => {
+    const cluster = new VirtualCluster()
+    cluster.network.narrow(addressOf(3), bytesPerMs)
+    await cluster.run(async () => {
+      const nodes: Node[] = []
+      for (const member of members) nodes.push(await cluster.start(member, {}))
+      const [leader, , far] = nodes as [Node, Node, Node]
+      await cluster.do(async () => {
+        await using db = new Client({ ...cluster.reach, database: 'app', timeoutMs: 500_000 })
+        for (const id of [2, 3]) await db.add({ id, address: addressOf(id) })
+        await db.exec('CREATE TABLE t (x)')
+        for (let i = 0; i < 20; i++) await db.exec('INSERT INTO t VALUES (zeroblob(?))', [MB / 10])
+        const { lastIndex } = leader.status
+        while (far.status.lastIndex < lastIndex - 15) await db.query('SELECT 1')
+        const refusal = await t.throwsAsync(db.remove(id, { timeoutMs: 1000 }))
+        t.regex(refusal.message, /a voter that is behind/)
+        const removed = db.remove(id)
+        for (let i = 0; i < 20; i++) await db.transaction((tx) => tx.exec('INSERT INTO t VALUES (1)'))
+        t.true(far.status.lastIndex < lastIndex, 'no write has waited for it')
+        await removed
+        t.is((await db.members()).length, 2)
+      })
+    })
+  })
+
 /** Sizes of rows; with a threshold of 4 a snapshot has the large one, and the log has lost the first. */
 const aroundLarge = [1, 1, 1, 1, 1, 1, 1, 1, 4 * MB, 1, 1, 1, 1]
 

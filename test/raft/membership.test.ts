@@ -644,6 +644,82 @@ test('one that was gone counts again when it answers', (t) => {
   t.is(ask(raft, { type: 'remove', id: 2n }), undefined)
 })
 
+const lagTicksMax = 5
+
+/** Server 1 leads. Those that are behind answer, and get no entries until the filter is taken away. */
+function withBehind(voters: number, ...behind: readonly ServerId[]): Cluster {
+  const cluster = new Cluster(members(...['1', '2', '3', '4', '5'].slice(0, voters)), { lagTicksMax })
+  cluster.elect()
+  cluster.filter = (_, { to, message }) =>
+    !behind.includes(to) || message.type !== 'appendEntries' || message.entries.length === 0
+  cluster.propose(3)
+  cluster.tick(2 * lagTicksMax)
+  return cluster
+}
+
+for (const [voters, ...behind] of [
+  [3, 3n],
+  [5, 4n, 5n],
+] as const)
+  test(`of ${voters} voters none loses its vote while one that is behind would have to make up for it (dissertation §4.2.1)`, (t) => {
+    const cluster = withBehind(voters, ...behind)
+    const raft = cluster.leader
+    for (const id of [1n, 2n]) {
+      t.is(ask(raft, { type: 'remove', id }), 'voterBehind')
+      t.is(assign(raft, id, 'standby'), 'voterBehind')
+    }
+    t.true(raft.mustKeepVote)
+    cluster.propose()
+    t.is(raft.commitIndex, raft.lastIndex)
+    cluster.filter = () => true
+    cluster.tick(electionTimeoutTicks)
+    t.false(raft.mustKeepVote)
+    t.is(ask(raft, { type: 'remove', id: 2n }), undefined)
+  })
+
+test('a new leader knows that of a voter as soon as it has refused', (t) => {
+  const cluster = withBehind(3, 3n)
+  cluster.step(1n, { type: 'transfer', request: 1, to: 2n })
+  cluster.tick(testOptions.heartbeatTicks)
+  t.is(ask(cluster.raft(2n), { type: 'remove', id: 1n }), 'voterBehind')
+})
+
+test('and does not take one for behind whose first answer is on its way', (t) => {
+  const cluster = withBehind(3)
+  cluster.cut.add(3n)
+  cluster.step(1n, { type: 'transfer', request: 1, to: 2n })
+  t.is(ask(cluster.raft(2n), { type: 'remove', id: 1n }), undefined)
+})
+
+test('nor is one behind that lacks only what has just been committed', (t) => {
+  const cluster = withBehind(3)
+  cluster.get(3n).isDiskStuck = true
+  cluster.propose(3)
+  cluster.tick(lagTicksMax - 1)
+  t.is(ask(cluster.leader, { type: 'remove', id: 2n }), undefined)
+})
+
+test('beside a voter that is behind, a vote can be taken if commits are no harder without it', (t) => {
+  t.is(ask(withBehind(3, 3n).leader, { type: 'remove', id: 3n }), undefined, 'its own')
+  t.is(ask(withBehind(5, 5n).leader, { type: 'remove', id: 2n }), undefined, 'enough others keep up')
+  t.is(ask(withBehind(4, 4n).leader, { type: 'remove', id: 2n }), undefined, 'the majority shrinks, too')
+  const waiting = withBehind(4, 4n)
+  waiting.step(1n, { type: 'gone', server: 3n })
+  t.is(ask(waiting.leader, { type: 'remove', id: 2n }), undefined, 'also where commits wait for it already')
+})
+
+for (const [name, befall] of Object.entries<(cluster: Cluster) => unknown>({
+  'is silent': (cluster) => [cluster.cut.add(2n), cluster.tick(2 * electionTimeoutTicks)],
+  'has just ended': (cluster) => cluster.step(1n, { type: 'gone', server: 2n }),
+  'has stalled': (cluster) => [cluster.step(2n, stalled), cluster.tick(electionTimeoutTicks)],
+  'is full': (cluster) => [cluster.step(2n, full), cluster.tick(electionTimeoutTicks)],
+}))
+  test(`so can that of one that ${name}`, (t) => {
+    const cluster = withBehind(3, 3n)
+    befall(cluster)
+    t.is(ask(cluster.leader, { type: 'remove', id: 2n }), undefined)
+  })
+
 test('who has stalled is not waited for: neither for a vote, nor for the leadership', (t) => {
   const cluster = new Cluster(members('1', '2', '3', '4s'))
   const raft = cluster.elect()

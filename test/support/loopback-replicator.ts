@@ -13,7 +13,7 @@ export class LoopbackReplicator implements Replicator {
   isTransferring = false
   isHandingOver = false
   leadsC = false
-  awaitsPromotion = false
+  mustKeepVote = false
   outOfRoom: string | undefined
   #afterHandover: (() => void)[] = []
   readonly id: ServerId
