@@ -142,7 +142,7 @@ async function withMount(diagnosis: DirectoryDiagnosis): Promise<DirectoryDiagno
     return { ...diagnosis, verdict: 'readOnly', advice, repair: undefined }
   }
   if (why !== undefined) return readOnly(`No node starts here, because ${why}: look at the disk (dmesg, fsck)`)
-  const file = writeProtectedIn(dir)
+  const file = await writeProtectedIn(dir)
   if (file === undefined) return diagnosis
   return readOnly(`A start may have to write ${file}, and its owner may not: run chmod -R u+w on the directory`)
 }

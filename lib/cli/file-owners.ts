@@ -7,6 +7,7 @@ import { constants, readdirSync, statSync } from 'node:fs'
 import path from 'node:path'
 import { appFiles } from '../codec/app-files.js'
 import { lockFileName, parseFileName } from '../codec/data-directory.js'
+import { examineDirectory } from '../storage/examine.js'
 import { tell } from './output.js'
 
 export function warnOfRootsFiles(dir: string): void {
@@ -23,18 +24,31 @@ export function warnOfRootsFiles(dir: string): void {
     )
 }
 
+/** By its mode, for whoever asks may be another user; not one of root, who writes whatever the mode. */
+function isWriteProtected(file: string): boolean {
+  const stats = statSync(file, { throwIfNoEntry: false })
+  return stats !== undefined && stats.uid !== 0 && (stats.mode & constants.S_IWUSR) === 0
+}
+
 /**
- * The directory, or one of the files that a node writes in place, as in a copy that was made read-only. By its mode, for whoever asks
- * may be another user; not one of root, who writes whatever the mode.
+ * The directory, or one of the files that a start writes in place, as in a copy that was made read-only. An open segment without
+ * entries is deleted, and the older file of term and vote is replaced when its turn comes.
  */
-export function writeProtectedIn(dir: string): string | undefined {
-  const isWrittenInPlace = (name: string): boolean => {
+export async function writeProtectedIn(dir: string): Promise<string | undefined> {
+  if (isWriteProtected(dir)) return dir
+  const mayBeWritten = (name: string): boolean => {
     const kind = parseFileName(name)?.kind
     return name === lockFileName || kind === 'metadata' || kind === 'openSegment'
   }
-  const files = readdirSync(dir).filter(isWrittenInPlace)
-  return [dir, ...files.map((name) => path.join(dir, name))].find((each) => {
-    const stats = statSync(each, { throwIfNoEntry: false })
-    return stats !== undefined && stats.uid !== 0 && (stats.mode & constants.S_IWUSR) === 0
-  })
+  const names = readdirSync(dir).filter((name) => mayBeWritten(name) && isWriteProtected(path.join(dir, name)))
+  // As a rule the directory need not be read again.
+  if (names.length === 0) return undefined
+  const { metadata, segments } = await examineDirectory({ dir })
+  const newest = Math.max(...metadata.map(({ version }) => version ?? 0))
+  const written = [
+    ...metadata.filter(({ version }) => version === newest),
+    ...segments.filter(({ kind, entries }) => kind === 'open' && entries > 0),
+  ]
+  const name = names.find((each) => each === lockFileName || written.some(({ file }) => file === each))
+  return name === undefined ? undefined : path.join(dir, name)
 }

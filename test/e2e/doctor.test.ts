@@ -1,7 +1,17 @@
 /** `dqlite doctor` as operators meet it: processes, statuses, one line per refusal. */
 import test from 'ava'
 import { execFile, spawnSync } from 'node:child_process'
-import { chmodSync, chownSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  chownSync,
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -343,6 +353,35 @@ test('a directory that its owner may not write, or whose lock it may not, needs 
     t.is(status, 2)
     t.true(stdout.includes(`\nreadOnly: A start may have to write ${each}, and its owner may not`), stdout)
   }
+})
+
+test('of the files of a killed member only those need be writable that a start writes', async (t) => {
+  const [running, dir] = [temporaryDirectory(t), temporaryDirectory(t)]
+  const opened = await openDataDirectory({
+    dir: running,
+    autoRecovery: true,
+    logCacheBytesMax: 0,
+    segmentBytes: 16_384,
+  })
+  for (const term of [1, 2]) await opened.metadata.save({ term, votedFor: undefined })
+  await opened.log.append(entriesBetween(1, 3))
+  for (const name of ['metadata1', 'metadata2', 'open-1']) copyFileSync(path.join(running, name), path.join(dir, name))
+  await opened.close()
+  writeFileSync(path.join(dir, 'open-2'), Buffer.alloc(16_384))
+  const verdicts: Record<string, string> = {}
+  for (const name of readdirSync(dir)) {
+    const file = path.join(dir, name)
+    if (process.getuid?.() === 0) chownSync(file, 65534, 65534)
+    chmodSync(file, 0o400)
+    verdicts[name] = (JSON.parse((await doctor(dir, '--json')).stdout) as { verdict: string }).verdict
+    chmodSync(file, 0o600)
+  }
+  t.deepEqual(verdicts, {
+    metadata1: 'startRepairs',
+    metadata2: 'readOnly',
+    'open-1': 'readOnly',
+    'open-2': 'startRepairs',
+  })
 })
 
 /** For `unshare`: the command that follows sees `dir` as read-only. */
