@@ -207,7 +207,9 @@ export class Campaign {
       return signal?.aborted !== true && (await this.#lookAgain(cluster))
     } finally {
       this.#networks.set(name, network.summary)
-      await cluster.stop({ keepsData: this.#anomalies.length > 0 })
+      await cluster
+        .stop({ keepsData: this.#anomalies.length > 0 })
+        .catch((error: unknown) => this.#report([anomalyOf(error)]))
       this.#report(troublesOf(cluster))
     }
   }
@@ -267,7 +269,7 @@ export class Campaign {
   async #restartAll(cluster: TortureCluster): Promise<boolean> {
     this.#options.say('kill -9 of all, and another look')
     try {
-      await Promise.all(cluster.members.map((member) => cluster.kill(member)))
+      await this.#inTime('the kill of all', Promise.all(cluster.members.map((member) => cluster.kill(member))))
       await cluster.heal()
       return true
     } catch (error) {

@@ -24,6 +24,8 @@ const noRepairFlags = ['--auto-recovery', '0']
 const pagesOnDiskFlags = ['--set', 'databaseMemoryBytesMax=0', '--set', 'checkpointFrames=50']
 const adminTimeoutMs = 5_000
 const healMs = 90_000
+/** Far longer than a member is given before it is killed. */
+const stopMs = 90_000
 const pollMs = 50
 /** Faster than true, by at most half of what leases allow for (docs/decisions/0009). */
 const ratePpmMax = 50_000
@@ -308,7 +310,12 @@ export class TortureCluster {
   }
 
   /** `keepsData`: as it is, on the disk of the machine. Otherwise the end is an orderly one, and data is kept if somebody dies. */
-  async stop({ keepsData = false } = {}): Promise<void> {
+  stop({ keepsData = false } = {}): Promise<void> {
+    // A process that waits for a disk outlives its SIGKILL.
+    return inTime('the stop of the cluster', this.#stop(keepsData), stopMs)
+  }
+
+  async #stop(keepsData: boolean): Promise<void> {
     await this.#forgetAdmin()
     await Promise.all(this.members.map((member) => (keepsData ? this.kill(member) : this.shutDown(member))))
     await this.network.stop()

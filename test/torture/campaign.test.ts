@@ -425,3 +425,33 @@ test.serial('a recovery ends though one of its steps does not', async (t) => {
   mock.timers.tick(180_000)
   await t.throwsAsync(starting, { message: 'the recovery has not ended after 180000 ms' })
 })
+
+test.serial('so does the end of a cluster, though a process outlives its SIGKILL', async (t) => {
+  t.teardown(() => mock.reset())
+  mock.method(TortureCluster.prototype, 'revive', () => Promise.resolve(true))
+  mock.method(TortureCluster.prototype, 'heal', () => Promise.resolve())
+  mock.method(TortureCluster.prototype, 'kill', never)
+  const dir = temporaryDirectory(t)
+  const chance = new Chance(1)
+  const network = new FaultyNetwork(dir, chance)
+  t.teardown(() => network.stop())
+  const cluster = await TortureCluster.start({ dir, nodes: 1, network, chance })
+  mock.timers.enable({ apis: ['setTimeout'] })
+  const stopping = cluster.stop({ keepsData: true })
+  mock.timers.tick(90_000)
+  await t.throwsAsync(stopping, { message: 'the stop of the cluster has not ended after 90000 ms' })
+})
+
+test.serial('a cluster that does not stop is an anomaly, and the report is not lost', async (t) => {
+  standIn(t, { stop: () => Promise.reject(new DqliteError('TIMEOUT', 'planted')) })
+  const { report } = await runWith(t, atOnce, [['idle', idle]])
+  t.deepEqual(report.anomalies, [{ name: 'unavailable', text: 'planted' }])
+  t.is(report.phases, 1)
+})
+
+test.serial('so is a kill of all that does not end', async (t) => {
+  const member = {} as never
+  standIn(t, { members: [member], leader: () => Promise.resolve(member), kill: never })
+  const { report } = await runWith(t, { ...atOnce, patienceMs: 3000, nemeses: ['reset'] }, [['idle', idle]])
+  t.deepEqual(report.anomalies, [{ name: 'unavailable', text: 'the kill of all has not ended after 3000 ms' }])
+})
