@@ -10,6 +10,7 @@ import type { ClusterFlags, GoTlsFlags } from './cluster-flags.js'
 import { printable } from '../logger.js'
 import { isMode, modes, type Mode } from './render.js'
 import { cutScript, itemsOf, piecesOf } from './script.js'
+import { commandNames } from './shell-commands.js'
 import { ShellMemory } from './shell-memory.js'
 import { ShellSession } from './shell-session.js'
 
@@ -24,6 +25,12 @@ export async function shell(database: string, command: string | undefined, flags
     throw new DqliteError('BAD_OPTION', `unknown format ${flags.format}; it must be tabular or json`)
   if (flags.mode !== undefined && !isMode(flags.mode))
     throw new DqliteError('BAD_OPTION', `option --mode is ${flags.mode}; it must be one of ${modes.join(', ')}`)
+  // With nothing on standard input the shell would end well, and have done nothing.
+  if (command === undefined && looksLikeCommand(database))
+    throw new DqliteError(
+      'BAD_OPTION',
+      `${JSON.stringify(database)} stands where the name of the database belongs: write dqlite shell DATABASE COMMAND`,
+    )
   // Node has put that in the place of the bytes, and it would be stored.
   if (command?.includes('\ufffd') === true)
     throw new DqliteError(
@@ -72,6 +79,11 @@ export async function shell(database: string, command: string | undefined, flags
     await session.close()
   }
 }
+
+const startOfSql = /^\s*(?:select|insert|update|delete|replace|with|create|drop|alter|pragma|begin|explain)[\s;]/i
+
+const looksLikeCommand = (name: string): boolean =>
+  startOfSql.test(name) || commandNames().includes(name.split(/\s/, 1)[0]!)
 
 /** Undefined: of a single statement nobody asks where it has failed. */
 function sourceOf(command: string | undefined): string | undefined {
