@@ -90,14 +90,20 @@ struct Books {
   }
 
   static bool Take(Account* account, int64_t bytes) {
-    const int64_t now = account->bytes.fetch_add(bytes, kRelaxed) + bytes;
-    if (now <= kOwnBytes) return true;
     Limit& limit = *account->limit;
-    const int64_t counted = BeyondOwn(now) - BeyondOwn(now - bytes);
-    const int64_t total = limit.bytes.fetch_add(counted, kRelaxed) + counted;
-    if (current == nullptr || !Refuses(Refusal::kMemory, total, limit.bytes_max, now - current->bytes_before_)) return true;
-    GiveBack(account, bytes);
-    return false;
+    const int64_t expected = account->bytes.load(kRelaxed) + bytes;
+    const int64_t counted = BeyondOwn(expected) - BeyondOwn(expected - bytes);
+    // What is refused is never in the total, not for a moment: others would be refused for it.
+    if (counted > 0) {
+      int64_t total = limit.bytes.load(kRelaxed);
+      do {
+        if (current != nullptr && Refuses(Refusal::kMemory, total + counted, limit.bytes_max, expected - current->bytes_before_)) return false;
+      } while (!limit.bytes.compare_exchange_weak(total, total + counted, kRelaxed));
+    }
+    // Another thread may have freed a block of this account meanwhile.
+    const int64_t now = account->bytes.fetch_add(bytes, kRelaxed) + bytes;
+    if (now != expected) limit.bytes.fetch_add(BeyondOwn(now) - BeyondOwn(now - bytes) - counted, kRelaxed);
+    return true;
   }
 };
 

@@ -1,5 +1,8 @@
 // SQLite runs out of memory, at each of its allocations in turn: a statement is done, or fails and leaves nothing, and when it is
 // said again all ends as if nothing had happened. Our own allocations do not fail here.
+#include <atomic>
+#include <thread>
+
 #include "test_fault_support.h"
 
 using engine::Outcome;
@@ -65,6 +68,23 @@ TEST(WhatWasCountedForAConnectionGoesWithIt) {
     CHECK(limit.bytes > 0 && limit.file_bytes == 0);
   }
   CHECK(limit.bytes == 0);
+}
+
+TEST(WhatOneIsRefusedNeverCountsAgainstAnother) {
+  const auto limit = std::make_shared<sql_memory::Limit>(16 << 20);
+  std::atomic<int> refusals{0};
+  std::thread greedy([&] {
+    const sql_memory::OpenAccount account = sql_memory::NewAccount(limit);
+    const sql_memory::Charge charge(account);
+    for (; refusals < 1000000; refusals++) CHECK(sql_memory::Reallocate(nullptr, 900 << 20) == nullptr);
+  });
+  const sql_memory::OpenAccount account = sql_memory::NewAccount(limit);
+  const sql_memory::Charge charge(account, true);
+  void* const own = sql_memory::Reallocate(nullptr, sql_memory::kOwnBytes);
+  while (refusals < 1000000) sql_memory::Free(sql_memory::Reallocate(nullptr, 64));
+  greedy.join();
+  sql_memory::Free(own);
+  CHECK(charge.refusal() == sql_memory::Refusal::kNone && limit->bytes == 0);
 }
 
 TEST(WithoutMemoryAWriteLeavesNoTransaction) {
