@@ -38,6 +38,7 @@ extern "C" int dqlite_pages_to_commit(sqlite3* db, int most);
 extern "C" sqlite3_int64 dqlite_temporary_pages(sqlite3* db, int if_written);
 extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
 extern "C" int dqlite_is_connecting(sqlite3* db);
+extern "C" int dqlite_runs_inner_statement(sqlite3* db);
 extern "C" int dqlite_is_reading_schema(sqlite3* db);
 extern "C" int dqlite_mend_modules(sqlite3* db);
 extern "C" void dqlite_limit_searches();
@@ -280,9 +281,10 @@ bool Connection::IsLookDue() {
 // True: the statement shall end. The first look only starts its clock: a short one is not ended for a pause of the process.
 bool Connection::Look() {
   // SQLite also asks when a statement has halted, and committed. It would call that interrupted, and we would run it again.
-  // Nor may the COMMIT or ROLLBACK around it be ended. But it also rests while it is compiled again, and connects its tables.
+  // Nor may the COMMIT or ROLLBACK around it be ended. But it also rests while it is compiled again, and connects its tables;
+  // and while a module writes for that COMMIT, which has not happened then.
   const bool rests = active_ != nullptr && !sqlite3_stmt_busy(active_->handle_);
-  if (rests && dqlite_is_connecting(db_) == 0) return false;
+  if (rests && dqlite_is_connecting(db_) == 0 && dqlite_runs_inner_statement(db_) == 0) return false;
   if (cancelled_.load(std::memory_order_relaxed)) return true;
   if (!budget_armed_) return false;
   if (is_compiling_ && dqlite_is_reading_schema(db_) != 0) return false;  // it is small: LacksLargeSchema

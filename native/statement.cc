@@ -361,7 +361,8 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   if (outcome == Outcome::kError && charge.has_stopped_compiling() && dqlite_is_expired(handle_) != 0)
     outcome = Outcome::kOverBudget;
   // The COMMIT around it has no budget.
-  if (connection->budget_armed_ && around_ == Around::kWrite && outcome != Outcome::kError && dqlite_may_merge(connection->db_) != 0) {
+  const bool would_commit = around_ == Around::kWrite && (outcome != Outcome::kError || keeps_changes_);
+  if (connection->budget_armed_ && would_commit && dqlite_may_merge(connection->db_) != 0) {
     sqlite3_reset(handle_);
     outcome = Outcome::kOverBudget;
   }
@@ -589,6 +590,11 @@ void Statement::CloseAround(Outcome* result) {
 Outcome Statement::Reset() {
   if (!active_) return Outcome::kDone;
   assert(!connection_->busy_);
+  // An index of words may be written at its end, which can run any SQL, and nothing would stop that here. So it takes no further step.
+  if (rows_left_ && !read_only_ && dqlite_may_merge(connection_->db_) != 0) {
+    connection_->Interrupt();
+    return Finish(RunExecute());
+  }
   // SQLite completes a half-way stepped write here, in autocommit with its commit.
   const int rc = sqlite3_reset(handle_);
   if (rc != SQLITE_OK) connection_->SetError(rc);

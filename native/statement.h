@@ -113,7 +113,8 @@ class Statement {
   bool may_commit() const;      // one of those: COMMIT or RELEASE
   bool DrawsLots();             // by random() or its like: a second run, for what came of the first, would change the odds
 
-  // Ends it early: a read stops; a write that has begun to yield rows is complete and commits.
+  // Ends it early: a read stops; a write that has begun to yield rows is complete and commits. But beside a write to an index of
+  // words it fails as interrupted, and takes its transaction along.
   Outcome Reset();
   // Right after a run of which nobody is told, because it is made once more: only that one counts.
   void TakeBackRun();

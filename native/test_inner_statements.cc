@@ -85,6 +85,20 @@ const char kSegments[] =
     "CREATE VIRTUAL TABLE f USING fts4(a); INSERT INTO f VALUES('one of a good many other words'); INSERT INTO f VALUES('two');"
     "INSERT INTO f(f) VALUES('merge=9,2'); INSERT INTO f VALUES('one'); INSERT INTO f VALUES('two')";
 
+// A row of `t` goes into the index `f`. To write that takes long enough to be asked whether it shall end.
+struct SlowIndexScene : Scene {
+  explicit SlowIndexScene(const std::string& module)
+      : Scene(("CREATE TABLE t(a UNIQUE); CREATE VIRTUAL TABLE f USING " + module + "(a);"
+               "CREATE TRIGGER r AFTER INSERT ON t BEGIN INSERT INTO f VALUES('one'); END;"
+               "CREATE TRIGGER slow AFTER INSERT ON " + (module == "fts5" ? "f_data" : "f_segdir") + " BEGIN "
+               "SELECT max(i) FROM (WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n LIMIT 1000) SELECT i FROM n); END").c_str()) {}
+
+  std::string Rows() const {
+    node.Commit();
+    return Query(*connection, "SELECT a FROM t UNION ALL SELECT a FROM f WHERE f MATCH 'one'");
+  }
+};
+
 }  // namespace
 
 TEST(WhatEndsAnInnerStatementFromOutsideEndsTheOuterOne) {
@@ -227,6 +241,43 @@ TEST(WhatMayMergeAnIndexWithoutABudgetHasAWorker) {
     CHECK(returning->Rows(4096) == Outcome::kOverBudget && OnThread(*returning, Use::kRows) == Outcome::kDone);
     node.Commit();
     CHECK(Query(*connection, "SELECT rowid FROM f WHERE f MATCH 'one'") == "1\n2\n");
+  }
+}
+
+TEST(WhatOrFailKeepsOfWordsIsCommittedByAWorker) {
+  for (const std::string module : {"fts4", "fts5"}) {
+    const SlowIndexScene scene(module);
+    const auto insert = Prepare(*scene.connection, "INSERT OR FAIL INTO t VALUES(7), (7) RETURNING a");
+    CHECK(insert->Rows(4096) == Outcome::kOverBudget && scene.Rows().empty());
+    CHECK(OnThread(*insert, Use::kRows) == Outcome::kError && scene.Rows() == "7\none\n");
+  }
+}
+
+TEST(AWriteOfWordsThatIsEndedEarlyIsRolledBack) {
+  for (const std::string module : {"fts4", "fts5"}) {
+    for (const char* before : {"", "BEGIN"}) {
+      const SlowIndexScene scene(module);
+      CHECK(Exec(*scene.connection, before).empty());
+      const auto insert = Prepare(*scene.connection, "INSERT INTO t VALUES(7), (8) RETURNING zeroblob(70000)");
+      CHECK(OnThread(*insert, Use::kRows) == Outcome::kPart);
+      CHECK(insert->Reset() == Outcome::kError && scene.connection->error().code == SQLITE_INTERRUPT);
+      CHECK(!scene.connection->in_transaction() && scene.node->is_idle() && scene.Rows().empty());
+    }
+  }
+}
+
+TEST(AnInterruptRightBeforeTheCommitAroundAWriteEndsWhatThatRuns) {
+  for (const std::string module : {"fts4", "fts5"}) {
+    const SlowIndexScene scene(module);
+    const auto insert = Prepare(*scene.connection, "INSERT INTO t VALUES(7)");
+    CHECK(insert->Begin(Use::kExecute, true));
+    scene.connection->set_busy(true);
+    CHECK(insert->Run(true, 0) == Outcome::kDone);
+    scene.connection->Interrupt();
+    const Outcome outcome = insert->End(Outcome::kDone);
+    scene.connection->set_busy(false);
+    CHECK(insert->Finish(outcome) == Outcome::kError && scene.connection->error().code == SQLITE_INTERRUPT);
+    CHECK(scene.node->is_idle() && scene.Rows().empty());
   }
 }
 

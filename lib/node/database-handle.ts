@@ -700,8 +700,8 @@ export class DatabaseHandle {
    * keeps them (§9.7).
    */
   #stop(): void {
-    // Its commit may be large, and comes with the last row: a worker makes the rest, which nobody gets.
-    if (this.#onWorker && this.#batchSent && this.writesAlone) return this.#produce()
+    // Its commit may be large, or FTS may write, and that comes with the last row: a worker makes the rest, which nobody gets.
+    if (this.#onWorker && this.#batchSent && !this.#statement.isReadOnly) return this.#produce()
     const outcome = this.#statement.reset()
     if (outcome.kind === 'error') this.#onFailed(outcome) // it may have ended the transaction
     else if (this.#afterStatement()) this.#finish(noBytes)

@@ -787,6 +787,8 @@ int dqlite_is_compiling(sqlite3* db) {
 // What is prepared now is a statement of a virtual table's own, which the client's has named for the first time.
 int dqlite_is_connecting(sqlite3* db) { return db->pVtabCtx != 0; }
 
+int dqlite_runs_inner_statement(sqlite3* db) { return db->nVdbeExec > 1; }
+
 int dqlite_is_reading_schema(sqlite3* db) { return db->init.busy; }
 
 int dqlite_has_savepoint(sqlite3* db) { return db->pSavepoint != 0; }
