@@ -3,6 +3,7 @@
  * caught up; nor is a vote taken before those have who must make up for it. That a change is in force as soon as it is in the
  * log, and ends when it is committed, is leader.ts.
  */
+import { lastUnambiguous } from './ambiguity.js'
 import {
   configurationByteLength,
   findServer,
@@ -136,7 +137,7 @@ function standsInForLaggard(core: Core, leadership: Leadership, leaving: ServerI
   const majority = majorityOf(voters.length - 1)
   // Then no more of the others are needed than now.
   if (majority < majorityOf(voters.length)) return false
-  const isCurrent = (id: ServerId): boolean => id === core.id || keepsUp(leadership, leadership.others.get(id)!)
+  const isCurrent = (id: ServerId): boolean => id === core.id || keepsUp(core, leadership, leadership.others.get(id)!)
   const progress = leadership.others.get(leaving)
   const hasBadDisk =
     progress === undefined ? core.isDiskFull || core.isDiskStalled : progress.hasFullDisk || progress.hasStalledDisk
@@ -146,9 +147,10 @@ function standsInForLaggard(core: Core, leadership: Leadership, leaving: ServerI
 }
 
 /** It is not known to lack what was committed a while ago, or before our time: a leader is often replaced in order to be removed. */
-function keepsUp({ lag, firstOwnIndex }: Leadership, progress: Progress): boolean {
+function keepsUp(core: Core, { lag, firstOwnIndex }: Leadership, progress: Progress): boolean {
   const mayHave = progress.state === 'probe' ? progress.nextIndex - 1 : progress.matchIndex
-  return isThere(progress) && mayHave >= Math.max(lag.overdue, firstOwnIndex - 1)
+  // A first probe begins there, whatever the other one has.
+  return isThere(progress) && mayHave >= Math.max(lag.overdue, lastUnambiguous(core, firstOwnIndex - 1, 0))
 }
 
 /** The part of a round's time for which other changes wait for a server that is reached, and says nothing. */

@@ -5,6 +5,7 @@ import {
   appended,
   bytes,
   Cluster,
+  configurationEntry,
   elect,
   electionTimeoutTicks,
   leader,
@@ -689,6 +690,14 @@ test('and does not take one for behind whose first answer is on its way', (t) =>
   cluster.cut.add(3n)
   cluster.step(1n, { type: 'transfer', request: 1, to: 2n })
   t.is(ask(cluster.raft(2n), { type: 'remove', id: 1n }), undefined)
+})
+
+test('also where its first probe begins early, before a change by the founder (decision 32)', (t) => {
+  const cluster = new Cluster(three, { lagTicksMax })
+  const entries = [...logOf(three), configurationEntry(2, 1, three)]
+  for (const { id } of three.servers) cluster.start(id, { term: 1, votedFor: undefined, snapshot: undefined, entries })
+  cluster.cut.add(3n)
+  t.is(ask(cluster.elect(), { type: 'remove', id: 2n }), undefined)
 })
 
 test('nor is one behind that lacks only what has just been committed', (t) => {
