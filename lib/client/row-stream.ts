@@ -149,6 +149,7 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
       this.#end.catch(() => undefined) // told to who asks
     }
     let batch = value.first
+    value.result.stint.keepShort()
     // A signal may live as long as the process.
     const letGo = (reason?: DqliteError): void => {
       if (call.signal !== undefined) stopHearing(call.signal, onAbort)
@@ -159,7 +160,7 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
       for (;;) {
         this.#columns = [...batch.columns] // the caller's, who may sort them
         const shape = shaper(batch.columns, options.rowMode)
-        const arrived = { rows: batch.rows, shape, deadline, stint: new Stint(), given: 0, letGo }
+        const arrived = { rows: batch.rows, shape, deadline, stint: new Stint().keepShort(), given: 0, letGo }
         deadline.pause()
         lease.rest(arrived)
         if (call.signal !== undefined) hear(call.signal, onAbort)

@@ -19,9 +19,16 @@ let valuesOfAll = 0
 export class Stint {
   #values = 0
   #valuesMax = stintValuesMax
+  #mayGrow = true
   /** Watched from half of the values on: small calls need no immediate, and what comes slowly anyway never waits. */
   #nextTurn: Promise<void> | undefined
   #pausedAt: { readonly ms: number; readonly valuesOfAll: number } | undefined
+
+  /** Where the caller works on each value, and takes any time for it: that would pass for a busy loop, and be multiplied. */
+  keepShort(): this {
+    this.#mayGrow = false
+    return this
+  }
 
   add(values: number): void {
     this.#values += values
@@ -37,7 +44,7 @@ export class Stint {
 
   async #endWithTurn(): Promise<void> {
     await new Promise((resolve) => setImmediate(resolve))
-    if (this.#pausedAt !== undefined) {
+    if (this.#mayGrow && this.#pausedAt !== undefined) {
       const { ms, valuesOfAll: before } = this.#pausedAt
       const earned = ((performance.now() - ms) / pauseMsPerStint) * stintValuesMax - (valuesOfAll - before)
       // At most twice the last: one long turn may have been a collection of garbage.

@@ -116,6 +116,19 @@ for (const [what, sql] of [
     t.true(idsOf(rows) === ids)
   })
 
+for (const [what, sql] of [
+  ['a read', all],
+  ['a write', `UPDATE t SET x = 1 RETURNING id, x ${mark}`],
+] as const)
+  test.serial(`nor more in one where turns are long, which its own consumer may make them: ${what}`, async (t) => {
+    const { db, turns } = await start(t)
+    turns.ms = 1000
+    const perTurn = new Map<number, number>()
+    for await (const _ of db.stream(sql)) perTurn.set(turns.now, (perTurn.get(turns.now) ?? 0) + 1)
+    const most = Math.max(...perTurn.values())
+    t.true(most < stintValuesMax, `${most} rows`)
+  })
+
 const write = `UPDATE t SET x = 1 RETURNING id, x ${mark}`
 const writes: [string, (db: Client) => Promise<Row[]>][] = [
   ['a batch', async (db) => (await db.batch([write]))[0]!.rows],
