@@ -27,6 +27,12 @@ static int LoadSchema(struct sqlite3* db, int schema, char** message, unsigned f
 struct Parse;
 struct Expr;
 static int CodeConstant(struct Parse* parse, struct Expr* constant, int target);
+#define sqlite3Select(...) DQLITE_SELECT_##__VA_ARGS__)
+#define DQLITE_SELECT_Parse (sqlite3Select)(Parse
+#define DQLITE_SELECT_pParse CodeSelect(pParse
+struct Select;
+struct SelectDest;
+static int CodeSelect(struct Parse* parse, struct Select* select, struct SelectDest* destination);
 #define sqlite3VdbeMakeReady(...) DQLITE_FINISH_##__VA_ARGS__)
 #define DQLITE_FINISH_Vdbe (sqlite3VdbeMakeReady)(Vdbe
 #define DQLITE_FINISH_v FinishProgram(v
@@ -432,6 +438,15 @@ static void ParseToken(u16* depths, yyParser* parser, int type, Token token) {
   for (ptrdiff_t added = MIN(before + 1, top); added <= top; added++) depths[added] = 0;
   if (IsOperator(type) && ++*operand > DQLITE_DEPTH_MAX)
     sqlite3ErrorMsg(parser->pParse, "Expression tree is too large (maximum depth %d, with all that is nested in it)", DQLITE_DEPTH_MAX);
+}
+
+// SQLite goes to the first term of a compound by recursion, and takes no memory on the way: but only then is the stack looked at
+// (sql_memory.h). Compounds may be nested, and one that ends with VALUES may have any number of terms.
+static int CodeSelect(Parse* parse, Select* select, SelectDest* destination) {
+  void* const probe = sqlite3Malloc(1);
+  if (probe == 0) sqlite3OomFault(parse->db);
+  sqlite3_free(probe);
+  return (sqlite3Select)(parse, select, destination);
 }
 
 // The functions behind ALTER TABLE use their arguments as indexes of arrays, unchecked. SQLite keeps them to statements of its own,

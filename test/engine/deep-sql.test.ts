@@ -79,6 +79,17 @@ test.serial('a chain of CTEs, views or generated columns that would exhaust the 
   for (const outcome of await inWorker(texts)) t.regex(outcome, /statement too deep/)
 })
 
+test.serial('so is a compound whose first term is too far down', async (t) => {
+  const terms = ' UNION ALL SELECT 1'.repeat(499)
+  const texts = [
+    `INSERT INTO t VALUES (1), (2)${', (random())'.repeat(30_000)}`,
+    `VALUES (1)${', (row_number() OVER ())'.repeat(30_000)}`,
+    `SELECT 1${terms.repeat(60)} UNION ALL VALUES (1)`,
+    `WITH c0 AS (SELECT x FROM t)${each(60, (i) => `, c${i + 1} AS (SELECT x FROM c${i}${terms})`)} SELECT x FROM c60`,
+  ]
+  for (const outcome of await inWorker(texts)) t.regex(outcome, /statement too deep/)
+})
+
 test.serial('SQLite itself refuses a chain of COLLATE, or of simple CTEs', async (t) => {
   const [collations, tables] = await inWorker(['SELECT 1' + ' COLLATE nocase'.repeat(150_000), chain(12_000, 'x')])
   t.regex(collations!, /maximum depth 1000/)
