@@ -33,6 +33,10 @@ static int CodeConstant(struct Parse* parse, struct Expr* constant, int target);
 struct Select;
 struct SelectDest;
 static int CodeSelect(struct Parse* parse, struct Select* select, struct SelectDest* destination);
+#define multiSelectCollSeq(...) DQLITE_COLLATION_##__VA_ARGS__)
+#define DQLITE_COLLATION_Parse (multiSelectCollSeq)(Parse
+#define DQLITE_COLLATION_pParse CollationOfCompound(pParse
+static struct CollSeq* CollationOfCompound(struct Parse* parse, struct Select* last, int column);
 #define sqlite3VdbeMakeReady(...) DQLITE_FINISH_##__VA_ARGS__)
 #define DQLITE_FINISH_Vdbe (sqlite3VdbeMakeReady)(Vdbe
 #define DQLITE_FINISH_v FinishProgram(v
@@ -447,6 +451,28 @@ static int CodeSelect(Parse* parse, Select* select, SelectDest* destination) {
   if (probe == 0) sqlite3OomFault(parse->db);
   sqlite3_free(probe);
   return (sqlite3Select)(parse, select, destination);
+}
+
+static Select* ReverseTerms(Select* terms) {
+  Select* reversed = 0;
+  while (terms != 0) {
+    Select* const rest = terms->pPrior;
+    terms->pPrior = reversed;
+    reversed = terms;
+    terms = rest;
+  }
+  return reversed;
+}
+
+// That of the first term which has one. SQLite would go there by recursion, too.
+static CollSeq* CollationOfCompound(Parse* parse, Select* last, int column) {
+  Select* const first = ReverseTerms(last);
+  CollSeq* found = 0;
+  for (const Select* term = first; term != 0 && found == 0; term = term->pPrior) {
+    if (column < term->pEList->nExpr) found = sqlite3ExprCollSeq(parse, term->pEList->a[column].pExpr);
+  }
+  ReverseTerms(first);
+  return found;
 }
 
 // The functions behind ALTER TABLE use their arguments as indexes of arrays, unchecked. SQLite keeps them to statements of its own,

@@ -33,9 +33,10 @@ const script = `
     parentPort.postMessage(outcomes)
   })`
 
-/** On the smallest stack that a node may usually find. */
-async function inWorker(texts: readonly string[]): Promise<string[]> {
-  const worker = new Worker(script, { eval: true, workerData: { texts, base: import.meta.url } })
+/** By default on the smallest stack that a node may usually find. */
+async function inWorker(texts: readonly string[], stackSizeMb = 4): Promise<string[]> {
+  const workerData = { texts, base: import.meta.url }
+  const worker = new Worker(script, { eval: true, workerData, resourceLimits: { stackSizeMb } })
   const [message] = await Promise.all([once(worker, 'message'), once(worker, 'exit')])
   return message[0] as string[]
 }
@@ -88,6 +89,14 @@ test.serial('so is a compound whose first term is too far down', async (t) => {
     `WITH c0 AS (SELECT x FROM t)${each(60, (i) => `, c${i + 1} AS (SELECT x FROM c${i}${terms})`)} SELECT x FROM c60`,
   ]
   for (const outcome of await inWorker(texts)) t.regex(outcome, /statement too deep/)
+})
+
+test.serial('the collation of a long UNION is that of its first term with one, and takes no stack', async (t) => {
+  const first = "SELECT 'a' UNION SELECT 'A' COLLATE nocase UNION SELECT 'A' COLLATE binary"
+  const text = `CREATE TABLE one(n CHECK (n = 1));
+    INSERT INTO one SELECT count(*) FROM (${first} UNION VALUES ('A'));
+    INSERT INTO t ${first}${' UNION SELECT 1'.repeat(100_000)} UNION VALUES (1)`
+  t.deepEqual(await inWorker([text], 0.5), ['done'])
 })
 
 test.serial('SQLite itself refuses a chain of COLLATE, or of simple CTEs', async (t) => {
