@@ -37,6 +37,11 @@ static int CodeSelect(struct Parse* parse, struct Select* select, struct SelectD
 #define DQLITE_COLLATION_Parse (multiSelectCollSeq)(Parse
 #define DQLITE_COLLATION_pParse CollationOfCompound(pParse
 static struct CollSeq* CollationOfCompound(struct Parse* parse, struct Select* last, int column);
+#define sqlite3ExprAnd(...) DQLITE_AND_##__VA_ARGS__)
+#define DQLITE_AND_Parse (sqlite3ExprAnd)(Parse
+#define DQLITE_AND_pParse AddCondition(pParse
+#define DQLITE_AND_pWalker AddCondition(pWalker
+static struct Expr* AddCondition(struct Parse* parse, struct Expr* conditions, struct Expr* another);
 #define sqlite3VdbeMakeReady(...) DQLITE_FINISH_##__VA_ARGS__)
 #define DQLITE_FINISH_Vdbe (sqlite3VdbeMakeReady)(Vdbe
 #define DQLITE_FINISH_v FinishProgram(v
@@ -473,6 +478,15 @@ static CollSeq* CollationOfCompound(Parse* parse, Select* last, int column) {
   }
   ReverseTerms(first);
   return found;
+}
+
+// The planner makes one chain of conditions that brackets have kept shallow. When that is too deep it notes the error, but goes on
+// to add to it, and then through all of it by recursion.
+static Expr* AddCondition(Parse* parse, Expr* conditions, Expr* another) {
+  const int is_refused = parse->nErr != 0 && conditions != 0 && conditions->nHeight > SQLITE_MAX_EXPR_DEPTH;
+  if (!is_refused || another == 0) return (sqlite3ExprAnd)(parse, conditions, another);
+  sqlite3ExprDeferredDelete(parse, another);
+  return conditions;
 }
 
 // The functions behind ALTER TABLE use their arguments as indexes of arrays, unchecked. SQLite keeps them to statements of its own,

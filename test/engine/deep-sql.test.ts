@@ -99,6 +99,18 @@ test.serial('the collation of a long UNION is that of its first term with one, a
   t.deepEqual(await inWorker([text], 0.5), ['done'])
 })
 
+test.serial('conditions that the planner makes one chain of are too deep, however brackets group them', async (t) => {
+  const all = (doublings: number): string =>
+    doublings === 0 ? 'x' : `(${all(doublings - 1)} AND ${all(doublings - 1)})`
+  const many = all(18)
+  const texts = [
+    `SELECT x FROM t GROUP BY x HAVING ${many}`,
+    `SELECT 1 FROM (SELECT 1) RIGHT JOIN t WHERE ${many}`,
+    `CREATE TABLE u(a UNIQUE, b UNIQUE, x); SELECT 1 FROM u WHERE (a = 1 OR b = 2) AND ${many.replaceAll('x', 'x > 1')}`,
+  ]
+  for (const outcome of await inWorker(texts)) t.regex(outcome, /maximum depth 1000/)
+})
+
 test.serial('SQLite itself refuses a chain of COLLATE, or of simple CTEs', async (t) => {
   const [collations, tables] = await inWorker(['SELECT 1' + ' COLLATE nocase'.repeat(150_000), chain(12_000, 'x')])
   t.regex(collations!, /maximum depth 1000/)
