@@ -411,8 +411,13 @@ static int LoadSchema(sqlite3* db, int schema, char** message, unsigned flags) {
 // When SQLite reads a schema it does not ask what became of this. After an interrupt, or a row too long for the loop, it would plan
 // without statistics for good. And where a page had to be spilled for them, and was refused, it has rolled the transaction back: the
 // rest would commit by itself.
+// Columns that are computed would run any expression here, where no budget holds: such a table is passed over, as a view is.
 static int LoadStatistics(int* callers_rc, sqlite3* db, int schema) {
+  Table* const table = sqlite3FindTable(db, "sqlite_stat1", db->aDb[schema].zDbSName);
+  const int computes = table != 0 && IsOrdinaryTable(table) && (table->tabFlags & TF_HasVirtual) != 0;
+  if (computes) table->eTabType = TABTYP_VIEW;
   const int rc = (sqlite3AnalysisLoad)(db, schema);
+  if (computes) table->eTabType = TABTYP_NORM;
   if (IsFromOutside(db, rc)) *callers_rc = rc;
   return rc;
 }
