@@ -51,6 +51,8 @@ export class Transport {
 
   /** Large entries that are being summed. */
   #summing: { readonly entries: readonly Entry[]; readonly crc: Promise<number> } | undefined
+  /** How often `dropBacklogs` was called: what was being summed then is not sent. */
+  #backlogDrops = 0
 
   constructor(options: TransportOptions) {
     this.#options = options
@@ -92,7 +94,9 @@ export class Transport {
       }
       summing.crc.then(clear, clear)
     }
-    this.#send([envelope], await this.#summing.crc)
+    const drops = this.#backlogDrops
+    const crc = await this.#summing.crc
+    if (drops === this.#backlogDrops) this.#send([envelope], crc)
   }
 
   async #sum(entries: readonly Entry[]): Promise<number> {
@@ -166,6 +170,7 @@ export class Transport {
 
   /** What waits for anybody is lost, snapshots too; the connections of those who have kept pace stay. */
   dropBacklogs(): void {
+    this.#backlogDrops++
     for (const outbound of this.#outbound.values()) outbound.dropBacklog()
   }
 

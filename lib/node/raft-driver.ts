@@ -812,13 +812,14 @@ export class RaftDriver implements Replicator {
   /** Everything that depended on leading ends here; entries may yet be committed by the next leader. */
   #loseLeadership(): void {
     if (this.#leading === undefined) return
+    const { term } = this.#leading
     this.#leading = undefined
     this.#permitReads()
     this.#pipeline.abandon(leadershipLost)
     this.#proposer.onLeadershipLost()
     this.#requests.failReads()
     // While those bytes arrive we count as a leader there (`onArriving`), and our votes would wait behind them.
-    this.#transport?.dropBacklogs()
+    this.#sender?.dropBacklogs(term)
     // Connections that saw the speculative view must be closed before it is dropped, and dropped before anything
     // of the next leader is applied (vfs constraints 14 and 15).
     const abandoning = Promise.all(this.#leadershipLostListeners.map(async (listener) => listener()))

@@ -8,11 +8,11 @@ import { strict as assert } from 'node:assert'
 import { payloadBytesMax } from '../codec/peer-protocol.js'
 import { DqliteError } from '../errors.js'
 import type { Transport } from '../network/transport.js'
-import type { AppendEntries, Entry, Envelope, Index, InstallSnapshot, ServerId } from '../raft/types.js'
+import type { AppendEntries, Entry, Envelope, Index, InstallSnapshot, ServerId, Term } from '../raft/types.js'
 import type { OpenedDirectory } from '../storage/open.js'
 
 export interface SenderOptions {
-  readonly transport: Pick<Transport, 'send' | 'sendLarge' | 'sendSnapshot' | 'endSnapshots'>
+  readonly transport: Pick<Transport, 'send' | 'sendLarge' | 'sendSnapshot' | 'endSnapshots' | 'dropBacklogs'>
   readonly directory: {
     readonly log: Pick<OpenedDirectory['log'], 'read'>
     readonly snapshots: Pick<OpenedDirectory['snapshots'], 'openNewest'>
@@ -49,6 +49,8 @@ export class Sender {
   readonly #refused = new Map<ServerId, Index>()
   /** What the disk said last when it did not give what a member needs. */
   readonly #unread = new Map<ServerId, string>()
+  /** The last one that this member has led, and leads no more. */
+  #endedTerm: Term = 0
   #isClosed = false
 
   constructor(options: SenderOptions) {
@@ -73,6 +75,12 @@ export class Sender {
     return this.#slowPeers.has(to)
   }
 
+  /** This member leads that term no more: what it had for its followers does not leave, also if it is still being read. */
+  dropBacklogs(term: Term): void {
+    this.#endedTerm = term
+    this.#options.transport.dropBacklogs()
+  }
+
   /** Waits for what is being read. Snapshots that are on their way end here. */
   async close(): Promise<void> {
     this.#isClosed = true
@@ -87,7 +95,7 @@ export class Sender {
     if (peer.waiting >= emptyWaitingMax && message.type === 'appendEntries' && message.entries.length === 0) return
     peer.waiting++
     peer.sent = peer.sent
-      .then(() => (this.#isClosed ? undefined : this.#sendFromDisk(envelope)))
+      .then(() => (this.#isGivenUp(envelope) ? undefined : this.#sendFromDisk(envelope)))
       .catch((error: unknown) => {
         if (error instanceof DqliteError && error.code === 'DISK_FAILED') {
           this.#warnUnread(envelope, error)
@@ -102,6 +110,11 @@ export class Sender {
       })
   }
 
+  #isGivenUp({ message }: Envelope): boolean {
+    const isOfLeader = message.type === 'appendEntries' || message.type === 'installSnapshot'
+    return this.#isClosed || (isOfLeader && message.term <= this.#endedTerm)
+  }
+
   /** A read may be tried again. If it fails for good, nothing else says why that member stays behind. */
   #warnUnread({ to, address }: Envelope, { message }: DqliteError): void {
     if (this.#unread.get(to) === message) return
@@ -114,6 +127,7 @@ export class Sender {
     if (message.type === 'installSnapshot') return this.#sendSnapshot(envelope, message)
     if (message.type !== 'appendEntries') return this.#options.transport.send([envelope])
     const complete = { ...envelope, message: { ...message, entries: await this.#complete(message) } }
+    if (this.#isGivenUp(envelope)) return
     if (isLarge(message)) await this.#options.transport.sendLarge(complete)
     else this.#options.transport.send([complete])
   }
@@ -145,7 +159,7 @@ export class Sender {
     const newest = await this.#options.directory.snapshots.openNewest()
     if (newest === undefined) throw new DqliteError('NO_CONNECTION', 'no snapshot to send')
     try {
-      if (this.#isClosed) throw new DqliteError('CLOSED', 'this node stops')
+      if (this.#isGivenUp(envelope)) return
       this.#checkSize(envelope, newest.description.last.index, newest.contentBytes)
       // The newest on disk may be newer than the one Raft knew: it serves as well, under its own name.
       const current = { ...envelope, message: { ...message, snapshot: newest.description } }

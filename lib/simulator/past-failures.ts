@@ -251,4 +251,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'the simulator wanted clients served that knew only a member which no longer started',
       pinnedBy: 'simulator.test.ts',
     },
+    {
+      run: { seed: 4250007055, brief: true },
+      found: 'a leader that had stepped down while its disk hung began to send snapshots when that went on',
+      pinnedBy: 'sender.test.ts',
+    },
   ]

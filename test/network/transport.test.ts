@@ -165,6 +165,12 @@ test.serial('large entries arrive as others do', async (t) => {
   await Promise.all([a.transport.sendLarge(to(b, other)), a.transport.sendLarge(to(c, large))])
   await arrives(b, other)
   await arrives(c, large)
+  // What is being summed belongs to the backlog.
+  const dropped = a.transport.sendLarge(to(b, large))
+  a.transport.dropBacklogs()
+  await dropped
+  await a.transport.sendLarge(to(b, other))
+  await arrives(b, other)
   t.deepEqual([...a.unreachable, ...b.warnings, ...c.warnings], [])
   await Promise.all([a.close(), b.close(), c.close()])
 })

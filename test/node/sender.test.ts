@@ -42,6 +42,7 @@ function setup(log: readonly Entry[] | Error, entriesPerRead: number, snapshotBy
         return snapshotBytes === endless ? new Promise((_, reject) => (endSnapshot = reject)) : Promise.resolve()
       },
       endSnapshots: () => endSnapshot?.(new Error('ended')),
+      dropBacklogs: () => undefined,
     },
     directory: {
       log: {
@@ -189,4 +190,21 @@ test('a snapshot that is being opened when the node stops is not begun: nothing 
   await Promise.resolve()
   await sender.close()
   t.deepEqual(snapshots, [])
+})
+
+test('who leads no more sends nothing of that term that was being read, or waited behind it', async (t) => {
+  const { sender, sent, snapshots, reads } = setup([stored(1), stored(2)], 1, 1)
+  const vote = { type: 'requestVoteResult', term: 1, granted: true, preVote: true } as const
+  const heartbeat = append(3n, [])
+  const kept = [
+    { to: 2n, address: 'peer 2', message: vote },
+    { ...heartbeat, message: { ...heartbeat.message, term: 2 } },
+  ]
+  sender.send([{ to: 2n, address: 'peer 2', message: { type: 'installSnapshot', term: 1, snapshot } }])
+  sender.send([append(3n, [evicted(1)]), append(3n, [evicted(2)]), heartbeat])
+  await Promise.resolve()
+  sender.dropBacklogs(1)
+  sender.send(kept)
+  while (sender.isHeldUp(2n) || sender.isHeldUp(3n)) await new Promise(setImmediate)
+  t.deepEqual({ sent, snapshots, reads }, { sent: kept, snapshots: [], reads: [[1, 1]] })
 })
