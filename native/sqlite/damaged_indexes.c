@@ -70,3 +70,12 @@ static int SelectTotals(Fts3Table* table, sqlite3_stmt** totals) {
   *totals = 0;
   return FTS_CORRUPT_VTAB;
 }
+
+// To delete, R-Tree takes a leaf's ancestors from its table of parents, however many those are, and lets go of them by recursion.
+// Only then does it read that table, and holds no other node but the root: it refuses to write beside a search.
+static int AcquireWithinDepth(Rtree* tree, i64 number, RtreeNode* parent, RtreeNode** node) {
+  if (tree->nNodeRef <= RTREE_MAX_DEPTH || !sqlite3_stmt_busy(tree->pReadParent)) return (nodeAcquire)(tree, number, parent, node);
+  *node = 0;
+  RTREE_IS_CORRUPT(tree);
+  return SQLITE_CORRUPT_VTAB;
+}

@@ -204,7 +204,7 @@ static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoi
 #define DQLITE_WORD_pHash TakeWordToWrite(p, pStruct, pHash
 #define nodeAcquire(...) DQLITE_NODE_##__VA_ARGS__)
 #define DQLITE_NODE_Rtree (nodeAcquire)(Rtree
-#define DQLITE_NODE_pRtree (nodeAcquire)(pRtree
+#define DQLITE_NODE_pRtree AcquireWithinDepth(pRtree
 #define DQLITE_NODE_RTREE_OF_CURSOR(cursor) AcquireUnlessFailed(RTREE_OF_CURSOR(cursor)
 #define sqlite3Fts5ConfigSetValue(...) DQLITE_SETTING_##__VA_ARGS__)
 #define DQLITE_SETTING_Fts5Config (sqlite3Fts5ConfigSetValue)(Fts5Config
@@ -258,6 +258,7 @@ static void ReadPositions(struct Fts5Index* index, struct Fts5SegIter* row, void
                           void (*take)(struct Fts5Index*, void*, const unsigned char*, int));
 static int AreNear(int* rc, struct Fts5ExprNearset* phrases);
 static int SelectTotals(struct Fts3Table* table, struct sqlite3_stmt** totals);
+static int AcquireWithinDepth(struct Rtree* tree, long long number, struct RtreeNode* parent, struct RtreeNode** node);
 // And for short_values.c.
 #define sqlite3BtreeInsert(...) DQLITE_INSERT_##__VA_ARGS__)
 #define DQLITE_INSERT_BtCursor (sqlite3BtreeInsert)(BtCursor

@@ -111,6 +111,23 @@ test.serial('conditions that the planner makes one chain of are too deep, howeve
   for (const outcome of await inWorker(texts)) t.regex(outcome, /maximum depth 1000/)
 })
 
+test.serial('a leaf of an R*Tree with more ancestors than a tree can have is damaged', async (t) => {
+  const text = `CREATE VIRTUAL TABLE r USING rtree(id, a, b); INSERT INTO r VALUES (1, 0, 1);
+    WITH c(n) AS (SELECT 2 UNION ALL SELECT n + 1 FROM c LIMIT 30000) INSERT INTO r_node SELECT n, data FROM c, r_node;
+    INSERT INTO r_parent SELECT nodeno, nodeno - 1 FROM r_node WHERE nodeno > 1;
+    UPDATE r_rowid SET nodeno = 30001;
+    DELETE FROM r WHERE id = 1`
+  t.regex((await inWorker([text], 0.5))[0]!, /malformed/)
+})
+
+test.serial('many searches of an R*Tree at once are not taken for that', async (t) => {
+  const text = `CREATE VIRTUAL TABLE r USING rtree(id, a, b);
+    WITH c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 60000) INSERT INTO r SELECT n, n, n FROM c;
+    INSERT INTO t SELECT 1 FROM ${each(60, (i) => `(SELECT a FROM r WHERE id = ${1000 * i + 1})`, ' CROSS JOIN ')};
+    DELETE FROM r WHERE id % 100 > 0`
+  t.deepEqual(await inWorker([text]), ['done'])
+})
+
 test.serial('SQLite itself refuses a chain of COLLATE, or of simple CTEs', async (t) => {
   const [collations, tables] = await inWorker(['SELECT 1' + ' COLLATE nocase'.repeat(150_000), chain(12_000, 'x')])
   t.regex(collations!, /maximum depth 1000/)
