@@ -204,9 +204,7 @@ func main() {
 	for id := range latencies {
 		c, err := connect()
 		die(err)
-		wait.Add(1)
-		go func() {
-			defer wait.Done()
+		wait.Go(func() {
 			random := rand.New(rand.NewSource(run + int64(id)))
 			for n := 0; ; {
 				began := time.Now()
@@ -233,7 +231,7 @@ func main() {
 					latencies[id] = append(latencies[id], ended.Sub(began))
 				}
 			}
-		}()
+		})
 	}
 	wait.Wait()
 	all := []time.Duration{}
