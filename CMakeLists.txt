@@ -2,19 +2,23 @@
 #   dqlite       the addon, build/Release/dqlite.node (scripts/build-native.mjs; for other machines scripts/prebuild.mjs)
 #   native_test  everything but the N-API border, without Node, under ASan and UBSan (-DDQLITE_NATIVE_TEST=ON)
 #   native_fuzz  the same, fed with changed inputs (npm run fuzz)
-cmake_minimum_required(VERSION 3.18)
+cmake_minimum_required(VERSION 4.4)
 project(dqlite C CXX)
 
 # Elsewhere it would compile, and then misread messages, or write beyond 2 GiB to the wrong place.
-include(TestBigEndian)
-test_big_endian(IS_BIG_ENDIAN)
-if(IS_BIG_ENDIAN OR NOT CMAKE_SIZEOF_VOID_P EQUAL 8)
+if(NOT CMAKE_CXX_BYTE_ORDER STREQUAL "LITTLE_ENDIAN" OR NOT CMAKE_SIZEOF_VOID_P EQUAL 8)
   message(FATAL_ERROR "dqlite needs a little-endian processor with 64 bits")
 endif()
 
-set(CMAKE_C_STANDARD 11)
-set(CMAKE_CXX_STANDARD 20)
+if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_CXX_COMPILER_VERSION VERSION_LESS 16)
+  message(FATAL_ERROR "dqlite needs GCC 16 or newer, and ${CMAKE_CXX_COMPILER} is ${CMAKE_CXX_COMPILER_VERSION}: name another by CC and CXX")
+endif()
+
+set(CMAKE_C_STANDARD 23)
+set(CMAKE_C_STANDARD_REQUIRED ON)
+set(CMAKE_CXX_STANDARD 23)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
+set(CMAKE_CXX_SCAN_FOR_MODULES OFF) # there are none, and a file that is scanned is not compiled with the others
 set(CMAKE_POSITION_INDEPENDENT_CODE ON)
 set(CMAKE_CXX_VISIBILITY_PRESET hidden)
 set(CMAKE_C_VISIBILITY_PRESET hidden)
@@ -192,7 +196,7 @@ else()
   target_include_directories(bindings PRIVATE $<TARGET_PROPERTY:core,INTERFACE_INCLUDE_DIRECTORIES>)
   # Node-API's own headers, pinned, so that no build needs Node's; uv.h alone comes from those, where there are any.
   target_include_directories(bindings SYSTEM PRIVATE ${VENDOR}/node-api ${VENDOR}/node-addon-api ${DQLITE_UV_INCLUDE})
-  target_compile_definitions(bindings PRIVATE ${SQLITE_API_OPTIONS} NAPI_VERSION=8 NODE_ADDON_API_DISABLE_DEPRECATED
+  target_compile_definitions(bindings PRIVATE ${SQLITE_API_OPTIONS} NAPI_VERSION=10 NODE_ADDON_API_DISABLE_DEPRECATED
     NODE_API_SWALLOW_UNTHROWABLE_EXCEPTIONS) # a worker being ended must not abort the process
   if(DQLITE_UV_INCLUDE)
     target_compile_definitions(bindings PRIVATE DQLITE_HAVE_UV)
@@ -206,10 +210,10 @@ else()
   target_link_options(dqlite PRIVATE LINKER:--version-script=exports.map)
   # The C++ runtime goes into the binary where the compiler has it as an archive: what is left to find on another
   # machine is libc.
-  include(CheckCXXSourceCompiles)
+  include(CheckSourceCompiles)
   set(STATIC_RUNTIME -static-libstdc++ -static-libgcc)
   set(CMAKE_REQUIRED_LINK_OPTIONS ${STATIC_RUNTIME})
-  check_cxx_source_compiles("#include <string>\nint main() { return std::string(\"x\").empty(); }" HAVE_STATIC_RUNTIME)
+  check_source_compiles(CXX "#include <string>\nint main() { return std::string(\"x\").empty(); }" HAVE_STATIC_RUNTIME)
   if(DQLITE_SANITIZE_ADDON)
     target_compile_options(core PRIVATE ${SANITIZE})
     target_compile_options(bindings PRIVATE ${SANITIZE})

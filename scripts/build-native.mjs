@@ -1,7 +1,7 @@
 // Compiles the addon by CMakeLists.txt into build/Release/dqlite.node. `--test` builds and runs native_test instead, under ASan
 // and UBSan; `--fuzz TARGET …` native_fuzz; `--compile-fuzzer` only builds that; `--test-addon` the addon, with the tests that use it most.
 // `--sqlite` with any of these: SQLite too is under the sanitizers, and has its own assertions on.
-// Needs cmake and a C++20 compiler, and nothing of Node but its libuv header, if there is one.
+// Needs CMake and a C++23 compiler, and nothing of Node but its libuv header, if there is one.
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, realpathSync, rmSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
@@ -22,7 +22,7 @@ function run(command, args, { quietly = false } = {}) {
   const { status, stdout, stderr, error } = spawnSync(command, args, { cwd: root, stdio, encoding: 'utf8' })
   if (error)
     throw new Error(
-      `dqlite: cannot run ${command}: ${error.message}. Compiling the addon needs CMake 3.18 or newer and a C++20 compiler.`,
+      `dqlite: cannot run ${command}: ${error.message}. Compiling the addon needs CMake 4.4 and GCC 16, or newer ones.`,
     )
   if (status === 0) return
   if (quietly) process.stderr.write(stdout + stderr)

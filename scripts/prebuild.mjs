@@ -1,5 +1,5 @@
 // Binaries for machines without a compiler: prebuilds/<platform>-<arch>/dqlite.uv1.<libc>.node, where node-gyp-build looks.
-// Node-API 8: one binary for every Node version. Without arguments all four targets, with arguments those whose file name
+// Node-API 10: one binary for every Node version. Without arguments all four targets, with arguments those whose file name
 // contains one (`musl`), by `zig c++`, which brings each target's libc; zig is DQLITE_ZIG, or in the PATH, or PyPI's package
 // ziglang. Says what could not be built; status 1 if this machine's own is missing.
 // `--host` is what `npm pack` does: drops binaries made of other sources than these, and sees that this machine's is
@@ -27,10 +27,10 @@ import { faultsOfSymbols } from './symbols.mjs'
 
 const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..')
 const at = (...parts) => path.join(root, ...parts)
-const zigVersion = '0.17.0'
+const zigVersion = '0.17.1'
 const bytesMax = 3 * 1024 * 1024
 
-// glibc 2.28 is what Node 20's own binaries need. No -march: the compiler's baseline of each architecture.
+// glibc 2.28 is what Node 26's own binaries need. No -march: the compiler's baseline of each architecture.
 const targets = [
   { platform: 'linux-x64', libc: 'glibc', zig: 'x86_64-linux-gnu.2.28' },
   { platform: 'linux-x64', libc: 'musl', zig: 'x86_64-linux-musl' },
