@@ -35,9 +35,8 @@ export interface TransactionTrace {
   error?: unknown
 }
 
-// The same type twice: versions of @types/node differ in which of the two is the context, and users compile with theirs.
-export const queryChannel = tracingChannel<QueryTrace, QueryTrace>('dqlite:query')
-export const transactionChannel = tracingChannel<TransactionTrace, TransactionTrace>('dqlite:transaction')
+export const queryChannel = tracingChannel<QueryTrace>('dqlite:query')
+export const transactionChannel = tracingChannel<TransactionTrace, unknown>('dqlite:transaction')
 
 /** What nodes of this process tell, by the name of the channel. */
 export interface NodeMessages {

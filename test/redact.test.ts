@@ -1,6 +1,6 @@
 /** SQL as logs show it: nothing that is a value is left, everything else is. */
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { asOneText, errorWithoutValues, withoutValues } from '../lib/redact.js'
 
 const cases: readonly (readonly [sql: string, shown: string])[] = [
@@ -80,8 +80,8 @@ test('a long text is cut, also in the middle of a value', (t) => {
   t.is(shown, 'SELECT ? …')
 })
 
-test('whatever a text contains does not show', (t) => {
-  fc.assert(
+test('whatever a text contains does not show', async (t) => {
+  await fc.assert(
     fc.property(fc.string(), (value) => {
       const sql = `SELECT a FROM b WHERE c = '${value.replaceAll("'", "''")}' AND d = 1`
       t.is(withoutValues(sql), 'SELECT a FROM b WHERE c = ? AND d = ?')

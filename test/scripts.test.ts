@@ -106,7 +106,7 @@ test('an installation compiles anew where it finds what CMake left in another pl
   const addon = path.join(ours, 'build/Release/dqlite.node')
   project.write(
     'CMakeLists.txt',
-    `cmake_minimum_required(VERSION 3.18)\nproject(small NONE)\nfile(COPY "${addon}" DESTINATION Release)\n`,
+    `cmake_minimum_required(VERSION 4.4)\nproject(small NONE)\nfile(COPY "${addon}" DESTINATION Release)\n`,
   )
   project.write('native/sqlite/sources.json', '{"tarballs":[]}')
   project.write('native/vendor/.sources')
@@ -119,7 +119,7 @@ test('an installation compiles anew where it finds what CMake left in another pl
 
 test('a checkout that was moved builds, and one that was not keeps what CMake has made', (t) => {
   const project = new Project(t, 'scripts')
-  project.write('CMakeLists.txt', 'cmake_minimum_required(VERSION 3.18)\nproject(small NONE)\n')
+  project.write('CMakeLists.txt', 'cmake_minimum_required(VERSION 4.4)\nproject(small NONE)\n')
   project.write('native/sqlite/sources.json', '{"tarballs":[]}')
   project.write('native/vendor/.sources')
   execFileSync('cmake', ['-S', project.root, '-B', project.at('elsewhere')])
@@ -138,10 +138,9 @@ test('without a binary the error names a command that compiles it, also where np
 })
 
 test("under Node's permission model the error says what to allow, and not to compile", (t) => {
-  const flag = process.allowedNodeEnvironmentFlags.has('--permission') ? '--permission' : '--experimental-permission'
   const project = new Project(t)
   for (const readable of ['*', path.join(ours, '*')]) {
-    const { said } = project.node([flag, `--allow-fs-read=${readable}`, path.join(ours, 'dist/lib/addon.js')])
+    const { said } = project.node(['--permission', `--allow-fs-read=${readable}`, path.join(ours, 'dist/lib/addon.js')])
     t.regex(said, /^Error: dqlite may not load its native addon .*--allow-addons/m)
   }
 })
@@ -150,6 +149,23 @@ test('Deno is told that it will not do, before the addon can crash it', (t) => {
   const program = `process.versions.deno = '2.9.6'; import(${JSON.stringify(path.join(ours, 'dist/lib/addon.js'))})`
   t.regex(new Project(t).node(['-e', program]).said, /^Error: dqlite does not run on Deno/m)
 })
+
+for (const file of ['dist/lib/addon.js', 'scripts/run.mjs'])
+  test(`${file} refuses the last version of Node before those of \`engines\``, (t) => {
+    const { engines } = JSON.parse(readFileSync(path.join(ours, 'package.json'), 'utf8')) as {
+      engines: { node: string }
+    }
+    const oldest = Number(engines.node.replace('>=', ''))
+    const saidBy = (node: string): string => {
+      const pretence = `Object.defineProperty(process.versions, 'node', { value: '${node}' })`
+      return new Project(t).node(['-e', `${pretence}; import(${JSON.stringify(path.join(ours, file))})`]).said
+    }
+    t.regex(
+      saidBy(`${oldest - 1}.9.0`),
+      new RegExp(`dqlite needs Node.js ${oldest} or newer, and this is ${oldest - 1}.9.0`),
+    )
+    t.notRegex(saidBy(`${oldest}.0.0`), /needs Node/)
+  })
 
 test('in a bundle the error says to leave the package out of it', (t) => {
   const project = new Project(t)

@@ -145,5 +145,5 @@ export class Alone implements RunningSystem {
 
 if (process.argv[1] === fileURLToPath(import.meta.url) && process.argv[2] === 'alone' && process.send !== undefined) {
   const [options] = (await once(process, 'message')) as [AloneOptions]
-  process.send(loadHere(options), () => process.disconnect())
+  process.send(loadHere(options), () => process.disconnect?.())
 }

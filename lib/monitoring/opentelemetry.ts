@@ -7,7 +7,6 @@
  */
 import { context, type Span, SpanKind, SpanStatusCode, trace, type Tracer } from '@opentelemetry/api'
 import { AsyncLocalStorage } from 'node:async_hooks'
-import type { Channel } from 'node:diagnostics_channel'
 import { queryChannel, transactionChannel, type QueryTrace, type TransactionTrace } from '../channels.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown } from '../options.js'
@@ -112,10 +111,9 @@ export function instrument(options: InstrumentOptions = {}): () => void {
     asyncEnd: (message: unknown): void => end(message as TransactionTrace),
   }
 
-  const transactionStart: Channel<unknown, TransactionTrace> = transactionChannel.start
   queryChannel.subscribe(query)
   transactionChannel.subscribe(transaction)
-  transactionStart.bindStore(enclosing, (told) => {
+  transactionChannel.start.bindStore(enclosing, (told) => {
     const outer = trace.getSpan(context.active())
     begin(told, 'TRANSACTION', SpanKind.INTERNAL, {})
     return { outer, told }
@@ -123,7 +121,7 @@ export function instrument(options: InstrumentOptions = {}): () => void {
   return () => {
     queryChannel.unsubscribe(query)
     transactionChannel.unsubscribe(transaction)
-    transactionStart.unbindStore(enclosing)
+    transactionChannel.start.unbindStore(enclosing)
     enclosing.disable() // or each promise of the process would go on carrying it
     for (const told of spans.keys()) end(told)
   }

@@ -1,5 +1,5 @@
 import anyTest from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import assert from 'node:assert/strict'
 import { EventEmitter, once } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
@@ -14,6 +14,7 @@ import {
 } from 'typeorm'
 import { DqliteDataSource, type DqliteDataSourceOptions } from '../../lib/adapters/typeorm.js'
 import type { Client } from '../../lib/client/client.js'
+import { tellingWhy } from '../support/properties.js'
 import { expect, lossyNetwork, withCluster, type Expectation } from './setup.js'
 
 const test = anyTest.serial
@@ -516,7 +517,7 @@ test('TypeORM: transactions that start together on one runner are each stored wh
     isNested: fc.boolean(),
     outerStatements: fc.option(fc.nat(4)),
   })
-  const property = fc.asyncProperty(plan, async ({ parts, isNested, outerStatements }) => {
+  const property = fc.property(plan, async ({ parts, isNested, outerStatements }) => {
     const runner = source.createQueryRunner()
     await runner.manager.deleteAll(person)
     let all!: Promise<string[][]>
@@ -541,14 +542,14 @@ test('TypeORM: transactions that start together on one runner are each stored wh
     assert(outerStatements !== null || status === 'fulfilled')
     assert(runner.isReleased || !runner.isTransactionActive)
   })
-  await t.notThrowsAsync(fc.assert(property, { numRuns: 200, includeErrorInReport: true }))
+  await t.notThrowsAsync(fc.assert(property, { numRuns: 200, ...tellingWhy }))
 })
 
 // One that resolves may have been put into another, and be undone with that.
 test('TypeORM: of transactions and saves that start in the middle of others none that fails is stored, and none stays open', async (t) => {
   const source = await sourceOn(await open('staggered'))
   const part = fc.record({ afterEvents: fc.nat(8), isSave: fc.boolean(), statements: fc.nat(3), fails: fc.boolean() })
-  const property = fc.asyncProperty(fc.array(part, { minLength: 2, maxLength: 4 }), async (parts) => {
+  const property = fc.property(fc.array(part, { minLength: 2, maxLength: 4 }), async (parts) => {
     await source.driver.disconnect() // what a run that failed has left open
     const runner = source.createQueryRunner()
     const { manager } = runner
@@ -588,7 +589,7 @@ test('TypeORM: of transactions and saves that start in the middle of others none
     for (const name of stored) assert(resolved.includes(name), `${name} has failed, and is stored`)
     if (failures === 0) assert.equal(stored.length, resolved.length)
   })
-  await t.notThrowsAsync(fc.assert(property, { seed: 1, numRuns: 300, includeErrorInReport: true }))
+  await t.notThrowsAsync(fc.assert(property, { seed: 1, numRuns: 300, ...tellingWhy }))
 })
 
 test('TypeORM: a commit by hand, as that of a save, fails while a nested transaction runs or ends', async (t) => {

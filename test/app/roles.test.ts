@@ -1,6 +1,6 @@
 /** Roles: each rule by an example, and what must hold for every cluster by properties. */
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   adjustment,
   isFull,
@@ -195,8 +195,8 @@ function settle(wanted: RoleTargets, start: MemberState[]): MemberState[][] {
   }
 }
 
-test('whatever the cluster, changes come to an end, never touch the leader, and never cost the majority', (t) => {
-  fc.assert(
+test('whatever the cluster, changes come to an end, never touch the leader, and never cost the majority', async (t) => {
+  await fc.assert(
     fc.property(allTargets, clusters, (wanted, start) => {
       for (const state of settle(wanted, start)) {
         if (state[0]!.role !== 'voter' || !hasMajority(state)) return false
@@ -212,8 +212,8 @@ test('whatever the cluster, changes come to an end, never touch the leader, and 
   t.pass()
 })
 
-test('in the end there are as many voters as are wanted and online, and as many stand-bys as are left', (t) => {
-  fc.assert(
+test('in the end there are as many voters as are wanted and online, and as many stand-bys as are left', async (t) => {
+  await fc.assert(
     fc.property(allTargets, clusters, (wanted, start) => {
       const end = settle(wanted, start).at(-1)!
       const online = end.filter((each) => each.metadata !== undefined).length
@@ -231,8 +231,8 @@ test('in the end there are as many voters as are wanted and online, and as many 
   t.pass()
 })
 
-test('in the end the voters are in as many failure domains as can be', (t) => {
-  fc.assert(
+test('in the end the voters are in as many failure domains as can be', async (t) => {
+  await fc.assert(
     fc.property(allTargets, clusters, (wanted, start) => {
       const end = settle(wanted, start).at(-1)!
       const domains = (state: readonly MemberState[]): number =>
@@ -246,10 +246,10 @@ test('in the end the voters are in as many failure domains as can be', (t) => {
   t.pass()
 })
 
-test('whichever disks are full, changes come to an end, and none lowers what the cluster survives', (t) => {
+test('whichever disks are full, changes come to an end, and none lowers what the cluster survives', async (t) => {
   const disks = fc.array(fc.constantFrom('', 'f', 'F'), { minLength: 9, maxLength: 9 })
   const withRoom = (state: readonly MemberState[]): number => votersOf(state).filter((each) => !isFull(each)).length
-  fc.assert(
+  await fc.assert(
     fc.property(allTargets, clusters, disks, (wanted, before, hows) => {
       const start = settle(wanted, before)
         .at(-1)!
@@ -270,8 +270,8 @@ test('whichever disks are full, changes come to an end, and none lowers what the
   t.pass()
 })
 
-test('a vote that is given for leaderDomain stays, and costs no failure domain', (t) => {
-  fc.assert(
+test('a vote that is given for leaderDomain stays, and costs no failure domain', async (t) => {
+  await fc.assert(
     fc.property(clusters, fc.bigInt(0n, 3n), (before, leaderDomain) => {
       const wanted = { ...targets, leaderDomain }
       const start = settle(wanted, before)

@@ -1,7 +1,7 @@
 /** Tables: they look as those of cli-table3, whatever is in them, and however much. */
 import test from 'ava'
 import Table from 'cli-table3'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import stringWidth from 'string-width'
 import { tableOf, tableWithin } from '../../lib/cli/output.js'
 
@@ -13,8 +13,8 @@ const cell = fc.string({
 const row = fc.tuple(cell, cell, cell)
 const rows = fc.array(row, { minLength: 1, maxLength: 3 })
 
-test('a table is drawn as by cli-table3', (t) => {
-  fc.assert(
+test('a table is drawn as by cli-table3', async (t) => {
+  await fc.assert(
     fc.property(row, rows, (head, body) => {
       const theirs = new Table({ head, style: { head: [], border: [], compact: true } })
       theirs.push(...body)
@@ -25,13 +25,13 @@ test('a table is drawn as by cli-table3', (t) => {
   t.is(tableOf([], [['a'], [1]]), '┌───┐\n│ a │\n│ 1 │\n└───┘')
 })
 
-test('all lines are equally wide and within the limit, and what is cut says so', (t) => {
+test('all lines are equally wide and within the limit, and what is cut says so', async (t) => {
   const holds = fc.property(fc.integer({ min: 16, max: 80 }), row, rows, (columns, head, body) => {
     const { text, isCut } = tableWithin(columns, head, body)
-    const [width, ...others] = new Set(text.split('\n').map(stringWidth))
+    const [width, ...others] = new Set(text.split('\n').map((line) => stringWidth(line)))
     return others.length === 0 && width! <= columns && isCut === text.includes('…')
   })
-  t.notThrows(() => fc.assert(holds))
+  await t.notThrowsAsync(fc.assert(holds))
 })
 
 test('a value of many lines is shown', (t) => {

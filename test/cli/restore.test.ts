@@ -564,7 +564,7 @@ class Gate {
       const member = net.connect(to, '127.0.0.1')
       let fate: Fate = 'arrives'
       let answeredBytes = 0
-      socket.on('data', (bytes) => {
+      socket.on('data', (bytes: Buffer) => {
         if (fate === 'is kept') return // the rest of a large request
         const decision = this.onRequest(bytes)
         if (decision instanceof Promise) {

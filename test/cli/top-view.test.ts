@@ -1,6 +1,6 @@
 /** What `dqlite top` makes of two looks at a cluster, and that it fits whatever terminal there is. */
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { quantilesBetween, reportOf, sizeText, textOf, type Look } from '../../lib/cli/top-view.js'
 import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
 import { DurationCounter } from '../../lib/node/metrics.js'
@@ -118,7 +118,7 @@ test('pages on disk are data too', (t) => {
   ])
 })
 
-test('it fits any terminal, and no name steers it', (t) => {
+test('it fits any terminal, and no name steers it', async (t) => {
   const names = Array.from({ length: 30 }, (_, i) => ({
     name: `\u001b[2J\n${i}`,
     bytes: i,
@@ -126,7 +126,7 @@ test('it fits any terminal, and no name steers it', (t) => {
     connections: 0,
   }))
   const report = reportOf(look(0, {}), look(1000, { databases: names }))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer({ min: 10, max: 200 }), fc.integer({ min: 2, max: 60 }), (columns, rows) => {
       const lines = textOf(report, { columns, rows })
       t.true(lines.length <= rows)

@@ -1,10 +1,10 @@
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { ByteQueue, ByteReader, ByteWriter, decodeKey, encodeKey, pad8 } from '../../lib/codec/bytes.js'
 import { isKept } from '../support/garbage.js'
 
-test('every primitive reads back what was written', (t) => {
-  fc.assert(
+test('every primitive reads back what was written', async (t) => {
+  await fc.assert(
     fc.property(
       fc.bigInt({ min: 0n, max: 2n ** 64n - 1n }),
       fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n }),
@@ -97,11 +97,11 @@ test('the key of a database has any bytes, one to one', (t) => {
   t.is(keys.size, 6)
 })
 
-test('a queue gives back the bytes in any cut, and earlier views keep theirs', (t) => {
-  fc.assert(
+test('a queue gives back the bytes in any cut, and earlier views keep theirs', async (t) => {
+  await fc.assert(
     fc.property(
       fc.array(fc.integer({ min: 0, max: 3000 }), { maxLength: 30 }),
-      fc.infiniteStream(fc.integer({ min: 1, max: 2500 })),
+      fc.iterator(fc.integer({ min: 1, max: 2500 })),
       (chunkSizes, takes) => {
         const queue = new ByteQueue()
         const taken: Uint8Array[] = []

@@ -1,5 +1,5 @@
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   decodeRequest,
   decodeResponse,
@@ -332,7 +332,7 @@ test('a text with NUL is refused where it would be cut silently', (t) => {
   )
 })
 
-test('requests read back as they were written', (t) => {
+test('requests read back as they were written', async (t) => {
   const u64 = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n })
   const u32 = fc.integer({ min: 0, max: 0xffff_ffff })
   const name = fc.string({ unit: 'grapheme' }).filter((s) => !s.includes('\0'))
@@ -351,7 +351,7 @@ test('requests read back as they were written', (t) => {
       sql: name.map((s): Uint8Array => Buffer.from(s)),
     }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(request, (value) => {
       t.deepEqual(plain(decodeRequest(cut(encodeRequest(value as ClientRequest)))), plain(value))
     }),
@@ -362,8 +362,8 @@ test('headers for bodies written elsewhere', (t) => {
   t.is(messageHeader(responseCodes.rows, 168).toString('hex'), '1500000007000000')
 })
 
-test('bytes that mean nothing never throw anything but our errors', (t) => {
-  fc.assert(
+test('bytes that mean nothing never throw anything but our errors', async (t) => {
+  await fc.assert(
     fc.property(
       fc.integer({ min: 0, max: 20 }),
       fc.integer({ min: 0, max: 2 }),
@@ -385,7 +385,7 @@ test('bytes that mean nothing never throw anything but our errors', (t) => {
     ...Object.values(golden.responses),
     ...Object.values(golden.corruptedFailures),
   ]
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.constantFrom(...samples),
       fc.array(fc.tuple(fc.nat(), fc.integer({ min: 0, max: 255 })), { minLength: 1, maxLength: 4 }),

@@ -1,5 +1,5 @@
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Crc32 } from '../../lib/codec/bytes.js'
 import {
   ContentDecoder,
@@ -137,7 +137,7 @@ test('file names say what they are', (t) => {
   for (const name of strangers) t.is(parseFileName(name), undefined, name)
 })
 
-test('snapshot content is cut the same way whatever the chunks', (t) => {
+test('snapshot content is cut the same way whatever the chunks', async (t) => {
   const databases = [
     { name: 'test.db', main: Buffer.alloc(8192, 1), wal: Buffer.alloc(32 + 4120, 2) },
     { name: 'a name of twenty bytes', main: Buffer.alloc(4096, 3), wal: Buffer.alloc(0) },
@@ -167,7 +167,7 @@ test('snapshot content is cut the same way whatever the chunks', (t) => {
   t.deepEqual(decoded([]), databases)
   t.deepEqual(decoded(Array.from({ length: content.byteLength - 1 }, (_, i) => i + 1)), databases)
   const anyCuts = fc.array(fc.nat({ max: content.byteLength }), { maxLength: 20 })
-  fc.assert(fc.property(anyCuts, (cuts) => decoded(cuts).every((d, i) => d.main.equals(databases[i]!.main))))
+  await fc.assert(fc.property(anyCuts, (cuts) => decoded(cuts).every((d, i) => d.main.equals(databases[i]!.main))))
   t.pass()
 })
 

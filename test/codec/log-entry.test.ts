@@ -1,5 +1,5 @@
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   CommandDatabases,
   commandDatabase,
@@ -45,8 +45,8 @@ test('the bytes of a configuration, with the roles of Raft', (t) => {
   t.deepEqual(decodeConfiguration(encodeConfiguration(configuration)), configuration)
 })
 
-test('configurations come back as they were, whatever the padding', (t) => {
-  fc.assert(
+test('configurations come back as they were, whatever the padding', async (t) => {
+  await fc.assert(
     fc.property(configurations, fc.integer({ min: 0, max: 255 }), (configuration, junk) => {
       const bytes = encodeConfiguration(configuration)
       t.is(bytes.length % 8, 0)
@@ -154,10 +154,10 @@ test('entries of unknown type or uneven length are malformed', (t) => {
   t.throws(() => entryFromParts(1, 1, 1, Buffer.alloc(9)), { code: 'MALFORMED' })
 })
 
-test('bytes that mean nothing never throw anything but our errors', (t) => {
+test('bytes that mean nothing never throw anything but our errors', async (t) => {
   const frames = Buffer.concat([hex(framesHead), Buffer.alloc(8192)])
   const configuration = encodeConfiguration({ servers: [{ id: 1n, address: 'abc', role: 'voter' }] })
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.constantFrom(frames.subarray(0, 300), frames, configuration),
       fc.array(fc.tuple(fc.nat(), fc.integer({ min: 0, max: 255 })), { minLength: 1, maxLength: 6 }),

@@ -1,5 +1,5 @@
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { messageHeader } from '../../lib/codec/client-protocol.js'
 import { MessageStream, type RawMessage } from '../../lib/codec/message-stream.js'
 
@@ -12,8 +12,8 @@ function collect(stream: MessageStream): RawMessage[] {
   return result
 }
 
-test('messages come out whole however the bytes are cut', (t) => {
-  fc.assert(
+test('messages come out whole however the bytes are cut', async (t) => {
+  await fc.assert(
     fc.property(
       fc.array(fc.integer({ min: 1, max: 600 }), { minLength: 1, maxLength: 10 }),
       fc.array(fc.integer({ min: 1, max: 2000 }), { minLength: 1, maxLength: 40 }),

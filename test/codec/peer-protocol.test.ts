@@ -1,5 +1,5 @@
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { encodeConfiguration, encodeFrames } from '../../lib/codec/log-entry.js'
 import {
   PeerMessageStream,
@@ -260,8 +260,8 @@ const message: fc.Arbitrary<Plain> = fc.oneof(
   appendEntries,
 )
 
-test('messages come back as they were, however the bytes are cut', (t) => {
-  fc.assert(
+test('messages come back as they were, however the bytes are cut', async (t) => {
+  await fc.assert(
     fc.property(
       fc.array(message, { minLength: 1, maxLength: 6 }),
       fc.integer({ min: 1, max: 700 }),
@@ -359,11 +359,11 @@ test('a snapshot is a message, then its content in pieces, then the next message
   t.deepEqual(stream.next(), { message: after })
 })
 
-test('bytes that mean nothing never throw anything but MALFORMED, and never ask for memory', (t) => {
+test('bytes that mean nothing never throw anything but MALFORMED, and never ask for memory', async (t) => {
   const good = Buffer.concat([...samples.map(([, m]) => encode(m))])
   const offsets = [0]
   for (const [, m] of samples) offsets.push(offsets.at(-1)! + encode(m).length)
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.constantFrom(...offsets.slice(0, -1)),
       fc.array(fc.tuple(fc.nat(160), fc.integer({ min: 0, max: 255 })), { maxLength: 6 }),
@@ -380,7 +380,7 @@ test('bytes that mean nothing never throw anything but MALFORMED, and never ask 
     ),
     { numRuns: 3000 },
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
       try {
         decodeAll(bytes, 11)

@@ -1,5 +1,5 @@
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { ByteReader, ByteWriter } from '../../lib/codec/bytes.js'
 import { rowHeaderBytes, valueTypes } from '../../lib/codec/client-protocol.js'
 import { decodeRows, encodeParameters, type SqlValue } from '../../lib/codec/tuple.js'
@@ -145,13 +145,13 @@ test('columns of dates become Date, what is no date stays, and raw leaves all as
   t.is(iso('', 'raw'), null)
 })
 
-test('every date that is sent comes back', (t) => {
+test('every date that is sent comes back', async (t) => {
   const date = fc.date({
     min: new Date('0000-01-01T00:00:00Z'),
     max: new Date('9999-12-31T23:59:59.999Z'),
     noInvalidDate: true,
   })
-  fc.assert(
+  await fc.assert(
     fc.property(date, (value) => {
       const sent = new ByteReader(encodeParameters([value], 0), 8).text()
       t.deepEqual(decodeRows(one(text(valueTypes.iso8601, sent))).rows, [[value]])
@@ -174,7 +174,7 @@ test('a large parameter with small ones behind it takes little more memory than 
   t.true(encodeParameters(['x'.repeat(100_000), 1, 'name'], 1).buffer.byteLength < 101_000)
 })
 
-test('parameters have the encoding of rows', (t) => {
+test('parameters have the encoding of rows', async (t) => {
   const value = fc.oneof(
     fc.constant(null),
     fc.maxSafeInteger().map((n) => (Object.is(n, -0) ? 0 : n)),
@@ -183,7 +183,7 @@ test('parameters have the encoding of rows', (t) => {
     fc.uint8Array().map((b) => Buffer.from(b)),
     fc.boolean(),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(value, { minLength: 1, maxLength: 20 }), fc.constantFrom<0 | 1>(0, 1), (values, schema) => {
       const tuple = encodeParameters(values, schema)
       const start = schema === 0 ? 1 : 4
@@ -212,8 +212,8 @@ test('rows that end early, have no end, or have something behind it are a bad re
   t.throws(() => decodeRows(Buffer.alloc(16, 0xff)), { code: 'BAD_RESPONSE' })
 })
 
-test('changed rows never throw anything but our errors', (t) => {
-  fc.assert(
+test('changed rows never throw anything but our errors', async (t) => {
+  await fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.nat(), fc.integer({ min: 0, max: 255 })), { minLength: 1, maxLength: 5 }),
       (changes) => {

@@ -32,7 +32,7 @@ async function listen(t: ExecutionContext, options: Partial<ListenerOptions> = {
   const bytes = new Map<net.Socket, Buffer>()
   const take = ({ socket, rest }: { socket: net.Socket; rest: Uint8Array }): void => {
     bytes.set(socket, Buffer.from(rest))
-    socket.on('data', (chunk) => bytes.set(socket, Buffer.concat([bytes.get(socket)!, chunk])))
+    socket.on('data', (chunk: Buffer) => bytes.set(socket, Buffer.concat([bytes.get(socket)!, chunk])))
   }
   const listener = await Listener.listen({
     bind: '127.0.0.1:0',

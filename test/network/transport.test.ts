@@ -203,7 +203,7 @@ test.serial('why a peer cannot be connected to is told once, unless nobody liste
 
 test.serial('the messages of one call to one peer are one write', async (t) => {
   const chunks: Buffer[] = []
-  const server = await rawServer((socket) => socket.on('data', (chunk) => chunks.push(chunk)))
+  const server = await rawServer((socket) => socket.on('data', (chunk: Buffer) => chunks.push(chunk)))
   const a = await member(1n)
   const peer = { id: 2n, address: server.address }
   a.transport.send([to(peer, vote(1)), to(peer, vote(2))])

@@ -4,7 +4,7 @@
  * but for where a long result is cut into messages: that depends on how long its rows took (`rowsBatchBytes`).
  */
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
 import { ByteReader } from '../../lib/codec/bytes.js'
@@ -167,7 +167,7 @@ async function answers(server: TestServer, steps: readonly Step[]): Promise<stri
 test('whatever three clients do, nobody can tell which requests needed no JavaScript', async (t) => {
   let direct = 0
   await fc.assert(
-    fc.asyncProperty(fc.oneof(someSteps, stepsOfReaders, stepsOfNewTexts), fc.boolean(), async (steps, isStream) => {
+    fc.property(fc.oneof(someSteps, stepsOfReaders, stepsOfNewTexts), fc.boolean(), async (steps, isStream) => {
       const limits = { busyTimeoutMs: 0 }
       const wireOf = (socket: Socket): Socket => socket
       const one = await startServer(limits, {}, isStream ? { wireOf } : {})

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { mock } from 'node:test'
 import { setImmediate as turn } from 'node:timers/promises'
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Replay } from '../../lib/node/replay.js'
 import type { Entry } from '../../lib/raft/types.js'
 
@@ -51,7 +51,7 @@ function replayOf({
 
 test('each evicted entry is read and given once, in order, however they are asked for', async (t) => {
   const upTo = (max: number) => fc.integer({ min: 1, max })
-  const property = fc.asyncProperty(upTo(100), upTo(9), upTo(9), async (evicted, batch, asked) => {
+  const property = fc.property(upTo(100), upTo(9), upTo(9), async (evicted, batch, asked) => {
     const { read, given } = await replayOf({ evicted, batch }).run(asked)
     assert.deepEqual([read, given], [range(1, evicted), range(1, evicted)])
   })

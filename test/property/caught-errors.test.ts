@@ -3,11 +3,12 @@
  * succeeded and were not rolled back. Plain SQLite could not be the judge of this: it has most of the defects that are looked for.
  */
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import assert from 'node:assert/strict'
 import type { Connection } from '../../lib/engine/connection.js'
 import { Engine, type Database } from '../../lib/engine/database.js'
 import { exec, query, queryOnWorker, replicate } from '../support/engine.js'
+import { tellingWhy } from '../support/properties.js'
 
 const schema = `
   CREATE TABLE t(a UNIQUE, b); INSERT INTO t VALUES (1, '1'), (2, 'w');
@@ -72,7 +73,7 @@ async function attempt(connection: Connection, sql: string): Promise<unknown> {
 const stateOf = (database: Database) => Promise.all(looks.map((sql) => attempt(database.connect(), sql)))
 
 test('what has failed in a transaction, or was rolled back, leaves no trace', async (t) => {
-  const property = fc.asyncProperty(fc.array(transaction, { minLength: 1, maxLength: 4 }), async (transactions) => {
+  const property = fc.property(fc.array(transaction, { minLength: 1, maxLength: 4 }), async (transactions) => {
     const engine = Engine.create({ statementBudgetMs: 10_000 })
     try {
       const [tried, model] = [engine.database('tried'), engine.database('model')]
@@ -109,5 +110,5 @@ test('what has failed in a transaction, or was rolled back, leaves no trace', as
     }
   })
   const numRuns = Number(process.env['CAUGHT_RUNS'] ?? 100)
-  await t.notThrowsAsync(fc.assert(property, { numRuns, includeErrorInReport: true }))
+  await t.notThrowsAsync(fc.assert(property, { numRuns, ...tellingWhy }))
 })

@@ -3,7 +3,7 @@
  * computes from the definition: the highest entry of the present term that a majority of voters has acknowledged
  * (dissertation §3.6.2). Followers are honest here; the simulation has the others.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import test from 'ava'
 import { featureVoteSilence } from '../../lib/raft/core.js'
 import { Raft } from '../../lib/raft/raft.js'
@@ -228,9 +228,9 @@ function holds(
   return true
 }
 
-test('a leader commits exactly what a majority of voters holds in its term', (t) => {
+test('a leader commits exactly what a majority of voters holds in its term', async (t) => {
   let committed = 0
-  fc.assert(
+  await fc.assert(
     fc.property(...histories, (voters, standbys, oldEntries, actions) => {
       const cluster = new Cluster(voters, standbys, oldEntries, featureVoteSilence)
       const isRight = holds(cluster, actions, (index, naive) => index === naive)
@@ -242,9 +242,9 @@ test('a leader commits exactly what a majority of voters holds in its term', (t)
   t.true(committed > 5, 'the histories commit something')
 })
 
-test('a leader commits no more than that with members that answer like C', (t) => {
+test('a leader commits no more than that with members that answer like C', async (t) => {
   let committed = 0
-  fc.assert(
+  await fc.assert(
     fc.property(...histories, (voters, standbys, oldEntries, actions) => {
       const cluster = new Cluster(voters, standbys, oldEntries, 0)
       const isRight = holds(cluster, actions, (index, naive) => index <= naive)

@@ -2,7 +2,7 @@
  * The log against a naive twin: an array that keeps everything it was ever given and answers by walking.
  */
 import assert from 'node:assert/strict'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import test from 'ava'
 import { Log } from '../../lib/raft/log.js'
 import type { Entry, EntryId, Index, Term } from '../../lib/raft/types.js'
@@ -107,8 +107,8 @@ function compare(log: Log, naive: NaiveLog, first: Index, limits: { entriesMax: 
   }
 }
 
-test('a log answers like an array that is walked', (t) => {
-  fc.assert(
+test('a log answers like an array that is walked', async (t) => {
+  await fc.assert(
     fc.property(
       fc.array(action, { maxLength: 40 }),
       fc.constantFrom(0, 8, 40, 200, 10_000),

@@ -1,14 +1,15 @@
 /** An only voter has lost the end of its log and does not know it, while its standby has it (decision 42). */
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import assert from 'node:assert/strict'
 import { Cluster, installSnapshot, members, receive, settle, snapshotOf, testOptions } from '../raft/support.js'
+import { tellingWhy } from '../support/properties.js'
 
 const two = members('1', '2s')
 const count = fc.integer({ min: 1, max: 5 })
 const standby = fc.constantFrom('runs on', 'starts again', 'starts from a snapshot')
 
-test('a standby acknowledges no entry in whose place it holds one that the only voter has lost', (t) => {
+test('a standby acknowledges no entry in whose place it holds one that the only voter has lost', async (t) => {
   const property = fc.property(count, count, count, standby, (kept, lost, added, how) => {
     const cluster = new Cluster(two, { quietTicks: testOptions.electionTimeoutTicks })
     cluster.elect()
@@ -37,5 +38,5 @@ test('a standby acknowledges no entry in whose place it holds one that the only 
       assert.equal(cluster.raft(2n).conflictIndex, undefined, 'a later snapshot replaces them')
     }
   })
-  t.notThrows(() => fc.assert(property, { numRuns: 500, includeErrorInReport: true }))
+  await t.notThrowsAsync(fc.assert(property, { numRuns: 500, ...tellingWhy }))
 })

@@ -1,9 +1,10 @@
 /** Members that were recovered each by itself, instead of by copies of one: several entries of term 1 share an index then. */
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import assert from 'node:assert/strict'
 import type { Configuration, Entry, Term } from '../../lib/raft/types.js'
 import { Cluster, command, configurationEntry, logOf, members, testOptions, three } from '../raft/support.js'
+import { tellingWhy } from '../support/properties.js'
 
 const old = members('1', '2', '3', '4', '5', '6', '7')
 
@@ -34,7 +35,7 @@ const run = fc.record({
   arrives: fc.array(fc.boolean(), { maxLength: 30, size: 'max' }),
 })
 
-test('whoever leads members that were recovered separately, all store and apply the same entries', (t) => {
+test('whoever leads members that were recovered separately, all store and apply the same entries', async (t) => {
   const property = fc.property(run, ({ survivors, appendEntriesMax, late, arrives }) => {
     // Without silence after a start they would pass for members of C.
     const cluster = new Cluster(three, { appendEntriesMax, quietTicks: testOptions.electionTimeoutTicks })
@@ -60,5 +61,5 @@ test('whoever leads members that were recovered separately, all store and apply 
       assert.deepEqual(withoutData(applied), withoutData(leader.applied))
     }
   })
-  t.notThrows(() => fc.assert(property, { numRuns: 2000, includeErrorInReport: true }))
+  await t.notThrowsAsync(fc.assert(property, { numRuns: 2000, ...tellingWhy }))
 })

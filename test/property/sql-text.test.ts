@@ -1,6 +1,6 @@
 /** What the client and the shell read from a text of SQL, against what SQLite makes of the same text. */
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { cutScript } from '../../lib/cli/script.js'
 import * as text from '../../lib/client/sql-text.js'
 import { Engine } from '../../lib/engine/database.js'
@@ -97,8 +97,8 @@ function statementsIn(sql: string): ReturnType<typeof prepared>['found'] {
   return found
 }
 
-test('what is taken for a read writes nothing, and rows are expected where there are columns', (t) => {
-  fc.assert(
+test.serial('what is taken for a read writes nothing, and rows are expected where there are columns', async (t) => {
+  await fc.assert(
     fc.property(statement, (sql) => {
       const { isReadOnly, columnCount } = statementsIn(sql)[0]!
       const writes = !isReadOnly && text.firstWord(sql) !== 'explain'
@@ -110,8 +110,8 @@ test('what is taken for a read writes nothing, and rows are expected where there
   t.pass()
 })
 
-test('the right number of values is never refused, and every other is', (t) => {
-  fc.assert(
+test.serial('the right number of values is never refused, and every other is', async (t) => {
+  await fc.assert(
     fc.property(statement, fc.nat(3), (sql, given) => {
       const { parameterCount } = statementsIn(sql)[0]!
       if (text.otherCountOfValues(sql, parameterCount) !== undefined) return false
@@ -126,9 +126,9 @@ test('the right number of values is never refused, and every other is', (t) => {
   t.pass()
 })
 
-test('whatever SQLite would run or refuse behind a first statement makes a text several', (t) => {
+test.serial('whatever SQLite would run or refuse behind a first statement makes a text several', async (t) => {
   const rest = fc.oneof(statement, gap, fc.constantFrom('\u00a0', '\u3000', '\v', '/*', '/* ', "'", '['))
-  fc.assert(
+  await fc.assert(
     fc.property(statement, rest, (first, second) => {
       const { found, isRefused } = prepared(`${first};${second}`)
       return found.length + Number(isRefused) < 2 || text.mayBeSeveralStatements(`${first};${second}`)
@@ -138,8 +138,8 @@ test('whatever SQLite would run or refuse behind a first statement makes a text 
   t.pass()
 })
 
-test('what begins or ends a transaction is found, and nothing else', (t) => {
-  fc.assert(
+test.serial('what begins or ends a transaction is found, and nothing else', async (t) => {
+  await fc.assert(
     fc.property(
       scriptOf(statement),
       (sql) => statementsIn(sql).some(({ isBoundary }) => isBoundary) === (text.transactionWordIn(sql) !== undefined),
@@ -149,8 +149,8 @@ test('what begins or ends a transaction is found, and nothing else', (t) => {
   t.pass()
 })
 
-test('a text that leaves a transaction open is expected to', (t) => {
-  fc.assert(
+test.serial('a text that leaves a transaction open is expected to', async (t) => {
+  await fc.assert(
     fc.property(scriptOf(statementOf(controls, literal)), (sql) => {
       if (connection.inTransaction) exec(connection, 'ROLLBACK')
       try {
@@ -166,8 +166,8 @@ test('a text that leaves a transaction open is expected to', (t) => {
   t.pass()
 })
 
-test('a script is cut where SQLite ends its statements', (t) => {
-  fc.assert(
+test.serial('a script is cut where SQLite ends its statements', async (t) => {
+  await fc.assert(
     fc.property(scriptOf(statementOf([...forms, ...controls], literal)), (sql) => {
       const theirs = statementsIn(`${sql};`)
       const { items } = cutScript(`${sql};`)

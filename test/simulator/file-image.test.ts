@@ -1,5 +1,5 @@
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { FileImage } from '../../lib/simulator/file-image.js'
 
 const place = fc.nat(20_000)
@@ -13,8 +13,8 @@ const step = fc.oneof(
   fc.record({ type: fc.constant('copy' as const) }),
 )
 
-test('an image holds what a plain buffer would, and its copies what they had', (t) => {
-  fc.assert(
+test('an image holds what a plain buffer would, and its copies what they had', async (t) => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 12 }), place, place, (steps, from, length) => {
       const image = new FileImage()
       let plain: Buffer = Buffer.alloc(0)

@@ -117,6 +117,6 @@ export class Authority {
     const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
     const by = { commonName: this.#commonName, privateKey: this.#privateKey }
     const cert = certificate({ commonName: options.commonName ?? 'tests only', publicKey }, by, false, options)
-    return { cert, key: privateKey.export({ type: 'pkcs8', format: 'pem' }) as string, ca: this.cert }
+    return { cert, key: privateKey.export({ type: 'pkcs8', format: 'pem' }), ca: this.cert }
   }
 }

@@ -92,7 +92,7 @@ export class FakeConnection {
     this.#server = server
     this.socket = socket
     socket.on('error', () => undefined)
-    socket.on('data', (chunk) => {
+    socket.on('data', (chunk: Buffer) => {
       const skipped = Math.min(this.#greeting, chunk.length)
       this.#greeting -= skipped
       this.#messages.push(chunk.subarray(skipped))

@@ -1,6 +1,6 @@
 /** Registers: histories that are linearizable pass, those that are not are noticed, and a slow way agrees on small ones. */
 import test from 'ava'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { checkRegisters, type RegisterCall } from '../../lib/torture/linearizability.js'
 
 const read = (began: number, ended: number, value: number | null): RegisterCall => ({
@@ -73,7 +73,7 @@ function isLinearizable(calls: readonly RegisterCall[], state: number | null = n
   })
 }
 
-test('random small histories are judged as by trying every order', (t) => {
+test('random small histories are judged as by trying every order', async (t) => {
   const value = fc.integer({ min: 1, max: 2 })
   const call = fc.record({
     action: fc.constantFrom('read' as const, 'write' as const, 'cas' as const),
@@ -85,7 +85,7 @@ test('random small histories are judged as by trying every order', (t) => {
     isKnown: fc.boolean(),
   })
   const verdicts = { good: 0, bad: 0 }
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(call, { maxLength: 6 }), (drawn) => {
       const calls = drawn.map(({ lasts, isKnown, ...each }, i): RegisterCall => ({
         ...each,
