@@ -126,7 +126,7 @@ function testSanitizedAddon() {
   })
   const tests =
     args.length > 0 ? args : (checksSqlite ? sqlTests : addonTests).map((name) => `dist/test/${name}.test.js`)
-  run(process.execPath, ['node_modules/ava/entrypoints/cli.mjs', ...tests])
+  run(process.execPath, ['node_modules/ava/entrypoints/cli.js', ...tests])
   failAtRaces(reports, path.join(dir, 'build', 'Release', 'dqlite.node'))
 }
 

@@ -151,7 +151,7 @@ switch (job) {
     await all(installPrisma())
     withoutAuthorities()
     // Many tests wait for processes of their own: twice as many files as processors keep these busy.
-    node('node_modules/ava/entrypoints/cli.mjs', `--concurrency=${2 * availableParallelism()}`, ...args)
+    node('node_modules/ava/entrypoints/cli.js', `--concurrency=${2 * availableParallelism()}`, ...args)
     break
   case 'install-prisma':
     await all(installPrisma())

@@ -73,7 +73,7 @@ function tortureNodes(seed: number, faults: number, workloads: string, nemeses: 
 }
 
 function runTests(file: string, titles = '*'): void {
-  const ava = path.join(root, 'node_modules/ava/entrypoints/cli.mjs')
+  const ava = path.join(root, 'node_modules/ava/entrypoints/cli.js')
   const args = [ava, '--tap', `--match=${titles}`, `dist/test/${file}.test.js`]
   const { status, stdout, stderr } = spawnSync(process.execPath, args, { cwd: root, encoding: 'utf8' })
   if (status === 0) return

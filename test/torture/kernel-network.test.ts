@@ -19,7 +19,7 @@ import type { ClientPlace, LinkFault } from '../../lib/torture/network.js'
 import { TortureCluster } from '../../lib/torture/torture-cluster.js'
 import { until } from '../support/wire.js'
 
-const ava = fileURLToPath(new URL('../../../node_modules/ava/entrypoints/cli.mjs', import.meta.url))
+const ava = fileURLToPath(new URL('../../../node_modules/ava/entrypoints/cli.js', import.meta.url))
 
 if (!isInNamespaces())
   test('the tests of this file hold in namespaces', async (t) => {
