@@ -127,14 +127,6 @@ function handOver(file, ...more) {
   if (process.env.npm_lifecycle_event !== undefined) setInterval(look, 500)
 }
 
-/**
- * For what starts many processes, which talk to this machine only. Where more authorities are named, as behind a company's
- * proxy, Node 20 begins by reading all it has: that takes three times as long as the rest of its start.
- */
-function withoutAuthorities() {
-  delete process.env.NODE_EXTRA_CA_CERTS
-}
-
 const [job, ...args] = process.argv.slice(2)
 const linted = ['lib', 'test', 'bench', 'examples']
 const node = (file, ...more) => run(process.execPath, [at(file), ...more])
@@ -149,7 +141,6 @@ switch (job) {
   case 'test':
     await build()
     await all(installPrisma())
-    withoutAuthorities()
     // Many tests wait for processes of their own: twice as many files as processors keep these busy.
     node('node_modules/ava/entrypoints/cli.js', `--concurrency=${2 * availableParallelism()}`, ...args)
     break
@@ -188,7 +179,6 @@ switch (job) {
     break
   case 'mutants':
     await build()
-    withoutAuthorities()
     node('dist/test/mutants/main.js', ...args)
     break
   case 'lint':

@@ -122,16 +122,9 @@ async function allMembers(app: App, { cluster, clusterMs }: Plan, ending: AbortS
 // ------------------------------------------------------------------------------------------------------ the work
 
 /** Until the time is over or somebody wants the end; what runs then is not counted. */
-async function work(db: Client, plan: Plan, ending: AbortSignal): Promise<Track[]> {
-  // Not AbortSignal.timeout: between two requests nobody holds that, and Node 20 collects it with its timer.
-  const time = new AbortController()
-  const timer = setTimeout(() => time.abort(), plan.durationMs)
-  const signal = AbortSignal.any([ending, time.signal])
-  try {
-    return await Promise.all(Array.from({ length: plan.workers }, () => runWorker(db, plan, signal)))
-  } finally {
-    clearTimeout(timer)
-  }
+function work(db: Client, plan: Plan, ending: AbortSignal): Promise<Track[]> {
+  const signal = AbortSignal.any([ending, AbortSignal.timeout(plan.durationMs)])
+  return Promise.all(Array.from({ length: plan.workers }, () => runWorker(db, plan, signal)))
 }
 
 async function runWorker(db: Client, { reads, keySize, valueSize }: Plan, signal: AbortSignal): Promise<Track> {

@@ -241,8 +241,7 @@ export class Client extends Calls {
     return this.#settled(
       doubt,
       options,
-      // Not a spread with more behind it, here and below: in Node 20 each makes a hidden class of its own.
-      (left) => this.#transaction(lend, once, Object.assign({}, options, left, { mode })),
+      (left) => this.#transaction(lend, once, { ...options, ...left, mode }),
       (error) => error === thrown,
     )
   }
@@ -422,8 +421,7 @@ export class Client extends Calls {
       this.#leases.inSteps(({ lend, doubt }) => {
         const untimed: Steps = { lend: (call, step) => lend(call, step), doubt }
         return execOnce(
-          (statements, batchOptions) =>
-            this.#batch(untimed, statements, Object.assign({}, batchOptions, { retryBusy })),
+          (statements, batchOptions) => this.#batch(untimed, statements, { ...batchOptions, retryBusy }),
           this.#keyExpiry,
           { key, sql, parameters, timeoutMs, signal },
           this.executor.rowDefaults,

@@ -48,7 +48,7 @@ export function stopHearing(signal: AbortSignal, onAbort: () => void): void {
   signal.removeEventListener('abort', audience.tell)
 }
 
-/** `act` gets a signal that follows these until it has ended. One of `AbortSignal.any` would stay in their memory (Node 20). */
+/** `act` gets a signal that follows these until it has ended. One of `AbortSignal.any` would stay in their memory (Node 26.0). */
 export async function untilAny<T>(
   signals: readonly (AbortSignal | undefined)[],
   act: (signal: AbortSignal) => Promise<T>,

@@ -482,7 +482,7 @@ export class Transaction extends Calls {
     const { timeoutMs, signal } = options
     const call = { what: 'the batch', isRead: false, isRepeatable: false, timeoutMs, signal }
     return this.#pinned.nestInOneTurn(this, call, (inner, leftMs) =>
-      batchIn<R>(inner, statements, Object.assign({}, options, { timeoutMs: leftMs })),
+      batchIn<R>(inner, statements, { ...options, timeoutMs: leftMs }),
     )
   }
 

@@ -190,7 +190,7 @@ function readRow(body: Uint8Array, reader: ByteReader, columns: readonly string[
   return row
 }
 
-/** As in Node 20. Later ones put 32 KiB into their pool, where a small neighbour that the caller keeps would keep them. */
+/** Node would put up to 32 KiB into its pool, where a small neighbour that the caller keeps would keep them. */
 const pooledBytesMax = 4096
 
 /** A view would keep the whole message alive as long as the caller keeps one cell. */

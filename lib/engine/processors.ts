@@ -1,6 +1,6 @@
 /**
- * How many processors this process may keep busy: in a container often far fewer than the machine has. Node 20 knows the affinity,
- * and not the quota. Does not know control groups that are mounted in other places than the usual ones.
+ * How many processors this process may keep busy: in a container often far fewer than the machine has. Node knows the affinity,
+ * and not every quota. Does not know control groups that are mounted in other places than the usual ones.
  */
 import { readFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'

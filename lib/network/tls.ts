@@ -24,7 +24,7 @@ const fromDer = (der: Buffer): X509Certificate =>
 
 /**
  * Before TLS is put on `raw`. If that is TLS itself, and what carries it closes first, Node's inner socket begins to wait for its
- * 'close' amid that very event, and never has one of its own (Node 20 to 24). So those who come to listen just then are told.
+ * 'close' amid that very event, and never has one of its own (Node 26.15). So those who come to listen just then are told.
  */
 function passOnClose(raw: Duplex): void {
   if (!(raw instanceof tls.TLSSocket)) return

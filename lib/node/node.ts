@@ -374,7 +374,6 @@ export class Node {
       id: this.id,
       leader: leader && { ...leader },
       servers: this.#driver.configuration().servers.map((server) => ({ ...server })),
-      // Last: in Node 20 what follows a leading spread makes new hidden classes at each call.
       ...this.#driver.report.status,
     }
   }

@@ -311,7 +311,7 @@ export class Network {
 /** Bytes, the end of the stream, or the end of the connection. */
 type Piece = Buffer | null | 'reset'
 
-/** At the mark writers are told to wait, and nothing more is read. Node's own is 16 KiB in version 20 and 64 KiB from 22 on. */
+/** At the mark writers are told to wait, and nothing more is read. Not Node's own, which changes with its version. */
 const socketOptions = { allowHalfOpen: false, highWaterMark: 16 * 1024 }
 
 export class SimSocket extends net.Socket {

@@ -2,7 +2,7 @@
 import test from 'ava'
 import { compare, rules, sentence } from '../../bench/check/compare.js'
 
-const platform = 'Node.js 20, x64'
+const platform = 'Node.js 26, x64'
 const name = 'insert, 1 client: leader system calls'
 const tolerance = rules.find(({ suffix }) => suffix === 'system calls')!.insert
 
@@ -57,7 +57,7 @@ test('a count that was never recorded is new, one that cannot be counted here is
 test('instructions and allocations of another platform are not compared, system calls are', (t) => {
   const counts = Object.fromEntries(rules.map(({ suffix }) => [`select: leader ${suffix}`, 100]))
   const doubled = Object.fromEntries(Object.keys(counts).map((each) => [each, 200]))
-  const verdicts = compare({ platform, counts }, doubled, 'Node.js 24, arm64')
+  const verdicts = compare({ platform, counts }, doubled, 'Node.js 28, arm64')
   t.deepEqual(
     verdicts.map(({ verdict }) => verdict),
     ['skipped', 'skipped', 'worse', 'skipped'],

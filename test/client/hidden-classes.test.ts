@@ -1,6 +1,6 @@
 /**
- * In Node 20 `{ ...some, more }` makes a new hidden class each time it runs, if `some` lacks `more`, and whoever reads the object
- * then misses its cache. No profile of JavaScript shows it; V8's log does. `{ more, ...some }` makes none.
+ * Code that makes a new hidden class each time it runs lets whoever reads the object miss its cache. No profile of JavaScript shows
+ * it; V8's log does.
  */
 import test, { type ExecutionContext } from 'ava'
 import { execFile } from 'node:child_process'
@@ -30,7 +30,7 @@ async function addedAnew(t: ExecutionContext, ...program: string[]): Promise<str
 test('no kind of call makes a hidden class each time, in the client or in the node', async (t) => {
   const program = fileURLToPath(new URL('../../bench/calls.js', import.meta.url))
   const all = await addedAnew(t, program, String(calls), '1')
-  // Node 26 makes one for each module that it loads.
+  // Node makes one for each module that it loads.
   const atStart = all.length === 0 ? [] : await addedAnew(t, program, '1', '1')
   t.deepEqual(
     all.filter((place) => !atStart.includes(place)),

@@ -160,7 +160,7 @@ test('every date that is sent comes back', async (t) => {
   )
 })
 
-test('a large blob shares its memory with nothing, also with the pool of Node 24', (t) => {
+test("a large blob shares its memory with nothing, however large Node's pool is", (t) => {
   const { poolSize } = Buffer
   t.teardown(() => void (Buffer.poolSize = poolSize))
   Buffer.poolSize = 64 * 1024

@@ -105,7 +105,7 @@ test('serve and all who ask it speak TLS, and SIGHUP reads certificates again wh
   t.is(await node.stop(), 'status 0')
 })
 
-/** Says what the program answers to SIGHUP; one more must end it when its terminal is gone. Node.js 20 aborts at such an exit. */
+/** Says what the program answers to SIGHUP; one more must end it when its terminal is gone. */
 const hangUp = `
 import os, pty, resource, signal, subprocess, sys
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))

@@ -247,7 +247,7 @@ test.serial('dialling: the environment cannot switch the check of certificates o
   await t.throwsAsync(secure(address, { timeoutMs: 60_000 }), { message: /not from an authority in tls\.ca/ })
 })
 
-// RFC 8446 §6. Newer versions of Node have another code for the first than Node 20.
+// RFC 8446 §6.
 for (const [alert, words] of [
   [42, 'bad certificate'],
   [48, 'unknown ca'],

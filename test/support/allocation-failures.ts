@@ -1,5 +1,5 @@
 /** What is thrown where a buffer gets no memory, by who says it. Made by hand: under ASan such an allocation ends the process. */
 export const allocationFailures = {
   V8: new RangeError('Array buffer allocation failed'),
-  'Node 24': Object.assign(new RangeError('Failed to allocate memory'), { code: 'ERR_MEMORY_ALLOCATION_FAILED' }),
+  Node: Object.assign(new RangeError('Failed to allocate memory'), { code: 'ERR_MEMORY_ALLOCATION_FAILED' }),
 }
