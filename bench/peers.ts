@@ -62,7 +62,7 @@ export function findSqlite(): Found<{ readonly open: (file: string) => Sqlite; r
     const { version } = require('better-sqlite3/package.json') as { version: string }
     return { open: (file) => new Database(file), version }
   } catch {
-    return { missing: 'SQLite alone: better-sqlite3 is not compiled (npm rebuild better-sqlite3)' }
+    return { missing: 'SQLite alone: better-sqlite3 has no binary for this machine' }
   }
 }
 

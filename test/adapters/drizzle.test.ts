@@ -12,7 +12,7 @@ import { Connection } from '../../lib/adapters/adapter-connection.js'
 import { drizzle, migrate, type DqliteDatabase } from '../../lib/adapters/drizzle.js'
 import { dial } from '../../lib/network/dial.js'
 import { removeDirectory } from '../support/temporary.js'
-import { betterSqlite, codeOf, lossyNetwork, withCluster, withSqlite } from './setup.js'
+import { BetterSqlite, codeOf, lossyNetwork, withCluster } from './setup.js'
 
 const test = anyTest.serial
 const open = withCluster(anyTest, 3)
@@ -162,9 +162,8 @@ test('Drizzle: inserts, ids, returning, column types, joins, relations, prepared
   t.deepEqual(await program(await database('program')), { ...expected, updated })
 })
 
-withSqlite('Drizzle: its own driver for SQLite gives the same', async (t) => {
-  const Database = betterSqlite()!
-  const db = betterDrizzle(new Database(':memory:') as never, { schema })
+test('Drizzle: its own driver for SQLite gives the same', async (t) => {
+  const db = betterDrizzle(new BetterSqlite(':memory:') as never, { schema })
   // SQLite's last rowid is also that of a statement that inserted nothing.
   t.deepEqual(await program(db), { ...expected, updated: { changes: 1, lastInsertRowid: 3 } })
 })

@@ -10,7 +10,7 @@ import { dqlite } from '../../lib/adapters/knex.js'
 import { DqliteError } from '../../lib/errors.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { until } from '../support/wire.js'
-import { codeOf, withCluster, withSqlite } from './setup.js'
+import { codeOf, withCluster } from './setup.js'
 
 const makeKnex = knexModule.knex
 const test = anyTest.serial
@@ -159,7 +159,7 @@ test('Knex: inserts, ids, returning, joins, streams, transactions, savepoints, s
   t.deepEqual(await program(await knex(t, 'program')), expected)
 })
 
-withSqlite('Knex: its own client for SQLite gives the same', async (t) => {
+test('Knex: its own client for SQLite gives the same', async (t) => {
   const db = makeKnex({
     client: 'better-sqlite3',
     connection: { filename: ':memory:' },

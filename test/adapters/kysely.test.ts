@@ -3,7 +3,7 @@ import { Kysely, sql, SqliteDialect, type Generated } from 'kysely'
 import { Migrator, type Migration } from 'kysely/migration'
 import { DqliteDialect } from '../../lib/adapters/kysely.js'
 import { DqliteError } from '../../lib/errors.js'
-import { betterSqlite, codeOf, withCluster, withSqlite } from './setup.js'
+import { BetterSqlite, codeOf, withCluster } from './setup.js'
 
 const test = anyTest.serial
 const open = withCluster(anyTest, 3)
@@ -184,9 +184,8 @@ test('Kysely: inserts, ids, returning, joins, streams, transactions, savepoints,
   t.deepEqual(await program(await kysely('program')), expected)
 })
 
-withSqlite('Kysely: its own driver for SQLite gives the same', async (t) => {
-  const Database = betterSqlite()!
-  const db = new Kysely<Tables>({ dialect: new SqliteDialect({ database: new Database(':memory:') as never }) })
+test('Kysely: its own driver for SQLite gives the same', async (t) => {
+  const db = new Kysely<Tables>({ dialect: new SqliteDialect({ database: new BetterSqlite(':memory:') as never }) })
   t.deepEqual(await program(db), expected)
   await db.destroy()
 })

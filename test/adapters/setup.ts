@@ -8,7 +8,6 @@ import { connect, type Client, type ClientOptions } from '../../lib/client/clien
 import type { Dial } from '../../lib/client/session.js'
 import { DqliteError, type ErrorCode } from '../../lib/errors.js'
 import { startOwnCluster, type TestCluster } from '../support/cluster.js'
-import { unless } from '../support/unless.js'
 
 let cluster: TestCluster | undefined
 const clients: Client[] = []
@@ -34,19 +33,8 @@ export function withCluster(
 
 export type BetterSqlite = new (file: string) => { close(): void }
 
-/** SQLite itself, where it is compiled (`npm rebuild better-sqlite3`): what the libraries' own drivers give. */
-export function betterSqlite(): BetterSqlite | undefined {
-  try {
-    const Database = createRequire(import.meta.url)('better-sqlite3') as BetterSqlite
-    new Database(':memory:').close()
-    return Database
-  } catch {
-    return undefined
-  }
-}
-
-const notCompiled = 'better-sqlite3 is not compiled: not compared with SQLite itself'
-export const withSqlite = unless(betterSqlite() === undefined ? notCompiled : undefined)
+/** SQLite itself: what the libraries' own drivers give. */
+export const BetterSqlite = createRequire(import.meta.url)('better-sqlite3') as BetterSqlite
 
 /** What a library promises of any database: a sentence, what is done in an empty one, and what must come of it. */
 export type Expectation<Database> = readonly [
@@ -55,7 +43,7 @@ export type Expectation<Database> = readonly [
   expected: unknown,
 ]
 
-/** Each on the cluster, and by the library's own driver for SQLite where there is one: or we would expect too little. */
+/** Each on the cluster, and by the library's own driver for SQLite: or we would expect too little. */
 export function expect<Database>(
   test: TestFn,
   expectations: readonly Expectation<Database>[],
@@ -64,12 +52,10 @@ export function expect<Database>(
     readonly sqlite: (Driver: BetterSqlite, t: ExecutionContext) => Database | Promise<Database>
   },
 ): void {
-  const Driver = betterSqlite()
   for (const [i, [title, act, expected]] of expectations.entries())
     test.serial(title, async (t) => {
       t.deepEqual(await act(await drivers.ours(`expected-${i}`, t), t), expected)
-      if (Driver === undefined) t.log(notCompiled)
-      else t.deepEqual(await act(await drivers.sqlite(Driver, t), t), expected, 'the same with SQLite itself')
+      t.deepEqual(await act(await drivers.sqlite(BetterSqlite, t), t), expected, 'the same with SQLite itself')
     })
 }
 
