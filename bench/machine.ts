@@ -2,9 +2,8 @@
 import { readFile, statfs } from 'node:fs/promises'
 import { availableParallelism, cpus, release, totalmem } from 'node:os'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 
-export const projectRoot = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..', '..')
+export const projectRoot = path.resolve(import.meta.dirname, '..', '..')
 
 const fileSystems = new Map([
   [0xef53, 'ext4'],

@@ -4,7 +4,6 @@
  */
 import { createRequire } from 'node:module'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 
 // A bundler moves this code away from the binaries; one that writes CommonJS leaves it no address at all.
 if ((import.meta.url as string | undefined)?.includes('/lib/addon.js') !== true)
@@ -21,7 +20,7 @@ if (Number.parseInt(process.versions.node) < 26)
 
 const require = createRequire(import.meta.url)
 // dist/lib/addon.js → the package's root, where node-gyp-build looks for build/Release/ and prebuilds/.
-const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..', '..')
+const root = path.resolve(import.meta.dirname, '..', '..')
 
 function load(): unknown {
   try {

@@ -582,7 +582,7 @@ export function ownOptions<T extends object>(what: string, values: T, known: Rea
 
 /** Of a text that names something: in UTF-8 it would be the same with any other half. Throws BAD_OPTION. */
 export function refuseHalfCharacter(option: string, text: string): void {
-  if (/\p{Surrogate}/u.test(text))
+  if (!text.isWellFormed())
     throw new DqliteError('BAD_OPTION', `option ${option} has half a character: ${JSON.stringify(text)}`)
 }
 

@@ -6,10 +6,9 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, realpathSync, rmSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { fetchSources } from './fetch-sources.mjs'
 
-const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..')
+const root = path.resolve(import.meta.dirname, '..')
 
 const checksSqlite = process.argv.includes('--sqlite')
 const given = process.argv.slice(3).filter((word) => word !== '--sqlite')
@@ -155,7 +154,7 @@ function failAtRaces(dir, addon) {
   if (ours.length > 0) throw new Error(`${ours[0]}dqlite: TSan has ${ours.length} reports about the addon in ${dir}`)
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url)) {
+if (import.meta.main) {
   try {
     if (process.argv[2] === '--test') testNative()
     else if (process.argv[2] === '--fuzz') fuzzNative()

@@ -14,9 +14,8 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 
-const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..')
+const root = path.resolve(import.meta.dirname, '..')
 const vendor = path.join(root, 'native', 'vendor')
 const stamp = path.join(vendor, '.sources')
 
@@ -59,4 +58,4 @@ export function fetchSources() {
   return true
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url)) fetchSources()
+if (import.meta.main) fetchSources()

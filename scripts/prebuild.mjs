@@ -20,12 +20,11 @@ import {
   writeFileSync,
 } from 'node:fs'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { compile, uvInclude } from './build-native.mjs'
 import { fetchSources } from './fetch-sources.mjs'
 import { faultsOfSymbols } from './symbols.mjs'
 
-const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..')
+const root = path.resolve(import.meta.dirname, '..')
 const at = (...parts) => path.join(root, ...parts)
 const zigVersion = '0.17.1'
 const bytesMax = 3 * 1024 * 1024

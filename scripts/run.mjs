@@ -4,14 +4,13 @@ import { spawn, spawnSync } from 'node:child_process'
 import { cpSync, existsSync, readdirSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 
 if (Number.parseInt(process.versions.node) < 26) {
   console.error(`dqlite needs Node.js 26 or newer, and this is ${process.versions.node}.`)
   process.exit(1)
 }
 
-const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..')
+const root = path.resolve(import.meta.dirname, '..')
 const at = (...parts) => path.join(root, ...parts)
 
 function run(command, args) {

@@ -20,9 +20,8 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 
-const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..')
+const root = path.resolve(import.meta.dirname, '..')
 const fixtures = path.join(root, 'scripts', 'package-test')
 const short = process.argv.includes('--short')
 const installedBytesMax = 15e6

@@ -5,10 +5,9 @@
 import test from 'ava'
 import { readdirSync, readFileSync } from 'node:fs'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import ts from 'typescript'
 
-const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..', '..')
+const root = path.resolve(import.meta.dirname, '..', '..')
 const lib = path.join(root, 'lib')
 
 /** Paths relative to lib/, without `.ts`: `raft/types`, `errors`. */

@@ -2,11 +2,10 @@
 import test from 'ava'
 import { existsSync, readFileSync } from 'node:fs'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { pastFailures } from '../lib/simulator/past-failures.js'
 import { plantedFaults } from './mutants/planted.js'
 
-const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..', '..')
+const root = path.resolve(import.meta.dirname, '..', '..')
 const text = readFileSync(path.join(root, 'docs/track-record.md'), 'utf8')
 
 /** `- \`file\`: title` */

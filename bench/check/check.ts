@@ -5,7 +5,6 @@
  */
 import { readFile, writeFile } from 'node:fs/promises'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { projectRoot } from '../machine.js'
 import { spread } from '../report/statistics.js'
 import { DqliteCluster } from '../systems/dqlite-cluster.js'
@@ -93,7 +92,7 @@ async function measureAll(options: CheckOptions): Promise<Counts> {
 }
 
 async function measureProcesses(usable: readonly PerfEvent[], { dir, progress }: CheckOptions): Promise<Counts> {
-  const preload = fileURLToPath(new URL('allocations.js', import.meta.url))
+  const preload = path.join(import.meta.dirname, 'allocations.js')
   // How many entries a follower would get together is up to the machine; the simulated counts have that.
   const flags = ['--set', 'minorityDelayMsMax=0']
   const cluster = await DqliteCluster.start({ name: 'ours', preload, flags }, path.join(dir, 'check'))

@@ -9,7 +9,6 @@ import { readFile } from 'node:fs/promises'
 import { loadavg, uptime } from 'node:os'
 import path from 'node:path'
 import { text } from 'node:stream/consumers'
-import { fileURLToPath } from 'node:url'
 import { cleanUp } from '../clean-up.js'
 import type { Counts } from './compare.js'
 import { simulatedScenarios } from './scenarios.js'
@@ -38,14 +37,13 @@ const v8Flags = [
 ]
 /** Each takes a minute there. */
 const scenarios = simulatedScenarios.filter(({ clients }) => clients === 1)
-const thisFile = fileURLToPath(import.meta.url)
 
 export const hasCallgrind = (): boolean => spawnSync('valgrind', ['--tool=callgrind', '--help']).status === 0
 
 /** Per request. Leaves its files in `dir`. */
 export async function countInstructions(dir: string): Promise<Counts> {
   const output = path.join(dir, 'callgrind')
-  const node = [process.execPath, ...v8Flags, thisFile]
+  const node = [process.execPath, ...v8Flags, import.meta.filename]
   const flags = ['--tool=callgrind', '--quiet', `--callgrind-out-file=${output}`, ...marks.flags, ...withoutCollections]
   const child = spawn('valgrind', [...flags, ...node], { stdio: ['ignore', 'ignore', 'pipe'] })
   cleanUp.addChild(child)
@@ -60,4 +58,4 @@ export async function countInstructions(dir: string): Promise<Counts> {
   return counts
 }
 
-if (process.argv[1] === thisFile) await countSimulated(scenarios, marks)
+if (import.meta.main) await countSimulated(scenarios, marks)

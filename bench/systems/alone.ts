@@ -8,7 +8,6 @@ import { once } from 'node:events'
 import { closeSync, constants, fsyncSync, mkdirSync, openSync, writeSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { cleanUp } from '../clean-up.js'
 import { findSqlite, type Sqlite } from '../peers.js'
 import { quantile } from '../report/statistics.js'
@@ -128,7 +127,7 @@ export class Alone implements RunningSystem {
 
   async run(options: LoadOptions): Promise<LoadResult> {
     if (cleanUp.isEnding) throw new Error('interrupted')
-    const child = fork(fileURLToPath(import.meta.url), ['alone'])
+    const child = fork(import.meta.filename, ['alone'])
     cleanUp.addChild(child)
     child.send({ ...options, what: this.#what, dir: this.#dir } satisfies AloneOptions)
     let result: LoadResult | undefined
@@ -143,7 +142,7 @@ export class Alone implements RunningSystem {
   }
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url) && process.argv[2] === 'alone' && process.send !== undefined) {
+if (import.meta.main && process.argv[2] === 'alone' && process.send !== undefined) {
   const [options] = (await once(process, 'message')) as [AloneOptions]
   process.send(loadHere(options), () => process.disconnect?.())
 }

@@ -6,7 +6,6 @@
 import { fork, type ChildProcess } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
 import type { ClientOptions } from '../../lib/client/client-options.js'
 import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
@@ -169,7 +168,7 @@ async function loadHere(options: OwnLoadOptions): Promise<LoadResult> {
 let resting: ChildProcess | undefined
 
 function startGenerator(): ChildProcess {
-  const child = fork(fileURLToPath(import.meta.url), ['load'])
+  const child = fork(import.meta.filename, ['load'])
   cleanUp.addChild(child)
   return child
 }
@@ -198,5 +197,5 @@ export async function ownLoad(options: OwnLoadOptions): Promise<LoadResult> {
   return result
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url) && process.argv[2] === 'load')
+if (import.meta.main && process.argv[2] === 'load')
   process.on('message', (options: OwnLoadOptions) => void loadHere(options).then((result) => process.send!(result)))

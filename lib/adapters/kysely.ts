@@ -90,8 +90,8 @@ class DqliteAdapter extends SqliteAdapter {
   override async acquireMigrationLock(db: Kysely<unknown>): Promise<void> {
     if (db.isTransaction) return
     const before = migrations.get(this.#database)
-    let end!: () => void
-    migrations.set(this.#database, new Promise((resolve) => (end = resolve)))
+    const { promise: ended, resolve: end } = Promise.withResolvers<void>()
+    migrations.set(this.#database, ended)
     await before
     this.#endMigration = end
   }

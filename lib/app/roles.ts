@@ -75,7 +75,7 @@ const byId = (a: MemberState, b: MemberState): number => compare(a.id, b.id)
 function bestFirst(members: readonly Online[], domains: ReadonlySet<bigint>): Online[] {
   const isKnown = (each: Online): number => Number(domains.has(each.metadata.failureDomain))
   const isSpare = (each: Online): number => Number(each.role === 'spare')
-  return [...members].sort(
+  return members.toSorted(
     (a, b) =>
       Number(isFull(a)) - Number(isFull(b)) ||
       isKnown(a) - isKnown(b) ||

@@ -102,9 +102,9 @@ export interface Verdict {
 }
 
 export function judge(evidence: Evidence, ledger: Ledger): Verdict {
-  const lost = [...ledger.acknowledged].filter((key) => !evidence.keys.has(key))
-  const invented = [...evidence.keys].filter((key) => !ledger.acknowledged.has(key) && !ledger.unknown.has(key))
-  const unknownPresent = [...ledger.unknown].filter((key) => evidence.keys.has(key)).length
+  const lost = [...ledger.acknowledged.difference(evidence.keys)]
+  const invented = [...evidence.keys.difference(ledger.acknowledged).difference(ledger.unknown)]
+  const unknownPresent = ledger.unknown.intersection(evidence.keys).size
   const identical = areIdentical(evidence.copies)
   const faults: string[] = []
   if (ledger.acknowledged.size === 0) faults.push('no row was acknowledged')

@@ -9,12 +9,11 @@ import { readFile } from 'node:fs/promises'
 import net from 'node:net'
 import path from 'node:path'
 import { createInterface } from 'node:readline'
-import { fileURLToPath } from 'node:url'
 import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
 
 /** The command itself, as a file. */
-export const cliPath = path.join(path.dirname(fileURLToPath(import.meta.url)), 'main.js')
+export const cliPath = path.join(import.meta.dirname, 'main.js')
 const readyMs = 30_000
 const stopMs = 15_000
 const lastWordsCharactersMax = 4096

@@ -29,7 +29,7 @@ export async function* rendered(
     case 'table':
       return yield* tables(rows, columns)
     case 'tabular':
-      return yield* tabular(await all(rows), rows.columns ?? [])
+      return yield* tabular(await Array.fromAsync(rows), rows.columns ?? [])
     case 'csv':
       return yield* csv(rows)
     case 'json':
@@ -37,12 +37,6 @@ export async function* rendered(
     case 'line':
       return yield* lines(rows)
   }
-}
-
-async function all(rows: RowSource): Promise<SqlValue[][]> {
-  const list: SqlValue[][] = []
-  for await (const row of rows) list.push(row)
-  return list
 }
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex')

@@ -53,11 +53,7 @@ const sequencesQuery = `SELECT 1 FROM ${schemaRows} WHERE name = 'sqlite_sequenc
 /** Only a table that counts makes it, and it outlives that. */
 const makeSequences = 'CREATE TABLE dqlite_counts (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE dqlite_counts'
 
-async function listOf(source: SqliteFile, sql: string): Promise<SqlValue[][]> {
-  const list: SqlValue[][] = []
-  for await (const row of source.rows(sql)) list.push(row)
-  return list
-}
+const listOf = (source: SqliteFile, sql: string): Promise<SqlValue[][]> => Array.fromAsync(source.rows(sql))
 
 export async function planOf(source: SqliteFile, file: string): Promise<RestorePlan> {
   const [[encoding] = []] = await listOf(source, 'PRAGMA encoding')

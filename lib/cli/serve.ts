@@ -235,8 +235,7 @@ export async function serve(flags: ServeFlags): Promise<void> {
     warn = (text) => tell(`warning: ${text}`)
     for (const text of warnings.splice(0)) warn(text)
   }
-  let fail: (error: DqliteError) => void
-  const failed = new Promise<DqliteError>((resolve) => (fail = resolve))
+  const { promise: failed, resolve: fail } = Promise.withResolvers<DqliteError>()
 
   // Half of the start of a process, for which neither a wrong flag waits nor a command that needs only `whenAskedToEnd`.
   const { Node } = await compiledAtOnce(() => import('../node/node.js'))
@@ -253,7 +252,7 @@ export async function serve(flags: ServeFlags): Promise<void> {
     // Pages pass through as Buffers, a few MB of them alive at a time. V8 counts what passed against its small heap and would
     // mark it again and again under load, for a seventh of the commits; a larger step costs a few MB.
     v8.setFlagsFromString('--heap-growing-percent=1500')
-    node = await Node.start({ ...options, onWarning: (text) => warn(text), onFailure: (error) => fail(error) })
+    node = await Node.start({ ...options, onWarning: (text) => warn(text), onFailure: fail })
   } catch (error) {
     await unmakeDirectory(options.dir, created)
     throw error

@@ -73,7 +73,7 @@ async function askAll({ addresses, answerTimeoutMs }: SurveyOptions, dialer: Dia
     for (const answer of await Promise.all(due.map((address) => ask(discovery, address, answerTimeoutMs))))
       answers.set(answer.address, answer)
     // An address that only a spare remembers may be another cluster's by now.
-    const present = [...answers.values()].find(isLeaders)?.servers ?? []
+    const present = answers.values().find(isLeaders)?.servers ?? []
     const informed = [...answers.values()].filter((one) => isLeaders(one) || !isSpareIn(present, one.address))
     const known = informed.flatMap(({ servers, leader }) => [
       ...servers.map((server) => server.address),

@@ -204,7 +204,7 @@ export async function torture(flags: TortureFlags): Promise<void> {
 function summarize({ errors, faults, networks, anomalies, files }: Report, operations: string): void {
   const list = (counts: ReadonlyMap<string, number>) =>
     [...counts].sort(([, a], [, b]) => b - a).map(([name, count]) => `${name} ${count}`)
-  const sum = (counts: ReadonlyMap<string, number>) => [...counts.values()].reduce((a, b) => a + b, 0)
+  const sum = (counts: ReadonlyMap<string, number>) => counts.values().reduce((a, b) => a + b, 0)
   const byName = new Map<string, number>()
   for (const { name } of anomalies) byName.set(name, (byName.get(name) ?? 0) + 1)
   say()

@@ -22,8 +22,7 @@ export const inLine =
   (dial: Dial): Dial =>
   async (address, options) => {
     const endMs = performance.now() + options.timeoutMs
-    const line = lines.get(address) ?? { running: 0, waiting: [] }
-    lines.set(address, line)
+    const line = lines.getOrInsert(address, { running: 0, waiting: [] })
     if (line.running < dialsMax) line.running++
     else await turn(line, address, options.signal)
     try {

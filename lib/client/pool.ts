@@ -176,8 +176,7 @@ export class Pool {
   /** Further calls wait until `close` refuses them, or the process ends. Resolves when the others have ended. */
   hold(): Promise<void> {
     if (this.#held === undefined) {
-      let refuse!: (error: DqliteError) => void
-      const until = new Promise<void>((_, reject) => (refuse = reject))
+      const { promise: until, reject: refuse } = Promise.withResolvers<void>()
       until.catch(() => undefined) // perhaps nobody waits
       this.#held = { until, refuse }
     }

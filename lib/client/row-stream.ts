@@ -63,8 +63,7 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
 
   async #inTurn(): Promise<IteratorResult<R, undefined>> {
     const before = this.#tail
-    let done!: () => void
-    const tail = new Promise<void>((resolve) => (done = resolve))
+    const { promise: tail, resolve: done } = Promise.withResolvers<void>()
     this.#tail = tail
     try {
       if (before !== undefined) await before

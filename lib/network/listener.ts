@@ -275,13 +275,8 @@ class Census {
 
   /** Who keeps many connections waiting pays for it, not who comes next. */
   #makeRoom(): boolean {
-    const byAddress = new Map<string | undefined, Arrival[]>()
-    for (const arrival of this.arriving) {
-      if (!arrival.isStranger) continue
-      const those = byAddress.get(arrival.from)
-      if (those === undefined) byAddress.set(arrival.from, [arrival])
-      else those.push(arrival)
-    }
+    const strangers = this.arriving.values().filter(({ isStranger }) => isStranger)
+    const byAddress = Map.groupBy(strangers, ({ from }) => from)
     let most: Arrival[] = []
     for (const those of byAddress.values()) if (those.length > most.length) most = those
     most[0]?.giveUpPlace()

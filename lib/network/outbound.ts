@@ -4,7 +4,6 @@
  */
 import assert from 'node:assert/strict'
 import type net from 'node:net'
-import { types } from 'node:util'
 import type { Crc32 } from '../codec/bytes.js'
 import { encodeChecksumOf, encodeConnect } from '../codec/peer-protocol.js'
 import { DqliteError, messageOf } from '../errors.js'
@@ -34,7 +33,7 @@ interface PeerWire extends ServerWire {
 
 /** The system's word that nobody listens there; a `dial` of the application may bring it as a cause, too. */
 function isRefusal(error: unknown): boolean {
-  for (let cause = error; types.isNativeError(cause); cause = cause.cause) {
+  for (let cause = error; Error.isError(cause); cause = cause.cause) {
     const { code } = cause as NodeJS.ErrnoException
     if (code === 'ECONNREFUSED' || code === 'ENOENT') return true
   }

@@ -191,8 +191,4 @@ async function describe(database: Database): Promise<DatabaseReport> {
   return { name: database.name, bytes, pages, tables: Object.fromEntries(counts), problems }
 }
 
-async function query(connection: Connection, sql: string): Promise<SqlValue[][]> {
-  const rows: SqlValue[][] = []
-  for await (const row of rowsOf(connection, sql)) rows.push(row)
-  return rows
-}
+const query = (connection: Connection, sql: string): Promise<SqlValue[][]> => Array.fromAsync(rowsOf(connection, sql))

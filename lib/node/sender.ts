@@ -89,8 +89,7 @@ export class Sender {
   }
 
   #sendSlowly(envelope: Envelope): void {
-    const peer: SlowPeer = this.#slowPeers.get(envelope.to) ?? { sent: Promise.resolve(), waiting: 0 }
-    this.#slowPeers.set(envelope.to, peer)
+    const peer = this.#slowPeers.getOrInsert(envelope.to, { sent: Promise.resolve(), waiting: 0 })
     const { message } = envelope
     if (peer.waiting >= emptyWaitingMax && message.type === 'appendEntries' && message.entries.length === 0) return
     peer.waiting++

@@ -129,7 +129,7 @@ export function needOfTerm(core: Core): { readonly voter: ServerId; readonly hei
 export function succeedItself(core: Core, leadership: Leadership): void {
   if (!isOnlyVoter(core.configuration, core.id) || core.isDiskFull) return
   if (core.lastApplied !== core.log.lastIndex || leadership.promotion !== undefined) return
-  if (![...leadership.others.values()].some((one) => one.isForgetful && hasProof(leadership, one))) return
+  if (!leadership.others.values().some((one) => one.isForgetful && hasProof(leadership, one))) return
   becomeFollower(core, core.term)
   campaign(core)
 }

@@ -239,8 +239,7 @@ export class FaultyDisk implements Disk {
   /** Replaces a file, durably, without counting. Its directories are made. */
   poke(file: string, bytes: Uint8Array | FileImage | undefined): void {
     for (let dir = path.dirname(file); dir !== '/'; dir = path.dirname(dir)) {
-      const content = this.#names.get(dir) ?? new Content(true)
-      this.#names.set(dir, content)
+      const content = this.#names.getOrInsertComputed(dir, () => new Content(true))
       this.#durableNames.set(dir, content)
     }
     const before = this.#names.get(file)

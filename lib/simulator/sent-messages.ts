@@ -41,10 +41,7 @@ export class SentMessages {
   }
 
   #sumsOf(from: ServerId, address: string, to: string): Set<number> {
-    const link = `${from}@${address}>${to}`
-    let sums = this.#sums.get(link)
-    if (sums === undefined) this.#sums.set(link, (sums = new Set()))
-    return sums
+    return this.#sums.getOrInsertComputed(`${from}@${address}>${to}`, () => new Set())
   }
 }
 

@@ -84,12 +84,7 @@ export class Network {
   }
 
   station(address: string): Station {
-    let station = this.#stations.get(address)
-    if (station === undefined) {
-      station = { address, isPowered: true, bytesPerMs: Infinity, listener: undefined }
-      this.#stations.set(address, station)
-    }
-    return station
+    return this.#stations.getOrInsert(address, { address, isPowered: true, bytesPerMs: Infinity, listener: undefined })
   }
 
   socketsOf(process: Process): number {
@@ -97,8 +92,7 @@ export class Network {
   }
 
   #onOpen(socket: SimSocket): void {
-    const { process } = socket
-    this.#sockets.set(process, (this.#sockets.get(process) ?? new Set<SimSocket>()).add(socket))
+    this.#sockets.getOrInsert(socket.process, new Set()).add(socket)
   }
 
   onClosed(socket: SimSocket): void {
@@ -209,10 +203,7 @@ export class Network {
   }
 
   #hold(from: string, to: string, go: () => void): void {
-    const link = `${from}>${to}`
-    const held = this.#held.get(link)
-    if (held === undefined) this.#held.set(link, [go])
-    else held.push(go)
+    this.#held.getOrInsert(`${from}>${to}`, []).push(go)
   }
 
   /** Clients are spared: nothing protects what they say but TLS. */

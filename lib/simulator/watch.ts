@@ -310,10 +310,9 @@ export class Watch {
     const key = entryKey(entry.index, entry.term)
     const fingerprint = fingerprintOf(entry)
     member.making.set(entry.index, { key, fingerprint, prevTerm })
-    const made = this.#made.get(key)
-    if (made?.has(fingerprint) === true) return
-    if (made === undefined) this.#made.set(key, new Set([fingerprint]))
-    else made.add(fingerprint)
+    const made = this.#made.getOrInsertComputed(key, () => new Set())
+    if (made.has(fingerprint)) return
+    made.add(fingerprint)
     if (data === undefined) return
     const bytes = Buffer.from(data.buffer, data.byteOffset, data.byteLength)
     for (const token of this.#tokens.values())

@@ -386,7 +386,7 @@ export class SegmentWriter {
   #openNext(): OpenSegment {
     const counter = this.#spares.nextCounter()
     const segment = new Segment(openSegmentName(counter), this.#next)
-    const { promise: closed, waiter: onClosed } = deferred()
+    const { promise: closed, ...onClosed } = Promise.withResolvers<void>()
     const tail = Buffer.alloc(blockBytes)
     const open: OpenSegment = {
       segment,
@@ -600,13 +600,3 @@ export class SegmentWriter {
 
 const floorToBlock = (bytes: number): number => bytes - (bytes % blockBytes)
 const ceilToBlock = (bytes: number): number => Math.ceil(bytes / blockBytes) * blockBytes
-
-function deferred(): { promise: Promise<void>; waiter: Waiter } {
-  let resolve!: () => void
-  let reject!: (error: DqliteError) => void
-  const promise = new Promise<void>((yes, no) => {
-    resolve = yes
-    reject = no
-  })
-  return { promise, waiter: { resolve, reject } }
-}

@@ -127,7 +127,7 @@ export function checkUniqueIds(calls: readonly NewId[]): Anomaly[] {
     owners.set(call.id!, call)
   }
   // The largest id among the calls that had ended before each began.
-  const byBeginning = [...done].sort((a, b) => a.began - b.began)
+  const byBeginning = done.toSorted((a, b) => a.began - b.began)
   let [next, largest] = [0, -Infinity]
   for (const call of byBeginning) {
     while (next < done.length && done[next]!.ended! < call.began) largest = Math.max(largest, done[next++]!.id!)

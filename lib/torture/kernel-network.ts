@@ -159,8 +159,8 @@ export class KernelNetwork implements Network {
       for (const [to, target] of this.#addresses)
         if (from !== to && [...this.#faults].some((faultOf) => faultOf(from, to)?.isCut === true))
           cuts.add(`from ${source} to ${target} blackhole`)
-    const begun = [...cuts].filter((cut) => !this.#cuts.has(cut))
-    const ended = [...this.#cuts].filter((cut) => !cuts.has(cut))
+    const begun = [...cuts.difference(this.#cuts)]
+    const ended = [...this.#cuts.difference(cuts)]
     this.#cutsCount += begun.length
     this.#cuts = cuts
     this.#ip('router', ...begun.map((cut) => `rule add ${cut}`), ...ended.map((cut) => `rule del ${cut}`))

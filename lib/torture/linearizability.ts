@@ -165,14 +165,9 @@ const register: Model<RegisterCall, number | null> = {
 
 /** Registers do not know of each other: a history is linearizable if that of each key is (Herlihy and Wing's locality). */
 export function checkRegisters(calls: readonly RegisterCall[]): Anomaly[] {
-  const byKey = new Map<number, RegisterCall[]>()
-  for (const call of calls) {
-    // A read of which nothing came back says nothing.
-    if (call.action === 'read' && call.outcome !== 'done') continue
-    const of = byKey.get(call.key) ?? []
-    byKey.set(call.key, of)
-    of.push(call)
-  }
+  // A read of which nothing came back says nothing.
+  const telling = calls.filter(({ action, outcome }) => action !== 'read' || outcome === 'done')
+  const byKey = Map.groupBy(telling, ({ key }) => key)
   const found: Anomaly[] = []
   for (const of of byKey.values()) {
     const anomaly = checkLinearizable(of, register)

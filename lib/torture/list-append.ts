@@ -172,8 +172,7 @@ function findInReads({ done, writers, lists }: History): Anomaly[] {
 function findInternal(operation: Operation): Anomaly[] {
   const expected = new Map<number, { known: readonly number[] | undefined; own: number[] }>()
   for (const access of operation.accesses) {
-    const state = expected.get(access.key) ?? { known: undefined, own: [] }
-    expected.set(access.key, state)
+    const state = expected.getOrInsert(access.key, { known: undefined, own: [] })
     if (access.type === 'append') {
       if (state.known?.includes(access.value) === true)
         return [{ name: 'internal', text: `a transaction saw a value before it appended it: ${describe(operation)}` }]
@@ -299,7 +298,7 @@ function findInOrder({ operations, lists, writers, seen }: History): Anomaly[] {
   for (const operation of nodes)
     for (const access of operation.accesses) {
       if (access.type !== 'append' || seen.has(access.value)) continue
-      behind.set(access.key, [...(behind.get(access.key) ?? []), operation])
+      behind.getOrInsert(access.key, []).push(operation)
       const last = lists.get(access.key)?.at(-1)
       if (last !== undefined) add('ww', writers.get(last), operation)
     }

@@ -5,13 +5,12 @@
 import { execFile } from 'node:child_process'
 import { open, rm, statfs, writeFile } from 'node:fs/promises'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { makeDirectories } from '../directories.js'
 import { DqliteError } from '../errors.js'
 
 const execute = promisify(execFile)
-const clockSource = fileURLToPath(new URL('../../../native/torture/clock.c', import.meta.url))
+const clockSource = path.join(import.meta.dirname, '../../../native/torture/clock.c')
 const diskBytes = 96 * 1024 * 1024
 const fillBytes = 1024 * 1024
 const hourMs = 3_600_000

@@ -188,8 +188,7 @@ class RegisterWorkload extends Recording<RegisterCall> implements TortureWorkloa
   async step(worker: Worker): Promise<void> {
     const { client, chance } = worker
     const key = this.#key(chance)
-    const use = this.#use.get(key) ?? { calls: 0, unknown: 0 }
-    this.#use.set(key, use)
+    const use = this.#use.getOrInsert(key, { calls: 0, unknown: 0 })
     use.calls++
     const action = chance.one(['read', 'read', 'write', 'cas'] as const)
     const value = chance.between(1, registerValues)
@@ -339,7 +338,7 @@ class UniqueIdsWorkload extends Recording<NewId> implements TortureWorkload {
     if (lost !== undefined)
       found.push({ name: 'lost-id', text: `${lost.id!} was given to ${lost.client} and is not there` })
     const entitled = new Set(this.calls.filter(({ outcome }) => outcome !== 'none').map(takerOf))
-    const surplus = [...takers.values()].find((taker) => !entitled.delete(taker))
+    const surplus = takers.values().find((taker) => !entitled.delete(taker))
     if (surplus !== undefined)
       found.push({ name: 'unwritten', text: `the call of ${surplus} has an id though it failed, or has two` })
     return found

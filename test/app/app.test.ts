@@ -84,7 +84,7 @@ test('three members that are opened at once become three voters, and say so in e
       members
         .map(({ address }) => address)
         .sort()
-        .join() === [...addresses].sort().join()
+        .join() === addresses.toSorted().join()
     )
   }, 'cluster.yaml of the third lists all three')
   await apps[0]!.cluster.assign(apps[2]!.id, 'spare')
@@ -804,7 +804,7 @@ test('two members that have got each other’s address are followed', async (t) 
 test('a member that is stopped half-way through its move knows its cluster again, though that has moved, too', async (t) => {
   const { apps } = await openApps(t, 2)
   await until(() => apps[1]!.node.status.servers.length === 2, 'the standby has the log')
-  for (const app of [...apps].reverse()) await app.close()
+  for (const app of apps.toReversed()) await app.close()
   const [first, second] = await freeAddresses(2)
   await (await openApp(t, { dir: apps[0]!.dir, address: first! })).ready()
   const options = { dir: apps[1]!.dir, address: second!, cluster: [first!] }
@@ -820,7 +820,7 @@ test('a member that is stopped half-way through its move knows its cluster again
 
 test('the only voter that has got the address of its standby is told what to do', async (t) => {
   const { apps } = await openApps(t, 2)
-  for (const app of [...apps].reverse()) await app.close()
+  for (const app of apps.toReversed()) await app.close()
   await t.throwsAsync(openApp(t, { dir: apps[0]!.dir, address: apps[1]!.address }), {
     code: 'BAD_OPTION',
     message: /the only voter: open this one under another/,

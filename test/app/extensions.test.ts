@@ -3,14 +3,13 @@ import test, { type ExecutionContext } from 'ava'
 import { spawnSync } from 'node:child_process'
 import { existsSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { NodeProcess } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/client/client.js'
 import { dqlite } from '../support/command.js'
 import { temporaryDirectory } from '../support/temporary.js'
 import { allSee, freeAddresses, openApp, openApps } from './support.js'
 
-const native = path.join(path.dirname(fileURLToPath(import.meta.url)), '..', '..', '..', 'native')
+const native = path.join(import.meta.dirname, '..', '..', '..', 'native')
 const hasCompiler = spawnSync('cc', ['--version']).status === 0
 if (!hasCompiler) console.log('skipped: there is no C compiler (cc) for the extension')
 const compiled = hasCompiler ? test : test.skip

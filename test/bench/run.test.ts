@@ -3,10 +3,9 @@ import test from 'ava'
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { temporaryDirectory } from '../support/temporary.js'
 
-const program = fileURLToPath(new URL('../../bench/run.js', import.meta.url))
+const program = path.join(import.meta.dirname, '../../bench/run.js')
 const bench = (...args: string[]) =>
   spawnSync(process.execPath, [program, '--systems=disk', '--only=fill', ...args], { encoding: 'utf8' })
 

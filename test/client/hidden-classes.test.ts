@@ -6,7 +6,6 @@ import test, { type ExecutionContext } from 'ava'
 import { execFile } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { temporaryDirectory } from '../support/temporary.js'
 
@@ -28,7 +27,7 @@ async function addedAnew(t: ExecutionContext, ...program: string[]): Promise<str
 }
 
 test('no kind of call makes a hidden class each time, in the client or in the node', async (t) => {
-  const program = fileURLToPath(new URL('../../bench/calls.js', import.meta.url))
+  const program = path.join(import.meta.dirname, '../../bench/calls.js')
   const all = await addedAnew(t, program, String(calls), '1')
   // Node makes one for each module that it loads.
   const atStart = all.length === 0 ? [] : await addedAnew(t, program, '1', '1')

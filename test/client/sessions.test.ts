@@ -96,10 +96,8 @@ test('a temporary table is gone with the call or the transaction that made it', 
 })
 
 test('what is still opening its database when the time to close is over is not done', async (t) => {
-  let open: () => void
-  const mayOpen = new Promise<void>((resolve) => (open = resolve))
-  let isAsked: () => void
-  const asked = new Promise<void>((resolve) => (isAsked = resolve))
+  const { promise: mayOpen, resolve: open } = Promise.withResolvers<void>()
+  const { promise: asked, resolve: isAsked } = Promise.withResolvers<void>()
   const server = await fakeServer(t, async ({ type }) => {
     if (type !== 'open') return undefined
     isAsked()
@@ -110,7 +108,7 @@ test('what is still opening its database when the time to close is over is not d
   const write = failure(t, db.exec('DELETE FROM k'))
   await asked
   await db.close({ timeoutMs: 1 })
-  open!()
+  open()
   t.is((await write).code, 'CLOSED')
   t.is(server.asked('DELETE'), 0)
 })

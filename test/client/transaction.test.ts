@@ -655,8 +655,7 @@ test('a signal or a time limit ends a transaction though its callback does not',
 test('closing the client ends a transaction whose callback does not end', async (t) => {
   const server = await fakeServer(t)
   const db = clientOf(t, [server])
-  let begun!: () => void
-  const hasBegun = new Promise<void>((resolve) => (begun = resolve))
+  const { promise: hasBegun, resolve: begun } = Promise.withResolvers<void>()
   const running = failure(
     t,
     db.transaction(async (tx) => {

@@ -158,7 +158,7 @@ test('snapshot content is cut the same way whatever the chunks', async (t) => {
       if (part.type === 'database') found.push({ name: part.name, main: Buffer.alloc(0), wal: Buffer.alloc(0) })
       else found.at(-1)![part.type] = Buffer.concat([found.at(-1)![part.type], part.bytes])
     }
-    const edges = [0, ...[...cuts].sort((a, b) => a - b), content.byteLength]
+    const edges = [0, ...cuts.toSorted((a, b) => a - b), content.byteLength]
     for (let i = 1; i < edges.length; i++)
       for (const part of decoder.push(content.subarray(edges[i - 1], edges[i]))) take(part)
     decoder.finish()

@@ -8,13 +8,12 @@ import { once } from 'node:events'
 import { closeSync, constants, existsSync, mkdirSync, openSync, readdirSync, writeFileSync, writeSync } from 'node:fs'
 import net from 'node:net'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/index.js'
 import { dialThroughProxy } from '../../lib/network/dial-proxy.js'
 import { temporaryDirectory } from '../support/temporary.js'
 
-const cli = path.join(path.dirname(fileURLToPath(import.meta.url)), '..', '..', 'lib', 'cli', 'main.js')
+const cli = path.join(import.meta.dirname, '..', '..', 'lib', 'cli', 'main.js')
 
 interface Run {
   readonly child: ChildProcess
@@ -28,8 +27,7 @@ function dqlite(t: ExecutionContext, args: readonly string[], stdin: 'pipe' | 'i
   t.teardown(() => child.kill('SIGKILL'))
   let stdout = ''
   let stderr = ''
-  let onReady: (line: string | undefined) => void
-  const ready = new Promise<string | undefined>((resolve) => (onReady = resolve))
+  const { promise: ready, resolve: onReady } = Promise.withResolvers<string | undefined>()
   child.stdout!.setEncoding('utf8').on('data', (text: string) => {
     stdout += text
     const line = /^ready .*$/m.exec(stdout)?.[0]
@@ -263,7 +261,7 @@ test('nodes whose connections a dial proxy makes form a cluster, and go on witho
   const ids = [1, 2, 3]
   const socketOf = (id: number) => path.join(dir, `node-${id}`)
   const proxy = path.join(dir, 'proxy')
-  const program = path.join(path.dirname(fileURLToPath(import.meta.url)), '..', 'support', 'dial-proxy.js')
+  const program = path.join(import.meta.dirname, '..', 'support', 'dial-proxy.js')
   const child = spawn(process.execPath, [program, proxy, ...ids.map((id) => `member-${id}=${socketOf(id)}`)], {
     stdio: ['pipe', 'pipe', 'inherit'],
   })

@@ -22,8 +22,7 @@ function start(t: ExecutionContext, ...flags: string[]) {
   })
   let stdout = ''
   let stderr = ''
-  let onPlaying: () => void
-  const playing = new Promise<void>((resolve) => (onPlaying = resolve))
+  const { promise: playing, resolve: onPlaying } = Promise.withResolvers<void>()
   child.stdout.setEncoding('utf8').on('data', (text: string) => {
     stdout += text
     if (stdout.includes('Ctrl-C ends it')) onPlaying()

@@ -11,8 +11,7 @@ async function proxy(t: ExecutionContext, answer: (socket: net.Socket) => void) 
   const dir = mkdtempSync(path.join(tmpdir(), 'dqlite-proxy-'))
   const file = path.join(dir, 'socket')
   const sockets: net.Socket[] = []
-  let asked: (text: string) => void
-  const question = new Promise<string>((resolve) => (asked = resolve))
+  const { promise: question, resolve: asked } = Promise.withResolvers<string>()
   const server = net.createServer((socket) => {
     sockets.push(socket)
     socket.on('error', () => undefined)

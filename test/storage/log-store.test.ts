@@ -346,8 +346,7 @@ test('a segment that is being read is not written again under its reader', async
   const { disk, opened, log } = await fresh()
   const entries = entriesBetween(1, 400, 1000)
   for (let i = 0; i < entries.length; i += 5) await log.append(entries.slice(i, i + 5))
-  let release!: () => void
-  const held = new Promise<void>((resolve) => (release = resolve))
+  const { promise: held, resolve: release } = Promise.withResolvers<void>()
   const openFile = disk.open.bind(disk)
   const reached = new Promise<void>((resolve) => {
     disk.open = async (file, mode) => {

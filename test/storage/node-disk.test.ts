@@ -3,7 +3,6 @@ import { randomFillSync } from 'node:crypto'
 import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { Worker } from 'node:worker_threads'
 import test, { type ExecutionContext } from 'ava'
 import { diskFailure } from '../../lib/node/disk-health.js'
@@ -38,7 +37,7 @@ function descriptorsOf(file: string): number {
   return fs.readdirSync('/proc/self/fd').filter(isOfFile).length
 }
 const options = { autoRecovery: true, logCacheBytesMax: 1 << 20 }
-const openModule = path.resolve(fileURLToPath(import.meta.url), '../../../lib/storage/open.js')
+const openModule = path.resolve(import.meta.dirname, '../../lib/storage/open.js')
 
 /** Containers may forbid them; the thread is always there. */
 const refusals = new Map<string, string>()
@@ -191,7 +190,7 @@ test('a write in flight does not outlive its worker thread', async (t) => {
       void opened.log.append(e.entriesBetween(2, 100, 10000))
       process.exit(0)
     })`
-  const entriesModule = path.resolve(fileURLToPath(import.meta.url), '../../support/entries.js')
+  const entriesModule = path.resolve(import.meta.dirname, '../support/entries.js')
   for (let i = 0; i < 5; i++) {
     const data = { dir: path.join(dir, String(i)), openModule, entriesModule }
     const worker = new Worker(script, { eval: true, workerData: data })
@@ -365,7 +364,7 @@ test('of a link that leads nowhere, a start and the doctor say that it may be on
 
 test('a process may exit with a write in flight', (t) => {
   const dir = temporaryDirectory(t)
-  const entriesModule = path.resolve(fileURLToPath(import.meta.url), '../../support/entries.js')
+  const entriesModule = path.resolve(import.meta.dirname, '../support/entries.js')
   for (const logWriter of ['', 'thread']) {
     const script = `
       Promise.all([import(${JSON.stringify(openModule)}), import(${JSON.stringify(entriesModule)})]).then(async ([m, e]) => {

@@ -209,8 +209,7 @@ test('what is of no use is given up before anybody has to wait', async (t) => {
 test('a snapshot that fills the disk makes room for the log', async (t) => {
   const { disk, log, snapshots, room } = await prepared(t)
   const good = snapshotContent(200)
-  let goOn!: () => void
-  const held = new Promise<void>((resolve) => (goOn = resolve))
+  const { promise: held, resolve: goOn } = Promise.withResolvers<void>()
   const content = (async function* () {
     let count = 0
     for await (const piece of inChunks(good, 4096)) {
@@ -368,8 +367,7 @@ test('an entry does not wait for a segment that found no room just before the wa
     return kind === 'allocate' ? 'ENOSPC' : undefined
   }
   // Who asks for room to be given back comes behind the reserve.
-  let goOn!: () => void
-  const held = new Promise<void>((resolve) => (goOn = resolve))
+  const { promise: held, resolve: goOn } = Promise.withResolvers<void>()
   const openFile = disk.open.bind(disk)
   disk.open = (file, mode) => (file === reserve ? held.then(() => openFile(file, mode)) : openFile(file, mode))
   const opened = await open(disk)

@@ -4,7 +4,6 @@
  * test/documentation.test.ts says when that was forgotten.
  */
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import {
   Application,
   Comment,
@@ -153,4 +152,4 @@ export async function writeApiReference(folder: string): Promise<void> {
   await app.generateOutputs(project)
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url)) await writeApiReference(apiFolder)
+if (import.meta.main) await writeApiReference(apiFolder)

@@ -2,9 +2,8 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 
-const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..', '..', '..')
+const root = path.resolve(import.meta.dirname, '..', '..', '..')
 const shared = process.env.DQLITE_SHARED ?? path.resolve(root, '..', 'shared')
 const archive = path.join(shared, 'golden', 'c-data-dirs.tar.xz')
 

@@ -4,11 +4,10 @@
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { errorKinds, type ErrorKind } from '../../lib/errors.js'
 import { appOptions, clientOptions, nodeOptions, tlsOptions } from '../../lib/options.js'
 
-export const projectRoot = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..', '..', '..')
+export const projectRoot = path.resolve(import.meta.dirname, '..', '..', '..')
 /** The pages with tables. */
 export const tablePages = ['options.md', 'errors.md'].map((name) => path.join(projectRoot, 'docs', name))
 
@@ -76,5 +75,4 @@ export function withTables(page: string): string {
   )
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url))
-  for (const page of tablePages) writeFileSync(page, withTables(readFileSync(page, 'utf8')))
+if (import.meta.main) for (const page of tablePages) writeFileSync(page, withTables(readFileSync(page, 'utf8')))

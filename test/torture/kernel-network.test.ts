@@ -8,7 +8,6 @@ import type net from 'node:net'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
 import { NodeProcess } from '../../lib/cli/node-process.js'
 import { Transport } from '../../lib/network/transport.js'
 import type { Message } from '../../lib/raft/types.js'
@@ -19,13 +18,13 @@ import type { ClientPlace, LinkFault } from '../../lib/torture/network.js'
 import { TortureCluster } from '../../lib/torture/torture-cluster.js'
 import { until } from '../support/wire.js'
 
-const ava = fileURLToPath(new URL('../../../node_modules/ava/entrypoints/cli.js', import.meta.url))
+const ava = path.join(import.meta.dirname, '../../../node_modules/ava/entrypoints/cli.js')
 
 if (!isInNamespaces())
   test('the tests of this file hold in namespaces', async (t) => {
     const why = await whyNoNamespaces()
     if (why !== undefined) t.log(`not tried here: ${why}`)
-    t.is(why === undefined ? await runInNamespaces([ava, fileURLToPath(import.meta.url)]) : 0, 0)
+    t.is(why === undefined ? await runInNamespaces([ava, import.meta.filename]) : 0, 0)
   })
 else {
   /** Long enough for bytes that are not held to arrive. */
