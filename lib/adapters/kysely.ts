@@ -73,7 +73,7 @@ class DqliteAdapter extends SqliteAdapter {
     this.#database = database
   }
 
-  /** Kysely 0.29 gives out one connection at a time for SQLite's, and a query beside a transaction would wait for ever. */
+  /** Kysely gives out one connection at a time for SQLite's, and a query beside a transaction would wait for ever. */
   override get supportsMultipleConnections(): boolean {
     return true
   }
@@ -163,7 +163,7 @@ class DqliteConnection implements DatabaseConnection {
     this.inner = new LentConnection(database)
   }
 
-  /** For `inflightQueryAbortStrategy: 'cancel query'`, by which Kysely 0.29 ends a query whose signal was aborted. */
+  /** For `inflightQueryAbortStrategy: 'cancel query'`, by which Kysely ends a query whose signal was aborted. */
   async cancelQuery(): Promise<void> {
     this.#running.abort()
     this.#running = new AbortController()
@@ -195,7 +195,7 @@ class DqliteConnection implements DatabaseConnection {
     }
   }
 
-  /** The options are those of Kysely 0.29, which reads no further once the signal is aborted. */
+  /** Kysely reads no further once the signal is aborted. */
   async *streamQuery<R>(
     { sql, parameters }: CompiledQuery,
     chunkRows = 1,

@@ -301,7 +301,7 @@ test('Kysely: after a COMMIT that failed nothing is written until the transactio
   await sql`pragma defer_foreign_keys = on`.execute(trx)
   await trx.insertInto('pet').values({ owner: 99, name: 'Stray' }).execute()
   t.is(await codeOf(trx.commit().execute()), 'SQLITE_CONSTRAINT_FOREIGNKEY')
-  t.is(await codeOf(trx.insertInto('person').values({ name: 'Late' }).execute()), 'CLOSED')
+  await t.throwsAsync(trx.insertInto('person').values({ name: 'Late' }).execute(), { message: /unknown state/ })
   await trx.rollback().execute()
   t.deepEqual(await db.selectFrom('person').selectAll().execute(), [])
   t.deepEqual(await db.selectFrom('pet').selectAll().execute(), [])
@@ -591,31 +591,32 @@ test('Kysely: statements that wait for their turn when their transaction is roll
   }
 })
 
-test('Kysely: statements that wait for their turn when their transaction is committed are not done behind it', async (t) => {
+test('Kysely: statements that wait for their turn when their transaction is committed share its fate', async (t) => {
   const db = await kysely('left-behind')
   await createTables(db)
-  for (const foreignKeys of ['on', 'off']) {
-    let codes: Promise<unknown>[] = []
-    await db.connection().execute(async (one) => {
+  for (const [foreignKeys, owner, code, names] of [
+    ['on', 1, undefined, 20],
+    ['off', 99, undefined, 20],
+    ['on', 99, 'SQLITE_CONSTRAINT_FOREIGNKEY', 0],
+  ] as const) {
+    let inserts: Promise<unknown>[] = []
+    const ended = db.connection().execute(async (one) => {
       await sql.raw(`pragma foreign_keys = ${foreignKeys}`).execute(one)
       await one.transaction().execute(async (trx) => {
-        codes = Array.from({ length: 20 }, (_, i) =>
-          codeOf(
-            trx
-              .insertInto('person')
-              .values({ name: `${foreignKeys} ${i}` })
-              .execute(),
-          ),
+        await sql`pragma defer_foreign_keys = on`.execute(trx)
+        await trx.insertInto('pet').values({ owner, name: 'Rex' }).execute()
+        inserts = Array.from({ length: 20 }, (_, i) =>
+          trx
+            .insertInto('person')
+            .values({ name: `${i}` })
+            .execute(),
         )
-        await codes[0]
+        await inserts[0]
       })
     })
-    await Promise.all(codes)
-    // The second one may have begun before the COMMIT.
-    const late = await db.deleteFrom('person').returning('name').execute()
-    t.deepEqual(
-      late.filter(({ name }) => !/ [01]$/.test(name)),
-      [],
-    )
+    t.is(await codeOf(ended), code)
+    await Promise.all(inserts)
+    await db.deleteFrom('pet').execute()
+    t.is((await db.deleteFrom('person').returning('name').execute()).length, names)
   }
 })
