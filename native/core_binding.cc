@@ -189,8 +189,7 @@ void EngineCore::FinishCompleted() {
     completed.swap(completed_);
   }
   for (Job* raw : completed) {
-    const auto place =
-        std::find_if(running_.begin(), running_.end(), [raw](const auto& job) { return job.get() == raw; });
+    const auto place = std::ranges::find_if(running_, [raw](const auto& job) { return job.get() == raw; });
     assert(place != running_.end());
     const std::unique_ptr<Job> job = std::move(*place);
     running_.erase(place);

@@ -1,6 +1,7 @@
 #include "crc32.h"
 
 #include <array>
+#include <bit>
 #include <cstring>
 
 #if defined(__x86_64__)
@@ -107,20 +108,20 @@ inline __m128i Keys() {
 }
 
 // Loads 16 bytes as a polynomial: the first byte holds the highest powers.
-__attribute__((target("pclmul,ssse3"))) inline __m128i Load(const uint8_t* p) {
+[[gnu::target("pclmul,ssse3")]] inline __m128i Load(const uint8_t* p) {
   const __m128i reverse = _mm_set_epi8(0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15);
   return _mm_shuffle_epi8(_mm_loadu_si128(reinterpret_cast<const __m128i*>(p)), reverse);
 }
 
 // Moves `state` up by the distance that `keys` stand for and adds `next`. Each half is multiplied with a 32-bit
 // constant, so a product has at most 96 bits.
-__attribute__((target("pclmul,ssse3"))) inline __m128i Fold(__m128i state, __m128i keys, __m128i next) {
+[[gnu::target("pclmul,ssse3")]] inline __m128i Fold(__m128i state, __m128i keys, __m128i next) {
   return _mm_xor_si128(next, _mm_xor_si128(_mm_clmulepi64_si128(state, keys, 0x11),
                                            _mm_clmulepi64_si128(state, keys, 0x00)));
 }
 
 // The remainder of 16 bytes that fold the whole message so far, and of the less than 16 that are left of it.
-__attribute__((target("pclmul,ssse3"))) inline uint32_t FinishClmul(__m128i state, const uint8_t* data, size_t bytes) {
+[[gnu::target("pclmul,ssse3")]] inline uint32_t FinishClmul(__m128i state, const uint8_t* data, size_t bytes) {
   const __m128i reverse = _mm_set_epi8(0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15);
   uint8_t rest[16];
   _mm_storeu_si128(reinterpret_cast<__m128i*>(rest), _mm_shuffle_epi8(state, reverse));
@@ -131,7 +132,7 @@ __attribute__((target("pclmul,ssse3"))) inline uint32_t FinishClmul(__m128i stat
 
 // Folding by carry-less multiplication: the message is reduced 64 bytes at a time to 16 bytes with the same remainder,
 // and the tables finish those.
-__attribute__((target("pclmul,ssse3"))) uint32_t Crc32ByClmul(uint32_t crc, const uint8_t* data, size_t bytes) {
+[[gnu::target("pclmul,ssse3")]] uint32_t Crc32ByClmul(uint32_t crc, const uint8_t* data, size_t bytes) {
   if (bytes < 128) return Crc32BySlicing(crc, data, bytes);
   const __m128i by512 = Keys<512>();
   const __m128i by128 = Keys<128>();
@@ -154,7 +155,7 @@ bool HasWideClmul() { return ProcessorFeatures().wide_clmul; }
 
 namespace {
 
-#define DQLITE_WIDE __attribute__((target("avx2,vpclmulqdq,pclmul,ssse3")))
+#define DQLITE_WIDE [[gnu::target("avx2,vpclmulqdq,pclmul,ssse3")]]
 
 // As Load and Fold, on twice 16 bytes at once. Not four times: many processors that have this lack AVX-512.
 DQLITE_WIDE inline __m256i LoadWide(const uint8_t* p) {
@@ -214,7 +215,7 @@ uint32_t Crc32ByInstruction(uint32_t crc, const uint8_t* data, size_t bytes) {
   uint64_t remainder = Reflected(crc) >> 32;
   for (uint64_t word; bytes >= sizeof word; data += sizeof word, bytes -= sizeof word) {
     std::memcpy(&word, data, sizeof word);
-    __asm__ volatile(".arch_extension crc\n\tcrc32x %w0, %w0, %1" : "+r"(remainder) : "r"(Reflected(__builtin_bswap64(word))));
+    __asm__ volatile(".arch_extension crc\n\tcrc32x %w0, %w0, %1" : "+r"(remainder) : "r"(Reflected(std::byteswap(word))));
   }
   return Crc32ByByte(static_cast<uint32_t>(Reflected(remainder) >> 32), data, bytes);
 }

@@ -152,7 +152,7 @@ off_t OffsetOf(const Call& call, int i) { return static_cast<off_t>(call.Number(
 // One with a NUL in it names nothing, rather than what comes before that.
 std::string PathOf(const Call& call, int i) {
   const std::string path = call.Text(i);
-  return path.find('\0') == std::string::npos ? path : "";
+  return path.contains('\0') ? "" : path;
 }
 
 // open(path, flags, mode)

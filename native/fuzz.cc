@@ -83,7 +83,7 @@ std::vector<std::string> Minimized(const FuzzTarget& target, std::vector<std::st
   std::memset(seen, 0, sizeof seen);
   for (const std::string& seed : target.seeds()) Run(target, seed);
   Learn();
-  std::sort(inputs.begin(), inputs.end(), [](const auto& a, const auto& b) { return a.size() < b.size(); });
+  std::ranges::sort(inputs, [](const auto& a, const auto& b) { return a.size() < b.size(); });
   std::vector<std::string> kept;
   for (std::string best : inputs) {
     Run(target, best);
@@ -100,7 +100,7 @@ std::vector<std::string> Minimized(const FuzzTarget& target, std::vector<std::st
         shorter.erase(at, piece);
         std::memset(reached, 0, sizeof reached);
         Run(target, shorter);
-        if (std::all_of(news.begin(), news.end(), [](size_t place) { return reached[place] != 0; })) best = shorter;
+        if (std::ranges::all_of(news, [](size_t place) { return reached[place] != 0; })) best = shorter;
         else at += piece;
       }
     }

@@ -404,8 +404,8 @@ const char* const kContent[] = {
 // FormatRows knows integers, texts and NULLs.
 std::string AsText(const std::string& sql) {
   if (sql.compare(0, 6, "SELECT") == 0) return sql;
-  return sql.find("integrity") != std::string::npos ? "SELECT integrity_check FROM pragma_integrity_check"
-                                                    : "SELECT \"table\", rowid, parent, fkid FROM pragma_foreign_key_check";
+  return sql.contains("integrity") ? "SELECT integrity_check FROM pragma_integrity_check"
+                                   : "SELECT \"table\", rowid, parent, fkid FROM pragma_foreign_key_check";
 }
 
 // `who`: in words, for whoever reads what was found.

@@ -220,7 +220,7 @@ Vfs::~Vfs() { sqlite3_vfs_unregister(&methods_); }
 
 // client-protocol §7.3. SQLite gives a meaning to some names, and to a name with a suffix.
 bool Vfs::IsName(std::string_view name) {
-  return !name.empty() && name.size() < 512 && name.find('\0') == std::string_view::npos && name != ":memory:" &&
+  return !name.empty() && name.size() < 512 && !name.contains('\0') && name != ":memory:" &&
          name.substr(0, 5) != "file:" && !VfsMethods::EndsWith(name, "-wal") && !VfsMethods::EndsWith(name, "-journal");
 }
 

@@ -53,7 +53,7 @@ TEST(ADirectReadAnswersOnlyWhatItKnowsAndMay) {
   const auto answer = [&](const std::vector<uint8_t>& request) {
     // Exactly as long as it is: the sanitizer sees every byte behind it.
     std::unique_ptr<uint8_t[]> exact(new uint8_t[request.size()]);
-    std::copy(request.begin(), request.end(), exact.get());
+    std::ranges::copy(request, exact.get());
     if (reads.Answer(exact.get(), request.size(), &nobody).when != When::kNow) return std::string("nothing");
     std::string text;
     FormatRows(connection->rows(), &text);
@@ -347,7 +347,7 @@ TEST(AClientDoesNotFindTheStatementsOfOthers) {
   CHECK(Exec(*b.connection, "DROP VIEW v; CREATE VIEW v AS SELECT sql FROM sqlite_stmt").empty());
   served.Commit();
   b.Ask('v', 0);
-  for (const std::string& answer : b.socket.answers) CHECK(answer.find("secret") == std::string::npos);
+  for (const std::string& answer : b.socket.answers) CHECK(!answer.contains("secret"));
   CHECK(Query(*b.connection, "SELECT instr(x, 'secret') FROM t") == "0\n0\n");
 }
 

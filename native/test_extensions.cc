@@ -9,9 +9,9 @@
 
 TEST(ExtensionsAreOnEveryConnectionAndNothingOfSqlLoadsOne) {
   engine::Extensions extensions;
-  CHECK(extensions.Add("/nowhere/at/all.so", "").find("No such file") != std::string::npos);
+  CHECK(extensions.Add("/nowhere/at/all.so", "").contains("No such file"));
   CHECK(!extensions.Add(TEST_EXTENSION, "not_there").empty());
-  CHECK(extensions.Add(TEST_EXTENSION, "writing_init").find("readonly") != std::string::npos);
+  CHECK(extensions.Add(TEST_EXTENSION, "writing_init").contains("readonly"));
   CHECK(extensions.Add(TEST_EXTENSION, "").empty());
   CHECK(extensions.Add(TEST_EXTENSION, "quiet_init").empty());
   const engine::Install install = [&](sqlite3* db, engine::Connection*) { return extensions.Load(db); };
@@ -24,10 +24,10 @@ TEST(ExtensionsAreOnEveryConnectionAndNothingOfSqlLoadsOne) {
     while (node->speculative() > 0) node->Publish();
     CHECK(Query(*connection, "SELECT shout(a) FROM t LIMIT 1") == "AB\n");
     const std::string refused = Query(*connection, std::string("SELECT load_extension('") + TEST_EXTENSION + "')");
-    CHECK(refused.find("not authorized") != std::string::npos);
+    CHECK(refused.contains("not authorized"));
   }
   auto without = node.Connect();
-  CHECK(Query(*without, "SELECT shout('a')").find("no such function") != std::string::npos);
+  CHECK(Query(*without, "SELECT shout('a')").contains("no such function"));
 }
 
 TEST(ExtensionsShareNoVariableWithThoseOfAnotherSqlite) {

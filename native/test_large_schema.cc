@@ -173,7 +173,7 @@ TEST(AnInterruptWhileTheSchemaIsReadLeavesNoneWithoutIndexesOrStatistics) {
       sqlite3_progress_handler(db, 1, [](void* count) -> int { return --*static_cast<int*>(count) == 0; }, &left);
       connection->ReadSchema();
       sqlite3_progress_handler(db, 0, nullptr, nullptr);
-      CHECK(Query(*connection, "EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = 1 AND b = 1").find("good") != std::string::npos);
+      CHECK(Query(*connection, "EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = 1 AND b = 1").contains("good"));
     }
   }
 }
@@ -201,7 +201,7 @@ TEST(AnInterruptLeavesNoHalfOfADamagedSchemaEither) {
       sqlite3_progress_handler(db, 1, step, &stop);
       connection->ReadSchema();
       sqlite3_progress_handler(db, 0, nullptr, nullptr);
-      CHECK(Query(*connection, "EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = 1").find("good") != std::string::npos);
+      CHECK(Query(*connection, "EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = 1").contains("good"));
     }
   }
 }

@@ -62,7 +62,7 @@ TEST(StatementsOfSection10AreRefused) {
     CHECK(connection->error().code == 23);
     CHECK(connection->error().message == "not authorized");
   }
-  CHECK(Exec(*connection, "VACUUM INTO 'x.db'").find("auth") != std::string::npos);
+  CHECK(Exec(*connection, "VACUUM INTO 'x.db'").contains("auth"));
   CHECK((connection->error().code & 255) == 23);
   CHECK(Query(*connection, "PRAGMA journal_mode") == "wal\n");
   CHECK(Query(*connection, "PRAGMA page_size") == "4096\n");
@@ -102,7 +102,7 @@ TEST(NothingWritesThatIsNoWrite) {
   for (const char* sql : {"PRAGMA optimize", "DROP TRIGGER IF EXISTS r", "CREATE TRIGGER r AFTER INSERT ON t BEGIN SELECT 1; END"})
     CHECK(!Prepare(*connection, sql)->is_read_only());
   // A statement in a statement, which nobody has seen.
-  CHECK(Query(*connection, "SELECT * FROM pragma_optimize(0xfffe)").find("readonly") != std::string::npos);
+  CHECK(Query(*connection, "SELECT * FROM pragma_optimize(0xfffe)").contains("readonly"));
   CHECK(node->speculative() == 0);
   CHECK(Exec(*connection, "PRAGMA optimize").empty() && node->speculative() > 0);
 }
@@ -487,7 +487,7 @@ TEST(ReadsSeeWhatIsPublishedWritesSeeAll) {
   auto writer = node.Connect();
   auto reader = node.Connect();
   CHECK(Exec(*writer, "CREATE TABLE t(a)").empty());
-  CHECK(Query(*reader, "SELECT count(*) FROM t").find("no such table") != std::string::npos);
+  CHECK(Query(*reader, "SELECT count(*) FROM t").contains("no such table"));
   node->Publish();
   CHECK(Query(*reader, "SELECT count(*) FROM t") == "0\n");
   for (int i = 1; i <= 5; i++) CHECK(Exec(*writer, "INSERT INTO t SELECT count(*) + 1 FROM t").empty());

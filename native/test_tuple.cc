@@ -61,7 +61,7 @@ TEST(ParametersAndRowsAreByteExact) {
                 1, 0, &values) == SQLITE_OK);
   CHECK(insert->Execute() == Outcome::kDone);
   node->Publish();
-  CHECK(RowsHex(*connection, "SELECT * FROM t WHERE i = 7").find("5143b90200000000 0700000000000000") != std::string::npos);
+  CHECK(RowsHex(*connection, "SELECT * FROM t WHERE i = 7").contains("5143b90200000000 0700000000000000"));
   // E10: NULL in typed columns
   CHECK(Exec(*connection, "INSERT INTO t(i) VALUES(9)").empty());
   node->Publish();
@@ -77,8 +77,8 @@ TEST(ParametersAndRowsAreByteExact) {
   CHECK(Exec(*connection, "INSERT INTO t(i, d, o) VALUES(20, 1.5, 'abc'), (21, x'00', 2.5)").empty());
   while (node->Publish()) {
   }
-  CHECK(RowsHex(*connection, "SELECT d, o FROM t WHERE i = 20").find(" 3200000000000000 ") != std::string::npos);
-  CHECK(RowsHex(*connection, "SELECT d, o FROM t WHERE i = 21").find(" 2400000000000000 ") != std::string::npos);
+  CHECK(RowsHex(*connection, "SELECT d, o FROM t WHERE i = 20").contains(" 3200000000000000 "));
+  CHECK(RowsHex(*connection, "SELECT d, o FROM t WHERE i = 21").contains(" 2400000000000000 "));
   // A text is cut at a NUL.
   CHECK(Query(*connection, "SELECT 'ab'||char(0)||'cd'") == "ab\n");
 }
@@ -87,7 +87,7 @@ TEST(SeventeenColumnsTakeTwoHeaderWords) {
   TestNode node;
   auto connection = node.Connect();
   const std::string hex = RowsHex(*connection, "SELECT 1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1");
-  CHECK(hex.find(" 1111111111111111 0100000000000000 0100000000000000 ") != std::string::npos);
+  CHECK(hex.contains(" 1111111111111111 0100000000000000 0100000000000000 "));
 }
 
 TEST(BatchesEndAtAPageAndHaveARow) {
@@ -109,7 +109,7 @@ TEST(BatchesEndAtAPageAndHaveARow) {
   std::string rows;
   CHECK(two->Rows(65536) == Outcome::kPart);
   FormatRows(connection->rows(), &rows);
-  CHECK(std::count(rows.begin(), rows.end(), '\n') == 1);
+  CHECK(std::ranges::count(rows, '\n') == 1);
   CHECK(two->Rows(65536) == Outcome::kDone);
   // One huge row.
   auto blob = Prepare(*connection, "SELECT zeroblob(10000) AS b");

@@ -76,7 +76,7 @@ TEST_ON_BOTH_STORES(ManyReadersOfDifferentAges) {
       Reader& one = readers[i];
       while (one.statement->Rows(4096) == Outcome::kPart) FormatRows(one.connection->rows(), &one.rows);
       FormatRows(one.connection->rows(), &one.rows);
-      CHECK(std::count(one.rows.begin(), one.rows.end(), '\n') == one.expected * 50);
+      CHECK(std::ranges::count(one.rows, '\n') == one.expected * 50);
       readers.erase(readers.begin() + static_cast<std::ptrdiff_t>(i));
     }
   }
@@ -90,7 +90,7 @@ TEST_ON_BOTH_STORES(ManyReadersOfDifferentAges) {
       outcome = reader.statement->Rows(4096);
       FormatRows(reader.connection->rows(), &reader.rows);
     } while (outcome == Outcome::kPart);
-    CHECK(std::count(reader.rows.begin(), reader.rows.end(), '\n') == reader.expected * 50);
+    CHECK(std::ranges::count(reader.rows, '\n') == reader.expected * 50);
   }
   CHECK(node->Checkpoint());
   CHECK(node->frames() == 0);
@@ -138,7 +138,7 @@ TEST(AReaderThatBeginsAsACommitEndsKeepsItsPages) {
   CHECK(!node->Checkpoint());
   CHECK(select->Rows(1 << 20) == Outcome::kDone);
   FormatRows(reader->rows(), &rows);
-  CHECK(std::count(rows.begin(), rows.end(), '\n') == 200);
+  CHECK(std::ranges::count(rows, '\n') == 200);
 }
 
 TEST(AReaderThatMeetsAChangingHeaderKeepsNoWriterOut) {

@@ -258,7 +258,7 @@ TEST(TheDeletePragmaLeavesOnePage) {
   CHECK(Exec(*connection, "PRAGMA delete_database") ==
         "PRAGMA delete_database must be run in a write transaction. Use BEGIN IMMEDIATE to start one.");
   CHECK(connection->error().code == 1);
-  CHECK(Exec(*connection, "BEGIN; PRAGMA delete_database").find("must be run") != std::string::npos);
+  CHECK(Exec(*connection, "BEGIN; PRAGMA delete_database").contains("must be run"));
   CHECK(Exec(*connection, "ROLLBACK").empty());
   CHECK(Exec(*connection, "BEGIN IMMEDIATE; PRAGMA delete_database; ROLLBACK").empty());
   CHECK(leader.Take().empty());

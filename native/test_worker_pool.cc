@@ -21,7 +21,7 @@
 static bool IsAsleep(pid_t thread) {
   std::string stat;
   std::getline(std::ifstream("/proc/self/task/" + std::to_string(thread) + "/stat"), stat);
-  return stat.find(") S ") != std::string::npos;
+  return stat.contains(") S ");
 }
 
 static std::set<pid_t> Threads() {

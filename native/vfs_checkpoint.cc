@@ -43,8 +43,8 @@ void Database::LetGo(KeptPages* kept, uint32_t page_number) {
   kept->table.Set(page_number, kNoPage);
   kept->count--;
   const auto shares = [&](const KeptPages& other) { return other.table.Get(page_number) == ref; };
-  if (ref == KeptPages::kNeverWritten || std::any_of(abandoned_.begin(), abandoned_.end(), shares)) return;
-  if (std::none_of(open_images_.begin(), open_images_.end(), [&](const Image* image) { return shares(image->kept_); }))
+  if (ref == KeptPages::kNeverWritten || std::ranges::any_of(abandoned_, shares)) return;
+  if (std::ranges::none_of(open_images_, [&](const Image* image) { return shares(image->kept_); }))
     store_->Free(ref);
 }
 
@@ -89,7 +89,7 @@ void Database::FreeUnseen(uint32_t frames_max) {
   for (const Transaction& transaction : captured_) views.push_back(transaction.header.max_frame);
   for (const File* reader : readers_) views.insert(views.end(), {reader->pub_frame, reader->spec_frame});
   for (const Image* image : open_images_) views.push_back(image->max_frame_);
-  std::sort(views.begin(), views.end(), [](auto a, auto b) { return a < b; });  // not libc++'s own: see page_store.cc
+  std::ranges::sort(views, [](auto a, auto b) { return a < b; });  // not libc++'s own: see page_store.cc
   for (; !left.empty() && left.back() > backfilled_ && frames_max > 0; frames_max--, left.pop_back()) {
     const uint32_t frame = left.back();
     Frame& place = frames_[frame - 1];
@@ -97,7 +97,7 @@ void Database::FreeUnseen(uint32_t frames_max) {
     const uint32_t number = GetBigEndian32(place.header);
     const uint64_t next_version = newer.Get(number);
     if (next_version == 0) pages++;
-    const auto view = std::lower_bound(views.begin(), views.end(), frame);
+    const auto view = std::ranges::lower_bound(views, frame);
     if (next_version == 0 || (view != views.end() && *view < next_version)) {
       newer.Set(number, frame);
       kept.push_back(frame);

@@ -102,7 +102,7 @@ size_t Database::CollectImages(uint32_t first_frame, uint32_t last_frame) {
     seen_[slot] = page_number;
     images_.push_back(frame);
   }
-  std::reverse(images_.begin(), images_.end());
+  std::ranges::reverse(images_);
   return images_.size();
 }
 

@@ -60,7 +60,7 @@ bool WorkerPool::Submit(std::function<void()> job, const void* owner, Admission:
 
 std::function<void()> WorkerPool::Withdraw(const void* owner) {
   const std::lock_guard guard(mutex_);
-  const auto place = std::find_if(jobs_.begin(), jobs_.end(), [owner](const Queued& each) { return each.owner == owner; });
+  const auto place = std::ranges::find(jobs_, owner, &Queued::owner);
   if (place == jobs_.end()) return nullptr;
   std::function<void()> job = std::move(place->job);
   jobs_.erase(place);

@@ -20,8 +20,8 @@ typedef struct {
   int failure;  // as that of a Run
 } Compilation;
 
-static _Thread_local Run* innermost;
-static _Thread_local Compilation* compiling;  // the innermost
+static thread_local Run* innermost;
+static thread_local Compilation* compiling;  // the innermost
 
 static Run* RunOn(const sqlite3* db) { return innermost != 0 && innermost->program->db == db ? innermost : 0; }
 // None while it is reset.
@@ -127,7 +127,7 @@ static void RememberSchemaChange(const Vdbe* failed) {
     db->mDbFlags |= DBFLAG_SchemaChange;
 }
 
-static _Thread_local const Vdbe* without_journal;
+static thread_local const Vdbe* without_journal;
 
 // Until it is called with 0, for a statement whose failure ends its transaction. Its journal would be a file with a copy of every
 // page that it changes.

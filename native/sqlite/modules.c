@@ -188,7 +188,7 @@ typedef struct Update {
   const struct Update* outer;
 } Update;
 
-static _Thread_local const Update* innermost_update;
+static thread_local const Update* innermost_update;
 
 static int UpdateNoted(sqlite3_vtab* table, int count, sqlite3_value** values, sqlite3_int64* rowid) {
   const Update update = {table, innermost_update};
@@ -218,8 +218,8 @@ static int SavepointWithoutTrace(sqlite3_vtab* table, int savepoint) {
 
 // The statements of an index of words hold the one that is its content, and so on: by recursion a chain would exhaust the stack.
 static int DisconnectInTurn(sqlite3_vtab* table) {
-  static _Thread_local sqlite3_vtab* waiting;  // linked by the place of their message: nothing may fail here
-  static _Thread_local int is_under_way;
+  static thread_local sqlite3_vtab* waiting;  // linked by the place of their message: nothing may fail here
+  static thread_local int is_under_way;
   sqlite3_free(table->zErrMsg);
   table->zErrMsg = (char*)waiting;
   waiting = table;

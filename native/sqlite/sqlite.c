@@ -304,7 +304,7 @@ static int DeleteFromTree(struct BtCursor* cursor, unsigned char flags);
 #include <assert.h>
 #define __assert_fail(...) FailAssertion(__VA_ARGS__)
 static void FailAssertion(const char* condition, const char* file, unsigned line, const char* function);
-static _Thread_local int is_rolling_back;
+static thread_local int is_rolling_back;
 #endif
 
 #include "sqlite3.c"

@@ -526,8 +526,8 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'leaves the last page out of what is replicated',
     file: 'vfs_commands.cc',
-    replace: '  std::reverse(images_.begin(), images_.end());\n',
-    by: '  std::reverse(images_.begin(), images_.end());\n  if (images_.size() > 2) images_.pop_back();\n',
+    replace: '  std::ranges::reverse(images_);\n',
+    by: '  std::ranges::reverse(images_);\n  if (images_.size() > 2) images_.pop_back();\n',
     tool: 'fuzz',
     notices: /== follower(\.Image|->checksum)\(\)/,
   },
