@@ -28,8 +28,7 @@ struct EnvironmentEnds {};
 inline void* Unwrapped(napi_env env, napi_value object) {
   void* pointer = nullptr;
   const napi_status status = napi_unwrap(env, object, &pointer);
-  // Node-API's word for it, up to version 9 of its modules. No exception is pending when one of our functions is called.
-  if (status == napi_pending_exception) throw EnvironmentEnds{};
+  if (status == napi_cannot_run_js) throw EnvironmentEnds{};
   assert(status == napi_ok);
   return pointer;
 }
