@@ -37,7 +37,9 @@ let measure: typeof stringWidth | undefined
 
 /** In columns of a terminal. Most runs show nothing but ASCII, and would start later for the package. */
 const widthOf = (line: string): number =>
-  /^[ -~]*$/.test(line) ? line.length : (measure ??= require('string-width') as typeof stringWidth)(line)
+  /^[ -~]*$/.test(line)
+    ? line.length
+    : (measure ??= (require('string-width') as { default: typeof stringWidth }).default)(line)
 
 /** Of a cell that is cut: a letter, and what says that there is more. */
 const cutCellColumnsMin = 2

@@ -100,7 +100,7 @@ test('a misspelt option is named, with the one that was meant, though another on
   t.regex(missing.stderr, /^dqlite: required option '--address <address>' not specified/)
   const flags = ['--id', '1', '--address', '127.0.0.1:9001', '--dir', '/nowhere']
   const many = await dqlite('shell', 'app', '.leader', 'more')
-  t.regex(many.stderr, /^dqlite: too many arguments .* but got 3; see dqlite shell --help\n$/)
+  t.regex(many.stderr, /^dqlite: too many arguments .* but got 3: app, \.leader, more; see dqlite shell --help\n$/)
   const limit = await dqlite('serve', ...flags, '--set', 'slowStatementMS=3')
   t.regex(limit.stderr, /did you mean slowStatementMs\?/)
 })
