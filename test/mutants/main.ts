@@ -53,7 +53,7 @@ function mutated(fault: PlantedFault): string {
 function compiled(source: string): string {
   const { outputText } = ts.transpileModule(source, {
     compilerOptions: {
-      target: ts.ScriptTarget.ES2022,
+      target: ts.ScriptTarget.ESNext,
       module: ts.ModuleKind.ESNext,
       verbatimModuleSyntax: true,
     },

@@ -148,7 +148,7 @@ export async function writeApiReference(folder: string): Promise<void> {
       if (parameter.name === '__namedParameters') parameter.name = 'options'
   })
   const project = await app.convert()
-  if (project === undefined) throw new Error('TypeDoc cannot read the sources')
+  if (project === undefined || app.logger.hasErrors()) throw new Error('TypeDoc cannot read the sources')
   await app.generateOutputs(project)
 }
 

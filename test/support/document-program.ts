@@ -103,8 +103,8 @@ export function typeErrors(blocks: ReadonlyMap<string, string>): string[] {
     // A module, also where the block imports nothing.
     for (const [name, text] of blocks) writeFileSync(path.join(folder, `${name}.ts`), `${text}\nexport {}`)
     const compilerOptions = {
-      target: 'ES2022',
-      lib: ['ES2023', 'ESNext.Disposable'],
+      target: 'ESNext',
+      lib: ['ESNext'],
       module: 'NodeNext',
       types: ['node'],
       skipLibCheck: true,

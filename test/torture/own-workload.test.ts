@@ -21,7 +21,7 @@ function withoutTypes(t: ExecutionContext, source: string): string {
   const cwd = temporaryDirectory(t)
   writeFileSync(path.join(cwd, 'shown.mts'), source)
   const compiler = path.join(projectRoot, 'node_modules', 'typescript-7', 'bin', 'tsc')
-  execFileSync(process.execPath, [compiler, '--noCheck', '--lib', 'ES5', '--target', 'ES2022', 'shown.mts'], { cwd })
+  execFileSync(process.execPath, [compiler, '--noCheck', '--lib', 'ES5', '--target', 'ESNext', 'shown.mts'], { cwd })
   return readFileSync(path.join(cwd, 'shown.mjs'), 'utf8')
 }
 
