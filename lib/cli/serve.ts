@@ -13,6 +13,7 @@ import { isatty } from 'node:tty'
 import v8 from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { makeDirectories } from '../directories.js'
+import { collectYoungBy } from '../engine/reclaimer.js'
 import { DqliteError } from '../errors.js'
 import type { NodeMessages } from '../channels.js'
 import { asLine } from '../logger.js'
@@ -181,10 +182,10 @@ async function unmakeDirectory(dir: string, created: string | undefined): Promis
   }
 }
 
-/** As `node --expose-gc`: this process is the node's alone, and engine/reclaimer.ts knows when to collect. */
+/** This process is the node's alone, and engine/reclaimer.ts knows when to collect. */
 function exposeCollector(): void {
   v8.setFlagsFromString('--expose-gc')
-  globalThis.gc = runInNewContext('gc') as typeof globalThis.gc
+  collectYoungBy(runInNewContext('gc') as NodeJS.GCFunction)
 }
 
 /**

@@ -3,8 +3,7 @@
  * memory is given back is native.
  *
  * Buffers that nobody holds are not free yet: V8 lets tens of MB of them wait for a collection of young objects, and without
- * requests none comes. Where the process has `gc` (`dqlite serve`, `node --expose-gc`) they are collected before they are so
- * many: a millisecond, whatever the size of the heap.
+ * requests none comes. Where the process is the node's alone (`dqlite serve`) they are collected before they are so many.
  *
  * The allocator keeps what large transactions, scans and VACUUM have freed, up to a sixth of the process; giving it back takes
  * milliseconds in which the allocator is locked, so it waits for a moment without writes.
@@ -16,6 +15,16 @@ const youngBytesMax = 8 * 1024 * 1024
 const movedBytesMin = 16 * 1024 * 1024
 /** Quiet is a time of this length without a write. */
 const quietMs = 1000
+
+let collector: NodeJS.GCFunction | undefined
+
+/**
+ * For a process with a small heap, and so never with an application's `gc`. A collection of young objects takes a millisecond,
+ * unless V8 is marking the heap just then: it ends that first, in one pause, which was 300 to 470 ms for 550 MB.
+ */
+export function collectYoungBy(gc: NodeJS.GCFunction | undefined): void {
+  collector = gc
+}
 
 export class Reclaimer {
   readonly #trim: () => void
@@ -52,7 +61,7 @@ export class Reclaimer {
   readonly #look = (): void => {
     this.#timer = undefined
     const isQuiet = this.#moved === this.#movedAtLook
-    if (isQuiet && (this.#hasCollected || globalThis.gc === undefined)) {
+    if (isQuiet && (this.#hasCollected || collector === undefined)) {
       this.#moved = 0
       this.#hasCollected = false
       this.#trim()
@@ -66,6 +75,6 @@ export class Reclaimer {
 
   #collect(): void {
     this.#young = 0
-    globalThis.gc?.({ type: 'minor' })
+    collector?.({ type: 'minor' })
   }
 }

@@ -1,5 +1,5 @@
 import test, { type ExecutionContext } from 'ava'
-import { Reclaimer } from '../../lib/engine/reclaimer.js'
+import { collectYoungBy, Reclaimer } from '../../lib/engine/reclaimer.js'
 
 const MiB = 1024 * 1024
 
@@ -8,6 +8,7 @@ function takeTime(t: ExecutionContext): (() => void)[] {
   const timers: (() => void)[] = []
   const { setTimeout, gc } = globalThis
   t.teardown(() => Object.assign(globalThis, { setTimeout, gc }))
+  t.teardown(() => collectYoungBy(undefined))
   const timer = { unref: () => timer }
   globalThis.setTimeout = ((run: () => void) => {
     timers.push(run)
@@ -18,7 +19,7 @@ function takeTime(t: ExecutionContext): (() => void)[] {
 
 test.serial('memory is given back once, after much was moved and when nothing moves any more', (t) => {
   const timers = takeTime(t)
-  globalThis.gc = undefined
+  globalThis.gc = (() => t.fail("an application's collector is its own")) as never
   let trims = 0
   const reclaimer = new Reclaimer(() => (trims += 1))
   reclaimer.moved(15 * MiB)
@@ -46,7 +47,7 @@ test.serial(
   (t) => {
     const timers = takeTime(t)
     const did: string[] = []
-    globalThis.gc = ((options: { type: string }) => did.push(options.type)) as never
+    collectYoungBy(((options: { type: string }) => did.push(options.type)) as never)
     const reclaimer = new Reclaimer(() => did.push('trim'))
     for (let i = 0; i < 16; i++) reclaimer.moved(MiB)
     t.deepEqual(did, ['minor', 'minor'], 'and under load before they are too many')
