@@ -182,10 +182,16 @@ async function unmakeDirectory(dir: string, created: string | undefined): Promis
   }
 }
 
-/** This process is the node's alone, and engine/reclaimer.ts knows when to collect. */
-function exposeCollector(): void {
+/** This process is the node's alone. */
+function tuneCollector(): void {
+  // engine/reclaimer.ts knows when to collect.
   v8.setFlagsFromString('--expose-gc')
   collectYoungBy(runInNewContext('gc') as NodeJS.GCFunction)
+  // Pages pass through as Buffers, a few MB of them alive at a time. V8 counts what passed against its small heap and would
+  // mark it again and again under load, for a seventh of the commits; a larger step costs a few MB.
+  v8.setFlagsFromString('--heap-growing-percent=1500')
+  // Or it marks all the same at 64 MB of buffers, as one large transaction has. Another V8 may not know the flag, and would complain.
+  if (process.versions.v8.startsWith('14.')) v8.setFlagsFromString('--external-memory-accounted-in-global-limit')
 }
 
 /**
@@ -249,10 +255,7 @@ export async function serve(flags: ServeFlags): Promise<void> {
     void asked.then(() => node === undefined && process.exit())
   }, quietStartMsMax)
   try {
-    exposeCollector()
-    // Pages pass through as Buffers, a few MB of them alive at a time. V8 counts what passed against its small heap and would
-    // mark it again and again under load, for a seventh of the commits; a larger step costs a few MB.
-    v8.setFlagsFromString('--heap-growing-percent=1500')
+    tuneCollector()
     node = await Node.start({ ...options, onWarning: (text) => warn(text), onFailure: fail })
   } catch (error) {
     await unmakeDirectory(options.dir, created)
