@@ -28,7 +28,8 @@ const withoutCollections = ['--toggle-collect=v8::internal::Heap::CollectGarbage
 /** With room for all that the requests allocate, and no collection in steps, which go by the clock. */
 const v8Flags = [
   '--no-incremental-marking',
-  '--no-opt',
+  '--no-maglev',
+  '--no-turbofan',
   '--always-sparkplug',
   '--predictable',
   '--expose-gc',
