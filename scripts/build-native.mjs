@@ -44,16 +44,24 @@ function forgetOtherPlace(dir) {
   const cache = path.join(dir, 'CMakeCache.txt')
   if (!existsSync(cache)) return
   const [, written = ''] = /^CMAKE_CACHEFILE_DIR:INTERNAL=(.*)$/m.exec(readFileSync(cache, 'utf8')) ?? []
-  if (existsSync(written) && realpathSync(written) === realpathSync(dir)) return
-  rmSync(path.join(dir, 'CMakeFiles'), { recursive: true, force: true })
-  rmSync(cache)
+  if (!existsSync(written) || realpathSync(written) !== realpathSync(dir)) forget(dir)
+}
+
+/** What CMake has found out and made there. */
+export function forget(dir) {
+  for (const name of ['CMakeCache.txt', 'CMakeFiles']) rmSync(path.join(dir, name), { recursive: true, force: true })
 }
 
 export function compile(dir, options, { quietly = false, target = 'all' } = {}) {
   forgetOtherPlace(dir)
   // In a checkout warnings are errors; who installs a package may have a compiler that we have not seen.
   const strict = existsSync(path.join(root, 'tsconfig.json')) ? 'ON' : 'OFF'
-  run('cmake', ['-S', root, '-B', dir, `-DDQLITE_WERROR=${strict}`, ...options], { quietly })
+  try {
+    run('cmake', ['-S', root, '-B', dir, `-DDQLITE_WERROR=${strict}`, ...options], { quietly })
+  } catch (error) {
+    forget(dir) // or it keeps to a compiler that was refused, whatever CXX says
+    throw error
+  }
   run('cmake', ['--build', dir, '--target', target, '--parallel', String(availableParallelism())], { quietly })
 }
 

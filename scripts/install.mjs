@@ -1,6 +1,5 @@
 // What npm runs when the package is installed: nothing, if a binary in it loads here; otherwise the addon is compiled.
 // npm_config_build_from_source=true compiles it in any case; until npm 11, `--build-from-source` sets that.
-import { rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import path from 'node:path'
 
@@ -21,10 +20,9 @@ const reason = asked ? '--build-from-source' : whyNot()
 if (reason !== undefined) {
   console.log(`dqlite: compiling the native addon, about a minute (${reason})`)
   try {
-    const { buildNative } = await import('./build-native.mjs')
+    const { buildNative, forget } = await import('./build-native.mjs')
     // node_modules may have been copied here: CMake refuses what it made in another place, and keeps what it made for another machine.
-    for (const name of ['CMakeCache.txt', 'CMakeFiles'])
-      rmSync(path.join(root, 'build', name), { recursive: true, force: true })
+    forget(path.join(root, 'build'))
     buildNative()
     const still = whyNot()
     if (still !== undefined) throw new Error(`dqlite: the addon was compiled and does not load: ${still}`)
