@@ -14,10 +14,6 @@ if ((import.meta.url as string | undefined)?.includes('/lib/addon.js') !== true)
 // It loads the addon, and aborts without a word of why: when a node starts, or else at the end of the program (2.9).
 if ('deno' in process.versions) throw new Error('dqlite does not run on Deno: its native addon needs Node.js.')
 
-// npm only warns of `engines`. An older one would start a member, and stop it at the first use of something that it lacks.
-if (Number.parseInt(process.versions.node) < 26)
-  throw new Error(`dqlite needs Node.js 26 or newer, and this is ${process.versions.node}.`)
-
 const require = createRequire(import.meta.url)
 // dist/lib/addon.js → the package's root, where node-gyp-build looks for build/Release/ and prebuilds/.
 const root = path.resolve(import.meta.dirname, '..', '..')

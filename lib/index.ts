@@ -4,6 +4,8 @@
  *
  * @module dqlite
  */
+import './node-version.js'
+
 export { App, type AppEvents, type MemberChange } from './app/app.js'
 export type { AppDatabaseOptions, AppOptions } from './app/app-options.js'
 export type { NodeOptions } from './node/node-options.js'

@@ -77,6 +77,7 @@ const mayImport: Readonly<Record<string, readonly string[]>> = {
   errors: [],
   options: ['errors'],
   addon: [],
+  'node-version': [],
   clock: ['addon'],
   'turnwise-crc': ['codec/bytes'],
   lifecycle: ['errors'],

@@ -131,6 +131,24 @@ test('a checkout that was moved builds, and one that was not keeps what CMake ha
   t.is(readFileSync(project.at('build/CMakeFiles/object'), 'utf8'), 'compiled')
 })
 
+test('a compiler that was refused is not remembered, so that another one can be named', (t) => {
+  const project = new Project(t, 'scripts')
+  project.write(
+    'CMakeLists.txt',
+    `cmake_minimum_required(VERSION 4.4)
+    project(small NONE)
+    set(COMPILER $ENV{CXX} CACHE STRING "as CMake keeps the real one")
+    if(COMPILER STREQUAL "old")
+      message(FATAL_ERROR "too old")
+    endif()`,
+  )
+  project.write('native/sqlite/sources.json', '{"tarballs":[]}')
+  project.write('native/vendor/.sources')
+  t.regex(project.node(['scripts/build-native.mjs'], { CXX: 'old' }).said, /too old/)
+  const { status, said } = project.node(['scripts/build-native.mjs'], { CXX: 'new' })
+  t.is(status, 0, said)
+})
+
 test('without a binary the error names a command that compiles it, also where npm runs no install scripts', (t) => {
   const project = new Project(t, 'package.json', 'dist/lib/addon.js', 'node_modules/node-gyp-build')
   const { said } = project.node(['dist/lib/addon.js'])
@@ -150,7 +168,7 @@ test('Deno is told that it will not do, before the addon can crash it', (t) => {
   t.regex(new Project(t).node(['-e', program]).said, /^Error: dqlite does not run on Deno/m)
 })
 
-for (const file of ['dist/lib/addon.js', 'scripts/run.mjs'])
+for (const file of ['dist/lib/index.js', 'dist/lib/cli/main.js', 'scripts/run.mjs'])
   test(`${file} refuses the last version of Node before those of \`engines\``, (t) => {
     const { engines } = JSON.parse(readFileSync(path.join(ours, 'package.json'), 'utf8')) as {
       engines: { node: string }

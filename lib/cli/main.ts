@@ -3,6 +3,7 @@
  * The command `dqlite`: flags, help, one line per failure, exit statuses. Does not know what a command does, and loads
  * only the one that was asked for.
  */
+import '../node-version.js'
 import { Command, CommanderError, Option } from 'commander'
 import { readFileSync } from 'node:fs'
 import { asLine } from '../logger.js'

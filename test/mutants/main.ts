@@ -53,7 +53,7 @@ function mutated(fault: PlantedFault): string {
 function compiled(source: string): string {
   const { outputText } = ts.transpileModule(source, {
     compilerOptions: {
-      target: ts.ScriptTarget.ESNext,
+      target: ts.ScriptTarget.ES2025,
       module: ts.ModuleKind.ESNext,
       verbatimModuleSyntax: true,
     },
