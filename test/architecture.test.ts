@@ -100,7 +100,7 @@ const packageHomes: Readonly<Record<string, string>> = {
   knex: 'adapters',
   kysely: 'adapters',
   '@opentelemetry/api': 'monitoring',
-  'prom-client': 'monitoring',
+  '@prometheus-io/client': 'monitoring',
   'node-gyp-build': 'addon',
   yaml: 'app',
 }

@@ -72,7 +72,10 @@ addTlsFlags(
       '--auto-recovery <0|1>',
       'at start set aside a damaged file whose content something else here holds (1, the default), or refuse (0)',
     )
-    .option('--metrics <address>', 'serve GET /metrics for Prometheus there: host:port; needs the package prom-client')
+    .option(
+      '--metrics <address>',
+      'serve GET /metrics for Prometheus there: host:port; needs the package @prometheus-io/client',
+    )
     .option('--slow-log <ms>', 'write statements that take longer to standard error, without their values')
     .option(
       '--extension <path[=entry]>',

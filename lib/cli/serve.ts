@@ -211,7 +211,10 @@ async function listenForMetrics(address: string): Promise<MetricsServer> {
   if (where.kind !== 'tcp') throw new DqliteError('BAD_OPTION', `option --metrics is ${address}; it must be host:port`)
   const { MetricsServer } = await import('../monitoring/metrics-server.js').catch((cause: unknown) => {
     if ((cause as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw cause
-    throw new DqliteError('BAD_OPTION', 'option --metrics needs the package prom-client: npm install prom-client')
+    throw new DqliteError(
+      'BAD_OPTION',
+      'option --metrics needs the package @prometheus-io/client: npm install @prometheus-io/client',
+    )
   })
   return MetricsServer.listen(where)
 }

@@ -1,10 +1,10 @@
 /**
- * `GET /metrics` over HTTP, for `dqlite serve --metrics`: a node in the text that Prometheus scrapes, with what prom-client
+ * `GET /metrics` over HTTP, for `dqlite serve --metrics`: a node in the text that Prometheus scrapes, with what its client
  * knows of the process. Knows HTTP. Has no TLS and no passwords: it listens where it is told, and nowhere else.
  */
 import { createServer, type Server } from 'node:http'
 import type { Socket } from 'node:net'
-import { collectDefaultMetrics, Registry } from 'prom-client'
+import { collectDefaultMetrics, Registry } from '@prometheus-io/client'
 import { DqliteError } from '../errors.js'
 import { collectMetrics, type Measured } from './prometheus.js'
 

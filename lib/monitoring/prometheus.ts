@@ -1,10 +1,10 @@
 /**
- * A node's metrics for Prometheus, through prom-client: the entry point `dqlite/metrics`. Knows names, units and help texts as
+ * A node's metrics for Prometheus, through its own client: the entry point `dqlite/metrics`. Knows names, units and help texts as
  * Prometheus wants them. Asks the node when it is scraped, and otherwise costs nothing.
  *
  * @module dqlite/metrics
  */
-import { Counter, Gauge, Histogram, register as defaultRegistry, type Registry } from 'prom-client'
+import { Counter, Gauge, Histogram, register as defaultRegistry, type Registry } from '@prometheus-io/client'
 import type { Durations, NodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError } from '../errors.js'
 
@@ -153,7 +153,7 @@ const histograms: Readonly<Record<string, { readonly help: string; readonly read
 }
 
 /**
- * Registers the metrics of a node, by default with prom-client's own registry. Several nodes of one process need a registry
+ * Registers the metrics of a node, by default with the registry of `@prometheus-io/client`. Several nodes of one process need a registry
  * each. They stay until the registry is cleared.
  */
 export function collectMetrics(node: Measured, registry: Registry = defaultRegistry): void {
@@ -197,7 +197,7 @@ export function collectMetrics(node: Measured, registry: Registry = defaultRegis
     new CountedHistogram({ name, help, registers }, () => durationsOf(read()))
 }
 
-/** prom-client's own counts by itself; here the node has counted. */
+/** The library's own counts by itself; here the node has counted. */
 class CountedHistogram extends Histogram {
   readonly #name: string
   readonly #help: string

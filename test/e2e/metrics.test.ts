@@ -44,7 +44,7 @@ test('Prometheus finds the node and its process there, and nothing else', async 
   t.is(await node.stop(), 'status 0')
 })
 
-test('without prom-client it says what to install, and starts nothing', async (t) => {
+test('without @prometheus-io/client it says what to install, and starts nothing', async (t) => {
   // The package as it is installed, with the packages that it depends on and no optional one.
   const root = temporaryDirectory(t)
   const project = path.resolve(path.dirname(cliPath), '..', '..', '..')
@@ -57,7 +57,8 @@ test('without prom-client it says what to install, and starts nothing', async (t
   const flags = ['--id', '1', '--address', '127.0.0.1:1', '--dir', dir, '--metrics', '127.0.0.1:1']
   const command = [process.execPath, main, 'serve', ...flags] as const
   await t.throwsAsync(NodeProcess.start({ id: 1n, address: '', dir, command: [...command] }), {
-    message: /ended with status 1: dqlite: option --metrics needs the package prom-client: npm install prom-client$/,
+    message:
+      /ended with status 1: dqlite: option --metrics needs the package @prometheus-io\/client: npm install @prometheus-io\/client$/,
   })
 })
 

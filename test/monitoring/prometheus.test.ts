@@ -1,6 +1,6 @@
 /** The text that Prometheus scrapes, read back and compared with what the node says itself. */
 import test from 'ava'
-import { Registry } from 'prom-client'
+import { Registry } from '@prometheus-io/client'
 import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
 import { collectMetrics, type Measured } from '../../lib/monitoring/prometheus.js'
 import { clientOf, startNodes } from '../support/nodes.js'
