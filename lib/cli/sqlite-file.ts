@@ -34,12 +34,13 @@ const pageBytesMin = 512
 export const checksOff = 'PRAGMA ignore_check_constraints = ON'
 
 /** By an expression, with a condition, or of a generated column that is not stored. */
-const computedIndexesQuery = `SELECT i.name FROM sqlite_master t, pragma_index_list(t.name) i, pragma_index_xinfo(i.name) c
+const computedIndexesQuery = `SELECT i.name, i.partial FROM sqlite_master t, pragma_index_list(t.name) i, pragma_index_xinfo(i.name) c
   WHERE t.type = 'table' AND t.rootpage > 0
     AND (i.partial OR c.cid = -2 OR c.cid IN (SELECT cid FROM pragma_table_xinfo(t.name) WHERE hidden = 2))`
-/** Not a wrong number of entries, which no computing explains. */
 const indexDiffers =
   /^row \d+ (?:missing|values differ) from index (.*)$|^index (.*) stores an imprecise floating-point /s
+/** Computing explains that only for an index with a condition. */
+const countDiffers = /^wrong # of entries in index (.*)$/s
 
 /**
  * Declares every tree of the file an index that promises nothing, of a new table. SQLite then checks pages, cells, overflow chains and
@@ -178,14 +179,18 @@ export class SqliteFile {
    * `round()` and in the digits of a REAL as a text, so a healthy database of C dqlite may have such.
    */
   async mereDoubt(): Promise<string | undefined> {
-    const [computed, differing] = [new Set<SqlValue | undefined>(), new Set<string | undefined>()]
+    const [computed, partial] = [new Set<SqlValue | undefined>(), new Set<SqlValue | undefined>()]
+    const differing = new Set<string | undefined>()
     try {
-      for await (const [name] of this.rows(computedIndexesQuery)) computed.add(name)
+      for await (const [name, isPartial] of this.rows(computedIndexesQuery)) {
+        computed.add(name)
+        if (isPartial === 1n) partial.add(name)
+      }
       if (computed.size === 0) return undefined
       for await (const [finding] of this.rows(`PRAGMA integrity_check(${2 ** 31 - 1})`)) {
         const match = indexDiffers.exec(String(finding))
-        const name = match?.[1] ?? match?.[2]
-        if (!computed.has(name)) return undefined
+        const name = match?.[1] ?? match?.[2] ?? countDiffers.exec(String(finding))?.[1]
+        if (!(match === null ? partial : computed).has(name)) return undefined
         differing.add(name)
       }
     } catch (error) {

@@ -4,11 +4,13 @@
 // The name of each VFS of ours begins with it. An extension may open files of its own.
 const char dqlite_vfs_prefix[] = "dqlite-";
 
+static int IsOurs(const Wal* wal) { return strncmp(wal->pVfs->zName, dqlite_vfs_prefix, sizeof dqlite_vfs_prefix - 1) == 0; }
+
 // The header of a frame (wal.h). Its checksum was a quarter of a small commit's instructions, and a WAL in memory is never recovered.
 // But by that of the last frame a page cache tells a dropped transaction from the next one: in its place stands a number that is
 // never given twice.
 static void EncodeFrame(Wal* wal, unsigned page_number, unsigned size_pages, unsigned char* image, unsigned char* header) {
-  if (strncmp(wal->pVfs->zName, dqlite_vfs_prefix, sizeof dqlite_vfs_prefix - 1) != 0) {
+  if (!IsOurs(wal)) {
     (walEncodeFrame)(wal, page_number, size_pages, image, header);
     return;
   }
@@ -22,10 +24,13 @@ static void EncodeFrame(Wal* wal, unsigned page_number, unsigned size_pages, uns
   memcpy(header + 16, &number, 8);
 }
 
-// A commit writes the changed pages of a temporary database, those of earlier transactions too, once they are a quarter of the cache.
-// One that has changed none itself writes nothing. SQLite would take them for written all the same, and lose them.
-static int FlushesCache(Pager* pager, int is_commit) {
-  return !(pager->tempFile && pager->eState < PAGER_WRITER_CACHEMOD) && (pagerFlushOnCommit)(pager, is_commit);
+// SQLite writes the page of a frame before its header, for the sake of a recovery. Our VFS has to know which page it is given, and
+// whether it may take it.
+static int WriteHeaderFirst(u8* header, WalWriter* writer, void* part, int bytes, i64 offset) {
+  if (!IsOurs(writer->pWal)) return (walWriteToLog)(writer, part, bytes, offset);
+  if (part == header) return SQLITE_OK;
+  const int rc = (walWriteToLog)(writer, header, WAL_FRAME_HDRSIZE, offset - WAL_FRAME_HDRSIZE);
+  return rc == SQLITE_OK ? (walWriteToLog)(writer, part, bytes, offset) : rc;
 }
 
 // A temporary database may keep its new pages in the cache. Of the pager, since VACUUM commits past the tree.

@@ -34,19 +34,8 @@ static int LeadsToRow(const Fts5Index* index, const Fts5SegIter* row) {
 
 // 'secure-delete' moves bytes within the leaf.
 static void EraseIfSound(Fts5Index* index, Fts5SegIter* row) {
-  if (LeadsToRow(index, row) && HasWholeWords(row->pLeaf)) EraseMention(index, row);
+  if (LeadsToRow(index, row) && HasWholeWords(row->pLeaf)) (fts5DoSecureDelete)(index, row);
   else FTS5_CORRUPT_IDX(index);
-}
-
-// With detail=column FTS5 has room for as many bytes as it reads. A step back to an earlier column takes nine.
-static void FilterColumns(Fts5Index* index, void* filter, const u8* columns, int bytes) {
-  Fts5Buffer* const kept = ((PoslistOffsetsCtx*)filter)->pBuf;
-  if (bytes > 0 && fts5BufferGrow(&index->rc, kept, 9 * bytes + FTS5_DATA_ZERO_PADDING) == 0)
-    fts5PoslistOffsetsCallback(index, filter, columns, bytes);
-}
-
-static void ReadPositions(Fts5Index* index, Fts5SegIter* row, void* context, void (*take)(Fts5Index*, void*, const u8*, int)) {
-  (fts5ChunkIterate)(index, row, context, take == fts5PoslistOffsetsCallback ? FilterColumns : take);
 }
 
 // A list of positions that is cut short is read beyond its end. A leaf has zeros there, these copies had none.
@@ -69,13 +58,4 @@ static int SelectTotals(Fts3Table* table, sqlite3_stmt** totals) {
   sqlite3_reset(*totals);
   *totals = 0;
   return FTS_CORRUPT_VTAB;
-}
-
-// To delete, R-Tree takes a leaf's ancestors from its table of parents, however many those are, and lets go of them by recursion.
-// Only then does it read that table, and holds no other node but the root: it refuses to write beside a search.
-static int AcquireWithinDepth(Rtree* tree, i64 number, RtreeNode* parent, RtreeNode** node) {
-  if (tree->nNodeRef <= RTREE_MAX_DEPTH || !sqlite3_stmt_busy(tree->pReadParent)) return (nodeAcquire)(tree, number, parent, node);
-  *node = 0;
-  RTREE_IS_CORRUPT(tree);
-  return SQLITE_CORRUPT_VTAB;
 }

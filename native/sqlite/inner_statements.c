@@ -12,6 +12,7 @@ typedef struct Run {
   int has_changed;    // a table, itself or by such a statement
   int has_own_journal;  // not only that of a trial, which shall fail as it would on a worker
   i64 changes_before;   // of its connection
+  int is_halting;
 } Run;
 
 // To compile a text SQLite runs statements, too: for the schema, to connect a virtual table, for PRAGMA table_list.
@@ -68,7 +69,7 @@ static void NoteChange(const BtCursor* cursor) {
 
 // A client's write has failed, and has no journal to undo its changes with: as one row for a module, which may rebuild a whole index.
 // Before a constraint is violated a module has, as a rule, only written what it kept in memory. Of a wrong type clients say "unknown".
-// Not so a foreign key that is checked at the end: SQLite trusts CASCADE and SET NULL, which miss a child whose key has another type.
+// Not so a foreign key that is checked at the end: SQLite trusts CASCADE and SET NULL to miss no child, as until 3.55 they did.
 static int IsHalfDone(const Vdbe* program) {
   const Run* const run = RunOf(program);
   const int rc = program->rc & 0xff;
@@ -86,9 +87,28 @@ static int HasNothingToKeep(const Run* run) {
   return !run->has_changed && !has_counted && !dqlite_has_unwritten_words(db);
 }
 
+// SQLite gives up the journal of a statement at the first row of RETURNING, lest two end out of order. A client's ends before its next
+// begins, and may still have to be undone: a trial, or one that fails for its rows.
+static int CloseUnlessAtRow(Vdbe* program, int how) {
+  const Run* const run = RunOf(program);
+  return run != 0 && run->outer == 0 && !run->is_halting ? SQLITE_OK : (sqlite3VdbeCloseStatement)(program, how);
+}
+
+// For a value that is too long SQLite would roll the transaction back unless the statement has a journal, also if it has changed
+// nothing. That is how a statement leaves the loop; one that is half done has its own rule.
+static int HaltAsForAnyError(Vdbe* program) {
+  const int rc = program->rc;
+  if ((rc & 0xff) != SQLITE_TOOBIG) return (sqlite3VdbeHalt)(program);
+  program->rc = SQLITE_ERROR;
+  const int halted = (sqlite3VdbeHalt)(program);
+  if (program->rc == SQLITE_ERROR) program->rc = rc;
+  return halted;
+}
+
 // Where SQLite commits a statement, or undoes it.
 static int Halt(Vdbe* program) {
-  const Run* const run = RunOf(program);
+  Run* const run = RunOf(program);
+  if (run != 0) run->is_halting = 1;
   if (run != 0 && run->failure != SQLITE_OK) {
     const int rc = OrFailure(program->db, program->rc);
     if (rc != program->rc) sqlite3VdbeError(program, "%s", sqlite3ErrStr(rc));
@@ -106,7 +126,7 @@ static int Halt(Vdbe* program) {
     EndTrial(program);
     if (run != 0) program->usesStmtJournal = run->has_own_journal;  // by that SQLite decides what lack of room or memory undoes
   }
-  return (sqlite3VdbeHalt)(program);
+  return HaltAsForAnyError(program);
 }
 
 // The journal of a statement undoes its change of the schema only in the database. SQLite counts on seeing that by the version; but
@@ -116,7 +136,7 @@ static void ForgetUndoneSchema(sqlite3* db) {
   if (sqlite3BtreeTxnState(main->pBt) != SQLITE_TXN_WRITE || !DbHasProperty(db, 0, DB_SchemaLoaded)) return;
   u32 version = 0;
   sqlite3BtreeGetMeta(main->pBt, BTREE_SCHEMA_VERSION, &version);
-  if (version != (u32)main->pSchema->schema_cookie) sqlite3ResetOneSchema(db, 0);
+  if (version != (u32)main->pSchema->schema_cookie) sqlite3ResetOneSchema(db, 0, 0);
 }
 
 // After an ALTER that has failed SQLite forgets the schema, and that it has to do so again at a rollback. A module that is connected
@@ -140,7 +160,7 @@ static int Execute(Vdbe* program) {
   const int is_first_step = program->pc == 0;
   const Violations violations = ViolationsOf(program->db);
   Run* const before = innermost;
-  Run run = {program, RunOn(program->db), SQLITE_OK, 0, uses_journal, program->db->nTotalChange};
+  Run run = {program, RunOn(program->db), SQLITE_OK, 0, uses_journal, program->db->nTotalChange, 0};
   // After a rollback a write might be a transaction of its own. RELEASE and the like are none: a module may clean up.
   for (const Run* outer = run.outer; outer != 0 && !program->readOnly; outer = outer->outer) run.failure = outer->failure;
   innermost = &run;

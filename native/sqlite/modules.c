@@ -13,24 +13,10 @@ static void TakeSetting(Fts5Config* settings, const char* name, sqlite3_value* v
   PassOn(settings->db, (sqlite3Fts5ConfigSetValue)(settings, name, value, is_bad));
 }
 
-// FTS5 would keep these if they are not stored: after a rollback, or from the speculative view.
+// FTS5 would keep those that it has read until it was interrupted.
 static int LoadAllSettings(Fts5Config* settings, int version) {
-  sqlite3_free(settings->zRank);
-  sqlite3_free(settings->zRankArgs);
-  settings->zRank = settings->zRankArgs = 0;
-  settings->bSecureDelete = 0;
   const int rc = OrFailure(settings->db, (sqlite3Fts5ConfigLoad)(settings, version));
   if (IsFromOutside(settings->db, rc)) settings->pgsz = 0;  // its word for "load them again"
-  return rc;
-}
-
-// A cursor would only borrow that of the settings, which a trigger may have loaded anew before it is used.
-static int CopyRank(Fts5Config* settings, Fts5Cursor* cursor, sqlite3_value* given) {
-  if (given != 0 || settings->zRank == 0) return (fts5CursorParseRank)(settings, cursor, given);
-  int rc = SQLITE_OK;
-  cursor->zRank = sqlite3Fts5Strndup(&rc, settings->zRank, -1);
-  cursor->zRankArgs = settings->zRankArgs == 0 ? 0 : sqlite3Fts5Strndup(&rc, settings->zRankArgs, -1);
-  CsrFlagSet(cursor, FTS5CSR_FREE_ZRANK);
   return rc;
 }
 
@@ -42,66 +28,6 @@ static int LoadStoredSettings(Fts5Storage* storage) {
   storage->pConfig->pzErrmsg = message;
   fts5IndexCloseReader(storage->pIndex);
   return IsFromOutside(storage->pConfig->db, rc) ? rc : SQLITE_OK;
-}
-
-// For 'rebuild' and 'delete-all'. FTS5 stores the version of its settings that it remembers, perhaps none: the next change would
-// get a number that other connections know already.
-static int EmptyIndex(Fts5Storage* storage) {
-  const int rc = LoadStoredSettings(storage);
-  if (rc != SQLITE_OK) return rc;
-  storage->pConfig->iCookie++;  // the format is a setting, too, and goes back to that without 'secure-delete'
-  return (sqlite3Fts5StorageDeleteAll)(storage);
-}
-
-// A frequent word has a list of its pages, to skip by. 'secure-delete' leaves those in it that it has emptied, and from such a one
-// FTS5 would go on to the rows of the next word.
-static void SkipUnlessEmptied(Fts5Index* index, Fts5SegIter* rows, int page) {
-  int is_emptied = 0;
-  if (index->pConfig->iVersion == FTS5_CURRENT_VERSION_SECUREDELETE && page <= rows->pSeg->pgnoLast) {
-    Fts5Data* const leaf = fts5LeafRead(index, FTS5_SEGMENT_ROWID(rows->pSeg->iSegid, page));
-    is_emptied = leaf != 0 && fts5LeafFirstRowidOff(leaf) == 0;
-    fts5DataRelease(leaf);
-  }
-  if (is_emptied) rows->xNext(index, rows, 0);
-  else (fts5SegIterGotoPage)(index, rows, page);
-}
-
-// With tokendata=1 the search for a word may end on a later page. That has no such list, and FTS5 would call the index damaged.
-static void LoadSkipListOf(int page, Fts5Index* index, Fts5SegIter* rows) {
-  if (rows->iTermLeafPgno == page) (fts5SegIterLoadDlidx)(index, rows);
-}
-
-// With detail=none a row that has kept a word through an UPDATE is its number, 0 ("deleted") and 0 ("and there again").
-// 'secure-delete' would count these two to the number, and so take the next row; and it would say "deleted" with 1, as in other tables.
-static void EraseMention(Fts5Index* index, Fts5SegIter* row) {
-  const int has_marks = row->bDel && index->pConfig->eDetail == FTS5_DETAIL_NONE;
-  if (has_marks && row->nPos == 0) return;  // only the first
-  if (has_marks) row->iLeafOffset -= 2;
-  (fts5DoSecureDelete)(index, row);
-  if (!has_marks) return;
-  const i64 page = FTS5_SEGMENT_ROWID(row->pSeg->iSegid, row->iLeafPgno);
-  Fts5Data* const leaf = fts5LeafRead(index, page);
-  if (leaf != 0 && row->iLeafOffset < leaf->szLeaf) {
-    leaf->p[row->iLeafOffset] = 0;
-    fts5DataWrite(index, page, leaf->p, leaf->nn);
-  }
-  fts5DataRelease(leaf);
-}
-
-// The next word that is written from memory. The size of a row's positions is odd if it replaces an earlier mention; 'secure-delete'
-// asks the first byte of that number, not the last. So some rows that have the word 128 times or more would keep the old mention, too.
-static void TakeWordToWrite(Fts5Index* index, Fts5Structure* segments, Fts5Hash* words, const char** word, int* word_bytes,
-                            const u8** rows, int* bytes) {
-  (sqlite3Fts5HashScanEntry)(words, word, word_bytes, rows, bytes);
-  if (!index->pConfig->bSecureDelete || index->pConfig->eDetail == FTS5_DETAIL_NONE) return;
-  u64 rowid = 0, step;
-  for (int at = 0, size, replaces; at < *bytes && index->rc == SQLITE_OK; at += size) {
-    at += fts5GetVarint(*rows + at, &step);
-    rowid += step;
-    const int is_noticed = (*rows)[at] & 1;
-    at += fts5GetPoslistSize(*rows + at, &size, &replaces);
-    if (replaces && !is_noticed) fts5FlushSecureDelete(index, segments, *word, *word_bytes, (i64)rowid);
-  }
 }
 
 // 'secure-delete' removes only the newest mention of a row, and an older one would count again: so it begins with one segment.

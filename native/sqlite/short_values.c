@@ -6,8 +6,9 @@
 
 typedef struct {
   // Not every longer value is an error: for a blob in the text, and for what FTS5 and R-Tree bind to their own statements, SQLite
-  // goes on with NULL and tells only the parser that is at work. So here is one that listens.
-  Parse witness;
+  // goes on with NULL and tells only the parser, if one is at work. Yet others, as a long DEFAULT, it takes for lack of memory.
+  int has_lost;
+  const sqlite3* db;
   enum dqlite_way_back way_back;
 } ShortValues;
 
@@ -22,7 +23,21 @@ static const ShortValues* ShortValuesOf(const sqlite3* db) { return dqlite_has_s
 
 static int HasLostValue(void* given) {
   const ShortValues* const values = given;
-  return values->witness.nErr != 0 && dqlite_has_short_values(values->witness.db);
+  return (values->has_lost || values->db->mallocFailed) && dqlite_has_short_values(values->db);
+}
+
+static void NoteLostValue(const sqlite3* db) {
+  if (dqlite_has_short_values(db)) ((ShortValues*)db->pCommitArg)->has_lost = 1;
+}
+
+static int TellParserOrNote(sqlite3* db, int rc) {
+  if (db != 0 && db->pParse == 0) NoteLostValue(db);
+  return (sqlite3ErrorToParser)(db, rc);
+}
+
+static void NoteBeforeClearing(sqlite3* db) {
+  if (db->mallocFailed) NoteLostValue(db);
+  (sqlite3OomClear)(db);
 }
 
 static int GoesBackBy(const sqlite3* db, enum dqlite_way_back way) {
@@ -35,9 +50,7 @@ static void EndShortValues(sqlite3* db) { sqlite3_limit(db, SQLITE_LIMIT_LENGTH,
 
 int dqlite_with_short_values(sqlite3_stmt* statement, int bytes_max, enum dqlite_way_back way_back, void (*run)(void*), void* argument) {
   sqlite3* const db = sqlite3_db_handle(statement);
-  ShortValues values;
-  sqlite3ParseObjectInit(&values.witness, db);
-  values.way_back = way_back;
+  ShortValues values = {.db = db, .way_back = way_back};
   sqlite3_commit_hook(db, HasLostValue, &values);
   sqlite3_limit(db, SQLITE_LIMIT_LENGTH, bytes_max);
   const Violations violations = ViolationsOf(db);
@@ -47,8 +60,6 @@ int dqlite_with_short_values(sqlite3_stmt* statement, int bytes_max, enum dqlite
   if (has_lost) sqlite3_reset(statement);  // one that is at a row halts now
   EndShortValues(db);
   sqlite3_commit_hook(db, 0, 0);
-  sqlite3DbFree(db, values.witness.zErrMsg);
-  sqlite3ParseObjectReset(&values.witness);
   return has_lost;
 }
 

@@ -72,16 +72,6 @@ static int OpenStatementJournal(struct sqlite3_vfs* vfs, const char* name, struc
 #define DQLITE_SPILL_pPager OpenIfClaimed(pPager
 struct Pager;
 static int OpenIfClaimed(struct Pager* pager, struct sqlite3_file* file, int flags);
-#define isSetNullAction(...) DQLITE_NULLING_##__VA_ARGS__)
-#define DQLITE_NULLING_Parse (isSetNullAction)(Parse
-#define DQLITE_NULLING_pParse IsWithinSetNull(pParse
-struct FKey;
-static int IsWithinSetNull(struct Parse* parse, struct FKey* key);
-#define sqlite3SrcListLookup(...) DQLITE_TARGET_##__VA_ARGS__)
-#define DQLITE_TARGET_Parse (sqlite3SrcListLookup)(Parse
-#define DQLITE_TARGET_pParse FindTarget(pParse
-struct SrcList;
-static struct Table* FindTarget(struct Parse* parse, struct SrcList* names);
 #define sqlite3ExprFunction(...) DQLITE_CALL_##__VA_ARGS__)
 #define DQLITE_CALL_Parse (sqlite3ExprFunction)(Parse
 #define DQLITE_CALL_pParse ParseCall(pParse
@@ -96,7 +86,8 @@ static struct Expr* ParseCall(struct Parse* parse, struct ExprList* arguments, c
 #define DQLITE_OF_pExpr pExpr
 #define DQLITE_OF_pValue pValue
 // This caller would make mere text of the JSON that a subquery gives. Before 3.54, and so while C dqlite leads, it is nested.
-#define DQLITE_OF_pSel 1 ? 0 : pSel
+// The comma makes all of its condition false.
+#define DQLITE_OF_pSel 0), (0 && pSel
 static int MayHaveSubtype(struct Parse* parse, struct Expr* value);
 #define disableTerm(...) DQLITE_MET_##__VA_ARGS__)
 #define DQLITE_MET_WhereLevel (disableTerm)(WhereLevel
@@ -136,16 +127,18 @@ static int CommitMainLast(struct Btree* database, const char* super_journal);
 #define DQLITE_PAGES_pBt CommitIfClaimed(pBt
 #define DQLITE_PAGES_pDestPager CommitIfClaimed(pDestPager
 static int CommitIfClaimed(struct Pager* pager, const char* super_journal, int is_unsynced);
-#define pagerFlushOnCommit(...) DQLITE_FLUSH_##__VA_ARGS__)
-#define DQLITE_FLUSH_Pager (pagerFlushOnCommit)(Pager
-#define DQLITE_FLUSH_pPager FlushesCache(pPager
-static int FlushesCache(struct Pager* pager, int is_commit);
 #define walEncodeFrame(...) DQLITE_FRAME_##__VA_ARGS__)
 #define DQLITE_FRAME_Wal (walEncodeFrame)(Wal
 #define DQLITE_FRAME_p EncodeFrame(p
 #define DQLITE_FRAME_pWal EncodeFrame(pWal
 struct Wal;
 static void EncodeFrame(struct Wal* wal, unsigned page_number, unsigned size_pages, unsigned char* image, unsigned char* header);
+// All callers have the header of the frame in `aFrame`.
+#define walWriteToLog(...) DQLITE_LOG_##__VA_ARGS__)
+#define DQLITE_LOG_WalWriter (walWriteToLog)(WalWriter
+#define DQLITE_LOG_p WriteHeaderFirst(aFrame, p
+struct WalWriter;
+static int WriteHeaderFirst(unsigned char* header, struct WalWriter* writer, void* part, int bytes, long long offset);
 // And for inner_statements.c. The one caller of sqlite3VdbeExec that says `v` reads a blob.
 #define sqlite3VdbeExec(...) DQLITE_EXECUTE_##__VA_ARGS__)
 #define DQLITE_EXECUTE_Vdbe (sqlite3VdbeExec)(Vdbe
@@ -154,6 +147,9 @@ static void EncodeFrame(struct Wal* wal, unsigned page_number, unsigned size_pag
 #define sqlite3VdbeHalt(...) DQLITE_HALT_##__VA_ARGS__)
 #define DQLITE_HALT_Vdbe (sqlite3VdbeHalt)(Vdbe
 #define DQLITE_HALT_p Halt(p
+#define sqlite3VdbeCloseStatement(...) DQLITE_CLOSE_##__VA_ARGS__)
+#define DQLITE_CLOSE_Vdbe (sqlite3VdbeCloseStatement)(Vdbe
+#define DQLITE_CLOSE_p CloseUnlessAtRow(p
 #define sqlite3LockAndPrepare(...) DQLITE_PREPARE_##__VA_ARGS__)
 #define DQLITE_PREPARE_sqlite3 (sqlite3LockAndPrepare)(sqlite3
 #define DQLITE_PREPARE_db Prepare(db
@@ -175,6 +171,7 @@ typedef int (*Constructor)(struct sqlite3*, void*, int, const char* const*, stru
 static int ConnectTable(struct sqlite3* db, struct Table* table, struct Module* module, Constructor construct, char** message);
 static int Execute(struct Vdbe* program);
 static int Halt(struct Vdbe* program);
+static int CloseUnlessAtRow(struct Vdbe* program, int how);
 static int Prepare(struct sqlite3* db, const char* sql, int bytes, unsigned flags, struct Vdbe* old, struct sqlite3_stmt** statement,
                    const char** tail);
 static void FinishCoding(struct Parse* parse);
@@ -185,26 +182,9 @@ static int TellModulesOfSavepoint(struct sqlite3* db, int operation, int savepoi
 #define DQLITE_SETTINGS_Fts5Config (sqlite3Fts5ConfigLoad)(Fts5Config
 #define DQLITE_SETTINGS_pConfig LoadAllSettings(pConfig
 #define DQLITE_SETTINGS_pTab LoadAllSettings(pTab
-#define sqlite3Fts5StorageDeleteAll(...) DQLITE_EMPTY_##__VA_ARGS__)
-#define DQLITE_EMPTY_Fts5Storage (sqlite3Fts5StorageDeleteAll)(Fts5Storage
-#define DQLITE_EMPTY_p EmptyIndex(p
-#define DQLITE_EMPTY_pTab EmptyIndex(pTab
-#define fts5CursorParseRank(...) DQLITE_RANK_##__VA_ARGS__)
-#define DQLITE_RANK_Fts5Config (fts5CursorParseRank)(Fts5Config
-#define DQLITE_RANK_pConfig CopyRank(pConfig
-#define fts5SegIterGotoPage(...) DQLITE_SKIP_##__VA_ARGS__)
-#define DQLITE_SKIP_Fts5Index (fts5SegIterGotoPage)(Fts5Index
-#define DQLITE_SKIP_p SkipUnlessEmptied(p
-#define fts5SegIterLoadDlidx(...) DQLITE_SKIP_LIST_##__VA_ARGS__)
-#define DQLITE_SKIP_LIST_Fts5Index (fts5SegIterLoadDlidx)(Fts5Index
-#define DQLITE_SKIP_LIST_p LoadSkipListOf(iPg, p
-#define sqlite3Fts5HashScanEntry(...) DQLITE_WORD_##__VA_ARGS__)
-#define DQLITE_WORD_Fts5Hash (sqlite3Fts5HashScanEntry)(Fts5Hash
-#define DQLITE_WORD_p (sqlite3Fts5HashScanEntry)(p
-#define DQLITE_WORD_pHash TakeWordToWrite(p, pStruct, pHash
 #define nodeAcquire(...) DQLITE_NODE_##__VA_ARGS__)
 #define DQLITE_NODE_Rtree (nodeAcquire)(Rtree
-#define DQLITE_NODE_pRtree AcquireWithinDepth(pRtree
+#define DQLITE_NODE_pRtree (nodeAcquire)(pRtree
 #define DQLITE_NODE_RTREE_OF_CURSOR(cursor) AcquireUnlessFailed(RTREE_OF_CURSOR(cursor)
 #define sqlite3Fts5ConfigSetValue(...) DQLITE_SETTING_##__VA_ARGS__)
 #define DQLITE_SETTING_Fts5Config (sqlite3Fts5ConfigSetValue)(Fts5Config
@@ -220,21 +200,9 @@ struct Fts3Table;
 struct Rtree;
 struct RtreeNode;
 struct Fts5Config;
-struct Fts5Index;
-struct Fts5SegIter;
-struct Fts5Cursor;
 struct sqlite3_value;
-struct Fts5Storage;
-struct Fts5Structure;
-struct Fts5Hash;
 static int LoadAllSettings(struct Fts5Config* settings, int version);
 static void TakeSetting(struct Fts5Config* settings, const char* name, struct sqlite3_value* value, int* is_bad);
-static int CopyRank(struct Fts5Config* settings, struct Fts5Cursor* cursor, struct sqlite3_value* given);
-static int EmptyIndex(struct Fts5Storage* storage);
-static void SkipUnlessEmptied(struct Fts5Index* index, struct Fts5SegIter* rows, int page);
-static void LoadSkipListOf(int page, struct Fts5Index* index, struct Fts5SegIter* rows);
-static void TakeWordToWrite(struct Fts5Index* index, struct Fts5Structure* segments, struct Fts5Hash* words, const char** word,
-                            int* word_bytes, const unsigned char** rows, int* bytes);
 static int InitRtreeWhole(struct Rtree* tree, struct sqlite3* db, const char* schema, const char* name, int is_new);
 static int AcquireUnlessFailed(struct Rtree* tree, long long number, struct RtreeNode* parent, struct RtreeNode** node);
 static int ReadBlockIfShort(struct Fts3Table* table, long long id, char** block, int* bytes, int* loaded_bytes);
@@ -242,9 +210,6 @@ static int ReadBlockIfShort(struct Fts3Table* table, long long id, char** block,
 #define fts5DoSecureDelete(...) DQLITE_ERASE_##__VA_ARGS__)
 #define DQLITE_ERASE_Fts5Index (fts5DoSecureDelete)(Fts5Index
 #define DQLITE_ERASE_p EraseIfSound(p
-#define fts5ChunkIterate(...) DQLITE_POSITIONS_##__VA_ARGS__)
-#define DQLITE_POSITIONS_Fts5Index (fts5ChunkIterate)(Fts5Index
-#define DQLITE_POSITIONS_p ReadPositions(p
 #define fts5ExprNearIsMatch(...) DQLITE_NEAR_##__VA_ARGS__)
 #define DQLITE_NEAR_int (fts5ExprNearIsMatch)(int
 #define DQLITE_NEAR_pRc AreNear(pRc
@@ -252,14 +217,23 @@ static int ReadBlockIfShort(struct Fts3Table* table, long long id, char** block,
 #define DQLITE_TOTALS_Fts3Table (sqlite3Fts3SelectDoctotal)(Fts3Table
 #define DQLITE_TOTALS_p SelectTotals(p
 #define DQLITE_TOTALS_pTab SelectTotals(pTab
+struct Fts5Index;
+struct Fts5SegIter;
 struct Fts5ExprNearset;
 static void EraseIfSound(struct Fts5Index* index, struct Fts5SegIter* row);
-static void ReadPositions(struct Fts5Index* index, struct Fts5SegIter* row, void* context,
-                          void (*take)(struct Fts5Index*, void*, const unsigned char*, int));
 static int AreNear(int* rc, struct Fts5ExprNearset* phrases);
 static int SelectTotals(struct Fts3Table* table, struct sqlite3_stmt** totals);
-static int AcquireWithinDepth(struct Rtree* tree, long long number, struct RtreeNode* parent, struct RtreeNode** node);
 // And for short_values.c.
+#define sqlite3ErrorToParser(...) DQLITE_TELL_##__VA_ARGS__)
+#define DQLITE_TELL_sqlite3 (sqlite3ErrorToParser)(sqlite3
+#define DQLITE_TELL_p TellParserOrNote(p
+#define DQLITE_TELL_pMem TellParserOrNote(pMem
+#define DQLITE_TELL_db TellParserOrNote(db
+#define sqlite3OomClear(...) DQLITE_RECOVER_##__VA_ARGS__)
+#define DQLITE_RECOVER_sqlite3 (sqlite3OomClear)(sqlite3
+#define DQLITE_RECOVER_db NoteBeforeClearing(db
+static int TellParserOrNote(struct sqlite3* db, int rc);
+static void NoteBeforeClearing(struct sqlite3* db);
 #define sqlite3BtreeInsert(...) DQLITE_INSERT_##__VA_ARGS__)
 #define DQLITE_INSERT_BtCursor (sqlite3BtreeInsert)(BtCursor
 #define DQLITE_INSERT_pC InsertIntoTree(pC
@@ -405,7 +379,7 @@ static int LoadSchema(sqlite3* db, int schema, char** message, unsigned flags) {
   // That of its query of sqlite_schema, which may have rolled the transaction back.
   const int overlooked = watched.has_stopped || sqlite3_is_interrupted(db) ? SQLITE_INTERRUPT : db->errCode;
   if (rc != SQLITE_OK || !IsFromOutside(db, overlooked)) return rc;
-  sqlite3ResetOneSchema(db, schema);
+  sqlite3ResetOneSchema(db, schema, 0);
   return overlooked;
 }
 
@@ -480,7 +454,8 @@ static CollSeq* CollationOfCompound(Parse* parse, Select* last, int column) {
   Select* const first = ReverseTerms(last);
   CollSeq* found = 0;
   for (const Select* term = first; term != 0 && found == 0; term = term->pPrior) {
-    if (column < term->pEList->nExpr) found = sqlite3ExprCollSeq(parse, term->pEList->a[column].pExpr);
+    const int is_more_values = (term->selFlags & SF_Values) != 0 && term->pSrc->nSrc != 0;  // those have none
+    if (column < term->pEList->nExpr && !is_more_values) found = sqlite3ExprCollSeq(parse, term->pEList->a[column].pExpr);
   }
   ReverseTerms(first);
   return found;
@@ -631,25 +606,6 @@ static void Drop(void (*unlink)(sqlite3*, int, const char*), sqlite3* db, int sc
   unlink(db, schema, name);
 }
 
-// There SQLite looks for no parent. But it only asks which trigger it has begun last, not whether it is done with that: REPLACE into
-// a table that refers to itself would store orphans.
-static int IsWithinSetNull(Parse* parse, FKey* key) {
-  const TriggerPrg* const last = sqlite3ParseToplevel(parse)->pTriggerPrg;
-  return (isSetNullAction)(parse, key) && last->pProgram != 0 && last->pProgram->aOp == 0;
-}
-
-// VACUUM makes each index anew by its text, which names no schema. SQLite would give it to a temporary table of that name, and the
-// database would be left without it.
-static Table* FindTarget(Parse* parse, SrcList* names) {
-  const sqlite3* const db = parse->db;
-  SrcItem* const name = &names->a[0];
-  if ((db->mDbFlags & DBFLAG_Vacuum) != 0 && !db->init.busy && !name->fg.fixedSchema && name->u4.zDatabase == 0) {
-    name->u4.pSchema = db->aDb[db->init.iDb].pSchema;  // of the copy
-    name->fg.fixedSchema = 1;
-  }
-  return (sqlite3SrcListLookup)(parse, names);
-}
-
 // A longer journal goes to a file. At SQLite's 64 KiB an insert of ten rows has the loop make one, and takes twice as long.
 enum { DQLITE_JOURNAL_MEMORY_BYTES_MAX = 2 << 20 };
 
@@ -794,7 +750,7 @@ void dqlite_set_cache_kib(sqlite3* db, int kib) {
 // Before PRAGMA encoding. A database keeps its encoding when its last table is dropped, but SQLite heeds that only when it reads the
 // schema: it would write the next table in the other one, and nobody could read it.
 void dqlite_forget_empty_schema(sqlite3* db) {
-  if ((db->mDbFlags & DBFLAG_EncodingFixed) == 0) sqlite3ResetOneSchema(db, 0);
+  if ((db->mDbFlags & DBFLAG_EncodingFixed) == 0) sqlite3ResetOneSchema(db, 0, 0);
 }
 
 // Its next run begins by compiling it again: that has failed the last time, or it is a PRAGMA.

@@ -1,4 +1,4 @@
-/** What one version of SQLite or another gets wrong: 3.53.4, or 3.54.1 without native/sqlite/sqlite.c. */
+/** What one version of SQLite or another gets wrong: 3.53.4, or a later one without native/sqlite/sqlite.c. */
 import { existsSync, readdirSync, readlinkSync } from 'node:fs'
 import test, { type ExecutionContext } from 'ava'
 import { encodeParameters } from '../../lib/codec/tuple.js'
@@ -88,6 +88,7 @@ test('NOT IN sees the NULL of a descending index', (t) => {
 test('the JSON of a subquery is nested, as by the SQLite of C dqlite', (t) => {
   const { value } = start(t, 'CREATE TABLE t (a); INSERT INTO t VALUES (1), (2)')
   t.is(value("SELECT json_object('k', (SELECT json_group_array(a) FROM t))"), '{"k":[1,2]}')
+  t.is(value("SELECT json_array((SELECT json('[1]') UNION ALL SELECT 2))"), '[[1]]')
 })
 
 test('a join with LIKE has the same rows with an index and without', (t) => {

@@ -31,7 +31,6 @@ const cases: Readonly<Record<string, { forge: string; use: string; rows?: number
   'columns that go backwards': {
     forge: fts5('a, b, c, d, detail=column', leaf(`${wordA}01ae70${'050001'.repeat(1000)}`, '04')),
     use: "SELECT rowid FROM t('{a d}: a')",
-    rows: 1,
   },
   'positions that are cut short (seen only with SQLite under ASan)': {
     forge: fts5('a', leaf(`${wordA}018100${'03'.repeat(63)}01`, '04')),

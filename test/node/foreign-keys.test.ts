@@ -28,23 +28,34 @@ for (const end of ['COMMIT', 'ROLLBACK'])
     t.is(await client.value('SELECT count(id) FROM child'), 0)
   })
 
-for (const [action, raised] of [
-  ['CASCADE', 'IGNORE'],
-  ['SET NULL', 'IGNORE'],
-  ['CASCADE', "FAIL, 'no'"],
-])
-  test(`a DELETE that fails for a child that ${action} has missed is not committed, with RAISE(${raised})`, async (t) => {
+for (const [action, change, left] of [
+  ['CASCADE', 'DELETE', 0],
+  ['SET NULL', 'UPDATE', 2],
+] as const) {
+  const tables = `CREATE TABLE parent (id INT PRIMARY KEY); CREATE TABLE child (id REFERENCES parent ON DELETE ${action});
+    INSERT INTO parent VALUES (1); INSERT INTO child VALUES (1), ('1')`
+
+  test(`${action} finds a child whose key has another type`, async (t) => {
     const db = clientOf(t, await startNodes(t, 1))
-    await db.exec(`CREATE TABLE parent (id INT PRIMARY KEY); CREATE TABLE child (id REFERENCES parent ON DELETE ${action});
-      CREATE TRIGGER g AFTER DELETE ON parent BEGIN SELECT RAISE(${raised}); END;
-      INSERT INTO parent VALUES (1); INSERT INTO child VALUES (1), ('1')`)
-    const careless = db.transaction(async (tx) => {
+    await db.exec(`${tables}; DELETE FROM parent WHERE id = 1`)
+    t.deepEqual(await db.query('SELECT count(*) AS rows, count(id) AS keys FROM child'), [{ rows: left, keys: 0 }])
+  })
+
+  test(`a DELETE that fails for a child that ${action} has missed is not committed`, async (t) => {
+    const db = clientOf(t, await startNodes(t, 1))
+    await db.exec(
+      `${tables}; CREATE TRIGGER g BEFORE ${change} ON child WHEN old.rowid = 2 BEGIN SELECT RAISE(IGNORE); END`,
+    )
+    await db.transaction(async (tx) => {
       await t.throwsAsync(tx.exec('DELETE FROM parent WHERE id = 1'), { message: /FOREIGN KEY/ })
       await tx.exec('INSERT INTO parent VALUES (2)')
     })
-    await t.throwsAsync(careless)
-    t.deepEqual(await db.query('SELECT id, (SELECT count(id) FROM child) AS n FROM parent'), [{ id: 1, n: 2 }])
+    t.deepEqual(await db.query('SELECT id, (SELECT count(id) FROM child) AS n FROM parent'), [
+      { id: 1, n: 2 },
+      { id: 2, n: 2 },
+    ])
   })
+}
 
 test('the deferred key of a row that was refused does not fail the COMMIT', async (t) => {
   const db = clientOf(t, await startNodes(t, 1))
