@@ -179,18 +179,17 @@ export class SqliteFile {
    * `round()` and in the digits of a REAL as a text, so a healthy database of C dqlite may have such.
    */
   async mereDoubt(): Promise<string | undefined> {
-    const [computed, partial] = [new Set<SqlValue | undefined>(), new Set<SqlValue | undefined>()]
+    const computed = new Map<SqlValue | undefined, { readonly isPartial: boolean }>()
     const differing = new Set<string | undefined>()
     try {
-      for await (const [name, isPartial] of this.rows(computedIndexesQuery)) {
-        computed.add(name)
-        if (isPartial === 1n) partial.add(name)
-      }
+      for await (const [name, partial] of this.rows(computedIndexesQuery))
+        computed.set(name, { isPartial: partial === 1n })
       if (computed.size === 0) return undefined
       for await (const [finding] of this.rows(`PRAGMA integrity_check(${2 ** 31 - 1})`)) {
         const match = indexDiffers.exec(String(finding))
         const name = match?.[1] ?? match?.[2] ?? countDiffers.exec(String(finding))?.[1]
-        if (!(match === null ? partial : computed).has(name)) return undefined
+        const index = computed.get(name)
+        if (index === undefined || (match === null && !index.isPartial)) return undefined
         differing.add(name)
       }
     } catch (error) {
