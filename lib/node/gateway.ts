@@ -27,12 +27,12 @@ import { DirectSocket } from '../network/direct-socket.js'
 import { requestBytesMaxOf, type NodeLimits } from '../options.js'
 import type { ServerId } from '../raft/types.js'
 import { asOneText } from '../redact.js'
-import { Seldom } from '../seldom.js'
-import { ClientLine } from './client-line.js'
+import type { ClientLine } from './client-line.js'
 import type { DatabaseHandle } from './database-handle.js'
 import type { Client, Handlers } from './handlers.js'
+import { Outbox } from './outbox.js'
 import { failures } from './request-failures.js'
-import { UnsentAnswers } from './unsent-answers.js'
+import type { UnsentAnswers } from './unsent-answers.js'
 
 /** A connection as the listener hands it over: every byte after the protocol word is in `rest` or still to come. */
 export interface AcceptedClient {
@@ -82,89 +82,8 @@ export interface GatewaysOptions {
   readonly silenceMs?: (socket: ServerWire) => number | undefined
 }
 
-/** Who has taken no rows for so long does not count as a reader at `incomingBytesMax`. */
-const hoardingMsDefault = 1000
-
-/** All client connections of a node, those from its own process too. */
-export class Gateways {
-  readonly #options: GatewaysOptions
-  readonly #gateways = new Set<Gateway>()
-  readonly #incoming: Incoming = { bytes: 0, makeRoom: () => this.#makeRoom() }
-  readonly #line: ClientLine
-  readonly #unsent: UnsentAnswers
-  readonly #timer: NodeJS.Timeout
-  #isClosed = false
-  readonly #limitWarning = new Seldom()
-  readonly #roomWarning = new Seldom()
-
-  constructor(options: GatewaysOptions) {
-    this.#options = options
-    // As much again for reading, decoding and answering as for the statements.
-    this.#line = new ClientLine(2 * options.limits.statementBudgetMs)
-    this.#unsent = new UnsentAnswers(options.limits.outgoingBytesMax)
-    const look = (): void => {
-      for (const gateway of this.#gateways) {
-        gateway.endIfVanished()
-        gateway.endIfIdleWriter()
-      }
-    }
-    const { vanishedMs, idleTransactionMsMax } = options.limits
-    this.#timer = setInterval(look, Math.min(vanishedMs, idleTransactionMsMax) / 2).unref()
-  }
-
-  get connections(): number {
-    return this.#gateways.size
-  }
-
-  /** The listener has counted sockets only: with the connections of this process they may be too many all the same. */
-  accept(client: AcceptedClient): void {
-    if (this.#isClosed || this.#gateways.size >= this.#options.limits.connectionsMax) {
-      client.socket.on('error', () => client.socket.destroy())
-      client.socket.destroy()
-      if (!this.#isClosed) this.#warnOfLimit()
-      return
-    }
-    const gateway = new Gateway(client, this.#options, this.#incoming, this.#line, this.#unsent, () =>
-      this.#gateways.delete(gateway),
-    )
-    this.#gateways.add(gateway)
-    gateway.start(client.rest)
-  }
-
-  /** At the cost of those who keep a large request and do not take its rows, the longest first: that has no other end. */
-  #makeRoom(): boolean {
-    const { limits, hoardingMs = hoardingMsDefault } = this.#options
-    const hasRoom = (): boolean => this.#incoming.bytes <= limits.incomingBytesMax
-    const beforeMs = performance.now() - hoardingMs
-    const hoarding = [...this.#gateways].filter(({ hoardsSinceMs = Infinity }) => hoardsSinceMs <= beforeMs)
-    for (const gateway of hoarding.sort((a, b) => a.hoardsSinceMs! - b.hoardsSinceMs!)) if (!hasRoom()) gateway.drop()
-    if (this.#roomWarning.isDue(performance.now()))
-      this.#options.onWarning?.(
-        `a client was disconnected: requests under way take more than ${limits.incomingBytesMax} bytes; send fewer or smaller ones, or raise incomingBytesMax`,
-      )
-    return hasRoom()
-  }
-
-  #warnOfLimit(): void {
-    if (!this.#limitWarning.isDue(performance.now())) return
-    this.#options.onWarning?.(
-      `a client was refused: ${this.connections} are connected; close some, or raise connectionsMax`,
-    )
-  }
-
-  /**
-   * Ends every connection; resolves when what they had open is closed. Twice is fine. After the driver's stop, which answers the
-   * writes that the addon has run by itself: no gateway knows of those.
-   */
-  async closeAll(): Promise<void> {
-    this.#isClosed = true
-    clearInterval(this.#timer)
-    await Promise.all([...this.#gateways].map((gateway) => gateway.close()))
-  }
-}
-
 /** What all clients have sent and nobody has answered yet. */
-interface Incoming {
+export interface Incoming {
   bytes: number
   /** False: they are still above their limit. */
   readonly makeRoom: () => boolean
@@ -174,11 +93,6 @@ type Decoded = { request: Request; message: RawMessage } | { request: undefined;
 
 /** Bytes that may wait behind a running request; beyond, the socket is not read. */
 const readAheadBytesMax = 64 * 1024
-
-/** Answers to requests that came together share a write. At so many bytes they leave: only then it shows whether they are taken. */
-const gatheredBytesMax = 64 * 1024
-/** Or at so many: a small one takes far more memory than it has bytes. */
-const gatheredAnswersMax = 256
 
 /** Of a request that has begun this much must come in `requestTimeoutMs`, or all of it. */
 const progressBytes = 64 * 1024
@@ -199,7 +113,7 @@ function* textsOfBatch(statements: BatchStatements): Generator<Uint8Array> {
   for (const { sql } of statements) yield sql
 }
 
-class Gateway implements Client {
+export class Gateway implements Client {
   readonly isLegacy: boolean
   readonly requestBytesMax: number
   readonly sendsMessages = true
@@ -211,6 +125,7 @@ class Gateway implements Client {
   /** Unless the socket asks the addon by itself. */
   readonly #asker: Asker | undefined
   readonly #stream: MessageStream
+  readonly #outbox: Outbox
   readonly #handlers: Handlers
   readonly #options: GatewaysOptions
   readonly #incoming: Incoming
@@ -247,10 +162,6 @@ class Gateway implements Client {
   #unsentBytesSeen = 0
   /** An INTERRUPT behind the running request. Any other stays in the stream, where it is counted and not decoded. */
   #ahead: Decoded | undefined
-  #out: Uint8Array[] = []
-  #outBytes = 0
-  /** Written to a socket of Node's since it was last seen empty: that counts only their bytes. */
-  #keptAnswers = 0
   #afterDrain: (() => void) | undefined
   /** The last request, a read, has failed while its client took no rows: what is unsent is of no use to anybody. */
   #isAnswerVoid = false
@@ -268,6 +179,12 @@ class Gateway implements Client {
     this.#socket = client.socket
     if (!(client.socket instanceof DirectSocket) && options.asksAddon !== false) this.#asker = new Asker(this)
     this.#stream = new MessageStream({ bodyBytesMax: options.limits.requestBytesMax })
+    this.#outbox = new Outbox({
+      socket: client.socket,
+      unsent,
+      valueBytes: () => this.handle?.connection.valueBytes ?? 0,
+      onRoom: () => this.#joinLine(),
+    })
     this.#handlers = options.handlers
     this.#options = options
     this.#incoming = incoming
@@ -364,7 +281,7 @@ class Gateway implements Client {
   readonly #pump = (): void => {
     if (this.#isPumping || this.#isClosed) return
     this.#isPumping = true
-    while (!this.#isBusy && !this.#isClosed && !this.#isFull) {
+    while (!this.#isBusy && !this.#isClosed && !this.#outbox.isFull) {
       const next = this.#next()
       if (next === undefined) {
         // Bytes of a request may be here for as long as they like only while we are to blame.
@@ -375,7 +292,7 @@ class Gateway implements Client {
       this.#isBusy = true
       this.#countRunning(next.request === undefined ? 0 : next.message.body.length)
       this.#serve(next)
-      if (this.#outBytes >= gatheredBytesMax || this.#out.length >= gatheredAnswersMax) this.#flush()
+      if (this.#outbox.isDue) this.#flush()
       if (!this.#isBusy && this.#bufferedBytes > 0 && this.#line.isShareOver) {
         this.#joinLine()
         break
@@ -386,7 +303,7 @@ class Gateway implements Client {
     this.#flush()
     if (this.#isBusy) {
       if (this.#bufferedBytes > 0 || this.#isPaused) this.#lookAhead()
-    } else if (this.#isInLine || this.#isFull) {
+    } else if (this.#isInLine || this.#outbox.isFull) {
       this.#limitReadAhead()
     } else if (this.#isPaused) {
       this.#isPaused = false
@@ -438,7 +355,7 @@ class Gateway implements Client {
     const before = this.#bufferedBytes
     this.#timer = setTimeout(() => {
       // A large request on a slow line goes on; and who has not taken our answers is limited by that.
-      const isExcused = this.#bufferedBytes - before >= progressBytes || this.#isFull
+      const isExcused = this.#bufferedBytes - before >= progressBytes || this.#outbox.isFull
       if (isExcused) this.#limitTime()
       else this.#onGone()
     }, this.#options.limits.requestTimeoutMs)
@@ -525,8 +442,7 @@ class Gateway implements Client {
       return
     }
     if (this.#texts !== undefined) this.#unwatch(this.#texts)
-    this.#out.push(message)
-    this.#outBytes += message.byteLength
+    this.#outbox.add(message)
     this.#isBusy = false
     this.#countRunning(0)
     this.onGone = undefined
@@ -554,7 +470,7 @@ class Gateway implements Client {
 
   part(message: Uint8Array, resume: () => void): boolean {
     if (this.#isClosed) return false
-    this.#out.push(message)
+    this.#outbox.add(message)
     if (!this.#line.tryNow(this.#flush)) this.#joinLine()
     else if (!this.#socket.writableNeedDrain) return !this.#isClosed
     if (this.#texts !== undefined) this.#noRoomSinceMs = performance.now()
@@ -593,32 +509,9 @@ class Gateway implements Client {
 
   /** Everything that was answered in this turn leaves in one write. */
   readonly #flush = (): void => {
-    const out = this.#out
-    if (out.length === 0) return
+    if (this.#outbox.isEmpty) return
     this.#idleSinceMs = undefined
-    this.#out = []
-    this.#outBytes = 0
-    const socket = this.#socket
-    if (socket instanceof Socket) this.#keptAnswers = out.length + (socket.writableLength > 0 ? this.#keptAnswers : 0)
-    const onTaken = this.#keptAnswers >= gatheredAnswersMax ? this.#onTaken : undefined
-    if (out.length === 1) socket.write(out[0]!, onTaken)
-    else {
-      socket.cork()
-      out.forEach((message, i) => socket.write(message, i === out.length - 1 ? onTaken : undefined))
-      socket.uncork()
-    }
-    if (socket.writableNeedDrain) this.#unsent.add(socket, out, this.handle?.connection.valueBytes ?? 0)
-  }
-
-  /** No request starts until 'drain', or `#onTaken`. */
-  get #isFull(): boolean {
-    return this.#socket.writableNeedDrain || this.#keptAnswers >= gatheredAnswersMax
-  }
-
-  readonly #onTaken = (error?: Error | null): void => {
-    if (error) return // the connection ends
-    this.#keptAnswers = 0
-    this.#joinLine()
+    this.#outbox.flush()
   }
 
   /**
@@ -711,7 +604,7 @@ class Gateway implements Client {
     if (this.#texts !== undefined) this.#unwatch(this.#texts, 'the connection has ended')
     this.#stopTimer()
     this.#stopTakeTimer()
-    this.#out = []
+    this.#outbox.clear()
     this.#ahead = undefined
     this.#afterDrain = undefined
     const onGone = this.onGone
@@ -730,7 +623,7 @@ class Gateway implements Client {
   async close(): Promise<void> {
     const socket = this.#socket
     if (!this.#isClosed && !this.#isBusy) {
-      this.#out.push(encodeResponse.failure(errorKinds.NOT_LEADER.wire, 'server is shutting down'))
+      this.#outbox.add(encodeResponse.failure(errorKinds.NOT_LEADER.wire, 'server is shutting down'))
       if (socket.writableLength === 0 || this.#isAnswerVoid) this.#flush()
       else
         await new Promise<void>((resolve) => {

@@ -9,7 +9,7 @@ import type { Transport } from '../network/transport.js'
 import { requestBytesMaxOf, type NodeLimits } from '../options.js'
 import type { OpenedDirectory } from '../storage/open.js'
 import type { Executor } from './executor.js'
-import type { Gateways } from './gateway.js'
+import type { Gateways } from './gateways.js'
 import type { RaftDriver } from './raft-driver.js'
 import type { Reporter } from './reporter.js'
 

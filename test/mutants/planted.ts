@@ -371,7 +371,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'never forgets a client',
-    file: 'node/gateway.ts',
+    file: 'node/gateways.ts',
     replace: 'this.#gateways.delete(gateway)',
     by: 'undefined',
     tool: 'sim',
@@ -459,7 +459,7 @@ const planted: readonly PlantedFault[] = [
   },
   {
     name: 'answers the next client with what is left of the last',
-    file: 'node/gateway.ts',
+    file: 'node/outbox.ts',
     replace: 'socket.write(out[0]!, onTaken)\n',
     by: '{ socket.write(out[0]!, onTaken); if (out[0]!.length === 24) socket.write(out[0]!) }\n',
     tool: 'sim',
