@@ -144,21 +144,41 @@ const noRaces =
 // A pool joins a thread that has ended idle at its next job, or when it stops. `process.exit` comes before either.
 const endedIdle = /WARNING: ThreadSanitizer: thread leak .*#2 WorkerPool::Summon\(/s
 
+/** Its two stacks, the innermost frame first. */
+const accessesOf = (report) =>
+  report.split('\n\n', 2).map((stack) => stack.split('\n').filter((line) => /^ +#\d/.test(line)))
+
+/** V8 compiles and collects on threads of its own, also while the addon has called JavaScript, and is on the stack. */
+function isWithinV8(report) {
+  const isByNode = (frames) => frames.find((frame) => !frame.includes('(libtsan.so'))?.includes('(node+') === true
+  return report.includes("'node-V8Worker'") && accessesOf(report).every(isByNode)
+}
+
+/** As the first of `noRaces`, when the descriptor has been closed again before the report. */
+const isNumberReused = (report) => accessesOf(report).every(([frame]) => /#0 (?:open|open64|pipe2) /.test(frame))
+
 /** In some processes TSan names none of the addon's functions. Without addr2line they stay unnamed, and the report counts. */
-function withNames(report, addon) {
-  return report.replaceAll(/(?<=#[12] )<null>(?= <null> \(dqlite\.node\+(0x\w+)\))/g, (unnamed, offset) => {
-    const { status, stdout } = spawnSync('addr2line', ['-fCe', addon, offset], { encoding: 'utf8' })
-    return status === 0 ? stdout.split('\n')[0] : unnamed
-  })
+function withNames(reports, addon) {
+  const unnamed = /(?<=#[12] )<null>(?= <null> \(dqlite\.node\+(0x\w+)\))/g
+  const offsets = [...new Set(reports.flatMap((report) => [...report.matchAll(unnamed)].map((match) => match[1])))]
+  // All in one call, which takes a second to read the addon. It answers with a function and a place for each.
+  const { status, stdout } = spawnSync('addr2line', ['-fCe', addon, ...offsets], { encoding: 'utf8' })
+  if (status !== 0) return reports
+  const lines = stdout.split('\n')
+  return reports.map((report) => report.replaceAll(unnamed, (_, offset) => lines[2 * offsets.indexOf(offset)]))
 }
 
 /** TSan does not see how Node's own threads agree, and reports them. A race counts if the addon has made one of its accesses. */
 function failAtRaces(dir, addon) {
-  const ours = readdirSync(dir)
+  const reports = readdirSync(dir)
     .flatMap((name) => readFileSync(path.join(dir, name), 'utf8').split('==================\n'))
-    .filter((report) => report.split('\n\n', 2).some((access) => access.includes('dqlite.node')))
-    .map((report) => withNames(report, addon))
-    .filter((report) => !noRaces.test(report) && !endedIdle.test(report))
+    .filter((report) =>
+      accessesOf(report)
+        .flat()
+        .some((frame) => frame.includes('dqlite.node')),
+    )
+    .filter((report) => !isWithinV8(report) && !isNumberReused(report))
+  const ours = withNames(reports, addon).filter((report) => !noRaces.test(report) && !endedIdle.test(report))
   if (ours.length > 0) throw new Error(`${ours[0]}dqlite: TSan has ${ours.length} reports about the addon in ${dir}`)
 }
 
