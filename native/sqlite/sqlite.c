@@ -21,6 +21,11 @@ static int LoadStatistics(int* callers_rc, struct sqlite3* db, int schema);
 #define DQLITE_SCHEMA_sqlite3 (sqlite3InitOne)(sqlite3
 #define DQLITE_SCHEMA_db LoadSchema(db
 static int LoadSchema(struct sqlite3* db, int schema, char** message, unsigned flags);
+#define sqlite3VdbeSchemaInUse(...) DQLITE_USED_##__VA_ARGS__)
+#define DQLITE_USED_sqlite3 (sqlite3VdbeSchemaInUse)(sqlite3
+#define DQLITE_USED_db FindSchemasInUse(db
+struct Vdbe;
+static void FindSchemasInUse(struct sqlite3* db, struct Vdbe* except, unsigned* schemas);
 #define sqlite3ExprCodeRunJustOnce(...) DQLITE_CONSTANT_##__VA_ARGS__)
 #define DQLITE_CONSTANT_Parse (sqlite3ExprCodeRunJustOnce)(Parse
 #define DQLITE_CONSTANT_pParse CodeConstant(pParse
@@ -45,7 +50,6 @@ static struct Expr* AddCondition(struct Parse* parse, struct Expr* conditions, s
 #define sqlite3VdbeMakeReady(...) DQLITE_FINISH_##__VA_ARGS__)
 #define DQLITE_FINISH_Vdbe (sqlite3VdbeMakeReady)(Vdbe
 #define DQLITE_FINISH_v FinishProgram(v
-struct Vdbe;
 static void FinishProgram(struct Vdbe* program, struct Parse* parse);
 #define sqlite3ViewGetColumnNames(...) DQLITE_VIEW_##__VA_ARGS__)
 #define DQLITE_VIEW_Parse (sqlite3ViewGetColumnNames)(Parse
@@ -383,6 +387,17 @@ static int LoadSchema(sqlite3* db, int schema, char** message, unsigned flags) {
   return overlooked;
 }
 
+// SQLite forgets no schema that a running program uses. That of an open blob needs none any more, and an R*Tree keeps one until
+// its transaction ends: all statements would fail meanwhile, for a schema that has changed or was read by half.
+static void FindSchemasInUse(sqlite3* db, Vdbe* except, yDbMask* schemas) {
+  *schemas = 0;
+  for (const Vdbe* program = db->pVdbe; program != 0; program = program->pVNext) {
+    if (program == except || program->eVdbeState != VDBE_RUN_STATE) continue;
+    const int is_of_blob = program->zSql == 0 && program->nOp > 4 && program->aOp[4].opcode == OP_NotExists;  // as blobSeekToRow has it
+    if (!is_of_blob) *schemas |= program->btreeMask;
+  }
+}
+
 // When SQLite reads a schema it does not ask what became of this. After an interrupt, or a row too long for the loop, it would plan
 // without statistics for good. And where a page had to be spilled for them, and was refused, it has rolled the transaction back: the
 // rest would commit by itself.
@@ -564,7 +579,7 @@ int dqlite_keeps_changes(sqlite3_stmt* statement) { return ((const Vdbe*)stateme
 // PRAGMA count_changes is on.
 int dqlite_yields_counts(sqlite3* db) { return (db->flags & SQLITE_CountRows) != 0; }
 
-// Those steps that fail for what the data are like, and of which SQLite does not note it.
+// Those steps that fail for what the data are like, and of which SQLite does not always note it.
 static int MayFail(const VdbeOp* steps, int count, int is_of_trigger) {
   for (const VdbeOp* step = steps; step < steps + count; step++) {
     switch (step->opcode) {

@@ -139,3 +139,16 @@ for (const [kind, temporary] of [
     t.is(value('SELECT group_concat(name) FROM temp.sqlite_schema'), 't')
     t.is(value('PRAGMA integrity_check'), 'ok')
   })
+
+test('a UNION takes its collation from a term behind several rows of VALUES', (t) => {
+  const { value } = start(t, 'CREATE TABLE t (a)')
+  t.is(value("SELECT count(*) FROM (VALUES ('a'), ('b') UNION SELECT 'A' COLLATE nocase)"), 2n)
+})
+
+test('the schema can be read anew in a transaction that has written to an R*Tree', (t) => {
+  const { run, value } = start(t, 'CREATE VIRTUAL TABLE r USING rtree(id, a, b); CREATE TABLE t (a)')
+  run('INSERT INTO r VALUES (1, 1, 2); PRAGMA schema_version = 100')
+  run('INSERT INTO t VALUES (1); INSERT INTO r VALUES (2, 1, 2)')
+  t.is(value('SELECT count(*) FROM t, r'), 2n)
+  t.is(value("SELECT rtreecheck('r')"), 'ok')
+})
