@@ -41,7 +41,8 @@ static int UpdateBesideSecureDelete(sqlite3_vtab* given, int count, sqlite3_valu
   // After a rollback FTS5 would load them under the version that was rolled back, which another connection's next change gets.
   int rc = settings->pgsz == 0 ? LoadStoredSettings(table->pStorage) : SQLITE_OK;
   if (rc == SQLITE_OK && is_switch) rc = LoadAllSettings(settings, settings->iCookie);
-  if (rc == SQLITE_OK && is_switch && sqlite3_value_int(values[command + 1]) > 0 && !settings->bSecureDelete) {
+  const int may_begin = !settings->bSecureDelete && !settings->bContentlessDelete;  // with that it is refused
+  if (rc == SQLITE_OK && is_switch && sqlite3_value_int(values[command + 1]) > 0 && may_begin) {
     fts5TripCursors(table);
     rc = sqlite3Fts5StorageOptimize(table->pStorage);
   }

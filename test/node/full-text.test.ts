@@ -59,6 +59,16 @@ test('a connection that has rolled a setting back learns of the next one that an
   t.deepEqual(await other.query("SELECT id FROM f_data WHERE instr(block, 'secret')"), [])
 })
 
+test('secure-delete is refused for a table with contentless_delete, and the transaction goes on', async (t) => {
+  const { db, count } = await start(t, "content='', contentless_delete=1")
+  await db.exec("INSERT INTO f VALUES ('pear')")
+  await db.transaction(async (tx) => {
+    await tx.exec('CREATE TABLE kept (a)')
+    await t.throwsAsync(tx.exec(secure), { message: /may not be used/ })
+  })
+  t.deepEqual([(await db.query('SELECT * FROM kept')).length, await count('pear')], [0, 1])
+})
+
 test('secure-delete leaves nothing of a row that has got a word many times by an UPDATE', async (t) => {
   const { db, count } = await start(t, 'detail=full')
   await db.exec(`${secure}; UPDATE f SET a = replace(hex(zeroblob(rowid)), '00', 'apple ') WHERE rowid <= 300`)
