@@ -69,7 +69,8 @@ static void NoteChange(const BtCursor* cursor) {
 
 // A client's write has failed, and has no journal to undo its changes with: as one row for a module, which may rebuild a whole index.
 // Before a constraint is violated a module has, as a rule, only written what it kept in memory. Of a wrong type clients say "unknown".
-// Not so a foreign key that is checked at the end: SQLite trusts CASCADE and SET NULL to miss no child, as until 3.55 they did.
+// Not so a foreign key that is checked at the end: SQLite trusts CASCADE and SET NULL not to fail, as they do where column and key
+// of the parent have different collations.
 static int IsHalfDone(const Vdbe* program) {
   const Run* const run = RunOf(program);
   const int rc = program->rc & 0xff;

@@ -83,3 +83,17 @@ test('a DROP TABLE that a deferred key refuses on a worker has changed no rows',
   t.regex(await client.exec('DROP TABLE parent'), /FOREIGN KEY/)
   t.deepEqual((await client.query('SELECT changes(), total_changes()')).rows, [[0, 2]])
 })
+
+test('a DELETE that fails after its CASCADE, with no way to undo that, takes its transaction along', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const client = await WireClient.open(server)
+  // The child goes with 'a', by the collation of the column; by that of the key it is the child of 'A'.
+  await client.exec(`CREATE TABLE parent (k TEXT COLLATE nocase, PRIMARY KEY (k COLLATE binary));
+    CREATE TABLE child (k TEXT REFERENCES parent ON DELETE CASCADE);
+    INSERT INTO parent VALUES ('a'), ('A'); INSERT INTO child VALUES ('A')`)
+  await client.exec('BEGIN')
+  t.regex(await client.exec('DELETE FROM parent WHERE rowid = 1'), /FOREIGN KEY/)
+  t.regex(await client.exec('COMMIT'), /no transaction is active/)
+  t.is(await client.value('SELECT count(*) FROM parent, child'), 2)
+})
