@@ -33,6 +33,8 @@ const serverUsage = '1.3.6.1.5.5.7.3.1'
 const clientUsage = '1.3.6.1.5.5.7.3.2'
 /** Files are looked at when a connection needs them, and at most this often. */
 const lookPauseMs = 1000
+/** Of RSA: 2048, which OpenSSL reckons roughly. */
+const keyBitsMin = 1984
 const pemBytesMax = 1024 * 1024
 /** A certificate is ending in the last tenth of its life, by when whoever renews it should have; a long one in its last 30 days. */
 const endingFraction = 0.1
@@ -162,7 +164,8 @@ export class Credentials {
         whyNot(certificate, this.nameOf(this.#address)) ??
         whyNotFrom(authorities, chain, pem.ca) ??
         whyLapsed(authorities, chain, pem.ca) ??
-        whyNoAuthority(authorities, chain, pem.ca)
+        whyNoAuthority(authorities, chain, pem.ca) ??
+        whyWeak(authorities, chain, pem.ca)
       if (why !== undefined)
         throw bad(`option tls.cert: other members would refuse the certificate of ${this.#address}: ${why}`)
     }
@@ -251,6 +254,29 @@ function whyNoAuthority(authorities: X509Certificate[], chain: X509Certificate[]
   const unfit = [...chain.slice(1), ...authorities].filter((each) => !each.ca && each.subject !== each.issuer)
   const missed = firstMissed(unfit, authorities, chain, ca)
   return missed && `its issuer ${oneLine(missed.subject)} is no authority: it lacks basicConstraints=CA:TRUE`
+}
+
+/**
+ * At OpenSSL's level 2, which is Node's, a handshake fails for less than 112 bits of security. Who lowers it knows what he has.
+ * Nobody looks at the signature of a root.
+ */
+function whyWeak(authorities: X509Certificate[], chain: X509Certificate[], ca: Buffer): string | undefined {
+  if (/@SECLEVEL=[01]/.test(tls.DEFAULT_CIPHERS)) return undefined
+  const weaknessOf = (each: X509Certificate): string | undefined => {
+    const { modulusLength: bits = Infinity } = each.publicKey.asymmetricKeyDetails ?? {}
+    if (bits < keyBitsMin) return `has a key of ${bits} bits, too few for TLS: make one of 2048 or more`
+    const isTrusted =
+      each.subject === each.issuer ||
+      (ca.includes('BEGIN TRUSTED') && authorities.some(({ raw }) => raw.equals(each.raw)))
+    const { signatureAlgorithm = '' } = each
+    if (isTrusted || !/sha1|md5/i.test(signatureAlgorithm)) return undefined
+    return `is signed by ${signatureAlgorithm}, and TLS takes SHA-256 or better`
+  }
+  const own = weaknessOf(chain[0]!)
+  if (own !== undefined) return `it ${own}`
+  const weak = [...chain.slice(1), ...authorities].filter((each) => weaknessOf(each) !== undefined)
+  const missed = firstMissed(weak, authorities, chain, ca)
+  return missed && `its authority ${oneLine(missed.subject)} ${weaknessOf(missed)}`
 }
 
 /** Ours, or that of an authority which it cannot do without: the one that expires first. */

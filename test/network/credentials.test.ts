@@ -1,9 +1,13 @@
 import test from 'ava'
 import { execFileSync, spawn } from 'node:child_process'
 import { X509Certificate } from 'node:crypto'
+import { once } from 'node:events'
 import { renameSync, rmSync, writeFileSync } from 'node:fs'
+import type { AddressInfo } from 'node:net'
 import path from 'node:path'
+import { text } from 'node:stream/consumers'
 import { mock } from 'node:test'
+import tls from 'node:tls'
 import { DqliteError } from '../../lib/errors.js'
 import { Credentials } from '../../lib/network/credentials.js'
 import type { TlsOptions } from '../../lib/options.js'
@@ -129,6 +133,38 @@ test("who has issued a member's certificate must be an authority; others in ca n
   t.throws(() => of(leaf, leaf.cert + authority.cert), { message: /would refuse .*leaf is no authority/ })
   t.notThrows(() => of(authority, leaf.cert + authority.cert, leaf.cert))
   t.notThrows(() => new Credentials({ ...good, ca: good.cert + good.ca }, { address: '127.0.0.1:1' }))
+})
+
+/** With itself, by Node's TLS alone. */
+async function shakesHands(pem: { cert: string; key: string; ca: string }): Promise<boolean> {
+  await using server = tls.createServer({ ...pem, requestCert: true }, (socket) => socket.end('accepted'))
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const socket = tls.connect({ ...pem, host: '127.0.0.1', port: (server.address() as AddressInfo).port })
+  return await text(socket).then(
+    (said) => said === 'accepted',
+    () => false,
+  )
+}
+
+test('a member does not start with keys or signatures that are too weak for a handshake, and only with those', async (t) => {
+  const short = new Authority('tests only: short', undefined, { rsaBits: 1024 })
+  const long = new Authority('tests only: long', undefined, { rsaBits: 2048, digest: 'sha1' })
+  const old = new Authority('tests only: old', long, { digest: 'sha1' })
+  const of = (issuer: Authority, ca: string, digest: 'sha1' | 'sha256' = 'sha256') => {
+    const { cert, key } = issuer.issue({ names: ['127.0.0.1'], digest })
+    return { cert, key, ca }
+  }
+  for (const [pem, message] of [
+    [of(short, short.cert), /would refuse .*authority .*short has a key of 1024 bits/],
+    [of(old, old.cert + long.cert), /would refuse .*authority .*old is signed by sha1/],
+    [of(authority, authority.cert, 'sha1'), /would refuse .*: it is signed by ecdsa-with-SHA1/],
+    [of(long, short.cert + old.cert + long.cert), undefined],
+  ] as const) {
+    t.is(await shakesHands(pem), message === undefined)
+    const start = (): Credentials => new Credentials(pem, { address: '127.0.0.1:1' })
+    if (message === undefined) t.notThrows(start)
+    else t.throws(start, { code: 'BAD_OPTION', message })
+  }
 })
 
 test('the time of a certificate is that of the first authority to end which it cannot do without', (t) => {

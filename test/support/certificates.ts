@@ -22,6 +22,10 @@ export interface CertificateOptions {
   readonly usages?: readonly ('server' | 'client')[]
   /** Of an authority. False: its certificate does not say that it is one. */
   readonly mayIssue?: boolean
+  /** Of an authority: its key is RSA of so many bits. Default: P-256. */
+  readonly rsaBits?: number
+  /** Of the signature. Default: sha256. */
+  readonly digest?: 'sha1' | 'sha256'
 }
 
 // --------------------------------------------------------------------------------------------------------------- DER
@@ -42,7 +46,10 @@ const time = (date: Date): Buffer => {
 }
 const nameOf = (commonName: string): Buffer =>
   sequence(der(0x31, sequence(oid('550403'), der(0x0c, Buffer.from(commonName)))))
-const ecdsaWithSha256 = sequence(oid('2a8648ce3d040302'))
+const algorithms = {
+  ec: { sha1: sequence(oid('2a8648ce3d0401')), sha256: sequence(oid('2a8648ce3d040302')) },
+  rsa: { sha1: sequence(oid('2a864886f70d010105'), der(0x05)), sha256: sequence(oid('2a864886f70d01010b'), der(0x05)) },
+}
 const extension = (id: string, value: Buffer): Buffer =>
   sequence(oid(id), der(0x01, Buffer.from([0xff])), der(0x04, value))
 const usageIds = { server: '2b06010505070301', client: '2b06010505070302' } as const
@@ -65,6 +72,7 @@ function certificate(
   const {
     names = [],
     usages,
+    digest = 'sha256',
     notBefore = new Date(Date.now() - dayMs),
     notAfter = new Date(Date.now() + dayMs),
   } = options
@@ -82,17 +90,18 @@ function certificate(
     )
   if (usages !== undefined)
     extensions.push(extension('551d25', sequence(...usages.map((usage) => oid(usageIds[usage])))))
+  const algorithm = algorithms[by.privateKey.asymmetricKeyType as 'ec' | 'rsa'][digest]
   const body = sequence(
     der(0xa0, der(0x02, Buffer.from([2]))),
     der(0x02, Buffer.from([1, serial++ & 0xff])),
-    ecdsaWithSha256,
+    algorithm,
     nameOf(by.commonName),
     sequence(time(notBefore), time(notAfter)),
     nameOf(of.commonName),
     of.publicKey.export({ type: 'spki', format: 'der' }),
     der(0xa3, sequence(...extensions)),
   )
-  return pem('CERTIFICATE', sequence(body, ecdsaWithSha256, bits(sign('sha256', body, by.privateKey))))
+  return pem('CERTIFICATE', sequence(body, algorithm, bits(sign(digest, body, by.privateKey))))
 }
 
 // -------------------------------------------------------------------------------------------------------- authority
@@ -105,7 +114,12 @@ export class Authority {
   /** Without `parent` it is a root. */
   constructor(commonName = 'tests only: authority', parent?: Authority, options: CertificateOptions = {}) {
     this.#commonName = commonName
-    this.#privateKey = generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey
+    const { rsaBits } = options
+    this.#privateKey = (
+      rsaBits === undefined
+        ? generateKeyPairSync('ec', { namedCurve: 'P-256' })
+        : generateKeyPairSync('rsa', { modulusLength: rsaBits })
+    ).privateKey
     const publicKey = createPublicKey(this.#privateKey)
     const signer = parent ?? this
     const by = { commonName: signer.#commonName, privateKey: signer.#privateKey }
