@@ -64,6 +64,8 @@ class Conversation {
   #typed = ''
   /** The lines that it is in, from their beginning. */
   #entry = ''
+  /** Of the line that is being typed, what readline has taken for whole ones. */
+  #begun = ''
   #running: AbortController | undefined
   #isOver = false
   #wake: () => void = () => undefined
@@ -72,7 +74,13 @@ class Conversation {
     this.#session = session
     this.#terminal = terminal
     this.#history = history
-    terminal.on('line', (line) => {
+    let lastKey: string | undefined
+    process.stdin.prependListener('keypress', (key: string | undefined) => (lastKey = key))
+    terminal.on('line', (part) => {
+      const line = this.#begun + part
+      // readline ends a line at Unicode's separators, too. To SQL they are letters, which a text must keep.
+      this.#begun = lastKey === '\u2028' || lastKey === '\u2029' ? line + lastKey : ''
+      if (this.#begun !== '') return
       if (this.#lines.push(line) >= waitingLinesMax) terminal.pause()
       this.#wake()
     })
@@ -119,8 +127,9 @@ class Conversation {
       return
     }
     // A line that has come and not begun is forgotten, too.
-    const isEmpty = this.#typed === '' && this.#terminal.line === '' && this.#lines.length === 0
+    const isEmpty = this.#typed + this.#begun + this.#terminal.line === '' && this.#lines.length === 0
     this.#lines.length = 0
+    this.#begun = ''
     this.#forget()
     process.stdout.write(isEmpty ? '\n(Ctrl-D or .exit leaves)\n' : '^C\n')
     // Forgets the line that is being typed.

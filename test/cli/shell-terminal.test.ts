@@ -62,6 +62,18 @@ atPty('Ctrl-C is heard while rows that have come are being written', async (t) =
   t.notRegex(output, /│ 5000 │/)
 })
 
+atPty("a text keeps Unicode's separators of lines, and Ctrl-C forgets what came before one", async (t) => {
+  const output = await converse(
+    t,
+    ['dqlite> ', 'forgotten\u2028too'],
+    ['too', ctrlC],
+    ['^C', "SELECT hex('a\u2028b\u2029c') || ' is' || ' it';\r"],
+    ['is it', ''],
+    ['dqlite> ', ctrlD],
+  )
+  t.regex(output, /61E280A862E280A963 is it/)
+})
+
 atPty('the pasted rest of a transaction that is gone is not run', async (t) => {
   const output = await converse(
     t,
