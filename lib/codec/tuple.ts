@@ -111,7 +111,25 @@ function writeValue(writer: ByteWriter, value: SqlValue | Real, position: number
     writer.f64(value.value)
     return valueTypes.float
   }
-  throw badParameter(position, `is ${value === undefined ? 'undefined' : `of type ${typeof value}`}, which SQL has not`)
+  throw badParameter(position, `is ${aboutUnfit(value)}`)
+}
+
+/** By the name that `tagOf` knows a kind of object by. */
+const remedies: readonly (readonly [RegExp, string])[] = [
+  [/^Temporal\.(?:Instant|ZonedDateTime)$/, 'new Date(it.epochMilliseconds), or String(it)'],
+  [/^Temporal\./, 'String(it)'],
+  [/ArrayBuffer$/, 'new Uint8Array(it)'],
+  [/^(?:\w+Array|DataView)$/, 'new Uint8Array(it.buffer, it.byteOffset, it.byteLength)'],
+  [/^(?:Array|Object)$/, 'JSON.stringify(it)'],
+  [/^Promise$/, 'await it'],
+]
+
+/** Of what is no `SqlValue`: its type, and what to give in its place. Never its content. */
+export function aboutUnfit(value: unknown): string {
+  if (value === undefined) return 'undefined, which SQL has not'
+  const type = typeof value === 'object' ? tagOf(value).slice('[object '.length, -1) : typeof value
+  const remedy = remedies.find(([types]) => types.test(type))?.[1]
+  return `of type ${type}, which SQL has not${remedy === undefined ? '' : `; give ${remedy}`}`
 }
 
 const badParameter = (position: number, what: string): DqliteError =>
@@ -190,12 +208,14 @@ function readRow(body: Uint8Array, reader: ByteReader, columns: readonly string[
   return row
 }
 
-/** Node would put up to 32 KiB into its pool, where a small neighbour that the caller keeps would keep them. */
+/** V8 keeps so much within the object, for nothing: an id or a hash that the caller keeps does not keep 64 KiB of Node's pool. */
+const inlineBytesMax = 64
+/** Up to here memory of its own would make a row take half as long again. Node would put up to 32 KiB into its pool. */
 const pooledBytesMax = 4096
 
 /** A view would keep the whole message alive as long as the caller keeps one cell. */
 function copyOf(blob: Uint8Array): Buffer {
-  if (blob.length <= pooledBytesMax) return Buffer.from(blob)
+  if (blob.length > inlineBytesMax && blob.length <= pooledBytesMax) return Buffer.from(blob)
   const copy = Buffer.allocUnsafeSlow(blob.length)
   copy.set(blob)
   return copy

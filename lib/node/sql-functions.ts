@@ -4,7 +4,7 @@
  */
 import path from 'node:path'
 import { types } from 'node:util'
-import { dateText, isBytes, isDate, isTransferred } from '../codec/tuple.js'
+import { aboutUnfit, dateText, isBytes, isDate, isTransferred } from '../codec/tuple.js'
 import type { SqlFunction } from '../engine/addon-engine.js'
 import type { Extension } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
@@ -162,8 +162,9 @@ function valueOf(value: unknown): unknown {
     return value
   }
   refusePromise(value)
-  const text = isDate(value) ? dateText(value) : undefined
-  if (text === undefined) throw new Error('it gave an object, which SQL has no type for')
+  if (!isDate(value)) throw new Error(`it gave an object ${aboutUnfit(value)}`)
+  const text = dateText(value)
+  if (text === undefined) throw new Error('it gave a Date without a time, or beyond the year 9999')
   return text
 }
 

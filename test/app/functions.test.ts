@@ -137,6 +137,7 @@ test('what goes wrong in a function is the error of its statement, which changes
       return bytes
     },
     thing: () => ({ some: 'object' }),
+    never: () => new Date(NaN),
     word: () => () => 1,
     cut: () => 'a\0b',
     huge: () => 2n ** 64n,
@@ -161,7 +162,8 @@ test('what goes wrong in a function is the error of its statement, which changes
     ['long()', /^long\(\) failed: é{492}$/],
     ['later()', /gave a promise/],
     ['moved()', /were transferred/],
-    ['thing()', /gave an object/],
+    ['thing()', /gave an object of type Object, .*JSON\.stringify/],
+    ['never()', /gave a Date without a time/],
     ['word()', /no type for/],
     ['cut()', /text with NUL/],
     ['huge()', /beyond 64 bits/],

@@ -66,6 +66,19 @@ test('values that SQL does not have are refused with their position', (t) => {
   t.throws(() => encodeParameters([new Date(Date.UTC(10_000, 0))], 0), { code: 'BAD_PARAMETER' })
 })
 
+test('an object that SQL does not have is refused with its type, and what to give instead', (t) => {
+  for (const [value, message] of [
+    [Temporal.Instant.fromEpochMilliseconds(0), /of type Temporal\.Instant, .*give new Date\(/],
+    [Temporal.PlainDate.from('2024-05-06'), /of type Temporal\.PlainDate, .*give String\(it\)$/],
+    [new Float32Array(2), /of type Float32Array, .*it\.byteOffset/],
+    [new ArrayBuffer(2), /of type ArrayBuffer, .*give new Uint8Array\(it\)$/],
+    [['secret'], /^parameter 1 is of type Array, which SQL has not; give JSON\.stringify\(it\)$/],
+    [Promise.resolve(1), /give await it$/],
+    [new Set(), /of type Set, which SQL has not$/],
+  ] as const)
+    t.throws(() => encodeParameters([value as unknown as SqlValue], 0), { code: 'BAD_PARAMETER', message })
+})
+
 test('a Date is written as Go writes it', (t) => {
   const written = (date: Date): string => new ByteReader(encodeParameters([date], 0), 8).text()
   t.is(written(new Date('2024-01-02T03:04:05Z')), '2024-01-02 03:04:05+00:00')
@@ -160,14 +173,21 @@ test('every date that is sent comes back', async (t) => {
   )
 })
 
+const cellOf = (blob: Buffer): Buffer =>
+  decodeRows(one({ type: valueTypes.blob, write: (w) => void w.blob(blob) })).rows[0]![0] as Buffer
+
 test("a large blob shares its memory with nothing, however large Node's pool is", (t) => {
   const { poolSize } = Buffer
   t.teardown(() => void (Buffer.poolSize = poolSize))
   Buffer.poolSize = 64 * 1024
   const blob = Buffer.alloc(20_000, 7)
-  const cell = decodeRows(one({ type: valueTypes.blob, write: (w) => void w.blob(blob) })).rows[0]![0] as Buffer
+  const cell = cellOf(blob)
   t.deepEqual(cell, blob)
   t.is(cell.buffer.byteLength, blob.length)
+})
+
+test('nor does an id or a hash', (t) => {
+  for (const bytes of [16, 64]) t.is(cellOf(Buffer.alloc(bytes)).buffer.byteLength, bytes)
 })
 
 test('a large parameter with small ones behind it takes little more memory than it has bytes', (t) => {
