@@ -122,4 +122,9 @@ export class Sql<R = Row> implements PromiseLike<RowList<R>> {
   stream(options?: QueryOptions): RowStream<R> {
     return this.#calls.stream<R>(this.sql, this.parameters, options)
   }
+
+  /** As `stream()`: each `for await` runs it anew. Without this `Array.fromAsync` would run nothing, and give no rows. */
+  [Symbol.asyncIterator](): RowStream<R> {
+    return this.stream()
+  }
 }

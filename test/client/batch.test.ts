@@ -398,6 +398,12 @@ test('templates send values, never text, and may be parts of each other', async 
   t.deepEqual(streamed, [{ id: 1 }])
 })
 
+test('who iterates over a template gets its rows', async (t) => {
+  const db = await open(t)
+  t.deepEqual(await Array.fromAsync(db.sql`INSERT INTO k (v) VALUES (${1}), (${2}) RETURNING v`), [{ v: 1 }, { v: 2 }])
+  t.deepEqual([...(await db.sql`SELECT count(*) AS n FROM k`)], [{ n: 2 }])
+})
+
 test('no comment reaches from one template into another, or comes about between them', async (t) => {
   const db = await open(t)
   t.is((await db.sql`SELECT ${db.sql`${1} -- one`} WHERE 0`).length, 0)
