@@ -172,7 +172,7 @@ export async function dial(address: string, options: DialOptions, localAddress?:
 const slowAddressMsMax = 1000
 
 /**
- * Node gives each address of a name but the last 250 ms, even if the system has connected by then. One that is far away, or was
+ * Node gives each address of a name but the last 500 ms, even if the system has connected by then. One that is far away, or was
  * dialled before a long turn of the loop, may be the only one that listens.
  */
 function slowAddress(error: Error): string | undefined {
