@@ -47,15 +47,3 @@ static int AreNear(int* rc, Fts5ExprNearset* phrases) {
   }
   return (fts5ExprNearIsMatch)(rc, phrases);
 }
-
-// FTS4 divides by the first of them, its number of rows: the least integer by -1 is a signal.
-static int SelectTotals(Fts3Table* table, sqlite3_stmt** totals) {
-  const int rc = (sqlite3Fts3SelectDoctotal)(table, totals);
-  const char* const bytes = rc == SQLITE_OK ? sqlite3_column_blob(*totals, 0) : 0;
-  i64 rows = 0;
-  if (bytes != 0) sqlite3Fts3GetVarintBounded(bytes, bytes + sqlite3_column_bytes(*totals, 0), &rows);
-  if (rows >= 0) return rc;
-  sqlite3_reset(*totals);
-  *totals = 0;
-  return FTS_CORRUPT_VTAB;
-}

@@ -217,16 +217,11 @@ static int ReadBlockIfShort(struct Fts3Table* table, long long id, char** block,
 #define fts5ExprNearIsMatch(...) DQLITE_NEAR_##__VA_ARGS__)
 #define DQLITE_NEAR_int (fts5ExprNearIsMatch)(int
 #define DQLITE_NEAR_pRc AreNear(pRc
-#define sqlite3Fts3SelectDoctotal(...) DQLITE_TOTALS_##__VA_ARGS__)
-#define DQLITE_TOTALS_Fts3Table (sqlite3Fts3SelectDoctotal)(Fts3Table
-#define DQLITE_TOTALS_p SelectTotals(p
-#define DQLITE_TOTALS_pTab SelectTotals(pTab
 struct Fts5Index;
 struct Fts5SegIter;
 struct Fts5ExprNearset;
 static void EraseIfSound(struct Fts5Index* index, struct Fts5SegIter* row);
 static int AreNear(int* rc, struct Fts5ExprNearset* phrases);
-static int SelectTotals(struct Fts3Table* table, struct sqlite3_stmt** totals);
 // And for short_values.c.
 #define sqlite3ErrorToParser(...) DQLITE_TELL_##__VA_ARGS__)
 #define DQLITE_TELL_sqlite3 (sqlite3ErrorToParser)(sqlite3
