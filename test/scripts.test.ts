@@ -168,6 +168,14 @@ test('Deno is told that it will not do, before the addon can crash it', (t) => {
   t.regex(new Project(t).node(['-e', program]).said, /^Error: dqlite does not run on Deno/m)
 })
 
+test('so is Bun, for a member', (t) => {
+  const program = `process.versions.bun = '1.5.0'
+    import(${JSON.stringify(path.join(ours, 'dist/lib/index.js'))})
+      .then(({ App }) => App.open({ dir: 'data', address: '127.0.0.1:1' }))
+      .then((app) => app.close())`
+  t.regex(new Project(t).node(['-e', program]).said, /a member of dqlite does not run on Bun/)
+})
+
 for (const file of ['dist/lib/index.js', 'dist/lib/cli/main.js', 'scripts/run.mjs'])
   test(`${file} refuses the last version of Node before those of \`engines\``, (t) => {
     const { engines } = JSON.parse(readFileSync(path.join(ours, 'package.json'), 'utf8')) as {

@@ -189,6 +189,12 @@ export const nodeOptionNames: Readonly<Record<keyof NodeOptions, boolean>> = {
 
 /** Throws BAD_OPTION. Reads the files of `tls`. */
 export function checkNodeOptions(options: NodeOptions, onWarning: (text: string) => void): CheckedOptions {
+  // It lacks functions of libuv, and ends the process at the call of one (1.5).
+  if ('bun' in process.versions)
+    throw new DqliteError(
+      'BAD_OPTION',
+      'a member of dqlite does not run on Bun: start it with Node.js, and connect to it',
+    )
   const id = uint64('id', options.id)
   if (id === 0n) throw new DqliteError('BAD_OPTION', 'option id is 0; it must be from 1 to 2^64 - 1')
   if (typeof options.address !== 'string' || options.address === '' || options.address.includes('\0'))
