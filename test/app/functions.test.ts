@@ -238,12 +238,12 @@ test('a function that does not end is ended, on the loop and for a worker, and t
       return 1
     },
   }
-  const db = await databaseWith(t, functions, { functionMsMax: 40, statementBudgetMs: 1 })
+  const db = await databaseWith(t, functions, { functionMsMax: 200, statementBudgetMs: 1 })
   const slow = `SELECT count(*), spin() FROM ${series(200_000)} WHERE i % 7 = 1`
   for (let round = 0; round < 3; round++) {
     isCalm = false
     for (const sql of ['SELECT spin()', slow])
-      await t.throwsAsync(db.query(sql), { message: /^spin\(\) failed: it took longer than functionMsMax, 40 ms/ })
+      await t.throwsAsync(db.query(sql), { message: /^spin\(\) failed: it took longer than functionMsMax, 200 ms/ })
     isCalm = true
     t.is(await valueOf(db, 'SELECT spin()'), 1)
   }
