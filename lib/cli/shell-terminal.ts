@@ -36,6 +36,7 @@ export async function converse(session: ShellSession): Promise<void> {
     lines.shift()
     history.lines = lines
   })
+  keepSeparators(terminal)
   session.isChatty = true
   const conversation = new Conversation(session, terminal, history)
   process.once('SIGTERM', () => {
@@ -55,6 +56,17 @@ export async function converse(session: ShellSession): Promise<void> {
   }
 }
 
+/** readline ends a line at Unicode's separators, too. To SQL they are letters, which a text must keep. */
+function keepSeparators(terminal: readline.Interface): void {
+  process.stdin.prependListener('keypress', (text: string | undefined, key: readline.Key) => {
+    if (text !== '\u2028' && text !== '\u2029') return
+    key.meta = true // so readline passes over it
+    const { line, cursor } = terminal
+    Object.assign(terminal, { line: line.slice(0, cursor) + text + line.slice(cursor), cursor: cursor + 1 })
+    terminal.prompt(true)
+  })
+}
+
 class Conversation {
   readonly #session: ShellSession
   readonly #terminal: readline.Interface
@@ -64,8 +76,6 @@ class Conversation {
   #typed = ''
   /** The lines that it is in, from their beginning. */
   #entry = ''
-  /** Of the line that is being typed, what readline has taken for whole ones. */
-  #begun = ''
   #running: AbortController | undefined
   #isOver = false
   #wake: () => void = () => undefined
@@ -74,13 +84,7 @@ class Conversation {
     this.#session = session
     this.#terminal = terminal
     this.#history = history
-    let lastKey: string | undefined
-    process.stdin.prependListener('keypress', (key: string | undefined) => (lastKey = key))
-    terminal.on('line', (part) => {
-      const line = this.#begun + part
-      // readline ends a line at Unicode's separators, too. To SQL they are letters, which a text must keep.
-      this.#begun = lastKey === '\u2028' || lastKey === '\u2029' ? line + lastKey : ''
-      if (this.#begun !== '') return
+    terminal.on('line', (line) => {
       if (this.#lines.push(line) >= waitingLinesMax) terminal.pause()
       this.#wake()
     })
@@ -127,9 +131,8 @@ class Conversation {
       return
     }
     // A line that has come and not begun is forgotten, too.
-    const isEmpty = this.#typed + this.#begun + this.#terminal.line === '' && this.#lines.length === 0
+    const isEmpty = this.#typed === '' && this.#terminal.line === '' && this.#lines.length === 0
     this.#lines.length = 0
-    this.#begun = ''
     this.#forget()
     process.stdout.write(isEmpty ? '\n(Ctrl-D or .exit leaves)\n' : '^C\n')
     // Forgets the line that is being typed.

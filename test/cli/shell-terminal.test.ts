@@ -15,8 +15,10 @@ const atPty = terminalMissing === undefined ? test : test.skip
 
 const ctrlC = '\u0003'
 const ctrlD = '\u0004'
+const ctrlU = '\u0015'
 const ctrlZ = '\u001a'
 const arrowUp = '\u001b[A'
+const arrowLeft = '\u001b[D'
 
 let cluster: TestCluster
 let dir: string
@@ -62,16 +64,12 @@ atPty('Ctrl-C is heard while rows that have come are being written', async (t) =
   t.notRegex(output, /│ 5000 │/)
 })
 
-atPty("a text keeps Unicode's separators of lines, and Ctrl-C forgets what came before one", async (t) => {
-  const output = await converse(
-    t,
-    ['dqlite> ', 'forgotten\u2028too'],
-    ['too', ctrlC],
-    ['^C', "SELECT hex('a\u2028b\u2029c') || ' is' || ' it';\r"],
-    ['is it', ''],
-    ['dqlite> ', ctrlD],
-  )
-  t.regex(output, /61E280A862E280A963 is it/)
+atPty("Unicode's separators of lines are letters, to a text and to who edits it", async (t) => {
+  const erased = `erased;\u2028${ctrlU}`
+  const intoQuotes = `SELECT 'it' || ' is ' || hex('');${arrowLeft.repeat(3)}a\u2028b\u2029c\r`
+  const output = await converse(t, ['dqlite> ', erased + intoQuotes], ['it is', ''], ['dqlite> ', ctrlD])
+  t.regex(output, /it is 61E280A862E280A963/)
+  t.notRegex(output, /Error/)
 })
 
 atPty('the pasted rest of a transaction that is gone is not run', async (t) => {
