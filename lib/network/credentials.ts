@@ -33,8 +33,8 @@ const serverUsage = '1.3.6.1.5.5.7.3.1'
 const clientUsage = '1.3.6.1.5.5.7.3.2'
 /** Files are looked at when a connection needs them, and at most this often. */
 const lookPauseMs = 1000
-/** Of RSA: 2048, which OpenSSL reckons roughly. */
-const keyBitsMin = 1984
+/** Of RSA, at the level of security that Node sets for OpenSSL. */
+const keyBitsMin = 2048
 const pemBytesMax = 1024 * 1024
 /** A certificate is ending in the last tenth of its life, by when whoever renews it should have; a long one in its last 30 days. */
 const endingFraction = 0.1
@@ -256,27 +256,36 @@ function whyNoAuthority(authorities: X509Certificate[], chain: X509Certificate[]
   return missed && `its issuer ${oneLine(missed.subject)} is no authority: it lacks basicConstraints=CA:TRUE`
 }
 
-/**
- * At OpenSSL's level 2, which is Node's, a handshake fails for less than 112 bits of security. Who lowers it knows what he has.
- * Nobody looks at the signature of a root.
- */
+/** TLS finds that out only in a handshake, but for the member's own key. Nobody looks at the signature of a root. */
 function whyWeak(authorities: X509Certificate[], chain: X509Certificate[], ca: Buffer): string | undefined {
-  if (/@SECLEVEL=[01]/.test(tls.DEFAULT_CIPHERS)) return undefined
-  const weaknessOf = (each: X509Certificate): string | undefined => {
-    const { modulusLength: bits = Infinity } = each.publicKey.asymmetricKeyDetails ?? {}
-    if (bits < keyBitsMin) return `has a key of ${bits} bits, too few for TLS: make one of 2048 or more`
-    const isTrusted =
-      each.subject === each.issuer ||
-      (ca.includes('BEGIN TRUSTED') && authorities.some(({ raw }) => raw.equals(each.raw)))
-    const { signatureAlgorithm = '' } = each
-    if (isTrusted || !/sha1|md5/i.test(signatureAlgorithm)) return undefined
-    return `is signed by ${signatureAlgorithm}, and TLS takes SHA-256 or better`
-  }
-  const own = weaknessOf(chain[0]!)
-  if (own !== undefined) return `it ${own}`
-  const weak = [...chain.slice(1), ...authorities].filter((each) => weaknessOf(each) !== undefined)
+  if (tls.DEFAULT_CIPHERS.includes('@SECLEVEL=0')) return undefined
+  const mayBeRoot = (each: X509Certificate): boolean =>
+    each.subject === each.issuer ||
+    (ca.includes('BEGIN TRUSTED') && authorities.some(({ raw }) => raw.equals(each.raw)))
+  const isSignedWeakly = (each: X509Certificate): boolean =>
+    /sha1|md5/i.test(each.signatureAlgorithm ?? '') && !mayBeRoot(each)
+  const ofSignature = (each: X509Certificate): string =>
+    `is signed by ${each.signatureAlgorithm}; replace it by one with SHA-256`
+  if (isSignedWeakly(chain[0]!)) return `it ${ofSignature(chain[0]!)}`
+  const weak = [...chain.slice(1), ...authorities].filter((each) => isSignedWeakly(each) || hasShortKey(each))
   const missed = firstMissed(weak, authorities, chain, ca)
-  return missed && `its authority ${oneLine(missed.subject)} ${weaknessOf(missed)}`
+  if (missed === undefined) return undefined
+  const weakness = isSignedWeakly(missed)
+    ? ofSignature(missed)
+    : `has too short a key; replace it by one of ${keyBitsMin} bits or more`
+  return `its authority ${oneLine(missed.subject)} ${weakness}`
+}
+
+/** By OpenSSL's own verdict, whose level may have been lowered. That takes a millisecond, and there may be hundreds. */
+function hasShortKey(certificate: X509Certificate): boolean {
+  try {
+    const { modulusLength = Infinity } = certificate.publicKey.asymmetricKeyDetails ?? {}
+    if (modulusLength < keyBitsMin) tls.createSecureContext({ cert: certificate.toString() })
+    return false
+  } catch (error) {
+    // Or it is of a kind that Node does not know: that matters only to whom it has signed for.
+    return (error as NodeJS.ErrnoException).code === 'ERR_SSL_EE_KEY_TOO_SMALL'
+  }
 }
 
 /** Ours, or that of an authority which it cannot do without: the one that expires first. */

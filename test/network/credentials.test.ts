@@ -150,15 +150,19 @@ test('a member does not start with keys or signatures that are too weak for a ha
   const short = new Authority('tests only: short', undefined, { rsaBits: 1024 })
   const long = new Authority('tests only: long', undefined, { rsaBits: 2048, digest: 'sha1' })
   const old = new Authority('tests only: old', long, { digest: 'sha1' })
+  const nearly = new Authority('tests only: nearly long', undefined, { rsaBits: 1976 })
+  const ofUnknownKind = new X509Certificate(short.cert).raw
+  ofUnknownKind[ofUnknownKind.indexOf('2a864886f70d010101', 'hex') + 8] = 0x7f // in rsaEncryption
   const of = (issuer: Authority, ca: string, digest: 'sha1' | 'sha256' = 'sha256') => {
     const { cert, key } = issuer.issue({ names: ['127.0.0.1'], digest })
     return { cert, key, ca }
   }
   for (const [pem, message] of [
-    [of(short, short.cert), /would refuse .*authority .*short has a key of 1024 bits/],
+    [of(short, short.cert), /would refuse .*authority .*short has too short a key/],
     [of(old, old.cert + long.cert), /would refuse .*authority .*old is signed by sha1/],
     [of(authority, authority.cert, 'sha1'), /would refuse .*: it is signed by ecdsa-with-SHA1/],
-    [of(long, short.cert + old.cert + long.cert), undefined],
+    [of(long, short.cert + old.cert + new X509Certificate(ofUnknownKind).toString() + long.cert), undefined],
+    [of(nearly, nearly.cert), undefined],
   ] as const) {
     t.is(await shakesHands(pem), message === undefined)
     const start = (): Credentials => new Credentials(pem, { address: '127.0.0.1:1' })
