@@ -120,7 +120,8 @@ const remedies: readonly (readonly [RegExp, string])[] = [
   [/^Temporal\./, 'String(it)'],
   [/ArrayBuffer$/, 'new Uint8Array(it)'],
   [/^(?:\w+Array|DataView)$/, 'new Uint8Array(it.buffer, it.byteOffset, it.byteLength)'],
-  [/^(?:Array|Object)$/, 'JSON.stringify(it)'],
+  [/^Array$/, 'JSON.stringify(it), and for a list write IN (SELECT value FROM json_each(?))'],
+  [/^Object$/, 'its values one by one, or JSON.stringify(it) to store it as a text'],
   [/^Promise$/, 'await it'],
 ]
 
