@@ -148,10 +148,16 @@ const endedIdle = /WARNING: ThreadSanitizer: thread leak .*#2 WorkerPool::Summon
 const accessesOf = (report) =>
   report.split('\n\n', 2).map((stack) => stack.split('\n').filter((line) => /^ +#\d/.test(line)))
 
-/** V8 compiles and collects on threads of its own, also while the addon has called JavaScript, and is on the stack. */
+/**
+ * V8 compiles and collects on threads of its own, also while the addon has called JavaScript, and is on the stack. Not what Node-API
+ * does for the addon, nor the freeing of a buffer.
+ */
 function isWithinV8(report) {
-  const isByNode = (frames) => frames.find((frame) => !frame.includes('(libtsan.so'))?.includes('(node+') === true
-  return report.includes("'node-V8Worker'") && accessesOf(report).every(isByNode)
+  const isByV8 = (frames) => {
+    const first = frames.find((frame) => !frame.includes('(libtsan.so')) ?? ''
+    return first.includes('(node+') && !/ (?:napi_|node::|uv_)|BackingStore/.test(first)
+  }
+  return report.includes('data race') && report.includes("'node-V8Worker'") && accessesOf(report).every(isByV8)
 }
 
 /** As the first of `noRaces`, when the descriptor has been closed again before the report. */
