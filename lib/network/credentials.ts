@@ -2,14 +2,15 @@
  * Who we are and whom we trust: the option `tls` as certificates that were checked, read again when their files have
  * changed. Knows what makes a certificate somebody's. Does not know connections. Never says what is in a key.
  */
-import { createHash, createPrivateKey, X509Certificate, type KeyObject } from 'node:crypto'
+import type { KeyObject, X509Certificate } from 'node:crypto'
 import { readFileSync, statSync } from 'node:fs'
 import net from 'node:net'
 import { isAbsolute, resolve } from 'node:path'
-import tls from 'node:tls'
+import type tls from 'node:tls'
 import { DqliteError } from '../errors.js'
 import { tlsOptions, type TlsOptions } from '../options.js'
 import { parseAddress } from './dial.js'
+import { nodeCrypto, nodeTls } from './openssl.js'
 
 /** What `tls.createServer` and `tls.createSecureContext` take. */
 export interface Pem {
@@ -169,7 +170,7 @@ export class Credentials {
       if (why !== undefined)
         throw bad(`option tls.cert: other members would refuse the certificate of ${this.#address}: ${why}`)
     }
-    const hash = createHash('sha256')
+    const hash = nodeCrypto().createHash('sha256')
     for (const name of materials) hash.update(`${pem[name].byteLength} `).update(pem[name])
     return { pem, context: createContext(pem), digest: hash.digest('hex'), chain, authorities }
   }
@@ -220,7 +221,7 @@ function parseCertificates(name: Material, pem: Buffer): X509Certificate[] {
     const damaged = `option tls.${name}: certificate ${i + 1} is damaged: cut off, indented, or not on lines of its own`
     if (index > 0 && pem[index - 1] !== lineFeed) throw bad(damaged) // TLS would pass over it
     try {
-      return new X509Certificate(pem.subarray(index))
+      return new (nodeCrypto().X509Certificate)(pem.subarray(index))
     } catch {
       throw bad(damaged)
     }
@@ -258,7 +259,7 @@ function whyNoAuthority(authorities: X509Certificate[], chain: X509Certificate[]
 
 /** TLS finds that out only in a handshake, but for the member's own key. Nobody looks at the signature of a root. */
 function whyWeak(authorities: X509Certificate[], chain: X509Certificate[], ca: Buffer): string | undefined {
-  if (tls.DEFAULT_CIPHERS.includes('@SECLEVEL=0')) return undefined
+  if (nodeTls().DEFAULT_CIPHERS.includes('@SECLEVEL=0')) return undefined
   const mayBeRoot = (each: X509Certificate): boolean =>
     each.subject === each.issuer ||
     (ca.includes('BEGIN TRUSTED') && authorities.some(({ raw }) => raw.equals(each.raw)))
@@ -280,7 +281,7 @@ function whyWeak(authorities: X509Certificate[], chain: X509Certificate[], ca: B
 function hasShortKey(certificate: X509Certificate): boolean {
   try {
     const { modulusLength = Infinity } = certificate.publicKey.asymmetricKeyDetails ?? {}
-    if (modulusLength < keyBitsMin) tls.createSecureContext({ cert: certificate.toString() })
+    if (modulusLength < keyBitsMin) nodeTls().createSecureContext({ cert: certificate.toString() })
     return false
   } catch (error) {
     // Or it is of a kind that Node does not know: that matters only to whom it has signed for.
@@ -332,7 +333,7 @@ function isFrom(trusted: readonly X509Certificate[], [first, ...others]: readonl
 
 function parseKey(pem: Buffer): KeyObject {
   try {
-    return createPrivateKey(pem)
+    return nodeCrypto().createPrivateKey(pem)
   } catch {
     throw bad('option tls.key holds no private key in PEM form, or one with a passphrase')
   }
@@ -340,7 +341,7 @@ function parseKey(pem: Buffer): KeyObject {
 
 function createContext(pem: Pem): tls.SecureContext {
   try {
-    return tls.createSecureContext({ ...pem, minVersion: minimumVersion })
+    return nodeTls().createSecureContext({ ...pem, minVersion: minimumVersion })
   } catch (cause) {
     throw bad(`option tls cannot be used: ${(cause as Error).message}`)
   }

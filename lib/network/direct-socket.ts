@@ -8,7 +8,6 @@
  */
 import { EventEmitter } from 'node:events'
 import { Socket, type Server } from 'node:net'
-import { TLSSocket } from 'node:tls'
 import { constants } from 'node:os'
 import { getSystemErrorName } from 'node:util'
 import { addon } from '../addon.js'
@@ -123,7 +122,7 @@ export class DirectSocket extends EventEmitter implements ServerWire {
   /** The same connection without Node's streams where that is possible, else the socket itself. Nobody reads it yet. */
   static over(socket: Socket): DirectSocket | Socket {
     const handle = (socket as unknown as { readonly _handle?: Handle | null })._handle
-    const isPlain = !(socket instanceof TLSSocket) && !socket.destroyed && !socket.readableEnded
+    const isPlain = !('encrypted' in socket) && !socket.destroyed && !socket.readableEnded
     const isEmpty = socket.readableLength === 0 && socket.writableLength === 0
     const isKnown = typeof handle?.readStop === 'function' && typeof handle.readStart === 'function'
     if (NativeSocket === undefined || !isPlain || !isEmpty || !isKnown || !(handle.fd! >= 0)) return socket

@@ -6,7 +6,6 @@
  *                                                                                     └→ CONNECT (whole, in time) → peer
  */
 import assert from 'node:assert/strict'
-import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { stat, unlink } from 'node:fs/promises'
 import net from 'node:net'
@@ -28,6 +27,7 @@ import { Seldom } from '../seldom.js'
 import type { Credentials } from './credentials.js'
 import { parseAddress, type ParsedAddress } from './dial.js'
 import { acceptNext, limitUnsentBytes } from './direct-socket.js'
+import { nodeCrypto } from './openssl.js'
 import { TlsAcceptor, whyUnauthorized } from './tls.js'
 
 /** A client after its protocol word. `rest` is what has been read behind it; the socket is not read until somebody does. */
@@ -495,7 +495,7 @@ function bindError(bind: string, cause: unknown): DqliteError {
 }
 
 /** What a kernel does for C nodes that bind `@`: a name that nobody has. */
-const abstractName = (): string => `\0dqlite-${randomBytes(8).toString('hex')}`
+const abstractName = (): string => `\0dqlite-${nodeCrypto().randomBytes(8).toString('hex')}`
 
 /** A Unix socket whose listener died stays in the file system. True if it was one and is gone. */
 async function removeStale(path: string): Promise<boolean> {

@@ -3,13 +3,14 @@
  * one failed. Does not know what is said inside, nor where certificates come from.
  */
 import assert from 'node:assert/strict'
-import { constants, X509Certificate } from 'node:crypto'
+import type { X509Certificate } from 'node:crypto'
 import type net from 'node:net'
 import type { Duplex } from 'node:stream'
-import tls from 'node:tls'
+import type tls from 'node:tls'
 import { DqliteError } from '../errors.js'
 import type { Server } from '../raft/types.js'
 import { mayServe, minimumVersion, whyNot, type Credentials } from './credentials.js'
+import { nodeCrypto, nodeTls } from './openssl.js'
 
 interface DialOptions {
   readonly timeoutMs: number
@@ -18,7 +19,7 @@ interface DialOptions {
 
 /** `X509Certificate` looks for PEM first, and would find one that the holder has had written into his subject. */
 const fromDer = (der: Buffer): X509Certificate =>
-  new X509Certificate(
+  new (nodeCrypto().X509Certificate)(
     `-----BEGIN CERTIFICATE-----\n${der.toString('base64').replace(/.{64}(?!$)/g, '$&\n')}\n-----END CERTIFICATE-----\n`,
   )
 
@@ -27,7 +28,7 @@ const fromDer = (der: Buffer): X509Certificate =>
  * 'close' amid that very event, and never has one of its own (Node 26.15). So those who come to listen just then are told.
  */
 function passOnClose(raw: Duplex): void {
-  if (!(raw instanceof tls.TLSSocket)) return
+  if (!(raw instanceof nodeTls().TLSSocket)) return
   raw.prependOnceListener('close', () => {
     const told = raw.rawListeners('close')
     process.nextTick(() => {
@@ -70,7 +71,7 @@ function handshake(
     // What ends the plain connection ends the TLS one, which says so.
     raw.on('error', () => undefined)
     passOnClose(raw)
-    const socket = tls.connect({
+    const socket = nodeTls().connect({
       socket: raw,
       secureContext: credentials.current.context,
       rejectUnauthorized: true, // else NODE_TLS_REJECT_UNAUTHORIZED decides
@@ -166,7 +167,7 @@ export function whyUnauthorized(socket: tls.TLSSocket): string | undefined {
 }
 
 const authorizedOf = (socket: net.Socket): X509Certificate | undefined =>
-  socket instanceof tls.TLSSocket && socket.authorized ? shownBy(socket) : undefined
+  socket instanceof nodeTls().TLSSocket && socket.authorized ? shownBy(socket) : undefined
 
 /** Why this is not the member at `address`; undefined: its certificate is valid for it. */
 export function whyNotMember(
@@ -331,14 +332,14 @@ class Lane {
 
   constructor(pem: Credentials['current']['pem']) {
     this.pem = pem
-    this.#server = tls.createServer({
+    this.#server = nodeTls().createServer({
       ...pem,
       minVersion: minimumVersion,
       requestCert: true,
       // Whoever is not welcome is told why, and nothing else: `whyUnauthorized`.
       rejectUnauthorized: false,
       // Every connection shows its certificate: a ticket of an earlier one would not.
-      secureOptions: constants.SSL_OP_NO_TICKET,
+      secureOptions: nodeCrypto().constants.SSL_OP_NO_TICKET,
     })
     this.#server.on('secureConnection', (socket) => this.#end(socket))
     this.#server.on('tlsClientError', (error: NodeJS.ErrnoException) => {

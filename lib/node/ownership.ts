@@ -2,7 +2,6 @@
  * Whose a directory is, at a start: an empty one becomes its founder's, and another member's is refused. Goes by its mark, and as
  * C dqlite leaves none, by the members in log and snapshot. Knows nothing of Raft's running.
  */
-import { randomInt } from 'node:crypto'
 import { infoFile } from '../codec/app-files.js'
 import { memberMarkName, quarantinePrefix } from '../codec/data-directory.js'
 import { encodeConfiguration, entryFromParts, entryTypeCode } from '../codec/log-entry.js'
@@ -22,6 +21,13 @@ type Claimant = Pick<
   /** Of the cluster that it may found. Default: by chance. */
   readonly clusterId: ClusterId | undefined
 }
+
+/**
+ * It need not be secret, only unlike that of other clusters: no reason to load OpenSSL. The clock, for a program that has seeded
+ * `Math.random`.
+ */
+const newClusterId = (): ClusterId =>
+  ((Math.random() * 2 ** 32) ^ Number(BigInt.asUintN(32, process.hrtime.bigint()))) >>> 0 || 1
 
 /** What Raft begins with. Throws BAD_OPTION for the directory of another member, DISK_FAILED without room for a new one. */
 export async function takePossession(
@@ -132,7 +138,7 @@ async function bootstrap(
   room.onChange = () => void room.close()
   if (room.isFull) room.onChange()
   await metadata.save({ term: 1, votedFor: undefined })
-  await directory.cluster.found(clusterId ?? randomInt(1, 2 ** 32))
+  await directory.cluster.found(clusterId ?? newClusterId())
   await log.append([entry])
   // Who has lost its log later is not taken for new: it would found a second cluster.
   await metadata.save(founded)

@@ -22,8 +22,13 @@ interface Run {
   readonly ready: Promise<string | undefined>
 }
 
-function dqlite(t: ExecutionContext, args: readonly string[], stdin: 'pipe' | 'ignore' = 'pipe'): Run {
-  const child = spawn(process.execPath, [cli, ...args], { stdio: [stdin, 'pipe', 'pipe'] })
+function dqlite(
+  t: ExecutionContext,
+  args: readonly string[],
+  stdin: 'pipe' | 'ignore' = 'pipe',
+  ofNode: readonly string[] = [],
+): Run {
+  const child = spawn(process.execPath, [...ofNode, cli, ...args], { stdio: [stdin, 'pipe', 'pipe'] })
   t.teardown(() => child.kill('SIGKILL'))
   let stdout = ''
   let stderr = ''
@@ -105,6 +110,36 @@ test('it says where it listens, and ends with status 0 on SIGTERM', async (t) =>
   const { status, stderr } = await run.ended
   t.is(status, 0)
   t.is(stderr, '')
+})
+
+/** Founds a cluster, writes and ends in a process that has run `first`. */
+async function liveAfter(t: ExecutionContext, first: string): Promise<{ dir: string; stderr: string }> {
+  const [address, dir] = [await freeAddress(), temporaryDirectory(t)]
+  const preload = `--import=data:text/javascript,${encodeURIComponent(first)}`
+  const run = dqlite(t, ['serve', '--id=1', `--address=${address}`, `--dir=${dir}`], 'pipe', [preload])
+  t.is(await run.ready, `ready ${address}`)
+  {
+    await using db = await connect({ addresses: [address], database: 'test' })
+    await db.exec('CREATE TABLE t (n)')
+  }
+  run.child.kill('SIGTERM')
+  return { dir, stderr: (await run.ended).stderr }
+}
+
+test('without TLS it does not load OpenSSL', async (t) => {
+  const { stderr } = await liveAfter(t, "process.on('exit', () => console.error(process.moduleLoadList.join('\\n')))")
+  const loaded = stderr.split('\n')
+  t.true(loaded.includes('NativeModule net'))
+  t.deepEqual(
+    loaded.filter((name) => /crypto|tls/.test(name)),
+    [],
+  )
+})
+
+test('clusters have different ids, also where Math.random gives the same', async (t) => {
+  const lives = await Promise.all([1, 2].map(() => liveAfter(t, 'Math.random = () => 0.5')))
+  const marks = lives.flatMap(({ dir }) => readdirSync(dir).filter((name) => name.includes('cluster')))
+  t.is(new Set(marks).size, 2, marks.join())
 })
 
 test('it ends with status 0 when its standard input closes', async (t) => {
