@@ -197,11 +197,13 @@ function tuneCollector(): void {
 /**
  * V8 compiles a function when it is first called, and forgets what is not called for long. For a follower that is all a leader does, and
  * clients would wait for it when it takes over: a quarter of that time. This costs 2 MB.
+ *
+ * All that is loaded stays, which V8 would take for a reason to make more room for young objects: 4 MB that requests do not need.
  */
 async function compiledAtOnce<T>(load: () => Promise<T>): Promise<T> {
-  for (const flag of ['--no-flush-bytecode', '--no-lazy']) v8.setFlagsFromString(flag)
+  for (const flag of ['--no-flush-bytecode', '--no-lazy', '--semi-space-growth-factor=1']) v8.setFlagsFromString(flag)
   const loaded = await load()
-  v8.setFlagsFromString('--lazy')
+  for (const flag of ['--lazy', '--semi-space-growth-factor=2']) v8.setFlagsFromString(flag)
   return loaded
 }
 

@@ -11,6 +11,9 @@
 
 /** So much has passed through when the young buffers are collected: with 64 writers several times a second. */
 const youngBytesMax = 8 * 1024 * 1024
+/** Or so much, if the last collection is long enough ago: they take a hundredth of the time at most. */
+const youngBytesMin = 2 * 1024 * 1024
+const collectionPauseMs = 80
 /** Less has left nothing worth looking for. */
 const movedBytesMin = 16 * 1024 * 1024
 /** Quiet is a time of this length without a write. */
@@ -32,6 +35,7 @@ export class Reclaimer {
   #young = 0
   #moved = 0
   #movedAtLook = 0
+  #collectedAtMs = -Infinity
   #hasCollected = false
   #timer: NodeJS.Timeout | undefined
 
@@ -43,13 +47,18 @@ export class Reclaimer {
   moved(bytes: number): void {
     this.#moved += bytes
     this.#young += bytes
-    if (this.#young >= youngBytesMax) this.#collect()
+    if (this.#isCollectionDue) this.#collect()
     if (this.#moved >= movedBytesMin && this.#timer === undefined) this.#lookLater()
   }
 
   stop(): void {
     clearTimeout(this.#timer)
     this.#moved = -Infinity
+  }
+
+  get #isCollectionDue(): boolean {
+    if (this.#young < youngBytesMin) return false
+    return this.#young >= youngBytesMax || performance.now() - this.#collectedAtMs >= collectionPauseMs
   }
 
   #lookLater(): void {
@@ -75,6 +84,7 @@ export class Reclaimer {
 
   #collect(): void {
     this.#young = 0
+    this.#collectedAtMs = performance.now()
     collector?.({ type: 'minor' })
   }
 }

@@ -4,11 +4,13 @@ import { collectYoungBy, Reclaimer } from '../../lib/engine/reclaimer.js'
 const MiB = 1024 * 1024
 
 /** Time is the test's own, and so is the collector: one test at a time. */
-function takeTime(t: ExecutionContext): (() => void)[] {
+function takeTime(t: ExecutionContext, clock = { nowMs: 0 }): (() => void)[] {
   const timers: (() => void)[] = []
   const { setTimeout, gc } = globalThis
   t.teardown(() => Object.assign(globalThis, { setTimeout, gc }))
   t.teardown(() => collectYoungBy(undefined))
+  performance.now = () => clock.nowMs
+  t.teardown(() => Reflect.deleteProperty(performance, 'now'))
   const timer = { unref: () => timer }
   globalThis.setTimeout = ((run: () => void) => {
     timers.push(run)
@@ -50,7 +52,6 @@ test.serial(
     collectYoungBy(((options: { type: string }) => did.push(options.type)) as never)
     const reclaimer = new Reclaimer(() => did.push('trim'))
     for (let i = 0; i < 16; i++) reclaimer.moved(MiB)
-    t.deepEqual(did, ['minor', 'minor'], 'and under load before they are too many')
     did.length = 0
     timers.pop()!()
     t.deepEqual(did, ['minor'])
@@ -62,5 +63,28 @@ test.serial(
     timers.pop()!()
     t.deepEqual(did, ['minor', 'minor', 'trim'])
     t.is(timers.length, 0)
+  },
+)
+
+test.serial(
+  'young buffers are collected after 2 MiB where they come slowly, and after 8 where they come quickly',
+  (t) => {
+    const clock = { nowMs: 0 }
+    takeTime(t, clock)
+    let movedMiB = 0
+    const collectedAtMiB: number[] = []
+    collectYoungBy((() => collectedAtMiB.push(movedMiB)) as never)
+    const reclaimer = new Reclaimer(() => undefined)
+    for (const [msPerMiB, count] of [
+      [100, 6],
+      [20, 8],
+      [1, 16],
+    ] as const)
+      for (let i = 0; i < count; i++) {
+        clock.nowMs += msPerMiB
+        movedMiB++
+        reclaimer.moved(MiB)
+      }
+    t.deepEqual(collectedAtMiB, [2, 4, 6, 10, 14, 22, 30])
   },
 )
