@@ -387,24 +387,28 @@ void LogWriteChooser::Observe(double latency_us) {
   if (writes_ < (state_ == State::kHolding ? kHoldWrites : kTrialWrites)) return;
   const auto median = window_us_.begin() + kTrialWrites / 2;
   std::nth_element(window_us_.begin(), median, window_us_.end());
+  // A change must be worth it: a loop that is busy itself makes both methods look slow.
+  const auto is_much_quicker = [](double us, double than_us) { return us <= than_us / 2; };
   switch (state_) {
     case State::kWatching:
-      if (*median < kSlowUs) break;
-      previous_us_ = *median;
-      use_thread_ = true;
-      state_ = State::kTrying;
+      use_thread_ = *median >= kSlowUs;
+      if (use_thread_) state_ = State::kTrying;
       break;
     case State::kTrying:
-      // A change must be worth it: a loop that is busy itself makes both methods look slow.
-      use_thread_ = *median <= previous_us_ / 2;
-      state_ = State::kHolding;
+      use_thread_ = false;
+      state_ = is_much_quicker(*median, previous_us_) ? State::kConfirming : State::kHolding;
+      break;
+    case State::kConfirming:
+      use_thread_ = *median >= kSlowUs && is_much_quicker(previous_us_, *median);
+      state_ = use_thread_ ? State::kHolding : State::kWatching;
       break;
     case State::kHolding:
       // Whatever made the asynchronous method slow may be over: it gets another chance.
+      state_ = use_thread_ ? State::kConfirming : State::kWatching;
       use_thread_ = false;
-      state_ = State::kWatching;
       break;
   }
+  previous_us_ = *median;
   writes_ = 0;
 }
 

@@ -45,7 +45,11 @@ bool HonoursDsync(int fd);
 // Decides between an asynchronous method and the thread by the latencies it is told. io_uring and AIO complete a
 // synchronous direct write through a kernel worker that does not get its turn while user code saturates the processors:
 // 80 µs become 4 ms, and a blocking thread does not suffer. But it costs two wake-ups more for each write, and after a
-// hiccup of the disk any method looks better than the one before: so medians decide. Pure; counts writes, not time.
+// hiccup of the disk any method looks better than the one before: so medians decide, and the thread is kept only if the other
+// method is slow again after it. Pure; counts writes, not time.
+//
+//   kWatching --slow--> kTrying (thread) --quicker--> kConfirming --slow again--> kHolding (thread) --> kConfirming
+//                          '--no quicker--> kHolding --> kWatching     '--quick--> kWatching
 class LogWriteChooser {
  public:
   // True: the next write goes to the thread.
@@ -59,12 +63,12 @@ class LogWriteChooser {
   static constexpr int kHoldWrites = 4096;
 
  private:
-  enum class State { kWatching, kTrying, kHolding };
+  enum class State { kWatching, kTrying, kConfirming, kHolding };
   State state_ = State::kWatching;
   bool use_thread_ = false;
   int writes_ = 0;                                // since the last decision
   std::array<double, kTrialWrites> window_us_{};  // the last of them
-  double previous_us_ = 0;                        // the other method's median when the trial began
+  double previous_us_ = 0;                        // the median at the last decision
 };
 
 // What the addon uses: a method with the thread beside it, as the way out when a submission is refused or the latency calls

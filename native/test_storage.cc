@@ -246,24 +246,38 @@ TEST(AHiccupOfTheDiskIsNoReasonForAnotherMethod) {
   }
 }
 
-TEST(TheChooserLeavesASlowMethodOnlyForAFasterOne) {
-  LogWriteChooser chooser;
-  for (int i = 0; i < 1000; i++) chooser.Observe(90);
-  CHECK(!chooser.use_thread());
-  for (int i = 0; i < 100 && !chooser.use_thread(); i++) chooser.Observe(4000);
-  CHECK(chooser.use_thread());  // a trial
-  for (int i = 0; i < LogWriteChooser::kTrialWrites; i++) chooser.Observe(100);
-  CHECK(chooser.use_thread());  // and it stays
-  for (int i = 0; i < LogWriteChooser::kHoldWrites; i++) chooser.Observe(100);
-  CHECK(!chooser.use_thread());  // the first method gets another chance
-  for (int i = 0; i < 100 && !chooser.use_thread(); i++) chooser.Observe(4000);
-  CHECK(chooser.use_thread());
-  for (int i = 0; i < LogWriteChooser::kTrialWrites; i++) chooser.Observe(3900);
-  CHECK(!chooser.use_thread());  // the thread was no better: a slow disk, or a busy loop
-  for (int i = 0; i < LogWriteChooser::kHoldWrites - 1; i++) {
-    chooser.Observe(4000);
-    CHECK(!chooser.use_thread());  // and is not tried again soon
+// Of so many writes that take this long with each method: how many go to the thread.
+int WritesByThread(LogWriteChooser& chooser, int writes, double asynchronous_us, double thread_us) {
+  int by_thread = 0;
+  for (int i = 0; i < writes; i++) {
+    by_thread += chooser.use_thread();
+    chooser.Observe(chooser.use_thread() ? thread_us : asynchronous_us);
   }
+  return by_thread;
+}
+
+constexpr int kTrial = LogWriteChooser::kTrialWrites;
+constexpr int kHold = LogWriteChooser::kHoldWrites;
+
+TEST(TheChooserLeavesASlowMethodForAQuickerOneAndComesBack) {
+  LogWriteChooser chooser;
+  CHECK(WritesByThread(chooser, 10 * kTrial, 90, 100) == 0);
+  CHECK(WritesByThread(chooser, 3 * kTrial, 4000, 100) == kTrial);
+  // The slow one has one chance after each long while.
+  CHECK(WritesByThread(chooser, 3 * (kHold + kTrial), 4000, 100) == 3 * kHold);
+  CHECK(WritesByThread(chooser, 3 * kHold, 90, 100) == kHold);
+}
+
+TEST(AThreadThatIsNoQuickerIsNotTriedAgainSoon) {
+  LogWriteChooser chooser;
+  CHECK(WritesByThread(chooser, 3 * kTrial + kHold, 4000, 3900) == kTrial);
+  CHECK(chooser.use_thread());
+}
+
+TEST(ADiskThatRecoversDuringTheTrialIsNoMeritOfTheThread) {
+  LogWriteChooser chooser;
+  CHECK(WritesByThread(chooser, kTrial, 4000, 4000) == 0);
+  CHECK(WritesByThread(chooser, kHold, 300, 330) == kTrial);
 }
 
 // ------------------------------------------------------------------------------------------------ snapshot frames
