@@ -9,7 +9,7 @@
  * Keys older than a week are deleted by those that come later (docs/decisions/0020).
  */
 import { createHash } from 'node:crypto'
-import { encodeParameters, type RowOptions } from '../codec/tuple.js'
+import { parameterPieces, type RowOptions } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { refuseHalfCharacter } from '../options.js'
 import { batchStatements, boundaryIn, type BatchItem, type BatchOptions, type BatchResult } from './batch-call.js'
@@ -75,7 +75,9 @@ export class KeyExpiry {
 const anyTransaction = 'transaction'
 
 function nameOfWrite(sql: string, parameters: Parameters): string {
-  return createHash('sha256').update(`${sql}\0`).update(encodeParameters(parameters, 1)).digest('base64')
+  const hash = createHash('sha256').update(`${sql}\0`)
+  for (const piece of parameterPieces(parameters, 1)) hash.update(piece)
+  return hash.digest('base64')
 }
 
 function checkSameWrite(key: string, found: string, wanted: string): void {

@@ -3,7 +3,7 @@
  * Does not know whose session it is, and repeats nothing.
  */
 import type { ClientRequest, Schema } from '../codec/client-protocol.js'
-import { encodeParameters, parametersMax, type RowOptions, type Rows, type SqlValue } from '../codec/tuple.js'
+import { parameterPieces, parametersMax, type RowOptions, type Rows, type SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { checkedFlag } from '../options.js'
 import type { Call, Executor } from './call-executor.js'
@@ -69,7 +69,7 @@ async function prepareFirst(
 
 function requestFor(verb: 'exec' | 'query', session: Session, ready: Ready, parameters: Parameters): ClientRequest {
   const schema: Schema = parameters.length > parametersMax[0] ? 1 : 0
-  const params = encodeParameters(parameters, schema)
+  const params = parameterPieces(parameters, schema)
   if (typeof ready === 'string') {
     const type = verb === 'exec' ? 'execSql' : 'querySql'
     // C 1.11 takes blanks behind the last semicolon for a statement, and says that nothing was changed.

@@ -7,18 +7,19 @@
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import { joined, lengthOf, lentBytesMin, type Pieces } from '../codec/bytes.js'
 import {
   asksForFeatures,
   BatchWriter,
   decodeResponse,
   encodeHandshake,
-  encodeRequest,
   knowsBatch,
   knowsPositions,
   metricsFormat,
   readsAtFollower,
   refusesQuotedTexts,
   requestBytesMask,
+  requestPieces,
   responseCodes,
   unrecognizedRequestText,
   type ClientRequest,
@@ -30,7 +31,7 @@ import {
 import { MessageStream, MessageTooLong, messageHeaderBytes, type RawMessage } from '../codec/message-stream.js'
 import {
   decodeRows,
-  encodeParameters,
+  parameterPieces,
   parametersMax,
   type RowOptions,
   type Rows,
@@ -110,6 +111,7 @@ export class Session {
   /** To be set before `open`: it is for queries at a member that does not lead. */
   isAtFollower = false
   readonly #socket: Wire
+  readonly #isOfSystem: boolean
   readonly #messages: MessageStream
   readonly #messageBytesMax: number
   /** A larger request is not sent. */
@@ -147,7 +149,7 @@ export class Session {
   #hasServerEnded = false
   #hasSettings = false
   #isMute = false
-  /** The last write ends with the only request that is due: no server acts on less than all of it. */
+  /** What was written last ends with the only request that is due: no server acts on less than all of it. */
   #needsWholeWrite = false
   /** Called once, when the session can no longer be used. */
   onClosed: () => void = () => undefined
@@ -162,12 +164,12 @@ export class Session {
     const maybeTcp = socket as Partial<{ setKeepAlive(on: boolean, delayMs: number): void }>
     maybeTcp.setKeepAlive?.(true, keepAliveMs)
     socket.on('data', this.#onData)
-    const isOfSystem = isSystemSocket(socket)
+    this.#isOfSystem = isSystemSocket(socket)
     socket.on('error', (cause: Error) => {
       if (!this.isUsable || this.#isMute) return
       this.#hasServerEnded = true
       // The refusal of a member that stops is never read then: Node.js has closed the socket.
-      const retry = this.#needsWholeWrite && isOfSystem && isShortWrite(cause) ? 'safe' : 'unknown'
+      const retry = this.#needsWholeWrite && this.#isOfSystem && isShortWrite(cause) ? 'safe' : 'unknown'
       this.close(
         new DqliteError('CONNECTION_LOST', `connection to ${address} failed: ${cause.message}`, { cause, retry }),
       )
@@ -237,7 +239,7 @@ export class Session {
 
   /** What this member says of itself, as JSON; `undefined`: it is one of C dqlite's, which know no such thing. */
   async metrics(deadline: Deadline): Promise<string | undefined> {
-    this.#begin([encodeRequest({ type: 'cluster', format: metricsFormat })], deadline)
+    this.#begin([requestPieces({ type: 'cluster', format: metricsFormat })], deadline)
     try {
       const response = this.#decode(await this.#receive())
       const isUnknown = response.type === 'failure' && errorFromWire(response.code, response.message).code === 'PARSE'
@@ -365,7 +367,7 @@ export class Session {
 
   /** C dqlite 1.11 reads schema 1 as schema 0: 256 values are none to it, and it writes NULLs. One value it refuses. */
   async checkManyValues(deadline: Deadline): Promise<void> {
-    const [databaseId, sql, params] = [BigInt(this.databaseId), 'SELECT ? WHERE 0', encodeParameters([1], 1)]
+    const [databaseId, sql, params] = [BigInt(this.databaseId), 'SELECT ? WHERE 0', parameterPieces([1], 1)]
     try {
       await this.request({ type: 'execSql', schema: 1, databaseId, sql, params }, 'result', deadline)
     } catch (cause) {
@@ -411,14 +413,14 @@ export class Session {
     else this.#write(this.#takeFinalizes())
   }
 
-  #takeFinalizes(): Buffer[] {
+  #takeFinalizes(): Pieces[] {
     clearTimeout(this.#finalizeTimer)
     this.#finalizeTimer = undefined
     this.#skippable += this.#finalizable.length
     const { databaseId } = this
     return this.#finalizable
       .splice(0)
-      .map((statementId) => encodeRequest({ type: 'finalize', databaseId, statementId }))
+      .map((statementId) => requestPieces({ type: 'finalize', databaseId, statementId }))
   }
 
   /** A request that is answered by rows. The session is busy until the result is done or cancelled. */
@@ -492,13 +494,13 @@ export class Session {
     if (refusal !== undefined) throw refusal
   }
 
-  async #encodeBatch(statements: readonly BatchStatement[], stint: Stint): Promise<Buffer> {
+  async #encodeBatch(statements: readonly BatchStatement[], stint: Stint): Promise<Pieces> {
     const writer = new BatchWriter(BigInt(this.databaseId), statements.length)
     for (const { isQuery, sql, parameters } of statements) {
       if (stint.pause) await stint.pause
       if (sql.includes('\0')) throw new DqliteError('BAD_PARAMETER', 'a text sent to the server cannot contain NUL')
       this.#hasSettings ||= setsConnection(sql)
-      writer.add({ isQuery, sql, params: encodeParameters(parameters, 1) })
+      writer.add({ isQuery, sql, params: parameterPieces(parameters, 1) })
       stint.add(statementValues + parameters.length)
     }
     return this.#fitting(writer.finish())
@@ -542,7 +544,7 @@ export class Session {
     if (this.#failure) return this.#end() // its deadline may serve another session next
     assert(this.#isBusy)
     try {
-      this.#write([encodeRequest({ type: 'interrupt' })])
+      this.#write([requestPieces({ type: 'interrupt' })])
       for (let discarded = 0; ; discarded++) {
         const message = await this.#receive()
         if (message.type === responseCodes.rows || message.type === responseCodes.failure) {
@@ -564,7 +566,7 @@ export class Session {
 
   // ------------------------------------------------------------------------------------------------ exchange
 
-  #begin(messages: Buffer[], deadline: Deadline): void {
+  #begin(messages: Pieces[], deadline: Deadline): void {
     deadline.check()
     if (this.#failure)
       throw new DqliteError('CONNECTION_LOST', `${this.#failure.message}; nothing was sent`, {
@@ -607,14 +609,14 @@ export class Session {
     )
   }
 
-  #encode(request: ClientRequest): Buffer {
+  #encode(request: ClientRequest): Pieces {
     // Some act when they are prepared already.
     if ('sql' in request) this.#hasSettings ||= setsConnection(String(request.sql))
-    return this.#fitting(encodeRequest(request))
+    return this.#fitting(requestPieces(request))
   }
 
-  #fitting(message: Buffer): Buffer {
-    const bodyBytes = message.length - messageHeaderBytes
+  #fitting(message: Pieces): Pieces {
+    const bodyBytes = lengthOf(message) - messageHeaderBytes
     // A server would close the connection, and nobody would know why.
     if (bodyBytes > this.#requestBytesMax)
       throw new DqliteError(
@@ -624,15 +626,20 @@ export class Session {
     return message
   }
 
-  /** One write, however many messages. */
-  #write(messages: Buffer[], needsWhole = false): void {
+  /**
+   * One write, however many messages, unless they are large. Others than the system get a copy of those, too: a member in this process
+   * would make one anyway, and a tunnel may do what it likes with its bytes, which are needed for a second try.
+   */
+  #write(messages: Pieces[], needsWhole = false): void {
     this.#needsWholeWrite = needsWhole
     this.#exchanges++
     if (!this.#hasGreeted) {
       this.#hasGreeted = true
-      messages.unshift(encodeHandshake())
+      messages.unshift([encodeHandshake()])
     }
-    this.#socket.write(messages.length === 1 ? messages[0]! : Buffer.concat(messages))
+    const pieces = messages.length === 1 ? messages[0]! : messages.flat()
+    if (this.#isOfSystem && lengthOf(pieces) >= lentBytesMin) for (const piece of pieces) this.#socket.write(piece)
+    else this.#socket.write(joined(pieces))
   }
 
   readonly #onData = (chunk: Uint8Array): void => {

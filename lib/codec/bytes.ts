@@ -327,6 +327,49 @@ export class ByteWriter {
   }
 }
 
+/** Bytes in order. Mostly there is one piece. */
+export type Pieces = readonly Buffer[]
+
+export const joined = (pieces: Pieces): Buffer => (pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces))
+
+export const lengthOf = (pieces: readonly Uint8Array[]): number => pieces.reduce((sum, { length }) => sum + length, 0)
+
+/** Fewer cost less to copy than to send on their own. */
+export const lentBytesMin = 256 * 1024
+
+/**
+ * Does not copy large bytes: they become pieces of the result, and must stay as they are for as long as that is used. `length` and
+ * `patch` count only what was copied.
+ */
+export class GatherWriter extends ByteWriter {
+  #lent: { readonly at: number; readonly bytes: Buffer }[] | undefined
+
+  override raw(b: Uint8Array): this {
+    if (b.length < lentBytesMin) return super.raw(b)
+    this.#lent ??= []
+    this.#lent.push({ at: this.length, bytes: asBuffer(b) })
+    return this
+  }
+
+  /** None is empty, unless it is the only one. */
+  finishInPieces(): Pieces {
+    const copied = super.finish()
+    if (this.#lent === undefined) return [copied]
+    const pieces: Buffer[] = []
+    let from = 0
+    for (const { at, bytes } of this.#lent.splice(0)) {
+      pieces.push(copied.subarray(from, at), bytes)
+      from = at
+    }
+    pieces.push(copied.subarray(from))
+    return pieces.filter(({ length }) => length > 0)
+  }
+
+  override finish(): Buffer {
+    return joined(this.finishInPieces())
+  }
+}
+
 // Chunks below this are copied together, so that a peer who sends single bytes costs bytes and not objects.
 const smallChunkBytes = 1024
 const blockBytes = 16 * 1024

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { DqliteError } from '../errors.js'
 import type { Role, ServerId } from '../raft/types.js'
-import { ByteReader, ByteWriter, malformed, pad8 } from './bytes.js'
+import { ByteReader, ByteWriter, GatherWriter, joined, lengthOf, malformed, pad8, type Pieces } from './bytes.js'
 import { messageHeaderBytes, type RawMessage } from './message-stream.js'
 
 /** The word a client opens its connection with; there is no answer (client-protocol §1.2). */
@@ -117,10 +117,15 @@ export interface BatchStatements extends Iterable<BatchStatement, undefined> {
   readonly length: number
 }
 
+/** Of parameters (tuple.ts); empty for none. */
+type Tuple = Uint8Array | Pieces
+
+const piecesOf = (tuple: Tuple): readonly Uint8Array[] => (ArrayBuffer.isView(tuple) ? [tuple] : tuple)
+
 export interface ClientBatchStatement {
   readonly isQuery: boolean
   readonly sql: string | Uint8Array
-  readonly params: Uint8Array
+  readonly params: Tuple
 }
 
 interface StatementRequest<T extends string> {
@@ -142,11 +147,11 @@ interface SqlRequest<T extends string> {
 export type RequestType = Request['type']
 type RequestOf<T extends RequestType> = Extract<Request, { readonly type: T }>
 
-/** A request as the client writes it: `params` is the tuple itself (tuple.ts), empty for none; SQL may be a string. */
+/** A request as the client writes it: `params` is the tuple itself; SQL may be a string. */
 export type ClientRequest = { readonly [T in RequestType]: ToClient<RequestOf<T>> }[RequestType]
 type ToClient<R> = {
   readonly [K in keyof R]: K extends 'params'
-    ? Uint8Array
+    ? Tuple
     : K extends 'sql'
       ? string | Uint8Array
       : K extends 'statements'
@@ -211,7 +216,12 @@ const lastName: Field<string> = {
   },
 }
 const sql: Field<Uint8Array, string | Uint8Array> = { read: (r) => r.textBytes(), write: (w, v) => w.text(v) }
-const params: Field<number, Uint8Array> = { read: (r) => r.offset, write: (w, v) => w.raw(v) }
+const params: Field<number, Tuple> = {
+  read: (r) => r.offset,
+  write(w, tuple) {
+    for (const piece of piecesOf(tuple)) w.raw(piece)
+  },
+}
 const rest: Field<Uint8Array> = { read: (r) => r.bytes(r.remaining), write: (w, v) => w.raw(v) }
 /** A word that nobody reads, and that must be there. */
 const unusedWord: Field<undefined> = { read: (r) => void r.u64(), write: (w) => w.u64(0) }
@@ -335,10 +345,11 @@ function tupleLength(r: ByteReader): number {
   if (length === 0 || length % 8 !== 0) throw malformed(`a tuple of ${length} bytes`)
   return length
 }
-function writeBatchStatement(w: ByteWriter, { isQuery, sql, params }: ClientBatchStatement): void {
+function writeBatchStatement(w: ByteWriter, { isQuery, sql, params: tuple }: ClientBatchStatement): void {
   w.u64(isQuery ? 1 : 0).text(sql)
-  if (params.byteLength === 0) w.u64(8).u64(0)
-  else w.u64(params.byteLength).raw(params)
+  const tupleBytes = lengthOf(piecesOf(tuple))
+  if (tupleBytes === 0) w.u64(8).u64(0)
+  else params.write(w.u64(tupleBytes), tuple, 1)
 }
 class CheckedStatements implements BatchStatements {
   readonly #first: ByteReader
@@ -386,18 +397,21 @@ function readFields(
   }
 }
 
-function writeMessage(layout: Layout, value: object, schema: number): Buffer {
+const writeMessage = (layout: Layout, value: object, schema: number): Buffer =>
+  joined(messagePieces(layout, value, schema))
+
+function messagePieces(layout: Layout, value: object, schema: number): Pieces {
   const writer = beginMessage(layout, schema)
   for (const [key, field] of layout.fields) field.write(writer, (value as Record<string, unknown>)[key], schema)
   return finishMessage(writer)
 }
 
-const beginMessage = ({ code }: Layout, schema: number): ByteWriter =>
-  new ByteWriter().u32(0).u8(code).u8(schema).u16(0)
+const beginMessage = ({ code }: Layout, schema: number): GatherWriter =>
+  new GatherWriter().u32(0).u8(code).u8(schema).u16(0)
 
-function finishMessage(writer: ByteWriter): Buffer {
-  const message = writer.finish()
-  message.writeUInt32LE(bodyWords(message.length - messageHeaderBytes), 0)
+function finishMessage(writer: GatherWriter): Pieces {
+  const message = writer.finishInPieces()
+  message[0]!.writeUInt32LE(bodyWords(lengthOf(message) - messageHeaderBytes), 0)
   return message
 }
 
@@ -522,17 +536,19 @@ export function decodeRequest(message: RawMessage): Request {
   return value as unknown as Request
 }
 
-/** A whole message. Throws BAD_PARAMETER for a text with NUL: the protocol would cut it there. */
-export function encodeRequest(request: ClientRequest): Buffer {
+/** A whole message; large parameters are not copied. Throws BAD_PARAMETER for a text with NUL: the protocol would cut it there. */
+export function requestPieces(request: ClientRequest): Pieces {
   for (const key in request) {
     const value: unknown = request[key as keyof ClientRequest]
     if (typeof value === 'string' && value.includes('\0'))
       throw new DqliteError('BAD_PARAMETER', 'a text sent to the server cannot contain NUL')
   }
-  return writeMessage(requests[request.type], request, 'schema' in request ? request.schema : 0)
+  return messagePieces(requests[request.type], request, 'schema' in request ? request.schema : 0)
 }
 
-/** As `encodeRequest` for a BATCH, statement by statement: its caller may pause between two. */
+export const encodeRequest = (request: ClientRequest): Buffer => joined(requestPieces(request))
+
+/** As `requestPieces` for a BATCH, statement by statement: its caller may pause between two. */
 export class BatchWriter {
   readonly #writer = beginMessage(requests.batch, 0)
   #missing: number
@@ -547,7 +563,7 @@ export class BatchWriter {
     this.#missing--
   }
 
-  finish(): Buffer {
+  finish(): Pieces {
     assert(this.#missing === 0)
     return finishMessage(this.#writer)
   }

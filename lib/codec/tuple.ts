@@ -3,7 +3,7 @@
  * where no value becomes an object. Does not know SQL, nor which statement the values belong to.
  */
 import { DqliteError } from '../errors.js'
-import { ByteReader, ByteWriter, malformed, pad8 } from './bytes.js'
+import { ByteReader, GatherWriter, joined, malformed, pad8, type ByteWriter, type Pieces } from './bytes.js'
 import { badResponse, columnType, rowHeaderBytes, valueTypes, type Schema } from './client-protocol.js'
 
 // eslint-disable-next-line no-restricted-globals -- Date as a value; nothing here asks what time it is
@@ -44,25 +44,28 @@ export const parametersMax: Readonly<Record<Schema, number>> = { 0: 0xff, 1: 0xf
 // schema 0: u8 count · count × u8 type · zeros up to a whole word · the values
 // schema 1: u32 count · the same
 /**
- * The bytes after a request's fixed fields; empty without values. Throws BAD_PARAMETER.
+ * The bytes after a request's fixed fields; empty without values. Large blobs are not copied. Throws BAD_PARAMETER.
  *
  * A number that is a whole number within 2^53 becomes INTEGER, any other FLOAT; a Date becomes text in UTC with
  * milliseconds, as Go's driver writes it, which sorts and which SQLite's date functions read.
  */
-export function encodeParameters(values: readonly SqlValue[], schema: Schema): Buffer {
-  if (values.length === 0) return Buffer.alloc(0)
+export function parameterPieces(values: readonly SqlValue[], schema: Schema): Pieces {
+  if (values.length === 0) return []
   if (values.length > parametersMax[schema])
     throw new DqliteError('BAD_PARAMETER', `${values.length} parameters; at most ${parametersMax[schema]} can be sent`)
   const countBytes = schema === 0 ? 1 : 4
   const headBytes = pad8(countBytes + values.length)
-  const writer = new ByteWriter(headBytes + 16 * values.length)
+  const writer = new GatherWriter(headBytes + 16 * values.length)
   if (schema === 0) writer.u8(values.length)
   else writer.u32(values.length)
   writer.zeros(headBytes - countBytes)
   // Not forEach, which leaves out what an array does not have: `[, 1]`.
   for (let i = 0; i < values.length; i++) writer.patch(countBytes + i, writeValue(writer, values[i]!, i))
-  return writer.finish()
+  return writer.finishInPieces()
 }
+
+export const encodeParameters = (values: readonly SqlValue[], schema: Schema): Buffer =>
+  joined(parameterPieces(values, schema))
 
 const int64Min = -(2n ** 63n)
 const int64Max = 2n ** 63n - 1n

@@ -457,6 +457,13 @@ test('a request of which the system has not taken the end is sent again', async 
   t.is(server.asked('INSERT'), 1)
 })
 
+test('also one that is written in several pieces', async (t) => {
+  const server = await brokenOff(t, (db, large) =>
+    db.exec('INSERT ?, ?, ?', [Buffer.alloc(1e6), Buffer.from(large), 1]),
+  )
+  t.is(server.asked('INSERT'), 1)
+})
+
 test('not one with another behind it, as that may be all that is missing', async (t) => {
   const call = brokenOff(t, (db, large) => db.exec(`BEGIN; INSERT '${large}'; COMMIT`))
   t.is(await told(t, call), 'CONNECTION_LOST unknown')

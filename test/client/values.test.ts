@@ -1,27 +1,30 @@
 /** Values on their way to one of our nodes and back. */
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { copyOf } from '../../lib/client/own-values.js'
+import { Duplex } from 'node:stream'
 import { mock } from 'node:test'
 import { runInNewContext } from 'node:vm'
 import type { Calls } from '../../lib/client/calls.js'
+import { lentBytesMin } from '../../lib/codec/bytes.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
 import type { DqliteError } from '../../lib/errors.js'
+import { dial } from '../../lib/network/dial.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 
-test('a call writes the values that it was given, whatever becomes of them while it waits', async (t) => {
+async function keepsValues(t: ExecutionContext, blobBytes: number): Promise<void> {
   const db = clientOf(t, await startNodes(t, 1))
   await db.exec('CREATE TABLE t (n, bytes, at DATETIME)')
   const sql = 'INSERT INTO t VALUES (?, ?, ?)'
   await using statement = await db.prepare(sql)
   await using returning = await db.prepare(`${sql} RETURNING n`)
   const check = async (calls: Calls, way: (values: SqlValue[]) => Promise<unknown>): Promise<void> => {
-    const [bytes, at] = [Buffer.from([1]), new Date(1000)]
+    const [bytes, at] = [Buffer.alloc(blobBytes, 1), new Date(1000)]
     const values = [1, bytes, at]
     const call = way(values)
     values[0] = bytes[0] = at.setTime(2)
     await call
-    const rows = await calls.query('DELETE FROM t RETURNING n, bytes, unixepoch(at)', [], { rowMode: 'array' })
-    t.deepEqual([...rows], [[1, Buffer.from([1]), 1]], String(way))
+    const rows = await calls.query('DELETE FROM t RETURNING n, hex(bytes), unixepoch(at)', [], { rowMode: 'array' })
+    t.deepEqual([...rows], [[1, '01'.repeat(blobBytes), 1]], String(way))
   }
   const first = async (rows: AsyncIterable<unknown>): Promise<unknown> => {
     for await (const row of rows) return row
@@ -36,7 +39,43 @@ test('a call writes the values that it was given, whatever becomes of them while
   await check(db, (values) => returning.query(values))
   await check(db, (values) => first(returning.stream(values)))
   await db.transaction((tx) => check(tx, (values) => tx.exec(sql, values)))
-})
+}
+
+test('a call writes the values that it was given, whatever becomes of them while it waits', keepsValues, 1)
+test('also those that are too large to be copied into its request', keepsValues, lentBytesMin + 1)
+
+test.serial(
+  'a large value goes to a socket as the call has copied it, and to a tunnel within a copy of its request',
+  async (t) => {
+    const nodes = await startNodes(t, 1)
+    const blob = Buffer.alloc(lentBytesMin + 1, 1)
+    const written: Uint8Array[] = []
+    const watched = async (address: string): Promise<Duplex> => {
+      const socket = await dial(address, { timeoutMs: 30_000 })
+      const write = socket.write.bind(socket) as (chunk: Uint8Array, ...more: unknown[]) => boolean
+      socket.write = (chunk: Uint8Array, ...more: unknown[]) => written.push(chunk) > 0 && write(chunk, ...more)
+      return socket
+    }
+    const tunnel = async (address: string): Promise<Duplex> => {
+      const socket = await watched(address)
+      const own = new Duplex({ read: () => undefined, write: (chunk, _, done) => socket.write(chunk as Buffer, done) })
+      socket.on('data', (chunk) => own.push(chunk))
+      return own.on('close', () => socket.destroy())
+    }
+    const from = mock.method(Buffer, 'from')
+    t.teardown(() => from.mock.restore())
+    const sendsOwnCopy = async (call: () => Promise<unknown>): Promise<boolean> => {
+      from.mock.resetCalls()
+      await call()
+      const copy = from.mock.calls.find(({ arguments: [value] }) => value === blob)!.result as Buffer
+      return written.includes(copy)
+    }
+    const [near, far] = [clientOf(t, nodes, { dial: watched }), clientOf(t, nodes, { dial: tunnel })]
+    t.true(await sendsOwnCopy(() => near.query('SELECT length(?), ?', [blob, 1])))
+    t.true(await sendsOwnCopy(() => near.batch([['SELECT length(?)', [blob]], 'SELECT 1'])))
+    t.false(await sendsOwnCopy(() => far.query('SELECT length(?), ?', [blob, 1])))
+  },
+)
 
 test('a Date and bytes of another realm are values, too: under Jest those that Node itself makes', async (t) => {
   const db = clientOf(t, await startNodes(t, 1))

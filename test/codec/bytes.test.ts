@@ -1,6 +1,15 @@
 import test from 'ava'
 import * as fc from 'fast-check'
-import { ByteQueue, ByteReader, ByteWriter, decodeKey, encodeKey, pad8 } from '../../lib/codec/bytes.js'
+import {
+  ByteQueue,
+  ByteReader,
+  ByteWriter,
+  decodeKey,
+  encodeKey,
+  GatherWriter,
+  lentBytesMin,
+  pad8,
+} from '../../lib/codec/bytes.js'
 import { isKept } from '../support/garbage.js'
 
 test('every primitive reads back what was written', async (t) => {
@@ -39,6 +48,24 @@ test('every primitive reads back what was written', async (t) => {
       },
     ),
     { numRuns: 200 },
+  )
+})
+
+test('a gathering writer gives the same bytes in pieces, of which the large ones are not copies', async (t) => {
+  const lengths = fc.constantFrom(0, 3, lentBytesMin - 1, lentBytesMin, lentBytesMin + 5)
+  await fc.assert(
+    fc.property(fc.array(fc.tuple(fc.constantFrom('raw', 'blob'), lengths), { maxLength: 5 }), (fields) => {
+      const [plain, gathering] = [new ByteWriter(), new GatherWriter()]
+      const values = fields.map(([kind, length], i) => {
+        const value = Buffer.alloc(length, i + 1)
+        for (const writer of [plain, gathering]) writer[kind](value)
+        return value
+      })
+      const pieces = gathering.finishInPieces()
+      t.true(Buffer.concat(pieces).equals(plain.finish()))
+      t.true(pieces.length === 1 || pieces.every(({ length }) => length > 0))
+      for (const value of values) t.is(pieces.includes(value), value.length >= lentBytesMin)
+    }),
   )
 })
 
