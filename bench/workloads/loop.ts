@@ -43,6 +43,10 @@ async function writeUntilSnapshots(client: Client, count: number): Promise<void>
     for (let row = 0; row < 10_000; row += 200) await rewrite(client, row, 200)
 }
 
+let huge: Buffer | undefined
+/** To make it is the program's work, and takes as long as the client's. */
+const hugeValue = (): Buffer => (huge ??= Buffer.alloc(30e6, 'a'))
+
 /** What is before `work` is not measured. */
 export const loopCases: readonly { readonly title: string; readonly before?: Work; readonly work: Work }[] = [
   { title: 'nothing', work: () => sleep(2000) },
@@ -81,9 +85,10 @@ export const loopCases: readonly { readonly title: string; readonly before?: Wor
   },
   {
     title: 'a value of 30 MB is sent, changed and deleted in a transaction',
+    before: () => Promise.resolve(hugeValue()),
     work: (client) =>
       client.transaction(async (tx) => {
-        await tx.exec("INSERT INTO kv (key, value) VALUES ('huge', ?)", [Buffer.alloc(30e6, 'a')])
+        await tx.exec("INSERT INTO kv (key, value) VALUES ('huge', ?)", [hugeValue()])
         await tx.exec("UPDATE kv SET value = upper(value) WHERE key = 'huge'")
         await tx.exec("DELETE FROM kv WHERE key = 'huge'")
       }),
