@@ -2,6 +2,7 @@
  * Who we are and whom we trust: the option `tls` as certificates that were checked, read again when their files have
  * changed. Knows what makes a certificate somebody's. Does not know connections. Never says what is in a key.
  */
+import assert from 'node:assert/strict'
 import type { KeyObject, X509Certificate } from 'node:crypto'
 import { readFileSync, statSync } from 'node:fs'
 import net from 'node:net'
@@ -18,6 +19,12 @@ export interface Pem {
   readonly key: Buffer
   readonly ca: Buffer
 }
+
+/** What a handshake needs. */
+export type Shown = Pick<Credentials, 'current' | 'nameOf'>
+
+/** Why a member at this address would not be accepted by its like; undefined: it would. */
+export type Trial = (shown: Shown, address: string) => Promise<string | undefined>
 
 export interface CredentialsOptions {
   /** Of a member: what others know it by. Its certificate must be valid for that. */
@@ -61,6 +68,8 @@ export class Credentials {
   readonly #warn: (text: string) => void
   readonly #hasFiles: boolean
   #loaded: Loaded
+  /** From `prove` on: the last that has passed. */
+  #proof: { readonly trial: Trial; passed: Loaded } | undefined
   #marks: string
   #lookedAtMs: number
   #warned = ''
@@ -122,10 +131,47 @@ export class Credentials {
       this.reload()
     } catch (error) {
       // Half of them may have been replaced so far: the next connection looks again.
-      const text = `the changed TLS files are not used: ${(error as Error).message}`
-      if (text !== this.#warned) this.#warn(text)
-      this.#warned = text
+      this.#warnOfUnused(error)
     }
+  }
+
+  #warnOfUnused(error: unknown): void {
+    const text = `the changed TLS files are not used: ${(error as Error).message}`
+    if (text !== this.#warned) this.#warn(text)
+    this.#warned = text
+  }
+
+  /**
+   * Of a member. Rejects with BAD_OPTION if what was read fails the trial. What is read later is tried, too, which takes some
+   * milliseconds: if it fails there is a warning, and the last that has passed is used again.
+   */
+  async prove(trial: Trial): Promise<void> {
+    const passed = this.#loaded
+    await this.#try(trial, passed)
+    this.#proof = { trial, passed }
+    if (this.#loaded !== passed) void this.#proveAgain(this.#proof)
+  }
+
+  async #proveAgain(proof: { readonly trial: Trial; passed: Loaded }): Promise<void> {
+    const loaded = this.#loaded
+    try {
+      await this.#try(proof.trial, loaded)
+      proof.passed = loaded
+    } catch (error) {
+      if (this.#loaded !== loaded) return // a later one has its own trial
+      this.#loaded = proof.passed
+      this.#warnOfUnused(error)
+    }
+  }
+
+  async #try(trial: Trial, current: Loaded): Promise<void> {
+    assert(this.#address !== undefined)
+    const why = await trial({ current, nameOf: (address) => this.nameOf(address) }, this.#address)
+    if (why !== undefined) throw this.#refused(`it, or one of its authorities, fails a handshake with itself (${why})`)
+  }
+
+  #refused(why: string): DqliteError {
+    return bad(`option tls.cert: other members would refuse the certificate of ${this.#address}: ${why}`)
   }
 
   /** Reads the files now. Throws BAD_OPTION, and goes on with what there is, if they cannot be used. */
@@ -134,7 +180,9 @@ export class Credentials {
     const loaded = this.#load()
     this.#marks = marks
     this.#warned = ''
-    if (loaded.digest !== this.#loaded.digest) this.#loaded = loaded
+    if (loaded.digest === this.#loaded.digest) return
+    this.#loaded = loaded
+    if (this.#proof !== undefined) void this.#proveAgain(this.#proof)
   }
 
   /** What the certificate of whoever is at this address must be valid for. Throws BAD_OPTION: nothing says. */
@@ -167,8 +215,7 @@ export class Credentials {
         whyLapsed(authorities, chain, pem.ca) ??
         whyNoAuthority(authorities, chain, pem.ca) ??
         whyWeak(authorities, chain, pem.ca)
-      if (why !== undefined)
-        throw bad(`option tls.cert: other members would refuse the certificate of ${this.#address}: ${why}`)
+      if (why !== undefined) throw this.#refused(why)
     }
     const hash = nodeCrypto().createHash('sha256')
     for (const name of materials) hash.update(`${pem[name].byteLength} `).update(pem[name])

@@ -9,7 +9,7 @@ import type { Duplex } from 'node:stream'
 import type tls from 'node:tls'
 import { DqliteError } from '../errors.js'
 import type { Server } from '../raft/types.js'
-import { mayServe, minimumVersion, whyNot, type Credentials } from './credentials.js'
+import { mayServe, minimumVersion, whyNot, type Credentials, type Shown } from './credentials.js'
 import { nodeCrypto, nodeTls } from './openssl.js'
 
 interface DialOptions {
@@ -45,7 +45,7 @@ function passOnClose(raw: Duplex): void {
  */
 export function tlsDial(
   dial: (address: string, options: DialOptions) => Promise<Duplex>,
-  credentials: Credentials,
+  credentials: Shown,
 ): (address: string, options: DialOptions) => Promise<tls.TLSSocket> {
   return async (address, options) => {
     const name = credentials.nameOf(address)
@@ -59,7 +59,7 @@ function handshake(
   raw: Duplex,
   address: string,
   name: string,
-  credentials: Credentials,
+  credentials: Shown,
   { timeoutMs, signal }: DialOptions,
 ): Promise<tls.TLSSocket> {
   return new Promise((resolve, reject) => {
@@ -250,13 +250,13 @@ interface Waiting extends Accepting {
 
 /** The server's end of handshakes. How many may wait, and for how long in all, is the caller's to limit. */
 export class TlsAcceptor {
-  readonly #credentials: Credentials
+  readonly #credentials: Shown
   readonly #idle: Lane[] = []
   readonly #busy = new Map<Lane, Accepting['from']>()
   readonly #waiting = new Set<Waiting>()
   #begunInTurn = 0
 
-  constructor(credentials: Credentials) {
+  constructor(credentials: Shown) {
     this.#credentials = credentials
   }
 

@@ -21,6 +21,7 @@ import { DirectSocket } from '../network/direct-socket.js'
 import { Listener } from '../network/listener.js'
 import { judgeOfPeers, tlsDial } from '../network/tls.js'
 import { Transport } from '../network/transport.js'
+import { trialHandshake } from '../network/trial-handshake.js'
 import { checkedFlag, nodeOptions, ownOptions, refuseUnknown, type NodeLimits } from '../options.js'
 import type { Server, ServerId } from '../raft/types.js'
 import { crc32 } from '../storage/addon-storage.js'
@@ -148,7 +149,12 @@ export class Node {
       extensions: extensionsFromOptions(options.extensions),
       clock: seams.clock,
     })
-    // Everything that can be refused is tried before anything is written: the port first, then the directory.
+    const giveUp = async (error: unknown): Promise<never> => {
+      await engine.close()
+      throw error
+    }
+    // Everything that can be refused is tried before anything is written: the certificate, the port, then the directory.
+    if (credentials !== undefined) await credentials.prove(trialHandshake).catch(giveUp)
     // Connections that come before the rooms behind them are open wait in `early`.
     const early: { readonly socket: Socket; readonly start: (rooms: Rooms) => void }[] = []
     let rooms: Rooms | undefined
@@ -171,10 +177,7 @@ export class Node {
         ),
       onPeer: (peer) => arrive(peer.socket, ({ transport }) => transport.accept(peer)),
       onError: (error) => warn(`cannot accept connections: ${error.message}`),
-    }).catch(async (error: unknown) => {
-      await engine.close()
-      throw error
-    })
+    }).catch(giveUp)
     let directory: OpenedDirectory | undefined
     // Neither a start nor a stop waits: the connections that hold the descriptors may be waiting for them.
     const waitsForDescriptors = (): boolean => rooms !== undefined && directory?.room.isClosed === false
@@ -351,7 +354,8 @@ export class Node {
 
   /**
    * Reads the files of `tls` again now, instead of soon. New connections show the new certificate, others go on. Throws
-   * BAD_OPTION, and keeps what there is, if they cannot be used.
+   * BAD_OPTION, and keeps what there is, if they cannot be used. What only a handshake shows is found some milliseconds later: then
+   * there is a warning, and the files of before are used again.
    */
   reloadTls(): void {
     if (this.#credentials === undefined) throw new DqliteError('BAD_OPTION', 'option tls is missing: nothing to reload')

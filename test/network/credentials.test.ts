@@ -13,7 +13,8 @@ import { Credentials } from '../../lib/network/credentials.js'
 import type { TlsOptions } from '../../lib/options.js'
 import { temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
-import { Authority } from '../support/certificates.js'
+import { trialHandshake } from '../../lib/network/trial-handshake.js'
+import { Authority, type CertificateOptions } from '../support/certificates.js'
 
 const dayMs = 86_400_000
 const authority = new Authority()
@@ -169,6 +170,67 @@ test('a member does not start with keys or signatures that are too weak for a ha
     if (message === undefined) t.notThrows(start)
     else t.throws(start, { code: 'BAD_OPTION', message })
   }
+})
+
+const [keyUsage, nameConstraints, nsCertType] = ['551d0f', '551d1e', '6086480186f8420101']
+
+test('a trial handshake finds what is wrong beyond that, at either end', async (t) => {
+  const names = ['127.0.0.1']
+  const withExtension = (id: string, value: string) => authority.issue({ names, extensions: { [id]: value } })
+  const below = (options: CertificateOptions) => new Authority('tests only: odd', undefined, options).issue({ names })
+  for (const [pem, message] of [
+    [withExtension(keyUsage, '03020780'), undefined], // digitalSignature
+    [withExtension(keyUsage, '03020106'), /see its key usage/], // keyCertSign, cRLSign
+    [withExtension(keyUsage, '03020520'), /see its key usage/], // keyEncipherment: good for a server only
+    [withExtension(nsCertType, '03020640'), /see its key usage/], // server
+    [withExtension('2a0304', '0500'), /unhandled critical extension/],
+    [below({ mayIssue: false }), /one of its authorities/],
+    [below({ usages: ['server'] }), /one of its authorities/],
+    [below({ extensions: { [nameConstraints]: '300ea00c300a87080a000000ff000000' } }), /permitted subtree/], // 10.0.0.0/8
+  ] as const) {
+    t.is(await shakesHands(pem), message === undefined, String(message))
+    const proof = new Credentials(pem, { address: '127.0.0.1:1' }).prove(trialHandshake)
+    if (message === undefined) await t.notThrowsAsync(proof)
+    else await t.throwsAsync(proof, { code: 'BAD_OPTION', message })
+  }
+})
+
+test('files that fail their trial give way to the last that have passed', async (t) => {
+  const dir = temporaryDirectory(t)
+  const paths = { cert: path.join(dir, 'cert'), key: path.join(dir, 'key'), ca: authority.cert }
+  const renew = (): string => {
+    const { cert, key } = authority.issue({ names: ['127.0.0.1'] })
+    writeFileSync(paths.cert, cert)
+    writeFileSync(paths.key, key)
+    return cert
+  }
+  const verdicts: ((why: string | undefined) => void)[] = []
+  const judge = async (why?: string): Promise<void> => {
+    verdicts.shift()!(why)
+    await new Promise((resolve) => setImmediate(resolve))
+  }
+  const warnings: string[] = []
+  renew()
+  const credentials = new Credentials(paths, { address: '127.0.0.1:1', onWarning: (text) => warnings.push(text) })
+  const reloaded = (): string => {
+    const cert = renew()
+    credentials.reload()
+    return cert
+  }
+  const shown = (): string => credentials.current.pem.cert.toString()
+  const proof = credentials.prove(() => new Promise((resolve) => verdicts.push(resolve)))
+  const good = reloaded() // amid the first trial
+  await judge()
+  await proof
+  await judge()
+  reloaded()
+  const last = reloaded()
+  await judge('first')
+  t.is(shown(), last, 'its own trial is not over')
+  await judge('second')
+  t.is(shown(), good)
+  t.is(warnings.length, 1)
+  t.regex(warnings[0]!, /^the changed TLS files are not used: .*\(second\)$/)
 })
 
 test('the time of a certificate is that of the first authority to end which it cannot do without', (t) => {

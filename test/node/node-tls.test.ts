@@ -381,3 +381,23 @@ test('the loggers of a node and of a client hear that changed files are not used
   while (heard() < 2) await db.describe({ address: addresses[0]!, signal })
   t.regex(warnings.join(), /the changed TLS files are not used/)
 })
+
+test('a certificate that only a handshake refuses: a member does not start with it, and one that runs goes on without it', async (t) => {
+  const odd = authority.issue({ names: ['127.0.0.1'], extensions: { '2a0304': '0500' } })
+  const dir = temporaryDirectory(t)
+  const message = /other members would refuse .* unhandled critical extension/
+  await t.throwsAsync(start(t, 1, { tls: odd, dir }), { code: 'BAD_OPTION', message })
+  t.deepEqual(readdirSync(dir), [])
+
+  const files = { cert: path.join(dir, 'cert'), key: path.join(dir, 'key'), ca: authority.cert }
+  const put = (pem: typeof odd): void => {
+    for (const name of ['cert', 'key'] as const) writeFileSync(files[name], pem[name])
+  }
+  put(memberTls)
+  const { nodes, addresses, warnings } = await start(t, 1, { tls: files })
+  put(odd)
+  nodes[0]!.reloadTls()
+  await until(() => warnings.some((text) => message.test(text)))
+  await using db = await connect({ addresses, database: 'test', tls: clientTls })
+  t.deepEqual([...(await db.query('SELECT 1 AS one'))], [{ one: 1 }])
+})

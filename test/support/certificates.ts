@@ -26,6 +26,8 @@ export interface CertificateOptions {
   readonly rsaBits?: number
   /** Of the signature. Default: sha256. */
   readonly digest?: 'sha1' | 'sha256'
+  /** Further critical extensions: id and value, DER in hex. */
+  readonly extensions?: Readonly<Record<string, string>>
 }
 
 // --------------------------------------------------------------------------------------------------------------- DER
@@ -90,6 +92,8 @@ function certificate(
     )
   if (usages !== undefined)
     extensions.push(extension('551d25', sequence(...usages.map((usage) => oid(usageIds[usage])))))
+  for (const [id, value] of Object.entries(options.extensions ?? {}))
+    extensions.push(extension(id, Buffer.from(value, 'hex')))
   const algorithm = algorithms[by.privateKey.asymmetricKeyType as 'ec' | 'rsa'][digest]
   const body = sequence(
     der(0xa0, der(0x02, Buffer.from([2]))),
