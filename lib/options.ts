@@ -460,14 +460,14 @@ export function checkedNumber(
   if (typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max) return value
   throw new DqliteError(
     'BAD_OPTION',
-    `option ${name} is ${String(value)}; it must be a whole number of ${unit} from ${min} to ${max}`,
+    `option ${name} is ${shown(value)}; it must be a whole number of ${unit} from ${min} to ${max}`,
   )
 }
 
 /** The value. Throws BAD_OPTION that names the option. */
 export function checkedFlag(name: string, value: boolean | undefined): boolean | undefined {
   if (value === undefined || typeof value === 'boolean') return value
-  throw new DqliteError('BAD_OPTION', `option ${name} is ${String(value)}; it must be true or false`)
+  throw new DqliteError('BAD_OPTION', `option ${name} is ${shown(value)}; it must be true or false`)
 }
 
 /** Defaults with the given values over them. Throws BAD_OPTION that names the option and its range. */
@@ -552,7 +552,8 @@ export function appLimits(values: { readonly [K in keyof AppLimits]?: number | u
  * not for applications, so never proposed.
  */
 export function refuseUnknown(what: string, values: unknown, known: Readonly<Record<string, boolean>>): void {
-  if (typeof values !== 'object' || values === null || Array.isArray(values))
+  // A Promise or a Map has no names, and would pass for no options at all.
+  if (!isRecord(values))
     throw new DqliteError('BAD_OPTION', `the options of ${what} must be an object, not ${nameOf(values)}`)
   for (const name in values) {
     // Some libraries add to every object.
@@ -590,7 +591,38 @@ export function refuseHalfCharacter(option: string, text: string): void {
 export const isUint64 = (value: unknown): boolean =>
   typeof value === 'bigint' ? value >= 0n && value < 2n ** 64n : Number.isSafeInteger(value) && (value as number) >= 0
 
-const nameOf = (value: unknown): string => (value === null ? 'null' : Array.isArray(value) ? 'an array' : typeof value)
+/** Not by prototypes: those of another realm are others. */
+const tagOf = (value: unknown): string => Object.prototype.toString.call(value)
+
+const isRecord = (value: unknown): value is object => {
+  const tag = tagOf(value)
+  return tag === '[object Object]' || tag === '[object Module]'
+}
+
+function nameOf(value: unknown): string {
+  if (typeof value !== 'object') return typeof value
+  if (value === null) return 'null'
+  if (Array.isArray(value)) return 'an array'
+  const kind = tagOf(value).slice('[object '.length, -1)
+  return `${/^[AEIO]/.test(kind) ? 'an' : 'a'} ${kind}`
+}
+
+/** A value that is refused, so that its type shows: `"3"` from the environment is not 3. */
+export function shown(value: unknown): string {
+  if (typeof value === 'string') return JSON.stringify(value)
+  if (typeof value === 'bigint') return `${value}n`
+  if (typeof value === 'function') return 'a function'
+  return typeof value === 'object' ? nameOf(value) : String(value)
+}
+
+/** Throws BAD_OPTION. `what`: as a sentence begins with it. */
+export function checkDirectory(what: string, dir: unknown): void {
+  if (typeof dir !== 'string' || dir === '')
+    throw new DqliteError(
+      'BAD_OPTION',
+      `${what} is ${dir === undefined ? 'missing' : shown(dir)}; it must name a directory, as a text`,
+    )
+}
 
 /** The known name with the fewest letters to change, if they are few. */
 function nearest(name: string, known: readonly string[]): string | undefined {

@@ -8,7 +8,7 @@ import { checkLogger } from '../logger.js'
 import { parseAddress } from '../network/dial.js'
 import type { NodeOptions } from '../node/node-options.js'
 import { extensionsFromOptions, functionsFromOptions } from '../node/sql-functions.js'
-import { appLimits, isUint64, type AppLimits } from '../options.js'
+import { appLimits, checkDirectory, isUint64, shown, type AppLimits } from '../options.js'
 
 type FromNode =
   | 'bind'
@@ -95,8 +95,7 @@ const defaultPort = 9000
 export function checkOptions(options: AppOptions): AppLimits {
   const { dir, address, cluster, signals, weight, leaderDomain } = options
   const bad = (text: string): DqliteError => new DqliteError('BAD_OPTION', text)
-  if (typeof dir !== 'string' || dir === '')
-    throw bad(`option dir is ${JSON.stringify(dir) ?? 'missing'}; it must name a directory`)
+  checkDirectory('option dir', dir)
   if (address !== undefined) checkAddress('address', address, options)
   if (cluster !== undefined && !Array.isArray(cluster))
     throw bad('option cluster must be a list of addresses, host:port')
@@ -108,7 +107,7 @@ export function checkOptions(options: AppOptions): AppLimits {
   checkLogger(options.logger)
   for (const [name, value] of Object.entries({ weight, leaderDomain }))
     if (value !== undefined && !isUint64(value))
-      throw bad(`option ${name} is ${String(value)}; it must be a whole number from 0 to 2^64 - 1`)
+      throw bad(`option ${name} is ${shown(value)}; it must be a whole number from 0 to 2^64 - 1`)
   return appLimits(options)
 }
 
@@ -121,7 +120,7 @@ export function ownAdditionsToSql({ functions, extensions }: AppOptions): Pick<A
 /** Own dials have their own grammar. */
 function checkAddress(name: string, address: unknown, { dial }: AppOptions): void {
   if (typeof address !== 'string' || address === '')
-    throw new DqliteError('BAD_OPTION', `option ${name} is ${String(address)}; it must be host:port`)
+    throw new DqliteError('BAD_OPTION', `option ${name} is ${shown(address)}; it must be host:port`)
   if (dial !== undefined) return
   const parsed = parseAddress(address)
   if (parsed.kind === 'tcp' && parsed.port === 0)

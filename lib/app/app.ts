@@ -19,7 +19,7 @@ import { isAddress, refuseWildcard } from '../network/dial.js'
 import { Node } from '../node/node.js'
 import { checkNodeOptions } from '../node/node-options.js'
 import type { NodeEvent } from '../node/raft-report.js'
-import { nodeLimitNames, ownOptions, refuseUnknown, type AppLimits } from '../options.js'
+import { nodeLimitNames, ownOptions, refuseUnknown, shown, type AppLimits } from '../options.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { recover } from '../storage/offline.js'
 import {
@@ -351,10 +351,9 @@ export class App extends EventEmitter<AppEvents> {
   db(name: string, options?: AppDatabaseOptions): Client {
     if (this.#closing !== undefined) throw new DqliteError('CLOSED', 'the app is closed')
     if (typeof name !== 'string' || name === '')
-      throw new DqliteError('BAD_OPTION', `db takes the name of a database, not ${JSON.stringify(name) ?? typeof name}`)
+      throw new DqliteError('BAD_OPTION', `db takes the name of a database, not ${shown(name)}`)
     if (options !== undefined) {
-      refuseUnknown('db', options, databaseOptionNames)
-      const client = this.#client({ ...options, database: name })
+      const client = this.#client({ ...ownOptions('db', options, databaseOptionNames), database: name })
       this.#custom.add(client)
       return client
     }

@@ -5,7 +5,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError, toldToCaller } from '../errors.js'
-import { checkedNumber, refuseUnknown } from '../options.js'
+import { checkedNumber, ownOptions } from '../options.js'
 import { callOptionNames, checkCount, checkText, type QueryOptions } from './call-options.js'
 import { run } from './call-executor.js'
 import type { Calls } from './calls.js'
@@ -83,7 +83,7 @@ export class Changes {
     checkText('watch', sql, parameters)
     checkCount('the statement', sql, parameters)
     if (!onlyReads(sql)) throw new DqliteError('BAD_PARAMETER', 'watch takes a query that only reads')
-    refuseUnknown('watch', options, watchOptionNames)
+    options = ownOptions('watch', options, watchOptionNames)
     checkRowOptions(options)
     const { pauseMs = pauseMsDefault, ...queryOptions } = options
     checkedNumber('pauseMs', pauseMsRange, pauseMs)

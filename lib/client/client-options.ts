@@ -5,7 +5,7 @@ import { DqliteError } from '../errors.js'
 import { checkLogger, type Logger } from '../logger.js'
 import type { Credentials } from '../network/credentials.js'
 import { parseAddress } from '../network/dial.js'
-import { checkedFlag, type ClientLimits, type TlsOptions, refuseHalfCharacter } from '../options.js'
+import { checkedFlag, refuseHalfCharacter, shown, type ClientLimits, type TlsOptions } from '../options.js'
 import type { ServerId } from '../raft/types.js'
 import type { CallOptions } from './call-options.js'
 import { checkRowOptions } from './row-shape.js'
@@ -191,7 +191,7 @@ export function checkOptions(options: ClientOptions): void {
       throw new DqliteError('BAD_OPTION', `option ${name} must be a function`)
   checkLogger(options.logger)
   if (slowMs !== undefined && !(typeof slowMs === 'number' && slowMs >= 0))
-    throw new DqliteError('BAD_OPTION', `option slowMs is ${String(slowMs)}; it must be a number of ms from 0 on`)
+    throw new DqliteError('BAD_OPTION', `option slowMs is ${shown(slowMs)}; it must be a number of ms from 0 on`)
   if (!Array.isArray(addresses) || addresses.length === 0 || addresses.some((each) => typeof each !== 'string'))
     throw new DqliteError('BAD_OPTION', 'option addresses must list at least one address, host:port')
   if (!dial) for (const address of addresses as readonly string[]) parseAddress(address)

@@ -353,6 +353,7 @@ export class Client extends Calls {
     { lend, doubt }: Steps,
     statements: readonly BatchStatement[],
     options: BatchOptions,
+    what = 'the batch',
   ): Promise<BatchResult<R>[]> {
     if (statements.length === 0) return []
     const texts = statements.map(({ sql }) => sql)
@@ -361,7 +362,7 @@ export class Client extends Calls {
     const rowOptions = rowOptionsOf(this.executor, options)
     const isRead = unrepeated.every(changesNothing)
     const call: Call = {
-      what: 'the batch',
+      what,
       sql: asOneText(texts),
       batchSize: statements.length,
       isRead,
@@ -421,7 +422,8 @@ export class Client extends Calls {
       this.#leases.inSteps(({ lend, doubt }) => {
         const untimed: Steps = { lend: (call, step) => lend(call, step), doubt }
         return execOnce(
-          (statements, batchOptions) => this.#batch(untimed, statements, { ...batchOptions, retryBusy }),
+          (statements, batchOptions) =>
+            this.#batch(untimed, statements, { ...batchOptions, retryBusy }, 'the statement'),
           this.#keyExpiry,
           { key, sql, parameters, timeoutMs, signal },
           this.executor.rowDefaults,

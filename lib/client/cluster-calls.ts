@@ -6,7 +6,7 @@ import { badResponse, roles, type ClientRequest, type ResponseType } from '../co
 import { MessageTooLong } from '../codec/message-stream.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, ifAnswered, toldToCaller } from '../errors.js'
-import { checkedFlag, isUint64, ownOptions, refuseUnknown } from '../options.js'
+import { checkedFlag, isUint64, ownOptions, refuseUnknown, shown } from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { run, type Call, type Executor } from './call-executor.js'
 import { callOptionNames, memberCallOptionNames, type CallOptions } from './call-options.js'
@@ -71,13 +71,12 @@ export class ClusterCalls {
     server: { readonly id: ServerId | number; readonly address: string; readonly role?: Role },
     addOptions: AddOptions,
   ): Promise<void> {
-    refuseUnknown('add', addOptions, addOptionNames)
+    const { force, ...options } = ownOptions('add', addOptions, addOptionNames)
     refuseUnknown('a new member', server, newMemberNames)
     const id = serverId(server.id)
     const { address, role = 'voter' } = server
     checkRole(role)
     checkAddress(address)
-    const { force, ...options } = addOptions
     if (checkedFlag('force', force) !== true) await this.#checkNewcomer(id, address, options)
     await this.#tell({ type: 'add', id, address }, 'add', options)
     try {
@@ -133,6 +132,7 @@ export class ClusterCalls {
 
   assign(id: ServerId | number, role: Role, options: CallOptions): Promise<void> {
     checkRole(role)
+    options = ownOptions('assign', options, callOptionNames)
     const timeoutMs = options.timeoutMs ?? Math.max(assignTimeoutMs, this.#reach.timeoutMs)
     return this.#tell({ type: 'assign', id: serverId(id), role }, 'assign', { ...options, timeoutMs })
   }
@@ -163,7 +163,7 @@ export class ClusterCalls {
 
   async weight(weight: bigint | number, options: MemberCallOptions): Promise<void> {
     if (!isUint64(weight))
-      throw new DqliteError('BAD_PARAMETER', `weight ${String(weight)} is no whole number from 0 to 2^64 - 1`)
+      throw new DqliteError('BAD_PARAMETER', `weight ${shown(weight)} is no whole number from 0 to 2^64 - 1`)
     await this.#ask({ type: 'weight', weight: BigInt(weight) }, 'empty', 'weight', options)
   }
 
@@ -344,13 +344,13 @@ function checkRole(role: Role): void {
 
 function checkAddress(address: unknown): void {
   if (typeof address !== 'string' || address === '')
-    throw new DqliteError('BAD_PARAMETER', `the address of a member is ${String(address)}; it must be host:port`)
+    throw new DqliteError('BAD_PARAMETER', `the address of a member is ${shown(address)}; it must be host:port`)
 }
 
 function serverId(id: ServerId | number): ServerId {
   if (typeof id === 'number' && !Number.isSafeInteger(id))
     throw new DqliteError('BAD_PARAMETER', `server id ${id} is no whole number within 2^53; give it as a bigint`)
   if (!isUint64(id) || BigInt(id) === 0n)
-    throw new DqliteError('BAD_PARAMETER', `server id ${String(id)} is no whole number from 1 to 2^64 - 1`)
+    throw new DqliteError('BAD_PARAMETER', `server id ${shown(id)} is no whole number from 1 to 2^64 - 1`)
   return BigInt(id)
 }

@@ -5,6 +5,7 @@
  */
 import assert from 'node:assert/strict'
 import { DqliteError, errorKinds } from '../errors.js'
+import { shown } from '../options.js'
 
 export interface DeadlineOptions {
   readonly timeoutMs: number
@@ -18,7 +19,7 @@ const timeoutMsMax = 2 ** 31 - 1 // setTimeout fires at once beyond
 /** Throws BAD_OPTION. */
 export function checkedTimeout(timeoutMs: number): number {
   if (!(typeof timeoutMs === 'number' && timeoutMs >= 0))
-    throw new DqliteError('BAD_OPTION', `option timeoutMs is ${String(timeoutMs)}; it must be a number of ms from 0 on`)
+    throw new DqliteError('BAD_OPTION', `option timeoutMs is ${shown(timeoutMs)}; it must be a number of ms from 0 on`)
   return timeoutMs
 }
 

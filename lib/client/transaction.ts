@@ -58,7 +58,8 @@ const rollbackTimeoutMs = 2000
 const streamIsOpen = 'a stream of this transaction is open: read it to its end, or leave its loop'
 
 export function checkCallback(callback: unknown): void {
-  if (typeof callback !== 'function')
+  // The call of a generator runs nothing of it.
+  if (typeof callback !== 'function' || Object.prototype.toString.call(callback).includes('Generator'))
     throw new DqliteError('BAD_PARAMETER', 'transaction takes a function, async (tx) => { … }')
 }
 

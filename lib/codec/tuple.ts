@@ -125,7 +125,7 @@ const remedies: readonly (readonly [RegExp, string])[] = [
   [/^(?:\w+Array|DataView)$/, 'new Uint8Array(it.buffer, it.byteOffset, it.byteLength)'],
   [/^Array$/, 'JSON.stringify(it), and for a list write IN (SELECT value FROM json_each(?))'],
   [/^Object$/, 'its values one by one, or JSON.stringify(it) to store it as a text'],
-  [/^Promise$/, 'await it'],
+  [/^Promise$/, 'its result: await it'],
 ]
 
 /** Of what is no `SqlValue`: its type, and what to give in its place. Never its content. */

@@ -8,10 +8,14 @@ import { checkLogger, type Logger } from '../logger.js'
 import { Credentials } from '../network/credentials.js'
 import { parseAddress, type Dial } from '../network/dial.js'
 import {
+  checkDirectory,
   checkedFlag,
   isUint64,
+  nodeLimitNames,
   nodeLimits,
+  ownOptions,
   readConsistencies,
+  shown,
   snapshotStrategies,
   type NodeLimits,
   type ReadConsistency,
@@ -198,13 +202,12 @@ export function checkNodeOptions(options: NodeOptions, onWarning: (text: string)
   const id = uint64('id', options.id)
   if (id === 0n) throw new DqliteError('BAD_OPTION', 'option id is 0; it must be from 1 to 2^64 - 1')
   if (typeof options.address !== 'string' || options.address === '' || options.address.includes('\0'))
-    throw new DqliteError('BAD_OPTION', `option address is ${JSON.stringify(options.address)}; it must be host:port`)
-  if (typeof options.dir !== 'string' || options.dir === '')
-    throw new DqliteError('BAD_OPTION', `option dir is ${JSON.stringify(options.dir)}; it must name a directory`)
+    throw new DqliteError('BAD_OPTION', `option address is ${shown(options.address)}; it must be host:port`)
+  checkDirectory('option dir', options.dir)
   checkLogger(options.logger)
   const bind = options.bind ?? options.address
   if (bind !== false && typeof bind !== 'string')
-    throw new DqliteError('BAD_OPTION', `option bind is ${String(bind)}; it must be host:port, or false`)
+    throw new DqliteError('BAD_OPTION', `option bind is ${shown(bind)}; it must be host:port, or false`)
   if (bind !== false) parseAddress(bind)
   if (options.dial !== undefined && typeof options.dial !== 'function')
     throw new DqliteError('BAD_OPTION', 'option dial must be a function that gives a promise of a socket')
@@ -216,20 +219,20 @@ export function checkNodeOptions(options: NodeOptions, onWarning: (text: string)
   if (!snapshotStrategies.includes(snapshotStrategy))
     throw new DqliteError(
       'BAD_OPTION',
-      `option snapshotStrategy is ${JSON.stringify(snapshotStrategy)}; it must be one of ${snapshotStrategies.join(', ')}`,
+      `option snapshotStrategy is ${shown(snapshotStrategy)}; it must be one of ${snapshotStrategies.join(', ')}`,
     )
   const readConsistency = options.readConsistency ?? 'lease'
   if (!readConsistencies.includes(readConsistency))
     throw new DqliteError(
       'BAD_OPTION',
-      `option readConsistency is ${JSON.stringify(readConsistency)}; it must be one of ${readConsistencies.join(', ')}`,
+      `option readConsistency is ${shown(readConsistency)}; it must be one of ${readConsistencies.join(', ')}`,
     )
   const timing = options.networkLatencyNs === undefined ? {} : networkTiming(options.networkLatencyNs)
   return {
     id,
     address: options.address,
     bind,
-    limits: nodeLimits({ ...timing, ...options.limits }),
+    limits: nodeLimits({ ...timing, ...ownOptions('limits', options.limits ?? {}, nodeLimitNames) }),
     snapshotStrategy,
     readConsistency,
     failureDomain: uint64('failureDomain', options.failureDomain ?? 0n),
@@ -241,19 +244,16 @@ export function checkNodeOptions(options: NodeOptions, onWarning: (text: string)
 
 function uint64(name: string, value: bigint | number): bigint {
   if (isUint64(value)) return BigInt(value)
-  throw new DqliteError(
-    'BAD_OPTION',
-    `option ${name} is ${String(value)}; it must be a whole number from 0 to 2^64 - 1`,
-  )
+  throw new DqliteError('BAD_OPTION', `option ${name} is ${shown(value)}; it must be a whole number from 0 to 2^64 - 1`)
 }
 
 /** Raft-wire §6.1: heartbeat = floor(15 L / 10), election timeout = 15 L, with L in whole ms from 1 to an hour. */
 function networkTiming(latencyNs: number): { heartbeatMs: number; electionTimeoutMs: number } {
-  const latencyMs = Math.floor(latencyNs / 1_000_000)
-  if (!Number.isFinite(latencyNs) || latencyMs < 1 || latencyMs > 3_600_000)
+  const latencyMs = Number.isFinite(latencyNs) ? Math.floor(latencyNs / 1_000_000) : 0
+  if (latencyMs < 1 || latencyMs > 3_600_000)
     throw new DqliteError(
       'BAD_OPTION',
-      `option networkLatencyNs is ${latencyNs}; it must be from 1000000 (1 ms) to 3600000000000 (an hour)`,
+      `option networkLatencyNs is ${shown(latencyNs)}; it must be a number from 1000000 (1 ms) to 3600000000000 (an hour)`,
     )
   return { heartbeatMs: Math.floor((15 * latencyMs) / 10), electionTimeoutMs: 15 * latencyMs }
 }

@@ -8,7 +8,7 @@ import { aboutUnfit, dateText, isBytes, isDate, isTransferred } from '../codec/t
 import type { SqlFunction } from '../engine/addon-engine.js'
 import type { Extension } from '../engine/database.js'
 import { DqliteError } from '../errors.js'
-import { refuseUnknown } from '../options.js'
+import { refuseUnknown, shown } from '../options.js'
 
 /**
  * What a function gets: null, a number (or bigint), a string, a Buffer; and the group of an aggregate. Its author knows which.
@@ -82,7 +82,7 @@ function definitionOf(name: string, definition: ScalarFunction | AggregateFuncti
   refuseUnknown(`function ${name}`, definition, isAggregate ? aggregateNames : scalarNames)
   const { deterministic = false, directOnly = false, varargs = false, integers = 'number' } = definition
   for (const [flag, value] of Object.entries({ deterministic, directOnly, varargs }))
-    if (typeof value !== 'boolean') throw bad(`${flag} of ${name} is ${String(value)}; it must be true or false`)
+    if (typeof value !== 'boolean') throw bad(`${flag} of ${name} is ${shown(value)}; it must be true or false`)
   if (integers !== 'number' && integers !== 'bigint')
     throw bad(`integers of ${name} is ${String(integers)}; it must be number or bigint`)
   const flags = Number(deterministic) | (Number(directOnly) << 1) | (Number(integers === 'bigint') << 2)

@@ -671,7 +671,7 @@ const wrongs: [title: string, act: Wrong, code: string, text: string][] = [
     `runsMax: ${JSON.stringify(runsMax)}`,
     (db) => db.transaction(async () => 1, { runsMax } as never),
     'BAD_OPTION',
-    `option runsMax is ${runsMax}; it must be a whole number of runs from 1 to 1000`,
+    `option runsMax is ${JSON.stringify(runsMax)}; it must be a whole number of runs from 1 to 1000`,
   ]),
   ...['idempotent', 'retryBusy'].flatMap((name) =>
     (['exec', 'query', 'batch'] as const).map((verb): (typeof wrongs)[number] => [
@@ -681,7 +681,7 @@ const wrongs: [title: string, act: Wrong, code: string, text: string][] = [
         return verb === 'batch' ? db.batch(['SELECT 1'], options) : db[verb]('SELECT 1', [], options)
       },
       'BAD_OPTION',
-      `option ${name} is no; it must be true or false`,
+      `option ${name} is "no"; it must be true or false`,
     ]),
   ),
   ['sql called as a function', async (db) => db.sql('SELECT 1' as never), 'BAD_PARAMETER', 'stands before a template'],

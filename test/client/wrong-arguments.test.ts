@@ -1,14 +1,16 @@
 /** What JavaScript callers get wrong, of everything but SQL: named at once, and nothing is worse afterwards. */
 import test from 'ava'
 import { PassThrough } from 'node:stream'
+import { runInNewContext } from 'node:vm'
 import { DqliteDialect } from '../../lib/adapters/kysely.js'
 import { drizzle } from '../../lib/adapters/drizzle.js'
 import { dqlite } from '../../lib/adapters/knex.js'
 import type { App } from '../../lib/app/app.js'
 import { connect, type Client } from '../../lib/client/client.js'
-import type { DqliteError } from '../../lib/errors.js'
+import { DqliteError } from '../../lib/errors.js'
 import { instrument } from '../../lib/monitoring/opentelemetry.js'
 import { collectMetrics } from '../../lib/monitoring/prometheus.js'
+import { Node } from '../../lib/node/node.js'
 import { freeAddresses, openApp, quick } from '../app/support.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { temporaryDirectory } from '../support/temporary.js'
@@ -125,4 +127,70 @@ test('adapters and monitoring take what they need, and say at once when it is so
     drizzle(database).transaction(async () => 1, any({ mode: 'deferred' })),
     { message: /transaction has no option mode; there are behavior/, code: 'BAD_OPTION' },
   )
+})
+
+test('what has no names does not pass for no options: a key would be lost', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1))
+  await client.exec('CREATE TABLE t (n)')
+  for (const [options, kind] of [
+    [Promise.resolve({ key: 'one' }), 'a Promise'],
+    [new Map([['key', 'one']]), 'a Map'],
+    [new Date(), 'a Date'],
+    [Temporal.Duration.from({ seconds: 1 }), 'a Temporal.Duration'],
+    [AbortSignal.abort(), 'an AbortSignal'],
+    [null, 'null'],
+  ] as const) {
+    const refusal = { code: 'BAD_OPTION', message: new RegExp(`must be an object, not ${kind}$`) }
+    await t.throwsAsync(client.exec('INSERT INTO t VALUES (1)', [], any(options)), refusal)
+    await t.throwsAsync(client.assign(1, 'standby', any(options)), refusal)
+    if (options === null) continue
+    const dir = temporaryDirectory(t)
+    await t.throwsAsync(Node.start({ id: 1, address: 'a:1', dir, bind: false, limits: any(options) }), refusal)
+  }
+  t.is((await client.query('SELECT * FROM t', [], any(runInNewContext('({ rowMode: "array" })')))).length, 0)
+})
+
+test('options count that are inherited, or given by getters', async (t) => {
+  const inherited = (options: object): never => any(Object.create(options))
+  const [address] = (await freeAddresses(1)) as [string]
+  const app = await openApp(t, { dir: temporaryDirectory(t), address })
+  const bigints = inherited({ integers: 'bigint' })
+  t.deepEqual([...(await app.db('app', bigints).query('SELECT 1 AS n'))], [{ n: 1n }])
+  await using watch = app.db('app').watch('SELECT 1 AS n', [], bigints)
+  t.deepEqual([...(await watch.next()).value!], [{ n: 1n }])
+  const signal = AbortSignal.abort()
+  await t.throwsAsync(app.cluster.assign(5, 'spare', inherited({ signal })), { code: 'ABORTED' })
+  await t.throwsAsync(app.cluster.add({ id: 5, address }, inherited({ signal, force: true })), { code: 'ABORTED' })
+  const limits = inherited({ heartbeatMs: -1 })
+  await t.throwsAsync(Node.start({ id: 1, address, dir: temporaryDirectory(t), limits }), {
+    message: /heartbeatMs is -1/,
+  })
+})
+
+test('a value of the wrong type is shown with its type', async (t) => {
+  const [address] = (await freeAddresses(1)) as [string]
+  const open = (options: object) => () => openApp(t, { dir: temporaryDirectory(t), address, ...options })
+  const client = clientOf(t, await startNodes(t, 1))
+  for (const [act, message] of [
+    [open({ voters: '3' }), /voters is "3"; it must be a whole number/],
+    [open({ autoRecovery: 'true' }), /autoRecovery is "true"; it must be true or false/],
+    [open({ weight: '2' }), /weight is "2"/],
+    [open({ dir: new URL('file:///data') }), /dir is a URL; it must name a directory, as a text/],
+    [open({ networkLatencyNs: 20_000_000n }), /networkLatencyNs is 20000000n; it must be a number/],
+    [open({ networkLatencyNs: Temporal.Duration.from({ seconds: 1 }) }), /networkLatencyNs is a Temporal.Duration/],
+    [open({ readConsistency: 1n }), /readConsistency is 1n/],
+    [() => client.query('SELECT 1', [], any({ timeoutMs: '5000' })), /timeoutMs is "5000"/],
+    [() => client.remove(any('5')), /server id "5" is no whole number/],
+  ] as const)
+    await t.throwsAsync(act, { instanceOf: DqliteError, message })
+})
+
+test('a generator is no transaction, and a write with a key no batch', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1))
+  async function* steps(): AsyncGenerator {
+    yield await client.exec('CREATE TABLE t (n)')
+  }
+  await t.throwsAsync(client.transaction(any(steps)), { code: 'BAD_PARAMETER' })
+  const options = { key: 'one', signal: AbortSignal.abort() }
+  await t.throwsAsync(client.exec('CREATE TABLE t (n)', [], options), { message: /^the statement was aborted/ })
 })

@@ -73,7 +73,7 @@ test('an object that SQL does not have is refused with its type, and what to giv
     [new Float32Array(2), /of type Float32Array, .*it\.byteOffset/],
     [new ArrayBuffer(2), /of type ArrayBuffer, .*give new Uint8Array\(it\)$/],
     [['secret'], /^parameter 1 is of type Array, which SQL has not; give JSON\.stringify\(it\), .*json_each\(\?\)\)$/],
-    [Promise.resolve(1), /give await it$/],
+    [Promise.resolve(1), /give its result: await it$/],
     [new Set(), /of type Set, which SQL has not$/],
   ] as const)
     t.throws(() => encodeParameters([value as unknown as SqlValue], 0), { code: 'BAD_PARAMETER', message })
