@@ -7,7 +7,7 @@ import type { SqlValue } from '../codec/tuple.js'
 import type { Connection } from '../engine/connection.js'
 import { type Database, Engine, type PageFile } from '../engine/database.js'
 import { DqliteError, messageOf } from '../errors.js'
-import { nodeLimits } from '../options.js'
+import { checkDirectory, nodeLimits } from '../options.js'
 import type { EntryId, Index, Server, ServerId, Term } from '../raft/types.js'
 import { refuseForeign } from '../storage/diagnosis.js'
 import type { Disk } from '../storage/disk.js'
@@ -65,6 +65,7 @@ const memoryBytesMax = 64 * 1024 * 1024
  * cannot be read at all, with DIRECTORY_FOREIGN if it is nobody's.
  */
 export async function inspect(dir: string, options: { readonly disk?: Disk } = {}): Promise<Inspection> {
+  checkDirectory('the directory of inspect', dir)
   const examined = await examineDirectory({ dir, ...options })
   const { content, irregularities, isInUse, metadata, segments, snapshots, otherFiles } = examined
   if (metadata.length + segments.length + snapshots.length === 0) refuseForeign(dir, otherFiles)

@@ -20,6 +20,7 @@ import {
 import { encodeConfiguration, entryTypeCode } from '../codec/log-entry.js'
 import { roles } from '../codec/client-protocol.js'
 import { DqliteError } from '../errors.js'
+import { checkDirectory, checkedFlag, ownOptions, shown } from '../options.js'
 import {
   epochOf,
   termMax,
@@ -104,6 +105,7 @@ const idMax = (1n << 64n) - 1n
  * with BAD_OPTION if the directory is empty, or was emptied by the doctor. Heed `onWarning`: a member may have had more than it shows.
  */
 export async function lastEntry(dir: string, options: OfflineOptions = {}): Promise<EntryId> {
+  options = checkedOptions('lastEntry', dir, options, offlineOptionNames)
   return (await readSurvivor(dir, options)).last
 }
 
@@ -167,6 +169,8 @@ export async function recover(
   servers: readonly RecoveredServer[],
   options: RecoverOptions = {},
 ): Promise<EntryId> {
+  options = checkedOptions('recover', dir, options, recoverOptionNames)
+  checkGuards(options)
   const members = checkedServers(servers)
   const configuration = encodedServers(members)
   const disk = options.disk ?? new NodeDisk()
@@ -329,6 +333,44 @@ function beforeRecovery({ entries, snapshot }: Log): Log {
   return { entries: entries.slice(0, end + 1), snapshot }
 }
 
+const offlineOptionNames: Readonly<Record<keyof OfflineOptions, boolean>> = { disk: false, onWarning: true }
+const recoverOptionNames: Readonly<Record<keyof RecoverOptions, boolean>> = {
+  ...offlineOptionNames,
+  others: true,
+  isCompared: true,
+  isForced: true,
+}
+
+function checkedOptions<T extends OfflineOptions>(
+  what: string,
+  dir: string,
+  given: T,
+  names: Readonly<Record<string, boolean>>,
+): T {
+  checkDirectory(`the directory of ${what}`, dir)
+  const options = ownOptions(what, given, names)
+  if (options.onWarning !== undefined && typeof options.onWarning !== 'function')
+    throw new DqliteError('BAD_OPTION', 'option onWarning must be a function')
+  return options
+}
+
+/** A survivor whose numbers are none would compare as not better, and what only it has would be lost. */
+function checkGuards({ others = [], isCompared, isForced }: RecoverOptions): void {
+  checkedFlag('isCompared', isCompared)
+  checkedFlag('isForced', isForced)
+  const mustBe = 'a directory, or { name, last: await lastEntry(directory) }'
+  if (!Array.isArray(others))
+    throw new DqliteError('BAD_OPTION', `option others is ${shown(others)}; it must be a list, each in it ${mustBe}`)
+  const isCount = (value: unknown): boolean => Number.isSafeInteger(value) && (value as number) >= 0
+  for (const [i, other] of (others as readonly (Partial<Survivor> | string | undefined)[]).entries()) {
+    const isFit =
+      typeof other === 'string'
+        ? other !== ''
+        : typeof other?.name === 'string' && isCount(other.last?.index) && isCount(other.last?.term)
+    if (!isFit) throw new DqliteError('BAD_OPTION', `survivor ${i + 1} of option others must be ${mustBe}`)
+  }
+}
+
 /** The names in it. */
 async function mustBeData(disk: Disk, dir: string): Promise<readonly string[]> {
   const names = await disk.list(dir).catch((cause: unknown) => {
@@ -378,14 +420,17 @@ const bad = (why: string): DqliteError => new DqliteError('BAD_OPTION', `the new
 
 /** Throws BAD_OPTION. */
 function checkedServers(servers: readonly RecoveredServer[]): Server[] {
+  if (!Array.isArray(servers) || servers.some((each) => typeof each !== 'object' || each === null))
+    throw bad('it must be a list of { id, address, role }')
   const ids = new Set<ServerId>()
   const addresses = new Set<string>()
   const checked: Server[] = []
-  for (const { id: given, address, role } of servers) {
+  for (const { id: given, address, role } of servers as readonly RecoveredServer[]) {
     const id = typeof given === 'number' && Number.isSafeInteger(given) ? BigInt(given) : given
-    if (typeof id !== 'bigint' || id < 1n || id > idMax) throw bad(`id ${String(given)} is not from 1 to 2^64 - 1`)
+    if (typeof id !== 'bigint' || id < 1n || id > idMax)
+      throw bad(`id ${typeof given === 'bigint' ? given : shown(given)} is not from 1 to 2^64 - 1`)
     if (typeof address !== 'string' || address === '' || address.includes('\0'))
-      throw bad(`server ${id.toString()} has the address ${JSON.stringify(address)}`)
+      throw bad(`server ${id.toString()} has the address ${shown(address)}`)
     if (!roles.includes(role)) throw bad(`server ${id.toString()} has the role ${String(role)}`)
     if (ids.has(id)) throw bad(`id ${id.toString()} is there twice`)
     if (addresses.has(address)) throw bad(`address ${address} is there twice`)

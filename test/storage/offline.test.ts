@@ -108,7 +108,7 @@ test('a configuration that cannot be is refused before anything is touched', asy
     [[{ ...one, id: 0n }], /id 0 /],
     [[{ ...one, id: 2n ** 64n }], /id 18446744073709551616 /],
     [[{ ...one, id: 1.5 }], /id 1\.5 /],
-    [[{ ...one, id: '1' }], /id 1 /],
+    [[{ ...one, id: '1' }], /id "1" /],
     [[{ ...one, address: '' }], /address ""/],
     [[{ ...one, address: 'a\0b' }], /address/],
     [[one, { ...one, address: 'b:1' }], /id 1 is there twice/],
@@ -117,6 +117,36 @@ test('a configuration that cannot be is refused before anything is touched', asy
   ]
   for (const [servers, message] of bad)
     await refuses(t, disk, recover(dir, servers as RecoveredServer[], { disk }), { code: 'BAD_OPTION', message })
+})
+
+test('options that would compare nothing are refused before anything is touched', async (t) => {
+  const { disk } = await written({ last: 5, stop: 'close' })
+  const last = { index: 50, term: 9 }
+  for (const [options, message] of [
+    [{ other: ['/better'] }, /no option other; did you mean others/],
+    [{ others: '/better' }, /others is "\/better"; it must be a list/],
+    [{ others: [last] }, /survivor 1 of option others/],
+    [
+      { others: [{ name: 'b', last: Promise.resolve(last) }] },
+      /survivor 1 of option others must be .* await lastEntry/,
+    ],
+    [
+      {
+        others: [
+          { name: 'b', last },
+          { name: 'c', last: '50 9' },
+        ],
+      },
+      /survivor 2/,
+    ],
+    [{ others: [undefined] }, /survivor 1/],
+    [{ others: [{ name: 'b', last }], isForced: 'false' }, /isForced is "false"/],
+    [{ isCompared: 'false' }, /isCompared is "false"/],
+  ] as const)
+    await refuses(t, disk, recover(dir, [one], { disk, ...options } as never), { code: 'BAD_OPTION', message })
+  await t.throwsAsync(recover(dir, [one], ['/better'] as never), { message: /options of recover .* not an array/ })
+  await refuses(t, disk, recover(dir, one as never, { disk }), { code: 'BAD_OPTION', message: /must be a list/ })
+  await t.throwsAsync(lastEntry(new URL('file:///data') as never), { code: 'BAD_OPTION', message: /is a URL/ })
 })
 
 test('a damaged directory is refused like at a start', async (t) => {
