@@ -6,7 +6,7 @@ import { batchStatementsMax } from '../codec/client-protocol.js'
 import type { RowOptions } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { checkedFlag } from '../options.js'
-import { checkCount, checkText, type CallOptions } from './call-options.js'
+import { checkCount, checkText, execOptionNames, type CallOptions } from './call-options.js'
 import { copyOf } from './own-values.js'
 import { rowList, shaper, type Row, type RowList } from './row-shape.js'
 import { execResult, rowidAs, type ExecResult, type Parameters } from './session-commands.js'
@@ -45,6 +45,7 @@ export const batchOptionNames: Readonly<Record<keyof BatchOptions, true>> = {
   integers: true,
   dates: true,
 }
+const optionsOfCalls = Object.keys(execOptionNames)
 /** The batch is the transaction. */
 const transactionWords = new Set(['begin', 'commit', 'end', 'rollback', 'savepoint', 'release'])
 
@@ -66,7 +67,7 @@ export function batchStatements(items: readonly BatchItem[], options: BatchOptio
   /** Most statements of a large batch share a few texts, and to examine one costs more than to copy its values. */
   const examined = new Map<string, { readonly count: number; readonly isQuery: boolean }>()
   return Array.from(items as readonly BatchItem[], (item, i) => {
-    const { sql, parameters } = partsOf(item)
+    const { sql, parameters } = partsOf(i + 1, item)
     let known = examined.get(sql)
     if (known === undefined || !Array.isArray(parameters) || parameters.length !== known.count) {
       checkStatement(i + 1, sql, parameters)
@@ -86,13 +87,26 @@ function checkStatement(number: number, sql: string, parameters: Parameters): vo
     throw new DqliteError('BAD_PARAMETER', `statement ${number} is ${word}: a batch is one transaction by itself`)
 }
 
-function partsOf(item: BatchItem): { sql: string; parameters: Parameters } {
+/** What is more would be dropped without a word: further rows, or a key. Statements of other libraries have more names, though. */
+function partsOf(number: number, item: BatchItem): { sql: string; parameters: Parameters } {
   if (typeof item === 'string') return { sql: item, parameters: [] }
   if (Array.isArray(item)) {
+    if (item.length > 2)
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        `statement ${number} has ${item.length} parts; it must be [sql, [a, b]], one for each time that it runs`,
+      )
     const [sql, parameters = []] = item as readonly [string, Parameters?]
     return { sql, parameters }
   }
-  const { sql, parameters = [] } = (item ?? {}) as { sql: string; parameters?: Parameters }
+  const parts = (item ?? {}) as { sql: string; parameters?: Parameters } & Record<string, unknown>
+  const option = optionsOfCalls.find((name) => parts[name] !== undefined)
+  if (option !== undefined)
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      `statement ${number} has the option ${option}; those in a batch have none of their own`,
+    )
+  const { sql, parameters = [] } = parts
   return { sql, parameters }
 }
 

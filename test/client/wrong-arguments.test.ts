@@ -194,3 +194,17 @@ test('a generator is no transaction, and a write with a key no batch', async (t)
   const options = { key: 'one', signal: AbortSignal.abort() }
   await t.throwsAsync(client.exec('CREATE TABLE t (n)', [], options), { message: /^the statement was aborted/ })
 })
+
+test('a batch drops nothing of what it is given', async (t) => {
+  const client = clientOf(t, await startNodes(t, 1))
+  await client.exec('CREATE TABLE t (n)')
+  const sql = 'INSERT INTO t VALUES (?)'
+  for (const [item, message] of [
+    [[sql, [1], [2], [3]], /statement 2 has 4 parts/],
+    [[sql, [1], { key: 'one' }], /statement 2 has 3 parts/],
+    [{ sql, parameters: [1], key: 'one' }, /statement 2 has the option key/],
+  ] as const)
+    await t.throwsAsync(client.batch([[sql, [0]], any(item)]), { code: 'BAD_PARAMETER', message })
+  await client.batch([any({ sql, parameters: [4], queryId: 'of a query builder' })])
+  t.deepEqual([...(await client.query('SELECT n FROM t'))], [{ n: 4 }])
+})
