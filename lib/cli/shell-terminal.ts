@@ -36,7 +36,8 @@ export async function converse(session: ShellSession): Promise<void> {
     lines.shift()
     history.lines = lines
   })
-  keepSeparators(terminal)
+  if (process.env['TERM'] === 'dumb') letErase(terminal)
+  else keepSeparators(terminal)
   session.isChatty = true
   const conversation = new Conversation(session, terminal, history)
   process.once('SIGTERM', () => {
@@ -64,6 +65,18 @@ function keepSeparators(terminal: readline.Interface): void {
     const { line, cursor } = terminal
     Object.assign(terminal, { line: line.slice(0, cursor) + text + line.slice(cursor), cursor: cursor + 1 })
     terminal.prompt(true)
+  })
+}
+
+/** At a terminal that cannot move its cursor readline edits nothing, and would put the key that erases into the statement. */
+function letErase(terminal: readline.Interface): void {
+  process.stdin.prependListener('keypress', (_text: string | undefined, key: readline.Key) => {
+    if (key.name !== 'backspace') return
+    key.name = 'escape' // so readline passes over it
+    if (terminal.line === '') return
+    const line = terminal.line.replace(/.$/su, '')
+    Object.assign(terminal, { line, cursor: line.length })
+    process.stdout.write('\b \b')
   })
 }
 
@@ -135,9 +148,10 @@ class Conversation {
     this.#lines.length = 0
     this.#forget()
     process.stdout.write(isEmpty ? '\n(Ctrl-D or .exit leaves)\n' : '^C\n')
-    // Forgets the line that is being typed.
+    // Forgets the line that is being typed. At a dumb terminal readline takes no such keys.
     this.#terminal.write(null, { ctrl: true, name: 'e' })
     this.#terminal.write(null, { ctrl: true, name: 'u' })
+    Object.assign(this.#terminal, { line: '', cursor: 0 })
     this.#prompt()
   }
 

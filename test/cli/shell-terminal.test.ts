@@ -72,6 +72,21 @@ atPty("Unicode's separators of lines are letters, to a text and to who edits it"
   t.notRegex(output, /Error/)
 })
 
+atPty('at a dumb terminal Ctrl-C forgets the line too, Backspace erases, and a separator is one letter', async (t) => {
+  const argv = [process.execPath, cliPath, 'shell', '-s', cluster.addresses[0]!, 'pty']
+  const steps: [string, string][] = [
+    ['dqlite> ', "SELECT 'has' || ' run';"],
+    ["run';", ctrlC],
+    ['dqlite> ', "\u007fSELECT 'it' || ' is ' || hex('a\u2028x\u{1f600}\u007f\u007fb') || '.';\r"],
+    ['it is', ''],
+    ['dqlite> ', ctrlD],
+  ]
+  const run = await atTerminal(argv, steps, { DQLITE_HISTORY: path.join(dir, 'dumb'), TERM: 'dumb' })
+  t.is(run.failure, null, run.output)
+  t.regex(run.output, /it is 61E280A862\./)
+  t.notRegex(run.output, /has run|Error/)
+})
+
 atPty('the pasted rest of a transaction that is gone is not run', async (t) => {
   const output = await converse(
     t,
