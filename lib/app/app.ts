@@ -15,7 +15,7 @@ import { fixedPath } from '../directories.js'
 import { DqliteError, ifAnswered } from '../errors.js'
 import { Log } from '../logger.js'
 import { forRereading } from '../network/credentials.js'
-import { isAddress, refuseWildcard } from '../network/dial.js'
+import { refuseWildcard, whyUnreachable } from '../network/dial.js'
 import { Node } from '../node/node.js'
 import { checkNodeOptions } from '../node/node-options.js'
 import type { NodeEvent } from '../node/raft-report.js'
@@ -274,7 +274,7 @@ export class App extends EventEmitter<AppEvents> {
       }
       if (known?.address !== address) await files.writeIdentity(dir, identity)
       // Anybody can add a member under any text, and a client refuses to begin with such a one.
-      const listed = addressesToAsk(seen).filter((each) => options.dial !== undefined || isAddress(each))
+      const listed = addressesToAsk(seen).filter((each) => whyUnreachable(each, options) === undefined)
       const addresses = [...new Set([address, ...listed, ...cluster])]
       // go-dqlite writes its files before it founds the cluster, and may have got no further: nothing tells which it is.
       if (isFoundedAgain)

@@ -7,6 +7,7 @@ import { readFile } from 'node:fs/promises'
 import { Client, type ClientOptions } from '../client/client.js'
 import type { InternalOptions } from '../client/client-options.js'
 import { DqliteError } from '../errors.js'
+import { whyUnreachable, type Way } from '../network/dial.js'
 import { clientOptions } from '../options.js'
 import { timeoutMsDefault, type ClusterFlags, type GoTlsFlags } from './cluster-flags.js'
 import { wholeNumber } from './flag-values.js'
@@ -23,8 +24,8 @@ export async function clientFromFlags(
   internal: Pick<InternalOptions, 'onSession'> = {},
 ): Promise<Client> {
   const timeoutMs = millisecondsFrom(flags.timeout)
-  const addresses = await addressesFrom(flags)
   const tls = (await tlsOfGo(flags)) ?? tlsFromFlags(flags)
+  const addresses = await addressesFrom(flags, tls)
   // One person's, or one command's: a dump that begins with PRAGMA foreign_keys=OFF means all that follows, and a schema may be
   // from a time when texts stood in double quotes.
   return new Client(
@@ -61,8 +62,8 @@ export async function runOnce<T>(client: Client, act: (interrupted: AbortSignal)
 }
 
 /** `--servers` comes first: `addresses` may be what DQLITE_ADDRESSES says. */
-export async function addressesFrom({ servers, addresses }: ClusterFlags): Promise<string[]> {
-  const list = servers ?? addresses
+export async function addressesFrom(flags: ClusterFlags, way: Way = tlsFromFlags(flags)): Promise<string[]> {
+  const list = flags.servers ?? flags.addresses
   if (list === undefined)
     throw new DqliteError(
       'BAD_OPTION',
@@ -84,7 +85,10 @@ export async function addressesFrom({ servers, addresses }: ClusterFlags): Promi
   })
   if (members.length === 0)
     throw new DqliteError('BAD_OPTION', `${file} is missing or names no members; it should be a cluster.yaml`)
-  return members.map(({ address }) => address)
+  // One member that nobody can reach must not keep from removing it. If all are such, the client says why.
+  const all = members.map(({ address }) => address)
+  const reachable = all.filter((address) => whyUnreachable(address, way) === undefined)
+  return reachable.length > 0 ? reachable : all
 }
 
 /** What `--timeout` says. */

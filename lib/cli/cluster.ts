@@ -9,6 +9,7 @@ import type { Client } from '../client/client.js'
 import { listOf, type Member } from '../client/discovery.js'
 import { roles } from '../codec/client-protocol.js'
 import { DqliteError } from '../errors.js'
+import { whyUnreachable } from '../network/dial.js'
 import { asLine } from '../logger.js'
 import type { Role } from '../raft/types.js'
 import { addressesFrom, clientFromFlags, millisecondsFrom, runOnce } from './cluster-client.js'
@@ -117,7 +118,8 @@ export const add = (address: string, flags: AddFlags): Promise<void> =>
     const id = memberId('--id', flags.id)
     const role = roleFrom(flags.role)
     // Who votes has to catch up first: the leader would try for a minute to reach one that is not there.
-    if (role !== 'spare') await answering(client, address, millisecondsFrom(flags.timeout))
+    const mayAnswer = whyUnreachable(address, tlsFromFlags(flags)) === undefined
+    if (role !== 'spare' && mayAnswer) await answering(client, address, millisecondsFrom(flags.timeout))
     await client.add({ id, address, role }, { ...limitOf(flags), force: flags.force })
     done(flags, { id, address, role }, `${address} is a member now, with id ${id}, as ${role}`)
   })

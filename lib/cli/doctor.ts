@@ -156,7 +156,7 @@ async function doctorCluster(flags: DoctorFlags): Promise<void> {
   // A look at a directory need not load the client.
   const { addressesFrom, millisecondsFrom } = await import('./cluster-client.js')
   const { surveyCluster } = await import('./survey.js')
-  const addresses = await addressesFrom(cluster === undefined ? flags : { servers: cluster })
+  const addresses = await addressesFrom(cluster === undefined ? flags : { ...flags, servers: cluster })
   const electionMs =
     seconds === undefined ? 2 * nodeLimits().electionTimeoutMs : 1000 * wholeNumber('--seconds', seconds, 0, 3600)
   const answerTimeoutMs = millisecondsFrom(flags.timeout, answerTimeoutMsDefault)

@@ -515,7 +515,7 @@ export class Client extends Calls {
    *
    * First the node is asked who it is, for two seconds at most: with another id, or with a log, which may be another cluster's, it is
    * refused with BAD_PARAMETER (one that was removed from this cluster needs `force`). One that does not answer is added all the same,
-   * and one of C dqlite does not tell its id. `timeoutMs` is for each of these steps.
+   * and one of C dqlite does not tell its id. An address that this client could never dial needs `force`, too. `timeoutMs` is for each of these steps.
    */
   add(
     server: { readonly id: ServerId | number; readonly address: string; readonly role?: Role },
@@ -575,7 +575,13 @@ export class Client extends Calls {
 
   #askCluster<T>(act: (cluster: ClusterCalls) => Promise<T>): Promise<T> {
     const { timeoutMs } = this.#limits
-    const reach = { discovery: this.#discovery, pool: this.#pool, timeoutMs, cut: this.#cutApart.signal }
+    const reach = {
+      discovery: this.#discovery,
+      pool: this.#pool,
+      timeoutMs,
+      cut: this.#cutApart.signal,
+      way: this.#options,
+    }
     return this.#leases.inSteps(({ lend }) => act(new ClusterCalls(lend, reach)))
   }
 

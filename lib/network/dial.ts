@@ -36,12 +36,22 @@ export function parseAddress(address: string): ParsedAddress {
   return { kind: 'tcp', host: v6 ?? name!, port }
 }
 
-export function isAddress(text: string): boolean {
+/** What decides which addresses there can be: own dials have their own grammar, and TLS needs a name to ask a certificate for. */
+export interface Way {
+  readonly dial?: unknown
+  readonly tls?: { readonly serverName?: string | undefined } | undefined
+}
+
+/** Undefined: somebody may be reached there. A leader takes any text for the address of a member, so lists of them may have others. */
+export function whyUnreachable(address: string, { dial, tls }: Way): string | undefined {
+  const needsHost = tls !== undefined && tls.serverName === undefined
+  if (dial !== undefined && !needsHost) return undefined
   try {
-    parseAddress(text)
-    return true
+    if (parseAddress(address).kind === 'tcp' || !needsHost) return undefined
+    return badAddress(address, 'it has no host that a certificate could be valid for, and tls.serverName is missing')
+      .message
   } catch (error) {
-    if (error instanceof DqliteError) return false
+    if (error instanceof DqliteError) return error.message
     throw error
   }
 }

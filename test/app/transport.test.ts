@@ -1,7 +1,7 @@
 /** Apps over the application's own HTTPS server, and with TLS of their own. */
 import https from 'node:https'
 import { once } from 'node:events'
-import { writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import type { AddressInfo, Socket } from 'node:net'
 import path from 'node:path'
 import test from 'ava'
@@ -83,6 +83,23 @@ test('members and their databases speak TLS with each other', async (t) => {
   t.is(apps[0]!.members.length, 2)
   await using stranger = new Client({ addresses, database: 't', timeoutMs: 500 })
   await t.throwsAsync(stranger.query('SELECT v FROM k'), { code: 'NO_LEADER' })
+})
+
+test('a member whose address no certificate can be valid for is added only by force, and keeps nobody from opening', async (t) => {
+  const tls = { cert, key, ca: cert }
+  const { apps, addresses } = await openApps(t, 1, { tls })
+  const [{ dir, cluster }] = apps as [App]
+  for (const [address, message] of [
+    ['@nobody', /tls\.serverName is missing.* force/],
+    ['127.0.0.1:90044', /there is no port 90044.* force/],
+  ] as const)
+    await t.throwsAsync(cluster.add({ id: 8, address, role: 'spare' }), { code: 'BAD_PARAMETER', message })
+  t.is((await cluster.members()).length, 1)
+  await cluster.add({ id: 8, address: '@nobody', role: 'spare' }, { force: true })
+  await until(() => readFileSync(path.join(dir, 'cluster.yaml'), 'utf8').includes('@nobody'), 'the new list')
+  await apps[0]!.close()
+  const again = await openApp(t, { dir, address: addresses[0]!, tls })
+  await t.notThrowsAsync(again.cluster.remove(8))
 })
 
 test('while the files of tls are half replaced a database is opened with what was read before', async (t) => {

@@ -42,6 +42,25 @@ async function dqlite(...args: string[]): Promise<{ status: number | null; outpu
   return { status, output }
 }
 
+test('an address that cannot be is refused at once, and one that is listed keeps no command from the others', async (t) => {
+  const { dir, flags, write } = files(t)
+  write(authority.issue({ names }))
+  const address = `127.0.0.1:${(await freePorts(1))[0]}`
+  const node = await NodeProcess.start({ id: 1n, address, dir: path.join(dir, 'data'), flags })
+  t.teardown(() => node.stop())
+  const listed = [address, '127.0.0.1:90044', '@nobody']
+  const list = path.join(dir, 'cluster.yaml')
+  writeFileSync(list, JSON.stringify(listed.map((each, i) => ({ Address: each, ID: i + 1, Role: 0 }))))
+  const servers = ['-s', `file://${list}`, ...flags]
+  const added = await dqlite('cluster', 'add', listed[1]!, '--id=2', ...servers)
+  t.is(added.status, 1)
+  t.regex(added.output, /there is no port 90044.*--force/)
+  for (const command of [['cluster', 'status'], ['doctor']]) {
+    const { status, output } = await dqlite(...command, ...servers)
+    t.is(status, 0, output)
+  }
+})
+
 test('a benchmark is a member that speaks TLS', async (t) => {
   const { dir, flags, write } = files(t)
   write(authority.issue({ names }))
