@@ -611,8 +611,8 @@ function nameOf(value: unknown): string {
 export function shown(value: unknown): string {
   if (typeof value === 'string') return JSON.stringify(value)
   if (typeof value === 'bigint') return `${value}n`
-  if (typeof value === 'function') return 'a function'
-  return typeof value === 'object' ? nameOf(value) : String(value)
+  if (typeof value === 'number' || typeof value === 'boolean') return String(value)
+  return typeof value === 'function' ? 'a function' : nameOf(value)
 }
 
 /** Throws BAD_OPTION. `what`: as a sentence begins with it. */
